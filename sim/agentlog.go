@@ -28,8 +28,8 @@ func (e LogEntry) String() string {
 	return fmt.Sprintf("%9.3fs %s %s %s", e.Time.Seconds(), e.Node, severity, e.Text)
 }
 
-// logger returns the logger for the node's agent, which writes to Options.AgentLog. Its lines are not part of the event
-// log, so they do not change the log hash.
+// logger returns the logger for the node's agent. The logger writes to Options.AgentLog, or discards the lines if that
+// option is nil. The lines are not part of the event log, so they do not change World.LogHash.
 func (n *Node) logger() logr.Logger {
 	if n.world.opts.AgentLog == nil {
 		return logr.Discard()
@@ -37,7 +37,7 @@ func (n *Node) logger() logr.Logger {
 	return logr.New(logSink{node: n})
 }
 
-// logSink passes the lines of one node to Options.AgentLog.
+// logSink is a logr.LogSink that passes the log lines of one node's agent to Options.AgentLog.
 type logSink struct {
 	node   *Node
 	values []any

@@ -41,11 +41,13 @@ var (
 	groupID    = regexp.MustCompile(`(group_id=|group:)(\d+)`)
 )
 
-// antreaCookie is the cookie that Antrea's agent gives a Service flow in its fifth run.
+// antreaCookie is the cookie that all flows get when a node is converted to Antrea's layout. Antrea's agent gives this
+// cookie to Service flows after its fifth start.
 const antreaCookie = "cookie=0x5030000000000"
 
-// Antrea returns the commands that convert a Towtank node into a node as Antrea's agent would have left it. objs are
-// the objects that Towtank's agent has installed; that agent must have stopped. Also run AntreaInPod in each Pod.
+// Antrea returns shell commands that convert a Towtank node into a node as Antrea's agent would have left it, to test a
+// migration. objs are the objects that Towtank's agent has installed. Stop that agent before running the commands, and
+// afterwards run AntreaInPod in each Pod.
 func Antrea(objs []datapath.Object) ([]string, error) {
 	a := &antreaConverter{
 		groups:    map[string]int{},
@@ -74,10 +76,12 @@ func Antrea(objs []datapath.Object) ([]string, error) {
 	return a.commands, a.err
 }
 
-// AntreaInPod is the command that makes a Pod forget the gateway's old MAC address after the conversion by Antrea.
+// AntreaInPod is the command to run in each Pod after the commands that the function Antrea returns. It makes the Pod
+// forget the gateway's old MAC address.
 const AntreaInPod = "ip neigh flush dev eth0"
 
-// antreaConverter collects the commands that Antrea returns.
+// antreaConverter builds the result of the function Antrea: the commands that convert a Towtank node to the layout of
+// Antrea's agent.
 type antreaConverter struct {
 	gateway, tunnel *ovsdb.Port
 	mac             string         // Antrea's MAC address for the gateway
@@ -90,8 +94,8 @@ type antreaConverter struct {
 
 var egressMark = regexp.MustCompile(`mark 0x([0-9a-f]+)/0x1fff`)
 
-// markReplacer returns a Replacer that changes each Egress mark above 255 in objs to an unused lower mark. Antrea has
-// only 255 marks, but Towtank uses higher ones while Antrea's leftovers are still on the node.
+// markReplacer returns a Replacer that changes each Egress packet mark above 255 in objs to the lowest unused mark.
+// Antrea has only 255 marks, but Towtank uses higher marks while Antrea's leftovers are still on the node.
 func markReplacer(objs []datapath.Object) *strings.Replacer {
 	used := map[uint64]bool{}
 	for _, o := range objs {
@@ -134,7 +138,7 @@ func (a *antreaConverter) translateNames(text string) string {
 		"0e:01:00:00:00:01", "aa:bb:cc:dd:ee:ff").Replace(text)
 }
 
-// convertBridge adds the commands that convert the OVS ports, groups and flows.
+// convertBridge appends the commands that rewrite the OVS ports, groups and flows among objs in Antrea's layout.
 func (a *antreaConverter) convertBridge(objs []datapath.Object) {
 	a.add("ovs-ofctl -O OpenFlow15 del-flows %s", Bridge)
 	a.add("ovs-ofctl -O OpenFlow15 del-groups %s", Bridge)
@@ -198,8 +202,8 @@ func (a *antreaConverter) translateLayout(text string) string {
 	return flowCookie.ReplaceAllString(text, antreaCookie)
 }
 
-// convertHost adds the commands that convert the host's links, addresses, sysctls, neighbours, routes, ipsets and
-// iptables rules.
+// convertHost appends the commands that rewrite the host objects among objs in Antrea's layout: links, addresses,
+// sysctls, neighbours, routes, routing rules, ipsets and iptables rules.
 func (a *antreaConverter) convertHost(objs []datapath.Object) {
 	a.add("ip link set %s up", antreaGateway)
 	sections := map[datapath.Kind][]string{}
@@ -288,7 +292,8 @@ func (a *antreaConverter) convertNetfilter(list []string) {
 	a.commands = slices.Concat(a.commands, chains, rules, hooks, jumps, flushes, removals)
 }
 
-// TakenOver reports whether Antrea's agent has ever run on the node. The ports of such a node keep Antrea's names.
+// TakenOver reports whether the node has ever been converted to Antrea's layout, by the operation "antrea" of
+// World.AgentOp. The ports of such a node keep Antrea's names.
 func (n *Node) TakenOver() bool { return n.antrea }
 
 // leaveToAntrea kills the node's agent, and converts the node to the state in which Antrea's agent would have left it.

@@ -8,7 +8,8 @@ import (
 	"towtank/sim/ovs"
 )
 
-// Branch is one possible path of a new connection, for one choice of OpenFlow group buckets.
+// Branch is one possible path of a new connection. It results from choosing one bucket in each OpenFlow group on the
+// way, which is how a Service's endpoint is selected.
 type Branch struct {
 	Result
 	// At is the address and port at which the first packet was delivered, whether or not a process listens there. It is
@@ -20,13 +21,16 @@ type Branch struct {
 	buckets [maxChoices]int // the index of the chosen bucket in each group on the path
 }
 
-// maxChoices is the maximum number of bucket choices that Branches varies for one connection. Without a limit, Services
-// that point at each other would cause endless choices.
+// maxChoices is the maximum number of OpenFlow groups on one connection's path in which World.Branches tries every
+// bucket. Later groups always use their first bucket. Without a limit, Services that point at each other would cause
+// endless choices.
 const maxChoices = 6
 
-// Branches opens the connection f once for each combination of group buckets that the switches can choose, and so once
-// for each endpoint of a Service. As in Peek, the effects of each connection are rolled back, so state such as session
-// affinity does not carry over to the next.
+// Branches opens the connection f once for each combination of OpenFlow group buckets that the switches can choose. It
+// thus reaches each endpoint of a Service. Combinations with the same actions are returned only once.
+//
+// As in Peek, the effects of each connection are rolled back, so state such as session affinity does not carry over to
+// the next connection.
 func (w *World) Branches(f Flow) (out []Branch, err error) {
 	// choices is incremented like the digits of a number: the last choice runs through its buckets first.
 	type choice struct{ bucket, of int }
@@ -87,8 +91,8 @@ func (w *World) Branches(f Flow) (out []Branch, err error) {
 	}
 }
 
-// Retrace repeats the connection of branch b, with the same source port and the same buckets. As in Peek, its effects
-// are rolled back.
+// Retrace opens the connection f again along branch b, a result of Branches. It uses the branch's source port and
+// OpenFlow group buckets. As in Peek, the effects of the connection are rolled back.
 func (w *World) Retrace(f Flow, b Branch) (res Result, err error) {
 	left := b.buckets[:]
 	w.pickBuckets(func(_ uint32, n int, _ uint32) int {
@@ -107,8 +111,8 @@ func (w *World) Retrace(f Flow, b Branch) (res Result, err error) {
 	return res, err
 }
 
-// pickBuckets installs two hooks on all simulated switches: pick chooses the bucket of a group, and picked observes the
-// choice. nil removes a hook.
+// pickBuckets installs two hooks on all simulated switches. The hook pick chooses the bucket of an OpenFlow group, and
+// the hook picked is called with the chosen bucket. A nil argument removes that hook.
 func (w *World) pickBuckets(pick func(group uint32, n int, hash uint32) int, picked func(*openflow.Bucket)) {
 	for _, n := range w.nodeOrder {
 		if s, ok := n.sw.(*ovs.Switch); ok {
@@ -118,7 +122,8 @@ func (w *World) pickBuckets(pick func(group uint32, n int, hash uint32) int, pic
 	}
 }
 
-// joinPeek adds the Pod namespace ns to the peek in progress, if any, so that its changes are rolled back too.
+// joinPeek adds the Pod namespace ns to the running World.Peek, so that the changes in ns are rolled back too. It does
+// nothing outside a Peek, or if ns is already included.
 func (w *World) joinPeek(ns *host.Netns) {
 	if p := w.peek; p != nil && !ns.Peeking() {
 		ns.BeginPeek()

@@ -19,22 +19,23 @@ type Frame struct {
 	Notes []string
 }
 
-// capture passes frames and drops to the callback of World.Capture.
+// capture holds the state of World.Capture. It passes frames and packet drops to the user's callback.
 type capture struct {
 	w     *World
 	frame func(Frame)
 	notes []string
 }
 
-// Capture calls f with every frame on the links of the nodes, Pods and external hosts that are created from now on.
-// Frames inside a Peek, which the invariants use, are left out. f must neither keep nor change a packet.
+// Capture calls f with every frame on the links of the nodes, Pods and external hosts that are created from now on. It
+// also reports packet drops; see Frame. It omits the packets inside Peek, such as the probes of the invariant checks. f
+// must neither keep nor change a packet.
 func (w *World) Capture(f func(Frame)) {
 	w.capture = &capture{w: w, frame: f}
 	w.setTracers(w.activeTracer())
 }
 
-// captureHook returns the function to which the machine or Pod called name reports its frames, or nil if there is no
-// capture.
+// captureHook returns the callback through which the named machine or Pod reports its frames to World.Capture. It
+// returns nil if Capture has not been called.
 func (w *World) captureHook(name string) func(string, bool, *packet.Packet) {
 	if w.capture == nil {
 		return nil
@@ -53,7 +54,8 @@ func (w *World) captureHook(name string) func(string, bool, *packet.Packet) {
 	}
 }
 
-// Step implements packet.Tracer. It reports a drop at once, and keeps the owners of matched flows for the next Frame.
+// Step implements packet.Tracer. It reports a packet drop to the capture's callback at once. For a matched OpenFlow
+// flow, it saves the flow's owner, such as a Pod or a Service, as a note for the next Frame.
 func (c *capture) Step(s packet.TraceStep) {
 	if c.w.peek != nil {
 		return

@@ -1,10 +1,11 @@
 package sim
 
-// Cause is the reason for the verdict of a Result, as far as the client can tell. A packet trace shows the step at
-// which the packet was dropped. The zero value means that the verdict needs no explanation, or that no reply came back.
+// Cause is the reason for the verdict of a Result, as far as the client can tell. The zero value means that the verdict
+// needs no explanation, or that the packet was lost for an unknown reason. Use World.Traced to find the step at which a
+// packet was dropped.
 type Cause string
 
-// The causes.
+// The values of Result.Cause.
 const (
 	CauseNoAddress   Cause = "no-address"   // one end has no address of the needed family
 	CauseNotRunning  Cause = "not-running"  // the client does not run
@@ -18,10 +19,11 @@ const (
 	CauseLostFIN     Cause = "lost-fin"     // the verdict is Unclosed
 )
 
-// Unsent reports whether no packet was sent because one end of the connection does not exist yet.
+// Unsent reports whether the cause means that no packet was sent, because the client is not running or one end has no
+// suitable address.
 func (c Cause) Unsent() bool { return c == CauseNoAddress || c == CauseNotRunning }
 
-// setCause replaces the cause and note of r, and clears the details of the previous cause.
+// setCause replaces r.Cause and r.Note. It clears r.Denied and r.Gap, which describe the previous cause.
 func (r *Result) setCause(cause Cause, note string) {
 	r.Cause = cause
 	r.Note = note

@@ -2,10 +2,11 @@ package sim
 
 import "towtank/sim/packet"
 
-// finish closes the TCP connection of a probe gracefully: FIN, FIN, ACK. If a FIN is lost, the verdict is Unclosed.
+// finish closes an established TCP connection gracefully: FIN, FIN, ACK. If a FIN is lost, it sets the verdict of
+// c.last to Unclosed.
 //
-// The model does not retransmit, so finish skips the check where TCP would need to: while any link is lossy, or if a
-// meter drops a FIN. It also does nothing in a peek, whose connections are rolled back.
+// The model of TCP does not retransmit. Therefore finish does nothing while any link loses frames, and accepts a FIN
+// that an OpenFlow meter drops. It also does nothing inside World.Peek, whose connections are rolled back.
 func (c *Conn) finish() {
 	w := c.t.w
 	if !c.open || !c.established || w.peek != nil || w.fabric.Lossy() {

@@ -12,7 +12,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// clusterSeam implements boundary.Cluster for one process, on the simulated API server.
+// clusterSeam implements boundary.Cluster on the simulated API server, for one run of an agent or of the controller.
 type clusterSeam struct{ p *proc }
 
 var errNoAPI = errors.New("the API server cannot be reached")
@@ -100,7 +100,7 @@ func (c clusterSeam) Record(ref boundary.Ref, eventType, reason, message string)
 	})
 }
 
-// isLocalPod reports whether e is about a Pod that is bound to the node of p.
+// isLocalPod reports whether watch event e is about a Pod that is bound to this process's node.
 func (p *proc) isLocalPod(e kube.Event) bool {
 	pod, ok := e.Object.(*corev1.Pod)
 	return ok && pod.Spec.NodeName == p.node.name

@@ -9,8 +9,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// Probe opens a new connection (or sends a datagram or an echo request), closes it, and returns the result, which also
-// covers the close. No virtual time passes, unless Flow.Patient is set.
+// Probe opens a new connection, or sends a datagram or an echo request, and then closes the socket. If a TCP connection
+// is answered but a FIN is lost, the verdict is Unclosed. No virtual time passes, unless Flow.Patient is set.
 func (w *World) Probe(f Flow) (Result, error) {
 	c, err := w.traffic.dial(&f)
 	if err != nil {
@@ -52,7 +52,7 @@ func (c *Conn) Last() Result { return c.last }
 // Open opens a connection, which stays open until Conn.Close. Conn.Last returns the result of its first packet.
 func (w *World) Open(f Flow) (*Conn, error) { return w.traffic.dial(&f) }
 
-// Close ends a connection.
+// Close closes the client's socket. An established TCP connection is ended with an RST. Further calls do nothing.
 func (c *Conn) Close() { c.close() }
 
 func (c *Conn) close() {
@@ -148,8 +148,8 @@ func (c *Conn) dial() error {
 	return nil
 }
 
-// takePort records the source port that a Flow requests, and reports whether the port is certain not to have been used
-// by an earlier connection. For port 0, which lets the simulator choose, it returns true.
+// takePort records that a Flow has requested the given source port. It returns true only if no earlier connection can
+// have used that port. It also returns true for port 0, which lets the simulator choose a port.
 func (t *traffic) takePort(port uint16) bool {
 	if port == 0 {
 		return true
@@ -190,7 +190,8 @@ func (c *Conn) packet() *packet.Packet {
 	return p
 }
 
-// Send sends one more packet of the connection.
+// Send sends one more packet from the client, and returns the result. If the connection has been closed or reset, it
+// sends nothing, and the verdict is Drop or Reject respectively.
 func (c *Conn) Send() Result {
 	if !c.open {
 		c.last = Result{Verdict: Drop, Cause: CauseClosed, Note: "the connection is closed"}
@@ -209,8 +210,9 @@ func (c *Conn) Send() Result {
 	return c.last
 }
 
-// Push sends a packet from the server, which must be an external host, to the client. The verdict is Reject if the
-// connection has been reset, and Drop if the client receives nothing.
+// Push sends a packet from the server to the client. The verdict is Reject if the connection has been reset, and Drop
+// if the client receives nothing. Push returns an error unless the server is an external host and the protocol is TCP
+// or UDP.
 func (c *Conn) Push() (Result, error) {
 	if c.server == nil || (c.flow.Proto != packet.ProtoTCP && c.flow.Proto != packet.ProtoUDP) {
 		return Result{}, errors.New("only an external host can send first, on an accepted connection of TCP or UDP")
@@ -234,8 +236,8 @@ func (c *Conn) Push() (Result, error) {
 	}, nil
 }
 
-// exchange sends p, and stores the result in c.last. The verdict is based on the reply that has arrived when the send
-// returns.
+// exchange sends packet p from the client, and stores the result in c.last. The verdict depends on the reply that has
+// arrived by the time Conn.send returns. exchange returns the record of the packet's way through the network.
 func (c *Conn) exchange(p *packet.Packet) *flight {
 	t := c.t
 	if c.flow.HTTP {
@@ -264,8 +266,8 @@ func (c *Conn) exchange(p *packet.Packet) *flight {
 	return fl
 }
 
-// send sends p from the client, and records in r where it arrived. With Flow.Patient, it waits for a packet that an
-// agent holds.
+// send sends packet p from the client, and records in r where the packet arrived. An agent may hold a packet back for a
+// policy rule with domain names. If Flow.Patient is set, send waits for the release of such a packet.
 func (c *Conn) send(p *packet.Packet, r *Result) (*flight, error) {
 	t := c.t
 	t.lastTraceID++
@@ -298,7 +300,8 @@ func (c *Conn) send(p *packet.Packet, r *Result) (*flight, error) {
 // TooBig is the Result.Note of a packet whose sender received an ICMP "packet too big" error.
 const TooBig = "too big for the path"
 
-// setVerdict sets the verdict and cause of r from the last reply, or from err, the error of sending.
+// setVerdict sets the verdict and cause of r after the client has sent a packet. It decides by the last reply, by the
+// packet's record fl, and by err, the error of sending.
 func (c *Conn) setVerdict(r *Result, fl *flight, err error) {
 	f := &c.flow
 	if r.Via == "" && f.From.Node != nil {
@@ -347,7 +350,8 @@ func (c *Conn) setVerdict(r *Result, fl *flight, err error) {
 	}
 }
 
-// Shape sets the size and the don't-fragment flag of the connection's following packets.
+// Shape sets the IP packet size in bytes, and the don't-fragment flag, for the packets that the client sends from now
+// on.
 func (c *Conn) Shape(size int, df bool) {
 	c.flow.Size = size
 	c.flow.DF = df

@@ -18,7 +18,11 @@ import (
 // --node-monitor-grace-period).
 const notReadyAfter = 40 * time.Second
 
-// AgentOp starts, stops, kills, restarts, pauses or resumes the agent of a node.
+// AgentOp applies op to the agent of node n, or to the controller if n is World.Controller. op is "start", "stop",
+// "kill", "restart", "pause" or "resume". For an agent, op may also be "antrea", which kills the agent and converts the
+// node as the function Antrea does.
+//
+// If a Program runs instead of the agents, op applies to that program.
 func (w *World) AgentOp(n *Node, op string) error {
 	if w.programReplacesAgent() && n != w.controllerNode {
 		return w.programOp(n, op)
@@ -59,9 +63,11 @@ func (w *World) AgentOp(n *Node, op string) error {
 	return nil
 }
 
-// OVSOp applies op to the ovs-vswitchd of a node: "restart", "kill", "start" or "restore". When ovs-vswitchd stops,
-// flows, groups and meters are lost, and with the userspace datapath also conntrack; OVSDB is kept. "restore" is like
+// OVSOp applies op to the ovs-vswitchd of node n. op is "restart", "kill", "start" or "restore". "restore" is like
 // "start", but reinstalls the flows, groups and meters from before the kill.
+//
+// When ovs-vswitchd stops, its flows, groups and meters are lost. The userspace datapath also loses its conntrack
+// entries. OVSDB is kept.
 func (w *World) OVSOp(n *Node, op string) error {
 	wasDown := w.uplinkDown(n.name)
 	switch op {
@@ -83,14 +89,16 @@ func (w *World) OVSOp(n *Node, op string) error {
 	return nil
 }
 
-// These bound how long the membership takes to react when a node loses or regains its uplink with its userspace switch.
-// A node that is cut off needs Options.MemberTimeout in addition. A node whose switch is back rejoins at once.
+// With the userspace datapath, a node is cut off while its ovs-vswitchd is down. These are the times that the agents'
+// gossip membership may need to react. After the loss, it needs uplinkLossDelay plus Options.MemberTimeout. After the
+// recovery, it needs only uplinkRecoveryDelay, because the node rejoins at once.
 const (
 	uplinkLossDelay     = 5 * time.Second
 	uplinkRecoveryDelay = 2 * time.Second
 )
 
-// uplinkChanged is called when a node has lost or regained its network together with its switch.
+// uplinkChanged updates the agents' gossip membership after node n has lost or regained its network, because its
+// userspace switch has stopped or started.
 func (w *World) uplinkChanged(n *Node) {
 	w.lastNetworkChange = w.queue.Now()
 	if w.uplinkDown(n.name) {
@@ -114,8 +122,8 @@ func (w *World) stopOVS(n *Node) {
 	n.postEvent("disconnected", datapath.DisconnectEvent{})
 }
 
-// startOVS starts the node's switch if it is stopped. It installs the flows, groups and meters in restored before the
-// agent reconnects.
+// startOVS starts the node's switch, unless the switch is running or the node is off. If the list restored has any
+// flows, startOVS installs the list's flows, groups and meters before the agent reconnects.
 func (w *World) startOVS(n *Node, restored []datapath.Object) {
 	if n.ovsUp || !n.up {
 		return
@@ -135,8 +143,8 @@ func (w *World) startOVS(n *Node, restored []datapath.Object) {
 	n.postEvent("connected", datapath.DisconnectEvent{Connected: true, Restarted: !hasFlows})
 }
 
-// restore installs the meters, groups and flows among objects on the node's switch. If objects has no flows, it
-// installs nothing and returns false.
+// restore installs the given meters, groups and flows on the node's switch, and ignores objects of other kinds. If
+// there is no flow among the objects, it installs nothing and returns false.
 func (n *Node) restore(objects []datapath.Object) (hasFlows bool) {
 	ops := map[datapath.Kind][]datapath.Op{}
 	for _, o := range objects {
@@ -155,8 +163,8 @@ func (n *Node) restore(objects []datapath.Object) (hasFlows bool) {
 	return true
 }
 
-// NodeDown powers a node off. If silent is set, it only kills the agent, and the kernel, addresses and flows keep
-// working.
+// NodeDown powers a node off. Its Node becomes NotReady after 40 s. If silent is set, NodeDown only kills the agent,
+// and the node's kernel, addresses and flows keep working.
 func (w *World) NodeDown(n *Node, silent bool) {
 	if silent {
 		w.killAgent(n, "silent death")
@@ -183,8 +191,8 @@ func (w *World) NodeDown(n *Node, silent bool) {
 }
 
 // NodeUp boots a node that is powered off. OVSDB and the IPAM files survive the reboot, but links, addresses, flows,
-// netfilter and conntrack do not. ips, if any, replace the node's transport addresses. If the node is already on,
-// NodeUp only starts its agent.
+// netfilter and conntrack do not. Each address in ips replaces the node's address of the same IP family. If the node is
+// already on, NodeUp ignores ips, and only starts the agent.
 func (w *World) NodeUp(n *Node, ips []netip.Addr) error {
 	if n.up {
 		// After a silent death only the agent has to start.
@@ -244,12 +252,13 @@ func (w *World) afterBoot(n *Node) {
 	w.wakeKubelet()
 }
 
-// AddFault sets a fault on a node.
+// AddFault injects fault f, which makes future operations of the node's agent fail. n may also be World.Controller.
 func (w *World) AddFault(n *Node, f effects.Fault) {
 	n.faults = append(n.faults, &f)
 }
 
-// ClearFaults removes all faults of a node. OVS ports that a fault has delayed get their numbers.
+// ClearFaults removes all faults that AddFault has set on a node. OVS ports that a fault of mode effects.Late has
+// delayed now get their OpenFlow port numbers.
 func (w *World) ClearFaults(n *Node) {
 	n.faults = nil
 	if n == w.controllerNode {
@@ -259,7 +268,8 @@ func (w *World) ClearFaults(n *Node) {
 	n.syncInternalDevices()
 }
 
-// UnusedFaults describes the faults, on any node or the controller, that have triggered fewer times than their Count.
+// UnusedFaults describes each injected fault that has triggered fewer times than its Count. It covers all nodes and the
+// controller.
 func (w *World) UnusedFaults() []string {
 	out := slices.Clone(w.unusedFaults)
 	nodes := w.nodeOrder
@@ -282,8 +292,12 @@ func (n *Node) unusedFaults() (out []string) {
 // SetSkew sets how far the clock of a node's agent is ahead of the world's clock.
 func (w *World) SetSkew(n *Node, skew time.Duration) { n.skew = int64(skew) }
 
-// Watch applies op to the watches of a node's agent, or of the controller: "hold", "close", "lag" or "release". An
-// empty kinds means all watched kinds. count is passed to kube.Cluster.ReleaseWatch.
+// Watch disturbs or repairs the API watches of a node's agent, or of the controller. It affects the given kinds, or all
+// watched kinds if none is given. op is one of these:
+//   - "hold" delays the events.
+//   - "close" breaks the watches.
+//   - "lag" breaks the watches, and gives new watches a stale list. For the controller, it is the same as "close".
+//   - "release" ends these faults. Only this operation uses count; see kube.Cluster.ReleaseWatch.
 func (w *World) Watch(n *Node, op string, kinds []kube.Kind, count int) error {
 	if len(kinds) == 0 {
 		kinds = w.agentKinds()
@@ -311,7 +325,8 @@ func (w *World) Watch(n *Node, op string, kinds []kube.Kind, count int) error {
 	return nil
 }
 
-// Mark resets the counts that Node.Writes and Node.MarkedJournal report, for all nodes and the controller.
+// Mark sets the point from which Node.Writes counts and Node.MarkedJournal lists operations, for all nodes and the
+// controller.
 func (w *World) Mark() {
 	for _, n := range append(slices.Clip(w.nodeOrder), w.Controller()) {
 		n.marked = len(n.journal)
@@ -319,9 +334,11 @@ func (w *World) Mark() {
 	}
 }
 
-// Writes counts the node's effects since the last World.Mark, under the keys "switch", "host" and "api", and its
-// packet-ins under "packet-in". If match is not nil, an effect counts only if match accepts its units, or the
-// Kubernetes objects of those units.
+// Writes counts the write operations of the node's agents since the last World.Mark, under the keys "switch", "host"
+// and "api". The key "packet-in" counts packet-ins, except for mere copies of forwarded packets.
+//
+// If match is not nil, a write counts only if match accepts the Units or the About list of its effects.Entry.
+// Packet-ins are not filtered.
 func (n *Node) Writes(match func(units []string) bool) map[string]int {
 	out := map[string]int{"switch": 0, "host": 0, "api": 0, "packet-in": n.packetIns}
 	for _, e := range n.journal[n.marked:] {
@@ -332,20 +349,24 @@ func (n *Node) Writes(match func(units []string) bool) map[string]int {
 	return out
 }
 
-// Effects returns the total number of effects of the node's agents, across restarts.
+// Effects returns how many effects the node's agents have attempted, across restarts. An effect is an operation on the
+// node or on the API server; see package effects.
 func (n *Node) Effects() int { return n.effects }
 
-// Journal returns the effects of a node's agents, in order.
+// Journal returns a copy of the node's journal, which lists its agents' operations on the node and on the API server,
+// oldest first.
 func (n *Node) Journal() []effects.Entry { return slices.Clone(n.journal) }
 
-// CNI makes a CNI call for a container that the scenario manages instead of the kubelet. It creates the Pod object if
-// none exists.
+// CNI makes the CNI call c on node n, bypassing the kubelet's own management of Pods, and passes the reply to done.
+// Only an ADD creates the Pod object, if that is missing. If c.ID is "-", the call is for the existing sandbox of
+// c.Pod, and creates no Pod.
 func (w *World) CNI(n *Node, c kubelet.Bare, done func(boundary.CNIReply)) error {
 	return kubeletOf(w).Call(n.name, c, done)
 }
 
-// CNIGC makes a CNI GC call on a node. keep lists the IDs of the containers to keep. conf is the network configuration,
-// or "" for the default network.
+// CNIGC makes a CNI GC call on a node, and passes the reply to done. conf is the network configuration, or "" for the
+// default network. keep lists the IDs of the containers to keep; the ID "-" stands for all containers that the kubelet
+// has started.
 func (w *World) CNIGC(n *Node, conf string, keep []string, done func(boundary.CNIReply)) {
 	req := &boundary.CNIRequest{
 		Verb: boundary.CNIGC, Network: kubelet.DefaultNetwork, Valid: kubeletOf(w).Collect(n.name, conf, keep),
@@ -372,7 +393,8 @@ func (w *World) CNIStatus(n *Node, done func(boundary.CNIReply)) {
 // PreparePod sets the kubelet's options for the Pod with the given namespace/name. Call it before the Pod is created.
 func (w *World) PreparePod(key string, o kubelet.Options) { kubeletOf(w).Prepare(key, o) }
 
-// StartPod makes the kubelet start a Pod, with a CNI ADD.
+// StartPod makes the kubelet start a stopped or never started Pod, with a CNI ADD. key is the Pod's namespace/name. The
+// Pod starts once the World runs its events.
 func (w *World) StartPod(key string) error {
 	if err := kubeletOf(w).Start(key); err != nil {
 		return err
@@ -382,10 +404,11 @@ func (w *World) StartPod(key string) error {
 	return nil
 }
 
-// StopPod makes the kubelet stop a Pod, with a CNI DEL. The Pod object stays.
+// StopPod makes the kubelet stop the Pod with the given namespace/name, with a CNI DEL. The Pod object stays.
 func (w *World) StopPod(key string) error { return kubeletOf(w).Stop(key) }
 
-// PodNetns returns the name of the network namespace of a Pod's newest sandbox, "" if none runs.
+// PodNetns returns the name of the network namespace of a Pod's current sandbox, or "" if the Pod has no sandbox. key
+// is the Pod's namespace/name.
 func (w *World) PodNetns(key string) string {
 	if s := kubeletOf(w).SandboxOf(key); s != nil {
 		return s.ID
@@ -393,5 +416,6 @@ func (w *World) PodNetns(key string) string {
 	return ""
 }
 
-// IPAMCount returns the number of Pod addresses that are allocated on the node.
+// IPAMCount returns the number of addresses that are allocated from the node's Pod CIDRs by the agent's IPAM. It does
+// not count the addresses of IPAM plugins that a network configuration delegates to.
 func (n *Node) IPAMCount() int { return n.ipam.Len() }

@@ -7,7 +7,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// ControllerName is how scenarios and faults name the controller.
+// ControllerName is the name of the pseudo-node that World.Controller returns. Scenarios use it in place of a node name
+// to refer to Towtank's controller.
 const ControllerName = "controller"
 
 // controllerKinds returns the kinds that the controller watches.
@@ -25,8 +26,8 @@ func (w *World) Controller() *Node {
 	return w.controllerNode
 }
 
-// startController starts the controller, unless it is running. The controller allocates addresses from pools, and with
-// membership=egressgroup also maintains the EgressGroups.
+// startController starts Towtank's controller, unless it is running. The controller allocates addresses from pools. If
+// Options.Membership is "egressgroup", it also maintains the EgressGroups.
 func (w *World) startController() {
 	n := w.Controller()
 	if n.agent != nil && !n.agent.dead {

@@ -10,8 +10,9 @@ import (
 	"towtank/sim/packet"
 )
 
-// noteDenied records a policy denial of p in the trace and in the sender's Result. In audit mode it only adds a trace
-// step. It decodes the packet-in as a real agent does, and ignores one that is not a denial.
+// noteDenied records that a network policy has denied packet p. It decodes the packet-in wire as a real agent does, and
+// does nothing if that is not a denial. It adds a step to the packet trace. If policies are enforced and p belongs to
+// the current probe, it also sets the cause in the probe's Result.
 func (n *Node) noteDenied(p *packet.Packet, wire *openflow.PacketIn) {
 	d, ok := pipeline.Denied(wire)
 	if !ok {

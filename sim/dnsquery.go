@@ -11,8 +11,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// Ask sends the DNS query of x on a new connection. Whichever server receives it responds with the reply of x. The
-// verdict is OK if the client receives the whole reply.
+// Ask sends the DNS query x.Query on the new connection f. Whichever server receives the query responds with x.Reply.
+// The verdict is OK if the client receives the whole reply.
 func (w *World) Ask(f Flow, x dns.Exchange) (Result, error) {
 	c := &Conn{t: w.traffic, flow: f}
 	pieces := x.Reply
@@ -52,7 +52,7 @@ func (w *World) Ask(f Flow, x dns.Exchange) (Result, error) {
 	return result, nil
 }
 
-// replyTo returns a server's response to in, with data as its payload.
+// replyTo returns a server's response to the request packet in. The response has data as its payload.
 func replyTo(in *packet.Packet, data string) *packet.Packet {
 	out := &packet.Packet{Payload: data}
 	if in.Proto == packet.ProtoUDP { // so that it is fragmented if it is too long
@@ -62,7 +62,8 @@ func replyTo(in *packet.Packet, data string) *packet.Packet {
 	return out
 }
 
-// copyDNSReply passes the switch's copy of a DNS reply for a Pod to the agent, either at once or 1 ms later.
+// copyDNSReply passes a packet-in with a copy of a Pod's DNS reply to the agent, either at once or 1 ms later. It does
+// nothing inside World.Peek, or if the node has no live agent.
 func (n *Node) copyDNSReply(in ovs.PacketIn) {
 	w := n.world
 	p := n.agent
@@ -101,8 +102,9 @@ func (n *Node) copyDNSReply(in ovs.PacketIn) {
 	})
 }
 
-// shouldDelayCopy decides, partly at random, whether the agent gets the copy of a DNS reply only after the Pod's next
-// packet. This happens in real Open vSwitch, where another thread forwards that packet.
+// shouldDelayCopy decides whether the agent gets the given copy of a DNS reply late, after the Pod may have sent its
+// next packet. This happens in real Open vSwitch, where another thread forwards that packet. The decision is partly
+// random.
 func (n *Node) shouldDelayCopy(copied *packet.Packet) bool {
 	w := n.world
 	p := n.agent
@@ -143,7 +145,7 @@ func (p *proc) packetOut(port uint32, actions []openflow.Action, frame []byte) {
 	w.queue.Post(n.name+"/packet-out", "segment", send) // the reply must not arrive while the loop runs
 }
 
-// noteQuery calls World.OnQuery if p, a packet from an agent, is a DNS query over UDP.
+// noteQuery calls World.OnQuery if packet p is a DNS query over UDP. The agent of node n has sent p.
 func (w *World) noteQuery(n *Node, p *packet.Packet) {
 	if p.Proto != packet.ProtoUDP || w.OnQuery == nil {
 		return
@@ -153,16 +155,17 @@ func (w *World) noteQuery(n *Node, p *packet.Packet) {
 	}
 }
 
-// sequenceNumber implements agent.Seams.Random, which supplies initial TCP sequence numbers. Simulated Pods do not
-// guess them, so they only need to be distinct.
+// sequenceNumber implements agent.Seams.Random, which supplies initial TCP sequence numbers. It uses a counter, because
+// simulated Pods do not guess the numbers.
 func (p *proc) sequenceNumber() uint32 {
 	t := p.node.world.traffic
 	t.sequence += 1 << 17
 	return t.sequence
 }
 
-// checkResolverLeak fails the run if a Pod receives a segment of an agent's TCP connection to a DNS resolver. The Pod
-// could use its sequence numbers to forge a reply. Such a segment belongs to no probe.
+// checkResolverLeak fails the run if the delivered packet p is a DNS resolver's TCP segment for an agent. Such a
+// segment has no trace ID, because no probe has caused it. It must never reach a Pod, which could use its sequence
+// numbers to forge a reply.
 func (t *traffic) checkResolverLeak(p *packet.Packet) {
 	if p.Trace == 0 && p.Proto == packet.ProtoTCP && p.SrcPort == dns.Port {
 		t.w.reportProblem("a Pod has received a segment of the agent's connection to a resolver: " + p.String())
@@ -176,7 +179,8 @@ func (t *traffic) cacheOf(server string) dns.Cache {
 	return t.caches[server]
 }
 
-// replyToAgent returns the server's reply if in is a DNS query from an agent, and otherwise nil.
+// replyToAgent returns the named server's reply if the received packet is a DNS query from an agent. Otherwise it
+// returns nil. It answers UDP queries from World.Zone, and TCP queries from the server's dns.Cache.
 func (t *traffic) replyToAgent(server string, in *packet.Packet) *packet.Packet {
 	if in.Trace != 0 || in.Payload == "" {
 		return nil
@@ -191,7 +195,9 @@ func (t *traffic) replyToAgent(server string, in *packet.Packet) *packet.Packet 
 		TCPFlags: packet.ACK | packet.PSH, Seq: in.Ack, Ack: in.Seq + uint32(len(in.Payload))}
 }
 
-// hold passes a denied packet to the agent, which holds it and later sends it through the switch again.
+// hold passes a denied packet to the agent, which keeps it until a pending DNS reply may have allowed it. When the
+// agent releases the packet, it passes through the switch again. hold does nothing inside World.Peek, or if the node
+// has no live agent.
 func (n *Node) hold(in ovs.PacketIn, wire *openflow.PacketIn) {
 	w := n.world
 	p := n.agent
@@ -216,11 +222,12 @@ func (n *Node) hold(in ovs.PacketIn, wire *openflow.PacketIn) {
 	})
 }
 
-// maxHoldTime is how long a client waits for a held packet. It is longer than any agent holds one.
+// maxHoldTime is how long a client waits for a packet that an agent holds back; see Flow.Patient. No agent holds a
+// packet for that long.
 const maxHoldTime = 4 * time.Second
 
-// await runs events until the agent releases the held packet of f, dies or is paused, for at most maxHoldTime. Tracing
-// is suspended in the meantime.
+// await runs events while an agent holds back the packet of flight f. It returns when the agent releases the packet,
+// dies or is paused, or after maxHoldTime. Packet tracing is suspended in the meantime.
 func (t *traffic) await(f *flight) error {
 	if tr := t.w.tracer; tr != nil {
 		tr.on = false
@@ -231,8 +238,8 @@ func (t *traffic) await(f *flight) error {
 	return t.w.queue.Until(maxHoldTime, func() bool { return f.heldBy == nil || f.heldBy.dead || f.heldBy.paused })
 }
 
-// resume calls send, which releases a held packet. If the client is still waiting, the resulting packets count as part
-// of f.
+// resume calls send to release a packet of flight f that an agent has held back. If the client is still waiting, resume
+// makes f the current flight during the call, so that the outcome is recorded in the client's Result.
 func (t *traffic) resume(f *flight, send func()) {
 	if !f.awaited {
 		send()
@@ -249,5 +256,5 @@ func (t *traffic) resume(f *flight, send func()) {
 	t.cur = before
 }
 
-// Pauses returns how often the node's agents have been paused.
+// Pauses returns how many times the node's agent has been paused, across restarts.
 func (n *Node) Pauses() int { return n.pauses }

@@ -19,10 +19,12 @@ var (
 	errTimeout = errors.New("no answer")
 )
 
-// timeoutAfter is how long an effect waits for a lost reply before it fails with errTimeout.
+// timeoutAfter is how long an agent's operation waits before it fails with errTimeout, if an injected fault has dropped
+// the request or the reply.
 const timeoutAfter = 2 * time.Second
 
-// effect is one operation of an agent on its node or on the API server. It has a latency, and faults can hit it.
+// effect is one operation of an agent on its node or on the API server. It takes virtual time, and an injected fault
+// can make it fail.
 type effect struct {
 	class string
 	units []string
@@ -38,7 +40,8 @@ type effect struct {
 	fail func(err error, unknown bool)
 }
 
-// effect schedules e to run after its latency. The agent receives the result as an event.
+// effect schedules the operation e to run after its simulated latency. The agent then receives the result as an event.
+// The operation is dropped if the agent dies first.
 func (p *proc) effect(e effect) {
 	n := p.node
 	w := n.world
@@ -64,8 +67,8 @@ func (p *proc) effect(e effect) {
 	})
 }
 
-// runEffect performs e now, or applies the fault that hits it. It records e in the journal, and posts the result to the
-// agent.
+// runEffect performs the operation e now, records it in the node's journal, and posts the result to the agent. An
+// injected fault may instead skip the operation, replace the result with an error, or kill the agent.
 func (p *proc) runEffect(e *effect) {
 	n := p.node
 	w := n.world
@@ -113,8 +116,8 @@ func (p *proc) runEffect(e *effect) {
 	}
 }
 
-// scheduleRestart restarts an agent or controller that a fault has killed, after Options.RestartAfterDeath. It does
-// nothing unless that option is positive.
+// scheduleRestart schedules the restart of an agent or the controller that an injected fault has killed. The delay is
+// Options.RestartAfterDeath. If that option is not positive, there is no restart.
 func (w *World) scheduleRestart(n *Node) {
 	if w.opts.RestartAfterDeath <= 0 {
 		return
@@ -128,7 +131,8 @@ func (w *World) scheduleRestart(n *Node) {
 	})
 }
 
-// record writes an effect to the journal and the log.
+// record appends the operation e to the node's journal and to the event log. mode is the injected fault that hit the
+// operation, or "".
 func (n *Node) record(e *effect, mode effects.Mode) {
 	n.effects++
 	n.journal = append(n.journal,
@@ -148,8 +152,11 @@ func (n *Node) record(e *effect, mode effects.Mode) {
 	n.world.log.Add(n.world.queue.Now(), "effect", n.name, line...)
 }
 
-// aboutUnits returns the Kubernetes objects that the sandbox and Egress units among units belong to, both now and at
-// each unit's previous effect.
+// aboutUnits returns the Kubernetes objects, such as pod/NS/NAME, that the given units belong to. A unit is a named set
+// of datapath objects that the agent computes together. Only sandbox and Egress units are considered.
+//
+// The result also has the objects that each unit belonged to at its previous write, so aboutUnits saves the current
+// objects for the next call.
 func (n *Node) aboutUnits(units []string) []string {
 	var out []string
 	for _, u := range units {
@@ -171,7 +178,7 @@ func (n *Node) aboutUnits(units []string) []string {
 	return out
 }
 
-// unitsOf returns the units of ops, each once, sorted.
+// unitsOf returns the unit names in the Units fields of all ops, sorted and without duplicates.
 func unitsOf(ops []datapath.Op) []string {
 	seen := map[string]bool{}
 	var out []string
@@ -187,12 +194,12 @@ func unitsOf(ops []datapath.Op) []string {
 	return out
 }
 
-// maxOpsText is the maximum number of ops that the journal and the log show in full for one effect. A large cluster
-// uses maxOpsTextIfLarge, because its journals would take too much memory.
+// maxOpsText is the maximum number of datapath operations that the journal and the event log show in full for one
+// write. A large cluster uses maxOpsTextIfLarge instead, because its journals would take too much memory.
 const maxOpsText, maxOpsTextIfLarge = 500, 20
 
-// opsText formats ops for the journal and the log. If there are too many, it returns their count and hash instead, so
-// that the log hash still covers them.
+// opsText formats datapath operations for the journal and the event log. If there are too many (see maxOpsText), it
+// returns only their count and a hash of their text, so that World.LogHash still depends on them.
 func (w *World) opsText(ops []datapath.Op) string {
 	if len(ops) > maxOpsText || (w.isLarge() && len(ops) > maxOpsTextIfLarge) {
 		h := fnv.New64a()

@@ -25,7 +25,8 @@ type encryption struct {
 	readyAt time.Duration
 }
 
-// SetEncryption changes the setting encryption of a node. It takes effect when the node's agent starts next.
+// SetEncryption changes the agent setting "encryption" on node n to mode. The change takes effect when the agent next
+// starts, or the node next boots.
 func (w *World) SetEncryption(n *Node, mode string) error {
 	if err := w.opts.checkEncryption(mode); err != nil {
 		return err
@@ -43,8 +44,8 @@ func (o *Options) checkEncryption(mode string) error {
 	return c.ValidateSettings()
 }
 
-// ClusterCIDRsWith returns the clusterCIDRs setting to use with an encryption mode. It returns given, unless that is
-// empty and encryption is "required"; then it returns ClusterCIDR for both IP families.
+// ClusterCIDRsWith returns the agent setting clusterCIDRs to use with an encryption mode. Normally that is the list
+// given. If the list is empty and encryption is "required", the result is ClusterCIDR for both IP families.
 func ClusterCIDRsWith(encryption string, given []netip.Prefix) []netip.Prefix {
 	if len(given) > 0 || encryption != config.EncryptionRequired {
 		return given
@@ -52,15 +53,16 @@ func ClusterCIDRsWith(encryption string, given []netip.Prefix) []netip.Prefix {
 	return []netip.Prefix{ClusterCIDR(false), ClusterCIDR(true)}
 }
 
-// Encryption returns the encryption setting of the node's most recently started agent.
+// Encryption returns the encryption setting that took effect at the node's last boot or agent start.
 func (n *Node) Encryption() string { return cmp.Or(n.encryption.running, config.EncryptionOff) }
 
-// HasEncrypted reports whether any agent of the node has run with encryption. Pods from that time keep their lower MTU.
+// HasEncrypted reports whether encryption has ever been in effect on the node. Pods that started during that time keep
+// their lower MTU.
 func (n *Node) HasEncrypted() bool { return n.encryption.ever }
 
-// EnforcesEncryption reports whether the node must neither send nor accept an unencrypted tunnel packet. This begins
-// when the node boots with encryption "required", or when an agent with that setting is first ready. It ends when an
-// agent starts with another setting.
+// EnforcesEncryption reports whether the node must neither send nor accept an unencrypted tunnel packet. Enforcement
+// begins when the node boots with encryption "required", or when an agent with that value is first ready. It ends when
+// the node boots, or an agent starts, with another value.
 func (n *Node) EnforcesEncryption() bool {
 	e := &n.encryption
 	if !e.ready && e.running == config.EncryptionRequired && n.Heard() {
@@ -69,8 +71,9 @@ func (n *Node) EnforcesEncryption() bool {
 	return e.enforced || e.ready
 }
 
-// SentBeforeEnforcing reports whether a packet may have waited for its next hop's MAC address since before the node
-// enforced encryption. Linux keeps such a packet for up to 3 s, and no rule sees it again.
+// SentBeforeEnforcing reports whether packet p may have been queued before the node began to enforce encryption. Linux
+// queues a packet for up to 3 s while it resolves the next hop's MAC address, and then sends it without applying any
+// rules again.
 func (n *Node) SentBeforeEnforcing(p *packet.Packet) bool {
 	_, current := n.world.Exchange(p)
 	return p.Trace != 0 && !current && !n.encryption.enforced && n.world.Now()-n.encryption.readyAt <= 3*time.Second
@@ -103,7 +106,8 @@ func (n *Node) tickWireGuard() {
 	})
 }
 
-// leftSwitch is called for each packet that leaves the node's switch by any port.
+// leftSwitch is called for each packet that leaves the node's switch by any port. It reports a packet that is marked as
+// Unauthenticated to World.OnUnauthenticated, and clears that mark. It also updates the record of the current probe.
 func (n *Node) leftSwitch(p *packet.Packet) {
 	if p.Unauthenticated && n.world.OnUnauthenticated != nil {
 		n.world.OnUnauthenticated(n, p)
@@ -119,7 +123,8 @@ func (w *World) isPodSource(a netip.Addr) bool {
 	})
 }
 
-// betweenNodes reports whether a frame on the fabric is a tunnel packet, or goes from one node to another.
+// betweenNodes reports whether frame p is a tunnel packet, or goes from a node to a node's MAC address. from names the
+// machine that sends the frame.
 func (w *World) betweenNodes(from string, p *packet.Packet) bool {
 	if p.Inner != nil && !p.IsICMPError() {
 		return true
@@ -127,9 +132,9 @@ func (w *World) betweenNodes(from string, p *packet.Packet) bool {
 	return w.Node(from) != nil && slices.ContainsFunc(w.nodeOrder, func(n *Node) bool { return n.mac == p.EthDst })
 }
 
-// portUnreachableReply returns the ICMP error with which the kernel answers a decrypted tunnel packet if there is no
-// tunnel port. The error quotes the packet. For an unencrypted packet it returns nil, because the error would change
-// nothing.
+// portUnreachableReply returns the ICMP "port unreachable" error for a tunnel packet that arrives on a node without a
+// tunnel port. The error quotes the packet. The result is nil unless the packet was decrypted, because for an
+// unencrypted packet the error would change nothing.
 func portUnreachableReply(in *packet.Packet) *packet.Packet {
 	if !in.Decrypted {
 		return nil
@@ -144,8 +149,8 @@ func portUnreachableReply(in *packet.Packet) *packet.Packet {
 	return e
 }
 
-// ForgedFrame returns the inner frame of a forged tunnel packet: a UDP datagram to the discard port of pod, from an
-// address that is reserved for documentation.
+// ForgedFrame returns the inner frame of a forged tunnel packet. It is a UDP datagram to port 9 (discard) of the given
+// Pod address. Its source is an address that is reserved for documentation.
 func ForgedFrame(pod netip.Addr) *packet.Packet {
 	src := netip.MustParseAddr("192.0.2.66")
 	if pod.Is6() {
@@ -159,8 +164,8 @@ func ForgedFrame(pod netip.Addr) *packet.Packet {
 	return p
 }
 
-// Forge sends ForgedFrame from an external host to a Pod's node, in an unencrypted tunnel packet. It reports whether
-// the Pod received the datagram.
+// Forge makes the external host from send an unencrypted tunnel packet to the node of pod. The packet contains a
+// ForgedFrame for the Pod's address. Forge reports whether the Pod received that frame.
 func (w *World) Forge(from, pod *Source, v6 bool) (bool, error) {
 	if from.Ext == nil || pod.Node == nil || !pod.Addr(v6).IsValid() {
 		return false, fmt.Errorf("forge %s -> %s: want an external host, and a Pod that runs", from.Name, pod.Name)

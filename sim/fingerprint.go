@@ -82,8 +82,8 @@ func (n *Node) canonicalNames() *strings.Replacer {
 	return strings.NewReplacer(list...)
 }
 
-// Diff compares two sorted lists. It returns the lines that are only in a, prefixed with "- ", and those only in b,
-// prefixed with "+ ".
+// Diff compares the sorted lists a and b. It returns each line that only the first list has with the prefix "- ", and
+// each line that only the second list has with the prefix "+ ".
 func Diff(a, b []string) []string {
 	var out []string
 	i := 0

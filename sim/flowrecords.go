@@ -50,16 +50,16 @@ func (n *Node) agentResponds() bool {
 	return n.up && n.agent != nil && n.agent.loop != nil && !n.agent.dead && !n.agent.paused
 }
 
-// countLosses passes the switch's meter counters to the agent, which counts dropped packet-ins from them. A real agent
-// reads them once a second.
+// countLosses passes the switch's meter counters to the agent, which uses them to count dropped packet-ins. A real
+// agent reads the counters once a second.
 func (n *Node) countLosses() {
 	if model, ok := n.sw.(*ovs.Switch); ok && n.ovsUp {
 		inboxOf(n.agent).CountLosses(model.MeterCounts())
 	}
 }
 
-// Connections returns the connections that the node's agent has recorded. The call does not affect the run, unless q is
-// a watch.
+// Connections returns the connections that the node's agent has recorded and that match query q. It returns an error if
+// the agent is not running or is paused. The call does not affect the simulation, unless q is a watch.
 func (n *Node) Connections(q flowrecord.Query) (flowrecord.Page, error) {
 	if !n.agentResponds() {
 		return flowrecord.Page{}, fmt.Errorf("the agent of %s does not run", n.name)

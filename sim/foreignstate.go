@@ -5,9 +5,11 @@ import (
 	"net/netip"
 )
 
-// Dirt returns the commands, in order, that put other software's state on the k-th node before its agent starts:
-// flannel, kube-proxy, a routing daemon, a default-drop firewall, strict reverse path filters, a VPN with a route to
-// all private networks, and a user's VLAN device. The VLAN commands fail on a kernel without VLAN support.
+// Dirt returns the shell commands that put the state of other software on the k-th node, counted from 1. Run them in
+// order before the agent starts. The VLAN commands fail on a kernel without VLAN support.
+//
+// The state is that of flannel, kube-proxy, a routing daemon, a default-drop firewall, strict reverse path filters, a
+// VPN with routes that cover the Pod and Service networks, and a user's VLAN device.
 func Dirt(k int, podCIDRs, serviceCIDRs []netip.Prefix) []string {
 	out := []string{
 		"sysctl -w net.ipv4.conf.all.rp_filter=1 net.ipv4.conf.default.rp_filter=1 net.ipv4.conf.eth0.rp_filter=1",
@@ -86,7 +88,8 @@ func Dirt(k int, podCIDRs, serviceCIDRs []netip.Prefix) []string {
 	return out
 }
 
-// addForeignState runs the commands of Dirt on a booting node, if Options.Dirty is set.
+// addForeignState puts the leftovers of other software on a booting node, by running the commands of Dirt. It does
+// nothing unless Options.Dirty is set.
 func (n *Node) addForeignState() error {
 	if !n.world.opts.Dirty {
 		return nil

@@ -29,8 +29,8 @@ func (n *Node) Status() *boundary.CNIError {
 	return n.pluginStatus(err)
 }
 
-// pluginStatus converts the agent's reply to STATUS into the CNI plugin's result. The plugin ignores an unavailable
-// agent if the node has Pods.
+// pluginStatus converts err, the agent's reply to CNI STATUS, into the CNI plugin's result. If the agent is unavailable
+// but the node has Pods, the plugin reports success.
 func (n *Node) pluginStatus(err *boundary.CNIError) *boundary.CNIError {
 	unavailable := err != nil && (err.Code == boundary.CNITryAgainLater || err.Code == boundary.CNIPluginNotAvailable)
 	if unavailable && n.HasPodPorts() {
@@ -54,7 +54,8 @@ type Explanation struct {
 	Name           string // the domain name for which the client has received the address
 }
 
-// Explain asks the node's agent why it has dropped a probe. It returns false if the agent gives no explanation.
+// Explain returns the reason that the node's agent gives for a policy drop. r is the result of the dropped probe.
+// Explain returns false if no policy has dropped the probe, or if the agent is not running or has no explanation.
 func (n *Node) Explain(r Result) (Explanation, bool) {
 	if r.report == nil || !n.AgentRuns() || n.agent.loop == nil {
 		return Explanation{}, false
@@ -68,10 +69,12 @@ func (n *Node) Explain(r Result) (Explanation, bool) {
 // Informed reports whether the node's agent has received all pending events from its switch and its kernel.
 func (n *Node) Informed() bool { return n.agent != nil && n.agent.pendingEvents == 0 }
 
-// Clock returns the time of the node's own clock, counted from the beginning of the world.
+// Clock returns the time that the node's agent sees, as a duration since the world began. It is World.Now plus the skew
+// from World.SetSkew.
 func (n *Node) Clock() time.Duration { return n.world.Now() + time.Duration(n.skew) }
 
-// Commands returns the number of calls of World.Exec and World.FillConntrack for the node.
+// Commands returns how many times World.Exec and World.FillConntrack have been called for the node while it was powered
+// on.
 func (n *Node) Commands() int { return n.commands }
 
 // Tampered reports whether World.ExecPod has run a command in a Pod with this namespace/name.

@@ -10,8 +10,8 @@ import (
 // hostSeam implements datapath.Host on a simulated network namespace.
 type hostSeam struct{ p *proc }
 
-// Apply writes the ops of one stage. Each class of ops is a separate effect, which a fault can hit. After an effect
-// with an unknown outcome, the rest of the stage is skipped.
+// Apply writes ops to the host. Each run of consecutive ops of one class, such as routes or iptables rules, is a
+// separate write that an injected fault can hit. If the outcome of a write is unknown, the remaining ops are skipped.
 func (h hostSeam) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
 	results := make([]datapath.OpResult, 0, len(ops))
 	lane := "host"
@@ -21,8 +21,8 @@ func (h hostSeam) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapat
 	h.applyParts(lane, ops, results, done)
 }
 
-// applyParts applies the first class of ops as one effect, and then recurses on the rest. results holds the results so
-// far.
+// applyParts writes the leading ops that have the same class in one operation, and then calls itself for the remaining
+// ops. results holds the results so far. At the end, it passes all results to done.
 func (h hostSeam) applyParts(
 	lane string, ops []datapath.Op, results []datapath.OpResult, done func([]datapath.OpResult),
 ) {

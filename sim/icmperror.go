@@ -8,9 +8,11 @@ import (
 	"towtank/sim/packet"
 )
 
-// Refused tests that ICMP errors reach a server. It sends a datagram from a client whose socket is already closed, so
-// that the client's kernel answers the reply with an ICMP error. r is the result of a first, ordinary exchange. told
-// reports whether the error reached the server, and quoted the reply as the server sent it. Call Refused inside Peek.
+// Refused tests that ICMP errors reach a server. Call it inside Peek.
+//
+// It first sends the datagram f in the ordinary way, and returns the result as r. If that succeeds, it closes the
+// client's socket and sends again, so that the client's kernel answers the server's reply with an ICMP error. The
+// result told is true if that error reached the server, and quoted the reply exactly as the server sent it.
 func (w *World) Refused(f Flow) (r Result, told bool, err error) {
 	f.SPort = w.nextPeekPort()
 	c, err := w.traffic.dial(&f)
@@ -34,7 +36,8 @@ func (f *flight) noteError(p *packet.Packet) {
 	}
 }
 
-// Containers returns the sandboxes of all nodes, including those whose Pod has been deleted.
+// Containers returns the Pod sandboxes on all nodes that still have a network namespace, including sandboxes whose Pod
+// has been deleted.
 func (w *World) Containers() []*kubelet.Sandbox[*host.Netns] { return kubeletOf(w).Sandboxes() }
 
 // SetOneWayLoss drops the given percentage of the frames from one machine to another.

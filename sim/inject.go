@@ -24,8 +24,8 @@ type Injected struct {
 // Field is one field of a raw packet, named as OVS matches it.
 type Field struct{ Name, Value string }
 
-// Inject sends one raw packet from the interface of a Pod or an external host. Header fields that are not in fields get
-// the values that the sender would normally use.
+// Inject sends one raw packet from the interface of src, a Pod or an external host. The packet has the given header
+// fields. Its other fields get the values that the sender would normally use.
 func (w *World) Inject(src *Source, fields []Field) (Injected, error) {
 	var out Injected
 	if src.NS == nil {
@@ -58,8 +58,8 @@ func (w *World) Inject(src *Source, fields []Field) (Injected, error) {
 	return out, err
 }
 
-// neighbours returns the MAC address of each neighbour entry on all nodes, external hosts and Pods, by "OWNER IP
-// DEVICE".
+// neighbours returns the MAC address of each neighbour entry on all nodes, external hosts and Pods. The keys have the
+// form "NAME IP DEVICE", where NAME is the machine or Pod that has the entry.
 func (w *World) neighbours() map[string]string {
 	out := map[string]string{}
 	add := func(name string, ns *host.Netns) {
@@ -96,7 +96,8 @@ type RawSender struct {
 	Neighbour func(ip netip.Addr) (packet.MAC, bool)
 }
 
-// raw returns the source as the sender of a raw packet.
+// raw returns the RawSender that describes the source's eth0 interface. It returns an error if there is no such
+// interface.
 func (s *Source) raw() (RawSender, error) {
 	l := s.NS.Link(Uplink)
 	if l == nil {
@@ -117,7 +118,8 @@ func (s *Source) raw() (RawSender, error) {
 	}, nil
 }
 
-// RawPacket builds a packet from fields. Other header fields get the values that src would normally use.
+// RawPacket builds a packet with the given header fields. The other fields get the values that the sender src would
+// normally use.
 func RawPacket(src RawSender, fields []Field) (*packet.Packet, error) {
 	v := map[string]string{}
 	for _, f := range fields {
@@ -195,7 +197,9 @@ func RawPacket(src RawSender, fields []Field) (*packet.Packet, error) {
 	return p, nil
 }
 
-// gatewayOf returns the next hop of a source for the family.
+// gatewayOf returns the IPv4 or IPv6 next hop of src. For a Pod or a node, that is the gateway of the node's Pod
+// network. For an external host, it is the address of the node that the host routes through. The result is invalid if
+// there is no next hop.
 func gatewayOf(src *Source, v6 bool) netip.Addr {
 	if src.Node != nil {
 		return src.Node.Gateway(v6)
@@ -206,7 +210,8 @@ func gatewayOf(src *Source, v6 bool) netip.Addr {
 	return netip.Addr{}
 }
 
-// resolve makes the source resolve the MAC address of ip, by sending it a packet with a TTL of 1.
+// resolve makes the source look up the MAC address of ip. It triggers the ARP request or neighbour solicitation by
+// sending a packet with a TTL of 1.
 func (s *Source) resolve(ip netip.Addr) {
 	p := &packet.Packet{Proto: packet.ProtoUDP, SrcPort: 1, DstPort: 1, TTL: 1, Payload: "resolve"}
 	p.SetIPs(netip.Addr{}, ip)

@@ -21,10 +21,11 @@ import (
 	"towtank/sim/ovs/cli"
 )
 
-// MarkedJournal returns the node's effects since the last World.Mark.
+// MarkedJournal returns the operations of the node's agents since the last World.Mark; see Journal.
 func (n *Node) MarkedJournal() []effects.Entry { return n.journal[n.marked:] }
 
-// Holders returns the names of the powered-on nodes that hold ip, in the order in which the nodes were added.
+// Holders returns the names of the powered-on nodes that have the address ip on a link, or have a proxy neighbour entry
+// for it. The names are in the order in which the nodes were added.
 func (w *World) Holders(ip netip.Addr) []string {
 	var out []string
 	for _, n := range w.nodeOrder {
@@ -38,7 +39,8 @@ func (w *World) Holders(ip netip.Addr) []string {
 // Await runs events until cond returns true. It returns an error if that takes more virtual time than limit.
 func (w *World) Await(cond func() bool, limit time.Duration) error { return w.queue.Await(cond, limit) }
 
-// Exec runs a command such as ip, iptables or ovs-ofctl on a node, as an administrator would, and returns its output.
+// Exec runs a command such as ip, iptables or ovs-ofctl on the models of node n, as an administrator would, and returns
+// the command's output.
 func (w *World) Exec(n *Node, command string) (string, error) {
 	if !n.up {
 		return "", fmt.Errorf("node %s is off", n.name)
@@ -91,8 +93,8 @@ func (w *World) ExecPod(key, command string) (string, error) {
 	return s.Net.Exec(command)
 }
 
-// DumpText returns a node's state in the syntax of ovs-ofctl, ip and similar tools. what selects "switch", "host" or
-// "store" (the agent's units), or all three if it is empty.
+// DumpText returns a node's state in the syntax of ovs-ofctl, ip and similar tools. The argument what selects one part:
+// "switch", "host", or "store" for the objects that the agent wants installed. An empty string selects all three.
 func (w *World) DumpText(n *Node, what string) string {
 	var b strings.Builder
 	if what == "switch" || what == "" {
@@ -115,8 +117,8 @@ func (w *World) DumpText(n *Node, what string) string {
 	return b.String()
 }
 
-// Service returns the agent's description of a Service, including where it would send a connection from client. of is
-// parsed by inspect.ParseQuestion.
+// Service returns the agent's description of a Service, including where the agent would send a connection from the
+// address client. The argument of identifies the Service, as NAMESPACE/NAME or ADDRESS:PORT/PROTOCOL.
 func (n *Node) Service(of string, client netip.Addr) (inspect.Service, error) {
 	if n.agent == nil || n.agent.loop == nil {
 		return inspect.Service{}, fmt.Errorf("the agent of %s does not run", n.name)
@@ -128,9 +130,11 @@ func (n *Node) Service(of string, client netip.Addr) (inspect.Service, error) {
 	return question.Ask(loopOf(n.agent), client), nil
 }
 
-// UnitBelongs reports whether u belongs to the given Kubernetes object. u is a unit name, or an entry of
-// agent.Loop.About. kind is "pod", "service", "egress" or "node". The flow that bypasses a skipped Service does not
-// count as belonging to that Service.
+// UnitBelongs reports whether u belongs to the Kubernetes object with the given kind, namespace and name. kind is
+// "pod", "service", "egress" or "node". u is the name of a unit, which is a set of datapath objects that the agent
+// computes together. u may also be an entry of agent.Loop.About, such as pod/NS/NAME.
+//
+// The unit that bypasses a skipped Service does not count as belonging to that Service.
 func UnitBelongs(u, kind, namespace, name string) bool {
 	k, rest := unit.Split(u)
 	switch kind {
@@ -147,8 +151,9 @@ func UnitBelongs(u, kind, namespace, name string) bool {
 	return false
 }
 
-// ObjectsOf returns the installed datapath objects of the units that match accepts, either by their name or by a
-// Kubernetes object that they belong to.
+// ObjectsOf returns the installed datapath objects of selected units. A unit is a named set of objects that the agent
+// computes together. It is selected if match accepts its name, or one of the Kubernetes objects that it belongs to (see
+// agent.Loop.About).
 func (n *Node) ObjectsOf(match func(unit string) bool) []datapath.Object {
 	if n.agent == nil || n.agent.loop == nil {
 		return nil
@@ -192,8 +197,8 @@ func (w *World) EndServers(key string) {
 	kubeletOf(w).EndServers(key)
 }
 
-// SetEndpoints gives a Service without a selector count endpoints that accept connections. They are assigned in turn to
-// the nodes in on.
+// SetEndpoints creates count endpoints for a Service that has no selector. The endpoints accept connections, and are
+// assigned to the given nodes in round-robin order.
 func (w *World) SetEndpoints(namespace, service string, count int, on []*Node) error {
 	if len(on) == 0 {
 		return errors.New("there is no node to put endpoints on")
@@ -206,9 +211,11 @@ func Kinds() []kube.Kind {
 	return append(kindsOf(boundary.AgentKinds(true)), kube.KindClusterNetworkPolicy)
 }
 
-// DryRestart returns the ops that the node's agent would apply if it restarted now and received the same objects and
-// members. Its input is the simulator's record (see Told), so the ops reveal state that the running agent has lost or
-// confused.
+// DryRestart returns the datapath operations that the node's agent would apply if it restarted now. It changes nothing.
+// The new agent gets its Kubernetes objects and gossip members from the simulator's own record (see Told), so the
+// operations reveal state that the running agent has lost or confused.
+//
+// It returns nothing if no agent has run, or while the agent is handing an address over to another node.
 func (n *Node) DryRestart() ([]datapath.Op, error) {
 	if n.agent == nil || n.agent.loop == nil {
 		return nil, nil

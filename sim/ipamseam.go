@@ -35,7 +35,8 @@ func (s ipamSeam) Del(a boundary.Attachment, done func(error)) {
 	})
 }
 
-// GC frees the attachments that are not kept. It counts as an effect only if there is something to free.
+// GC frees the addresses of the unused attachments; see hostlocal.Store.Unused. If there is nothing to free, the call
+// counts as a read, so it is not in the node's journal and no fault can hit it.
 func (s ipamSeam) GC(keep []boundary.Attachment, keepIPs []netip.Addr, done func(error)) {
 	n := s.p.node
 	if len(n.ipam.Unused(keep, keepIPs)) == 0 {

@@ -7,8 +7,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// LastJourney returns the path that the packets of the last probe took. The invariants use it. Inside Peek, it returns
-// the last probe of that peek; otherwise it returns the last probe outside any peek.
+// LastJourney returns the path that the packets of the last probe took, for the invariant checks. Inside Peek, the last
+// probe is the last one of that Peek. Outside, the probes of all Peeks are ignored.
 func (w *World) LastJourney() journey.Journey {
 	if w.peek != nil {
 		return w.peek.journey
@@ -16,7 +16,7 @@ func (w *World) LastJourney() journey.Journey {
 	return w.traffic.journey
 }
 
-// saveJourney makes the journey of f the one that World.LastJourney returns.
+// saveJourney saves the packet path recorded in f as the result of World.LastJourney.
 func (t *traffic) saveJourney(f *flight) {
 	if t.w.peek != nil {
 		t.w.peek.journey = f.journey
@@ -25,7 +25,8 @@ func (t *traffic) saveJourney(f *flight) {
 	t.journey = f.journey
 }
 
-// flightOf returns the flight that a packet belongs to, or nil.
+// flightOf returns the record of the probe that is being sent, if p is one of that probe's IP packets. Otherwise it
+// returns nil.
 func (t *traffic) flightOf(p *packet.Packet) *flight {
 	if f := t.cur; f != nil && p.Trace == f.id && p.IsIP() {
 		return f
@@ -33,15 +34,16 @@ func (t *traffic) flightOf(p *packet.Packet) *flight {
 	return nil
 }
 
-// recordLoss records why p stopped, if it belongs to the current flight. A packet that waits for neighbour resolution
-// may still continue.
+// recordLoss records why packet p has stopped, if p belongs to the probe that is being sent. The stop may be temporary,
+// because a packet that waits for neighbour resolution can still continue.
 func (t *traffic) recordLoss(p *packet.Packet, why packet.Event) {
 	if f := t.flightOf(p); f != nil {
 		f.journey.End = why
 	}
 }
 
-// lostInSwitch records that the node's switch did not output p to any port.
+// lostInSwitch records why the node's switch did not output packet p to any port, if p belongs to the probe that is
+// being sent.
 func (n *Node) lostInSwitch(p *packet.Packet, why packet.Event) {
 	if f := n.world.traffic.flightOf(p); f != nil {
 		f.noteDestination(n.name, p)
@@ -49,8 +51,8 @@ func (n *Node) lostInSwitch(p *packet.Packet, why packet.Event) {
 	}
 }
 
-// recordHop adds a frame's passage between two machines to the journey of the current flight. lost is the reason for
-// dropping the frame, or nil if it arrives.
+// recordHop records that frame p passes between two machines, if p belongs to the probe that is being sent. lost is the
+// reason for dropping the frame, or nil if the frame arrives.
 func (t *traffic) recordHop(from, to string, p *packet.Packet, lost packet.Event) {
 	f := t.flightOf(p)
 	if f == nil {
@@ -65,7 +67,8 @@ func (t *traffic) recordHop(from, to string, p *packet.Packet, lost packet.Event
 	f.journey.End = lost
 }
 
-// noteDestination adds a Translation to the journey if p is the request and its destination has changed.
+// noteDestination records a destination NAT on the named node in f.journey, if packet p has a new destination. It
+// ignores replies, refusals and tunnel packets.
 func (f *flight) noteDestination(node string, p *packet.Packet) {
 	isReply := f.delivered || (p.Src == f.dialled && p.DstPort == f.sport)
 	if isReply || isRefusal(p) || p.Inner != nil {

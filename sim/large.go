@@ -6,8 +6,8 @@ import (
 	"towtank/agent/boundary"
 )
 
-// maxSmallClusterNodes is the size of the largest cluster that takes none of the shortcuts in
-// docs/reference/simulator.md.
+// maxSmallClusterNodes is the largest number of nodes that is simulated in full. With more nodes, the simulator takes
+// the shortcuts that the package comment lists under "Large clusters".
 const maxSmallClusterNodes = 32
 
 func (w *World) isLarge() bool { return len(w.nodeOrder) > maxSmallClusterNodes }
@@ -16,15 +16,15 @@ func (w *World) isLarge() bool { return len(w.nodeOrder) > maxSmallClusterNodes 
 // kube-controller-manager does with --endpointslice-updates-batch-period. Each write of a slice wakes every agent.
 const slicesBatch = 100 * time.Millisecond
 
-// sliceBatching is the state of postponeSlices.
+// sliceBatching holds the state with which World.postponeSlices batches EndpointSlice updates in a large cluster.
 type sliceBatching struct {
 	kubeletWrites bool // set while a kubelet is writing to the API
 	timerRuns     bool
 }
 
-// postponeSlices schedules sync, the update of EndpointSlices, for the end of the current batch, and reports whether it
-// did. It only does so for a kubelet's write in a large cluster, so that a scenario or a test sees the effect of its
-// own write at once.
+// postponeSlices may delay an update of EndpointSlices until the end of the current batch, and returns true if it does.
+// The function sync performs the update. Only a kubelet's write in a large cluster is delayed, so that a test sees the
+// effect of its own write at once.
 func (w *World) postponeSlices(sync func()) bool {
 	b := &w.batching
 	if !w.isLarge() || !b.kubeletWrites {

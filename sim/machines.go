@@ -15,8 +15,8 @@ import (
 
 // This file changes the machines of a running cluster: they join, are removed, or change their uplinks.
 
-// JoinNode boots a new machine, registers its Node and starts its agent. Addresses and Pod CIDRs that are missing from
-// c get the next default values. If a Node of that name exists, the machine takes over its Pod CIDRs and Pods.
+// JoinNode boots a new machine, registers its Node and starts its agent. Addresses and Pod CIDRs that c lacks get the
+// next default values. If a Node of that name already exists, the machine takes over the Node's Pod CIDRs and Pods.
 func (w *World) JoinNode(c kube.NodeConfig) (*Node, error) {
 	var ips [2]netip.Addr
 	for _, ip := range c.IPs {
@@ -48,7 +48,7 @@ func familyIndex(ip netip.Addr) int {
 }
 
 // announce sends a gratuitous ARP or neighbour advertisement for each of the node's addresses, as network managers do.
-// Another machine may have had them a moment ago.
+// Neighbours may still have cached another machine's MAC address for these addresses.
 func (n *Node) announce() (err error) {
 	for _, ip := range n.addresses() {
 		err = errors.Join(err, n.ns.Announce(ip, Uplink))
@@ -56,8 +56,9 @@ func (n *Node) announce() (err error) {
 	return err
 }
 
-// RemoveNode removes a machine permanently, also from World.Nodes. Its Node and Pods are deleted after deleteAfter,
-// which may be 0, unless a machine of the same name has joined by then.
+// RemoveNode powers a machine off for good, and removes it from World.Nodes. Its Node object and Pods are deleted after
+// the delay deleteAfter, or at once if that is 0. They stay if a machine of the same name joins before the delay has
+// passed.
 func (w *World) RemoveNode(n *Node, deleteAfter time.Duration) error {
 	w.NodeDown(n, false)
 	w.unusedFaults = append(w.unusedFaults, n.unusedFaults()...)
@@ -83,8 +84,9 @@ func (w *World) deleteRemovedNodes() {
 	}
 }
 
-// newOrReusedNode returns the Node for a new machine. If a removed machine had the same name, its Node is reset and
-// reused, because agent starts and effects are counted by name.
+// newOrReusedNode returns the *Node for a new machine, or an error if the name is in use. If a removed machine had the
+// same name, its *Node is reset and reused. That keeps the journal and the counters, such as the number of agent
+// starts, which are tracked by name.
 func (w *World) newOrReusedNode(name string) (*Node, error) {
 	n := w.nodes[name]
 	switch {
@@ -122,8 +124,9 @@ func (w *World) newOrReusedNode(name string) (*Node, error) {
 	return n, w.fabric.Detach(name)
 }
 
-// ChangeNode replaces the transport addresses of a running node, and sets the MTU of its uplink unless that is 0. The
-// kubelet reports the new addresses. The agent has to notice both changes by itself.
+// ChangeNode changes the uplink of a running node. Each address in ips replaces the node's address of the same IP
+// family, and the kubelet reports it in the Node. A non-zero mtu becomes the uplink's MTU. The agent is not restarted
+// by this call, and has to notice the changes by itself.
 func (w *World) ChangeNode(n *Node, ips []netip.Addr, mtu int) error {
 	if !n.up {
 		return fmt.Errorf("node %s is off", n.name)
@@ -188,7 +191,7 @@ func (w *World) RestoreAPI() error {
 	return nil
 }
 
-// FillConntrack occupies count entries of a node's conntrack table with idle connections of other software.
+// FillConntrack simulates idle connections of other software, which occupy count entries of the node's conntrack table.
 func (w *World) FillConntrack(n *Node, count int) error {
 	if !n.up {
 		return fmt.Errorf("node %s is off", n.name)

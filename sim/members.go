@@ -42,7 +42,8 @@ func newMembers(w *World) *gossip.Members {
 // cluster has several of them for each pair of nodes, and each event lists all members.
 const memberBatchDelay = 10 * time.Millisecond
 
-// uplinkDown reports whether a machine is a node whose uplink is a port of a userspace switch that does not run.
+// uplinkDown reports whether the named machine is a powered-on node that is cut off because its ovs-vswitchd is down.
+// That happens only with the userspace datapath, and only if the uplink is a port of an OVS bridge.
 func (w *World) uplinkDown(machine string) bool {
 	if w.usesKernelDatapath() || w.opts.PlainUplinks {
 		return false
@@ -51,12 +52,15 @@ func (w *World) uplinkDown(machine string) bool {
 	return n != nil && n.up && !n.ovsUp
 }
 
-// connected reports whether the network carries the messages between the agents of two nodes.
+// connected reports whether the machines a and b can exchange messages: no partition separates them, and neither has
+// lost its uplink to a stopped userspace switch. It does not check that they are powered on. Either name may be that of
+// the API server.
 func (w *World) connected(a, b string) bool {
 	return w.reachable(a, b) && !w.uplinkDown(a) && !w.uplinkDown(b)
 }
 
-// reachesWitness reports whether a node reaches the API server or its router. External hosts stand for the router.
+// reachesWitness reports whether a node reaches the API server or any external host. The external hosts stand in for
+// the node's router. An agent pings these witnesses to find out whether its own node is the isolated one.
 func (w *World) reachesWitness(node string) bool {
 	return w.connected(node, apiServer) ||
 		slices.ContainsFunc(w.extOrder, func(x *External) bool { return w.connected(node, x.name) })

@@ -34,7 +34,8 @@ func (x *External) Netns() *host.Netns { return x.ns }
 // Net returns the name of the host's network, "" for the nodes' subnet.
 func (x *External) Net() string { return x.net }
 
-// Addr returns the host's address of the family, invalid if it has none.
+// Addr returns the host's IPv6 address if v6 is set, and otherwise its IPv4 address. The result is invalid if the host
+// has no such address.
 func (x *External) Addr(v6 bool) netip.Addr {
 	for _, a := range x.addrs {
 		if a.Is6() == v6 {
@@ -44,7 +45,7 @@ func (x *External) Addr(v6 bool) netip.Addr {
 	return netip.Addr{}
 }
 
-// network is a VLAN on the nodes' uplinks.
+// network is a VLAN that is carried on the nodes' uplinks, with its own subnet and router.
 type network struct {
 	name string
 	cidr netip.Prefix
@@ -54,7 +55,8 @@ type network struct {
 	ns     *host.Netns // of the router
 }
 
-// addRouteTo adds a route to nw in ns, through the network's router. dev is the link of ns on the nodes' subnet.
+// addRouteTo adds a route in namespace ns to the VLAN network nw, through that network's router. dev is the link that
+// connects ns to the nodes' subnet.
 func (w *World) addRouteTo(ns *host.Netns, nw *network, dev string) {
 	if err := ns.AddRoute(datahost.Route{Dst: nw.cidr, Via: nw.router, Dev: dev}); err != nil {
 		w.reportProblem(nw.name + ": " + err.Error())
@@ -77,7 +79,8 @@ func (nw *network) address(number int) netip.Addr {
 	return a
 }
 
-// RouterAt returns the VLAN of the network whose router has the address a on that VLAN, and whether there is one.
+// RouterAt reports whether the given address is the gateway of a network from AddNetwork, which is the network's first
+// host address. If so, it also returns the network's VLAN ID.
 func (w *World) RouterAt(a netip.Addr) (vlan int, found bool) {
 	for _, name := range slices.Sorted(maps.Keys(w.nets)) {
 		if n := w.nets[name]; n.cidr.Addr().Next() == a {
@@ -87,7 +90,8 @@ func (w *World) RouterAt(a netip.Addr) (vlan int, found bool) {
 	return 0, false
 }
 
-// VLANsOf returns the VLANs of the networks that contain an address. Any other address is on the untagged VLAN 0.
+// VLANsOf returns the VLAN IDs of the networks from AddNetwork that contain the given address. If there is no such
+// network, it returns only 0, which stands for the untagged network.
 func (w *World) VLANsOf(a netip.Addr) (vlans []int) {
 	for _, name := range slices.Sorted(maps.Keys(w.nets)) {
 		if n := w.nets[name]; n.cidr.Contains(a) {
@@ -100,7 +104,8 @@ func (w *World) VLANsOf(a netip.Addr) (vlans []int) {
 	return vlans
 }
 
-// AddNetwork adds a VLAN with a router at its first address.
+// AddNetwork adds a VLAN with the subnet cidr. A router has the subnet's first host address, and connects the VLAN to
+// the nodes' subnet.
 func (w *World) AddNetwork(name string, cidr netip.Prefix, vlan int) error {
 	if w.nets[name] != nil {
 		return fmt.Errorf("network %s exists", name)
@@ -225,7 +230,8 @@ func (w *World) AddExternal(c ExternalConfig) (*External, error) {
 	return x, nil
 }
 
-// attach gives a namespace an uplink to the fabric, with addresses.
+// attach adds an uplink to namespace ns, with the given MAC and IP addresses. It plugs the uplink into a new port of
+// the simulated Ethernet switch, with the given name and VLAN.
 func (w *World) attach(name string, ns *host.Netns, mac packet.MAC, vlan uint16, addrs []netip.Addr) {
 	ns.AddLink(Uplink, mac, 1500, nil)
 	if err := w.fabric.Attach(name, vlan, ns, Uplink); err != nil {
@@ -239,7 +245,8 @@ func (w *World) attach(name string, ns *host.Netns, mac packet.MAC, vlan uint16,
 	}
 }
 
-// prefixLen returns the prefix length of the subnet or VLAN network that contains a.
+// prefixLen returns the prefix length with which the given address is configured on a link. That is the length of a
+// VLAN network that contains the address, or else the length of its Subnet.
 func (w *World) prefixLen(a netip.Addr) int {
 	for _, name := range slices.Sorted(maps.Keys(w.nets)) { // two may overlap
 		if nw := w.nets[name]; nw.cidr.Contains(a) {
@@ -266,7 +273,7 @@ func macOf(name string) packet.MAC {
 // reaches all others.
 type partition struct{ groups [][]string }
 
-// apiServer is how a partition names the API server.
+// apiServer is the name of the API server in a network partition, and as an external host (see AddAPIServer).
 const apiServer = "api"
 
 // SetPartition replaces the current network partition. Machines in different groups cannot reach each other. In a
@@ -323,8 +330,8 @@ func (w *World) Heal() {
 	w.networkChanged()
 }
 
-// networkChanged is called when a machine is cut off or reconnected. It updates the membership, suspends or resumes
-// watches, and retries the start of agents that wait for the API server.
+// networkChanged is called when a machine is cut off or reconnected. It updates the agents' gossip membership, and
+// suspends or resumes their watches. It also tries again to start the agents that are waiting for the API server.
 func (w *World) networkChanged() {
 	w.unsettleGossip()
 	w.lastNetworkChange = w.queue.Now()
@@ -351,7 +358,8 @@ func (p *partition) groupOf(name string) int {
 	return slices.IndexFunc(p.groups, func(g []string) bool { return slices.Contains(g, name) })
 }
 
-// reachable reports whether two machines (or the API server) are not cut off from each other.
+// reachable reports whether no network partition separates the machines a and b. Either name may be that of the API
+// server. It does not check that the machines are powered on.
 func (w *World) reachable(a, b string) bool {
 	if w.partition == nil {
 		return true
@@ -376,7 +384,8 @@ func (w *World) onFrame(from string, p *packet.Packet) {
 	}
 }
 
-// nextHop returns the node to which the host sends packets for addresses that are not on its link, or nil.
+// nextHop returns the node through which the external host routes packets for addresses that are not on its link. It
+// returns nil if the host uses no such node.
 func (x *External) nextHop() *Node {
 	if (x.next == nil || x.next.removed) && !x.noNextHop && len(x.world.nodeOrder) > 0 {
 		return x.world.nodeOrder[0]
@@ -384,8 +393,11 @@ func (x *External) nextHop() *Node {
 	return x.next
 }
 
-// prepare adds the host route that x needs to reach dst. No machine on its link answers ARP for a load-balancer address
-// or a Pod, so such packets go through the node next, or through x.nextHop() if next is nil.
+// prepare sets up the host route that the external host needs to reach dst. If a machine on the link has dst, the host
+// sends to it directly. Other destinations, such as Pods and most load-balancer addresses, are routed through a node,
+// because nothing answers ARP for them. That node is the argument next, or x.nextHop() if next is nil.
+//
+// A host on a VLAN network needs no route, because it uses its router.
 func (x *External) prepare(dst netip.Addr, next *Node) error {
 	if x.net != "" {
 		return nil // its router has the routes, and no node is on its link
@@ -414,8 +426,8 @@ func (x *External) prepare(dst netip.Addr, next *Node) error {
 	return x.route(dst, via)
 }
 
-// foundOnLink is called when a node gets the address a. External hosts on that link remove their host route for a,
-// which they needed only while no machine had it.
+// foundOnLink is called when a node gets the given address. External hosts in that address's subnet remove their host
+// route to it, because they can now reach it directly.
 func (w *World) foundOnLink(a netip.Addr) {
 	for _, x := range w.extOrder {
 		if x.onLink(a) {
@@ -424,19 +436,20 @@ func (w *World) foundOnLink(a netip.Addr) {
 	}
 }
 
-// inNetwork reports whether a is in one of the VLAN networks, to which all machines have routes.
+// inNetwork reports whether the given address is in a VLAN network from AddNetwork. All machines have routes to these
+// networks.
 func (w *World) inNetwork(a netip.Addr) bool {
 	return slices.ContainsFunc(slices.Sorted(maps.Keys(w.nets)),
 		func(name string) bool { return w.nets[name].cidr.Contains(a) })
 }
 
-// onLink reports whether an address is in a subnet that the host is in.
+// onLink reports whether dst is in one of the external host's own subnets.
 func (x *External) onLink(dst netip.Addr) bool {
 	return slices.ContainsFunc(x.ns.Addresses(), func(p netip.Prefix) bool { return p.Masked().Contains(dst) })
 }
 
-// route sets the host route for dst to go through via. An invalid via removes the route, and via == dst makes it an
-// on-link route.
+// route sets the external host's route to the single address dst, with via as the next hop. If via is invalid, the
+// route is removed. If via equals dst, the route is on-link.
 func (x *External) route(dst, via netip.Addr) error {
 	old := x.via[dst]
 	if old == via {
@@ -460,9 +473,11 @@ func (x *External) route(dst, via netip.Addr) error {
 	return err
 }
 
-// hasOwnerOnLink reports whether x should reach dst without a node as next hop. That is the case for the address of a
-// node (even one that is down) or of an external host, for an address that a reachable node holds, and for a Pod's
-// secondary interface.
+// hasOwnerOnLink reports whether the external host x should reach dst without a node as next hop. That is the case if
+// dst is:
+//   - the address of a node, even one that is powered off, or of an external host;
+//   - an additional address, such as an Egress IP, on a powered-on node that x can reach;
+//   - the address of a Pod's secondary interface, if Options.SecondNIC is set.
 func (w *World) hasOwnerOnLink(x *External, dst netip.Addr) bool {
 	for _, n := range w.nodeOrder {
 		if n.v4 == dst || n.v6 == dst {
@@ -489,7 +504,8 @@ func ipCommand(a netip.Addr) string {
 	return "ip"
 }
 
-// addRoutes adds routes in ns to all VLAN networks, to Options.OnLink, and to the other subnets of nodes.
+// addRoutes gives namespace ns routes to all VLAN networks, to the networks in Options.OnLink, and to the node subnets
+// in which ns has no address.
 func (w *World) addRoutes(ns *host.Netns) {
 	for _, name := range slices.Sorted(maps.Keys(w.nets)) {
 		w.addRouteTo(ns, w.nets[name], Uplink)
@@ -497,7 +513,8 @@ func (w *World) addRoutes(ns *host.Netns) {
 	w.addOnLinkRoutes(ns)
 }
 
-// addOnLinkRoutes adds on-link routes in ns for Options.OnLink and for the other subnets of nodes.
+// addOnLinkRoutes gives namespace ns on-link routes to the networks in Options.OnLink, and to the node subnets in which
+// ns has no address.
 func (w *World) addOnLinkRoutes(ns *host.Netns) {
 	for _, p := range w.opts.OnLink {
 		if _, err := ns.Exec(ipCommand(p.Addr()) + " route replace " + p.String() + " dev " + Uplink); err != nil {
@@ -522,8 +539,8 @@ func (w *World) updateSubnetRoutes() {
 	}
 }
 
-// addSubnetRoutes adds an on-link route in ns for each node subnet in which ns has no address; all these subnets share
-// one link. It reports whether there are any.
+// addSubnetRoutes gives namespace ns an on-link route to each node subnet in which ns has no address. That works
+// because all node subnets share one link. It reports whether there was any such subnet.
 func (w *World) addSubnetRoutes(ns *host.Netns) (others bool) {
 	for _, n := range w.nodeOrder {
 		for _, a := range n.addresses() {

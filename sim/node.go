@@ -30,7 +30,7 @@ const (
 	Spare = "eth1"
 )
 
-// Node is one machine of the cluster: its kernel (ns), its switch (sw), and the agent that runs on it.
+// Node is one simulated machine of the cluster, with its kernel, its Open vSwitch, and the agent that runs on it.
 type Node struct {
 	mappings []portMapping // installed by the portmap plugin
 
@@ -98,7 +98,8 @@ func (n *Node) Switch() Switch { return n.sw }
 // Up reports whether the node is powered on.
 func (n *Node) Up() bool { return n.up }
 
-// transport returns the node's address of the family, invalid if it has none.
+// transport returns the node's IPv6 address on its uplink if v6 is set, and otherwise its IPv4 address. The result is
+// invalid if the node has no such address.
 func (n *Node) transport(v6 bool) netip.Addr {
 	if v6 {
 		return n.v6
@@ -114,10 +115,12 @@ func (n *Node) setTransport(ip netip.Addr) {
 	}
 }
 
-// Transport returns the node's transport address of the family, invalid if it has none.
+// Transport returns the node's IPv6 address on its uplink if v6 is set, and otherwise its IPv4 address. The result is
+// invalid if the node has no such address.
 func (n *Node) Transport(v6 bool) netip.Addr { return n.transport(v6) }
 
-// Gateway returns the gateway address of the node's Pod network of the family.
+// Gateway returns the gateway address of the node's IPv6 Pod CIDR if v6 is set, and otherwise of its IPv4 Pod CIDR. The
+// result is invalid if the node has no such CIDR.
 func (n *Node) Gateway(v6 bool) netip.Addr {
 	for _, c := range n.podCIDRs {
 		if c.Addr().Is6() == v6 {
@@ -137,7 +140,7 @@ func (n *Node) PodCIDRs() []netip.Prefix { return n.podCIDRs }
 const maxLowAddressNodes = 89
 
 // AddNode boots a new machine, creates its Node object, and starts its agent. If the Node object already exists, the
-// machine takes its addresses and Pod CIDRs from it.
+// machine uses the addresses and Pod CIDRs in that object.
 func (w *World) AddNode(name string) (*Node, error) {
 	given := w.nodeObject(name)
 	return w.addNode(name, internalIP(given, false), internalIP(given, true))
@@ -156,8 +159,8 @@ func (w *World) addNode(name string, v4, v6 netip.Addr) (*Node, error) {
 	return n, nil
 }
 
-// addMachine creates and boots a machine, without a Node object or an agent. ips and cidrs are indexed by familyIndex,
-// and invalid entries get the next default values.
+// addMachine creates and boots a machine, without a Node object or an agent. ips are its addresses, and cidrs its Pod
+// CIDRs, each with IPv4 at index 0 and IPv6 at index 1. An invalid entry gets the next default value.
 func (w *World) addMachine(name string, ips [2]netip.Addr, cidrs [2]netip.Prefix) (*Node, error) {
 	n, err := w.newOrReusedNode(name)
 	if err != nil {
@@ -270,7 +273,8 @@ func Function(i int) (address, device, representor string) {
 	return fmt.Sprintf("0000:03:00.%d", i+1), fmt.Sprintf("vf%d", i), fmt.Sprintf("rep%d", i)
 }
 
-// device returns a virtual function by its PCI address, as netconf.FindDevice does on a real node.
+// device returns the node's SR-IOV virtual function with the given PCI address, as netconf.FindDevice does on a real
+// node.
 func (n *Node) device(address string) (*boundary.Device, error) {
 	for i := range n.world.opts.Functions {
 		a, device, representor := Function(i)
@@ -303,7 +307,7 @@ func (n *Node) spareDown() {
 	}
 }
 
-// listen starts the node's own servers on port 8080, and the receiver for tunnel packets.
+// listen starts the node's own TCP and UDP servers on port 8080, and its receiver for tunnel packets.
 func (n *Node) listen() {
 	for _, proto := range []uint8{packet.ProtoTCP, packet.ProtoUDP} {
 		n.ns.Listen(proto, 8080, n.world.traffic.server("node/"+n.name, proto, 8080))
@@ -315,8 +319,8 @@ func (n *Node) listen() {
 	}
 }
 
-// output takes a frame that leaves the switch by an ordinary port, and puts it into the device of that port: a Pod's
-// veth, or an internal device such as the gateway.
+// output is called when frame p leaves the switch by a port other than the tunnel port. It passes the frame to that
+// port's device, such as a Pod's veth or the gateway's internal device.
 func (n *Node) output(port uint32, p *packet.Packet) {
 	st := n.sw.PortByNumber(port)
 	if st == nil {
@@ -339,7 +343,8 @@ func (n *Node) applyPorts(ops []datapath.Op) []datapath.OpResult {
 	return res
 }
 
-// hasChecksum reports whether a packet that link l sends to the switch has a valid checksum.
+// hasChecksum reports whether packet p has a valid checksum when link l sends it to the switch. If not, it adds a drop
+// to the packet trace.
 //
 // With transmit checksum offload on, the kernel leaves the checksum to the device, and a userspace Open vSwitch does
 // not add it. Conntrack then treats a Pod's TCP and UDP packets as invalid, and receivers drop the node's UDP over
@@ -414,7 +419,8 @@ func (n *Node) portChanged(e datapath.PortEvent) {
 	n.postEvent("port", e)
 }
 
-// hostEvent is called when a link or an address of the node changes.
+// hostEvent is called for each event of the node's kernel, such as a change of a link or an address. It updates the
+// parts of the simulator that depend on the change, and posts the event to the agent.
 func (n *Node) hostEvent(ev any) {
 	if l, ok := ev.(datapath.LinkEvent); ok && n.sw != nil {
 		n.sw.DeviceChanged(l.Name)
@@ -431,8 +437,8 @@ func (n *Node) hostEvent(ev any) {
 	n.postEvent("host", ev)
 }
 
-// postEvent posts an event from the switch or the kernel to the node's agent, if it is alive. A PortEvent that changes
-// nothing is dropped.
+// postEvent posts an event from the switch or the kernel to the node's agent, if the agent is alive. It drops a
+// PortEvent that repeats what the agent already knows about the port.
 func (n *Node) postEvent(label string, ev any) {
 	if p := n.agent; p != nil && !p.dead {
 		if e, ok := ev.(datapath.PortEvent); ok && !p.updatePortState(e) {
@@ -446,7 +452,7 @@ func (n *Node) postEvent(label string, ev any) {
 	}
 }
 
-// ports returns the ports in the database.
+// ports returns the ports of the node's bridge, as OVSDB has them.
 func (n *Node) ports() []*ovsdb.Port {
 	var out []*ovsdb.Port
 	for _, st := range n.sw.Ports() {
@@ -457,8 +463,9 @@ func (n *Node) ports() []*ovsdb.Port {
 	return out
 }
 
-// unsettled returns an error that lists the agent's unfinished work. It returns nil if there is none, or if an injected
-// failure explains it.
+// unsettled returns an error that lists the unfinished work of the node's agent, or nil if there is none. It also
+// returns nil while the agent is not running, or while an injected failure, such as a stopped switch, may be hindering
+// it.
 func (n *Node) unsettled() error {
 	if n.agent == nil || n.agent.dead || n.agent.paused || !n.up || !n.ovsUp || n.hasActiveFault() ||
 		!n.world.apiReachable(n.name) || n.world.Kube.Faulted(n.name) {
@@ -470,8 +477,8 @@ func (n *Node) unsettled() error {
 	return nil
 }
 
-// hasActiveFault reports whether a fault on the node can still trigger, or an effect is waiting for the timeout that a
-// fault has caused.
+// hasActiveFault reports whether an injected fault on the node can still trigger, or an operation that a fault has hit
+// is still waiting for its timeout.
 func (n *Node) hasActiveFault() bool {
 	return n.pendingTimeouts > 0 || n.faults.Unspent()
 }

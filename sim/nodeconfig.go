@@ -23,8 +23,8 @@ type learnedConfig struct {
 	version uint64 // the Node's resourceVersion
 }
 
-// readNodeConfig reads the node-specific configuration from the Node and the links, as a starting agent does. If it
-// fails, the agent waits; see retryStart.
+// readNodeConfig reads the node-specific configuration from the Node object and the host's links, as a starting agent
+// does. It stores the result in n.nodeConfig. After an error, the agent has to wait for retryStart.
 func (n *Node) readNodeConfig() error {
 	node := n.world.nodeObject(n.name)
 	if node == nil {
@@ -40,7 +40,8 @@ func (n *Node) readNodeConfig() error {
 	return nil
 }
 
-// findAddress returns the links that have ip. It is the simulator's version of nodeconfig.Find.
+// findAddress returns the name, subnet and MTU of each link of the node that has the address ip. It is the simulator's
+// version of nodeconfig.Find.
 func (n *Node) findAddress(ip netip.Addr) (places []nodeconfig.Place, _ error) {
 	for _, l := range n.ns.LinksWith(ip) {
 		for _, p := range l.Addresses() {
@@ -52,8 +53,8 @@ func (n *Node) findAddress(ip netip.Addr) (places []nodeconfig.Place, _ error) {
 	return places, nil
 }
 
-// retryStart tries again to start an agent that could not read its configuration. It is called when the Node or the
-// node's addresses change; a real agent polls instead.
+// retryStart tries again to start an agent that could not read its configuration. The simulator calls it when the Node
+// object or the host's addresses change. A real agent polls instead.
 func (n *Node) retryStart() {
 	if !n.unconfigured {
 		return
@@ -76,8 +77,9 @@ func (n *Node) tuneConntrack() {
 	}
 }
 
-// restartWhenOutdated wraps p.handle in the checks with which a real process restarts itself: for a restored API server
-// and, in an agent, for a changed node configuration. cfg is nil for the controller.
+// restartWhenOutdated wraps p.handle, so that the process restarts itself in the same cases as a real one. Agents and
+// the controller restart when the API server has been restored from a backup. An agent also restarts when its node no
+// longer matches cfg. For the controller, cfg is nil.
 func (p *proc) restartWhenOutdated(cfg *config.Config) {
 	n := p.node
 	handle := p.handle

@@ -20,7 +20,8 @@ func (w *World) nodeObject(name string) *corev1.Node {
 	return node
 }
 
-// internalIP returns the Node's first InternalIP of the IP family. It is invalid if there is none, or if node is nil.
+// internalIP returns the Node's first IPv6 InternalIP if v6 is set, and otherwise its first IPv4 one. The result is
+// invalid if there is none, or if node is nil.
 func internalIP(node *corev1.Node, v6 bool) netip.Addr {
 	for _, a := range cmp.Or(node, &corev1.Node{}).Status.Addresses {
 		if ip, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeInternalIP && ip.Is6() == v6 {
@@ -30,12 +31,14 @@ func internalIP(node *corev1.Node, v6 bool) netip.Addr {
 	return netip.Addr{}
 }
 
-// podCIDRsOf returns the Pod CIDRs of a Node, indexed by familyIndex.
+// podCIDRsOf returns the Node's IPv4 Pod CIDR at index 0, and its IPv6 Pod CIDR at index 1. A missing CIDR is invalid.
+// node may be nil.
 func podCIDRsOf(node *corev1.Node) [2]netip.Prefix {
 	return [2]netip.Prefix{podCIDROf(node, false), podCIDROf(node, true)}
 }
 
-// podCIDROf returns the Node's Pod CIDR of the IP family. It is invalid if there is none, or if node is nil.
+// podCIDROf returns the Node's IPv6 Pod CIDR if v6 is set, and otherwise its IPv4 one. The result is invalid if there
+// is none, or if node is nil.
 func podCIDROf(node *corev1.Node, v6 bool) netip.Prefix {
 	spec := &cmp.Or(node, &corev1.Node{}).Spec
 	for _, text := range append(slices.Clip(spec.PodCIDRs), spec.PodCIDR) {
@@ -61,8 +64,9 @@ func requestedPortNumbers(node *corev1.Node) map[string]uint32 {
 	return numbers
 }
 
-// register creates the Node object of a new machine. If the Node already exists as given, it is recreated with the
-// machine's addresses and Pod CIDRs, and keeps its labels, annotations, taints, cordon, external IPs and readiness.
+// register creates the Node object of a new machine. The argument is the existing Node of that name, or nil. An
+// existing Node is recreated with the machine's addresses and Pod CIDRs. It keeps its labels, annotations, taints,
+// cordon, external IPs and readiness.
 func (n *Node) register(given *corev1.Node) error {
 	k := n.world.Kube
 	if given == nil {
@@ -96,8 +100,8 @@ func (n *Node) register(given *corev1.Node) error {
 	return err
 }
 
-// isInNewSubnet reports whether a, an address of the newest node, is in a subnet to which the other machines have no
-// route yet.
+// isInNewSubnet reports whether the given address of the newest node is in a subnet that no earlier node is in. The
+// other machines then need a route to that subnet. For the first node, the default subnet does not count as new.
 func (w *World) isInNewSubnet(a netip.Addr) bool {
 	before := w.nodeOrder[:len(w.nodeOrder)-1]
 	return (len(before) > 0 || !InFirstSubnet(a)) && !slices.ContainsFunc(before, func(n *Node) bool {

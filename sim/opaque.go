@@ -11,7 +11,7 @@ import (
 // stores its largest parts in fields of type any. The functions below return them with their real types. They must be
 // neither methods nor inlined, because either would make the types reachable again.
 
-// loopOf returns nil for the controller.
+// loopOf returns the event loop of the agent process p, or nil if p is the controller.
 //
 //go:noinline
 func loopOf(p *proc) *agent.Loop {

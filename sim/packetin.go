@@ -10,8 +10,9 @@ import (
 	"towtank/sim/packet"
 )
 
-// newInbox returns the inbox through which packet-ins reach the agent. It drains at once, which is safe because no
-// packet moves while an agent's loop runs. Any delay is applied before a packet reaches the inbox.
+// newInbox returns the queue through which packet-ins reach the agent's event loop. The queue passes each packet on at
+// once. That is safe, because no packet moves while an agent's loop runs. The simulator applies any delay before a
+// packet reaches the queue.
 func newInbox(n *Node, loop *agent.Loop) *agent.Inbox {
 	return &agent.Inbox{Post: func(drain func()) { drain() }, Handle: loop.Handle, Encryption: n.encryption.running}
 }
@@ -48,8 +49,8 @@ func (n *Node) reportError(err error) {
 	}
 }
 
-// replySender returns the function with which the agent sends a packet-out in response to in. received is the frame as
-// the agent got it. The packets that it sends belong to the same probe as in.
+// replySender returns the function with which the agent sends a packet-out in response to the given packet-in. received
+// is the packet-in's frame as the agent got it. The packet-out belongs to the same probe as the packet-in.
 func (n *Node) replySender(in ovs.PacketIn, received []byte) func([]openflow.Action, []byte) error {
 	return func(actions []openflow.Action, frame []byte) (err error) {
 		out := in.Packet // reuse the packet, because the frame holds only its first fragment

@@ -11,14 +11,15 @@ import (
 	"towtank/sim/schedule"
 )
 
-// The range of source ports for probes inside a peek. It lies below the ports that ordinary clients get, and below the
-// NodePort range.
+// The range of source ports for probes inside World.Peek. It lies below the ports that ordinary clients get, and below
+// the default NodePort range.
 const (
 	peekPortFirst = 20000
 	peekPorts     = 9000
 )
 
-// peekState is the state of a Peek in progress. Hosts and switches record their own changes; this has the rest.
+// peekState holds the state of a running World.Peek, which is needed to roll its probes back. Hosts and switches record
+// their own changes, so those are not here.
 type peekState struct {
 	via map[externalDst]netip.Addr // earlier routes of external hosts; invalid if there was none
 	log *schedule.Log
@@ -32,9 +33,12 @@ type externalDst struct {
 	dst netip.Addr
 }
 
-// Peek calls f, and then rolls back everything that its probes changed: conntrack entries, learned flows, neighbours,
-// meter tokens and counters. The source ports of later connections are not affected either. Within f, a probe sees the
-// state that earlier probes left. f must do nothing but send probes.
+// Peek lets f send probes without a lasting effect. It calls f with a function that sends one probe, and afterwards
+// rolls back everything that the probes changed: conntrack entries, learned flows, neighbours, meter tokens and
+// counters. The source ports of later connections are not affected either.
+//
+// Within f, a probe sees the state that earlier probes left. f must do nothing but send probes. Peek returns an error
+// if it is nested, or if CanPeek is false.
 func (w *World) Peek(f func(probe func(Flow) (Result, error))) error {
 	spaces := w.allNamespaces
 	if w.isLarge() { // a Pod joins the peek with its first packet
@@ -53,7 +57,7 @@ func (w *World) Peek(f func(probe func(Flow) (Result, error))) error {
 	})
 }
 
-// nextPeekPort returns the next source port for a probe inside a peek. It skips ports that a Flow has requested
+// nextPeekPort returns the next source port for a probe inside World.Peek. It skips ports that a Flow has requested
 // explicitly, because a connection may still use them.
 func (w *World) nextPeekPort() uint16 {
 	for range peekPorts {
@@ -65,8 +69,8 @@ func (w *World) nextPeekPort() uint16 {
 	return peekPortFirst + uint16(w.peekPort)
 }
 
-// withRollback calls f, and then undoes the effects of its packets on all switches and on the namespaces in spaces. If
-// tick is set, it first runs the timers that are due in those namespaces.
+// withRollback calls f, and then undoes what the packets sent by f have changed in all switches and in the given
+// network namespaces. If tick is set, it first runs the timers that are due in those namespaces.
 func (w *World) withRollback(spaces []*host.Netns, tick bool, f func()) error {
 	if w.peek != nil {
 		return fmt.Errorf("a peek inside a peek")

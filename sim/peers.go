@@ -10,8 +10,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// watchPeers starts or stops the agent's second Pod watch, which covers the Pods of all nodes. A fault on Pod watches
-// affects both watches.
+// watchPeers starts or stops the agent's watch of the Pods on all nodes. That watch is separate from the watch of the
+// node's own Pods, but a watch fault on the kind Pod affects both.
 func (p *proc) watchPeers(on bool) {
 	if p.peers != nil {
 		p.peers.Stop()
@@ -35,10 +35,11 @@ func (p *proc) watchPeers(on bool) {
 	p.pump()
 }
 
-// watchedKinds returns the kinds that have a watch lane: p.kinds and boundary.KindPeerPod.
+// watchedKinds returns all kinds for which the process may get watch events: p.kinds, and boundary.KindPeerPod for the
+// Pods of all nodes.
 func (p *proc) watchedKinds() []kube.Kind { return append(slices.Clip(p.kinds), boundary.KindPeerPod) }
 
-// streams returns the watches that are open.
+// streams returns the open API watches of the process.
 func (p *proc) streams() []*kube.Stream {
 	return slices.DeleteFunc([]*kube.Stream{p.stream, p.peers}, func(s *kube.Stream) bool { return s == nil })
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// ClusterCIDR returns the network that contains the Pod networks of the first 255 nodes.
+// ClusterCIDR returns the IPv6 or IPv4 network that contains the default Pod CIDRs of the first 255 nodes.
 func ClusterCIDR(v6 bool) netip.Prefix {
 	if v6 {
 		return netip.MustParsePrefix("fd00:10::/32")

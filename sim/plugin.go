@@ -15,8 +15,9 @@ import (
 	"towtank/sim/hostlocal"
 )
 
-// parseNetworkConfig parses and validates conf as the real CNI plugin does, and copies its settings into req. It
-// returns the IPAM plugin to which conf delegates, or nil if there is none.
+// parseNetworkConfig parses and validates the CNI network configuration conf as the real plugin does, and copies its
+// settings into req. It returns the IPAM plugin to which conf delegates, or nil if there is none. An empty conf stands
+// for the default network, and leaves req unchanged.
 func (n *Node) parseNetworkConfig(
 	conf string, verb boundary.CNIVerb, req *boundary.CNIRequest,
 ) (netconf.IPAM, *boundary.CNIError) {
@@ -50,7 +51,8 @@ func (n *Node) parseNetworkConfig(
 	return n.delegate(conf, c, req), nil
 }
 
-// delegate returns a function that calls the model of the IPAM plugin named in conf.
+// delegate returns a function that simulates the IPAM plugin of a CNI network configuration, for the request req. conf
+// is the configuration's JSON text, and c is its parsed form.
 func (n *Node) delegate(conf string, c *netconf.Config, req *boundary.CNIRequest) netconf.IPAM {
 	return func(verb boundary.CNIVerb) (*boundary.Given, error) {
 		var s struct {

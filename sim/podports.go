@@ -26,7 +26,8 @@ func podPort(proto uint8, port uint16) kube.PodPort {
 	return kube.PodPort{Port: port, Protocol: corev1.ProtocolTCP}
 }
 
-// podGate returns the host.Gate that decides which ports of sandbox s are open.
+// podGate returns the host.Gate for the Pod of sandbox s. For each packet, the gate checks with the simulated kubelet
+// whether the Pod listens on the destination port.
 func (w *World) podGate(s *sandbox) host.Gate {
 	return func(proto uint8, port uint16, listener host.Handler) host.Handler {
 		open, gap := kubeletOf(w).Listens(s, podPort(proto, port), listener != nil)
@@ -41,7 +42,8 @@ func (w *World) podGate(s *sandbox) host.Gate {
 	}
 }
 
-// nodeGate returns the host.Gate that decides which ports of a node with hostNetwork Pods are open.
+// nodeGate returns the host.Gate for node n. For each packet, the gate checks with the simulated kubelet whether a
+// hostNetwork Pod listens on the destination port. Ports that belong to no such Pod keep their own listener.
 func (w *World) nodeGate(n *Node) host.Gate {
 	return func(proto uint8, port uint16, listener host.Handler) host.Handler {
 		if proto == packet.ProtoUDP && port == n.tunnels.port() {
@@ -58,7 +60,9 @@ func (w *World) nodeGate(n *Node) host.Gate {
 	}
 }
 
-// recordClosedPort records in the current flight's Result why the Pod's port was closed. A nil gap is ignored.
+// recordClosedPort records in the Result of the probe that is being sent why the Pod's port was closed. gap is the
+// reason, such as a Pod that is still starting. It does nothing if gap is nil, or if the request has already reached a
+// server.
 func (t *traffic) recordClosedPort(gap *kubelet.Gap) {
 	if f := t.cur; f != nil && gap != nil && !f.reached {
 		f.result.setCause(CausePortClosed, gap.String())
@@ -66,12 +70,13 @@ func (t *traffic) recordClosedPort(gap *kubelet.Gap) {
 	}
 }
 
-// Later implements kubelet.Watcher.
+// Later implements kubelet.Watcher. It runs f after d, on a background timer that Queue.Settle does not wait for.
 func (c containerRuntime) Later(d time.Duration, what string, f func()) boundary.Timer {
 	return c.w.queue.After(d, boundary.Background, "kubelet", what, f)
 }
 
-// PortsClosed implements kubelet.Watcher.
+// PortsClosed implements kubelet.Watcher. It makes the running traffic streams check at once whether the closed ports
+// cause a loss.
 func (c containerRuntime) PortsClosed() { c.w.checkStreamsForLoss() }
 
 // maxPodWait bounds how long Settle waits for Pods to start and to terminate.
@@ -79,8 +84,9 @@ const maxPodWait = 6 * time.Hour
 
 var errPodsBusy = errors.New("some Pods are still starting or terminating after " + maxPodWait.String())
 
-// settleQueue is Queue.Settle, except that time spent waiting for Pods to start or terminate does not count towards
-// within. If within is shorter than settleGrace, the caller wants to see an unfinished state, so it is not extended.
+// settleQueue runs events until no work is left, for at most the given virtual time. While Pods are starting or
+// terminating, it extends the limit, by up to maxPodWait. A limit below settleGrace is never extended, because such a
+// caller wants to see an unfinished state.
 func (w *World) settleQueue(within time.Duration) error {
 	for limit := w.Now() + maxPodWait; ; {
 		waited := kubeletOf(w).Busy()

@@ -18,8 +18,8 @@ type portMapping struct {
 	rules   []portmap.Rule
 }
 
-// portmap models the CNI plugin portmap. It adds the iptables rules for a Pod's host ports on ADD, and deletes them on
-// DEL. prev is the result of the previous plugin.
+// portmap models the CNI plugin portmap for sandbox s. On ADD, it adds the iptables rules for the Pod's host ports. On
+// DEL, it deletes the rules. prev is the result of the previous plugin in the chain. Secondary interfaces are ignored.
 func (n *Node) portmap(verb boundary.CNIVerb, s *sandbox, prev *boundary.CNIResult) error {
 	if s.Ifname != boundary.FirstInterface {
 		return nil
@@ -55,7 +55,8 @@ func (n *Node) portmap(verb boundary.CNIVerb, s *sandbox, prev *boundary.CNIResu
 	return n.flushHostPorts(m)
 }
 
-// flushHostPorts deletes the conntrack entries for the UDP host ports of m, which would keep clients on the old path.
+// flushHostPorts deletes the conntrack entries for the UDP host ports of mapping m. Otherwise these entries would keep
+// existing clients on the old path.
 func (n *Node) flushHostPorts(m portMapping) error {
 	n.ByHand()
 	for _, p := range m.ports {
@@ -69,8 +70,9 @@ func (n *Node) flushHostPorts(m portMapping) error {
 	return nil
 }
 
-// withPortmap chains portmap after Towtank's plugin, as the default network configuration does. For DEL it runs portmap
-// at once. It returns a wrapper of done, which runs portmap after a successful ADD.
+// withPortmap chains the portmap plugin after Towtank's plugin, as the default network configuration does. For a DEL,
+// it runs portmap at once. It returns a callback to use in place of done. That callback runs portmap after a successful
+// ADD, and passes the reply or portmap's error to done.
 func (n *Node) withPortmap(verb boundary.CNIVerb, s *sandbox, done func(boundary.CNIReply)) func(boundary.CNIReply) {
 	var err error
 	if verb == boundary.CNIDel {
@@ -88,8 +90,9 @@ func (n *Node) withPortmap(verb boundary.CNIVerb, s *sandbox, done func(boundary
 	}
 }
 
-// HostPort returns the Pod and the address to which a host port without a hostIP is forwarded. It returns false unless
-// exactly one container has the port, and that container is running.
+// HostPort returns the Pod and the address to which the node forwards a host port. It returns false unless exactly one
+// container has that port and protocol. The container must also be running, have an address of the IP family, and set
+// no hostIP.
 func (n *Node) HostPort(port uint16, protocol corev1.Protocol, v6 bool) (pod string, to netip.AddrPort, ok bool) {
 	found := 0
 	for _, m := range n.mappings {

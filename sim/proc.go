@@ -17,7 +17,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// proc is one run of an agent or of the controller. A restart creates a new proc.
+// proc is one simulated process of an agent or of the controller. A restart creates a new proc.
 type proc struct {
 	// auditAwaited is the number of the first audit that can find a manual change, see checkSilentChange.
 	auditAwaited uint64
@@ -66,8 +66,11 @@ func kindsOf(names []string) []kube.Kind {
 // usesEgressGroups reports whether agents read from EgressGroups which Pods an Egress applies to.
 func (w *World) usesEgressGroups() bool { return w.opts.Membership == config.MembershipGroups }
 
-// startAgent starts the agent of a node, and the world's Program, unless they are running. Like a real agent, it waits
-// until it reaches the API server, and finds its Node there with addresses that the machine has.
+// startAgent starts the node's agent and the world's Program, unless they are running or the node is off. It starts no
+// agent if the Program replaces the agents.
+//
+// A real agent waits until it reaches the API server, and until its Node object lists addresses that the machine has.
+// In these cases startAgent returns, and is called again when something changes.
 func (w *World) startAgent(n *Node) {
 	w.startProgram(n)
 	if w.programReplacesAgent() {
@@ -126,7 +129,8 @@ func (w *World) startAgent(n *Node) {
 	w.members.StartAs(n.name, boundary.Recovering)
 }
 
-// resumeLanes releases the lanes of a new process, because its predecessor may have ended while it was paused.
+// resumeLanes unblocks the event queues (lanes) of a new process. They are shared with the node's previous process,
+// which may have ended while it was paused.
 func (p *proc) resumeLanes() {
 	q := p.node.world.queue
 	q.Hold(p.lane, false)
@@ -173,8 +177,8 @@ func (p *proc) watch() {
 	p.pump()
 }
 
-// updatePortState records e, and reports whether it differs from the last event for that port. As on a real node, the
-// agent receives only changes after it reconnects to the switch.
+// updatePortState records e as the latest state of its port. It reports whether that is news to the agent. The caller
+// drops other events, because a real agent also receives only changes after it reconnects to the switch.
 func (p *proc) updatePortState(e datapath.PortEvent) bool {
 	before, known := p.ports[e.Name]
 	if e == before || (e.OFPort == 0 && !known) {
@@ -212,7 +216,7 @@ func (n *Node) sendFacts(handle func(any)) {
 	}
 }
 
-// post queues fn in the lane of the process. fn is skipped if the process has died by then.
+// post queues fn behind the earlier events of the process. fn is skipped if the process has died by then.
 func (p *proc) post(label string, fn func()) {
 	p.node.world.queue.Post(p.lane, label, func() {
 		if !p.dead {
@@ -221,8 +225,9 @@ func (p *proc) post(label string, fn func()) {
 	})
 }
 
-// read simulates a read from the node. It calls read after 1 to 2 ms, and posts the function that read returns as an
-// event of the agent.
+// read simulates a read from the node, which takes 1 to 2 ms. After that delay, it calls the given function to fetch
+// the data. The function returns a callback, which is posted to the agent to deliver the result. lane and label name
+// the event in the simulator's queue.
 func (p *proc) read(lane, label string, read func() func()) {
 	w := p.node.world
 	cost := time.Millisecond + time.Duration(w.chance.Order.Int64N(int64(time.Millisecond)))
@@ -233,7 +238,8 @@ func (p *proc) read(lane, label string, read func() func()) {
 	})
 }
 
-// readConntrack is like proc.read for a conntrack dump. Unlike other reads, faults can fail it or kill the agent.
+// readConntrack simulates a conntrack dump in the same way as proc.read. Unlike other reads, a dump can be hit by an
+// injected fault. The fault either kills the agent, or makes readConntrack call fail instead of read.
 func (p *proc) readConntrack(lane string, read func() func(), fail func(error)) {
 	p.read(lane, "dump conntrack", func() func() {
 		n := p.node
@@ -250,7 +256,8 @@ func (p *proc) readConntrack(lane string, read func() func(), fail func(error)) 
 	})
 }
 
-// pump queues the delivery of one pending watch event of each kind. Each delivery calls pump again.
+// pump schedules the delivery of the next pending watch event of each kind to the process. Each delivery calls pump
+// again, until no event is pending.
 func (p *proc) pump() {
 	if p.stream == nil || p.dead {
 		return
@@ -280,7 +287,8 @@ func (p *proc) pumpKind(k kube.Kind) {
 
 func (p *proc) watchLane(k kube.Kind) string { return p.node.name + "/watch/" + string(k) }
 
-// deliver hands the next event of a kind to the agent.
+// deliver passes the next pending watch event of kind k to the process. An agent does not get the ordinary Pod events
+// of other nodes' Pods.
 func (p *proc) deliver(k kube.Kind) {
 	e, ok := p.next(k)
 	if !ok {
@@ -313,13 +321,15 @@ func (p *proc) deliver(k kube.Kind) {
 	p.handle(ev)
 }
 
-// receive records ev and passes it to the process. Events about API objects go through deliver instead.
+// receive adds event ev to the simulator's record of the process's input (see Told), and passes the event to the
+// process. Watch events about API objects go through deliver instead.
 func (p *proc) receive(ev any) {
 	p.record(ev)
 	p.handle(ev)
 }
 
-// killAgent ends an agent at once. Its pending effects are never performed.
+// killAgent ends the agent of node n at once, as SIGKILL does. The agent's pending operations are never performed. why
+// is written to the event log.
 func (w *World) killAgent(n *Node, why string) {
 	n.awaitsAPI = false
 	n.pausedBeforeStart = false
@@ -335,8 +345,9 @@ func (w *World) killAgent(n *Node, why string) {
 // leaveTime is how long a stopping agent may take to hand its addresses over. agent/shell/daemon uses the same value.
 const leaveTime = 2 * time.Second
 
-// leave makes an agent leave the membership, and runs events until it has handed its addresses over, for at most
-// leaveTime. It does nothing with Options.NoLeaveOnStop.
+// leave makes the agent of node n leave the gossip membership. It then runs events until the agent has handed its
+// addresses over to other nodes, for at most leaveTime. It does nothing for the controller, for a dead or paused agent,
+// or with Options.NoLeaveOnStop.
 func (w *World) leave(n *Node) error {
 	p := n.agent
 	if w.opts.NoLeaveOnStop || n == w.controllerNode || p == nil || p.dead || p.paused {
@@ -351,7 +362,7 @@ func (w *World) leave(n *Node) error {
 	return w.queue.Until(leaveTime, func() bool { return p.dead || (delivered && loopOf(p).Left()) })
 }
 
-// stopAgent shuts an agent down cleanly. It does not announce that the agent leaves; see leave.
+// stopAgent shuts an agent down cleanly. It does not tell the other agents; call World.leave first for that.
 func (w *World) stopAgent(n *Node) {
 	n.awaitsAPI = false
 	n.pausedBeforeStart = false
@@ -408,7 +419,7 @@ func (w *World) pauseAgent(n *Node, paused bool) {
 	w.members.Changed()
 }
 
-// clockSeam implements boundary.Clock for one process. Its time is the world's time plus the node's skew.
+// clockSeam implements boundary.Clock for one process. Its time is the world's virtual time plus the node's clock skew.
 type clockSeam struct{ p *proc }
 
 func (c clockSeam) Now() time.Time {

@@ -29,7 +29,7 @@ func (w *World) SetProgram(p Program) { w.program = &p }
 
 func (w *World) programReplacesAgent() bool { return w.program != nil && w.program.Alone }
 
-// Process is a Program on one node, from its start to its end.
+// Process is one run of a Program on one node. A restart creates a new Process.
 type Process struct {
 	Node *Node
 
@@ -54,7 +54,8 @@ func (p *Process) Options() Options { return p.Node.world.opts }
 // Now returns the virtual time since the world began.
 func (p *Process) Now() time.Duration { return p.Node.world.Now() }
 
-// After calls f after d, if the process is still running. A settle waits for timers of the class boundary.Work.
+// After calls f when d has passed, if the process is still running. World.Settle waits for the timer if its class is
+// boundary.Work.
 func (p *Process) After(d time.Duration, class boundary.TimerClass, f func()) boundary.Timer {
 	return p.Node.world.queue.After(d, class, p.lane, "timer", func() {
 		if !p.dead {
@@ -63,8 +64,11 @@ func (p *Process) After(d time.Duration, class boundary.TimerClass, f func()) bo
 	})
 }
 
-// Write changes the node by calling do, and adds text to the event log. The class is one of package effects. A fault of
-// that class can make the write fail, or end the process; every later write of that process then fails.
+// Write changes the node by calling do, and adds text to the event log. class is one of the classes in package effects,
+// such as effects.IPTables.
+//
+// If Program.Alone is set, an injected fault of that class can make the write fail, or end the process. Every write of
+// an ended process fails.
 func (p *Process) Write(class, text string, do func() error) error {
 	if p.dead {
 		return errFault
@@ -94,13 +98,15 @@ func (p *Process) Write(class, text string, do func() error) error {
 	return nil
 }
 
-// Fail fails the run. A program calls it if the model of Linux rejects a write that should work.
+// Fail reports err as a problem that fails the run; see World.Problems. A program calls it if the model of Linux
+// rejects a write that should work.
 func (p *Process) Fail(err error) {
 	w := p.Node.world
 	w.reportProblem(fmt.Sprintf("%s on %s: %v", w.program.Name, p.Node.name, err))
 }
 
-// startProgram starts the world's Program on a node, unless it is running.
+// startProgram starts the world's Program on node n. It does nothing if there is no Program, the node is off, or the
+// Program is already running there.
 func (w *World) startProgram(n *Node) {
 	if w.program == nil || !n.up || (n.process != nil && !n.process.dead) {
 		return
@@ -122,7 +128,8 @@ func (w *World) startProgram(n *Node) {
 	p.pump()
 }
 
-// pump delivers the next event of each kind. Each kind has its own lane, so the seed decides which comes first.
+// pump schedules the delivery of the next pending watch event of each kind. The kinds have separate event queues, so
+// the seed decides which kind comes first. Nothing is scheduled while the node cannot reach the API server.
 func (p *Process) pump() {
 	if p == nil || p.dead || p.handle == nil || !p.Node.world.apiReachable(p.Node.name) {
 		return
@@ -168,7 +175,8 @@ func (p *Process) end() {
 	}
 }
 
-// Quiet reports whether the process has received all watch events, and no fault affects its watches or writes.
+// Quiet reports whether the process is up to date and undisturbed: it reaches the API server, has received all watch
+// events, and no injected fault affects its watches or writes.
 func (p *Process) Quiet() bool {
 	w := p.Node.world
 	name := p.Node.name
@@ -196,7 +204,8 @@ func (w *World) programOp(n *Node, op string) error {
 // Streams returns the traffic streams that have been started and not stopped.
 func (w *World) Streams() []*Stream { return slices.Clone(w.streams) }
 
-// Socket returns the flow and the source port of a stream that keeps one connection, and false for other streams.
+// Socket returns the Flow and the source port of the stream's single connection. It returns false if the stream opens a
+// new connection for each send, or if its connection is not open.
 func (s *Stream) Socket() (Flow, uint16, bool) {
 	if s.conn == nil || !s.conn.open {
 		return Flow{}, 0, false

@@ -16,9 +16,12 @@ import (
 // referencePlugins are the CNI reference plugins that are chained after the plugin that creates the interface.
 var referencePlugins = []string{"bandwidth", "firewall", "portmap", "sbr", "tuning", "vrf"}
 
-// callOtherPlugin runs the CNI plugin named in conf, or returns false if conf is for Towtank's plugin. Only ptp and
-// portmap are modelled; portmap passes on prev, the result of the previous plugin. Other plugins fail, except that a
-// DEL succeeds for referencePlugins, which have nothing to undo.
+// callOtherPlugin simulates a CNI call to a plugin other than Towtank's. It returns false, and does nothing, if the
+// network configuration conf is empty, invalid, or for Towtank's plugin. prev is the result of the previous plugin in
+// the chain.
+//
+// Only ptp and portmap are modelled. A DEL also succeeds for the other referencePlugins, which have nothing to undo.
+// All remaining calls get an error reply.
 func (n *Node) callOtherPlugin(conf string, verb boundary.CNIVerb, s *sandbox, prev *boundary.CNIResult) (
 	boundary.CNIReply, bool) {
 	if conf == "" {
@@ -66,8 +69,9 @@ func (n *Node) callOtherPlugin(conf string, verb boundary.CNIVerb, s *sandbox, p
 	return boundary.CNIReply{Result: made}, true
 }
 
-// ptp models an ADD of the ptp plugin, and connects the sandbox with a veth pair. The host's end gets the gateway
-// addresses, and the host gets a route to each address of the container.
+// ptp models an ADD of the CNI plugin ptp, which connects sandbox s to the host with a veth pair. g has the addresses,
+// gateways and routes from IPAM. The host's end of the pair gets the gateway addresses, and the host gets a route to
+// each address of the container.
 func (n *Node) ptp(s *sandbox, g *boundary.Given) (*boundary.CNIResult, error) {
 	if len(g.Gateways) != len(g.IPs) {
 		return nil, fmt.Errorf("found addresses %v with next hops %v, allowed: one for each", g.IPs, g.Gateways)

@@ -15,7 +15,7 @@ import (
 	"towtank/datapath"
 )
 
-// newTold returns an empty Told.
+// newTold returns an empty record of an agent's input.
 func newTold() *Told {
 	return &Told{
 		Services: map[string]*corev1.Service{}, Slices: map[string]map[string]*discoveryv1.EndpointSlice{},
@@ -29,8 +29,8 @@ func newTold() *Told {
 	}
 }
 
-// apply updates t with an event that the agent receives. The simulator keeps this record independently of the agent's
-// tables, so that checks can catch an agent that forgets, confuses or ignores its input.
+// apply updates the record t with an event that the agent receives. The simulator keeps this record independently of
+// the agent's own tables, so that checks can catch an agent that forgets, confuses or ignores its input.
 func (t *Told) apply(ev any) {
 	switch e := ev.(type) {
 	case boundary.ObjectEvent:
@@ -99,7 +99,8 @@ func (t *Told) applyObject(e boundary.ObjectEvent) {
 	}
 }
 
-// storeObject stores the object of e in m, or deletes its key if e is a deletion.
+// storeObject stores the object of event e in map m, under the event's key. If the event is a deletion, it deletes that
+// key.
 func storeObject[T any, P interface {
 	*T
 	runtime.Object

@@ -6,9 +6,9 @@ import (
 	"slices"
 )
 
-// EndFaults ends all injected failures. It stops streams, removes faults, packet loss, the partition and clock skew,
-// releases watches, and starts all nodes, switches and agents. Faults that triggered fewer times than their Count
-// remain in UnusedFaults.
+// EndFaults ends all injected failures. It stops the traffic streams, and removes faults, packet loss, the partition
+// and clock skew. It releases held watches, resets the encryption setting, and starts all nodes, switches and agents.
+// UnusedFaults still lists the removed faults that triggered fewer times than their Count.
 func (w *World) EndFaults() error {
 	w.StopStreams()
 	w.unusedFaults = w.UnusedFaults()
@@ -49,11 +49,12 @@ func (w *World) EndFaults() error {
 	return nil
 }
 
-// RemoveContainers tears down all remaining containers. Containers that World.CNI created are not removed with a Pod,
-// so they need this call.
+// RemoveContainers tears down all remaining containers. The containers that World.CNI has created need this call,
+// because deleting their Pod does not remove them.
 func (w *World) RemoveContainers() { kubeletOf(w).RemoveAll() }
 
-// AddNodeAt is like AddNode, but sets the node's transport addresses. An invalid address gets the next default value.
+// AddNodeAt is like AddNode, but gives the node the IPv4 address v4 and the IPv6 address v6. An invalid address gets
+// the next default value.
 func (w *World) AddNodeAt(name string, v4, v6 netip.Addr) (*Node, error) {
 	return w.addNode(name, v4, v6)
 }

@@ -16,7 +16,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// sandbox is a container with its simulated network.
+// sandbox is a Pod sandbox with its simulated network namespace.
 type sandbox = kubelet.Sandbox[*host.Netns]
 
 // containerRuntime implements kubelet.Shell. It gives Pods simulated network namespaces, and sends CNI calls to
@@ -26,7 +26,7 @@ type containerRuntime struct{ w *World }
 // cniTimeout is how long the runtime waits for the reply to a CNI call.
 const cniTimeout = 2 * time.Minute
 
-// wakeKubelet queues one event in which the kubelet syncs all changed Pods, unless that event is already queued.
+// wakeKubelet queues an event in which the kubelet syncs all changed Pods, unless such an event is already queued.
 func (w *World) wakeKubelet() {
 	if w.kubeletWoken {
 		return
@@ -56,7 +56,8 @@ func (c containerRuntime) Node(name string) (there, up, online bool) {
 
 func (c containerRuntime) Addresses(node string) []netip.Addr { return c.w.nodes[node].addresses() }
 
-// serve starts the servers of pod on the given ports in ns. If pod is "", it closes those ports instead.
+// serve starts servers for the named Pod on the given ports of namespace ns. If the name is "", it closes those ports
+// instead.
 func (c containerRuntime) serve(ns *host.Netns, pod string, ports []kube.PodPort) {
 	for _, p := range ports {
 		var server host.Handler
@@ -106,7 +107,8 @@ func (c containerRuntime) After(d time.Duration, what string, f func()) boundary
 	return c.w.queue.After(d, boundary.Work, "kubelet", what, f)
 }
 
-// Call calls the plugins of a sandbox's network. done is called as an event of the kubelet.
+// Call implements kubelet.Shell. It runs the CNI verb through all plugins of the network of sandbox s, in reverse order
+// for a DEL. The reply is passed to done in a later event.
 func (c containerRuntime) Call(verb boundary.CNIVerb, s *sandbox, done func(boundary.CNIReply)) {
 	conf := s.Conf
 	if conf == "" && c.w.programReplacesAgent() {
@@ -137,7 +139,8 @@ func (c containerRuntime) postReply(
 	c.w.queue.Post("kubelet/"+s.Node, "cni "+string(verb), func() { done(r) })
 }
 
-// callChain calls the CNI plugins in order, until one fails. Each ADD gets the result of the previous plugin.
+// callChain calls the given CNI plugins in order until one fails, and passes the last reply to done. In an ADD, each
+// plugin gets the result of the previous plugin.
 func (c containerRuntime) callChain(verb boundary.CNIVerb, s *sandbox, plugins []string, prev *boundary.CNIResult,
 	done func(boundary.CNIReply)) {
 	next := func(r boundary.CNIReply) {
@@ -157,8 +160,8 @@ func (c containerRuntime) callChain(verb boundary.CNIVerb, s *sandbox, plugins [
 	c.callAgentPlugin(verb, s, plugins[0], prev, next)
 }
 
-// callAgentPlugin models Towtank's CNI plugin: it calls the IPAM plugin that conf delegates to, if any, and the node's
-// agent.
+// callAgentPlugin models Towtank's CNI plugin. It sends the call to the node's agent. If the network configuration conf
+// delegates to an IPAM plugin, it calls that plugin too.
 func (c containerRuntime) callAgentPlugin(verb boundary.CNIVerb, s *sandbox, conf string, prev *boundary.CNIResult,
 	done func(boundary.CNIReply)) {
 	ns, name, _ := strings.Cut(s.Pod, "/")
@@ -184,8 +187,8 @@ func (c containerRuntime) callAgentPlugin(verb boundary.CNIVerb, s *sandbox, con
 	netconf.Call(verb, ipam, agent, done)
 }
 
-// send passes a CNI request to the node's agent. The call fails with "try again later" if the agent is not running, or
-// does not reply within cniTimeout.
+// send passes a CNI request to the agent of node n, and the reply to done. The reply is the error "try again later" if
+// the agent is not running, dies, or does not reply within cniTimeout.
 func (c containerRuntime) send(n *Node, req *boundary.CNIRequest, done func(boundary.CNIReply)) {
 	answered := false
 	var limit boundary.Timer

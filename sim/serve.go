@@ -8,8 +8,9 @@ import (
 	"towtank/sim/packet"
 )
 
-// AddAPIServer adds an external host that accepts TCP connections on port, in place of the API server. It gets the
-// second address of the nodes' subnet, and does not shift the default addresses of other external hosts.
+// AddAPIServer adds an external host named "api", which stands in for the API server by accepting TCP connections on
+// port. The host gets the address 172.18.0.2 or fd00:18::2. It does not shift the default addresses of other external
+// hosts.
 func (w *World) AddAPIServer(port uint16) (*External, error) {
 	c := ExternalConfig{Name: apiServer, Serve: []Port{{packet.ProtoTCP, port}}}
 	if w.opts.V4 {
@@ -21,18 +22,19 @@ func (w *World) AddAPIServer(port uint16) (*External, error) {
 	return w.AddExternal(c)
 }
 
-// PodsInRealTime keeps Settle from waiting for Pods to start or terminate. Their time passes only with Advance.
+// PodsInRealTime keeps Settle from waiting for Pods to start or terminate. The caller then has to let that time pass
+// with Advance.
 func (w *World) PodsInRealTime() { kubeletOf(w).RealTime = true }
 
-// ExitPod makes the processes of a running Pod exit with code. They are not restarted.
+// ExitPod makes the processes of the Pod with the given namespace/name exit with the exit code. They are not restarted.
 func (w *World) ExitPod(key string, code int32) error { return kubeletOf(w).Exit(key, code) }
 
 // Online reports whether the node is powered on and reaches the API server.
 func (n *Node) Online() bool { return n.up && n.world.apiReachable(n.name) }
 
-// Forget frees the history that only scenario assertions read: the nodes' journals, and the records of deleted objects.
-// It also empties the flow cache that the agents share. Call it regularly, between events, in a world that runs
-// indefinitely.
+// Forget frees history that only scenario assertions read: the journals of the agents' operations, and the records of
+// deleted objects. It also empties the flow cache that the agents share. In a world that runs indefinitely, call it
+// regularly between events.
 func (w *World) Forget() {
 	w.Kube.Forget()
 	w.queue.ForgetIdle()

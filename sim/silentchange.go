@@ -6,8 +6,9 @@ import (
 	"towtank/sim/internal/netfilter"
 )
 
-// checkSilentChange compares Towtank's objects on the node with before, a dump from before a manual command. If a
-// change triggers no event from the kernel or OVSDB, it records that the agent cannot notice it before the next audit.
+// checkSilentChange is called after a manual command on the node, with a dump of Towtank's objects from before the
+// command. It looks for a change that triggers no event from the kernel or OVSDB. If there is one, it records that the
+// agent cannot notice the change before its next audit, the periodic comparison of the node with the desired state.
 func (n *Node) checkSilentChange(before []datapath.Object) {
 	now := map[datapath.Key]datapath.Object{}
 	for _, o := range n.Dump() {
@@ -23,8 +24,8 @@ func (n *Node) checkSilentChange(before []datapath.Object) {
 	}
 }
 
-// triggersEvent reports whether the agent receives an event when an object changes from before to after. after is nil
-// for a removal.
+// triggersEvent reports whether the kernel or OVSDB notifies the agent when a datapath object changes. The arguments
+// are the old and the new version of the object. The new version is nil if the object was removed.
 func triggersEvent(before, after datapath.Object) bool {
 	switch k := before.Key(); k.Kind {
 	case datapath.KindRoute, datapath.KindRule, datapath.KindNeighbour, datapath.KindIPTables:
@@ -40,7 +41,8 @@ func triggersEvent(before, after datapath.Object) bool {
 	return false
 }
 
-// awaitsAudit reports whether the node has a silent manual change that its agent has not audited yet.
+// awaitsAudit reports whether the node has a manual change that triggered no event, and the agent has not run an audit
+// since. An audit is the periodic comparison of the node with the desired state.
 func (n *Node) awaitsAudit() bool {
 	return n.agent.auditAwaited > 0 && loopOf(n.agent).Stats().Audits < n.agent.auditAwaited
 }

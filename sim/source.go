@@ -18,7 +18,8 @@ type Source struct {
 	addrs []netip.Addr
 }
 
-// Addr returns the source's address of the family, invalid if it has none.
+// Addr returns the source's first IPv6 address if v6 is set, and otherwise its first IPv4 address. The result is
+// invalid if the source has no such address.
 func (s *Source) Addr(v6 bool) netip.Addr {
 	for _, a := range s.addrs {
 		if a.Is6() == v6 {
@@ -28,7 +29,8 @@ func (s *Source) Addr(v6 bool) netip.Addr {
 	return netip.Addr{}
 }
 
-// AddrTo returns the address with which the source sends to dst. A Pod with several interfaces has one for each.
+// AddrTo returns the source address for packets to dst. If the source is a Pod with several addresses, or if dst is a
+// loopback address, the routing table decides. Otherwise the result is the source's address of the same IP family.
 func (s *Source) AddrTo(dst netip.Addr) netip.Addr {
 	if s.NS != nil && ((s.Pod != "" && len(s.addrs) > 1) || dst.IsLoopback()) {
 		if a := s.NS.SourceTo(dst); a.IsValid() {
@@ -52,8 +54,9 @@ func (w *World) ExternalSource(x *External) *Source {
 	return &Source{Name: x.name, NS: x.ns, Ext: x, addrs: x.addrs}
 }
 
-// PodSource returns the Source for the newest sandbox of the Pod with the given namespace/name. For a hostNetwork Pod,
-// it returns the node's Source. If the Pod is not running, the Source has no namespace and no addresses.
+// PodSource returns the Source for the Pod with the given namespace/name. For a hostNetwork Pod, it returns the node's
+// Source. If the Pod is not running, the Source has no network namespace and no addresses. It returns an error if the
+// kubelet does not know the Pod.
 func (w *World) PodSource(key string) (*Source, error) {
 	node, known, hostNet := kubeletOf(w).NodeOf(key)
 	if hostNet {

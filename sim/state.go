@@ -27,10 +27,12 @@ func (n *Node) AgentState() string {
 // SwitchUp reports whether ovs-vswitchd runs.
 func (n *Node) SwitchUp() bool { return n.ovsUp }
 
-// WatchHeld reports whether events of the API reach the node's agent late, or not at all.
+// WatchHeld reports whether World.Watch has held or broken any API watch of the node's agent, so that events arrive
+// late or not at all.
 func (n *Node) WatchHeld() bool { return n.world.Kube.Faulted(n.name) }
 
-// Addresses returns the node's transport addresses.
+// Addresses returns the node's IP addresses on its uplink as text, with IPv4 first. It does not include additional
+// addresses, such as Egress IPs.
 func (n *Node) Addresses() []string {
 	var out []string
 	for _, a := range n.addresses() {
@@ -47,5 +49,5 @@ func (w *World) Partition() [][]string {
 	return slices.Clone(w.partition.groups)
 }
 
-// Losses returns the links that lose frames, sorted.
+// Losses returns the pairs of machines between which packet loss has been set, sorted by name.
 func (w *World) Losses() []fabric.LossyLink { return w.fabric.Losses() }

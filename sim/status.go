@@ -49,8 +49,8 @@ type Told struct {
 // zero Told if no agent has ever run.
 func (n *Node) Told() Told { return n.Hearing()() }
 
-// Hearing returns a function that returns the Told of the node's current agent. The function stays bound to that agent,
-// even after a restart has replaced it.
+// Hearing returns a function that returns the input that the node's current agent has received so far. The function
+// stays bound to that agent process, even after a restart has replaced it.
 func (n *Node) Hearing() func() Told {
 	if n.agent == nil {
 		return func() Told { return Told{} }
@@ -59,7 +59,8 @@ func (n *Node) Hearing() func() Told {
 	return func() Told { return *told }
 }
 
-// Store returns the Store of the node's agent, nil if no agent ever ran.
+// Store returns the datapath.Store of the node's latest agent, which holds the objects that the agent wants installed.
+// It returns nil if no agent has ever run.
 func (n *Node) Store() *datapath.Store {
 	if n.agent == nil || n.agent.loop == nil {
 		return nil
@@ -67,8 +68,8 @@ func (n *Node) Store() *datapath.Store {
 	return loopOf(n.agent).Env().Store
 }
 
-// PodOfSandbox returns the namespace/name of the Pod of a sandbox unit, "" if the agent has no such
-// sandbox.
+// PodOfSandbox returns the namespace/name of the Pod that a sandbox belongs to. The argument is the agent's unit name
+// for the sandbox, as in effects.Entry.Units. The result is "" if the agent has no such sandbox.
 func (n *Node) PodOfSandbox(unit string) string {
 	if n.agent == nil || n.agent.loop == nil {
 		return ""
@@ -79,8 +80,8 @@ func (n *Node) PodOfSandbox(unit string) string {
 	return ""
 }
 
-// Identifiers returns the number of OpenFlow group IDs that the node's agent has allocated, and the Egress IPs that
-// have a mark, sorted.
+// Identifiers returns what the node's agent has allocated: the number of OpenFlow group IDs, and the sorted list of the
+// Egress IPs that have a packet mark.
 func (n *Node) Identifiers() (groups int, marks []netip.Addr) {
 	if n.agent == nil || n.agent.loop == nil {
 		return 0, nil
@@ -89,19 +90,20 @@ func (n *Node) Identifiers() (groups int, marks []netip.Addr) {
 	return t.Groups.Len(), t.Marks.All()
 }
 
-// Idle reports whether the node's agent has no work left: all its sources have synced, and nothing is dirty, pending or
-// in flight.
+// Idle reports whether the node's agent is alive and has no work left. All its watches have synced, and nothing is
+// waiting to be computed or written.
 func (n *Node) Idle() bool {
 	return n.agent != nil && !n.agent.dead && n.agent.loop != nil && loopOf(n.agent).Idle()
 }
 
-// Heard reports whether the node's agent is serving: its sources have synced, and it has written the flows and rules
+// Heard reports whether the node's agent is serving: its watches have synced, and it has written the flows and rules
 // that all Pods need. Until then, the node may still have the state of a previous agent.
 func (n *Node) Heard() bool {
 	return n.agent != nil && !n.agent.dead && n.agent.loop != nil && loopOf(n.agent).NotServing() == ""
 }
 
-// CaughtUp reports whether the node's agent has opened its watches, and they have no event ready for delivery.
+// CaughtUp reports whether the node's agent has opened its API watches, and no event is ready for delivery on them. It
+// ignores the separate watch of the Pods on all nodes.
 func (n *Node) CaughtUp() bool {
 	return n.agent != nil && n.agent.stream != nil && len(n.agent.stream.Pending()) == 0
 }
@@ -112,8 +114,9 @@ func (n *Node) AgentRuns() bool { return n.up && n.agent != nil && !n.agent.dead
 // Life returns the number of times that an agent has started on the node, which identifies the current run.
 func (n *Node) Life() int { return n.agentStarts }
 
-// Unquiet returns the reason why the node may legitimately differ from its desired state, or "" if the node is quiet
-// (see the glossary in docs/architecture.md). It does not check whether gossip has converged.
+// Unquiet returns the reason why the node may legitimately differ from its desired state, such as a stopped agent, an
+// injected fault or a network partition. It returns "" if there is no such reason; the node is then called quiet. It
+// does not check whether gossip has converged.
 func (n *Node) Unquiet() string {
 	switch why := n.UnquietHost(); {
 	case why != "":
@@ -128,7 +131,9 @@ func (n *Node) Unquiet() string {
 	return ""
 }
 
-// UnquietHost is like Unquiet, for state on the host that does not depend on the switch, such as addresses.
+// UnquietHost is like Unquiet, for host state that does not depend on the switch, such as addresses. It ignores a full
+// conntrack table, and manual changes that the agent has not noticed yet. It also ignores a stopped switch, if the
+// agent has reached the switch before.
 func (n *Node) UnquietHost() string {
 	w := n.world
 	switch {
@@ -153,13 +158,16 @@ func (n *Node) UnquietHost() string {
 	return ""
 }
 
-// Faulty reports whether the node is not quiet (see Unquiet) for a reason other than a network partition.
+// Faulty reports whether a failure other than a network partition may keep the node from its desired state. Such
+// failures are a stopped or paused agent, a stopped switch, a held watch, an active injected fault, an unnoticed manual
+// change, and a full conntrack table.
 func (n *Node) Faulty() bool {
 	return !n.AgentRuns() || !n.ovsUp || n.world.Kube.Faulted(n.name) || n.hasActiveFault() || n.awaitsAudit() ||
 		n.ns.ConntrackFull()
 }
 
-// HasFault reports whether the node's switch is down, or a fault or a change by hand may hinder its agent.
+// HasFault reports whether the node's switch is down, an injected fault is still active, or a manual change is waiting
+// for the agent's next audit.
 func (n *Node) HasFault() bool { return !n.ovsUp || n.hasActiveFault() || n.awaitsAudit() }
 
 // neighbourSettleTime is how long neighbour tables take to notice that a machine has appeared or disappeared: the
@@ -171,16 +179,16 @@ func (w *World) NetworkSettled() bool {
 	return w.queue.Now().Sub(w.lastNetworkChange) >= neighbourSettleTime
 }
 
-// Reachable reports whether two machines, or a machine and the API server ("api"), are not cut off from
-// each other.
+// Reachable reports whether no network partition separates the machines a and b. The name "api" stands for the API
+// server. It does not check that the machines are powered on.
 func (w *World) Reachable(a, b string) bool { return w.reachable(a, b) }
 
-// ByHand records that something other than an agent has changed the node, so the result of Foreign may have changed. It
-// increments HandVersion.
+// ByHand records that something other than an agent has changed the node, such as a manual command or a reboot. It
+// increments the counter that HandVersion returns.
 func (n *Node) ByHand() { n.foreignVersion++ }
 
-// HandVersion returns a counter that grows whenever the result of Foreign may have changed: after a manual change, a
-// boot, or a restart of ovs-vswitchd.
+// HandVersion returns a counter of the changes to the node that no agent has made, such as manual commands, boots, and
+// restarts of ovs-vswitchd. While the counter stays the same, the result of Foreign should not change.
 func (n *Node) HandVersion() int { return n.foreignVersion }
 
 // Foreign returns the objects on the node that belong neither to the agent nor to the kernel, one per line.
@@ -197,17 +205,17 @@ func (n *Node) Foreign() []string {
 	return append(links, n.sw.Foreign()...)
 }
 
-// StopStreams ends every stream.
+// StopStreams stops every traffic stream that StartStream has started.
 func (w *World) StopStreams() {
 	for _, s := range append([]*Stream(nil), w.streams...) {
 		s.Stop()
 	}
 }
 
-// Lossy reports whether frames are lost anywhere.
+// Lossy reports whether packet loss has been set between any two machines.
 func (w *World) Lossy() bool { return w.fabric.Lossy() }
 
-// LastEffect returns the last effect of the node's agents; false if there was none.
+// LastEffect returns the newest entry of the node's Journal, or false if the journal is empty.
 func (n *Node) LastEffect() (effects.Entry, bool) {
 	if len(n.journal) == 0 {
 		return effects.Entry{}, false
@@ -215,13 +223,13 @@ func (n *Node) LastEffect() (effects.Entry, bool) {
 	return n.journal[len(n.journal)-1], true
 }
 
-// JournalSince returns the node's journal without its first k entries.
+// JournalSince returns the entries of the node's Journal, without the first k.
 func (n *Node) JournalSince(k int) []effects.Entry { return n.journal[min(k, len(n.journal)):] }
 
 // ClearLoss removes the packet loss from all links.
 func (w *World) ClearLoss() { w.fabric.ClearLoss() }
 
-// Exchange describes the connection whose packet is currently in flight.
+// Exchange describes the request and reply that a client is exchanging with a server at this moment.
 type Exchange struct {
 	Src, Dialled netip.Addr // the client's own address, and the one that it sends to
 	SrcPort      uint16
@@ -232,7 +240,8 @@ type Exchange struct {
 	Answered bool
 }
 
-// Exchange returns the client's exchange that p belongs to, or false if p is not part of the exchange in flight.
+// Exchange describes the request or reply that packet p is part of. It returns false unless p belongs to the probe that
+// is being sent at this moment.
 func (w *World) Exchange(p *packet.Packet) (Exchange, bool) {
 	f := w.traffic.cur
 	if f == nil || p.Trace == 0 || p.Trace != f.id {
@@ -242,8 +251,8 @@ func (w *World) Exchange(p *packet.Packet) (Exchange, bool) {
 		Answered: f.reached}, true
 }
 
-// RunningPods returns the Pods that have a network of their own and whose ADD was answered, sorted by
-// name.
+// RunningPods returns the namespace/name of each Pod whose CNI ADD has succeeded and whose sandbox still runs, sorted.
+// It omits hostNetwork Pods.
 func (w *World) RunningPods() []string { return kubeletOf(w).Running() }
 
 // PodRuns reports whether a Pod is one of RunningPods.
@@ -261,8 +270,9 @@ func (n *Node) HasContainerAt(a netip.Addr) bool {
 	})
 }
 
-// Answers reports whether a process listens on the address and port at. machine names the node or external host that
-// has the address; for a Pod, it names the Pod's node.
+// Answers reports whether a process listens on the given address, port and protocol. machine names the node or external
+// host that has the address. For a Pod's address, it names the Pod's node. It is "" for an endpoint from SetEndpoints,
+// and for an unknown address.
 func (w *World) Answers(at netip.AddrPort, proto uint8) (machine string, ok bool) {
 	for _, n := range w.nodeOrder {
 		if n.ns.HasAddress(at.Addr()) {

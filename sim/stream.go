@@ -8,8 +8,8 @@ import (
 )
 
 // Stream sends traffic at a fixed interval: either a new connection each time, or one more packet of a single
-// connection. Each send is called a beat. In the simulator a stream also sends after every effect of any agent, so that
-// it tests each intermediate state of a Change.
+// connection. Each send is called a beat. A stream also sends after every write by any agent, so that it tests each
+// intermediate state of the nodes.
 type Stream struct {
 	w          *World
 	name       string
@@ -44,7 +44,8 @@ type arrival struct {
 
 func arrivalOf(r Result) arrival { return arrival{r.Backend, r.Port, r.Source} }
 
-// branches tries every path that a connection of the stream can take now. It returns nil inside a peek, or on an error.
+// branches tries every path that a new connection of the stream can take now; see World.Branches. It returns nil inside
+// World.Peek, or on an error.
 func (s *Stream) branches() []Branch {
 	s.lastTriedChange = s.w.changes
 	if s.w.peek != nil {
@@ -59,8 +60,9 @@ func (s *Stream) branches() []Branch {
 	return branches
 }
 
-// addNew adds a branch to Beats only if it shows something new: the first loss, the first loss with its kind of Gap, or
-// the first arrival with its backend, port and source.
+// addNew appends the result of each branch to s.Beats, but only if the result shows something new. That is the stream's
+// first loss, the first loss with its kind of Result.Gap, or the first arrival with its backend, port and source
+// address.
 func (s *Stream) addNew(branches []Branch) {
 	for _, b := range branches {
 		lost := b.Verdict != OK && (!s.lost || (b.Gap != nil && !s.gaps[b.Gap.Field()]))
@@ -70,8 +72,8 @@ func (s *Stream) addNew(branches []Branch) {
 	}
 }
 
-// checkStreamsForLoss makes the streams with everyEndpoint try all endpoints now. It is called after a change that may
-// cause a loss which ends before the next beat.
+// checkStreamsForLoss makes each stream with Flow.EveryEndpoint try all its endpoints now. It is called after a change
+// that may cause a short outage, which would be over before the stream's next regular send.
 func (w *World) checkStreamsForLoss() {
 	w.changes++
 	for _, s := range w.streams {
@@ -81,8 +83,9 @@ func (w *World) checkStreamsForLoss() {
 	}
 }
 
-// StartStream starts a stream that sends flow now, and then at the interval every. If one is set, it keeps a single
-// connection. from is called for the source of each new connection.
+// StartStream starts a stream that sends the given flow now, and then repeatedly at the given interval. If the argument
+// one is true, all packets use a single connection. Otherwise each send opens a new connection. The function from
+// supplies the client of each new connection.
 func (w *World) StartStream(name string, flow Flow, from func() (*Source, error), every time.Duration,
 	one bool) *Stream {
 	s := &Stream{w: w, name: name, flow: flow, from: from, every: every, singleConn: one, began: w.Now()}
@@ -105,8 +108,8 @@ func (s *Stream) arm() {
 	})
 }
 
-// OnLost calls f when the stream first loses a packet, or at once if it already has. f may send packets only inside
-// Peek.
+// OnLost calls f when the stream first loses a packet, or at once if the stream has already lost one. f may send
+// packets only inside World.Peek.
 func (s *Stream) OnLost(f func()) {
 	s.onLost = f
 	if s.lost {
@@ -185,8 +188,8 @@ func (s *Stream) send() Result {
 	return c.last
 }
 
-// afterEffect makes every stream send once, and then calls World.AfterEffect. It does nothing while the streams are
-// already sending.
+// afterEffect is called after each write by an agent. It makes every traffic stream send once, and then calls
+// World.AfterEffect. It does nothing if it is called again during those sends.
 func (w *World) afterEffect(*Node) {
 	if w.inBeat {
 		return

@@ -51,13 +51,14 @@ type Switch interface {
 	Counters() ovs.Counters
 }
 
-// peeker is a switch that can undo what packets changed.
+// peeker is a switch that supports World.Peek. EndPeek undoes the changes that packets have caused since BeginPeek.
 type peeker interface {
 	BeginPeek()
 	EndPeek()
 }
 
-// newSwitch returns the node's switch.
+// newSwitch creates the switch of node n. It uses Options.NewSwitch if that is set, and otherwise the model in package
+// ovs. If Options.NewSwitch fails, it reports a problem and falls back to the model.
 func (w *World) newSwitch(n *Node, c ovs.Config) Switch {
 	if w.opts.NewSwitch == nil {
 		return ovs.New(c)
@@ -70,11 +71,11 @@ func (w *World) newSwitch(n *Node, c ovs.Config) Switch {
 	return sw
 }
 
-// CanPeek reports whether Peek is available. It needs the model of the switch, because only the model can roll packets
-// back.
+// CanPeek reports whether Peek is available. That is the case unless Options.NewSwitch is set, because only the
+// built-in model of the switch can roll packets back.
 func (w *World) CanPeek() bool { return w.opts.NewSwitch == nil }
 
-// powerOff stops the node's switch with its machine.
+// powerOff stops the node's switch because the machine has lost power.
 func (n *Node) powerOff() {
 	if model, ok := n.sw.(*ovs.Switch); ok {
 		model.PowerOff()

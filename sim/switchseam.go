@@ -19,12 +19,12 @@ func (s switchSeam) Features() datapath.Features {
 	return f
 }
 
-// KeepPorts sets Options.KeepsPorts, which makes the simulated switches behave like an old version of Open vSwitch; see
-// datapath.Features. Call it before adding nodes.
+// KeepPorts sets Options.KeepsPorts. If that is true, the simulated switches report to the agents that they need the
+// NAT workaround for Open vSwitch before 3.3; see datapath.Features.KeepsPorts. Call KeepPorts before adding nodes.
 func (w *World) KeepPorts(keep bool) { w.opts.KeepsPorts = keep }
 
-// features returns the features of the node's switch. A switch that runs real Open vSwitch code reports KeepsPorts
-// itself.
+// features returns the features of the node's switch, as the world's options set them. If the switch runs real Open
+// vSwitch code, the switch's own value of KeepsPorts overrides the option.
 func (n *Node) features() datapath.Features {
 	f := datapath.Features{Datapath: n.world.opts.Datapath, KeepsPorts: n.world.opts.KeepsPorts}
 	if real, ok := n.sw.(interface{ Features() datapath.Features }); ok {

@@ -57,7 +57,8 @@ func (w *World) activeTracer() packet.Tracer {
 	return nil
 }
 
-// Traced calls fn with packet tracing on, and returns the steps that its packets took.
+// Traced calls fn with packet tracing on. It returns the steps that packets took during the call, up to a limit of
+// 10,000.
 func (w *World) Traced(fn func()) []packet.TraceStep {
 	w.tracer = &tracer{w: w, on: true}
 	w.setTracers(w.tracer)
@@ -82,8 +83,8 @@ func (w *World) setTracers(t packet.Tracer) {
 	w.fabric.SetTracer(t)
 }
 
-// Owner describes the owner of the flows with the given cookie on the node, such as "Pod default/a". It returns "" if
-// the agent does not know the cookie.
+// Owner describes what the node's OpenFlow flows with the given cookie are for, such as "Pod default/a". It returns ""
+// if the agent does not know the cookie.
 func (n *Node) Owner(cookie uint64) string {
 	if cookie == 0 || n.agent == nil || n.agent.loop == nil {
 		return ""
@@ -107,7 +108,8 @@ func (n *Node) Owner(cookie uint64) string {
 	return ""
 }
 
-// describe returns a description of unit u in Kubernetes terms, such as "Pod default/a".
+// describe translates the unit name u into Kubernetes terms, such as "Pod default/a". A unit is a set of datapath
+// objects that the agent computes together. Names of other kinds of units are returned unchanged.
 func (n *Node) describe(u string) string {
 	kind, rest := unit.Split(u)
 	switch kind {
@@ -147,7 +149,8 @@ func (n *Node) describe(u string) string {
 	return u
 }
 
-// namesOf returns the comma-separated names of the objects of kind want in about, a list of "kind/name" entries.
+// namesOf filters a list of "kind/name" entries. It returns the names of the entries of the wanted kind, separated by
+// commas.
 func namesOf(want string, about []string) string {
 	var names []string
 	for _, a := range about {

@@ -101,7 +101,8 @@ type traffic struct {
 	sequence uint32
 }
 
-// flight tracks one request and its reply on their way through the network.
+// flight is the record of one request and its reply on their way through the network. Its packets carry its id in their
+// Trace field.
 type flight struct {
 	id      uint64
 	result  *Result
@@ -145,8 +146,9 @@ func newTraffic(w *World) *traffic {
 	}
 }
 
-// server returns the handler of a simulated server on a port. The handler echoes the payload or returns a DNS reply,
-// and records the arrival in the current flight's Result, with name as the backend.
+// server returns the packet handler of a simulated server on a port. The handler echoes the payload, or returns a DNS
+// reply. For the request of the probe that is being sent, it also records the arrival in the probe's Result, with name
+// as the backend.
 func (t *traffic) server(name string, proto uint8, port uint16) host.Handler {
 	return func(in *packet.Packet) *packet.Packet {
 		if f := t.cur; f != nil && in.Trace == f.id && !f.reached {
@@ -169,8 +171,8 @@ func (t *traffic) server(name string, proto uint8, port uint16) host.Handler {
 	}
 }
 
-// onDelivery is called for each packet that reaches the socket layer of a machine or Pod. It updates the current
-// flight.
+// onDelivery is called for each packet that reaches the socket layer of a machine or Pod. If the packet belongs to the
+// probe that is being sent, onDelivery records the delivery in t.cur.
 func (t *traffic) onDelivery(p *packet.Packet) {
 	t.checkResolverLeak(p)
 	f := t.cur
@@ -194,7 +196,8 @@ func (t *traffic) onDelivery(p *packet.Packet) {
 	}
 }
 
-// noteStray notes a reply to the client's port that is not from the address and port that were dialled.
+// noteStray checks whether the delivered packet p is a reply to the client's port from an address or port that the
+// client did not dial. It records the sender of the first such reply in f.stray.
 func (f *flight) noteStray(p *packet.Packet) {
 	from := netip.AddrPortFrom(p.Src, p.SrcPort)
 	isReply := p.Inner == nil && p.DstPort == f.sport && (f.delivered || isRefusal(p))
@@ -208,8 +211,8 @@ func isRefusal(p *packet.Packet) bool {
 	return p.IsICMPError() || (p.Proto == packet.ProtoTCP && p.TCPFlags&packet.RST != 0)
 }
 
-// onTransmit is called when the machine from sends p on the fabric. If p belongs to the current flight, it records in
-// the Result which machine sent it, and whether it was encrypted.
+// onTransmit is called when the named machine sends packet p on the physical network. If p belongs to the probe that is
+// being sent, onTransmit records in the probe's Result which machine sent p, and whether p was encrypted.
 func (t *traffic) onTransmit(from string, p *packet.Packet) {
 	f := t.cur
 	if f == nil || p.Trace != f.id {
@@ -234,7 +237,8 @@ func (t *traffic) onTransmit(from string, p *packet.Packet) {
 	}
 }
 
-// leftSwitch updates the current flight when its packet p leaves the switch of node by a port.
+// leftSwitch is called when packet p leaves the named node's switch by a port. If p belongs to the probe that is being
+// sent, leftSwitch records that in t.cur, together with any translated destination.
 func (t *traffic) leftSwitch(node string, p *packet.Packet) {
 	if f := t.cur; f != nil && p.Trace == f.id {
 		f.switched = true
@@ -248,7 +252,8 @@ func (t *traffic) leftSwitch(node string, p *packet.Packet) {
 	}
 }
 
-// sport returns a source port for a new flow.
+// sport returns the source port for a new connection. That is f.SPort if it is set, and otherwise the client's next
+// port from 40000 up.
 func (t *traffic) sport(f *Flow) uint16 {
 	if f.SPort != 0 {
 		return f.SPort
@@ -262,8 +267,8 @@ func (t *traffic) sport(f *Flow) uint16 {
 	return n
 }
 
-// recordKernelReply fills in the arrival fields of r for a request that the kernel answered instead of a server, such
-// as an echo request.
+// recordKernelReply records in r where the request of flight f has arrived, if the kernel answered the request instead
+// of a server. An ICMP echo request is such a case.
 func (t *traffic) recordKernelReply(r *Result, f *flight) {
 	r.Arrived = true
 	r.Source = f.seenSrc
@@ -271,7 +276,8 @@ func (t *traffic) recordKernelReply(r *Result, f *flight) {
 	r.Backend = t.owner(f.seenDst)
 }
 
-// owner names the machine or Pod that has an address.
+// owner returns the name of the machine or Pod that has the given address, in the form of Result.Backend. It returns ""
+// if there is none.
 func (t *traffic) owner(a netip.Addr) string {
 	for _, n := range t.w.nodeOrder {
 		if n.ns.HasAddress(a) {
@@ -303,7 +309,7 @@ func (t *traffic) nodeOf(backend string) string {
 	return backend
 }
 
-// endpointHost is the machine that answers for the endpoints of Services without selector.
+// endpointHost is the name of the extra machine that serves the addresses of all endpoints from World.SetEndpoints.
 const endpointHost = "endpoints"
 
 // endpointAddress returns the i-th address for the endpoints of Services without a selector. The addresses start at
@@ -319,7 +325,7 @@ func endpointAddress(i int, v6 bool) netip.Addr {
 	return netip.AddrFrom4([4]byte{172, 18, byte(128 + i>>8), byte(i)})
 }
 
-// maxEndpoints is how many addresses there are for endpoints.
+// maxEndpoints is the total number of endpoints that World.SetEndpoints can create in one world.
 const maxEndpoints = 32000
 
 // addEndpoints implements World.SetEndpoints. One extra machine, endpointHost, serves the addresses of all these

@@ -15,9 +15,9 @@ const (
 	portVXLAN  = 4789
 )
 
-// tunnels sends and receives the tunnel packets of a node's switch. The userspace datapath has its own neighbour table:
-// if the next hop is not in it, the packet is dropped and the next hop is resolved. With the kernel datapath, the host
-// sends tunnel packets like any others.
+// tunnels sends and receives the tunnel packets of a node's switch. With the kernel datapath, the host sends tunnel
+// packets like any others. The userspace datapath has its own neighbour table instead. If the next hop is not in that
+// table, the switch drops the packet and resolves the next hop.
 type tunnels struct {
 	n          *Node
 	neighbours tunnelNeighbours
@@ -34,7 +34,8 @@ func (t *tunnels) port() uint16 {
 	return portGeneve
 }
 
-// hop returns the next hop towards peer: the router of its VLAN network, or else peer itself.
+// hop returns the next hop towards the tunnel peer. If the peer is in a VLAN network, that is the network's router.
+// Otherwise it is the peer itself.
 func (t *tunnels) hop(peer netip.Addr) netip.Addr {
 	for _, nw := range t.n.world.nets { //determinism:ignore networks do not overlap
 		if nw.cidr.Contains(peer) {
@@ -57,8 +58,11 @@ func (t *tunnels) resolve(peer netip.Addr) bool {
 	return found
 }
 
-// tunnelPeer returns the only node that should receive an ARP request or neighbour solicitation for asked, or "" to
-// flood it. Every node resolves every other node as a tunnel peer, so a large cluster does not flood those requests.
+// tunnelPeer returns the name of the only node that should receive an ARP request or neighbour solicitation for the
+// given address. It returns "" if the request should be flooded as usual.
+//
+// It names a node only in a large cluster, and only while a node resolves that address as a tunnel peer. Every node
+// resolves every other node, so flooding all those requests would be slow.
 func (w *World) tunnelPeer(asked netip.Addr) string {
 	if asked != w.resolving || !w.isLarge() {
 		return ""
@@ -71,7 +75,8 @@ func (w *World) tunnelPeer(asked netip.Addr) string {
 	return ""
 }
 
-// send encapsulates a frame that leaves the switch by the tunnel port, and sends it to dst.
+// send encapsulates frame p, which leaves the switch by the tunnel port, and sends it to the tunnel peer dst. src is
+// the outer source address, or invalid for the default. id is the tunnel ID.
 func (t *tunnels) send(port *ovs.PortState, p *packet.Packet, dst, src netip.Addr, id uint64) {
 	n := t.n
 	if !dst.IsValid() || dst.IsUnspecified() {
@@ -122,9 +127,11 @@ func (t *tunnels) transmit(outer *packet.Packet, send func(*packet.Packet) error
 	}
 }
 
-// sendByKernel implements send for the kernel datapath. The host routes the tunnel packet by the frame's mark, and
-// chooses its source address. If the frame is too big and may not be fragmented, its sender gets an ICMP error instead,
-// which appears to come through the tunnel from the frame's destination (skb_tunnel_check_pmtu).
+// sendByKernel implements tunnels.send for the kernel datapath. The host routes the tunnel packet by the frame's mark,
+// and chooses a source address if src is invalid.
+//
+// If the frame is too big and may not be fragmented, its sender gets an ICMP error instead. As in Linux
+// (skb_tunnel_check_pmtu), the error appears to come through the tunnel from the frame's destination.
 func (t *tunnels) sendByKernel(port *ovs.PortState, p *packet.Packet, dst, src netip.Addr, id uint64) {
 	n := t.n
 	outer := t.encapsulate(p, dst, src, id)
@@ -157,8 +164,9 @@ func (t *tunnels) unavailable() bool {
 	return t.n.world.opts.PlainUplinks && !t.n.world.usesKernelDatapath()
 }
 
-// endsInBridge reports whether the switch gets a packet from the uplink before the host sees it. The userspace datapath
-// ends tunnels in the bridge on the uplink, by address and port alone. With the kernel's datapath the host comes first.
+// endsInBridge reports whether the switch takes packet p from the uplink before the host's IP stack sees it. The
+// userspace datapath does so with every UDP packet for the tunnel port at one of the node's addresses. With the kernel
+// datapath, the host always comes first.
 func (t *tunnels) endsInBridge(p *packet.Packet) bool {
 	if t.n.world.usesKernelDatapath() {
 		return false
@@ -184,8 +192,9 @@ func (t *tunnels) snoop(p *packet.Packet) {
 	}
 }
 
-// interceptFrame is called for every frame from the uplink, and lets the neighbour table learn from it. It returns
-// true, to drop the frame, if it is addressed to a userspace switch's tunnel port but is not a tunnel packet.
+// interceptFrame is called for every frame that arrives on the uplink. It lets a userspace switch learn tunnel
+// neighbours from the frame. It returns true if the frame must be dropped, because it is for such a switch's tunnel UDP
+// port but is not a tunnel packet.
 func (t *tunnels) interceptFrame(p *packet.Packet) bool {
 	n := t.n
 	t.snoop(p)
@@ -198,7 +207,8 @@ func (t *tunnels) interceptFrame(p *packet.Packet) bool {
 }
 
 // receive decapsulates a tunnel packet that has arrived on the node, and passes the inner frame to the switch. It
-// returns an ICMP error for the sender, or nil.
+// normally returns nil. If the packet was decrypted and the switch has no tunnel port, it returns an ICMP error for the
+// sender.
 func (t *tunnels) receive(in *packet.Packet) *packet.Packet {
 	n := t.n
 	if in.Inner == nil {

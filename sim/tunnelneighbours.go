@@ -15,9 +15,10 @@ const (
 	flowIdle = 10 * time.Second
 )
 
-// tunnelNeighbours is the userspace datapath's own table of MAC addresses, which is independent of the kernel's. It
-// learns from ARP replies, gratuitous ARP, neighbour advertisements and tunnel packets. Only ovs-vswitchd learns, so a
-// frame that matches a cached flow teaches it nothing. It never checks an entry that is in use.
+// tunnelNeighbours models the userspace datapath's own table of the MAC addresses of tunnel next hops. The table is
+// independent of the kernel's. It learns from ARP replies, gratuitous ARP, neighbour advertisements and tunnel packets.
+// Only ovs-vswitchd learns, so a frame that matches a cached datapath flow does not update an entry. An entry that is
+// in use is never verified again.
 type tunnelNeighbours struct {
 	now     func() time.Time
 	entries undoableMap[netip.Addr, tunnelNeighbour]
@@ -30,13 +31,15 @@ type tunnelNeighbour struct {
 	learned, used time.Time
 }
 
-// uplinkFlow has the fields that a cached flow matches. For a tunnel packet, they do not include the source address.
+// uplinkFlow is the key of a cached datapath flow for frames that arrive on the uplink. For a tunnel packet, the key
+// does not include the source IP address.
 type uplinkFlow struct {
 	from     packet.MAC
 	src, dst netip.Addr
 }
 
-// lookup returns the MAC address of a neighbour, and keeps its entry alive.
+// lookup returns the MAC address of a neighbour, and restarts the idle timeout of its entry. It returns false if the
+// entry is missing or has expired.
 func (t *tunnelNeighbours) lookup(a netip.Addr) (packet.MAC, bool) {
 	e, known := t.entries.values[a]
 	if !known || t.now().Sub(e.used) > tunnelIdle {
@@ -57,7 +60,8 @@ func (t *tunnelNeighbours) set(a netip.Addr, mac packet.MAC) {
 	t.entries.set(a, e)
 }
 
-// age returns for how long an address has had a MAC address in the table, or 0 if it has another one.
+// age returns how long ago the table learned that the given IP address has the given MAC address. It returns 0 if the
+// table has a different MAC address.
 func (t *tunnelNeighbours) age(a netip.Addr, mac packet.MAC) time.Duration {
 	if e := t.entries.values[a]; e.mac == mac {
 		return t.now().Sub(e.learned)
@@ -65,7 +69,9 @@ func (t *tunnelNeighbours) age(a netip.Addr, mac packet.MAC) time.Duration {
 	return 0
 }
 
-// snoop learns the MAC address of a from a frame, unless a cached flow handles the frame.
+// snoop learns from a received frame that the given IP address has the given MAC address. flow is the frame's key in
+// the datapath's flow cache. If that flow is cached, ovs-vswitchd does not see the frame, so a live entry stays
+// unchanged.
 func (t *tunnelNeighbours) snoop(flow uplinkFlow, a netip.Addr, mac packet.MAC) {
 	now := t.now()
 	matched, cached := t.flows.values[flow]
@@ -89,10 +95,10 @@ func (t *tunnelNeighbours) endPeek() {
 	t.flows.undo()
 }
 
-// reset empties the table and the cache, as a restart of ovs-vswitchd does.
+// reset empties the neighbour table and the flow cache, as a restart of ovs-vswitchd does.
 func (t *tunnelNeighbours) reset() { *t = tunnelNeighbours{now: t.now} }
 
-// undoableMap is a map whose changes during a peek can be rolled back.
+// undoableMap is a map that logs its changes during World.Peek, so that they can be rolled back.
 type undoableMap[K comparable, V any] struct {
 	values  map[K]V
 	peeking bool
@@ -116,7 +122,7 @@ func (u *undoableMap[K, V]) set(key K, value V) {
 	u.values[key] = value
 }
 
-// undo rolls back all changes since peeking was set, and clears that flag.
+// undo rolls back all changes since u.peeking was set, and clears that flag.
 func (u *undoableMap[K, V]) undo() {
 	for i := len(u.undoLog) - 1; i >= 0; i-- {
 		if e := u.undoLog[i]; e.existed {

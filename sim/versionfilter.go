@@ -9,11 +9,12 @@ import (
 	"towtank/sim/kube"
 )
 
-// versionFilters orders the Pods and Namespaces that a process receives. These kinds come from live reads as well as
-// from a watch, so a stale version can arrive after a newer one.
+// versionFilters tracks the versions of the Pods and Namespaces that a process has received, to recognise stale ones.
+// These kinds come from API Get calls as well as from a watch, so a stale version can arrive after a newer one.
 type versionFilters struct{ pods, namespaces belief.Record }
 
-// of returns the record of a kind, or nil for a kind that comes from one watch alone, and therefore in order.
+// of returns the version tracker for kind k, which is Pod or Namespace. It returns nil for other kinds, because they
+// come from a single watch and so arrive in order.
 func (b *versionFilters) of(k kube.Kind) *belief.Record {
 	switch k {
 	case kube.KindPod:
@@ -24,7 +25,8 @@ func (b *versionFilters) of(k kube.Kind) *belief.Record {
 	return nil
 }
 
-// recordWatchEvent records a watch event that the process is about to receive, unless the event is stale.
+// recordWatchEvent adds a watch event to p.received, the simulator's record of the process's input. It skips a stale
+// version of a Pod or a Namespace. Call it before the process receives the event.
 func (p *proc) recordWatchEvent(k kube.Kind, e kube.Event) {
 	if r := p.filters.of(k); r != nil && !r.Watched(e) {
 		return
@@ -35,8 +37,9 @@ func (p *proc) recordWatchEvent(k kube.Kind, e kube.Event) {
 	p.record(boundary.ObjectEvent{Kind: string(k), Key: e.Key, Object: e.Object})
 }
 
-// recordListEnd is called before the process receives the end of a list of kind k. It records the deletion of each
-// object that the list shows to be gone.
+// recordListEnd is called before the process learns that a list of kind k is complete, at the given resourceVersion. It
+// removes the objects that the list shows to be gone from p.received, the simulator's record of the process's input.
+// Only Pods and Namespaces are affected.
 func (p *proc) recordListEnd(k kube.Kind, version uint64) {
 	r := p.filters.of(k)
 	if r == nil {
@@ -47,8 +50,9 @@ func (p *proc) recordListEnd(k kube.Kind, version uint64) {
 	}
 }
 
-// recordLiveRead records the result of an API Get that the process is about to receive. Only a Namespace or a Pod of
-// this node is recorded, and only if it is not stale.
+// recordLiveRead is called before the process receives object o from an API Get. It adds o to p.received, the
+// simulator's record of the process's input. It does so only for an agent, and only if o is a Namespace or a Pod of
+// this node, and is not stale.
 func (p *proc) recordLiveRead(o runtime.Object) {
 	p.callBeforeTold(o)
 	if p.loop == nil {
@@ -66,7 +70,7 @@ func (p *proc) recordLiveRead(o runtime.Object) {
 	}
 }
 
-// record calls World.BeforeTold, and applies ev to the simulator's record of the state that the process has received.
+// record calls World.BeforeTold, and applies event ev to p.received, the simulator's record of the process's input.
 func (p *proc) record(ev any) {
 	p.callBeforeTold(ev)
 	p.received.apply(ev)

@@ -261,16 +261,17 @@ func (w *World) Problems() []string {
 // usesKernelDatapath reports whether the nodes use the kernel datapath of Open vSwitch instead of the userspace one.
 func (w *World) usesKernelDatapath() bool { return w.opts.Datapath == kernelDatapath }
 
-// Options returns the options with defaults.
+// Options returns the world's options, with the defaults filled in.
 func (w *World) Options() Options { return w.opts }
 
 // Now returns the virtual time since the world began.
 func (w *World) Now() time.Duration { return w.queue.Now().Sub(epoch) }
 
-// LogHash returns the hash of everything that happened so far.
+// LogHash returns the hash of the event log so far. Two runs with the same calls and the same seed have the same hash.
 func (w *World) LogHash() string { return w.log.Hash() }
 
-// Note adds a line to the event log, such as a scenario step and its verdict.
+// Note adds a line to the event log, such as a scenario step and its verdict. The first argument names the line's
+// originator, and the second is its text.
 func (w *World) Note(who, what string) { w.log.Add(w.queue.Now(), "step", who, what) }
 
 // Events returns the number of events that ran so far.
@@ -292,9 +293,10 @@ func (w *World) Step(n int) int {
 	return n
 }
 
-// Settle runs events until no work is left, for at most the virtual time within. Time in which Pods start or terminate,
-// and a short grace period, may be added. The error lists the agents' unfinished work, unless an injected failure
-// explains it.
+// Settle runs events until the agents have no work left, for at most the given virtual time. It extends that limit
+// while Pods start or terminate, and by settleGrace if work remains at the end.
+//
+// It returns an error that lists any unfinished work, except for agents that an injected failure hinders.
 func (w *World) Settle(within time.Duration) error {
 	for _, n := range w.nodeOrder {
 		if n.agent != nil {
@@ -315,8 +317,9 @@ func (w *World) Settle(within time.Duration) error {
 	return w.unsettled()
 }
 
-// These set how many events may run in one Settle before it counts as a livelock. There is a budget for each Pod, and
-// another for each Pod, Service and node on every node, because each agent receives all their changes.
+// These set how many events may run in one Settle before it counts as a livelock. The limit is the sum of two budgets.
+// One is eventsPerPod for each Pod. The other is eventsPerObjectAndNode for each pair of an agent and a Pod, Service or
+// node, because each agent receives the changes of all these objects.
 const (
 	eventsPerPod           = 2000
 	eventsPerObjectAndNode = 100
@@ -331,8 +334,8 @@ func (w *World) maxEvents() int {
 // settleGrace is the extra virtual time that Settle allows if the agents still have work.
 const settleGrace = 5 * time.Second
 
-// unsettled returns an error that lists the unfinished work of all agents, except where an injected failure explains
-// it.
+// unsettled returns an error that lists the unfinished work of all agents, or nil if there is none. It ignores agents
+// that an injected failure hinders.
 func (w *World) unsettled() error {
 	var errs []error
 	for _, n := range w.nodeOrder {
@@ -343,7 +346,8 @@ func (w *World) unsettled() error {
 	return errors.Join(errs...)
 }
 
-// mostDirtyUnits lists the five units that became dirty most often since the last Settle began.
+// mostDirtyUnits helps to diagnose a livelock. It lists the five units that agents have marked for recomputation most
+// often since the last Settle began. A unit is a set of datapath objects that an agent computes together.
 func (w *World) mostDirtyUnits() string {
 	type count struct {
 		who string
@@ -370,7 +374,7 @@ func (w *World) mostDirtyUnits() string {
 	return text
 }
 
-// Advance lets virtual time pass.
+// Advance moves the virtual clock forward by d, and runs every event that becomes due on the way.
 func (w *World) Advance(d time.Duration) error {
 	err := w.queue.Advance(d)
 	for _, n := range w.nodeOrder {
@@ -380,7 +384,7 @@ func (w *World) Advance(d time.Duration) error {
 	return err
 }
 
-// pump delivers the events that wait on the watches of all agents and the controller.
+// pump schedules the delivery of the pending watch events of all agents, all Program processes, and the controller.
 func (w *World) pump() {
 	for _, n := range w.nodeOrder {
 		if n.agent != nil && !n.agent.dead {
@@ -393,8 +397,8 @@ func (w *World) pump() {
 	}
 }
 
-// observe is called for every write to the API server. It logs the write, wakes the kubelet for a Pod, and retries the
-// agent's start for a Node.
+// observe is called for every write to the API server, and logs the write. If a Pod has changed, it wakes the kubelet.
+// If a Node has changed, it retries the start of an agent that is waiting for that Node.
 func (w *World) observe(e kube.Event) {
 	w.log.Add(w.queue.Now(), "api", string(e.Kind), string(e.Type)+" "+e.Key)
 	if e.Kind == kube.KindPod {
@@ -406,7 +410,7 @@ func (w *World) observe(e kube.Event) {
 	}
 }
 
-// podChanged adds a Pod to those that the kubelet syncs next.
+// podChanged marks the Pod with the given namespace/name, so that the kubelet syncs it when it next wakes up.
 func (w *World) podChanged(key string) {
 	if !w.isChanged[key] {
 		w.isChanged[key] = true
@@ -417,7 +421,8 @@ func (w *World) podChanged(key string) {
 // Nodes returns the nodes in the order in which they were added, without removed nodes.
 func (w *World) Nodes() []*Node { return w.nodeOrder }
 
-// Node returns a node by name, nil if there has never been one. A node that was removed is off.
+// Node returns the named node, or nil if it has never existed. It also returns a node that RemoveNode has removed; such
+// a node is powered off.
 func (w *World) Node(name string) *Node { return w.nodes[name] }
 
 // Externals returns the external hosts in the order in which they were added.

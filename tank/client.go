@@ -41,8 +41,8 @@ func (notFoundTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // safeClient is the clientset of a simulated cluster. It uses client-go's fakes for the simulated API groups (see
-// apigroups.go). Fake calls that bypass the reactors, such as GetLogs, would panic or invent a response, so safeClient
-// redirects them to a real client whose requests all fail.
+// apigroups.go). Some calls of those fakes, such as GetLogs, bypass the reactors, and would panic or invent a response.
+// safeClient redirects such calls to a real client whose requests all fail.
 type safeClient struct {
 	kubernetes.Interface // returns NotFound for the groups that are not simulated
 	fake                 *testing.Fake

@@ -17,15 +17,16 @@ type Connection struct {
 	text string
 }
 
-// Connection describes a connection, without sending any packet.
+// Connection describes a connection from a client to a target, without sending any packet.
 //
-// The client, from, is a Pod (NAMESPACE/NAME), a node (node/NAME), or the name of an external host. The target, to, is
-// one of these, an IP address, or a Service: svc/NAMESPACE/NAME for its ClusterIP, lb/NAMESPACE/NAME for its
-// load-balancer IP, or nodeport/NODE/NAMESPACE/NAME. The options are those of the scenario command probe, such as
+// The client is a Pod (NAMESPACE/NAME), a node (node/NAME), or the name of an external host. The target is one of
+// these, an IP address, or a Service. Write a Service as svc/NAMESPACE/NAME for its ClusterIP, lb/NAMESPACE/NAME for
+// its load-balancer IP, or nodeport/NODE/NAMESPACE/NAME. The options are those of the scenario command probe, such as
 // "count=10" and "family=v6".
 //
-// The target may end in :PORT or :PORT/PROTOCOL. You can leave the port out if the target has only one, if it listens
-// on 8080/tcp, or if policies deny all its ports.
+// The target may end in :PORT or :PORT/PROTOCOL. For a svc/, lb/ or nodeport/ target, you can leave the port out only
+// if the Service has exactly one port. For other targets, you can leave it out if the target has only one port, if it
+// listens on 8080/tcp, or if policies deny all its ports.
 func (k *Tank) Connection(from, to string, options ...string) Connection {
 	return Connection{k, strings.Join(append([]string{from, "->", to}, options...), " ")}
 }
@@ -51,8 +52,8 @@ type Result struct {
 	Verdicts map[string]int
 }
 
-// Try opens the connection, closes it, and returns the result. Unlike a matcher, it reaches only the endpoints that
-// load balancing happens to choose.
+// Try opens the connection, closes it, and returns the result. It reaches only the endpoints that load balancing
+// happens to choose, whereas a matcher in the simulator tests every endpoint.
 func (c Connection) Try() Result {
 	c.k.t.Helper()
 	c.k.settleOrWarn()
@@ -75,7 +76,7 @@ type Socket struct {
 	probe resolvedProbe
 }
 
-// Open opens the connection and keeps it open. It fails the test if the connection gets no reply.
+// Open opens the connection and keeps it open. It fails the test if the connection gets no reply, or is refused.
 func (c Connection) Open() Socket {
 	c.k.t.Helper()
 	c.k.settleOrWarn()
@@ -99,8 +100,8 @@ func (c Connection) mustResolve() resolvedProbe {
 // args returns the connection in the argument syntax of the open, stream and trace commands.
 func (d resolvedProbe) args() string { return strings.TrimPrefix(d.String(), "probe ") }
 
-// mustSend is like mustRunStep for a command that sends packets. It also skips the test if the backend cannot send
-// them.
+// mustSend runs a scenario command that sends packets, and fails the test if the command fails. It skips the test if
+// the backend cannot send those packets.
 func (k *Tank) mustSend(line string) scenarios.Step {
 	k.t.Helper()
 	s := k.mustRunStep(line)
@@ -110,7 +111,8 @@ func (k *Tank) mustSend(line string) scenarios.Step {
 	return s
 }
 
-// newName returns a unique name for a socket or stream: prefix followed by the line number of the next step.
+// newName returns a unique name for a socket or stream. The name is prefix, followed by the number of the next line in
+// the recorded scenario.
 func (k *Tank) newName(prefix string) string {
 	k.lock.Lock()
 	defer k.lock.Unlock()

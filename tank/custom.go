@@ -21,9 +21,9 @@ import (
 // foreignPolicy is a policy of another network plugin, which the simulated nodes do not enforce.
 type foreignPolicy = plan.Foreign
 
-// adaptManifest prepares a manifest for the simulated API server, which has no custom resource definitions. It replaces
-// custom resources with the stand-ins that towtank try uses, and returns nil if no object remains. If verb is "apply",
-// it also creates missing Namespaces.
+// adaptManifest prepares the manifest data for the simulated API server, which has no custom resource definitions. It
+// replaces unknown custom resources with built-in objects where towtank try does so, and removes the other unknown
+// ones. It returns nil if no object remains. If verb is "apply", it also creates missing Namespaces.
 func (k *Tank) adaptManifest(verb string, data []byte) []byte {
 	k.t.Helper()
 	list, err := kube.ReadManifests(data, "")
@@ -49,15 +49,16 @@ func (k *Tank) adaptManifest(verb string, data []byte) []byte {
 	return data
 }
 
-// isCustom reports whether o is a custom resource: the simulated API server does not know its kind, or knows it only in
-// another API group.
+// isCustom reports whether the simulated API server cannot store object o, because it does not know the kind, or knows
+// it only in another API group. It is false for Towtank's own custom resources.
 func isCustom(o *unstructured.Unstructured) bool {
 	known := kube.Kind(o.GetKind()).APIVersion()
 	return known == "" || schema.FromAPIVersionAndKind(known, "").Group != o.GroupVersionKind().Group
 }
 
-// standIns returns built-in objects that replace the custom resources of the given kinds in the manifest data. It also
-// adds the manifest's foreign policies to k.foreignPolicies, or removes them if verb is "delete".
+// standIns returns objects that the simulator supports, as replacements for the custom resources of the given kinds in
+// the manifest data. It also records the manifest's policies of other network plugins in k.foreignPolicies. If verb is
+// "delete", it removes those policies instead.
 func (k *Tank) standIns(verb string, data []byte, kinds map[string]bool) (objects []*unstructured.Unstructured) {
 	k.t.Helper()
 	p, err := plan.New("", lang.Manifest{Name: "manifest", Data: data})
@@ -112,7 +113,8 @@ func (k *Tank) marshal(objects []*unstructured.Unstructured) []byte {
 	return bytes.Join(documents, []byte("---\n"))
 }
 
-// createNamespaces creates the missing Namespaces of objects. It skips a Namespace that is defined earlier in objects.
+// createNamespaces creates each Namespace that one of the given objects is in, and that does not exist yet. It skips a
+// Namespace that an earlier element of the list defines.
 func (k *Tank) createNamespaces(objects []*unstructured.Unstructured) {
 	k.t.Helper()
 	exists := map[string]bool{"": true}
@@ -134,8 +136,8 @@ func (k *Tank) createNamespaces(objects []*unstructured.Unstructured) {
 	}
 }
 
-// checkForeignPolicies returns an error if another plugin's policy may select the client or the server of p. Such
-// policies are not enforced here, so the result could differ in a real cluster.
+// checkForeignPolicies returns an error if a policy of another network plugin may select the client or the server of
+// probe p. The simulator does not enforce such policies, so the result could differ in a real cluster.
 func (k *Tank) checkForeignPolicies(p lang.Probe) (err error) {
 	if len(k.foreignPolicies) == 0 {
 		return nil
@@ -165,7 +167,8 @@ func (k *Tank) checkForeignPolicies(p lang.Probe) (err error) {
 	return err
 }
 
-// mayReferTo reports whether the address a may lead to pod, either directly or through a Service.
+// mayReferTo reports whether the given address of a probe's client or target may stand for pod, either directly or
+// through a Service. In case of doubt, such as for a node or a plain IP address, it returns true.
 func mayReferTo(c *kube.Cluster, a lang.Address, pod *corev1.Pod) bool {
 	switch {
 	case a.Kind == lang.AddrPod:

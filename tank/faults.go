@@ -11,8 +11,8 @@ func (k *Tank) KillAgent(node string) *Tank {
 	return k.Do("agent " + node + " kill")
 }
 
-// StopAgent stops a node's agent gracefully. It gives up its Egress IPs, unless the cluster has the option
-// leaveOnStop=false, as with [Installed].
+// StopAgent stops a node's agent gracefully. The agent first gives up its Egress IPs, unless the cluster has the option
+// leaveOnStop=false. [Installed] sets that option.
 func (k *Tank) StopAgent(node string) *Tank {
 	k.t.Helper()
 	return k.Do("agent " + node + " stop")

@@ -78,8 +78,8 @@ func serviceAddresses(svc *corev1.Service) []string {
 	return out
 }
 
-// checkTarget is called for a probe that got no reply. It returns an error if no Pod, Service or machine has ever had
-// the target address. It accepts such an address if a policy denies the connection, because the address may stand for a
+// checkTarget is called for a probe p that got no reply. It returns an error if no Pod, Service or machine has ever had
+// the target address. There is no error if a policy denies the connection, because the address may then stand for a
 // host on the internet.
 func (k *Tank) checkTarget(p lang.Probe) error {
 	k.lock.Lock()
@@ -96,8 +96,8 @@ func (k *Tank) checkTarget(p lang.Probe) error {
 		"If that is intended, use Experience(\"drop\")", ips[0])
 }
 
-// checkNames returns an error if e names a Pod, port, address or node that no connection could match, such as a Pod
-// that never existed. If negatedOnly is set, it checks only the terms of the form KEY!=VALUE.
+// checkNames returns an error if expectation e names a Pod, port, address or node that no connection could match, such
+// as a Pod that never existed. If negatedOnly is set, it checks only the terms of the form KEY!=VALUE.
 func (k *Tank) checkNames(e *lang.Expect, negatedOnly bool) error {
 	k.lock.Lock()
 	defer k.lock.Unlock()
@@ -132,8 +132,8 @@ func (k *Tank) checkNames(e *lang.Expect, negatedOnly bool) error {
 	return nil
 }
 
-// valuesOf returns the values that m compares with. It returns nil if m is nil, or if negatedOnly is set and m is not
-// negated.
+// valuesOf returns the values in m, a term KEY=VALUE or KEY!=VALUE of an expectation. It returns nil if m is nil. If
+// negatedOnly is set, it also returns nil for the form KEY=VALUE.
 func valuesOf[T fmt.Stringer](m *lang.Match[T], negatedOnly bool) []T {
 	if m == nil || (negatedOnly && !m.Not) {
 		return nil

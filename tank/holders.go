@@ -13,9 +13,9 @@ import (
 	"towtank/scenarios/report"
 )
 
-// Holders returns the names of the running nodes that have the address ip, such as an Egress IP, on one of their
-// interfaces. It inspects the nodes, and ignores the status of Egresses and Services. If the test fails before its next
-// step, [Tank.Report] explains why these nodes have the address.
+// Holders returns the names of the running nodes that have the address ip, such as an Egress IP, on an interface or in
+// a proxy neighbour entry. It inspects the nodes, and ignores the status of Egresses and Services. If the test fails
+// before it runs another command on the cluster, [Tank.Report] explains why these nodes have the address.
 func (k *Tank) Holders(ip string) []string {
 	k.t.Helper()
 	a := k.Address(ip)

@@ -8,7 +8,8 @@ import (
 	"towtank/internal/scenarios/backend"
 )
 
-// kernelDatapath is the only entry of installedOptions that some backends do not support.
+// kernelDatapath is the cluster option that selects the kernel datapath of Open vSwitch. It is the only entry of
+// installedOptions that some backends do not support.
 const kernelDatapath = "datapath=kernel"
 
 // installedOptions lists the cluster options in which the documented installation differs from the scenario defaults.
@@ -26,7 +27,8 @@ var installedOptions = []string{
 // The netns and ovsdummy backends support only the userspace datapath. They use it instead, and log a note.
 func Installed() Option { return func(s *startConfig) { s.installed = true } }
 
-// addInstallation appends installedOptions to the settings, except for options that the test has set with With.
+// addInstallation appends installedOptions to s.settings, except for options that the test has set with With. It also
+// omits the kernel datapath, and logs a note, if the backend lacks it.
 func (s *startConfig) addInstallation(t T) {
 	t.Helper()
 	explicit := strings.Fields(strings.Join(s.settings, " "))

@@ -34,8 +34,8 @@ func (text PodCIDR) setNode(n *lang.NodeJoin) error {
 	return err
 }
 
-// AddNode boots a new machine, which joins the cluster. It may have the name, the address or the Pod CIDR of a node
-// that was removed.
+// AddNode boots a new machine, which joins the cluster. The machine may reuse the name, the address or the Pod CIDR of
+// a node that was removed.
 //
 //	k.RemoveNode("n2").AddNode("n3", tank.PodCIDR("10.10.2.0/24"))
 func (k *Tank) AddNode(name string, options ...NodeOption) *Tank {
@@ -68,8 +68,8 @@ func (k *Tank) RemoveNode(node string) *Tank {
 	return k.Do("node-remove " + node)
 }
 
-// LoseNode is like [Tank.RemoveNode], but the Node and its Pods stay in the API for deleteAfter, which must be at least
-// a second.
+// LoseNode is like [Tank.RemoveNode], but deletes the Node object and its Pods only after the delay deleteAfter. The
+// delay must be at least a second.
 func (k *Tank) LoseNode(node string, deleteAfter time.Duration) *Tank {
 	k.t.Helper()
 	return k.Do(fmt.Sprintf("node-remove %s delete-after=%s", node, deleteAfter))

@@ -51,8 +51,10 @@ func BeDropped() types.GomegaMatcher { return &matcher{expect: "drop"} }
 func BeRejected() types.GomegaMatcher { return &matcher{expect: "reject"} }
 
 // Experience succeeds if a [Connection] meets an expectation of the scenario command probe, such as "ok via=n2 sticky".
-// For a [Socket], it takes an expectation of the command send. Unlike the other matchers, it accepts a target address
-// that nothing in the cluster has ever had.
+// For a [Socket], it takes an expectation of the command send.
+//
+// It also accepts a target address that nothing in the cluster has ever had. The other matchers treat an unanswered
+// connection to such an address as a mistake, unless a policy denies the connection.
 func Experience(expectation string) types.GomegaMatcher {
 	return &matcher{expect: expectation, anyAddress: true}
 }
@@ -101,8 +103,8 @@ func (m *matcher) Match(actual any) (bool, error) {
 	return false, fmt.Errorf("found %T, want a tank.Connection", actual)
 }
 
-// send runs the probe or send command in line with m's expectation, and reports whether the expectation was met. It
-// returns an error, which fails both To and NotTo, if the result is inconclusive.
+// send runs line, a probe or send command of the scenario language, with the matcher's expectation appended. It reports
+// whether the expectation was met. If the result is inconclusive, it returns an error, which fails both To and NotTo.
 func (m *matcher) send(line string) (bool, error) {
 	m.k.t.Helper()
 	var err error
@@ -139,8 +141,9 @@ func (m *matcher) send(line string) (bool, error) {
 	return met, nil
 }
 
-// checkConclusive returns an error if the last result proves nothing: a foreign policy may apply, or there was no reply
-// and the port was ambiguous or the target address never existed.
+// checkConclusive returns an error if the last result proves nothing. That is the case if a policy of another network
+// plugin may apply. It is also the case if there was no reply, and either the port was ambiguous or nothing has ever
+// had the target address (see checkTarget). m.anyAddress turns the check of the address off.
 func (m *matcher) checkConclusive() error {
 	if err := m.k.checkForeignPolicies(m.probe.Probe); err != nil || m.last.Got.Verdict == string(lang.OK) {
 		return err
@@ -154,8 +157,9 @@ func (m *matcher) checkConclusive() error {
 	return m.k.checkTarget(m.probe.Probe)
 }
 
-// isDenied reports whether policies explain a connection that was dropped at every endpoint. It consults the reference
-// model, because real nodes do not report why they drop a packet.
+// isDenied is called for a connection that got no reply. It reports whether network policies deny the connection at
+// every endpoint. It returns an error if they deny it only at some endpoints, or if the request arrived. It consults
+// the simulator's reference model of policies, because real nodes do not report why they drop a packet.
 func (m *matcher) isDenied() (bool, error) {
 	m.k.lock.Lock()
 	d, err := m.k.live.Denial(m.probe.Probe)
@@ -176,7 +180,8 @@ func (m *matcher) isDenied() (bool, error) {
 	return true, nil
 }
 
-// splitExpectation returns a copy of a probe or send step without its expectation, and the expectation.
+// splitExpectation splits a probe or send step into two parts: a copy of the step without its "expect" clause, and that
+// clause.
 func splitExpectation(step lang.Step) (bare lang.Step, e *lang.Expect) {
 	if s, is := step.(lang.Send); is {
 		e = s.Expect
@@ -217,8 +222,9 @@ func (m *matcher) NegatedFailureMessage(actual any) string {
 	return m.explain("not "+m.expect, m.last.Got.String())
 }
 
-// explain builds the failure message for cases in which the step itself passed, such as a failed NotTo. Unless the
-// matcher checked a Socket, it traces a new connection and appends the packet's path.
+// explain builds a failure message from the wanted and the actual outcome. It is for cases in which the scenario step
+// itself gave no failure report, such as a failed NotTo. Unless the matcher checked a Socket, explain traces a new
+// connection and appends the packet's path.
 func (m *matcher) explain(want, got string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s\n  want  %s\n  got   %s\n", m.probe.args(), want, got)

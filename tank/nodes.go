@@ -33,8 +33,8 @@ func (k *Tank) UnannotateNode(node string, keys ...string) *Tank {
 	return k.Patch("node", node, metadataPatch("annotations", nil, keys))
 }
 
-// Cordon marks a node as unschedulable, as kubectl cordon does. Addresses from pools then move to other nodes, if any
-// can take them.
+// Cordon marks a node as unschedulable, as kubectl cordon does. The addresses that the node holds from an
+// ExternalIPPool, such as Egress IPs, then move to other nodes, if any can take them.
 func (k *Tank) Cordon(node string) *Tank {
 	k.t.Helper()
 	return k.Patch("node", node, `{"spec":{"unschedulable":true}}`)

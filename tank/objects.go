@@ -97,8 +97,8 @@ func (k *Tank) changeObjects(verb string, objects []any) *Tank {
 	return k
 }
 
-// embedManifest embeds data in the recorded scenario, and returns its file name. It reuses an identical manifest. The
-// caller must hold the lock.
+// embedManifest adds the manifest data to the test's recorded scenario as an embedded file, and returns the file's
+// name. If an identical file exists, it returns that file's name instead. The caller must hold k.lock.
 func (k *Tank) embedManifest(data []byte) string {
 	for _, m := range k.file.Files {
 		if bytes.Equal(m.Data, data) {
@@ -210,8 +210,8 @@ func (k *Tank) newClient() kubernetes.Interface {
 	return newSafeClient(outer)
 }
 
-// recordClientWrite records the successful client call a as a scenario step, so that a replay repeats it. stored is the
-// object that the call returned. Reads are not recorded. The caller must hold the lock.
+// recordClientWrite appends a successful client-go action to the test's recorded scenario, so that a replay repeats it.
+// stored is the object that the action returned. Reads are not recorded. The caller must hold k.lock.
 func (k *Tank) recordClientWrite(a testing.Action, stored runtime.Object) error {
 	kind, _ := kube.KindOfResource(a.GetResource().GroupResource())
 	named := func(name string) string {

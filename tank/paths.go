@@ -11,14 +11,15 @@ import (
 	"towtank/internal/app/try/inputs"
 )
 
-// isPath reports whether s is a file path and not an inline manifest. A manifest has several lines, contains ": ", or
-// starts with "{".
+// isPath reports whether s is a file path rather than an inline manifest. s counts as a manifest if it is empty, has
+// several lines, contains ": ", or starts with "{".
 func isPath(s string) bool {
 	return s != "" && !strings.Contains(s, "\n") && !strings.Contains(s, ": ") && !strings.HasPrefix(s, "{")
 }
 
-// readManifests returns the contents of the file at path, or of the YAML and JSON files in that directory. It handles a
-// chart, a kustomization, and a directory that has manifests only in subdirectories as towtank try does.
+// readManifests returns the manifests at path, as one YAML stream. For a directory, it reads the YAML and JSON files
+// directly inside. A Helm chart, a kustomization, and a directory without such files are read in the same way as by
+// towtank try.
 func readManifests(path string) ([]byte, error) {
 	entries, _ := os.ReadDir(path) // empty if path is a file
 	var paths []string
@@ -44,7 +45,8 @@ func readManifests(path string) ([]byte, error) {
 	return bytes.Join(texts, []byte("\n---\n")), nil
 }
 
-// needsRendering reports whether e marks its directory as a Helm chart or a kustomization.
+// needsRendering reports whether directory entry e, such as Chart.yaml, marks its directory as a Helm chart or a
+// kustomization.
 func needsRendering(e os.DirEntry) bool {
 	return slices.Contains([]string{"Chart.yaml", "kustomization.yaml", "kustomization.yml", "Kustomization"}, e.Name())
 }

@@ -117,8 +117,8 @@ func (k *Tank) UnlabelPod(pod string, keys ...string) *Tank {
 	return k.Patch("pod", pod, metadataPatch("labels", nil, keys))
 }
 
-// metadataPatch returns a JSON merge patch that sets and removes keys in metadata.labels or metadata.annotations, as
-// selected by field.
+// metadataPatch returns a JSON merge patch for an object's labels or annotations. field is "labels" or "annotations".
+// The patch adds or changes the entries of the given map, and deletes the keys in the given list.
 func metadataPatch(field string, set map[string]string, remove []string) string {
 	values := map[string]*string{}
 	for key, value := range set {

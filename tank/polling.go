@@ -8,12 +8,16 @@ import (
 	"strings"
 )
 
-// StrictPolling fails the test if Gomega's Eventually or Consistently polls a cluster that stands still. Without this
-// option, the test only logs a hint. Use [Tank.Within] and [Tank.Throughout] instead of those functions.
+// StrictPolling fails the test if Gomega's Eventually or Consistently polls a simulated cluster that stands still.
+// Without this option, the test only logs a hint. Use [Tank.Within] and [Tank.Throughout] instead of those functions.
 //
-// A goroutine, such as your controller, may change the cluster while the test polls it through a client. Such polling
-// therefore fails only if the cluster does not change for 100 attempts, or has not changed when the polling ends. Once
-// a client has a watch, only the second rule applies, and only to Towtank's own resources, such as Egresses.
+// Polling through a client is treated more leniently, because a goroutine, such as your controller, may change the
+// cluster meanwhile. It fails the test only in two cases:
+//   - The cluster does not change for 100 attempts.
+//   - The polling ends after several attempts, and the cluster has not changed since the first.
+//
+// Once a client has opened a watch, only the second case fails the test, and only for reads of Towtank's own resources,
+// such as Egresses.
 func StrictPolling() Option { return func(s *startConfig) { s.strictPolling = true } }
 
 const pollingHint = "Eventually and Consistently wait in real time, while the simulated cluster stands still. " +
@@ -56,15 +60,17 @@ type poll struct {
 	vacuous bool
 }
 
-// checkPolling warns, or fails the test under StrictPolling, if Eventually or Consistently inspects the cluster again
-// although it cannot have changed. Eventually would wait in vain, and Consistently would pass without testing anything.
+// checkPolling is called before the test inspects the cluster. It logs a hint if Gomega's Eventually or Consistently is
+// repeating the call, although the cluster has not changed. Eventually would wait in vain, and Consistently would pass
+// without testing anything. With StrictPolling, it fails the test instead, unless a client has a watch.
 func (k *Tank) checkPolling() {
 	k.t.Helper()
 	k.recordAttempt(0)
 }
 
-// checkClientPolling is like checkPolling for a read through a client. isOwnResource is true for Towtank's custom
-// resources. Call afterRead when the read is complete.
+// checkClientPolling is like checkPolling for a read through a client, but tolerates maxIdleReads repetitions before it
+// fails the test. isOwnResource is true for Towtank's custom resources. Call the returned function when the read is
+// complete.
 func (k *Tank) checkClientPolling(isOwnResource bool) (afterRead func()) {
 	k.t.Helper()
 	p := k.recordAttempt(maxIdleReads)
@@ -79,10 +85,11 @@ func (k *Tank) checkClientPolling(isOwnResource bool) (afterRead func()) {
 	}
 }
 
-// recordAttempt counts the current call as an attempt of the enclosing Eventually or Consistently, and returns its
-// poll. It returns nil outside such an assertion, and for clusters that run in real time. It logs pollingHint at the
-// first idle attempt. With StrictPolling, it fails the test after more than maxIdle idle attempts, unless a client has
-// a watch.
+// recordAttempt counts the current call as an attempt of the enclosing Eventually or Consistently, and returns the
+// record of that assertion. It returns nil outside such an assertion, and for clusters that run in real time.
+//
+// An attempt is idle if the cluster has not changed since the previous one. The first idle attempt in a row logs
+// pollingHint. With StrictPolling, more than maxIdle idle attempts in a row fail the test, unless a client has a watch.
 func (k *Tank) recordAttempt(maxIdle int) *poll {
 	k.t.Helper()
 	if k.remote != nil || k.live.World() == nil { // these run in real time
@@ -105,7 +112,9 @@ func (k *Tank) recordAttempt(maxIdle int) *poll {
 	return p
 }
 
-// attempt records an attempt from site at the given cluster generation, and returns the poll that it belongs to.
+// attempt records one attempt of an Eventually or Consistently assertion, and returns the record of that assertion.
+// site identifies the caller. generation is the current value of settleState.generation, which grows whenever the
+// cluster may have changed.
 func (s *pollTracker) attempt(site pollingSite, generation int) *poll {
 	p := s.byStack[site.stack]
 	if p == nil || p.firstLine == site.line {
@@ -124,8 +133,8 @@ func (s *pollTracker) attempt(site pollingSite, generation int) *poll {
 	return p
 }
 
-// startOf returns the generation at which the assertion at site began. That is earlier than now if its function has
-// already made another read in the first attempt.
+// startOf returns the value that settleState.generation had when the assertion at site began. Normally that is the
+// current value, now. It can be lower if the polled function has already made another read during its first attempt.
 func (s *pollTracker) startOf(site pollingSite, now int) int {
 	start := now
 	for stack, p := range s.byStack {
@@ -136,8 +145,9 @@ func (s *pollTracker) startOf(site pollingSite, now int) int {
 	return start
 }
 
-// failVacuousPolls fails the test under StrictPolling if a poll through a client never saw the cluster change. It runs
-// when the test ends, because only then is it certain that a poll has finished.
+// failVacuousPolls fails the test if StrictPolling is set, and an Eventually or Consistently polled through a client
+// without ever seeing the cluster change. It runs when the test ends, because only then is it certain that each
+// assertion has finished.
 func (k *Tank) failVacuousPolls() {
 	k.t.Helper()
 	k.lock.Lock()

@@ -28,8 +28,8 @@ type remoteAPI struct {
 	mapper  *restmapper.DeferredDiscoveryRESTMapper
 }
 
-// change applies or deletes the objects in m, depending on verb, and waits until the simulated nodes have seen the
-// change.
+// change applies the objects in manifest m to the real API server, or deletes them if verb is "delete". It then waits
+// until the simulated nodes have seen the change.
 func (r *remoteAPI) change(verb string, m lang.Manifest) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -56,8 +56,8 @@ func (r *remoteAPI) change(verb string, m lang.Manifest) error {
 	return errors.Join(err, r.nodes.Sync(ctx))
 }
 
-// clientFor returns the dynamic client for o's kind and namespace. It also defaults or clears o's namespace, depending
-// on the scope of the kind.
+// clientFor returns the dynamic client for the kind and namespace of object o. It also changes o: it clears the
+// namespace of a cluster-scoped object, and sets a missing namespace of any other object to "default".
 func (r *remoteAPI) clientFor(ctx context.Context, o *unstructured.Unstructured) (dynamic.ResourceInterface, error) {
 	var mapping *meta.RESTMapping
 	var err error
@@ -110,9 +110,9 @@ func (r *remoteAPI) delete(ctx context.Context, client dynamic.ResourceInterface
 	return client.Delete(ctx, o.GetName(), metav1.DeleteOptions{PropagationPolicy: &background})
 }
 
-// patch applies a JSON merge patch through the real API server, and waits until the simulated nodes have seen it. A
-// patch step would not work: if a controller manager is running, the simulator has no copy of workloads such as
-// Deployments.
+// patch applies a JSON merge patch through the real API server, and waits until the simulated nodes have seen the
+// change. The scenario command patch cannot be used for this: if a controller manager is running, the simulator has no
+// copy of workloads such as Deployments.
 func (r *remoteAPI) patch(kindName, key, patch string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

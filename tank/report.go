@@ -26,8 +26,8 @@ func (k *Tank) AgentLog(nodes ...string) string {
 }
 
 // Report returns a failure report with the errors that agents have logged, and the test's steps as a scenario file. A
-// failed test logs the report when it ends, unless it has called Report. Package [towtank/tank/suite] appends it to the
-// message of a failed assertion.
+// failed test logs the report when it ends, unless the test has called Report itself. Package [towtank/tank/suite]
+// appends the report to the message of a failed assertion.
 func (k *Tank) Report() string {
 	k.lock.Lock()
 	defer k.lock.Unlock()
@@ -36,8 +36,9 @@ func (k *Tank) Report() string {
 		k.failureContext(), fileName, k.seed, k.file.Format())
 }
 
-// failureContext returns the part of the report before the scenario: an explanation of the last Holders query, if any,
-// and the agents' errors. The caller must hold the lock.
+// failureContext returns the first part of a failure report, which lists the errors that agents have logged. If the
+// test has called Holders since its last step, the text first explains why those nodes have the address. The caller
+// must hold k.lock.
 func (k *Tank) failureContext() string {
 	if !k.lastHoldersQuery.IsValid() {
 		return k.log.Errors()
@@ -53,7 +54,7 @@ type ginkgoT interface {
 }
 
 // logFailure logs the report of a failed test. Under Ginkgo, it saves the scenario to a temporary file instead of
-// logging it, because Ginkgo prints the log first, and a long scenario would bury the assertion.
+// logging it. Ginkgo prints the log first, so a long scenario would bury the failed assertion.
 func (k *Tank) logFailure() {
 	k.t.Helper()
 	if _, is := k.t.(ginkgoT); is {

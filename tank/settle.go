@@ -7,10 +7,11 @@ import (
 )
 
 // AutoSettle makes the cluster call [Tank.Settle] before each matcher, and before other calls that inspect the cluster,
-// if anything has changed since it last settled. Requests of [Tank.Client] never settle the cluster.
+// if anything has changed since it last settled. Requests of [Tank.Client] never settle the cluster. Neither do the
+// calls inside [Tank.AdvanceUntil], or the attempts of [Tank.Within] and [Tank.Throughout].
 //
-// Without this option, these calls see the cluster as it is, and log a warning if it has not settled since the last
-// change.
+// Without this option, these calls see the cluster as it is. In a cluster from [Start], a matcher then logs a warning
+// if the cluster has not settled since the last change.
 func AutoSettle() Option { return func(s *startConfig) { s.autoSettle = true } }
 
 // settleState tracks the changes to the cluster, so that the Tank knows when it needs to settle.
@@ -26,7 +27,8 @@ type settleState struct {
 	generation     int       // total number of changes and of steps that run the cluster
 }
 
-// observe updates the state for a newly recorded step.
+// observe is called for each step that is added to the test's recorded scenario. It notes whether the step settles the
+// cluster, lets time pass, or changes the cluster.
 func (s *settleState) observe(step lang.Step) {
 	switch step.(type) {
 	case lang.Settle:
@@ -54,7 +56,8 @@ func (s *settleState) recordChange(step lang.Step) {
 	}
 }
 
-// isReadOnly reports whether step only checks or displays the cluster, without changing it.
+// isReadOnly reports whether step only checks or displays the cluster. Steps that only send packets, such as probe,
+// count as read-only.
 func isReadOnly(step lang.Step) bool {
 	switch step.(type) {
 	case lang.Probe, lang.Open, lang.Send, lang.StreamStop, lang.Inject, lang.Forge, lang.Lookup, lang.Trace, lang.Get,
@@ -107,8 +110,9 @@ func (k *Tank) AdvanceUntil(limit time.Duration, condition func() bool) bool {
 	return true
 }
 
-// settleIfAuto prepares for inspecting the cluster. With AutoSettle, it settles the cluster if necessary. It also
-// checks for pointless polling.
+// settleIfAuto is called before the test inspects the cluster. With AutoSettle, it settles the cluster if something may
+// have changed, except inside AdvanceUntil. It also calls checkPolling, which detects a useless Eventually or
+// Consistently.
 func (k *Tank) settleIfAuto() {
 	k.t.Helper()
 	k.lock.Lock()
@@ -122,8 +126,9 @@ func (k *Tank) settleIfAuto() {
 	k.checkPolling()
 }
 
-// settleOrWarn is like settleIfAuto, and logs a warning once if the cluster still has an unsettled change. A joined
-// cluster runs on its own, so it gets no warning.
+// settleOrWarn calls settleIfAuto. If the cluster still has not settled since its last change, it logs a warning, at
+// most once until the next settle. There is no warning inside AdvanceUntil, or for a cluster from Join, which runs on
+// its own.
 func (k *Tank) settleOrWarn() {
 	k.t.Helper()
 	k.settleIfAuto()

@@ -115,9 +115,10 @@ func (m *streamMatcher) Match(actual any) (bool, error) {
 	return met, nil
 }
 
-// probeAfterLastChange advances the clock by one stream interval if the cluster has changed and settled since the
-// stream started. A change such as a power loss gives the agents no work, so it settles in no time, and the stream
-// would otherwise miss it.
+// probeAfterLastChange makes sure that the stream sends again after the last change. If the cluster has changed and
+// settled since the stream started, it advances the clock by one stream interval. Otherwise the stream would miss a
+// change such as a power loss, which gives the agents no work and so settles in no time. It does nothing in a cluster
+// from Join.
 func (s Stream) probeAfterLastChange() {
 	s.k.t.Helper()
 	s.k.lock.Lock()
@@ -128,7 +129,8 @@ func (s Stream) probeAfterLastChange() {
 	}
 }
 
-// checkRollout returns an error if the cluster has settled, and a Pod created by [Tank.Restart] is still Pending.
+// checkRollout returns an error if the cluster has settled, and a Pod created by [Tank.Restart] is still Pending. It
+// checks nothing in a cluster from [Join].
 func (k *Tank) checkRollout() (err error) {
 	k.lock.Lock()
 	defer k.lock.Unlock()
@@ -145,8 +147,9 @@ func (k *Tank) checkRollout() (err error) {
 	return err
 }
 
-// checkConclusive returns an error if the stream's result proves nothing: a foreign policy may apply, or no connection
-// got a reply and the port was ambiguous or the target address never existed.
+// checkConclusive returns an error if the stream's result got proves nothing. That is the case if a policy of another
+// network plugin may apply. It is also the case if no connection got a reply, and either the port was ambiguous or
+// nothing has ever had the target address (see checkTarget).
 func (s Stream) checkConclusive(got scenarios.Got) error {
 	if err := s.k.checkForeignPolicies(s.probe.Probe); err != nil || got.Lost < got.Sent {
 		return err

@@ -96,8 +96,8 @@ type Tank struct {
 // fileName is the name that reports give to the recorded scenario.
 const fileName = "test.scenario"
 
-// Start starts a cluster, and waits until its nodes are ready. When the test ends, the cluster deletes all objects, and
-// fails the test if any of their state remains on a node.
+// Start starts a cluster, and waits until its nodes are ready. When a test ends without a failure, the cluster deletes
+// all objects, and fails the test if any of their state remains on a node.
 //
 // The cluster is simulated, unless the environment variable TOWTANK_BACKEND names another backend. In that case the
 // test must first call Use from package [towtank/e2e/suites], or Start fails.
@@ -161,7 +161,8 @@ func Start(t T, options ...Option) *Tank {
 	return k
 }
 
-// end runs the final cleanup checks unless the test has already failed. It logs the report of a failed test.
+// end is called when the test ends. Unless the test has already failed, it deletes all objects and checks that the
+// nodes are clean. If the test has failed by then, end logs the failure report, unless the test has called Report.
 func (k *Tank) end() {
 	k.t.Helper()
 	defer func() { // Ginkgo's Errorf does not return
@@ -230,8 +231,8 @@ func (k *Tank) runCommand(line string) {
 	}
 }
 
-// isOnDisk reports whether the manifest name refers to a file on disk, that is, whether it is not embedded in the
-// scenario.
+// isOnDisk reports whether the named manifest has to be read from disk, because the test's recorded scenario has no
+// embedded file of that name.
 func (k *Tank) isOnDisk(name string) bool {
 	k.lock.Lock()
 	defer k.lock.Unlock()
@@ -268,7 +269,7 @@ func (k *Tank) mustRunStep(line string) scenarios.Step {
 	return done.Step
 }
 
-// stepResult is the outcome of a step that has run.
+// stepResult is the outcome of one scenario command that has run.
 type stepResult struct {
 	scenarios.Step
 	report   string // describes the failures; empty if there are none
@@ -305,8 +306,8 @@ func (k *Tank) runStep(text string) (stepResult, error) {
 	return stepResult{k.results.last, k.results.takeFailures(), broken, line.Number - 1}, nil
 }
 
-// recordStep appends step to the scenario without running it, and updates the settle state. The caller must hold the
-// lock.
+// recordStep appends step to the test's recorded scenario, without running it. It also notes whether the cluster now
+// needs to settle. The caller must hold k.lock.
 func (k *Tank) recordStep(step lang.Step) lang.Line {
 	line := lang.Line{Number: len(k.file.Lines) + 1, Step: step}
 	k.file.Lines = append(k.file.Lines, line)

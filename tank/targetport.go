@@ -12,19 +12,23 @@ import (
 	"towtank/sim/kube"
 )
 
-// defaultPort is the port that a probe uses if it names none.
+// defaultPort is the port that a probe uses if it names none, and its target is not a Service.
 var defaultPort = lang.PortProto{Port: 8080, Proto: lang.ProtoTCP}
 
 // resolvedProbe is a parsed Connection, with the target port filled in if it could be inferred.
 type resolvedProbe struct {
 	lang.Probe
 	// ambiguousPort is set if the test named no port, and the target has several ports, none of which is defaultPort.
-	// It is the error to report if there is no reply. It stays nil if policies deny all those ports.
+	// It is the error to report if there is no reply. It stays nil if policies deny all those ports, and for a svc/,
+	// lb/ or nodeport/ target.
 	ambiguousPort error
 }
 
-// resolve parses c into a probe. If c names no port and the target does not listen on defaultPort, resolve picks the
-// target's only port, or its first port if policies deny them all.
+// resolve parses the connection into a probe. If the connection names no port, and the target does not listen on
+// defaultPort, resolve tries to fill one in. It picks the target's only port, or the first port if policies deny all of
+// them.
+//
+// It leaves svc/, lb/ and nodeport/ targets unchanged, because the scenario runner resolves the ports of Services.
 func (c Connection) resolve() (resolvedProbe, error) {
 	step, err := parseStep("probe " + c.String())
 	if err != nil {
@@ -49,8 +53,8 @@ func (c Connection) resolve() (resolvedProbe, error) {
 	return d, nil
 }
 
-// warnIfUnknownPort logs a warning if p got no reply from a port that its target does not have. Testing such a port is
-// allowed, but it is often a typo.
+// warnIfUnknownPort is called for a probe p that got no reply. It logs a warning if the probe's port is not among the
+// known ports of its target. Testing such a port is allowed, but it is often a typo.
 func (k *Tank) warnIfUnknownPort(p lang.Probe) {
 	k.t.Helper()
 	ports := k.portsOf(p.To.Address)
@@ -78,7 +82,8 @@ func (k *Tank) deniesAll(p lang.Probe, ports []lang.PortProto) bool {
 	return true
 }
 
-// portsOf returns the ports of the Pod, Service or external host at address a, or nil if they are unknown.
+// portsOf returns the ports of the Pod, Service or external host that has the given address. It returns nil if the
+// ports are unknown.
 func (k *Tank) portsOf(a lang.Address) []lang.PortProto {
 	k.lock.Lock()
 	defer k.lock.Unlock()
@@ -134,7 +139,7 @@ func (k *Tank) externalHostPorts(name string) []lang.PortProto {
 	return nil
 }
 
-// declaredPorts returns the ports that a Pod's containers declare or probe.
+// declaredPorts returns the ports that a Pod's containers declare, or use in probes such as a readiness probe.
 func declaredPorts(pod *corev1.Pod) (ports []kube.PodPort) {
 	for _, c := range kube.Running(&pod.Spec) {
 		ports = append(ports, kube.ContainerPorts(c)...)
@@ -142,7 +147,8 @@ func declaredPorts(pod *corev1.Pod) (ports []kube.PodPort) {
 	return ports
 }
 
-// mayListen reports whether pod declares port, or declares no ports and so might listen on any.
+// mayListen reports whether the Pod may listen on the given port. That is the case if the Pod declares the port, or if
+// it declares no ports at all.
 func mayListen(pod *corev1.Pod, port uint16) bool {
 	declared := slices.ContainsFunc(declaredPorts(pod), func(p kube.PodPort) bool { return p.Port == port })
 	return declared || !kube.DeclaresPorts(&pod.Spec)

@@ -12,9 +12,9 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// Within is like Gomega's Eventually, but uses the cluster's clock. It succeeds if m succeeds before limit has passed,
-// and tries m every 250 ms, like [Tank.AdvanceUntil]. The actual value is a [Connection], a [Socket], an [Address], or
-// a function without arguments that returns one value.
+// Within is like Gomega's Eventually, but uses the cluster's clock. It succeeds if matcher m succeeds before the time
+// limit has passed. It tries m every 250 ms, like [Tank.AdvanceUntil]. The actual value is a [Connection], a [Socket],
+// an [Address], or a function without arguments that returns one value.
 //
 //	Expect(k.Address("172.18.0.50")).To(k.Within(5*time.Second, tank.BeHeldBy("n3")))
 func (k *Tank) Within(limit time.Duration, m types.GomegaMatcher) types.GomegaMatcher {
@@ -78,8 +78,8 @@ func (m *timedMatcher) Match(actual any) (met bool, err error) {
 	return met, err
 }
 
-// isLive reports whether actual can yield a different result on each attempt, because it is a function or refers to the
-// cluster.
+// isLive reports whether matching the value actual can give a different result on each attempt. That is the case for a
+// function, a Connection, a Socket and an Address.
 func isLive(actual any) bool {
 	switch actual.(type) {
 	case Connection, Socket, Address:
@@ -88,8 +88,8 @@ func isLive(actual any) bool {
 	return reflect.ValueOf(actual).Kind() == reflect.Func
 }
 
-// valueOf calls actual and returns its result, if actual is a function without arguments and with one result. Otherwise
-// it returns actual.
+// valueOf returns the value to match in one attempt. If the argument is a function with no parameters and one result,
+// valueOf calls it and returns that result. Otherwise it returns the argument itself.
 func valueOf(actual any) any {
 	f := reflect.ValueOf(actual)
 	if f.Kind() != reflect.Func || f.Type().NumIn() != 0 || f.Type().NumOut() != 1 {
@@ -113,8 +113,8 @@ func (k *Tank) progress() (steps, violations int) {
 	return len(k.file.Lines), k.violations
 }
 
-// dropExpectations removes the expectations from the recorded probe and send steps, starting at index from, so that
-// they do not fail in a replay.
+// dropExpectations removes the "expect" clauses from the probe and send steps in the test's recorded scenario, so that
+// these steps do not fail in a replay. It starts at the step with the given index.
 func (k *Tank) dropExpectations(from int) {
 	k.lock.Lock()
 	defer k.lock.Unlock()

@@ -2,9 +2,9 @@ package dns
 
 import "golang.org/x/net/dns/dnsmessage"
 
-// Cache holds one server's last reply to each DNS question over TCP. An agent repeats a client's TCP query, and the
-// server answers it only from this cache. A scenario therefore notices if the agent queries a different server than the
-// client did.
+// Cache holds one server's last reply to each DNS question over TCP. An agent repeats a client's TCP query to verify
+// the reply, and the simulated server answers that repeated query only from this cache. A test therefore notices if the
+// agent queries a different server than the client did.
 type Cache map[question][]byte
 
 type question struct {
@@ -22,7 +22,8 @@ func questionOf(message []byte) question {
 	return question{Key(q.Name.String()), q.Type}
 }
 
-// Put stores reply, which must have the two-byte length prefix of DNS over TCP.
+// Put stores a reply under its question, and replaces any earlier reply to that question. The reply must have the
+// two-byte length prefix of DNS over TCP.
 func (c Cache) Put(reply []byte) { c[questionOf(reply)] = reply }
 
 // Reply returns the cached reply to query, or REFUSED. Query and reply have the two-byte length prefix of DNS over TCP.

@@ -48,12 +48,13 @@ type Exchange struct {
 	Cached []byte
 }
 
-// segmentBytes is small, so that long replies over TCP have several segments.
+// segmentBytes is the maximum size of one TCP segment of a reply. It is small, so that long replies have several
+// segments.
 const segmentBytes = 500
 
-// Ask builds an A query for name, or an AAAA query if v6 is set, together with its reply. Over UDP, a reply of more
-// than buffer bytes is truncated. Over TCP, the reply is split into segments, even within its length prefix, which a
-// client must handle.
+// Ask builds an A query for name, or an AAAA query if v6 is set, together with the zone's reply. Over UDP, a reply that
+// is longer than buffer bytes is truncated. If tcp is set, the reply is split into segments instead. The first split is
+// inside the length prefix, because a client must handle that case.
 func (z Zone) Ask(name string, v6, tcp bool, buffer int) (Exchange, error) {
 	x := Exchange{Name: Key(name)}
 	asked, err := dnsmessage.NewName(strings.TrimSuffix(name, ".") + ".")
@@ -103,7 +104,8 @@ func (z Zone) Ask(name string, v6, tcp bool, buffer int) (Exchange, error) {
 	return x, nil
 }
 
-// Answer returns the exchange for a query that a server has received over UDP. It returns false for any other message.
+// Answer builds the zone's reply to a query that a server has received over UDP. It treats every query type except AAAA
+// as A. It returns false if the message is not a valid query with exactly one question.
 func (z Zone) Answer(query []byte) (Exchange, bool) {
 	var m dnsmessage.Message
 	if m.Unpack(query) != nil || m.Response || len(m.Questions) != 1 {
@@ -124,11 +126,12 @@ func (z Zone) Answer(query []byte) (Exchange, bool) {
 	return x, true
 }
 
-// forgedTTL is the TTL of forged records. It is longer than the TTLs of most scenarios.
+// forgedTTL is the TTL of the false records that Zone.Forge builds. It is longer than the TTLs of most scenarios.
 const forgedTTL = 24 * time.Hour
 
-// Forge returns the exchange of a client that tampers with its own TCP connection, so that an observer sees a reply
-// with the given addresses. Exchange.Addresses holds only those of them that name really has.
+// Forge builds a TCP query for name with a forged reply, which lists the given addresses. It models a client that
+// tampers with its own connection to deceive the agent. In the result, Reply is the forged reply, and Cached is the
+// true one. Addresses holds only the given addresses that the zone really has for name.
 func (z Zone) Forge(name string, v6 bool, addresses []netip.Addr) (Exchange, error) {
 	var invented Name
 	for _, a := range addresses {

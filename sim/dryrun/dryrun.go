@@ -1,5 +1,5 @@
-// Package dryrun computes the changes that an agent would make if it restarted now. Restart runs a real agent against
-// seams that record its writes instead of applying them.
+// Package dryrun computes the changes that an agent would make if it restarted now. Restart runs a real agent against a
+// fake switch and host, which record its writes instead of applying them.
 package dryrun
 
 import (
@@ -39,8 +39,8 @@ type Node struct {
 	Peers           map[string]*corev1.Pod
 }
 
-// Restart returns the ops that an agent would apply if it started on n now. There are none if the previous agent left
-// the node in the correct state.
+// Restart returns the datapath operations that an agent would apply if it started on node n now. There are none if the
+// previous agent left the node in the correct state.
 func Restart(n Node) ([]datapath.Op, error) {
 	d := &drySwitch{Node: n}
 	var loop *agent.Loop
@@ -70,7 +70,8 @@ func Restart(n Node) ([]datapath.Op, error) {
 	return d.ops, nil
 }
 
-// sendTables passes the objects and members in t to handle, as the events that a starting agent receives.
+// sendTables passes the Kubernetes objects and gossip members in t to the function handle, as the events that a
+// starting agent receives.
 func sendTables(t *tables.Tables, handle func(any)) {
 	sendObjects(t.Services, boundary.KindService, handle)
 	slicesByKey := map[string]runtime.Object{}
@@ -94,7 +95,8 @@ func sendTables(t *tables.Tables, handle func(any)) {
 	handle(t.Members())
 }
 
-// sendObjects passes the objects in m to handle, sorted by key, followed by the SyncedEvent for kind.
+// sendObjects calls handle with an ObjectEvent for each object in m, sorted by key, and then with the SyncedEvent for
+// kind.
 func sendObjects[T runtime.Object](m map[string]T, kind string, handle func(any)) {
 	for _, k := range slices.Sorted(maps.Keys(m)) {
 		handle(boundary.ObjectEvent{Kind: kind, Key: k, Object: m[k]})

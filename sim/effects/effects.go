@@ -1,6 +1,6 @@
 // Package effects classifies an agent's operations on its node and on the API server, which are called effects. It
-// defines the latency of each class, and the faults that a scenario can inject (see Fault). The simulator, and the API
-// server of the backends with real nodes, use it to count, log and fail effects.
+// defines the latency of each class, and the faults that a scenario can inject (see Fault). The simulator uses it to
+// count, log and fail effects. So does the simulated API server in tests with real nodes.
 package effects
 
 import (
@@ -10,7 +10,7 @@ import (
 	"towtank/datapath"
 )
 
-// The classes of effects, as scenarios name them in faults.
+// The classes of effects that a scenario can name in Fault.Effect.
 const (
 	Switch    = string(datapath.ClassSwitch) // a bundle of groups and flows
 	Ports     = string(datapath.ClassPorts)
@@ -27,7 +27,8 @@ const (
 	Announce  = string(datapath.ClassAnnounce) // of an address to the neighbours
 )
 
-// Classes that scenarios do not name. A fault of "any" effect hits them, too.
+// Further classes of effects, which scenarios do not name. A Fault whose Effect is "any" hits them too. It hits Health
+// only if the fault kills the agent.
 const (
 	Sysctl  = string(datapath.ClassSysctl)
 	Health  = string(datapath.ClassHealth)
@@ -35,8 +36,8 @@ const (
 	Record  = "record"                      // of an Event
 )
 
-// DumpConntrack is the class of conntrack dumps. A dump is a read, so it is neither counted nor in the journal. Only a
-// fault that names this class hits it; a fault on "any" does not.
+// DumpConntrack is the effect class of conntrack dumps. A dump is only a read, so it is neither counted nor recorded in
+// a node's journal. Only a Fault that names this class hits a dump; a Fault whose Effect is "any" does not.
 const DumpConntrack = string(datapath.ClassDumpConntrack)
 
 // class holds the properties of a class of effects.
@@ -77,11 +78,11 @@ func init() {
 // ClassOf returns the effect class for writes of objects of kind k.
 func ClassOf(k datapath.Kind) string { return string(datapath.ClassOf(k)) }
 
-// SeamOf returns the seam under which effects of a class are counted: "switch", "host" or "api". It returns "" for a
-// class that changes no lasting state.
+// SeamOf returns the category under which effects of the given class are counted as writes: "switch", "host" or "api".
+// It returns "" for a class that is not counted, because it changes no lasting state.
 func SeamOf(class string) string { return classes[class].seam }
 
-// perMessage is how much longer a bundle takes with each message.
+// perMessage is the latency that each message adds to a write to the switch.
 const perMessage = 5 * time.Microsecond
 
 // Latency returns the simulated duration of an effect of a class. messages is the number of messages in a write to the
@@ -90,7 +91,7 @@ func Latency(class string, messages int) time.Duration {
 	return classes[class].latency + time.Duration(messages)*perMessage
 }
 
-// Entry is one effect in the journal of a node.
+// Entry is one effect in a node's journal, the list of its agents' operations on the node and on the API server.
 type Entry struct {
 	At    time.Time
 	Class string

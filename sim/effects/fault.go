@@ -20,7 +20,8 @@ const (
 	DieAfter  Mode = "die-after"  // the agent is killed after the effect, before its answer
 )
 
-// Fault is a rule set by a scenario: the first Skip effects of a class pass, the next Count are hit.
+// Fault is an injected failure of an agent's operations (effects). The first Skip operations of the class Effect
+// succeed. The next Count operations fail in the way that Mode selects.
 type Fault struct {
 	Effect string // a class, or any
 	Skip   int
@@ -30,10 +31,11 @@ type Fault struct {
 	hits   int
 }
 
-// spent reports whether f has hit Count times. A Late fault is never spent; it lasts until it is cleared.
+// spent reports whether the fault has triggered Count times, and so cannot trigger again. A fault of mode Late is never
+// spent; it lasts until it is removed.
 func (f *Fault) spent() bool { return f.Mode != Late && f.hits >= max(f.Count, 1) }
 
-// String returns the fault in the syntax of scenarios, followed by its number of hits.
+// String returns the fault in the syntax of scenarios, followed by the number of times that it has triggered.
 func (f *Fault) String() string {
 	return fmt.Sprintf("%s skip=%d count=%d mode=%s (hit %d)",
 		f.Effect, f.Skip, max(f.Count, 1), cmp.Or(f.Mode, Refuse), f.hits)
@@ -42,8 +44,8 @@ func (f *Fault) String() string {
 // Faults is the list of faults on one node.
 type Faults []*Fault
 
-// Hit counts one effect of a class against all matching faults. It returns the mode of the first fault that triggers,
-// or "" if the effect should succeed.
+// Hit is called once for each operation of the given class, and advances the counters of the faults that match it. It
+// returns the mode of the first fault that triggers, or "" if the operation should succeed.
 func (fs Faults) Hit(class string) Mode {
 	var mode Mode
 	for _, f := range fs {
@@ -62,7 +64,7 @@ func (fs Faults) Hit(class string) Mode {
 	return mode
 }
 
-// Unused describes the faults that have hit fewer times than their Count.
+// Unused describes each fault that has triggered fewer times than its Count.
 func (fs Faults) Unused() []string {
 	var out []string
 	for _, f := range fs {
@@ -78,7 +80,7 @@ func (fs Faults) Late() bool {
 	return slices.ContainsFunc(fs, func(f *Fault) bool { return f.Mode == Late })
 }
 
-// Unspent reports whether any of the faults can still hit.
+// Unspent reports whether any of the faults can still trigger.
 func (fs Faults) Unspent() bool {
 	return slices.ContainsFunc(fs, func(f *Fault) bool { return !f.spent() })
 }

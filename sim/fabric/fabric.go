@@ -76,12 +76,14 @@ func New(cfg Config) *Fabric {
 	return f
 }
 
-// SetTracer makes the fabric report dropped frames to t. nil turns tracing off.
+// SetTracer makes the fabric report dropped frames to tracer t. A nil tracer turns tracing off.
 func (f *Fabric) SetTracer(t packet.Tracer) { f.tracer = t }
 
-// Attach connects a link of ns to a new port, and creates the link if ns does not have it. With vlan 0, the port is a
-// trunk: untagged frames belong to the native network, and tagged frames pass through. Otherwise it is an untagged
-// access port of that VLAN.
+// Attach adds a port with the given name, and connects it to the named link of namespace ns. It creates the link if ns
+// does not have it.
+//
+// If vlan is 0, the port is a trunk: untagged frames belong to the native network, and tagged frames pass through.
+// Otherwise it is an untagged access port of that VLAN.
 func (f *Fabric) Attach(name string, vlan uint16, ns *host.Netns, link string) error {
 	switch {
 	case f.byName[name] != nil:
@@ -194,7 +196,8 @@ func (f *Fabric) Partition(groups [][]string) error {
 // Heal ends the partition.
 func (f *Fabric) Heal() { f.group = map[string]int{} }
 
-// Reaches reports whether frames pass from a to b: both have power and no partition is between them.
+// Reaches reports whether the ports a and b both exist and have power, and no partition separates them. It ignores
+// packet loss and Config.SwitchDown.
 func (f *Fabric) Reaches(a, b string) bool {
 	p := f.byName[a]
 	q := f.byName[b]
@@ -234,7 +237,7 @@ func (f *Fabric) OneWayLoss(a, b string, percent int) error {
 	return nil
 }
 
-// Lossy reports whether frames are lost anywhere.
+// Lossy reports whether Loss or OneWayLoss has set a packet loss between any two ports.
 func (f *Fabric) Lossy() bool { return len(f.loss) > 0 }
 
 // ClearLoss removes the packet loss from all links.
@@ -247,7 +250,7 @@ func (f *Fabric) traceDrop(from, to *port, why string) {
 	}
 }
 
-// switchDown reports whether a port's own switch drops its frames.
+// switchDown reports whether port p passes no frames, because the Open vSwitch of its machine is not running.
 func (f *Fabric) switchDown(p *port) bool { return f.cfg.SwitchDown != nil && f.cfg.SwitchDown(p.name) }
 
 // dropReason returns why a frame from one port to another is dropped, or nil if it arrives. On a lossy link, it draws a
@@ -266,7 +269,7 @@ func (f *Fabric) dropReason(from, to *port) packet.Event {
 	return nil
 }
 
-// traceDropEvent is like traceDrop, with a packet.Event as the reason.
+// traceDropEvent adds a trace step for a frame that is dropped between two ports. Event e is the reason for the drop.
 func (f *Fabric) traceDropEvent(from, to *port, e packet.Event) {
 	switch {
 	case f.tracer == nil:
@@ -277,7 +280,8 @@ func (f *Fabric) traceDropEvent(from, to *port, e packet.Event) {
 	}
 }
 
-// input learns the source of a frame that a port sends, and forwards or floods the frame. It takes ownership of p.
+// input handles frame p, which the machine on a port has sent. It learns the source MAC address, and forwards or floods
+// the frame. It takes ownership of p.
 func (f *Fabric) input(from *port, p *packet.Packet) {
 	if from.down || f.byName[from.name] != from {
 		f.traceDrop(from, from, "no power")
@@ -332,9 +336,12 @@ func neighbourTarget(p *packet.Packet) netip.Addr {
 	return p.NDTarget
 }
 
-// shouldFloodInReverse reports whether an ARP or neighbour discovery packet is flooded starting from the last port. If
-// two machines have the target address, the first reply wins, and either machine should be able to win. The order is a
-// hash of the seed, the sender and the target, so that a probe that is rolled back consumes no random numbers.
+// shouldFloodInReverse reports whether packet p is flooded starting from the last port. It can be true only for ARP and
+// neighbour discovery. If two machines have the target address, the first reply wins, and either machine should be able
+// to win.
+//
+// The result comes from a hash of the seed, the sender and the target, so that a probe that is rolled back consumes no
+// random numbers.
 func (f *Fabric) shouldFloodInReverse(p *packet.Packet) bool {
 	asked := neighbourTarget(p)
 	if !asked.IsValid() {
@@ -376,9 +383,11 @@ const NativeLink = "native"
 // VLANPort is the suffix of the name of a router's port on its VLAN.
 const VLANPort = "-vlan"
 
-// Network creates the router of a VLAN network, and returns its namespace. The router has two ports: name, on the
-// native network with the addresses native, and name-vlan, on the VLAN with the first address of each prefix. It
-// forwards between them, and does proxy ARP on the native side for the VLAN's addresses.
+// Network creates the router of a VLAN network, and returns the router's namespace. The router has two ports:
+//   - The port called name is on the native (untagged) network, and has the addresses in native.
+//   - The port called name+VLANPort is on the VLAN, and has the first host address of each of the prefixes.
+//
+// The router forwards between them. On the native network, it also does proxy ARP for the VLAN's addresses.
 func (f *Fabric) Network(name string, prefixes []netip.Prefix, vlan uint16, native []netip.Prefix,
 	cfg host.Config) (*host.Netns, error) {
 	if vlan < 1 || vlan > 4094 {
@@ -419,7 +428,8 @@ type LossyLink struct {
 	Percent int
 }
 
-// Losses returns the links that lose frames, sorted. A link that loses as much in both directions is listed once.
+// Losses returns the pairs of ports that lose frames, sorted by name. A pair with the same loss in both directions is
+// listed once. Otherwise an entry describes the direction from A to B.
 func (f *Fabric) Losses() []LossyLink {
 	var out []LossyLink
 	for pair, percent := range f.loss {

@@ -1,7 +1,8 @@
-// Package gossip simulates the membership of agents. It models hashicorp/memberlist and pings, and gives each agent the
-// real failure detector and the real table of claims. Start with Members.
+// Package gossip simulates how agents track which of their peers are alive. It models hashicorp/memberlist and pings.
+// Each agent gets the real failure detector, and the real table of claims, which records the addresses that nodes hold.
+// Start with Members.
 //
-//   - A starting agent at once joins every peer that it is given.
+//   - A starting agent at once joins every peer that it is given and can reach.
 //   - An agent that does not respond is reported to the detectors of the others after 600 ms. They drop it after
 //     NodeTimeout if its node does not answer pings, and otherwise after Config.Timeout.
 //   - An agent that was dropped is found again when either side tries to join, at the latest after Config.Rejoin.
@@ -63,7 +64,8 @@ type Members struct {
 	now   time.Time        // see Config.Now
 }
 
-// view is one agent's view of the membership.
+// view is one agent's knowledge of the cluster: which agents are members, how ready they are, and which addresses they
+// claim.
 type view struct {
 	node     string
 	detector *membership.Detector
@@ -84,10 +86,10 @@ type view struct {
 	replies, paused []func()
 }
 
-// New returns a membership without members.
+// New returns a gossip simulation in which no agent has started yet.
 func New(c Config) *Members { return &Members{Config: c, views: map[string]*view{}} }
 
-// Start creates the view of a starting agent. The agent is its only member until SetPeers is called.
+// Start adds the agent of the named node, as ready. The agent knows no other members until SetPeers is called.
 func (m *Members) Start(node string) { m.StartAs(node, boundary.Ready) }
 
 // StartAs is like Start, with r as the agent's initial readiness.
@@ -101,7 +103,8 @@ func (m *Members) StartAs(node string, r boundary.Readiness) {
 	m.Changed()
 }
 
-// SetReadiness sets the readiness of a node, in its own view and in the views of the connected members.
+// SetReadiness sets the readiness of the named node's agent. That agent learns the new value at once, and so does each
+// connected agent that has it as a member.
 func (m *Members) SetReadiness(node string, r boundary.Readiness) {
 	for _, v := range m.sortedViews() {
 		if v.node == node || (v.members[node] && m.connected(v.node, node)) {
@@ -111,7 +114,7 @@ func (m *Members) SetReadiness(node string, r boundary.Readiness) {
 	}
 }
 
-// setReadiness records the readiness of a member, and marks the view as changed if it differs.
+// setReadiness records readiness r for the named member. If the value is new, it marks the view as changed.
 func (v *view) setReadiness(name string, r boundary.Readiness) {
 	if v.readiness[name] == r {
 		return
@@ -123,7 +126,8 @@ func (v *view) setReadiness(name string, r boundary.Readiness) {
 	}
 }
 
-// Claim publishes an agent's claims and releases of addresses to the members that it can reach, directly or indirectly.
+// Claim publishes which addresses the named node's agent now holds or has released. The claims spread to the members
+// that the agent can reach, directly or through other members.
 func (m *Members) Claim(node string, claims []boundary.Claim) {
 	if v := m.views[node]; v != nil {
 		m.propagateClaims(v, v.claims.Own(claims, m.time()))
@@ -131,13 +135,14 @@ func (m *Members) Claim(node string, claims []boundary.Claim) {
 	}
 }
 
-// mergeClaims merges claims into the view to, and propagates those that are new to it.
+// mergeClaims merges address claims into one agent's view. The claims that are new to this agent spread on to its
+// members.
 func (m *Members) mergeClaims(to *view, claims []boundary.Claim) {
 	m.propagateClaims(to, to.claims.Merge(claims, m.time()))
 }
 
-// propagateClaims spreads claims that are new in the view from. Each connected member that learns something from them
-// forwards them to its own members.
+// propagateClaims spreads address claims that one agent has just learned to its connected members. Each member that
+// learns something new forwards the claims to its own members.
 func (m *Members) propagateClaims(from *view, news []boundary.Claim) {
 	if len(news) == 0 {
 		return
@@ -175,8 +180,8 @@ func (m *Members) Retry(node string) {
 	}
 }
 
-// Stop removes the view of an agent. If leave is set, the agents that it can reach drop it at once. Otherwise, as after
-// a crash, they have to detect the failure.
+// Stop removes the agent of the named node from the gossip. If leave is set, the agents that the node can reach drop
+// the member at once. Otherwise they have to detect the failure, as after a crash.
 func (m *Members) Stop(node string, leave bool) {
 	v := m.views[node]
 	if v == nil {
@@ -200,8 +205,8 @@ func (m *Members) sortedViews() []*view {
 	return out
 }
 
-// SetPeers gives an agent the list of the cluster's nodes. The agent drops the members that are no longer listed, and
-// joins the peers that are not members yet.
+// SetPeers gives the agent of the named node the list of the cluster's nodes. The agent drops the members that are no
+// longer listed, and tries to join the listed nodes that are not members yet.
 func (m *Members) SetPeers(node string, peers map[string]netip.Addr) {
 	v := m.views[node]
 	if v == nil {
@@ -224,8 +229,9 @@ func (m *Members) SetPeers(node string, peers map[string]netip.Addr) {
 	m.notifyAll()
 }
 
-// initialSync makes a starting agent adopt the unresponsive members that its peers know of. If none of the connected
-// peers is ready, the agent counts as joined only when its failure detector has finished waiting.
+// initialSync completes the first join of a starting agent, whose view is v. The agent learns from its connected peers
+// which unresponsive agents still count as members. If one of those peers is ready, the agent counts as joined at once.
+// Otherwise it first waits until its failure detector has pinged the unknown peers.
 func (m *Members) initialSync(v *view) {
 	informed := false
 	for _, name := range slices.Sorted(maps.Keys(v.members)) {
@@ -268,7 +274,8 @@ func (m *Members) initialSync(v *view) {
 	m.Changed()
 }
 
-// join tries to join every peer that is not a member of v. A peer that responds also adds v, if it knows that node.
+// join makes the agent with view v try to join every peer that is not yet its member. A peer that responds adds the
+// agent in return, if the peer's own list of nodes has it.
 func (m *Members) join(v *view) {
 	const exchanges = 3 // the further peers are learned by gossip
 	joined := 0
@@ -298,8 +305,8 @@ func (m *Members) exchange(v, o *view) {
 	o.detector.Exchanged()
 }
 
-// joinOne joins the named peer, if it is connected. If the peer was not a member yet, the members of both agents then
-// join their own missing peers, as gossip would introduce them.
+// joinOne makes the agent with view v join the named peer, if the two are connected. If the peer was not a member yet,
+// the members of both agents then join their own missing peers, as real gossip would introduce them.
 func (m *Members) joinOne(v *view, name string) {
 	if !m.connected(v.node, name) {
 		return
@@ -345,8 +352,8 @@ func (m *Members) connected(a, b string) bool {
 
 func (m *Members) isRunning(node string) bool { return m.views[node] != nil && m.Runs(node) }
 
-// Changed is called when an agent or the network may have changed: it starts a timeout for each member that does not
-// answer any more, and stops that of each one that answers again.
+// Changed must be called whenever an agent or the network may have changed. In each running agent's view, it starts a
+// timeout for each member that has stopped responding. It cancels the timeout of each member that responds again.
 func (m *Members) Changed() {
 	for _, v := range m.sortedViews() {
 		if !m.Runs(v.node) {
@@ -376,7 +383,8 @@ func (m *Members) Changed() {
 	m.notifyAll()
 }
 
-// changedMembers returns the members of v that have stopped or resumed responding, or that have dropped v, sorted.
+// changedMembers returns the sorted names of the members in view v that need attention. These members have stopped
+// responding, respond again, or have dropped the view's agent from their own membership.
 func (m *Members) changedMembers(v *view) (out []string) {
 	for name := range v.members { //determinism:ignore they are sorted below
 		connected := m.connected(v.node, name)
@@ -393,8 +401,8 @@ func (v *view) hasDropped(name string) bool {
 	return known && !v.members[name]
 }
 
-// startMemberTimeout reports the member name to the failure detector of v after memberlistTimeout, unless it responds
-// again.
+// startMemberTimeout starts a timer for the named member of view v, which has stopped responding. If the member is
+// still unreachable after memberlistTimeout, it is reported to the view's failure detector.
 func (m *Members) startMemberTimeout(v *view, name string) {
 	v.missing[name] = m.after(v, memberlistTimeout, "misses "+name, func() {
 		v.stopMissing(name)
@@ -411,8 +419,8 @@ func (m *Members) notifyAll() {
 	}
 }
 
-// notify sends a MembersEvent to the agent if its view has changed. Config.Postpone may delay a change that is not
-// urgent.
+// notify sends a MembersEvent to the agent with view v, if the view has changed. Config.Postpone may delay the event,
+// unless a member has left or died.
 func (m *Members) notify(v *view) {
 	if !v.changed || (v.postponed && !v.urgent) {
 		return

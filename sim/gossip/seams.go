@@ -9,7 +9,7 @@ import (
 	"towtank/internal/agent/membership"
 )
 
-// seams connects the detector of an agent to the simulated network.
+// seams returns the callbacks through which the failure detector of view v uses the simulated clock and network.
 func (m *Members) seams(v *view) membership.Seams {
 	name := fnv.New64a()
 	_, _ = name.Write([]byte(v.node))
@@ -64,7 +64,8 @@ func (m *Members) time() time.Time {
 	return m.now.Add(time.Hour) // the detector treats the zero time as unset
 }
 
-// ping calls done(true) without delay if replies returns true. Otherwise it checks again after pingTime, and passes
+// ping simulates a ping by the agent with view v. The function replies reports whether the target answers now. If it
+// does, ping calls done(true) without any virtual delay. Otherwise ping calls replies again after pingTime, and passes
 // that result to done.
 func (m *Members) ping(v *view, replies func() bool, done func(bool)) {
 	if replies() {
@@ -74,8 +75,8 @@ func (m *Members) ping(v *view, replies func() bool, done func(bool)) {
 	}
 }
 
-// soon runs f in the next event. All functions until then share that event, because a large cluster that starts has a
-// ping for each pair of nodes.
+// soon queues f for the agent with view v, without any virtual delay. All functions that are queued for that agent run
+// in one event, because a large cluster that starts has a ping for each pair of nodes.
 func (m *Members) soon(v *view, f func()) {
 	v.replies = append(v.replies, f)
 	if len(v.replies) > 1 {
@@ -90,8 +91,8 @@ func (m *Members) soon(v *view, f func()) {
 	})
 }
 
-// after runs f when d has passed, and then notifies the agent of any change. f is dropped if the agent has stopped, and
-// is deferred while the agent is paused.
+// after starts a timer for the agent with view v. When d has passed, the timer runs f, and then notifies the agent of
+// any change in its view. f is dropped if the agent has stopped, and is deferred while the agent is paused.
 func (m *Members) after(v *view, d time.Duration, label string, f func()) boundary.Timer {
 	after, due := m.After, m.now.Add(d)
 	if m.Starting != nil && v.started && !v.joined && d <= pingTime && label != "timer" {

@@ -18,7 +18,7 @@ type Store struct {
 	last      map[bool]netip.Addr // the last allocated address, for IPv4 (false) and IPv6 (true)
 }
 
-// New returns a store in which all addresses of the networks are free.
+// New returns a store that allocates from the given CIDRs. All their addresses are free.
 func New(cidrs []netip.Prefix) *Store {
 	return &Store{cidrs: cidrs, ownerByIP: map[netip.Addr]boundary.Attachment{}, last: map[bool]netip.Addr{}}
 }
@@ -26,8 +26,9 @@ func New(cidrs []netip.Prefix) *Store {
 // SetNetworks replaces the networks from which addresses are allocated. Existing allocations are kept.
 func (s *Store) SetNetworks(cidrs []netip.Prefix) { s.cidrs = cidrs }
 
-// Add allocates one address from each network to a. It prefers the address that a already has, then an address in want,
-// and then the next free address after the last allocated one.
+// Add allocates one address from each network to the attachment. It keeps an address that the attachment already has in
+// a network. Otherwise it takes the address of that IP family in want, and fails if that address is not available.
+// Without such a request, it takes the next free address after the last one that it chose.
 func (s *Store) Add(a boundary.Attachment, want []netip.Addr) ([]netip.Prefix, error) {
 	var out []netip.Prefix
 	for _, c := range s.cidrs {
@@ -105,8 +106,8 @@ func (s *Store) Del(a boundary.Attachment) {
 	}
 }
 
-// Unused returns the attachments that a GC should free, sorted: those that are not in keep, and have an address that is
-// not in keepIPs.
+// Unused returns the attachments that a CNI GC should free, sorted. An attachment qualifies if it is not in the list
+// keep, and has at least one address that is not in keepIPs.
 func (s *Store) Unused(keep []boundary.Attachment, keepIPs []netip.Addr) []boundary.Attachment {
 	var out []boundary.Attachment
 	//determinism:ignore adds each attachment once, and the list is sorted

@@ -5,7 +5,8 @@ import (
 	"math/rand/v2"
 )
 
-// Chance holds the random streams of a world. They are separate, so that an extra packet does not reorder events.
+// Chance holds the two random number streams of a simulation. The streams are separate, so that sending an extra packet
+// does not change the order of events.
 type Chance struct {
 	// Order decides which of several events comes first, and how long each takes.
 	Order *rand.Rand

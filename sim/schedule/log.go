@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Log is the event log of a run: events, effects and verdicts, in order. It keeps only a hash of its lines. The same
-// seed gives the same hash on every machine.
+// Log is the event log of a simulation run: its events, the agents' operations, and the results of probes, in order. It
+// keeps only a hash of its lines. The same seed gives the same hash on every machine.
 type Log struct {
 	start time.Time
 	h     hash.Hash
@@ -19,12 +19,13 @@ type Log struct {
 	lines int
 }
 
-// NewLog returns an empty log; out, if not nil, gets every line.
+// NewLog returns an empty log, whose timestamps count from start. If out is not nil, every line is also written to it.
 func NewLog(start time.Time, out io.Writer) *Log {
 	return &Log{start: start, h: sha256.New(), out: out}
 }
 
-// Add appends a line. The parts of what are written without a space between them.
+// Add appends a line with the time, the kind of entry, its originator (who), and its text. The text is the remaining
+// arguments, concatenated without spaces.
 func (l *Log) Add(now time.Time, kind, who string, what ...string) {
 	l.lines++
 	l.buf = append(strconv.AppendInt(l.buf[:0], now.Sub(l.start).Nanoseconds(), 10), ' ')
@@ -39,7 +40,7 @@ func (l *Log) Add(now time.Time, kind, who string, what ...string) {
 	}
 }
 
-// Hash returns the hash of everything so far, 16 hexadecimal digits.
+// Hash returns a hash of all lines so far, as 16 hexadecimal digits.
 func (l *Log) Hash() string { return hex.EncodeToString(l.h.Sum(nil))[:16] }
 
 // Lines returns the number of lines.

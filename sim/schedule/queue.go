@@ -13,14 +13,15 @@ import (
 	"towtank/agent/boundary"
 )
 
-// Queue is the one event queue of a world, with its virtual clock. An event waits in a lane:
+// Queue is the event queue of a simulation, with its virtual clock. Each event waits in a lane, which is a named FIFO
+// queue:
 //
 //	n1/agent    [start] [turn] [result switch]
 //	n1/switch   [switch]                          ◀── the seed picks the lane whose first event runs next
 //	kubelet     [pods]
 //
-// Events of one lane run in order. Events of different lanes that are due at the same time run in any order, which is
-// the same each time for one seed.
+// Events of one lane run in order. Events of different lanes that are due at the same time run in a random order, which
+// depends only on the seed.
 type Queue struct {
 	now    time.Time
 	rng    *rand.Rand
@@ -49,7 +50,7 @@ type event struct {
 	fn    func()
 }
 
-// timer is an event in the future.
+// timer is an event that is scheduled for a future virtual time.
 type timer struct {
 	at    time.Time
 	seq   uint64
@@ -68,7 +69,7 @@ func (t *timer) Stop() {
 	t.fn = nil
 }
 
-// run does nothing if the timer was stopped while its event waited in the lane.
+// run calls the timer's function, unless the timer has been stopped since it fired.
 func (t *timer) run() {
 	if t.fn != nil {
 		t.fn()
@@ -95,7 +96,7 @@ func (h *timerHeap) Pop() any {
 	return t
 }
 
-// NewQueue returns an empty queue at the given time.
+// NewQueue returns an empty queue whose clock shows the time start. rng decides the order of simultaneous events.
 func NewQueue(start time.Time, rng *rand.Rand) *Queue {
 	return &Queue{now: start, rng: rng, lanes: map[string]*lane{}}
 }
@@ -112,14 +113,15 @@ func (q *Queue) lane(name string) *lane {
 	return l
 }
 
-// Post appends an event to a lane, due now.
+// Post appends fn to the named lane, as an event that is due now. label describes the event to OnEvent.
 func (q *Queue) Post(laneName, label string, fn func()) {
 	l := q.lane(laneName)
 	l.events = append(l.events, event{label, fn})
 	q.update(l)
 }
 
-// After appends an event to a lane when d has passed.
+// After starts a timer that appends fn to the named lane when d has passed. Settle waits for the timer unless its class
+// is boundary.Background.
 func (q *Queue) After(d time.Duration, class boundary.TimerClass, laneName, label string, fn func()) boundary.Timer {
 	q.seq++
 	t := &timer{at: q.now.Add(max(d, 0)), seq: q.seq, lane: laneName, label: label, fn: fn, class: class, q: q}
@@ -127,16 +129,17 @@ func (q *Queue) After(d time.Duration, class boundary.TimerClass, laneName, labe
 	return t
 }
 
-// Hold stops or resumes a lane. Its events wait until then.
+// Hold pauses the named lane if held is true, and otherwise resumes it. The events of a paused lane stay queued, but do
+// not run.
 func (q *Queue) Hold(laneName string, held bool) {
 	l := q.lane(laneName)
 	l.held = held
 	q.update(l)
 }
 
-// Drop discards the events of a lane. Its timers still fire but do nothing, because removing them would change the
-// steps in which time advances. Their functions are released at once, so that the lane's owner can be garbage
-// collected.
+// Drop discards the events of the named lane. The lane's timers still fire but do nothing, because removing them would
+// change the steps in which time advances. The timers' functions are released at once, so that the lane's owner can be
+// garbage collected.
 func (q *Queue) Drop(laneName string) {
 	l := q.lane(laneName)
 	l.events = nil
@@ -162,7 +165,7 @@ func (q *Queue) Empty(laneName string) bool {
 	return l == nil || l.head == len(l.events)
 }
 
-// update adds l to q.active or removes it, depending on whether it has an event that may run.
+// update adds lane l to q.active if the lane has an event that may run, and otherwise removes the lane from that list.
 func (q *Queue) update(l *lane) {
 	runnable := l.head < len(l.events) && !l.held
 	switch {
@@ -194,7 +197,8 @@ func (q *Queue) fire() {
 	}
 }
 
-// earliest returns the next timer to fire. It considers background timers only if background is set.
+// earliest returns the next timer to fire, or false if there is none. It ignores timers of the class
+// boundary.Background unless the argument is true.
 func (q *Queue) earliest(background bool) (*timer, bool) {
 	var best *timer
 	for class := range q.timers {
@@ -231,21 +235,21 @@ func (q *Queue) Step() bool {
 	return true
 }
 
-// Livelock is the number of events after which a call such as Settle fails with ErrLivelock, unless Queue.Limit allows
-// more.
+// Livelock is the number of events after which a call such as Settle fails with ErrLivelock. Queue.Limit can raise this
+// limit. Advance allows as many events again for each full minute that it advances.
 const Livelock = 100_000
 
 // ErrLivelock means that events kept causing further events.
 var ErrLivelock = errors.New("livelock")
 
-// isLivelock reports whether ran events reach factor times the limit. It checks only once every Livelock events,
-// because Queue.Limit may be costly.
+// isLivelock reports whether the event count ran has reached the livelock limit, multiplied by factor. It can return
+// true only at multiples of Livelock, because calling Queue.Limit may be costly.
 func (q *Queue) isLivelock(ran, factor int) bool {
 	return ran%Livelock == 0 && ran >= Livelock*factor && (q.Limit == nil || ran >= q.Limit()*factor)
 }
 
-// drain runs all events that are due now, and adds their number to *ran. It fails if *ran reaches factor times the
-// livelock limit.
+// drain runs all events that are due now, and adds their number to the counter *ran. It returns ErrLivelock if the
+// counter reaches the livelock limit, multiplied by factor.
 func (q *Queue) drain(ran *int, factor int) error {
 	for q.Step() {
 		*ran++
@@ -256,8 +260,9 @@ func (q *Queue) drain(ran *int, factor int) error {
 	return nil
 }
 
-// Settle runs events and advances the clock until no event is due and no work timer fires before within has passed.
-// Background timers, such as audits and heartbeats, fire on the way, but Settle does not wait for them.
+// Settle runs events and advances the clock until no work is left, for at most the given virtual time. Work is any
+// event that is due, and any timer of the class boundary.Work. Reaching the time limit is not an error. Background
+// timers, such as audits and heartbeats, fire on the way, but Settle does not wait for them.
 func (q *Queue) Settle(within time.Duration) error {
 	deadline := q.now.Add(within)
 	ran := 0
@@ -274,8 +279,8 @@ func (q *Queue) Settle(within time.Duration) error {
 	}
 }
 
-// Until runs events and advances the clock until done returns true, or no timer fires before within has passed. Unlike
-// in Await, a timeout is not an error.
+// Until runs events and advances the clock until the function done returns true. It gives up when nothing more is
+// scheduled within the given virtual time. Unlike in Await, giving up is not an error.
 func (q *Queue) Until(within time.Duration, done func() bool) error {
 	deadline := q.now.Add(within)
 	for ran := 0; !done(); ran++ {
@@ -294,7 +299,7 @@ func (q *Queue) Until(within time.Duration, done func() bool) error {
 	return nil
 }
 
-// Advance lets time pass, and runs everything that becomes due on the way.
+// Advance moves the virtual clock forward by d, and runs every event that becomes due on the way.
 func (q *Queue) Advance(d time.Duration) error {
 	target := q.now.Add(d)
 	ran := 0
@@ -331,7 +336,8 @@ func (q *Queue) Await(cond func() bool, limit time.Duration) error {
 	return ErrLivelock
 }
 
-// WorkLeft reports whether any work is due now or later.
+// WorkLeft reports whether any event is ready to run, or any timer of the class boundary.Work is pending. It ignores
+// the events of paused lanes.
 func (q *Queue) WorkLeft() bool {
 	_, work := q.earliest(false)
 	return work || len(q.active) > 0

@@ -44,9 +44,9 @@ func NewReplay(k *tank.Tank) *Replay {
 	return r
 }
 
-// Play runs each of the changes once per round, in random order, so that no seed omits a change. It runs them in
-// batches of up to four, with pauses of at most 20 ms, so that each change overlaps the unfinished work of the others.
-// It calls check after each batch.
+// Play calls each of the functions in changes once per round, in random order, so that no seed omits a change. It runs
+// them in batches of up to four, and calls check after each batch. Between changes, at most 20 ms of the cluster's time
+// passes, so that each change overlaps the unfinished work of the others.
 //
 // Matchers settle the cluster, so do not use them inside the changes.
 func (r *Replay) Play(check func(), changes ...func()) {

@@ -83,8 +83,8 @@ func skipToSpec() (skip int) {
 	}
 }
 
-// Start starts a cluster for the current spec, with [tank.Installed], [tank.AutoSettle], [tank.StrictPolling] and
-// Ginkgo's seed.
+// Start starts a cluster for the current spec, with [tank.AutoSettle], [tank.StrictPolling], Ginkgo's seed, and the
+// given options. It also uses [tank.Installed], unless the spec has the label [ReleasedDefaults].
 func Start(options ...tank.Option) *tank.Tank {
 	ginkgo.GinkgoHelper()
 	defaults := []tank.Option{tank.AutoSettle(), tank.StrictPolling(), tank.Seed(uint64(ginkgo.GinkgoRandomSeed()))}
@@ -112,8 +112,8 @@ func Describe(text string, args ...any) bool {
 	return true
 }
 
-// ExpectEach asserts that values is not empty, and that every element satisfies m. Unlike HaveEach, it fails with m's
-// own message.
+// ExpectEach asserts that the slice values is not empty, and that every element satisfies matcher m. Unlike Gomega's
+// HaveEach, it fails with the matcher's own message.
 func ExpectEach[T any](values []T, m gomega.OmegaMatcher) {
 	ginkgo.GinkgoHelper()
 	gomega.Expect(values).NotTo(gomega.BeEmpty())

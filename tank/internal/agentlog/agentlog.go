@@ -19,7 +19,7 @@ type Log []sim.LogEntry
 // Add appends an entry.
 func (l *Log) Add(e sim.LogEntry) { *l = append(*l, e) }
 
-// Text returns one line for each entry of the given nodes, or of all nodes if none is given.
+// Text formats the log, with one line for each entry. If any nodes are given, it includes only their entries.
 func (l Log) Text(nodes ...string) string {
 	var b strings.Builder
 	for _, e := range l {
