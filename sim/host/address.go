@@ -36,7 +36,8 @@ func (n *Netns) findAddress(l *Link, p netip.Prefix) *address {
 	return nil
 }
 
-// addAddress assigns a to its link, adds the local routes and, if the link is up, the connected route.
+// addAddress assigns the address a to its link, and adds the address's local routes. If the link is up, addAddress also
+// adds the route to the subnet. It returns an error if the link already has the address.
 func (n *Netns) addAddress(a *address) error {
 	ip := a.Prefix.Addr()
 	family := famIndex(ip)
@@ -100,8 +101,8 @@ func broadcastOf(p netip.Prefix) netip.Addr {
 	return netip.AddrFrom4(b)
 }
 
-// addConnectedRoute adds the route to the subnet of a, unless that route exists. Secondary, noprefixroute, loopback and
-// IPv4 /32 addresses get no such route.
+// addConnectedRoute adds the route to the subnet of the given address, unless that route exists. Secondary,
+// noprefixroute, loopback and IPv4 /32 addresses get no such route.
 func (n *Netns) addConnectedRoute(a *address) {
 	ip := a.Prefix.Addr()
 	isSlash32 := ip.Is4() && a.Prefix.IsSingleIP()
@@ -125,9 +126,11 @@ func (n *Netns) addConnectedRoute(a *address) {
 	t.add(r)
 }
 
-// removeAddress removes a from its link, along with its routes. Removing a primary IPv4 address also removes its
-// secondary addresses, unless promote (the sysctl promote_secondaries) is set. In that case the first secondary address
-// becomes the primary.
+// removeAddress removes the given address from its link, along with the address's routes.
+//
+// The flag promote is the sysctl promote_secondaries, and matters only when a primary IPv4 address is removed. If the
+// flag is set, the first secondary address of the subnet becomes the primary. Otherwise the subnet's secondary
+// addresses are removed too.
 func (n *Netns) removeAddress(a *address, promote bool) {
 	ip := a.Prefix.Addr()
 	l := a.link
@@ -195,7 +198,8 @@ func (n *Netns) removeAddress(a *address, promote bool) {
 	}
 }
 
-// promoteAddress turns the secondary IPv4 address a into the primary address of its subnet, and adds its routes.
+// promoteAddress turns a secondary IPv4 address into the primary address of its subnet, and adds the routes that a
+// primary address has.
 func (n *Netns) promoteAddress(a *address) {
 	l := a.link
 	a.secondary = false
@@ -211,7 +215,8 @@ func (n *Netns) promoteAddress(a *address) {
 	}
 }
 
-// AddAddress adds an address that the agent does not own to a link. The agent's addresses are added by Apply.
+// AddAddress assigns the address p to the named link. The address is not marked as owned by the agent; use Apply for
+// the agent's addresses.
 func (n *Netns) AddAddress(link string, p netip.Prefix) error {
 	l := n.links[link]
 	if l == nil {
@@ -254,8 +259,8 @@ func (n *Netns) Addresses() []netip.Prefix {
 	return out
 }
 
-// Holds reports whether a is assigned to a link of the namespace, or has a proxy neighbour entry. It ignores the
-// addresses on kube-ipvs0, which kube-proxy in IPVS mode binds on every node.
+// Holds reports whether the given address is assigned to a link of the namespace, or has a proxy neighbour entry. It
+// ignores the addresses on kube-ipvs0, which kube-proxy in IPVS mode binds on every node.
 func (n *Netns) Holds(a netip.Addr) bool {
 	if slices.ContainsFunc(n.addrsByIP[a], func(own *address) bool { return own.link.name != "kube-ipvs0" }) {
 		return true
@@ -266,7 +271,7 @@ func (n *Netns) Holds(a netip.Addr) bool {
 	})
 }
 
-// HasAddress reports whether a is assigned to any link.
+// HasAddress reports whether the given address is assigned to any link of the namespace.
 func (n *Netns) HasAddress(a netip.Addr) bool { return len(n.addrsByIP[a]) > 0 }
 
 // LinksWith returns the links that have the address ip, ordered by interface index.
@@ -286,7 +291,7 @@ func (n *Netns) sortedAddresses() []*address {
 	return out
 }
 
-// isLocal reports whether a is a local address: it is assigned to a link, or lies in 127.0.0.0/8.
+// isLocal reports whether the given address is assigned to a link of the namespace, or lies in 127.0.0.0/8.
 func (n *Netns) isLocal(a netip.Addr) bool {
 	return len(n.addrsByIP[a]) > 0 || (a.Is4() && a.As4()[0] == 127)
 }

@@ -9,13 +9,16 @@ import (
 	"towtank/sim/packet"
 )
 
-// Apply creates, updates and deletes the agent's objects in the order of ops, and returns one result for each op.
-// Creating an object that exists, or deleting one that does not, succeeds. Objects that the agent does not own are
-// never replaced or deleted. Routes are not checked for ownership before they are replaced, because the agent uses
-// routing tables of its own.
+// Apply executes the operations in order, and returns one result for each. An operation creates, updates or deletes one
+// of the agent's objects, such as a link, an address or a route. Creating an object that exists, or deleting one that
+// does not, succeeds.
 //
-// All iptables ops for one family and table are applied together, at the position of the first of them. If one of them
-// is refused, the others still take effect.
+// Objects that the agent does not own are not replaced or deleted, with two exceptions. A host.Leftover deletes state
+// that Antrea left behind. A route is replaced without a check of its owner, because the agent uses routing tables of
+// its own.
+//
+// All iptables operations for one family and table are applied together, at the position of the first of them. If one
+// of them is invalid, the others still take effect.
 func (n *Netns) Apply(ops []datapath.Op) []datapath.OpResult {
 	results := make([]datapath.OpResult, len(ops))
 	n.q.Run(func() {
@@ -183,9 +186,11 @@ func (n *Netns) putLink(o host.Link) error {
 	return nil
 }
 
-// adaptPeer sets up the container's end of o, a device that the agent did not create. If the peer names a device of
-// this namespace, such as a virtual function, adaptPeer moves it into the container and configures it. For a peer
-// without a device, it only sets the MTU and checksum offload that Open vSwitch needs.
+// adaptPeer sets up the container interface that o.Peer describes. It is used when the link o is an existing device
+// that the agent did not create.
+//
+// If o.Peer names a device, such as a virtual function, adaptPeer moves that device into the container and configures
+// it. Otherwise it only sets the interface's MTU and checksum offload, as Open vSwitch needs.
 func (n *Netns) adaptPeer(o host.Link) error {
 	peer, err := host.ParsePeer(o.Peer)
 	if err != nil {
@@ -252,7 +257,9 @@ func (n *Netns) createLink(o host.Link, peer host.Peer, peerNS *Netns) (*Link, e
 	}
 }
 
-// configure copies the mutable properties of o to l: alias, guard, MTU, checksum offload, MAC and up state.
+// configure updates the link l to match the desired link o. It sets the alias, the Guard flag and the up state, and
+// also the MTU and MAC address if o gives them. It sets checksum offload only on a device that the agent did not
+// create.
 func (n *Netns) configure(l *Link, o host.Link) {
 	l.alias = o.Alias
 	l.guard = o.Guard
@@ -270,8 +277,9 @@ func (n *Netns) configure(l *Link, o host.Link) {
 	n.setUp(l, !o.Down)
 }
 
-// configurePeer configures l, the container's end of a veth, as p describes. If l already has all its addresses,
-// configurePeer keeps the routes that the Pod has added or changed.
+// configurePeer brings up the container interface l, and gives it the MTU, checksum offload, MAC address, IP addresses
+// and routes that p describes. If the interface already has all its IP addresses, existing routes are kept, because the
+// Pod may have changed them.
 func (n *Netns) configurePeer(l *Link, p host.Peer) error {
 	resized := l.mtu != p.MTU
 	l.mtu = p.MTU

@@ -16,8 +16,9 @@ var (
 	anyV6 = netip.MustParsePrefix("::/0")
 )
 
-// applyTable applies, in one transaction, all ops from index i onwards that have the same family and table as first. It
-// marks them in done, and stores their failures in results.
+// applyTable applies a group of iptables operations in one transaction. The group consists of the operations in ops[i:]
+// that have the same family and table as the object first, which belongs to ops[i]. For each operation ops[j] of the
+// group, applyTable sets done[j], and stores any failure in results[j].
 func (n *Netns) applyTable(ops []datapath.Op, i int, first host.IPTables, results []datapath.OpResult, done []bool) {
 	var opIndexes []int
 	for j := i; j < len(ops); j++ {
@@ -43,9 +44,11 @@ func (n *Netns) refusedResult(op datapath.Op, err error) datapath.OpResult {
 	return datapath.OpResult{Outcome: datapath.Refused, Err: fmt.Errorf("host %s: %s: %w", n.Name(), op, err)}
 }
 
-// tableTransaction applies the ops at opIndexes to t, whatever their order. It refuses individually invalid ops in
-// results, and rebuilds the affected chains from the remaining ops. A returned error means that the whole transaction
-// failed.
+// tableTransaction applies the operations ops[j], for each j in opIndexes, to the iptables table t. It creates chains
+// first, then changes rules, and deletes chains last, whatever the order of the operations.
+//
+// An invalid operation is reported as refused in results[j], and the other operations still take effect. A returned
+// error means that the whole transaction failed.
 func (n *Netns) tableTransaction(t *nfTable, ops []datapath.Op, opIndexes []int, results []datapath.OpResult) error {
 	e := n.edit(t)
 	fail := func(j int, err error) { results[j] = n.refusedResult(ops[j], err) }
@@ -110,7 +113,9 @@ func (n *Netns) tableTransaction(t *nfTable, ops []datapath.Op, opIndexes []int,
 	return e.commit()
 }
 
-// bindOp validates the new rule o, checks that its chain and jump target exist in e, and resolves its ipsets.
+// bindOp converts the agent's iptables rule o into a rule for the table t, and looks up the ipsets that the rule names.
+// It returns an error if the rule cannot be installed, for example because its chain or jump target does not exist in
+// the transaction e.
 func (n *Netns) bindOp(e *chainEdit, t *nfTable, o host.IPTables) (*rule, error) {
 	if !e.exists(o.Chain) {
 		return nil, fmt.Errorf("chain %s is not declared: %w", o.Chain, errNoChain)
@@ -125,7 +130,8 @@ func (n *Netns) bindOp(e *chainEdit, t *nfTable, o host.IPTables) (*rule, error)
 	return n.bind(t, spec)
 }
 
-// checkUnreferenced returns an error if any rule jumps to chain, which prevents deleting the chain.
+// checkUnreferenced returns an error if any rule in the transaction e jumps to the named chain. Such a chain cannot be
+// deleted.
 func (n *Netns) checkUnreferenced(e *chainEdit, chain string) error {
 	for _, name := range e.names() {
 		for _, r := range e.rulesOf(name) {
@@ -137,8 +143,9 @@ func (n *Netns) checkUnreferenced(e *chainEdit, chain string) error {
 	return nil
 }
 
-// rebuild returns a chain's new rule list: old without the rules whose keys are in del, and with the rules of add at
-// the positions that host.Arrange chooses. bound holds the resolved form of each added rule, by key.
+// rebuild returns the new rule list of an iptables chain whose current rules are in the slice old. It removes the
+// agent's rules whose key names are in the set del, and inserts the rules in the slice add. host.Arrange chooses the
+// order. The map bound must give the *rule for each inserted rule, by key name.
 func rebuild(t *nfTable, chain string, old []*rule, del map[string]bool, add []host.IPTables,
 	bound map[string]*rule) ([]*rule, error) {
 	out := host.Arrange(t.name, chain, old, func(r *rule) *host.RuleSpec { return r.spec }, del, add,
@@ -149,8 +156,8 @@ func rebuild(t *nfTable, chain string, old []*rule, del map[string]bool, add []h
 	return out, nil
 }
 
-// dump appends the agent's chains and rules in t to out. A rule that is out of order is dumped with its Behind field
-// set, so that it differs from the desired rule.
+// dump appends the agent's chains and rules in this table to the slice out, and returns the result. A rule that is out
+// of order is dumped with its Behind field set, so that it differs from the desired rule.
 func (t *nfTable) dump(out []datapath.Object) []datapath.Object {
 	for _, c := range t.ordered() {
 		if strings.HasPrefix(c.name, host.SetPrefix) {

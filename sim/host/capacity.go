@@ -19,8 +19,8 @@ func (n *Netns) FillConntrack(count int) {
 	n.ct.idle = idleConnections{count, n.now().Add(life)}
 }
 
-// ConntrackFull reports whether the table has nf_conntrack_max entries, so that new connections are dropped. Linux may
-// then evict an entry that is not assured; the model never does.
+// ConntrackFull reports whether the conntrack table has reached nf_conntrack_max entries, so that new connections are
+// dropped. Linux may then evict an entry that is not assured; the model never does.
 func (n *Netns) ConntrackFull() bool {
 	limit := n.conf["net.netfilter.nf_conntrack_max"]
 	others := 0

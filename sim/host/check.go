@@ -10,8 +10,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// Check returns an error that describes how o differs from the state of the namespace, or nil if they match. For a veth
-// it also checks the container's end, as CNI CHECK requires.
+// Check compares the desired object o with the state of the namespace. It returns an error that describes the
+// difference, or nil if they match. For a veth it also checks the container's end, as CNI CHECK requires.
 func (n *Netns) Check(o datapath.Object) error {
 	if l, ok := o.(host.Link); ok {
 		return n.checkLink(l)
@@ -58,7 +58,9 @@ func (n *Netns) checkLink(o host.Link) error {
 	return p.check(want)
 }
 
-// check compares l, the container's end of a veth, with want, and returns all differences as a joined error.
+// check verifies the container's end of a veth against the desired configuration. The link must be up, and have the
+// desired MAC address, IP addresses and routes. Checksum offload must be off unless want.TxOffload is set. All
+// differences are returned as one joined error.
 func (l *Link) check(want host.Peer) error {
 	var errs []error
 	bad := func(format string, args ...any) {

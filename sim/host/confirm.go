@@ -6,20 +6,20 @@ import (
 	"towtank/sim/packet"
 )
 
-// Solicit sends an ARP request or neighbour solicitation for ip to all hosts on link, without creating an entry in the
-// neighbour table. Open vSwitch in userspace resolves its next hops this way.
+// Solicit sends an ARP request or neighbour solicitation for the address ip to all hosts on the named link. It creates
+// no entry in the neighbour table. Open vSwitch in userspace resolves its next hops this way.
 func (n *Netns) Solicit(link string, ip netip.Addr) {
 	if l := n.links[link]; l != nil {
 		n.q.Run(func() { n.solicit(neighKey{l, ip}, packet.MAC{}, n.SourceTo(ip)) })
 	}
 }
 
-// Confirm probes the neighbour ip on link, and returns its MAC address and whether it replied. It first sends a unicast
-// request to the cached MAC address, and sends a request to all hosts only if there is no reply. A permanent entry is
-// returned without a probe.
+// Confirm probes the neighbour with the address ip on the named link. It returns the neighbour's MAC address, and
+// whether the neighbour replied. If a MAC address is cached, Confirm first sends a unicast request there. Without a
+// cached address or a reply, it sends a request to all hosts. A permanent entry is returned without a probe.
 //
-// No packet is waiting for the reply, so the request has the link's own address as its sender. Confirm must not be
-// called while the packet queue is running.
+// The requests have the link's own address as their sender. Confirm must not be called while the packet queue is
+// running.
 func (n *Netns) Confirm(link string, ip netip.Addr) (packet.MAC, bool) {
 	l := n.links[link]
 	if l == nil {

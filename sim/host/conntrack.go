@@ -80,7 +80,7 @@ type conn struct {
 	family           int
 }
 
-// conntrack is the connection table, zone 0.
+// conntrack is the namespace's connection tracking table. It models only conntrack zone 0.
 type conntrack struct {
 	byTuple map[tuple]*conn // both directions
 	serial  uint64
@@ -91,8 +91,8 @@ type conntrack struct {
 
 func newConntrack() conntrack { return conntrack{byTuple: map[tuple]*conn{}, sweepAt: 1024} }
 
-// find returns the unexpired entry with the tuple k, or nil, and whether k is the entry's reply direction. It removes
-// the entry if it has expired.
+// find returns the conntrack entry that has the tuple k in either direction, or nil if there is none. The result reply
+// is true if k is the entry's reply tuple. An expired entry is removed, and counts as missing.
 func (t *conntrack) find(k tuple, now time.Time) (c *conn, reply bool) {
 	c = t.byTuple[k]
 	if c == nil {
@@ -114,8 +114,8 @@ func (t *conntrack) remove(c *conn) {
 	}
 }
 
-// flushMasquerade removes the connections that are masqueraded to a. It is called when the namespace loses that
-// address.
+// flushMasquerade removes the connections that MASQUERADE has translated to the given source address. It is called when
+// the namespace loses that address.
 func (t *conntrack) flushMasquerade(a netip.Addr) {
 	for _, c := range t.all() {
 		if c.masqueradeLink != nil && c.reply.dst == a {
@@ -124,7 +124,7 @@ func (t *conntrack) flushMasquerade(a netip.Addr) {
 	}
 }
 
-// all returns the entries, the oldest first.
+// all returns all conntrack entries, oldest first. It includes expired entries that have not been removed yet.
 func (t *conntrack) all() []*conn {
 	out := make([]*conn, 0, len(t.byTuple)/2)
 	for k, c := range t.byTuple {
@@ -193,7 +193,8 @@ func (n *Netns) track(skb *skBuff) bool {
 	return true
 }
 
-// refresh updates the protocol state and the expiry time of e for the packet p, and returns conntrack's verdict on p.
+// refresh updates the protocol state and the expiry time of the conntrack entry e for the packet p. It returns
+// conntrack's verdict on the packet. Set reply if the packet travels in the reply direction.
 func (n *Netns) refresh(e *conn, p *packet.Packet, reply bool) netfilter.Verdict {
 	now := n.now()
 	verdict, timeout := e.state.Update(p, reply, now.Sub(e.created))
@@ -241,8 +242,9 @@ func (n *Netns) trackError(skb *skBuff) {
 	skb.state = ctRelated
 }
 
-// confirm inserts the packet's new conntrack entry into the table, once the packet has passed POSTROUTING or INPUT. It
-// returns false, which drops the packet, if another connection has taken one of the entry's tuples in the meantime.
+// confirm inserts the packet's new conntrack entry into the table, once the packet has passed POSTROUTING or INPUT. If
+// another connection has taken one of the entry's tuples in the meantime, confirm returns false, and the packet must be
+// dropped. In all other cases it returns true.
 func (n *Netns) confirm(skb *skBuff) bool {
 	e := skb.ct
 	if e == nil || e.confirmed || skb.state == ctRelated || skb.reply {
@@ -275,7 +277,8 @@ func (t tuple) addrPorts() (src, dst netip.AddrPort) {
 	return netip.AddrPortFrom(t.src, t.sport), netip.AddrPortFrom(t.dst, t.dport)
 }
 
-// DumpConntrack returns the entries that have not expired, the oldest first. For ICMP, all ports are the identifier.
+// DumpConntrack returns the conntrack entries that have not expired, oldest first. In an ICMP entry, every port holds
+// the ICMP identifier.
 func (n *Netns) DumpConntrack() []datapath.ConntrackEntry {
 	var out []datapath.ConntrackEntry
 	for _, c := range n.ct.live(n.now()) {
@@ -291,7 +294,8 @@ func (c *conn) entry() datapath.ConntrackEntry {
 	return e
 }
 
-// OpenConnections lists the UDP entries and the unfinished TCP connections of zone 0. It is the model's part of
+// OpenConnections lists the UDP and TCP entries in the namespace's conntrack table (zone 0). It omits expired entries,
+// and TCP connections in TIME_WAIT or CLOSE. The simulator uses it to implement
 // datapath.KernelConnections.OpenConnections.
 func (n *Netns) OpenConnections() (list []datapath.OpenConnection) {
 	for _, c := range n.ct.live(n.now()) {
@@ -328,8 +332,8 @@ func (n *Netns) RestoreConnection(e datapath.OpenConnection) {
 	n.ct.byTuple[c.reply] = c
 }
 
-// FlushConntrack deletes the entries that match any of the tuples, and returns how many there were. Port 0 of a
-// frontend or backend matches every port.
+// FlushConntrack deletes the conntrack entries that match any of the tuples, and returns the number deleted. In a
+// tuple's Frontend or Backend, port 0 matches every port.
 func (n *Netns) FlushConntrack(tuples []datapath.Tuple) int {
 	count := 0
 	for _, c := range n.ct.live(n.now()) {
@@ -356,7 +360,7 @@ func (c *conn) matchesTuple(t datapath.Tuple) bool {
 	return matches(dst, t.Frontend) && matches(src, t.Backend) && sourceMatches && snatMatches
 }
 
-// ConntrackText returns the entries as `conntrack -L` prints them.
+// ConntrackText returns the unexpired conntrack entries as `conntrack -L` prints them.
 func (n *Netns) ConntrackText() string {
 	var b strings.Builder
 	now := n.now()

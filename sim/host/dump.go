@@ -11,8 +11,9 @@ import (
 	"towtank/sim/packet"
 )
 
-// Dump returns the agent's objects, sorted by key. It recognises them by their protocol numbers, aliases and name
-// prefixes. The result also includes the objects that Antrea left behind, as host.Leftover.
+// Dump returns the agent's links, addresses, routes and other objects in the namespace, sorted by key. It recognises
+// them by their protocol numbers, aliases and name prefixes. The result also includes the objects that Antrea left
+// behind, as host.Leftover.
 func (n *Netns) Dump() []datapath.Object {
 	out := n.ownedObjects()
 	for _, l := range n.leftovers() {
@@ -165,8 +166,8 @@ func (n *Netns) sysctlShow() string {
 	return b.String()
 }
 
-// addrShow formats links and addresses as `ip addr show` does. A zero f selects both families, and an empty link
-// selects all links.
+// addrShow formats the addresses of family f on the named link as `ip addr show` does. A zero family selects both
+// families, and an empty name selects all links.
 func (n *Netns) addrShow(f host.Family, link string) string {
 	var b strings.Builder
 	for _, l := range n.byIndex {
@@ -258,7 +259,8 @@ func (a *address) scope() string {
 	return "global"
 }
 
-// routeShow prints a routing table of the family with index i. table is main, local, a number, or all.
+// routeShow formats a routing table as `ip route show` does. The index i selects the family, and is ipv4 or ipv6. The
+// table is "main", "local", "default", a number, or "all" for every table.
 func (n *Netns) routeShow(i int, table string) string {
 	var b strings.Builder
 	for _, id := range slices.Sorted(maps.Keys(n.ip[i].tables)) {

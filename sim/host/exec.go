@@ -25,9 +25,12 @@ func (n *Netns) Exec(command string) (out string, err error) {
 	return out, nil
 }
 
-// emitGoneEvents sends a GoneEvent for each object in before, a snapshot of the agent's objects, that has since been
-// removed or changed. Like the real kernel, it sends none for ipsets and for most sysctls. Links and addresses have
-// their own event types.
+// emitGoneEvents notifies the agent that a command has removed or changed some of the agent's objects. The slice before
+// holds those objects as they were before the command. A datapath.GoneEvent is sent for each affected route, policy
+// rule, neighbour, and iptables chain or rule.
+//
+// As in Linux, there is no event for ipsets, for most sysctls, or for the IPv4 routes of a link that was set down.
+// Links and addresses have their own event types.
 func (n *Netns) emitGoneEvents(before []datapath.Object) {
 	after := n.ownedObjects()
 	if slices.EqualFunc(before, after, func(a, b datapath.Object) bool { return a == b || datapath.Equal(a, b) }) {
@@ -123,7 +126,8 @@ func (a *args) value(opt string) (string, error) {
 	return a.next(), nil
 }
 
-// takeFlag removes the first remaining word that equals one of names, and reports whether it found such a word.
+// takeFlag removes the first remaining word of the command line that equals one of the given names. It reports whether
+// there was such a word.
 func (a *args) takeFlag(names ...string) bool {
 	i := slices.IndexFunc(a.words, func(s string) bool { return slices.Contains(names, s) })
 	if i < 0 {
@@ -140,8 +144,8 @@ func (a *args) expectEnd() error {
 	return nil
 }
 
-// expandAbbreviation returns the first of words that begins with s, as iproute2 does for abbreviated commands. It
-// returns "" if s is empty or nothing matches.
+// expandAbbreviation returns the first of the given words that begins with the abbreviation s, as iproute2 does for
+// commands. It returns "" if s is empty or nothing matches.
 func expandAbbreviation(s string, words ...string) string {
 	if s == "" {
 		return ""
@@ -230,7 +234,8 @@ func (n *Netns) execConntrack(a *args) (string, error) {
 	return b.String(), nil
 }
 
-// conntrackFilter parses the filter options of `conntrack -L` and `conntrack -D` into a predicate on entries.
+// conntrackFilter parses the filter options of `conntrack -L` and `conntrack -D`. It returns a function that reports
+// whether a conntrack entry matches all of the options.
 func conntrackFilter(a *args) (func(*conn) bool, error) {
 	t := datapath.Tuple{}
 	var conds []func(*conn) bool

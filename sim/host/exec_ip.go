@@ -46,7 +46,8 @@ func protoNumber(s string) (uint8, error) {
 	return uint8(v), err
 }
 
-// execIP runs ip OBJECT COMMAND.
+// execIP runs an `ip link`, `ip address`, `ip route`, `ip rule` or `ip neighbour` command, and returns its output. The
+// arguments are the words after "ip".
 func (n *Netns) execIP(a *args) (string, error) {
 	var fam host.Family
 	for !a.done() && strings.HasPrefix(a.words[0], "-") {
@@ -304,7 +305,8 @@ func (n *Netns) execLinkSet(l *Link, a *args) error {
 	return nil
 }
 
-// moveLink runs `ip link set l netns to`. The link arrives in the new namespace down and without addresses.
+// moveLink moves the link l into the namespace named by the argument to, as `ip link set DEV netns NAME` does. The link
+// arrives down and without addresses. Only a veth can be moved.
 func (n *Netns) moveLink(l *Link, to string) error {
 	ns, err := n.findNetns(to)
 	if err != nil {
@@ -320,7 +322,8 @@ func (n *Netns) moveLink(l *Link, to string) error {
 	return nil
 }
 
-// moveTo moves l, one end of a veth pair, into ns under a new name. The caller must ensure that the name is free.
+// moveTo moves the link l into the namespace ns, and gives the link the specified name. The link must be one end of a
+// veth pair, and the name must be free in ns.
 func (n *Netns) moveTo(l *Link, ns *Netns, name string) {
 	peer := l.peer
 	l.peer, peer.peer = nil, nil // so that deleteLink does not delete the peer

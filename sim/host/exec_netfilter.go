@@ -55,7 +55,8 @@ func (n *Netns) execIptables(f host.Family, a *args) (string, error) {
 	}
 }
 
-// editCommand runs a command that changes a table (-A, -I, -D, -R, -N, -X, -F, -P) within a transaction.
+// editCommand records one iptables command in the transaction e, without committing it. op is the command's option: -A,
+// -I, -D, -R, -N, -X, -F, -P, or the long form of one of these.
 func (n *Netns) editCommand(e *chainEdit, f host.Family, op string, a *args) error {
 	switch op {
 	case "-N", "--new-chain":
@@ -180,7 +181,8 @@ func (n *Netns) editRule(e *chainEdit, f host.Family, op string, a *args) error 
 	return e.set(chain, rules)
 }
 
-// list prints a table or a chain as iptables -S does.
+// list returns the table's chains and rules as `iptables -S` prints them. If the arguments name a chain, only that
+// chain is listed.
 func (t *nfTable) list(a *args) (string, error) {
 	chains := t.ordered()
 	if name := a.next(); name != "" {
@@ -208,8 +210,9 @@ func (t *nfTable) list(a *args) (string, error) {
 	return b.String(), nil
 }
 
-// execRestore runs iptables-restore on text, which is in the format of iptables-save. Each table is one transaction. By
-// default the table is emptied first. With --noflush, only the chains that text declares are emptied.
+// execRestore runs iptables-restore on the given text, which is in the format of iptables-save. Each table in the text
+// is one transaction. By default the table is emptied first. With --noflush, only the chains that the text declares are
+// emptied.
 func (n *Netns) execRestore(f host.Family, a *args, text string) error {
 	noflush := a.takeFlag("-n", "--noflush")
 	a.takeFlag("-w", "--wait")
@@ -266,7 +269,7 @@ func (n *Netns) execRestore(f host.Family, a *args, text string) error {
 	return nil
 }
 
-// clear flushes the built-in chains of the table, and deletes all other chains.
+// clear records in the transaction that the table's built-in chains are flushed, and that all other chains are deleted.
 func (e *chainEdit) clear() {
 	for _, name := range e.names() {
 		if e.t.chains[name].builtin {

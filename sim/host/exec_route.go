@@ -39,7 +39,9 @@ type routeSpec struct {
 	metricSet, protoSet, scopeSet bool
 }
 
-// matches reports whether r has the type of s and every optional field that s gives. It does not compare destinations.
+// matches reports whether the route r fits the route that was given on the command line. The types must be equal. The
+// gateway, device, metric, protocol and source must be equal if the command line gave them. Other fields, including the
+// destination, are not compared.
 func (s routeSpec) matches(r *route) bool {
 	return s.Type == r.Type &&
 		(!s.Via.IsValid() || s.Via == r.Via) &&
@@ -368,8 +370,8 @@ func (n *Netns) execRule(cmd string, fam host.Family, a *args) error {
 	return nil
 }
 
-// execRuleDel deletes the first policy rule that has all the selectors of r. It compares the priority and the table
-// only if prioSet and tableSet say that the command gave them.
+// execRuleDel runs `ip rule del`. It deletes the first policy rule that has all the selectors of the pattern r. The
+// priority is compared only if prioSet is true, and the table only if tableSet is true.
 func (n *Netns) execRuleDel(r policyRule, prioSet, tableSet bool) error {
 	st := n.state(r.Family)
 	i := slices.IndexFunc(st.rules, func(o policyRule) bool {

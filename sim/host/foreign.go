@@ -8,8 +8,9 @@ import (
 	"towtank/datapath/host"
 )
 
-// Foreign lists the objects in the namespace that the agent does not own, one line each and in a fixed order. It omits
-// hardware links, lo, and the kernel's own addresses and routes. An agent must never change a listed object.
+// Foreign lists the objects in the namespace that the agent does not own, such as links, routes and iptables rules.
+// Each object is one line of text, and the order is fixed. The list omits hardware links, lo, and the kernel's own
+// addresses and routes. An agent must never change a listed object.
 func (n *Netns) Foreign() []string {
 	var out []string
 	for _, l := range n.byIndex {
@@ -62,8 +63,8 @@ func (n *Netns) Foreign() []string {
 	return out
 }
 
-// foreign lists the chains and rules of t that the agent does not own. A built-in chain is listed only if its policy
-// differs from the default, ACCEPT.
+// foreign lists the table's chains and rules that the agent does not own, one line of text each. A built-in chain has a
+// line of its own only if its policy differs from the default, ACCEPT.
 func (t *nfTable) foreign() []string {
 	var out []string
 	for _, c := range t.ordered() {

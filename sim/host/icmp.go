@@ -6,8 +6,9 @@ import (
 	"towtank/sim/packet"
 )
 
-// icmpError replies to skb with an ICMP or ICMPv6 error that quotes it. As RFC 1122, section 3.2.2 requires, it sends
-// no error about ICMP errors, multicast packets or non-first fragments.
+// icmpError replies to the packet skb with an ICMP or ICMPv6 error of the given type and code. As RFC 1122, section
+// 3.2.2 requires, it sends no error about an ICMP error, a multicast or broadcast frame, a non-first fragment, or a
+// packet without a unicast source.
 func (n *Netns) icmpError(skb *skBuff, typ, code uint8) {
 	p := skb.p
 	unicastSource := p.Src.IsValid() && !p.Src.IsUnspecified() && !p.Src.IsMulticast()
@@ -52,7 +53,8 @@ func (n *Netns) icmpError(skb *skBuff, typ, code uint8) {
 	n.sendRelated(skb, e)
 }
 
-// errorSource returns the source address for an ICMP error about p that is delivered to a local socket.
+// errorSource returns the source address for an ICMP error about the packet p, when the error goes to a local socket.
+// The result is p.Src if that address is local, and p.Dst otherwise.
 func (n *Netns) errorSource(p *packet.Packet) netip.Addr {
 	if n.isLocal(p.Src) {
 		return p.Src
@@ -60,9 +62,9 @@ func (n *Netns) errorSource(p *packet.Packet) netip.Addr {
 	return p.Dst
 }
 
-// sendRelated sends e, an ICMP error or TCP reset in response to skb, and attaches it to the connection of skb
-// (nf_conntrack_attach). Conntrack could not find that connection itself if skb is already translated, or if its entry
-// is not confirmed yet.
+// sendRelated sends the ICMP error or TCP reset e in response to the packet skb. The response is attached to the
+// conntrack entry of skb, as nf_conntrack_attach does. Conntrack could not find that entry by itself if NAT has already
+// changed skb, or if the entry is not confirmed yet.
 func (n *Netns) sendRelated(skb *skBuff, e *packet.Packet) {
 	related := n.newSKB(e)
 	if skb.ct != nil {
@@ -73,8 +75,8 @@ func (n *Netns) sendRelated(skb *skBuff, e *packet.Packet) {
 	n.sendDeferred(related)
 }
 
-// respond sends e, a reply from a socket or from a closed port, through the normal output path. Unlike sendRelated, it
-// does not attach a conntrack entry.
+// respond sends a reply from a socket or from a closed port through the normal output path. Unlike sendRelated, it does
+// not attach a conntrack entry to the reply.
 func (n *Netns) respond(e *packet.Packet) { n.sendDeferred(n.newSKB(e)) }
 
 // sendDeferred queues skb to be sent after the packet that is being processed. The source address of skb need not be

@@ -45,7 +45,7 @@ const fragLater = 3
 // defaultTTL is net.ipv4.ip_default_ttl and net.ipv6.conf.all.hop_limit.
 const defaultTTL = 64
 
-// Receive handles a frame that arrives on a link. The caller may use p again afterwards.
+// Receive processes the frame p, which has arrived on the named link. It works on a copy, so the caller may reuse p.
 func (n *Netns) Receive(link string, p *packet.Packet) {
 	n.q.Run(func() {
 		n.catchUp()
@@ -53,7 +53,8 @@ func (n *Netns) Receive(link string, p *packet.Packet) {
 	})
 }
 
-// catchUp runs the timers that have expired since the last call. It is needed because virtual time moves in jumps.
+// catchUp runs the neighbour table's expired timers. It is needed before a packet is processed, because virtual time
+// moves in jumps.
 func (n *Netns) catchUp() { n.tickNeighbours() }
 
 func (n *Netns) receive(link string, p *packet.Packet) {
@@ -115,8 +116,8 @@ func (n *Netns) receive(link string, p *packet.Packet) {
 	n.dispatchFrame(l, p)
 }
 
-// dispatchFrame passes an untagged frame that l received to ARP, neighbour discovery or IP. It ignores unicast frames
-// for other MAC addresses.
+// dispatchFrame passes an untagged frame that arrived on the link l to ARP, neighbour discovery or IP. It ignores
+// unicast frames for other MAC addresses.
 func (n *Netns) dispatchFrame(l *Link, p *packet.Packet) {
 	if p.EthDst != l.mac && !p.EthDst.IsMulticast() && l != n.lo {
 		if l.upper == nil {
@@ -190,7 +191,8 @@ func (n *Netns) martianReason(skb *skBuff) string {
 	return ""
 }
 
-// routesLocalnet reports whether the sysctl route_localnet allows loopback addresses on l. IPv6 never allows them.
+// routesLocalnet reports whether the sysctl route_localnet allows loopback addresses on the given link. The result is
+// always false for IPv6.
 func (n *Netns) routesLocalnet(l *Link, family int) bool {
 	return family == ipv4 && n.confMax(l, ipv4, "route_localnet") != 0
 }
@@ -255,12 +257,13 @@ func (n *Netns) sendUnreachable(skb *skBuff, err error) {
 }
 
 // badSourceReason validates the source address of an incoming IPv4 packet, as fib_validate_source does. It returns the
-// reason for dropping the packet, or "" to accept it. to is the route to the packet's destination.
+// reason for dropping the packet, or "" to accept it. The second argument is the route to the packet's destination.
 //
 // A local source address is accepted only with accept_local. With rp_filter 1, the route back to the source must use
-// the incoming link. With rp_filter 2, any route back is enough.
+// the incoming link. With rp_filter 2, any route back is enough, except on a WireGuard link without an IPv4 address.
 //
-// In the reverse lookup, policy rules with iif see this packet's outgoing link, or lo if it is delivered locally.
+// In the reverse lookup, policy rules with iif see the packet's outgoing link, or lo if the packet is delivered
+// locally.
 func (n *Netns) badSourceReason(skb *skBuff, to *route) string {
 	src := skb.p.Src
 	own := n.isLocal(src)
@@ -317,9 +320,9 @@ func (n *Netns) forward(skb *skBuff) {
 	n.postrouting(skb)
 }
 
-// dropIfTooBig drops a forwarded packet that exceeds the MTU of the outgoing link and may not be fragmented, and sends
-// an ICMP error to its sender. An IPv4 packet without DF is marked as fragmented instead. It reports whether the packet
-// was dropped.
+// dropIfTooBig checks a forwarded packet against the MTU of the outgoing link, and reports whether it dropped the
+// packet. An oversized IPv4 packet without DF is kept, and marked as fragmented. Any other oversized packet is dropped,
+// and its sender gets an ICMP error.
 func (n *Netns) dropIfTooBig(skb *skBuff) bool {
 	s := skb.p.Length()
 	if s <= skb.out.mtu {
@@ -338,7 +341,8 @@ func (n *Netns) dropIfTooBig(skb *skBuff) bool {
 	return true
 }
 
-// postrouting runs the last hook and sends the packet out of its link.
+// postrouting runs the netfilter hook POSTROUTING and, unless the packet is dropped there, sends the packet on its
+// outgoing link.
 func (n *Netns) postrouting(skb *skBuff) {
 	if !n.runHook(skb, "POSTROUTING") {
 		return
@@ -393,22 +397,22 @@ func (n *Netns) deliver(skb *skBuff) {
 	n.deliverToSocket(skb)
 }
 
-// Send sends a copy of p from the namespace, through routing, OUTPUT and POSTROUTING. If p.Src is not set, the route
-// determines the source address. Send returns the error that the system call would return, so a packet can still be
-// lost after a nil error.
+// Send sends a copy of the packet p from the namespace, through routing, OUTPUT and POSTROUTING. If p.Src is not set,
+// the route determines the source address. Send returns only the errors that the system call would return. The packet
+// can still be lost after a nil error.
 func (n *Netns) Send(p *packet.Packet) error { return n.sendCopy(p, false, nextHop{}) }
 
-// SendUnfiltered is Send without netfilter and conntrack.
+// SendUnfiltered is like Send, but the packet bypasses iptables and conntrack.
 func (n *Netns) SendUnfiltered(p *packet.Packet) error { return n.sendCopy(p, true, nextHop{}) }
 
-// SendUnfilteredTo is like SendUnfiltered, but if the route uses link, the frame goes to mac without a neighbour
-// lookup. Open vSwitch in userspace sends its tunnel packets this way: it follows the routes of the namespace, but has
-// its own neighbour table.
+// SendUnfilteredTo is like SendUnfiltered, but lets the caller choose the next hop. If the packet is routed through the
+// named link, the frame goes to the given MAC address without a neighbour lookup. Open vSwitch in userspace sends its
+// tunnel packets this way: it follows the routes of the namespace, but has its own neighbour table.
 func (n *Netns) SendUnfilteredTo(link string, mac packet.MAC, p *packet.Packet) error {
 	return n.sendCopy(p, true, nextHop{link, mac})
 }
 
-// nextHop is a MAC address on a link.
+// nextHop names an outgoing link, and the MAC address to which a frame is sent on that link.
 type nextHop struct {
 	link string
 	mac  packet.MAC

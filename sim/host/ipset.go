@@ -52,7 +52,8 @@ func (n *Netns) destroySet(name string) error {
 	return nil
 }
 
-// element parses text as a set element, and checks that it has the family and type of s.
+// element parses the given text as an ipset element. It returns an error if the element does not fit the set's family
+// and type.
 func (s *ipset) element(text string) (host.Element, error) {
 	e, err := host.ParseElement(text)
 	if err != nil {
@@ -90,8 +91,8 @@ func (s *ipset) del(e host.Element) error {
 	return nil
 }
 
-// contains reports whether p matches an element of s. dirs is the argument of --match-set: "src" or "dst" for the
-// address and then, for hash:ip,port, for the port.
+// contains reports whether the packet p matches an element of the set. dirs holds the "src" or "dst" arguments of
+// --match-set. The first selects the packet's address. For a hash:ip,port set, the second selects the port.
 func (s *ipset) contains(p *packet.Packet, dirs []string) bool {
 	a := p.Dst
 	port := p.DstPort

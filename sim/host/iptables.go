@@ -71,8 +71,9 @@ func (n *Netns) iptablesTable(f host.Family, table string) (*nfTable, error) {
 	return t, nil
 }
 
-// bind turns spec into a rule, after checking that its ipsets and nfacct counters exist and that the ipsets fit. The
-// jump target is resolved later, when the transaction is committed.
+// bind converts a parsed iptables rule into a rule for the table t. It returns an error if an ipset or nfacct counter
+// that the rule names is missing, or if an ipset has the wrong family or type. The jump target is resolved later, when
+// the rule is committed.
 func (n *Netns) bind(t *nfTable, spec *host.RuleSpec) (*rule, error) {
 	r := &rule{spec: spec, text: spec.String(), sets: make([]*ipset, len(spec.Matches))}
 	for i, m := range spec.Matches {
@@ -99,7 +100,8 @@ func (n *Netns) bind(t *nfTable, spec *host.RuleSpec) (*rule, error) {
 	return r, nil
 }
 
-// chainEdit is a transaction on one iptables table. commit applies either all of its changes or none.
+// chainEdit is a transaction on one iptables table. Its commit method applies either all of the recorded changes or
+// none.
 type chainEdit struct {
 	n       *Netns
 	t       *nfTable
@@ -215,8 +217,9 @@ func (e *chainEdit) commit() error {
 	return nil
 }
 
-// walk checks, depth first, that the named chain and the chains that it jumps to form no loop and contain only rules
-// that are allowed in hook. seen holds 1 for chains on the current path, and 2 for finished chains.
+// walk validates the named chain and, depth first, all chains that it jumps to. It returns an error if the jumps form a
+// loop, or if a rule is not allowed in the given netfilter hook. The map seen holds 1 for chains on the current path,
+// and 2 for finished chains.
 func (e *chainEdit) walk(name, hook string, seen map[string]int) error {
 	switch seen[name] {
 	case 1:
@@ -314,7 +317,7 @@ func (n *Netns) iptablesSave(f host.Family) string {
 	return b.String()
 }
 
-// ordered returns the built-in chains, then the others sorted.
+// ordered returns the table's built-in chains, followed by its user-defined chains sorted by name.
 func (t *nfTable) ordered() []*chain {
 	var out []*chain
 	for _, name := range host.BuiltinChains(t.name) {

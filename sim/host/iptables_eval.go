@@ -17,7 +17,8 @@ const (
 	verdictReturn
 )
 
-// runTable runs the built-in chain of t for hook, and reports whether the packet is accepted.
+// runTable runs the packet through the built-in chain that the iptables table t has for the given hook. It reports
+// whether the packet is accepted. A nil table, or a table without such a chain, accepts every packet.
 func (n *Netns) runTable(t *nfTable, skb *skBuff, hook string) bool {
 	if t == nil {
 		return true
@@ -55,7 +56,8 @@ func (n *Netns) runChain(t *nfTable, ch *chain, skb *skBuff, hook string) verdic
 	return verdictContinue
 }
 
-// traceRule records in the trace that rule r modified the packet or, if drop is set, dropped it.
+// traceRule records in the packet trace that the iptables rule r modified the packet. If drop is set, it records that
+// the rule dropped the packet.
 func (n *Netns) traceRule(t *nfTable, ch *chain, r *rule, hook string, drop bool) {
 	if n.tracer == nil {
 		return
@@ -136,7 +138,8 @@ func (n *Netns) runTarget(t *nfTable, ch *chain, r *rule, skb *skBuff, hook stri
 	return verdictContinue
 }
 
-// reject sends the TCP reset or ICMP error that the REJECT target sends for the --reject-with value in with.
+// reject implements the iptables target REJECT: it answers the packet with a TCP reset or an ICMP error. The last
+// argument is the value of --reject-with.
 func (n *Netns) reject(skb *skBuff, with string) {
 	if with == "tcp-reset" {
 		if skb.p.TCPFlags&packet.RST == 0 {
@@ -161,7 +164,7 @@ func (n *Netns) reject(skb *skBuff, with string) {
 	n.icmpError(skb, typ, codes[with])
 }
 
-// matches reports whether the packet satisfies every condition of r.
+// matches reports whether the packet satisfies every condition of the iptables rule r.
 func (n *Netns) matches(r *rule, skb *skBuff) bool {
 	s := r.spec
 	p := skb.p

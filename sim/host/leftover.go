@@ -7,7 +7,8 @@ import (
 )
 
 // leftovers returns the objects that Antrea's agent left in the namespace. It finds them by running the same commands
-// as the agent of a real node, but only if a cheap scan finds a link, ipset or chain with an Antrea name.
+// as the agent of a real node. To save time, it returns nil at once if no link, ipset or iptables chain has an Antrea
+// name.
 func (n *Netns) leftovers() []host.Leftover {
 	found := false
 	var links []string

@@ -84,8 +84,8 @@ func (l *Link) Peer() *Link { return l.peer }
 // Netns returns the namespace that the link is in.
 func (l *Link) Netns() *Netns { return l.ns }
 
-// isRunning reports whether the link can carry frames: it is up and has a carrier, and its veth peer is up or its VLAN
-// parent is running.
+// isRunning reports whether the link can carry frames. The link must be up and have a carrier. A veth also needs its
+// peer to be up, and a VLAN link needs its parent to be running.
 func (l *Link) isRunning() bool {
 	switch {
 	case !l.up || l.noCarrier:
@@ -111,8 +111,9 @@ func (n *Netns) Links() []*Link {
 }
 
 // AddLink adds a device that is implemented outside this package, such as a network card or the internal port of a
-// switch. The link is up, and survives a reboot. transmit receives the frames that the namespace sends on it. If mac is
-// zero, a random address is chosen. If the link exists, its transmit function, MAC and MTU are replaced.
+// switch. The link is up, and survives a reboot. The function transmit receives the frames that the namespace sends on
+// the link. If mac is zero, a random address is chosen. If the link exists, its transmit function, MAC and MTU are
+// replaced.
 func (n *Netns) AddLink(name string, mac packet.MAC, mtu int, transmit func(*packet.Packet)) *Link {
 	set := mac != (packet.MAC{})
 	if !set {
@@ -130,7 +131,7 @@ func (n *Netns) AddLink(name string, mac packet.MAC, mtu int, transmit func(*pac
 	return l
 }
 
-// SetTransmit sets the function that receives the frames that the namespace sends on link.
+// SetTransmit sets the function that receives the frames that the namespace sends on the named link.
 func (n *Netns) SetTransmit(link string, transmit func(*packet.Packet)) error {
 	l := n.links[link]
 	if l == nil {
@@ -197,9 +198,9 @@ func Veth(a, b VethSide) (*Link, *Link, error) {
 	return l[0], l[1], nil
 }
 
-// AddFunction adds an SR-IOV virtual function named device, and its representor. Each receives the frames that the
-// other sends. Like other hardware, both survive a reboot. A virtual function that was moved into a container returns
-// to this namespace when the container's namespace is closed.
+// AddFunction adds two links with the given names: an SR-IOV virtual function (device) and its representor. Each
+// receives the frames that the other sends. Like other hardware, both survive a reboot. A virtual function that was
+// moved into a container returns to this namespace when the container's namespace is closed.
 func (n *Netns) AddFunction(device, representor string) error {
 	f, r, err := Veth(VethSide{Netns: n, Name: device}, VethSide{Netns: n, Name: representor})
 	if err != nil {
@@ -211,8 +212,9 @@ func (n *Netns) AddFunction(device, representor string) error {
 	return nil
 }
 
-// returnToHomeNetns moves a virtual function from a container back to the node, and restores its name, MTU and checksum
-// offload. It does nothing if l is nil or is another kind of link.
+// returnToHomeNetns moves an SR-IOV virtual function from a container back to the node. It restores the function's
+// name, sets the MTU to 1500 and turns checksum offload on. It does nothing if the link is nil, is not a virtual
+// function, or is already on the node.
 func (l *Link) returnToHomeNetns() {
 	if l != nil && l.home != nil && l.ns != l.home {
 		l.ns.moveTo(l, l.home, l.homeName)
@@ -231,7 +233,7 @@ func (n *Netns) randomMAC() packet.MAC {
 	return m
 }
 
-// deleteLink removes l together with its VLAN links, addresses, routes and neighbours, and its veth peer.
+// deleteLink removes the given link together with its VLAN links, addresses, routes and neighbours, and its veth peer.
 func (n *Netns) deleteLink(l *Link) {
 	if n.links[l.name] != l {
 		return
@@ -255,8 +257,9 @@ func (n *Netns) deleteLink(l *Link) {
 	}
 }
 
-// flushLink removes the state that a link loses when it goes down: its routes except local ones, its neighbours and its
-// IPv6 addresses. If deleting is set, it also removes the IPv4 addresses and the local routes.
+// flushLink removes the state that a link loses when it goes down: its neighbours, its IPv6 addresses, and all its
+// routes except local ones. Set deleting if the link is being deleted. Its IPv4 addresses and local routes are then
+// removed too.
 func (n *Netns) flushLink(l *Link, deleting bool) {
 	for i := range l.addrs {
 		if i == ipv6 || deleting {
@@ -271,8 +274,8 @@ func (n *Netns) flushLink(l *Link, deleting bool) {
 	n.neigh.flush(l)
 }
 
-// setUp sets l administratively up or down, updates its routes and sends link events. Setting a link down also sets its
-// VLAN links down.
+// setUp sets the given link administratively up or down, updates its routes and sends link events. Setting a link down
+// also sets its VLAN links down.
 func (n *Netns) setUp(l *Link, up bool) {
 	if l.up == up {
 		return
@@ -309,8 +312,8 @@ func (n *Netns) SetLinkUp(name string, up bool) error {
 	return nil
 }
 
-// SetCarrier sets whether link has a carrier. A tap device, for example, has none while no process serves it. Without a
-// carrier, frames are lost, but addresses, routes and neighbours remain.
+// SetCarrier sets whether the named link has a carrier. A tap device, for example, has none while no process serves it.
+// Without a carrier, frames are lost, but addresses, routes and neighbours remain.
 func (n *Netns) SetCarrier(link string, carrier bool) error {
 	l := n.links[link]
 	if l == nil {
@@ -323,9 +326,9 @@ func (n *Netns) SetCarrier(link string, carrier bool) error {
 	return nil
 }
 
-// SetUpper passes a copy of every frame that link receives to fn, which is how a switch attaches the device as a port.
-// A nil fn detaches it. As with AF_PACKET, the namespace also processes the frames, unless the link is guarded or
-// Config.KernelSwitch is set.
+// SetUpper attaches the named link to a switch as a port: the function fn gets a copy of every frame that the link
+// receives. A nil fn detaches the link. As with AF_PACKET, the namespace's own IP stack also processes the frames,
+// unless Config.KernelSwitch or the link's host.Link.Guard is set.
 func (n *Netns) SetUpper(link string, fn func(*packet.Packet)) error {
 	l := n.links[link]
 	if l == nil {
@@ -335,7 +338,8 @@ func (n *Netns) SetUpper(link string, fn func(*packet.Packet)) error {
 	return nil
 }
 
-// Transmit sends a copy of the frame p on link, bypassing the IP stack. A switch calls it to output a frame on a port.
+// Transmit sends a copy of the frame p on the named link, bypassing the IP stack. A switch calls it to output a frame
+// on a port.
 func (n *Netns) Transmit(link string, p *packet.Packet) error {
 	l := n.links[link]
 	if l == nil {
@@ -347,7 +351,8 @@ func (n *Netns) Transmit(link string, p *packet.Packet) error {
 	return nil
 }
 
-// emit sends the frame p on l. It takes ownership of p.
+// emit sends the frame p on the link l, or drops the frame if the link cannot carry it. The caller must not use p
+// afterwards.
 func (n *Netns) emit(l *Link, p *packet.Packet) {
 	if !l.isRunning() {
 		n.drop("link "+l.name, "link is down")

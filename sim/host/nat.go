@@ -70,7 +70,8 @@ func (n *Netns) nat(skb *skBuff, hook string, m manip) bool {
 	return true
 }
 
-// natRange has the addresses and ports that a NAT target allows.
+// natRange holds the address and the port range that an SNAT, DNAT or MASQUERADE target translates to, and the target's
+// options.
 type natRange struct {
 	addr       netip.Addr // if invalid, the address is not changed
 	ports      host.PortRange
@@ -78,8 +79,9 @@ type natRange struct {
 	masquerade bool
 }
 
-// setupNAT chooses, within r, the translation of the source or destination (m) of the packet's new connection, and
-// stores it in the conntrack entry (nf_nat_setup_info).
+// setupNAT chooses the translation for the packet's new connection, and stores it in the conntrack entry
+// (nf_nat_setup_info). The argument m selects whether the source or the destination is translated. The range r gives
+// the address and ports to translate to.
 func (n *Netns) setupNAT(skb *skBuff, m manip, r natRange) {
 	e := skb.ct
 	cur := e.reply.invert()
@@ -111,9 +113,12 @@ func (n *Netns) setupNAT(skb *skBuff, m manip, r natRange) {
 	}
 }
 
-// uniquePort returns want with a port that does not clash with any connection other than e. It keeps the current port
-// if r allows it and it is free, and otherwise takes the next free port in the range. With r.random, the search starts
-// at a random port.
+// uniquePort chooses the port for translating the connection e, and returns the tuple want with that port. The argument
+// m selects the source or the destination port.
+//
+// The current port is kept if the range r allows it and no other connection clashes with it. Otherwise the next free
+// port is taken. With r.random, the search starts at a random port. A destination port changes only if r has a port
+// range. If no port is free, the returned tuple still clashes.
 func (n *Netns) uniquePort(e *conn, want tuple, m manip, r natRange) tuple {
 	now := n.now()
 	free := func(t tuple) bool {
@@ -156,7 +161,8 @@ func (n *Netns) uniquePort(e *conn, want tuple, m manip, r natRange) tuple {
 	return want // no port is free: confirm drops the packet
 }
 
-// portRange returns the range in which the kernel searches for a replacement for the source port port (nf_nat_core.c).
+// portRange returns the range in which the kernel's NAT searches for a replacement for the given source port
+// (nf_nat_core.c). For ICMP, the range covers all identifiers.
 func portRange(port uint16, icmp bool) (first, last uint16) {
 	switch {
 	case icmp:
@@ -169,8 +175,8 @@ func portRange(port uint16, icmp bool) (first, last uint16) {
 	return 1024, 65535
 }
 
-// translate rewrites the source or the destination (m) of skb according to its conntrack entry. For an ICMP error, it
-// also rewrites the quoted packet.
+// translate applies the NAT stored in the packet's conntrack entry to the packet. The argument m selects whether the
+// source or the destination is rewritten. For an ICMP error, translate also rewrites the quoted packet.
 func (n *Netns) translate(skb *skBuff, m manip) {
 	e := skb.ct
 	target := e.reply.invert() // for the original direction
@@ -213,8 +219,9 @@ func rewrite(p *packet.Packet, t tuple, m manip) {
 	}
 }
 
-// untranslate undoes the NAT of connection c in the packet that the ICMP error e quotes, so that the local socket that
-// sent the packet recognises it. reply is set if that packet went in the reply direction.
+// untranslate undoes NAT in the packet that the ICMP error e quotes, so that the local socket that sent the packet
+// recognises it. c is the conntrack entry of the quoted packet. Set reply if the quoted packet travelled in the reply
+// direction.
 func (n *Netns) untranslate(e *packet.Packet, c *conn, reply bool) {
 	t := c.orig
 	if reply {

@@ -74,7 +74,8 @@ func newNeighbours() neighbours {
 		pending: map[neighKey]*neighbour{}}
 }
 
-// setState sets the state and the deadline of e. A zero deadline cancels the entry's timer.
+// setState sets the state of the neighbour entry e, and the time at which its next probe is due. A zero deadline
+// cancels the entry's timer.
 func (t *neighbours) setState(e *neighbour, s nudState, deadline time.Time) {
 	e.state = s
 	e.deadline = deadline
@@ -88,8 +89,8 @@ func (t *neighbours) setState(e *neighbour, s nudState, deadline time.Time) {
 	}
 }
 
-// entry returns the entry for k, or nil if there is none. It first removes a REACHABLE or STALE entry that has been
-// neither used nor confirmed for gcStaleTime.
+// entry returns the neighbour entry with the key k, or nil if there is none. A REACHABLE or STALE entry expires when it
+// has been neither used nor confirmed for gcStaleTime. An expired entry is removed, and counts as missing.
 func (t *neighbours) entry(k neighKey, now time.Time) *neighbour {
 	e := t.entries[k]
 	collectable := e != nil && (e.state == nudReachable || e.state == nudStale)
@@ -202,8 +203,8 @@ func (n *Netns) sendHostUnreachable(skb *skBuff) {
 	n.icmpError(skb, packet.ICMPUnreachable, 1)
 }
 
-// resolve sends skb to the next hop hop. If the MAC address of hop is unknown, it queues the packet and sends an ARP
-// request or neighbour solicitation.
+// resolve sends the packet skb to the given next hop. If the next hop's MAC address is unknown, resolve queues the
+// packet and sends an ARP request or neighbour solicitation.
 func (n *Netns) resolve(skb *skBuff, hop netip.Addr) {
 	l := skb.out
 	k := neighKey{l, hop}
@@ -243,7 +244,7 @@ func (n *Netns) resolve(skb *skBuff, hop netip.Addr) {
 	n.solicit(k, packet.MAC{}, skb.p.Src)
 }
 
-// sendTo sends an IP packet to a MAC on its outgoing link.
+// sendTo sends the IP packet skb on its outgoing link, in a frame addressed to the given MAC address.
 func (n *Netns) sendTo(skb *skBuff, mac packet.MAC) {
 	p := skb.p
 	p.EthSrc = skb.out.mac
@@ -255,9 +256,9 @@ func (n *Netns) sendTo(skb *skBuff, mac packet.MAC) {
 	n.emit(skb.out, p)
 }
 
-// solicit sends an ARP request or neighbour solicitation for k. The request goes to the MAC address to, or to all hosts
-// if to is zero. packetSrc is the source of the packet that needs the neighbour, if any, and is the preferred sender
-// address.
+// solicit sends an ARP request or neighbour solicitation for the neighbour k. The request goes to the given MAC
+// address, or to all hosts if that address is zero. If a packet is waiting for the neighbour, packetSrc is that
+// packet's source address, and is preferred as the sender address of the request.
 func (n *Netns) solicit(k neighKey, to packet.MAC, packetSrc netip.Addr) {
 	l := k.link
 	if k.ip.Is4() {
@@ -291,7 +292,8 @@ func (n *Netns) solicit(k neighKey, to packet.MAC, packetSrc netip.Addr) {
 	n.emit(l, p)
 }
 
-// arpSource chooses the sender address of an ARP request for target, according to the sysctl arp_announce.
+// arpSource chooses the sender address of an ARP request for the address target on the link l. packetSrc is the source
+// address of the packet that caused the request, if any. The sysctl arp_announce decides whether packetSrc may be used.
 func (n *Netns) arpSource(l *Link, target, packetSrc netip.Addr) netip.Addr {
 	switch n.confMax(l, ipv4, "arp_announce") {
 	case 0:
@@ -361,12 +363,14 @@ func (n *Netns) receiveARP(l *Link, p *packet.Packet) {
 	n.learn(neighKey{l, p.ARPSPA}, p.ARPSHA, state, garp, accept)
 }
 
-// shouldAnswerARP reports whether to reply to the ARP request p. The target must be a local address for which
-// arp_ignore allows a reply, or an address for which the namespace is a proxy. localTarget is set if the target is
-// local, even if there is no reply. The caller must not learn the sender from such an unanswered request.
+// shouldAnswerARP reports whether to reply to the ARP request p, which arrived on the link l. There is a reply if the
+// target is a local address and arp_ignore allows one, or if the namespace is an ARP proxy for the target.
 //
-// A request is ignored if an IP packet from its sender would be dropped (see martianReason and badSourceReason). A
-// probe from 0.0.0.0, which tests whether an address is free (RFC 5227), skips that check.
+// A request is ignored, and both results are false, if an IP packet from its sender would be dropped (see martianReason
+// and badSourceReason). A probe from 0.0.0.0, which tests whether an address is free (RFC 5227), skips that check.
+//
+// Otherwise localTarget is true if the target is local or the request is such a probe, even if there is no reply. The
+// caller must not learn the sender's MAC address from such an unanswered request.
 func (n *Netns) shouldAnswerARP(l *Link, p *packet.Packet) (answers, localTarget bool) {
 	if !p.ARPTPA.IsValid() || !p.ARPTPA.Is4() || !p.ARPSPA.IsValid() {
 		return false, false
@@ -390,7 +394,8 @@ func (n *Netns) shouldAnswerARP(l *Link, p *packet.Packet) (answers, localTarget
 	return proxy || n.confMax(l, ipv4, "proxy_arp") > 0, false
 }
 
-// arpIgnoreAllows reports whether the sysctl arp_ignore allows a reply to p, an ARP request for a local address.
+// arpIgnoreAllows reports whether the sysctl arp_ignore allows a reply to the ARP request p. The request must have
+// arrived on the link l, and be for a local address.
 func (n *Netns) arpIgnoreAllows(l *Link, p *packet.Packet) bool {
 	switch n.confMax(l, ipv4, "arp_ignore") {
 	case 0:
@@ -446,9 +451,11 @@ func (n *Netns) receiveND(l *Link, p *packet.Packet) {
 	n.learn(neighKey{l, p.NDTarget}, p.NDTLL, state, true, false)
 }
 
-// answerND replies to a neighbour solicitation if its target is an address of l, or is proxied on l. The reply to a
-// unicast solicitation omits the MAC address, which the sender already knows. A multicast solicitation gets no reply if
-// it lacks the sender's MAC address and the sender is not a known neighbour.
+// answerND replies to the neighbour solicitation p if its target address is assigned to, or proxied on, the link l. The
+// reply to a unicast solicitation omits the MAC address, which the sender already knows.
+//
+// A multicast solicitation from an unknown neighbour gets no reply if it lacks the sender's MAC address. Solicitations
+// for duplicate address detection are exempt from this.
 func (n *Netns) answerND(l *Link, p *packet.Packet) {
 	_, proxy := n.neigh.proxies[neighKey{l, p.NDTarget}]
 	proxy = proxy && n.confMax(l, ipv6, "proxy_ndp") > 0 && l.conf[ipv6]["forwarding"] > 0
@@ -485,9 +492,9 @@ func (n *Netns) answerND(l *Link, p *packet.Packet) {
 	n.resolve(skb, p.Src)
 }
 
-// learn stores mac for the neighbour k, and sends the packets that were waiting for it. It creates a missing entry only
-// if create is set, and never changes a permanent entry. Unless override is set, it does not replace a MAC that was
-// learnt less than lockTime ago.
+// learn stores the given MAC address and state in the entry of the neighbour k, and sends the packets that were waiting
+// for that address. A permanent entry is never changed. A missing entry is created only if the flag create is set. A
+// different MAC address that was learnt less than lockTime ago is replaced only if the flag override is set.
 func (n *Netns) learn(k neighKey, mac packet.MAC, state nudState, override, create bool) {
 	n.saveNeighbourForPeek(k)
 	now := n.now()
@@ -523,7 +530,8 @@ func (n *Netns) learn(k neighKey, mac packet.MAC, state nudState, override, crea
 	}
 }
 
-// setNeighbour creates or replaces a permanent entry for ip on l, and sends the packets that were waiting for it.
+// setNeighbour creates or replaces a permanent neighbour entry for the address ip on the link l. It then sends the
+// packets that were waiting for the neighbour's MAC address.
 func (n *Netns) setNeighbour(l *Link, ip netip.Addr, mac packet.MAC, proto uint8) {
 	k := neighKey{l, ip}
 	e := n.neigh.entries[k]
@@ -543,7 +551,8 @@ func (n *Netns) setNeighbour(l *Link, ip netip.Addr, mac packet.MAC, proto uint8
 	}
 }
 
-// shownState returns the state of e as `ip neigh` prints it. A REACHABLE entry is shown as STALE after reachableTime.
+// shownState returns the state of the neighbour entry e as `ip neigh` prints it. A REACHABLE entry is shown as STALE
+// once it has not been confirmed for reachableTime.
 func (n *Netns) shownState(e *neighbour) string {
 	if e.state == nudReachable && n.now().Sub(e.confirmed) >= reachableTime {
 		return nudNames[nudStale]
@@ -551,7 +560,8 @@ func (n *Netns) shownState(e *neighbour) string {
 	return nudNames[e.state]
 }
 
-// Neighbour returns the MAC address of ip on link from the neighbour table, or false if it is not resolved.
+// Neighbour returns the MAC address that the neighbour table has for the address ip on the named link. It returns false
+// if the address is not resolved.
 func (n *Netns) Neighbour(link string, ip netip.Addr) (packet.MAC, bool) {
 	l := n.links[link]
 	if l == nil {
@@ -564,8 +574,8 @@ func (n *Netns) Neighbour(link string, ip netip.Addr) (packet.MAC, bool) {
 	return e.mac, true
 }
 
-// Announce sends a gratuitous ARP request or an unsolicited neighbour advertisement for ip on link. The link must be
-// running, and ip must be local or proxied.
+// Announce sends a gratuitous ARP request or an unsolicited neighbour advertisement for the address ip on the named
+// link. It returns an error unless the link is running, and the address is local or has a proxy neighbour entry.
 func (n *Netns) Announce(ip netip.Addr, link string) error {
 	l := n.links[link]
 	switch {

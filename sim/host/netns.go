@@ -105,8 +105,8 @@ func New(cfg Config) *Netns {
 	return n
 }
 
-// boot resets the kernel state to that of a freshly booted machine. keep lists the hardware links, which are added
-// again in their initial state.
+// boot resets the kernel state to that of a freshly booted machine. The slice keep lists the hardware links, which are
+// added again in their initial state.
 func (n *Netns) boot(keep []*Link) {
 	events := n.cfg.Events // nothing subscribes to events during a boot
 	n.cfg.Events = nil
@@ -149,9 +149,9 @@ func (n *Netns) boot(keep []*Link) {
 	mustAdd("::1/128")
 }
 
-// Reboot simulates a restart of the machine. Links created by AddLink survive with their SetUpper handlers, and come
-// back up without addresses. Listeners also survive, as if their processes had restarted. All other state is lost,
-// including both ends of each veth pair.
+// Reboot simulates a restart of the machine. Hardware links, which AddLink and AddFunction create, come back up without
+// addresses and keep their SetUpper handlers. Listeners survive as if their processes had restarted, except for the
+// health check ports. All other state is lost, including both ends of each veth pair.
 func (n *Netns) Reboot() {
 	n.q.Run(func() {
 		var keep []*Link
@@ -192,8 +192,8 @@ func (n *Netns) Close() {
 // Name returns the name of the namespace.
 func (n *Netns) Name() string { return n.cfg.Name }
 
-// SetTracer reports each step of each packet to t. A nil t turns tracing off. If node is not empty, it becomes the
-// namespace's name in the trace.
+// SetTracer makes the namespace report each step of each packet to the tracer t. A nil tracer turns tracing off. If the
+// string node is not empty, it becomes the namespace's name in the trace.
 func (n *Netns) SetTracer(t packet.Tracer, node string) {
 	n.tracer = t
 	if node != "" {
@@ -201,14 +201,16 @@ func (n *Netns) SetTracer(t packet.Tracer, node string) {
 	}
 }
 
-// step adds a step to the trace, if tracing is on. Callers should check n.tracer first if text is costly to build.
+// step adds a step to the packet trace, if tracing is on. The argument where names the part of the kernel, such as
+// "route", and text describes what happened there. Callers should check n.tracer first if the text is costly to build.
 func (n *Netns) step(where, text string) {
 	if n.tracer != nil {
 		n.tracer.Step(packet.TraceStep{Node: n.node, Where: where, Text: text})
 	}
 }
 
-// record adds a step with a typed event to the trace.
+// record adds a step for the event e to the packet trace, if tracing is on. The argument where names the part of the
+// kernel, such as "route". Set drop if the packet was dropped there.
 func (n *Netns) record(where string, e packet.Event, drop bool) {
 	if n.tracer != nil {
 		n.tracer.Step(packet.StepOf(n.node, where, e, drop))
@@ -236,7 +238,8 @@ const (
 	ipv6 = 1
 )
 
-// famIndex returns ipv4 or ipv6, the index of a's family in per-family arrays such as Netns.ip.
+// famIndex returns the constant ipv4 or ipv6, according to the family of the given address. The result is an index into
+// per-family arrays such as Netns.ip.
 func famIndex(a netip.Addr) int {
 	if a.Is4() {
 		return ipv4

@@ -1,6 +1,7 @@
 package host
 
-// peekLog is the undo log of a peek. It records the state that packets have changed since BeginPeek.
+// peekLog is the undo log of a peek, a period in which packets are sent without lasting effects. It records the changes
+// that packets have made since BeginPeek, so that EndPeek can undo them.
 type peekLog struct {
 	conns    []*conn
 	neigh    map[neighKey]*neighbour // the previous entries; nil if an entry did not exist
@@ -8,15 +9,17 @@ type peekLog struct {
 	recent   recentLists // the previous lists; nil if unchanged
 }
 
-// BeginPeek starts a peek, in which packets can be sent without lasting effects. Until EndPeek, the namespace records
-// new conntrack entries and TCP sessions, and changes to neighbours and to the lists of -m recent.
+// BeginPeek starts a peek, a period in which packets can be sent without lasting effects. The namespace records new
+// conntrack entries, new TCP connections, and changes to neighbours and to the address lists of the iptables match -m
+// recent. EndPeek undoes these changes.
 func (n *Netns) BeginPeek() { n.peek = &peekLog{} }
 
-// Peeking reports whether BeginPeek has been called without a matching EndPeek.
+// Peeking reports whether the namespace is between BeginPeek and EndPeek, and is therefore recording the effects of
+// packets in order to undo them.
 func (n *Netns) Peeking() bool { return n.peek != nil }
 
-// EndPeek undoes the changes recorded since BeginPeek. Between the two calls, virtual time must not advance, and only
-// packets may change the namespace.
+// EndPeek undoes the recorded effects of the packets that were sent since BeginPeek. Between the two calls, virtual
+// time must not advance, and only packets may change the namespace.
 func (n *Netns) EndPeek() {
 	p := n.peek
 	n.peek = nil
@@ -45,8 +48,9 @@ func (n *Netns) EndPeek() {
 	}
 }
 
-// saveNeighbourForPeek saves the neighbour entry k so that EndPeek can restore it. Call it before changing the entry.
-// It does nothing outside a peek, or if the entry is already saved.
+// saveNeighbourForPeek saves the neighbour entry with the key k, so that EndPeek can restore it. Call it before
+// changing the entry. It does nothing unless the namespace is between BeginPeek and EndPeek, or if the entry is already
+// saved.
 func (n *Netns) saveNeighbourForPeek(k neighKey) {
 	p := n.peek
 	if p == nil {

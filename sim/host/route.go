@@ -125,7 +125,8 @@ func (t *fib) all() []*route {
 	return out
 }
 
-// deleteRoutesOf deletes the routes through l for which match returns true. It skips the scan if l has no routes.
+// deleteRoutesOf deletes the routes that use the link l and for which the function match returns true. It skips the
+// scan of the routing tables if the link has no routes.
 func (st *ipState) deleteRoutesOf(l *Link, match func(*route) bool) {
 	if l.routeCount > 0 {
 		st.deleteRoutes(func(r *route) bool { return r.link == l && match(r) })
@@ -233,8 +234,9 @@ var (
 	errNotAllowed  = toolError("Operation not permitted")
 )
 
-// lookup returns the route for f, searching the tables in the order of the policy rules. For a blackhole, unreachable
-// or prohibit route, it returns both the route and the corresponding error.
+// lookup returns the route for a packet with the properties in f. It searches the routing tables in the order of the
+// policy rules. For a blackhole, unreachable or prohibit route, it returns both the route and the corresponding error.
+// If there is no route, it returns nil and errUnreachable.
 func (n *Netns) lookup(f flow) (*route, error) {
 	st := n.ip[famIndex(f.dst)]
 	var accept func(*route) bool
@@ -298,8 +300,8 @@ func (r *route) nextHop(dst netip.Addr) netip.Addr {
 	return dst
 }
 
-// addRoute validates o as the kernel does, and adds it. If the table has a route with the same destination and metric,
-// addRoute replaces that route if replace is set, and returns an error otherwise.
+// addRoute validates the route o as the kernel does, and adds it to its routing table. If the table already has a route
+// with the same destination and metric, the flag replace decides: true replaces that route, and false returns an error.
 func (n *Netns) addRoute(o host.Route, replace bool) error {
 	st := n.ip[famIndex(o.Dst.Addr())]
 	r := &route{Route: o}
@@ -370,8 +372,8 @@ func (n *Netns) checkGateway(st *ipState, o host.Route, l *Link) error {
 	return nil
 }
 
-// onLink reports whether the table of the new route o has a direct route through l to o's gateway. The kernel checks
-// that table before it consults the policy rules.
+// onLink reports whether the gateway of the new route o is directly reachable through the link l. It searches only the
+// routing table that o belongs to, which the kernel checks before it consults the policy rules.
 func (st *ipState) onLink(o host.Route, l *Link) bool {
 	t := st.tables[o.Table]
 	if t == nil {

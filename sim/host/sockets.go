@@ -8,8 +8,9 @@ import (
 	"towtank/sim/packet"
 )
 
-// Handler returns a listener's reply to the packet in, or nil for no reply. If the handler leaves the reply's
-// addresses, ports, protocol, TCP flags or trace zero, they are filled in from the request.
+// Handler is the server behind a listening port. It receives a request packet, and returns the reply, or nil for no
+// reply. If the handler leaves the reply's addresses, ports, protocol, TCP flags or Trace field zero, they are filled
+// in from the request.
 type Handler func(in *packet.Packet) *packet.Packet
 
 type listenKey struct {
@@ -40,11 +41,12 @@ type sockets struct {
 	gate     Gate
 }
 
-// Gate chooses the handler for a port. listener is the handler registered with Listen, or nil if there is none. A nil
-// result means that the port is closed.
+// Gate is a hook that can open or close any port of a namespace. It gets the handler that Listen registered for the
+// port, or nil if there is none. It returns the handler that should serve the port, or nil if the port is closed.
 type Gate func(proto uint8, port uint16, listener Handler) Handler
 
-// SetGate installs g, which is consulted for each port lookup unless a listener is bound to the specific address.
+// SetGate installs a hook that decides which handler, if any, serves a port. The hook is called whenever the namespace
+// looks for a listener. It is skipped if ListenOn has bound a listener to the specific address and port.
 func (n *Netns) SetGate(g Gate) { n.socks.gate = g }
 
 func newSockets() sockets {
@@ -60,9 +62,9 @@ func (s *sockets) reboot() {
 // Echo is a Handler that sends the payload back.
 func Echo(in *packet.Packet) *packet.Packet { return &packet.Packet{Payload: in.Payload} }
 
-// Listen serves port on all addresses with fn. For TCP, fn is called for each SYN, and its reply becomes the SYN+ACK.
-// It is then called for each packet of the connection that has PSH or a payload. Calling Listen again for the port
-// replaces the handler, and a nil fn closes the port.
+// Listen serves the given port on all addresses with the handler fn. For TCP, the handler is called for each SYN, and
+// its reply becomes the SYN+ACK. The handler is then called for each packet of the connection that has PSH or a
+// payload. Calling Listen again for the port replaces the handler, and a nil handler closes the port.
 func (n *Netns) Listen(proto uint8, port uint16, fn Handler) {
 	n.ListenOn(netip.Addr{}, proto, port, fn)
 }
@@ -77,18 +79,18 @@ func (n *Netns) ListenOn(addr netip.Addr, proto uint8, port uint16, fn Handler) 
 	n.socks.listeners[k] = fn
 }
 
-// Bind opens a client socket on a local port. For ICMP, port is the identifier of the echo requests. fn receives every
-// packet for the socket: SYN+ACK, RST, data, echo replies, and ICMP errors about its packets. The namespace itself
-// acknowledges a SYN or FIN.
+// Bind opens a client socket on a local port. For ICMP, the port is the identifier of the echo requests. The function
+// fn receives every packet for the socket: SYN+ACK, RST, data, echo replies, and ICMP errors about the socket's
+// packets. The namespace itself acknowledges a SYN+ACK or FIN.
 //
-// closeSocket closes the socket without sending anything. It returns false if the socket was already closed, for
-// example by a reboot.
+// The returned function closes the socket without sending anything. It returns false if the socket was already closed,
+// for example by a reboot.
 func (n *Netns) Bind(proto uint8, port uint16, fn func(in *packet.Packet)) (closeSocket func() bool, err error) {
 	return n.Connect(proto, port, netip.AddrPort{}, fn)
 }
 
-// Connect is like Bind, but the socket is connected to remote. For ICMP, the port of remote is 0. Sockets with
-// different remote ends can share a local port.
+// Connect is like Bind, but the socket is connected to the given remote address and port. For ICMP, the remote port is
+// 0. Sockets with different remote ends can share a local port.
 func (n *Netns) Connect(proto uint8, port uint16, remote netip.AddrPort,
 	fn func(in *packet.Packet)) (closeSocket func() bool, err error) {
 	k := listenKey{proto: proto, port: port}
@@ -111,8 +113,9 @@ func (n *Netns) Connect(proto uint8, port uint16, remote netip.AddrPort,
 	}, nil
 }
 
-// clientReceiver returns the receive callback of the client socket for a packet from remote to local, or nil if there
-// is no such socket. A connected socket accepts only its own five-tuple.
+// clientReceiver finds the client socket for a packet with the given protocol and the given local and remote ends. It
+// returns the socket's receive callback, or nil if there is no such socket. A connected socket accepts only its own
+// five-tuple.
 func (s *sockets) clientReceiver(proto uint8, local, remote netip.AddrPort) func(*packet.Packet) {
 	for _, c := range s.clients[listenKey{proto: proto, port: local.Port()}] {
 		localMatches := !c.local.IsValid() || c.local == local.Addr()
@@ -160,8 +163,9 @@ func (s *sockets) listener(proto uint8, port uint16, addr netip.Addr) Handler {
 	return h
 }
 
-// deliverToSocket passes a local packet to its WireGuard link, client socket or listener. If the port is closed, it
-// replies with a TCP reset or an ICMP error.
+// deliverToSocket passes a packet that is addressed to this namespace to its recipient: a WireGuard link, a client
+// socket, a listener or the ICMP code. If the port is closed, deliverToSocket replies with a TCP reset or an ICMP
+// error.
 func (n *Netns) deliverToSocket(skb *skBuff) {
 	p := skb.p
 	skb.delivered = true
@@ -292,8 +296,8 @@ func (n *Netns) tcpSocket(skb *skBuff) {
 	}
 }
 
-// reply sends a, a handler's reply to skb, after filling in its zero fields from skb. flags are the default TCP flags.
-// A nil a sends nothing.
+// reply sends the packet that a Handler returned for the request skb. It does nothing if that packet is nil. Zero
+// addresses, ports, protocol and Trace are filled in from the request. A TCP reply without flags gets the given flags.
 func (n *Netns) reply(skb *skBuff, a *packet.Packet, flags uint8) {
 	if a == nil {
 		return
@@ -326,12 +330,13 @@ func (n *Netns) reply(skb *skBuff, a *packet.Packet, flags uint8) {
 	n.respond(a)
 }
 
-// Listens reports whether a listener serves the address and port at for the protocol proto.
+// Listens reports whether a listener serves the given address, port and protocol.
 func (n *Netns) Listens(at netip.AddrPort, proto uint8) bool {
 	return n.socks.listener(proto, at.Port(), at.Addr()) != nil
 }
 
-// Listening returns the open ports as "tcp 8080", sorted, for dumps.
+// Listening returns a sorted list of the open listening ports, for debugging output. An element looks like "tcp 8080",
+// or like "tcp 8080 on 10.0.0.1" if the listener is bound to one address.
 func (n *Netns) Listening() []string {
 	var out []string
 	//determinism:ignore the text depends on the listener alone, and the list is sorted

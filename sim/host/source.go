@@ -17,9 +17,9 @@ func (n *Netns) source(r *route, dst netip.Addr) netip.Addr {
 	return n.addressFor(r.link, r.nextHop(dst), dst)
 }
 
-// addressFor chooses the source address for packets to dst that leave through l towards hop. It follows
-// inet_select_addr for IPv4, and RFC 6724 for IPv6. MASQUERADE uses the same choice. The result is invalid if the
-// namespace has no suitable address.
+// addressFor chooses the source address for packets to dst that leave through the link l towards the given next hop. It
+// follows inet_select_addr for IPv4, and RFC 6724 for IPv6. MASQUERADE uses the same choice. The result is invalid if
+// the namespace has no suitable address.
 func (n *Netns) addressFor(l *Link, hop, dst netip.Addr) netip.Addr {
 	if dst.Is4() {
 		return n.source4(l, hop)
@@ -27,8 +27,13 @@ func (n *Netns) addressFor(l *Link, hop, dst netip.Addr) netip.Addr {
 	return n.source6(l, dst)
 }
 
-// source4 chooses an IPv4 source address. It prefers the first primary address of l whose subnet contains hop, then the
-// first primary address of l, and then the first primary address of any other link except lo.
+// source4 chooses the IPv4 source address for packets that leave through the link l towards the given next hop. It
+// returns the first primary address that it finds, in this order:
+//   - an address of that link whose subnet contains the next hop;
+//   - any address of that link;
+//   - an address of any other link.
+//
+// Addresses on lo are never used. The result is invalid if there is no other address.
 func (n *Netns) source4(l *Link, hop netip.Addr) netip.Addr {
 	var first netip.Addr
 	try := func(l *Link) bool {
@@ -62,9 +67,14 @@ func (n *Netns) source4(l *Link, hop netip.Addr) netip.Addr {
 	return netip.Addr{}
 }
 
-// source6 chooses the IPv6 source address for packets to dst that leave through l. It applies these rules of RFC 6724,
-// section 5: 1 (prefer dst itself), 3 (avoid deprecated addresses), 5 (prefer the outgoing link) and 8 (prefer the
-// longest common prefix, up to the address's own prefix length). In a tie, the last link's newest address wins.
+// source6 chooses the IPv6 source address for packets to dst that leave through the link l. It applies these rules of
+// RFC 6724, section 5:
+//   - rule 1: prefer dst itself;
+//   - rule 3: avoid deprecated addresses;
+//   - rule 5: prefer the outgoing link;
+//   - rule 8: prefer the longest common prefix with dst, up to the address's own prefix length.
+//
+// In a tie, the newest address of the most recently created link wins.
 func (n *Netns) source6(l *Link, dst netip.Addr) netip.Addr {
 	var best *address
 	var bestScore [4]int
@@ -124,7 +134,8 @@ func commonBits(a, b netip.Addr) int {
 	return n
 }
 
-// addrType returns the type of an address for -m addrtype. If on is set, only addresses on that link are LOCAL.
+// addrType returns the type of an address for the iptables match -m addrtype: LOCAL, UNICAST, BROADCAST or MULTICAST.
+// If the link argument is not nil, only the addresses of that link count as LOCAL.
 func (n *Netns) addrType(a netip.Addr, on *Link) string {
 	switch {
 	case a.IsMulticast():

@@ -11,8 +11,8 @@ import (
 	"towtank/datapath/host"
 )
 
-// recentLists holds the address lists of the iptables match -m recent, by list name and with the oldest entry first. A
-// list is replaced rather than modified, so that a peek can keep the old version.
+// recentLists holds the address lists of the iptables match -m recent, by list name. Each list has its oldest entry
+// first. A list is replaced rather than modified, so that EndPeek can restore the old version.
 type recentLists map[string][]recentEntry
 
 type recentEntry struct {
@@ -20,7 +20,8 @@ type recentEntry struct {
 	lastSeen time.Time
 }
 
-// maxRecent is how many addresses a list holds: the default of xt_recent's parameter ip_list_tot.
+// maxRecent is the maximum number of addresses in one list of the iptables match -m recent. It is the default of
+// xt_recent's parameter ip_list_tot.
 const maxRecent = 100
 
 func (n *Netns) matchRecent(m host.MatchRecent, source netip.Addr) bool {
@@ -42,7 +43,8 @@ func (n *Netns) matchRecent(m host.MatchRecent, source netip.Addr) bool {
 	return true
 }
 
-// dropUnusedRecentLists deletes the lists of -m recent that no rule refers to any more, as the kernel does.
+// dropUnusedRecentLists deletes the address lists of the iptables match -m recent that no rule refers to any more, as
+// the kernel does.
 func (n *Netns) dropUnusedRecentLists() {
 	if len(n.recent) == 0 {
 		return
@@ -64,12 +66,13 @@ func (n *Netns) dropUnusedRecentLists() {
 	maps.DeleteFunc(n.recent, func(name string, _ []recentEntry) bool { return !used[name] })
 }
 
-// Reseed replaces the namespace's random generator by one with the given seed. The generator decides -m statistic
-// matches, and random ports and MAC addresses.
+// Reseed replaces the namespace's random generator by one with the given seed. The generator chooses random ports, MAC
+// addresses and WireGuard keys, and the outcome of the iptables match -m statistic.
 func (n *Netns) Reseed(seed uint64) { n.rand = rand.New(rand.NewPCG(seed, 0)) }
 
-// packetRand returns the random generator for decisions about packets. During a peek it returns a separate generator,
-// so that the peek does not affect later decisions.
+// packetRand returns the random generator for decisions about packets. Between BeginPeek and EndPeek, packets must have
+// no lasting effects. In that period packetRand returns a separate generator, so that later random decisions stay the
+// same.
 func (n *Netns) packetRand() *rand.Rand {
 	if n.peek == nil {
 		return n.rand

@@ -25,7 +25,7 @@ var (
 		{"forwarding": 0, "proxy_ndp": 0, "accept_dad": 1, "dad_transmits": 1, "accept_ra": 1, "autoconf": 1,
 			"accept_redirects": 1, "keep_addr_on_down": 0, proxyDelay: 80},
 	}
-	// globalSettings are the remaining sysctls, except for the conntrack timeouts in netfilter.Defaults.
+	// globalSettings are the remaining sysctls, except for the conntrack timeouts in netfilter.DefaultTimeouts.
 	globalSettings = map[string]int{
 		"net.ipv4.ip_forward":                       0,
 		"net.ipv4.ip_nonlocal_bind":                 0,
@@ -37,7 +37,7 @@ var (
 	}
 )
 
-// proxyDelay is the only per-link sysctl here that is under net.ipv*.neigh instead of net.ipv*.conf.
+// proxyDelay names the only modelled per-link sysctl that is under net.ipv*.neigh instead of net.ipv*.conf.
 const proxyDelay = "proxy_delay"
 
 func directoryOf(setting string) string {
@@ -60,8 +60,9 @@ func (n *Netns) bootSysctls() {
 	}
 }
 
-// confMax returns the larger of a sysctl's values for l and for "all". This is how the kernel combines them for
-// rp_filter, arp_ignore and arp_announce. For boolean settings, it amounts to a logical OR.
+// confMax returns the effective value of a per-link sysctl, such as rp_filter, on the link l. That is the larger of the
+// link's own value and the value for "all". The kernel combines the two this way for rp_filter, arp_ignore and
+// arp_announce. For boolean sysctls, it amounts to a logical OR.
 func (n *Netns) confMax(l *Link, family int, setting string) int {
 	all := n.linkConfByScope["4/all"]
 	if family == ipv6 {
@@ -107,8 +108,9 @@ func (n *Netns) Sysctl(name string) (string, error) {
 	return strconv.Itoa(m[key]), nil
 }
 
-// SetSysctl sets the named sysctl. As in Linux, net.ipv4.conf.all.forwarding is an alias of net.ipv4.ip_forward, and
-// setting it or net.ipv6.conf.all.forwarding sets forwarding on every link.
+// SetSysctl sets the named sysctl to a non-negative integer. As in Linux, net.ipv4.conf.all.forwarding is an alias of
+// net.ipv4.ip_forward. Setting either of them, or net.ipv6.conf.all.forwarding, sets that family's forwarding on every
+// link.
 func (n *Netns) SetSysctl(name, value string) error {
 	m, key, err := n.locateSysctl(name)
 	if err != nil {

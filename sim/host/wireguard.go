@@ -59,7 +59,8 @@ func (w *wireGuard) peer(key string) *wireGuardPeer {
 	return nil
 }
 
-// peerFor returns the peer whose allowed IPs are the longest match for a, or nil if none matches.
+// peerFor returns the peer whose allowed IPs have the longest prefix that contains the given address, or nil if no
+// peer's do.
 func (w *wireGuard) peerFor(a netip.Addr) *wireGuardPeer {
 	if i := slices.IndexFunc(w.allowed, func(x host.AllowedIP) bool { return x.Prefix.Contains(a) }); i >= 0 {
 		return w.peer(w.allowed[i].PublicKey)
@@ -67,8 +68,8 @@ func (w *wireGuard) peerFor(a netip.Addr) *wireGuardPeer {
 	return nil
 }
 
-// ensurePeer returns the peer with the public key key, creating it if necessary. It returns nil for the link's own key,
-// because Linux ignores such a peer.
+// ensurePeer returns the peer with the given public key, creating it if necessary. It returns nil for the link's own
+// key, because Linux ignores such a peer.
 func (w *wireGuard) ensurePeer(key, link string) *wireGuardPeer {
 	if key == w.key {
 		return nil
@@ -81,8 +82,8 @@ func (w *wireGuard) ensurePeer(key, link string) *wireGuardPeer {
 	return w.peers[i]
 }
 
-// wireGuardOf returns the named WireGuard link. If the link is missing, it returns an error, unless del is set: a
-// deletion then has nothing to do, and both results are nil.
+// wireGuardOf returns the named WireGuard link, or an error if there is no such link. Set del if the caller wants to
+// delete something from the link. A missing link is then no error, and both results are nil.
 func (n *Netns) wireGuardOf(name string, del bool) (*Link, error) {
 	if l := n.links[name]; l != nil && l.wireGuard != nil {
 		return l, nil
@@ -134,8 +135,8 @@ func (w *wireGuard) dump(out []datapath.Object) []datapath.Object {
 	return out
 }
 
-// WireGuard returns the last reported status of the namespace's WireGuard link, or the zero value if there is no such
-// link.
+// WireGuard returns the public key and handshakes of the namespace's WireGuard link, as last sent to Config.Events. It
+// returns the zero value if there is no such link.
 func (n *Netns) WireGuard() datapath.WireGuardEvent {
 	for _, l := range n.byIndex {
 		if l.wireGuard != nil {
@@ -159,7 +160,8 @@ func (n *Netns) emitWireGuardEvent(w *wireGuard) {
 	}
 }
 
-// TickWireGuard starts the handshakes that are due, and lets sessions expire. Call it every HandshakeRetry.
+// TickWireGuard starts the WireGuard handshakes that are due, and sends a datapath.WireGuardEvent if a session has
+// expired. Call it at intervals of HandshakeRetry.
 func (n *Netns) TickWireGuard() {
 	n.q.Run(func() {
 		n.catchUp()
@@ -181,8 +183,9 @@ func (n *Netns) keepAlive(l *Link, p *wireGuardPeer) {
 	}
 }
 
-// seal wraps p, which was routed to the WireGuard link l, and sends it to the peer for its destination. It drops p if
-// there is no such peer, or if the peer has no endpoint.
+// seal simulates the encryption of the packet p, which was routed to the WireGuard link l. It wraps the packet in a
+// packet.Sealed, and sends it to the peer whose allowed IPs contain the destination. The packet is dropped if there is
+// no such peer, or if the peer has no endpoint.
 func (n *Netns) seal(l *Link, p *packet.Packet) {
 	peer := l.wireGuard.peerFor(p.Dst)
 	if peer == nil || !peer.Endpoint.IsValid() {
@@ -196,8 +199,8 @@ func (n *Netns) seal(l *Link, p *packet.Packet) {
 	n.sendSealed(l.wireGuard, peer.Endpoint, &packet.Sealed{To: peer.PublicKey, Packet: p})
 }
 
-// sendSealed sends s in a UDP packet to the endpoint to. Like Linux, it does not set DF, so the packet may be
-// fragmented.
+// sendSealed sends the WireGuard message s in a UDP packet to the given endpoint. It does nothing if the endpoint is
+// invalid. Like Linux, it does not set DF, so the packet may be fragmented.
 func (n *Netns) sendSealed(w *wireGuard, to netip.AddrPort, s *packet.Sealed) {
 	if !to.IsValid() {
 		return
@@ -212,8 +215,9 @@ func (n *Netns) sendSealed(w *wireGuard, to netip.AddrPort, s *packet.Sealed) {
 	n.sendDeferred(n.newSKB(outer))
 }
 
-// unseal processes the UDP packet outer if a WireGuard link is up on its destination port, and reports whether there is
-// such a link. It answers handshakes, passes valid inner packets to IP input, and drops anything else.
+// unseal passes an incoming UDP packet to the WireGuard link that listens on the packet's destination port. It returns
+// false, and does nothing, if no such link is up. Otherwise it answers a handshake, passes a valid inner packet to IP
+// input, or drops the packet.
 func (n *Netns) unseal(outer *packet.Packet) bool {
 	i := slices.IndexFunc(n.byIndex, func(l *Link) bool {
 		return l.wireGuard != nil && l.up && l.wireGuard.port == outer.DstPort

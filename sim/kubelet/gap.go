@@ -7,7 +7,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// GapKind is the phase of a Pod's lifecycle that causes a port to be closed.
+// GapKind is the reason why a Pod's port is closed: the container is still starting, was stopped, or has exited.
 type GapKind string
 
 // The kinds of gaps.
@@ -28,8 +28,8 @@ type Gap struct {
 	Stop kube.Stop
 }
 
-// Field returns the path of the field in the Pod's spec that the user should change so that no connections reach the
-// closed port, or "" if no field would help.
+// Field returns the path of the field in the Pod's spec that the user should change to keep connections away from the
+// closed port. An example is "terminationGracePeriodSeconds". It returns "" if no field would help.
 func (g *Gap) Field() string {
 	switch {
 	case g.Stop.Container == nil:
@@ -43,7 +43,8 @@ func (g *Gap) Field() string {
 	return ""
 }
 
-// String describes why the port is closed and how to prevent it, including the name of the Pod and the field to change.
+// String describes why the Pod's port is closed and, if possible, how to keep connections from failing. It includes the
+// name of the Pod, and the spec field to change if there is one.
 func (g *Gap) String() string {
 	text := fmt.Sprintf("Pod %s does not listen: %s", g.Pod, g.Advice())
 	if g.Field() != "" {
@@ -52,8 +53,8 @@ func (g *Gap) String() string {
 	return text
 }
 
-// Advice describes why the port is closed and how to prevent it. Unlike String, it omits the name of the Pod and the
-// field.
+// Advice describes why the Pod's port is closed and, if possible, how to keep connections from failing. Unlike String,
+// it omits the name of the Pod and the path of the spec field to change.
 func (g *Gap) Advice() string {
 	name := "its container"
 	if g.Stop.Container != nil {

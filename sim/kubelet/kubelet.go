@@ -45,7 +45,8 @@ type Shell[N comparable] interface {
 	After(d time.Duration, what string, f func()) boundary.Timer
 }
 
-// Kubelet runs the Pods of all nodes, using a Shell. It is not safe for concurrent use.
+// Kubelet simulates the kubelets of all nodes: it starts and stops their Pods. It reaches the API server, CNI and
+// timers through a Shell. It is not safe for concurrent use.
 type Kubelet[N comparable] struct {
 	shell Shell[N]
 	pods  map[string]*podState[N]
@@ -119,18 +120,19 @@ func (s *Sandbox[N]) Addresses() []netip.Addr {
 	return out
 }
 
-// removeSecondary removes o from the secondary interfaces of s.
+// removeSecondary removes the given interface from the sandbox's list of secondary interfaces.
 func (s *Sandbox[N]) removeSecondary(o *Sandbox[N]) {
 	s.secondaries = slices.DeleteFunc(s.secondaries, func(x *Sandbox[N]) bool { return x == o })
 }
 
-// Lost reports whether s has no network namespace, which is the case after its node has gone down.
+// Lost reports whether the sandbox has no network namespace, which is the case after its node has gone down.
 func (s *Sandbox[N]) Lost() bool {
 	var none N
 	return s.Net == none
 }
 
-// Runs reports whether s is in use: its namespace exists, its CNI ADD has succeeded, and its teardown has not begun.
+// Runs reports whether the sandbox is in use: its namespace exists, its CNI ADD has succeeded, and its teardown has not
+// begun.
 func (s *Sandbox[N]) Runs() bool { return !s.Lost() && s.Result != nil && !s.deleting && !s.ended }
 
 // Bounds of the exponential backoff for failed CNI calls.
@@ -139,7 +141,7 @@ const (
 	maxRetryBackoff     = time.Minute
 )
 
-// New returns a Kubelet that uses shell and has no Pods yet.
+// New returns a Kubelet without Pods that runs in the given environment.
 func New[N comparable](shell Shell[N]) *Kubelet[N] {
 	return &Kubelet[N]{
 		shell:          shell,
@@ -182,8 +184,8 @@ func (k *Kubelet[N]) Pod(key string) (found *corev1.Pod) {
 	return found
 }
 
-// Look reconciles the Pod with the given key: it starts, terminates or stops the Pod to match its API object. Call it
-// whenever that object changes.
+// Look reconciles the Pod with the given key (namespace/name): it starts, terminates or stops the Pod to match its API
+// object. Call it whenever that object changes.
 func (k *Kubelet[N]) Look(key string) {
 	object := k.Pod(key)
 	r := k.pods[key]
@@ -241,7 +243,8 @@ func (k *Kubelet[N]) Look(key string) {
 	}
 }
 
-// replacePod stops old, and returns fresh state for the new Pod that has the same name but another UID.
+// replacePod handles a Pod that was recreated with the same name but another UID. It stops the old Pod, and returns
+// fresh state for the new Pod. The state keeps any options that Prepare has set for the new Pod.
 func (k *Kubelet[N]) replacePod(old *podState[N]) *podState[N] {
 	k.stop(old)
 	r := &podState[N]{key: old.key}
@@ -286,7 +289,7 @@ func (k *Kubelet[N]) removeHostPod(r *podState[N]) {
 	k.hostPodsByNode[r.node] = slices.DeleteFunc(k.hostPodsByNode[r.node], func(o *podState[N]) bool { return o == r })
 }
 
-// uidOf returns the UID by which the kubelet knows pod. For a static Pod, this is the UID in the mirror annotation,
+// uidOf returns the UID by which the kubelet knows a Pod. For a static Pod, this is the UID in the mirror annotation,
 // which differs from the UID of the mirror Pod in the API.
 func uidOf(pod *corev1.Pod) types.UID {
 	if uid := pod.Annotations[corev1.MirrorPodAnnotationKey]; uid != "" {
@@ -311,8 +314,8 @@ func (k *Kubelet[N]) newSandbox(id, key, node, ifname string) *Sandbox[N] {
 // containerIDPrefix is the prefix of the container IDs that the Kubelet generates. Scenarios use other IDs.
 const containerIDPrefix = "kubelet-"
 
-// start creates a sandbox for r and calls CNI ADD. On success it starts the Pod's processes, and on failure it
-// schedules a retry.
+// start creates a sandbox for the given Pod, and calls CNI ADD. If the ADD succeeds, the Pod's processes are started.
+// If it fails, a retry is scheduled.
 func (k *Kubelet[N]) start(r *podState[N]) {
 	r.starting = true
 	k.lastContainerID++
@@ -368,8 +371,8 @@ func (k *Kubelet[N]) recordWarning(source, key, reason, message string) {
 	})
 }
 
-// recordKubeletWarning records a warning Event about a Pod from the kubelet of node, if the node can reach the API
-// server.
+// recordKubeletWarning records a warning Event about a Pod, with the kubelet of the given node as its source. It does
+// nothing if the node cannot reach the API server.
 func (k *Kubelet[N]) recordKubeletWarning(node, key, reason, message string) {
 	if _, _, online := k.shell.Node(node); online && strings.Contains(key, "/") {
 		k.recordWarning("kubelet/"+node, key, reason, message)
@@ -416,8 +419,9 @@ func (k *Kubelet[N]) stopTimer(r *podState[N]) {
 	}
 }
 
-// remove tears down s. It calls CNI DEL for each interface in reverse order of creation, retries until all calls have
-// succeeded, and then destroys the network namespace.
+// remove starts the teardown of a sandbox, unless the teardown has already begun. CNI DEL is called for each interface
+// in reverse order of creation, and failed calls are retried. When all calls have succeeded, the network namespace is
+// destroyed.
 func (k *Kubelet[N]) remove(s *Sandbox[N]) {
 	if s.deleting {
 		return
@@ -426,8 +430,9 @@ func (k *Kubelet[N]) remove(s *Sandbox[N]) {
 	k.tryRemove(s, initialRetryBackoff)
 }
 
-// tryRemove calls CNI DEL for each remaining interface of s. A failure does not block the other interfaces, and is
-// retried after backoff.
+// tryRemove makes one attempt to tear down a sandbox, by calling CNI DEL for each remaining interface. A failed call
+// does not block the other interfaces, and is retried after the given backoff. If the node is down, the teardown is
+// left to NodeUp.
 func (k *Kubelet[N]) tryRemove(s *Sandbox[N], backoff time.Duration) {
 	exists, up, _ := k.shell.Node(s.Node)
 	if !exists || k.sandboxesByID[s.ID] != s {

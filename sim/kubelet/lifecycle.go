@@ -18,7 +18,8 @@ import (
 //	    └────────────│── backoff ─┘
 //	                 └── deleted: each container stops after its preStop hook ──▶ the Pod is removed
 
-// Watcher is an optional extension of Shell for environments that follow the lifecycle of Pods' processes.
+// Watcher is an optional interface for a Shell, the environment of a Kubelet. A Shell that implements it provides
+// background timers, and is notified when a Pod closes ports.
 type Watcher interface {
 	// Later is like Shell.After, but starts a background timer. Settling does not wait for such timers, because they
 	// may repeat forever.
@@ -27,12 +28,13 @@ type Watcher interface {
 	PortsClosed()
 }
 
-// timerShell is a Shell that supports background timers, whether or not it implements the rest of Watcher.
+// timerShell is an optional interface for a Shell that provides background timers, which the simulation does not wait
+// for. Such a Shell need not implement the rest of Watcher.
 type timerShell interface {
 	Later(d time.Duration, what string, f func()) boundary.Timer
 }
 
-// The backoff of containers that keep exiting, as in Kubernetes.
+// The bounds of the restart backoff for containers that keep exiting, as in Kubernetes.
 const (
 	initialRestartBackoff = 10 * time.Second
 	maxRestartBackoff     = 5 * time.Minute
@@ -51,11 +53,15 @@ type processTimer struct {
 	awaited bool
 }
 
-// Busy reports whether any Pod is waiting to start listening, to become ready or available, or to terminate.
+// Busy reports whether any Pod is waiting to start listening, to become ready or available, or to terminate. Waits that
+// follow a container restart do not count, except for termination. Busy is always false if RealTime is set.
 func (k *Kubelet[N]) Busy() bool { return k.awaitedTimers > 0 }
 
-// after calls f after d, unless the processes of r are stopped first. If awaited is set and k.RealTime is not, Busy is
-// true while the timer is pending.
+// after starts a timer for the Pod r that calls the function f once the duration d has passed. The string what names
+// the timer. The timer is cancelled if the Pod's processes stop first.
+//
+// If the flag awaited is set, Busy reports true while the timer is pending. The flag has no effect if k.RealTime is
+// set.
 func (k *Kubelet[N]) after(r *podState[N], d time.Duration, awaited bool, what string, f func()) {
 	awaited = awaited && !k.RealTime
 	t := &processTimer{awaited: awaited}
@@ -74,7 +80,8 @@ func (k *Kubelet[N]) after(r *podState[N], d time.Duration, awaited bool, what s
 	})
 }
 
-// later starts a background timer if the Shell supports them, and an ordinary timer otherwise.
+// later starts a background timer, which the simulation does not wait for. If the Shell has no background timers, later
+// starts an ordinary timer.
 func (k *Kubelet[N]) later(d time.Duration, what string, f func()) boundary.Timer {
 	if w, ok := k.shell.(timerShell); ok {
 		return w.Later(d, what, f)
@@ -88,7 +95,8 @@ func (k *Kubelet[N]) release(t *processTimer) {
 	}
 }
 
-// cancelProcessTimers stops all pending lifecycle timers of r.
+// cancelProcessTimers stops the given Pod's pending lifecycle timers, such as those for listening, readiness, exit and
+// restart.
 func (k *Kubelet[N]) cancelProcessTimers(r *podState[N]) {
 	for _, t := range r.processes.timers {
 		t.Stop()
@@ -98,8 +106,11 @@ func (k *Kubelet[N]) cancelProcessTimers(r *podState[N]) {
 	r.processes.awaitingAvailable = false
 }
 
-// run starts the processes of a Pod whose network is ready, reports its status, and sets the timers for listening,
-// readiness and exit. The timers make Busy true only for the first start, not after restarts.
+// run starts the processes of a Pod whose network is ready, and reports the Pod's status. It sets timers for the
+// moments at which the Pod starts listening, becomes ready and exits. The Pod is reported as ready only if the function
+// mayBeReady returns true.
+//
+// Busy counts the timers for listening and readiness, but only on the first start and not after a restart.
 func (k *Kubelet[N]) run(r *podState[N], ips []netip.Addr, mayBeReady func() bool) {
 	object := k.Pod(r.key)
 	if object == nil {
@@ -130,8 +141,8 @@ func (k *Kubelet[N]) run(r *podState[N], ips []netip.Addr, mayBeReady func() boo
 	}
 }
 
-// exit handles the exit of a Pod's processes, and reports it to the API. If the restartPolicy requires a restart, it
-// calls again after a backoff. Otherwise it tears down the sandbox.
+// exit handles the exit of a Pod's processes, and reports the exit to the API. If the Pod's restartPolicy requires a
+// restart, the callback in the last argument is called after a backoff. Otherwise the sandbox is torn down.
 func (k *Kubelet[N]) exit(r *podState[N], object *corev1.Pod, l kube.Life, again func()) {
 	now := k.Pod(r.key)
 	if now == nil || now.Status.Phase == corev1.PodSucceeded || now.Status.Phase == corev1.PodFailed {
@@ -195,7 +206,8 @@ type serverStopper[N comparable] interface {
 	StopServers(s *Sandbox[N], ports []kube.PodPort)
 }
 
-// awaitAvailable sets a timer that reruns the controller of a ready Pod's workload after minReadySeconds.
+// awaitAvailable sets a timer for the moment at which a ready Pod has been ready for minReadySeconds. The timer reruns
+// the controller of the Pod's workload, so that the Pod is counted as available.
 func (k *Kubelet[N]) awaitAvailable(r *podState[N], object *corev1.Pod) {
 	if r.processes.awaitingAvailable || len(object.OwnerReferences) == 0 {
 		return
@@ -213,7 +225,8 @@ func (k *Kubelet[N]) awaitAvailable(r *podState[N], object *corev1.Pod) {
 	})
 }
 
-// killProcesses stops the processes of a Pod immediately, and cancels their timers.
+// killProcesses cancels the lifecycle timers of a Pod, and stops the Pod's processes immediately. The Pod's ports stay
+// open if its node cannot reach the API server, because such a node would not learn of a deletion.
 func (k *Kubelet[N]) killProcesses(r *podState[N]) {
 	k.cancelProcessTimers(r)
 	r.processes = processState{}

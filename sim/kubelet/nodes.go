@@ -24,8 +24,9 @@ func (k *Kubelet[N]) NodeMoved(node string) {
 	}
 }
 
-// Resync reports the status of all Pods again, after the API server was restored from a backup. Look handles the Pods
-// that the restore has created or deleted.
+// Resync writes the IPs and readiness of Pods to the API again, after the API server was restored from a backup. It
+// restarts a terminating Pod whose deletion the restore has undone, and skips Pods whose node is down. The caller must
+// call Look for the Pods that the restore has created or deleted.
 func (k *Kubelet[N]) Resync() {
 	for _, key := range k.keys() {
 		r, object := k.pods[key], k.Pod(key)

@@ -8,7 +8,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// Served returns the ports on which a Pod listens regardless of its Services. The rule is in sim/kube/listen.go.
+// Served returns the ports on which a Pod listens regardless of its Services. These include the ports that its
+// containers declare or use for probes. A nil Pod, or a Pod that declares no port, gets kube.DefaultPorts. The full
+// rules are in sim/kube/listen.go.
 func Served(object *corev1.Pod) []kube.PodPort {
 	if object == nil {
 		return kube.DefaultPorts()
@@ -23,7 +25,8 @@ func Served(object *corev1.Pod) []kube.PodPort {
 	return list
 }
 
-// union appends to list the ports of more that it does not contain yet, ignoring the port names in list.
+// union appends to the first slice each port of the second slice that is missing from it, and returns the result. The
+// names of the ports in the first slice are ignored in the comparison.
 func union(list, more []kube.PodPort) []kube.PodPort {
 	has := make(map[kube.PodPort]bool, len(list))
 	for _, p := range list {
@@ -71,15 +74,16 @@ func newPortState(key string, object *corev1.Pod) *portState {
 
 func (p *portState) stop(g *Gap) { p.stopped = append(p.stopped, g) }
 
-// keepServing reopens the ports of a Pod without an owner after the CNI DEL for its sandbox has failed. Scenarios use
-// such Pods to test leaked containers.
+// keepServing reopens the ports of a Pod's stopped containers, but only if the Pod has no owner references. It is
+// called when a CNI DEL for the Pod's sandbox has failed. Scenarios use such Pods to test leaked containers.
 func (p *portState) keepServing() {
 	if p.object != nil && len(p.object.OwnerReferences) == 0 {
 		p.stopped = nil
 	}
 }
 
-// gapAt returns the reason why port is closed, or nil if it is open.
+// gapAt returns the reason why the given port of the Pod is closed: its container is starting, stopped or exited. It
+// returns nil if none of these applies.
 func (p *portState) gapAt(port kube.PodPort) *Gap {
 	if p.gap == nil && len(p.stopped) == 0 {
 		return nil
@@ -112,8 +116,9 @@ func (k *Kubelet[N]) serviceTargetPorts(p *portState) (list []kube.PodPort) {
 	return list
 }
 
-// portsToOpen returns the ports that the Shell should open in a new sandbox. They include the target ports of the Pod's
-// current Services, unless the Shell is a Watcher, which checks those on demand with Listens.
+// portsToOpen returns the ports on which servers should be started in a Pod's new sandbox. These are the ports from
+// Served, plus the target ports of the Pod's current Services if the Pod declares no ports. The target ports are left
+// out if the Shell implements Watcher, because such a Shell checks them on demand with Listens.
 func (k *Kubelet[N]) portsToOpen(p *portState, object *corev1.Pod) []kube.PodPort {
 	if _, isWatcher := k.shell.(Watcher); isWatcher {
 		return Served(object)
@@ -121,9 +126,9 @@ func (k *Kubelet[N]) portsToOpen(p *portState, object *corev1.Pod) []kube.PodPor
 	return union(Served(object), k.serviceTargetPorts(p))
 }
 
-// Listens reports whether a process in s is listening on port now. The caller sets served if the port is among the
-// Pod's Served ports. If the port is only closed because the Pod is starting, stopped or exited, the Gap gives the
-// reason.
+// Listens reports whether a process in the sandbox s is listening on the given port now. Set the flag served if the
+// function Served returns that port for the Pod. If the port is closed only because the Pod is starting, stopped or
+// exited, the returned Gap gives the reason. Otherwise the Gap is nil.
 func (k *Kubelet[N]) Listens(s *Sandbox[N], port kube.PodPort, served bool) (bool, *Gap) {
 	return k.listens(s.ports, port, served)
 }
@@ -136,8 +141,9 @@ func (k *Kubelet[N]) listens(p *portState, port kube.PodPort, served bool) (bool
 	return gap == nil, gap
 }
 
-// ListensOnHost returns the key of the hostNetwork Pod that listens on port on the given node. If there is none, it
-// returns "", and a Gap if a Pod would listen but is starting, stopped or exited.
+// ListensOnHost returns the namespace/name of the hostNetwork Pod that listens on the given port of a node, or "" if
+// there is none. If the port is closed only because a Pod is starting, stopped or exited, the returned Gap gives the
+// reason. Otherwise the Gap is nil.
 func (k *Kubelet[N]) ListensOnHost(node string, port kube.PodPort) (pod string, gap *Gap) {
 	for _, r := range k.hostPodsByNode[node] {
 		served := slices.ContainsFunc(r.hostPorts, func(o kube.PodPort) bool {

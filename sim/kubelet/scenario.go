@@ -14,22 +14,24 @@ import (
 
 // This file has the methods with which scenarios control and inspect Pods and containers.
 
-// Prepare sets the options for the next Pod with the given key. Call it before creating the Pod object.
+// Prepare sets the options for the next Pod that is created with the given key (namespace/name). Call it before
+// creating the Pod object.
 func (k *Kubelet[N]) Prepare(key string, o Options) {
 	r := k.ensurePod(key)
 	r.options = o
 	r.prepared = true
 }
 
-// AddressesAnnotation is the Pod annotation that requests specific IPs from the node's Pod CIDRs, separated by commas.
+// AddressesAnnotation is the Pod annotation that requests specific IPs from the node's Pod CIDRs. Its value is a
+// comma-separated list of addresses.
 const AddressesAnnotation = "towtank/addresses"
 
 // ContainerAnnotation is the Pod annotation that sets the ID of the first container that the kubelet starts for the
 // Pod. The OVS port, MAC address and cookie are derived from this ID.
 const ContainerAnnotation = "towtank/container"
 
-// Requested returns the IPs requested for the container with the given ID, from Options.IPs or else from
-// AddressesAnnotation.
+// Requested returns the IP addresses that the container with the given ID should get, or nil if none were requested.
+// They come from the Options.IPs of the container's Pod or, if that is empty, from the Pod's AddressesAnnotation.
 func (k *Kubelet[N]) Requested(id string) (ips []netip.Addr) {
 	if s := k.sandboxesByID[id]; s != nil {
 		if r := k.pods[s.Pod]; r != nil && len(r.options.IPs) > 0 {
@@ -46,8 +48,8 @@ func (k *Kubelet[N]) Requested(id string) (ips []netip.Addr) {
 	return ips
 }
 
-// existingPod returns the state of a Pod, or an error if the Pod does not exist. It creates the state for a Pod that so
-// far exists only in the API.
+// existingPod returns the kubelet's state for the Pod with the given key, and creates that state if the Pod so far
+// exists only in the API. It returns an error if neither the kubelet nor the API knows the Pod.
 func (k *Kubelet[N]) existingPod(key string) (*podState[N], error) {
 	if k.pods[key] == nil && k.Pod(key) == nil {
 		return nil, fmt.Errorf("pod %s does not exist", key)
@@ -55,7 +57,8 @@ func (k *Kubelet[N]) existingPod(key string) (*podState[N], error) {
 	return k.ensurePod(key), nil
 }
 
-// Start allows a Pod to run that was stopped or never started. The next call of Look starts it.
+// Start lets the kubelet run a Pod that a scenario has stopped or kept from starting. The Pod starts at the next call
+// of Look for its key.
 func (k *Kubelet[N]) Start(key string) error {
 	r, err := k.existingPod(key)
 	if err != nil {
@@ -84,12 +87,12 @@ func (k *Kubelet[N]) Stop(key string) error {
 	return nil
 }
 
-// SetReady sets whether a Pod may be reported as ready, which also applies after a restart. It does not update the
-// Pod's status.
+// SetReady sets whether the kubelet may report a Pod as ready. The choice stays in effect when the Pod restarts.
+// SetReady does not itself update the Pod's status.
 func (k *Kubelet[N]) SetReady(key string, ready bool) { k.ensurePod(key).options.NotReady = !ready }
 
-// EndServers stops the servers of a Pod, but keeps its network. It returns the Pod's sandboxes, in which the caller
-// must close any real sockets.
+// EndServers makes a Pod stop listening on all ports, but keeps the Pod's network. It returns the Pod's sandboxes. If
+// the sandboxes contain real sockets, the caller must close those.
 func (k *Kubelet[N]) EndServers(key string) (in []*Sandbox[N]) {
 	if r := k.pods[key]; r != nil {
 		k.closeOnHost(r)
@@ -113,8 +116,8 @@ type Bare struct {
 	Conf   string // see Sandbox.Conf; "" reuses the configuration of the ADD
 }
 
-// Call makes the CNI call c on a node, and passes the reply to done. An ADD creates the sandbox and the Pod object if
-// they are missing. All interfaces of a container share one network namespace.
+// Call makes the CNI call c on a node, and passes the reply to the function done. An ADD creates the sandbox and the
+// Pod object if they are missing. All interfaces of a container share one network namespace.
 func (k *Kubelet[N]) Call(node string, c Bare, done func(boundary.CNIReply)) (err error) {
 	verb := c.Verb
 	id := c.ID
@@ -184,8 +187,9 @@ func (k *Kubelet[N]) Call(node string, c Bare, done func(boundary.CNIReply)) (er
 	return nil
 }
 
-// secondary returns the Sandbox for the secondary interface ifname of s. If the interface is unknown, it returns a new
-// value, which it stores in s only if add is set.
+// secondary returns the Sandbox value that represents the container's secondary interface with the given name. For an
+// unknown interface it returns a new value. Set the flag add for a CNI ADD: only then is a new value recorded among the
+// container's interfaces.
 func (s *Sandbox[N]) secondary(ifname string, add bool) *Sandbox[N] {
 	for i, o := range s.secondaries {
 		if o.Ifname != ifname {
@@ -206,9 +210,11 @@ func (s *Sandbox[N]) secondary(ifname string, add bool) *Sandbox[N] {
 	return o
 }
 
-// Collect prepares a CNI GC call. It returns the valid attachments, which are the interfaces of the containers in ids;
-// the ID "-" stands for all containers that the kubelet has started. It marks the node's other interfaces on the
-// network that conf names as no longer in use.
+// Collect prepares a CNI GC call on a node. It returns the call's valid attachments, which are the interfaces of the
+// containers with the given IDs. The ID "-" stands for all containers that the kubelet has started.
+//
+// The argument conf is a CNI configuration in JSON, and names a network. Collect marks the interfaces that the node's
+// other containers have on that network as no longer in use.
 func (k *Kubelet[N]) Collect(node, conf string, ids []string) []boundary.Attachment {
 	valid := []boundary.Attachment{}
 	for _, id := range ids {
@@ -241,7 +247,7 @@ func networkName(conf string) string {
 
 func (s *Sandbox[N]) interfaces() []*Sandbox[N] { return append([]*Sandbox[N]{s}, s.secondaries...) }
 
-// Secondary returns the secondary interfaces that are in use.
+// Secondary returns one Sandbox for each secondary (non-primary) Pod interface that is in use, on any node.
 func (k *Kubelet[N]) Secondary() []*Sandbox[N] {
 	var out []*Sandbox[N]
 	for _, s := range k.Sandboxes() {
@@ -254,8 +260,8 @@ func (k *Kubelet[N]) Secondary() []*Sandbox[N] {
 	return out
 }
 
-// RemoveAll tears down all remaining sandboxes. Sandboxes created by Call need this, because deleting a Pod does not
-// remove them.
+// RemoveAll tears down all sandboxes that still have a network namespace. It is needed for the sandboxes that
+// Kubelet.Call has created, because deleting a Pod does not remove those.
 func (k *Kubelet[N]) RemoveAll() {
 	for _, s := range k.Sandboxes() {
 		k.remove(s)
@@ -271,8 +277,9 @@ func (k *Kubelet[N]) NodeOf(key string) (node string, known, hostNet bool) {
 	return r.node, true, r.hostNet
 }
 
-// SandboxOf returns the sandbox that the kubelet has started for a Pod, or else the Pod's newest sandbox that has a CNI
-// result and is not being removed. It returns nil if there is none.
+// SandboxOf returns the sandbox that the kubelet has started for the Pod with the given key. If there is none, it
+// considers the Pod's other sandboxes, such as those from Kubelet.Call. It returns the newest one whose CNI ADD has
+// succeeded and that is not being removed, or nil.
 func (k *Kubelet[N]) SandboxOf(key string) *Sandbox[N] {
 	if r := k.pods[key]; r != nil && r.sandbox != nil {
 		return r.sandbox
@@ -298,7 +305,8 @@ func (k *Kubelet[N]) Sandboxes() []*Sandbox[N] {
 	return out
 }
 
-// Running returns the sorted keys of all Pods for which Runs is true.
+// Running returns the sorted keys (namespace/name) of all Pods that have a running sandbox with a primary interface.
+// This excludes hostNetwork Pods.
 func (k *Kubelet[N]) Running() []string {
 	var out []string
 	for _, key := range k.keys() {

@@ -7,20 +7,20 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Event is the typed form of a TraceStep. Programs should switch on its type instead of parsing the step's text. The
-// implementations are the types in this file, and netpol.Drop for a connection that policies denied. All of them are
-// comparable.
+// Event describes what happened to a packet in one step of a trace (a TraceStep). Programs should switch on the event's
+// type instead of parsing the step's text. The implementations are the types in this file, and netpol.Drop for a
+// connection that policies denied. All of them are comparable.
 type Event interface {
 	// String returns the text of the step.
 	String() string
 }
 
-// Matched means that the packet matched a flow.
+// Matched is the trace event for a packet that matched an OpenFlow flow.
 type Matched struct{ Flow *openflow.Flow }
 
 func (e Matched) String() string { return e.Flow.String() }
 
-// Missed means that the packet matched no flow of a table.
+// Missed is the trace event for a packet that matched no flow of an OpenFlow table.
 type Missed struct{}
 
 func (Missed) String() string { return "miss" }
@@ -40,7 +40,9 @@ type SwitchDown struct{}
 
 func (SwitchDown) String() string { return "Open vSwitch is down" }
 
-// Unreported means that the packet was not sent to the agent, because a flow in Table exceeded the rate of Meter.
+// Unreported means that a switch did not send the packet to the agent, its OpenFlow controller, because of a rate
+// limit. Meter is the ID of the meter whose rate was exceeded, and Table is the OpenFlow table of the flow that used
+// the meter.
 type Unreported struct {
 	Table uint8
 	Meter uint32
@@ -50,17 +52,18 @@ func (e Unreported) String() string {
 	return fmt.Sprintf("controller: meter %d: over the rate", e.Meter)
 }
 
-// Switched means that the action NORMAL sent a frame to a port. A flood sends the same frame to several.
+// Switched means that the OpenFlow action NORMAL sent a frame to a port. A flooded frame causes one such event for each
+// port.
 type Switched struct{ Port, Frame string }
 
 func (e Switched) String() string { return "output NORMAL to port " + e.Port + ": " + e.Frame }
 
-// Translated means that the packet's addresses changed. Its value describes how.
+// Translated means that NAT changed the packet's addresses or ports. The string describes the change.
 type Translated string
 
 func (e Translated) String() string { return string(e) }
 
-// Tunnelled means that the packet entered a tunnel. Its value is the address of the remote end.
+// Tunnelled means that the packet entered a tunnel. The string is the address of the tunnel's remote end.
 type Tunnelled string
 
 func (e Tunnelled) String() string { return "to " + string(e) }
@@ -74,7 +77,8 @@ type Delivered struct {
 
 func (e Delivered) String() string { return "delivered: " + e.Packet }
 
-// OtherMAC means that a link with the MAC address Link ignored a frame for the different address Frame.
+// OtherMAC means that a link ignored a frame that was addressed to another MAC address. Frame is the frame's
+// destination address, and Link is the link's own address.
 type OtherMAC struct{ Frame, Link MAC }
 
 func (e OtherMAC) String() string { return fmt.Sprintf("frame for %s, not for %s", e.Frame, e.Link) }
@@ -129,7 +133,7 @@ type ConntrackFull struct{}
 
 func (ConntrackFull) String() string { return "nf_conntrack: table full, dropping packet" }
 
-// Metered means that the packet was over the rate of a meter.
+// Metered means that the packet exceeded the rate limit of an OpenFlow meter.
 type Metered struct{ Meter openflow.Meter }
 
 func (e Metered) String() string { return fmt.Sprintf("meter %d: over the rate", e.Meter.ID) }
@@ -152,7 +156,8 @@ func (e NoTunnelNeighbour) String() string {
 	return "no tunnel neighbour for " + e.Addr.String() + ": the packet is lost, the neighbour is asked for"
 }
 
-// Observed is a line of the trace of a real switch. It does not say which policy denied a packet.
+// Observed is a step of a packet trace that was taken on a real switch rather than in the simulator. The string is the
+// step's text. Unlike a simulated step, it does not identify the policy that denied a packet.
 type Observed string
 
 func (e Observed) String() string { return string(e) }

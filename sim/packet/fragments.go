@@ -2,13 +2,13 @@ package packet
 
 import "towtank/internal/lib/checksum"
 
-// firstFragmentSize is the number of data bytes in the first fragment. Open vSwitch treats a first fragment as an
-// attack if it is shorter than 1,200 bytes, or 1,280 bytes in IPv6 (ipf.c).
+// firstFragmentSize is the number of data bytes in the first fragment that Fragments returns. Open vSwitch treats a
+// first fragment as an attack if it is shorter than 1,200 bytes, or 1,280 bytes in IPv6 (ipf.c).
 const firstFragmentSize = 1288
 
-// Fragments splits the IP packet in frame into two fragments, as its sender would, and returns their frames. id is the
-// IP identification of both fragments. The packet must have no IPv6 extension headers, and more than 1,288 bytes after
-// the IP header.
+// Fragments splits the IP packet in the given Ethernet frame into two fragments, as its sender would, and returns their
+// frames. id is the IP identification of both fragments. The packet must have no IPv6 extension headers, and more than
+// 1,288 bytes after the IP header.
 func Fragments(frame []byte, id uint32) [][]byte {
 	return cutFrame(frame, id, firstFragmentSize, len(frame))
 }
@@ -19,8 +19,8 @@ func FragmentsOf(frame []byte, id uint32, mtu int) [][]byte {
 	return cutFrame(frame, id, size, size)
 }
 
-// cutFrame fragments the IP packet in frame. The parameters first and later are the data sizes, in bytes, of the first
-// fragment and of each later fragment.
+// cutFrame fragments the IP packet in the given Ethernet frame, and returns the frames of the fragments. The parameters
+// first and later are the data sizes, in bytes, of the first fragment and of each later fragment.
 func cutFrame(frame []byte, id uint32, first, later int) (fragments [][]byte) {
 	head := ethHeader
 	if be.Uint16(frame[12:]) == 0x8100 {

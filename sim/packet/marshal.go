@@ -178,7 +178,8 @@ func appendICMP(b []byte, p *Packet) ([]byte, error) {
 	return be.AppendUint16(be.AppendUint16(b, p.ICMPID), p.ICMPSeq), nil
 }
 
-// checksumL4 fills in the checksum of l4, the transport part of p, and also the length field for UDP.
+// checksumL4 writes the transport checksum into l4, which holds the encoded transport header and data of the packet p.
+// For UDP it also writes the length field.
 func checksumL4(l4 []byte, p *Packet) error {
 	at := 0
 	switch p.Proto {
@@ -207,8 +208,8 @@ func checksumL4(l4 []byte, p *Packet) error {
 	return nil
 }
 
-// Unmarshal parses the Ethernet frame in b. rest holds any bytes after the end of the packet, such as padding. For an
-// IP packet, p.Size is set to the length in its header.
+// Unmarshal parses the Ethernet frame in b. The result rest holds any bytes after the end of the packet, such as
+// padding. For an IP packet, p.Size is set to the length that the IP header states.
 func Unmarshal(b []byte) (p *Packet, rest []byte, err error) {
 	if len(b) < ethHeader {
 		return nil, nil, fmt.Errorf("a frame of %d bytes has no Ethernet header", len(b))
@@ -245,7 +246,8 @@ func Unmarshal(b []byte) (p *Packet, rest []byte, err error) {
 	return p, b, nil
 }
 
-// unmarshalIP reads an IP packet and returns its length, which is at most len(b).
+// unmarshalIP parses the IP packet at the start of b into p. It returns the packet's length in bytes, or len(b) if the
+// packet is truncated.
 func (p *Packet) unmarshalIP(b []byte) (int, error) {
 	if p.EthType == EthIPv4 {
 		if len(b) < ip4Header || b[0]>>4 != 4 {
@@ -298,8 +300,8 @@ func (p *Packet) setFrag(later, more bool) {
 	}
 }
 
-// unmarshalL4 parses the transport header in b. It needs only 8 bytes, because an ICMP error may truncate the quoted
-// packet there.
+// unmarshalL4 parses the transport header in b into p. Only the first 8 bytes of a TCP, UDP or SCTP header are
+// required, because an ICMP error may truncate the packet that it quotes.
 func (p *Packet) unmarshalL4(b []byte) error {
 	if p.Frag == fragLater {
 		return nil
@@ -359,10 +361,12 @@ func (p *Packet) unmarshalICMP(b []byte) error {
 	return nil
 }
 
-// MarshalUDP returns the frame of a UDP packet that carries data.
+// MarshalUDP returns the wire format of the UDP packet p, with the given data as its payload. It is the same as
+// MarshalData.
 func MarshalUDP(p *Packet, data []byte) ([]byte, error) { return MarshalData(p, data) }
 
-// MarshalData returns the frame of a UDP or TCP packet that carries data.
+// MarshalData returns the wire format of the UDP or TCP packet p, as an Ethernet frame with the given data as its
+// payload.
 func MarshalData(p *Packet, data []byte) ([]byte, error) {
 	q := *p
 	q.Size = 0

@@ -18,7 +18,7 @@ func (m MAC) String() string {
 	return fmt.Sprintf("%02x:%02x:%02x:%02x:%02x:%02x", m[0], m[1], m[2], m[3], m[4], m[5])
 }
 
-// ParseMAC parses colon notation, lower or upper case.
+// ParseMAC parses a MAC address in colon notation, such as 0a:00:00:00:00:01. The digits may be lower or upper case.
 func ParseMAC(s string) (MAC, error) {
 	var m MAC
 	if len(s) == 17 {
@@ -150,7 +150,8 @@ type Packet struct {
 	Trace uint64
 }
 
-// Clone returns a deep copy.
+// Clone returns a copy of the packet, including copies of any packets nested in it. The Sealed value of a WireGuard
+// handshake is shared rather than copied.
 func (p *Packet) Clone() *Packet {
 	q := *p
 	if p.Inner != nil {
@@ -242,7 +243,8 @@ func (p *Packet) SetIPs(src, dst netip.Addr) {
 	}
 }
 
-// ProtoName returns tcp, udp, sctp, icmp, icmp6, or the number.
+// ProtoName returns the name of an IP protocol number: tcp, udp, sctp, icmp or icmp6. For any other protocol it returns
+// the number in decimal.
 func ProtoName(n uint8) string {
 	switch n {
 	case ProtoTCP:
@@ -308,7 +310,7 @@ func flagString(f uint8) string {
 	return strings.Join(s, "+")
 }
 
-// TraceStep is one thing that happened to a packet on its way.
+// TraceStep is one step in the trace of a packet's path, such as a matched flow, a route lookup or a drop.
 type TraceStep struct {
 	Node  string // node, Pod or external host
 	Where string // "table 11 ServiceLB", "nat POSTROUTING", "route", "link eth0", …

@@ -2,13 +2,15 @@ package packet
 
 import "fmt"
 
-// MaxDeliveries is the number of deliveries in one drain after which a Queue reports a packet loop. A large Queue.Hosts
-// raises the limit.
+// MaxDeliveries limits the deliveries that a Queue runs without becoming empty. Beyond the limit, the Queue reports a
+// packet loop. If 4 times the square of Queue.Hosts is larger, that number is the limit instead.
 const MaxDeliveries = 10_000
 
-// Queue runs packet deliveries in FIFO order, so that switches, hosts and the fabric can pass packets to each other at
-// one instant without recursion. A delivery appends the deliveries that it causes, and the outermost call drains the
-// queue. The zero value is ready to use. All devices that can reach each other must share one Queue.
+// Queue runs packet deliveries in FIFO order. A delivery is a function that hands a packet to a device, and may add
+// further deliveries. The outermost call of Add or Run drains the queue. This lets switches, hosts and the simulated
+// network pass packets to each other at one instant without recursion.
+//
+// The zero value is ready to use. All devices that can reach each other must share one Queue.
 type Queue struct {
 	pending []func()
 	head    int
@@ -32,8 +34,8 @@ func (q *Queue) Add(deliver func()) {
 	}
 }
 
-// Run calls fn immediately. Deliveries that fn adds run after fn has returned: in the current drain if there is one,
-// and otherwise before Run returns.
+// Run calls fn immediately, and delays the deliveries that fn adds until fn has returned. If the queue is already being
+// drained, those deliveries wait for their turn. Otherwise Run drains the queue before it returns.
 func (q *Queue) Run(fn func()) {
 	if q.running {
 		fn()

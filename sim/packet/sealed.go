@@ -1,7 +1,7 @@
 package packet
 
-// Sealed is the payload of a WireGuard packet. Nothing is actually encrypted, but only the link with the public key To
-// accepts the payload.
+// Sealed is the payload of a WireGuard packet. Nothing is actually encrypted, but only the link whose public key equals
+// the field To accepts the payload.
 type Sealed struct {
 	From, To string // public keys
 	// Packet is the IP packet inside. It is nil in a handshake.
@@ -9,7 +9,7 @@ type Sealed struct {
 	Handshake Handshake
 }
 
-// Handshake is one of the three messages that set up a session.
+// Handshake identifies one of the three messages that set up a WireGuard session.
 type Handshake uint8
 
 // The handshake messages, in order. Confirmation is the first packet of the new session. The responder considers the
@@ -20,7 +20,7 @@ const (
 	Confirmation
 )
 
-// Length returns the length of the UDP payload in bytes.
+// Length returns the size in bytes that this WireGuard message has as a UDP payload.
 func (s *Sealed) Length() int {
 	const initiation, response, headerAndTag, padding = 148, 92, 32, 16
 	switch {

@@ -52,9 +52,9 @@ type State struct {
 	tcp     tcp
 }
 
-// CanStartConnection reports whether p, a packet without a conntrack entry, can start a connection. Otherwise it is
-// invalid. loose is the sysctl nf_conntrack_tcp_loose, which lets an ACK, but not a FIN or an RST, pick up a TCP
-// connection in mid-stream.
+// CanStartConnection reports whether a packet that has no conntrack entry may create one. If not, conntrack treats the
+// packet as invalid. The flag loose is the sysctl nf_conntrack_tcp_loose. It lets an ACK, but not a FIN or an RST, pick
+// up a TCP connection in mid-stream.
 func CanStartConnection(p *packet.Packet, loose bool) bool {
 	switch p.Proto {
 	case packet.ProtoTCP:
@@ -74,9 +74,10 @@ func CanStartConnection(p *packet.Packet, loose bool) bool {
 // addressed to that packet's sender.
 func CanBeRelated(p *packet.Packet) bool { return p.Inner != nil && p.Inner.Src == p.Dst }
 
-// Update advances the state for p, which may be the connection's first packet. reply is set if p travels in the reply
-// direction, and age is the time since the connection started. Update returns the verdict on p, and the timeout with
-// which to refresh the entry, or "" to leave its expiry unchanged.
+// Update advances the connection's state for the packet p, which may be the first packet. Set reply if the packet
+// travels in the reply direction. The age is the time since the connection started. Update returns the verdict on the
+// packet, and the name of the timeout with which to refresh the conntrack entry. An empty name means that the entry's
+// expiry time stays unchanged.
 func (s *State) Update(p *packet.Packet, reply bool, age time.Duration) (v Verdict, timeout Timeout) {
 	switch p.Proto {
 	case packet.ProtoTCP:
@@ -105,8 +106,8 @@ func (s *State) Update(p *packet.Packet, reply bool, age time.Duration) (v Verdi
 // TCP returns the name of the TCP state as conntrack -L prints it.
 func (s *State) TCP() string { return states[s.tcp.state].name }
 
-// RestoredState returns the state for an entry that is inserted by a program rather than by a packet. A TCP entry
-// always counts as replied, and is ESTABLISHED, or CLOSE_WAIT if closing is set.
+// RestoredState returns the state for a conntrack entry that a program inserts, rather than a packet. A TCP entry
+// always counts as having seen a reply. Its TCP state is CLOSE_WAIT if closing is set, and ESTABLISHED otherwise.
 func RestoredState(proto uint8, replied, closing bool) State {
 	s := State{Replied: replied || proto == packet.ProtoTCP, tcp: tcp{state: established}}
 	if closing {

@@ -14,7 +14,8 @@ const (
 	tcpUnacknowledged Timeout = prefix + "tcp_timeout_unacknowledged"
 )
 
-// state is conntrack's state of a TCP connection. A single state covers both ends, as seen from between them.
+// state is conntrack's state of a TCP connection. Conntrack sits between the two ends, so it keeps one state for the
+// whole connection rather than one for each end.
 type state uint8
 
 const (
@@ -72,8 +73,9 @@ func segmentOf(flags uint8) segment {
 	return badFlags
 }
 
-// next returns the state that follows s after the segment seg, or else invalid or ignored. reply is set if seg travels
-// in the reply direction.
+// next returns the state of the connection after the TCP segment seg. It returns the special value invalid if the
+// segment is not allowed, and the special value ignored if the segment passes without a state change. Set reply if the
+// segment travels in the reply direction.
 func (s state) next(seg segment, reply bool) state {
 	opening := s == synSent || s == synSent2
 	switch {
