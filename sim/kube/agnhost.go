@@ -8,8 +8,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// agnhostPorts derives the listening ports of c from its arguments and environment, if it runs a server of agnhost, the
-// image of Kubernetes' e2e tests. The Pods of these tests rarely declare their ports.
+// agnhostPorts returns the ports on which container c listens if it runs an agnhost server, and nil otherwise. agnhost
+// is the image of Kubernetes' e2e tests, whose Pods rarely declare their ports. The ports are derived from the
+// container's command, arguments and environment.
 func agnhostPorts(c *corev1.Container) (ports []PodPort) {
 	if len(c.Command)+len(c.Args) == 0 {
 		return nil

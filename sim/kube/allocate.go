@@ -49,7 +49,8 @@ func (p *addressPool) next() (netip.Addr, bool) {
 	return netip.Addr{}, false
 }
 
-// poolFor returns the pool that contains a: p itself, one of p.extra, or nil.
+// poolFor returns the pool whose network contains the given address: either p itself or one of the pools in p.extra. It
+// returns nil if there is no such pool.
 func (p *addressPool) poolFor(a netip.Addr) *addressPool {
 	if p.contains(a) {
 		return p
@@ -62,8 +63,8 @@ func (p *addressPool) poolFor(a netip.Addr) *addressPool {
 	return nil
 }
 
-// contains reports whether a is a host address of the pool's network, which excludes the network address and the IPv4
-// broadcast address.
+// contains reports whether the given address is a host address of the pool's network. The network address and the IPv4
+// broadcast address are not host addresses.
 func (p *addressPool) contains(a netip.Addr) bool {
 	return p.network.Contains(a) && a != p.network.Addr() && (a.Is6() || p.network.Contains(a.Next()))
 }
@@ -82,7 +83,8 @@ func newPortPool(from, to int32) *portPool {
 	return &portPool{from: from, to: to, last: from - 1, used: make(map[int32]bool)}
 }
 
-// next returns the next free port that is not in skip, without allocating it.
+// next returns the next free port that is not in the set skip, or false if there is none. It does not allocate the
+// port.
 func (p *portPool) next(skip map[int32]bool) (int32, bool) {
 	size := p.to - p.from + 1
 	for i := range size {

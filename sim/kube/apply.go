@@ -73,7 +73,7 @@ func (c *Cluster) Apply(data []byte, filename string) ([]Result, error) {
 	return out, errors.Join(errs...)
 }
 
-// locate adds the file name and the line numbers in manifest m to err.
+// locate adds a source position to err: the file name, and the line numbers within the manifest of object m.
 func locate(err error, m decodedObject, filename string) error {
 	var invalid *InvalidError
 	if !errors.As(err, &invalid) {
@@ -132,8 +132,9 @@ func (c *Cluster) applyOne(m decodedObject) (Result, error) {
 	return r, nil
 }
 
-// keepAssignedFields copies the values that the cluster has assigned from old to o, if the manifest omits them: node
-// ports, Egress IPs from a pool, and Pod CIDRs. Every update of a Service keeps further fields; see keepAllocated.
+// keepAssignedFields copies values that the cluster has assigned from the stored object old to the applied object o, if
+// o omits them. These values are node ports, Egress IPs from a pool, and Pod CIDRs. A Service keeps further fields in
+// every update; see keepAllocated.
 func (c *Cluster) keepAssignedFields(old, o object) {
 	switch o := o.(type) {
 	case *corev1.Service:
@@ -156,8 +157,8 @@ func (c *Cluster) keepAssignedFields(old, o object) {
 	}
 }
 
-// unmodelledNotes returns warnings about parts of o that are accepted but will not work as intended, such as scheduling
-// fields that the simulation ignores, or invalid selectors.
+// unmodelledNotes returns warnings about the parts of object o that are accepted but will not work as intended.
+// Examples are scheduling fields that the simulation ignores, and invalid selectors.
 func unmodelledNotes(o object) []string {
 	var template *corev1.PodSpec
 	switch o := o.(type) {
@@ -191,8 +192,8 @@ func unmodelledNotes(o object) []string {
 	return out
 }
 
-// DeleteFile deletes every object listed in data, in reverse order. As with kubectl, a missing or unreadable object is
-// an error, but does not stop the others.
+// DeleteFile deletes every object that the manifests in data list, in reverse order. As with kubectl, a missing or
+// unreadable object is an error, but the other objects are still deleted.
 func (c *Cluster) DeleteFile(data []byte, filename string) ([]Result, error) {
 	defer c.finishWrite()
 	list, errs := decode(data, filename)
@@ -296,7 +297,8 @@ func (c *Cluster) PatchStatus(kind Kind, namespace, name string, patch []byte) (
 	})
 }
 
-// patchPart filters a JSON merge patch through part, and passes the result to Patch.
+// patchPart applies only some fields of a JSON merge patch to an object. The function part receives the decoded patch,
+// and returns the fields to apply.
 func (c *Cluster) patchPart(kind Kind, namespace, name string, patch []byte,
 	part func(map[string]any) map[string]any) (runtime.Object, error) {
 	var p map[string]any
@@ -348,7 +350,8 @@ func patched(info *kindInfo, old object, patch map[string]any) (object, error) {
 	return o, nil
 }
 
-// merge applies a JSON merge patch: null removes, objects merge, everything else replaces.
+// merge applies a JSON merge patch to the first map, in place. In the patch, a null removes a key, an object is merged
+// recursively, and any other value replaces the old value.
 func merge(to, patch map[string]any) {
 	//determinism:ignore each key is merged by itself
 	for k, v := range patch {

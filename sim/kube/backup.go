@@ -105,7 +105,8 @@ func (c *Cluster) Restore() error {
 	return nil
 }
 
-// eventsSince returns the events that turn old, another table of the same kind, into t.
+// eventsSince returns the watch events that turn the contents of table old into the contents of table t. Both tables
+// must hold the same kind.
 func (t *table) eventsSince(old *table) (events []Event) {
 	for _, key := range old.keys() {
 		if o := t.objects[key]; o == nil || o.GetUID() != old.objects[key].GetUID() {
@@ -124,11 +125,12 @@ func (t *table) eventsSince(old *table) (events []Event) {
 	return events
 }
 
-// ReportRestores makes the relist that follows a Restore end with a Listed event, for every kind.
+// ReportRestores makes the stream send a Listed event at the end of each relist that Cluster.Restore causes. This
+// applies to every watched kind.
 func (s *Stream) ReportRestores() { s.reportsRestores = true }
 
-// relistAfterRestore relists kind k, unless its watch is closed. It adds a Listed event if the client has requested
-// one.
+// relistAfterRestore lists the objects of kind k again after Cluster.Restore. It does nothing if the watch of that kind
+// is closed. The list ends with a Listed event if the client has called ReportLists or ReportRestores.
 func (s *Stream) relistAfterRestore(k Kind) {
 	if s.c.watchFault(s.client, k).closed {
 		return

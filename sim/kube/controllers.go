@@ -6,11 +6,11 @@ import (
 	"strings"
 )
 
-// maxRounds limits how often the controllers run within one call. They normally need about three rounds: workloads
-// create Pods, Pods get nodes, and Services get endpoints.
+// maxRounds limits how many rounds runControllers runs before it panics. In each round, every controller runs once.
+// About three rounds are normal: workloads create Pods, Pods get nodes, and Services get endpoints.
 const maxRounds = 100
 
-// runControllers runs the controllers until nothing is dirty any more.
+// runControllers runs the controllers repeatedly until their work queues are empty.
 func (c *Cluster) runControllers() {
 	for range maxRounds {
 		if !c.runControllersOnce() {
@@ -60,7 +60,8 @@ func (c *Cluster) syncServices() {
 	}
 }
 
-// postponeSlices reports whether Config.PostponeSlices postpones the EndpointSlice updates of the dirty Services.
+// postponeSlices reports whether the pending EndpointSlice updates should wait. The callback Config.PostponeSlices
+// decides, and receives a function that performs the updates later. Without that callback, the result is false.
 func (c *Cluster) postponeSlices() bool {
 	return c.cfg.PostponeSlices != nil && c.cfg.PostponeSlices(func() {
 		c.syncServices()

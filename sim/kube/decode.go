@@ -47,8 +47,8 @@ func (h *header) describe() string {
 
 func (h *header) version() string { return h.APIVersion[strings.LastIndexByte(h.APIVersion, '/')+1:] }
 
-// decodeTarget returns an empty typed object to decode the manifest into. If no Go type is known for the kind, it
-// returns h itself.
+// decodeTarget returns an empty object of the kind that the header names, to decode the whole manifest into. If no Go
+// type is known for the kind, it returns the header itself.
 func (h *header) decodeTarget() any {
 	if info, _ := headerKind(*h); info != nil {
 		o, err := info.emptyObject(h.version())
@@ -59,8 +59,8 @@ func (h *header) decodeTarget() any {
 	return h
 }
 
-// decode decodes all objects in data. It returns the objects that could be decoded, and an error that lists the
-// problems of the others.
+// decode decodes all objects in the YAML text data. It returns the objects that could be decoded, and an error that
+// lists the problems of the other objects. The file name is used in messages.
 func decode(data []byte, file string) ([]decodedObject, error) {
 	f := manifest.Read(data)
 	errs := documentErrors(f, file)
@@ -155,8 +155,8 @@ func isEmptyJSON(data json.RawMessage) bool {
 	return empty(v)
 }
 
-// headerKind returns the kind that h names. If the kind or apiVersion is missing or unknown, it returns nil and a
-// Problem.
+// headerKind returns the kind that the manifest header h names. If the kind or apiVersion is missing or unknown, it
+// returns nil and a Problem.
 func headerKind(h header) (*kindInfo, Problem) {
 	switch {
 	case h.Kind == "":
@@ -182,8 +182,9 @@ func headerKind(h header) (*kindInfo, Problem) {
 		Text: fmt.Sprintf("found %q for kind %s, allowed: %s", h.APIVersion, h.Kind, info.apiVersions())}
 }
 
-// decodeProblems converts the results of strict JSON decoding into Problems. strict lists the unknown fields, and err
-// reports a value of the wrong type.
+// decodeProblems converts the errors from strictly decoding the JSON data into Problems. The parameter into is the
+// object that was decoded into. The slice strict has an error for each unknown field, and err reports a value of the
+// wrong type.
 func decodeProblems(into any, doc manifest.Object, data []byte, strict []error, err error) []Problem {
 	var out []Problem
 	for _, e := range strict {
@@ -202,8 +203,9 @@ func decodeProblems(into any, doc manifest.Object, data []byte, strict []error, 
 	return out
 }
 
-// typeProblems returns a Problem for every value in data that does not match the type of its field in into. It is
-// called after decoding has failed with err, which names only one such value.
+// typeProblems returns a Problem for every value in the JSON data that does not fit the Go type of its field. The
+// parameter into is the object that was decoded into. Call typeProblems after decoding has failed with err, which names
+// only one such value.
 func typeProblems(into any, doc manifest.Object, data []byte, err error) []Problem {
 	var out []Problem
 	// walk reports whether it found a mismatch in v or its children. key is the map key of v, or "" for a list item.
@@ -285,7 +287,7 @@ func typeProblem(doc manifest.Object, path, key string, v any, err error) Proble
 	return p
 }
 
-// typeName describes t for error messages in YAML terms, such as "a map" or "a list".
+// typeName describes the Go type t in YAML terms for error messages, such as "a map" or "a list".
 func typeName(t reflect.Type) string {
 	switch t.Kind() {
 	case reflect.Bool:
@@ -302,8 +304,8 @@ func typeName(t reflect.Type) string {
 	return "a string"
 }
 
-// requiredFields reports missing fields that the schemas of the custom resources require. It looks at the manifest
-// because in the decoded object a missing field is the same as an empty one.
+// requiredFields returns a Problem for each field that a custom resource's schema requires and that the manifest lacks.
+// It inspects the raw JSON data, because in a decoded object a missing field looks like an empty field.
 func requiredFields(info *kindInfo, data []byte, doc manifest.Object) []Problem {
 	required := map[Kind][]string{KindEgress: {"appliedTo"},
 		KindExternalIPPool: {"ipRanges", "nodeSelector"}, KindIPPool: {"ipRanges"},

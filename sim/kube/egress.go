@@ -11,8 +11,8 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 )
 
-// admitEgress validates an Egress as Antrea's schema and webhook do. An address that is specified together with a pool
-// must be in that pool. It does not allocate addresses, which is the job of the controller.
+// admitEgress validates an Egress as Antrea's schema and webhook do. If the Egress specifies both an address and a
+// pool, the address must be in that pool. admitEgress does not allocate addresses; the controller does.
 func (c *Cluster) admitEgress(old, e *v1beta1.Egress) []Problem {
 	p := &problems{}
 	validateLabelSelector(p, "spec.appliedTo.podSelector", e.Spec.AppliedTo.PodSelector)
@@ -89,8 +89,9 @@ func validateEgressDestinations(p *problems, to []v1beta1.EgressDestination) {
 	}
 }
 
-// validateEgressAddress validates one address of an Egress, and checks that it is in its pool. It skips the pool check
-// for an unchanged address, because the pool may have been deleted since.
+// validateEgressAddress validates one address of an Egress. If the address names an ExternalIPPool, the address must be
+// in that pool. The pool check is skipped if an update leaves the address unchanged, because the pool may have been
+// deleted since.
 func (c *Cluster) validateEgressAddress(p *problems, a v1beta1.EgressAddress, unchanged bool) {
 	if a.IP == "" {
 		return
@@ -114,7 +115,7 @@ func (c *Cluster) validateEgressAddress(p *problems, a v1beta1.EgressAddress, un
 	}
 }
 
-// validateQuantity adds a problem unless s is a positive Kubernetes quantity.
+// validateQuantity adds a problem to p unless the string s is a positive Kubernetes quantity, such as 10M.
 func validateQuantity(p *problems, field, s string) {
 	if q, err := resource.ParseQuantity(s); err != nil || q.Sign() <= 0 {
 		p.invalid(field, s, "a quantity above 0 as 500k or 10M")
@@ -225,8 +226,9 @@ func (c *Cluster) admitExternalIPPool(old, pool *v1beta1.ExternalIPPool) []Probl
 	return p.list
 }
 
-// sameLeadingGroups reports whether a and b are IPv4 addresses, or IPv6 addresses whose text differs at most in the
-// last group. The CRD schema can only order such addresses.
+// sameLeadingGroups reports whether two textual IP addresses are identical up to their last colon. That is true for any
+// two IPv4 addresses, and for IPv6 addresses that differ only in their last group. The CRD schema can compare the order
+// of such addresses only.
 func sameLeadingGroups(a, b string) bool {
 	return a[:strings.LastIndex(a, ":")+1] == b[:strings.LastIndex(b, ":")+1]
 }
@@ -242,8 +244,11 @@ func admitIPPool(old, pool *v1beta1.IPPool) []Problem {
 	return p.list
 }
 
-// validatePoolRanges checks that the ranges in now are valid, disjoint and inside the subnet s, if any, and that no
-// range in before was changed or removed. It calls each for every range that can be parsed.
+// validatePoolRanges validates the address ranges of a pool, and adds any problems to p. The slice now holds the new
+// ranges. They must be well-formed and disjoint, and must lie inside the subnet s if s is not nil. The slice before
+// holds earlier ranges, which must all still be present and unchanged.
+//
+// The callback each is called for every new range that can be parsed.
 func validatePoolRanges(p *problems, before, now []v1beta1.IPRange, s *v1beta1.SubnetInfo,
 	each func(field string, r v1beta1.IPRange, parsed ipRange)) {
 	if len(now) == 0 {

@@ -31,8 +31,8 @@ type recordedKey struct {
 // Events after an hour.
 const maxEvents = 100_000
 
-// RecordEvent records an Event from source about the object ref. Repeating an identical Event only updates its count
-// and time.
+// RecordEvent records a Kubernetes Event about the object ref. source names the reporting component. Repeating an
+// identical Event only updates the Event's count and time.
 func (c *Cluster) RecordEvent(source string, ref boundary.Ref, eventType, reason, message string) {
 	c.record(RecordedEvent{
 		Kind: Kind(ref.Kind), Namespace: ref.Namespace, Name: ref.Name,

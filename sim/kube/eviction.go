@@ -33,7 +33,7 @@ func (c *Cluster) ShutDownNode(name string) error {
 	return nil
 }
 
-// evict deletes the Pods of a node gracefully, except static Pods and those of DaemonSets.
+// evict gracefully deletes the Pods on a node, except static Pods and DaemonSet Pods.
 func (c *Cluster) evict(node string) {
 	for _, key := range c.index.podsByNode[node].sorted() {
 		pod, _ := get[*corev1.Pod](c, KindPod, key)
@@ -94,8 +94,9 @@ func (c *Cluster) podsIn(namespace string) (pods []object) {
 	return pods
 }
 
-// indexNamespace records whether ns is terminating. It records nothing for a mirrored cluster, where the real control
-// plane finalizes Namespaces.
+// indexNamespace records in the index whether the Namespace ns is terminating. gone is set if the Namespace was
+// deleted. Nothing is recorded if the Cluster mirrors a real cluster, because the real control plane then finalizes
+// Namespaces.
 func (c *Cluster) indexNamespace(ns *corev1.Namespace, gone bool) {
 	delete(c.index.terminatingNamespaces, ns.Name)
 	if !gone && c.following == nil && ns.DeletionTimestamp != nil && ns.Status.Phase == corev1.NamespaceTerminating {

@@ -83,8 +83,8 @@ func CheckField(kind Kind, path string) error {
 	return err
 }
 
-// fullPath splits path into its parts and validates it against the type of o. If the path is relative to the status, it
-// prepends "status".
+// fullPath splits a field path into its parts, and checks that the Go type of object o has such a field. If the path
+// names a field of the status without the "status" prefix, fullPath adds that prefix. See Field for the syntax.
 func fullPath(info *kindInfo, o object, path string) ([]string, error) {
 	parts := manifest.PathParts(path)
 	if len(parts) == 0 {
@@ -120,8 +120,8 @@ func fullPath(info *kindInfo, o object, path string) ([]string, error) {
 	return nil, fmt.Errorf("field %s: %s has no field %q%s", path, info.kind, parts[0], spelling.Hint(parts[0], known))
 }
 
-// checkPath returns an error unless parts is a valid path through the JSON fields of t. kind and path are only used in
-// the error message.
+// checkPath returns an error unless the slice parts is a valid path through the JSON fields of type t. The parameters
+// kind and path are only used in the error message.
 func checkPath(kind Kind, path string, t reflect.Type, parts []string) error {
 	for i, part := range parts {
 		for t.Kind() == reflect.Pointer {
@@ -155,8 +155,8 @@ func checkPath(kind Kind, path string, t reflect.Type, parts []string) error {
 // scalars.
 var marshaler = reflect.TypeFor[json.Marshaler]()
 
-// lookup returns the value at the path parts in the decoded JSON value v, or nil. A map key that contains dots, such as
-// a label, is only found at the end of the path.
+// lookup follows the path in parts through the decoded JSON value v. It returns the value at the end of the path, or
+// nil. A map key that contains dots, such as a label name, is only found at the end of the path.
 func lookup(v any, parts []string) any {
 	for i, part := range parts {
 		switch t := v.(type) {

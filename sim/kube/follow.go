@@ -21,8 +21,8 @@ type Following struct {
 	Holds func(*corev1.Pod) bool
 }
 
-// Holds reports whether the kubelet must delay the start of pod, as decided by Following.Holds. It is always false
-// unless the Cluster mirrors a real cluster.
+// Holds reports whether the kubelet must delay the start of the given Pod. The callback Following.Holds decides. The
+// result is always false unless the Cluster mirrors a real cluster.
 func (c *Cluster) Holds(pod *corev1.Pod) bool {
 	return c.following != nil && c.following.Holds != nil && c.following.Holds(pod)
 }
@@ -34,9 +34,9 @@ func (c *Cluster) Follow(f Following) {
 	c.cfg.Now = f.Now
 }
 
-// Put stores o under key without validation, and gives it a new resource version. If o is nil, Put removes the object
-// with that key. The caller must not modify o afterwards, and must call Sync to run the controllers and wake the
-// watches.
+// Put stores the object o under the given key without validation, and gives it a new resource version. If o is nil, Put
+// removes the object with that key. The caller must not modify o afterwards. The caller must also call Sync, which runs
+// the controllers and announces the new watch events.
 func (c *Cluster) Put(kind Kind, key string, o runtime.Object) {
 	t := c.tables[kind]
 	old := t.objects[key]
@@ -59,10 +59,12 @@ func (c *Cluster) Put(kind Kind, key string, o runtime.Object) {
 	c.notify(t, Added, key, nil, now)
 }
 
-// Sync runs the controllers, and wakes the watches.
+// Sync runs the controllers until they have no work left. It then calls Config.Wake if a watch has new events. Call
+// Sync after Put.
 func (c *Cluster) Sync() { c.finishWrite() }
 
-// New returns an empty object of kind k. It returns nil if the kind is unknown, or if the cluster only stores it.
+// New returns an empty object of kind k. It returns nil if the kind is unknown, or if objects of the kind are only
+// stored and have no effect in the simulation.
 func (k Kind) New() runtime.Object {
 	if info := kindByName[k]; info != nil && info.hasEffect {
 		return info.newObject()
@@ -70,7 +72,8 @@ func (k Kind) New() runtime.Object {
 	return nil
 }
 
-// dropExternalWork discards the pending work of the controllers that run in the real cluster instead of here.
+// dropExternalWork discards the queued work of the simulated controllers and scheduler if Following has not enabled
+// them. It is used when the Cluster mirrors a real cluster, whose own control plane does that work.
 func (c *Cluster) dropExternalWork() {
 	d := &c.dirty
 	if !c.following.Controllers {
@@ -82,7 +85,8 @@ func (c *Cluster) dropExternalWork() {
 	d.schedule = d.schedule && c.following.Scheduler
 }
 
-// Forget frees the memory used for deleted objects: it drops the deletion history and their Events.
+// Forget frees the memory that is still used for deleted objects. It drops the history of deletions that DeletedSince
+// returns, and the Events about objects that no longer exist.
 func (c *Cluster) Forget() {
 	for _, info := range kinds {
 		if t := c.tables[info.kind]; len(t.deleted) > 0 {

@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// set is a set of object keys. Iterate with sorted wherever the order can matter.
+// set is a set of object keys. Use the method sorted to iterate wherever the order can matter.
 type set map[string]struct{}
 
 // sets maps names to sets of object keys. A name is removed when its set becomes empty.
@@ -91,7 +91,7 @@ func newWorkQueue() workQueue {
 	}
 }
 
-// eachLabel calls f with namespace/label=value of every label.
+// eachLabel calls f once for each label, with a string of the form "namespace/label=value".
 func eachLabel(namespace string, labels map[string]string, f func(label string)) {
 	//determinism:ignore f adds to an index, or takes from it
 	for k, v := range labels {
@@ -105,8 +105,9 @@ func firstLabel(namespace string, selector map[string]string) string {
 	return namespace + "/" + k + "=" + selector[k]
 }
 
-// updateIndexes updates the indexes after a write, and marks the objects that depend on o as dirty. For an addition,
-// old is nil. For a deletion, old and o are both the deleted object.
+// updateIndexes updates the indexes after object o was written, and queues the objects that depend on o for their
+// controllers. old is the previous version of the object, and is nil for an addition. For a deletion, old and o are
+// both the deleted object.
 func (c *Cluster) updateIndexes(kind Kind, typ EventType, key string, old, o object) {
 	c.indexOwners(kind, typ, key, old, o)
 	gone := typ == Deleted
@@ -159,8 +160,9 @@ func (c *Cluster) updateIndexes(kind Kind, typ EventType, key string, old, o obj
 	}
 }
 
-// indexOwners updates the ownership index after a write, and marks the workloads that owned old as dirty. After a
-// deletion, it queues the dependents of o for garbage collection.
+// indexOwners updates the index of owner references after object o was written. old is the previous version of the
+// object, or nil. The workloads that owned the previous version are queued for reconciliation. If o was deleted, its
+// dependents are queued for garbage collection.
 func (c *Cluster) indexOwners(kind Kind, typ EventType, key string, old, o object) {
 	k := objectKey{kind, key}
 	each := func(refs []metav1.OwnerReference, f func(uid types.UID)) {
@@ -194,7 +196,8 @@ func (c *Cluster) indexOwners(kind Kind, typ EventType, key string, old, o objec
 	})
 }
 
-// workloadOf returns the key of the workload with the given UID, if that workload owns o and still exists.
+// workloadOf returns the key of the workload with the given UID. It returns false unless that workload still exists and
+// owns object o.
 func (c *Cluster) workloadOf(o object, uid types.UID) (objectKey, bool) {
 	for _, ref := range o.GetOwnerReferences() {
 		kind := Kind(ref.Kind)
@@ -250,8 +253,8 @@ func (c *Cluster) indexPod(key string, old, pod *corev1.Pod, gone bool) {
 	}
 }
 
-// countSibling adds n to the count of Pods that pod's controller has on pod's node. The scheduler uses these counts to
-// spread replicas.
+// countSibling adds n to the number of Pods that have the same controller and the same node as the given Pod. The
+// scheduler uses these numbers to spread replicas over the nodes.
 func (c *Cluster) countSibling(pod *corev1.Pod, n int) {
 	ref := metav1.GetControllerOf(pod)
 	if ref == nil {
@@ -283,7 +286,7 @@ func endpointChanged(old, pod *corev1.Pod, gone bool) bool {
 		old.UID != pod.UID || !maps.Equal(old.Labels, pod.Labels)
 }
 
-// markServicesDirty marks every Service that may select pod as dirty.
+// markServicesDirty queues an EndpointSlice update for every Service that may select the given Pod.
 func (c *Cluster) markServicesDirty(pod *corev1.Pod) {
 	eachLabel(pod.Namespace, pod.Labels, func(p string) {
 		//determinism:ignore each Service is marked by itself
@@ -296,8 +299,9 @@ func (c *Cluster) markServicesDirty(pod *corev1.Pod) {
 	})
 }
 
-// indexNode queues the work that follows a write of a Node: the scheduler and all DaemonSets. If the Node was added or
-// deleted, or its zone has changed, it also marks the Services of its Pods as dirty.
+// indexNode queues the work that follows a write of a Node: a scheduler run, and a sync of all DaemonSets. If the Node
+// was added or deleted, or its zone has changed, indexNode also queues an EndpointSlice update for the Services that
+// select Pods on the Node.
 func (c *Cluster) indexNode(old, node *corev1.Node, gone bool) {
 	if old == nil || gone || (old.Labels[corev1.LabelTopologyZone] != node.Labels[corev1.LabelTopologyZone]) {
 		//determinism:ignore marks Services, which are looked at in the order of their keys

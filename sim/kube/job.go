@@ -16,8 +16,9 @@ import (
 // defaultBackoffLimit is the default of a Job's spec.backoffLimit.
 const defaultBackoffLimit = 6
 
-// syncJob runs the Pods of a Job until enough have succeeded or too many have failed, and updates the Job's status.
-// Unlike in Kubernetes, a failed Pod is replaced without a delay.
+// syncJob reconciles a Job once: it creates or deletes Pods, and updates the Job's status. The Job finishes when enough
+// Pods have succeeded, too many have failed, or its deadline has passed. Unlike in Kubernetes, a failed Pod is replaced
+// without a delay.
 func (s *workloadSync) syncJob(job *batchv1.Job) {
 	status := job.Status.DeepCopy()
 	finished := slices.ContainsFunc(status.Conditions, func(c batchv1.JobCondition) bool {

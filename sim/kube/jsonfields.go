@@ -10,8 +10,8 @@ import (
 	"towtank/internal/lib/spelling"
 )
 
-// fieldHint returns a suggestion such as `; did you mean "x"?` for the unknown field at path. It returns "" if the type
-// of o has no field with a similar name at that position.
+// fieldHint returns a suggestion such as `; did you mean "x"?` for the unknown field at the given path. It returns ""
+// if the Go type of object o has no field with a similar name at that position.
 func fieldHint(o any, path string) string {
 	parts := strings.Split(listIndexPattern.ReplaceAllString(path, ""), ".")
 	t := reflect.TypeOf(o)
@@ -27,8 +27,8 @@ func fieldHint(o any, path string) string {
 
 var listIndexPattern = regexp.MustCompile(`\[[^]]*\]`)
 
-// jsonFields maps the JSON names of a struct's fields to their types. t may also be a pointer to, or a slice of, the
-// struct. For any other type it returns nil.
+// jsonFields maps the JSON names of the fields of struct type t to their Go types. The type t may also be a pointer to
+// a struct, or a slice of structs. For any other type, the result is nil.
 func jsonFields(t reflect.Type) map[string]reflect.Type {
 	for t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice {
 		t = t.Elem()

@@ -86,8 +86,8 @@ func init() {
 	}
 }
 
-// KindNamed resolves word to a kind as kubectl does. word may be the kind's name in any case, its plural, or a short
-// name.
+// KindNamed returns the kind that the given word names, as kubectl resolves it. The word may be the kind's name in
+// upper or lower case, its plural, or a short name such as "svc".
 func KindNamed(word string) (Kind, error) {
 	if r := resources.Named(word); r != nil {
 		return Kind(r.Kind), nil

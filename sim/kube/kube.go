@@ -134,13 +134,13 @@ func familyName(v6 bool) string {
 // Version returns the resource version of the last write. All kinds share one version counter.
 func (c *Cluster) Version() uint64 { return c.version }
 
-// AddObserver registers f to be called for every write, in order, before any stream delivers the write. f must not call
-// the Cluster.
+// AddObserver registers the function f to be called for every write of an object, in order. The call happens before any
+// watch delivers the write. The function must not call the Cluster.
 func (c *Cluster) AddObserver(f func(Event)) { c.observers = append(c.observers, f) }
 
 // DeletedSince returns, in order, the deletions of objects of a kind that happened after the given resource version.
-// complete is false if some of these deletions are no longer in the history, in which case a watch from that version
-// has expired.
+// The result complete is false if some of these deletions are no longer in the history. A watch that starts at that
+// version has then expired.
 func (c *Cluster) DeletedSince(kind Kind, version uint64) (deleted []Event, complete bool) {
 	t, err := c.table(kind)
 	if err != nil {
@@ -181,8 +181,8 @@ func (c *Cluster) List(kind Kind) []runtime.Object {
 	return out
 }
 
-// finishWrite must end every exported call that writes. It runs the controllers, and then calls Config.Wake if a stream
-// has new events.
+// finishWrite runs the controllers, and then calls Config.Wake if a watch has new events. Every exported method that
+// writes objects must end with it. The exception is Put, whose caller calls Sync.
 func (c *Cluster) finishWrite() {
 	c.runControllers()
 	if c.needsWake && c.cfg.Wake != nil {

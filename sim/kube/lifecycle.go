@@ -88,8 +88,8 @@ func LifeOf(pod *corev1.Pod) Life {
 	return l
 }
 
-// UnknownProbePort returns a message if a startup or readiness probe of c uses a port name that c does not declare, and
-// "" otherwise. Such a probe never succeeds.
+// UnknownProbePort returns a message if a startup or readiness probe of container c uses a port name that the container
+// does not declare. Such a probe never succeeds. Otherwise, the result is "".
 func UnknownProbePort(c *corev1.Container) string {
 	for _, p := range []struct {
 		field string
@@ -114,8 +114,9 @@ func UnknownProbePort(c *corev1.Container) string {
 	return ""
 }
 
-// firstSuccess returns the time at which probe p first reaches its success threshold, given that probing may begin at
-// from and that the container starts listening at listens. If p is nil, it returns from.
+// firstSuccess returns the time at which probe p first reaches its success threshold. The parameter from is the
+// earliest time at which probing may begin, and is the result if p is nil. The parameter listens is the time at which
+// the container starts listening. All times count from the start of the container.
 func firstSuccess(p *corev1.Probe, from, listens time.Duration) time.Duration {
 	if p == nil {
 		return from
@@ -131,7 +132,7 @@ func firstSuccess(p *corev1.Probe, from, listens time.Duration) time.Duration {
 	return min(maxDelay, at+time.Duration(min(max(p.SuccessThreshold, 1)-1, 100))*period)
 }
 
-// seconds converts n seconds to a Duration between 0 and maxDelay.
+// seconds converts n seconds to a Duration, and clamps it to the range from 0 to maxDelay.
 func seconds(n int64) time.Duration {
 	return time.Duration(min(max(n, 0), int64(maxDelay/time.Second))) * time.Second
 }
@@ -152,8 +153,8 @@ func parseExitCode(text string) (code int32, valid bool) {
 	return int32(n), true
 }
 
-// LifeProblems validates the annotations that describe a Pod's simulated processes, such as StartAfterAnnotation. path
-// is the field path of the metadata that holds them.
+// LifeProblems validates the annotations that describe a Pod's simulated processes, such as StartAfterAnnotation. The
+// parameter path is the field path of the metadata that holds the annotations, such as "spec.template.metadata".
 func LifeProblems(path string, annotations map[string]string) []Problem {
 	p := &problems{}
 	for _, key := range []string{StartAfterAnnotation, StopAfterAnnotation, RunForAnnotation, ExitCodeAnnotation} {
@@ -176,7 +177,7 @@ func LifeProblems(path string, annotations map[string]string) []Problem {
 // Hook classifies the preStop hook of a container.
 type Hook int
 
-// The kinds of hooks.
+// These are the kinds of preStop hooks.
 const (
 	NoHook      Hook = iota
 	SleepHook        // sleeps for a known time
@@ -195,8 +196,8 @@ type Stop struct {
 	Killed bool
 }
 
-// StopsOf returns, for each container in Running, when it stops after the Pod is deleted. Each container runs its
-// preStop hook and then receives SIGTERM. Sidecars receive SIGTERM only after the regular containers have stopped.
+// StopsOf returns when each regular container and sidecar of a Pod stops after the Pod is deleted. Each container runs
+// its preStop hook and then receives SIGTERM. Sidecars receive SIGTERM only after the regular containers have stopped.
 func StopsOf(pod *corev1.Pod) []Stop {
 	grace := ptr.Deref(pod.Spec.TerminationGracePeriodSeconds, corev1.DefaultTerminationGracePeriodSeconds)
 	limit := seconds(ptr.Deref(pod.DeletionGracePeriodSeconds, grace))
@@ -244,8 +245,9 @@ func preStop(c *corev1.Container) (time.Duration, Hook) {
 	return 0, UnknownHook
 }
 
-// leadingSleep returns how long a command sleeps before it does anything else. A later sleep does not count, because
-// the command before it may already have stopped the server.
+// leadingSleep returns how long a command sleeps before it does anything else, or false if it does not start with a
+// sleep. A later sleep in a shell script does not count, because an earlier step may already have stopped the
+// container's server.
 func leadingSleep(command []string) (time.Duration, bool) {
 	if len(command) >= 3 && slices.Contains([]string{"sh", "bash", "ash", "dash"}, path.Base(command[0])) &&
 		strings.HasPrefix(command[1], "-") && strings.Contains(command[1], "c") {

@@ -15,7 +15,7 @@ import (
 //   - A container listens on the ports that it declares, and on the ports that its probes use.
 //   - A Pod that declares no port also listens on the target ports of its Services, and on DefaultPorts.
 
-// DefaultPorts returns the ports that are open in every Pod that declares no port.
+// DefaultPorts returns the ports on which a simulated Pod listens if it declares no port: 8080 for TCP and UDP.
 func DefaultPorts() []PodPort {
 	return []PodPort{{Port: 8080, Protocol: corev1.ProtocolTCP}, {Port: 8080, Protocol: corev1.ProtocolUDP}}
 }
@@ -38,8 +38,9 @@ func Running(spec *corev1.PodSpec) []*corev1.Container {
 	return out
 }
 
-// ContainerPorts returns the ports on which c listens: its declared ports, the numeric ports of its probes, and the
-// ports of an agnhost server.
+// ContainerPorts returns the ports on which the simulated container c listens. These are its declared ports and the
+// numeric ports of its probes. If the container runs agnhost, the server of Kubernetes' e2e tests, that server's ports
+// are included.
 func ContainerPorts(c *corev1.Container) []PodPort {
 	ports := agnhostPorts(c)
 	for _, p := range c.Ports {
@@ -68,8 +69,9 @@ func ContainerPorts(c *corev1.Container) []PodPort {
 	return ports
 }
 
-// ContainerOf returns the entry of containers whose container listens on port. It prefers a container that declares the
-// port to one that only uses it, for example in a probe. known is false if no container has the port.
+// ContainerOf finds the container that listens on the given port, and returns its entry in the slice containers. It
+// prefers a container that declares the port to a container that only uses it, for example in a probe. The result known
+// is false if no container has the port.
 func ContainerOf(containers []Stop, port PodPort) (owner Stop, known bool) {
 	for _, s := range containers {
 		declared := corev1.Container{Ports: s.Container.Ports}
@@ -84,8 +86,8 @@ func ContainerOf(containers []Stop, port PodPort) (owner Stop, known bool) {
 	return owner, known
 }
 
-// DeclaresPorts reports whether any long-running container, other than a service mesh proxy, declares a port or runs an
-// agnhost server.
+// DeclaresPorts reports whether any regular container or sidecar of a Pod declares a port. A container that runs
+// agnhost, the server of Kubernetes' e2e tests, also counts as declaring a port. Service mesh proxies are ignored.
 func DeclaresPorts(spec *corev1.PodSpec) bool {
 	return slices.ContainsFunc(Running(spec), func(c *corev1.Container) bool {
 		return len(c.Ports)+len(agnhostPorts(c)) > 0 && !slices.Contains(meshProxies, c.Name)
@@ -108,7 +110,7 @@ func TargetPorts(spec *corev1.ServiceSpec) []PodPort {
 	return ports
 }
 
-// TargetedPorts returns the numeric target ports of all Services that select pod.
+// TargetedPorts returns the numeric target ports of all Services that select the given Pod.
 func (c *Cluster) TargetedPorts(pod *corev1.Pod) []PodPort {
 	var ports []PodPort
 	for _, label := range slices.Sorted(maps.Keys(pod.Labels)) {

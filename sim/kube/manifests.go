@@ -21,10 +21,12 @@ type Manifest struct {
 	doc      manifest.Object
 }
 
-// Line returns the line number of field, or of its nearest parent if the field is missing.
+// Line returns the line number of the field with the given path. If the field is missing, it returns the line of the
+// nearest parent field.
 func (m *Manifest) Line(field string) int { return lineOf(m.doc, field) }
 
-// ReadManifests parses data and returns its objects, including the items of Lists. file is the name for error messages.
+// ReadManifests parses the YAML text data and returns its objects, including the items of Lists. The file name is used
+// in messages.
 func ReadManifests(data []byte, file string) ([]Manifest, error) {
 	f := manifest.Read(data)
 	errs := documentErrors(f, file)
@@ -46,8 +48,8 @@ func ReadManifests(data []byte, file string) ([]Manifest, error) {
 	return out, errors.Join(errs...)
 }
 
-// decode fills m.Fields, and rejects oversized objects and values of the wrong type. It checks the types at this point
-// because the error messages quote the original YAML text.
+// decode fills m.Fields from the parsed document. It returns an error if the object is too large, or if a value has the
+// wrong type. Types are checked this early because the error messages quote the original YAML text.
 func (m *Manifest) decode() error {
 	var h header
 	data := m.doc.JSON

@@ -93,8 +93,9 @@ type SliceEndpoint struct {
 	NotReady bool
 }
 
-// SetEndpoints creates EndpointSlices with the given endpoints for a Service without a selector, and replaces the
-// endpoints of any earlier call. Each endpoint serves all target ports of the Service, which must be numeric.
+// SetEndpoints creates EndpointSlices with the given endpoints for a Service that has no selector. It replaces the
+// endpoints of any earlier call. Each endpoint serves all target ports of the Service. These target ports must be
+// numeric.
 func (c *Cluster) SetEndpoints(namespace, service string, endpoints []SliceEndpoint) error {
 	defer c.finishWrite()
 	svc, ok := get[*corev1.Service](c, KindService, namespace+"/"+service)

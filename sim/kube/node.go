@@ -83,8 +83,8 @@ func (c *Cluster) ReportNode(n NodeConfig, up bool) error {
 }
 
 // SetNodeReady sets the Ready condition of a Node, and does nothing if the Node does not exist. Like the node
-// controller, it marks the Pods of an unready Node as unready. When the Node recovers, they stay unready until their
-// kubelet calls SetPodReady.
+// controller, it marks the Pods of an unready Node as unready. When the Node recovers, the Pods stay unready until
+// their kubelet calls SetPodReady.
 func (c *Cluster) SetNodeReady(name string, ready bool) error {
 	if _, err := c.Get(KindNode, "", name); apierrors.IsNotFound(err) {
 		return nil

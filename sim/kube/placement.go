@@ -10,8 +10,8 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// untoleratedTaint returns the first NoSchedule or NoExecute taint of node that tolerations do not cover, or nil. If
-// the Pod is already running on the node, only NoExecute taints count.
+// untoleratedTaint returns the node's first NoSchedule or NoExecute taint that a Pod's tolerations do not cover, or
+// nil. If the Pod is already running on the node, only NoExecute taints count.
 func untoleratedTaint(tolerations []corev1.Toleration, node *corev1.Node, alreadyRunning bool) *corev1.Taint {
 	for i := range node.Spec.Taints {
 		taint := &node.Spec.Taints[i]
@@ -56,7 +56,8 @@ func hostPorts(spec *corev1.PodSpec) (out []corev1.ContainerPort) {
 	return out
 }
 
-// conflictingHostPort returns a host port in wanted that a Pod on the node already uses, or 0 if all are free.
+// conflictingHostPort returns one of the wanted host ports that an unfinished Pod on the node already uses. It returns
+// 0 if all wanted ports are free.
 func (c *Cluster) conflictingHostPort(wanted []corev1.ContainerPort, node string) int32 {
 	if len(wanted) == 0 {
 		return 0
@@ -80,8 +81,8 @@ func hasFinished(pod *corev1.Pod) bool {
 	return pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
 }
 
-// affinityTerm is a required podAffinity or podAntiAffinity term, shared by all Pods that specify it. A domain is a
-// value of the node label topologyKey.
+// affinityTerm is a required podAffinity or podAntiAffinity term, shared by all Pods that specify it. It tracks the
+// topology domains in which Pods run. A domain is a value of the node label that topologyKey names.
 type affinityTerm struct {
 	topologyKey      string
 	selects          func(*corev1.Pod) bool
@@ -89,8 +90,8 @@ type affinityTerm struct {
 	forbiddenDomains map[string]bool // domains with a Pod that has the term as podAntiAffinity
 }
 
-// affinityState tracks, during one run of the scheduler, all required affinity terms and the topology domains that
-// their Pods occupy.
+// affinityState holds all required podAffinity and podAntiAffinity terms during one run of the scheduler. For each
+// term, it tracks the topology domains in which the relevant Pods run.
 type affinityState struct {
 	c         *Cluster
 	terms     []*affinityTerm
@@ -122,7 +123,8 @@ func (c *Cluster) newAffinities() *affinityState {
 	return a
 }
 
-// termsOf returns the required podAffinity and podAntiAffinity terms of pod, and registers any that are new.
+// termsOf returns the required podAffinity and podAntiAffinity terms of the given Pod. It adds terms that are not yet
+// known to the affinity state.
 func (a *affinityState) termsOf(pod *corev1.Pod) (affinity, antiAffinity []*affinityTerm) {
 	n, f := requiredTerms(&pod.Spec)
 	for i := range n {
@@ -160,13 +162,14 @@ func (a *affinityState) termFor(owner *corev1.Pod, t *corev1.PodAffinityTerm) *a
 	return a.termsByID[name]
 }
 
-// selectorOf converts s to a labels.Selector. A nil or malformed s selects nothing.
+// selectorOf converts a LabelSelector to a labels.Selector. A nil or malformed LabelSelector selects nothing.
 func selectorOf(s *metav1.LabelSelector) labels.Selector {
 	out, _ := metav1.LabelSelectorAsSelector(s)
 	return cmp.Or(out, labels.Nothing())
 }
 
-// place records in all affinity terms that pod runs on the named node.
+// place records that the given Pod runs on the named node. It adds the node's topology domain to each affinity term
+// that selects the Pod, and to the Pod's own anti-affinity terms. Finished Pods are ignored.
 func (a *affinityState) place(pod *corev1.Pod, name string) {
 	node, ok := get[*corev1.Node](a.c, KindNode, name)
 	if !ok || hasFinished(pod) {
@@ -185,8 +188,8 @@ func (a *affinityState) place(pod *corev1.Pod, name string) {
 	}
 }
 
-// filterFor returns a function that gives the reason why Pod affinity or anti-affinity excludes a node for pod, or ""
-// if neither does.
+// filterFor returns a function that checks a node against the required Pod affinity and anti-affinity rules for the
+// given Pod. That function returns the reason why the node is excluded, or "" if the node is allowed.
 func (a *affinityState) filterFor(pod *corev1.Pod) func(*corev1.Node) string {
 	affinity, antiAffinity := a.termsOf(pod)
 	var repelling []*affinityTerm
@@ -218,8 +221,8 @@ func (a *affinityState) filterFor(pod *corev1.Pod) func(*corev1.Node) string {
 	}
 }
 
-// Admits reports whether the labels, taints and cordon of a node allow a Pod on it. daemon is set for a Pod of a
-// DaemonSet, which tolerates more.
+// Admits reports whether the labels, taints and cordon of a node allow a Pod with the given spec to run on the node.
+// Set daemon for a DaemonSet Pod, which gets additional tolerations.
 func Admits(node *corev1.Node, spec *corev1.PodSpec, daemon bool) bool {
 	tolerations := spec.Tolerations
 	if daemon {

@@ -14,7 +14,7 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// PodPort is a port that a container of a Pod declares.
+// PodPort is a port that a container of a Pod declares or listens on.
 type PodPort struct {
 	Name     string
 	Port     uint16
@@ -42,8 +42,8 @@ type PodConfig struct {
 	HostNetwork bool
 }
 
-// CreatePod creates a Pod with one container. It has no address and is not ready until its kubelet calls SetPodIPs and
-// SetPodReady.
+// CreatePod creates a Pod with one container. The Pod has no address and is not ready until its kubelet calls SetPodIPs
+// and SetPodReady.
 func (c *Cluster) CreatePod(p PodConfig) error {
 	defer c.finishWrite()
 	container := corev1.Container{Name: "main", Image: "main"}
@@ -79,8 +79,9 @@ func (c *Cluster) BindPod(namespace, name, node string) error {
 	return nil
 }
 
-// changePodStatus calls f on a copy of the Pod, and stores the copy if its status has changed. f may only modify the
-// status. This is faster than mutate, because the spec is neither deep-copied nor compared.
+// changePodStatus calls the function f on a copy of the named Pod, and stores the copy if its status has changed. The
+// function must modify only the status. changePodStatus is faster than mutate, because the spec is neither deep-copied
+// nor compared.
 func (c *Cluster) changePodStatus(namespace, name string, f func(*corev1.Pod)) error {
 	old, ok := get[*corev1.Pod](c, KindPod, namespace+"/"+name)
 	if !ok {
@@ -140,8 +141,8 @@ func (c *Cluster) SetPodReady(namespace, name string, ready bool) error {
 	})
 }
 
-// readinessGatesPassed reports whether the conditions of all readiness gates of pod are true. Gates are only checked in
-// a mirrored cluster, because only there can an external controller set the conditions.
+// readinessGatesPassed reports whether the conditions of all readiness gates of the Pod are true. It is only used when
+// the Cluster mirrors a real cluster, because only then can an external controller set these conditions.
 func readinessGatesPassed(pod *corev1.Pod) bool {
 	return !slices.ContainsFunc(pod.Spec.ReadinessGates, func(gate corev1.PodReadinessGate) bool {
 		return !slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
@@ -157,8 +158,8 @@ func (c *Cluster) SetPodCondition(namespace, name string, condition corev1.PodCo
 		func(p *corev1.Pod) { setPodCondition(p, condition, status, c.now()) })
 }
 
-// SetPodTerminating sets the deletion timestamp of a Pod. The Pod stays until the caller deletes it. If serving is
-// false, the Pod also becomes unready.
+// SetPodTerminating sets the deletion timestamp of a Pod. The Pod stays until the caller deletes it. If the parameter
+// serving is false, the Pod also becomes unready.
 func (c *Cluster) SetPodTerminating(namespace, name string, serving bool) error {
 	defer c.finishWrite()
 	return mutate(c, KindPod, namespace+"/"+name, func(p *corev1.Pod) {
@@ -219,8 +220,9 @@ func ServedPorts(pod *corev1.Pod) []PodPort {
 	return out
 }
 
-// targetPort resolves the target port of sp to a number, and looks up a port name in the map that named returns. It
-// returns false if the name is not in the map.
+// targetPort resolves the target port of the Service port sp to a number. For a target port that is given by name, it
+// calls the function named to get a Pod's port numbers by name and protocol. It returns false if the Pod has no such
+// port.
 func targetPort(sp *corev1.ServicePort, named func() map[PodPort]uint16) (int32, bool) {
 	if sp.TargetPort.Type == intstr.Int {
 		if sp.TargetPort.IntVal == 0 {
@@ -232,7 +234,8 @@ func targetPort(sp *corev1.ServicePort, named func() map[PodPort]uint16) (int32,
 	return int32(port), ok
 }
 
-// namedPorts returns a function that lazily builds a map from the name and protocol of pod's ports to their numbers.
+// namedPorts returns a function that returns the Pod's port numbers, keyed by port name and protocol. The map is built
+// on the first call.
 func namedPorts(pod *corev1.Pod) func() map[PodPort]uint16 {
 	var byName map[PodPort]uint16
 	return func() map[PodPort]uint16 {

@@ -133,15 +133,17 @@ const (
 var domainName = regexp.MustCompile(
 	`^(\*\.)?([a-zA-Z0-9]([-a-zA-Z0-9_]*[a-zA-Z0-9])?\.)+[a-zA-Z0-9]([-a-zA-Z0-9_]*[a-zA-Z0-9])?\.?$`)
 
-// clusterPolicyCheck collects the results of validating a ClusterNetworkPolicy against the CRD schema of the
-// experimental channel. That schema accepts any label selector, so invalid selectors are warnings, not rejections.
+// clusterPolicyCheck collects the results of validating a ClusterNetworkPolicy against the CRD schema from the
+// experimental release channel of the Network Policy API. That schema accepts any label selector, so an invalid
+// selector causes a warning instead of a rejection.
 type clusterPolicyCheck struct {
 	rejections, selectorWarnings problems
 	maxItems                     int
 }
 
 // TranslatedAnnotation marks a ClusterNetworkPolicy that was translated from an AdminNetworkPolicy or a
-// BaselineAdminNetworkPolicy. The higher list limits of that API apply to it.
+// BaselineAdminNetworkPolicy. Such a policy may have lists of up to 100 items, as its original API allows, instead of
+// 25.
 const TranslatedAnnotation = "towtank/translated-from"
 
 func checkClusterPolicy(o *policyv1beta1.ClusterNetworkPolicy) *clusterPolicyCheck {
@@ -183,8 +185,9 @@ func checkClusterPolicy(o *policyv1beta1.ClusterNetworkPolicy) *clusterPolicyChe
 	return c
 }
 
-// exactlyOne adds a problem unless exactly one element of set is true. names holds the corresponding field names,
-// separated by spaces.
+// exactlyOne adds a problem to p unless exactly one of several alternative fields is set. The parameter at is the path
+// of their parent field. The string names lists the fields, separated by spaces, and the slice set has one boolean for
+// each field.
 func exactlyOne(p *problems, at, names string, set ...bool) {
 	all := strings.Fields(names)
 	var found []string

@@ -74,7 +74,8 @@ func (e *InvalidError) Status() metav1.Status {
 // problems collects the validation errors of one object.
 type problems struct{ list []Problem }
 
-// invalid adds a problem with the text "found X, allowed: Y". allowed is a format string for the arguments a.
+// invalid adds a problem with the text "found X, allowed: Y" for the given field. X is the value found. Y is the format
+// string allowed, filled in with the remaining arguments.
 func (p *problems) invalid(field string, found any, allowed string, a ...any) {
 	p.addf(field, "found %s, allowed: %s", formatValue(found), fmt.Sprintf(allowed, a...))
 }
@@ -101,7 +102,7 @@ func formatValue(v any) string {
 	return fmt.Sprint(v)
 }
 
-// oneOf adds a problem to p unless v is one of the allowed values.
+// oneOf adds a problem to p unless the value v is one of the allowed values.
 func oneOf[T ~string](p *problems, field string, v T, allowed ...T) {
 	if slices.Contains(allowed, v) {
 		return

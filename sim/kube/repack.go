@@ -16,8 +16,9 @@ type sliceCache struct {
 	changedPods set
 }
 
-// repackOnePod is a fast path with the same result as pack, for the case that exactly one Pod has changed since last
-// was cached. It does not visit the other Pods. It returns false, and writes nothing, if a full pack is needed.
+// repackOnePod updates the Service's EndpointSlices if exactly one Pod has changed since the previous sync. The
+// parameter last is the cache from that sync, and may be nil. This is a fast path that gives the same result as pack
+// without visiting the other Pods. It returns false, and writes nothing, if the caller must use pack instead.
 func (p *packer) repackOnePod(last *sliceCache) bool {
 	hintsDependOnAll := p.svc.Annotations[corev1.AnnotationTopologyMode] != ""
 	if last == nil || len(last.changedPods) != 1 || hintsDependOnAll || !slices.Equal(last.slices, p.existing()) {
@@ -54,9 +55,12 @@ type sliceEdit struct {
 	endpoints []discoveryv1.Endpoint
 }
 
-// editFor returns the edit to one slice in all that adds or updates the named Pod's endpoint, which is the only entry
-// of wanted. If wanted is nil, the edit removes the endpoint. simple is false if one edit is not enough, because the
-// change would create, delete or fill an empty slice, or move an endpoint.
+// editFor computes the change to a single EndpointSlice that brings the named Pod's endpoint up to date for one IP
+// family. The parameter all holds the Service's existing slices. The group wanted holds only the Pod's desired
+// endpoint, and is nil if the endpoint should be removed.
+//
+// The result simple is false if one such edit is not enough. That happens if a slice must be created or deleted, if an
+// empty slice must be filled, or if the endpoint's ports, address or Pod UID have changed.
 func editFor(all []*discoveryv1.EndpointSlice, family corev1.IPFamily, pod string, wanted *sliceGroup) (
 	_ sliceEdit, simple bool,
 ) {

@@ -81,7 +81,8 @@ func (s *workloadSync) countAvailable(pods []*corev1.Pod) (n int) {
 	return n
 }
 
-// splitByTemplate divides the active Pods into fresh Pods, which use the current template, and old Pods.
+// splitByTemplate divides the Pods that are neither terminating nor finished into two lists. The list fresh has the
+// Pods that were created from the current template, and the list old has the others.
 func (s *workloadSync) splitByTemplate() (fresh, old []*corev1.Pod) {
 	for _, pod := range s.active() {
 		if s.isUpToDate(pod) {
@@ -100,9 +101,9 @@ func countReady(pods []*corev1.Pod) (n int) {
 	return n
 }
 
-// rollingUpdateLimits converts maxSurge and maxUnavailable to numbers of Pods for want replicas. It rounds a percentage
-// up for maxSurge, and down for maxUnavailable. If both come to 0, it allows one unavailable Pod so that the rollout
-// can progress.
+// rollingUpdateLimits converts maxSurge and maxUnavailable to numbers of Pods. The parameter want is the desired number
+// of replicas. A percentage is rounded up for maxSurge, and down for maxUnavailable. If both results would be 0, one
+// unavailable Pod is allowed so that the rollout can progress.
 func rollingUpdateLimits(r *appsv1.RollingUpdateDeployment, want int) (surge, unavailable int) {
 	// They cannot fail: the fields were defaulted and validated.
 	surge, _ = intstr.GetScaledValueFromIntOrPercent(r.MaxSurge, want, true)
@@ -175,8 +176,9 @@ func (s *workloadSync) syncStatefulSet(set *appsv1.StatefulSet) {
 	s.rollStatefulSet(set, partition, ordered)
 }
 
-// rollStatefulSet replaces outdated Pods of a StatefulSet, from the highest ordinal down to partition. It stops once
-// maxUnavailable Pods are replaced or unavailable. That limit is 1 if it is unset, or if ordered is true.
+// rollStatefulSet replaces outdated Pods of a StatefulSet, from the highest ordinal down to the given partition. It
+// stops once maxUnavailable Pods are replaced or unavailable. The limit is 1 if maxUnavailable is unset, or if the
+// parameter ordered is true, which stands for the OrderedReady policy.
 func (s *workloadSync) rollStatefulSet(set *appsv1.StatefulSet, partition int, ordered bool) {
 	start := firstOrdinal(set)
 	limit := 1
@@ -228,7 +230,8 @@ func (s *workloadSync) syncDaemonSet(set *appsv1.DaemonSet) {
 	}
 }
 
-// syncDaemonPods deletes the active Pods that are not in s.names, and creates each missing Pod on its node.
+// syncDaemonPods makes a DaemonSet's Pods match the desired Pod names in s.names. It creates each missing Pod on its
+// node. It deletes the Pods with other names, unless they are already terminating or finished.
 func (s *workloadSync) syncDaemonPods() {
 	byName := s.byName()
 	wanted := make(map[string]bool, len(s.names))

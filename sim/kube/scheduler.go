@@ -54,7 +54,8 @@ func (c *Cluster) schedulePods() {
 // or node affinity.
 const notSelected = "not selected"
 
-// nodeFilter returns a function that gives the reason why pod cannot run on a node, or "" if it can.
+// nodeFilter returns a function that checks whether the given Pod can run on a node. That function returns the reason
+// why the Pod cannot run there, or "" if it can.
 func (c *Cluster) nodeFilter(pod *corev1.Pod, a *affinityState) func(*corev1.Node) string {
 	ports := hostPorts(&pod.Spec)
 	byAffinity := a.filterFor(pod)
@@ -122,8 +123,9 @@ func (c *Cluster) markUnschedulable(pod *corev1.Pod, nodes []*corev1.Node, a *af
 	})
 }
 
-// bestNode returns the name of the best node for which obstacle returns "", or "" if there is none. It prefers the node
-// with the fewest Pods of the same controller, then the node with the fewest Pods, and then the oldest node.
+// bestNode returns the name of the best node for the given Pod, or "" if no node fits. A node fits if the function
+// obstacle returns "" for it. bestNode prefers the node with the fewest Pods of the same controller, then the node with
+// the fewest Pods, and then the oldest node.
 func (c *Cluster) bestNode(pod *corev1.Pod, nodes []*corev1.Node, obstacle func(*corev1.Node) string) string {
 	type candidate struct {
 		name         string
@@ -196,8 +198,8 @@ func nodeReady(node *corev1.Node) bool {
 	return false
 }
 
-// ignoredSchedulingFields returns the fields set in spec that a real scheduler obeys and that this scheduler ignores by
-// default.
+// ignoredSchedulingFields returns the names of the fields in the Pod spec that are set, but that the simulated
+// scheduler ignores by default. A real scheduler would obey them.
 func ignoredSchedulingFields(spec *corev1.PodSpec) []string {
 	var out []string
 	if len(spec.TopologySpreadConstraints) > 0 {

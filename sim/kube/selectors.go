@@ -26,7 +26,7 @@ var selectable = map[Kind][]string{
 	KindService: {"spec.clusterIP", "spec.type"},
 }
 
-// Check returns an error if the field selector names a field that is not selectable.
+// Check returns an error if the field selector uses a field that is not supported for the given kind.
 func (s Selection) Check(kind Kind) error {
 	if s.Fields == nil {
 		return nil
@@ -41,7 +41,7 @@ func (s Selection) Check(kind Kind) error {
 	return nil
 }
 
-// Takes reports whether o matches the namespace and both selectors of s.
+// Takes reports whether object o matches the selection's namespace, label selector and field selector.
 func (s Selection) Takes(o metav1.Object) bool {
 	if s.Namespace != "" && o.GetNamespace() != s.Namespace {
 		return false

@@ -9,9 +9,10 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// admitService prepares s for storage as the API server does. It fills in defaults, keeps the allocations of old, drops
-// fields that do not apply to a new type, validates, and allocates addresses and node ports. old is nil for a new
-// Service.
+// admitService prepares Service s for storage as the API server does. old is the stored version, or nil for a new
+// Service. admitService fills in defaults, keeps the addresses and ports allocated to the stored version, and clears
+// fields that no longer apply after a change of type. It then validates the Service, and allocates any missing cluster
+// IPs and node ports.
 func (c *Cluster) admitService(old, s *corev1.Service) []Problem {
 	defaultService(s)
 	if old != nil {
@@ -36,7 +37,7 @@ func hasNodePorts(s *corev1.Service) bool {
 	return s.Spec.Type == corev1.ServiceTypeNodePort || s.Spec.Type == corev1.ServiceTypeLoadBalancer
 }
 
-// allocatesNodePorts reports whether the ports of s that have no node port get one automatically.
+// allocatesNodePorts reports whether Service s automatically gets a node port for each port that specifies none.
 func allocatesNodePorts(s *corev1.Service) bool {
 	return s.Spec.Type == corev1.ServiceTypeNodePort ||
 		(s.Spec.Type == corev1.ServiceTypeLoadBalancer && ptr.Deref(s.Spec.AllocateLoadBalancerNodePorts, true))
@@ -47,13 +48,14 @@ func hasHealthPort(s *corev1.Service) bool {
 		s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
 }
 
-// externallyAccessible reports whether s has node ports or external IPs, so that externalTrafficPolicy applies to it.
+// externallyAccessible reports whether externalTrafficPolicy applies to Service s. It applies to the types NodePort and
+// LoadBalancer, and to a ClusterIP Service with external IPs.
 func externallyAccessible(s *corev1.Service) bool {
 	return hasNodePorts(s) || (s.Spec.Type == corev1.ServiceTypeClusterIP && len(s.Spec.ExternalIPs) > 0)
 }
 
-// keepAllocated copies allocated values from old to s if the update omits them: cluster IPs, node ports (matched by
-// port name) and the health check node port.
+// keepAllocated copies allocated values from the stored Service old to its update s, if the update omits them. These
+// values are the cluster IPs, the node ports (matched by port name) and the health check node port.
 func keepAllocated(old, s *corev1.Service) {
 	if hasClusterIP(old) && hasClusterIP(s) {
 		if s.Spec.ClusterIP == "" {
@@ -94,9 +96,9 @@ func nodePortsOf(s *corev1.Service) map[int32]bool {
 	return out
 }
 
-// dropUnneeded clears the defaulted and allocated fields that no longer apply to s after an update, unless the update
-// also changes them. This lets a patch change spec.type alone. Fields that only users set, such as
-// loadBalancerSourceRanges, stay and may then fail validation.
+// dropUnneeded clears the defaulted and allocated fields that no longer apply when the Service old is updated to s.
+// This lets a patch change spec.type alone. A field is kept if the update gives it a new value. Fields that only users
+// set, such as loadBalancerSourceRanges, are also kept, and may then fail validation.
 func dropUnneeded(old, s *corev1.Service) {
 	if hasClusterIP(old) && !hasClusterIP(s) {
 		ipUnchanged := s.Spec.ClusterIP == "" || s.Spec.ClusterIP == old.Spec.ClusterIP
@@ -242,8 +244,9 @@ func (c *Cluster) defaultFamilies(old, s *corev1.Service, p *problems) {
 	}
 }
 
-// dropSecondFamily removes the second cluster IP and IP family from spec if they are unchanged from old, so that a
-// change from dual-stack to SingleStack only needs to set the policy.
+// dropSecondFamily removes the second cluster IP and the second IP family from the updated spec, if they are the same
+// as in the old spec. A user who changes a dual-stack Service to SingleStack therefore only needs to set
+// ipFamilyPolicy.
 func dropSecondFamily(old, spec *corev1.ServiceSpec) {
 	if len(spec.ClusterIPs) == 2 && slices.Equal(spec.ClusterIPs, old.ClusterIPs) {
 		spec.ClusterIPs = spec.ClusterIPs[:1]
@@ -253,7 +256,7 @@ func dropSecondFamily(old, spec *corev1.ServiceSpec) {
 	}
 }
 
-// losesSecondFamily reports whether spec has only one cluster IP or IP family where old has two.
+// losesSecondFamily reports whether a Service update goes from two cluster IPs to one, or from two IP families to one.
 func losesSecondFamily(old, spec *corev1.ServiceSpec) bool {
 	return (len(spec.ClusterIPs) == 1 && len(old.ClusterIPs) == 2) ||
 		(len(spec.IPFamilies) == 1 && len(old.IPFamilies) == 2)
@@ -266,8 +269,9 @@ func otherFamily(f corev1.IPFamily) corev1.IPFamily {
 	return corev1.IPv4Protocol
 }
 
-// allocate picks the cluster IPs and node ports that s leaves unspecified, and reserves all addresses and ports of s.
-// It frees any that only old used. If a pool is exhausted, it adds a problem and changes no pool.
+// allocate picks the cluster IPs and node ports that Service s leaves unspecified, and reserves all of the Service's
+// addresses and ports. old is the stored version, or nil; addresses and ports that only the stored version used are
+// freed. If a pool is exhausted, allocate adds a problem to p and changes no pool.
 func (c *Cluster) allocate(old, s *corev1.Service, p *problems) {
 	had, hadPorts := allocated(old)
 	lastPicked := make(map[*addressPool]netip.Addr) // the last address picked from each pool
@@ -353,7 +357,8 @@ func (c *Cluster) poolOf(ip netip.Addr) *addressPool {
 	return &addressPool{used: map[netip.Addr]bool{}}
 }
 
-// allocated returns the cluster IPs and node ports of s, including the health check node port. s may be nil.
+// allocated returns the cluster IPs and node ports of Service s, including the health check node port. The Service may
+// be nil.
 func allocated(s *corev1.Service) (ips map[netip.Addr]bool, ports map[int32]bool) {
 	ips = make(map[netip.Addr]bool)
 	ports = make(map[int32]bool)

@@ -13,7 +13,8 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// validateService validates a Service after its defaults were filled in; old is nil for a new one.
+// validateService validates Service s after its defaults were filled in, and adds any problems to p. old is the stored
+// version, or nil for a new Service.
 func (c *Cluster) validateService(old, s *corev1.Service, p *problems) {
 	oneOf(p, "spec.type", s.Spec.Type, corev1.ServiceTypeClusterIP, corev1.ServiceTypeNodePort,
 		corev1.ServiceTypeLoadBalancer, corev1.ServiceTypeExternalName)
@@ -113,7 +114,8 @@ func (c *Cluster) validateTrafficPolicies(old, s *corev1.Service, p *problems) {
 	}
 }
 
-// validateNodePort checks that n is in the node port range, and is either free or already allocated to old.
+// validateNodePort adds a problem to p if port n is outside the node port range, or if another Service has it. old is
+// the stored version of the Service being validated, or nil.
 func (c *Cluster) validateNodePort(old *corev1.Service, field string, n int32, p *problems) {
 	if !c.nodePorts.contains(n) {
 		p.invalid(field, n, "%d to %d", c.nodePorts.from, c.nodePorts.to)
@@ -173,8 +175,9 @@ func (c *Cluster) validateClusterIPs(old, s *corev1.Service, p *problems) {
 	}
 }
 
-// validateRequestedIPs checks that each cluster IP of s has the right family, and is either free in a Service network
-// or already allocated to old.
+// validateRequestedIPs validates the cluster IPs that Service s specifies. Each IP must match its entry in
+// spec.ipFamilies. It must also be a free address of a Service network, or already belong to old, the stored version of
+// the Service.
 func (c *Cluster) validateRequestedIPs(old, s *corev1.Service, p *problems) {
 	hadIPs, _ := allocated(old)
 	for i, ip := range s.Spec.ClusterIPs {

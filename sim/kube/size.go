@@ -14,8 +14,9 @@ const (
 	maxAllEntries = 100_000 // of all lists together
 )
 
-// checkSize returns a Problem if a list or map in m exceeds the size limits. It skips unknown kinds, unless they look
-// like policies, routes or workloads.
+// checkSize returns a Problem if the manifest has a list or map with too many entries, or too many list entries in
+// total. Otherwise it returns nil. It skips objects of unknown kinds, unless they look like network policies, routes or
+// workloads.
 func (m *Manifest) checkSize() *Problem {
 	kind, _ := m.Fields["kind"].(string)
 	spec, _ := m.Fields["spec"].(map[string]any)
@@ -32,8 +33,9 @@ func (m *Manifest) checkSize() *Problem {
 	return p
 }
 
-// tooManyEntries returns a Problem if v, or a value nested in it, exceeds the size limits. key is the map key of v, for
-// the message. total accumulates the number of entries in all lists.
+// tooManyEntries returns a Problem if the JSON value v, or a value nested in it, exceeds maxEntries or maxAllEntries.
+// The parameter key is the map key of v, and is only used in the message. The counter total accumulates the number of
+// entries in all lists.
 func tooManyEntries(v any, key string, total *int) *Problem {
 	switch v := v.(type) {
 	case map[string]any:

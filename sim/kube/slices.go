@@ -60,11 +60,13 @@ func (p *packer) addPods(pods []*corev1.Pod) {
 	p.setHints()
 }
 
-// AssumedAnnotation marks a placeholder Pod that "towtank try" adds because a policy selects it. Such a Pod never
-// becomes an endpoint, so that a Service without real Pods is not reported as working.
+// AssumedAnnotation marks a placeholder Pod. "towtank try" adds such a Pod when a policy selects Pods that the
+// manifests do not contain. A placeholder never becomes an endpoint, so that a Service without real Pods is not
+// reported as working.
 const AssumedAnnotation = "towtank/assumed"
 
-// selectedPods returns the Pods that svc selects, sorted by name, without finished Pods and placeholder Pods.
+// selectedPods returns the Pods that the Service selects, sorted by name. It omits finished Pods, and placeholder Pods
+// that have AssumedAnnotation.
 func (c *Cluster) selectedPods(svc *corev1.Service) []*corev1.Pod {
 	var out []*corev1.Pod
 	for key := range c.index.podsByLabel[firstLabel(svc.Namespace, svc.Spec.Selector)] {
@@ -85,8 +87,8 @@ func hasLabel(labels map[string]string, key, value string) bool {
 	return ok && v == value
 }
 
-// packer distributes the endpoints of one Service over EndpointSlices. An endpoint stays in its slice, so changing one
-// endpoint rewrites only one slice.
+// packer distributes the endpoints of one Service over EndpointSlices. An existing endpoint stays in its slice, so a
+// change to one endpoint rewrites only one slice.
 type packer struct {
 	c         *Cluster
 	svc       *corev1.Service
@@ -123,7 +125,8 @@ func (p *packer) group(family corev1.IPFamily, ports []discoveryv1.EndpointPort)
 	return g
 }
 
-// addPod adds the endpoint of a Pod, if it has an address of the family.
+// addPod adds an endpoint for the Pod's address of the given IP family. It skips a Pod that has no such address. It
+// also skips a Pod whose Node was deleted, unless the Service sets publishNotReadyAddresses.
 func (p *packer) addPod(family corev1.IPFamily, pod *corev1.Pod) {
 	ip := podIP(pod, family)
 	if ip == "" {
@@ -157,7 +160,7 @@ func (p *packer) addPod(family corev1.IPFamily, pod *corev1.Pod) {
 	g.endpoints = append(g.endpoints, e)
 }
 
-// zoneOf returns the zone of a node, nil if it has none.
+// zoneOf returns the topology zone of the named node, or nil if the node has no zone label.
 func (c *Cluster) zoneOf(node string) *string {
 	if n, ok := get[*corev1.Node](c, KindNode, node); ok && n.Labels[corev1.LabelTopologyZone] != "" {
 		return ptr.To(n.Labels[corev1.LabelTopologyZone])
@@ -180,9 +183,9 @@ func endpointPorts(svc *corev1.Service, pod *corev1.Pod) []discoveryv1.EndpointP
 	return ports
 }
 
-// setHints sets the topology hints of the ready endpoints to their own zone or node, if spec.trafficDistribution or the
-// topology-mode annotation requests hints. As in Kubernetes, the annotation only applies if every ready endpoint has a
-// zone.
+// setHints gives each ready endpoint a topology hint for its own zone, and with PreferSameNode also for its own node.
+// It does so only if the Service's spec.trafficDistribution or topology-mode annotation requests hints. As in
+// Kubernetes, the annotation only applies if every ready endpoint has a zone.
 func (p *packer) setHints() {
 	distribution := ptr.Deref(p.svc.Spec.TrafficDistribution, "")
 	mode := p.svc.Annotations[corev1.AnnotationTopologyMode]
@@ -214,7 +217,7 @@ func (p *packer) setHints() {
 	}
 }
 
-// existing returns the stored EndpointSlices of the Service that belong to p.managedBy, sorted by name.
+// existing returns the Service's stored EndpointSlices whose managed-by label equals p.managedBy, sorted by name.
 func (p *packer) existing() []*discoveryv1.EndpointSlice {
 	var existing []*discoveryv1.EndpointSlice
 	for _, key := range p.c.index.slicesByService[p.svc.Namespace+"/"+p.svc.Name].sorted() {
@@ -226,8 +229,8 @@ func (p *packer) existing() []*discoveryv1.EndpointSlice {
 	return existing
 }
 
-// pack writes the collected endpoints to EndpointSlices for the given families, and deletes the existing slices that
-// are no longer needed. A family without endpoints gets one empty slice.
+// pack writes the endpoints collected in p.groups to EndpointSlices, for the given IP families. It deletes the existing
+// slices that are no longer needed. A family without endpoints gets one empty slice.
 func (p *packer) pack(families []corev1.IPFamily) {
 	existing := p.existing()
 	for _, family := range families {
@@ -238,7 +241,8 @@ func (p *packer) pack(families []corev1.IPFamily) {
 	}
 }
 
-// packFamily writes the slices of one family and returns the existing slices that it did not use.
+// packFamily writes the Service's EndpointSlices for one IP family, and reuses existing slices where possible. It
+// returns the existing slices that it did not reuse.
 func (p *packer) packFamily(family corev1.IPFamily,
 	existing []*discoveryv1.EndpointSlice) (rest []*discoveryv1.EndpointSlice) {
 	addressType := discoveryv1.AddressType(family)
@@ -275,9 +279,9 @@ func (p *packer) hasEndpoints(family corev1.IPFamily) bool {
 	return slices.ContainsFunc(p.groups, func(g *sliceGroup) bool { return g.family == family && len(g.endpoints) > 0 })
 }
 
-// packGroup writes the EndpointSlices of g, and adds the existing slices that it uses to taken. Existing endpoints stay
-// in their slices. New endpoints go first into slices that must be written anyway, then into other slices with room,
-// and then into new slices.
+// packGroup writes the EndpointSlices for a group of endpoints with the same IP family and ports. Each existing slice
+// that it reuses is added to the set taken. Existing endpoints stay in their slices. New endpoints go first into slices
+// that must be written anyway, then into other slices with room, and then into new slices.
 func (p *packer) packGroup(g *sliceGroup, existing []*discoveryv1.EndpointSlice,
 	taken map[*discoveryv1.EndpointSlice]bool) {
 	wanted := make(map[string]discoveryv1.Endpoint, len(g.endpoints))
@@ -351,8 +355,8 @@ func (p *packer) packGroup(g *sliceGroup, existing []*discoveryv1.EndpointSlice,
 	}
 }
 
-// sameEndpoint reports whether a and b are equal. It compares the fields by hand, because reflection is too slow for
-// large Services.
+// sameEndpoint reports whether two endpoints are equal. It compares the fields by hand, because reflection is too slow
+// for large Services.
 func sameEndpoint(a, b *discoveryv1.Endpoint) bool {
 	sameConditions := ptr.Equal(a.Conditions.Ready, b.Conditions.Ready) &&
 		ptr.Equal(a.Conditions.Serving, b.Conditions.Serving) &&
@@ -363,7 +367,8 @@ func sameEndpoint(a, b *discoveryv1.Endpoint) bool {
 	return sameConditions && samePlace && sameTarget && sameHints(a.Hints, b.Hints)
 }
 
-// sameHints reports whether a and b, which may be nil, name the same zones and nodes.
+// sameHints reports whether two sets of topology hints name the same zones and nodes, in the same order. Either may be
+// nil.
 func sameHints(a, b *discoveryv1.EndpointHints) bool {
 	if a == nil || b == nil {
 		return a == b
@@ -371,7 +376,8 @@ func sameHints(a, b *discoveryv1.EndpointHints) bool {
 	return slices.Equal(a.ForZones, b.ForZones) && slices.Equal(a.ForNodes, b.ForNodes)
 }
 
-// endpointID returns a key that identifies e regardless of its conditions: its addresses and the UID of its Pod.
+// endpointID returns a key that identifies an endpoint regardless of its conditions. The key consists of the endpoint's
+// addresses and the UID of its Pod.
 func endpointID(e discoveryv1.Endpoint) string {
 	id := strings.Join(e.Addresses, ",")
 	if e.TargetRef != nil {
@@ -380,7 +386,8 @@ func endpointID(e discoveryv1.Endpoint) string {
 	return id
 }
 
-// write stores endpoints in the slice old, or in a new one if old is nil.
+// write stores an EndpointSlice with the given endpoints, and with the IP family and ports of group g. It replaces the
+// existing slice old, or creates a new slice if old is nil.
 func (p *packer) write(old *discoveryv1.EndpointSlice, g *sliceGroup, endpoints []discoveryv1.Endpoint) {
 	t := p.c.tables[KindEndpointSlice]
 	if endpoints == nil {
@@ -448,7 +455,7 @@ func ownerRef(kind Kind, o object, controller bool) []metav1.OwnerReference {
 	}}
 }
 
-// podIP returns a Pod's address of a family, "" if it has none.
+// podIP returns the Pod's address of the given IP family, or "" if the Pod has none.
 func podIP(pod *corev1.Pod, family corev1.IPFamily) string {
 	for _, ip := range pod.Status.PodIPs {
 		if a, err := netip.ParseAddr(ip.IP); err == nil && a.Is6() == (family == corev1.IPv6Protocol) {

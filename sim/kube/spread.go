@@ -12,8 +12,9 @@ import (
 // the nodes of a scenario rarely have the labels that such constraints need.
 func (c *Cluster) RespectSpread() { c.respectsSpread = true }
 
-// spreadFilter returns a function that gives the reason why a topology spread constraint excludes a node for pod, or ""
-// if none does. Constraints only apply after RespectSpread.
+// spreadFilter returns a function that checks a node against the Pod's topology spread constraints. That function
+// returns the reason why the node is excluded, or "" if the node is allowed. Only DoNotSchedule constraints apply, and
+// only after RespectSpread was called.
 func (c *Cluster) spreadFilter(pod *corev1.Pod) func(*corev1.Node) string {
 	type limit struct {
 		key     string
@@ -52,8 +53,9 @@ func (c *Cluster) spreadFilter(pod *corev1.Pod) func(*corev1.Node) string {
 	}
 }
 
-// podsByDomain counts the active Pods that match s in the namespace of incoming, for each topology domain that is
-// eligible under constraint t.
+// podsByDomain counts Pods in each topology domain that is eligible under the spread constraint t. The parameter
+// incoming is the Pod being scheduled. A Pod counts if it is in the same namespace, matches the selector s, and is
+// neither terminating nor finished.
 func (c *Cluster) podsByDomain(
 	incoming *corev1.Pod, t *corev1.TopologySpreadConstraint, s labels.Selector,
 ) map[string]int {
@@ -82,8 +84,8 @@ func (c *Cluster) podsByDomain(
 	return counts
 }
 
-// withMatchLabelKeys implements matchLabelKeys: it narrows s to Pods that have the same values as pod for the given
-// label keys.
+// withMatchLabelKeys implements matchLabelKeys. It narrows the selector s to Pods that have the same values as the
+// given Pod for the given label keys. Keys that the given Pod lacks are ignored.
 func withMatchLabelKeys(pod *corev1.Pod, s labels.Selector, keys []string) labels.Selector {
 	for _, key := range keys {
 		if value, ok := pod.Labels[key]; ok {

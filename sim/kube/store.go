@@ -29,8 +29,8 @@ type table struct {
 	compactedVersion uint64
 }
 
-// maxDeletions is the number of deletions per kind that are kept when the deletion history is trimmed. A watch that
-// starts before the remaining history has expired.
+// maxDeletions is the number of deletions per kind that remain after the history of deletions is trimmed. A watch
+// cannot start at a resource version that is older than the remaining history.
 const maxDeletions = 4096
 
 type deletion struct {
@@ -77,7 +77,7 @@ func splitKey(key string) (namespace, name string) {
 	return "", key
 }
 
-// key returns the key under which t stores o.
+// key returns the key under which the table stores object o.
 func (t *table) key(o object) string { return keyOf(t.info, o.GetNamespace(), o.GetName()) }
 
 // get returns the stored object with the given kind and key. ok is false if there is none, or if it is not a T.
@@ -110,17 +110,17 @@ func (c *Cluster) add(t *table, o object) {
 	c.notify(t, Added, key, nil, o)
 }
 
-// clearType removes kind and apiVersion from o, as client-go does. Kinds that are only stored keep both fields, because
-// their objects may have different API versions.
+// clearType removes kind and apiVersion from object o, as client-go does. Objects of kinds that have no effect in the
+// simulation keep both fields, because they may be stored in different API versions.
 func clearType(t *table, o object) {
 	if t.info.hasEffect {
 		o.GetObjectKind().SetGroupVersionKind(schema.GroupVersionKind{})
 	}
 }
 
-// replace stores o as the new version of old, keeping the server-managed metadata, and increments the generation if the
-// spec has changed. It returns the stored object. If o equals old, it writes nothing and returns old. The caller must
-// not modify o afterwards.
+// replace stores object o as the new version of object old, and returns the stored object. It keeps the server-managed
+// metadata, and increments the generation if the spec has changed. If the two versions are equal, it writes nothing and
+// returns old. The caller must not modify o afterwards.
 func (c *Cluster) replace(t *table, old, o object) object {
 	o.SetNamespace(old.GetNamespace())
 	o.SetUID(old.GetUID())
@@ -140,8 +140,8 @@ func (c *Cluster) replace(t *table, old, o object) object {
 	return c.store(t, old, o)
 }
 
-// store writes o over old with a new resource version, and returns o. Unlike replace, it assumes that o differs from
-// old and already has the right metadata.
+// store writes object o in place of object old with a new resource version, and returns o. Unlike replace, it assumes
+// that the two versions differ, and that o already has the right metadata.
 func (c *Cluster) store(t *table, old, o object) object {
 	c.version++
 	o.SetResourceVersion(strconv.FormatUint(c.version, 10))
@@ -151,7 +151,8 @@ func (c *Cluster) store(t *table, old, o object) object {
 	return o
 }
 
-// remove deletes o immediately. The controllers delete the objects that o owns later; see indexOwners.
+// remove deletes object o immediately, without a grace period. The garbage collector deletes the object's dependents
+// later; see indexOwners.
 func (c *Cluster) remove(t *table, o object) {
 	c.version++
 	last := o.DeepCopyObject().(object)
@@ -189,7 +190,8 @@ func kindName(o object) Kind {
 	return ""
 }
 
-// notify passes a write on to the indexes, the observers and the streams.
+// notify passes a write of object o on to the indexes, the observers and the watch streams. old is the previous
+// version, or nil for a new object.
 func (c *Cluster) notify(t *table, typ EventType, key string, old, o object) {
 	c.updateIndexes(t.info.kind, typ, key, old, o)
 	e := Event{Type: typ, Kind: t.info.kind, Key: key, Object: o}
@@ -201,7 +203,7 @@ func (c *Cluster) notify(t *table, typ EventType, key string, old, o object) {
 	}
 }
 
-// errModified has the text of the API server for a conflict.
+// errModified is the error for an update conflict. Its text is the same as in a real API server.
 var errModified = errors.New("the object has been modified; please apply your changes to the latest version and try " +
 	"again")
 
@@ -284,8 +286,8 @@ func (c *Cluster) Update(o runtime.Object) (runtime.Object, error) {
 	return c.update(t, old, n)
 }
 
-// update validates o and stores it in place of old, including the status. A Cluster that mirrors a real cluster skips
-// the validation. The caller must not modify o afterwards.
+// update defaults and validates object o, and stores it in place of object old, including the status. A Cluster that
+// mirrors a real cluster skips the defaulting and validation. The caller must not modify o afterwards.
 func (c *Cluster) update(t *table, old, o object) (object, error) {
 	if c.following != nil {
 		return c.replace(t, old, o), nil
@@ -321,8 +323,8 @@ func (c *Cluster) UpdateStatus(o runtime.Object) (runtime.Object, error) {
 }
 
 // Delete deletes an object and the objects that it owns. Deleting a Namespace deletes all objects in it immediately. In
-// other cases a running Pod may terminate gracefully first; see Lingers. The error is a StatusError: NotFound, or
-// Forbidden for the Namespaces default, kube-system and kube-public.
+// other cases a running Pod may terminate gracefully first; see Lingers. Delete returns a NotFound StatusError if the
+// object does not exist, and a Forbidden StatusError for the Namespaces default, kube-system and kube-public.
 func (c *Cluster) Delete(kind Kind, namespace, name string) error {
 	defer c.finishWrite()
 	t, err := c.table(kind)
@@ -339,7 +341,8 @@ func (c *Cluster) Delete(kind Kind, namespace, name string) error {
 // protectedNamespaces are the Namespaces that Kubernetes does not allow to be deleted.
 var protectedNamespaces = []string{"default", "kube-system", "kube-public"}
 
-// delete handles a user's request to delete o. If o is a Namespace, it first removes all objects in it.
+// delete handles a user's request to delete object o. For a Namespace, it first removes all objects in the Namespace,
+// or returns an error if the Namespace is in protectedNamespaces.
 func (c *Cluster) delete(t *table, o object) error {
 	if t.info.kind == KindNamespace {
 		if slices.Contains(protectedNamespaces, o.GetName()) {

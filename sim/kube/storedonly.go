@@ -52,7 +52,8 @@ var storedOnlyTypes = map[Kind]func() object{
 	},
 }
 
-// storedOnlyType returns a constructor for a kind that the cluster only stores, or nil if its Go type is unknown.
+// storedOnlyType returns a constructor for objects of a kind that is stored but has no effect in the simulation. It
+// returns nil if the kind's Go type is unknown.
 func storedOnlyType(k Kind, version string) func() object {
 	if k == "HorizontalPodAutoscaler" && version == "v1" {
 		return func() object { return &autoscalingv1.HorizontalPodAutoscaler{} }

@@ -65,8 +65,8 @@ type queue struct {
 	selects func(runtime.Object) bool
 }
 
-// watchFault is the state of the faults injected into one client's watch of one kind. It outlives the Stream, so the
-// faults also affect the new watch of an agent that restarts.
+// watchFault is the state of the faults injected into one client's watch of one kind. It outlives the client's Stream,
+// so the faults also affect the new watch of an agent that restarts.
 type watchFault struct {
 	held, closed bool
 	allowance    int // number of events that may still be delivered while held
@@ -76,8 +76,9 @@ type watchFault struct {
 	staleVersion uint64
 }
 
-// Watch opens a stream for the named client. For each kind, the stream delivers all existing objects in sorted order,
-// then a Synced event, and then the changes. Kinds that the cluster only stores cannot be watched.
+// Watch opens a stream of watch events for the named client. For each kind, the stream delivers all existing objects in
+// sorted order, then a Synced event, and then the changes. Kinds that have no effect in the simulation, such as
+// ConfigMap, cannot be watched.
 func (c *Cluster) Watch(client string, kinds []Kind) (*Stream, error) {
 	s := &Stream{c: c, client: client, queues: make(map[Kind]*queue)}
 	for _, k := range kinds {
@@ -115,9 +116,9 @@ func (c *Cluster) watchFault(client string, k Kind) *watchFault {
 // Kinds returns the kinds that the stream watches, in the order given to Watch.
 func (s *Stream) Kinds() []Kind { return slices.Clone(s.kinds) }
 
-// Select filters the watch of kind k, like a field selector: it drops queued and future events of objects for which
-// selects returns false. Later relists are not filtered. Once selects has accepted an object, it must keep accepting
-// that object.
+// Select filters the watch of kind k, like a field selector. It drops the queued and future events of the objects that
+// the predicate selects rejects. Later relists are not filtered. Once the predicate has accepted an object, it must
+// keep accepting that object.
 func (s *Stream) Select(k Kind, selects func(runtime.Object) bool) {
 	q := s.queues[k]
 	q.selects = selects
@@ -142,7 +143,8 @@ func (s *Stream) Stop() {
 	}
 }
 
-// push queues e, unless the stream's selector rejects the object or the watch is closed.
+// push queues the event e for delivery. It drops the event if the filter from Select rejects the object, or if the
+// watch is closed.
 func (s *Stream) push(e Event) {
 	q := s.queues[e.Kind]
 	if (q.selects != nil && !q.selects(e.Object)) || s.c.watchFault(s.client, e.Kind).closed {
@@ -152,8 +154,8 @@ func (s *Stream) push(e Event) {
 	s.c.needsWake = true
 }
 
-// list lists or relists kind k. It replaces the queued events with one event for each object that differs from the
-// version last delivered to the client. The initial list therefore adds all objects.
+// list performs the initial list, or a relist, of kind k. It replaces the queued events with events for the objects
+// that differ from the versions last delivered to the client. The initial list therefore reports all objects as added.
 func (s *Stream) list(k Kind) {
 	q := s.queues[k]
 	t := s.c.tables[k]
@@ -194,7 +196,8 @@ func (s *Stream) list(k Kind) {
 	s.c.needsWake = s.c.needsWake || len(q.events) > 0
 }
 
-// canDeliver reports whether the stream and its faults allow an event of kind k to be delivered now.
+// canDeliver reports whether an event of kind k may be delivered now. It is false while the stream is stopped or
+// suspended, or while an injected fault such as HoldWatch or CloseWatch blocks the watch.
 func (s *Stream) canDeliver(k Kind) bool {
 	g := s.c.watchFault(s.client, k)
 	connected := !g.closed || g.staleObjects != nil
@@ -202,7 +205,7 @@ func (s *Stream) canDeliver(k Kind) bool {
 	return !s.stopped && !s.suspended && connected && released
 }
 
-// Pending returns the kinds that have an event that Next would deliver, in the order given to Watch.
+// Pending returns the kinds for which Next would return an event now, in the order given to Watch.
 func (s *Stream) Pending() []Kind {
 	var out []Kind
 	for _, k := range s.kinds {
@@ -213,7 +216,7 @@ func (s *Stream) Pending() []Kind {
 	return out
 }
 
-// Queued returns the number of undelivered events of kind k, including held events.
+// Queued returns the number of undelivered events of kind k, including events that Hold delays.
 func (s *Stream) Queued(k Kind) int {
 	q := s.queues[k]
 	if q == nil {
@@ -222,8 +225,8 @@ func (s *Stream) Queued(k Kind) int {
 	return len(q.events) - q.head
 }
 
-// Next removes and returns the next event of kind k. It returns false if there is no event, if the watch is held or
-// closed, or if the stream is stopped or suspended.
+// Next removes and returns the next event of kind k. It returns false if there is no event, if Hold or Close blocks the
+// watch, or if the stream is stopped or suspended.
 func (s *Stream) Next(k Kind) (Event, bool) {
 	q := s.queues[k]
 	if q == nil || q.head == len(q.events) || !s.canDeliver(k) {
@@ -257,17 +260,17 @@ func (s *Stream) Next(k Kind) (Event, bool) {
 	return e, true
 }
 
-// Hold delays the events of the given kinds until Release, after which they are delivered in order. Without arguments,
-// it applies to all watched kinds.
+// Hold delays the events of the given kinds until Release is called. The events are then delivered in order. Without
+// arguments, Hold applies to all watched kinds.
 func (s *Stream) Hold(kinds ...Kind) { s.c.HoldWatch(s.client, s.kindsOrAll(kinds)...) }
 
-// Close breaks the watches of the given kinds, and discards their undelivered events. Release then relists them.
-// Without arguments, Close applies to all watched kinds.
+// Close breaks the watches of the given kinds, and discards their undelivered events. A later call of Release lists
+// these kinds again. Without arguments, Close applies to all watched kinds.
 func (s *Stream) Close(kinds ...Kind) { s.c.CloseWatch(s.client, s.kindsOrAll(kinds)...) }
 
 // Release ends Hold and Close for the given kinds, or for all watched kinds if none are given. A closed watch is
-// relisted: missed deletions arrive as tombstones, and several changes of one object as a single event. If count is
-// positive, only count events of each kind are released, and the rest stay held.
+// relisted: missed deletions arrive as tombstones, and several changes of one object arrive as a single event. If count
+// is positive, only that many events of each kind are released, and later events stay delayed.
 func (s *Stream) Release(count int, kinds ...Kind) {
 	s.c.ReleaseWatch(s.client, count, s.kindsOrAll(kinds)...)
 }
@@ -340,7 +343,8 @@ func (c *Cluster) ReleaseWatch(client string, count int, kinds ...Kind) {
 	c.finishWrite()
 }
 
-// Faulted reports whether a watch of the client is held or closed.
+// Faulted reports whether an injected fault affects any watch of the named client. HoldWatch, CloseWatch and LagWatch
+// inject such faults.
 func (c *Cluster) Faulted(client string) bool {
 	for _, g := range c.watchFaults[client] {
 		if g.held || g.closed {

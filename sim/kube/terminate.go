@@ -9,8 +9,8 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// removeGracefully deletes o. If o is a running Pod whose containers take time to stop, it only marks the Pod as
-// terminating and returns it; the kubelet removes the Pod later. It returns nil if the object is gone.
+// removeGracefully deletes object o and returns nil. The exception is a running Pod whose containers take time to stop.
+// Such a Pod is only marked as terminating, and is returned. Its kubelet removes it later.
 func (c *Cluster) removeGracefully(t *table, o object) *corev1.Pod {
 	pod, isPod := o.(*corev1.Pod)
 	if isPod && c.Terminates(pod) {
@@ -29,8 +29,9 @@ func (c *Cluster) removeGracefully(t *table, o object) *corev1.Pod {
 	return &terminating
 }
 
-// Terminates reports whether pod is being deleted gracefully, so that its kubelet must stop it and call RemovePod. It
-// is false for a Pod marked by SetPodTerminating, because that function's caller removes the Pod.
+// Terminates reports whether the Pod is being deleted gracefully, in which case its kubelet must stop it and call
+// RemovePod. The result is false for a Pod marked by SetPodTerminating, because the caller of that method removes the
+// Pod.
 func (c *Cluster) Terminates(pod *corev1.Pod) bool {
 	return pod.DeletionTimestamp != nil && (c.following != nil || c.index.terminating[pod.UID])
 }
@@ -137,8 +138,8 @@ func (c *Cluster) isAvailable(pod *corev1.Pod, minReady time.Duration) bool {
 	return false
 }
 
-// AvailableAfter returns the minReadySeconds of pod's workload if the Pod is ready but not yet available, and 0
-// otherwise. The Cluster has no timers, so the kubelet must call Recount after that time.
+// AvailableAfter returns the minReadySeconds of the Pod's workload if the Pod is ready but not yet available. Otherwise
+// it returns 0. The Cluster has no timers, so the kubelet must call Recount after the returned time.
 func (c *Cluster) AvailableAfter(pod *corev1.Pod) time.Duration {
 	ref := metav1.GetControllerOfNoCopy(pod)
 	if ref == nil || !isReady(pod) {
@@ -163,7 +164,8 @@ func (c *Cluster) PodsOf(kind Kind, namespace, name string) []*corev1.Pod {
 	return c.podsOf(t.objects[namespace+"/"+name])
 }
 
-// Recount reruns the controller of the workload that owns pod, so that it notices when the Pod has become available.
+// Recount reruns the controller of the workload that owns the given Pod. The controller then notices if the Pod has
+// become available.
 func (c *Cluster) Recount(pod *corev1.Pod) {
 	defer c.finishWrite()
 	for _, ref := range pod.OwnerReferences {

@@ -14,8 +14,8 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 )
 
-// goTypes describes the Go type of each kind that has an effect in the simulation. It replaces client-go's scheme,
-// which would add every version of every Kubernetes type to the WebAssembly download.
+// goTypes describes the Go type of each kind that has an effect in the simulation. It is used instead of client-go's
+// scheme, which would add every version of every Kubernetes type to the WebAssembly build for browsers.
 var goTypes = map[Kind]goType{
 	KindService: newGoType(func(o *corev1.Service) any { return &o.Spec },
 		func(to, from *corev1.Service) { from.Status.DeepCopyInto(&to.Status) }),
@@ -51,8 +51,8 @@ var goTypes = map[Kind]goType{
 		func(to, from *policyv1beta1.ClusterNetworkPolicy) { from.Status.DeepCopyInto(&to.Status) }),
 }
 
-// sliceSpec groups the fields of an EndpointSlice that play the role of a spec. They are exported because DeepEqual
-// cannot compare unexported fields.
+// sliceSpec groups the fields of an EndpointSlice that play the role of a spec. The fields are exported because
+// Kubernetes' Semantic.DeepEqual cannot compare unexported fields.
 type sliceSpec struct {
 	Endpoints []discoveryv1.Endpoint
 	Ports     []discoveryv1.EndpointPort
@@ -72,7 +72,8 @@ type goType struct {
 	copyStatus func(to, from object)
 }
 
-// newGoType builds the goType of *T from typed accessors, each of which may be nil.
+// newGoType builds the goType for objects of type *T. The function spec returns an object's spec, and the function
+// copyStatus copies the status between two objects. Either function may be nil.
 func newGoType[T any, O interface {
 	*T
 	object

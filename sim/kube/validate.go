@@ -58,7 +58,7 @@ func validateMeta(info *kindInfo, o object) []Problem {
 	return p.list
 }
 
-// admit defaults and validates o before it is stored. old is the stored version, or nil for a new object. For a
+// admit defaults and validates object o before it is stored. old is the stored version, or nil for a new object. For a
 // Service, admit also allocates addresses and node ports.
 func (c *Cluster) admit(info *kindInfo, old, o object) []Problem {
 	p := &problems{}
@@ -137,7 +137,7 @@ func (c *Cluster) admit(info *kindInfo, old, o object) []Problem {
 	return p.list
 }
 
-// validateStatus validates the status fields of o that the agents or the simulation read.
+// validateStatus validates the status of object o. It checks only the fields that the agents or the simulation read.
 func validateStatus(o object) []Problem {
 	p := &problems{}
 	switch o := o.(type) {
@@ -211,7 +211,7 @@ func (c *Cluster) admitPod(old, pod *corev1.Pod, p *problems) {
 	}
 }
 
-// maxPorts limits the ports of a Service or a Pod. It is the limit that Kubernetes has for an EndpointSlice.
+// maxPorts limits the number of ports of a Service or a Pod. Kubernetes has the same limit for an EndpointSlice.
 const maxPorts = 20_000
 
 func tooManyPorts(p *problems, field string, n int) bool {
@@ -323,8 +323,8 @@ func validateNode(n *corev1.Node, p *problems) {
 	}
 }
 
-// admitPodCIDRs rejects an update that changes the Pod CIDRs of a Node once they are set, with the API server's error
-// text.
+// admitPodCIDRs rejects a Node update that changes Pod CIDRs which are already set. It uses the API server's error
+// text. If the update omits the Pod CIDRs, the old values are kept.
 func admitPodCIDRs(old, n *corev1.Node, p *problems) {
 	if len(n.Spec.PodCIDRs) == 0 && n.Spec.PodCIDR == "" {
 		// An update that omits the CIDRs, such as a kubelet's, keeps the old values.

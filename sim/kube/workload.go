@@ -73,8 +73,9 @@ type steadyState struct {
 	pods, ready int32
 }
 
-// updateSteadyState updates the cached steadyState of pod's owners after a write of the Pod. It adjusts the ready
-// count, or drops the cache if the write may require a full sync.
+// updateSteadyState updates the cached Pod counts of the workloads that own a Pod, after that Pod was written. It
+// adjusts the number of ready Pods. If the write may require a workload to create or delete Pods, it drops that
+// workload's cached counts instead.
 func (c *Cluster) updateSteadyState(old, pod *corev1.Pod, gone bool) {
 	sameOwner := func(a, b metav1.OwnerReference) bool { return a.UID == b.UID }
 	stillActive := old != nil && !gone && pod.DeletionTimestamp == nil && !hasFinished(pod)
@@ -107,7 +108,7 @@ type workloadSync struct {
 	pods     []*corev1.Pod // current Pods
 }
 
-// isUpToDate reports whether pod was created from s.template.
+// isUpToDate reports whether the Pod was created from the workload's current template, s.template.
 func (s *workloadSync) isUpToDate(pod *corev1.Pod) bool { return pod.Labels[labelTemplate] == s.hash }
 
 // active returns the Pods that count as replicas: neither terminating nor finished.
@@ -127,7 +128,7 @@ func (s *workloadSync) isAvailable(pod *corev1.Pod) bool {
 	return pod != nil && pod.DeletionTimestamp == nil && s.c.isAvailable(pod, s.minReady)
 }
 
-// delete deletes a Pod. It stays in s.pods while it terminates.
+// delete deletes a Pod of the workload gracefully. The Pod stays in s.pods while it is terminating.
 func (s *workloadSync) delete(pod *corev1.Pod) {
 	i := slices.IndexFunc(s.pods, func(p *corev1.Pod) bool { return p.Name == pod.Name })
 	s.pods[i] = s.c.removeGracefully(s.c.tables[KindPod], pod)
@@ -146,8 +147,11 @@ func (s *workloadSync) withTemplate(template *corev1.PodTemplateSpec, f func()) 
 	s.hash = hash
 }
 
-// create creates a Pod from s.template. index is its ordinal in a StatefulSet, and node, if set, binds it. If the name
-// is taken, create does nothing, except to record a FailedCreate Event if the workload does not control that Pod.
+// create creates the named Pod from s.template. The parameter index is the Pod's ordinal in a StatefulSet. If node is
+// not empty, the Pod is bound to that node.
+//
+// If a Pod with this name exists, nothing is created. If the workload does not control the existing Pod, a FailedCreate
+// Event is recorded.
 func (s *workloadSync) create(name string, index int, node string) {
 	w, key := s.object, s.object.GetNamespace()+"/"+name
 	if old, exists := s.c.tables[KindPod].objects[key]; exists {
@@ -187,7 +191,8 @@ func (s *workloadSync) create(name string, index int, node string) {
 	s.pods = append(s.pods, pod)
 }
 
-// createNumbered creates count Pods named NAME-N, using the lowest free numbers.
+// createNumbered creates the given number of Pods. Their names are the workload's name followed by the lowest free
+// numbers, such as web-0 and web-1.
 func (s *workloadSync) createNumbered(count int) {
 	used := make(map[string]bool, len(s.pods))
 	for _, pod := range s.pods {
@@ -203,8 +208,8 @@ func (s *workloadSync) createNumbered(count int) {
 	}
 }
 
-// scaleTo creates Pods, or deletes some of have, to reach want replicas. It deletes unscheduled Pods first, then
-// unready Pods, and then the Pods with the highest numbers.
+// scaleTo creates or deletes Pods to reach the number of replicas in want. The slice have holds the current replicas.
+// Unscheduled Pods are deleted first, then unready Pods, and then the Pods with the highest numbers in their names.
 func (s *workloadSync) scaleTo(have []*corev1.Pod, want int) {
 	if len(have) <= want {
 		s.createNumbered(want - len(have))
@@ -232,8 +237,8 @@ func boolToInt(b bool) int {
 	return 0
 }
 
-// wantedPods returns the Pod template of w and the names of the Pods that w should have. For a DaemonSet, it also
-// returns the node of each Pod.
+// wantedPods returns the Pod template of workload w, and the names of the Pods that the workload should have. For a
+// DaemonSet, it also returns the node of each Pod. For a Job, it returns no names.
 func (c *Cluster) wantedPods(w object) (template *corev1.PodTemplateSpec, names, nodes []string) {
 	var first, replicas int32
 	switch w := w.(type) {
@@ -274,8 +279,9 @@ func templateHash(template *corev1.PodTemplateSpec) string {
 // replicaCounts holds the numbers of Pods that the status of a workload reports.
 type replicaCounts struct{ want, pods, ready, available, updated int32 }
 
-// updateWorkloadStatus counts the Pods of w and writes the counts to its status. want is the desired number of Pods,
-// and hash identifies the current template. It also caches the counts if w has reached a steady state.
+// updateWorkloadStatus counts the Pods of workload w, and writes the counts to the workload's status. The parameter
+// want is the desired number of Pods, and hash identifies the current template. If no Pods need to be created or
+// deleted, the counts may also be cached for later syncs; see steadyState.
 func (c *Cluster) updateWorkloadStatus(t *table, w object, want int, hash string) {
 	n, wait := replicaCounts{want: int32(want)}, minReady(w)
 	_, daemons := w.(*appsv1.DaemonSet) // its desired count changes with the nodes

@@ -13,12 +13,15 @@ const (
 	finalGroup
 )
 
-// actionSet returns the actions of a bucket in the order in which OVS runs them. A bucket is an action set (OpenFlow
-// 1.5, section 5.6), not a list: first come the last pop_vlan, push_vlan and dec_ttl, then all set_field and move
-// actions in their order, then one final action. All other actions (learn, output:reg, meter) are ignored. Without a
-// final action, the result is nil.
+// actionSet returns the actions of a group bucket in the order in which OVS runs them. OVS treats a bucket as an action
+// set (OpenFlow 1.5, section 5.6), so the order is:
 //
-// Nearly all buckets already have this form, and their list is returned without a copy.
+//   - the last pop_vlan, the last push_vlan and the last dec_ttl
+//   - all set_field and move actions, in their given order
+//   - one final action: group, output, resubmit, ct_clear or ct, in that order of preference
+//
+// All other actions (learn, output:reg, meter) are ignored. Without a final action, the result is nil. Nearly all
+// buckets already have this form, and their list is returned without a copy.
 func actionSet(list []openflow.Action) []openflow.Action {
 	if isActionSet(list) {
 		return list
@@ -67,7 +70,8 @@ func actionSet(list []openflow.Action) []openflow.Action {
 	return append(append(out, sets...), final)
 }
 
-// isActionSet reports whether list consists of any number of set_field and move actions followed by one final action.
+// isActionSet reports whether the list consists of any number of set_field and move actions, followed by exactly one
+// ct, ct_clear, resubmit, output or group action. Such a list needs no reordering to run as an action set.
 func isActionSet(list []openflow.Action) bool {
 	for i, a := range list {
 		switch a.(type) {

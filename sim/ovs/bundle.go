@@ -11,8 +11,8 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// learnKey identifies a set of learned flows by their table and cookie. With delete_learned, the set is deleted
-// together with the last flow whose learn action has this table and cookie.
+// learnKey identifies a set of learned flows by their table and cookie. If the learn actions that fill the set have
+// delete_learned, the set is deleted together with the last flow that has such an action.
 type learnKey struct {
 	table  uint8
 	cookie uint64
@@ -108,7 +108,8 @@ func (s *Switch) applyOp(op datapath.Op) error {
 	return fmt.Errorf("not a flow or group but %T %T", op.Old, op.New)
 }
 
-// deleteRound deletes all flows whose cookie belongs to round, which identifies one run of Antrea's agent.
+// deleteRound deletes all flows that one run of Antrea's agent installed. The parameter round identifies that run by
+// the cookies of its flows.
 func (s *Switch) deleteRound(round openflow.Round) {
 	var list []*rule
 	for r := range s.rules() {
@@ -166,8 +167,8 @@ func (s *Switch) deleteGroup(id uint32) {
 	s.onUndo(func() { s.groups[id] = old })
 }
 
-// checkFlow returns an error if f refers to a missing group or meter, as OVS does, or if f uses a field or action that
-// is not modelled.
+// checkFlow returns an error if flow f refers to a missing group or meter, as OVS does. It also returns an error if the
+// flow uses a field or action that the simulation does not model.
 func (s *Switch) checkFlow(f *openflow.Flow) error {
 	var ids [4]uint32
 	for _, id := range f.Groups(ids[:0]) {
@@ -277,8 +278,8 @@ func (s *Switch) rules() iter.Seq[*rule] {
 	}
 }
 
-// putFlow installs f, replacing any flow with the same table, priority and match. learned marks f as the product of a
-// learn action.
+// putFlow installs flow f, and replaces any flow with the same table, priority and match. The parameter learned is set
+// if a learn action created the flow.
 func (s *Switch) putFlow(f *openflow.Flow, learned bool) error {
 	var maskBuf [16]maskWord
 	var valBuf [16]uint64
@@ -309,7 +310,8 @@ func (s *Switch) putFlow(f *openflow.Flow, learned bool) error {
 	return nil
 }
 
-// removeRule deletes r, and possibly the flows that r has learned; see releaseLearner.
+// removeRule deletes the installed flow r. If r has the last learn action with delete_learned for some table and
+// cookie, the flows learned with that table and cookie are deleted too.
 func (s *Switch) removeRule(r *rule) {
 	if r.removed {
 		return
@@ -319,7 +321,8 @@ func (s *Switch) removeRule(r *rule) {
 	s.releaseLearner(r)
 }
 
-// link puts a rule into its table and indexes.
+// link inserts rule r into its table, and into the indexes by group, meter and learned cookie. The parameter mask is
+// the compiled mask of the rule's match.
 func (s *Switch) link(r *rule, mask []maskWord) {
 	r.removed = false
 	s.tables[r.flow.Table()].insert(r, mask)
@@ -340,7 +343,8 @@ func (s *Switch) relink(r *rule) {
 	s.scheduleRuleExpiry(r)
 }
 
-// updateIndexes adds r to groupUsers, meterUsers and learned as applicable, or removes it if add is false.
+// updateIndexes adds rule r to the switch's indexes, or removes it if add is false. The indexes list the rules that use
+// each group, the rules that use each meter, and the learned rules.
 func (s *Switch) updateIndexes(r *rule, add bool) {
 	var ids [4]uint32
 	for _, id := range r.flow.Groups(ids[:0]) {
@@ -356,7 +360,7 @@ func (s *Switch) updateIndexes(r *rule, add bool) {
 	}
 }
 
-// setGroupUser adds r to the users of group id, or removes it if add is false.
+// setGroupUser records that rule r refers to the group with the given ID. If add is false, it removes that record.
 func (s *Switch) setGroupUser(id uint32, r *rule, add bool) {
 	users := s.groupUsers[id]
 	i := slices.Index(users, r)
@@ -386,7 +390,8 @@ func setMember[K comparable](users map[K]map[*rule]struct{}, k K, r *rule, add b
 	}
 }
 
-// countLearner adds delta to learnerCounts for each learn action of r that has delete_learned.
+// countLearner updates s.learnerCounts, which counts the installed learn actions with delete_learned by their target
+// table and cookie. It adds delta for each such action of rule r.
 func (s *Switch) countLearner(r *rule, delta int) {
 	for _, a := range r.flow.Actions() {
 		if l, ok := a.(openflow.Learn); ok && l.DeleteLearned {
@@ -399,8 +404,9 @@ func (s *Switch) countLearner(r *rule, delta int) {
 	}
 }
 
-// releaseLearner subtracts the deleted rule r from learnerCounts. When a count reaches zero, it deletes the learned
-// flows with that table and cookie.
+// releaseLearner implements delete_learned after rule r was deleted. It subtracts the rule's learn actions from
+// s.learnerCounts. If no such action remains for a table and cookie, it deletes the flows that were learned with that
+// table and cookie.
 func (s *Switch) releaseLearner(r *rule) {
 	s.countLearner(r, -1)
 	s.onUndo(func() { s.countLearner(r, 1) })
@@ -424,7 +430,8 @@ func ruleList(set map[*rule]struct{}) []*rule {
 	return list
 }
 
-// sortedRules sorts list in place by flow key and returns it, so that every run deletes rules in the same order.
+// sortedRules sorts the list in place by flow key, and returns it. Callers use it to delete rules in a deterministic
+// order.
 func sortedRules(list []*rule) []*rule {
 	slices.SortFunc(list, func(a, b *rule) int { return strings.Compare(a.flow.Key().Name, b.flow.Key().Name) })
 	return list

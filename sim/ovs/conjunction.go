@@ -17,12 +17,14 @@ func isClause(f *openflow.Flow) bool {
 	return ok
 }
 
-// lookupConjunctive implements lookup for a table with conjunction clauses, following the OVS classifier. A matching
-// ordinary flow is a "hard" match, and a matching clause is a "soft" match.
+// lookupConjunctive returns the rule that the packet fields k match in a table with conjunction clauses, or nil. It
+// follows the OVS classifier, which calls a matching ordinary flow a "hard" match, and a matching clause a "soft"
+// match.
 //
-// The soft matches that outrank the best hard match are tried one priority at a time. If they complete a conjunction,
-// the lookup is repeated with that conj_id. Its best hard match is the result, whatever its priority, even if that flow
-// ignores conj_id. Lower priorities are tried only if the repeated lookup finds no hard match.
+// Soft matches with a higher priority than the best hard match are tried one priority at a time. If the soft matches of
+// one priority complete a conjunction, the lookup is repeated with that conj_id. The best hard match of the repeated
+// lookup is the result, even if it has a low priority or ignores conj_id. Lower priorities are tried only if the
+// repeated lookup finds no hard match.
 func (t *table) lookupConjunctive(k *key) *rule {
 	var softBuf [16]*rule
 	hard, soft := t.matches(k, softBuf[:0])
@@ -48,9 +50,12 @@ func (t *table) lookupConjunctive(k *key) *rule {
 	}
 }
 
-// matches returns the best ordinary flow that matches k, and appends to soft the matching clauses that may outrank it.
-// Among flows with an identical match, only the highest priority is considered, so a clause hides an ordinary flow
-// below it.
+// matches looks up the packet fields k, and returns two results. The first is the best matching ordinary flow, or nil.
+// The second is the slice soft, extended by the matching conjunction clauses that may have a higher priority than that
+// flow.
+//
+// Among flows with an identical match, only the flow with the highest priority is considered. A clause therefore hides
+// an ordinary flow with the same match and a lower priority.
 func (t *table) matches(k *key, soft []*rule) (*rule, []*rule) {
 	var hard *rule
 	for _, s := range t.subtables {
@@ -68,8 +73,9 @@ func (t *table) matches(k *key, soft []*rule) (*rule, []*rule) {
 	return hard, soft
 }
 
-// lookupCompleted finds the conjunctions that the clauses in soft complete, and repeats the lookup with each conj_id.
-// It returns the first ordinary flow found, or nil. All rules in soft must have the same priority.
+// lookupCompleted finds the conjunctions whose clauses are all matched, and looks up the packet fields k again with
+// each such conj_id. It returns the first ordinary flow found, or nil. The slice soft holds the clause flows that the
+// packet matches, which must all have the same priority.
 func (t *table) lookupCompleted(k *key, soft []*rule) *rule {
 	if len(soft) < 2 {
 		return nil
@@ -98,7 +104,7 @@ func (t *table) lookupCompleted(k *key, soft []*rule) *rule {
 	return nil
 }
 
-// outranks reports whether r has a higher priority than other. Every rule outranks nil.
+// outranks reports whether rule r has a higher priority than the other rule. It returns true if the other rule is nil.
 func (r *rule) outranks(other *rule) bool {
 	return other == nil || r.flow.Priority() > other.flow.Priority()
 }

@@ -84,7 +84,8 @@ func invalidTCPFlags(f uint8) bool {
 	return f&packet.ACK == 0 && f&(packet.FIN|packet.PSH) != 0
 }
 
-// canStartConnection reports whether p, whose tuple is t, is a valid first packet. If it is not, its ct_state is +inv.
+// canStartConnection reports whether packet p is a valid first packet of a connection on the userspace datapath. t is
+// the packet's conntrack tuple. An invalid first packet gets the ct_state +inv.
 func canStartConnection(p *packet.Packet, t tuple) bool {
 	switch t.proto {
 	case packet.ProtoTCP:

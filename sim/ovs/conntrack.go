@@ -66,7 +66,8 @@ func (t tuple) String() string {
 	return fmt.Sprintf("%s %s -> %s", packet.ProtoName(t.proto), t.src, t.dst)
 }
 
-// conn is a committed conntrack entry. reply is the tuple of reply packets as they arrive, before NAT is reversed.
+// conn is a committed conntrack entry. Its field reply is the tuple of reply packets as they arrive, before NAT is
+// reversed.
 type conn struct {
 	orig, reply tuple
 	snat, dnat  bool
@@ -169,8 +170,8 @@ func (r *packetRun) clearCT() {
 	}
 }
 
-// executeCT runs the ct action a, which belongs to rule rl in table t. If a names a table, a tracked copy of the packet
-// is recirculated to that table.
+// executeCT runs a ct action, which belongs to rule rl in table t. If the action names a table, a tracked copy of the
+// packet is recirculated to that table.
 func (r *packetRun) executeCT(a openflow.CT, rl *rule, t uint8) {
 	zone := a.Zone
 	if a.ZoneFrom.Field != openflow.FieldNone {
@@ -203,8 +204,9 @@ func (r *packetRun) executeCT(a openflow.CT, rl *rule, t uint8) {
 	r.s.muteTrace = false
 }
 
-// trackInZone looks up the packet in zone, commits and translates it as the action a requests, and sets the ct fields
-// of the key. It returns false if the packet is dropped, which happens only on the kernel datapath.
+// trackInZone looks up the packet's connection in the given conntrack zone. It commits the connection and applies NAT
+// if the ct action requests that. It then sets the ct_* fields that flows can match. It returns false if the packet is
+// dropped, which happens only on the kernel datapath.
 func (r *packetRun) trackInZone(a openflow.CT, zone uint16, rl *rule, t uint8) bool {
 	s := r.s
 	before := ""
@@ -266,8 +268,9 @@ func stateText(state uint32) string {
 	return strings.TrimPrefix(match.String(), "ct_state=")
 }
 
-// trackInUserspace looks up the packet's connection on the userspace datapath, or creates it if the action a commits.
-// It applies NAT if a requests it, and stores the result in meta.
+// trackInUserspace looks up the packet's connection on the userspace datapath. If there is none and the ct action
+// commits, it creates the connection. It applies NAT if the action requests NAT, and stores the packet's conntrack
+// metadata in meta.
 func (r *packetRun) trackInUserspace(meta *ctMeta, a openflow.CT, zone uint16) {
 	s := r.s
 	now := s.now()
@@ -336,9 +339,12 @@ func (r *packetRun) trackInUserspace(meta *ctMeta, a openflow.CT, zone uint16) {
 	}
 }
 
-// updateConn advances the state and the expiry of meta.conn for the current packet, and sets meta.state. If the
-// connection has ended and the packet starts a new one with the same tuple, updateConn removes the old entry and
-// returns true.
+// updateConn advances the state and the expiry time of the connection meta.conn for the current packet, and sets the
+// packet's ct_state in meta.state. The parameter related is set for an ICMP error, which leaves the connection
+// unchanged.
+//
+// If the connection has ended and the packet starts a new connection with the same tuple, updateConn removes the old
+// entry and returns true.
 func (r *packetRun) updateConn(meta *ctMeta, related bool, now int64) (create bool) {
 	c := meta.conn
 	if related {
@@ -372,7 +378,7 @@ func (r *packetRun) updateConn(meta *ctMeta, related bool, now int64) (create bo
 	return false
 }
 
-// scheduleConnExpiry sets a timer that removes c when it expires.
+// scheduleConnExpiry sets a timer that removes the conntrack entry c when it expires.
 func (s *Switch) scheduleConnExpiry(c *conn) {
 	s.timers.add(c.expires, func(now int64) int64 {
 		if c.removed {
@@ -387,7 +393,8 @@ func (s *Switch) scheduleConnExpiry(c *conn) {
 }
 
 // handleNew classifies a packet without a conntrack entry as +new or +inv, on the userspace datapath. If the packet is
-// new and the action a commits, handleNew creates an entry for the tuple tp and applies its NAT.
+// new and the ct action commits, handleNew creates an entry for the tuple tp and applies any NAT that the action
+// requests.
 func (r *packetRun) handleNew(meta *ctMeta, a openflow.CT, tp tuple, now int64) {
 	s := r.s
 	if !canStartConnection(r.pkt, tp) {
@@ -445,7 +452,8 @@ func (r *packetRun) evalCTExec(list []openflow.Action) (mark, label openflow.Fie
 	return mark, label
 }
 
-// exposeCT copies the packet's conntrack metadata into the key, where flows can match it.
+// exposeCT copies the packet's conntrack metadata from r.ct into the ct_* fields of r.k, where flows can match it. The
+// two parameters are not used.
 func (r *packetRun) exposeCT(setMark, setLabel openflow.FieldMatch) {
 	k := &r.k
 	m := &r.ct
@@ -479,9 +487,9 @@ func (r *packetRun) exposeCT(setMark, setLabel openflow.FieldMatch) {
 	k[wCTL4] = uint64(src)<<48 | uint64(dst)<<32 | uint64(m.orig.proto)
 }
 
-// tuple returns the packet's conntrack tuple in zone. ok is false if the packet cannot be tracked. For an ICMP error,
-// related is true and t is the reversed tuple of the embedded packet, because the error travels in the opposite
-// direction.
+// tuple returns the packet's conntrack tuple in the given zone. The result ok is false if the packet cannot be tracked.
+// For an ICMP error, the result related is true, and the tuple is the reversed tuple of the embedded packet. It is
+// reversed because the error travels in the opposite direction.
 func (r *packetRun) tuple(zone uint16) (t tuple, related, ok bool) {
 	k := &r.k
 	if !k.isIP() {
@@ -500,8 +508,8 @@ func (r *packetRun) tuple(zone uint16) (t tuple, related, ok bool) {
 	return t, false, ok
 }
 
-// packetForCT returns a shallow copy of the packet with its current header fields, from which conntrack builds the
-// tuple.
+// packetForCT returns a shallow copy of the packet that includes the header changes made by actions so far. Conntrack
+// builds its tuple from this copy.
 func (r *packetRun) packetForCT() *packet.Packet {
 	p := *r.pkt
 	r.k.writeTo(&p)
@@ -599,7 +607,8 @@ func (c *conn) matchesFlush(t datapath.Tuple) bool {
 	return serverMatches && sourceMatches && snatMatches
 }
 
-// addrPortMatches reports whether have matches want. An unset address or a zero port in want matches anything.
+// addrPortMatches reports whether an address and port match a pattern. The parameter want is the pattern, and have is
+// the actual value. An unset address or a zero port in the pattern matches anything.
 func addrPortMatches(want, have netip.AddrPort) bool {
 	addrMatches := !want.Addr().IsValid() || want.Addr().Unmap() == have.Addr()
 	portMatches := want.Port() == 0 || want.Port() == have.Port()

@@ -10,9 +10,11 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Dump returns the agent's objects, sorted by key: flows with an agent cookie (except learned flows), ports with the
-// agent's external ID, and all groups and meters, which have no owner mark. It also returns an openflow.Round for each
-// run of Antrea's agent that has left flows.
+// Dump returns the objects on the switch that belong to Towtank's agent, sorted by key. These are the flows with the
+// agent's cookie, except learned flows, and the ports with the agent's external ID. All groups and meters are included,
+// because they carry no mark of their owner.
+//
+// The result also has an openflow.Round for each run of Antrea's agent that has left flows on the switch.
 func (s *Switch) Dump() []datapath.Object {
 	list := s.dump(func(r *rule) bool { return !r.learned && openflow.OurCookie(r.flow.Cookie()) }, isOurs)
 	if rounds := s.rounds(); len(rounds) > 0 {
@@ -34,8 +36,8 @@ func (s *Switch) rounds() []datapath.Object {
 	return list
 }
 
-// DumpAll returns the flows, groups, meters and ports of every owner, sorted by key. It omits learned flows and the
-// local port.
+// DumpAll returns all flows, groups, meters and ports, sorted by key, no matter which program installed them. It omits
+// learned flows and the local port.
 func (s *Switch) DumpAll() []datapath.Object {
 	return s.dump(func(r *rule) bool { return !r.learned }, func(*PortState) bool { return true })
 }

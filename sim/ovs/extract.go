@@ -7,7 +7,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// extract fills the header fields of the key from p. It does not change metadata, such as registers.
+// extract fills the header fields in k from packet p. It does not change the metadata in k, such as registers.
 func (k *key) extract(p *packet.Packet) {
 	k[wEthDst] = macBits(p.EthDst)<<16 | uint64(p.EthType)
 	tci := p.VLAN
@@ -62,7 +62,7 @@ func (k *key) extract(p *packet.Packet) {
 	}
 }
 
-// writeTo copies the header fields of the key into p. It is the inverse of extract.
+// writeTo copies the header fields in k into packet p. It is the inverse of extract.
 func (k *key) writeTo(p *packet.Packet) {
 	p.EthDst = toMAC(k[wEthDst] >> 16)
 	p.EthSrc = toMAC(k[wEthSrc] >> 16)

@@ -18,8 +18,8 @@ import (
 // cacheIdleTimeout is how long the kernel keeps an unused cached flow (other_config:max-idle).
 const cacheIdleTimeout = 10 * second
 
-// cacheKey identifies a cached kernel flow. It has the fields of a packet at the start of one pass through the
-// datapath.
+// cacheKey identifies a flow in the kernel datapath's flow cache. It holds fields of a packet at the moment when the
+// packet enters the datapath, or re-enters it after a ct action.
 type cacheKey struct {
 	src, dst netip.Addr
 	ports    uint32 // both transport ports, or the ICMP type, or the ARP operation
@@ -38,9 +38,10 @@ type flowCache struct {
 	frozen *Switch
 }
 
-// checkFlowCache reports whether the packet may start a pass through the datapath. Normally it records the pass in the
-// kernel's flow cache, if there is one, and returns true. While the switch is frozen, it returns true only if the flow
-// is already cached.
+// checkFlowCache reports whether the packet may enter the datapath, or re-enter it after a ct action. Normally it
+// returns true, and on the kernel datapath it also records the packet's flow in the flow cache. While vswitchd is down
+// or has no flows yet, the kernel can only use cached flows. The result is then true only if the packet's flow is
+// already cached.
 func (r *packetRun) checkFlowCache() bool {
 	s := r.s
 	p := r.pkt
@@ -94,7 +95,9 @@ func (s *Switch) stopInKernel() {
 	}
 }
 
-// forwarder returns the Switch that should process packets: the frozen copy if there is one, and otherwise s.
+// forwarder returns the Switch that should process packets, which is normally s itself. While vswitchd is down or has
+// no flows yet, the kernel datapath keeps forwarding cached traffic. During that time, forwarder returns a copy of the
+// switch from when vswitchd stopped.
 func (s *Switch) forwarder() *Switch {
 	if s.cache == nil || s.cache.frozen == nil {
 		return s
@@ -107,11 +110,13 @@ func (s *Switch) forwarder() *Switch {
 	return f
 }
 
-// isFrozen reports whether s is the copy that forwards cached traffic while vswitchd has no flows. That copy learns no
-// flows, and sends nothing to the controller.
+// isFrozen reports whether s is the copy of a switch that was taken when vswitchd stopped. On the kernel datapath, that
+// copy forwards cached traffic until vswitchd has flows again. The copy learns no flows, and sends nothing to the
+// controller.
 func (s *Switch) isFrozen() bool { return s.cache != nil && s.cache.frozen == s }
 
-// thaw ends flow-restore-wait: it discards the frozen copy, so that packets use the current tables again.
+// thaw makes packets use the current flow tables again after a restart of vswitchd, like the end of flow-restore-wait.
+// It discards the copy of the old switch that has forwarded the kernel's cached traffic in the meantime.
 func (s *Switch) thaw() {
 	if s.cache != nil && s.cache.frozen != nil {
 		s.cache.frozen = nil

@@ -6,9 +6,9 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Foreign describes the objects on the switch that the agent did not install, one per line, sorted. These are flows
-// without an agent cookie, and ports without the agent's external ID. Learned flows are omitted. Groups and meters have
-// no owner mark, so they are never foreign.
+// Foreign returns a sorted list with one line of text for each object on the switch that Towtank's agent did not
+// install. These are flows without the agent's cookie, and ports without the agent's external ID. Learned flows are
+// omitted. Groups and meters are never listed, because they carry no mark of their owner.
 func (s *Switch) Foreign() []string {
 	s.Tick()
 	var out []string

@@ -27,7 +27,7 @@ func newGroup(g *openflow.Group) *group {
 	return x
 }
 
-// SetPickBucket replaces Config.PickBucket.
+// SetPickBucket replaces Config.PickBucket, the callback that overrides the choice of a bucket in a select group.
 func (s *Switch) SetPickBucket(pick func(groupID uint32, n int, hash uint32) int) {
 	s.cfg.PickBucket = pick
 }
@@ -130,8 +130,8 @@ func (g *group) hashSlots() []uint32 {
 	return slots
 }
 
-// readField returns the bits in the range from. If they belong to dp_hash and Config.PickBucket is set, PickBucket
-// chooses the value instead.
+// readField returns the packet's bits in the given field range. If the range is part of dp_hash and the callback
+// Config.PickBucket is set, that callback chooses the value instead.
 func (r *packetRun) readField(from openflow.Range) openflow.Value {
 	if pick := r.s.cfg.PickBucket; pick != nil && from.Field == openflow.DPHash {
 		return openflow.Num(uint64(pick(0, 1<<min(from.Bits(), 16), uint32(r.k[wDPHash]))))
@@ -139,8 +139,9 @@ func (r *packetRun) readField(from openflow.Range) openflow.Value {
 	return r.k.get(from)
 }
 
-// pick returns the index of the bucket for hash, taking weights into account. As in OVS, selection_method=hash mixes
-// the bucket IDs into the hash, so that chained groups choose independently.
+// pick returns the index of the bucket that a select group uses for the given packet hash. It takes the bucket weights
+// into account. As in OVS, selection_method=hash mixes the bucket IDs into the hash, so that chained groups choose
+// independently.
 func (g *group) pick(hash uint32) int {
 	buckets := g.g.Buckets()
 	if len(g.slots) > 0 {
@@ -158,8 +159,9 @@ func (g *group) pick(hash uint32) int {
 	return int(best)
 }
 
-// bucket runs the actions of bucket i of g. As in OVS, it then restores the packet's fields and conntrack metadata.
-// countText follows the bucket ID in the trace.
+// bucket runs the actions of the bucket with index i in group g. As in OVS, it restores the packet's fields and
+// conntrack metadata afterwards. The string countText, such as " of 3", is printed after the bucket ID in the packet
+// trace.
 func (r *packetRun) bucket(g *group, i int, rl *rule, table uint8, countText string) {
 	b := &g.g.Buckets()[i]
 	g.bucketPackets[i]++
@@ -221,7 +223,8 @@ func finishHash(h uint64) uint32 {
 	return uint32(h >> 32)
 }
 
-// hasField reports whether the packet has the header that contains f.
+// hasField reports whether the packet has the protocol header that contains field f. It is always true for Ethernet
+// fields and for metadata.
 func (k *key) hasField(f openflow.Field) bool {
 	ip := k.isIP()
 	p := k.proto()

@@ -23,8 +23,9 @@ func (s *Switch) usesKernel() bool { return s.cfg.Datapath == kernelDatapath }
 
 func (s *Switch) conntrackFull() bool { return s.cfg.ConntrackFull != nil && s.cfg.ConntrackFull() }
 
-// trackInKernel looks up the packet's connection on the kernel datapath, or creates it if the action a commits. It
-// applies NAT and stores the result in meta. It returns false if the packet must be dropped.
+// trackInKernel looks up the packet's connection on the kernel datapath. If there is none and the ct action commits, it
+// creates the connection. It applies NAT if the action requests NAT, and stores the packet's conntrack metadata in
+// meta. It returns false if the packet must be dropped.
 func (r *packetRun) trackInKernel(meta *ctMeta, a openflow.CT, zone uint16) bool {
 	tp, related, ok := r.tuple(zone)
 	if r.ct.conn != nil && r.ct.zone == zone && r.ct.tupleAfter == tp && !(a.Force && r.ct.reply) {
@@ -44,8 +45,9 @@ func (r *packetRun) trackInKernel(meta *ctMeta, a openflow.CT, zone uint16) bool
 	return true
 }
 
-// lookupInKernel finds and updates the entry for the tuple meta.orig, and stores the result in meta. It returns true if
-// the packet has no usable entry and is not an ICMP error, so that the caller should try to start a connection.
+// lookupInKernel finds and updates the conntrack entry for the tuple meta.orig, and stores the result in meta. The
+// parameter related is set if the packet is an ICMP error. The result is true if the caller should try to start a new
+// connection, because the packet has no usable entry and is not an ICMP error.
 func (r *packetRun) lookupInKernel(meta *ctMeta, a openflow.CT, related bool) (untracked bool) {
 	s := r.s
 	ref, found := s.ct.byTuple[meta.orig]
@@ -95,9 +97,9 @@ func (s *Switch) updateInKernel(c *conn, r *packetRun, reply bool) netfilter.Ver
 	return verdict
 }
 
-// handleNewInKernel handles a packet without an entry on the kernel datapath, and creates the entry if the action a
-// commits. It returns false if the packet must be dropped, because the table is full or no unique reply tuple is
-// available.
+// handleNewInKernel handles a packet without a conntrack entry on the kernel datapath. It creates the entry if the
+// packet can start a connection and the ct action commits. It returns false if the packet must be dropped, because the
+// conntrack table is full or no unique reply tuple is available.
 func (r *packetRun) handleNewInKernel(meta *ctMeta, a openflow.CT) bool {
 	s := r.s
 	if !netfilter.CanStartConnection(r.pkt, true) {
@@ -129,7 +131,8 @@ func (r *packetRun) handleNewInKernel(meta *ctMeta, a openflow.CT) bool {
 	return true
 }
 
-// shouldTranslate reports whether the ct action a applies the NAT stored in m.conn to this packet. a.NAT must be set.
+// shouldTranslate reports whether the given ct action applies the NAT stored in the connection m.conn to the current
+// packet, on the kernel datapath. The action's NAT field must not be nil.
 func (m *ctMeta) shouldTranslate(a openflow.CT) bool {
 	c := m.conn
 	isNew := m.state&openflow.CTNew != 0
@@ -154,8 +157,8 @@ func (s *Switch) KernelConnections() int {
 	return (len(s.ct.byTuple) + 1) / 2
 }
 
-// OpenConnections returns the switch's open connections, as described by datapath.KernelConnections. On the userspace
-// datapath, it returns nil.
+// OpenConnections returns the switch's kernel conntrack entries for TCP and UDP connections that have not ended. On the
+// userspace datapath, it returns nil. See datapath.KernelConnections.
 func (s *Switch) OpenConnections() (list []datapath.OpenConnection) {
 	s.Tick()
 	for _, c := range s.ct.all() {
@@ -167,8 +170,8 @@ func (s *Switch) OpenConnections() (list []datapath.OpenConnection) {
 	return list
 }
 
-// RestoreConnection creates a conntrack entry from e, as described by datapath.KernelConnections. It replaces any entry
-// that has the same original or reply tuple.
+// RestoreConnection creates a kernel conntrack entry for the connection e, so that a connection can move here from
+// another node. It replaces any entry that has the same original or reply tuple. See datapath.KernelConnections.
 func (s *Switch) RestoreConnection(e datapath.OpenConnection) {
 	c := &conn{
 		orig:  tuple{src: e.OrigSrc, dst: e.OrigDst, zone: e.Zone, proto: e.Proto},

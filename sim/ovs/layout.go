@@ -8,7 +8,8 @@ import (
 // modify them. As in OVS, fields that never occur together, such as ARP and IPv4 addresses, share storage.
 type key [keyWords]uint64
 
-// These constants are indexes into a key. The comments list the fields of each word with their widths in bits.
+// These constants are the indexes of the words in the type key, which packs a packet's fields into 64-bit words. The
+// comments list the fields of each word with their widths in bits.
 const (
 	wEthDst    = 0 // eth_dst 48, eth_type 16
 	wEthSrc    = 1 // eth_src 48, vlan_tci 16
@@ -37,14 +38,15 @@ const (
 	keyWords   = 39
 )
 
-// fieldLocation is the position of a field in a key: the index of its word, and the offset of its lowest bit. A 128-bit
-// field takes two words, with the upper half first.
+// fieldLocation is the position of a field in the type key, which packs a packet's fields into 64-bit words. It holds
+// the index of the field's word, and the offset of the field's lowest bit. A 128-bit field takes two words, with the
+// upper half first.
 type fieldLocation struct{ word, shift uint8 }
 
 // unmodelled is the fieldLocation.word of a field that the model does not support.
 const unmodelled = 255
 
-// fieldLocations gives the position in a key of each openflow.Field.
+// fieldLocations gives the position of each openflow.Field within the packed packet fields of the type key.
 var fieldLocations = func() (p [256]fieldLocation) {
 	for i := range p {
 		p[i].word = unmodelled
@@ -177,14 +179,16 @@ func portNumber(n uint16) uint32 {
 	return uint32(n)
 }
 
-// maskWord selects bits in one word of a key.
+// maskWord is one part of a flow's match mask. It selects bits in one 64-bit word of the packed packet fields; see the
+// type key.
 type maskWord struct {
 	word uint8
 	bits uint64
 }
 
-// compileMatch converts m into masks of key words and the values required under them, and appends these to mask and
-// values in word order. The third result is the first field of m that is not modelled, or FieldNone.
+// compileMatch converts the flow match m to the packed form of the type key. For each 64-bit word that the match uses,
+// it appends the word's mask to the slice mask, and the required value to the slice values. It returns both slices, in
+// word order. The third result is the first field of the match that is not modelled, or FieldNone.
 func compileMatch(m openflow.Match, mask []maskWord, values []uint64) ([]maskWord, []uint64, openflow.Field) {
 	var bits, vals key
 	for _, f := range m.Fields() {

@@ -4,17 +4,18 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// pendingFlow is a flow that a learn action has built in the current pass, and that is not installed yet. learner and
-// table locate that action, for the trace.
+// pendingFlow is a flow that a learn action has built, and that will be installed when the packet's current pass
+// through the tables ends. The fields learner and table hold the rule and the table of that action, for the packet
+// trace.
 type pendingFlow struct {
 	flow    *openflow.Flow
 	learner *rule
 	table   uint8
 }
 
-// learn builds the flow that the learn action a describes, and queues it for endPass. OVS translates a whole pass
-// against one version of the tables, so in this pass the packet neither matches the new flow nor misses the flow that
-// it replaces.
+// learn builds the flow that a learn action describes, and queues it for endPass to install. The delay matches OVS,
+// which uses one version of the tables for a packet's whole pass through them. During the current pass, the packet
+// therefore still sees the tables without the new flow.
 func (r *packetRun) learn(a openflow.Learn, rl *rule, t uint8) {
 	s := r.s
 	if s.isFrozen() {
@@ -50,8 +51,8 @@ func (r *packetRun) learn(a openflow.Learn, rl *rule, t uint8) {
 	r.pendingFlows = append(r.pendingFlows, pendingFlow{f, rl, t})
 }
 
-// endPass ends a pass through the tables by installing the flows learned in it. If an identical learned flow already
-// exists, endPass restarts its hard timeout instead.
+// endPass ends the packet's current pass through the tables. It installs the flows that learn actions have built during
+// the pass. If an identical learned flow already exists, endPass restarts that flow's hard timeout instead.
 func (r *packetRun) endPass() {
 	s := r.s
 	for _, l := range r.pendingFlows {

@@ -32,8 +32,8 @@ func burstOf(m *openflow.Meter) uint64 {
 	return uint64(m.Rate) * 1000
 }
 
-// allow refills the bucket up to the time now, and takes the tokens for a packet of size bytes. It returns false if
-// there are too few tokens, and the packet must be dropped.
+// allow refills the meter's token bucket up to the given time, and takes the tokens for a packet of the given size in
+// bytes. It returns false if there are too few tokens, in which case the packet must be dropped.
 func (b *meter) allow(now int64, size int) bool {
 	limit := burstOf(b.m)
 	// As OVS does (dpif-netdev.c, max_delta_t), count whole milliseconds, and at most as many as fill the bucket,

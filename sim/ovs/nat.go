@@ -7,7 +7,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// createsNAT reports whether the ct action a sets up a translation when it commits a new connection.
+// createsNAT reports whether the given ct action sets up an address or port translation when it commits a new
+// connection.
 func createsNAT(a openflow.CT) bool {
 	return a.NAT != nil && (a.NAT.Kind == openflow.NATSrc || a.NAT.Addr.IsValid())
 }
@@ -23,9 +24,10 @@ func (s *Switch) tracksPorts(proto uint8) bool {
 	return false
 }
 
-// allocateNAT sets the NAT type of c, and chooses an unused reply tuple within the addresses and ports that n allows.
-// If n has no port range, it keeps the original ports where possible, and otherwise takes the next free source port. It
-// returns false if no tuple is free.
+// allocateNAT applies the nat action n to the new connection c. It marks the connection as SNAT or DNAT, and chooses an
+// unused reply tuple within the addresses and ports that the action allows. If the action has no port range, the
+// original ports are kept where possible, and otherwise the next free source port is taken. allocateNAT returns false
+// if no tuple is free.
 func (s *Switch) allocateNAT(c *conn, n *openflow.NAT) bool {
 	hasPorts := s.tracksPorts(c.orig.proto)
 	c.snat = n.Kind == openflow.NATSrc
@@ -93,9 +95,9 @@ func (s *Switch) isTupleFree(t tuple) bool {
 	return !taken
 }
 
-// findFreePort changes the port of end, which must point into t, until no connection uses t. It searches upwards from
-// the current port, and wraps around within that port's range: 1 to 511, 600 to 1023, or 1024 to 65535. It returns
-// false if no port is free.
+// findFreePort changes one port of the tuple t until no connection uses the tuple. The pointer end selects the port,
+// and must point to t.src or t.dst. The search goes upwards from the current port, and wraps around within that port's
+// range: 1 to 511, 600 to 1023, or 1024 to 65535. findFreePort returns false if no port is free.
 func (s *Switch) findFreePort(t *tuple, end *netip.AddrPort) bool {
 	lo := 1024
 	hi := 65535
@@ -121,8 +123,8 @@ func (s *Switch) findFreePort(t *tuple, end *netip.AddrPort) bool {
 	return false
 }
 
-// translate applies the NAT of meta.conn to the packet, and sets the snat and dnat bits in meta.state. If related is
-// set, the packet is an ICMP error, and its embedded packet is also translated.
+// translate applies the NAT of the connection meta.conn to the packet, and sets the snat and dnat bits in meta.state.
+// The parameter related is set if the packet is an ICMP error. The packet embedded in the error is then translated too.
 func (r *packetRun) translate(meta *ctMeta, related bool) {
 	c := meta.conn
 	if c == nil || (!c.snat && !c.dnat) {

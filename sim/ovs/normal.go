@@ -62,7 +62,8 @@ func (r *packetRun) hasTunnelDst(st *PortState) bool {
 	return dst.IsValid()
 }
 
-// emitVLAN sends a frame that belongs to vlan out of port: untagged on an access port, and tagged on a trunk.
+// emitVLAN sends the packet out of the given port as a frame of the given VLAN. The frame is untagged on an access
+// port. On a trunk port, it is tagged unless the VLAN is 0.
 func (r *packetRun) emitVLAN(port uint32, vlan uint16, rl *rule, t uint8) {
 	word := r.k[wEthSrc]
 	tci := uint16(word)

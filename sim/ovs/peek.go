@@ -11,10 +11,12 @@ type peekLog struct {
 	counters Counters
 }
 
-// learnedRule records a newly learned rule, and the rule that it replaced, if any.
+// learnedRule records a rule that a learn action has installed since BeginPeek, and the rule that it replaced, if any.
+// EndPeek uses it to undo the change.
 type learnedRule struct{ rule, replaced *rule }
 
-// renewedRule records a learned rule whose timeout was restarted, and its previous creation time.
+// renewedRule records a learned rule whose hard timeout was restarted since BeginPeek, and the rule's previous creation
+// time. EndPeek uses it to undo the change.
 type renewedRule struct {
 	rule    *rule
 	created int64
@@ -63,8 +65,8 @@ func (s *Switch) EndPeek() {
 	s.counters = p.counters
 }
 
-// meterAllows charges a packet of size bytes to m, and reports whether it is within the rate. During a peek, it first
-// saves the state of m.
+// meterAllows charges a packet of the given size in bytes to meter m, and reports whether the packet is within the
+// meter's rate. Between BeginPeek and EndPeek, it first saves the meter's state so that EndPeek can restore it.
 func (s *Switch) meterAllows(m *meter, size int) bool {
 	if p := s.peek; p != nil {
 		if _, noted := p.meters[m]; !noted {
@@ -77,7 +79,8 @@ func (s *Switch) meterAllows(m *meter, size int) bool {
 	return m.allow(s.now(), size)
 }
 
-// learnMAC stores e in the MAC table under k. During a peek, it first saves the old entry.
+// learnMAC stores the entry e in the MAC learning table under the key k. Between BeginPeek and EndPeek, it first saves
+// the old entry so that EndPeek can restore it.
 func (s *Switch) learnMAC(k macKey, e macEntry) {
 	if p := s.peek; p != nil {
 		if _, noted := p.macs[k]; !noted {

@@ -15,7 +15,8 @@ const (
 	maxResubmits = maxDepth * maxDepth
 )
 
-// packetRun holds the state of one packet as it passes through the tables. A ct action recirculates a copy of it.
+// packetRun holds the state of one packet as it passes through the flow tables. When a ct action recirculates the
+// packet, the recirculated packet gets a copy of this state.
 type packetRun struct {
 	s            *Switch
 	pkt          *packet.Packet // the packet as it arrived; never modified
@@ -32,7 +33,8 @@ type packetRun struct {
 	outcome      *packetOutcome
 }
 
-// packetOutcome records what happened to a packet. A packetRun shares it with its recirculated copies.
+// packetOutcome records what happened to a packet, such as whether it was sent or dropped. The original packet and its
+// recirculated copies share one packetOutcome.
 type packetOutcome struct {
 	metered    bool  // a meter has dropped the packet in the present pass through the datapath
 	sent       int   // number of frames sent to a port or to the controller
@@ -93,8 +95,8 @@ func (s *Switch) PacketOut(inPort uint32, p *packet.Packet, actions ...openflow.
 	return nil
 }
 
-// admit returns a packetRun for a frame that arrives at inPort. It returns false if the frame is dropped, because the
-// switch is stopped or the port is missing or down.
+// admit returns the processing state for a frame that arrives at inPort. It returns false if the frame is dropped,
+// because the switch is stopped or the port is missing or down.
 func (s *Switch) admit(inPort uint32, p *packet.Packet) (*packetRun, bool) {
 	s = s.forwarder()
 	if s.stopped {
@@ -136,8 +138,8 @@ func (r *packetRun) start() {
 	r.finish()
 }
 
-// finish completes the processing of the packet. If nothing was sent and the trace has no drop reason yet, it adds the
-// reason.
+// finish completes the processing of the packet. It installs any learned flows, and reports a lost packet to
+// Config.Lost. If nothing was sent and the packet trace has no drop reason yet, finish adds the reason to the trace.
 func (r *packetRun) finish() {
 	r.endPass()
 	r.s.muteTrace = false
@@ -152,7 +154,8 @@ func (r *packetRun) finish() {
 	r.s.traceEvent("end", packet.NoOutput{}, 0, true)
 }
 
-// reportLoss calls Config.Lost if the packet belongs to a probe and no frame has left through a port.
+// reportLoss calls Config.Lost if no copy of the packet has left through a port. It only reports packets that belong to
+// a simulated connectivity probe, which have a non-zero Trace field.
 func (r *packetRun) reportLoss() {
 	if r.s.cfg.Lost == nil || r.pkt.Trace == 0 || r.outcome.sent > r.outcome.toController {
 		return
@@ -234,8 +237,8 @@ func (r *packetRun) lookup(t uint8) {
 	}
 }
 
-// actions runs list, which belongs to rule rl in table t. rl is nil for a packet-out. It returns the target table if
-// the list ends with goto_table, and otherwise -1.
+// actions runs a list of actions on the packet. The list belongs to rule rl in table t, and the rule is nil for a
+// packet-out. The result is the target table if the list ends with goto_table, and otherwise -1.
 func (r *packetRun) actions(list []openflow.Action, rl *rule, t uint8) (next int) {
 	for _, a := range list {
 		if r.aborted {
@@ -331,8 +334,9 @@ func (r *packetRun) resubmit(a openflow.ResubmitAction, rl *rule, t uint8) {
 	}
 }
 
-// recirculate ends the current pass through the tables, and reports whether the packet may re-enter the datapath. If it
-// may not, only the recirculated copy is dropped, and the remaining actions still run.
+// recirculate ends the packet's current pass through the tables, and reports whether the packet may re-enter the
+// datapath. The result is false if a meter has dropped the packet, or if the recirculation limit is reached. In that
+// case only the recirculated copy is dropped, and the remaining actions still run.
 func (r *packetRun) recirculate(t uint8, rl *rule) bool {
 	if r.outcome.metered {
 		return false
@@ -364,8 +368,9 @@ func (r *packetRun) decTTL(rl *rule, t uint8) bool {
 	return true
 }
 
-// meter applies the meter with the given id. If the packet exceeds the rate, all its later outputs are suppressed. Its
-// learn actions still run, because OVS runs them while it translates the packet, before the datapath applies the meter.
+// meter applies the meter with the given ID to the packet. If the packet exceeds the rate, all later outputs of the
+// packet are suppressed. Later learn actions still run, because OVS runs them while it translates the flow, before the
+// datapath applies the meter.
 func (r *packetRun) meter(id uint32, rl *rule, t uint8) {
 	m := r.s.meters[id]
 	if r.outcome.metered || m == nil || r.meterAllows(m) {
@@ -381,8 +386,8 @@ func (r *packetRun) meter(id uint32, rl *rule, t uint8) {
 	r.s.muteTrace = true
 }
 
-// meterAllows charges the packet to m, and reports whether it is within the rate. Each fragment is charged separately.
-// If any fragment is dropped, the whole packet is dropped.
+// meterAllows charges the packet to meter m, and reports whether the packet is within the meter's rate. Each fragment
+// is charged separately. If any fragment is dropped, the whole packet is dropped.
 func (r *packetRun) meterAllows(m *meter) bool {
 	n := 1
 	size := frameSize(r.pkt)
@@ -502,7 +507,7 @@ func (r *packetRun) output(port uint32, rl *rule, t uint8) {
 	r.emit(port, rl, t, "")
 }
 
-// byNormal is the trace prefix that the NORMAL action passes to emit.
+// byNormal is the prefix that marks an output in the packet trace as caused by the NORMAL action.
 const byNormal = "NORMAL "
 
 // emit sends the packet out of one port, which may be a tunnel. tracePrefix names the reserved port that caused the

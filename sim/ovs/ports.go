@@ -102,8 +102,9 @@ func (s *Switch) addPort(st *PortState) {
 	s.sortedPorts = slices.Insert(s.sortedPorts, i, st)
 }
 
-// assignOFPort gives st an OpenFlow port number and calls Config.PortChanged. It does nothing if st already has a
-// number, is delayed by Config.Late or lacks its device, or if vswitchd is stopped.
+// assignOFPort gives the port st an OpenFlow port number, and calls Config.PortChanged. It does nothing if the port
+// already has a number, if Config.Late delays the number, if the port's network device is missing, or if vswitchd is
+// stopped.
 func (s *Switch) assignOFPort(st *PortState) {
 	if st.OFPort != 0 || st.late || st.deviceMissing || s.stopped {
 		return
@@ -142,7 +143,8 @@ func (s *Switch) portChanged(st *PortState) {
 	}
 }
 
-// refreshOFPorts checks the device of every port again, and assigns or releases port numbers accordingly.
+// refreshOFPorts checks again whether the host has the network device of each port. A port whose device is missing
+// loses its OpenFlow port number. Ports that are waiting for a number get one if possible.
 func (s *Switch) refreshOFPorts() {
 	for _, name := range slices.Sorted(maps.Keys(s.ports)) {
 		if st := s.ports[name]; st.Port != nil {
@@ -155,7 +157,8 @@ func (s *Switch) refreshOFPorts() {
 	}
 }
 
-// ReleaseLate assigns numbers to the ports that Config.Late has delayed.
+// ReleaseLate ends the fault that Config.Late injects. The ports whose OpenFlow port numbers were delayed now get their
+// numbers.
 func (s *Switch) ReleaseLate() {
 	for _, st := range s.ports {
 		st.late = false
@@ -190,8 +193,8 @@ func (s *Switch) Ports() []*PortState {
 }
 
 // tunnelHeader returns the outer addresses and the tunnel ID for a frame that leaves through the tunnel port st. Fixed
-// values in the port's options take precedence over the tunnel fields in k. Without the local_ip option, src is zero,
-// and the host picks the source.
+// values in the port's options take precedence over the frame's tunnel fields in k. Without the local_ip option, the
+// result src is the zero Addr, and the host picks the source address.
 func (s *Switch) tunnelHeader(st *PortState, k *key) (dst, src netip.Addr, id uint64) {
 	id = k[wTunID]
 	if v := st.Port.Option("key"); v != "" && v != "flow" {
@@ -203,7 +206,9 @@ func (s *Switch) tunnelHeader(st *PortState, k *key) (dst, src netip.Addr, id ui
 	return optionAddr(st.Port.Option("remote_ip"), uint32(k[wTunIPv4]), k.val(openflow.TunIPv6Dst)), src, id
 }
 
-// optionAddr returns option if it is an IP address, and otherwise the first non-zero address of v4 and v6.
+// optionAddr returns a tunnel endpoint address. If the tunnel port's option value is an IP address, that address is the
+// result. Otherwise the result comes from the packet's tunnel fields: v4 if it is not zero, or else v6. If both are
+// zero, the result is the zero Addr.
 func optionAddr(option string, v4 uint32, v6 openflow.Value) netip.Addr {
 	if a, err := netip.ParseAddr(option); err == nil {
 		return a

@@ -91,7 +91,8 @@ type PacketIn struct {
 	CTSrc, CTDst netip.AddrPort
 }
 
-// Counters counts unusual packet outcomes. Invariants use it to detect mistakes in a pipeline.
+// Counters counts unusual packet outcomes. The simulator's invariant checks use the counts to detect mistakes in the
+// installed flows.
 type Counters struct {
 	TooDeep          uint64 // packets that exceeded a limit on resubmits or group nesting
 	Recirculations   uint64 // recirculations over the limit
@@ -172,8 +173,9 @@ func (s *Switch) resetMemory() {
 	s.timers = timers{}
 }
 
-// Restart restarts vswitchd. Flows, groups and meters are lost, and so are connections on the userspace datapath. Ports
-// are stored in OVSDB, so they remain and keep their numbers. Ports that were waiting for a number get one.
+// Restart simulates a restart of vswitchd. Flows, groups and meters are lost, and so are connections on the userspace
+// datapath. Ports are stored in OVSDB, so they remain and keep their OpenFlow port numbers. Ports that were waiting for
+// a number get one, unless their device is missing or Config.Late delays them.
 func (s *Switch) Restart() {
 	s.Stop()
 	s.Start()
@@ -200,7 +202,7 @@ func (s *Switch) Start() {
 // Stopped reports whether vswitchd is not running.
 func (s *Switch) Stopped() bool { return s.stopped }
 
-// Counters returns the totals since the switch was created.
+// Counters returns the counts of unusual packet outcomes since the switch was created.
 func (s *Switch) Counters() Counters { return s.counters }
 
 // SetTracer makes the switch report every step of every packet to t, labelled with the given node name. A nil t turns
@@ -210,7 +212,7 @@ func (s *Switch) SetTracer(t packet.Tracer, node string) {
 	s.node = node
 }
 
-// traceText adds a free-text step to the trace. The caller must check that a tracer is set.
+// traceText adds a free-text step to the packet trace. The caller must check that a tracer is set.
 func (s *Switch) traceText(where, text string, cookie uint64, drop bool) {
 	if s.muteTrace {
 		return
@@ -218,7 +220,7 @@ func (s *Switch) traceText(where, text string, cookie uint64, drop bool) {
 	s.tracer.Step(packet.TraceStep{Node: s.node, Where: where, Text: text, Cookie: cookie, Drop: drop})
 }
 
-// traceEvent adds a typed event to the trace. The caller must check that a tracer is set.
+// traceEvent adds a typed event to the packet trace. The caller must check that a tracer is set.
 func (s *Switch) traceEvent(where string, e packet.Event, cookie uint64, drop bool) {
 	if s.muteTrace {
 		return

@@ -23,7 +23,8 @@ type rule struct {
 	lastUsed     int64 // Unix nanoseconds of the last matching packet
 }
 
-// subtable holds the rules of a table that share one mask, indexed by the hash of their values.
+// subtable holds the rules of an OpenFlow table that match on the same bits of a packet, and therefore share one mask.
+// The rules are indexed by the hash of their match values.
 type subtable struct {
 	mask           []maskWord
 	id             string
@@ -49,8 +50,8 @@ type table struct {
 	matchedClauses map[uint32]uint64
 }
 
-// lookup returns the highest-priority rule that matches k, or nil. OpenFlow leaves ties undefined; lookup breaks them
-// deterministically.
+// lookup returns the highest-priority rule that matches the packet fields k, or nil. OpenFlow leaves ties undefined;
+// lookup breaks them deterministically.
 func (t *table) lookup(k *key) *rule {
 	if t.clauses > 0 {
 		return t.lookupConjunctive(k)
@@ -115,7 +116,8 @@ func (t *table) find(mask []maskWord, values []uint64, priority uint16) *rule {
 	return nil
 }
 
-// insert adds r to the subtable for mask, creating the subtable if necessary. It does not retain mask.
+// insert adds rule r to the subtable for the given match mask, and creates that subtable if necessary. It keeps no
+// reference to the slice mask.
 func (t *table) insert(r *rule, mask []maskWord) {
 	var buf [keyWords * 9]byte
 	id := maskID(buf[:0], mask)

@@ -56,7 +56,8 @@ func (t *timers) run(now int64) {
 // automatically.
 func (s *Switch) Tick() { s.timers.run(s.now()) }
 
-// NextDeadline returns the next time at which something may expire. ok is false if nothing has a timeout.
+// NextDeadline returns the next time at which a flow or connection may expire. The result ok is false if no timer is
+// pending.
 func (s *Switch) NextDeadline() (at time.Time, ok bool) {
 	if len(s.timers.heap) == 0 {
 		return time.Time{}, false

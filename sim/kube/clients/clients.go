@@ -20,7 +20,7 @@ type Clients struct {
 	CRD        clientset.Interface
 }
 
-// New returns clientsets that read and write the objects of c.
+// New returns clientsets that read and write the objects of the simulated cluster c.
 func New(c *kube.Cluster) *Clients {
 	set := &fake.Clientset{}
 	reactors.Add(&set.Fake, c)

@@ -17,13 +17,13 @@ import (
 // Tools lists the programs that Exec supports.
 var Tools = []string{"ovs-vsctl", "ovs-ofctl"}
 
-// Bridge is the bridge that the commands read and change.
+// Bridge is the simulated OVS bridge that ovs-ofctl and ovs-vsctl commands read and change.
 type Bridge struct {
 	Name string
 	Switch
 }
 
-// Switch is the subset of ovs.Switch that the commands use.
+// Switch is the subset of the methods of ovs.Switch that the simulated ovs-ofctl and ovs-vsctl commands use.
 type Switch interface {
 	Ports() []*ovs.PortState
 	PortByName(name string) *ovs.PortState
@@ -154,8 +154,9 @@ func (b Bridge) ofctl(words []string) (string, error) {
 		"del-flows, add-group, del-groups", args[0])
 }
 
-// parseID parses a group or meter ID from text, which may start with prefix. For empty text it returns nil, which
-// selects all IDs. command is used only in the error.
+// parseID parses a group or meter ID from the given text. The text may start with the given prefix, such as
+// "group_id=". For empty text, the result is nil, which stands for all IDs. The command name is only used in the error
+// message.
 func parseID(command, text, prefix string) (*uint32, error) {
 	if text == "" {
 		return nil, nil
@@ -168,7 +169,8 @@ func parseID(command, text, prefix string) (*uint32, error) {
 	return &id, nil
 }
 
-// formatObjects returns the switch's objects for which include returns true, one per line.
+// formatObjects returns the text of the switch's objects, such as groups or meters, one per line. It lists only the
+// objects for which the function include returns true.
 func (b Bridge) formatObjects(include func(datapath.Object) bool) string {
 	var out strings.Builder
 	for _, o := range b.DumpAll() {
@@ -256,7 +258,8 @@ func (s *flowFilter) matches(f *openflow.Flow) bool {
 	return true
 }
 
-// selectFlows returns the flows, including learned flows, that match the ovs-ofctl flow argument text.
+// selectFlows returns the flows that match a flow argument of ovs-ofctl, such as "table=0,ip". Learned flows are
+// included. The parameter strict stands for the --strict option.
 func (b Bridge) selectFlows(text string, strict bool) ([]*openflow.Flow, error) {
 	s, err := parseFlowFilter(text, strict)
 	if err != nil {

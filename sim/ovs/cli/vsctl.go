@@ -93,7 +93,8 @@ func (t *transaction) commit() error {
 	return firstError(t.bridge.ApplyPorts(ops))
 }
 
-// do runs one command. words holds its options, its name and its arguments, in that order.
+// do runs one ovs-vsctl command within the transaction. The slice words holds the command's options, name and
+// arguments, in that order.
 func (t *transaction) do(words []string) error {
 	option := ""
 	for len(words) > 0 && strings.HasPrefix(words[0], "-") {
@@ -169,7 +170,8 @@ func (t *transaction) do(words []string) error {
 	return fmt.Errorf("%s is not modelled; there are show, list-ports, add-port, del-port, set, clear", name)
 }
 
-// checkBridgeArgs returns an error unless args has exactly want elements and starts with the bridge's name.
+// checkBridgeArgs checks the arguments of an ovs-vsctl command. It returns an error unless their number equals want,
+// and the first argument is the bridge's name.
 func (t *transaction) checkBridgeArgs(args []string, want int) error {
 	switch {
 	case len(args) != want:
@@ -180,7 +182,8 @@ func (t *transaction) checkBridgeArgs(args []string, want int) error {
 	return nil
 }
 
-// addPort implements "add-port BRIDGE PORT [COLUMN=VALUE…]". The columns belong to the Port table.
+// addPort implements the ovs-vsctl command "add-port BRIDGE PORT [COLUMN=VALUE…]". The columns belong to the Port
+// table.
 func (t *transaction) addPort(args []string, mayExist bool) error {
 	if len(args) < 2 {
 		return fmt.Errorf("add-port: want %s PORT", t.bridge.Name)
@@ -200,7 +203,7 @@ func (t *transaction) addPort(args []string, mayExist bool) error {
 	return t.assignColumns("port", name, args[2:])
 }
 
-// setColumns implements "set TABLE RECORD COLUMN=VALUE…".
+// setColumns implements the ovs-vsctl command "set TABLE RECORD COLUMN=VALUE…", for the tables Port and Interface.
 func (t *transaction) setColumns(args []string, ifExists bool) error {
 	if len(args) < 3 {
 		return fmt.Errorf("set: want TABLE RECORD COLUMN=VALUE…")
@@ -224,7 +227,8 @@ func (t *transaction) setColumns(args []string, ifExists bool) error {
 // interfaceTypes are the types of interfaces that are modelled.
 var interfaceTypes = []string{"system", "internal", "geneve", "vxlan"}
 
-// assignColumns applies the COLUMN=VALUE assignments in words to the named port. table is "port" or "interface".
+// assignColumns applies assignments of the form COLUMN=VALUE, one per word, to the named port. The parameter table is
+// the OVSDB table of the columns: "port" or "interface".
 func (t *transaction) assignColumns(table, name string, words []string) error {
 	s := t.ports[name]
 	for _, w := range words {
