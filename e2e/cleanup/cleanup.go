@@ -31,8 +31,9 @@ var pending struct {
 	guard  *os.File // write end of the guard's standard input, which closes when this process exits
 }
 
-// Prefix returns the name prefix for the directories in os.TempDir() and the network namespaces that process pid
-// creates. The guard deletes such an object only if Towtank's own packages have created and marked it.
+// Prefix returns the name prefix for the network namespaces and temporary directories that the process with the given
+// pid creates. When that process exits, a separate guard process deletes the leftovers with this prefix. It deletes
+// only those that Towtank's own packages have created and marked.
 func Prefix(pid int) string { return fmt.Sprintf("tt%d-", pid) }
 
 // ErrEnding means that the process has received a terminating signal, so no new resources may be created.
@@ -48,11 +49,13 @@ func Ending() error {
 	return nil
 }
 
-// OnSignal registers do to be called when a signal terminates this process, or by Run. Functions are called in the
-// reverse order of their registration. Calling done unregisters do.
+// OnSignal registers the cleanup function do. The function is called when a signal terminates this process, or when Run
+// is called. Cleanup functions are called in the reverse order of their registration. Calling the returned function
+// cancels the registration.
 //
-// If a signal has already been received, OnSignal returns ErrEnding and never calls do. The caller must then clean up
-// by itself. It must not block until the process exits, because a running cleanup function may be waiting for it.
+// If a signal has already been received, OnSignal returns ErrEnding and registers nothing. The caller must then clean
+// up by itself. The caller must not block until the process exits, because a running cleanup function may be waiting
+// for the caller.
 func OnSignal(do func()) (done func(), err error) {
 	pending.begin.Do(func() {
 		// Signals that were ignored at startup stay ignored: SIGHUP under nohup, and SIGINT in a background job.
@@ -78,10 +81,12 @@ func OnSignal(do func()) (done func(), err error) {
 	}, nil
 }
 
-// guardScript is the shell script of the guard process. It waits for the end of its standard input, which comes when
-// the guarded process exits. $0 is the Prefix of that process, and $1 is os.TempDir(). The script deletes only
-// namespaces and directories that have a marker, with the checks of marker.IsMarkedDir. It tries three times, because
-// programs that are still exiting may write more files.
+// guardScript is a shell script that deletes the network namespaces and temporary directories that this process leaves
+// behind. It runs in a separate guard process, and waits until its standard input ends, which happens when this process
+// exits. $0 is the Prefix of this process, and $1 is os.TempDir().
+//
+// The script deletes only namespaces and directories that package marker has marked, with the checks of
+// marker.IsMarkedDir. It tries three times, because programs that are still exiting may write more files.
 const guardScript = `cat >/dev/null
 tmp=$1
 set --
@@ -98,8 +103,9 @@ for round in 1 2 3; do
   sleep 0.2
 done`
 
-// startGuard starts the guard process in its own session, so that it receives no signals from the terminal. It returns
-// the write end of the guard's standard input, or nil if the guard could not be started.
+// startGuard starts the guard process, which deletes leftover namespaces and directories after this process exits. The
+// guard runs in its own session, so that it receives no signals from the terminal. startGuard returns the write end of
+// the guard's standard input, or nil if the guard could not be started.
 func startGuard() *os.File {
 	in, out, err := os.Pipe()
 	if err != nil {

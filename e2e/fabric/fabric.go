@@ -49,8 +49,8 @@ type Fabric struct {
 	filtered bool
 }
 
-// Way names the machines that last sent the request (Question) and the reply (Answer) of a probe onto the fabric. A
-// field is empty if no such frame was captured.
+// Way names the machines through which a test request and its reply passed. Question is the last machine that sent the
+// request onto the fabric, and Answer is the last that sent the reply. A field is empty if no such frame was captured.
 type Way struct{ Question, Answer string }
 
 const bridge = "br0"
@@ -94,7 +94,8 @@ func New(name string) (*Fabric, error) {
 	return f, nil
 }
 
-// bypassIPTables keeps br_netfilter, if it is loaded, from inspecting frames. It runs inside the fabric's namespace.
+// bypassIPTables keeps the kernel module br_netfilter, if loaded, from passing bridged IPv4 frames to iptables. It must
+// run inside the fabric's namespace.
 func bypassIPTables() error {
 	if err := space.Sysctl("net/bridge/bridge-nf-call-iptables", "0"); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -122,15 +123,16 @@ func (f *Fabric) Plug(machine string, s *space.Space, device, mac string) error 
 	return nil
 }
 
-// PlugSpare creates an extra device on the fabric in namespace s, such as the second NIC of node number k. The device
-// starts down. Listen and Follow ignore the frames that it sends.
+// PlugSpare connects an extra device in namespace s to the fabric, such as a node's second NIC. The number k names the
+// bridge port, and must be unique among such devices. The device starts down. Listen and Follow ignore the frames that
+// it sends.
 func (f *Fabric) PlugSpare(k int, s *space.Space, device, mac string) error {
 	_, err := f.addPort(fmt.Sprintf("spare%d", k), s, device, mac)
 	return err
 }
 
-// addPort creates a veth pair with one end as a port of the bridge, and the other end as device in namespace s. It
-// returns the interface index of the port.
+// addPort creates a veth pair. One end becomes the named port of the fabric's bridge. The other end is put into
+// namespace s, with the given device name and MAC address. addPort returns the interface index of the bridge port.
 func (f *Fabric) addPort(port string, s *space.Space, device, mac string) (index int, err error) {
 	address, err := net.ParseMAC(mac)
 	if err != nil {
@@ -188,8 +190,8 @@ func (f *Fabric) SetMTU(machine string, mtu int) error {
 	return err
 }
 
-// Partition drops all frames between machines in different groups. It replaces the previous partition, and nil heals
-// it. Machines that are in no group are not affected.
+// Partition drops all frames between machines in different groups. Each call replaces the previous partition, and
+// passing nil removes it. Machines that are in no group are not affected.
 func (f *Fabric) Partition(groups [][]string) error {
 	f.mu.Lock()
 	f.groups = groups
@@ -263,7 +265,8 @@ func (f *Fabric) writeFilter() error {
 	return f.space.Feed(b.String(), "nft", "-f", "-")
 }
 
-// captureBuffer is how many bytes of frames may wait for the reader. Linux's default holds only a few hundred frames.
+// captureBuffer is the receive buffer size, in bytes, of the packet socket that captures frames. Linux's default holds
+// only a few hundred frames.
 const captureBuffer = 16 << 20
 
 // openCapture opens the packet socket that captures the frames sent by machines. It runs inside the fabric's namespace.
@@ -342,14 +345,16 @@ func (f *Fabric) handleFrame(index int, frame []byte) {
 	}
 }
 
-// Sync sends marker frames on the loopback device of the fabric's namespace. They have the IEEE 802 experimental
-// EtherType, followed by a sequence number.
+// These describe the marker frames that Sync sends on the loopback device of the fabric's namespace. syncType is their
+// EtherType, which IEEE 802 reserves for experiments. syncLength is the length of the Ethernet header and the sequence
+// number that follows it.
 const (
 	syncType   = 0x88b5
 	syncLength = 14 + 8
 )
 
-// syncRetry is how long Sync waits before it sends its frame again. The socket drops frames when its buffer is full.
+// syncRetry is how long Sync waits for its marker frame to be captured before it sends the frame again. The capture
+// socket drops frames when its buffer is full.
 const syncRetry = 100 * time.Millisecond
 
 // Sync blocks until the capture has processed all frames that were sent before the call. It returns an error if the
@@ -374,7 +379,8 @@ func (f *Fabric) Sync() error {
 	return f.checkLoss()
 }
 
-// checkLoss returns an error if the socket's buffer has ever overflowed. The caller holds f.mu.
+// checkLoss returns an error if the capture socket has ever dropped a frame because its buffer was full. The caller
+// holds f.mu.
 func (f *Fabric) checkLoss() error {
 	stats, err := unix.GetsockoptTpacketStats(f.captureFD, unix.SOL_PACKET, unix.PACKET_STATISTICS)
 	if err != nil {
@@ -411,8 +417,9 @@ func (f *Fabric) Listen(listener func(from string, frame []byte)) {
 	f.listeners = append(f.listeners, listener)
 }
 
-// Follow starts tracking the frames that carry a probe's token. The returned function stops tracking, and returns the
-// machines that last sent the probe's request and reply.
+// Follow starts tracking the frames of one test request and its reply, which carry the given token in their payload.
+// The returned function stops tracking. It returns the machines that last sent the request and the reply onto the
+// fabric.
 func (f *Fabric) Follow(token string) func() Way {
 	w := &Way{}
 	f.mu.Lock()
@@ -427,8 +434,8 @@ func (f *Fabric) Follow(token string) func() Way {
 	}
 }
 
-// StopCapture permanently stops capturing frames, which costs more than forwarding them. Afterwards Listen and Follow
-// see no frames, and Sync fails.
+// StopCapture permanently stops capturing frames, because capturing them costs more CPU time than forwarding them.
+// Afterwards Listen and Follow see no frames, and Sync fails.
 func (f *Fabric) StopCapture() {
 	f.stop.Do(func() {
 		close(f.quit)

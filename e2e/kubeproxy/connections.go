@@ -17,7 +17,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// connectionsPerSettle is the maximum number of client and frontend pairs that are tried after each settle step.
+// connectionsPerSettle is the maximum number of test connections, each from one client to one Service address and port,
+// that are tried after each "settle" step of a scenario.
 const connectionsPerSettle = 48
 
 // frontend is an address and port of a Service.
@@ -67,13 +68,14 @@ func (j *judge) frontends() []frontend {
 	return out
 }
 
-// frontendsAt returns the frontends in all that have the address and port at, and the protocol proto. There can be
-// several, because two Services may use the same external address.
+// frontendsAt filters a list of Service frontends by the given address, port and protocol. Several frontends can match,
+// because two Services may use the same external address.
 func frontendsAt(all []frontend, at netip.AddrPort, proto uint8) []frontend {
 	return slices.DeleteFunc(slices.Clone(all), func(f frontend) bool { return f.at != at || f.proto != proto })
 }
 
-// view returns the reference model's input for node: the API server's current Services, Nodes and EndpointSlices.
+// view returns the reference model's input for the named node: the API server's current Services, Nodes and
+// EndpointSlices.
 func (j *judge) view(node string) *reference.View {
 	o := j.world.Options()
 	v := &reference.View{
@@ -120,8 +122,9 @@ func (j *judge) clients() []*sim.Source {
 	return out
 }
 
-// dial returns the result that the reference model expects for a new connection from src to f. If src is an external
-// host, next is the node that it uses as its next hop.
+// dial returns the result that the reference model expects for a new connection from client src to Service frontend f.
+// It sends no packets. If the client is an external host, the argument next is the node that the host uses as its next
+// hop.
 func (j *judge) dial(src *sim.Source, f frontend, next *sim.Node) *connection.Dial {
 	v6 := f.at.Addr().Is6()
 	caller := connection.Caller{Addr: src.Addr(v6), Pod: src.Pod != ""}
@@ -135,8 +138,8 @@ func (j *judge) dial(src *sim.Source, f frontend, next *sim.Node) *connection.Di
 	return &connection.Dial{From: src.Name, At: f.at, Proto: f.proto, Client: client, View: v, Answer: &answer}
 }
 
-// isCheckable reports whether a connection from src to f is handled by kube-proxy and has a result that Kubernetes
-// defines. all lists the frontends of every Service.
+// isCheckable reports whether kube-proxy handles a connection from client src to Service frontend f, and Kubernetes
+// defines the result of that connection. The last argument lists the frontends of all Services.
 func (j *judge) isCheckable(src *sim.Source, f frontend, all []frontend) bool {
 	v6 := f.at.Addr().Is6()
 	switch {
@@ -155,8 +158,9 @@ func (j *judge) isCheckable(src *sim.Source, f frontend, all []frontend) bool {
 	return f.node != "" || !j.onLink(f.at.Addr()) // otherwise it depends on which node holds the address
 }
 
-// servedByAgent reports whether the agent, instead of kube-proxy, serves the connection d to a node port. That happens
-// with strictEgress, if src is a Pod with an Egress and the Service has an endpoint outside the cluster.
+// servedByAgent reports whether Towtank's agent, instead of kube-proxy, serves the connection d to a node port. That
+// happens with the option strictEgress, if client src is a Pod with an Egress and the Service has an endpoint outside
+// the cluster.
 func (j *judge) servedByAgent(src *sim.Source, d *connection.Dial) bool {
 	if j.alone || src.Pod == "" || !j.world.Options().StrictEgress || !d.Answer.Outside {
 		return false
@@ -165,8 +169,8 @@ func (j *judge) servedByAgent(src *sim.Source, d *connection.Dial) bool {
 	return len(leaves.IPs) > 0 || leaves.Awaited
 }
 
-// onLink reports whether a is in the nodes' subnet or in a VLAN. Packets to such an address go directly to the machine
-// that holds it.
+// onLink reports whether address a is in the nodes' subnet or in a VLAN. Packets to such an address go directly to the
+// machine that holds the address.
 func (j *judge) onLink(a netip.Addr) bool {
 	contains := func(p netip.Prefix) bool { return p.Masked().Contains(a) }
 	return sim.InFirstSubnet(a) || slices.ContainsFunc(j.world.Externals(), func(x *sim.External) bool {
@@ -174,8 +178,9 @@ func (j *judge) onLink(a netip.Addr) bool {
 	})
 }
 
-// sharesLoadBalancerIP reports whether the address of f is an external IP of its Service, and also a load-balancer IP
-// of o's Service, which is a different one. kube-proxy serves such an external IP, but the agent does not.
+// sharesLoadBalancerIP reports whether two different Services use the address of frontend f: the Service of f as an
+// external IP, and the Service of frontend o as a load-balancer IP. kube-proxy serves such an external IP, but
+// Towtank's agent does not.
 func sharesLoadBalancerIP(f, o frontend) bool {
 	address := f.at.Addr().String()
 	return o.service != f.service && slices.Contains(f.service.Spec.ExternalIPs, address) &&
@@ -183,8 +188,8 @@ func sharesLoadBalancerIP(f, o frontend) bool {
 			func(in corev1.LoadBalancerIngress) bool { return in.IP == address })
 }
 
-// mayTraverse reports whether the connection d from src may cross node n: n is the client's node, picks the endpoint,
-// or hosts an eligible endpoint.
+// mayTraverse reports whether connection d from client src may cross node n. That is the case if the node hosts the
+// client, chooses the endpoint, or hosts an eligible endpoint.
 func (j *judge) mayTraverse(src *sim.Source, d *connection.Dial, n *sim.Node) bool {
 	onNode := func(at netip.AddrPort) bool {
 		machine, _ := j.world.Answers(at, d.Proto)
@@ -193,9 +198,10 @@ func (j *judge) mayTraverse(src *sim.Source, d *connection.Dial, n *sim.Node) bo
 	return src.Node == n || d.View.Node == n.Name() || slices.ContainsFunc(d.Answer.Backends, onNode)
 }
 
-// checkConnections probes the next batch of client and frontend pairs, and reports results that differ from the
-// reference model. It skips connections that may cross a node in unquiet. The probes are rolled back, so they do not
-// affect the run.
+// checkConnections tries the next batch of connections from clients to Service frontends, and reports results that
+// differ from the reference model. The slice unquiet lists the nodes that are disturbed or not up to date; connections
+// that may cross them are skipped. The simulator's state is rolled back afterwards, so the connections do not affect
+// the run.
 func (j *judge) checkConnections(unquiet []*sim.Node) {
 	w := j.world
 	clients, all := j.clients(), j.frontends()
@@ -230,8 +236,8 @@ func (j *judge) checkConnections(unquiet []*sim.Node) {
 	}
 }
 
-// hasKnownDifference reports whether kube-proxy is known to differ from the reference model for the connection d to f.
-// README.md lists these differences.
+// hasKnownDifference reports whether kube-proxy is known to differ from the reference model for connection d to Service
+// frontend f. README.md lists these differences.
 func hasKnownDifference(d *connection.Dial, f frontend) bool {
 	if d.Client.Kind == reference.ThisNode && !f.isClusterIP && f.node == "" && d.Answer.Allows(reference.Reject) {
 		return true // no rule rejects the node's own connections to an external address
@@ -254,8 +260,8 @@ func hasKnownDifference(d *connection.Dial, f frontend) bool {
 	return !ofFamily || !slices.ContainsFunc(endpoints(d.View, f), isUsable)
 }
 
-// checkConnection probes the flow f and compares the result with the expectation d. It returns a description of the
-// mismatch, or "" if the result is allowed.
+// checkConnection opens connection f with the function probe, and compares the result with the reference model's
+// expectation d. It returns a description of the mismatch, or "" if the result is allowed.
 func (j *judge) checkConnection(f sim.Flow, d *connection.Dial, probe func(sim.Flow) (sim.Result, error)) string {
 	r, err := probe(f)
 	o := trials.Observation{Flow: f, Result: r, Journey: j.world.LastJourney()}
@@ -299,9 +305,9 @@ func (j *judge) checkConnection(f sim.Flow, d *connection.Dial, probe func(sim.F
 	return ""
 }
 
-// droppedByHostFirewall reports whether a connection that should succeed was dropped by an address blocklist that the
-// node's administrator put into the FORWARD chain. This requires hostRulesFirst. kube-proxy's own rules are in other
-// chains.
+// droppedByHostFirewall reports whether the node's own firewall dropped connection d, which could otherwise have
+// succeeded. The drop must come from an administrator's address blocklist in the FORWARD chain; kube-proxy's rules are
+// in other chains. The result is false unless the option hostRulesFirst is set.
 func (j *judge) droppedByHostFirewall(d *connection.Dial, o *trials.Observation) bool {
 	chosen := o.Journey.Endpoint() // no switch sees an endpoint that is outside the cluster
 	if !d.Answer.Allows(reference.OK) || (chosen.IsValid() && !slices.Contains(d.Answer.Backends, chosen)) {
@@ -311,9 +317,11 @@ func (j *judge) droppedByHostFirewall(d *connection.Dial, o *trials.Observation)
 	return end.Blocklist && end.Chain == "FORWARD" && j.world.Options().HostRulesFirst
 }
 
-// closedEndpoint returns the endpoint that the connection was sent to if nothing listens there, and otherwise the zero
-// value. If kube-proxy picks an address that no machine has, no switch records the choice; then any eligible endpoint
-// without a listener is returned.
+// closedEndpoint returns the Service endpoint that connection d was sent to, if nothing listens on that endpoint.
+// Otherwise it returns the zero value.
+//
+// The observation o may not show the chosen endpoint, for example if no machine has its address. In that case, the
+// first eligible endpoint without a listener is returned.
 func (j *judge) closedEndpoint(d *connection.Dial, o *trials.Observation) netip.AddrPort {
 	chosen := o.Journey.Endpoint()
 	for _, at := range d.Answer.Backends {
@@ -324,7 +332,8 @@ func (j *judge) closedEndpoint(d *connection.Dial, o *trials.Observation) netip.
 	return netip.AddrPort{}
 }
 
-// explain returns the known kube-proxy bug that accounts for a wrong result of the connection d to f, or unknown.
+// explain returns the known kube-proxy bug that accounts for a wrong result of connection d to Service frontend f. If
+// no known bug does, it returns the constant unknown.
 func (j *judge) explain(d *connection.Dial, f frontend) bug {
 	for _, x := range j.proxies[j.world.Node(d.View.Node)].proxiers {
 		refused := d.Answer.Allows(reference.Reject) || d.Answer.Allows(reference.Drop)
@@ -339,8 +348,8 @@ func (j *judge) explain(d *connection.Dial, f frontend) bug {
 	return unknown
 }
 
-// checkNATRestored reports the bug natFlush for each node whose nat table still has no jump to kube-proxy's rules two
-// sync periods after the scenario's last flush.
+// checkNATRestored checks that kube-proxy restores its rules after the scenario has flushed a nat table. It reports the
+// bug natFlush for each node whose nat table still does not jump to those rules two sync periods after the last flush.
 func (j *judge) checkNATRestored() {
 	for _, n := range j.world.Nodes() {
 		k := j.proxies[n].proxiers[0].kernel
@@ -358,9 +367,9 @@ type endpoint struct {
 
 func isUsable(e endpoint) bool { return e.ready || (e.serving && e.terminating) }
 
-// dropDuplicates edits v so that the EndpointSlices list each endpoint of f only once. Kubernetes does not define which
-// duplicate wins, except that a running Pod is preferred to a terminating one. Like kube-proxy, dropDuplicates keeps
-// the last entry that is not terminating, or else the first entry.
+// dropDuplicates edits view v so that its EndpointSlices list each endpoint of Service frontend f only once. Kubernetes
+// does not define which duplicate wins, except that a running Pod is preferred to a terminating one. Like kube-proxy,
+// dropDuplicates keeps the last entry that is not terminating, or else the first entry.
 func dropDuplicates(v *reference.View, f frontend) {
 	type place struct {
 		slice string
@@ -390,7 +399,7 @@ func dropDuplicates(v *reference.View, f frontend) {
 	}
 }
 
-// endpoints returns the EndpointSlice entries in v that match the Service, port and IP family of f.
+// endpoints returns the EndpointSlice entries in view v that match the Service, port and IP family of frontend f.
 func endpoints(v *reference.View, f frontend) []endpoint {
 	var out []endpoint
 	for _, s := range v.Slices[f.service.Namespace+"/"+f.service.Name] {

@@ -9,7 +9,8 @@ import (
 	"k8s.io/kubernetes/pkg/proxy/iptables"
 )
 
-// fixedBugs lists the known bugs that are fixed in this version of kube-proxy. Finding one fails the run.
+// fixedBugs lists the known bugs that are fixed in the kube-proxy version that this build uses. A run fails if one of
+// these bugs occurs.
 var fixedBugs = []bug{scaledToZero}
 
 func construct(s settings, k *kernel) (*iptables.Proxier, error) {

@@ -14,8 +14,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// flowHistory records what has happened since a UDP flow last passed its check. It is used to decide which known bug
-// explains a stale flow.
+// flowHistory records what has happened since a UDP flow last passed the check for a stale conntrack entry. If the
+// entry turns stale, the history decides which known kube-proxy bug explains it.
 type flowHistory struct {
 	hadOtherService    bool // another Service has owned the flow's destination
 	serviceArrivedLate bool // the current Service has not owned the destination the whole time
@@ -25,10 +25,11 @@ type flowHistory struct {
 	reported netip.AddrPort // the stale target that was last reported, to avoid repeats
 }
 
-// socket is the address and port of a UDP frontend.
+// socket is an address and UDP port at which a Service is reached.
 type socket = netip.AddrPort
 
-// owners records which Services have owned a socket recently. Nodes may still have rules for any of them.
+// owners records which Services have recently used one UDP address and port. Nodes may still have rules for any of
+// these Services.
 type owners struct {
 	settled types.UID   // the only owner at the last settle step at which all nodes were quiet
 	since   []types.UID // all owners at that step or since
@@ -43,8 +44,8 @@ type udpFlow struct {
 	frontends []frontend
 }
 
-// udpFlows returns the running UDP flows, or nil if the agent runs beside kube-proxy. Flows from external hosts are
-// assigned to the first node.
+// udpFlows returns the scenario's running UDP streams that use a single source port. It returns nil if Towtank's agent
+// runs beside kube-proxy. A stream from an external host is attributed to the first node's kube-proxy.
 func (j *judge) udpFlows() []udpFlow {
 	var out []udpFlow
 	var all []frontend
@@ -65,7 +66,8 @@ func (j *judge) udpFlows() []udpFlow {
 	return out
 }
 
-// owner returns the UID of the Service that has the flow's destination, or "" unless exactly one frontend matches.
+// owner returns the UID of the Service that has the flow's destination address and port. It returns "" if no Service or
+// several Services have them.
 func (u udpFlow) owner() types.UID {
 	if len(u.frontends) != 1 {
 		return ""
@@ -95,8 +97,9 @@ func (j *judge) recordOwners() {
 	}
 }
 
-// updateFlowHistories records whether the destination of each UDP flow has changed its Service. It is called after
-// every step that passes.
+// updateFlowHistories records, for each UDP flow, whether the flow's destination address and port have passed from one
+// Service to another, or have only recently been given to a Service. It is called after every scenario step that
+// passes.
 func (j *judge) updateFlowHistories() {
 	if !j.alone {
 		return
@@ -113,8 +116,9 @@ func (j *judge) updateFlowHistories() {
 	}
 }
 
-// checkFlows looks for UDP flows with a stale conntrack entry. A flow must go to a serving endpoint of its Service, and
-// must be translated if a new flow would be. checkFlows then resets the owners and failure counts for the next check.
+// checkFlows reports UDP flows that have a stale conntrack entry. A translated flow must go to a serving endpoint of
+// its Service. A flow may stay untranslated only if a new flow might not reach an endpoint either. Afterwards,
+// checkFlows resets the recorded history of Services and failed writes for the next check.
 func (j *judge) checkFlows() {
 	for _, u := range j.udpFlows() {
 		if len(u.frontends) > 1 {
@@ -150,8 +154,9 @@ func (j *judge) checkFlows() {
 	}
 }
 
-// stale reports whether it is wrong that the conntrack entry of u sends packets to target. If so, it also returns the
-// known bug that explains the entry, or unknown.
+// stale checks the conntrack entry of UDP flow u, which sends packets to the given target. The second result reports
+// whether the entry is stale. If so, the first result is the known kube-proxy bug that explains the entry, or the
+// constant unknown.
 func (j *judge) stale(u udpFlow, target netip.AddrPort) (bug, bool) {
 	h, k := j.flows[u.stream], j.proxies[u.node]
 	translated := target != netip.AddrPortFrom(u.To, u.Port)

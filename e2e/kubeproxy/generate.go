@@ -17,12 +17,13 @@ import (
 
 const flushNAT = "iptables -t nat -F"
 
-// externalIPs matches the externalIPs field in a manifest. generate empties that field in the hostile tenant's
-// Services, and in the Service that takes a DNS resolver's address, because kube-proxy lets a Service take over any
-// address (CVE-2020-8554).
+// externalIPs matches the externalIPs field in a manifest. The function generate empties this field in the fuzzer's
+// Services that try to hijack an address: those in the namespace "intruder", and the one that takes a DNS resolver's
+// address. kube-proxy lets a Service take over any address (CVE-2020-8554).
 var externalIPs = regexp.MustCompile(`externalIPs: \[[^\]]*\]`)
 
-// generate returns the fuzzer's scenario for a seed, adapted to kube-proxy.
+// generate returns the fuzzer's scenario for a seed, adapted to kube-proxy. If alone is set, the scenario is for nodes
+// that run kube-proxy without Towtank's agent.
 func generate(seed uint64, alone bool) (*lang.File, error) {
 	cfg := fuzz.DefaultConfig()
 	if alone {
@@ -62,8 +63,9 @@ func generate(seed uint64, alone bool) (*lang.File, error) {
 	return f, a.err
 }
 
-// beforeLifecycle cuts lines at the first cluster lifecycle step, such as a node joining. The fuzzer puts those steps
-// at the end of a scenario. They are left out because the model does not restart kube-proxy when its Node changes.
+// beforeLifecycle returns the scenario lines that precede the first cluster lifecycle step, such as a node joining. The
+// fuzzer puts such steps at the end of a scenario. They are left out because the simulator does not restart kube-proxy
+// when its Node changes.
 func beforeLifecycle(lines []lang.Line) []lang.Line {
 	for i, l := range lines {
 		switch l.Step.(type) {
@@ -96,8 +98,9 @@ func (a *adapter) add(format string, args ...any) {
 
 func (a *adapter) pick(list ...string) string { return list[a.rand.IntN(len(list))] }
 
-// addWithoutAgent adds the line l to a scenario whose nodes have no agent. It drops steps that need the agent,
-// redirects faults at kube-proxy, and adds UDP clients for Services.
+// addWithoutAgent adds line l to a scenario whose nodes run only kube-proxy. A step that needs Towtank's agent is
+// dropped. A fault that was meant for the agent is changed to hit kube-proxy. A step that applies a Service is followed
+// by UDP clients for that Service.
 func (a *adapter) addWithoutAgent(l lang.Line) {
 	switch s := l.Step.(type) {
 	case lang.CNI:
@@ -148,8 +151,8 @@ func (a *adapter) neverCreated(name string) bool {
 	return name != "" && slices.Contains(a.skipped, name) && !slices.Contains(a.created, name)
 }
 
-// addEarlyClients adds a client Pod and, in an IPv4 cluster, external UDP streams to addresses that Services may get
-// later.
+// addEarlyClients adds a client Pod to the scenario. In an IPv4 cluster, it also starts UDP streams from an external
+// host to addresses that Services may get later.
 func (a *adapter) addEarlyClients() {
 	a.add("pod default/udp node=n1")
 	a.add("settle")
@@ -163,8 +166,8 @@ func (a *adapter) addEarlyClients() {
 	a.streams = nil // they never stop
 }
 
-// addServiceClients adds a stream to each UDP port of the Service in the manifest called name. It ignores other kinds
-// of manifest.
+// addServiceClients adds steps that start a stream of requests to each UDP port of the Service in the named manifest.
+// It does nothing if the manifest is not a Service.
 func (a *adapter) addServiceClients(name string) {
 	i := slices.IndexFunc(a.file.Files, func(m lang.Manifest) bool { return m.Name == name })
 	var s corev1.Service
@@ -183,7 +186,8 @@ func (a *adapter) addServiceClients(name string) {
 	}
 }
 
-// maxStreams limits the streams to Services that run at once. Starting another stops the oldest.
+// maxStreams limits the UDP streams to Services that run at once in a generated scenario. Starting another stream stops
+// the oldest.
 const maxStreams = 8
 
 func (a *adapter) stream(from, to string) {

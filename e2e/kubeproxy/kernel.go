@@ -21,8 +21,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// kernel implements the interfaces through which a proxier uses iptables, sysctls, conntrack and interface addresses,
-// on top of a simulated node. There is one kernel for each IP family.
+// kernel gives kube-proxy's proxier access to a simulated node. It implements the proxier's interfaces for iptables,
+// sysctls, conntrack and interface addresses. Each node has one kernel for each IP family.
 type kernel struct {
 	ipt.Interface // always nil, so calling a method that kernel does not implement panics
 
@@ -64,8 +64,9 @@ func (k *kernel) filterJumpsToProxy() bool {
 	return err == nil && strings.Contains(rules, "-j KUBE-SERVICES")
 }
 
-// write runs do as an iptables write that the simulator may fail on purpose, and counts the failures. text describes
-// the write. If the model of Linux itself rejects the write, the run fails.
+// write performs an iptables write by calling the function do, and counts failed writes. The simulator may inject a
+// failure. The argument text describes the write. If the simulated Linux itself rejects the write, the run fails,
+// unless the nat table has been flushed since kube-proxy's first sync.
 func (k *kernel) write(text string, do func() (string, error)) error {
 	err := k.process.Write(effects.IPTables, text, func() error {
 		_, err := do()
@@ -81,8 +82,8 @@ func (k *kernel) write(text string, do func() (string, error)) error {
 	return err
 }
 
-// ensure creates a chain or rule if it is missing, and reports whether it already existed. check and add are iptables
-// options, such as -C and -A.
+// ensure creates an iptables chain or rule if it is missing, and reports whether it already existed. The arguments
+// check and add are the iptables options that test for it and create it, such as -C and -A.
 func (k *kernel) ensure(table ipt.Table, chain ipt.Chain, check, add string, args ...string) (bool, error) {
 	run := func(op string) (string, error) {
 		return k.iptables(append([]string{"-t", string(table), op, string(chain)}, args...)...)
@@ -122,8 +123,9 @@ func (k *kernel) RestoreAll(data []byte, flush ipt.FlushFlag, _ ipt.RestoreCount
 	return err
 }
 
-// Monitor sends reload to newProxier and returns. The proxier calls Monitor in a separate goroutine, which must not
-// touch the simulator, so proxier.monitor does the polling instead.
+// Monitor hands the proxier's reload callback to newProxier through a channel, and returns without polling. The proxier
+// calls Monitor in a separate goroutine, and that goroutine must not touch the simulator. The method proxier.monitor
+// does the polling instead.
 func (k *kernel) Monitor(_ ipt.Chain, _ []ipt.Table, reload func(), _ time.Duration, _ <-chan struct{}) {
 	k.reload <- reload
 }
@@ -165,7 +167,8 @@ func (k *kernel) ListEntries(uint8) ([]*netlink.ConntrackFlow, error) {
 	return out, nil
 }
 
-// deleteFlows deletes the conntrack entries that match.
+// deleteFlows deletes the conntrack entries of this IP family that the given function accepts, and returns their
+// number.
 func (k *kernel) deleteFlows(matches func(*netlink.ConntrackFlow) bool) (int, error) {
 	at := func(ip net.IP, port uint16) netip.AddrPort {
 		a, _ := netip.AddrFromSlice(ip)
@@ -202,8 +205,8 @@ func (k *kernel) DeleteEntries(_ uint8, flows []*netlink.ConntrackFlow) (int, er
 	})
 }
 
-// counters implements nfacct.Interface for a simulated node. It only creates counters: they are read only for metrics,
-// which are not simulated.
+// counters implements nfacct.Interface for a simulated node. It can only create counters. kube-proxy reads them only
+// for metrics, and metrics are not simulated.
 type counters struct {
 	nfacct.Interface
 	process *sim.Process

@@ -49,8 +49,9 @@ func main() {
 	}
 }
 
-// runAll runs the scenario files or, if there are none, the range of seeds. It reports whether all runs passed. If out
-// is set, failing seeds are shrunk and saved in that directory.
+// runAll runs the given scenario files. If there are none, it generates and runs a scenario for each seed in the given
+// range, written "A..B". It reports whether all runs passed. If the argument out names a directory, failing generated
+// scenarios are shrunk and saved there.
 func (t *tank) runAll(seeds string, files []string, out string) (bool, error) {
 	if t.wanted != unknown && !slices.Contains(allBugs, t.wanted) {
 		return false, fmt.Errorf("-find: found %q, allowed: %v", t.wanted, allBugs)
@@ -109,7 +110,7 @@ func (t *tank) do(f *lang.File, seed uint64) *fuzz.Run {
 	return fuzz.Do(f, fuzz.RunOptions{Seed: seed, On: t.run})
 }
 
-// print prints the result of a run with its first finding, and reports whether the run passed.
+// print prints a summary of a run, and the run's first failed check if there is one. It reports whether the run passed.
 func (t *tank) print(name string, run *fuzz.Run) bool {
 	fmt.Printf("%s: hash %s, %d checks, known bugs %v\n", name, run.Hash, t.checks, t.bugs())
 	if run.Wrong != nil {

@@ -19,8 +19,9 @@ import (
 // sharedChains lists the iptables chains that contain rules of several Services.
 var sharedChains = []string{"KUBE-SERVICES", "KUBE-NODEPORTS", "KUBE-EXTERNAL-SERVICES", "KUBE-PROXY-FIREWALL"}
 
-// sortRestoreInput sorts the iptables-restore input text, so that it does not depend on map order. seed decides the
-// order of the Services in a shared chain. The rules of one Service port keep their order.
+// sortRestoreInput sorts the lines of kube-proxy's input for iptables-restore, so that their order does not depend on
+// Go's map order. In a chain that several Services share, the seed decides the order of the Services. The rules of one
+// Service port keep their order.
 func sortRestoreInput(text string, seed uint64) string {
 	type line struct {
 		part             int // table name, chains, rules, deletions, COMMIT
@@ -62,9 +63,9 @@ func sortRestoreInput(text string, seed uint64) string {
 	return out.String()
 }
 
-// sharedFrontends returns the set of external UDP frontends, as "IP PORT", that several Services use. Map order would
-// decide whose endpoints survive kube-proxy's conntrack cleanup, so the simulator deletes all entries for these
-// frontends.
+// sharedFrontends returns the set of external and load-balancer UDP addresses, as "IP PORT", that several Services use.
+// Go's map order would decide which Service's entries survive kube-proxy's conntrack cleanup. To stay deterministic,
+// the simulator deletes all conntrack entries for these addresses.
 func sharedFrontends(services proxy.ServicePortMap) map[string]bool {
 	owner, shared := map[string]proxy.ServicePortName{}, map[string]bool{}
 	for name, s := range services {
@@ -88,8 +89,9 @@ func hash(text string) string {
 	return fmt.Sprintf("%016x", h.Sum64())
 }
 
-// sliceMerger holds EndpointSlices by key, and merges those of one Service that have the same IP family and ports, in
-// name order. If two slices list the same address, map order would otherwise decide which conditions the proxier uses.
+// sliceMerger holds EndpointSlices by key. It merges the slices of a Service that have the same IP family and ports
+// into one slice, in name order. Without merging, Go's map order would decide which conditions kube-proxy uses for an
+// address that two slices list.
 type sliceMerger map[string]namedSlice
 
 type namedSlice struct {
@@ -102,8 +104,8 @@ type sliceChange struct {
 	deleted bool
 }
 
-// set stores s under key, or deletes the key if s is nil. It returns the merged slices that are affected, to be passed
-// to the proxier.
+// set stores EndpointSlice s under the given key, or deletes the key if s is nil. It returns the merged slices that
+// this change affects, for the caller to pass to kube-proxy.
 func (m sliceMerger) set(key string, s *discoveryv1.EndpointSlice) []sliceChange {
 	var touched []namedSlice
 	if old, ok := m[key]; ok {

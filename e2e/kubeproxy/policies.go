@@ -10,8 +10,8 @@ import (
 	"towtank/sim"
 )
 
-// denialChecker verifies network policy drops of connections that kube-proxy serves. It uses the same checker as the
-// agent's policy invariant.
+// denialChecker verifies that network policies were right to drop a connection that kube-proxy serves. It uses the same
+// checker as the policy invariant for Towtank's agent.
 type denialChecker struct {
 	world    *sim.World
 	judge    invariant.Judge
@@ -52,9 +52,10 @@ func (d *denialChecker) checkDrop(dial *connection.Dial, o trials.Observation) s
 	return ""
 }
 
-// masqueraded reports whether the denied connection o had an address of entry as its source, in one of the cases that
-// docs/reference/policies.md documents. entry is the node whose kube-proxy served the connection. The result is false
-// if the client is on entry and entry dropped the connection.
+// masqueraded reports whether a connection that a policy denied had been masqueraded by kube-proxy, in one of the cases
+// that docs/reference/policies.md documents. The observation o describes the connection. The argument entry is the node
+// whose kube-proxy served the connection. The result is false if that node both hosts the client and dropped the
+// connection.
 func masqueraded(entry *sim.Node, o *trials.Observation) bool {
 	drop := o.Result.Denied
 	v6 := drop.From.Is6()

@@ -9,8 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// privateField returns a pointer to an unexported field of the struct that pointer refers to. path names the field,
-// through nested struct pointers. It panics if Kubernetes has renamed the field or changed its type.
+// privateField returns a pointer to an unexported field of a Kubernetes struct. The first argument points to the
+// struct. The path lists the field names that lead to the field, through nested struct pointers. privateField panics if
+// Kubernetes has renamed the field or changed its type.
 func privateField[T any](pointer any, path ...string) *T {
 	v := reflect.ValueOf(pointer)
 	for _, name := range path {

@@ -27,7 +27,8 @@ const (
 	masqueradeBit = 14
 )
 
-// kubeProxy is kube-proxy on one node. It replaces the informers, and has one proxier for each IP family.
+// kubeProxy is kube-proxy on one simulated node. It has one proxier for each IP family, and passes watch events to them
+// in place of kube-proxy's informers.
 type kubeProxy struct {
 	node     string
 	proxiers []*proxier
@@ -120,7 +121,8 @@ type proxier struct {
 	nextSync      boundary.Timer // the retry, or the hourly sync
 }
 
-// timestamp tracks a time.Time field of the proxier, and the virtual time at which the proxier last set it.
+// timestamp points to a time.Time field of Kubernetes' proxier, and records the virtual time at which the proxier last
+// set that field.
 type timestamp struct {
 	field *time.Time
 	at    time.Duration
@@ -159,7 +161,7 @@ func newProxier(p *sim.Process, v6 bool) (*proxier, error) {
 	return x, nil
 }
 
-// settings are the arguments of the constructor that differ between nodes.
+// settings holds the arguments of iptables.NewProxier that vary with the node, the IP family or the scenario.
 type settings struct {
 	family            corev1.IPFamily
 	node              string
@@ -168,8 +170,9 @@ type settings struct {
 	nodePortAddresses []string
 }
 
-// onVirtualTime calls f so that the proxier observes virtual time. The proxier compares its stored timestamps with the
-// real clock, so each one is first set to the real time minus its virtual age.
+// onVirtualTime calls f, and makes the proxier observe the simulator's virtual time during the call. The proxier
+// compares its stored timestamps with the real clock. So each timestamp is first set to the real time minus the
+// timestamp's approximate age in virtual time.
 func (x *proxier) onVirtualTime(f func()) {
 	now := x.process.Now()
 	var before []time.Time
@@ -193,8 +196,8 @@ func (x *proxier) onVirtualTime(f func()) {
 	}
 }
 
-// schedule starts a timer for a requested sync, at least minSyncPeriod after the previous sync. Together with run, it
-// replaces the BoundedFrequencyRunner of Kubernetes.
+// schedule starts a timer for the next sync if the proxier has requested one. The sync runs at least minSyncPeriod
+// after the previous sync. The methods schedule and run together replace the BoundedFrequencyRunner of Kubernetes.
 func (x *proxier) schedule() {
 	if len(x.requested) > 0 && !x.syncScheduled {
 		x.syncScheduled = true

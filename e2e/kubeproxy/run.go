@@ -53,7 +53,8 @@ func (t *tank) run(f *lang.File, o scenarios.Options, obs scenarios.Observer) (s
 	return scenarios.Run(f, o, j)
 }
 
-// judge is a scenarios.Observer that checks connections and UDP flows through kube-proxy after each settle step.
+// judge is a scenarios.Observer that checks connections and UDP flows through kube-proxy after each "settle" step, in
+// which a scenario waits for pending work to finish.
 type judge struct {
 	scenarios.Observer
 	*tank
@@ -130,8 +131,8 @@ func (j *judge) Step(s scenarios.Step) {
 	}
 }
 
-// quiet reports whether a node's kube-proxy and agent have applied the current objects, and the node reaches all
-// machines that are up.
+// quiet reports whether node n is up to date and undisturbed. Its kube-proxy, and its agent if it has one, must have
+// applied the current API objects. The node must also reach all external hosts and all running nodes.
 func (j *judge) quiet(n *sim.Node) bool {
 	w := j.world
 	if p := n.Process(); p == nil || !p.Quiet() {
@@ -153,8 +154,9 @@ func (j *judge) quiet(n *sim.Node) bool {
 	return !slices.ContainsFunc(j.proxies[n].proxiers, func(x *proxier) bool { return x.syncScheduled || x.retrying })
 }
 
-// report handles a failed check on node n. A known bug b is only recorded, unless it is the wanted bug or should be
-// fixed in this version of kube-proxy. In all other cases the run fails with invariant 5.
+// report handles a failed check on node n. The argument b is the known kube-proxy bug that explains the failure, or the
+// constant unknown. An unexplained failure fails the run as a violation of invariant 5. A known bug is only recorded,
+// unless the flag -find names it or fixedBugs lists it; then it fails the run too.
 func (j *judge) report(b bug, n *sim.Node, detail string) {
 	if b != unknown {
 		j.seen[b] = true

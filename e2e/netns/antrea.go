@@ -64,7 +64,8 @@ func (m *machine) simulateAntrea() error {
 }
 
 // batchFlowCommands merges consecutive "ovs-ofctl add-flow" commands into one "add-flows" command. Adding the flows one
-// by one takes so long that the other agents would declare the node dead.
+// by one takes so long that the other agents would declare the node dead. The list of commands must not end with an
+// add-flow command, because such trailing flows are dropped.
 func batchFlowCommands(commands []string) []string {
 	const one = "ovs-ofctl -O OpenFlow15 add-flow " + bridge + " "
 	var out []string
@@ -83,7 +84,8 @@ func batchFlowCommands(commands []string) []string {
 	return out
 }
 
-// wantedObjects returns the objects that the node's agent wants, sorted, and without duplicates or effects.
+// wantedObjects returns the datapath objects, such as flows, ports and routes, that the node's agent wants to have
+// installed. The list is sorted and has no duplicates. It omits one-time actions (effects), such as conntrack flushes.
 func (m *machine) wantedObjects() ([]datapath.Object, error) {
 	units, err := m.store()
 	if err != nil {

@@ -48,7 +48,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// cluster implements scenarios.Tank with real nodes. It owns the API server, the fabric and all machines of one run.
+// cluster is the set of real nodes on which one scenario runs. It implements scenarios.Tank. It owns the API server,
+// all nodes and external hosts, and the Ethernet segment (the fabric) that connects them.
 type cluster struct {
 	opts          lang.Options
 	programs      *programs
@@ -189,7 +190,7 @@ func (c *cluster) do(f func(k *kube.Cluster) error) error {
 	return err
 }
 
-// recordProblem records an error of the test environment, which fails the run. It ignores nil.
+// recordProblem records an error of the test environment. A recorded error fails the run. A nil error is ignored.
 func (c *cluster) recordProblem(err error) {
 	if err == nil {
 		return
@@ -225,8 +226,8 @@ func (c *cluster) Problems() []string {
 
 func (c *cluster) Now() time.Duration { return time.Since(c.began) }
 
-// addressOf returns the default address of the k-th node or external host, counting from 1. offset selects the kind of
-// machine, such as offsetNodes or offsetExternals.
+// addressOf returns the default IPv4 or IPv6 address of machine number k, counting from 1, in the nodes' subnet. The
+// offset selects the address range for a kind of machine, such as offsetNodes or offsetExternals.
 func addressOf(offset, k int, v6 bool) netip.Addr {
 	if v6 {
 		return netip.MustParseAddr(fmt.Sprintf("fd00:18::%d", offset+k))
@@ -234,7 +235,7 @@ func addressOf(offset, k int, v6 bool) netip.Addr {
 	return netip.AddrFrom4([4]byte{172, 18, byte((offset + k) >> 8), byte(offset + k)})
 }
 
-// Offsets of the addresses of nodes and external hosts.
+// These offsets are added to the number of a node or an external host, to give the host part of its default address.
 const (
 	offsetNodes     = 10
 	offsetExternals = 100
@@ -252,8 +253,8 @@ func (c *cluster) families() []bool {
 	return out
 }
 
-// addNode boots a machine, registers its Node and starts its agent. Addresses and Pod CIDRs that n does not set get
-// their defaults.
+// addNode boots a new machine, registers its Node object and starts its agent. The node gets default addresses and Pod
+// CIDRs unless the configuration n sets them.
 func (c *cluster) addNode(n kube.NodeConfig) error {
 	if c.machine(n.Name) != nil {
 		return fmt.Errorf("node %s exists", n.Name)
@@ -419,7 +420,8 @@ func (c *cluster) get(kind kube.Kind, namespace, name string) (o runtime.Object)
 	return o
 }
 
-// Report returns the faults that were never triggered. It has no log hash, because real runs are not deterministic.
+// Report returns the injected faults that were never triggered. The report has no hash of the event log, because runs
+// on real nodes are not deterministic.
 func (c *cluster) Report() scenarios.Report {
 	return scenarios.Report{FaultsUnused: c.api.UnusedFaults()}
 }

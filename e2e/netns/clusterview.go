@@ -12,13 +12,15 @@ import (
 	"towtank/sim/kube"
 )
 
-// clusterView adapts a cluster for check.Common, which has the invariant checks that all backends share.
+// clusterView exposes a cluster to check.Common, which implements the invariant checks that all scenario backends
+// share.
 type clusterView struct{ c *cluster }
 
 func (s clusterView) API(f func(k *kube.Cluster)) { s.c.api.Do(f) }
 
-// Told returns the node's view with all current API objects. The test cannot see which of them a real agent has
-// received, only whether it has caught up with all of them.
+// Told returns the reference model's input for the named node, built from the API server's current objects. It assumes
+// that the node's agent has received all of these objects. The test cannot see which individual objects a real agent
+// has received.
 func (s clusterView) Told(node string) (v *reference.View) {
 	alive := s.c.aliveNodes()
 	s.API(func(k *kube.Cluster) { v = withServices(k, viewOf(k, node, s.c.opts, alive)) })
@@ -48,8 +50,9 @@ func (s clusterView) State() []check.NodeState {
 	return out
 }
 
-// MembersSettled reports whether the gossip membership can be assumed to have converged. It is false after any
-// partition or packet loss, because the test cannot see when the nodes have found each other again.
+// MembersSettled reports whether the agents' gossip membership can be assumed to have converged. It is false after any
+// partition or packet loss, because the test cannot see when the nodes have found each other again. It becomes true
+// again when endFaults clears all faults.
 func (s clusterView) MembersSettled() bool { return !s.c.hadNetworkFault() }
 
 func (s clusterView) GroupsKept() bool {
@@ -61,10 +64,12 @@ func (s clusterView) GroupsKept() bool {
 	return running && !s.c.api.Faulted(sim.ControllerName) && !s.c.api.Unspent(sim.ControllerName)
 }
 
-// isQuiet reports whether the node's agent and switch are running, and no fault or partition affects the node.
+// isQuiet reports whether the node is undisturbed: its agent and switch are running, it reaches the API server and all
+// nodes that are up, and no injected fault affects it.
 func (m *machine) isQuiet() bool { return m.unquietReason() == "" && m.ovs.Running() }
 
-// unquietReason returns why the node is not quiet, or "" if it is. It ignores the state of the switch.
+// unquietReason describes what disturbs the node: a stopped or paused agent, a partition, or an injected fault. It
+// returns "" if nothing does. Unlike isQuiet, it does not check that the switch is running.
 func (m *machine) unquietReason() string {
 	switch {
 	case !m.agentRuns():

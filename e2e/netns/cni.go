@@ -33,15 +33,16 @@ import (
 // cniTimeout is how long a CNI plugin may run before it is killed.
 const cniTimeout = 2 * time.Minute
 
-// cniVersion is the CNI version of the default network configuration. It is the first version with GC and STATUS.
+// cniVersion is the CNI version of the default network configuration. Version 1.1.0 is the first with the GC and STATUS
+// commands.
 const cniVersion = "1.1.0"
 
-// pluginVersion is the default CNI version for configurations that a scenario provides. These may name reference
-// plugins, and some distributions ship plugins that support no later version.
+// pluginVersion is the default CNI version for network configurations that a scenario provides. Such configurations may
+// use the CNI reference plugins, and some distributions ship plugins that support no later version.
 const pluginVersion = "1.0.0"
 
 // call runs a CNI command for sandbox s on node m through the sandbox's chain of plugins, as a container runtime does.
-// ips are the fixed addresses that an ADD requests, if any.
+// For an ADD, the slice ips lists the fixed addresses that the Pod requests, if any.
 func (k *containers) call(m *machine, verb boundary.CNIVerb, s *sandbox, ips []netip.Addr) boundary.CNIReply {
 	plugins, err := netconf.Plugins(s.Conf)
 	if err != nil {
@@ -110,8 +111,9 @@ func (k *containers) call(m *machine, verb boundary.CNIVerb, s *sandbox, ips []n
 	return boundary.CNIReply{Result: result}
 }
 
-// networkConfig parses a scenario's JSON network configuration, and adapts it to this node. An empty text gives the
-// default configuration.
+// networkConfig parses the JSON text of a CNI network configuration from a scenario. It adds a default CNI version, and
+// gives a configured host-local IPAM a directory that belongs to this node. An empty text gives the default
+// configuration.
 func (m *machine) networkConfig(text string) (map[string]any, error) {
 	conf := map[string]any{"cniVersion": cniVersion}
 	if text == "" {
@@ -255,9 +257,11 @@ func parseAddResult(out []byte, ifname string) (*boundary.CNIResult, error) {
 	return got, nil
 }
 
-// reserveAddresses makes the node's host-local IPAM allocate ips next, by changing its record of the last allocation.
-// undo restores that record, so that a fixed address does not change which addresses other Pods get, as in the
-// simulator.
+// reserveAddresses makes the node's host-local IPAM allocate the given addresses next, by changing its record of the
+// last allocation. It fails if an address is in use, is the gateway's, or is outside the node's Pod CIDRs.
+//
+// The returned function restores the record, and must be called even after an error. As in the simulator, a fixed
+// address then does not change which addresses other Pods get.
 func (m *machine) reserveAddresses(ips []netip.Addr) (undo func(), err error) {
 	dir := filepath.Join(m.addressDir(), "towtank")
 	before := map[string][]byte{}
@@ -292,8 +296,8 @@ func (m *machine) reserveAddresses(ips []netip.Addr) (undo func(), err error) {
 // pollEvery is the interval for polling conditions that have no notification.
 const pollEvery = 5 * time.Millisecond
 
-// cni executes a cni step, which makes a CNI call outside the normal Pod lifecycle. It waits for the reply only if the
-// step has an expectation.
+// cni executes the scenario step "cni", which makes a CNI call outside the normal Pod lifecycle. It waits for the reply
+// only if the step states an expected result.
 func (c *cluster) cni(t lang.CNI) error {
 	m := c.machine(t.Node.Name)
 	if m == nil {
@@ -327,7 +331,8 @@ func (c *cluster) cni(t lang.CNI) error {
 	return nil
 }
 
-// attachments converts list to the format of cni.dev/valid-attachments, which names the interfaces that a GC must keep.
+// attachments converts the given attachments to the format of the CNI field cni.dev/valid-attachments. That field names
+// the interfaces that a CNI GC must keep.
 func attachments(list []boundary.Attachment) []map[string]string {
 	out := []map[string]string{}
 	for _, a := range list {

@@ -14,8 +14,9 @@ import (
 	"towtank/sim/dns"
 )
 
-// Ask sends a request on flow f, to which the server responds with the DNS reply in x. It records the reply's addresses
-// for the checks of policies with domain names.
+// Ask simulates a DNS lookup. It sends a request from the client to the server of flow f, and makes the server respond
+// with the DNS reply of exchange x. It also records the addresses in that reply, for the checks of network policies
+// with domain names.
 func (c *cluster) Ask(f scenarios.Flow, x dns.Exchange) (sim.Result, error) {
 	k, err := c.dialFor(f, aborted, &peer.Reply{Pieces: x.Reply, Cached: x.Cached})
 	if err != nil {
@@ -29,8 +30,8 @@ func (c *cluster) Ask(f scenarios.Flow, x dns.Exchange) (sim.Result, error) {
 	return k.last, nil
 }
 
-// Publish writes zone z to the file from which all servers answer the agents' own DNS queries. It does nothing unless
-// the option resolveNames is set.
+// Publish writes DNS zone z to a file that the test's servers share. The servers use this file to answer the DNS
+// queries that the agents themselves send. Publish does nothing unless the scenario option resolveNames is set.
 func (c *cluster) Publish(z dns.Zone) error {
 	if !c.opts.ResolveNames {
 		return nil
@@ -47,11 +48,13 @@ func (c *cluster) Publish(z dns.Zone) error {
 
 func (c *cluster) zoneFile() string { return filepath.Join(c.dir, "zone") }
 
-// anyClient is the client key in cluster.answers for DNS answers that an agent may have looked up for any Pod.
+// anyClient is the zero address. In cluster.answers, it is the client key of the DNS answers that an agent may have
+// looked up itself. Those answers apply to every Pod.
 var anyClient netip.Addr
 
-// names implements netpol.State.Names: it returns the domain names that may have resolved to server for client. Real
-// timing is unknown, so every name is only possible (Maybe), and none is certain.
+// names returns the domain names that may have resolved to the server's address in the client's DNS lookups, or in an
+// agent's own lookups. It is the lookup function for netpol.State. The timing on real nodes is unknown, so all names
+// are returned as possible (in the field Maybe), and none as certain.
 func (c *cluster) names(client, server netip.Addr) netpol.Names {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -37,9 +37,11 @@ func (m *machine) options() lang.Options {
 	return o
 }
 
-// missingHandshake returns an error while an encrypting node has not published its key, or lacks a WireGuard handshake
-// with another node of the cluster. Settling must wait for this, because the agent may write a route after a handshake.
-// It returns nil after a network fault, and while any node is not quiet.
+// missingHandshake checks the encryption status e that the node's agent reports. It returns an error if the agent has
+// not published its key, or has had no WireGuard handshake with another node of the cluster. The cluster is not settled
+// until then, because the agent may write a route after a handshake.
+//
+// It returns nil if encryption is off, after a partition or packet loss, and while a fault disturbs any node.
 func (m *machine) missingHandshake(e *agent.Encryption) error {
 	if e == nil || e.Mode == config.EncryptionOff || m.c.hadNetworkFault() || !m.c.allQuiet() {
 		return nil
@@ -66,8 +68,8 @@ func (w *wireChecker) setRequirement(node string, must encryptionRequirement) {
 	w.requirements[node] = must
 }
 
-// checkEncrypted records a violation of invariant 14 if packet p, sent by node from, should have been encrypted. The
-// caller holds w.mu.
+// checkEncrypted records a violation of invariant 14 if packet p should have been encrypted but was not. The argument
+// from names the node that sent the packet. The caller holds w.mu.
 func (w *wireChecker) checkEncrypted(from string, p *packet.Packet) {
 	hasDst := func(pods netip.Prefix) bool { return pods.Contains(p.Dst) }
 	pods := slices.Concat(w.opts.pods, w.c.opts.ClusterCIDRs)
@@ -93,8 +95,9 @@ func (w *wireChecker) checkEncrypted(from string, p *packet.Packet) {
 // forgedWait is how long Forge waits for its datagram before it concludes that the datagram was dropped.
 const forgedWait = time.Second
 
-// Forge sends a forged tunnel packet from an ordinary UDP socket of the external host from to the node of pod. It
-// reports whether the inner datagram reached the Pod.
+// Forge tests whether an external host can inject traffic into the tunnel. The host given by the argument from sends a
+// hand-built Geneve or VXLAN packet to the Pod's node, through an ordinary UDP socket. Forge reports whether the inner
+// datagram reached the Pod.
 func (c *cluster) Forge(from, pod scenarios.Machine, v6 bool) (bool, error) {
 	sender, err := c.source(from)
 	if err != nil {

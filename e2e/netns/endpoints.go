@@ -19,8 +19,8 @@ import (
 // endpointHost is the name of the external host that serves the endpoints of Services without a selector.
 const endpointHost = "endpoints"
 
-// endpointAddress returns the i-th address of the endpoint host. These addresses are in an otherwise unused part of the
-// nodes' subnet.
+// endpointAddress returns address number i of the range for endpoints of Services without a selector. One external host
+// serves all of these addresses. The range is an otherwise unused part of the nodes' subnet.
 func endpointAddress(i int, v6 bool) netip.Addr {
 	if v6 {
 		b := netip.MustParseAddr("fd00:18::1:0").As16()
@@ -32,18 +32,19 @@ func endpointAddress(i int, v6 bool) netip.Addr {
 	return netip.AddrFrom4([4]byte{172, 18, byte(128 + i>>8), byte(i)})
 }
 
-// maxEndpoints is how many addresses there are for endpoints.
+// maxEndpoints is the number of addresses that are available for endpoints of Services without a selector.
 const maxEndpoints = 32000
 
-// Other machines route all endpoint addresses (endpointNet) through one next hop per IP family (endpointVia). Resolving
-// each address would overflow the kernel's neighbour table, which all namespaces share, and which holds about a
-// thousand entries.
+// The endpoints of Services without a selector have addresses in endpointNet4 and endpointNet6. Other machines route
+// these ranges through the next hops endpointVia4 and endpointVia6. Resolving each address would overflow the kernel's
+// neighbour table. All namespaces share that table, and it holds about a thousand entries.
 var (
 	endpointVia4, endpointNet4 = netip.MustParseAddr("172.18.127.254"), netip.MustParsePrefix("172.18.128.0/17")
 	endpointVia6, endpointNet6 = netip.MustParseAddr("fd00:18::ffff"), netip.MustParsePrefix("fd00:18::1:0/112")
 )
 
-// startEndpoints creates the endpoint host, and adds routes to its addresses on the nodes and external hosts.
+// startEndpoints creates the external host that serves the endpoints of Services without a selector. It adds routes to
+// the endpoint addresses on the running nodes, and on the external hosts in the nodes' subnet.
 func (c *cluster) startEndpoints() (err error) {
 	var addrs []netip.Addr
 	var routes []string
@@ -80,8 +81,8 @@ func (c *cluster) startEndpoints() (err error) {
 	return nil
 }
 
-// setEndpoints gives a Service without a selector t.Count endpoints, which the endpoint host serves. The endpoints are
-// assigned to t.Nodes round-robin.
+// setEndpoints gives a Service without a selector t.Count endpoints. One dedicated external host serves all of them. In
+// the EndpointSlices, the endpoints are assigned to the nodes t.Nodes round-robin.
 func (c *cluster) setEndpoints(t lang.Endpoints) error {
 	namespace := t.Namespace
 	service := t.Service

@@ -110,11 +110,12 @@ func (x *external) start(serve []sim.Port) error {
 	return nil
 }
 
-// prepareRoute sets up the host's route to dst, and returns the fwmark that the connection must use, or 0 for none.
+// prepareRoute sets up the external host's route to address dst. It returns the fwmark that the connection must use, or
+// 0 for none.
 //
-// An address that no machine on the segment owns, such as a load balancer IP or a Pod IP, is routed through the node
-// next, or through the host's default next hop if next is nil. Each next hop has its own mark and routing table, so
-// that connections through different nodes do not interfere.
+// An address that no machine on the Ethernet segment owns, such as a load balancer IP or a Pod IP, is routed through a
+// node. The argument next selects that node; nil selects the host's default next hop. Each next hop has its own fwmark
+// and routing table, so that connections through different nodes do not interfere.
 func (x *external) prepareRoute(dst netip.Addr, next *machine) (mark int, err error) {
 	if x.network != nil || x.c.routed(dst) {
 		return 0, nil
@@ -140,7 +141,7 @@ func (x *external) onLink(dst netip.Addr) bool {
 	})
 }
 
-// ipCommand returns the command line of ip(8) with args, for the IP family of a.
+// ipCommand returns an ip(8) command line with the given arguments. It adds the option -6 if address a is IPv6.
 func ipCommand(a netip.Addr, args ...string) []string {
 	if a.Is6() {
 		return append([]string{"ip", "-6"}, args...)
@@ -165,11 +166,12 @@ func (x *external) setOnLinkRoute(dst netip.Addr, onLink bool) error {
 	return err
 }
 
-// firstTable is the base number of the next hops' routing tables. Each table's number is firstTable plus its mark.
+// firstTable is the base number of the routing tables on an external host, which has one table for each next hop. A
+// table's number is firstTable plus the fwmark that selects the table.
 const firstTable = 1000
 
-// markForNextHop returns the fwmark that routes packets through via. On first use, it creates the routing table and
-// rule.
+// markForNextHop returns the fwmark that routes the host's packets through the next-hop address via. The first call for
+// an address creates a routing table and a policy rule for that fwmark.
 func (x *external) markForNextHop(via netip.Addr) (int, error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -190,9 +192,9 @@ func (x *external) markForNextHop(via netip.Addr) (int, error) {
 	return mark, nil
 }
 
-// isOnSegment reports whether host x should treat dst as on-link. That is the case for the primary address of any node
-// or external host, even one that is down or unreachable, and for any address that a node reachable from x currently
-// holds.
+// isOnSegment reports whether external host x should send packets for address dst directly, without a next hop. That is
+// true for the primary address of any node or external host, even if that machine is down or unreachable. It is also
+// true for any other address that a node holds now, if x can reach that node.
 func (c *cluster) isOnSegment(x *external, dst netip.Addr) bool {
 	for _, m := range c.nodes() {
 		if slices.Contains(m.addresses(), dst) {

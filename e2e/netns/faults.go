@@ -17,8 +17,8 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// onMachine calls f with the named node's machine. If there is no such node (the controller is not one), it returns an
-// error that starts with what.
+// onMachine calls f with the machine of the named node. It returns an error if there is no such node; the controller
+// does not count as a node. The argument what names the operation, and is the prefix of that error.
 func (c *cluster) onMachine(name, what string, f func(m *machine) error) error {
 	m := c.machine(name)
 	if m == nil {
@@ -121,8 +121,8 @@ func (m *machine) waitsForFlows() bool {
 // disconnectTimeout is how long an agent may take to notice that its switch is gone.
 const disconnectTimeout = 5 * time.Second
 
-// awaitDisconnect waits up to disconnectTimeout until the agent reports that it has lost its switch. Otherwise a
-// following settle could succeed before the agent has noticed.
+// awaitDisconnect waits up to disconnectTimeout until the agent reports that it has lost the connection to its switch.
+// Otherwise the cluster could look settled before the agent has noticed the loss.
 func (m *machine) awaitDisconnect() {
 	for end := time.Now().Add(disconnectTimeout); m.agentRuns() && time.Now().Before(end); time.Sleep(pollEvery) {
 		var r shell.Report
@@ -132,8 +132,8 @@ func (m *machine) awaitDisconnect() {
 	}
 }
 
-// notReadyAfter is how long after a node goes down the control plane marks it NotReady (--node-monitor-grace-period of
-// kube-controller-manager).
+// notReadyAfter is the delay between a node going down and the control plane marking it NotReady. It corresponds to
+// --node-monitor-grace-period of kube-controller-manager.
 const notReadyAfter = 40 * time.Second
 
 func (c *cluster) nodeDown(t lang.NodeDown) error {
@@ -178,11 +178,11 @@ func (c *cluster) nodeUp(t lang.NodeUp) error {
 	})
 }
 
-// apiServer is the name of the API server in the groups of a partition.
+// apiServer is the name that stands for the API server when a scenario lists the groups of a network partition.
 const apiServer = "api"
 
-// setPartition validates the groups of a partition step and applies them. The name "*" stands for all nodes, external
-// hosts and the API server, except those that a group names.
+// setPartition partitions the network into the given groups, which list the names of nodes, external hosts and the API
+// server. The name "*" stands for every one of these that no group lists. An unknown name is an error.
 func (c *cluster) setPartition(groups [][]string) error {
 	var named, rest []string
 	for _, g := range groups {
@@ -236,15 +236,16 @@ func (c *cluster) partition(groups [][]string) error {
 	return nil
 }
 
-// hadNetworkFault reports whether the scenario has used a partition or packet loss. It stays true after a heal, until
-// endFaults resets it.
+// hadNetworkFault reports whether the scenario has used a network partition or packet loss. The result stays true after
+// the partition is healed, until endFaults is called.
 func (c *cluster) hadNetworkFault() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.networkFaulted
 }
 
-// reachable reports whether the current partition lets a and b communicate. Each names a machine or the API server.
+// reachable reports whether the current network partition lets the two named parties communicate. A party is a node, an
+// external host or the API server.
 func (c *cluster) reachable(a, b string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -263,7 +264,8 @@ func (c *cluster) setLoss(a, b string, percent int) error {
 	return c.fabric.SetLoss(a, b, percent)
 }
 
-// exec runs a scenario's shell command on the named node, and marks the node as manually changed.
+// exec runs a scenario's shell command on the named node, and returns its output. It records that the node may have
+// changed without its agent's knowledge.
 func (c *cluster) exec(name, command string) (string, error) {
 	var out string
 	err := c.onMachine(name, "host", func(m *machine) (err error) {
@@ -291,8 +293,8 @@ func (m *machine) exec(command string) (string, error) {
 	return s.Run("env", "OVS_RUNDIR="+m.ovs.Dir(), "sh", "-c", command)
 }
 
-// swapManualChange sets whether the node was changed behind the agent's back since the last audit, and returns the
-// previous value.
+// swapManualChange sets the flag m.manualChange, and returns its previous value. The flag means that something other
+// than the agent has changed the node since the last audit, in which the agent finds and repairs such changes.
 func (m *machine) swapManualChange(changed bool) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

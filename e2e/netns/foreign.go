@@ -21,7 +21,7 @@ import (
 // which is slower. So it is read only at the start, before a host step, and at the end. Changes in between show up in
 // the next reading.
 
-// functionName matches the names that sim.Function gives to virtual functions and their representors.
+// functionName matches the device names that sim.Function gives to SR-IOV virtual functions and their representors.
 var functionName = regexp.MustCompile(`^(vf|rep)\d$`)
 
 // These identify Towtank's objects on the host. ourProtocol marks routes and rules, ourNamePrefix marks chains and
@@ -32,11 +32,13 @@ const (
 	ourMark       = "towtank"
 )
 
-// hostDump lists the host's objects that no unit of the agent accounts for, as sorted lines. foreign objects belong to
-// other software. unwanted objects have Towtank's mark, but no unit wants them.
+// hostDump lists the network objects on a node, such as links, routes and iptables rules, that the agent does not want.
+// Each object is one line of text, and both lists are sorted. The field foreign lists the objects of other software.
+// The field unwanted lists leftovers that are marked as Towtank's.
 type hostDump struct{ foreign, unwanted []string }
 
-// dumpHost reads the node's host objects, and classifies them against the agent's units.
+// dumpHost reads the node's network objects, such as links, routes and iptables rules. It returns the objects of other
+// software, and the objects of Towtank that none of the given agent units wants.
 func (m *machine) dumpHost(units []inspect.Unit) (*hostDump, error) {
 	out, err := m.hostText()
 	if err != nil {
@@ -51,7 +53,8 @@ func (m *machine) dumpHost(units []inspect.Unit) (*hostDump, error) {
 	return d, nil
 }
 
-// indexWanted returns the texts of the objects that units want, by kind, and the set of their wanted IP addresses.
+// indexWanted indexes the objects that the given agent units want to have installed. It returns the objects' texts by
+// kind, and the set of IP addresses that should be assigned to links.
 func indexWanted(units []inspect.Unit) (wanted map[datapath.Kind][]string, addrs map[string]bool) {
 	wanted = map[datapath.Kind][]string{}
 	addrs = map[string]bool{}
@@ -67,8 +70,8 @@ func indexWanted(units []inspect.Unit) (wanted map[datapath.Kind][]string, addrs
 	return wanted, addrs
 }
 
-// classifyHost parses the output of hostText. It returns the foreign objects, and the objects with Towtank's mark that
-// none of the units wants.
+// classifyHost parses out, the listing of a node's network objects that hostText returns. It returns the objects of
+// other software, and the objects that are marked as Towtank's but that none of the given agent units wants.
 func classifyHost(out string, units []inspect.Unit) *hostDump {
 	wanted, addrs := indexWanted(units)
 	has := func(kind datapath.Kind, match func(text string) bool) bool {

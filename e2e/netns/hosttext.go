@@ -51,7 +51,8 @@ var (
 	ruleLine    = regexp.MustCompile(`^\d+:\t`)
 )
 
-// withKinds inserts a line "@KIND" before each line of the output of ip -oneline.
+// withKinds labels the output of ip -oneline. Before each line, it inserts "@link", "@address", "@rule" or "@route" on
+// a line of its own.
 func withKinds(out string) string {
 	var text strings.Builder
 	for line := range strings.Lines(out) {

@@ -19,9 +19,9 @@ import (
 	"towtank/sim/packet"
 )
 
-// Inject sends one raw packet from a Pod. It reports whether the packet left the switch, and which existing neighbour
-// entries changed. The first answer comes from ofproto/trace, because the packet cannot be told from others on the
-// output port.
+// Inject builds one raw packet from the given fields, and sends it from a Pod. The result tells whether the packet left
+// the switch, and which existing neighbour entries changed on any machine or Pod. Whether the packet left is determined
+// with ofproto/trace, because the packet cannot be distinguished from others on the output port.
 func (c *cluster) Inject(from scenarios.Machine, fields []sim.Field) (sim.Injected, error) {
 	var out sim.Injected
 	src, err := c.source(from)
@@ -76,7 +76,8 @@ func (c *cluster) Inject(from scenarios.Machine, fields []sim.Field) (sim.Inject
 	return out, nil
 }
 
-// rawSender returns the addresses of s that sim.RawPacket needs. Every neighbour resolves to the gateway's MAC address.
+// rawSender returns the Pod's MAC address, IP addresses and gateway in the form that sim.RawPacket needs. In the
+// result, every neighbour resolves to the gateway's MAC address.
 func (s *source) rawSender() (sim.RawSender, error) {
 	mac, err := s.mac()
 	if err != nil {
@@ -135,7 +136,7 @@ func (c *cluster) neighbours() map[string]string {
 	return out
 }
 
-// gatewayMAC returns the MAC address of the node's gateway port, from the agent's Store.
+// gatewayMAC returns the MAC address of the node's gateway port, taken from the desired state that the agent reports.
 func (m *machine) gatewayMAC() (string, error) {
 	units, err := m.store()
 	if err != nil {

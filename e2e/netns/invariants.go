@@ -77,9 +77,12 @@ func (i invariants) AfterSettle() []check.Result {
 	return slices.Concat(out, i.c.invariants.Take(), i.c.wire.takeViolations())
 }
 
-// checkRestart restarts the agent of one node, chosen by restartSeed, and reports a violation of invariant 1 if the new
-// process has to repair anything. It must be the last check, because the restart could disturb others. It checks
-// nothing if the cluster is not stable, or if the kubelet is still retrying a Pod, whose CNI call would cause writes.
+// checkRestart restarts the agent of one node, chosen by restartSeed. It reports a violation of invariant 1 if the new
+// process has to repair anything. It must be the last check, because the restart could disturb other checks.
+//
+// It checks nothing if the cluster is not stable (see isStable), or if an "observe" step is watching the node's
+// connections. It also checks nothing while the kubelet is retrying a Pod, because that Pod's CNI call would cause
+// writes.
 func (i invariants) checkRestart() []check.Result {
 	if _, retries := i.c.containers.idle(); retries || !i.c.isStable() || len(i.c.nodes()) == 0 {
 		return nil
@@ -109,16 +112,17 @@ func (i invariants) checkRestart() []check.Result {
 	return nil
 }
 
-// isDNSWrite reports whether a write belongs only to units that allow the addresses of domain names. With resolveNames,
-// a restarted agent looks these names up again, so such writes are expected.
+// isDNSWrite reports whether the agent made write w only to allow the addresses of domain names in network policies.
+// With the option resolveNames, a restarted agent looks these names up again, so such writes are expected.
 func isDNSWrite(w shell.Write) bool {
 	return len(w.Units) > 0 &&
 		!slices.ContainsFunc(w.Units, func(u string) bool { return unit.KindOf(u).Name != unit.PolicyDomain.Name })
 }
 
-// repairWrites returns the writes in list that repair the node's state, as text. It leaves out API writes, health check
-// listeners, which each new process must open, and announcements, which change nothing on the node and continue while a
-// member is down.
+// repairWrites describes those of the agent's writes that repair the node's state, one line for each. It leaves out:
+//   - writes to the API server
+//   - health check listeners, which each new agent process must open
+//   - ARP and NDP announcements, which change nothing on the node, and continue while another node is down
 func repairWrites(list []shell.Write) (out []string) {
 	for _, w := range list {
 		if w.Seam != shell.SeamAPI && w.Class != datapath.ClassAnnounce &&
@@ -129,11 +133,12 @@ func repairWrites(list []shell.Write) (out []string) {
 	return out
 }
 
-// auditTimeout is how long an audit, or the work before it, may take.
+// auditTimeout is how long to wait for an agent to finish an audit of its node, or the work that precedes the audit.
 const auditTimeout = 20 * time.Second
 
-// audit triggers an audit by the agent, and returns a description of its repairs, or "" if there were none. If the node
-// was changed manually, an earlier audit repairs that first, and is not reported.
+// audit makes the agent compare the node with the desired state, and repair any differences. It returns a description
+// of the repairs or of an error, or "" if there were none. If the scenario has changed the node by hand, an extra audit
+// runs first, and its repairs are not reported.
 func (m *machine) audit() string {
 	if m.swapManualChange(false) {
 		_ = m.auditOnce()
@@ -169,8 +174,8 @@ func (m *machine) auditOnce() string {
 		strings.Join(wrote[:min(len(wrote), maxReported)], "\n  ")
 }
 
-// awaitSettled polls the agent until it is settled, for at most auditTimeout. work describes the awaited work in the
-// error.
+// awaitSettled polls the agent until it reports that it has no work left, for at most auditTimeout. The argument work
+// names the awaited work in the timeout error.
 func (m *machine) awaitSettled(work string) error {
 	for end := time.Now().Add(auditTimeout); ; time.Sleep(settleEvery) {
 		var r shell.Report
@@ -227,10 +232,12 @@ func (i invariants) Clean(node string) []string {
 	return append(out, units.Unclean(list, i.Orphaned)...)
 }
 
-// finalSettleTimeout limits settling at the end of a file. It includes the time that gossip needs to find all members.
+// finalSettleTimeout limits how long the cluster may take to finish all pending work at the end of a scenario. It
+// includes the time that the agents need to find each other through gossip.
 const finalSettleTimeout = 2 * time.Minute
 
-// End runs the final checks. If keep is set, it skips most of them, but still checks the frames since the last settle.
+// End runs the invariant checks at the end of a scenario, and returns the violations. If keep is set, it skips most
+// checks. It always returns the violations in the frames that were captured since the cluster last settled.
 func (i invariants) End(keep bool) []check.Result {
 	return append(i.Common.End(i, keep), i.c.wire.takeViolations()...)
 }
@@ -268,7 +275,9 @@ func (i invariants) RemoveContainers() {
 	i.c.containers.do(func(k *kubelet.Kubelet[*podNetns]) { k.RemoveAll() })
 }
 
-// Empty checks invariant 6: after everything is deleted, each node has only the objects that the nodes themselves need.
+// Empty checks invariant 6 and returns the violations. After the scenario's Kubernetes objects are deleted, each node
+// must have only its permanent datapath objects and those for reaching other nodes. No Pod address may remain
+// allocated.
 func (i invariants) Empty() []check.Result {
 	var out []check.Result
 	for _, m := range i.c.nodes() {

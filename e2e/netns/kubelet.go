@@ -22,8 +22,9 @@ import (
 	"towtank/sim/packet"
 )
 
-// containers implements kubelet.Shell for real nodes: it gives each Pod a real network namespace, and runs the CNI
-// plugin. It drives the simulator's Kubelet, which mu guards. CNI calls run concurrently, without that lock.
+// containers is the container runtime of all real nodes. It gives each Pod a real network namespace, and runs the CNI
+// plugin. It implements kubelet.Shell for the simulator's Kubelet, which decides when Pods start and stop. The lock mu
+// guards the Kubelet. CNI calls run concurrently, without that lock.
 type containers struct {
 	c       *cluster
 	mu      sync.Mutex
@@ -154,9 +155,11 @@ func (k *containers) countCall(m *machine, delta int) {
 	k.calls[m] += delta
 }
 
-// idle reports whether the kubelet has no queued Pod and no operation in progress. later reports whether a retry is
-// waiting. A CNI call on a node that is unavailable or has an injected fault counts as a waiting retry, because it may
-// hang until its timeout.
+// idle returns two results. The first reports whether the kubelet has no queued Pod and no operation in progress. The
+// second reports whether a retry is waiting.
+//
+// A CNI call on a node that is unavailable or has an injected fault may hang until its timeout. Such a call counts as a
+// waiting retry, and not as an operation in progress.
 func (k *containers) idle() (idle, later bool) {
 	healthy := func(m *machine) bool { return !m.isUnavailable() && !k.c.api.Unspent(m.name) }
 	faulty := slices.DeleteFunc(slices.Clone(k.c.nodes()), healthy)
@@ -215,7 +218,8 @@ func (b *podNetns) close() {
 	}
 }
 
-// serve starts servers on ports in namespace s, which reply with the name pod. If pod is "", it stops those servers.
+// serve starts a server on each of the given ports in namespace s. The servers identify themselves in their replies by
+// the given Pod name. If the name is "", serve stops the servers on those ports instead.
 func (c *cluster) serve(s *space.Space, pod string, ports []kube.PodPort) error {
 	for _, p := range ports {
 		port := peer.Port{Proto: packet.ProtoName(kube.ProtocolNumber(p.Protocol)), Port: p.Port, Name: pod,
@@ -266,7 +270,8 @@ func (k *containers) After(d time.Duration, _ string, f func()) boundary.Timer {
 	return k.startTimer(d, 1, f)
 }
 
-// Later is After for a timer that settling does not wait for, such as the end of a Job.
+// Later calls f after duration d, like After. Unlike After, its timer does not count as pending work, so the cluster
+// can settle before it fires. It is used for events such as the end of a Job.
 func (k *containers) Later(d time.Duration, _ string, f func()) boundary.Timer {
 	return k.startTimer(d, 0, f)
 }
@@ -316,9 +321,12 @@ func (k *containers) Call(verb boundary.CNIVerb, s *sandbox, done func(boundary.
 	})
 }
 
-// orderAdd orders the CNI ADDs of a node. host-local allocates the next free address, so each ADD must wait for the
-// latest earlier ADD that requests a fixed address. wait blocks until that ADD has finished. The caller must call done
-// when its own ADD has finished, and must hold the kubelet's lock when it calls orderAdd.
+// orderAdd keeps later CNI ADDs on this node from taking an address that an earlier ADD has requested. This is needed
+// because host-local allocates the next free address. fixedAddress tells whether the caller's ADD requests a specific
+// address. The caller must hold the kubelet's lock.
+//
+// Call the returned function wait before the ADD; it blocks until the latest earlier ADD with a fixed address has
+// finished. Call done when the ADD has finished.
 func (m *machine) orderAdd(fixedAddress bool) (wait, done func()) {
 	before := m.lastFixedAdd
 	wait = func() {
@@ -334,7 +342,7 @@ func (m *machine) orderAdd(fixedAddress bool) (wait, done func()) {
 	return wait, func() { close(mine) }
 }
 
-// sandboxes returns copies of all sandboxes that are not lost.
+// sandboxes returns copies of the Pod sandboxes on all nodes, except those whose network namespace has been lost.
 func (k *containers) sandboxes() (out []sandbox) {
 	k.do(func(l *kubelet.Kubelet[*podNetns]) {
 		for _, s := range l.Sandboxes() {
@@ -363,7 +371,8 @@ func (k *containers) exec(key, text string) (string, error) {
 	return s.Run("sh", "-c", strings.TrimSpace(text))
 }
 
-// StopServers is called by the kubelet when the containers of a deleted Pod have stopped.
+// StopServers stops the servers on the given ports in sandbox s. The kubelet calls it when the containers of a deleted
+// Pod have stopped.
 func (k *containers) StopServers(s *sandbox, ports []kube.PodPort) {
 	if sp := s.Net.spaceIfReady(); sp != nil {
 		k.c.recordProblem(k.c.serve(sp, "", ports))

@@ -49,7 +49,8 @@ func (c *cluster) joinNode(t lang.NodeJoin) error {
 	return c.machine(t.Name).announce()
 }
 
-// deletionTimerKey returns the key in cluster.timers of the timer that deletes a removed node's Node object.
+// deletionTimerKey returns a key for the map cluster.timers. The timer under this key deletes the Node object some time
+// after the node's machine was removed.
 func deletionTimerKey(node string) string { return "delete " + node }
 
 func (c *cluster) stopTimers(node string) {
@@ -115,7 +116,8 @@ func (c *cluster) changeNode(t lang.NodeChange) error {
 	})
 }
 
-// setMTU applies m.mtu to the node's uplink and its fabric port. It does nothing unless a step has set an MTU.
+// setMTU applies m.mtu to the node's uplink, and to the other end of that link on the bridge that connects the nodes.
+// It does nothing unless a scenario step has set an MTU.
 func (m *machine) setMTU() error {
 	if m.mtu == 0 {
 		return nil
@@ -165,8 +167,8 @@ func (m *machine) announce() error {
 	return nil
 }
 
-// restoreAPI restores the API server from its backup, as sim.World.RestoreAPI does. The nodes then report themselves
-// again, and the kubelet resyncs.
+// restoreAPI restores the API server from its backup, as sim.World.RestoreAPI does. It then updates the Node objects to
+// match the machines, and makes the kubelet resync its Pods.
 func (c *cluster) restoreAPI(lang.APIRestore) (err error) {
 	// Hold the kubelet's lock throughout, so that it syncs no Pod before it knows of the restore.
 	c.containers.do(func(l *kubelet.Kubelet[*podNetns]) {

@@ -26,9 +26,10 @@ import (
 	"towtank/sim/kube"
 )
 
-// These are the device names on a node. The userspace datapath can terminate tunnels only at a bridge's local port. So
-// there, uplink is an OVS bridge that has the node's addresses, and the real device, physical, is one of its ports.
-// With the kernel datapath, uplink is the real device.
+// These are the device names on a node. With the kernel datapath, the device named by uplink is the real network
+// device. The userspace datapath can terminate tunnels only at a bridge's local port. With that datapath, uplink
+// therefore names an OVS bridge that has the node's addresses, and physical names the real device, a port of that
+// bridge. bridge is always the integration bridge.
 const (
 	uplink   = sim.Uplink
 	physical = "phy0"
@@ -41,9 +42,9 @@ const (
 	kernelDatapath    = "system"
 )
 
-// datapathType returns the OVS datapath type of all nodes, from TOWTANK_DATAPATH. The default is netdev, the userspace
-// datapath. system, the kernel datapath that most clusters use, needs a module that few test machines have. The guests
-// of internal/e2e/guest have it.
+// datapathType returns the OVS datapath type of all nodes, from the environment variable TOWTANK_DATAPATH. The default
+// is "netdev", the userspace datapath. The other type is "system", the kernel datapath that most clusters use. It needs
+// a kernel module that few test machines have; the virtual machines of internal/e2e/guest have it.
 var datapathType = sync.OnceValues(func() (string, error) {
 	switch d := os.Getenv("TOWTANK_DATAPATH"); d {
 	case "", userspaceDatapath:
@@ -61,7 +62,8 @@ func onKernel() bool {
 	return forwards == kernelDatapath
 }
 
-// machine is one node. It consists of a network namespace, an Open vSwitch, a towtank-peer process and an agent.
+// machine is one node. It consists of a network namespace, an Open vSwitch, an agent, and a towtank-peer process, which
+// opens and serves test connections.
 type machine struct {
 	c            *cluster
 	name         string
@@ -101,7 +103,7 @@ func (m *machine) isUp() bool {
 	return m.up
 }
 
-// transport returns the node's IPv4 or IPv6 address on the fabric, or an invalid address if it has none of that family.
+// transport returns the node's primary IPv4 or IPv6 address, or an invalid address if the node has none of that family.
 func (m *machine) transport(v6 bool) netip.Addr {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -111,7 +113,8 @@ func (m *machine) transport(v6 bool) netip.Addr {
 	return m.v4
 }
 
-// setTransport records each of ips as the node's address for its IP family. It does not configure the uplink.
+// setTransport records each given address as the node's primary address for that IP family. It does not configure the
+// address on the uplink.
 func (m *machine) setTransport(ips ...netip.Addr) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -163,7 +166,8 @@ func (m *machine) hasAddress(ip netip.Addr) bool {
 	return slices.ContainsFunc(addrs, func(a netlink.Addr) bool { return a.IP.Equal(ip.AsSlice()) }) || m.isProxyFor(ip)
 }
 
-// isProxyFor reports whether the node has a proxy neighbour entry for ip, so that it answers ARP or NDP for it.
+// isProxyFor reports whether the node has a proxy neighbour entry for address ip. With such an entry, the node answers
+// ARP or NDP requests for the address.
 func (m *machine) isProxyFor(ip netip.Addr) bool {
 	s := m.netns()
 	var proxies []netlink.Neigh
@@ -183,8 +187,8 @@ func (m *machine) netns() *space.Space {
 	return m.space
 }
 
-// boot creates the node's namespace, connects it to the fabric, and starts Open vSwitch and the node's own servers. It
-// does not start the agent.
+// boot creates the node's network namespace, and connects it to the Ethernet segment that the nodes share. It then
+// starts Open vSwitch and the node's own test servers. It does not start the agent.
 func (m *machine) boot() error {
 	m.forgetForeign()
 	s, err := space.New(m.c.prefix + m.name)
@@ -257,7 +261,8 @@ func (m *machine) boot() error {
 	return errors.Join(m.setMTU(), m.listen())
 }
 
-// addForeignState creates the objects that other software might have left on the node, if the option dirty is set.
+// addForeignState creates network objects in the node's namespace s that other software might have left there. It does
+// nothing unless the scenario option "dirty" is set.
 func (m *machine) addForeignState(s *space.Space) error {
 	if !m.c.opts.Dirty {
 		return nil
@@ -271,8 +276,8 @@ func (m *machine) addForeignState(s *space.Space) error {
 	return nil
 }
 
-// startSwitch starts Open vSwitch. On the first boot, it also runs ovs-vsctl with the arguments bridges to create the
-// bridges. It must run on the thread of the node's namespace.
+// startSwitch starts Open vSwitch. On the node's first boot, it also creates the bridges, by running ovs-vsctl with the
+// given arguments. It must run on the thread of the node's namespace.
 func (m *machine) startSwitch(bridges ...string) error {
 	if m.ovs != nil {
 		return m.ovs.PowerOn()

@@ -36,8 +36,9 @@ func referenceOptions(o lang.Options) *reference.Options {
 	return r
 }
 
-// viewOf returns the reference model's view for a node that has received all API objects, except Services and
-// EndpointSlices. alive lists the live members; nil means all nodes. The caller must have exclusive access to k.
+// viewOf returns the reference model's input for the named node, built from the current API objects in k. The result
+// has no Services or EndpointSlices; withServices adds them. The slice alive names the nodes whose agents are alive,
+// and nil means all nodes. The caller must have exclusive access to k.
 func viewOf(k *kube.Cluster, node string, o lang.Options, alive []string) *reference.View {
 	v := &reference.View{
 		Node: node, Options: referenceOptions(o), Services: map[string]*corev1.Service{},
@@ -104,8 +105,8 @@ type podFamily struct {
 }
 
 // egressSources tracks the source addresses with which each Pod's new connections may leave the cluster. The test
-// cannot see which API state an agent has applied. So it allows the addresses of every state since the last settle at
-// which all nodes were quiet.
+// cannot see which version of the API objects an agent has applied. So it allows the addresses of every version since
+// the cluster last settled with no node disturbed by a fault.
 type egressSources struct {
 	opts    lang.Options
 	state   string // API version and live nodes at the last updateEgressSources; guarded by the API server's lock
@@ -132,8 +133,9 @@ func newEgressSources(c *cluster) *egressSources {
 	return l
 }
 
-// add allows the source addresses that follow from the current objects in k. alive lists the live members; nil means
-// all nodes. If reset is set, the previously allowed addresses are dropped first.
+// add computes each Pod's possible egress source addresses from the current API objects in k, and adds them to the
+// allowed addresses. The slice alive names the nodes whose agents are alive, and nil means all nodes. If reset is set,
+// the previously allowed addresses are dropped first.
 func (l *egressSources) add(k *kube.Cluster, alive []string, reset bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -173,8 +175,8 @@ func (l *egressSources) addForPod(v *reference.View, f podFamily) {
 	}
 }
 
-// allows reports whether a connection of f may leave the cluster with source address src. If not, it also returns the
-// allowed addresses as text. An unknown Pod may use any address.
+// allows reports whether a connection of the Pod and IP family f may leave the cluster with source address src. If not,
+// it also returns the allowed addresses as text. An unknown Pod may use any address.
 func (l *egressSources) allows(f podFamily, src netip.Addr) (bool, string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -201,8 +203,9 @@ func (c *cluster) aliveNodes() []string {
 	return out
 }
 
-// updateEgressSources allows the egress source addresses of the current API state. reset means that all nodes have
-// applied this state, so the addresses of earlier states are dropped.
+// updateEgressSources adds the egress source addresses that follow from the current API objects to the addresses that
+// Pods may use. Set reset if all nodes have applied the current objects. The addresses that followed from earlier
+// objects are then no longer allowed.
 func (c *cluster) updateEgressSources(reset bool) {
 	alive := c.aliveNodes()
 	c.api.Do(func(k *kube.Cluster) {

@@ -13,16 +13,17 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// network is a VLAN on the fabric, with a router in its own namespace. The router has the first address of the VLAN's
-// CIDR, and another address in the nodes' subnet. All machines in the nodes' subnet reach the VLAN through that
-// address.
+// network is a VLAN on the nodes' Ethernet segment, with a router in its own namespace. The router has two addresses:
+// the first host address of the VLAN's CIDR, and one in the nodes' subnet. Machines in the nodes' subnet use the latter
+// as their next hop to the VLAN.
 type network struct {
 	lang.Network
 	router netip.Addr // in the nodes' subnet
 	space  *space.Space
 }
 
-// offsetRouters is the offset of the routers' addresses in the nodes' subnet. See addressOf.
+// offsetRouters is added to the number of a VLAN's router, to give the host part of the router's address in the nodes'
+// subnet. See addressOf.
 const offsetRouters = 250
 
 func (c *cluster) network(name string) *network {
@@ -32,7 +33,7 @@ func (c *cluster) network(name string) *network {
 	return nil
 }
 
-// routed reports whether a is in the CIDR of one of the VLANs.
+// routed reports whether address a is in the CIDR of one of the scenario's VLANs.
 func (c *cluster) routed(a netip.Addr) bool {
 	return slices.ContainsFunc(c.networks, func(n *network) bool { return n.CIDR.Contains(a) })
 }
@@ -91,8 +92,8 @@ func (c *cluster) startRouter(n *network) error {
 	return errors.Join(errs...)
 }
 
-// join creates the VLAN device named device on top of parent, and assigns addrs to it. It must run on the thread of the
-// target namespace.
+// join creates a device for this VLAN on top of the parent device, and assigns the given addresses to the new device.
+// It must run on the thread of the namespace that contains the parent.
 func (n *network) join(parent, device string, addrs ...netip.Addr) error {
 	errs := []error{space.Command("", "ip", "link", "add", device, "up", "link", parent, "type", "vlan", "id",
 		fmt.Sprint(n.VLAN))}
@@ -106,15 +107,16 @@ func (n *network) join(parent, device string, addrs ...netip.Addr) error {
 	return errors.Join(errs...)
 }
 
-// routeFrom adds a route to the network in namespace s, which must be in the nodes' subnet. If two networks have the
-// same CIDR, the route that was added first wins.
+// routeFrom adds a route to this VLAN in namespace s. The namespace must be attached to the nodes' subnet. If two VLANs
+// have the same CIDR, the route that was added first wins.
 func (n *network) routeFrom(s *space.Space) error {
 	_, err := s.Run(ipCommand(n.router, "route", "append", n.CIDR.String(), "via", n.router.String(), "dev", uplink,
 		"onlink")...)
 	return err
 }
 
-// routeToNetworks adds routes to all networks except own in namespace s, which must be in the nodes' subnet.
+// routeToNetworks adds a route to each VLAN in namespace s. The namespace must be attached to the nodes' subnet. If s
+// belongs to a VLAN's router, pass that VLAN as the argument own to skip it; otherwise pass nil.
 func (c *cluster) routeToNetworks(s *space.Space, own *network) error {
 	var errs []error
 	for _, n := range c.networks {

@@ -19,7 +19,8 @@ func thisPlatform() platform {
 	return platform{backend: backend(), has: func(f prereq.Feature) bool { return f.Probe() == nil }}
 }
 
-// missingFeature returns why a step that needs the kernel datapath and feature f cannot run, or "" if it can.
+// missingFeature returns the reason why a scenario step that needs kernel feature f cannot run, or "" if the step can
+// run. Such a step also needs the kernel datapath.
 func (p platform) missingFeature(f prereq.Feature) string {
 	switch {
 	case p.backend != "kernel":
@@ -30,8 +31,9 @@ func (p platform) missingFeature(f prereq.Feature) string {
 	return ""
 }
 
-// missingWireGuard returns why nodes cannot run with an encryption mode, or "" if they can. On the userspace datapath,
-// the agent refuses encryption before it needs WireGuard.
+// missingWireGuard returns a reason to skip the scenario if the given encryption mode needs WireGuard and the kernel
+// lacks it. Otherwise it returns "". It always returns "" on the userspace datapath, because there the agent refuses
+// encryption before it needs WireGuard.
 func (p platform) missingWireGuard(mode string) string {
 	if mode == "" || mode == config.EncryptionOff || p.backend != "kernel" {
 		return ""

@@ -11,8 +11,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// policies returns the network policies in the API server, or nil if the scenario does not enforce policies. The result
-// matches the nodes only while the cluster is stable.
+// policies returns the network policies in the API server, or nil if the scenario does not enforce policies. The nodes
+// are only known to enforce exactly these policies while the cluster is stable (see isStable).
 func (c *cluster) policies() (s *netpol.State) {
 	if c.opts.NetworkPolicy == config.PolicyEnforce {
 		c.api.Do(func(k *kube.Cluster) { s = netpol.Read(k).WithNames(c.names) })
@@ -20,8 +20,9 @@ func (c *cluster) policies() (s *netpol.State) {
 	return s
 }
 
-// wayOf describes flow f for the evaluation of policies, without the backend that it reaches. entry is the node that
-// load-balances the flow, or nil.
+// wayOf describes the connection f from the given client in the form that network policy evaluation needs. The result
+// does not include the backend that the connection reaches. The argument entry is the node that load-balances the
+// connection, or nil if there is none.
 func (c *cluster) wayOf(f scenarios.Flow, from *source, entry *machine) netpol.Path {
 	w := netpol.Path{Client: netpol.End{Addr: from.addr(f.To.Is6()), Pod: from.pod},
 		Dialled: netip.AddrPortFrom(f.To, f.Port), Proto: netpol.Protocol(f.Proto), KeepsClientIP: true}

@@ -43,8 +43,8 @@ func settings(o lang.Options) ([]byte, error) {
 	})
 }
 
-// falseIf returns a pointer to false if off is set, to disable a setting that is on by default. Otherwise it returns
-// nil, which omits the setting, because released agents do not know it.
+// falseIf returns the value for an agent setting that is on by default. If off is true, it returns a pointer to false.
+// Otherwise it returns nil, which omits the key from the settings file, because older agents do not know the key.
 func falseIf(off bool) *bool {
 	if off {
 		return new(bool)
@@ -52,7 +52,8 @@ func falseIf(off bool) *bool {
 	return nil
 }
 
-// unlessZero formats d, or returns "" if d is 0. That omits the setting, which released agents do not know.
+// unlessZero formats duration d for the agent's settings file. For 0 it returns "", which omits the key from the file,
+// because older agents do not know the key.
 func unlessZero(d time.Duration) string {
 	if d == 0 {
 		return ""
@@ -60,8 +61,9 @@ func unlessZero(d time.Duration) string {
 	return d.String()
 }
 
-// policyMode converts mode to a setting, and returns "" for "off". That omits the setting: off is the default, and
-// agents of version 0.1 reject the key.
+// policyMode converts the mode of a feature, such as network policy or encryption, to a value for the agent's settings
+// file. For "off" it returns "", which omits the key from the file. Off is the default, and agents of version 0.1
+// reject these keys.
 func policyMode(mode string) daemon.Mode {
 	if mode == config.PolicyOff {
 		return ""
@@ -72,8 +74,9 @@ func policyMode(mode string) daemon.Mode {
 // startTimeout is how long to wait for a new agent to accept CNI calls.
 const startTimeout = time.Minute
 
-// startAgent starts the node's agent unless it is running, and waits until it accepts CNI calls, as a simulated agent
-// does at once. It does not wait if the switch is down or the API server is unreachable.
+// startAgent starts the node's agent, unless the agent is already running or the node is off. It then waits until the
+// agent accepts CNI calls, because a simulated agent accepts them at once. It does not wait if the switch is down or
+// the API server is unreachable.
 func (m *machine) startAgent() error {
 	started, err := m.launchAgent()
 	if err != nil || !started || !m.ovs.Running() || !m.c.api.Reachable(m.name) {
@@ -139,7 +142,8 @@ func (m *machine) launchAgent() (started bool, err error) {
 	return true, nil
 }
 
-// stopAgent stops the agent gracefully with SIGTERM, so that it can leave the membership.
+// stopAgent sends SIGTERM to the agent, and waits until it has exited. The agent can then tell the other agents that it
+// is leaving.
 func (m *machine) stopAgent() {
 	m.endAgent(syscall.SIGTERM)
 }

@@ -12,8 +12,9 @@ import (
 	"towtank/internal/agent/flowrecord"
 )
 
-// reportQuietPeriod is how long a node must add no connection record before Connections assumes that all packet reports
-// have reached the agent. The kernel and ovs-vswitchd queue these reports, and there is no way to flush the queues.
+// reportQuietPeriod is how long an agent's log of connections must stay unchanged before Connections treats the log as
+// complete. The agent builds the log from packet-ins. The kernel and ovs-vswitchd queue these packets, and there is no
+// way to flush the queues.
 const reportQuietPeriod = 100 * time.Millisecond
 
 func (c *cluster) Connections(node string, q flowrecord.Query) (p flowrecord.Page, err error) {
@@ -30,7 +31,8 @@ func (c *cluster) Connections(node string, q flowrecord.Query) (p flowrecord.Pag
 	return p, err
 }
 
-// isWatched reports whether the node records allowed connections only because of an observe step.
+// isWatched reports whether the agent is logging allowed connections only because the scenario watches them with an
+// "observe" step. It is false if the option flowLog makes the agent log all connections anyway.
 func (m *machine) isWatched() bool {
 	var p flowrecord.Page
 	return m.c.opts.FlowLog != config.FlowLogAll && m.getJSON("/connections?last=-1", &p) == nil && p.Recording

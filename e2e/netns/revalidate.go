@@ -10,12 +10,13 @@ import (
 	"time"
 )
 
-// awaitRevalidation waits until no switch forwards packets with datapath flows that it cached before the last change.
-// That change must be at least settleEvery old.
+// awaitRevalidation waits until every running switch has revalidated its cached datapath flows, so that they reflect
+// the latest change to its OpenFlow tables. The caller must have waited at least settleEvery since that change.
 func (c *cluster) awaitRevalidation() error { return c.onSwitches((*machine).awaitRevalidation) }
 
-// awaitRevalidation waits for a round of the revalidators that began after the last change. Open vSwitch can only wait
-// for the end of the present round, which on a busy machine may have begun before.
+// awaitRevalidation waits until the node's OVS revalidators finish a round that began after the latest change to the
+// OpenFlow tables. That change must be at least settleEvery old. Open vSwitch can only wait for the end of the current
+// round. If that round took long enough to have begun before the change, awaitRevalidation waits for another.
 func (m *machine) awaitRevalidation() error {
 	if _, err := m.ovs.Call("revalidator/wait"); err != nil {
 		return err

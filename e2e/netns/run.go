@@ -21,7 +21,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// Settings change which files the backend runs.
+// Settings controls which scenario files are run on real nodes, and which are skipped.
 type Settings struct {
 	// MaxAdvance limits the total duration of a file's advance steps, because real nodes have to sleep through them. A
 	// file above the limit is skipped. 0 means one minute, or 30 minutes on the kernel datapath, whose emulated guests
@@ -98,7 +98,8 @@ func (s Settings) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observ
 	return scenarios.Run(f, opts, obs)
 }
 
-// backend returns the name of this backend in scenarios and results: "kernel" or "netns", depending on the datapath.
+// backend returns the name by which scenarios and results refer to this backend: "kernel" with the kernel datapath, and
+// "netns" with the userspace datapath.
 func backend() string {
 	if onKernel() {
 		return "kernel"
@@ -106,7 +107,7 @@ func backend() string {
 	return "netns"
 }
 
-// unsupportedFlow returns the reason why real nodes cannot send flow f, or "" if they can.
+// unsupportedFlow returns the reason why real nodes cannot send the traffic that f describes, or "" if they can.
 func unsupportedFlow(_ lang.Address, f scenarios.Flow) string {
 	switch {
 	case f.Proto == packet.ProtoSCTP && !onKernel():
@@ -119,7 +120,7 @@ func unsupportedFlow(_ lang.Address, f scenarios.Flow) string {
 	return ""
 }
 
-// maxSegment is the largest size of a TCP probe, in bytes, that is sent as a single segment.
+// maxSegment is the largest size, in bytes, of a TCP test request that is still sent as a single segment.
 const maxSegment = 1430
 
 // Unable returns the reason why a file cannot run on real nodes with the default Settings, or "" if it can.
@@ -169,7 +170,8 @@ func (s Settings) skipReason(f *lang.File, p platform) (string, error) {
 	return "", nil
 }
 
-// needsRouter returns a reason to skip the file if one of ips is outside the nodes' subnet, and "" otherwise.
+// needsRouter returns a reason to skip the scenario if any of the given node addresses is outside the nodes' subnet.
+// Otherwise it returns "". Real nodes have no router between them.
 func needsRouter(ips []netip.Addr) string {
 	if i := slices.IndexFunc(ips, func(a netip.Addr) bool { return !sim.InFirstSubnet(a) }); i >= 0 {
 		return fmt.Sprintf("%s is in another subnet, and real nodes have no router", ips[i])

@@ -22,12 +22,13 @@ import (
 // and a sample of all possible connections at the end of the file. No extra connections are made earlier, because a
 // real node cannot undo the effects of a packet.
 
-// finalConnections is the maximum number of connections that tryServices makes at the end of a file.
+// finalConnections is the maximum number of connections to Services that tryServices samples at the end of a scenario.
 const finalConnections = 12
 
-// isStable reports whether the API objects alone predict the outcome of connections. That requires that the API is
-// unchanged since the last settle, that there was no network fault, and that every node is quiet and has no manual
-// change.
+// isStable reports whether the API objects alone predict the outcome of connections. All of these must hold:
+//   - The API objects have not changed since the cluster last settled, and no fault disturbed a node at that time.
+//   - The scenario has used no partition or packet loss since the start, or since endFaults.
+//   - No fault disturbs a node now, and no node has a manual change that its agent has not audited.
 func (c *cluster) isStable() bool {
 	c.mu.Lock()
 	at := c.settledVersion
@@ -36,15 +37,17 @@ func (c *cluster) isStable() bool {
 		!slices.ContainsFunc(c.nodes(), func(m *machine) bool { return !m.isQuiet() || m.hasManualChange() })
 }
 
-// hasManualChange reports whether the node was changed behind the agent's back since the last audit.
+// hasManualChange reports whether something other than the agent has changed the node since the last audit, in which
+// the agent finds and repairs such changes.
 func (m *machine) hasManualChange() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.manualChange
 }
 
-// decidingNode returns the node that load-balances flow f, and the client as that node sees it. The node is nil if the
-// reference model cannot predict the flow.
+// decidingNode returns the node that chooses the Service endpoint for connection f from the given source. It also
+// returns the client as that node sees it. The returned node is nil if the reference model cannot predict the
+// connection.
 func (c *cluster) decidingNode(f scenarios.Flow, from *source) (*machine, reference.Client) {
 	v6 := f.To.Is6()
 	caller := check.Caller{Addr: from.addr(v6), Pod: from.pod != ""}
@@ -72,8 +75,9 @@ func (c *cluster) decidingNode(f scenarios.Flow, from *source) (*machine, refere
 	return c.machine(name), client
 }
 
-// observe combines a probe's result with the predictions for Services and policies, for the invariant rules to judge.
-// It returns nil if the outcome cannot be predicted.
+// observe pairs the result r of test connection f with the outcome that the reference model predicts from Services and
+// network policies. The caller can then check that the two agree. observe returns nil if the outcome cannot be
+// predicted.
 func (c *cluster) observe(f scenarios.Flow, r sim.Result) *connection.Remote {
 	from, err := c.source(f.From)
 	tcpOrUDP := f.Proto == packet.ProtoTCP || f.Proto == packet.ProtoUDP
@@ -110,8 +114,8 @@ func (c *cluster) observe(f scenarios.Flow, r sim.Result) *connection.Remote {
 	return probe
 }
 
-// serves reports whether the address in at belongs to a Pod that listens on that port and protocol. Other endpoints are
-// not required to reply.
+// serves reports whether a Pod has the given address, and listens on the given port and protocol. It is false for nodes
+// and external hosts, because such endpoints are not required to reply.
 func (c *cluster) serves(at netip.AddrPort, proto uint8) bool {
 	pod := c.owner(at.Addr())
 	if pod == "" || c.external(pod) != nil {
@@ -122,8 +126,9 @@ func (c *cluster) serves(at netip.AddrPort, proto uint8) bool {
 	})
 }
 
-// judgeProbe checks the result r of a probe against the invariant rules, and records any violations. It repeats a probe
-// that was dropped for no known reason, because the first packets on a path may be lost.
+// judgeProbe compares the result r of test connection f with the reference model's prediction, and records any
+// invariant violations. If the connection was dropped for no known reason, judgeProbe tries it again, because the first
+// packets on a path may be lost. It makes at most maxProbeAttempts attempts in all.
 func (c *cluster) judgeProbe(f scenarios.Flow, r sim.Result) {
 	probe := c.observe(f, r)
 	unexplainedDrop := func() bool { return probe != nil && probe.Result.Verdict == sim.Drop && probe.Unexplained() }
@@ -144,8 +149,8 @@ func (c *cluster) judgeProbe(f scenarios.Flow, r sim.Result) {
 	}
 }
 
-// tryServices probes an evenly spaced sample of all connections from Pods and nodes to Services, and returns the
-// violations. It does nothing unless the cluster is stable.
+// tryServices opens an evenly spaced sample of all possible TCP and UDP connections from Pods and nodes to Services. It
+// returns the invariant violations. It does nothing unless the cluster is stable (see isStable).
 func (c *cluster) tryServices() []check.Result {
 	if !c.isStable() {
 		return nil

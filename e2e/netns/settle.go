@@ -35,12 +35,13 @@ const (
 	contendedGrace = 3 * time.Minute
 )
 
-// errRetry means that the kubelet is waiting to retry a Pod. settle waits for such retries only for a limited time.
+// errRetry means that the kubelet is waiting to retry a Pod. The method settle waits for such retries only for a
+// limited time.
 var errRetry = errors.New("a retry of the kubelet waits")
 
 // settle waits until the kubelet, the controller and all available agents have finished the work that follows from the
-// last API write. Retries that are due within the given duration count as work. On a timeout, the error describes the
-// pending work.
+// last API write. It also waits for retries that are due within the given duration. The same duration is the timeout,
+// but the timeout is at least lang.DefaultSettle. On a timeout, the error describes the pending work.
 func (c *cluster) settle(within time.Duration) error {
 	// Real nodes need time for work that is instant in the simulator, so the timeout is at least the default.
 	deadline := time.Now().Add(max(within, lang.DefaultSettle))
@@ -83,7 +84,8 @@ func (c *cluster) settle(within time.Duration) error {
 	}
 }
 
-// allQuiet reports whether every node is quiet.
+// allQuiet reports whether every node's agent and switch are running, and no injected fault or partition affects any
+// node.
 func (c *cluster) allQuiet() bool {
 	return !slices.ContainsFunc(c.nodes(), func(m *machine) bool { return !m.isQuiet() })
 }
@@ -94,7 +96,8 @@ func (c *cluster) version() (v uint64) {
 }
 
 // pendingWork returns an error that describes unfinished work of the kubelet, the controller or an agent, or nil if
-// there is none. A retry counts as work only until the time retries.
+// there is none. The argument retries is the deadline for waiting on scheduled retries; after it, they no longer count
+// as work.
 func (c *cluster) pendingWork(retries time.Time) error {
 	idle, later := c.containers.idle()
 	if !idle {
@@ -126,8 +129,8 @@ func (c *cluster) pendingWork(retries time.Time) error {
 	return c.unknownReadiness(reports)
 }
 
-// unknownReadiness returns an error if an agent still lists another agent as not ready, although that agent reports
-// being ready. reports holds the agents' status by node name.
+// unknownReadiness returns an error if one agent still lists a second agent as not ready, although the second agent
+// reports that it is ready. The map reports holds each agent's status by node name.
 func (c *cluster) unknownReadiness(reports map[string]shell.Report) error {
 	for name, r := range reports {
 		for other := range r.NotReady {
@@ -139,8 +142,8 @@ func (c *cluster) unknownReadiness(reports map[string]shell.Report) error {
 	return nil
 }
 
-// reachesAnotherNode reports whether the partition lets this node reach any other node. If not, its agent cannot catch
-// up with the other agents.
+// reachesAnotherNode reports whether the current network partition lets this node reach any other node. If not, its
+// agent cannot catch up with the other agents.
 func (m *machine) reachesAnotherNode() bool {
 	return slices.ContainsFunc(m.c.nodes(), func(o *machine) bool { return o != m && m.c.reachable(m.name, o.name) })
 }
@@ -151,8 +154,9 @@ func (m *machine) isUnavailable() bool {
 	return !m.agentRuns() || !m.ovs.Running() || !m.c.api.Reachable(m.name)
 }
 
-// isBlockedByFault reports whether a fault of the scenario explains why the agent with status r is not settled: either
-// a watch that the agent needs is held, or an injected failure will hit again.
+// isBlockedByFault reports whether an injected fault explains why the agent, whose status is r, still has work left.
+// That is the case if the scenario is holding back a watch that the agent needs, or if an injected failure will hit the
+// agent's next retry.
 func (m *machine) isBlockedByFault(r shell.Report) bool {
 	if m.c.api.Faulted(m.name) && waitsForAPI(r) {
 		return true
@@ -182,7 +186,8 @@ func (m *machine) pendingWork(r shell.Report, retries time.Time) error {
 	return errors.Join(m.missingHandshake(r.Encryption), m.unknownMembers(r.Alive))
 }
 
-// waitsForAPI reports whether all the remaining work of an agent is waiting for watches that have not synced.
+// waitsForAPI reports whether an agent with status r has nothing left to do but wait for API watches that have not
+// synced.
 func waitsForAPI(r shell.Report) bool {
 	return r.InFlight == agent.InFlight{} && r.Calls == 0 && r.Requests == 0 &&
 		!slices.ContainsFunc(r.Dirty, func(unit string) bool {
@@ -191,9 +196,11 @@ func waitsForAPI(r shell.Report) bool {
 		})
 }
 
-// unknownMembers returns an error if an available node is missing from alive, which is this agent's list of live
-// members. A starting agent finds the others at once. After a network fault that takes longer, so the check is skipped,
-// and scenarios must advance the time themselves.
+// unknownMembers returns an error if this node's agent does not yet know that another available node is alive. The
+// slice alive names the nodes that the agent considers alive.
+//
+// A starting agent finds the other agents at once. After a partition or packet loss it takes longer, so unknownMembers
+// then returns nil, and the scenario must wait explicitly.
 func (m *machine) unknownMembers(alive []string) error {
 	if m.c.hadNetworkFault() {
 		return nil

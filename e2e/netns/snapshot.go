@@ -13,8 +13,8 @@ import (
 	"towtank/scenarios/check"
 )
 
-// nodeSnapshot holds a node's actual state and the state that its agent wants, read with no write of the agent in
-// between.
+// nodeSnapshot holds a node's actual state and its agent's desired state. The agent wrote nothing while the two were
+// read, so they can be compared.
 type nodeSnapshot struct {
 	units []inspect.Unit
 	sw    *switchDump
@@ -23,7 +23,8 @@ type nodeSnapshot struct {
 	complete bool
 }
 
-// foreign returns the foreign objects on the host and on the switch. The snapshot must include the host.
+// foreign returns the objects of other software on the host and on the switch, one line of text for each. The snapshot
+// must have been taken with the host included.
 func (p *nodeSnapshot) foreign() []string {
 	return append(append([]string{}, p.host.foreign...), p.sw.foreign()...)
 }
@@ -31,8 +32,9 @@ func (p *nodeSnapshot) foreign() []string {
 // idleTimeout is how long betweenWrites waits for the agent to stop writing.
 const idleTimeout = 30 * time.Second
 
-// takeSnapshot reads the node between two writes of its agent. Neither reads nor writes are atomic: a Pod's link, for
-// example, exists for a moment before it gets Towtank's mark. So a snapshot that overlaps a write is taken again.
+// takeSnapshot reads the agent's desired state and the node's switch, and also the host's network objects if withHost
+// is set. If the agent writes during the reading, the snapshot is taken again, because neither reads nor writes are
+// atomic. A Pod's link, for example, exists for a moment before it is marked as Towtank's.
 func (m *machine) takeSnapshot(withHost bool) (p *nodeSnapshot, err error) {
 	status := func() (r shell.Report, err error) { return r, m.getJSON("/status", &r) }
 	last, err := betweenWrites(status, func() (err error) {
@@ -46,8 +48,9 @@ func (m *machine) takeSnapshot(withHost bool) (p *nodeSnapshot, err error) {
 	return p, nil
 }
 
-// betweenWrites repeats read until one call overlaps no write of the agent, according to status. It returns the last
-// status and the error of that call. It gives up after idleTimeout.
+// betweenWrites calls the function read at a time when the agent is not writing. It checks the agent with the function
+// status before and after the call, and repeats the call if a write overlapped it. It returns the last status, and the
+// error from read. It fails after idleTimeout.
 func betweenWrites(status func() (shell.Report, error), read func() error) (shell.Report, error) {
 	// The agent does not signal the end of a write, so poll.
 	for end := time.Now().Add(idleTimeout); ; time.Sleep(settleEvery) {
@@ -71,8 +74,8 @@ func betweenWrites(status func() (shell.Report, error), read func() error) (shel
 	}
 }
 
-// isAtRest reports whether an agent has nothing to write at the moment. Quarantined units may still be waiting for a
-// retry.
+// isAtRest reports whether an agent with status r is connected to its switch, and has nothing to write at the moment.
+// Writes that the node rejected may still be waiting for a retry.
 func isAtRest(r shell.Report) bool {
 	writing := r.InFlight.Change || r.InFlight.Links > 0
 	idleOrBackingOff := r.Idle || len(r.Quarantined) > 0
@@ -97,7 +100,9 @@ func (m *machine) readSnapshot(withHost bool) (p *nodeSnapshot, err error) {
 // the links of a deleted namespace a moment later, without a notification.
 const recheckDelay = 500 * time.Millisecond
 
-// checkOwnership checks invariant 2 on a quiet node. It always reads the switch, and also the host if withHost is set.
+// checkOwnership returns the node's violations of invariant 2, such as leftover Towtank objects and flows with dangling
+// references. It always checks the switch. If withHost is set, it also checks the host, and that the objects of other
+// software are unchanged. No fault may be disturbing the node.
 func (m *machine) checkOwnership(withHost bool) []check.Result {
 	wrong := m.wrongObjects(withHost)
 	if len(wrong) > 0 {
@@ -111,8 +116,9 @@ func (m *machine) checkOwnership(withHost bool) []check.Result {
 	return out
 }
 
-// wrongObjects describes the node's violations of invariant 2: Towtank objects that no unit wants, flows and groups
-// with dangling references, and, if withHost is set, changes to foreign objects.
+// wrongObjects describes the node's violations of invariant 2. These are Towtank objects that the agent does not want,
+// and flows and groups with dangling references. If withHost is set, it also reads the host, and reports changes to the
+// objects of other software.
 func (m *machine) wrongObjects(withHost bool) []string {
 	p, err := m.takeSnapshot(withHost)
 	if err != nil {
@@ -150,9 +156,9 @@ func (m *machine) wrongObjects(withHost bool) []string {
 // maxReported is the maximum number of objects or writes that one violation message lists.
 const maxReported = 8
 
-// recordForeign records the node's foreign objects as the baseline for later checks, unless a baseline exists. It
-// records nothing while the agent has pending writes, because Open vSwitch creates devices of its own for the agent's
-// ports.
+// recordForeign records the objects of other software on the node as the baseline for later checks, unless a baseline
+// exists. It records nothing while the agent has pending writes, because Open vSwitch creates devices of its own for
+// the agent's ports.
 func (m *machine) recordForeign() error {
 	if m.knownForeign() != nil {
 		return nil
@@ -173,8 +179,8 @@ func (m *machine) knownForeign() []string {
 	return m.foreign
 }
 
-// forgetForeign discards the baseline of foreign objects. It is called when the node boots, or when something other
-// than the agent changes it.
+// forgetForeign discards the recorded baseline of the objects that other software has on the node. It is called when
+// the node boots, and when something other than the agent changes the node.
 func (m *machine) forgetForeign() {
 	m.mu.Lock()
 	m.foreign = nil

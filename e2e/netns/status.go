@@ -23,7 +23,8 @@ const requestTimeout = 10 * time.Second
 // statusSocket returns the path of the Unix socket on which the agent serves its status API.
 func (m *machine) statusSocket() string { return filepath.Join(m.dir, "status.sock") }
 
-// getJSON requests path from the agent's status API, and decodes the response into the value that into points to.
+// getJSON requests the given path from the agent's status API, and decodes the JSON response. The argument into is a
+// pointer to the destination.
 func (m *machine) getJSON(path string, into any) error {
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
@@ -33,7 +34,7 @@ func (m *machine) getJSON(path string, into any) error {
 	return nil
 }
 
-// writeLog collects the writes of a node's agent since the last mark step, across restarts of the agent.
+// writeLog collects the writes of a node's agent since the scenario's last "mark" step, across restarts of the agent.
 type writeLog struct {
 	lastNumber uint64 // number of the last write collected from the current process
 	refused    uint64 // the current process's count of refused and denied packets at the last collection
@@ -42,8 +43,8 @@ type writeLog struct {
 	incomplete bool   // the agent discarded some writes before they were collected
 }
 
-// collectWrites appends the agent's writes since the previous call to m.writeLog. It is also called just before the
-// agent is stopped. Writes between that call and the exit are lost.
+// collectWrites fetches the writes that the agent has made since the previous call, and appends them to m.writeLog. It
+// is also called just before the agent is stopped. Writes between that call and the agent's exit are lost.
 func (m *machine) collectWrites() error {
 	m.mu.Lock()
 	l := m.writeLog
@@ -73,7 +74,8 @@ func (m *machine) collectWrites() error {
 	return nil
 }
 
-// mark resets the recorded writes of every node and of the controller, so that later expectations count from here.
+// mark executes the scenario step "mark". It clears the recorded writes of every agent and of the controller, so that
+// later steps count only the writes from here on.
 func (c *cluster) mark(lang.Mark) error {
 	c.api.Mark()
 	for _, m := range c.nodes() {
@@ -89,8 +91,9 @@ func (c *cluster) mark(lang.Mark) error {
 	return nil
 }
 
-// writesSinceMark returns the agent's writes since the last mark whose units or Kubernetes objects match, or all if
-// match is nil. It also returns the number of packets that the agent has refused or denied since then.
+// writesSinceMark returns the agent's writes since the scenario's last "mark" step, and the number of packets that the
+// agent has refused or denied since then. The function match filters the writes, unless it is nil. A write is kept if
+// match accepts the names of the agent units that caused it, or the names of their Kubernetes objects.
 func (m *machine) writesSinceMark(match func(units []string) bool) ([]shell.Write, uint64, error) {
 	if m.agentRuns() {
 		if err := m.collectWrites(); err != nil {
@@ -111,7 +114,8 @@ func (m *machine) writesSinceMark(match func(units []string) bool) ([]shell.Writ
 	return out, m.writeLog.packets, nil
 }
 
-// maxFirstWrites is how many writes per seam Writes describes in text. Further writes are only counted.
+// maxFirstWrites is how many writes the method Writes describes in text for each target: the switch, the host and the
+// API server. Further writes are only counted.
 const maxFirstWrites = 5
 
 func (c *cluster) Writes(node string, match func(units []string) bool) (scenarios.Writes, error) {
@@ -136,7 +140,8 @@ func (c *cluster) Writes(node string, match func(units []string) bool) (scenario
 	return out, err
 }
 
-// store returns the agent's units, with the objects that each wants.
+// store fetches the agent's desired state. That state is a list of units, such as a Pod sandbox or a Service port, each
+// with the datapath objects that it needs.
 func (m *machine) store() ([]inspect.Unit, error) {
 	var out []inspect.Unit
 	return out, m.getJSON("/store", &out)

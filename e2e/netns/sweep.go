@@ -15,8 +15,9 @@ import (
 // ownName matches the names that begin with cleanup.Prefix, and captures the process ID.
 var ownName = regexp.MustCompile(`^tt([0-9]+)-`)
 
-// sweep deletes the namespaces and directories of runs that were killed before they could clean up. It deletes only
-// what has our marker. The processes of such a run have ended with it.
+// sweep deletes the network namespaces and temporary directories of earlier runs that were killed before they could
+// clean up. It deletes only those that package marker has marked as Towtank's. The child processes of such a run have
+// already ended with the run.
 func sweep() {
 	for _, name := range marker.Namespaces() {
 		if creatorHasEnded(name) {
@@ -32,7 +33,8 @@ func sweep() {
 	}
 }
 
-// creatorHasEnded reports whether a name contains the ID of a process that no longer runs.
+// creatorHasEnded reports whether the name of a namespace or directory begins with "ttPID-", and the process with that
+// PID no longer runs.
 func creatorHasEnded(name string) bool {
 	match := ownName.FindStringSubmatch(name)
 	return match != nil && !processExists(match[1])

@@ -90,8 +90,9 @@ func readSwitch(socket string) (*switchDump, error) {
 // isLearned reports whether f is in the session affinity table, whose flows the switch adds with learn actions.
 func isLearned(f *openflow.Flow) bool { return f.Table() == pipeline.TableAffinity }
 
-// ours returns Towtank's objects on the switch: the flows with its cookie, except learned ones, and all groups and
-// meters. unread describes the entries among them that could not be decoded.
+// ours returns Towtank's objects on the switch: all groups and meters, and the flows with Towtank's cookie. Flows that
+// the switch has learned for session affinity are left out. The second result describes the flows and groups of Towtank
+// that could not be decoded.
 func (d *switchDump) ours() (objs []datapath.Object, unread []string) {
 	for _, e := range d.flows {
 		switch {
@@ -115,7 +116,8 @@ func (d *switchDump) ours() (objs []datapath.Object, unread []string) {
 	return objs, unread
 }
 
-// foreign returns the flows without Towtank's cookie as text, except learned ones.
+// foreign returns the flows without Towtank's cookie as text. Flows that the switch has learned for session affinity
+// are left out.
 func (d *switchDump) foreign() (out []string) {
 	for _, e := range d.flows {
 		switch {

@@ -18,9 +18,12 @@ import (
 // maxHash is the number of dp_hash values that the agent's select groups can distinguish.
 const maxHash = 256
 
-// traceTables returns trace lines for the OpenFlow flows that the first packet of a connection matches. It returns
-// nothing unless s was captured where the packet enters this node's bridge. later are the following captures of the
-// same packet. ends reports that the packet did not come out of the bridge again.
+// traceTables runs ofproto/trace for the captured frame s, the first packet of a connection. It returns one trace line
+// for each OpenFlow flow that the packet matches. It returns nothing unless the frame was captured where it enters this
+// node's bridge.
+//
+// The slice later holds the subsequent captures of the same packet. The result ends reports that the packet did not
+// come out of the bridge again.
 func (m *machine) traceTables(s capturedFrame, later []capturedFrame) (lines []scenarios.TraceLine, ends bool) {
 	port := m.entryFields(s)
 	if port == "" {
@@ -73,8 +76,8 @@ func uplinkDevice() string {
 	return physical
 }
 
-// flowFields describes a packet in the flow syntax of ovs-ofctl. Given the frame itself, ofproto/trace would execute
-// learn actions.
+// flowFields describes the headers of packet p in the flow syntax of ovs-ofctl, as input for ofproto/trace. The raw
+// frame is not used as input, because ofproto/trace would then execute learn actions.
 func flowFields(p *packet.Packet) string {
 	family := "ip"
 	prefix := "nw"
@@ -161,8 +164,8 @@ func parseTrace(text string) (p bridgeTrace) {
 	return p
 }
 
-// traceLines converts p to trace lines, each with the Kubernetes object that owns the flow. It omits default flows that
-// only go to another table.
+// traceLines returns one trace line for each flow that was matched in trace p. A line names the Kubernetes object that
+// owns the flow, if known. Default flows that only go to another table are omitted.
 func (m *machine) traceLines(p bridgeTrace) (lines []scenarios.TraceLine) {
 	owners := map[uint64]string{}
 	units, _ := m.store() // without the agent, the flows have no owners

@@ -24,7 +24,7 @@ type tap struct {
 	socket  int
 }
 
-// capturedFrame is a frame that a tap has captured on one device.
+// capturedFrame is an Ethernet frame that was captured on one device of a node or an external host.
 type capturedFrame struct {
 	at              time.Time
 	machine, device string
@@ -35,7 +35,8 @@ type capturedFrame struct {
 	outer, inner *packet.Packet
 }
 
-// tapBufferBytes is enough for the streams of a scenario during one probe.
+// tapBufferBytes is the receive buffer size of a packet capture socket. The buffer must hold all of a scenario's
+// background traffic while one test connection is traced.
 const tapBufferBytes = 8 << 20
 
 func openTap(machine string, s *space.Space) (*tap, error) {
@@ -56,7 +57,7 @@ func openTap(machine string, s *space.Space) (*tap, error) {
 	return t, nil
 }
 
-// drain returns the IP packets that the tap has captured, and closes it.
+// drain returns the IP packets that the tap has captured, and closes the tap.
 func (t *tap) drain() (seen []capturedFrame) {
 	// Closing a packet socket waits for the kernel's readers, which takes milliseconds.
 	defer func() { go unix.Close(t.socket) }()
@@ -103,8 +104,8 @@ func timestampOf(control []byte) time.Time {
 	return time.Unix((*unix.Timespec)(unsafe.Pointer(&messages[0].Data[0])).Unix())
 }
 
-// capture runs do, and returns the IP packets that were captured on the nodes and external hosts meanwhile, sorted by
-// time.
+// capture calls the function do, and captures the IP packets on all nodes and external hosts during the call. It
+// returns the packets sorted by time.
 func (c *cluster) capture(do func()) (seen []capturedFrame) {
 	var taps []*tap
 	open := func(machine string, s *space.Space) {

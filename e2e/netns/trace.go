@@ -27,8 +27,9 @@ func (c *cluster) recordForTrace(k *conn) {
 	}
 }
 
-// Traced runs do, and returns the path of its packets: each device at which they were captured, and for the first
-// packet of a connection also the tables of each switch.
+// Traced calls the function do, and returns the path of each test request that do sends, and of its reply. The path
+// lists each device on which a packet was captured. For the first packet of a connection, it also lists the matching
+// OpenFlow flows in each switch.
 func (c *cluster) Traced(do func()) (lines []scenarios.TraceLine) {
 	var list []tracedRequest
 	record := func(to *[]tracedRequest) {
@@ -52,9 +53,9 @@ type packetPath struct {
 	opens bool
 }
 
-// packetPaths finds the request's SYN, the reply to that SYN, the request itself and its reply in the captured frames.
-// It returns a path for each that it finds. NAT changes addresses and ports, so the packets are recognised by the TCP
-// sequence number and by the token in the payload.
+// packetPaths searches the captured frames for four packets of this request: the TCP SYN, the reply to the SYN, the
+// request itself, and its reply. It returns a path for each packet that it finds. NAT changes addresses and ports, so
+// the packets are recognised by the TCP sequence number, and by the request's unique token in the payload.
 func (d tracedRequest) packetPaths(seen []capturedFrame) []packetPath {
 	isSYN := func(p *packet.Packet) bool {
 		return p.Proto == packet.ProtoTCP && p.TCPFlags&(packet.SYN|packet.ACK) == packet.SYN
@@ -87,7 +88,7 @@ func (d tracedRequest) packetPaths(seen []capturedFrame) []packetPath {
 	return slices.DeleteFunc(legs, func(l packetPath) bool { return len(l.seen) == 0 })
 }
 
-// add appends s to the path, unless it is a retransmission of a frame that the path already has.
+// add appends frame s to the path, unless s is a retransmission of a frame that the path already has.
 func (l *packetPath) add(s capturedFrame) {
 	repeats := func(o capturedFrame) bool {
 		return o.machine == s.machine && o.device == s.device && o.sent == s.sent &&
@@ -98,8 +99,9 @@ func (l *packetPath) add(s capturedFrame) {
 	}
 }
 
-// traceLines returns the trace of request d from the paths of its packets. The captured frames alone decide where a
-// packet ended. The lines from ofproto/trace only explain why.
+// traceLines returns the trace of request d. The slice legs holds the path of each packet of the request and its reply.
+// Only the captured frames decide where a packet ended. The lines from ofproto/trace are added to explain why it ended
+// there.
 func (c *cluster) traceLines(d tracedRequest, legs []packetPath) (lines []scenarios.TraceLine) {
 	lost := d.result.Verdict == sim.Drop
 	for i, l := range legs {

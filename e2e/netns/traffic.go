@@ -65,7 +65,9 @@ func (c *cluster) Pod(key string) (scenarios.Machine, error) {
 	return scenarios.Machine{Name: key, Addrs: s.addrs}, nil
 }
 
-// podSource returns the newest sandbox of a Pod as a source, or the Pod's node if it uses hostNetwork.
+// podSource returns the traffic source for the Pod with the given key (namespace/name). The source is the Pod's newest
+// sandbox, or the Pod's node if the Pod uses hostNetwork. If the Pod is not running, the source has no network
+// namespace.
 func (c *cluster) podSource(key string) (src *source, err error) {
 	c.containers.do(func(k *kubelet.Kubelet[*podNetns]) {
 		node, known, hostNet := k.NodeOf(key)
@@ -93,7 +95,8 @@ func (c *cluster) podSource(key string) (src *source, err error) {
 var protocols = map[uint8]string{packet.ProtoTCP: "tcp", packet.ProtoUDP: "udp", packet.ProtoICMP: "icmp",
 	packet.ProtoICMPv6: "icmp", packet.ProtoSCTP: "sctp"}
 
-// conn implements scenarios.Conn. Probes use it too, for a single request.
+// conn is a test connection from a Pod, a node or an external host. It implements scenarios.Conn. A probe, which sends
+// only one request, uses a conn too.
 type conn struct {
 	c    *cluster
 	flow scenarios.Flow
@@ -139,7 +142,8 @@ const (
 	keptOpen
 )
 
-// dial opens a connection for flow f and sends one request. The result is in the returned conn's field last.
+// dial opens the connection that f describes, and sends one request. The argument end selects whether and how the
+// connection is then closed. The result of the request is stored in the returned conn, in the field named last.
 func (c *cluster) dial(f scenarios.Flow, end closeMode) (*conn, error) { return c.dialFor(f, end, nil) }
 
 // dialFor is like dial. If reply is not nil, the server responds with that reply instead of its usual one.
@@ -191,8 +195,9 @@ func (c *cluster) dialFor(f scenarios.Flow, end closeMode, reply *peer.Reply) (*
 	}, keep)
 }
 
-// exchange calls send to make one request, tracks its frames on the fabric, and stores the result in k.last. keep is
-// set if the connection stays open.
+// exchange calls the function send to make one request, and stores the result in k.last. It watches the network
+// meanwhile, to learn which machines forwarded the request and the reply. The flag keep tells whether the connection
+// stays open.
 func (k *conn) exchange(send func() (peer.Result, error), keep bool) error {
 	stopFollowing := k.c.fabric.Follow(k.to.Token)
 	r, err := send()
@@ -213,8 +218,9 @@ func (k *conn) exchange(send func() (peer.Result, error), keep bool) error {
 	return nil
 }
 
-// completeResult converts the peer's result r to a sim.Result. It adds what the peer cannot know: the machines through
-// which the request and the reply passed, and the backend if the reply does not name one.
+// completeResult converts r, the result that the client process reported for connection f, to a sim.Result. It adds
+// what the client cannot know. The machines that forwarded the request and the reply come from the capture w. If the
+// reply does not name its backend, the backend is the owner of the destination address.
 func (c *cluster) completeResult(f scenarios.Flow, from *source, r peer.Result, w fabric.Way) sim.Result {
 	out := sim.Result{Verdict: sim.Verdict(r.Verdict), Note: r.Note, HTTP: r.HTTP, Via: w.Question, ReplyVia: w.Answer}
 	if out.Via == "" && from.m != nil {
@@ -347,9 +353,11 @@ func (k *conn) Close() {
 	}
 }
 
-// Stream starts sending a request on flow f at the interval every, on one connection if sameConn is set. A request that
-// is dropped while ports or routes change is sent once more, because Open vSwitch may lose packets then (see
-// README.md). A lasting outage also drops the second request.
+// Stream starts sending requests as described by f, at the given interval. If sameConn is set, all requests share one
+// connection.
+//
+// Open vSwitch may lose packets while ports or routes change (see README.md). A request that is dropped at such a time
+// is therefore sent once more. A lasting outage is still detected, because it also drops the second request.
 func (c *cluster) Stream(_ string, f scenarios.Flow, every time.Duration, sameConn bool) scenarios.Stream {
 	var kept *conn
 	end := aborted
@@ -391,7 +399,8 @@ func (c *cluster) Stream(_ string, f scenarios.Flow, every time.Duration, sameCo
 // roundTrip is the longest time that a request and its reply are assumed to take on a busy machine.
 const roundTrip = 50 * time.Millisecond
 
-// changingPorts records that switch ports are being added or removed, until the caller calls done.
+// changingPorts records that switch ports are being added or removed. The caller calls the returned function when the
+// change has finished.
 func (c *cluster) changingPorts() (done func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -75,16 +75,17 @@ func synTupleOf(p *packet.Packet) synTuple {
 	return synTuple{netip.AddrPortFrom(p.Src, p.SrcPort), netip.AddrPortFrom(p.Dst, p.DstPort)}
 }
 
-// suspectSYN is a TCP SYN whose source address was not known to be on the sending node. takeViolations checks it again
-// later, because the address notification may still arrive.
+// suspectSYN is a captured TCP SYN whose source address the sending node was not known to have. The netlink
+// notification for that address may still arrive, so takeViolations checks the SYN again later.
 type suspectSYN struct {
 	at   time.Time
 	node string
 	p    *packet.Packet
 }
 
-// A node may use an address from graceBefore before it was reported to have it, because the netlink notification can
-// arrive after the frame. It may use it until graceAfter after its removal, because packets can still be in flight.
+// These grace periods extend the time in which a node may use an address as its source. graceBefore applies before the
+// address is reported as added, because the netlink notification can arrive after the frame. graceAfter applies after
+// the address is removed, because packets can still be in flight.
 const (
 	graceBefore = time.Second
 	graceAfter  = 1500 * time.Millisecond
@@ -147,7 +148,8 @@ func (w *wireChecker) watchAddresses(node string, s *space.Space) error {
 	return nil
 }
 
-// updateAddress records that address a was added to (if has is set) or removed from a link of a node.
+// updateAddress records a change of address a on a node's link with the given index. The address was added if the flag
+// has is true, and removed otherwise.
 func (w *wireChecker) updateAddress(node string, a netip.Addr, link int, has bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -167,8 +169,8 @@ func (w *wireChecker) updateAddress(node string, a netip.Addr, link int, has boo
 	}
 }
 
-// hadAddress reports whether a node had address a at the time at, allowing for graceBefore and graceAfter. The caller
-// holds w.mu.
+// hadAddress reports whether the named node had address a at the given time, allowing for graceBefore and graceAfter.
+// The caller holds w.mu.
 func (w *wireChecker) hadAddress(node string, a netip.Addr, at time.Time) bool {
 	s := w.addressSpans[node][a]
 	if s == nil {
@@ -187,9 +189,11 @@ func (w *wireChecker) hasAddress(node string, a netip.Addr) bool {
 	return s != nil && s.to.IsZero()
 }
 
-// recordDial records the destination of a new connection, before its first packet is sent. For a Pod's probe to an
-// external host, it also records the token, so that the source address can be checked. kept is set if the connection
-// stays open.
+// recordDial records the destination of the new connection f, before its first packet is sent. The flag kept tells
+// whether the connection stays open.
+//
+// The token is the unique string in the request's payload. It is recorded for a Pod's single request to an external
+// host, so that the request's egress source address can be checked. Requests with a fixed source port are excepted.
 func (w *wireChecker) recordDial(from *source, f scenarios.Flow, token string, kept bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -214,7 +218,8 @@ func containsAddr(list []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(list, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// checkFrame checks a frame that the machine from has sent to the fabric. It ignores frames from external hosts.
+// checkFrame checks the source address and encryption of a captured frame, and records any violations. The argument
+// from names the machine that sent the frame. Frames from external hosts are ignored.
 func (w *wireChecker) checkFrame(from string, frame []byte) {
 	p, _, err := packet.Unmarshal(frame)
 	if err != nil || (p.EthType != packet.EthARP && !p.IsIP()) {
@@ -239,8 +244,8 @@ func (w *wireChecker) checkFrame(from string, frame []byte) {
 	}
 }
 
-// checkUntunnelled checks the source address of an IP packet that node from has sent outside a tunnel. The caller holds
-// w.mu.
+// checkUntunnelled checks the source address of IP packet p, which a node has sent outside a tunnel, and records any
+// violations. The argument from names that node. The caller holds w.mu.
 func (w *wireChecker) checkUntunnelled(from string, p *packet.Packet, frame []byte) {
 	pod := containsAddr(w.opts.pods, p.Src)
 	first := p.Proto == packet.ProtoTCP && p.Frag < 2 && p.TCPFlags&(packet.SYN|packet.ACK) == packet.SYN
@@ -282,8 +287,8 @@ func (w *wireChecker) isTransport(a netip.Addr) bool {
 	return false
 }
 
-// isClient reports whether a belongs to an external host or to the endpoint host. Nodes may forward packets from such
-// addresses.
+// isClient reports whether address a belongs to an external host. That includes the host that serves the endpoints of
+// Services without a selector. Nodes may forward packets from such addresses.
 func (w *wireChecker) isClient(a netip.Addr) bool {
 	return a == endpointVia4 || a == endpointVia6 || endpointNet4.Contains(a) || endpointNet6.Contains(a) ||
 		w.clients[a]
@@ -295,8 +300,8 @@ const (
 	tunnelHeader          = 8
 )
 
-// decapsulate returns the inner packet of p, which was parsed from frame. It returns nil if p is not a VXLAN or Geneve
-// packet, and an empty packet if the inner frame cannot be parsed.
+// decapsulate returns the inner packet of the VXLAN or Geneve packet p. The argument frame holds the raw bytes of p. It
+// returns nil if p is not a tunnel packet, and an empty packet if the inner frame cannot be parsed.
 func decapsulate(p *packet.Packet, frame []byte) *packet.Packet {
 	toTunnelPort := p.DstPort == vxlanPort || p.DstPort == genevePort
 	if p.Proto != packet.ProtoUDP || p.Frag != 0 || !toTunnelPort {
@@ -317,13 +322,14 @@ func decapsulate(p *packet.Packet, frame []byte) *packet.Packet {
 	return &packet.Packet{}
 }
 
-// recordViolation records that node has sent the forbidden packet p. It does nothing if why is empty.
+// recordViolation records that the named node has sent the forbidden packet p. The argument why gives the reason; if it
+// is empty, nothing is recorded.
 func (w *wireChecker) recordViolation(node, why string, p *packet.Packet) {
 	w.violations = append(w.violations, w.reported.Note(node, why, p)...)
 }
 
-// takeViolations waits until all frames sent so far are checked, and then returns and clears the violations. It is also
-// a violation if the capture has lost a frame.
+// takeViolations waits until all frames sent so far are checked, and then returns and clears the violations. A frame
+// that the packet capture has lost also counts as a violation.
 func (w *wireChecker) takeViolations() []check.Result {
 	err := w.c.fabric.Sync()
 	w.mu.Lock()

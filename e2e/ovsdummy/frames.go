@@ -14,8 +14,9 @@ import (
 	"towtank/sim/packet"
 )
 
-// Each frame sent to OVS ends with a trailer of trailerMagic and a packet ID, which OVS passes on as padding. When the
-// frame comes out, the ID finds the original packet, and restores the simulator's fields that have no wire format.
+// These describe the trailer that is appended to each frame sent to OVS: trailerMagic, followed by a packet ID. OVS
+// passes the trailer on as padding. When the frame comes out of OVS, the ID identifies the original packet. The
+// simulator's packet fields that have no wire format are then restored from that original.
 const (
 	trailerMagic = 0x746f7774 // "towt"
 	trailerLen   = 12
@@ -26,8 +27,9 @@ const (
 // out.
 const maxWireSize = 1400
 
-// marshalFrames converts p to an Ethernet frame with a trailer, and remembers p for unmarshalFrame. A fragmented packet
-// becomes two frames.
+// marshalFrames converts the simulator's packet p to an Ethernet frame, or to two frames if p is fragmented. It
+// remembers p, and appends a packet ID to each frame, so that unmarshalFrame can find p when the frame comes out of
+// OVS.
 func (s *Switch) marshalFrames(p *packet.Packet) ([][]byte, error) {
 	small := *p
 	small.Size = min(p.Size, maxWireSize)
@@ -51,8 +53,8 @@ func (s *Switch) marshalFrames(p *packet.Packet) ([][]byte, error) {
 	return list, nil
 }
 
-// unmarshalFrame parses a frame that left OVS. If it has a trailer, the payload, size and trace are restored from the
-// original packet.
+// unmarshalFrame parses a frame that came out of OVS. If the frame ends with a packet ID from marshalFrames, the
+// payload, size and trace are restored from the original packet.
 func (s *Switch) unmarshalFrame(b []byte) (*packet.Packet, error) {
 	p, rest, err := packet.Unmarshal(b)
 	if err != nil {
@@ -81,13 +83,15 @@ func (s *Switch) unmarshalFrame(b []byte) (*packet.Packet, error) {
 }
 
 // ErrParted means that OVS treated the fragments of one packet differently. The simulator cannot represent this,
-// because it handles them as a single packet. It can happen because a meter counts each fragment, and because only the
-// first fragment has ports for a group's hash.
+// because it handles all fragments as a single packet. One cause is that a meter counts each fragment separately.
+// Another is that only the first fragment has the port numbers that a select group hashes.
 var ErrParted = errors.New("the fragments of a packet had different fates")
 
-// reassemble joins the fragments that leave through exit, a port or a tunnel. It returns nil for a first fragment, the
-// whole packet for the last fragment, and an unfragmented p unchanged. It returns ErrParted if the fragments do not
-// match.
+// reassemble joins the two fragments of a packet that come out of OVS. The argument exit names the port or tunnel
+// through which packet p left.
+//
+// An unfragmented packet is returned unchanged. A first fragment is stored, and the result is nil. For the last
+// fragment, the result is the whole packet, or ErrParted if the first fragment is missing or does not match.
 func (s *Switch) reassemble(exit string, p *packet.Packet) (*packet.Packet, error) {
 	switch p.Frag {
 	case 0:
@@ -109,8 +113,8 @@ func (s *Switch) reassemble(exit string, p *packet.Packet) (*packet.Packet, erro
 	return first, nil
 }
 
-// header returns the fields that are equal in all fragments of a packet, unless flows or groups treated them
-// differently.
+// header returns the header fields that all fragments of a packet should share. The fields differ between fragments
+// only if OpenFlow flows or groups treated the fragments differently.
 func header(p *packet.Packet) [7]any {
 	return [...]any{p.EthSrc, p.EthDst, p.VLAN, p.Src, p.Dst, p.TOS, p.TTL}
 }
@@ -219,7 +223,7 @@ func (s *Switch) packetIn(in *openflow.PacketIn) error {
 	return nil
 }
 
-// UDP ports of tunnels, and the lengths of their headers.
+// These are the UDP ports of Geneve and VXLAN, and the lengths in bytes of the UDP header and the fixed tunnel header.
 const (
 	portGeneve = 6081
 	portVXLAN  = 4789
@@ -275,7 +279,8 @@ func (s *Switch) deliverTunnelFrame(b []byte) error {
 	return errors.New("a tunnel packet left and there is no tunnel port")
 }
 
-// encapsulate wraps the frame inner in a tunnel packet from src to dst, with the VNI id. kind is "geneve" or "vxlan".
+// encapsulate wraps an Ethernet frame in a tunnel packet from address src to address dst. The argument kind is "geneve"
+// or "vxlan", and id is the VNI.
 func encapsulate(kind string, inner []byte, src, dst netip.Addr, id uint64) ([]byte, error) {
 	outer := packet.Packet{
 		EthSrc: neighbourMAC, EthDst: underlayMAC, Proto: packet.ProtoUDP, TTL: 64, SrcPort: 49152, DstPort: portGeneve,

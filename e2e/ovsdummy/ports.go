@@ -25,7 +25,8 @@ type port struct {
 	buf    []byte
 }
 
-// syncPorts adds and deletes ports in OVS so that it has exactly the model's ports that have a port number.
+// syncPorts adds and deletes ports in OVS to match the simulator's switch model, which assigns the port numbers. A port
+// that has no number yet is not added.
 func (s *Switch) syncPorts() {
 	if s.down {
 		return
@@ -162,7 +163,8 @@ func (p *port) readFrames() (out [][]byte, err error) {
 	return out, nil
 }
 
-// The addresses of the underlay network. It has a single neighbour, which is the default gateway.
+// These are the addresses of the underlay network, which carries the tunnels. The underlay bridge has a single
+// neighbour, its default gateway.
 var (
 	underlayMAC  = packet.MAC{2, 0, 0, 0, 0, 1}
 	neighbourMAC = packet.MAC{2, 0, 0, 0, 0, 2}
@@ -190,8 +192,8 @@ func (s *Switch) addPhysical() error {
 	return nil // after a restart, Start reopens all ports
 }
 
-// setTunnelAddress assigns a to the underlay bridge, so that OVS accepts tunnel packets sent to a. The bridge has one
-// such address per IP family at a time.
+// setTunnelAddress assigns address a to the underlay bridge, so that OVS accepts tunnel packets that are sent to this
+// address. The bridge has one such address per IP family at a time.
 func (s *Switch) setTunnelAddress(a netip.Addr) {
 	i := 0
 	command := "netdev-dummy/ip4addr"
@@ -208,7 +210,8 @@ func (s *Switch) setTunnelAddress(a netip.Addr) {
 	}
 }
 
-// setUnderlay gives the underlay addresses, routes and neighbours.
+// setUnderlay configures the addresses, default routes and neighbour entries of the underlay bridge, which carries the
+// tunnels.
 func (s *Switch) setUnderlay() error {
 	s.local = [2]netip.Addr{}
 	for _, c := range [][]string{
@@ -224,8 +227,8 @@ func (s *Switch) setUnderlay() error {
 	return s.setNeighbours()
 }
 
-// setNeighbours sets the static tunnel neighbour entries for the underlay's gateway. It leaves addresses and routes
-// alone, because Open vSwitch drops tunnel traffic while they are being set.
+// setNeighbours sets the static tunnel neighbour entries for the underlay's gateway. It does not set addresses and
+// routes again, because Open vSwitch drops tunnel traffic while they are being set.
 func (s *Switch) setNeighbours() error {
 	s.neighboursSetAt = s.cfg.Now()
 	for _, c := range [][]string{

@@ -12,7 +12,7 @@ import (
 )
 
 // Run runs a scenario file like scenarios.Run, but with a real Open vSwitch as the switch of each node. It skips the
-// file if the installed version is too old for it.
+// file if the file requires a newer Open vSwitch than the installed one.
 func Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
 	why, err := vswitchd.TooOld(f.Options("ovsdummy"))
 	if err != nil {

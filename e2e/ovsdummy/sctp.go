@@ -24,8 +24,9 @@ type association struct {
 	version uint64
 }
 
-// whySkipFlow returns the reason for skipping a step that sends the traffic f, or "" if the step can run. In that case
-// it remembers an SCTP association for later calls.
+// whySkipFlow returns the reason for skipping a scenario step that sends the traffic f, or "" if the step can run. Only
+// SCTP steps are skipped. If an SCTP step can run, its association is remembered, because older OVS versions would
+// confuse a later association with it.
 func (l *sctpLimits) whySkipFlow(to lang.Address, f scenarios.Flow) string {
 	if f.Proto != packet.ProtoSCTP {
 		return ""

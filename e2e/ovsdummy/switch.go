@@ -127,15 +127,17 @@ func (s *Switch) Close() {
 	s.server.Close()
 }
 
-// reportError reports err, unless it is nil, as an unexpected failure of the operation what. This fails the run.
+// reportError reports an unexpected failure to the simulator, which fails the run. The argument what names the failed
+// operation. A nil error is ignored.
 func (s *Switch) reportError(what string, err error) {
 	if err != nil && s.cfg.Disconnected != nil {
 		s.cfg.Disconnected(what + ": " + err.Error())
 	}
 }
 
-// wait makes an asynchronous operation synchronous. It calls start, and then runs the OVS driver's callbacks until done
-// is called. After ovsTimeout, it reports an error for the operation what.
+// wait makes an asynchronous operation synchronous. It calls the function start, and then runs the OVS driver's
+// callbacks until the operation calls done. After ovsTimeout, it reports an error and returns. The argument what names
+// the operation in that error.
 func (s *Switch) wait(what string, start func(done func())) {
 	finished := false
 	start(func() { finished = true })
@@ -186,8 +188,8 @@ func (s *Switch) Tick() {
 	}
 }
 
-// apply sends the ops of one stage to OVS, and waits for the results. If the switch is stopped, their outcome is
-// Unknown.
+// apply sends OVS a batch of operations that belong to the given stage of a datapath update, and waits for their
+// results. If the switch is stopped, every outcome is datapath.Unknown.
 func (s *Switch) apply(stage datapath.Stage, ops []datapath.Op) []datapath.OpResult {
 	s.Tick()
 	res := datapath.AllResults(len(ops), datapath.Unknown, fmt.Errorf("the switch is not running"))
@@ -213,7 +215,8 @@ func (s *Switch) ApplyBundle(ops []datapath.Op) []datapath.OpResult {
 	return s.apply(datapath.StageBundle, ops)
 }
 
-// ApplyPorts applies port operations to the model, and then updates the ports of OVS to match.
+// ApplyPorts applies port operations to the simulator's switch model, which assigns the port numbers. It then updates
+// the ports of OVS to match, and returns the model's results.
 func (s *Switch) ApplyPorts(ops []datapath.Op) []datapath.OpResult {
 	res := s.model.ApplyPorts(ops)
 	s.syncPorts()
@@ -236,8 +239,9 @@ func (s *Switch) tables() (t ovs.Tables) {
 	return t
 }
 
-// objects returns the groups and meters of t, the flows of t that keep accepts, and the port objects in ports, sorted
-// by key. It leaves out learned affinity flows.
+// objects merges the OVS dump t and the given ports into one list, sorted by key. The list has all groups and meters,
+// and the flows that the function keep accepts. It leaves out learned session affinity flows, and any object in the
+// slice ports that is not a port.
 func (s *Switch) objects(t ovs.Tables, ports []datapath.Object, keep func(*openflow.Flow) bool) []datapath.Object {
 	list := slices.DeleteFunc(ports, func(o datapath.Object) bool { return o.Kind() != datapath.KindPort })
 	for _, f := range t.Flows {
@@ -421,7 +425,7 @@ func (s *Switch) SetTracer(t packet.Tracer, node string) {
 	s.node = node
 }
 
-// Counters returns zeros, because OVS does not have the model's counters.
+// Counters returns zeros, because real OVS does not have the counters of the simulator's switch model.
 func (s *Switch) Counters() simovs.Counters { return simovs.Counters{} }
 
 func (s *Switch) Receive(inPort uint32, p *packet.Packet) {

@@ -39,7 +39,8 @@ type Space struct {
 	once sync.Once
 }
 
-// New creates a network namespace with that name below /run/netns. Its sysctls do not depend on those of the host.
+// New creates a network namespace with the given name in /run/netns. The namespace's sysctls do not depend on the
+// host's.
 func New(name string) (*Space, error) {
 	if err := cleanup.Ending(); err != nil {
 		return nil, err
@@ -119,12 +120,12 @@ func (s *Space) Filter(input string, args ...string) (string, error) {
 	return out, err
 }
 
-// Feed runs a program in the namespace with input as its standard input, and discards its output.
+// Feed runs a program in the namespace, with the given text as its standard input. The program's output is discarded.
 func (s *Space) Feed(input string, args ...string) error {
 	return s.Do(func() error { return Command(input, args...) })
 }
 
-// Command runs a program in the network namespace of the calling thread, with input as its standard input.
+// Command runs a program in the network namespace of the calling thread, with the given text as its standard input.
 func Command(input string, args ...string) error {
 	_, err := output(input, args...)
 	return err
@@ -144,7 +145,7 @@ func output(input string, args ...string) (string, error) {
 	return out.String(), nil
 }
 
-// Sysctl sets a value below /proc/sys.
+// Sysctl writes a value to the file /proc/sys/NAME. Network sysctls apply to the namespace of the calling thread.
 func Sysctl(name, value string) error {
 	return os.WriteFile(filepath.Join("/proc/sys", name), []byte(value), 0)
 }
@@ -157,8 +158,8 @@ type Process struct {
 	Log   *Tail
 }
 
-// Start starts a program in the namespace, with env added to its environment. The end of its standard error is kept in
-// Process.Log.
+// Start starts a program in the namespace, and does not wait for it. The variables in env are added to the program's
+// environment. The last 64 KiB of its standard error are kept in Process.Log.
 func (s *Space) Start(env []string, in io.Reader, out io.Writer, args ...string) (*Process, error) {
 	return s.start((*exec.Cmd).Start, env, in, out, args...)
 }
@@ -239,7 +240,8 @@ func (t *Tail) String() string {
 	return string(t.text)
 }
 
-// StartPeer starts program, which must be towtank-peer, in the namespace. It sets s.Peer and s.Proc.
+// StartPeer starts towtank-peer, which opens and serves test connections, in the namespace. The argument is the path of
+// that executable. StartPeer sets s.Peer and s.Proc.
 func (s *Space) StartPeer(program string) error {
 	inR, inW, err := os.Pipe()
 	if err != nil {

@@ -13,8 +13,9 @@ import (
 	"towtank/scenarios/spec"
 )
 
-// Use runs the tests of this process on the backend that TOWTANK_BACKEND names: sim (the default), ovsdummy, netns or
-// kernel. For kernel, the process must already run in a guest, as with make suites BACKEND=kernel.
+// Use selects the backend for the tests of this process from the environment variable TOWTANK_BACKEND: sim (the
+// default), ovsdummy, netns or kernel. For kernel, the process must already run in a test virtual machine, as with
+// "make suites BACKEND=kernel". Use exits the process if the backend is unknown, or if that condition is not met.
 func Use() {
 	switch b := backend.Requested(); b {
 	case "":

@@ -9,7 +9,7 @@ import (
 	"towtank/sim"
 )
 
-// Stream implements scenarios.Stream with the real clock.
+// Stream sends a request at a fixed interval of real time, and collects the results. It implements scenarios.Stream.
 type Stream struct {
 	end   func()
 	quit  chan struct{}
@@ -22,9 +22,9 @@ type Stream struct {
 	results []sim.Result
 }
 
-// NewStream calls send once before it returns, and then at the interval every until Stop is called. Calls may overlap
-// unless inOrder is set, which is needed when all requests share one connection. Stop calls end after the last call of
-// send has returned.
+// NewStream starts a stream that calls the function send at the given interval, until Stop is called. The first call is
+// made before NewStream returns. Calls may overlap unless inOrder is set, which is needed when all requests share one
+// connection. Stop calls the function end after the last call of send has returned.
 func NewStream(every time.Duration, inOrder bool, send func() sim.Result, end func()) *Stream {
 	s := &Stream{end: end, quit: make(chan struct{}), ended: make(chan struct{}), began: time.Now()}
 	s.sendOnce(send)

@@ -1,5 +1,5 @@
-// Package units evaluates the Store dump of a real agent, which lists the agent's units and the objects that each
-// wants.
+// Package units evaluates the desired state that a real agent reports. That state is a list of units, such as a Pod
+// sandbox or a Service port, each with the datapath objects that it needs.
 package units
 
 import (
@@ -10,8 +10,9 @@ import (
 	"towtank/agent/inspect"
 )
 
-// Known returns the installed objects of the matching units as sorted "KIND TEXT" strings, without duplicates. A unit
-// matches if match accepts its name, or the name of a Kubernetes object that the unit belongs to.
+// Known returns the datapath objects that the agent has installed for the selected units, as sorted "KIND TEXT" strings
+// without duplicates. A unit is selected if the function match accepts the unit's name, or the name of a Kubernetes
+// object that the unit belongs to.
 func Known(units []inspect.Unit, match func(unit string) bool) []string {
 	seen := map[string]bool{}
 	for _, u := range units {
@@ -27,9 +28,12 @@ func Known(units []inspect.Unit, match func(unit string) bool) []string {
 	return slices.Sorted(maps.Keys(seen))
 }
 
-// Unclean returns one line for each wanted object that is not installed yet, and one for each orphaned unit that still
-// wants objects. orphaned gets a unit's name and the key of its Pod, if any. It returns the reason why the unit has no
-// Kubernetes object, or "" if it has one.
+// Unclean describes the unfinished work and the leftovers in an agent's desired state. It returns one line for each
+// datapath object that is not installed yet. It also returns one line for each unit that still wants objects although
+// its Kubernetes object is gone.
+//
+// The function orphaned decides the second case. It receives a unit's name and the key of the unit's Pod, if any. It
+// returns why the unit has no Kubernetes object, or "" if the unit has one.
 func Unclean(units []inspect.Unit, orphaned func(unit, pod string) string) (out []string) {
 	for _, u := range units {
 		for _, o := range u.Objects {

@@ -69,8 +69,8 @@ func Version() (unixctl.Version, error) {
 	return unixctl.ParseVersion(string(text))
 }
 
-// TooOld returns a reason to skip a scenario if the installed Open vSwitch is older than its option openvswitch=VERSION
-// requires. Otherwise it returns "".
+// TooOld returns a reason to skip a scenario if the scenario's option openvswitch=VERSION requires a newer Open vSwitch
+// than the installed one. Otherwise it returns "".
 func TooOld(o lang.Options) (string, error) {
 	if o.OpenVSwitch == "" {
 		return "", nil
@@ -156,7 +156,7 @@ func (s *Server) Database() string { return s.path("db.sock") }
 // OpenFlow returns the path of a bridge's management socket.
 func (s *Server) OpenFlow(bridge string) string { return s.path(bridge + ".mgmt") }
 
-// Dir returns the directory of the processes' sockets and of the database.
+// Dir returns the directory that holds the database and the sockets of this Open vSwitch instance.
 func (s *Server) Dir() string { return s.dir }
 
 // Control returns the path of ovs-vswitchd's control socket. After StartReal this is the default path, which contains
@@ -168,7 +168,7 @@ func (s *Server) Control() string {
 	return s.path("ovs-vswitchd.ctl")
 }
 
-// Socket returns the path of a socket in the directory of the processes.
+// Socket returns the path for a socket with the given name in the directory of this Open vSwitch instance.
 func (s *Server) Socket(name string) string { return s.path(name) }
 
 // PID returns the process id of ovs-vswitchd.
@@ -257,8 +257,8 @@ func (s *Server) run(name string, args ...string) (*exec.Cmd, error) {
 	return c, nil
 }
 
-// dial connects to the Unix socket at path, and retries until process c listens on it. It fails if c exits or
-// startTimeout passes.
+// dial connects to the Unix socket at the given path, and retries until process c listens there. It fails if the
+// process exits or startTimeout passes.
 func (s *Server) dial(c *exec.Cmd, path string) (net.Conn, error) {
 	for end := time.Now().Add(startTimeout); ; time.Sleep(2 * time.Millisecond) {
 		conn, err := net.Dial("unix", path)
@@ -287,9 +287,10 @@ func (s *Server) Call(command string, args ...string) (string, error) {
 	return s.ctl.Call(command, args...)
 }
 
-// Round blocks until ovs-vswitchd's main loop has begun a new iteration. It sends a command on a new connection: each
-// iteration accepts connections before it runs commands, so a connection that is opened after a reply is served in a
-// later iteration. On an existing connection, one iteration could answer several commands.
+// Round blocks until ovs-vswitchd's main loop has begun a new iteration. To detect that, it opens a new control
+// connection and waits for the reply to a command. Each iteration accepts connections before it runs commands, so a
+// connection that is opened after a reply is served in a later iteration. An existing connection would not work,
+// because one iteration could answer several of its commands.
 func (s *Server) Round() error {
 	c, err := unixctl.Dial(s.Control())
 	if err != nil {
@@ -303,14 +304,15 @@ func (s *Server) Round() error {
 // AddBridge creates a bridge on the dummy datapath with fail mode secure, so it forwards nothing without flows.
 func (s *Server) AddBridge(name string) error { return s.addBridge(name, "secure", nil) }
 
-// KnowBridge registers a bridge that was created by other means, so that StartAgain waits for it too. It returns when
-// the management sockets of all registered bridges accept connections.
+// KnowBridge registers a bridge that was not created through this Server, so that StartAgain waits for that bridge too.
+// KnowBridge returns when the management sockets of all registered bridges accept connections.
 func (s *Server) KnowBridge(name string) error {
 	s.bridges = append(s.bridges, name)
 	return s.waitBridges()
 }
 
-// AddPlainBridge creates a bridge on the dummy datapath that acts as a learning switch. other is its other_config.
+// AddPlainBridge creates a bridge on the dummy datapath that acts as a learning switch. The given map becomes the
+// bridge's other_config column.
 func (s *Server) AddPlainBridge(name string, other map[string]string) error {
 	return s.addBridge(name, "standalone", other)
 }
@@ -361,7 +363,8 @@ func (s *Server) waitBridges() error {
 	return nil
 }
 
-// AddPort adds a port of the interface type kind to a bridge, and waits until ovs-vswitchd has applied the change.
+// AddPort adds a port to a bridge, and waits until ovs-vswitchd has applied the change. The argument kind is the OVS
+// interface type, such as "dummy".
 func (s *Server) AddPort(bridge, name, kind string, options map[string]string) error {
 	c, err := database.Dial("unix", s.Database(), bridge, nil)
 	if err != nil {
@@ -381,7 +384,8 @@ func (s *Server) AddPort(bridge, name, kind string, options map[string]string) e
 	return <-result
 }
 
-// Kill kills ovs-vswitchd (SIGKILL); StartAgain starts it.
+// Kill kills ovs-vswitchd with SIGKILL, and waits until it has exited. ovsdb-server keeps running. StartAgain restarts
+// ovs-vswitchd.
 func (s *Server) Kill() error {
 	s.ctl.Close()
 	err := s.switchd.Process.Kill()
@@ -389,14 +393,14 @@ func (s *Server) Kill() error {
 	return err
 }
 
-// PowerOff kills both processes. The database file is kept.
+// PowerOff kills ovs-vswitchd and ovsdb-server. The database file is kept.
 func (s *Server) PowerOff() error {
 	err := errors.Join(s.Kill(), s.db.Process.Kill())
 	_ = s.db.Wait()
 	return err
 }
 
-// PowerOn starts both processes after PowerOff.
+// PowerOn starts ovsdb-server and ovs-vswitchd again after PowerOff.
 func (s *Server) PowerOn() error {
 	os.Remove(s.Database())
 	os.Remove(s.path("ovsdb-server.ctl"))
@@ -411,7 +415,8 @@ func (s *Server) PowerOn() error {
 	return s.StartAgain()
 }
 
-// Running reports whether ovs-vswitchd runs.
+// Running reports whether ovs-vswitchd has been started, and not been killed through this Server since. It does not
+// detect a crash.
 func (s *Server) Running() bool { return s.switchd != nil && s.switchd.ProcessState == nil }
 
 // StartAgain starts ovs-vswitchd after Kill.
@@ -426,7 +431,7 @@ func (s *Server) StartAgain() error {
 	return s.waitBridges()
 }
 
-// Close kills both processes and removes their directory.
+// Close kills ovs-vswitchd and ovsdb-server, and removes their directory.
 func (s *Server) Close() {
 	if s.ctl != nil {
 		s.ctl.Close()
@@ -441,7 +446,7 @@ func (s *Server) Close() {
 	s.cancelCleanup()
 }
 
-// kill sends SIGKILL to both processes, without waiting for them.
+// kill sends SIGKILL to ovs-vswitchd and ovsdb-server, without waiting for them.
 func (s *Server) kill() {
 	for _, c := range []*exec.Cmd{s.switchd, s.db} {
 		if c != nil && c.Process != nil {
