@@ -23,8 +23,8 @@ const (
 
 const protobufType = "application/vnd.kubernetes.protobuf"
 
-// encodingOf returns the encoding for the watch request r: protobuf if the client accepts it and the type of example
-// supports it, and otherwise JSON.
+// encodingOf chooses the wire format for the watch request r. example is any object of the watched kind. The format is
+// protobuf if the client accepts protobuf and the kind supports it, and otherwise JSON.
 func encodingOf(r *http.Request, example runtime.Object) encoding {
 	if _, ok := example.(marshaler); ok && strings.Contains(r.Header.Get("Accept"), protobufType) {
 		return encodingProtobuf

@@ -14,12 +14,15 @@ import (
 	"towtank/sim/effects"
 )
 
-// errFault is the error of a request that an injected fault of mode refuse has rejected.
+// errFault is the error for a request that fails on purpose, because a test scenario has injected a fault of mode
+// "refuse".
 var errFault = errors.New("refused by a fault of the scenario")
 
-// withFaults calls perform with s.mu held, unless an injected fault of the client prevents the call, and returns the
-// error for the response. It adds a request that has an effect class to the client's journal. If the client is
-// unreachable or a fault kills it, withFaults aborts the HTTP handler with a panic.
+// withFaults executes the request r under the faults that are injected for its client, and returns the error for the
+// response. It calls perform with s.mu held to do the request's work, unless a fault rejects the request first.
+//
+// Status writes, Event writes and some gets (see request.effectClass) are also added to the client's request journal.
+// If the client is unreachable or a fault kills the client, withFaults aborts the HTTP handler with a panic.
 func (s *Server) withFaults(r *request, perform func() error) error {
 	s.mu.Lock()
 	if r.client.unreachable {
@@ -57,15 +60,15 @@ func (s *Server) withFaults(r *request, perform func() error) error {
 	return err
 }
 
-// kill stops the process of c, if Config.Kill is set.
+// kill stops the process of the client c by calling Config.Kill. It does nothing if Config.Kill is nil.
 func (s *Server) kill(c *client) {
 	if s.cfg.Kill != nil {
 		s.cfg.Kill(c.name)
 	}
 }
 
-// hang blocks a request for Config.Unanswered, or until the client or the server goes away, and then returns a timeout
-// error.
+// hang simulates an unanswered request. It blocks for the duration Config.Unanswered, and then returns a timeout error.
+// It returns that error earlier if the request is cancelled or the server closes.
 func (s *Server) hang(r *request) error {
 	count := func(n int) {
 		s.mu.Lock()
@@ -84,8 +87,9 @@ func (s *Server) hang(r *request) error {
 	return apierrors.NewTimeoutError("the request did not complete in time (a fault of the scenario)", 0)
 }
 
-// serveEffects serves the endpoints that an agent with fault injection (package faults) calls around each write to its
-// node. It returns false, and writes nothing, if the path is not below /towtank/.
+// serveEffects serves the fault injection endpoints. Before each effect (a write to the node), an agent that uses
+// package faults asks here whether that effect should fail. serveEffects returns false, and writes nothing, if the path
+// is not below /towtank/.
 //
 //	POST /towtank/effects/CLASS   returns {"mode": "refuse"}; the mode is "" if no fault applies
 //	GET  /towtank/late            returns {"late": true} while the agent should hold back port events
@@ -122,12 +126,15 @@ func (s *Server) serveEffects(c *client, w http.ResponseWriter, hr *http.Request
 	return true
 }
 
-// unitName returns the request's object as kind/namespace/name, which is the format of an agent's unit names.
+// unitName returns the name of the requested object as kind/namespace/name. Agents name their units of work in the same
+// format.
 func (r *request) unitName() string { return fmt.Sprintf("%s/%s/%s", r.kind, r.namespace, r.name) }
 
-// AddFault injects a fault for a client. Faults of the classes api-status and api-get apply to the client's API
-// requests. Faults of datapath classes apply to an agent's writes to its node, if the agent checks for faults (package
-// faults: towtank-agent --faults). The class "any" applies to both, in order of arrival.
+// AddFault injects the fault f for the named client. The fault's class selects the operations that it affects:
+//
+//   - api-status and api-get affect the client's API requests.
+//   - Datapath classes affect an agent's writes to its node. The agent must run with --faults (see package faults).
+//   - "any" affects both, in the order in which the operations arrive.
 func (s *Server) AddFault(client string, f effects.Fault) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -146,7 +153,8 @@ func (s *Server) ClearFaults(client string) (unused []string) {
 	return unused
 }
 
-// Unspent reports whether a fault of the client can still trigger, or is currently blocking a request.
+// Unspent reports whether the named client still has an active injected fault: one that can trigger again, or that is
+// blocking a request now.
 func (s *Server) Unspent(client string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -168,7 +176,8 @@ func (s *Server) UnusedFaults() []string {
 	return out
 }
 
-// Mark remembers the current end of every client's journal. MarkedJournal returns the entries after that point.
+// Mark sets a checkpoint at the current end of every client's request journal (see Journal). MarkedJournal returns the
+// entries after the checkpoint.
 func (s *Server) Mark() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -177,7 +186,9 @@ func (s *Server) Mark() {
 	}
 }
 
-// Journal returns a client's status writes, gets and Events so far, in the format of the simulator's journal.
+// Journal returns a log of the named client's requests so far, in the format of the simulator's journal. It covers only
+// writes of Events, patches of Nodes, gets of Pods and Namespaces, and gets, creates, updates and patches of Towtank's
+// custom resources.
 func (s *Server) Journal(client string) []effects.Entry {
 	s.mu.Lock()
 	defer s.mu.Unlock()

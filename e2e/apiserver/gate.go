@@ -8,7 +8,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// gate holds the faults that a scenario has injected into one client's lists and watches of one kind. See Server.Watch.
+// gate controls the delivery of one kind's lists and watch events to one client. A test scenario holds or closes the
+// gate to simulate a slow or broken watch. See Server.Watch.
 type gate struct {
 	held, closed bool
 	allowance    int // number of events that may still pass while the gate is held
@@ -22,7 +23,8 @@ type gate struct {
 	snapshot *history
 }
 
-// gate returns the client's gate for kind k, and creates it if needed. The caller must hold Server.mu.
+// gate returns the state of the injected watch faults for this client and kind k, and creates that state if needed. The
+// caller must hold Server.mu.
 func (c *client) gate(k kube.Kind) *gate {
 	g := c.gates[k]
 	if g == nil {
@@ -32,7 +34,7 @@ func (c *client) gate(k kube.Kind) *gate {
 	return g
 }
 
-// allowed returns how many of n pending events may pass the gate now.
+// allowed returns how many of n pending watch events the injected faults let through to the client now.
 func (g *gate) allowed(n int) int {
 	switch {
 	case g.closed && g.snapshot == nil:
@@ -43,8 +45,9 @@ func (g *gate) allowed(n int) int {
 	return n
 }
 
-// visibleHistory returns the history that the request's client may see for the request's kind, and its resourceVersion.
-// This is the live history, or a stale snapshot if the client's watches lag.
+// visibleHistory returns the objects and writes of the requested kind that the client of request r may see, and their
+// resourceVersion. Normally this is the live history. Under the watch fault "lag", it is a snapshot from the start of
+// that fault.
 func (s *Server) visibleHistory(r *request) (*history, uint64) {
 	if g := r.client.gate(r.kind); g.snapshot != nil {
 		return g.snapshot, g.snapshot.version
@@ -52,7 +55,8 @@ func (s *Server) visibleHistory(r *request) (*history, uint64) {
 	return s.histories[r.kind], s.cluster.Version()
 }
 
-// consume subtracts n delivered events from the allowance of a held gate.
+// consume records that n watch events were delivered. While events are held back, it subtracts n from the number of
+// events that may still pass. Otherwise it does nothing.
 func (g *gate) consume(n int) {
 	if g.held {
 		g.allowance -= n
@@ -118,7 +122,8 @@ func (s *Server) applyGateOp(g *gate, k kube.Kind, op string, count int) {
 	}
 }
 
-// Faulted reports whether a watch of the client is held or closed.
+// Faulted reports whether any watch of the named client is under a fault that Server.Watch injected (hold, close or
+// lag).
 func (s *Server) Faulted(client string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -26,7 +26,7 @@ func newCachedObject(o runtime.Object) *cachedObject {
 	return s
 }
 
-// record is one write in a history.
+// record is one write to an API object (a create, update or delete), kept so that watches can replay it.
 type record struct {
 	version uint64
 	event   kube.Event
@@ -55,12 +55,14 @@ func newHistory(limit int, objects []runtime.Object) *history {
 	return h
 }
 
-// snapshot returns a history that has the current objects, no writes, and the given resourceVersion.
+// snapshot returns a frozen copy of the current objects, as a history with the given resourceVersion and no recorded
+// writes.
 func (h *history) snapshot(version uint64) *history {
 	return &history{objectsByKey: maps.Clone(h.objectsByKey), version: version}
 }
 
-// add appends a write.
+// add records the write e, and applies it to the current objects. When the history reaches twice its limit, add
+// discards all but the newest h.limit writes.
 func (h *history) add(e kube.Event) {
 	key := keyOf(e.Object)
 	r := record{version: versionOf(e.Object), event: e, old: h.objectsByKey[key], new: newCachedObject(e.Object)}
@@ -78,7 +80,8 @@ func (h *history) add(e kube.Event) {
 	}
 }
 
-// after returns the writes that are newer than version. It returns false if some of them have been compacted away.
+// after returns the writes that are newer than the given resourceVersion. It returns false if the history has already
+// discarded some of those writes.
 func (h *history) after(version uint64) ([]record, bool) {
 	if version < h.compacted {
 		return nil, false

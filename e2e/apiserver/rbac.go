@@ -106,7 +106,8 @@ func grantsOf(rules []rbacv1.PolicyRule, namespace string) ([]Grant, error) {
 	return out, nil
 }
 
-// Gives reports whether g permits the access a to the object with the given name.
+// Gives reports whether the grant permits a request. The Access a gives the request's verb, resource and namespace, and
+// name is the name of the requested object.
 func (g Grant) Gives(a Access, name string) bool {
 	sameAction := g.Verb == a.Verb && g.Group == a.Group && g.Resource == a.Resource
 	coversNamespace := g.Namespace == "" || g.Namespace == a.Namespace
@@ -114,8 +115,9 @@ func (g Grant) Gives(a Access, name string) bool {
 	return sameAction && coversNamespace && coversName
 }
 
-// Restrict limits a client to the permissions that roles grants to the ServiceAccount account (namespace/name). Other
-// requests for resources get 403 Forbidden.
+// Restrict turns on RBAC for the named client. The client then acts as the ServiceAccount account (namespace/name),
+// with the permissions that the map roles lists for it. Resource requests without a permission get 403 Forbidden.
+// Restrict returns an error if the map has no entry for the account.
 func (s *Server) Restrict(client, account string, roles Roles) error {
 	grants, ok := roles[account]
 	if !ok {
@@ -129,8 +131,8 @@ func (s *Server) Restrict(client, account string, roles Roles) error {
 	return nil
 }
 
-// authorize returns a Forbidden error if the client is restricted and none of its grants permits the request. The
-// caller must hold Server.mu.
+// authorize returns a Forbidden error if the client's RBAC permissions do not cover the request. Unless Server.Restrict
+// was called for the client, every request is permitted. The caller must hold Server.mu.
 func (r *request) authorize() error {
 	c, a := r.client, r.access()
 	if c.account == "" || slices.ContainsFunc(c.grants, func(g Grant) bool { return g.Gives(a, r.name) }) {

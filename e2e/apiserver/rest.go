@@ -121,8 +121,7 @@ func (s *Server) update(r *request, body []byte) (runtime.Object, error) {
 	return s.cluster.Update(o)
 }
 
-// isCustomResource reports whether the request is for one of Towtank's custom resources. An update of a custom resource
-// must specify a resourceVersion.
+// isCustomResource reports whether the request is for one of Towtank's custom resources, such as an Egress.
 func (r *request) isCustomResource() bool {
 	return r.version.Group == v1beta1.GroupName
 }
@@ -184,8 +183,9 @@ var deletedStatus = &metav1.Status{
 	Status:   metav1.StatusSuccess,
 }
 
-// maxImmediateGraceSeconds is the longest grace period with which a deleted Pod disappears immediately. Its containers
-// are assumed to exit as soon as they are signalled.
+// maxImmediateGraceSeconds is the threshold for graceful Pod deletion. A Pod that is deleted with at most this grace
+// period disappears immediately, as if its containers exited at the first signal. With a longer grace period, the Pod
+// stays in the state Terminating until the period ends.
 const maxImmediateGraceSeconds = 60
 
 // terminate marks a Pod as terminating, and deletes it after the grace period. Another delete request with a shorter
@@ -206,8 +206,9 @@ func (s *Server) terminate(namespace, name string, grace time.Duration) error {
 	return s.cluster.SetPodTerminating(namespace, name, true)
 }
 
-// effectClass returns the request's class in package effects, which selects the faults that apply to it. It returns ""
-// for requests that have no class, such as an agent's start-up requests and requests for Leases.
+// effectClass returns the request's category for fault injection: effects.Record, effects.APIStatus or effects.APIGet.
+// Each injected fault names the category that it affects. effectClass returns "" for requests that no such fault
+// affects, such as an agent's start-up requests and requests for Leases.
 func (r *request) effectClass() string {
 	switch {
 	case r.kind == "" && r.verb != "get":
@@ -222,7 +223,8 @@ func (r *request) effectClass() string {
 	return ""
 }
 
-// journalText describes the request for the client's journal.
+// journalText describes the request in one line for Server.Journal: its verb, resource, namespace, object name and
+// query string.
 func (r *request) journalText() string {
 	t := r.access().String() + " " + r.name
 	if q := r.http.URL.RawQuery; q != "" {

@@ -37,7 +37,7 @@ func (a Access) String() string {
 	return a.Verb + " " + r
 }
 
-// request is one request for a resource.
+// request is a parsed HTTP request for an API resource, together with the client that sent it and the response writer.
 type request struct {
 	client          *client
 	verb            string
@@ -201,7 +201,8 @@ func (r *request) notAllowed(verb string) error {
 	return apierrors.NewMethodNotSupported(schema.GroupResource{Group: r.version.Group, Resource: r.resource}, verb)
 }
 
-// Accesses returns the distinct accesses that a client has attempted so far, in no particular order.
+// Accesses returns the distinct combinations of verb, resource and namespace that the named client has requested so
+// far, in no particular order. Forbidden requests are included.
 func (s *Server) Accesses(client string) []Access {
 	s.mu.Lock()
 	defer s.mu.Unlock()

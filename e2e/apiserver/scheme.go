@@ -37,8 +37,9 @@ func isServed(k kube.Kind, gv schema.GroupVersion) bool {
 	return k.APIVersion() == gv.String() || (k == kube.KindClusterNetworkPolicy && gv == policyV1alpha2)
 }
 
-// withRequestedVersion rewrites the apiVersion of the JSON object in data if the client requested policyV1alpha2.
-// Replacing the first match is safe, because apiVersion precedes all user-supplied fields.
+// withRequestedVersion returns the JSON object in data with the apiVersion that the client requested. This changes only
+// ClusterNetworkPolicies, which are stored as v1beta1 but can be requested as v1alpha2. Replacing the first match is
+// safe, because apiVersion precedes all user-supplied fields.
 func (r *request) withRequestedVersion(data []byte) []byte {
 	if r.version != policyV1alpha2 {
 		return data
@@ -47,11 +48,11 @@ func (r *request) withRequestedVersion(data []byte) []byte {
 		[]byte(`"apiVersion":"`+r.version.String()), 1)
 }
 
-// decoder decodes request bodies in JSON, YAML or protobuf, which client-go prefers.
+// decoder decodes request bodies in JSON, YAML or protobuf. Protobuf is needed because client-go prefers it.
 var decoder = serializer.NewCodecFactory(wireScheme).UniversalDeserializer()
 
-// withTypeMeta returns o with its kind and apiVersion set, which stored objects lack. It copies o if it has to set
-// them.
+// withTypeMeta returns the object o with its kind and apiVersion set. Stored objects lack these fields. If the fields
+// are missing, it sets them on a copy and leaves o unchanged.
 func withTypeMeta(o runtime.Object) (runtime.Object, error) {
 	if gvk := o.GetObjectKind().GroupVersionKind(); !gvk.Empty() {
 		return o, nil

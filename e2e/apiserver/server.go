@@ -137,9 +137,9 @@ func New(cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// Do calls f with exclusive access to the cluster. A scenario uses it to act as kubectl, the kubelets and the
-// controllers. Writes by f are available to watches when Do returns. f must neither keep the cluster nor call the
-// Server.
+// Do calls f with exclusive access to the simulated cluster. Test scenarios use Do to change objects as kubectl, the
+// kubelets and the controllers would. Watches can see these changes when Do returns. The function f must not keep a
+// reference to the cluster, and must not call methods of the Server.
 func (s *Server) Do(f func(c *kube.Cluster)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -184,8 +184,9 @@ func (s *Server) Disconnect(client string) {
 	}
 }
 
-// Restore restores the last kube.Cluster.Backup, and breaks all connections. No watch can be resumed, even if the
-// cluster has passed the watch's resource version again by then.
+// Restore simulates a restore of etcd. It resets the cluster to the state saved by the last call of
+// kube.Cluster.Backup, and closes all connections. Clients must then list again: no earlier watch can be resumed, even
+// after the cluster reaches that watch's resourceVersion again.
 func (s *Server) Restore() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -214,7 +215,8 @@ func (s *Server) Restore() error {
 // connKey is the context key under which a request's net.Conn is stored.
 type connKey struct{}
 
-// connState forgets connections that are gone.
+// connState is the http.Server.ConnState hook. It removes a closed or hijacked connection from its client's set of open
+// connections.
 func (s *Server) connState(conn net.Conn, state http.ConnState) {
 	if state != http.StateClosed && state != http.StateHijacked {
 		return

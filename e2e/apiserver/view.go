@@ -10,7 +10,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// view records which objects of one kind a client lists or watches, and how much the server has delivered to it.
+// view tracks one client's lists and watches of one kind: the selectors that the client uses, and the resourceVersion
+// up to which the server has sent it all changes.
 type view struct {
 	selection kube.Selection
 	watched   bool
@@ -23,8 +24,10 @@ type view struct {
 	wantedValid bool
 }
 
-// view returns the client's view of kind k, and creates it if needed. An agent has two views of Pods: the Pods of its
-// node, which have a field selector, and all Pods, stored under KindPeerPod. The caller must hold Server.mu.
+// view returns the record of the client's lists and watches of kind k, and creates the record if needed. Pods have two
+// records, because an agent watches them twice. The record for a selection with a field selector (the node's own Pods)
+// is stored under KindPod. The record for a selection without one (all Pods) is stored under KindPeerPod. The caller
+// must hold Server.mu.
 func (c *client) view(k kube.Kind, sel kube.Selection) *view {
 	if k == kube.KindPod && (sel.Fields == nil || sel.Fields.Empty()) {
 		k = boundary.KindPeerPod
@@ -37,8 +40,9 @@ func (c *client) view(k kube.Kind, sel kube.Selection) *view {
 	return v
 }
 
-// viewName returns the kind under which a view is reported to callers. If the client has no view of node-local Pods,
-// its view of all Pods is reported as Pod instead of PeerPod.
+// viewName converts a key of c.views to the kind name that Server.Wanted and Server.Delivered report. The two are the
+// same, with one exception. PeerPod, the key for a watch of all Pods, is reported as Pod if the client has never listed
+// or watched Pods with a field selector.
 func (c *client) viewName(view kube.Kind) kube.Kind {
 	if c.views[kube.KindPod] == nil {
 		return kindOfView(view)
@@ -66,8 +70,8 @@ func (v *view) recordWatch(sel kube.Selection) {
 	v.wantedValid = false
 }
 
-// summarize returns the number and the highest resourceVersion of the objects in h that the view selects. The result is
-// cached, because callers poll often and writes are rare.
+// summarize counts the current objects in the history h that match the client's selectors, and returns the count with
+// their highest resourceVersion. The result is cached, because callers poll often and writes are rare.
 func (v *view) summarize(h *history) shell.Known {
 	if v.wantedValid && v.wantedAt == h.version {
 		return v.wanted
@@ -112,11 +116,12 @@ func (s *Server) Delivered(client string) map[kube.Kind]uint64 {
 	return out
 }
 
-// Behind describes the kinds for which a client has not yet applied all writes, in one sorted line per kind. It returns
-// nil if the client is up to date. applied is the client's own report (for an agent, shell.Report.Kinds).
+// Behind checks whether the named client has caught up with the server. It returns one message for each watched kind in
+// which the client lags, sorted by kind, or nil if the client is up to date. The map applied is the client's own report
+// of its object count and highest resourceVersion per kind (for an agent, shell.Report.Kinds).
 //
-// Behind ignores writes that the client cannot receive: it skips kinds whose watches are held or closed, and returns
-// nil while the client is unreachable.
+// Behind ignores writes that the client cannot receive. It skips kinds that are under a watch fault (see Watch), and
+// returns nil while the client is unreachable.
 func (s *Server) Behind(client string, applied map[string]shell.Known) []string {
 	if !s.Reachable(client) {
 		return nil
@@ -143,8 +148,8 @@ func (s *Server) Behind(client string, applied map[string]shell.Known) []string 
 	return out
 }
 
-// mustList reports whether a client still has to list kind k again after a Restore. k is a name returned by
-// client.viewName.
+// mustList reports whether the named client still has to list kind k again after a Restore. The kind must be spelled as
+// in the result of Server.Wanted, where PeerPod can stand for the watch of all Pods.
 func (s *Server) mustList(client string, k kube.Kind) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -157,7 +162,7 @@ func (s *Server) mustList(client string, k kube.Kind) bool {
 	return false
 }
 
-// gateOf returns a copy of a client's gate for kind k.
+// gateOf returns a copy of the state of the injected watch faults for the named client and kind k.
 func (s *Server) gateOf(client string, k kube.Kind) gate {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -78,8 +78,9 @@ func (q *query) setInitial(v url.Values) error {
 	return nil
 }
 
-// list serves a list request. It waits while the client's watches of the kind are held or closed, because the list
-// would reveal the withheld writes. If the watches lag, it returns the objects as they were when the lag began.
+// list serves a list request. It obeys the watch faults that are injected for the client and kind (see Server.Watch).
+// Under "hold" or "close", the request waits, because its response would reveal the withheld writes. Under "lag", the
+// response has the objects as they were when the fault began. The request also waits while the client is unreachable.
 func (s *Server) list(r *request) {
 	q, err := r.query()
 	if err != nil {
@@ -133,7 +134,8 @@ func (s *Server) list(r *request) {
 	writeJSON(r.w, http.StatusOK, jsonOf(out))
 }
 
-// checkVersion returns an error if a list at version does not satisfy the resourceVersion that q requests.
+// checkVersion checks whether data at the given resourceVersion can answer the query. It returns an error if the query
+// requires a newer version, or requires an exact version that differs.
 func (q query) checkVersion(version uint64) error {
 	switch {
 	case q.version > version:
@@ -166,8 +168,9 @@ func selects(sel kube.Selection, o runtime.Object) bool {
 	return err == nil && sel.Takes(m)
 }
 
-// await blocks until ready returns true. It calls ready with s.mu held, at first and after every change. It returns
-// false if the request is cancelled or the server closes first.
+// await blocks until the function ready returns true, and then returns true. It calls ready with s.mu held: once at the
+// start, and again after each write or change of a watch fault or of reachability. It returns false if the request is
+// cancelled or the server closes first.
 func (s *Server) await(r *request, ready func() bool) bool {
 	for {
 		s.mu.Lock()
@@ -306,7 +309,7 @@ func expiredError(version uint64) error {
 	return apierrors.NewResourceExpired(fmt.Sprintf("too old resource version: %d", version))
 }
 
-// maxEventsPerBatch limits how many writes or initial objects a watch processes while it holds the lock.
+// maxEventsPerBatch limits how many writes or initial objects a watch processes each time it takes Server.mu.
 const maxEventsPerBatch = 500
 
 // nextEvents returns the next encoded events of a watch, a channel that is closed when there may be more, and whether
@@ -414,8 +417,9 @@ func (r record) watchEvent(sel kube.Selection, enc encoding) ([]byte, bool) {
 	return enc.objectEvent(typ, r.new), true
 }
 
-// bookmark advances a watch to the cluster's current resourceVersion, and returns a BOOKMARK event. It returns false
-// unless the watch allows bookmarks, has no fault, and has delivered all writes.
+// bookmark advances a watch to the cluster's current resourceVersion, and returns an encoded BOOKMARK event. It does
+// nothing and returns false if the client did not ask for bookmarks, if an injected fault affects the watch, or if the
+// watch has events left to deliver.
 func (s *Server) bookmark(wt *watcher) ([]byte, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -13,8 +13,10 @@ import (
 
 const rowAntrea = "Antrea"
 
-// antreaProtections returns a Check for each Antrea feature in use that Towtank does not enforce. Each Check fails
-// unless the setting dropAntreaProtection is true.
+// antreaProtections looks for Antrea security features, such as its policies or encryption, that the cluster uses and
+// Towtank does not enforce. It returns a Check for each one. These Checks fail unless the agent setting
+// dropAntreaProtection is true. Without that setting, a failed lookup also yields a failed Check, but only while some
+// node or agent is unhealthy.
 func (c *cluster) antreaProtections(ctx context.Context, f *clusterState) (out []Check) {
 	found, err := antrea.Protections(ctx, c.Kube, antrea.Options{Namespace: c.antreaNamespace(ctx)})
 	accepted := f.settings.DropAntreaProtection
@@ -35,7 +37,8 @@ func (c *cluster) antreaProtections(ctx context.Context, f *clusterState) (out [
 	return out
 }
 
-// antreaNamespace returns the namespace of Antrea's agents, as their ClusterRoleBinding has it, or else kube-system.
+// antreaNamespace returns the namespace in which Antrea's agents run. It reads the namespace from the
+// ClusterRoleBinding antrea-agent, and falls back to kube-system.
 func (c *cluster) antreaNamespace(ctx context.Context) string {
 	bindings := c.Dynamic.Resource(rbacv1.SchemeGroupVersion.WithResource("clusterrolebindings"))
 	if binding, err := bindings.Get(ctx, "antrea-agent", metav1.GetOptions{}); err == nil {

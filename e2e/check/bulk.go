@@ -18,7 +18,8 @@ const (
 	bulkTimeout = 5 * time.Second
 )
 
-// sendBulk sends bulkBytes over TCP, and returns an error unless they arrive intact within bulkTimeout.
+// sendBulk makes the given client send a TCP stream of bulkBytes bytes to the destination of flow f. It returns an
+// error unless the data arrives intact within bulkTimeout.
 func sendBulk(from dialer, f peer.Flow) error {
 	ctx, cancel := context.WithTimeout(context.Background(), bulkTimeout)
 	defer cancel()
@@ -35,8 +36,8 @@ func sendBulk(from dialer, f peer.Flow) error {
 	return err
 }
 
-// whyBulkFailed explains a failed bulk probe between nodes that do exchange single full-size packets. It suggests the
-// offload features to turn off.
+// whyBulkFailed returns the explanation for a failed bulk TCP probe between two nodes that can exchange single
+// full-size packets. The text suggests which offload features of the network cards to turn off.
 func (f *clusterState) whyBulkFailed(t *probe) string {
 	features := "tx-udp_tnl-segmentation off tx-udp_tnl-csum-segmentation off"
 	if f.settings.TrafficMode == string(config.NoEncap) || f.encrypts() { // the card sees no tunnel

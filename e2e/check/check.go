@@ -43,7 +43,8 @@ type Options struct {
 	Nodes   int
 }
 
-// Check is the result of one test: either a connection from a client, or a status that was read from the API.
+// Check is the result of one test. A test either opens a connection from a test Pod, or inspects the status of a
+// component such as the agents.
 type Check struct {
 	What string `json:"what"`           // the table row, or the checked component, such as "Agents"
 	From string `json:"from,omitempty"` // the client that connected; "" for a status check

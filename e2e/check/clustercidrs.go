@@ -13,8 +13,9 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 )
 
-// wrongClusterCIDRs describes a problem with the setting clusterCIDRs, which must cover all IPPool ranges and no Node
-// address. It returns "" if the setting is correct or unset.
+// wrongClusterCIDRs validates the agent setting clusterCIDRs, which must cover all IPPool ranges and must not cover any
+// Node address. It returns a description of the first problem, including a failure to list the IPPools. It returns ""
+// if the setting is correct or unset.
 func (c *cluster) wrongClusterCIDRs(ctx context.Context, f *clusterState) string {
 	if len(f.settings.ClusterCIDRs) == 0 {
 		return ""

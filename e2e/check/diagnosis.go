@@ -10,10 +10,12 @@ import (
 	"towtank/scenarios/report"
 )
 
-// probeKey identifies the probes of one table row from one node to another node.
+// probeKey identifies the connectivity probes of one type from one node to another. The field row is the type, such as
+// rowPods, and the other fields are node names.
 type probeKey struct{ row, from, to string }
 
-// diagnosis explains a failed probe by the results of the other probes, and by the state of the cluster.
+// diagnosis holds the data needed to find out why a connectivity probe failed: the state of the cluster, and the other
+// probes that failed.
 type diagnosis struct {
 	*clusterState
 	failed map[probeKey]*probe
@@ -41,8 +43,8 @@ func (f *clusterState) explain(list []*probe) []Check {
 	return out
 }
 
-// why returns the most likely cause of the failure of t. It considers broad causes first: an unhealthy node or agent, a
-// network policy, and then the network between the nodes.
+// why returns the most likely cause of the failed probe t, as text for the user. It considers broad causes first: an
+// unhealthy node or agent, a network policy, and then the network between the nodes.
 func (j diagnosis) why(t *probe) string {
 	if t.skipped {
 		return "the time was up before this connection was tested: raise --timeout, or lower --nodes"
@@ -112,15 +114,16 @@ func (j diagnosis) why(t *probe) string {
 	return fmt.Sprintf("%s does not reach %s outside the cluster: %s", t.from.name, t.to, failure)
 }
 
-// whyPodsUnreachable explains that Pods on nodes a and b cannot reach each other although the nodes can. It sorts the
-// names, so that both directions get the same text.
+// whyPodsUnreachable returns the message for two nodes, a and b, that reach each other while their Pods do not. The
+// message has the node names in sorted order, so that both directions get the same text.
 func (j diagnosis) whyPodsUnreachable(a, b string) string {
 	const format = "%s and %s reach each other, but not each other's Pods: see whether something between them drops %s"
 	return fmt.Sprintf(format, min(a, b), max(a, b), j.describeTransport())
 }
 
-// whyService explains a failed probe by the endpoints of service: none is ready, or one is on a node whose Pods the
-// client's node cannot reach. It returns "" if neither is the case.
+// whyService checks whether the endpoints of the given Service (namespace/name) explain the failed probe t. It returns
+// a message if no endpoint is ready, or if an endpoint is on a node whose Pods are unreachable from the probe's source
+// node. Otherwise it returns "".
 func (j diagnosis) whyService(t *probe, service string) string {
 	nodes := j.nodesByService[service]
 	if len(nodes) == 0 {
@@ -135,8 +138,8 @@ func (j diagnosis) whyService(t *probe, service string) string {
 	return ""
 }
 
-// describeTransport names the protocol that carries Pod traffic between nodes, with the port that a firewall must
-// allow.
+// describeTransport describes the packets that carry Pod traffic between nodes, for use in a message. For a tunnel, it
+// names the protocol and the UDP port that a firewall must allow, as in "Geneve (UDP port 6081)".
 func (f *clusterState) describeTransport() string {
 	switch {
 	case f.settings.TrafficMode != "" && f.settings.TrafficMode != string(config.Encap):

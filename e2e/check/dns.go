@@ -10,8 +10,8 @@ import (
 // defaultDNSService is the usual namespace/name of the cluster's DNS Service.
 const defaultDNSService = "kube-system/kube-dns"
 
-// findDNS picks the cluster's DNS Service from the Services of kube-system, or returns nil. It is not always named
-// kube-dns: Kubespray calls it coredns, and RKE2 rke2-coredns-rke2-coredns.
+// findDNS returns the cluster's DNS Service from among the given Services of kube-system, or nil if none matches. The
+// DNS Service is not always named kube-dns: its name is coredns in Kubespray, and rke2-coredns-rke2-coredns in RKE2.
 func findDNS(services []corev1.Service) *corev1.Service {
 	onPort53 := func(p corev1.ServicePort) bool { return p.Port == 53 } // a Service for metrics has the label too
 	for _, matches := range []func(corev1.Service) bool{

@@ -14,15 +14,18 @@ import (
 	"towtank/e2e/cleanup"
 )
 
-// rowEgress is the prefix of an Egress's row in the table. The name of the Egress follows it.
+// rowEgress starts the title of an Egress's row in the printed result table. The name of the Egress follows it.
 const rowEgress = "Egress "
 
 // maxEgresses limits the number of Egress IPs that are tested, because they are tested one after the other.
 const maxEgresses = 4
 
-// probeEgresses tests up to maxEgresses assigned Egress IPs. For each IP, it creates a temporary Egress that gives the
-// test Pods that IP, and connects from each Pod to the target of the probe outside. That server must report the source
-// address that it sees.
+// probeEgresses checks that Pods really leave the cluster with their Egress IPs, and returns the finished probes. It
+// tests up to maxEgresses IPs that are assigned to a node. For each IP, it creates a temporary Egress that selects the
+// test Pods, and connects to an external server from each test Pod on the Pod network.
+//
+// The parameter outside is an earlier probe of that server, and supplies the server's address. The server must reply
+// with the source address that it sees.
 func (s *testNamespace) probeEgresses(
 	ctx context.Context, clients []*client, f *clusterState, outside *probe,
 ) ([]*probe, error) {
@@ -56,8 +59,8 @@ func (s *testNamespace) probeEgresses(
 	return out, nil
 }
 
-// egressChecks returns one Check for each Egress, based on its status and on whether probes left the cluster with its
-// IP.
+// egressChecks returns one Check for each Egress. The result depends on the Egress's status, and on whether the given
+// probes reached the external server with the Egress IP as their source.
 func (f *clusterState) egressChecks(probes []*probe) (out []Check) {
 	for i := range f.egress {
 		out = append(out, egressCheck(&f.egress[i], probes))
@@ -126,8 +129,8 @@ func (s *testNamespace) createEgress(ctx context.Context, ip netip.Addr) error {
 	return err
 }
 
-// whyEgress explains a failed Egress probe: either the Pod left with the wrong source address, or the connection failed
-// as failure describes.
+// whyEgress returns the explanation for the failed Egress probe t. If the external server replied, the text reports the
+// wrong source address that the server saw. Otherwise the text quotes failure, a description of the connection error.
 func whyEgress(t *probe, failure string) string {
 	name := strings.TrimPrefix(t.row, rowEgress)
 	if t.result.Body != "" {

@@ -18,9 +18,11 @@ func (f *clusterState) encrypts() bool {
 	return (&config.Config{Encryption: string(f.settings.Encryption)}).Encrypts()
 }
 
-// encryptionChecks checks that the agent on each of nodes has a WireGuard session with every other node, and that
-// clusterCIDRs is correct. It returns nil if encryption is off. It reads the agents' status because, with encryption:
-// preferred, connections also succeed without a session.
+// encryptionChecks checks that each of the given nodes has a WireGuard session with every other node, and that the
+// agent setting clusterCIDRs is correct. It returns nil if encryption is off.
+//
+// It reads the agents' status instead of sending packets, because in the encryption mode "preferred", connections also
+// succeed without a session.
 func (c *cluster) encryptionChecks(ctx context.Context, f *clusterState, nodes []corev1.Node) (out []Check) {
 	if !f.encrypts() {
 		return nil
@@ -76,8 +78,8 @@ func (c *cluster) encryptionOf(pod *corev1.Pod) (*agent.Encryption, error) {
 	return status.Encryption, err
 }
 
-// whyUnencrypted explains why a node whose agent reports the status e does not encrypt traffic to all other nodes in
-// the given mode. It returns "" if the node does.
+// whyUnencrypted explains why the named node does not encrypt its traffic to all other nodes, or returns "" if there is
+// no problem. mode is the configured encryption mode, and e is the encryption status that the node's agent reports.
 func whyUnencrypted(node, mode string, e *agent.Encryption) string {
 	switch {
 	case e == nil || e.Mode != mode:

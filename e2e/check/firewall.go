@@ -12,8 +12,9 @@ import (
 	"towtank/datapath/host"
 )
 
-// firewallAdvice warns about iptables rules on nodes that would drop forwarded packets, but that Pod traffic bypasses
-// because Towtank's rules come first.
+// firewallAdvice returns a warning for each of the given nodes on which Pod traffic bypasses an iptables DROP or REJECT
+// rule, because Towtank's rules come first. It also warns about nodes whose rules could not be read. It returns nil if
+// the agent setting hostRulesFirst is true.
 func (c *cluster) firewallAdvice(ctx context.Context, f *clusterState, nodes []corev1.Node) (out []Check) {
 	if f.settings.HostRulesFirst {
 		return nil
@@ -41,9 +42,11 @@ func (c *cluster) firewallAdvice(ctx context.Context, f *clusterState, nodes []c
 	return out
 }
 
-// bypassAdvice returns a warning if Pod traffic bypasses a firewall rule of node, and otherwise "". v4 and v6 are the
-// node's filter tables in iptables-save format. If neither has a Towtank chain, it warns that they could not be read,
-// because the agent has a chain for each IP family in use.
+// bypassAdvice returns a warning if Pod traffic bypasses a firewall rule of the named node. v4 and v6 are the node's
+// IPv4 and IPv6 filter tables, in iptables-save format.
+//
+// An agent has a chain for each IP family in use. So if neither table has a Towtank chain, the warning says that the
+// firewall could not be read. In all other cases the result is "".
 func bypassAdvice(node, v4, v6 string) string {
 	if rules := append(bypassedRules(v4), bypassedRules(v6)...); len(rules) > 0 {
 		return fmt.Sprintf("on %s, Pod traffic bypasses the rule %q (1 of %d); hostRulesFirst: true applies such "+
@@ -55,8 +58,8 @@ func bypassAdvice(node, v4, v6 string) string {
 	return ""
 }
 
-// readFilterTable runs iptables-save or ip6tables-save, as program selects, in an agent's Pod. It returns as much of
-// the filter table as it could read.
+// readFilterTable returns a node's filter table in iptables-save format, read through the given agent Pod. program is
+// "iptables" or "ip6tables". After an error, the result is partial or empty.
 func (c *cluster) readFilterTable(agent *corev1.Pod, program string) string {
 	if agent == nil {
 		return ""
@@ -70,9 +73,10 @@ func (c *cluster) readFilterTable(agent *corev1.Pod, program string) string {
 	return string(text)
 }
 
-// bypassedRules returns the DROP and REJECT rules in the FORWARD chain of the iptables-save output saved, and in the
-// chains that FORWARD jumps to. It leaves out unconditional rules in FORWARD itself, rules for invalid packets, and the
-// chains that Towtank, Kubernetes and Docker manage.
+// bypassedRules returns the node's firewall rules that Pod traffic bypasses. The parameter saved is the output of
+// iptables-save. The result has the DROP and REJECT rules of the FORWARD chain, and of the chains that FORWARD jumps
+// to. It leaves out unconditional rules in FORWARD itself, rules for invalid packets, and the chains that Towtank,
+// Kubernetes and Docker manage.
 func bypassedRules(saved string) (out []string) {
 	chains := map[string][][]string{}
 	for line := range strings.Lines(saved) {

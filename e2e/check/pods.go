@@ -16,10 +16,12 @@ import (
 	"towtank/e2e/remote"
 )
 
-// podPrefix is the prefix of a client's name if the client is on the Pod network.
+// podPrefix precedes the node name in the display name of a test Pod on the Pod network, as in "Pod/node1". A
+// host-network test Pod is shown under the bare node name.
 const podPrefix = "Pod/"
 
-// client is the peer in one test Pod, from which probes connect. The Pod is on the Pod network or on the host network.
+// client is a test Pod from which connectivity probes are sent, with a handle to the test program (towtank-peer) that
+// runs in it. The Pod is on the Pod network or on the host network.
 type client struct {
 	name         string // as in the table
 	node         string
@@ -29,7 +31,8 @@ type client struct {
 	peer         dialer
 }
 
-// dialer is the part of a peer.Client that a check uses. Its calls have no time-out: they block if a kubelet stalls.
+// dialer controls the test program (towtank-peer) in a Pod. It is the subset of peer.Client that this package uses. Its
+// calls have no timeout, so they block if a kubelet stalls.
 type dialer interface {
 	Serve(peer.Port) error
 	Dial(peer.Flow) (peer.Result, error)
@@ -37,8 +40,8 @@ type dialer interface {
 	Resolve(name string) ([]netip.Addr, error)
 }
 
-// unlessDone returns the result of call, or false if ctx ends first. In that case call keeps running, and its result is
-// discarded.
+// unlessDone runs the given function in a goroutine, and returns its result and true. If ctx ends first, unlessDone
+// returns false immediately. The function then keeps running, and its result is discarded.
 func unlessDone[T any](ctx context.Context, call func() T) (result T, ok bool) {
 	done := make(chan T, 1)
 	go func() { done <- call() }()
@@ -65,8 +68,9 @@ func (s *testNamespace) podOn(node, image string, host bool) *corev1.Pod {
 	return pod
 }
 
-// startClients starts two test Pods on each node of sample, and returns the clients that started. It also returns a
-// failed Check for each node on which a Pod did not start, or else a single passed Check.
+// startClients starts two test Pods on each of the sampled nodes, one on the Pod network and one on the host network.
+// It returns a client for each Pod that started. It also returns a failed Check for each node on which a Pod did not
+// start, or a single passed Check if all Pods started.
 func (s *testNamespace) startClients(ctx context.Context, f *clusterState, sample []corev1.Node, image string) (
 	clients []*client, checks []Check, err error,
 ) {
@@ -109,7 +113,8 @@ func (s *testNamespace) startClients(ctx context.Context, f *clusterState, sampl
 	return clients, checks, nil
 }
 
-// startClient creates pod, waits until it runs, and starts a peer in it.
+// startClient creates the given test Pod, waits until the Pod is running, and starts the test program (towtank-peer) in
+// it.
 func (s *testNamespace) startClient(ctx context.Context, pod *corev1.Pod) (*client, error) {
 	pods := s.Kube.CoreV1().Pods(s.name)
 	got, err := pods.Create(ctx, pod, metav1.CreateOptions{})
@@ -142,7 +147,8 @@ func (s *testNamespace) startClient(ctx context.Context, pod *corev1.Pod) (*clie
 	return c, err
 }
 
-// connect starts the peer of c in the named Pod. On the Pod network, the peer also listens on peerPort for TCP and UDP.
+// connect starts the test program (towtank-peer) in the named Pod, and stores its handle and the Pod's MTU in the
+// client c. If the Pod is on the Pod network, connect also makes the program listen on peerPort for TCP and UDP.
 func (s *testNamespace) connect(c *client, pod string) (err error) {
 	if c.peer, c.mtu, err = s.startPeer(s.name, pod); err != nil {
 		return fmt.Errorf("a Pod runs, but nothing can be started in it: %w", err)
@@ -187,11 +193,13 @@ func whyNotStarted(pod *corev1.Pod, events []corev1.Event) string {
 	return "its kubelet says nothing about it"
 }
 
-// pluginNotFound matches the error of the CNI library in a container runtime, with the first directory of its path.
+// pluginNotFound matches the error that a container runtime reports when it cannot find a CNI plugin. The submatch is
+// the first directory that the runtime searched.
 var pluginNotFound = regexp.MustCompile(`failed to find plugin "[^"]+" in path \[([^ \]]+)`)
 
-// pluginHint returns advice to set the chart value cni.binDir if message shows that the container runtime did not find
-// a CNI plugin, and otherwise "". Debian's runtime, for example, looks in a different directory.
+// pluginHint returns advice to set the chart value cni.binDir if the given Event message says that the container
+// runtime did not find a CNI plugin. Otherwise it returns "". Some runtimes, such as Debian's, do not search the
+// chart's default directory.
 func pluginHint(message string) string {
 	if m := pluginNotFound.FindStringSubmatch(message); m != nil {
 		return "; set the chart value cni.binDir=" + m[1]

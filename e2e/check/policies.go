@@ -15,14 +15,15 @@ import (
 	"towtank/sim/kube"
 )
 
-// objectsByKind holds Kubernetes objects, and lists them for the reference model of network policies (package netpol).
+// objectsByKind holds Kubernetes objects, grouped by kind. It is the input for netpol.Read, which evaluates network
+// policies.
 type objectsByKind map[kube.Kind][]runtime.Object
 
 func (o objectsByKind) List(kind kube.Kind) []runtime.Object { return o[kind] }
 
-// readPolicies reads the network policies that can apply to the test Pods, so that a failure which they cause is not
-// blamed on the network. They only improve the explanations, so objects that cannot be read are left out. It returns
-// nil if there are no policies, or if they are not enforced.
+// readPolicies reads the network policies that can apply to the test Pods, so that a connection denied by a policy is
+// not blamed on the network. Objects that cannot be read are skipped, because the result only improves explanations.
+// readPolicies returns nil if there are no policies, or if the agents do not enforce policies.
 func (s *testNamespace) readPolicies(ctx context.Context, f *clusterState) *netpol.State {
 	if f.settings.NetworkPolicy != config.PolicyEnforce {
 		return nil

@@ -15,7 +15,7 @@ import (
 	"towtank/e2e/peer"
 )
 
-// The rows of the table.
+// These are the types of connectivity probe. Each value is also the title of a row in the printed result table.
 const (
 	rowNodes    = "Nodes"
 	rowPods     = "Pods"
@@ -54,7 +54,9 @@ type probe struct {
 	err     error // an error from the peer or from DNS, or a wrong reply
 }
 
-// planProbes returns the probes that the clients should run, in the order of the table's rows.
+// planProbes returns the connectivity probes that the given test Pods should run, sorted in the order of the result
+// table's rows. The targets are the given nodes, the other test Pods, the test Service, DNS and the API server. If the
+// address outside is valid, that external server is also a target.
 func (s *testNamespace) planProbes(
 	clients []*client, nodes []corev1.Node, f *clusterState, outside netip.AddrPort,
 ) []*probe {
@@ -143,7 +145,7 @@ func (s *testNamespace) planProbes(
 
 var rows = []string{rowNodes, rowPods, rowFull, rowBulk, rowTCP, rowUDP, rowNodePort, rowDNS, rowAPI, rowOutside}
 
-// internalIPs returns the InternalIP addresses of n.
+// internalIPs returns the InternalIP addresses of a Node.
 func internalIPs(n *corev1.Node) (out []netip.Addr) {
 	for _, a := range n.Status.Addresses {
 		if a.Type == corev1.NodeInternalIP {
@@ -156,8 +158,8 @@ func internalIPs(n *corev1.Node) (out []netip.Addr) {
 // maxProbesPerClient limits how many probes one client runs concurrently.
 const maxProbesPerClient = 16
 
-// runProbes runs the probes in list concurrently, and stores the results in them. It retries a failed probe until
-// retryFor has passed or ctx ends.
+// runProbes runs the given probes concurrently, and stores each result in its probe. It retries failed probes until the
+// duration retryFor has passed or ctx ends.
 func runProbes(ctx context.Context, list []*probe, retryFor time.Duration) {
 	end := time.Now().Add(retryFor)
 	slots := map[*client]chan struct{}{}
@@ -184,8 +186,8 @@ func runProbes(ctx context.Context, list []*probe, retryFor time.Duration) {
 	wait.Wait()
 }
 
-// attemptUntilDone calls attempt, but returns early if ctx ends. In that case the probe keeps its previous result, if
-// it has one.
+// attemptUntilDone runs the probe once and stores the result in t, but returns early if ctx ends. In that case the
+// probe keeps its previous result, if it has one.
 func (t *probe) attemptUntilDone(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
@@ -201,8 +203,8 @@ func (t *probe) attemptUntilDone(ctx context.Context) {
 	}
 }
 
-// maxServiceDials limits how many connections a probe makes to a Service while it waits for a second Pod to reply. With
-// two healthy Pods, the probe then fails by chance once in two billion attempts.
+// maxServiceDials limits how many connections a probe makes to a Service while it waits for a second backend Pod to
+// reply. With two healthy backends, all of these connections reach the same Pod only once in two billion attempts.
 const maxServiceDials = 32
 
 // attempt runs the probe once, and stores the result in t. For a Service, one attempt consists of several connections.

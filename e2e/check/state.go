@@ -46,14 +46,16 @@ type clusterState struct {
 // minute.
 const maxEventAge = 2 * time.Minute
 
-// client-go sends only a burst of eventBurst Events about one object, and after that one every five minutes. Once a
-// source is throttled in this way, its Events count as current for maxThrottledEventAge.
+// These constants allow for client-go's rate limit on Events. client-go sends the first eventBurst Events about an
+// object at once, and after that only one every five minutes. An Event from a source that has reached this limit counts
+// as current for maxThrottledEventAge, instead of maxEventAge.
 const (
 	eventBurst           = 25
 	maxThrottledEventAge = 5*time.Minute + maxEventAge
 )
 
-// currentEvents returns the Events that are recent enough for their problem to be ongoing. It modifies events.
+// currentEvents returns the Events that are so recent that the problems they report may still exist. It filters the
+// given slice in place.
 func currentEvents(events []corev1.Event, now time.Time) []corev1.Event {
 	type series struct{ source, node string }
 	sent := map[series]int32{}
@@ -131,8 +133,8 @@ func (c *cluster) readState(ctx context.Context) (*clusterState, error) {
 	return f, nil
 }
 
-// backendsOf returns the addresses of an endpoint, each with the lowest of ports. For DNS, the lowest port is 53 and
-// not the metrics port.
+// backendsOf returns the addresses of the endpoint e, each combined with the lowest port number among the given ports.
+// For the DNS Service, this selects port 53 instead of the metrics port.
 func backendsOf(e discoveryv1.Endpoint, ports []discoveryv1.EndpointPort) (out []netip.AddrPort) {
 	lowest := int32(math.MaxUint16)
 	for _, p := range ports {
@@ -156,8 +158,8 @@ func eventTime(e *corev1.Event) time.Time {
 	return e.CreationTimestamp.Time
 }
 
-// isResolved reports whether the problem that e describes has ended. It assumes that the Node is ready, and that its
-// agent has been ready since the time ready.
+// isResolved reports whether the problem that the warning Event e describes is known to be over. Call it only if the
+// Node and its agent are ready. The parameter ready is the time at which the agent became ready.
 func isResolved(e *corev1.Event, ready time.Time) bool {
 	switch e.Reason {
 	case "CNIConfigNotFound", "KernelUnfit", "NodeNotReady": // the Node or its agent would be unready
@@ -179,7 +181,7 @@ func newestWarning(events []corev1.Event) *corev1.Event {
 	return out
 }
 
-// whyNotReady returns the reason why n is not ready, or "" if it is ready.
+// whyNotReady returns the reason why a Node is not ready, or "" if the Node is ready.
 func whyNotReady(n *corev1.Node) string {
 	for _, c := range n.Status.Conditions {
 		if c.Type == corev1.NodeReady {
@@ -192,8 +194,9 @@ func whyNotReady(n *corev1.Node) string {
 	return fmt.Sprintf("Node %s is not ready: no kubelet has written its status", n.Name)
 }
 
-// nodeProblem describes what the API shows to be wrong with a node: the Node or its agent is not ready, the agent is
-// missing, or it has a current warning. It returns "" for a healthy or unknown node.
+// nodeProblem describes what is wrong with the named node, according to the Kubernetes API. It detects a Node that is
+// not ready, an agent that is missing or not ready, and a recent warning Event from the agent. It returns "" for a
+// healthy or unknown node.
 func (f *clusterState) nodeProblem(node string) string {
 	i := slices.IndexFunc(f.nodes, func(n corev1.Node) bool { return n.Name == node })
 	if i < 0 {
@@ -247,8 +250,8 @@ func (f *clusterState) agentChecks() (out []Check) {
 	return out
 }
 
-// agentOrAny returns the agent Pod of node, or the agent Pod of another node if node has none. There must be at least
-// one agent.
+// agentOrAny returns the agent Pod on the named node. If that node has no agent, it returns the agent Pod of another
+// node. The cluster must have at least one agent.
 func (f *clusterState) agentOrAny(node string) *corev1.Pod {
 	return cmp.Or(f.agents[node], f.agents[slices.Min(slices.Collect(maps.Keys(f.agents)))])
 }

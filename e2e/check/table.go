@@ -14,7 +14,8 @@ const (
 	maxReasons = 20
 )
 
-// Line formats a status check, which is a Check without a From, as one line of output.
+// Line formats the Check as one line of output. It is meant for status checks, whose From field is empty; Report.Print
+// shows the connection checks.
 func (c Check) Line() string {
 	if c.Advice {
 		return fmt.Sprintf("! %s: %s", c.What, c.To)
@@ -28,15 +29,16 @@ func (c Check) Line() string {
 	return fmt.Sprintf("✗ %s: %s", c.What, c.Why)
 }
 
-// cell summarises the checks of one client in one row of the table.
+// cell is one cell of the printed result table. It summarises the connection checks of one type from one test Pod.
 type cell struct {
 	tried, failed int
 	reasons       []int
 	seen          []string
 }
 
-// Print writes the connection checks as a table with a column for each client, followed by the numbered reasons for
-// failures.
+// Print writes the connection checks as a table, followed by the numbered reasons for failures. The table has a row for
+// each type of connection, and a column for each test Pod that connected. Columns and reasons are limited to maxColumns
+// and maxReasons.
 func (r *Report) Print(out io.Writer) {
 	cells := map[[2]string]*cell{}
 	var clients, targets, reasons []string

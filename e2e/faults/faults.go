@@ -34,15 +34,17 @@ var (
 	errTimeout = errors.New("no answer")
 )
 
-// replyTimeout is how long the agent waits before a lost reply becomes a timeout, as in the simulator. It also limits
-// requests to the server. latePollInterval is how often the Injector asks the server whether held port events may be
-// delivered.
+// replyTimeout is how long an operation whose reply a fault has dropped waits before it fails with a timeout, as in the
+// simulator. It also limits the Injector's requests to the test API server.
+//
+// latePollInterval is how often the Injector asks that server whether delayed port events may be delivered.
 const (
 	replyTimeout     = 2 * time.Second
 	latePollInterval = 100 * time.Millisecond
 )
 
-// Injector asks the scenario's API server which fault applies to each effect of an agent, and applies that fault.
+// Injector injects a test scenario's faults into an agent's effects, which are the agent's operations on its node.
+// Before each effect, it asks the test API server (e2e/apiserver) which fault to apply.
 type Injector struct {
 	url      string
 	client   *http.Client
@@ -55,8 +57,8 @@ type Injector struct {
 	heldEventsByPort map[string][]datapath.PortEvent
 }
 
-// New returns an Injector that connects to the scenario's API server with config. It applies the faults of the client
-// whose token config has.
+// New returns an Injector that connects to the test API server (e2e/apiserver) with the given config. The bearer token
+// in the config identifies the agent whose faults the Injector applies.
 func New(config *rest.Config, log klog.Logger) (*Injector, error) {
 	client, err := rest.HTTPClientFor(config)
 	if err != nil {
@@ -67,9 +69,12 @@ func New(config *rest.Config, log klog.Logger) (*Injector, error) {
 		heldEventsByPort: map[string][]datapath.PortEvent{}}, nil
 }
 
-// Wrap returns s with fault injection added to its Switch, Host and IPAM, and an event handler to use in place of
-// handle, which holds back the events of delayed ports. q is the queue of the agent's loop. Fault injection runs until
-// ctx ends.
+// Wrap adds fault injection to an agent. s holds the agent's interfaces to the outside, q is the queue of the agent's
+// loop, and handle is the agent's event handler.
+//
+// Wrap returns a copy of s whose Switch, Host and IPAM inject faults. It also returns a replacement for the event
+// handler. The replacement holds back the events of ports that a fault delays, and passes on all other events. Fault
+// injection runs until ctx ends.
 func (i *Injector) Wrap(ctx context.Context, q *shell.Queue, s agent.Seams, handle func(any)) (agent.Seams, func(any)) {
 	i.loop = q
 	i.handle = handle
@@ -103,12 +108,15 @@ func (i *Injector) request(method, path string, out any) {
 	}
 }
 
-// runEffect asks the server which fault applies to an effect of the given class, and then runs the effect on the loop
-// accordingly.
+// runEffect runs one effect (an operation on the node) under fault injection. It asks the test API server which fault
+// applies to the effect's class. Depending on the answer, it runs the effect, fails it, or drops its reply. The
+// callbacks run on the agent's loop:
 //
-// perform executes the effect. When the result arrives, it must call then with a function that delivers the result, so
-// that a fault can drop the reply. late tells perform to delay port events. refuse delivers an error in place of the
-// result: unknown is true for a timeout, where the agent cannot know whether the effect happened.
+//   - perform executes the effect. It must not deliver the result directly. Instead, it passes a function that delivers
+//     the result to its argument then, so that a fault can drop the reply. If late is true, perform should delay the
+//     events of the ports that it changes.
+//   - refuse delivers an error in place of the result. unknown is true for a timeout, where the agent cannot know
+//     whether the effect happened.
 func (i *Injector) runEffect(class datapath.Class, perform func(then func(answer func()), late bool),
 	refuse func(err error, unknown bool)) {
 	lost := func() {
@@ -135,7 +143,8 @@ func (i *Injector) runEffect(class datapath.Class, perform func(then func(answer
 	})
 }
 
-// handleEvent passes ev to the loop, or buffers it if it is an event of a delayed port.
+// handleEvent passes the event ev to the agent's event handler. If the event is about a port that a fault delays,
+// handleEvent buffers the event instead.
 func (i *Injector) handleEvent(ev any) {
 	if p, ok := ev.(datapath.PortEvent); ok {
 		if _, held := i.heldEventsByPort[p.Name]; held {
@@ -146,8 +155,8 @@ func (i *Injector) handleEvent(ev any) {
 	i.handle(ev)
 }
 
-// holdPorts starts to buffer the events of the ports that ops add or update, until the server reports that the fault
-// has ended.
+// holdPorts starts to delay the events of the switch ports that the given operations add or update. The events are
+// buffered until the test API server reports that the delay fault (mode "late") has ended.
 func (i *Injector) holdPorts(ops []datapath.Op) {
 	first := len(i.heldEventsByPort) == 0
 	for _, op := range ops {
@@ -160,7 +169,8 @@ func (i *Injector) holdPorts(ops []datapath.Op) {
 	}
 }
 
-// pollForRelease polls the server until the fault of mode late has ended, and then delivers the buffered port events.
+// pollForRelease polls the test API server in the background until the fault that delays port events (mode "late") has
+// ended. It then delivers the buffered port events to the agent.
 func (i *Injector) pollForRelease() {
 	time.AfterFunc(latePollInterval, func() {
 		answer := struct{ Late bool }{Late: true}
@@ -188,14 +198,16 @@ func failedOutcome(unknown bool) datapath.Outcome {
 	return datapath.Refused
 }
 
-// runErrorEffect is runEffect for a call whose only result is an error.
+// runErrorEffect runs an operation on the node under fault injection (see runEffect). The parameter call is a function
+// that starts the operation, whose only result is an error. The callback done receives that error, or the injected one.
 func (i *Injector) runErrorEffect(class datapath.Class, call func(done func(error)), done func(error)) {
 	i.runEffect(class, func(then func(func()), _ bool) {
 		call(func(err error) { then(func() { done(err) }) })
 	}, func(err error, _ bool) { done(err) })
 }
 
-// dumpConntrack is runEffect for a conntrack dump.
+// dumpConntrack runs the given conntrack dump function under fault injection (see runEffect). done receives the dump's
+// result, or the injected error.
 func (i *Injector) dumpConntrack(dump func(done func([]datapath.ConntrackEntry, error)),
 	done func([]datapath.ConntrackEntry, error)) {
 	i.runEffect(datapath.ClassDumpConntrack, func(then func(func()), _ bool) {
@@ -234,8 +246,9 @@ type faultyHost struct {
 	i *Injector
 }
 
-// Apply applies the ops of a stage. As in the simulator, each class of ops is a separate effect. If the outcome of an
-// effect is unknown, the remaining ops are skipped.
+// Apply applies the operations of one stage to the host, with fault injection. As in the simulator, it splits the
+// operations into batches by class, and a fault affects one batch. If the outcome of a batch is unknown, as after a
+// timeout, the remaining operations are skipped.
 func (h faultyHost) Apply(stage datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
 	h.applyRemaining(stage, ops, nil, done)
 }

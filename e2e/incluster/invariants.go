@@ -15,10 +15,11 @@ import (
 	"towtank/sim/kube"
 )
 
-// invariants checks the two invariants that can be observed in a real cluster:
+// invariants implements scenarios.Invariants for a real cluster. Only two of the simulator's numbered invariants can be
+// observed there:
 //
-//	3  an Egress IP is on the node that the status names, and on no other
-//	6  after everything is deleted, no agent wants any object for this run
+//	3  an Egress IP is on the node that the Egress's status names, and on no other
+//	6  after the scenario's API objects are deleted, no agent wants any datapath object for them
 type invariants struct{ t *tank }
 
 func (t *tank) Invariants() scenarios.Invariants { return invariants{t} }
@@ -46,7 +47,9 @@ func (i invariants) AfterSettle() (out []check.Result) {
 	return out
 }
 
-// Clean describes this run's units for which the agent of node has not reached the desired state.
+// Clean lists the unfinished work of the agent on the named node, for this scenario run only. It returns a message for
+// each datapath object that is not installed yet. It also returns one for each deleted API object for which the agent
+// still wants datapath objects. An empty result means that the node is clean.
 func (i invariants) Clean(node string) []string {
 	list, err := i.t.store(node)
 	if err != nil {
@@ -56,8 +59,8 @@ func (i invariants) Clean(node string) []string {
 	return units.Unclean(list, of.Orphaned)
 }
 
-// apiOnly implements the methods of check.Cluster that are needed to decide whether a unit's owner still exists. The
-// other methods must not be called.
+// apiOnly adapts a scenarios.Tank to the interface check.Cluster, for checks that only need the API objects. Only API
+// and Holders are forwarded to the Tank. The embedded check.Cluster is nil, so its other methods must not be called.
 type apiOnly struct {
 	check.Cluster
 	scenarios.Tank
@@ -67,7 +70,8 @@ func (a apiOnly) API(f func(k *kube.Cluster)) { a.Tank.API(f) }
 
 func (a apiOnly) Holders(ip netip.Addr) []string { return a.Tank.Holders(ip) }
 
-// Probed returns no violations, because this backend does not know which API state each agent has received.
+// Probed would check a probe's result against the invariants, but always returns nil here. In a real cluster, it is not
+// known which API state each agent had received when the probe ran.
 func (i invariants) Probed(scenarios.Flow, sim.Result) []check.Result { return nil }
 
 func (i invariants) End(keep bool) []check.Result {

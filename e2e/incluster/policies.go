@@ -16,8 +16,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// findPolicyVersion sets policyVersion to the newest API version, of those that the agents support, in which
-// ClusterNetworkPolicies can be listed. It leaves policyVersion empty if there is none.
+// findPolicyVersion detects the API version in which the cluster serves ClusterNetworkPolicies, and stores it in
+// t.policyVersion. It tries v1beta1 and then v1alpha2, the versions that the agents support. The field stays empty if
+// the kind is missing, or if the user may not list it.
 func (t *Site) findPolicyVersion(ctx context.Context) error {
 	for _, version := range []string{"v1beta1", "v1alpha2"} {
 		resource := kube.KindClusterNetworkPolicy.Resource().WithVersion(version)
@@ -32,8 +33,8 @@ func (t *Site) findPolicyVersion(ctx context.Context) error {
 	return nil
 }
 
-// lacksPolicies returns a reason for skipping a file if its lines have a ClusterNetworkPolicy and the cluster does not
-// serve that kind. Otherwise it returns "".
+// lacksPolicies returns a reason for skipping a scenario file that needs ClusterNetworkPolicies, if the cluster does
+// not serve that kind. Otherwise it returns "". The parameter lines is the text of the file.
 func (t *Site) lacksPolicies(lines []string) (why string) {
 	has := func(line string) bool { return strings.Contains(line, "kind: ClusterNetworkPolicy") }
 	if i := slices.IndexFunc(lines, has); i >= 0 && t.policyVersion == "" {
@@ -42,7 +43,8 @@ func (t *Site) lacksPolicies(lines []string) (why string) {
 	return ""
 }
 
-// policyOfRun limits the Namespace selectors in a NetworkPolicy's rules to the Namespaces of this run.
+// policyOfRun modifies the Namespace selectors in a NetworkPolicy's rules, so that they match only the Namespaces that
+// this scenario run has created.
 func (t *tank) policyOfRun(s *networkingv1.NetworkPolicySpec) {
 	limit := func(peers []networkingv1.NetworkPolicyPeer) {
 		for i, p := range peers {
@@ -59,8 +61,9 @@ func (t *tank) policyOfRun(s *networkingv1.NetworkPolicySpec) {
 	}
 }
 
-// clusterPolicyOfRun limits a ClusterNetworkPolicy to the Namespaces of this run, so that it cannot block other Pods of
-// the cluster. It also translates its node selectors.
+// clusterPolicyOfRun modifies a ClusterNetworkPolicy so that it selects only the Namespaces of this scenario run, and
+// cannot block other Pods of the cluster. It also replaces the policy's node selectors with selectors for the matching
+// real nodes.
 func (t *tank) clusterPolicyOfRun(s *policyv1beta1.ClusterNetworkPolicySpec) (err error) {
 	limit := func(namespaces *metav1.LabelSelector, pods *policyv1beta1.NamespacedPod) {
 		if namespaces != nil {

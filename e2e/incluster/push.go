@@ -33,14 +33,15 @@ import (
 	"towtank/sim/kube"
 )
 
-// pushedKinds are the kinds that are copied from the model to the real cluster, in order of creation. They are deleted
-// in reverse order. Workloads are not copied: the model creates their Pods, and the Pods are copied.
+// pushedKinds are the kinds that are copied from the scenario's simulated Kubernetes to the real cluster, in order of
+// creation. They are deleted in reverse order. Workloads such as Deployments are not copied: the simulator creates
+// their Pods, and the Pods are copied.
 var pushedKinds = []kube.Kind{
 	kube.KindNamespace, kube.KindExternalIPPool, kube.KindIPPool, kube.KindEgress, kube.KindService, kube.KindEndpoints,
 	kube.KindEndpointSlice, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy, kube.KindPod,
 }
 
-// object is an object of the model, translated to the form in which it is written to the real cluster.
+// object is an API object of the scenario, translated to the form in which it is written to the real cluster.
 type object struct {
 	kind            kube.Kind
 	namespace, name string // in the real cluster
@@ -54,7 +55,8 @@ func (o *object) String() string {
 	return strings.TrimPrefix(fmt.Sprintf("%s %s/%s", o.kind, o.namespace, o.name), "/")
 }
 
-// resourceOf returns the resource of a kind in the cluster. Its version is empty if the cluster lacks the kind.
+// resourceOf returns the group, version and resource under which the cluster serves a kind. For ClusterNetworkPolicy,
+// the version is empty if the cluster lacks that kind.
 func (t *Site) resourceOf(kind kube.Kind) schema.GroupVersionResource {
 	if kind == kube.KindClusterNetworkPolicy {
 		return kind.Resource().WithVersion(t.policyVersion)
@@ -76,12 +78,12 @@ func (t *tank) client(o *object) dynamic.ResourceInterface {
 	return r.Namespace(o.namespace)
 }
 
-// pushTimeout limits the API requests of one push. A push may have to wait until a deleted object is gone before it can
-// create it again.
+// pushTimeout limits one call of tank.push, which copies the scenario's changes to the real cluster. It allows for
+// waiting until a deleted object is gone before the object is created again. It also limits the reading of Events.
 const pushTimeout = 60 * time.Second
 
-// push creates, patches and deletes objects in the real cluster so that it matches the model. The caller must hold
-// t.mu.
+// push creates, patches and deletes objects in the real cluster, so that the cluster matches the scenario's simulated
+// Kubernetes (t.model). The caller must hold t.mu.
 func (t *tank) push() {
 	if t.model.Version() == t.version {
 		return
@@ -145,17 +147,19 @@ func isNotFound(err error) bool { return apierrors.IsNotFound(err) }
 // Pod to stay until the scenario deletes it.
 const terminatingGraceSeconds = 3600
 
-// These scripts control when a terminating Pod exits. A kubelet that has begun a long grace period keeps waiting even
-// after a forced deletion, so the container has to exit by itself. After SIGTERM, exitWhenUnlockedScript waits until it
-// can take a file lock, and exits a second later. holdLockScript holds that lock until its input closes, which also
-// happens if this program is killed.
+// These shell scripts control when a terminating Pod exits. A kubelet that has begun a long grace period keeps waiting
+// even after a forced deletion, so the container has to exit by itself.
+//
+// exitWhenUnlockedScript wraps the container's command. After SIGTERM, it waits for a file lock, and exits a second
+// later. holdLockScript holds that lock until its standard input closes, which also happens if this program is killed.
 const (
 	exitWhenUnlockedScript = `trap 'flock / sleep 1; exit' TERM; "$@" & wait`
 	holdLockScript         = `flock --shared / sh -c 'echo locked; cat'`
 )
 
-// keepRunning takes the lock that keeps a Pod's container running after SIGTERM, until releaseLock is called. It has no
-// effect on a Pod that is not running.
+// keepRunning makes the container of the Pod o survive SIGTERM until releaseLock is called. It does so by holding a
+// file lock in the container (see holdLockScript). It has no effect on other kinds of object, or on a Pod that is not
+// running.
 func (t *tank) keepRunning(o *object) {
 	if o.kind != kube.KindPod {
 		return
@@ -174,9 +178,9 @@ func (t *tank) releaseLock(o *object) {
 	}
 }
 
-// write creates o in the real cluster if old is nil. Otherwise it patches only the fields that differ from old, the
-// version written before, because controllers may own other fields. If o has become terminating, write deletes it with
-// a long grace period.
+// write creates or updates the object o in the real cluster. The parameter old is the version that was written before,
+// or nil for a new object. An update patches only the fields that changed, because controllers may own other fields. If
+// o is a Pod that the scenario has just marked as terminating, write deletes the Pod with a long grace period.
 func (t *tank) write(ctx context.Context, old, o *object) error {
 	client := t.client(o)
 	if old == nil {
@@ -229,7 +233,7 @@ func isAllocated(err error) bool {
 	return apierrors.IsInvalid(err) && strings.Contains(err.Error(), "already allocated")
 }
 
-// createServiceAccount creates the ServiceAccount that the peers' Pods use in a Namespace.
+// createServiceAccount creates the ServiceAccount of the test Pods (remote.Account) in the given namespace.
 func (t *tank) createServiceAccount(ctx context.Context, namespace string) error {
 	account := &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: remote.Account}}
 	_, err := t.Kube.CoreV1().ServiceAccounts(namespace).Create(ctx, account, metav1.CreateOptions{})
@@ -245,7 +249,7 @@ func patch(ctx context.Context, c dynamic.ResourceInterface, name string, change
 	return err
 }
 
-// mergePatch returns the JSON merge patch (RFC 7396) that turns the object from into the object to.
+// mergePatch returns the JSON merge patch (RFC 7396) that turns the first object into the second.
 func mergePatch(from, to map[string]any) map[string]any {
 	out := map[string]any{}
 	for k := range from {
@@ -268,9 +272,12 @@ func mergePatch(from, to map[string]any) map[string]any {
 	return out
 }
 
-// desiredObject translates the model's object x for the real cluster: it prefixes names with the run's name, limits
-// selectors to the run, and gives Pods the peer container. It returns nil for objects that are not copied:
-// EndpointSlices that a controller manages, and Pods without a node.
+// desiredObject translates the scenario's object x into the form that is written to the real cluster. It prefixes
+// Namespaces and cluster-scoped names with the name of this scenario run, and limits selectors to the run's Namespaces.
+// It makes Pods run the test container.
+//
+// It returns nil for objects that are not copied: EndpointSlices that a controller manages, and Pods without a known
+// node.
 func (t *tank) desiredObject(kind kube.Kind, x runtime.Object) (*object, error) {
 	x = x.DeepCopyObject()
 	m := x.(metav1.Object)
@@ -373,8 +380,8 @@ func (t *tank) toRealNodeName(name *string) {
 	}
 }
 
-// limitToRun modifies the Namespace selector s so that it matches only Namespaces of this run, and adds the run's
-// prefix to the Namespace names in it. It returns s, or a new selector if s is nil.
+// limitToRun modifies the Namespace selector s so that it matches only the Namespaces of this scenario run. It also
+// adds the run's name prefix to any Namespace names in the selector. It returns s, or a new selector if s is nil.
 func (t *tank) limitToRun(s *metav1.LabelSelector) *metav1.LabelSelector {
 	if s == nil {
 		s = &metav1.LabelSelector{}
@@ -394,8 +401,9 @@ func (t *tank) limitToRun(s *metav1.LabelSelector) *metav1.LabelSelector {
 	return s
 }
 
-// nodesMatching returns a selector that lists, by hostname, the real nodes whose Nodes in the model currently match s.
-// This is needed because the node labels that a scenario sets exist only in the model.
+// nodesMatching translates the scenario's node selector s for the real cluster. The labels that a scenario sets exist
+// only on its simulated Nodes. So nodesMatching evaluates s against the simulated Nodes, and returns a selector that
+// lists the corresponding real nodes by hostname.
 func (t *tank) nodesMatching(s *metav1.LabelSelector) (*metav1.LabelSelector, error) {
 	match, err := metav1.LabelSelectorAsSelector(s)
 	if err != nil {
@@ -415,8 +423,9 @@ func (t *tank) nodesMatching(s *metav1.LabelSelector) (*metav1.LabelSelector, er
 // readinessGate is the Pod readiness gate through which the scenario controls whether a Pod is ready.
 const readinessGate corev1.PodConditionType = "towtank.io/scenario"
 
-// usePeerContainer replaces the spec of x with the spec of a peer Pod on the matching real node. It keeps the declared
-// ports, hostNetwork, hostname and subdomain, and adds readinessGate.
+// usePeerContainer replaces the spec of the scenario's Pod x with the spec of a real test Pod, in which towtank-peer
+// can run. The new spec is bound to the real node that stands for the Pod's node. It keeps the declared ports,
+// hostNetwork, hostname and subdomain, and adds readinessGate.
 func (t *tank) usePeerContainer(x *corev1.Pod) {
 	ports := []corev1.ContainerPort{}
 	for _, p := range kube.ServedPorts(x) {

@@ -22,15 +22,16 @@ import (
 // backend is the name of this backend in scenario files and results.
 const backend = "cluster"
 
-// sharedSite is the Site of this process. The first call of Settings.Available opens it.
+// sharedSite holds the connection to the real cluster that all scenario runs of this process share, or the error from
+// opening it. The first call of Settings.Available sets it.
 var sharedSite struct {
 	once sync.Once
 	site *Site
 	err  error
 }
 
-// Available returns nil if scenarios can run in the cluster, and otherwise the reason. The first call in a process
-// connects to the cluster and starts the peers; later calls return the same result.
+// Available returns nil if scenarios can run in the cluster, and otherwise an error with the reason. The first call in
+// a process connects to the cluster and starts a test Pod on each usable node. Later calls return the same result.
 func (s Settings) Available() error {
 	sharedSite.once.Do(func() {
 		c, err := remote.Connect(s.Kubeconfig)
@@ -90,8 +91,8 @@ func (t *Site) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer)
 	return scenarios.Run(f, opts, obs)
 }
 
-// whySkipFile returns the line and the reason of the first step that prevents f from running in a real cluster, or ""
-// if there is no such step.
+// whySkipFile finds the first step that prevents the scenario file f from running in a real cluster. It returns that
+// step's line number and the reason as one message, or "" if there is no such step.
 func (t *Site) whySkipFile(f *lang.File) (string, error) {
 	list, err := f.Expand()
 	if err != nil {
@@ -159,8 +160,9 @@ func (t *Site) whySkipFile(f *lang.File) (string, error) {
 	return "", nil
 }
 
-// whySkipExternal returns the reason why this machine cannot act as the external host that st declares, or "" if it
-// can. hosts counts the file's external hosts up to and including st.
+// whySkipExternal returns the reason why this machine cannot act as the external host that the step st declares, or ""
+// if it can. The parameter hosts is the number of external hosts that the scenario has declared so far, including this
+// one.
 func (t *Site) whySkipExternal(st lang.External, hosts int) string {
 	switch {
 	case hosts > 1:
@@ -175,7 +177,8 @@ const reasonFixedPodIPs = "Pods get the addresses that the cluster gives them"
 
 const reasonNoFreeIPs = "no addresses are free for Egresses: --free-addresses says which are"
 
-// settingsMismatch describes the first setting in o that the cluster's agents do not have, or returns "" if all match.
+// settingsMismatch compares the settings that a scenario's option step o requires with the settings of the cluster's
+// agents. It describes the first setting that differs or cannot be compared, or returns "" if all match.
 func (t *Site) settingsMismatch(o lang.Option) string {
 	mode := t.agents.LoadBalancerMode
 	if mode == "" {
@@ -220,8 +223,8 @@ func namesIPv6(st lang.Step) bool {
 	return strings.Contains(text, "family=v6") || slices.ContainsFunc(hexAndColons.FindAllString(text, -1), isIPv6)
 }
 
-// onlyIPv6 reports whether a step is for IPv6, and cannot affect the steps for IPv4. Any other step that names an IPv6
-// address causes Site.whySkipFile to skip the whole file.
+// onlyIPv6 reports whether a scenario step uses IPv6 and can be skipped without affecting the IPv4 steps. Probes are
+// such steps, for example. For any other step that names an IPv6 address, Site.whySkipFile skips the whole file.
 func onlyIPv6(st lang.Step) bool {
 	switch st.(type) {
 	case lang.Probe, lang.Trace, lang.Open, lang.Send, lang.Stream, lang.StreamStop, lang.HostAddress,
@@ -231,8 +234,9 @@ func onlyIPv6(st lang.Step) bool {
 	return false
 }
 
-// whySkipStep returns the reason for skipping a single step while the rest of its file runs, or "" if the step can run.
-// It skips steps for IPv6, injected frames, and checks that a real cluster cannot support.
+// whySkipStep returns the reason for skipping one scenario step while the other steps still run, or "" if there is no
+// such reason. It skips IPv6 traffic and checks, steps that inject raw frames, and checks that a real cluster cannot
+// support.
 func whySkipStep(st lang.Step) string {
 	if onlyIPv6(st) {
 		return reasonIPv4Only
@@ -258,7 +262,8 @@ func whySkipStep(st lang.Step) string {
 	return ""
 }
 
-// whySkipFlow returns the reason why this backend cannot send the traffic f to the address to, or "" if it can.
+// whySkipFlow returns the reason why the test traffic f cannot be sent in a real cluster, or "" if it can be sent. The
+// parameter to is the destination as the scenario wrote it.
 func (t *tank) whySkipFlow(to lang.Address, f scenarios.Flow) string {
 	if f.Proto == packet.ProtoSCTP {
 		return "the peers have no SCTP"

@@ -34,8 +34,9 @@ const (
 	flowCacheDelay = 500 * time.Millisecond
 )
 
-// settle waits until the cluster's controllers, kubelets and agents have processed the last change, and nothing has
-// changed for a quiet period. It times out after within or minSettleTimeout, whichever is longer.
+// settle waits until the cluster's controllers, kubelets and agents have processed the last change, and no object has
+// changed for a short time (see quietPeriod). The timeout is the given duration or minSettleTimeout, whichever is
+// longer.
 func (t *tank) settle(within time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.Background(), max(within, minSettleTimeout))
 	defer cancel()
@@ -67,8 +68,8 @@ func (t *tank) settle(within time.Duration) error {
 	}
 }
 
-// refusedError returns an error that lists the objects which the API server rejected in the last push, or nil if there
-// were none.
+// refusedError returns an error that lists the objects which the real API server rejected the last time that the
+// scenario's changes were written (see push). It returns nil if none was rejected.
 func (t *tank) refusedError() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -87,9 +88,12 @@ func (t *tank) quietPeriod() time.Duration {
 	return quietPeriod
 }
 
-// pollOnce syncs the model from the cluster, and checks that every agent is up to date, idle, and has no retry due
-// before timers. busy describes the first unfinished work, or is "". If there is none, state is a fingerprint that
-// changes whenever a relevant object changes.
+// pollOnce checks once whether the cluster has settled. It first copies the real cluster's state into the scenario's
+// simulated Kubernetes. It then checks that every agent is up to date and idle, and has no retry scheduled before the
+// time given in timers.
+//
+// The result busy describes the first unfinished work. If there is none, busy is "", and the result state is a
+// fingerprint that changes whenever a relevant object changes.
 func (t *tank) pollOnce(ctx context.Context, timers time.Time) (busy, state string, err error) {
 	if busy, err = t.syncFromCluster(ctx); busy != "" || err != nil {
 		return busy, "", err
@@ -160,15 +164,19 @@ func (t *tank) expectedKinds(ctx context.Context) (map[string]shell.Known, error
 	return out, nil
 }
 
-// holdAddressScript adds an address to the interface that has the node's IP, and deletes it when the script's input
-// closes. If the image lacks ip, it uses the node's. It keeps standard error open, because containerd would close the
-// input along with it.
+// holdAddressScript is the format string of a shell script that adds a temporary address to a node. Its arguments are
+// the node's IP, which identifies the interface, and the address to add. The script removes the address when its
+// standard input closes.
+//
+// If the container image lacks the ip command, the script uses the node's copy. The script keeps standard error open,
+// because containerd would otherwise close standard input too.
 const holdAddressScript = `command -v ip >/dev/null || ip() { chroot ` + nodeRoot + ` ip "$@"; }
 set -- $(ip -o addr show to %s)
 ip addr add %[2]s dev "$2" 2>&1 && echo added && cat && ip addr del %[2]s dev "$2"`
 
-// changeAddress adds or deletes (op "del") the address prefix on node n, as an administrator would. A helper process
-// holds each added address, so the address is also removed if this program is killed.
+// changeAddress adds an IP address to node n, as an administrator would. If op is "del", it removes an address that it
+// added earlier. The parameter prefix is the address in CIDR notation. A helper process on the node holds each added
+// address, so the address also disappears if this program is killed.
 func (t *tank) changeAddress(op, prefix string, n *node) error {
 	key := n.name + " " + prefix
 	t.mu.Lock()

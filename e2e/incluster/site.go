@@ -66,8 +66,8 @@ type Reach interface {
 	Here(node netip.Addr) (*peer.Client, netip.Addr, error)
 }
 
-// Site is the state that all scenario runs in one cluster share: the usable nodes with a peer on each, the agents'
-// settings, and the peer on this machine.
+// Site is a real cluster that is prepared for running scenarios. It holds the state that all runs share: the usable
+// nodes, the agents' settings, and a test traffic program (package peer) on each node and on this machine.
 type Site struct {
 	*remote.Cluster
 	reach             Reach
@@ -116,8 +116,8 @@ type agentSession struct {
 	out *bufio.Reader
 }
 
-// query runs towtank-agent with a command, such as "status", and decodes its JSON output. The shell splits command at
-// spaces, so arguments cannot contain any.
+// query runs towtank-agent with the given command, such as "status", and decodes the JSON output into the given value.
+// The shell splits the command at spaces, so an argument cannot contain a space.
 func (a *agentSession) query(command string, into any) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -138,8 +138,8 @@ func (a *agentSession) query(command string, into any) error {
 // line.
 const agentCommandLoop = `while read -r command; do towtank-agent $command --json | tr -d '\n'; echo; done`
 
-// Open prepares a cluster for scenarios. It finds the usable nodes, deletes the objects of stale runs, and starts a
-// peer on each node and on this machine.
+// Open prepares a cluster for scenarios. It finds the usable nodes, and deletes objects that killed runs left behind.
+// It then starts the test traffic program (package peer) on each usable node and on this machine.
 func Open(s Settings, c *remote.Cluster, r Reach) (*Site, error) {
 	t := &Site{Cluster: c, reach: r, image: s.Image, run: fmt.Sprintf("tt%d-0", os.Getpid())}
 	var err error
@@ -180,7 +180,8 @@ func (t *Site) Close() {
 	t.unregisterCleanup()
 }
 
-// setFree parses the range of free addresses, FIRST-LAST. An empty text means that there are none.
+// setFree parses and stores the range of unused IPv4 addresses that scenarios may use as Egress IPs. The text has the
+// form FIRST-LAST. An empty text means that there are no such addresses.
 func (t *Site) setFree(text string) error {
 	if text == "" {
 		return nil
@@ -201,7 +202,7 @@ func ipv4ToUint(a netip.Addr) uint32 {
 	return uint32(b[0])<<24 | uint32(b[1])<<16 | uint32(b[2])<<8 | uint32(b[3])
 }
 
-// addToIPv4 returns the IPv4 address n addresses after a.
+// addToIPv4 adds the offset n to an IPv4 address. For example, 10.0.0.1 plus 2 is 10.0.0.3.
 func addToIPv4(a netip.Addr, n int) netip.Addr {
 	v := ipv4ToUint(a) + uint32(n)
 	return netip.AddrFrom4([4]byte{byte(v >> 24), byte(v >> 16), byte(v >> 8), byte(v)})
@@ -290,11 +291,11 @@ func isReady(list []corev1.PodCondition) bool {
 	})
 }
 
-// nodeRoot is where the node's root file system is mounted in the Pod of its peer.
+// nodeRoot is the path at which a node's root file system is mounted in the host-network test Pod on that node.
 const nodeRoot = "/node"
 
-// startNodePeer starts a peer in a new host-network Pod on n. It first waits until the node's agent sees all nodes as
-// alive.
+// startNodePeer creates a host-network Pod on node n, and starts the test traffic program (towtank-peer) in it. Before
+// starting the program, it waits until the node's agent considers all usable nodes alive.
 func (t *Site) startNodePeer(ctx context.Context, n *node) error {
 	pod := remote.PodOn(n.name, n.name, t.image, staleAfter)
 	pod.Labels = map[string]string{runLabel: t.run}
@@ -343,8 +344,9 @@ func (t *Site) startNodePeer(ctx context.Context, n *node) error {
 	return err
 }
 
-// missingMember returns a message about the first node that is not alive according to r, the status of the agent on n.
-// It returns "" if all nodes are alive. The placement of Egress IPs depends on this membership.
+// missingMember checks that the agent on node n considers every usable node alive, because the placement of Egress IPs
+// depends on that. r is the agent's status report. missingMember returns a message about the first node that is not
+// alive, or "" if all are alive.
 func (t *Site) missingMember(n *node, r shell.Report) string {
 	for _, o := range t.nodes {
 		if !slices.Contains(r.Alive, o.name) {
@@ -367,8 +369,9 @@ func whyNotStarted(p *corev1.Pod) string {
 	return "it is " + strings.ToLower(string(p.Status.Phase))
 }
 
-// startOutsidePeer starts the peer on this machine, which acts as the external host, and checks that every node can
-// reach it. If this machine cannot take that role, it sets whyNoOutside instead of returning an error.
+// startOutsidePeer starts the test traffic program (package peer) on this machine, which plays the scenarios' external
+// host. It also checks that every node can reach this machine. If the machine cannot play that role, startOutsidePeer
+// stores the reason in t.whyNoOutside instead of returning an error.
 func (t *Site) startOutsidePeer() (err error) {
 	if t.outside, t.outsideIP, err = t.reach.Here(t.nodes[0].ip); err != nil {
 		return err
@@ -394,8 +397,8 @@ func (t *Site) startOutsidePeer() (err error) {
 	return nil
 }
 
-// serve makes the peer p listen on ports, and answer with name. If ports is empty, it listens on servedPort for TCP and
-// UDP.
+// serve makes the test traffic program p listen on the given ports, and identify itself by the given name in its
+// answers. SCTP ports are skipped. If no ports are given, the program listens on servedPort for TCP and UDP.
 func serve(p *peer.Client, name string, ports []kube.PodPort) error {
 	if len(ports) == 0 {
 		ports = []kube.PodPort{{Port: servedPort, Protocol: corev1.ProtocolTCP},
@@ -413,8 +416,8 @@ func serve(p *peer.Client, name string, ports []kube.PodPort) error {
 	return nil
 }
 
-// remove deletes the objects that have the label of run, and prints any errors. It does not wait until Pods and
-// Namespaces are gone.
+// remove deletes the objects of the named scenario run from the cluster, and prints any errors. It finds the objects by
+// the label runLabel. It does not wait until Pods and Namespaces are gone.
 func (t *Site) remove(run string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
@@ -468,7 +471,7 @@ func (t *Site) removeStaleRuns(ctx context.Context) {
 	}
 }
 
-// nextRun returns a new run name, made of the process ID and a counter.
+// nextRun returns a unique name for the next scenario run, made of the process ID and a counter.
 func (t *Site) nextRun() string {
 	t.runs++
 	return fmt.Sprintf("tt%d-%d", os.Getpid(), t.runs)

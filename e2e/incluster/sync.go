@@ -22,9 +22,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// syncFromCluster copies Pod addresses, Pod readiness and Egress statuses from the real cluster to the model, starts
-// the peers of new Pods, and pushes any resulting changes. busy describes something that the cluster has not finished
-// yet, or is "" if there is nothing.
+// syncFromCluster copies Pod addresses, Pod readiness and Egress statuses from the real cluster to the scenario's
+// simulated Kubernetes. It starts the test traffic program in new Pods, and writes any resulting changes back to the
+// real cluster. The result busy describes work that the cluster has not finished yet, or is "" if there is none.
 func (t *tank) syncFromCluster(ctx context.Context) (busy string, err error) {
 	pods, err := t.Kube.CoreV1().Pods("").List(ctx, t.runSelector())
 	if err != nil {
@@ -74,8 +74,9 @@ func (t *tank) runSelector() metav1.ListOptions {
 	return metav1.ListOptions{LabelSelector: runLabel + "=" + t.run}
 }
 
-// startPeers starts a peer in each running Pod of real that has none yet, and makes it listen on the Pod's ports. A
-// host-network Pod uses the peer of its node.
+// startPeers starts the test traffic program (towtank-peer) in each running Pod that does not have it yet, and makes
+// the program listen on the Pod's ports. A host-network Pod shares the program that already runs on its node. The map
+// real holds the real cluster's Pods, by their namespace/name in the scenario.
 func (t *tank) startPeers(real map[string]*corev1.Pod) {
 	var all sync.WaitGroup
 	for key, p := range real {
@@ -115,8 +116,8 @@ func (t *tank) startPeers(real map[string]*corev1.Pod) {
 	all.Wait()
 }
 
-// forgetPod drops the state of a deleted Pod. If the Pod used the host network, it also stops the Pod's servers in the
-// node's peer.
+// forgetPod drops the state of a deleted Pod, given by its namespace/name. The test servers of a host-network Pod run
+// in a program that is shared with the node, so forgetPod also stops those servers.
 func (t *tank) forgetPod(key string) {
 	p := t.pods[key]
 	delete(t.pods, key)
@@ -125,8 +126,9 @@ func (t *tank) forgetPod(key string) {
 	}
 }
 
-// syncPod sets the readiness gate of the real Pod p as the scenario wants it, and copies its addresses and readiness to
-// the model's Pod x. busy describes what the Pod is still waiting for, or is "".
+// syncPod synchronises the scenario's simulated Pod x with its real counterpart p, which is nil if it does not exist
+// yet. It sets the real Pod's readiness gate as the scenario requires, and copies the real Pod's addresses and
+// readiness to the simulated Pod. The result describes what the Pod is still waiting for, or is "".
 func (t *tank) syncPod(ctx context.Context, x, p *corev1.Pod) (busy string) {
 	key := x.Namespace + "/" + x.Name
 	mine := t.podOf(key)
@@ -161,8 +163,8 @@ func hasCondition(p *corev1.Pod, typ corev1.PodConditionType) bool {
 	})
 }
 
-// setGate sets the readinessGate condition of p to open. It ignores a conflict with another writer, because the next
-// poll retries.
+// setGate sets the readinessGate condition of the real Pod p: True if open is true, and otherwise False. It ignores an
+// update conflict, because the next poll retries.
 func (t *tank) setGate(ctx context.Context, p *corev1.Pod, open bool) error {
 	p = p.DeepCopy()
 	list := slices.DeleteFunc(p.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == readinessGate })
@@ -179,8 +181,8 @@ func (t *tank) setGate(ctx context.Context, p *corev1.Pod, open bool) error {
 	return err
 }
 
-// compareEndpointSlices compares the ready endpoints in the real cluster's EndpointSlices with those in the model. busy
-// describes one difference, or is "" if they match.
+// compareEndpointSlices compares the ready endpoints in the real cluster's EndpointSlices with those in the scenario's
+// simulated Kubernetes. The result busy describes one difference, or is "" if the endpoints match.
 func (t *tank) compareEndpointSlices(ctx context.Context) (busy string, err error) {
 	want := map[string]bool{}
 	have := map[string]bool{}
@@ -211,7 +213,8 @@ func (t *tank) compareEndpointSlices(ctx context.Context) (busy string, err erro
 	return "", nil
 }
 
-// addReadyEndpoints adds a description of each ready address and port of s to the set into.
+// addReadyEndpoints adds one string to the given set for each combination of a ready address and a port in the
+// EndpointSlice s. The string has the form "ADDRESS:PORT/PROTOCOL of NAMESPACE/SERVICE".
 func addReadyEndpoints(s *discoveryv1.EndpointSlice, into map[string]bool) {
 	for _, e := range s.Endpoints {
 		if !ptr.Deref(e.Conditions.Ready, true) {
@@ -228,7 +231,8 @@ func addReadyEndpoints(s *discoveryv1.EndpointSlice, into map[string]bool) {
 }
 
 // syncEgresses copies the allocated IPs and statuses of Egresses, and the statuses of ExternalIPPools, from the real
-// cluster to the model. busy names an Egress that the cluster has not yet processed or deleted, or is "".
+// cluster to the scenario's simulated Kubernetes. The result busy describes an Egress that the cluster has not yet
+// processed or deleted, or is "" if there is none.
 func (t *tank) syncEgresses(ctx context.Context) (busy string, err error) {
 	if len(t.model.List(kube.KindEgress))+len(t.model.List(kube.KindExternalIPPool)) == 0 {
 		return "", nil
@@ -268,11 +272,12 @@ func (t *tank) syncEgresses(ctx context.Context) (busy string, err error) {
 	return busy, nil
 }
 
-// awaitsAllocation reports whether a names a pool, but has no IP from it yet.
+// awaitsAllocation reports whether an Egress address names a pool, but has not been given an IP from that pool yet.
 func awaitsAllocation(a v1beta1.EgressAddress) bool { return a.Pool != "" && a.IP == "" }
 
-// readBack stores o, an Egress or ExternalIPPool with data from the real cluster, in the model. It also records o as
-// pushed, so that push does not write the same data back.
+// readBack stores the object o in the scenario's simulated Kubernetes. The object is an Egress or ExternalIPPool with
+// data from the real cluster. readBack also marks the object as already written, so that push does not send the same
+// data back to the real cluster.
 func (t *tank) readBack(o runtime.Object) {
 	o.(metav1.Object).SetResourceVersion("")
 	_, err := t.model.Update(o)
@@ -293,7 +298,8 @@ func (t *tank) readBack(o runtime.Object) {
 	}
 }
 
-// syncEvents copies new Events about this run's objects from the real cluster to the model.
+// syncEvents copies new Events about this scenario run's objects from the real cluster to the scenario's simulated
+// Kubernetes.
 func (t *tank) syncEvents(ctx context.Context) error {
 	var errs []error
 	spaces := []string{metav1.NamespaceDefault} // holds the Events of cluster-scoped objects
@@ -329,7 +335,8 @@ func (t *tank) syncEvents(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// stopServers stops the servers of the Pod key, and marks the Pod as not ready. The Pod keeps its network.
+// stopServers stops the test servers of the Pod with the given namespace/name, and marks the Pod as not ready. The Pod
+// keeps its network.
 func (t *tank) stopServers(key string) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

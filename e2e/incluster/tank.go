@@ -47,7 +47,8 @@ type tank struct {
 	once              sync.Once
 }
 
-// pod is the state of one Pod of the scenario, and of its peer.
+// pod is the state of one Pod of the scenario: its desired readiness, its real addresses, and the test traffic program
+// (peer) that serves its ports.
 type pod struct {
 	notReady bool
 	uid      string // UID of the real Pod that the fields below describe
@@ -90,7 +91,7 @@ func (t *tank) takeDown() {
 	})
 }
 
-// API calls f with the model, and then pushes the changes to the real cluster.
+// API calls f with the scenario's simulated Kubernetes, and then writes the changes that f made to the real cluster.
 func (t *tank) API(f func(k *kube.Cluster)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -98,7 +99,8 @@ func (t *tank) API(f func(k *kube.Cluster)) {
 	t.push()
 }
 
-// lockedPodOf returns the state of the Pod key (namespace/name), and creates it if needed. Unlike podOf, it takes t.mu.
+// lockedPodOf returns the state of the Pod with the given namespace/name, and creates that state if needed. Unlike
+// podOf, it takes t.mu itself.
 func (t *tank) lockedPodOf(key string) *pod {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -112,8 +114,8 @@ func (t *tank) podOf(key string) *pod {
 	return t.pods[key]
 }
 
-// addNode assigns the scenario's node name to the next unused real node, starts the node's servers, and creates the
-// Node in the model.
+// addNode assigns the next unused real node to the scenario's node with the given name. It starts test servers on the
+// real node, and creates the Node in the scenario's simulated Kubernetes.
 func (t *tank) addNode(name string) error {
 	n := t.Site.nodes[len(t.names)]
 	t.names = append(t.names, name)
@@ -137,7 +139,7 @@ func (t *tank) addHost(x lang.External) error {
 	return serve(t.outside, x.Name, ports)
 }
 
-// node returns the real node that the scenario calls name, or nil if there is none.
+// node returns the real node that stands for the scenario's node with the given name, or nil if there is none.
 func (t *tank) node(name string) *node {
 	if i := slices.Index(t.names, name); i >= 0 {
 		return t.Site.nodes[i]
@@ -145,8 +147,8 @@ func (t *tank) node(name string) *node {
 	return nil
 }
 
-// scenarioNodeName returns the scenario's name for the real node named real. It returns real unchanged if the scenario
-// does not use that node.
+// scenarioNodeName translates the name of a real node to the name that the scenario uses for that node. It returns the
+// name unchanged if the scenario does not use the node.
 func (t *tank) scenarioNodeName(real string) string {
 	for i, name := range t.names {
 		if t.Site.nodes[i].name == real {
@@ -156,7 +158,7 @@ func (t *tank) scenarioNodeName(real string) string {
 	return real
 }
 
-// nodeAt returns the scenario's node whose InternalIP is a, or nil.
+// nodeAt returns the node that has the given InternalIP address, or nil if none of the scenario's nodes has it.
 func (t *tank) nodeAt(a netip.Addr) *node {
 	for i := range t.names {
 		if t.Site.nodes[i].ip == a {
@@ -166,7 +168,8 @@ func (t *tank) nodeAt(a netip.Addr) *node {
 	return nil
 }
 
-// onLink reports whether a is the address of one of the scenario's nodes, or in the free range for Egress IPs.
+// onLink reports whether the given address is on the nodes' network, as far as the scenario knows it. That is true for
+// the addresses of the scenario's nodes, and for the range that is set aside for Egress IPs (Settings.Free).
 func (t *tank) onLink(a netip.Addr) bool {
 	if t.nodeAt(a) != nil {
 		return true
@@ -223,7 +226,8 @@ func (t *tank) Now() time.Duration { return time.Since(t.began) }
 // eventDelay is how long to wait for Events after an agent has settled. The agent writes them asynchronously.
 const eventDelay = time.Second
 
-// BeginStep copies the real cluster's Events to the model before an expect-event step. It does nothing for other steps.
+// BeginStep is called before each scenario step. Before an expect-event step, it waits for eventDelay and then copies
+// the real cluster's Events to the scenario's simulated Kubernetes. It does nothing for other steps.
 func (t *tank) BeginStep(_, text string) {
 	if !strings.HasPrefix(text, "expect-event ") {
 		return
@@ -241,7 +245,8 @@ func (t *tank) Note(string, string) {}
 // Report returns an empty report. It has no log hash, because runs in a real cluster are not deterministic.
 func (t *tank) Report() scenarios.Report { return scenarios.Report{} }
 
-// recordProblem records err, unless it is nil, for Problems to return. The caller must not hold t.mu.
+// recordProblem saves an error so that the next call of Problems reports it. A nil error is ignored. The caller must
+// not hold t.mu.
 func (t *tank) recordProblem(err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -262,11 +267,12 @@ func (t *tank) Problems() []string {
 	return p
 }
 
-// stripRunPrefix removes the run's prefix from all names in text, which restores the names that the scenario uses.
+// stripRunPrefix converts the real cluster's object names in the given text back to the names that the scenario uses.
+// It does so by removing this run's name prefix wherever it occurs.
 func (t *tank) stripRunPrefix(text string) string { return strings.ReplaceAll(text, t.run+"-", "") }
 
-// store returns the units of the agent on the named node that concern objects of this run, with the run's prefix
-// removed.
+// store runs "towtank-agent store" on the named node, which lists the agent's units of work. It returns only the units
+// that concern this scenario run's objects, under the names that the scenario uses.
 func (t *tank) store(name string) ([]inspect.Unit, error) {
 	n := t.node(name)
 	if n == nil {
@@ -336,7 +342,8 @@ func (t *tank) Inject(scenarios.Machine, []sim.Field) (sim.Injected, error) {
 	return sim.Injected{}, errors.New(whySkipStep(lang.Inject{}))
 }
 
-// Traced calls do and returns no trace, because this backend sees packets only at their endpoints.
+// Traced calls the given function, and always returns a nil packet trace. In a real cluster, packets are observed only
+// at their source and destination.
 func (t *tank) Traced(do func()) []scenarios.TraceLine {
 	do()
 	return nil

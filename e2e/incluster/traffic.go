@@ -32,7 +32,8 @@ var protocols = map[string]corev1.Protocol{
 // peerProtocols maps the IP protocol numbers that this backend supports to their names in a peer.Flow.
 var peerProtocols = map[uint8]string{packet.ProtoTCP: "tcp", packet.ProtoUDP: "udp", packet.ProtoICMP: "icmp"}
 
-// heldAddress is a running holdAddressScript. Closing it removes the address from the node.
+// heldAddress is a temporary IP address on a node. It holds the standard input and output of the shell script that
+// added the address (holdAddressScript). Close ends the script, which removes the address.
 type heldAddress struct {
 	in  io.Closer
 	out *bufio.Reader
@@ -54,8 +55,8 @@ func stopServing(p *peer.Client, ports []kube.PodPort) error {
 	return errors.Join(errs...)
 }
 
-// peerOf returns the current peer of a node, the external host or a Pod, or nil if there is none. Callers should not
-// cache it, because a Pod can be recreated.
+// peerOf returns the client of the test traffic program on machine m, which is a node, the external host or a Pod. It
+// returns nil if no such program has been started. Callers should not cache the result, because a Pod can be recreated.
 func (t *tank) peerOf(m scenarios.Machine) *peer.Client {
 	if n := t.node(m.Name); n != nil {
 		return n.peer
@@ -71,7 +72,8 @@ func (t *tank) peerOf(m scenarios.Machine) *peer.Client {
 	return nil
 }
 
-// conn implements scenarios.Conn with a connection of a peer. Probes also use it, for a single exchange.
+// conn implements scenarios.Conn. It is a connection that the test traffic program (package peer) opens from a Pod, a
+// node or the external host. A probe also uses a conn, for a single request and reply.
 type conn struct {
 	t    *tank
 	flow scenarios.Flow
@@ -84,8 +86,8 @@ type conn struct {
 	wasReset bool
 }
 
-// dial makes the client of f connect and exchange one message. The outcome is in the returned conn. If keep is set, the
-// connection stays open.
+// dial opens a connection from the source of flow f to its destination, and exchanges one message. The returned conn
+// holds the outcome. If keep is true, the connection stays open.
 func (t *tank) dial(f scenarios.Flow, keep bool) (*conn, error) {
 	k := &conn{t: t, flow: f, peer: t.peerOf(f.From)}
 	switch {
@@ -114,8 +116,9 @@ func (t *tank) dial(f scenarios.Flow, keep bool) (*conn, error) {
 
 func (t *tank) token() string { return fmt.Sprint(t.tokens.Add(1)) }
 
-// exchange calls send, which makes the peer send one message, and stores the outcome in k.last as a sim.Result. If the
-// peer has exited, the outcome is a drop.
+// exchange calls the given function, which sends one message through the test traffic program (peer). It converts the
+// outcome to a sim.Result, and stores that in k.last. If the program has exited, the outcome is a drop instead of an
+// error.
 func (k *conn) exchange(send func() (peer.Result, error)) error {
 	r, err := send()
 	switch {
@@ -145,7 +148,8 @@ func (k *conn) exchange(send func() (peer.Result, error)) error {
 	return nil
 }
 
-// owner returns the scenario's name for the node, external host or Pod that has the address a, or "" if there is none.
+// owner returns the scenario's name for the node, external host or Pod that has the given address, or "" if there is
+// none.
 func (t *tank) owner(a netip.Addr) string {
 	for i, name := range t.names {
 		if n := t.Site.nodes[i]; n.ip == a || n.podCIDR.Addr().Next() == a {

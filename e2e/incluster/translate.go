@@ -14,9 +14,9 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// Scenarios use the fixed address plan of docs/reference/scenarios.md. Node k is 172.18.0.(10+k), the external host is
-// 172.18.0.101, and Egress IPs are other addresses of that network. Services are in 10.96.0.0/16, and Pods in
-// 10.10.0.0/16.
+// These variables recognise the fixed addresses that scenarios use (see docs/reference/scenarios.md). Node k is
+// 172.18.0.(10+k), the external host is 172.18.0.101, and Egress IPs are other addresses of that network. Services are
+// in 10.96.0.0/16, and Pods in 10.10.0.0/16. scenarioAddrPattern matches all of these except the Pod addresses.
 var (
 	scenarioAddrPattern = regexp.MustCompile(`\b(172\.18|10\.96)\.(\d+)\.(\d+)\b(/\d+)?`)
 	podAddresses        = netip.MustParsePrefix("10.10.0.0/16")
@@ -60,8 +60,9 @@ func rewriteForIPv4(lines []string) string {
 	return ""
 }
 
-// dropSurplusNodes removes the nodes that exceed the cluster's size from the "nodes" lines, in place. If another line
-// uses such a node, it returns the reason for skipping the file.
+// dropSurplusNodes adapts a scenario that declares more nodes than the real cluster has. It edits the lines of the
+// scenario file in place, and removes the extra nodes from the "nodes" steps. If another line uses an extra node, it
+// returns a reason for skipping the file. Otherwise it returns "".
 func (t *Site) dropSurplusNodes(lines []string) (why string) {
 	known := 0
 	for i, l := range lines {
@@ -87,11 +88,12 @@ func (t *Site) dropSurplusNodes(lines []string) (why string) {
 	return ""
 }
 
-// variableAddrPattern matches a line with a node or Service address that contains a loop variable.
+// variableAddrPattern matches a scenario line in which a node, Egress or Service address contains a loop variable, as
+// in 172.18.0.$N.
 var variableAddrPattern = regexp.MustCompile(`^[^#]*\b(172\.18|10\.96)\.[\d.]*\$`)
 
-// findVariableAddress returns a reason for skipping the file if an address contains a loop variable, and otherwise "".
-// Such an address cannot be translated.
+// findVariableAddress returns a reason for skipping a scenario file if an address in its lines contains a loop
+// variable. Otherwise it returns "". Such an address cannot be translated to an address of the real cluster.
 func findVariableAddress(lines []string) (why string) {
 	if i := slices.IndexFunc(lines, variableAddrPattern.MatchString); i >= 0 {
 		return fmt.Sprintf("line %d: an address with a variable in it cannot be made one of this cluster", i+1)
@@ -102,8 +104,8 @@ func findVariableAddress(lines []string) (why string) {
 // podAddrPattern matches a line with an address or subnet of the scenarios' Pod network.
 var podAddrPattern = regexp.MustCompile(`^[^#]*[^#\d.]10\.10\.\d`)
 
-// findPodAddress returns a reason for skipping the file if one of its manifests contains a Pod address, and otherwise
-// "".
+// findPodAddress returns a reason for skipping a scenario file if a manifest in its lines contains a fixed Pod address.
+// Otherwise it returns "". A real cluster chooses the addresses of its Pods itself.
 func findPodAddress(lines []string) (why string) {
 	manifests := false
 	for i, l := range lines {
@@ -115,8 +117,9 @@ func findPodAddress(lines []string) (why string) {
 	return ""
 }
 
-// translate returns a copy of f in which the addresses of the scenarios' address plan are replaced by addresses of this
-// cluster. If that is impossible, it returns f and the reason for skipping it.
+// translate adapts the scenario file f to the real cluster, and returns the adapted copy. It replaces the scenario's
+// fixed node, host, Egress and Service addresses with real ones, makes the file IPv4-only, and drops unused nodes that
+// the cluster lacks. If the file cannot be adapted, translate returns f and a reason for skipping it.
 func (t *Site) translate(f *lang.File) (*lang.File, string, error) {
 	lines := strings.Split(string(f.Format()), "\n")
 	why := cmp.Or(

@@ -15,8 +15,8 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// initConfig is the format string for the configuration of kubeadm init. It differs from kubeadm's defaults where slow
-// guests need that. cgroupDriver has to match Debian's containerd.
+// initConfig is the format string for the configuration of kubeadm init. It departs from kubeadm's defaults where the
+// slow virtual machines require it. Its cgroupDriver must match the driver of Debian's containerd.
 const initConfig = `apiVersion: kubeadm.k8s.io/v1beta4
 kind: InitConfiguration
 bootstrapTokens: [{token: %[1]s}]
@@ -45,7 +45,8 @@ func (c *cluster) kubeconfig() string {
 	return filepath.Join(c.controlRoot(), "etc/kubernetes/admin.conf")
 }
 
-// startControlPlane runs the phases of kubeadm init that need no kubelet, and returns the token for kubeadm join.
+// startControlPlane starts etcd and the Kubernetes control plane as plain processes, and returns the token for kubeadm
+// join. It configures them with the phases of kubeadm init that need no kubelet.
 func (c *cluster) startControlPlane() (token string, err error) {
 	release, err := c.kubernetesVersion()
 	if err != nil {

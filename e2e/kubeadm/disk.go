@@ -43,7 +43,8 @@ systemctl mask modprobe@.service getty.target timers.target systemd-logind.servi
 `
 
 // writeDisks builds a disk image for each node, with Debian, kubeadm, kubelet and all container images. releaseDir
-// contains the images of the earlier release. Only Debian's files are cached between runs.
+// holds the container images of an earlier Towtank release, which are installed beside the current ones. Only Debian's
+// files are cached between runs.
 func (c *cluster) writeDisks(linux guest.DiskLinux, releaseDir string) error {
 	debian, err := guest.CachedDir("node", guest.DiskSuite+nodePackages, func(_, made string) error {
 		log.Print("installing Debian for the nodes, once")

@@ -14,8 +14,8 @@ import (
 	"towtank/internal/e2e/guest"
 )
 
-// buildRelease builds the images and the chart of commit with that commit's own tools/dist, and returns their
-// directory. The result is cached.
+// buildRelease builds Towtank's container images and Helm chart as of the given Git commit, and returns the directory
+// that holds them. It uses the build tool (tools/dist) from that same commit. The result is cached.
 func (c *cluster) buildRelease(commit string) (string, error) {
 	id, err := c.space.Run("git", "-C", c.source, "rev-parse", "--verify", commit+"^{commit}")
 	if err != nil {
@@ -36,8 +36,9 @@ func (c *cluster) kubernetesVersion() (string, error) {
 	return strings.TrimSpace(out), err
 }
 
-// writeSystemImages writes the images of the sandbox, kube-proxy and CoreDNS into dir, with the names under which
-// containerd and kubeadm would pull them. The nodes have no access to a registry.
+// writeSystemImages builds the pause, kube-proxy and CoreDNS container images, because the nodes have no access to a
+// registry. It writes the images to the directory dir, tagged with the names that containerd and kubeadm expect. root
+// is the directory with the nodes' root file system.
 func (c *cluster) writeSystemImages(root, dir string) error {
 	release, err := c.kubernetesVersion()
 	if err != nil {

@@ -42,14 +42,15 @@ import (
 	"towtank/internal/lib/version"
 )
 
-// outsideIP is the address of the namespace, and the nodes' default gateway.
+// outsideIP is the address of the network namespace that connects the virtual machines and runs the control plane. It
+// is also the nodes' default gateway.
 const outsideIP = "192.168.78.200"
 
 // podNetwork contains the Pod CIDRs of the nodes.
 const podNetwork = "10.244.0.0/16"
 
-// releaseVariable names the environment variable that gives the command the directory with the images and the chart of
-// the earlier release.
+// releaseVariable is the name of an environment variable that is set for the command which runs beside the cluster. Its
+// value is the directory with the images and the chart of the earlier Towtank release (flag -release).
 const releaseVariable = "TOWTANK_KUBEADM_RELEASE"
 
 type cluster struct {
@@ -104,8 +105,9 @@ func run(source, release string, command []string) error {
 	return cmd.Wait()
 }
 
-// checkMachine returns an error if the command, root privileges or a required program is missing, so that a run fails
-// before minutes of building. It also adds /usr/sbin and /sbin to PATH.
+// checkMachine checks the prerequisites, so that a run fails before minutes of building. It returns an error if no
+// command was given, if the user is not root, or if a required program is missing. It also adds /usr/sbin and /sbin to
+// PATH.
 func checkMachine(command []string) error {
 	if len(command) == 0 {
 		return errors.New("give the command to run beside the cluster")
@@ -207,7 +209,8 @@ func (c *cluster) startBackground(name string, env []string, args ...string) err
 	return err
 }
 
-// retry calls try every second until it succeeds. After timeout, it returns the last error.
+// retry calls the given function every second until it returns nil. If the timeout expires first, retry returns the
+// function's last error.
 func retry(timeout time.Duration, try func() error) error {
 	var last error
 	_ = wait.PollUntilContextTimeout(context.Background(), time.Second, timeout, true,

@@ -33,10 +33,12 @@ var nodes = []node{
 const bootArgs = "console=ttyS0 quiet mitigations=off nokaslr norandmaps cryptomgr.notests init_on_alloc=0 " +
 	"tsc=reliable no_timer_check nowatchdog audit=0 apparmor=0 selinux=0 panic=-1 systemd.setenv=GOGC=400"
 
-// boot starts a guest with Debian 13's qemu, because guests of qemu 7.2 sometimes crash while they boot.
+// boot starts the virtual machine of node n in the background. It uses Debian 13's qemu, because guests of qemu 7.2
+// sometimes crash while they boot.
 //
-// While a guest is busy, its clock counts instructions, 2 ns each, and falls behind. On a real clock, periodic work
-// would take most of the emulated processor, and containerd would miss its own time-outs.
+// The guest's clock is tied to its instruction count (2 ns per instruction), so it falls behind real time while the
+// guest is busy. With a real-time clock, periodic work would take most of the emulated processor, and containerd's
+// operations would time out.
 func (c *cluster) boot(n node, linux guest.DiskLinux) error {
 	qemu, err := guest.UnpackPackages("qemu", "qemu-system-x86", os.Stderr)
 	if err != nil {
@@ -84,7 +86,8 @@ func (c *cluster) join(n node, token string) error {
 	return err
 }
 
-// dialShell connects to shell.socket. Only the cluster's namespace and Pods can reach that port.
+// dialShell connects to the root shell that the node's systemd unit shell.socket serves on TCP port 2323. Only the
+// cluster's network namespace and Pods can reach that port.
 func (n node) dialShell() (net.Conn, error) {
 	return net.DialTimeout("tcp", netip.AddrPortFrom(n.ip, 2323).String(), 10*time.Second)
 }

@@ -10,8 +10,8 @@ import (
 	"sync"
 )
 
-// Client controls a peer through its standard input and output. Its methods may be called from any goroutine, and
-// requests run concurrently.
+// Client controls a peer, the process that sends and answers test traffic, through the peer's standard input and
+// output. Its methods may be called from any goroutine, and requests run concurrently.
 type Client struct {
 	mu          sync.Mutex
 	in          io.Writer
@@ -23,7 +23,8 @@ type Client struct {
 // ErrGone is returned by the methods of a Client if the peer has exited.
 var ErrGone = errors.New("the peer has ended")
 
-// NewClient returns a Client for the peer whose standard input is in and whose standard output is out.
+// NewClient returns a Client that controls a running peer process. The writer in must lead to the peer's standard
+// input, and the reader out must come from its standard output.
 func NewClient(in io.Writer, out io.Reader) *Client {
 	c := &Client{in: in, pendingByID: map[uint64]chan reply{}}
 	go c.read(out)
@@ -92,7 +93,8 @@ func (c *Client) call(r request) (reply, error) {
 	return got, nil
 }
 
-// Serve makes the peer listen on a port. If the peer already listens there, only the server's name changes.
+// Serve makes the peer listen on a port and answer test traffic there. If the peer already listens on that port, Serve
+// only updates the name that the peer reports in its answers.
 func (c *Client) Serve(p Port) error {
 	_, err := c.call(request{Op: opServe, Port: &p})
 	return err
@@ -117,8 +119,8 @@ func (c *Client) Open(f Flow) (uint64, Result, error) {
 	return r.Conn, r.Result, err
 }
 
-// Send sends another question on the open connection conn, and returns the outcome. It uses only the Size, DF and Token
-// of f.
+// Send makes the peer send another test message on a connection from Open, and returns the outcome. conn is the
+// connection's ID. Of the flow f, only Size, DF and Token are used.
 func (c *Client) Send(conn uint64, f Flow) (Result, error) {
 	r, err := c.call(request{Op: opSend, Conn: conn, Flow: &f})
 	return r.Result, err
@@ -148,8 +150,8 @@ func (c *Client) Addresses() ([]netip.Addr, error) {
 	return r.Addrs, err
 }
 
-// Transfer sends random bytes on a new TCP connection; sent and received are the checksums (SHA-256) at the
-// two ends.
+// Transfer makes the peer send the given number of random bytes on a new TCP connection to the destination of flow f.
+// It returns the SHA-256 checksums of the data as sent and as received by the server.
 func (c *Client) Transfer(f Flow, bytes int64) (sent, received string, err error) {
 	r, err := c.call(request{Op: opTransfer, Flow: &f, Bytes: bytes})
 	return r.Sum, r.Result.Note, err

@@ -34,8 +34,9 @@ type conn struct {
 	resetResult *Result       // set once the connection is reset; later sends return it
 }
 
-// dial connects as f describes, and exchanges one message. c is nil for ICMP, and if the connection failed. Network
-// failures are reported in r; err is only for local problems, such as an unknown protocol.
+// dial connects to the destination of flow f, exchanges one message, and returns the open connection and the outcome.
+// The connection is nil for ICMP, and if connecting failed. Network failures are reported in the Result. The error is
+// only for local problems, such as an unknown protocol.
 func dial(f *Flow) (c *conn, r Result, err error) {
 	if f.Proto == "icmp" {
 		r, err = echo(f)
@@ -168,7 +169,8 @@ const (
 	headerUDP = 8
 )
 
-// padded returns text, padded with dots so that its IP packet is f.Size bytes long.
+// padded returns the given text as a payload, with dots appended so that the IP packet that carries it is f.Size bytes
+// long. It never shortens the text.
 func padded(f *Flow, text string) []byte {
 	header := header4
 	if f.To.Is6() {
@@ -186,7 +188,8 @@ func padded(f *Flow, text string) []byte {
 	return b
 }
 
-// send sends one question with the size, DF flag and token of f, and waits for the matching answer.
+// send sends one test message on the connection, and waits for the answer that has the same token. The flow f supplies
+// the message's size, Don't Fragment flag and token.
 func (c *conn) send(f *Flow) Result {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -251,7 +254,8 @@ func (c *conn) failureResult(err error) Result {
 	return r
 }
 
-// httpGet sends an HTTP GET request, and returns the status code. It also returns the body if the flow has a Path.
+// httpGet sends an HTTP GET request on the connection. The Result has the response's status code, and also its body if
+// Flow.Path is set.
 func (c *conn) httpGet() Result {
 	_ = c.net.SetDeadline(time.Now().Add(AnswerWithin))
 	if _, err := fmt.Fprintf(c.net, "GET %s HTTP/1.0\r\n\r\n", cmp.Or(c.flow.Path, "/healthz")); err != nil {
@@ -304,11 +308,11 @@ func (c *conn) finish() string {
 	return "the client's FIN was not acknowledged"
 }
 
-// transferTimeout limits the duration of a transfer.
+// transferTimeout limits the duration of one bulk TCP transfer (see Client.Transfer).
 const transferTimeout = 2 * time.Minute
 
-// transfer sends count random bytes on a new connection. It returns their SHA-256 checksum, and the checksum that the
-// server computed.
+// transfer sends the given number of random bytes on a new connection to the destination of flow f. It returns the
+// SHA-256 checksum of the sent bytes, and the checksum that the server computed.
 func transfer(f *Flow, count int64) (sent, received string, err error) {
 	nc, err := connect(f)
 	if err != nil {

@@ -15,11 +15,13 @@ import (
 	"time"
 )
 
-// dictatedReplyPrefix starts a question that contains the Reply which the server should send. This lets any peer act as
-// a DNS server. The Reply is compressed, so that a single packet can request a response of several fragments.
+// dictatedReplyPrefix starts a client message that tells the server exactly which bytes to send back. This lets any
+// test server act as a DNS server. An encoded Reply follows the prefix. It is compressed, so that a single packet can
+// request a response of several fragments.
 const dictatedReplyPrefix = "say "
 
-// requestReply makes the server send the pieces of the flow's Reply, and checks that they arrive unchanged.
+// requestReply asks the server to send back the DNS response in c.flow.Reply, and checks that the response arrives
+// unchanged.
 func (c *conn) requestReply() Result {
 	var packed bytes.Buffer
 	w, _ := flate.NewWriter(&packed, flate.BestCompression) // the level is valid, and a Buffer never fails
@@ -41,8 +43,11 @@ func (c *conn) requestReply() Result {
 	return Result{Verdict: OK}
 }
 
-// replyPieces returns the response to a question, as one slice per packet. This is the Reply that the question
-// contains, if any, and otherwise the server's usual answer. It also adds Reply.Cached to the DNS cache.
+// replyPieces returns the server's response to a client's message (question), as one slice per packet. Normally this is
+// the result of s.answer.
+//
+// A message that starts with dictatedReplyPrefix contains a Reply, and the response is then that Reply's Pieces. If the
+// Reply has Cached set, replyPieces also stores that DNS response for later queries over TCP.
 func (s *server) replyPieces(question string, source, to netip.Addr) [][]byte {
 	text, dictated := strings.CutPrefix(strings.TrimSpace(question), dictatedReplyPrefix)
 	packed := base64.NewDecoder(base64.StdEncoding, strings.NewReader(text))
@@ -58,14 +63,16 @@ func (s *server) replyPieces(question string, source, to netip.Addr) [][]byte {
 	return reply.Pieces
 }
 
-// isQuery reports whether the next message in r is a DNS query over TCP. Such a query starts with the high byte of its
-// length, 0 or 1, which never occurs in the text protocol.
+// isQuery reports whether the next message in the reader r is a DNS query over TCP. It does not consume any input. Such
+// a query starts with the high byte of its length, 0 or 1. The peers' own messages are text, and never start with those
+// bytes.
 func isQuery(r *bufio.Reader) bool {
 	first, err := r.Peek(1)
 	return err == nil && first[0] < 2
 }
 
-// answerQuery reads one DNS query over TCP from r, and writes the response from the cache to w.
+// answerQuery reads one DNS query in TCP framing from r, and writes the response to w. The response comes from the
+// server's DNS cache, which clients fill through Reply.Cached.
 func (s *server) answerQuery(r *bufio.Reader, w io.Writer) error {
 	length, err := r.Peek(2)
 	if err != nil {

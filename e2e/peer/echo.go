@@ -20,8 +20,8 @@ const (
 	echoRequest6, echoReply6, unreachable6 = 128, 129, 1
 )
 
-// echo sends one ICMP echo request, and waits for the reply. The destination's kernel replies instead of a peer, so the
-// Result has no server name and no source address.
+// echo sends one ICMP echo request to the destination of flow f, and waits for the reply. The reply comes from the
+// destination's kernel, not from a test server, so the Result has no server name and no source address.
 func echo(f *Flow) (Result, error) {
 	network := "ip4:icmp"
 	request := byte(echoRequest4)

@@ -2,8 +2,9 @@ package peer
 
 import "bytes"
 
-// Question returns the token after QuestionMark in a captured frame, or "" if there is none. echoed is true if the
-// frame is an ICMP echo reply, which repeats the payload of the request.
+// Question looks for a client's test message in a captured frame. It returns the message's token (Flow.Token), which
+// follows the prefix QuestionMark, or "" if the frame has no such message. The result echoed is true if the frame is an
+// ICMP echo reply, which repeats the payload of the request.
 func Question(frame []byte) (token string, echoed bool) {
 	at := bytes.Index(frame, []byte(QuestionMark))
 	if at < 0 {
@@ -12,7 +13,8 @@ func Question(frame []byte) (token string, echoed bool) {
 	return tokenAt(frame[at+len(QuestionMark):]), isEchoReply(frame, at)
 }
 
-// Answer returns the token after AnswerMark in a captured frame, or "" if there is none.
+// Answer looks for a server's answer to a test message in a captured frame. It returns the answer's token (Flow.Token),
+// which follows the prefix AnswerMark, or "" if the frame has no such answer.
 func Answer(frame []byte) string {
 	at := bytes.Index(frame, []byte(AnswerMark))
 	if at < 0 {
@@ -29,8 +31,8 @@ func tokenAt(b []byte) string {
 	return string(b[:end])
 }
 
-// isEchoReply reports whether the offset payload in frame is directly preceded by the IP and ICMP headers of an echo
-// reply.
+// isEchoReply reports whether a captured frame holds an ICMP or ICMPv6 echo reply. The parameter payload is the offset
+// of the echo data in the frame. The function checks the IP and ICMP headers directly before that offset.
 func isEchoReply(frame []byte, payload int) bool {
 	const icmp, ip4, ip6 = 8, 20, 40 // header lengths in bytes
 	const protoICMP, protoICMPv6 = 1, 58

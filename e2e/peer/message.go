@@ -26,7 +26,7 @@ const AnswerWithin = time.Second
 // Verdict is the outcome of a connection or a packet, as the client sees it.
 type Verdict string
 
-// The verdicts.
+// These are the possible outcomes of a connection or a packet.
 const (
 	OK     Verdict = "ok"
 	Drop   Verdict = "drop"   // no reply

@@ -26,7 +26,8 @@ type peer struct {
 	lastConnID uint64
 }
 
-// Run runs a peer. It reads requests from in until EOF, executes them concurrently, and writes the replies to out.
+// Run is the main loop of a peer, the process that sends and answers test traffic. It reads JSON requests from the
+// reader until EOF, executes them concurrently, and writes the JSON replies to the writer.
 func Run(in io.Reader, out io.Writer) error {
 	p := &peer{out: json.NewEncoder(out), served: map[Port]*server{}, conns: map[uint64]*conn{}}
 	lines := bufio.NewScanner(in)

@@ -24,7 +24,7 @@ import (
 	"towtank/sim/dns"
 )
 
-// server serves one port until its sockets are closed.
+// server answers test traffic on one port and protocol, until its sockets are closed.
 type server struct {
 	name     atomic.Pointer[string]
 	port     uint16
@@ -85,8 +85,9 @@ func (s *server) closeSockets() {
 	}
 }
 
-// answer returns the server's usual response to a question: AnswerMark, the question's token, and an answerBody as
-// JSON.
+// answer returns the server's default response to a client's test message (question). The response is one line:
+// AnswerMark, the token from the message, and an answerBody as JSON. The parameters source and to are the message's
+// source and destination addresses, which the response reports.
 func (s *server) answer(question string, source, to netip.Addr) []byte {
 	token, _, _ := strings.Cut(strings.TrimPrefix(question, QuestionMark), " ")
 	what, err := json.Marshal(answerBody{Name: *s.name.Load(), Port: s.port, Source: source.Unmap(), To: to.Unmap()})
@@ -123,7 +124,8 @@ func (s *server) listenStream(network string, convert func(fd int) error) error 
 	return nil
 }
 
-// serveConn answers the questions, DNS queries and transfers on a connection until the client closes it.
+// serveConn serves one TCP or SCTP connection until the client closes it. It answers test messages, DNS queries and
+// bulk transfers.
 func (s *server) serveConn(c *net.TCPConn) {
 	defer func() { _ = c.Close() }()
 	source := c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr()
@@ -158,10 +160,12 @@ func (s *server) serveConn(c *net.TCPConn) {
 	}
 }
 
-// transferPrefix starts the header line of a transfer. The rest of the line is the number of bytes that follow.
+// transferPrefix starts the header line of a bulk TCP transfer (see Client.Transfer). The rest of the line is the
+// number of bytes that follow.
 const transferPrefix = "transfer "
 
-// receive reads count bytes from r, and returns their SHA-256 checksum in hex, or the text of an error.
+// receive reads the data of a bulk transfer from r. The string count is the number of bytes to read, in decimal.
+// receive returns the data's SHA-256 checksum in hex, or the text of an error.
 func receive(r io.Reader, count string) string {
 	n, err := strconv.ParseInt(count, 10, 64)
 	if err != nil {
@@ -224,8 +228,8 @@ func (s *server) answerDatagrams(c *net.UDPConn) {
 	}
 }
 
-// destination returns a datagram's destination address from its control messages oob, and a control message that makes
-// this address the source of the reply.
+// destination parses the control messages (oob) of a received datagram. It returns the datagram's destination address.
+// It also returns a control message for the reply, which makes that address the reply's source.
 func destination(oob []byte) (to netip.Addr, info []byte) {
 	messages, err := unix.ParseSocketControlMessage(oob)
 	if err != nil {

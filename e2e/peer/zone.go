@@ -10,7 +10,8 @@ import (
 	"towtank/sim/dns"
 )
 
-// WriteZone atomically writes z to file. Servers whose Port.ZoneFile names that file answer DNS queries from it.
+// WriteZone atomically writes the DNS zone z to the given file. A server whose Port.ZoneFile names this file answers
+// DNS queries from that zone.
 func WriteZone(file string, z dns.Zone) error {
 	var b bytes.Buffer
 	if err := gob.NewEncoder(&b).Encode(z); err != nil {
@@ -22,8 +23,8 @@ func WriteZone(file string, z dns.Zone) error {
 	return os.Rename(file+".new", file)
 }
 
-// answerFromZone returns the response to a DNS query from the server's zone file, or nil if datagram is not a DNS
-// query.
+// answerFromZone answers a DNS query with the records in the server's zone file, and returns the response. It returns
+// nil if the given datagram is not a DNS query.
 func (s *server) answerFromZone(datagram []byte) []byte {
 	var z dns.Zone
 	if _, isQuery := z.Answer(datagram); !isQuery {

@@ -18,11 +18,12 @@ import (
 // ErrNoAgent is wrapped by the error of Agents if the API server responds, but no Towtank agent is found.
 var ErrNoAgent = errors.New("no agent of Towtank runs")
 
-// Agents returns the newest agent Pod of each node, by node name.
+// Agents returns the newest agent Pod of each node, by node name. The error wraps ErrNoAgent if there is no agent.
 //
-// Callers run an agent's image on the host network and trust its output, and any tenant can copy labels, names and
-// owner references. So a Pod counts only if it belongs to the agents' DaemonSet, in a namespace that an administrator
-// chose: kube-system, or else the namespace that the agents' ClusterRoleBinding names.
+// Callers run an agent's image on the host network and trust its output, so a tenant's Pod must not pass for an agent.
+// Any tenant can copy labels, names and owner references. Agents therefore accepts only Pods of the agents' DaemonSet,
+// in a namespace that an administrator chose: kube-system, or else the namespace that the agents' ClusterRoleBinding
+// names. For users who may not list DaemonSets, the check is weaker (see claimsToBeAgent).
 func (c *Cluster) Agents(ctx context.Context) (map[string]*corev1.Pod, error) {
 	byNode, err := c.agentsIn(ctx, metav1.NamespaceSystem)
 	if err != nil || len(byNode) > 0 {
@@ -68,8 +69,9 @@ func (c *Cluster) agentsIn(ctx context.Context, namespace string) (map[string]*c
 	return byNode, nil
 }
 
-// isAgentOf reports whether set is the agents' DaemonSet and controls p. The DaemonSet controller adopts any Pod with
-// matching labels, so p must also have the hostNetwork setting and ServiceAccount of the template.
+// isAgentOf reports whether the given DaemonSet is the one for Towtank's agents, and controls the Pod p. The DaemonSet
+// controller adopts any Pod with matching labels. So the Pod must also match the DaemonSet's template in hostNetwork,
+// and in the ServiceAccount if the template names one.
 func isAgentOf(set *appsv1.DaemonSet, p *corev1.Pod) bool {
 	agents, _ := labels.Parse(AgentPods) // a constant
 	template := &set.Spec.Template
@@ -78,16 +80,17 @@ func isAgentOf(set *appsv1.DaemonSet, p *corev1.Pod) bool {
 		(template.Spec.ServiceAccountName == "" || p.Spec.ServiceAccountName == template.Spec.ServiceAccountName)
 }
 
-// claimsToBeAgent reports whether p uses the host network and names a DaemonSet as its controller. It replaces
-// isAgentOf for users who may not list DaemonSets, such as users with only the role for towtank trace. A Pod can fake
-// this, so these users rely on the namespace alone.
+// claimsToBeAgent reports whether the Pod p uses the host network and names a DaemonSet as its controller. It is the
+// fallback for isAgentOf when the user may not list DaemonSets, for example with only the role for towtank trace. A Pod
+// can fake both properties, so such users are protected only by the choice of a trusted namespace.
 func claimsToBeAgent(p *corev1.Pod) bool {
 	owner := metav1.GetControllerOf(p)
 	return owner != nil && owner.Kind == "DaemonSet" && p.Spec.HostNetwork
 }
 
-// boundNamespaces returns the namespaces of the ServiceAccounts that have the agents' ClusterRole. A user who may not
-// read the binding gets none.
+// boundNamespaces returns the namespaces in which Towtank's agents may run. These are the namespaces of the
+// ServiceAccounts in the ClusterRoleBindings that have the agents' labels. The result is empty if the user may not list
+// ClusterRoleBindings.
 func (c *Cluster) boundNamespaces(ctx context.Context) (namespaces []string, err error) {
 	data, err := c.Kube.CoreV1().RESTClient().Get().AbsPath("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings").
 		Param("labelSelector", AgentPods).SetHeader("Accept", "application/json").DoRaw(ctx)

@@ -10,8 +10,8 @@ import (
 	"towtank/e2e/peer"
 )
 
-// Here starts a peer in this process. It also returns the source address that this machine uses to reach the address
-// node.
+// Here runs the test traffic program (package peer) inside this process, and returns a client for it. It also returns
+// the source address that this machine uses to reach the given node address.
 func (c *Cluster) Here(node netip.Addr) (*peer.Client, netip.Addr, error) {
 	to, err := net.Dial("udp", netip.AddrPortFrom(node, 9).String()) // sends nothing
 	if err != nil {

@@ -33,7 +33,8 @@ import (
 // AgentPods is the label selector for the agents' Pods (deploy/agent.yaml).
 const AgentPods = "app.kubernetes.io/name=towtank,app.kubernetes.io/component=agent"
 
-// Image is the agent image of the first releases, which also contains the peer.
+// Image is the name of the agent image in Towtank's first releases. That image also contains the test program
+// towtank-peer.
 //
 // Deprecated: use the image of a Pod returned by Cluster.Agents.
 const Image = "towtank:0.1"
@@ -86,9 +87,10 @@ func ConnectTo(kubeconfig, context string) (*Cluster, error) {
 	return c, err
 }
 
-// Exec starts a command in the first container of a Pod, and returns its standard input and output. The command's input
-// ends when the caller closes it or this process exits, and the command also ends with the Pod. If the command wrote to
-// standard error, reading the output ends with that text as the error, instead of io.EOF.
+// Exec starts a command in the first container of a Pod, and returns the command's standard input and output. The input
+// stays open until the caller closes it or this process exits. The command is killed if the Pod ends.
+//
+// If the command wrote to standard error, the last read of the output returns that text as an error, instead of io.EOF.
 func (c *Cluster) Exec(namespace, pod string, command ...string) (io.WriteCloser, *bufio.Reader, error) {
 	options := &corev1.PodExecOptions{Command: command, Stdin: true, Stdout: true, Stderr: true}
 	req := c.Kube.CoreV1().RESTClient().Post().Resource("pods").Namespace(namespace).Name(pod).SubResource("exec").
@@ -112,7 +114,8 @@ func (c *Cluster) Exec(namespace, pod string, command ...string) (io.WriteCloser
 	return toCommand, bufio.NewReader(fromCommand), nil
 }
 
-// peerScript prints the MTU of the Pod's eth0, or 0 if it is unknown, and then runs the peer.
+// peerScript is a shell script that prints the MTU of the Pod's eth0, or 0 if the MTU is unknown. It then runs the test
+// program towtank-peer.
 const peerScript = "cat /sys/class/net/eth0/mtu 2>/dev/null || echo 0; exec towtank-peer"
 
 // Peer starts towtank-peer in a Pod. It returns a client for the peer, and the MTU of the Pod's eth0 (0 if unknown).
@@ -131,8 +134,9 @@ func (c *Cluster) Peer(namespace, pod string) (p *peer.Client, mtu int, err erro
 	return peer.NewClient(in, out), mtu, nil
 }
 
-// PodOn returns the manifest of an idle Pod in which Peer can start a peer. The Pod is bound to node and tolerates all
-// taints, so it also runs on an unschedulable node. It exits after lifetime, in case it is never deleted.
+// PodOn returns the manifest of an idle test Pod, in which Cluster.Peer can start the test program towtank-peer. The
+// Pod is bound to the named node and tolerates all taints, so it also runs on an unschedulable node. The Pod exits
+// after the given lifetime, in case it is never deleted.
 func PodOn(node, name, image string, lifetime time.Duration) *corev1.Pod {
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: name},
@@ -151,12 +155,12 @@ func PodOn(node, name, image string, lifetime time.Duration) *corev1.Pod {
 	}
 }
 
-// Account is the ServiceAccount of the Pods from PodOn. NewNamespace creates it, because the default ServiceAccount of
-// a new Namespace appears only after a delay.
+// Account is the name of the ServiceAccount that the test Pods from PodOn use. NewNamespace creates this
+// ServiceAccount, because the default ServiceAccount of a new Namespace appears only after a delay.
 const Account = "peers"
 
-// NewNamespace creates a Namespace and the ServiceAccount Account for the Pods from PodOn. The Namespace allows
-// privileged Pods, so that they can use the host network.
+// NewNamespace creates a Namespace for the test Pods from PodOn, and creates their ServiceAccount (see Account) in it.
+// The Namespace allows privileged Pods, so that test Pods can use the host network.
 func (c *Cluster) NewNamespace(ctx context.Context, name string, labels map[string]string) error {
 	all := map[string]string{"pod-security.kubernetes.io/enforce": "privileged"}
 	maps.Copy(all, labels)

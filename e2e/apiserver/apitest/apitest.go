@@ -9,7 +9,7 @@ import (
 	"towtank/e2e/apiserver"
 )
 
-// Serve runs a server on a loopback port until the test ends, and returns it with its URL.
+// Serve runs a test API server on a loopback port until the test ends. It returns the server and the server's URL.
 func Serve(t testing.TB, c apiserver.Config) (*apiserver.Server, string) {
 	t.Helper()
 	s, err := apiserver.New(c)

@@ -8,13 +8,13 @@ import (
 	"strings"
 )
 
-// limit identifies one comparison with kube-proxy: the name of a day, and a metric, which is lossLimit or the name of a
-// measure.
+// limit identifies one comparison between Towtank and kube-proxy. The field day names a failure test, such as "reboot".
+// The field metric is lossLimit for lost traffic, or else the name of a measurement, such as "until all are ready".
 type limit struct{ day, metric string }
 
 const lossLimit = "loss"
 
-// failure is a limit that Towtank has exceeded.
+// failure is a comparison in which Towtank did worse than allowed, usually relative to kube-proxy.
 type failure struct {
 	limit
 	// value is Towtank's result, in the unit of the measure. Loss is given in seconds of a stream's traffic.
@@ -22,8 +22,8 @@ type failure struct {
 	text  string
 }
 
-// knownFailures maps each limit that Towtank is known to exceed on two cores to the highest value that is tolerated.
-// docs/reference/bad-days.md gives the causes.
+// knownFailures lists the comparisons with kube-proxy that Towtank is known to fail on a machine with two cores. Each
+// value is the highest result that is still tolerated. docs/reference/bad-days.md gives the causes.
 var knownFailures = map[limit]float64{
 	{"crowd", "until all are ready"}:   135,
 	{"crowd", "until all are deleted"}: 135,
@@ -31,7 +31,8 @@ var knownFailures = map[limit]float64{
 	{"ovs_pod", lossLimit}:             4,
 }
 
-// checkFailures prints to w the failures that knownFailures tolerates, and returns an error that lists all others.
+// checkFailures returns an error that lists the unexpected failures, or nil if there are none. A failure is expected if
+// its result is within the bound in knownFailures. Expected failures are only printed to w.
 func checkFailures(w io.Writer, failures []failure) error {
 	var unknown []string
 	for _, f := range failures {

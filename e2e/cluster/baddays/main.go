@@ -63,7 +63,8 @@ func run(args []string) error {
 	return errors.New("usage: baddays serve NAME | ask DIRECTORY STREAM=TO … | table DIRECTORY LIST.md")
 }
 
-// startLocalPeer runs a peer, the test client and server, in this process, and returns a handle to control it.
+// startLocalPeer runs the test traffic program (package peer) inside this process, and returns a client that controls
+// it.
 func startLocalPeer() *peer.Client {
 	in, toPeer := io.Pipe()
 	fromPeer, out := io.Pipe()
@@ -71,8 +72,9 @@ func startLocalPeer() *peer.Client {
 	return peer.NewClient(toPeer, fromPeer)
 }
 
-// runStreams starts the streams, given as NAME=TO, and rewrites each stream's file in directory every second. It
-// returns only on an error. A stream has no file until both its UDP and its TCP requests have had a reply.
+// runStreams sends test traffic to several destinations, and returns only on an error. Each element of streams has the
+// form NAME=ADDRESS:PORT[/SOURCE]. Every second, runStreams writes each destination's loss statistics to the file
+// directory/NAME. That file first appears when both a UDP and a TCP request have had a reply.
 func runStreams(directory string, streams []string) error {
 	client := startLocalPeer()
 	running := map[string]*stream{}

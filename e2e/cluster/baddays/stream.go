@@ -14,14 +14,14 @@ import (
 	"towtank/e2e/peer"
 )
 
-// These are the intervals between a stream's UDP packets, which all belong to one flow, and between its new TCP
-// connections.
+// These constants set the rate of the test traffic to each destination. packetInterval is the time between UDP packets,
+// which all belong to one flow. connectionInterval is the time between new TCP connections.
 const (
 	packetInterval     = 10 * time.Millisecond
 	connectionInterval = 50 * time.Millisecond
 )
 
-// destination is the server to which a stream sends its requests.
+// destination is a server that receives test traffic, with the source address that the server should see.
 type destination struct {
 	to     netip.AddrPort
 	source netip.Addr // the source address that the server must see; zero allows any
@@ -54,8 +54,8 @@ func startStream(client *peer.Client, d destination) *stream {
 	return s
 }
 
-// udpSender returns a function that sends request number i to d, always from the same UDP socket. Replies are recorded
-// in q.
+// udpSender returns a function that sends UDP request number i to the destination d, always from the same socket.
+// Replies are recorded in the request log q.
 func udpSender(q *requestLog, d destination) (send func(i int)) {
 	var c net.Conn
 	return func(i int) {
@@ -72,8 +72,8 @@ func udpSender(q *requestLog, d destination) (send func(i int)) {
 	}
 }
 
-// receiveReplies reads from c forever, and records the replies in q. If source is valid, a reply counts only if the
-// server saw that source address.
+// receiveReplies reads replies from the UDP socket c forever, and marks the matching requests in the log q as answered.
+// If the address source is valid, a reply counts only if the server saw the request come from that address.
 func receiveReplies(q *requestLog, c net.Conn, source netip.Addr) {
 	from := ""
 	if source.IsValid() {
@@ -92,7 +92,8 @@ func receiveReplies(q *requestLog, c net.Conn, source netip.Addr) {
 	}
 }
 
-// requestLog records the UDP or the TCP requests of a stream, in the order in which they were sent.
+// requestLog records when each test request to one destination was sent, and whether it was answered. UDP packets and
+// TCP connections have separate logs.
 type requestLog struct {
 	mu   sync.Mutex
 	list []request
@@ -103,8 +104,9 @@ type request struct {
 	answered bool
 }
 
-// sendForever logs a request at each interval and calls send with its index. send must not wait for the reply, because
-// that would delay the next request.
+// sendForever sends requests at the given interval, and never returns. For each request, it appends an entry to the
+// log, and calls send with the entry's index. send must not wait for the reply, because that would delay the next
+// request.
 func (q *requestLog) sendForever(every time.Duration, send func(i int)) {
 	for range time.Tick(every) {
 		q.mu.Lock()
@@ -115,7 +117,8 @@ func (q *requestLog) sendForever(every time.Duration, send func(i int)) {
 	}
 }
 
-// recordReply marks request i as answered, unless the reply is later than peer.AnswerWithin.
+// recordReply marks request number i as answered. It ignores a reply that arrives peer.AnswerWithin or more after the
+// request was sent.
 func (q *requestLog) recordReply(i int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -124,9 +127,11 @@ func (q *requestLog) recordReply(i int) {
 	}
 }
 
-// countLoss summarizes the requests in list. It ignores those before the first answered request, and those so recent
-// that a reply may still arrive. The gap is measured from an answered request to the next answered one, or to the last
-// request counted.
+// countLoss counts how many of the given requests were sent and lost, and finds the longest gap between answered
+// requests. Unanswered requests at the end of the list also form a gap.
+//
+// countLoss ignores the requests before the first answered one. It also ignores requests so recent that a reply may
+// still arrive.
 func countLoss(list []request, now time.Time) (l loss) {
 	var last time.Time
 	for _, q := range list {
@@ -152,8 +157,9 @@ type loss struct {
 	longestGap time.Duration
 }
 
-// result returns the contents of the stream's file: one line each for packets and connections, with the numbers sent
-// and lost and the longest gap in milliseconds. It returns "" until both have had a reply.
+// result returns the stream's loss statistics as two lines, one for UDP packets and one for TCP connections. Each line
+// has the form "KIND SENT LOST GAP", where GAP is the longest time without a reply in milliseconds. result returns ""
+// until both UDP and TCP have had a reply.
 func (s *stream) result() string {
 	text := ""
 	for _, k := range []struct {

@@ -14,7 +14,8 @@ import (
 	"time"
 )
 
-// days lists the failure tests in the order of the results page. name is also the directory of the day's results.
+// days lists the failure tests, each of which is called a day, in the order of the results page. A test's name is also
+// the name of the directory with its results.
 var days = []struct{ name, description string }{
 	{"quiet", "Nothing happens for 30 s"},
 	{"agents", "Agents, or kube-proxy, restart node by node"},
@@ -30,7 +31,8 @@ var days = []struct{ name, description string }{
 	{"churn", "1,000 Pods are created and deleted, 20 at a time"},
 }
 
-// streams lists the test traffic that runs during the days. name is also the file with the stream's results.
+// streams lists the paths on which test traffic is sent during the failure tests. A stream's name is also the name of
+// the file with its results.
 var streams = []struct{ name, description string }{
 	{"pod", "Pod → Pod"},
 	{"service", "Pod → Service"},
@@ -38,7 +40,7 @@ var streams = []struct{ name, description string }{
 	{"egress", "Pod → outside, Egress IP"},
 }
 
-// kinds lists the two kinds of request in a stream, with their rates.
+// kinds lists the two kinds of test request, UDP packets and new TCP connections, with their rates per destination.
 var kinds = []struct {
 	name      string
 	perSecond int
@@ -47,7 +49,7 @@ var kinds = []struct {
 	{"connections", int(time.Second / connectionInterval)},
 }
 
-// networkResults holds the results of all days for one network: kube-proxy or Towtank.
+// networkResults holds the results of all failure tests for one network implementation: kube-proxy or Towtank.
 type networkResults struct {
 	lost     map[string]loss // by "DAY STREAM KIND"
 	measured map[string]measure
@@ -60,14 +62,17 @@ type measure struct {
 	unit  string
 }
 
-// networkDirs names the result directories of the two networks. The reference, kube-proxy, comes first.
+// networkDirs names the result directories of the two network implementations that are compared: first kube-proxy (the
+// reference), and then Towtank.
 var networkDirs = [2]string{"reference", "towtank"}
 
-// networkTitles holds the names of the two networks on the page, in the order of networkDirs.
+// networkTitles holds the names under which the results page shows the two compared network implementations, in the
+// order of networkDirs.
 var networkTitles = [2]string{"kube-proxy", "Towtank"}
 
-// readResults loads the results of both networks from directory. "baddays ask" writes the files NETWORK/DAY/STREAM.
-// Each line of NETWORK/DAY/measured has a value, a unit and the name of the measure.
+// readResults loads the test results of kube-proxy and of Towtank, in that order. Below the given directory, each
+// failure test has a subdirectory NETWORK/DAY. It holds one file of loss statistics per traffic stream, written by
+// "baddays ask". It also holds the file "measured", in which each line has the value, unit and name of a measurement.
 func readResults(directory string) (both [2]networkResults, err error) {
 	for i, name := range networkDirs {
 		n := &both[i]
@@ -124,14 +129,17 @@ const (
 	maxUncomparedLoss    = 2 // seconds of traffic that a stream may lose if kube-proxy has no result for it
 )
 
-// marginByUnit is the absolute margin that is added to the limit of a measure.
+// marginByUnit maps a unit of measurement to an absolute tolerance. Towtank's result may exceed kube-proxy's by this
+// amount, in addition to the relative margin (see marginDivisor).
 var marginByUnit = map[string]float64{"s": 5, "MiB": 24, "files": 10}
 
-// inBenchmarks identifies a measure that is checked like the others, but has no row on the page:
-// docs/reference/benchmarks.md has the time that 180 Pods take to start, from three rounds instead of one.
+// inBenchmarks identifies the one measurement that is compared with kube-proxy but not shown on the results page: the
+// time that 180 Pods take to start. docs/reference/benchmarks.md already has that time, from three rounds instead of
+// one.
 var inBenchmarks = limit{"crowd", "until all are ready"}
 
-// previousRows returns the rows of day from the loss table and from the measures table of the previous page, old.
+// previousRows extracts the Markdown rows of one failure test (day) from the text of the previous results page (old).
+// It returns the rows of the loss table, and the rows of the table of recovery times and resources.
 func previousRows(old, day string) (streams, measured string) {
 	rows := func(text string) (found string) {
 		for line := range strings.Lines(text) {
@@ -145,8 +153,8 @@ func previousRows(old, day string) (streams, measured string) {
 	return rows(lost), rows(more)
 }
 
-// worstStream returns the name of the stream that lost the most requests on day, or "" if none ran. The longest gap
-// breaks ties.
+// worstStream returns the name of the traffic stream that lost the most requests in the given failure test (day), or ""
+// if no stream ran. In a tie, it picks the stream with the longest time without a reply.
 func (n *networkResults) worstStream(day string) (worst string) {
 	worstLoss := loss{lost: -1}
 	for _, s := range streams {
@@ -166,8 +174,8 @@ func (n *networkResults) worstStream(day string) (worst string) {
 	return worst
 }
 
-// row returns the Markdown row of the loss table for stream on day, or "" if that stream was not run. title is the
-// network's name.
+// row returns one Markdown row of the loss table, for the given failure test (day) and traffic stream. It returns "" if
+// that stream was not run. title is the text of the network column: kube-proxy or Towtank.
 func (n *networkResults) row(day, stream, title string) string {
 	cells := []string{day, stream, title}
 	gap := time.Duration(-1)
@@ -186,8 +194,9 @@ func (n *networkResults) row(day, stream, title string) string {
 	return fmt.Sprintf("| %s | %.2f |\n", strings.Join(cells, " | "), gap.Seconds())
 }
 
-// renderPage returns the text of the results page, and the limits that Towtank exceeded. Days without new results keep
-// their rows from the previous page, old.
+// renderPage returns the Markdown text of the results page, and the comparisons that Towtank failed. The array both
+// holds the results of kube-proxy and of Towtank. The string old is the previous page; failure tests without new
+// results keep their rows from it.
 func renderPage(both [2]networkResults, old string) (text string, worse []failure) {
 	var b strings.Builder
 	b.WriteString(head)
@@ -259,8 +268,9 @@ func renderPage(both [2]networkResults, old string) (text string, worse []failur
 	return b.String(), worse
 }
 
-// maxLost returns the highest number of requests of one kind that any stream lost on day. The limit uses this maximum
-// because it is a matter of chance whether a stream's single flow led to the Pod that died.
+// maxLost returns the highest number of requests that any traffic stream lost in the given failure test (day). kind is
+// "packets" or "connections". Towtank is compared with this maximum instead of stream by stream, because chance decides
+// which stream's flow leads to a Pod that dies.
 func (n *networkResults) maxLost(day, kind string) (lost int) {
 	for _, s := range streams {
 		lost = max(lost, n.lost[day+" "+s.name+" "+kind].lost)
@@ -268,7 +278,7 @@ func (n *networkResults) maxLost(day, kind string) (lost int) {
 	return lost
 }
 
-// union returns the elements of a, followed by the elements of b that are not in a.
+// union returns the elements of slice a, followed by the elements of slice b that slice a lacks.
 func union(a, b []string) []string {
 	return append(slices.Clone(a), slices.DeleteFunc(slices.Clone(b), func(x string) bool {
 		return slices.Contains(a, x)
@@ -282,7 +292,8 @@ func formatMeasure(m measure, measured bool) string {
 	return fmt.Sprintf("%g %s", m.value, m.unit)
 }
 
-// The fixed parts of the page. An acute accent stands for a backquote, which a raw string cannot contain.
+// head is the fixed introduction of the results page. In this text, an acute accent stands for a backquote, which a raw
+// string cannot contain.
 var head = strings.ReplaceAll(`# Bad days
 
 This page shows how much traffic is lost when things go wrong in a cluster, with Towtank and with kube-proxy. Each kind

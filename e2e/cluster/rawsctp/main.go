@@ -52,7 +52,8 @@ func main() {
 	}
 }
 
-// findPrefixed returns the first of words that starts with prefix, without that prefix, and whether there is one.
+// findPrefixed finds the first element of words that starts with the given prefix, and returns the text after the
+// prefix. It returns false if no element matches.
 func findPrefixed(words []string, prefix string) (string, bool) {
 	for _, w := range words {
 		if rest, ok := strings.CutPrefix(w, prefix); ok {
@@ -67,7 +68,7 @@ func kernelHasSCTP() bool {
 	return err == nil && syscall.Close(fd) == nil
 }
 
-// packet is an INIT or INIT ACK.
+// packet is an SCTP packet with a single chunk, which is either an INIT or an INIT ACK.
 type packet struct {
 	src, dst uint16
 	chunk    uint8
@@ -128,8 +129,8 @@ func serve(port string) error {
 	}
 }
 
-// connect sends an INIT and waits for the matching INIT ACK. args has agnhost's form: "connect --timeout=D
-// --protocol=sctp ADDRESS:PORT".
+// connect sends an SCTP INIT and waits for the matching INIT ACK. args is the command line of agnhost: "connect
+// --timeout=D --protocol=sctp ADDRESS:PORT".
 func connect(args []string) error {
 	text, _ := findPrefixed(args, "--timeout=")
 	timeout, err := time.ParseDuration(text)

@@ -23,7 +23,8 @@ import (
 	"github.com/onsi/ginkgo/v2/types"
 )
 
-// These are the results of a spec, as written in specs.tsv. The first two are used for specs tagged [Conformance].
+// These are the possible results of a Ginkgo spec, as written in specs.tsv. Specs tagged [Conformance] get "conforms"
+// or "violates" instead of "passes" or "fails".
 const (
 	conforms = "conforms"
 	violates = "violates"
@@ -107,7 +108,8 @@ func main() {
 	}
 }
 
-// specResult is the result of one spec, which is one of sections, and the reason if the spec did not pass.
+// specResult is the result of one Ginkgo spec. The field section is the outcome, such as "passes" or "not-run". The
+// field reason explains why the spec failed or was not run.
 type specResult struct{ section, reason string }
 
 // parseList parses the text of specs.tsv into results by spec name. Each line has a result, a name and an optional
@@ -129,8 +131,9 @@ func parseList(text string) (map[string]specResult, error) {
 	return list, nil
 }
 
-// merge updates list with the results in suites, and returns it. worse describes the unexpected failures: specs that
-// passed before or are not in knownFailures, and failures of the suite itself.
+// merge adds the spec results from the given Ginkgo reports to the map list, and returns that map. The second result
+// describes the unexpected failures. A spec's failure is unexpected if the spec passed before, or if knownFailures does
+// not cover it. Failures of the suite itself, such as a timeout, are always unexpected.
 func merge(list map[string]specResult, suites []types.Report) (_ map[string]specResult, worse []string) {
 	for i := range suites {
 		worse = append(worse, suites[i].SpecialSuiteFailureReasons...) // a timeout, an interrupt
@@ -171,14 +174,15 @@ func merge(list map[string]specResult, suites []types.Report) (_ map[string]spec
 	return list, worse
 }
 
-// namesIn returns the sorted names of the specs whose result is section.
+// namesIn returns the sorted names of the specs that have the given result, such as "passes". The parameter section is
+// that result.
 func namesIn(list map[string]specResult, section string) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(list)), func(name string) bool {
 		return list[name].section != section
 	})
 }
 
-// formatList returns list in the format of specs.tsv, which parseList reads.
+// formatList returns the given spec results as the text of specs.tsv. parseList reads that format.
 func formatList(list map[string]specResult) string {
 	var b strings.Builder
 	for _, section := range sections {
@@ -189,8 +193,8 @@ func formatList(list map[string]specResult) string {
 	return b.String()
 }
 
-// renderPage returns the Markdown summary of list: the counts, the failures, and how many specs were not run for each
-// reason.
+// renderPage returns a Markdown summary of the given spec results. It shows the numbers of passed and failed specs,
+// each failure, and how many specs were not run for each reason.
 func renderPage(list map[string]specResult) string {
 	var b strings.Builder
 	b.WriteString(head)

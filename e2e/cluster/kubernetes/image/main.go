@@ -53,8 +53,9 @@ func main() {
 	}
 }
 
-// build creates an image from parts. A part without "=" is a tar file that becomes a layer. Parts of the form PATH=FILE
-// or LINK=>TARGET go into one top layer.
+// build creates a container image from the given parts. A part without "=" is the path of a tar file, which becomes a
+// layer. A part PATH=FILE copies a local file to PATH, and a part LINK=>TARGET creates a symbolic link. These files and
+// links together form the top layer.
 func build(parts []string, config v1.Config) (v1.Image, error) {
 	img, err := mutate.ConfigFile(empty.Image,
 		&v1.ConfigFile{Architecture: runtime.GOARCH, OS: "linux", RootFS: v1.RootFS{Type: "layers"}})
@@ -93,8 +94,8 @@ func build(parts []string, config v1.Config) (v1.Image, error) {
 	return mutate.Config(img, config)
 }
 
-// add writes the file source to w under the name path. If source is ">TARGET", it writes a symbolic link to TARGET
-// instead.
+// add writes one entry with the given path to the tar archive w. The parameter source is the name of the local file to
+// copy. If source has the form ">TARGET", the entry is a symbolic link to TARGET instead.
 func add(w *tar.Writer, path, source string) error {
 	h := tar.Header{Name: strings.TrimPrefix(path, "/"), Mode: 0o755}
 	if target, ok := strings.CutPrefix(source, ">"); ok {
