@@ -5,11 +5,12 @@ import (
 	"fmt"
 )
 
-// Stage is a step of a Change. Stages run in order, and the node is safe if the agent stops after any of them: an
-// object is created before the objects that depend on it, and removed after them.
+// Stage is one step in applying a Change, the set of operations that bring the node to the desired state. Stages run in
+// order. An object is created before the objects that depend on it, and removed after them. So the node is safe if the
+// agent stops after any stage.
 type Stage int
 
-// The stages. Only StageBundle is atomic.
+// The stages of writing to a node, in the order in which they run. Only StageBundle is atomic.
 const (
 	StageHostAdd     Stage = 1 + iota // creates or updates host objects
 	StagePortAdd                      // creates or updates OVSDB ports
@@ -35,8 +36,10 @@ func (s Stage) String() string {
 	return fmt.Sprintf("stage(%d)", int(s))
 }
 
-// Op changes one object. If New is set, the op puts (creates or updates) New, and Old is the version known to be on the
-// node, or nil if there is none or it is not known. If New is nil, the op deletes Old.
+// Op is an operation that puts (creates or updates) or deletes one object on the node.
+//
+// If New is set, the op puts New. Old is then the version that is known to be on the node, or nil if no version is
+// known. If New is nil, the op deletes Old.
 type Op struct {
 	Old, New Object
 	// Units names the units that want the object or are giving it up, for errors and the journal. If New is set, the
@@ -69,10 +72,11 @@ func (o Op) Kind() Kind {
 // Delete reports whether the op deletes its object.
 func (o Op) Delete() bool { return o.New == nil }
 
-// String returns the op as a diff line: "+ text", "- text" or "~ text" for a changed object.
+// String returns the op as a diff line: a sign, the object's kind and the object's text. The sign is "+" for a new
+// object, "-" for a deleted object and "~" for a changed object.
 func (o Op) String() string { return string(o.AppendText(nil)) }
 
-// AppendText appends the result of String to b.
+// AppendText appends the result of String to the buffer b, and returns the extended buffer.
 func (o Op) AppendText(b []byte) []byte {
 	sign := "~ "
 	of := o.New
@@ -105,7 +109,7 @@ func (o Op) BundlePhase() int {
 // Outcome reports whether an op was applied.
 type Outcome int
 
-// The outcomes.
+// The possible outcomes of an Op.
 const (
 	Done    Outcome = iota // applied and acknowledged
 	Refused                // refused by the backend; nothing of this op was applied

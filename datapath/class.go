@@ -23,8 +23,8 @@ const (
 	ClassDumpConntrack Class = "dump-conntrack"
 )
 
-// Part splits ops before the first op whose class differs from the class of ops[0]. The ops in part can be sent as one
-// write.
+// Part splits ops into a leading run of ops that have the same Class, and the remaining ops. The leading run can be
+// sent to the node as one write.
 func Part(ops []Op) (part, rest []Op) {
 	if len(ops) == 0 {
 		return nil, nil

@@ -5,9 +5,11 @@ import (
 	"net/netip"
 )
 
-// Connections is an effect that declares which conntrack entries are valid. It covers UDP, SCTP and ICMP, for which
-// conntrack cannot see the end of a connection. The object is not stored on the node. It counts as installed while no
-// conntrack entry contradicts it, so putting it means flushing the entries that do.
+// Connections is an Object that declares which conntrack entries are valid. It covers UDP, SCTP and ICMP, for which
+// conntrack cannot see the end of a connection.
+//
+// The object is not stored on the node (see IsEffect). It counts as installed while no conntrack entry contradicts it.
+// To install the object, the agent flushes the contradicting entries.
 type Connections interface {
 	Object
 	// Zone returns the conntrack zone that the object covers. Zone 0 is the host's.
@@ -24,22 +26,23 @@ type Connections interface {
 	Allows(e ConntrackEntry) bool
 }
 
-// DestinationKey returns the key of the Connections object that covers e's protocol and original destination (address
-// and port) in zone.
+// DestinationKey returns the key of the Connections object for one destination in a conntrack zone. The destination is
+// the protocol and the original destination address and port of the entry e.
 func DestinationKey(zone uint16, e ConntrackEntry) Key {
 	return Key{KindConntrack, fmt.Sprintf("zone=%d proto=%d to=%s", zone, e.Proto, e.OrigDst)}
 }
 
-// RestKey returns the key of the catch-all Connections object of zone, which covers all destinations that have no
-// object of their own.
+// RestKey returns the key of the catch-all Connections object of a conntrack zone. That object covers all destinations
+// that have no Connections object of their own.
 func RestKey(zone uint16) Key { return Key{KindConntrack, fmt.Sprintf("zone=%d", zone)} }
 
-// SourceKey returns the key of the Connections object that covers the host's conntrack entries from the Pod address
-// from.
+// SourceKey returns the key of the Connections object for one Pod address. That object covers the host's conntrack
+// entries whose source is the given address.
 func SourceKey(from netip.Addr) Key { return Key{KindConntrack, "from=" + from.String()} }
 
-// Outdated returns the tuples to flush for ops, which must be ops on Connections. It compares only old and new
-// versions. For the entries that only a conntrack dump can reveal, see Contradicting.
+// Outdated returns the tuples that select the conntrack entries to flush when the given ops are applied. Every op must
+// change a Connections object. Outdated only compares each op's old and new version. Use Contradicting for the stale
+// entries that only a conntrack dump can reveal.
 func Outdated(ops []Op) (tuples []Tuple) {
 	for _, op := range ops {
 		switch {
@@ -54,9 +57,11 @@ func Outdated(ops []Op) (tuples []Tuple) {
 
 const protoTCP = 6
 
-// Contradicting returns the tuples to flush after a conntrack dump. They select the entries, other than TCP, that the
-// object of an Unread put in ops does not allow. The function wanted returns the Store's wanted object for a key, or
-// nil.
+// Contradicting finds the stale entries in a conntrack dump, and returns the tuples that flush them. An entry is stale
+// if the Connections object that covers it does not allow it. TCP entries are never stale.
+//
+// Only the new objects of the ops with Op.Unread set are checked. The callback wanted returns the desired object for a
+// key, or nil. If a destination has no desired object, the zone's catch-all object (RestKey) covers it.
 func Contradicting(ops []Op, entries []ConntrackEntry, wanted func(Key) Object) (tuples []Tuple) {
 	unread := map[Key]Connections{}
 	for _, op := range ops {

@@ -6,8 +6,9 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// index finds entries by key. It is keyed by a precomputed hash, because a map[Key] rehashes every name whenever it
-// grows, and with a hundred thousand objects each name is a CPU cache miss.
+// index is a map from keys to the Store's entries. It stores each entry under a precomputed hash of its key. A plain
+// map[Key] would rehash every name whenever it grows, and with a hundred thousand objects each name is a CPU cache
+// miss.
 type index struct {
 	byHash     map[uint64]*entry // by the hash of the key
 	collisions map[Key]*entry    // entries whose hash was already in use

@@ -12,8 +12,8 @@ type OpenConnection struct {
 }
 
 // KernelConnections reads and creates kernel conntrack entries, so that connections can move between nodes. It covers
-// all zones, so with the kernel datapath it covers the switch too. Calls return at once; done is called later, as an
-// event of the caller's loop.
+// all conntrack zones. With the kernel datapath, these include the zones of Open vSwitch. Each method returns at once,
+// and its callback done runs later on the caller's event loop.
 type KernelConnections interface {
 	// OpenConnections lists the entries of all open TCP and UDP connections.
 	OpenConnections(done func([]OpenConnection, error))

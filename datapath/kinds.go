@@ -6,7 +6,8 @@ import (
 	"slices"
 )
 
-// Kind is the type of an object, such as flow or route. The table below defines all properties of each kind.
+// Kind is the type of a datapath object, such as flow or route. The declarations of KindLink and the other Kind
+// variables define the properties of each kind.
 type Kind string
 
 // The kinds of objects. Each line gives the stage that puts (creates or updates) such an object, the stage that deletes
@@ -53,7 +54,9 @@ type kindInfo struct {
 
 var kinds = map[Kind]kindInfo{}
 
-// registerKind records the properties of a kind and returns its name. Only the table above calls it.
+// registerKind records the properties of a kind and returns its name. The stage put creates or updates objects of the
+// kind, and the stage del deletes them. The order of the calls determines Rank. Only the declarations of the Kind
+// variables call registerKind.
 func registerKind(name Kind, put, del Stage, class Class) Kind {
 	kinds[name] = kindInfo{kind: name, put: put, delete: del, class: class, rank: len(kinds) + 1}
 	return name
@@ -73,7 +76,8 @@ func Kinds() []Kind {
 	return slices.SortedFunc(maps.Keys(kinds), func(a, b Kind) int { return Rank(a) - Rank(b) })
 }
 
-// StageOf returns the stage that deletes objects of kind k if del is set, and otherwise the stage that puts them.
+// StageOf returns the Stage in which objects of kind k are created or updated. If del is true, it returns the Stage in
+// which they are deleted.
 func StageOf(k Kind, del bool) Stage {
 	if del {
 		return k.info().delete
@@ -81,7 +85,8 @@ func StageOf(k Kind, del bool) Stage {
 	return k.info().put
 }
 
-// Rank returns the order of k within a stage. An object is put after objects of a lower rank, and deleted before them.
+// Rank returns the position of kind k in the order of writes within a Stage. An object is created or updated after the
+// objects of a lower rank, and deleted before them.
 func Rank(k Kind) int { return k.info().rank }
 
 // ClassOf returns the Class of the writes for objects of kind k.
@@ -93,6 +98,6 @@ func OnSwitch(k Kind) bool { s := k.info().put; return StagePortAdd <= s && s <=
 // OnHost reports whether objects of the kind are written to the Host.
 func OnHost(k Kind) bool { return k.info().put == StageHostAdd }
 
-// IsEffect reports whether objects of kind k are effects. An effect is installed by an action, such as a conntrack
-// flush or a gratuitous ARP, and is not stored on the node. A unit is realised without waiting for its effects.
+// IsEffect reports whether objects of kind k are effects. An effect is not stored on the node. It is installed by an
+// action, such as a conntrack flush or a gratuitous ARP. Store.Realised does not wait for effects.
 func IsEffect(k Kind) bool { return k.info().put == StageEffects }

@@ -17,7 +17,7 @@ type Key struct {
 // String returns kind and name, as logs and errors show a key.
 func (k Key) String() string { return string(k.Kind) + " " + k.Name }
 
-// Compare orders keys by kind and name; it returns -1, 0 or 1.
+// Compare orders keys by kind, and then by name. It returns -1, 0 or 1.
 func (k Key) Compare(o Key) int {
 	if c := strings.Compare(string(k.Kind), string(o.Kind)); c != 0 {
 		return c
@@ -25,8 +25,9 @@ func (k Key) Compare(o Key) int {
 	return strings.Compare(k.Name, o.Name)
 }
 
-// Object is a comparable value with one canonical text. The text is what the backend prints after
-// the object was written; it parses back to an equal object. Objects are immutable.
+// Object is one piece of a node's network state, such as a flow, a port or a route. Objects are immutable, comparable
+// values. Each has one canonical text, which is the text that the switch or host prints after the object was written.
+// That text parses back to an equal object.
 type Object interface {
 	// Kind returns the same kind as Key().Kind.
 	Kind() Kind

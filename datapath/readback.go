@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// Forget marks the state of all keys as unknown if group accepts their kind. They must be read back from the node
-// before they are written again.
+// Forget marks the node's state as unknown for every key whose kind passes the filter function group. These keys must
+// be read back from the node before they are written again.
 func (s *Store) Forget(group func(Kind) bool) {
 	for _, e := range s.sortedEntriesOfKinds(group) {
 		e.state = notKnown
@@ -15,7 +15,7 @@ func (s *Store) Forget(group func(Kind) bool) {
 	}
 }
 
-// sortedEntriesOfKinds returns the entries whose kind group accepts, sorted by key.
+// sortedEntriesOfKinds returns the Store's entries whose kind passes the filter function group, sorted by key.
 func (s *Store) sortedEntriesOfKinds(group func(Kind) bool) []*entry {
 	var list []*entry
 	for e := range s.entries.all() {
@@ -27,10 +27,12 @@ func (s *Store) sortedEntriesOfKinds(group func(Kind) bool) []*entry {
 	return list
 }
 
-// Load updates the Store from a complete dump of the kinds that group accepts. Objects in the dump become known, and
-// other keys of these kinds become known to be absent. Keys with an op in flight are skipped, because the op's result
-// will update them. Objects that are new to the Store become orphans. Load returns the number of keys whose known
-// version changed.
+// Load updates the Store's record of the node from a dump. It returns the number of keys whose record changed. The
+// filter function group selects the kinds for which the dump is complete.
+//
+// Dumped objects are recorded as present, and all other keys of the selected kinds as absent. A dumped object whose key
+// is new to the Store becomes an orphan (see Orphans). Load skips keys with an op in flight, because the op's result
+// will update them.
 func (s *Store) Load(dump []Object, group func(Kind) bool) int {
 	r := s.BeginReading()
 	r.Compare(dump)
@@ -38,8 +40,8 @@ func (s *Store) Load(dump []Object, group func(Kind) bool) int {
 }
 
 // Withhold suspends the deletion of the object with key k until Reclaim is called. The agent uses it to back off after
-// the node has refused to delete an object that belongs to no unit. It does nothing if a unit wants the key or is
-// giving it up.
+// the node has refused to delete an object that has no owner. Withhold does nothing if a unit (a named group of
+// objects, see Set) wants the object or waits for its deletion.
 func (s *Store) Withhold(k Key) {
 	e := s.entries.get(k)
 	if e == nil || e.known == nil || len(e.candidates) > 0 || len(e.leaving) > 0 {
@@ -49,8 +51,9 @@ func (s *Store) Withhold(k Key) {
 	s.updatePending(e)
 }
 
-// Reclaim undoes Withhold: the object with key k becomes an orphan again, so that ReleaseOrphans can schedule its
-// deletion. It returns false if the object is gone or a unit now wants it.
+// Reclaim undoes Withhold for the object with key k. The object is listed in Orphans again, so that ReleaseOrphans can
+// schedule its deletion. Reclaim returns false if the object is gone from the node, or is now wanted or already
+// scheduled for deletion.
 func (s *Store) Reclaim(k Key) bool {
 	e := s.entries.get(k)
 	if e == nil || !e.orphan || e.known == nil {
@@ -65,7 +68,8 @@ func (s *Store) isOrphan(e *entry) bool {
 	return is
 }
 
-// Orphans returns the objects that a dump found and no unit wants, and that wait for ReleaseOrphans, sorted by key.
+// Orphans returns the orphans, sorted by key. An orphan is an object that a dump found on the node, but that the agent
+// does not want. It is not deleted until it is passed to ReleaseOrphans or GiveOrphan.
 func (s *Store) Orphans() []Object {
 	var objs []Object
 	for e := range s.orphans {
@@ -75,8 +79,9 @@ func (s *Store) Orphans() []Object {
 	return objs
 }
 
-// Unowned returns the objects on the node that belong to no unit, in unspecified order. They are the orphans, the
-// released orphans that wait for deletion, and the objects whose deletion failed.
+// Unowned returns the objects on the node that belong to no unit (a named group of objects, see Set). These are the
+// objects in Orphans, the released orphans that wait for deletion, and the orphans whose deletion failed. The order is
+// unspecified.
 func (s *Store) Unowned() []Object {
 	var objs []Object
 	//determinism:ignore the caller is told that the order is any
@@ -90,8 +95,9 @@ func (s *Store) Unowned() []Object {
 // the Store has learned nothing new about the node.
 func (s *Store) Answers() uint64 { return s.resultCount }
 
-// GiveOrphan assigns the orphan with key k to unit, as if the unit had given it up. The object is then deleted with the
-// unit's other changes, and is delayed if they are. It returns false if the orphan or the unit does not exist.
+// GiveOrphan makes the named unit responsible for deleting the orphan with key k. An orphan is an unwanted object that
+// a dump found, and a unit is a named group of objects (see Set). The orphan is then deleted together with the unit's
+// other changes, and is delayed if they are. GiveOrphan returns false if the orphan or the unit does not exist.
 func (s *Store) GiveOrphan(k Key, unit string) bool {
 	e := s.entries.get(k)
 	u := s.units[unit]
@@ -106,8 +112,8 @@ func (s *Store) GiveOrphan(k Key, unit string) bool {
 	return true
 }
 
-// ReleaseOrphans schedules the deletion of the orphans that take accepts, or of all orphans if take is nil. It returns
-// their number.
+// ReleaseOrphans schedules the deletion of orphans, the unwanted objects that a dump found on the node. The filter
+// function take selects the orphans to delete; a nil filter selects all. It returns the number of selected orphans.
 func (s *Store) ReleaseOrphans(take func(Object) bool) int {
 	if len(s.orphans) == 0 {
 		return 0

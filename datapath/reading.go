@@ -2,8 +2,8 @@ package datapath
 
 import "slices"
 
-// Reading compares the Store with a dump of the node that runs concurrently with writes. The dump may show any version
-// of a key that is written meanwhile, so the Reading ignores such keys and relies on the results of the writes.
+// Reading compares the Store with a dump of the node while writes continue. If a key is written during the dump, the
+// dump may show any version of it. So the Reading ignores such keys, and the Store relies on the results of the writes.
 type Reading struct {
 	store *Store
 	// written holds the keys that were in flight at any time during the Reading. They may have left the Store since.
@@ -13,7 +13,8 @@ type Reading struct {
 	number    uint64 // see entry.lastReading
 }
 
-// BeginReading starts a Reading, and cancels any earlier one. Call it before you request the dump.
+// BeginReading starts a comparison of the Store with a dump of the node, and cancels any earlier comparison. Call it
+// before you request the dump.
 func (s *Store) BeginReading() *Reading {
 	s.readingCount++
 	s.reading = &Reading{store: s, written: map[Key]bool{}, number: s.readingCount}
@@ -32,8 +33,8 @@ func (r *Reading) Cancel() {
 	}
 }
 
-// Compare compares a part of the dump with the Store and records the differences. They are applied only by End, so that
-// all repairs are sent together.
+// Compare compares a part of the dump with the Store and records the differences. The Store is updated only when End is
+// called, so that all repairs are sent together.
 func (r *Reading) Compare(part []Object) {
 	for _, o := range part {
 		e := r.store.entries.get(o.Key())
@@ -46,8 +47,11 @@ func (r *Reading) Compare(part []Object) {
 	}
 }
 
-// End applies the differences that Compare found, and returns the number of changed keys. Like Store.Load, it treats
-// the parts as a complete dump of the kinds that group accepts. It does nothing if the Reading was cancelled.
+// End finishes the Reading, and updates the Store with the differences that Compare found. It returns the number of
+// changed keys. It does nothing if the Reading was cancelled.
+//
+// The filter function group selects the kinds for which the dump is complete. A key of such a kind is recorded as
+// absent if it was neither in the dump nor written during the Reading.
 func (r *Reading) End(group func(Kind) bool) (changed int) {
 	s := r.store
 	if s.reading != r {

@@ -18,8 +18,8 @@ type Features struct {
 	Recirculates bool
 }
 
-// Tuple selects conntrack entries of a zone: those whose original direction goes to Frontend and
-// whose reply direction comes from Backend. A zero Backend selects every backend.
+// Tuple selects entries in one conntrack zone. An entry is selected if its original destination is Frontend and its
+// reply source is Backend. A zero Frontend or Backend matches every address.
 type Tuple struct {
 	Zone uint16
 	// Proto is the IP protocol number. ICMP selects nothing in Open vSwitch, which also compares identifier, type and
@@ -43,8 +43,8 @@ type ConntrackEntry struct {
 	Mark               uint32
 }
 
-// Switch is the agent's interface to one Open vSwitch bridge, through OpenFlow and OVSDB. Calls return at once; done is
-// called later, as an event of the caller's loop, exactly once.
+// Switch is the agent's interface to one Open vSwitch bridge, through OpenFlow and OVSDB. A method with a callback done
+// returns at once. The callback runs later on the caller's event loop, exactly once.
 type Switch interface {
 	// Features returns the capabilities that were detected when the switch was connected.
 	Features() Features
@@ -67,8 +67,8 @@ type Announcement struct {
 	Link string
 }
 
-// Host is the agent's interface to the node's kernel network stack. Calls return at once; done is called later, as an
-// event of the caller's loop, exactly once.
+// Host is the agent's interface to the node's kernel network stack. Each method returns at once. Its callback done runs
+// later on the caller's event loop, exactly once.
 type Host interface {
 	// Apply runs one host stage of a Change. The results are in the order of ops.
 	Apply(stage Stage, ops []Op, done func([]OpResult))
@@ -100,8 +100,8 @@ type AddressEvent struct {
 	Present bool
 }
 
-// LocalRoutesEvent lists the destinations that the node treats as local although no link has such an address. They come
-// from routes of type local that were added to the routing table "local".
+// LocalRoutesEvent lists the destinations that the node treats as local although no link has such an address. These
+// destinations come from routes of type local that were added to the routing table "local".
 type LocalRoutesEvent struct{ Dsts []netip.Prefix }
 
 // LinkEvent reports that a link was added, changed its state or was removed.

@@ -28,8 +28,9 @@ func SortObjects(list []Object) {
 	}
 }
 
-// Arranged returns the elements of list, stably sorted by place, which must return a value from 0 to 127. It returns
-// list itself if that is already sorted, and otherwise a copy.
+// Arranged returns the elements of list, stably sorted by a small integer key. The function place returns an element's
+// key, which must be from 0 to 127. If list is already sorted, Arranged returns list itself. Otherwise it returns a
+// sorted copy.
 func Arranged[T any](list []T, place func(T) int) []T {
 	at := Arrange(len(list), func(i int) int { return place(list[i]) })
 	if at == nil {
@@ -42,8 +43,9 @@ func Arranged[T any](list []T, place func(T) int) []T {
 	return out
 }
 
-// Arrange returns the indices 0 to n-1, stably sorted by place(i), which must be from 0 to 127. It is a counting sort,
-// and calls place once for each index, in order. It returns nil if the indices are already sorted.
+// Arrange returns the indices 0 to n-1, stably sorted by the key place(i). Each key must be from 0 to 127, because
+// Arrange uses a counting sort. It returns nil if the indices are already sorted. It calls place once for each index,
+// in order.
 func Arrange(n int, place func(i int) int) []int {
 	var few [64]uint8
 	places := few[:0]

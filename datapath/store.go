@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// Store records, for each key, the object that units want and the object that is on the node:
+// Store records, for each key, the desired object and the object that is on the node. Desired objects come from units.
+// A unit is a named group of objects that the agent computes as a whole, such as the objects of one Pod sandbox.
 //
 //	unit A ──candidate──┐                     ┌── known: the acknowledged text, absent, or not known
 //	unit B ──candidate──┼──▶ entry (one key) ─┤
@@ -41,19 +42,21 @@ type Store struct {
 	realised map[string]bool
 }
 
-// Precedence orders the candidates for one key: the lowest Age wins, then the lowest unit name. Age is a creation time
-// in seconds; sandboxes use negative ages so that the newest wins.
+// Precedence decides which object wins when several units (named groups of objects, see Store.Set) want the same key.
+// The lowest Age wins, and then the lowest unit name. Age is a creation time in seconds. Pod sandboxes use negative
+// ages, so that the newest sandbox wins.
 type Precedence struct {
 	Age int64
 }
 
-// candidate is the object that one unit wants for a key.
+// candidate is the object that one unit (a named group of objects) wants for a key. Several units can compete for the
+// same key.
 type candidate struct {
 	unit *unit
 	obj  Object
 }
 
-// entry is the Store's state for one key.
+// entry is the Store's state for one key: the wanted versions of the object, and the version that is on the node.
 type entry struct {
 	key             Key
 	candidates      []candidate  // sorted by Precedence; the first is the wanted object
@@ -78,7 +81,7 @@ type entry struct {
 	prev, next *entry
 }
 
-// knownState records whether entry.known can be trusted.
+// knownState records whether entry.known, the Store's record of the object on the node, can be trusted.
 type knownState uint8
 
 const (
@@ -86,7 +89,8 @@ const (
 	notKnown            // the object may or may not exist: read it back before the next op
 )
 
-// unit is the Store's state for one unit.
+// unit is a named group of objects that the agent computes and retries as a whole, such as the objects of one Pod
+// sandbox or Service port. It tracks the group's keys, and how many of them are not applied yet.
 type unit struct {
 	name      string
 	nameSlice []string // []string{name}, shared as Op.Units by this unit's ops to save allocations
@@ -105,8 +109,10 @@ func NewStore() *Store {
 	}
 }
 
-// Set replaces the objects that the named unit wants with objs, whose keys must be distinct. It reports whether the
-// unit's objects changed.
+// Set replaces all desired objects of the named unit with objs, and reports whether the unit's objects changed. A unit
+// is a group of objects that the agent computes and retries as a whole, such as the objects of one Pod sandbox.
+//
+// The keys of objs must be distinct. If several units want the same key, rank decides which unit wins.
 func (s *Store) Set(name string, rank Precedence, objs []Object) bool {
 	u := s.units[name]
 	if u == nil {
@@ -152,11 +158,13 @@ func (s *Store) Set(name string, rank Precedence, objs []Object) bool {
 	return changed
 }
 
-// Remove withdraws all objects of the named unit. It reports whether the unit had any.
+// Remove records that the named unit (a group of objects, see Set) no longer wants any object. It reports whether the
+// unit wanted any object before.
 func (s *Store) Remove(name string) bool { return s.Set(name, Precedence{}, nil) }
 
-// addCandidate records that u wants o for the key of e, and reports whether that is new or has a new text. The flag
-// reranked means that u's Precedence has changed.
+// addCandidate records that unit u wants object o for the key of entry e. It reports whether the unit is new to this
+// key, or wanted an object with a different text before. The flag reranked means that the unit's Precedence has
+// changed.
 func (s *Store) addCandidate(u *unit, e *entry, o Object, reranked bool) bool {
 	if e.orphan {
 		e.orphan = false
@@ -194,8 +202,8 @@ func (s *Store) addCandidate(u *unit, e *entry, o Object, reranked bool) bool {
 	return changed
 }
 
-// removeCandidate records that u no longer wants the key of e. If u was the winner, it stays attached to the key until
-// the object is deleted or replaced.
+// removeCandidate records that unit u no longer wants the key of entry e. If the unit's object had the highest
+// precedence, the unit stays in e.leaving until that object is deleted or replaced on the node.
 func (s *Store) removeCandidate(e *entry, u *unit) {
 	i := e.candidateIndex(u)
 	if i < 0 {
@@ -217,7 +225,8 @@ func (s *Store) removeCandidate(e *entry, u *unit) {
 	s.updatePending(e)
 }
 
-// addPending adds n to u's count of pending keys, unless e is an effect.
+// addPending adds n to the number of keys that unit u waits for. It does nothing if the entry is an effect, such as a
+// conntrack flush, because units do not wait for effects.
 func (e *entry) addPending(u *unit, n int) {
 	if !e.effect {
 		u.pending += n
@@ -268,8 +277,12 @@ func sameText(a, b Object) bool {
 	return a == b || (a != nil && b != nil && a.String() == b.String())
 }
 
-// updatePending recomputes whether e is pending, after its wanted or known object may have changed. It updates the
-// pending list, the counts of e's units and Store.unowned, and deletes e if it is neither wanted nor on the node.
+// updatePending recomputes whether entry e is pending. Call it whenever the entry's wanted object or its state on the
+// node may have changed. An entry is pending if the two differ, if its state is unknown, or if an op is in flight. An
+// orphan is never pending.
+//
+// It also updates the pending list, the pending counts of the entry's units, and Store.unowned. It deletes the entry if
+// the object is neither wanted nor on the node.
 func (s *Store) updatePending(e *entry) {
 	w := e.wanted()
 	if e.effect && e.inFlight && !sameText(w, e.sent) {
@@ -326,7 +339,7 @@ func (s *Store) updatePending(e *entry) {
 	}
 }
 
-// linkPending appends e to the list of pending entries.
+// linkPending marks entry e as pending (not yet applied to the node), and appends it to the list of pending entries.
 func (s *Store) linkPending(e *entry) {
 	e.pending = true
 	s.pending++
@@ -340,7 +353,7 @@ func (s *Store) linkPending(e *entry) {
 	s.pendingTail = e
 }
 
-// unlinkPending removes e from the list of pending entries.
+// unlinkPending clears the pending flag of entry e, and removes the entry from the list of pending entries.
 func (s *Store) unlinkPending(e *entry) {
 	e.pending = false
 	s.pending--
@@ -358,7 +371,8 @@ func (s *Store) unlinkPending(e *entry) {
 	e.next = nil
 }
 
-// noteRealised records u for TakeRealised if u has nothing pending. If u also wants no objects, it deletes u.
+// noteRealised queues the name of unit u for TakeRealised if all of the unit's changes are applied to the node. If such
+// a unit wants no objects, noteRealised also deletes it from the Store.
 func (s *Store) noteRealised(u *unit) {
 	if u.pending > 0 {
 		return
@@ -369,11 +383,12 @@ func (s *Store) noteRealised(u *unit) {
 	}
 }
 
-// largeMapSize is the size from which a map is replaced instead of cleared. A map keeps its largest capacity, and each
-// later clear takes time in proportion to it.
+// largeMapSize is the size from which TakeRealised replaces its map instead of clearing it. A Go map keeps its largest
+// capacity, and each later clear takes time in proportion to that capacity.
 const largeMapSize = 4096
 
-// TakeRealised returns the sorted names of the units that have become realised since the last call. A removed unit is
+// TakeRealised returns the sorted names of the units that have become realised since the last call. A unit is a named
+// group of objects (see Set), and it is realised when all its changes are applied to the node. A removed unit is
 // included once its objects are deleted.
 func (s *Store) TakeRealised() []string {
 	if len(s.realised) == 0 {
@@ -394,17 +409,19 @@ func (s *Store) TakeRealised() []string {
 	return names
 }
 
-// Realised reports whether the named unit has no pending keys, apart from effects: its objects are on the node, and the
-// objects that it gave up are gone. An unknown unit counts as realised.
+// Realised reports whether all changes of the named unit (a group of objects, see Set) are applied to the node. That
+// means its wanted objects are installed, and the objects that it no longer wants are gone. Effects, such as conntrack
+// flushes, are ignored. An unknown unit counts as realised.
 func (s *Store) Realised(name string) bool {
 	u := s.units[name]
 	return u == nil || u.pending == 0
 }
 
-// Has reports whether the named unit wants any object, or still waits for the deletion of one.
+// Has reports whether the named unit (a group of objects, see Set) wants any object, or still waits for an object to be
+// deleted.
 func (s *Store) Has(name string) bool { return s.units[name] != nil }
 
-// Units returns the names of all units, sorted.
+// Units returns the sorted names of all units in the Store. A unit is a named group of objects (see Set).
 func (s *Store) Units() []string {
 	names := make([]string, 0, len(s.units))
 	for n := range s.units {
@@ -414,7 +431,7 @@ func (s *Store) Units() []string {
 	return names
 }
 
-// Objects returns the objects that the named unit wants, sorted by key.
+// Objects returns the desired objects of the named unit (a group of objects, see Set), sorted by key.
 func (s *Store) Objects(name string) []Object {
 	u := s.units[name]
 	if u == nil {
@@ -429,9 +446,9 @@ func (s *Store) Objects(name string) []Object {
 	return objs
 }
 
-// OnNode returns the installed versions of the named unit's objects, in unspecified order. They include outdated
-// versions, and objects that the unit has given up but that are not deleted yet. For a key whose state is unknown, it
-// returns the last known version.
+// OnNode returns the installed versions of the objects of the named unit (a group of objects, see Set). The result
+// includes outdated versions, and objects that the unit no longer wants but that are not deleted yet. If a key's state
+// is unknown, the result has its last known version. The order is unspecified.
 func (s *Store) OnNode(name string) []Object {
 	u := s.units[name]
 	if u == nil {
@@ -448,7 +465,8 @@ func (s *Store) OnNode(name string) []Object {
 	return objs
 }
 
-// Waiting returns the sorted keys for which the named unit has lost to another unit whose object has a different text.
+// Waiting returns the sorted keys for which the named unit (a group of objects, see Set) has lost a conflict. For each
+// of these keys, another unit with a higher Precedence wants a different object.
 func (s *Store) Waiting(name string) []Key {
 	u := s.units[name]
 	if u == nil {
@@ -464,7 +482,8 @@ func (s *Store) Waiting(name string) []Key {
 	return keys
 }
 
-// Known returns the acknowledged object of a key, nil if it is absent or not known.
+// Known returns the object with key k that is confirmed to be on the node. It returns nil if the object is absent or
+// its state is unknown.
 func (s *Store) Known(k Key) Object {
 	if e := s.entries.get(k); e != nil && e.state == isKnown {
 		return e.known
@@ -472,7 +491,8 @@ func (s *Store) Known(k Key) Object {
 	return nil
 }
 
-// Placed reports whether a unit wants an object for k, and some version of it is on the node or in flight.
+// Placed reports whether an object with key k is wanted and is installed or being written. Any version of the object
+// counts, even an outdated one.
 func (s *Store) Placed(k Key) bool {
 	e := s.entries.get(k)
 	if e == nil || e.wanted() == nil {
@@ -481,14 +501,14 @@ func (s *Store) Placed(k Key) bool {
 	return e.inFlight || (e.state == isKnown && e.known != nil)
 }
 
-// Leaving reports whether the object with key k is being deleted: no unit wants it, and the deletion is not
-// acknowledged yet.
+// Leaving reports whether the object with key k is being deleted: it is no longer wanted, and the node has not
+// acknowledged the deletion yet.
 func (s *Store) Leaving(k Key) bool {
 	e := s.entries.get(k)
 	return e != nil && e.pending && e.wanted() == nil
 }
 
-// Wanted returns the object that is wanted for a key, nil if none.
+// Wanted returns the desired object for key k, or nil if there is none.
 func (s *Store) Wanted(k Key) Object {
 	if e := s.entries.get(k); e != nil {
 		return e.wanted()
@@ -496,8 +516,8 @@ func (s *Store) Wanted(k Key) Object {
 	return nil
 }
 
-// Len returns the number of keys that are wanted, on the node or pending. With nothing pending and no orphans, that is
-// the number of wanted objects.
+// Len returns the number of keys that the Store tracks, including keys that are on the node but no longer wanted. Once
+// the node matches the desired state, this equals the number of wanted objects.
 func (s *Store) Len() int { return s.entries.len() }
 
 // Count returns how many objects of each kind are wanted.
@@ -514,7 +534,7 @@ func (s *Store) Count() map[Kind]int {
 // Desired returns all wanted objects, sorted by key.
 func (s *Store) Desired() []Object { return s.DesiredWhere(func(Key) bool { return true }) }
 
-// DesiredWhere returns the wanted objects whose keys satisfy a condition, sorted by key.
+// DesiredWhere returns the wanted objects whose keys pass the filter function take, sorted by key.
 func (s *Store) DesiredWhere(take func(Key) bool) []Object {
 	var objs []Object
 	for e := range s.entries.all() {
@@ -526,8 +546,9 @@ func (s *Store) DesiredWhere(take func(Key) bool) []Object {
 	return objs
 }
 
-// Pending returns the ops that bring the node to the wanted state, in the order in which their keys became pending. It
-// omits ops in flight, ops that take rejects (a nil take accepts all), and keys that must be read back first.
+// Pending returns the ops that are needed to bring the node to the wanted state, with the longest-waiting key first.
+// The filter function take selects the ops to return; a nil filter selects all. Pending omits ops that are already in
+// flight, and keys that must first be read back from the node.
 func (s *Store) Pending(take func(Op) bool) []Op {
 	var ops []Op
 	for e := s.pendingHead; e != nil; e = e.next {
@@ -564,10 +585,12 @@ func (e *entry) op() Op {
 	return op
 }
 
-// PendingCount returns the number of pending keys, including keys that are in flight or in an unknown state.
+// PendingCount returns the number of keys whose wanted state is not yet confirmed on the node. This includes keys with
+// an op in flight, and keys whose state is unknown.
 func (s *Store) PendingCount() int { return s.pending }
 
-// UnitPending reports whether the unit has a pending key of one of the kinds.
+// UnitPending reports whether the named unit (a group of objects, see Set) still waits for an object of one of the
+// given kinds to be written or deleted.
 func (s *Store) UnitPending(name string, kinds ...Kind) bool {
 	u := s.units[name]
 	if u == nil || u.pending == 0 {
@@ -583,7 +606,8 @@ func (s *Store) UnitPending(name string, kinds ...Kind) bool {
 	return false
 }
 
-// Unknown reports whether any pending key of the kinds in group must be read back.
+// Unknown reports whether any pending key has an unknown state on the node, and so must be read back. It considers only
+// the kinds that pass the filter function group.
 func (s *Store) Unknown(group func(Kind) bool) bool {
 	for e := s.pendingHead; e != nil; e = e.next {
 		if e.state == notKnown && group(e.key.Kind) {
@@ -593,12 +617,15 @@ func (s *Store) Unknown(group func(Kind) bool) bool {
 	return false
 }
 
-// AllRendered must be called when all sources have synced and every unit has been rendered once. Before the call, a new
-// effect may cover connections that predate the agent's start, so it is Unread and needs a conntrack dump. After the
-// call, a new effect is assumed to have no such connections.
+// AllRendered marks the end of the agent's start-up. Call it when all informers have synced and all desired objects
+// have been passed to Set once.
+//
+// It affects new effects, such as Connections objects. Before the call, a new effect may cover connections that predate
+// the agent's start. So its op has Unread set, and needs a conntrack dump. After the call, a new effect is assumed to
+// cover no such connections.
 func (s *Store) AllRendered() { s.entries.newEffectState = isKnown }
 
-// Sent marks the keys of ops, which Pending returned, as in flight.
+// Sent marks the given ops as in flight. The ops must come from Pending.
 func (s *Store) Sent(ops []Op) {
 	for _, op := range ops {
 		op.entry.inFlight = true

@@ -2,7 +2,7 @@ package datapath
 
 import "time"
 
-// WireGuardEvent reports the state of the node's WireGuard link. It is sent at the start if there is such a link, and
+// WireGuardEvent reports the state of the node's WireGuard link. The event is sent at start-up if the link exists, and
 // after each change. The zero value means that the link is gone.
 type WireGuardEvent struct {
 	PublicKey string `json:"publicKey,omitempty"`
@@ -10,7 +10,7 @@ type WireGuardEvent struct {
 	Handshakes []Handshake `json:"handshakes,omitempty"`
 }
 
-// Handshake is the last handshake with a peer.
+// Handshake describes the last WireGuard handshake with one peer.
 type Handshake struct {
 	PublicKey string    `json:"publicKey"`
 	At        time.Time `json:"at"`

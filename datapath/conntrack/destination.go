@@ -1,6 +1,6 @@
-// Package conntrack implements datapath.Connections: the effects that declare which conntrack entries are valid, so
-// that the agent can flush stale ones. Destination and Rest cover Services; Source and EgressIP cover Egress. Start
-// reading at Destination.
+// Package conntrack implements datapath.Connections. Its objects declare which conntrack entries are valid, so that the
+// agent can flush stale entries. The types Destination and Rest cover Services. The types Source and EgressIP cover
+// Egress. Start reading at Destination.
 package conntrack
 
 import (
@@ -25,8 +25,9 @@ type Destination struct {
 	barredBackends []netip.AddrPort
 }
 
-// NewDestination returns the Destination for the address and port to in a conntrack zone. The order of backends does
-// not matter. With no backends, no connection is valid. It returns an error if to or proto is not set.
+// NewDestination returns the Destination for one Service address and port, the argument to, in a conntrack zone. The
+// order of the backends does not matter. With no backends, no connection is valid. It returns an error if the address
+// or the protocol is not set.
 func NewDestination(zone uint16, proto uint8, to netip.AddrPort, backends []netip.AddrPort) (*Destination, error) {
 	if !to.IsValid() || proto == 0 {
 		return nil, fmt.Errorf("connections to %s, protocol %d: want an address, a port and a protocol", to, proto)
@@ -46,8 +47,8 @@ func NewDestination(zone uint16, proto uint8, to netip.AddrPort, backends []neti
 	return d, nil
 }
 
-// Barring returns a copy of d that also forbids connections from any of sources to any of backends. It returns d itself
-// if either list is empty.
+// Barring returns a copy of the Destination that also forbids connections from any of the given sources to any of the
+// given backends. It returns the receiver itself if either list is empty.
 func (d *Destination) Barring(sources []netip.Addr, backends []netip.AddrPort) *Destination {
 	if len(sources) == 0 || len(backends) == 0 {
 		return d
@@ -67,21 +68,25 @@ func (d *Destination) bars(source netip.Addr, backend netip.AddrPort) bool {
 // Kind returns datapath.KindConntrack.
 func (d *Destination) Kind() datapath.Kind { return datapath.KindConntrack }
 
-// Key identifies d by its zone, protocol and destination.
+// Key identifies the Destination by its conntrack zone, protocol, and Service address and port.
 func (d *Destination) Key() datapath.Key { return d.key }
 
-// String returns zone=Z proto=P to=ADDRESS:PORT backends=ADDRESS:PORT,…
+// String returns the canonical text, "zone=Z proto=P to=ADDRESS:PORT backends=ADDRESS:PORT,…". Any sources and backends
+// passed to Barring follow at the end.
 func (d *Destination) String() string { return d.text }
 
 // Zone returns the conntrack zone. Zone 0 is the host's.
 func (d *Destination) Zone() uint16 { return d.zone }
 
-// MadeByFlows returns false, because the host's iptables rules also translate destinations.
+// MadeByFlows returns false: OpenFlow flows alone do not decide which conntrack entries are created, because the host's
+// iptables rules also translate destinations.
 func (d *Destination) MadeByFlows() bool { return false }
 
-// BarsMore reports whether d forbids a pair of source and backend (see Barring) that old did not forbid. Old may be
-// nil. Outdated does not select such connections, because they are rare. Instead, the caller dumps conntrack and calls
-// Allows.
+// BarsMore reports whether the Destination forbids a pair of source and backend (see Barring) that its previous version
+// did not forbid. The argument old is that previous version, or nil.
+//
+// The method Outdated does not select the connections of such pairs, because they are rare. Instead, the caller dumps
+// conntrack and checks each entry with Allows.
 func (d *Destination) BarsMore(old datapath.Object) bool {
 	was, _ := old.(*Destination)
 	for _, b := range d.barredBackends {
@@ -92,8 +97,11 @@ func (d *Destination) BarsMore(old datapath.Object) bool {
 	return false
 }
 
-// Outdated selects the connections to backends that old has and d lacks. If old is nil, it selects the untranslated
-// connections to d's address. Clients created them before the Service existed, and they would never reach a backend.
+// Outdated returns the conntrack tuples to flush when the Destination replaces its previous version, old. The tuples
+// select the connections to the backends that were removed.
+//
+// If there is no previous version, the tuples select the untranslated connections to the Service address. Clients
+// created these connections before the Service existed, so they would never reach a backend.
 func (d *Destination) Outdated(old datapath.Object) []datapath.Tuple {
 	if old == nil {
 		return []datapath.Tuple{d.leadingTo(d.to)}
@@ -107,13 +115,15 @@ func (d *Destination) Outdated(old datapath.Object) []datapath.Tuple {
 	return out
 }
 
-// Ended selects all connections to d's address and port.
+// Ended returns the conntrack tuples to flush when the Destination is deleted. They select all connections to its
+// Service address and port.
 func (d *Destination) Ended() []datapath.Tuple {
 	return []datapath.Tuple{d.leadingTo(netip.AddrPort{})}
 }
 
-// Allows reports whether e leads to one of d's backends and is not barred. In zone 0 it allows every entry with a
-// translated destination, because other software on the host may translate the same address.
+// Allows reports whether the conntrack entry e is valid. The entry must lead to one of the Destination's backends, and
+// must not be forbidden by Barring. In zone 0, every entry with a translated destination is valid, because other
+// software on the host may translate the same address.
 func (d *Destination) Allows(e datapath.ConntrackEntry) bool {
 	toValidBackend := d.has(e.ReplySrc) && !d.bars(e.OrigSrc.Addr(), e.ReplySrc)
 	translatedOnHost := d.zone == 0 && e.ReplySrc != d.to

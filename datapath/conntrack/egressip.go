@@ -7,9 +7,9 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// EgressIP declares that this node holds an Egress IP. Local Pods use the address, and so do Pods of other nodes, which
-// this node does not know. Deleting the object flushes their connections, because the kernel would keep translating
-// them to the address after it is removed.
+// EgressIP declares that this node holds an Egress IP. Deleting the object flushes the connections that use the
+// address. Otherwise the kernel would keep translating them to the address after it is removed. These connections may
+// come from Pods of other nodes, which this node does not know.
 type EgressIP struct {
 	IP netip.Addr
 	// EndsTCP makes Ended select TCP entries too. It is set if no handover replaces them when the address returns to
@@ -29,17 +29,18 @@ func (e *EgressIP) Key() datapath.Key {
 // String returns as=ADDRESS.
 func (e *EgressIP) String() string { return e.Key().Name }
 
-// Zone returns 0, because the host translates the traffic that leaves the cluster.
+// Zone returns the host's conntrack zone, 0, because the host translates the traffic that leaves the cluster.
 func (e *EgressIP) Zone() uint16 { return 0 }
 
-// MadeByFlows returns true, because a new connection gets the address only if a flow marks it.
+// MadeByFlows returns true: OpenFlow flows alone decide which conntrack entries are created, because a new connection
+// is translated to the Egress IP only if a flow marks it.
 func (e *EgressIP) MadeByFlows() bool { return true }
 
-// Outdated selects nothing, because adding the address makes no connection stale.
+// Outdated returns no tuples to flush, because adding an Egress IP makes no connection stale.
 func (e *EgressIP) Outdated(datapath.Object) []datapath.Tuple { return nil }
 
-// Ended selects the UDP, SCTP and ICMP connections whose source is translated to the address, and with EndsTCP also the
-// TCP connections.
+// Ended returns the conntrack tuples to flush when the object is deleted. They select the UDP, SCTP and ICMP
+// connections whose source is translated to the Egress IP. If EndsTCP is set, they also select such TCP connections.
 func (e *EgressIP) Ended() (tuples []datapath.Tuple) {
 	for _, proto := range connectionlessProtocols(e.IP) {
 		tuples = append(tuples, datapath.Tuple{Proto: proto, As: e.IP})
@@ -50,11 +51,12 @@ func (e *EgressIP) Ended() (tuples []datapath.Tuple) {
 	return tuples
 }
 
-// Allows always returns true. The Source objects of the Pods decide which connections may use the address.
+// Allows returns true for every conntrack entry. The Source object of each Pod decides which connections may use the
+// Egress IP.
 func (e *EgressIP) Allows(datapath.ConntrackEntry) bool { return true }
 
-// connectionlessProtocols returns the protocols for which conntrack cannot see the end of a connection: UDP, SCTP, and
-// the ICMP of a's IP family.
+// connectionlessProtocols returns the protocols for which conntrack cannot see the end of a connection: UDP, SCTP and
+// ICMP. For an IPv6 address, it returns ICMPv6 instead of ICMP.
 func connectionlessProtocols(a netip.Addr) []uint8 {
 	icmp := openflow.ProtoICMP
 	if a.Is6() {

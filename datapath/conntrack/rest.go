@@ -10,16 +10,18 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Rest is the catch-all for a conntrack zone. It covers the connections for which no Destination exists. If Towtank
-// translated such a connection, its Service is gone, and the entry is stale. TCP entries are not flushed.
+// Rest is the catch-all datapath.Connections object of a conntrack zone. It covers the connections for which no
+// Destination exists. If Towtank translated such a connection, the connection's Service is gone, and its entry is
+// stale. TCP entries are not flushed.
 type Rest struct {
 	zone     uint16
 	mark     uint32
 	backends []netip.Prefix
 }
 
-// NewRest returns the Rest for zone. An entry counts as translated by Towtank if its ct_mark has any bit of mark, or if
-// its reply source is in one of backends.
+// NewRest returns the catch-all object for a conntrack zone. The arguments mark and backends identify the entries that
+// Towtank translated. Such an entry has a bit of mark in its ct_mark, or has its reply source in one of the backend
+// prefixes.
 func NewRest(zone uint16, mark uint32, backends ...netip.Prefix) *Rest {
 	return &Rest{zone: zone, mark: mark, backends: backends}
 }
@@ -30,7 +32,8 @@ func (r *Rest) Kind() datapath.Kind { return datapath.KindConntrack }
 // Key identifies r by its zone.
 func (r *Rest) Key() datapath.Key { return datapath.RestKey(r.zone) }
 
-// String returns zone=Z mark=M ours=PREFIX,… with the arguments of NewRest.
+// String returns the canonical text, "zone=Z mark=M ours=PREFIX,…". The prefixes are the backends that were passed to
+// NewRest.
 func (r *Rest) String() string {
 	ours := make([]string, len(r.backends))
 	for i, p := range r.backends {
@@ -42,16 +45,19 @@ func (r *Rest) String() string {
 // Zone returns the conntrack zone. Zone 0 is the host's.
 func (r *Rest) Zone() uint16 { return r.zone }
 
-// MadeByFlows returns false, because the host's iptables rules also translate destinations.
+// MadeByFlows returns false: OpenFlow flows alone do not decide which conntrack entries are created, because the host's
+// iptables rules also translate destinations.
 func (r *Rest) MadeByFlows() bool { return false }
 
-// Outdated selects nothing, because each Destination flushes its own connections when it is deleted.
+// Outdated returns no tuples to flush, because the connections of a removed Service are flushed when its Destination is
+// deleted.
 func (r *Rest) Outdated(datapath.Object) []datapath.Tuple { return nil }
 
-// Ended selects nothing.
+// Ended returns nil: no conntrack entries are flushed when a Rest is deleted.
 func (r *Rest) Ended() []datapath.Tuple { return nil }
 
-// Allows reports whether e is a TCP entry or was not translated by Towtank.
+// Allows reports whether the conntrack entry e may stay. That is true for TCP entries, and for entries that Towtank did
+// not translate.
 func (r *Rest) Allows(e datapath.ConntrackEntry) bool {
 	from := e.ReplySrc.Addr()
 	ours := e.Mark&r.mark != 0 || slices.ContainsFunc(r.backends, func(p netip.Prefix) bool { return p.Contains(from) })

@@ -9,8 +9,8 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Source declares the source address with which a Pod's connections leave the cluster. It covers the host conntrack
-// entries of the Pod's node.
+// Source declares the source address with which a Pod's connections leave the cluster. The agent uses it to find stale
+// entries in the host's conntrack table on the Pod's node.
 type Source struct {
 	// From is the Pod's address.
 	From netip.Addr
@@ -29,13 +29,14 @@ type Source struct {
 	Except func(netip.Addr) bool
 }
 
-// Route sets the source address As for the destination network To. A zero As means the node's address.
+// Route overrides a Pod's source address for one destination network. Connections to the network in the field To use
+// the address in the field As. If As is zero, they use the node's address.
 type Route struct {
 	To netip.Prefix
 	As netip.Addr
 }
 
-// Towards returns the Egress IP for a destination, or the zero Addr if no Egress applies.
+// Towards returns the Egress IP that the Pod uses for the given destination, or the zero Addr if no Egress applies.
 func (s *Source) Towards(to netip.Addr) netip.Addr {
 	as := s.As
 	if i := slices.IndexFunc(s.Routes, func(r Route) bool { return r.To.Contains(to) }); i >= 0 {
@@ -53,7 +54,8 @@ func (s *Source) Kind() datapath.Kind { return datapath.KindConntrack }
 // Key identifies s by the Pod's address.
 func (s *Source) Key() datapath.Key { return datapath.SourceKey(s.From) }
 
-// String returns from=ADDRESS as=ADDRESS, or as=node, and then NETWORK=ADDRESS for each route.
+// String returns the canonical text, "from=ADDRESS as=ADDRESS", followed by NETWORK=ADDRESS for each of Routes. The
+// word "node" stands for the node's address.
 func (s *Source) String() string {
 	orNode := func(a netip.Addr) string {
 		if !a.IsValid() {
@@ -68,14 +70,16 @@ func (s *Source) String() string {
 	return strings.Join(words, " ")
 }
 
-// Zone returns 0, because the host translates the traffic that leaves the cluster.
+// Zone returns the host's conntrack zone, 0, because the host translates the traffic that leaves the cluster.
 func (s *Source) Zone() uint16 { return 0 }
 
-// MadeByFlows returns true, because a flow sets the mark that selects the host's SNAT rule.
+// MadeByFlows returns true: OpenFlow flows alone decide which conntrack entries are created, because a flow sets the
+// mark that selects the host's SNAT rule.
 func (s *Source) MadeByFlows() bool { return true }
 
-// Outdated selects all UDP, SCTP and ICMP connections of the Pod if As or Routes differ from old. It selects nothing if
-// old is nil, because a new Pod has no connections.
+// Outdated returns the conntrack tuples to flush when the Source replaces its previous version, old. If the field As or
+// Routes has changed, the tuples select all UDP, SCTP and ICMP connections of the Pod. Without a previous version
+// nothing is flushed, because a new Pod has no connections.
 func (s *Source) Outdated(old datapath.Object) []datapath.Tuple {
 	if old == nil || (old.(*Source).As == s.As && slices.Equal(old.(*Source).Routes, s.Routes)) {
 		return nil
@@ -83,8 +87,9 @@ func (s *Source) Outdated(old datapath.Object) []datapath.Tuple {
 	return s.allTuples()
 }
 
-// Ended selects all UDP, SCTP and ICMP connections of the Pod if s has an Egress IP or Routes, because the Pod may
-// still be sending while its Egress is removed.
+// Ended returns the conntrack tuples to flush when the Source is deleted. They select all UDP, SCTP and ICMP
+// connections of the Pod, because the Pod may still be sending while its Egress is removed. Ended returns nil if the
+// Source has neither an Egress IP nor Routes.
 func (s *Source) Ended() []datapath.Tuple {
 	if !s.As.IsValid() && len(s.Routes) == 0 {
 		return nil
@@ -92,8 +97,10 @@ func (s *Source) Ended() []datapath.Tuple {
 	return s.allTuples()
 }
 
-// Allows reports whether e has the source address that Towards returns, or has no Egress mark if no Egress applies. It
-// always allows TCP entries, and untranslated entries, which do not leave the cluster.
+// Allows reports whether the conntrack entry e is valid for the Pod. If an Egress applies to the entry's destination,
+// the source must be translated to that Egress IP. Otherwise the entry must have no Egress mark.
+//
+// TCP entries are always valid. So are untranslated entries, because their traffic does not leave the cluster.
 func (s *Source) Allows(e datapath.ConntrackEntry) bool {
 	as := e.ReplyDst.Addr()
 	if e.Proto == openflow.ProtoTCP || as == s.From {

@@ -22,7 +22,7 @@ type Address struct {
 	Deprecated bool
 }
 
-// NewAddress validates a, and returns it with the default Proto filled in.
+// NewAddress validates the given Address, and returns it with the default Proto filled in.
 func NewAddress(a Address) (Address, error) {
 	if err := checkPrefix("address", a.Prefix); err != nil {
 		return Address{}, err
@@ -87,7 +87,7 @@ func (a Address) Key() datapath.Key {
 	return datapath.Key{Kind: datapath.KindAddress, Name: a.Prefix.String() + " dev " + a.Link}
 }
 
-// String returns the text, as "10.10.1.1/24 dev gw0 proto 116".
+// String returns the canonical text, such as "10.10.1.1/24 dev gw0 proto 116".
 func (a Address) String() string {
 	s := a.Prefix.String() + " dev " + a.Link + " proto " + strconv.Itoa(int(a.Proto))
 	if a.NoPrefixRoute {

@@ -5,12 +5,14 @@ import (
 	"strings"
 )
 
-// Arrange returns the new contents of an iptables chain whose current rules are old. It removes our rules whose key
-// name is in del, and adds the rules of add. Our rules come first, sorted, followed by foreign rules in their old
-// order. Rules with the priority Last are the exception: see Last.
+// Arrange returns the new contents of an iptables chain. It starts from the current rules in the slice old. It removes
+// Towtank's rules whose Key().Name is in the set del, and inserts the rules in the slice add.
 //
-// T is the caller's type for a rule. The function bind converts a new rule to T. The function spec returns the parsed
-// rule, or nil if it cannot be parsed; such a rule is foreign.
+// Towtank's rules come first, sorted, followed by the rules of other programs in their previous order. Rules with the
+// priority Last are the exception: see Last.
+//
+// T is the caller's type for a rule. The function bind converts a new rule to T. The function spec parses a rule, and
+// returns nil if it cannot. Such a rule is treated as another program's.
 func Arrange[T any](table, chain string, old []T, spec func(T) *RuleSpec, del map[string]bool, add []IPTables,
 	bind func(IPTables) T) []T {
 	type ownRule struct {
@@ -58,8 +60,8 @@ func Arrange[T any](table, chain string, old []T, spec func(T) *RuleSpec, del ma
 	return slices.Concat(out, foreign[:end], last, foreign[end:])
 }
 
-// blocksAll reports whether r drops or rejects every packet. It is false for a nil r, which stands for a rule that
-// could not be parsed.
+// blocksAll reports whether the rule drops or rejects every packet. A nil receiver stands for a rule that could not be
+// parsed, and yields false.
 func (r *RuleSpec) blocksAll() bool {
 	if r == nil {
 		return false
@@ -73,9 +75,12 @@ func (r *RuleSpec) blocksAll() bool {
 	return text == "-j DROP" || strings.HasPrefix(text, "-j REJECT")
 }
 
-// misplacedLast checks the position of rules[i], which has the priority Last, and returns the value for its Behind
-// field. That is the target of an earlier rule that blocks all packets, "too-few-rules" if a foreign rule that should
-// precede it comes later, or "" if the position is correct.
+// misplacedLast checks whether rules[i], a Towtank rule with the priority Last, is in the right position in its chain.
+// It returns the value for IPTables.Behind:
+//
+//   - the target of an earlier rule that drops or rejects all packets, if there is one;
+//   - "too-few-rules" if a rule of another program should come before rules[i] but comes after it;
+//   - "" if the position is correct.
 func misplacedLast(table, chain string, rules []*RuleSpec, i int) string {
 	if at := slices.IndexFunc(rules[:i], (*RuleSpec).blocksAll); at >= 0 {
 		return rules[at].targetName()
@@ -94,8 +99,9 @@ func misplacedLast(table, chain string, rules []*RuleSpec, i int) string {
 	return ""
 }
 
-// DumpChain returns our rules among the rules of a chain, in their order. A nil element of rules stands for a rule that
-// could not be parsed. A rule that is in the wrong position has its Behind field set.
+// DumpChain takes all rules of an iptables chain, and returns Towtank's rules among them, in chain order. It sets the
+// field Behind of each returned rule that is in the wrong position. A nil element of rules stands for a rule that could
+// not be parsed.
 func DumpChain(table, chain string, rules []*RuleSpec) []IPTables {
 	var out []IPTables
 	behind := ""
@@ -140,7 +146,8 @@ func DumpChain(table, chain string, rules []*RuleSpec) []IPTables {
 	return out
 }
 
-// targetName returns the chain that r jumps to, or else its target, or "a-rule" if it has neither.
+// targetName returns the name of the rule's target: a chain, or a target such as DROP. It returns "a-rule" if the rule
+// has no target.
 func (r *RuleSpec) targetName() string {
 	if to := r.JumpsTo(); to != "" {
 		return to

@@ -22,7 +22,7 @@ type Health struct {
 	Addrs string
 }
 
-// NewHealth validates h, and returns it with its addresses sorted and deduplicated.
+// NewHealth validates the health check listener h, and returns it with its addresses sorted and deduplicated.
 func NewHealth(h Health) (Health, error) {
 	bad := func(format string, args ...any) (Health, error) {
 		return Health{}, fmt.Errorf("health %d: %w", h.Port, fmt.Errorf(format, args...))
@@ -93,7 +93,7 @@ func (h Health) Key() datapath.Key {
 	return datapath.Key{Kind: datapath.KindHealth, Name: strconv.Itoa(int(h.Port))}
 }
 
-// String returns the text, as "health 30500 service default/web local 2".
+// String returns the canonical text, such as "health 30500 service default/web local 2".
 func (h Health) String() string {
 	s := fmt.Sprintf("health %d service %s local %d", h.Port, h.Service, h.LocalEndpoints)
 	if h.Unhealthy {

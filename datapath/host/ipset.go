@@ -15,7 +15,7 @@ const SetPrefix = "TOWTANK-"
 // SetType is the type of an ipset.
 type SetType string
 
-// The set types.
+// The supported ipset types.
 const (
 	SetIP     SetType = "hash:ip"      // addresses
 	SetNet    SetType = "hash:net"     // prefixes of length 1 or more
@@ -116,8 +116,9 @@ type IPSetEntry struct {
 	Element string
 }
 
-// NewIPSetEntry validates e and normalises its element: host bits of prefixes, full-length prefixes and protocol names.
-// Whether the element fits the type of its set is checked only when it is applied.
+// NewIPSetEntry validates the entry e, and returns it with its element in the form that `ipset save` prints. This
+// clears host bits, omits the length of a single address, and spells out the protocol name. It does not check that the
+// element fits the type of its set; that happens when the entry is applied.
 func NewIPSetEntry(e IPSetEntry) (IPSetEntry, error) {
 	if err := checkSetName(e.Set); err != nil {
 		return IPSetEntry{}, err
@@ -135,7 +136,8 @@ func NetEntry(set string, p netip.Prefix) (IPSetEntry, error) {
 	return NewIPSetEntry(IPSetEntry{set, p.String()})
 }
 
-// PortEntry returns the entry "a,proto:port" in a set of type hash:ip,port; proto is an IP protocol number.
+// PortEntry returns the entry "ADDRESS,PROTOCOL:PORT" for the named ipset of type hash:ip,port. The argument proto is
+// an IP protocol number.
 func PortEntry(set string, a netip.Addr, proto uint8, port uint16) (IPSetEntry, error) {
 	return NewIPSetEntry(IPSetEntry{set, Element{netip.PrefixFrom(a, a.BitLen()), proto, port}.String()})
 }
@@ -160,14 +162,15 @@ func (e IPSetEntry) Key() datapath.Key {
 // String returns the entry as `ipset save` prints it.
 func (e IPSetEntry) String() string { return "add " + e.Set + " " + e.Element }
 
-// Element is a parsed member of an ipset; Proto is 0 in sets without port.
+// Element is a parsed member of an ipset. Proto is 0 if the set's type has no port.
 type Element struct {
 	Net   netip.Prefix
 	Proto uint8
 	Port  uint16
 }
 
-// ParseElement reads 10.0.0.1, 10.0.0.0/24 or 10.0.0.1,tcp:80 (tcp if no protocol is given).
+// ParseElement parses an ipset element, such as "10.0.0.1", "10.0.0.0/24" or "10.0.0.1,tcp:80". A port without a
+// protocol is a TCP port.
 func ParseElement(s string) (Element, error) {
 	var e Element
 	ip, port, hasPort := strings.Cut(s, ",")

@@ -9,20 +9,23 @@ import (
 	"towtank/datapath"
 )
 
-// Unmarked is the Priority of a rule that a dump found in one of our chains without our comment, such as a rule that
-// was added by hand. No unit ever wants such a rule.
+// Unmarked is the IPTables.Priority of a rule that is in one of Towtank's chains but lacks the comment
+// towtank-PRIORITY. An example is a rule that was added by hand. Only dumps report such rules; the agent never wants
+// them.
 const Unmarked = -1
 
-// Last is the Priority of a rule in a built-in chain that must come after all foreign rules. If a foreign rule drops or
-// rejects every packet, our rule comes directly before the first such rule.
+// Last is the IPTables.Priority of a rule that must come after the rules of other programs in a built-in chain. If
+// another program's rule drops or rejects every packet, Towtank's rule comes directly before the first such rule.
 const Last = 65535
 
-// IPTables is one of Towtank's iptables rules or, if Rule is empty, the declaration of one of its chains.
+// IPTables is one of Towtank's iptables rules. If Rule is empty, it declares one of Towtank's chains instead.
 //
-// Our chains (TOWTANK-…) exist if and only if they are declared. A rule in an undeclared chain is refused, and so is
-// the deletion of a chain that still has rules or is jumped to. A chain's rules are sorted by (Priority, Rule). In a
-// built-in chain our rules come before all others, sorted the same way, except rules with the priority Last. The
-// comment towtank-PRIORITY marks each rule and carries its priority.
+// Towtank's chains (TOWTANK-…) exist if and only if they are declared. A rule in an undeclared chain is refused. So is
+// the deletion of a chain that still has rules or is the target of a jump.
+//
+// Towtank's rules in a chain are sorted by Priority, and then by Rule. In a built-in chain they come before the rules
+// of other programs, unless their priority is Last. The comment towtank-PRIORITY marks each rule and carries its
+// priority.
 type IPTables struct {
 	Family   Family
 	Table    string // raw, mangle, nat, filter
@@ -36,7 +39,7 @@ type IPTables struct {
 	Behind string
 }
 
-// builtinChains are the chains that each table has.
+// builtinChains maps each iptables table to its built-in chains.
 var builtinChains = map[string][]string{
 	"raw":    {"PREROUTING", "OUTPUT"},
 	"mangle": {"PREROUTING", "INPUT", "FORWARD", "OUTPUT", "POSTROUTING"},
@@ -50,8 +53,8 @@ var Tables = []string{"raw", "mangle", "nat", "filter"}
 // BuiltinChains returns the built-in chains of a table, nil if there is no such table.
 func BuiltinChains(table string) []string { return slices.Clone(builtinChains[table]) }
 
-// NewIPTables validates t, and normalises its rule to the form that iptables-save prints. The rule must not contain the
-// comment towtank-PRIORITY, which Spec and String add.
+// NewIPTables validates the given rule or chain declaration, and returns it with Rule in the form that iptables-save
+// prints. Rule must not contain the comment towtank-PRIORITY, because Spec and String add that comment.
 func NewIPTables(t IPTables) (IPTables, error) {
 	bad := func(format string, args ...any) (IPTables, error) {
 		return IPTables{}, fmt.Errorf("iptables %s %s %s: %w", t.Family, t.Table, t.Chain, fmt.Errorf(format, args...))
@@ -107,13 +110,14 @@ func NewChain(f Family, table, chain string) (IPTables, error) {
 	return NewIPTables(IPTables{Family: f, Table: table, Chain: chain})
 }
 
-// NewJump returns a rule in the built-in chain builtin that jumps to chain.
+// NewJump returns an iptables rule that jumps from a built-in chain to another chain. The argument builtin names the
+// chain that holds the rule, and the argument chain names the target.
 func NewJump(f Family, table, builtin, chain string, priority int) (IPTables, error) {
 	return NewIPTables(IPTables{Family: f, Table: table, Chain: builtin, Priority: priority, Rule: "-j " + chain})
 }
 
-// CheckPlace returns an error if the kernel would reject r's target or matches in the given table and chain. For a
-// user-defined chain, it checks only the table.
+// CheckPlace returns an error if the kernel would reject the target or matches of rule r in the given table and chain.
+// For a user-defined chain, it checks only the table.
 func CheckPlace(r *RuleSpec, table, chain string) error {
 	in := func(chains ...string) error {
 		if slices.Contains(builtinChains[table], chain) && !slices.Contains(chains, chain) {
@@ -163,7 +167,7 @@ func CheckPlace(r *RuleSpec, table, chain string) error {
 	return nil
 }
 
-// commentPrefix is the prefix of the comment that marks each of our rules.
+// commentPrefix is the prefix of the iptables comment towtank-PRIORITY, which marks each of Towtank's rules.
 const commentPrefix = "towtank-"
 
 // PriorityOf parses a comment of the form towtank-PRIORITY; ok is false for other comments.
@@ -179,15 +183,16 @@ func PriorityOf(comment string) (priority int, ok bool) {
 	return int(n), true
 }
 
-// Concerns reports whether a line of iptables-save may matter to the agent: the rule is in one of our chains or in a
-// built-in chain, where it may precede our rules, or it contains our comment prefix.
+// Concerns reports whether a rule from iptables-save may matter to the agent. That is true for a rule in one of
+// Towtank's chains, and for a rule that contains the comment prefix "towtank-". It is also true for any rule in a
+// built-in chain, because that rule may precede Towtank's rules.
 func Concerns(table, chain, rule string) bool {
 	return strings.HasPrefix(chain, SetPrefix) || slices.Contains(builtinChains[table], chain) ||
 		strings.Contains(rule, commentPrefix)
 }
 
-// Spec returns the parsed rule as it is installed on the node, with our comment before the target. It returns nil for a
-// chain declaration.
+// Spec returns the parsed rule as it is installed on the node, including the comment towtank-PRIORITY. A rule with the
+// priority Unmarked gets no such comment. Spec returns nil for a chain declaration, or if the rule cannot be parsed.
 func (t IPTables) Spec() *RuleSpec {
 	if t.Rule == "" {
 		return nil
@@ -202,8 +207,8 @@ func (t IPTables) Spec() *RuleSpec {
 	return spec
 }
 
-// FromSpec converts a rule found on the node to an IPTables object; ok is false if the rule neither has our comment nor
-// is in one of our chains.
+// FromSpec converts a rule found on the node to an IPTables object. The result ok reports whether the rule is
+// Towtank's: it has the comment towtank-PRIORITY, or it is in one of Towtank's chains.
 func FromSpec(table, chain string, spec *RuleSpec) (t IPTables, ok bool) {
 	t = IPTables{Family: spec.Family, Table: table, Chain: chain, Priority: Unmarked}
 	bare := *spec
@@ -301,8 +306,8 @@ func (t IPTables) String() string {
 	return s
 }
 
-// ruleWithComment returns the same text as t.Spec().String(). It avoids parsing the rule if the position of "-j" is
-// unambiguous.
+// ruleWithComment returns the rule's text including the comment towtank-PRIORITY, like t.Spec().String(). For speed, it
+// inserts the comment without parsing the rule if the position of "-j" is unambiguous.
 func (t IPTables) ruleWithComment() string {
 	at := strings.Index(t.Rule, "-j ")
 	startsWord := at == 0 || (at > 0 && t.Rule[at-1] == ' ')

@@ -9,8 +9,8 @@ import (
 	"towtank/datapath"
 )
 
-// Leftover is a piece of host state that Antrea's agent left behind, represented by the command that removes it. The
-// agent only ever deletes a Leftover, after it has installed all of its own objects.
+// Leftover is a piece of host state that Antrea's agent left behind, represented by the command that removes it.
+// Towtank's agent never creates a Leftover. It deletes Leftovers after it has installed all of its own objects.
 type Leftover struct {
 	Order   int // position in the order of removal, from 1
 	Command string
@@ -35,16 +35,17 @@ var antreaSets = []string{
 	"LOCAL-FLEXIBLE-IPAM-POD-IP", "LOCAL-FLEXIBLE-IPAM-POD-IP6", "CLUSTER-NODE-IP", "CLUSTER-NODE-IP6",
 }
 
-// isAntreaTable reports whether name is the number of one of Antrea's route tables. They are for Egress IPs with their
-// own subnet, and for replies to Pods of other nodes.
+// isAntreaTable reports whether name is the number of one of Antrea's route tables. Antrea uses these tables for Egress
+// IPs with their own subnet, and for replies to Pods of other nodes.
 func isAntreaTable(name string) bool {
 	n, err := strconv.Atoi(name)
 	return err == nil && ((n >= 101 && n <= 120) || n == 141)
 }
 
-// Leftovers finds the state that Antrea's agent left on a host that has the given links, and returns it in the order of
-// removal. The links, chains and ipsets come last, because they are how Leftovers detects Antrea. The function run
-// executes a command on the host and returns its output.
+// Leftovers finds the state that Antrea's agent left on the host, and returns it in the order of removal. The argument
+// links lists the names of the host's links. The function run executes a command on the host and returns its output.
+//
+// Leftovers detects Antrea by its links, chains and ipsets, so these are removed last.
 func Leftovers(links []string, families []Family, run func(command string) (string, error)) ([]Leftover, error) {
 	l := leftoverFinder{run: run}
 	var last []string
@@ -74,8 +75,8 @@ func Leftovers(links []string, families []Family, run func(command string) (stri
 	return l.list, l.err
 }
 
-// addRouting adds the commands that remove Antrea's policy rules, routes and neighbours. The argument ip is "ip" or "ip
-// -6".
+// addRouting adds the commands that remove Antrea's policy rules, routes and neighbours. The argument ip is the command
+// to run: "ip" for IPv4, or "ip -6" for IPv6.
 func (l *leftoverFinder) addRouting(ip string) {
 	after := func(w []string, word string) string {
 		if i := slices.Index(w, word); i >= 0 && i+1 < len(w) {
@@ -103,7 +104,8 @@ func (l *leftoverFinder) addRouting(ip string) {
 	})
 }
 
-// leftoverFinder collects the result of Leftovers. After the first error it runs no more commands.
+// leftoverFinder collects the commands that remove Antrea's state from the host, for Leftovers. After the first error
+// it runs no more commands.
 type leftoverFinder struct {
 	run  func(string) (string, error)
 	list []Leftover
@@ -114,7 +116,8 @@ func (l *leftoverFinder) add(command string) {
 	l.list = append(l.list, Leftover{Order: len(l.list) + 1, Command: command})
 }
 
-// forEachLine calls f with the words of every line that a command prints.
+// forEachLine runs a command, and calls f with the words of each non-empty line of the output. It records a failure in
+// l.err, and does nothing if l.err is already set.
 func (l *leftoverFinder) forEachLine(command string, f func(words []string)) {
 	if l.err != nil {
 		return
@@ -131,8 +134,8 @@ func (l *leftoverFinder) forEachLine(command string, f func(words []string)) {
 	}
 }
 
-// chainCommands returns the commands that remove Antrea's chains with tool (iptables or ip6tables). They first delete
-// the jumps to the chains, then flush the chains, and then delete them.
+// chainCommands returns the commands that remove Antrea's chains. The argument tool is "iptables" or "ip6tables". The
+// commands first delete the jumps to the chains, then flush the chains, and finally delete the chains.
 func (l *leftoverFinder) chainCommands(tool string) []string {
 	table := ""
 	var jumps, flushes, chains []string
@@ -164,7 +167,7 @@ func ParseLeftover(text string) (Leftover, error) {
 // Kind returns datapath.KindLeftover.
 func (Leftover) Kind() datapath.Kind { return datapath.KindLeftover }
 
-// Key starts with Order, so that keys sort in the order of removal.
+// Key identifies the Leftover by its Order and Command. Order comes first, so that keys sort in the order of removal.
 func (l Leftover) Key() datapath.Key {
 	return datapath.Key{Kind: datapath.KindLeftover, Name: fmt.Sprintf("%04d %s", l.Order, l.Command)}
 }

@@ -11,8 +11,8 @@ import (
 // AliasPrefix is the prefix of the alias that marks a link as Towtank's.
 const AliasPrefix = "towtank:"
 
-// AliasLost is the alias that a dump reports for a link that Towtank created, but whose alias is missing or foreign.
-// Putting the link restores the alias.
+// AliasLost is a placeholder for a link's alias. A dump reports it for a link that Towtank created, if the link's alias
+// is missing or is not Towtank's. Applying the desired Link restores the alias.
 const AliasLost = AliasPrefix + "?"
 
 // AliasUplink is the alias of a device that connects Open vSwitch to an external network. The device keeps its existing
@@ -40,8 +40,8 @@ const (
 	LinkDevice LinkType = "device"
 )
 
-// Link is a network device of the node. For a veth it also describes the container's side. That side cannot be dumped,
-// so it is not part of the text; Host.Check verifies it.
+// Link is a network device of the node. For a veth pair, the field Peer describes the container's side. A dump of the
+// node cannot see that side, so String omits it, and Host.Check verifies it instead.
 type Link struct {
 	Name string // 1 to 15 bytes
 	Type LinkType
@@ -68,7 +68,8 @@ type Link struct {
 	Port uint16
 }
 
-// NewLink validates and normalises l. If l.Peer is set, it must be in the format of Peer.String.
+// NewLink validates the given Link, and returns it in canonical form. If the field Peer is set, it must be in the
+// format of Peer.String.
 func NewLink(l Link) (Link, error) {
 	bad := func(err error) (Link, error) { return Link{}, fmt.Errorf("link %s: %w", l.Name, err) }
 	if err := checkLinkName("name", l.Name); err != nil {
@@ -212,10 +213,11 @@ func (l Link) String() string {
 	return b.String()
 }
 
-// Owner returns the alias without AliasPrefix.
+// Owner returns the owner that is recorded in the link's alias: the text after AliasPrefix.
 func (l Link) Owner() string { return strings.TrimPrefix(l.Alias, AliasPrefix) }
 
-// OnLink reports whether o is the named link, or depends on it, as an address, route or sysctl of that link does.
+// OnLink reports whether the object o is the named link or depends on that link. For example, a link's addresses,
+// routes and sysctls depend on it.
 func OnLink(o datapath.Object, link string) bool {
 	switch o := o.(type) {
 	case Link:

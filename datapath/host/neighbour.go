@@ -8,8 +8,8 @@ import (
 	"towtank/datapath"
 )
 
-// Neighbour is a permanent neighbour entry. If Proxy is set, it is a proxy entry instead: the node replies to neighbour
-// requests for IP.
+// Neighbour is a permanent entry in the kernel's neighbour (ARP or NDP) table. If Proxy is set, it is a proxy entry
+// instead: the node replies to neighbour requests for the address IP.
 type Neighbour struct {
 	IP    netip.Addr
 	Link  string

@@ -41,7 +41,8 @@ func Parse(kind datapath.Kind, text string) (datapath.Object, error) {
 	return nil, fmt.Errorf("%q: kind %s is not a host object", text, kind)
 }
 
-// objectParser adapts parse to return a datapath.Object. On an error it returns a nil interface, not a zero T.
+// objectParser wraps a parser for the concrete type T, so that it returns a datapath.Object. On an error, the wrapper
+// returns a nil interface instead of a zero T.
 func objectParser[T datapath.Object](parse func(string) (T, error)) func(string) (datapath.Object, error) {
 	return func(text string) (datapath.Object, error) {
 		o, err := parse(text)

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// Peer describes the container's side of a veth, which Host.Apply creates in the network namespace and Host.Check
-// verifies. A Link stores it as text, so that Link stays comparable.
+// Peer describes the container's side of a veth pair. Host.Apply creates this interface in the container's network
+// namespace, and Host.Check verifies it. A Link stores its Peer as text, so that Link stays comparable.
 type Peer struct {
 	// Device names a device of the node that is moved into the namespace, and moved back when the link is deleted. It
 	// is "" for a veth.
@@ -33,14 +33,14 @@ type Peer struct {
 	RouteMTU int
 }
 
-// PeerRoute is a route of a container. Without Via the destination is on the link.
+// PeerRoute is a route inside a container. If Via is not set, the destination is directly reachable on the link.
 type PeerRoute struct {
 	Dst netip.Prefix
 	Via netip.Addr
 }
 
-// Onlink reports whether a route through via needs the onlink flag, because no subnet route of p's addresses covers
-// via.
+// Onlink reports whether a route with the next hop via needs the onlink flag. That is the case if the next hop is set,
+// and none of the Peer's addresses has a subnet route that covers it.
 func (p Peer) Onlink(via netip.Addr) bool {
 	return via.IsValid() && !slices.ContainsFunc(p.Addresses, func(a netip.Prefix) bool {
 		return a.Contains(via) && !slices.Contains(p.Alone, a)
@@ -138,8 +138,9 @@ func familyIndex(a netip.Addr) int {
 	return 1
 }
 
-// String returns the text that a Link's Peer holds:
-// "netns /run/netns/c1 dev eth0 address 0a:… mtu 1450 addr 10.10.1.2/24 via 10.10.1.1 tx off".
+// String returns the Peer in the text form that Link.Peer stores, for example:
+//
+//	netns /run/netns/c1 dev eth0 address 0a:… mtu 1450 addr 10.10.1.2/24 via 10.10.1.1 tx off
 func (p Peer) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "netns %s dev %s", p.Netns, p.Name)

@@ -40,7 +40,8 @@ type Route struct {
 	Proto  uint8 // 0 means ProtoTowtank
 }
 
-// NewRoute normalises r (host bits of Dst, default scope, table and metric) and checks it.
+// NewRoute validates the route r, and returns it in canonical form. It clears the host bits of Dst, and fills in the
+// default scope, table, metric and protocol.
 func NewRoute(r Route) (Route, error) {
 	if err := checkPrefix("route", r.Dst); err != nil {
 		return Route{}, err
@@ -166,8 +167,8 @@ func (r Route) Key() datapath.Key {
 	}
 }
 
-// String returns the route as `ip route show` prints it; a default route without next hop shows its
-// family, as 0.0.0.0/0 or ::/0.
+// String returns the route as `ip route show` prints it. A default route without a next hop is written as 0.0.0.0/0 or
+// ::/0, so that the text shows its IP family.
 func (r Route) String() string {
 	var b strings.Builder
 	if r.Type != RouteUnicast {

@@ -9,7 +9,7 @@ import (
 	"towtank/datapath"
 )
 
-// Rule is a policy routing rule: packets that it selects are routed by its table.
+// Rule is a policy routing rule, as in `ip rule`. The kernel looks up the matching packets in the route table Table.
 type Rule struct {
 	Family   Family
 	Priority uint32 // lowest first; 0, 32766 and 32767 are the kernel's
@@ -21,7 +21,8 @@ type Rule struct {
 	Proto    uint8 // 0 means ProtoTowtank
 }
 
-// NewRule normalises r (a mark without mask means all bits) and checks it.
+// NewRule validates the policy routing rule r, and returns it in canonical form. It clears the host bits of From, and
+// fills in the default Proto. A mark without a mask gets a mask of all bits.
 func NewRule(r Rule) (Rule, error) {
 	bad := func(format string, args ...any) (Rule, error) {
 		return Rule{}, fmt.Errorf("rule %d: %w", r.Priority, fmt.Errorf(format, args...))
@@ -167,7 +168,7 @@ func parseTable(s string) (uint32, error) {
 	return uint32(n), nil
 }
 
-// formatMark prints VALUE or VALUE/MASK, as iptables and ip do.
+// formatMark formats a packet mark as VALUE/MASK, as iptables and ip do. It omits a mask that has all bits set.
 func formatMark(v, mask uint32) string {
 	if mask == 0xffffffff {
 		return fmt.Sprintf("0x%x", v)
@@ -175,7 +176,7 @@ func formatMark(v, mask uint32) string {
 	return fmt.Sprintf("0x%x/0x%x", v, mask)
 }
 
-// parseMark reads VALUE or VALUE/MASK.
+// parseMark parses a packet mark in the form VALUE or VALUE/MASK. The default mask has all bits set.
 func parseMark(s string) (v, mask uint32, err error) {
 	val, m, slash := strings.Cut(s, "/")
 	n, err := strconv.ParseUint(val, 0, 32)

@@ -2,8 +2,8 @@ package host
 
 import "net/netip"
 
-// RuleSpec is a parsed iptables rule: what comes after "-A CHAIN". Matches are evaluated in order
-// and all must hold.
+// RuleSpec is a parsed iptables rule: the part after "-A CHAIN". The matches are evaluated in order, and a packet must
+// satisfy all of them.
 type RuleSpec struct {
 	Family   Family
 	Src, Dst NetMatch
@@ -13,19 +13,20 @@ type RuleSpec struct {
 	Target   Target // if nil, the rule only counts packets
 }
 
-// NetMatch is -s or -d; an invalid Prefix matches everything.
+// NetMatch is the iptables match on a source (-s) or destination (-d) network. A zero Prefix matches every address.
 type NetMatch struct {
 	Prefix netip.Prefix
 	Not    bool
 }
 
-// LinkMatch is -i or -o. An empty Name matches every link, and a Name that ends in + is a prefix.
+// LinkMatch is the iptables match on the incoming (-i) or outgoing (-o) interface. An empty Name matches every
+// interface. A Name that ends in "+" matches every interface whose name has that prefix.
 type LinkMatch struct {
 	Name string
 	Not  bool
 }
 
-// ProtoMatch is -p; Num 0 matches every protocol.
+// ProtoMatch is the iptables match on the IP protocol (-p). If Num is 0, it matches every protocol.
 type ProtoMatch struct {
 	Num uint8
 	Not bool
@@ -40,7 +41,7 @@ type PortRange struct {
 	Set, Not    bool
 }
 
-// MatchPorts is -m tcp, udp or sctp.
+// MatchPorts is the iptables match on ports and TCP flags (-m tcp, -m udp or -m sctp).
 type MatchPorts struct {
 	Proto    uint8
 	Src, Dst PortRange
@@ -49,34 +50,37 @@ type MatchPorts struct {
 	FlagsNot         bool
 }
 
-// MatchMultiport is -m multiport; Side is sports, dports or ports.
+// MatchMultiport is the iptables match on a list of ports (-m multiport). Side is the name of its option: "sports",
+// "dports" or "ports".
 type MatchMultiport struct {
 	Side  string
 	Ports []PortRange
 	Not   bool
 }
 
-// MatchICMP is -m icmp or icmp6. Code -1 is any code.
+// MatchICMP is the iptables match on the ICMP type and code (-m icmp or -m icmp6). A Code of -1 matches every code.
 type MatchICMP struct {
 	Type uint8
 	Code int
 	Not  bool
 }
 
-// MatchSet is -m set --match-set; Dirs are src or dst, one for each part of the element.
+// MatchSet is the iptables match on membership in an ipset (-m set --match-set). Dirs holds "src" or "dst" for each
+// part of the set's elements, such as the address and the port.
 type MatchSet struct {
 	Name string
 	Dirs []string
 	Not  bool
 }
 
-// MatchMark is -m mark or, with Conn, -m connmark.
+// MatchMark is the iptables match on the packet mark (-m mark). If Conn is set, it matches the connection mark instead
+// (-m connmark).
 type MatchMark struct {
 	Value, Mask uint32
 	Not, Conn   bool
 }
 
-// MatchMAC is -m mac --mac-source.
+// MatchMAC is the iptables match on the source MAC address (-m mac --mac-source).
 type MatchMAC struct {
 	MAC MAC
 	Not bool
@@ -98,8 +102,8 @@ const (
 
 var ctStateNames = []string{"INVALID", "NEW", "RELATED", "ESTABLISHED", "UNTRACKED", "SNAT", "DNAT"}
 
-// MatchConntrack is -m conntrack. Fields with a zero value match every packet. Legacy is set for the equivalent -m
-// state --state.
+// MatchConntrack is the iptables match on a packet's conntrack entry (-m conntrack). A field with a zero value matches
+// every packet. Legacy is set if the rule uses the older form -m state --state.
 type MatchConntrack struct {
 	States    CTState
 	StatesNot bool
@@ -114,44 +118,48 @@ type MatchConntrack struct {
 	Legacy    bool
 }
 
-// MatchAddrType is -m addrtype. Src and Dst are LOCAL, UNICAST, BROADCAST or MULTICAST; "" matches every address.
+// MatchAddrType is the iptables match on the address type (-m addrtype). Src and Dst are LOCAL, UNICAST, BROADCAST or
+// MULTICAST. An empty string matches every address.
 type MatchAddrType struct {
 	Src, Dst          string
 	SrcNot, DstNot    bool
 	LimitIn, LimitOut bool
 }
 
-// MatchComment is -m comment. It matches every packet.
+// MatchComment is the comment of an iptables rule (-m comment). It matches every packet.
 type MatchComment struct{ Text string }
 
 // Target is the action of an iptables rule (-j or -g): one of the Target… types.
 type Target interface{ targetArgs() []string }
 
-// TargetVerdict is ACCEPT, DROP or RETURN.
+// TargetVerdict is one of the iptables targets ACCEPT, DROP and RETURN.
 type TargetVerdict struct{ Name string }
 
-// TargetJump continues in another chain. With -j CHAIN, processing returns to this chain afterwards; with -g CHAIN
-// (Goto), it does not.
+// TargetJump is an iptables target that continues in another chain. With -j CHAIN, processing returns to the current
+// chain afterwards. With -g CHAIN (Goto is set), it does not return there.
 type TargetJump struct {
 	Chain string
 	Goto  bool
 }
 
-// TargetReject is REJECT --reject-with With.
+// TargetReject is the iptables target REJECT. The field With is the value of --reject-with.
 type TargetReject struct{ With string }
 
-// TargetMark is MARK --set-xmark: mark = (mark &^ Mask) ^ Value.
+// TargetMark is the iptables target MARK --set-xmark. It sets the packet mark to (mark &^ Mask) ^ Value.
 type TargetMark struct{ Value, Mask uint32 }
 
-// TargetConnmark is CONNMARK. Op is set (ctmark = (ctmark &^ CTMask) ^ Value), save (ctmark =
-// (ctmark &^ CTMask) ^ (mark & NFMask)) or restore (mark = (mark &^ NFMask) ^ (ctmark & CTMask)).
+// TargetConnmark is the iptables target CONNMARK. Op selects the operation:
+//
+//   - "set": ctmark = (ctmark &^ CTMask) ^ Value
+//   - "save": ctmark = (ctmark &^ CTMask) ^ (mark & NFMask)
+//   - "restore": mark = (mark &^ NFMask) ^ (ctmark & CTMask)
 type TargetConnmark struct {
 	Op             string
 	Value          uint32
 	NFMask, CTMask uint32
 }
 
-// TargetNAT is SNAT, DNAT or MASQUERADE.
+// TargetNAT is one of the iptables targets SNAT, DNAT and MASQUERADE.
 type TargetNAT struct {
 	Kind        string
 	Addr        netip.Addr // none for MASQUERADE, and for a bare port
@@ -161,10 +169,10 @@ type TargetNAT struct {
 	Persistent  bool
 }
 
-// TargetNotrack is CT --notrack.
+// TargetNotrack is the iptables target CT --notrack, which exempts a packet from connection tracking.
 type TargetNotrack struct{}
 
-// TargetLog is LOG or TRACE, which do not affect the packet. Args holds the options, unparsed.
+// TargetLog is the iptables target LOG or TRACE. Neither affects the packet. Args holds the options, unparsed.
 type TargetLog struct {
 	Name string
 	Args []string

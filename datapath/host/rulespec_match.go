@@ -77,7 +77,8 @@ func (p *specParser) flags(opt string) (uint8, error) {
 	return f, nil
 }
 
-// parsePorts reads FIRST or FIRST SEP LAST.
+// parsePorts parses a single port, or a range of two ports separated by sep. In a range, the first port defaults to 0
+// and the last port to 65535.
 func parsePorts(s, sep string) (PortRange, error) {
 	first, lastPort, ok := strings.Cut(s, sep)
 	if !ok {

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// SplitWords splits a command line at spaces, with "…" and '…' and backslash as iptables-restore
-// and the shell read them.
+// SplitWords splits a command line into words at white space. It handles double quotes, single quotes and backslashes
+// as iptables-restore and the shell do.
 func SplitWords(s string) ([]string, error) {
 	if !strings.ContainsAny(s, `"'\`) {
 		return strings.FieldsFunc(s, func(r rune) bool { return r == ' ' || r == '\t' || r == '\n' }), nil
@@ -72,7 +72,8 @@ func ParseRuleWords(f Family, w []string) (*RuleSpec, error) {
 	return p.r, nil
 }
 
-// specParser parses the remaining words w of an iptables rule into r.
+// specParser parses the words of an iptables rule into a RuleSpec. The field w holds the words that are not read yet,
+// and the field r holds the result.
 type specParser struct {
 	w    []string
 	r    *RuleSpec
@@ -123,14 +124,15 @@ func (p *specParser) parse() error {
 	return nil
 }
 
-// negated reports whether a ! preceded the current option, and consumes it.
+// negated reports whether a "!" preceded the current option, and clears the parser's record of the "!".
 func (p *specParser) negated() bool {
 	n := p.not
 	p.not = false
 	return n
 }
 
-// singleUseOptions maps each spelling of the options that may occur only once in a rule to the short spelling.
+// singleUseOptions lists the iptables options that may occur only once in a rule. It maps each spelling of such an
+// option to the short spelling.
 var singleUseOptions = map[string]string{
 	"-s": "-s", "--source": "-s", "--src": "-s", "-d": "-d", "--destination": "-d", "--dst": "-d", "-i": "-i",
 	"--in-interface": "-i",
@@ -228,7 +230,8 @@ func (p *specParser) net(opt string) (NetMatch, error) {
 
 func (p *specParser) add(m Match) { p.r.Matches = append(p.r.Matches, m) }
 
-// lastMatch returns the most recently added match, if it has the type T. Options that follow a -m belong to that match.
+// lastMatch returns the match that the parser added last. It returns false if there is no match, or if the last match
+// does not have type T. The parser uses it to attach an option to the preceding -m.
 func lastMatch[T Match](p *specParser) (T, bool) {
 	if n := len(p.r.Matches); n > 0 {
 		m, ok := p.r.Matches[n-1].(T)

@@ -64,7 +64,8 @@ func (p PortRange) String() string {
 	return fmt.Sprintf("%d:%d", p.First, p.Last)
 }
 
-// Contains reports whether port is in the range, ignoring Not. A range without Set contains every port.
+// Contains reports whether the port is in the range. It ignores the field Not. If the field Set is false, the range
+// contains every port.
 func (p PortRange) Contains(port uint16) bool { return !p.Set || (p.First <= port && port <= p.Last) }
 
 var tcpFlagNames = []string{"FIN", "SYN", "RST", "PSH", "ACK"}
@@ -106,7 +107,8 @@ func (m MatchMultiport) args() []string {
 	return b
 }
 
-// matchICMP6 is MatchICMP for IPv6, for which iptables uses other module and option names.
+// matchICMP6 is the IPv6 variant of MatchICMP. It is a separate type because iptables uses different module and option
+// names for ICMPv6.
 type matchICMP6 MatchICMP
 
 func (m MatchICMP) args() []string {
@@ -121,7 +123,7 @@ func (m matchICMP6) args() []string {
 	return b
 }
 
-// ICMP returns m as a MatchICMP if it is an ICMP or ICMPv6 match, and otherwise false.
+// ICMP converts an ICMP or ICMPv6 match to a MatchICMP. It returns false for any other match.
 func ICMP(m Match) (MatchICMP, bool) {
 	switch m := m.(type) {
 	case MatchICMP:
@@ -160,7 +162,7 @@ func (m MatchMAC) args() []string {
 	return b
 }
 
-// String returns the states as iptables prints them, as "NEW,RELATED".
+// String returns the states as iptables prints them, such as "NEW,RELATED".
 func (s CTState) String() string {
 	var n []string
 	for i, name := range ctStateNames {
@@ -224,7 +226,8 @@ func (m MatchAddrType) args() []string {
 
 func (m MatchComment) args() []string { return []string{"-m", "comment", "--comment", quote(m.Text)} }
 
-// quote prints a string as xtables does: bare if it has only letters, digits, '_' and '-'.
+// quote quotes a string as iptables-save does. A non-empty string that has only letters, digits, '_' and '-' needs no
+// quotes, and is returned unchanged.
 func quote(s string) string {
 	for _, r := range s {
 		isLetter := ('a' <= r && r <= 'z') || ('A' <= r && r <= 'Z')
@@ -366,13 +369,13 @@ func parseProto(s string) (uint8, error) {
 	return uint8(n), nil
 }
 
-// Contains reports whether a satisfies the match, including its negation.
+// Contains reports whether the given address satisfies the match. It takes negation (the field Not) into account.
 func (m NetMatch) Contains(a netip.Addr) bool {
 	return !m.Prefix.IsValid() || m.Prefix.Contains(a) != m.Not
 }
 
-// Matches reports whether the named link satisfies the match, including its negation. Pass "" for a packet that has no
-// such link.
+// Matches reports whether the named link satisfies the match. It takes negation (the field Not) into account. Pass ""
+// if the packet has no incoming or outgoing link to compare.
 func (m LinkMatch) Matches(link string) bool {
 	if m.Name == "" {
 		return true
@@ -384,5 +387,6 @@ func (m LinkMatch) Matches(link string) bool {
 	return hit != m.Not
 }
 
-// Matches reports whether the IP protocol number proto satisfies the match, including its negation.
+// Matches reports whether the given IP protocol number satisfies the match. It takes negation (the field Not) into
+// account.
 func (m ProtoMatch) Matches(proto uint8) bool { return m.Num == 0 || (m.Num == proto) != m.Not }

@@ -9,11 +9,13 @@ import (
 // Certain is the MatchStatistic.Probability of a rule that matches every packet.
 const Certain = 1 << 31
 
-// MatchStatistic is -m statistic --mode random. As in the kernel, Probability is a fraction of Certain.
+// MatchStatistic is the iptables match -m statistic --mode random. A packet matches with the probability
+// Probability/Certain, as in the kernel.
 type MatchStatistic struct{ Probability uint32 }
 
-// MatchRecent is -m recent, for source addresses. With Set, it adds the source to the list and always matches.
-// Otherwise (--rcheck) it matches if the source was added within the last Seconds, or at any time if Seconds is 0.
+// MatchRecent is the iptables match -m recent, which keeps a named list of source addresses. If Set is true, it adds
+// the packet's source to the list and always matches. Otherwise (--rcheck) it matches if the source was added within
+// the last Seconds. If Seconds is 0, there is no time limit.
 type MatchRecent struct {
 	Name      string
 	Set, Reap bool
@@ -21,7 +23,8 @@ type MatchRecent struct {
 	Family    Family
 }
 
-// MatchNFAcct is -m nfacct. It always matches, but the counter must exist when the rule is added.
+// MatchNFAcct is the iptables match -m nfacct, which counts packets in the named counter. It matches every packet. The
+// counter must exist when the rule is added.
 type MatchNFAcct struct{ Name string }
 
 func (m MatchStatistic) args() []string {
@@ -43,7 +46,8 @@ func (m MatchRecent) args() []string {
 	return append(b, "--name", m.Name, "--mask", fullMask(m.Family), "--rsource")
 }
 
-// iptables-save prints two spaces before the name, which makes no difference to a parser.
+// args returns the iptables arguments of the match. iptables-save prints two spaces before the counter's name, but that
+// makes no difference to a parser.
 func (m MatchNFAcct) args() []string { return []string{"-m", "nfacct", "--nfacct-name", m.Name} }
 
 func fullMask(f Family) string {
@@ -53,8 +57,9 @@ func fullMask(f Family) string {
 	return "255.255.255.255"
 }
 
-// moduleOptions reads the options that follow -m, up to the first word that is in neither list.
-// A flag has the value "".
+// moduleOptions parses the options that follow an iptables -m, and returns their values by option name. The set flags
+// holds the options that take no value; these get the value "". The set withValue holds the options that take a value.
+// Parsing stops at the first word that is in neither set.
 func (p *specParser) moduleOptions(flags, withValue map[string]bool) (map[string]string, error) {
 	found := map[string]string{}
 	for len(p.w) > 0 && (flags[p.w[0]] || withValue[p.w[0]]) {

@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// target reads the target and its options, which end the rule.
+// target parses the named iptables target and the options that follow it, and stores the result in the rule. The flag
+// isGoto means that the target was given with -g instead of -j.
 func (p *specParser) target(name string, isGoto bool) error {
 	var err error
 	switch {
@@ -49,7 +50,8 @@ func (p *specParser) target(name string, isGoto bool) error {
 	return nil
 }
 
-// maxChainName is XT_EXTENSION_MAXNAMELEN-1 of linux/netfilter/x_tables.h.
+// maxChainName is the maximum length of an iptables chain name in bytes (XT_EXTENSION_MAXNAMELEN-1 in
+// linux/netfilter/x_tables.h).
 const maxChainName = 28
 
 var unmodelledTargets = map[string]bool{
@@ -238,7 +240,8 @@ func (p *specParser) nat(kind string) (Target, error) {
 	return t, nil
 }
 
-// parseNATTo reads ADDR, ADDR:PORT, ADDR:FIRST-LAST, [ADDR6]:PORT or :PORT.
+// parseNATTo parses the value of the iptables option --to-source or --to-destination. The accepted forms are ADDR,
+// ADDR:PORT, ADDR:FIRST-LAST, [ADDR6]:PORT and :PORT.
 func parseNATTo(s string) (netip.Addr, PortRange, error) {
 	var none PortRange
 	host := s

@@ -30,12 +30,14 @@ func NewSysctl(s Sysctl) (Sysctl, error) {
 	return s, nil
 }
 
-// SysctlName returns the name of a per-link setting, such as ("ipv4", "ext.10", "rp_filter").
+// SysctlName returns the name of a per-link sysctl. For example, SysctlName("ipv4", "ext.10", "rp_filter") returns
+// "net.ipv4.conf.ext/10.rp_filter".
 func SysctlName(family, link, setting string) string {
 	return "net." + family + ".conf." + strings.ReplaceAll(link, ".", "/") + "." + setting
 }
 
-// NeighbourSysctlName is SysctlName for the settings of a link's neighbour table.
+// NeighbourSysctlName returns the name of a sysctl of a link's neighbour table: net.FAMILY.neigh.LINK.SETTING. Dots in
+// the link's name become slashes.
 func NeighbourSysctlName(family, link, setting string) string {
 	return "net." + family + ".neigh." + strings.ReplaceAll(link, ".", "/") + "." + setting
 }

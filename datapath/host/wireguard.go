@@ -9,8 +9,8 @@ import (
 	"towtank/datapath"
 )
 
-// CheckPublicKey returns an error unless text is a WireGuard public key as wg(8) prints it. The key of all zeros is not
-// allowed: it belongs to no private key, and the driver uses it to remove allowed addresses.
+// CheckPublicKey returns an error unless text is a WireGuard public key as wg(8) prints it. It also rejects the key of
+// all zeros. That key belongs to no private key, and Towtank's Linux driver uses it to remove allowed addresses.
 func CheckPublicKey(text string) error {
 	const keyBytes = 32
 	key, err := base64.StdEncoding.DecodeString(text)
@@ -23,7 +23,7 @@ func CheckPublicKey(text string) error {
 	return nil
 }
 
-// WireGuardPeer is a peer of a WireGuard link. Deleting it also deletes its allowed addresses.
+// WireGuardPeer is a peer of a WireGuard link. Deleting the peer also deletes its allowed addresses.
 type WireGuardPeer struct {
 	PublicKey string
 	Link      string
@@ -98,18 +98,20 @@ func (p WireGuardPeer) String() string {
 	return s
 }
 
-// AllowedIP gives addresses to a peer of a WireGuard link: packets to them are encrypted for that peer, and packets
-// from them are accepted only from that peer. It is an object of its own because an address has one peer at a time. The
-// kernel moves it to another peer in one step, and leaves the other addresses of both peers alone.
+// AllowedIP assigns a prefix to a peer of a WireGuard link. Packets to the prefix are encrypted for that peer, and
+// packets from the prefix are accepted only from that peer.
 //
-// Putting it creates the peer, without an endpoint, if the peer is missing.
+// It is separate from WireGuardPeer because a prefix has one peer at a time. The kernel moves a prefix to another peer
+// in one step, and keeps the other prefixes of both peers.
+//
+// If the peer is missing, applying an AllowedIP creates the peer without an endpoint.
 type AllowedIP struct {
 	Prefix    netip.Prefix
 	Link      string
 	PublicKey string
 }
 
-// NewAllowedIP validates a, and returns it with the host bits of Prefix cleared.
+// NewAllowedIP validates the given AllowedIP, and returns it with the host bits of Prefix cleared.
 func NewAllowedIP(a AllowedIP) (AllowedIP, error) {
 	err := checkPrefix("address", a.Prefix)
 	if err == nil {

@@ -7,12 +7,13 @@ import (
 	"strings"
 )
 
-// ProtoTowtank is the protocol number of our addresses, neighbours, routes and policy rules (rtnetlink's RTPROT_*). It
-// is unassigned in rtnetlink.h and rt_protos. That matters because routing daemons delete routes with the numbers they
-// know (186 to 197) when they start.
+// ProtoTowtank is the protocol number (rtnetlink's RTPROT_*) that marks Towtank's addresses, neighbours, routes and
+// policy rules. The number is unassigned in rtnetlink.h and rt_protos. That matters because a routing daemon, when it
+// starts, deletes the routes with the protocol numbers that it knows (186 to 197).
 const ProtoTowtank = 116
 
-// Towtank's route tables. Our routes replace any conflicting foreign routes in them.
+// The numbers of Towtank's route tables. In these tables, Towtank's routes replace any conflicting routes of other
+// programs.
 const (
 	FirstTable = 11600
 	LastTable  = 11856
@@ -21,7 +22,7 @@ const (
 	BlackholeTable = LastTable + 2
 )
 
-// IsOurTable reports whether a route table is one of ours.
+// IsOurTable reports whether route table t is one of Towtank's, from FirstTable to BlackholeTable.
 func IsOurTable(t uint32) bool { return t >= FirstTable && t <= BlackholeTable }
 
 // wordReader reads a text word by word.
@@ -44,7 +45,7 @@ func (w *wordReader) next() string {
 	return s
 }
 
-// accept consumes the next word if it is s.
+// accept consumes the next word if it equals s, and reports whether it did.
 func (w *wordReader) accept(s string) bool {
 	if len(w.w) > 0 && w.w[0] == s {
 		w.w = w.w[1:]
@@ -53,7 +54,7 @@ func (w *wordReader) accept(s string) bool {
 	return false
 }
 
-// value returns the word after an option.
+// value consumes and returns the next word, as the value of the named option. It returns an error if no word is left.
 func (w *wordReader) value(option string) (string, error) {
 	if len(w.w) == 0 {
 		return "", fmt.Errorf("%q: nothing after %s", w.text, option)
@@ -105,7 +106,7 @@ func parsePrefix(s string) (netip.Prefix, error) {
 	return p, nil
 }
 
-// formatPrefix prints a prefix as ip and ipset do: a full-length one without its length.
+// formatPrefix formats a prefix as ip and ipset print it. A prefix of a single address is printed without its length.
 func formatPrefix(p netip.Prefix) string {
 	if p.IsSingleIP() {
 		return p.Addr().String()
@@ -132,7 +133,7 @@ func checkPrefix(what string, p netip.Prefix) error {
 	return checkAddr(what, p.Addr())
 }
 
-// maxLinkName is IFNAMSIZ-1 of linux/if.h.
+// maxLinkName is the maximum length of a link name in bytes (IFNAMSIZ-1 in linux/if.h).
 const maxLinkName = 15
 
 func checkLinkName(what, name string) error {
@@ -157,7 +158,7 @@ func checkWord(what, s string, limit int) error {
 // Family is an IP family, 4 or 6.
 type Family uint8
 
-// The families.
+// The IP families.
 const (
 	V4 Family = 4
 	V6 Family = 6

@@ -20,8 +20,8 @@ import (
 // writeTimeout is how long a write may block before the connection is closed.
 const writeTimeout = 15 * time.Second
 
-// Conn is a JSON-RPC connection. One goroutine reads, and calls the callbacks passed to Go and New. Another goroutine
-// writes.
+// Conn is a JSON-RPC connection. One goroutine reads from it, and runs the callbacks for replies (see Conn.Go) and
+// notifications (see New). Another goroutine writes to it.
 type Conn struct {
 	c      net.Conn
 	out    *stream.Writer
@@ -43,8 +43,8 @@ type message struct {
 	ID     json.RawMessage `json:"id"`
 }
 
-// New starts JSON-RPC on the open connection c. It calls notify, if not nil, for each notification from the peer, and
-// replies to echo requests automatically.
+// New starts JSON-RPC on the open connection c. The returned Conn replies to echo requests automatically. It calls the
+// function notify, if not nil, for each notification from the peer.
 func New(c net.Conn, notify func(method string, params json.RawMessage)) *Conn {
 	conn := &Conn{c: c, notify: notify, pending: map[uint64]func(json.RawMessage, error){}, done: make(chan struct{}),
 		lastReceived: time.Now()}
@@ -53,9 +53,11 @@ func New(c net.Conn, notify func(method string, params json.RawMessage)) *Conn {
 	return conn
 }
 
-// Go queues a request without waiting for the reply. It calls done exactly once: on the reading goroutine with the
-// reply, or with an error on whichever goroutine closes the connection. If the connection is already closed, it calls
-// done at once.
+// Go queues a request without waiting for the reply. The callback done is called exactly once:
+//
+//   - with the reply, on the reading goroutine;
+//   - with an error if the connection ends first, on the goroutine that closes it;
+//   - with an error before Go returns, if the connection is already closed or params cannot be encoded.
 func (c *Conn) Go(method string, params any, done func(json.RawMessage, error)) {
 	p, err := json.Marshal(params)
 	if err != nil {
@@ -88,16 +90,17 @@ func (c *Conn) Call(method string, params any) (json.RawMessage, error) {
 	return r.result, r.err
 }
 
-// CallWithin is Call with a timeout. If no reply arrives within limit, it closes the connection, and the outcome of the
-// request is unknown.
+// CallWithin is like Call, but with a time limit. If no reply arrives in time, CallWithin closes the connection and
+// returns an error. The outcome of the request is then unknown.
 func (c *Conn) CallWithin(limit time.Duration, method string, params any) (json.RawMessage, error) {
 	t := time.AfterFunc(limit, func() { c.closeWithError(fmt.Errorf("%s: no answer within %s", method, limit)) })
 	defer t.Stop()
 	return c.Call(method, params)
 }
 
-// KeepAlive starts a goroutine that sends an echo request when nothing has been received for the duration every, and
-// closes the connection after three times as long. The peer must reply to echo requests.
+// KeepAlive starts a goroutine that detects a dead peer. The argument every is the interval between checks. After one
+// interval without any message from the peer, the goroutine sends an echo request. After more than three such
+// intervals, it closes the connection. The peer must reply to echo requests.
 func (c *Conn) KeepAlive(every time.Duration) {
 	go func() {
 		t := time.NewTicker(every)
@@ -125,7 +128,7 @@ func (c *Conn) KeepAlive(every time.Duration) {
 // Close closes the connection. Pending requests fail with an error.
 func (c *Conn) Close() { c.closeWithError(net.ErrClosed) }
 
-// Done is closed when the connection has ended.
+// Done returns a channel that is closed when the connection has ended.
 func (c *Conn) Done() <-chan struct{} { return c.done }
 
 // Err returns why the connection ended, nil if it has not.

@@ -14,8 +14,9 @@ type bundleMessage struct {
 	object  datapath.Object
 }
 
-// bundleMessages converts ops to messages, sorted by BundlePhase. A flow with a learn action is deleted and added
-// instead of modified, so that the flows it has learned are deleted too.
+// bundleMessages converts ops to the messages of an OpenFlow bundle, sorted by Op.BundlePhase. If a changed flow has a
+// learn action in its old or new version, the flow is deleted and added again instead of modified. This also deletes
+// the flows that the old version has learned.
 func bundleMessages(ops []datapath.Op) []bundleMessage {
 	out := make([]bundleMessage, 0, len(ops))
 	for i, op := range ops {
@@ -54,8 +55,9 @@ func (p bundleMessage) append(b []byte, xid, bundle uint32) ([]byte, error) {
 	return b, fmt.Errorf("not a flow or group to put or delete but %T", p.object)
 }
 
-// applyBundle sends all ops as one bundle and calls done once with the results. It commits only after the switch has
-// accepted every message. Otherwise OVS would omit a message that it refuses immediately, and commit the rest.
+// applyBundle sends all ops as one OpenFlow bundle, and calls done once with the results. It commits the bundle only
+// after the switch has accepted every message. With an earlier commit, OVS would leave out a message that it refused on
+// receipt, and apply the other messages.
 func (ch *channel) applyBundle(ops []datapath.Op, done func([]datapath.OpResult)) {
 	ch.flowCount.Add(uint64(len(ops)))
 	ch.noteGroups(ops, nil)
@@ -82,7 +84,8 @@ func (ch *channel) applyBundle(ops []datapath.Op, done func([]datapath.OpResult)
 	b.sendStep(1, openflow.BundleClose)
 }
 
-// messagesPerSend is how many messages are queued at a time, so that the switch reads them while the next are encoded.
+// messagesPerSend is how many bundle messages are encoded and queued at a time. The switch can then read earlier
+// messages while later messages are being encoded.
 const messagesPerSend = 256
 
 // sendMessages encodes and queues b.messages[from:to]. If a message cannot be encoded, it queues none of them, and
@@ -114,8 +117,10 @@ type bundle struct {
 
 func (b *bundle) stepXID(i int) uint32 { return b.id + uint32(i) }
 
-// finish calls b.done, unless it was called before. Every op gets the outcome all, with err. But if the switch refused
-// some ops and all is not Unknown, these ops are Refused and the others are Skipped.
+// finish reports the bundle's results to b.done. Only the first call has an effect.
+//
+// Normally every op gets the same outcome (the argument all) and the error err. If the switch refused individual ops,
+// those ops are Refused and the other ops are Skipped instead. The outcome Unknown always applies to every op.
 func (b *bundle) finish(all datapath.Outcome, err error) {
 	if b.done == nil {
 		return
@@ -146,8 +151,8 @@ func (b *bundle) refuse(op int, err error) {
 	}
 }
 
-// registerHandlers handles the replies to the open and close requests. After the close, it commits the bundle, or
-// discards it if a message was refused.
+// registerHandlers registers the callbacks for the switch's replies to the bundle's open and close requests. When the
+// close succeeds, its callback commits the bundle, or discards the bundle if the switch refused a message.
 func (b *bundle) registerHandlers() {
 	b.onStepReply(0, func() {})
 	b.onStepReply(1, func() {
@@ -161,8 +166,9 @@ func (b *bundle) registerHandlers() {
 	})
 }
 
-// onStepReply registers then to be called when step i succeeds (0 is open, 1 close, 2 commit). If the step fails, it
-// finishes the bundle.
+// onStepReply registers a callback for the reply to one of the bundle's control requests. The index i selects the
+// request: 0 is open, 1 is close and 2 is commit. The callback runs only if the request succeeds. If the request fails,
+// the bundle is finished with that failure.
 func (b *bundle) onStepReply(i int, then func()) {
 	b.ch.wait(b.stepXID(i), func(m openflow.Message, err error) {
 		e, refused := m.(*openflow.Error)

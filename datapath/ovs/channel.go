@@ -54,7 +54,8 @@ type channel struct {
 	writes  uint64
 }
 
-// batch is a sequence of messages with consecutive xids, to which the switch replies only with errors.
+// batch is a sequence of OpenFlow messages with consecutive transaction ids (xids). The switch replies to such a
+// message only if it refuses the message.
 type batch struct {
 	size    uint32
 	refused func(i int, e *openflow.Error)
@@ -182,15 +183,16 @@ func (ch *channel) read(r *bufio.Reader) {
 	}
 }
 
-// collect registers f to receive each part of the multipart reply to xid, instead of the waiter. It is called on the
-// reading goroutine.
+// collect registers the callback f for the multipart reply with the transaction id xid. The callback receives each part
+// undecoded, on the reading goroutine. These parts are not passed to a callback that was registered with wait.
 func (ch *channel) collect(xid uint32, f func(raw []byte)) {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
 	ch.collectors[xid] = f
 }
 
-// collector returns the callback that collect registered for the message raw, or nil.
+// collector returns the callback that collect registered for the transaction id of an undecoded message. It returns nil
+// if there is none, or if the message is not a multipart reply.
 func (ch *channel) collector(raw []byte) func([]byte) {
 	h, err := openflow.DecodeHeader(raw)
 	if err != nil || h.Type != openflow.TypeMultipartReply {
@@ -214,7 +216,8 @@ func (ch *channel) waiter(xid uint32, m openflow.Message) func(openflow.Message,
 	return ch.waiters[xid]
 }
 
-// failWaiters calls all waiters with the connection's error, in the order of their requests, and then closes ch.done.
+// failWaiters passes the connection's error to all callbacks that still wait for a reply, in the order of their
+// requests. It then closes ch.done.
 func (ch *channel) failWaiters() {
 	ch.mu.Lock()
 	waiting := ch.waiters
@@ -262,9 +265,12 @@ func (ch *channel) newXIDs(n int) uint32 {
 	return first
 }
 
-// wait registers f to receive every reply to xid, and an error when the connection ends. Call wait before sending the
-// request, and unregister afterwards. The callback never runs on the caller's goroutine. If the connection has already
-// ended, such callbacks run in unspecified order.
+// wait registers the callback f for the replies with the transaction id xid. The callback receives every such reply,
+// and an error when the connection ends. Call wait before sending the request, and call unregister when no more replies
+// are expected.
+//
+// The callback never runs on the caller's goroutine. Callbacks that are registered after the connection has ended
+// receive their errors in unspecified order.
 func (ch *channel) wait(xid uint32, f func(openflow.Message, error)) {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
@@ -280,8 +286,9 @@ func (ch *channel) wait(xid uint32, f func(openflow.Message, error)) {
 	}()
 }
 
-// newBatch reserves transaction ids for n messages, and returns the first. Until that id is passed to unregister,
-// refused is called with the index of each message that the switch refuses.
+// newBatch reserves consecutive transaction ids for n messages, and returns the first id. For each of these messages
+// that the switch refuses, the callback refused receives the message's index and the error. Pass the first id to
+// unregister to stop the callbacks.
 func (ch *channel) newBatch(n int, refused func(i int, e *openflow.Error)) uint32 {
 	first := ch.newXIDs(max(n, 1))
 	ch.mu.Lock()
@@ -298,8 +305,9 @@ func (ch *channel) unregister(xid uint32) {
 	ch.mu.Unlock()
 }
 
-// send queues the bytes that f appends, and returns at once. It returns an error, and queues nothing, if f fails or the
-// connection has already ended. A later failure of the connection is reported only to the waiters.
+// send queues the bytes that the function f appends to a buffer, and returns at once. If f fails or the connection has
+// already ended, send queues nothing and returns an error. A later failure of the connection is reported only to the
+// callbacks that wait for replies.
 func (ch *channel) send(f func([]byte) ([]byte, error)) error {
 	ch.mu.Lock()
 	err := ch.err
@@ -310,15 +318,16 @@ func (ch *channel) send(f func([]byte) ([]byte, error)) error {
 	return ch.out.Send(f)
 }
 
-// progress is called when the switch has read part of a long write. That proves that the switch is alive, although an
-// echo request queued behind the write has not reached it.
+// progress resets the connection's idle timer. It is called when the switch has read part of a long write. That proves
+// that the switch is alive, even though an echo request may still be queued behind the write.
 func (ch *channel) progress() {
 	ch.mu.Lock()
 	ch.lastReceived = time.Now()
 	ch.mu.Unlock()
 }
 
-// close closes the connection with the reason err. The reading goroutine then fails the waiters.
+// close closes the connection, and records err as the reason. The reading goroutine then passes the error to all
+// callbacks that wait for replies. Only the first call has an effect.
 func (ch *channel) close(err error) {
 	ch.mu.Lock()
 	first := ch.err == nil

@@ -10,8 +10,9 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// flowsPerRound is about how many flows an audit requests at a time; each request counts as one more flow. An audit
-// requests flows by exact cookie, for which Open vSwitch has an index and needs no search.
+// flowsPerRound is the approximate number of flows that readByCookies requests from the switch at a time. Each
+// requested cookie counts as one additional flow. Requests by exact cookie are cheap, because Open vSwitch indexes
+// flows by cookie.
 const flowsPerRound = 200
 
 // cookieStats describes the flows that have one cookie value.
@@ -21,11 +22,15 @@ type cookieStats struct {
 	written uint64
 }
 
-// hiddenTable holds Open vSwitch's internal flows. Only a request for their cookie, which is 0, returns them.
+// hiddenTable is the OpenFlow table of Open vSwitch's internal flows. The switch returns these flows only for a request
+// that names their cookie, 0.
 const hiddenTable = 254
 
-// readByCookies reads the flows whose cookies are in ch.cookies. The result is not complete if the switch has other
-// flows outside the tables listed in learned, or if too many flows were written during the read.
+// readByCookies reads flows from the switch by requesting each cookie in ch.cookies, which avoids a scan of all flows.
+//
+// It returns no flows, and complete is false, if too many flows were written during the read. The same happens if a
+// table's flow count shows that flows were missed. The argument learned lists the tables of learned flows, whose counts
+// are not checked.
 func (ch *channel) readByCookies(learned []uint8) (flows []openflow.FlowEntry, complete bool, err error) {
 	found := map[uint64][]openflow.FlowEntry{}
 	var sizes [256]int // by table
@@ -79,8 +84,9 @@ func (ch *channel) readByCookies(learned []uint8) (flows []openflow.FlowEntry, c
 	return flows, true, nil
 }
 
-// cookieRounds returns the cookies that were written at or after the value since of ch.writes, split into rounds of
-// about flowsPerRound flows. It also returns the current value of ch.writes.
+// cookieRounds splits the known flow cookies into batches of about flowsPerRound flows each. It includes only the
+// cookies that were last written when the counter ch.writes had at least the value since. It also returns the counter's
+// current value.
 func (ch *channel) cookieRounds(since uint64) (rounds [][]uint64, now uint64) {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
@@ -99,8 +105,9 @@ func (ch *channel) cookieRounds(since uint64) (rounds [][]uint64, now uint64) {
 	return rounds, ch.writes
 }
 
-// noteCookies records the cookies of the flows in ops as written. It is called before a bundle is sent, with nil
-// results, and again with the results. Only the first call adjusts the flow counts.
+// noteCookies records in ch.cookies that the flows in ops are being written, so that a concurrent dump reads their
+// cookies again. It is called twice for each bundle: with nil results before the bundle is sent, and with the results
+// afterwards. Only the first call adjusts the number of flows for each cookie.
 func (ch *channel) noteCookies(ops []datapath.Op, results []datapath.OpResult) {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
@@ -119,8 +126,9 @@ func (ch *channel) noteCookies(ops []datapath.Op, results []datapath.OpResult) {
 	}
 }
 
-// setCookies replaces ch.cookies with the cookies of the dumped flows, ignoring our flows in the tables listed in
-// learned. It keeps the cookies that were written after began, the value of ch.writes at the start of the dump.
+// setCookies replaces ch.cookies with the cookies of the dumped flows. It ignores Towtank's flows in the tables of
+// learned flows, which the argument learned lists. Cookies that were written during the dump are kept. The argument
+// began is the value of the counter ch.writes at the start of the dump.
 func (ch *channel) setCookies(flows []openflow.FlowEntry, learned []uint8, began uint64) {
 	counts := map[uint64]int{}
 	for _, f := range flows {
@@ -138,7 +146,8 @@ func (ch *channel) setCookies(flows []openflow.FlowEntry, learned []uint8, began
 	}
 }
 
-// multipartTableStats is OFPMP_TABLE_STATS of OpenFlow 1.5, section 7.3.5.
+// multipartTableStats is the type of a multipart request for table statistics (OFPMP_TABLE_STATS in OpenFlow 1.5,
+// section 7.3.5).
 const multipartTableStats = 3
 
 func appendTableStatsRequest(b []byte, xid uint32) []byte {

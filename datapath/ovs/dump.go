@@ -21,17 +21,18 @@ type Tables struct {
 	Rounds []openflow.Round
 }
 
-// Open vSwitch handles no other request while it builds a reply, so searchFlows requests about flowsPerRequest flows at
-// a time, selected by the low bits of their cookies. Each request makes the switch scan all flows, so there are at most
-// maxSearchRequests of them.
+// These constants limit how searchFlows splits a dump of all flows. Open vSwitch handles no other request while it
+// builds a reply, so each request selects about flowsPerRequest flows by the low bits of their cookies. Each request
+// makes the switch scan all flows, so a dump has at most maxSearchRequests requests.
 const flowsPerRequest, maxSearchRequests = 2000, 64
 
-// OpenFlow can request one group or all groups, but not a subset. With more than maxGroupsInOneDump groups, an audit
-// requests the known groups by id, groupsPerRound at a time. It then misses a group that another program has added,
-// unless a flow uses it.
+// These constants control how auditTables reads OpenFlow groups. A request can select one group or all groups, but no
+// other subset. If more than maxGroupsInOneDump groups are known, auditTables requests them by id, groupsPerRound at a
+// time. It then misses any group that another program has added and no flow uses.
 const maxGroupsInOneDump, groupsPerRound = 1000, 50
 
-// request appends an encoded multipart request with the given xid to b.
+// request is a function that encodes an OpenFlow multipart request with the transaction id xid, and appends it to the
+// buffer b.
 type request = func(b []byte, xid uint32) []byte
 
 // dumpTables reads all flows, groups and meters.
@@ -39,8 +40,8 @@ func (ch *channel) dumpTables(done func(Tables, error)) {
 	go func() { done(ch.readTables(false, nil)) }()
 }
 
-// auditTables is like dumpTables, but uses short requests, which delay other messages less. It may omit our flows in
-// the tables listed in learned.
+// auditTables reads the flows, groups and meters like dumpTables, but uses shorter requests, which delay other messages
+// less. The argument learned lists the tables of learned flows. The result may omit Towtank's flows in these tables.
 func (ch *channel) auditTables(learned []uint8, done func(Tables, error)) {
 	go func() { done(ch.readTables(true, learned)) }()
 }
@@ -101,7 +102,8 @@ func (ch *channel) searchFlows() (flows []openflow.FlowEntry, err error) {
 	return flows, nil
 }
 
-// exchange sends requests together, waits for all replies, and calls visit with each reply message.
+// exchange sends the multipart requests together, and waits for all replies. It then calls the function visit with each
+// reply message, in both raw and decoded form.
 func (ch *channel) exchange(requests []request, visit func(raw []byte, m openflow.Message)) error {
 	replies, err := ch.multipart(requests...)
 	if err != nil {
@@ -118,8 +120,9 @@ func (ch *channel) exchange(requests []request, visit func(raw []byte, m openflo
 	return nil
 }
 
-// knownGroups returns the sorted ids of the groups that this connection has dumped or written, and of the groups that
-// flows use. It returns nil if ch.groups is empty, as it is before the first dump.
+// knownGroups returns the sorted ids of the groups that are expected on the switch. These are the groups that this
+// connection has dumped or written, and the groups that the given flows use. It returns nil if the connection has
+// recorded no groups, as is the case before the first dump.
 func (ch *channel) knownGroups(flows []*openflow.Flow) []uint32 {
 	ch.mu.Lock()
 	ids := slices.Collect(maps.Keys(ch.groups))
@@ -145,8 +148,9 @@ func (ch *channel) addGroups(groups []*openflow.Group) {
 	}
 }
 
-// noteGroups adds the groups that ops put to ch.groups, and removes the groups whose deletion succeeded. It is called
-// before a bundle is sent, with nil results, and again with the results.
+// noteGroups keeps ch.groups, the set of known group ids, up to date for a bundle. It adds the groups that the ops
+// create or update, and removes the groups whose deletion succeeded. It is called twice: with nil results before the
+// bundle is sent, and with the results afterwards.
 func (ch *channel) noteGroups(ops []datapath.Op, results []datapath.OpResult) {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
@@ -185,8 +189,8 @@ func (t *Tables) add(m openflow.Message) {
 	}
 }
 
-// multipart sends requests, and waits for the messages of their replies. It returns them undecoded, because decoding on
-// the reading goroutine would delay other replies.
+// multipart sends the given multipart requests, and waits for all parts of their replies. It returns the parts
+// undecoded, because decoding on the reading goroutine would delay other replies.
 func (ch *channel) multipart(requests ...request) (replies [][]byte, err error) {
 	const flagsEnd, replyMore = 12, 1 // OpenFlow 1.5, section 7.3.5
 	first := ch.newXIDs(len(requests))
@@ -224,7 +228,7 @@ func (ch *channel) multipart(requests ...request) (replies [][]byte, err error) 
 	return replies, err
 }
 
-// flush deletes the connections that the tuples select.
+// flush deletes the conntrack entries that the tuples select, and then calls done.
 func (ch *channel) flush(tuples []datapath.Tuple, done func(error)) {
 	var refused error
 	first := ch.newBatch(len(tuples), func(_ int, e *openflow.Error) { refused = e })

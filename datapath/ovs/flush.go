@@ -8,8 +8,9 @@ import (
 	"towtank/datapath/unixctl"
 )
 
-// maxFlushPasses limits how often a flush is repeated, since the entry count also falls when entries expire. Each pass
-// deletes most of the remaining entries.
+// maxFlushPasses limits how often FlushConntrack runs the same flush. The flush is repeated while the number of
+// conntrack entries falls, but that number also falls when entries expire. A few passes suffice, because each pass
+// deletes most of the remaining selected entries.
 const maxFlushPasses = 8
 
 // FlushConntrack implements datapath.Switch. It uses the OpenFlow connection, so that the flush runs after all earlier

@@ -6,18 +6,21 @@ import (
 	"towtank/datapath/ovsdb/database"
 )
 
-// evictionGroupFields are the fields by which OVS groups learned flows for eviction: the destination address and port,
-// for each IP family and protocol. Fields that a flow does not match count as equal.
+// evictionGroupFields are the match fields by which OVS groups learned flows when it must evict one. They are the
+// destination address and port, for each IP family and protocol. Flows that do not match on a field count as equal in
+// that field.
 var evictionGroupFields = []any{"set", []any{
 	"NXM_OF_IP_DST[]", "NXM_NX_IPV6_DST[]", "NXM_OF_TCP_DST[]", "NXM_OF_UDP_DST[]", "OXM_OF_SCTP_DST[]",
 }}
 
-// limitLearned limits each of tables to limit flows, or removes the limit if it is 0 (ovs-vswitchd.conf.db,
-// Flow_Table). In a full table, a new flow evicts the flow that expires first among those of the destination with the
-// most flows. So a flood to one Service does not evict the flows of other Services.
+// limitLearned sets the maximum number of flows in each of the given OpenFlow tables, which hold learned flows. A limit
+// of 0 removes the maximum. See Flow_Table in ovs-vswitchd.conf.db.
 //
-// The learn action's own limit=N would be slower and worse. Open vSwitch recounts the flows each time it learns one,
-// which takes 2 ms with 14,000 flows, and at N flows it stops learning new clients.
+// When a table is full, OVS picks the destination with the most flows, and evicts that destination's flow that expires
+// first. So a flood to one Service does not evict the flows of other Services.
+//
+// The learn action's own limit=N would be slower and worse. With it, Open vSwitch recounts the flows each time it
+// learns one, which takes 2 ms with 14,000 flows. It also stops learning new clients at N flows.
 func limitLearned(db *database.Client, bridge string, tables []uint8, limit int) error {
 	var ops []any
 	for _, t := range tables {

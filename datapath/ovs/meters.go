@@ -7,9 +7,11 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// applyMeters puts and deletes meters, with one message each, because meters cannot be bundled. It first tries to add
-// each meter, and modifies it if it already exists. The switch replies only with errors, so all outcomes are Unknown if
-// the barrier after the messages gets no reply.
+// applyMeters creates, updates and deletes meters, and passes the results to done. Meters cannot be bundled, so each op
+// is a separate message. If an add fails because the meter exists, applyMeters modifies that meter instead.
+//
+// The switch replies only with errors, so a barrier follows the messages. If the barrier gets no reply, all outcomes
+// are Unknown.
 func (ch *channel) applyMeters(ops []datapath.Op, done func([]datapath.OpResult)) {
 	const typeMeterMod, codeExists = 12, 1
 	res := make([]datapath.OpResult, len(ops))

@@ -7,8 +7,8 @@ import (
 	"towtank/datapath/ovsdb/database"
 )
 
-// turnOnOffload sets other_config:hw-offload to true. ovs-vswitchd starts to offload flows to network cards at once,
-// and only a restart can turn that off.
+// turnOnOffload sets other_config:hw-offload to true in the database. ovs-vswitchd then starts to offload flows to
+// network cards at once. Offload can be turned off again only by restarting ovs-vswitchd.
 func turnOnOffload(db *database.Client) error {
 	const key = "hw-offload"
 	err := db.Transact(map[string]any{"op": "mutate", "table": "Open_vSwitch", "where": []any{}, "mutations": []any{
@@ -22,7 +22,7 @@ func turnOnOffload(db *database.Client) error {
 }
 
 // Offloaded returns a description of the hardware offload status, such as "on, 9 flows". It queries ovs-vswitchd,
-// because a port may refuse offload even if the setting and the driver allow it.
+// because a port may refuse offload even if hw-offload is enabled and the driver supports it.
 func (s *Switch) Offloaded() string {
 	_, _, ctl, err := s.conns()
 	if err != nil {

@@ -5,11 +5,12 @@ import (
 	"encoding/binary"
 )
 
-// skipOverlong discards the next message in r if it is a packet-in of more than 65,535 bytes. The caller has peeked at
-// its header.
+// skipOverlong discards the next OpenFlow message in the reader if it is a packet-in of more than 65,535 bytes. The
+// argument header is the message's header, which the caller has peeked at but not consumed.
 //
-// The kernel reassembles datagrams of nearly that size, and Open vSwitch sends them whole, with its metadata. The
-// length in the header then wraps around. Without this, any Pod could break the agent's connection to the switch.
+// The kernel reassembles datagrams of nearly that size, and Open vSwitch sends them whole, with added metadata. The
+// 16-bit length in the header then wraps around. If such messages were not skipped, any Pod could break the agent's
+// connection to the switch.
 func skipOverlong(r *bufio.Reader, header []byte) (skipped bool, err error) {
 	const (
 		experimenter, nicira, packetIn2, packetProperty = 4, 0x2320, 30, 0

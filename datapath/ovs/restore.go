@@ -11,12 +11,14 @@ func hasOurFlows(t Tables) bool {
 	return slices.ContainsFunc(t.Flows, func(f *openflow.Flow) bool { return openflow.OurCookie(f.Cookie()) })
 }
 
-// endRestore clears other_config:flow-restore-wait, once for each connection, and then calls next. An ovs-vswitchd that
-// starts with this setting keeps the kernel's cached flows, and forwards nothing else, until it is cleared.
-// deploy/towtank-ovs and Antrea's container set it before each start.
+// endRestore clears other_config:flow-restore-wait in the database, and then calls the function next. It writes only
+// once for each database connection.
 //
-// If the write fails, endRestore closes the connection. The caller is then not ready, and the next connection tries
-// again.
+// While flow-restore-wait is set, a newly started ovs-vswitchd keeps the kernel's cached flows and forwards no other
+// traffic. deploy/towtank-ovs and Antrea's container set flow-restore-wait before each start.
+//
+// If the write fails, endRestore closes the database connection. The agent is then not ready, and the next connection
+// tries again.
 func (s *Switch) endRestore(db *database.Client, next func()) {
 	s.mu.Lock()
 	done := s.restored == db

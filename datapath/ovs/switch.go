@@ -119,9 +119,11 @@ func ConnectContext(ctx context.Context, cfg Config) (*Switch, error) {
 	return s, nil
 }
 
-// connect opens the control, OpenFlow and database connections. The database comes last, because opening it reports
-// ports, and every attempt fails while ovs-vswitchd is down. Ports that were reported earlier and no longer exist are
-// reported as removed.
+// connect opens the control, OpenFlow and database connections, and configures Open vSwitch. Ports that were reported
+// over an earlier connection and no longer exist are reported as removed.
+//
+// The database is opened last, because opening it emits port events. While ovs-vswitchd is down, each attempt then
+// fails before it emits any.
 func (s *Switch) connect(ctx context.Context) (err error) {
 	ctl, err := dialControl(s.cfg.Control)
 	if err != nil {
@@ -189,8 +191,11 @@ func (s *Switch) connect(ctx context.Context) (err error) {
 	return nil
 }
 
-// portChanged posts e to the caller, unless e comes from an old connection or repeats the port's last event. A new
-// database connection reports all ports, and each event causes work for the caller.
+// portChanged posts the port event e to Config.Port. The argument attempt identifies the database connection that
+// produced the event, and events from older connections are dropped.
+//
+// An event that repeats the port's last reported state is dropped too. A new database connection reports all ports
+// again, and each event causes work for the caller.
 func (s *Switch) portChanged(attempt int, e datapath.PortEvent) {
 	s.portMu.Lock()
 	defer s.portMu.Unlock()
@@ -220,8 +225,9 @@ func dialControl(path string) (*unixctl.Client, error) {
 	return unixctl.Dial(path)
 }
 
-// reconnectLoop reconnects after each lost connection, until Close. If one of the three connections is lost, it closes
-// the other two, so requests in flight on any of them have an unknown outcome.
+// reconnectLoop reconnects after each lost connection, until Close is called. If the OpenFlow, database or control
+// connection is lost, the loop closes the other two as well. Requests in flight on any of the three then have an
+// unknown outcome.
 func (s *Switch) reconnectLoop() {
 	for {
 		of, db, ctl, err := s.conns()
@@ -270,8 +276,9 @@ func (s *Switch) reportReconnected() error {
 	return <-answer
 }
 
-// retryAfter returns the delay before the next attempt to connect: a tenth of downtime, between 5 ms and RetryEvery.
-// The delay starts short because a restarted switch forwards nothing until the agent has reconnected.
+// retryAfter returns the delay before the next attempt to connect. The delay is a tenth of the downtime so far, but at
+// least 5 ms and at most Config.RetryEvery. It starts short because a restarted switch forwards nothing until the agent
+// has reconnected.
 func (s *Switch) retryAfter(downtime time.Duration) time.Duration {
 	return min(max(downtime/10, 5*time.Millisecond), s.cfg.RetryEvery)
 }
@@ -282,7 +289,7 @@ func (s *Switch) postDisconnectEvent(e datapath.DisconnectEvent) {
 	}
 }
 
-// closeConns closes the three connections, if they are open.
+// closeConns closes the OpenFlow, database and control connections, if they are open.
 func (s *Switch) closeConns() {
 	s.mu.Lock()
 	of := s.of
@@ -336,7 +343,8 @@ func (s *Switch) Features() datapath.Features {
 	return f
 }
 
-// Apply implements datapath.Switch. Without a connection, all outcomes are Unknown.
+// Apply implements datapath.Switch. It writes the ports, meters or bundle of one stage, and passes the results to done.
+// If the Switch is not connected, every op has the outcome Unknown.
 func (s *Switch) Apply(stage datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
 	answer := func(r []datapath.OpResult) { s.cfg.Post(func() { done(r) }) }
 	of, db, _, err := s.conns()
@@ -362,7 +370,8 @@ func (s *Switch) Apply(stage datapath.Stage, ops []datapath.Op, done func([]data
 	}
 }
 
-// Dump implements datapath.Switch.
+// Dump implements datapath.Switch. It reads Towtank's flows and ports, and all groups and meters, and passes them to
+// done. The result omits learned flows, and has an openflow.Round for each run of Antrea's agent that left flows.
 func (s *Switch) Dump(done func([]datapath.Object, error)) {
 	of, db, _, err := s.conns()
 	if err != nil {
@@ -384,8 +393,9 @@ func (s *Switch) Dump(done func([]datapath.Object, error)) {
 	})
 }
 
-// ownedObjects returns the objects that Dump reports, sorted by key: our flows outside LearnedTables, our ports, all
-// groups and meters, and Antrea's rounds.
+// ownedObjects returns the objects that Dump reports, sorted by key. These are Towtank's ports, Towtank's flows outside
+// Config.LearnedTables, and all groups and meters. There is also one openflow.Round for each run of Antrea's agent that
+// left flows on the bridge.
 func (s *Switch) ownedObjects(t Tables, ports []*ovsdb.Port) []datapath.Object {
 	var list []datapath.Object
 	for _, r := range t.Rounds {
@@ -411,7 +421,8 @@ func (s *Switch) ownedObjects(t Tables, ports []*ovsdb.Port) []datapath.Object {
 	return list
 }
 
-// DumpAll passes everything on the bridge to done, including learned flows and the objects of other programs.
+// DumpAll reads all flows, groups, meters and ports of the bridge, and passes them to the callback done. Unlike Dump,
+// it includes learned flows and the objects of other programs.
 func (s *Switch) DumpAll(done func(Tables, []*ovsdb.Port, error)) {
 	of, db, _, err := s.conns()
 	if err != nil {
@@ -424,7 +435,7 @@ func (s *Switch) DumpAll(done func(Tables, []*ovsdb.Port, error)) {
 	})
 }
 
-// DumpTables returns all flows, groups and meters of the bridge.
+// DumpTables reads all flows, groups and meters of the bridge, and passes them to the callback done.
 func (s *Switch) DumpTables(done func(Tables, error)) {
 	s.DumpAll(func(t Tables, _ []*ovsdb.Port, err error) { done(t, err) })
 }
@@ -473,8 +484,9 @@ func (s *Switch) DumpConntrack(zones []uint16, done func([]datapath.ConntrackEnt
 	}()
 }
 
-// ResolveTunnel implements datapath.Switch. It copies the next hop of each peer from Config.Neighbour to the tunnel
-// neighbour cache of OVS. It reports an error for each peer whose next hop is not known yet.
+// ResolveTunnel implements datapath.Switch. It looks up the next hop of each tunnel peer with Config.Neighbour, and
+// stores the hop's MAC address in the tunnel neighbour cache of OVS. The error passed to done lists each peer whose
+// next hop is not known yet.
 func (s *Switch) ResolveTunnel(peers []netip.Addr, done func(error)) {
 	_, _, ctl, err := s.conns()
 	if err != nil {
@@ -501,8 +513,8 @@ func (s *Switch) ResolveTunnel(peers []netip.Addr, done func(error)) {
 	}()
 }
 
-// PacketOut makes the switch apply actions to frame, as if the frame had arrived on inPort. It returns an error if more
-// than 1 MiB is already queued for the switch.
+// PacketOut makes the switch apply the actions to an Ethernet frame, as if the frame had arrived on the port inPort. It
+// returns an error if more than 1 MiB is already queued for the switch.
 func (s *Switch) PacketOut(inPort uint32, actions []openflow.Action, frame []byte) error {
 	of, _, _, err := s.conns()
 	if err != nil {
@@ -515,8 +527,8 @@ func (s *Switch) PacketOut(inPort uint32, actions []openflow.Action, frame []byt
 	return of.send(func(b []byte) ([]byte, error) { return openflow.AppendPacketOut(b, xid, inPort, actions, frame) })
 }
 
-// Barrier calls done when the switch has processed all earlier messages, and the packet-ins that it had queued have
-// been received.
+// Barrier calls done when the switch has processed all earlier OpenFlow messages. By then, the packet-ins that the
+// switch had already queued have been received.
 func (s *Switch) Barrier(done func(error)) {
 	answer := func(err error) { s.cfg.Post(func() { done(err) }) }
 	of, _, _, err := s.conns()

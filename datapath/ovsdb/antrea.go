@@ -5,7 +5,8 @@ import (
 	"strings"
 )
 
-// Roles of ports that every node has: values of the external id towtank-type, and of Antrea's antrea-type.
+// The roles of the ports that every node has. A port's role is stored in its external id towtank-type, or in Antrea's
+// external id antrea-type.
 const (
 	RoleGateway = "gateway"
 	RoleTunnel  = "tunnel"
@@ -18,8 +19,8 @@ const (
 	antreaMAC       = "attached-mac"
 )
 
-// Role returns the port's role, such as RoleGateway, from Towtank's or Antrea's external ids, or else from Antrea's
-// default port names. It returns "" if the port has none.
+// Role returns the port's role, such as RoleGateway, or "" if it has none. The role comes from Towtank's or Antrea's
+// external ids. Without these ids, Role recognises Antrea's default port names.
 func (p *Port) Role() string {
 	switch ids := p.spec.ExternalIDs; {
 	case ids[OurExternalID+"type"] != "":
@@ -34,8 +35,8 @@ func (p *Port) Role() string {
 	return ""
 }
 
-// createdByAntrea reports whether the port is a gateway, tunnel or Pod port as Antrea's agent creates them. Towtank
-// takes such ports over.
+// createdByAntrea reports whether the port looks like a gateway, tunnel or Pod port of Antrea's agent. Towtank takes
+// such ports over. The result is also true for Towtank's own gateway and tunnel ports.
 func (p *Port) createdByAntrea() bool {
 	role := p.Role()
 	ids := p.spec.ExternalIDs

@@ -16,8 +16,8 @@ import (
 // column ofport_request).
 const MaxRequestedOFPort = 65279
 
-// Port is a row of the Port table with its one Interface. Ports are immutable; use NewPort or
-// ParsePort.
+// Port is a row of OVSDB's Port table, together with its single Interface row. A Port is immutable. Create one with
+// NewPort or ParsePort.
 type Port struct {
 	spec PortSpec
 	text string
@@ -77,7 +77,7 @@ func NewPort(s PortSpec) (*Port, error) {
 // Name returns the port's name.
 func (p *Port) Name() string { return p.spec.Name }
 
-// Type returns the interface's type, "" for a device of the system.
+// Type returns the interface's type, or "" for an ordinary network device (type "system").
 func (p *Port) Type() string { return p.spec.Type }
 
 // Option returns an option of the interface, "" if it is not set.
@@ -89,8 +89,8 @@ func (p *Port) ExternalID(key string) string { return p.spec.ExternalIDs[key] }
 // OurExternalID is the prefix of the external_ids keys that mark a port as the agent's.
 const OurExternalID = "towtank-"
 
-// Ours reports whether the agent manages the port: it has an external id with the prefix OurExternalID, or it is an
-// Antrea port that the agent takes over.
+// Ours reports whether Towtank's agent manages the port. That is true for a port that has an external id with the
+// prefix OurExternalID, and for an Antrea port that the agent takes over.
 func (p *Port) Ours() bool {
 	for k := range p.spec.ExternalIDs {
 		if strings.HasPrefix(k, OurExternalID) {
@@ -207,7 +207,7 @@ func ParsePort(text string) (*Port, error) {
 	return NewPort(s)
 }
 
-// splitWords splits at blanks outside double quotes.
+// splitWords splits a string into words at white space outside double quotes. The words keep their quotes.
 func splitWords(s string) ([]string, error) {
 	var words []string
 	start := -1

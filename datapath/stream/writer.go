@@ -30,16 +30,19 @@ type Writer struct {
 	stopped bool
 }
 
-// NewWriter starts a Writer for c. If a write fails or blocks for longer than timeout, the Writer calls failed once and
-// stops writing. During a long write it calls progress, if not nil, after each chunk from the first 64 KiB on.
+// NewWriter starts a Writer for the connection c. If a write fails or blocks for longer than the timeout, the Writer
+// calls the function failed once, and stops writing.
+//
+// The function progress may be nil. Once a burst of writes has reached 64 KiB, the Writer calls progress after each
+// chunk that it writes.
 func NewWriter(c net.Conn, timeout time.Duration, progress func(), failed func(error)) *Writer {
 	w := &Writer{c: c, timeout: timeout, progress: progress, failed: failed, wake: make(chan struct{}, 1)}
 	go w.run()
 	return w
 }
 
-// Send calls f with an empty buffer, and queues the bytes that f appends. If f fails, Send queues nothing and returns
-// the error. After Stop it returns net.ErrClosed.
+// Send calls the function f with an empty buffer, and queues the bytes that f appends. If f fails, Send queues nothing
+// and returns the error. If the Writer has been stopped, Send returns net.ErrClosed.
 func (w *Writer) Send(f func([]byte) ([]byte, error)) error {
 	scratch := scratchPool.Get().(*[]byte)
 	defer scratchPool.Put(scratch)

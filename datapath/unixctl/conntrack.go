@@ -9,13 +9,13 @@ import (
 	"towtank/datapath"
 )
 
-// protoNumbers maps the protocol names that Open vSwitch prints (ct_dpif_format_ipproto in lib/ct-dpif.c) to their
-// numbers. It prints other protocols as numbers.
+// protoNumbers maps the protocol names that Open vSwitch prints to IP protocol numbers (see ct_dpif_format_ipproto in
+// lib/ct-dpif.c). Open vSwitch prints all other protocols as numbers.
 var protoNumbers = map[string]uint8{"icmp": 1, "igmp": 2, "tcp": 6, "udp": 17, "dccp": 33, "icmpv6": 58, "sctp": 132,
 	"udplite": 136}
 
-// DumpConntrack runs dpctl/dump-conntrack and returns the entries of zone. It skips lines that it cannot parse, and
-// returns the error for the first of them as parseErr.
+// DumpConntrack runs dpctl/dump-conntrack and returns the entries of the given conntrack zone. It skips lines that it
+// cannot parse. The result parseErr is the error for the first skipped line.
 func (c *Client) DumpConntrack(zone uint16) (entries []datapath.ConntrackEntry, parseErr, err error) {
 	text, err := c.Call("dpctl/dump-conntrack", "zone="+strconv.Itoa(int(zone)))
 	if err != nil {

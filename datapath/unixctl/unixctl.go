@@ -48,5 +48,5 @@ func (c *Client) Call(command string, args ...string) (string, error) {
 // Close ends the connection.
 func (c *Client) Close() { c.conn.Close() }
 
-// Done is closed when the connection has ended.
+// Done returns a channel that is closed when the connection has ended.
 func (c *Client) Done() <-chan struct{} { return c.conn.Done() }

@@ -5,8 +5,8 @@ import "fmt"
 // Version is a release number of Open vSwitch.
 type Version struct{ Major, Minor int }
 
-// KeepsPorts reports whether the userspace datapath of this version needs the workaround that
-// datapath.Features.KeepsPorts describes.
+// KeepsPorts reports whether this version of Open vSwitch is older than 3.3. The userspace datapath of such a version
+// can crash after a NAT action that changes nothing. See datapath.Features.KeepsPorts for the workaround.
 func (v Version) KeepsPorts() bool { return v.Before(3, 3) }
 
 // Before reports whether v is older than major.minor.

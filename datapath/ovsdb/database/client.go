@@ -42,8 +42,9 @@ type Config struct {
 	EchoEvery time.Duration
 }
 
-// Client is a connection to the database, with a cache of the ports of one bridge that the server keeps up to date. It
-// replies to the server's echo requests. A Client does not reconnect: open a new one after the connection ends.
+// Client is a connection to Open vSwitch's database. It caches the ports of one bridge, and the server's updates keep
+// that cache current. The Client replies to the server's echo requests. It does not reconnect: open a new Client after
+// the connection ends.
 type Client struct {
 	bridge  string
 	changed func(datapath.PortEvent)
@@ -59,7 +60,8 @@ type Client struct {
 // row maps column names to decoded values. Rows are cached in decoded form, because each update scans all ports.
 type row map[string]any
 
-// cfgWaiter is a callback that waits until ovs-vswitchd's cur_cfg reaches cfg.
+// cfgWaiter is a callback that waits for ovs-vswitchd to apply a database change. It is due when the column cur_cfg
+// reaches the sequence number cfg.
 type cfgWaiter struct {
 	cfg  int64
 	done func(error)
@@ -73,8 +75,8 @@ func Dial(network, address, bridge string, changed func(datapath.PortEvent)) (*C
 	return Open(context.Background(), Config{Network: network, Address: address, Bridge: bridge, Changed: changed})
 }
 
-// Open connects to the server and reads the ports of the bridge. It returns an error if that takes more than 10 s,
-// or when the context ends; the context is not used after that.
+// Open connects to the database server and reads the ports of the bridge. It returns an error if that takes more than
+// 10 s, or if the context ends first. The context is not used after Open returns.
 func Open(ctx context.Context, cfg Config) (*Client, error) {
 	if cfg.EchoEvery == 0 {
 		cfg.EchoEvery = echoEvery
@@ -136,7 +138,7 @@ func (c *Client) failWaiters() {
 // Close ends the connection.
 func (c *Client) Close() { c.conn.Close() }
 
-// Done is closed when the connection has ended.
+// Done returns a channel that is closed when the connection has ended.
 func (c *Client) Done() <-chan struct{} { return c.conn.Done() }
 
 func (c *Client) handleNotification(method string, params json.RawMessage) {
@@ -149,8 +151,8 @@ func (c *Client) handleNotification(method string, params json.RawMessage) {
 	}
 }
 
-// update applies a table-updates object (RFC 7047) to the cache. It then reports port changes, and calls the waiters
-// whose configuration ovs-vswitchd has applied.
+// update applies a table-updates object (RFC 7047) to the cache, and reports the resulting port changes. It then runs
+// the Sync callbacks whose writes ovs-vswitchd has now applied.
 func (c *Client) update(raw json.RawMessage) error {
 	var tables map[string]map[string]struct{ New row }
 	if err := json.Unmarshal(raw, &tables); err != nil {
@@ -251,8 +253,8 @@ func (c *Client) portEvents() []datapath.PortEvent {
 	return events
 }
 
-// Ports returns the ports of the bridge, sorted by name, without the local one. A port that this package
-// cannot express is left out.
+// Ports returns the ports of the bridge, sorted by name. It omits the bridge's own local port, and any port that
+// ovsdb.Port cannot represent.
 func (c *Client) Ports() []*ovsdb.Port {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -307,9 +309,11 @@ func (c *Client) DatapathType() string {
 	return textOf(c.bridgeRow()["datapath_type"])
 }
 
-// Apply puts and deletes ports in one transaction. If a transaction with several ops is refused, Apply retries each op
-// in its own transaction, to find the op at fault. It calls done once, usually from another goroutine, but at once if
-// the transaction cannot be sent.
+// Apply creates, updates and deletes ports in one transaction. If a transaction with several ops is refused, Apply
+// retries each op in its own transaction, to find the op at fault.
+//
+// The callback done is called once, usually from another goroutine. If the transaction cannot be sent, done is called
+// before Apply returns.
 func (c *Client) Apply(ops []datapath.Op, done func([]datapath.OpResult)) {
 	c.transact(ops, func(err error) {
 		var serverErr *jsonrpc.Error
@@ -443,7 +447,8 @@ func (c *Client) Sync(done func(error)) {
 	})
 }
 
-// await calls done when ovs-vswitchd's cur_cfg has reached cfg, or with an error when the connection has ended.
+// await calls done when ovs-vswitchd has applied the database changes up to the sequence number cfg, as shown by the
+// column cur_cfg. If the connection ends first, done receives an error.
 func (c *Client) await(cfg int64, done func(error)) {
 	c.mu.Lock()
 	// A reply may be handled while the connection is closing. failWaiters may have run already, so check the connection

@@ -27,7 +27,8 @@ func wireSet(values ...any) any {
 func wireUUID(id string) any    { return []any{"uuid", id} }
 func wireNamed(name string) any { return []any{"named-uuid", name} }
 
-// atoms returns the elements of a column that holds a set or a single value. A UUID is returned as a string.
+// atoms returns the elements of an OVSDB column value, which holds either a set or a single value. A UUID is returned
+// as a string.
 func atoms(column any) []any {
 	list, ok := column.([]any)
 	if !ok {
