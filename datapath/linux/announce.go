@@ -29,7 +29,8 @@ func (h *Host) Announce(list []datapath.Announcement, done func(error)) {
 	})
 }
 
-// announce sends the ARP or NDP frame for one announcement. It does nothing on a link without an Ethernet address.
+// announce sends one gratuitous ARP request for an IPv4 address, or one unsolicited neighbour advertisement for an IPv6
+// address. It does nothing on a link without an Ethernet address.
 func (h *Host) announce(to datapath.Announcement) error {
 	l, err := netlink.LinkByName(to.Link)
 	if err != nil {
@@ -56,8 +57,9 @@ func (h *Host) announce(to datapath.Announcement) error {
 	return unix.Sendto(h.packetSocket, frame, 0, dst)
 }
 
-// openPacketSocket opens h.packetSocket unless it is already open. The socket is reused, because closing one blocks the
-// worker for 10 ms or more. With a new socket for each of 1,000 Egress IPs, no Pod could start for about 19 s.
+// openPacketSocket opens the AF_PACKET socket that sends gratuitous ARP and NDP frames, unless the socket is already
+// open. The socket is reused, because closing one takes 10 ms or more and delays all other changes to the node. With a
+// new socket for each of 1,000 Egress IPs, no Pod could start for about 19 s.
 func (h *Host) openPacketSocket() (err error) {
 	if h.packetSocket == 0 {
 		// Protocol 0: it receives nothing.

@@ -29,8 +29,8 @@ const (
 	tcpAnySequence            = 0x08
 )
 
-// runInBackground runs task on a new thread in the node's namespace, so that a long task does not delay the worker's
-// writes. Then it posts done with the result.
+// runInBackground runs the function task on a new thread in the node's network namespace, so that a long task does not
+// delay other changes to the node. It then calls the callback done with the task's error, through Config.Post.
 func (h *Host) runInBackground(task func() error, done func(error)) {
 	go func() {
 		err := h.enterNodeNetns()
@@ -41,7 +41,8 @@ func (h *Host) runInBackground(task func() error, done func(error)) {
 	}()
 }
 
-// OpenConnections implements datapath.KernelConnections.
+// OpenConnections implements datapath.KernelConnections. It lists the open TCP and UDP connections in the kernel's
+// conntrack table, and passes them to the callback done.
 func (h *Host) OpenConnections(done func([]datapath.OpenConnection, error)) {
 	h.OpenConnectionsAs(nil, done)
 }
@@ -50,8 +51,9 @@ func (h *Host) OpenConnections(done func([]datapath.OpenConnection, error)) {
 // entries. The kernel scans its whole table once for each address.
 const maxKernelFilters = 4
 
-// OpenConnectionsAs lists the open connections whose source is translated to one of the addresses in as. The list may
-// contain other connections too. If as is empty, it contains all open connections.
+// OpenConnectionsAs lists the open TCP and UDP connections that use one of the given addresses for source NAT, and
+// passes them to the callback done. The list may contain other connections too. If no address is given, the list
+// contains all open connections.
 func (h *Host) OpenConnectionsAs(as []netip.Addr, done func([]datapath.OpenConnection, error)) {
 	var list []datapath.OpenConnection
 	add := func(e datapath.ConntrackEntry, attrs []byte) {
@@ -78,8 +80,9 @@ func (h *Host) OpenConnectionsAs(as []netip.Addr, done func([]datapath.OpenConne
 	}, func(err error) { done(list, err) })
 }
 
-// openConnectionOf adds the state and timeout from the netlink attributes attrs to the conntrack entry e. open is true
-// for UDP, and for TCP in any state but TIME_WAIT and CLOSE.
+// openConnectionOf converts a conntrack entry to an OpenConnection. It reads the connection's state and timeout from
+// attrs, the entry's raw netlink attributes. The result open is true for UDP, and for TCP in any state but TIME_WAIT
+// and CLOSE.
 func openConnectionOf(e datapath.ConntrackEntry, attrs []byte) (c datapath.OpenConnection, open bool) {
 	var state uint32
 	for kind, value := range eachAttribute(attrs) {
@@ -114,8 +117,9 @@ func eachEntryWithReplyDst(ip netip.Addr, visit func(e datapath.ConntrackEntry, 
 	})
 }
 
-// RestoreConnections implements datapath.KernelConnections. If the kernel rejects an entry, it continues with the other
-// entries and reports the first error.
+// RestoreConnections implements datapath.KernelConnections. It creates a conntrack entry for each of the given
+// connections, replacing entries that clash with the new one. If the kernel rejects an entry, RestoreConnections
+// continues with the other entries and reports the first error.
 func (h *Host) RestoreConnections(list []datapath.OpenConnection, done func(error)) {
 	h.runInBackground(func() error {
 		fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_NETFILTER)
@@ -179,7 +183,8 @@ func (b *conntrackBatch) send() (existing []int) {
 	return existing
 }
 
-// create adds a request that creates the conntrack entry for c, with number as its sequence number.
+// create adds a request to the batch that creates the conntrack entry for connection c. The parameter number becomes
+// the request's netlink sequence number.
 func (b *conntrackBatch) create(number int, c datapath.OpenConnection) {
 	b.request(nl.IPCTNL_MSG_CT_NEW, unix.NLM_F_CREATE|unix.NLM_F_EXCL, number, c, func() {
 		b.tuple(nl.CTA_TUPLE_ORIG, c.Proto, c.OrigSrc, c.OrigDst)
@@ -214,7 +219,8 @@ func (b *conntrackBatch) tcpState(closing bool) {
 	})
 }
 
-// remove adds a request that deletes the entry whose tuple in the given direction goes from src to dst.
+// remove adds a request to the batch that deletes one conntrack entry. The entry has the zone and protocol of
+// connection c, and a tuple from src to dst. The parameter direction selects the original or the reply tuple.
 func (b *conntrackBatch) remove(direction uint16, c datapath.OpenConnection, src, dst netip.AddrPort) {
 	b.request(nl.IPCTNL_MSG_CT_DELETE, 0, 0, c, func() { b.tuple(direction, c.Proto, src, dst) })
 }
@@ -249,7 +255,8 @@ func (b *conntrackBatch) tuple(direction uint16, proto uint8, src, dst netip.Add
 	})
 }
 
-// nest appends a nested attribute whose content is appended by the function attributes.
+// nest appends a nested netlink attribute of the given type to the batch. It calls the function attributes to append
+// the inner attributes.
 func (b *conntrackBatch) nest(kind uint16, attributes func()) {
 	start := len(b.data)
 	b.bytes(kind | unix.NLA_F_NESTED)

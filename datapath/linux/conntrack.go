@@ -19,8 +19,8 @@ import (
 // tupleMatcher is a list of tuples that selects the conntrack entries to flush.
 type tupleMatcher []datapath.Tuple
 
-// matches reports whether any of the tuples selects the entry e. The zone must be equal. Any other field of a tuple is
-// a wildcard if it is zero, including the port of the frontend or backend.
+// matches reports whether any tuple in the list selects the conntrack entry e. A tuple's zone must equal the entry's
+// zone. Any other field of a tuple is a wildcard if it is zero, including the port of the frontend or backend.
 func (m tupleMatcher) matches(e datapath.ConntrackEntry) bool {
 	addrMatches := func(have, want netip.Addr) bool { return !want.IsValid() || have == want }
 	endpointMatches := func(have, want netip.AddrPort) bool {
@@ -47,11 +47,12 @@ type flushQueue struct {
 	running bool // flushAll is running or scheduled
 }
 
-// FlushConntrack implements datapath.Host, and also supports zones other than 0.
+// FlushConntrack implements datapath.Host. It deletes the conntrack entries that the given tuples select, and also
+// supports zones other than 0.
 //
-// A flush reads the kernel's whole conntrack table, so it runs on a separate thread and calls are batched. Calls that
-// are made during one event of the caller's loop, or while an earlier flush is running, share one read of the table and
-// receive the same error.
+// A flush reads the kernel's whole conntrack table, so it runs on a separate thread and calls are batched. A batch
+// holds the calls made during one event of the caller's event loop, or while an earlier flush is running. The calls of
+// a batch share one read of the table and receive the same error.
 func (h *Host) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
 	h.mu.Lock()
 	idle := !h.flushes.running
@@ -62,8 +63,8 @@ func (h *Host) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
 	}
 }
 
-// enterNodeNetns locks the calling goroutine to its thread and moves the thread into the node's namespace. The thread
-// is never unlocked, so it exits with the goroutine.
+// enterNodeNetns locks the calling goroutine to its OS thread, and moves the thread into the node's network namespace.
+// The thread is never unlocked, so it exits with the goroutine.
 func (h *Host) enterNodeNetns() error {
 	runtime.LockOSThread()
 	ns, err := h.dupNetns()
@@ -94,7 +95,8 @@ func (h *Host) flushAll() {
 	}
 }
 
-// flush deletes the conntrack entries that tuples select, in the namespace of the calling thread.
+// flush deletes the conntrack entries that match any of the given tuples. It works in the network namespace of the
+// calling thread.
 func flush(tuples []datapath.Tuple) error {
 	var errs []error
 	byFamily := map[int]tupleMatcher{}

@@ -107,7 +107,8 @@ func eachAttribute(attrs []byte) iter.Seq2[uint16, []byte] {
 	}
 }
 
-// attribute returns the value of the first netlink attribute of type kind in attrs, or nil if there is none.
+// attribute searches the encoded netlink attributes attrs for the first attribute of the given type. It returns that
+// attribute's value, or nil if there is none.
 func attribute(attrs []byte, kind uint16) []byte {
 	for k, value := range eachAttribute(attrs) {
 		if k == kind {

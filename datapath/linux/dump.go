@@ -10,9 +10,12 @@ import (
 	"towtank/datapath"
 )
 
-// Dump implements datapath.Host. The result reflects all writes that were requested before the call, and may reflect
-// later ones. It reads iptables and ipsets on a separate thread, so that writes do not have to wait: the read takes
-// seconds on a node where kube-proxy has many Services.
+// Dump implements datapath.Host. It reads all of Towtank's objects on the node, such as links, routes and iptables
+// rules, and passes them to the callback done. The result reflects all writes that were requested before the call, and
+// may reflect later ones.
+//
+// Dump reads iptables and ipsets on a separate thread, so that writes do not have to wait. That read takes seconds on a
+// node where kube-proxy has many Services.
 func (h *Host) Dump(done func([]datapath.Object, error)) {
 	h.enqueue(func() {
 		go func() {
@@ -35,7 +38,8 @@ func (h *Host) Dump(done func([]datapath.Object, error)) {
 	})
 }
 
-// netfilterDump holds the iptables rules and ipsets for a dump. They are read by running external programs.
+// netfilterDump holds the part of the node's state that Host.Dump reads by running external programs: Towtank's
+// iptables rules and the ipsets with Towtank's name prefix.
 type netfilterDump struct {
 	rules []datapath.Object
 	sets  map[string]*liveSet
@@ -48,7 +52,7 @@ func readNetfilter() (n netfilterDump, err error) {
 	return n, err
 }
 
-// linkList returns all links, and their names by index.
+// linkList returns all network links in the calling thread's namespace, and a map from interface index to link name.
 func linkList() ([]netlink.Link, map[int]string, error) {
 	links, err := netlink.LinkList()
 	if err != nil {
@@ -61,8 +65,8 @@ func linkList() ([]netlink.Link, map[int]string, error) {
 	return links, names, nil
 }
 
-// dump returns all of Towtank's host objects. It takes the iptables rules and ipsets from filters, and reads the other
-// kinds itself. Only the worker may call it.
+// dump returns all of Towtank's objects on the node, such as links, addresses and routes. The iptables rules and ipsets
+// come from the parameter filters, which the caller has already read. Only the Host's worker goroutine may call dump.
 func (h *Host) dump(filters netfilterDump) ([]datapath.Object, error) {
 	var out []datapath.Object
 	links, names, err := linkList()

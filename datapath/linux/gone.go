@@ -20,13 +20,17 @@ import (
 	"towtank/datapath/host"
 )
 
-// watchGone subscribes to kernel notifications. Until Close, it posts a GoneEvent whenever one of our routes, policy
-// rules, neighbours or netfilter rules is removed, forwarding is turned off, or our rp_filter setting changes. It also
-// posts the local routes, now and after each change.
+// watchGone subscribes to kernel notifications, to detect when Towtank's configuration is undone. Until Close, it
+// passes a GoneEvent to Config.Gone in these cases:
+//   - One of Towtank's routes, policy rules, neighbours or netfilter rules is removed.
+//   - IP forwarding is turned off.
+//   - An rp_filter sysctl that Towtank has set changes.
 //
-// Our own deletions are reported too, which is harmless because the caller no longer wants those objects. Netfilter
-// rules are the exception: the kernel's messages do not identify the rule well enough, so they are ignored around our
-// own updates.
+// watchGone also passes the routes of type local to Config.LocalRoutes, now and after each change.
+//
+// Towtank's own deletions are reported too, which is harmless because the caller no longer wants those objects.
+// Netfilter rules are the exception. The kernel's messages do not identify a rule well enough, so they are ignored
+// during and shortly after Towtank's own iptables updates.
 func (h *Host) watchGone() error {
 	here := netns.None()
 	ns, err := h.dupNetns()
@@ -69,14 +73,16 @@ func (h *Host) watchGone() error {
 	return nil
 }
 
-// watchBufferSize is the receive buffer size of the notification sockets, in bytes. If a buffer overflows, messages are
-// lost and the whole node must be read again. The default of 200 KB is too small for a transaction with the rules of
-// several hundred Egress IPs.
+// watchBufferSize is the receive buffer size, in bytes, of the netlink sockets that watch for removed routes and
+// netfilter rules. If a buffer overflows, messages are lost and the node's whole configuration must be read again. The
+// default of 200 KB is too small for a transaction with the rules of several hundred Egress IPs.
 const watchBufferSize = 16 << 20
 
-// receiveLoop reads messages from s until it is closed, and posts a GoneEvent for each message for which gone returns
-// true. If the receive buffer has overflowed, any object may be gone, so it posts an event with an empty key and reads
-// the local routes again.
+// receiveLoop reads kernel notifications from the socket s until the socket is closed. It calls the function gone for
+// each message. If that function returns a key and true, receiveLoop passes a GoneEvent with the key to Config.Gone.
+//
+// If the receive buffer has overflowed, any object may have been removed. receiveLoop then sends a GoneEvent with an
+// empty key, and reads the routes of type local again.
 func (h *Host) receiveLoop(s *nl.NetlinkSocket, gone func(syscall.NetlinkMessage) (datapath.Key, bool)) {
 	for {
 		msgs, _, err := s.Receive()
@@ -186,8 +192,9 @@ const (
 	netconfAll        = -1
 )
 
-// goneFromNetconf reports whether the RTM_NEWNETCONF message in data means that forwarding was turned off, or that a
-// link's rp_filter no longer has our value. If so, it returns the key of that sysctl.
+// goneFromNetconf examines the payload of an RTM_NEWNETCONF message. It reports whether IP forwarding was turned off,
+// or whether a link's rp_filter no longer has the value that Towtank last wrote or read. If so, it also returns the key
+// of the affected sysctl.
 func (h *Host) goneFromNetconf(data []byte) (datapath.Key, bool) {
 	const header = 4 // struct netconfmsg is one byte, and padded
 	if len(data) < header {
@@ -216,9 +223,12 @@ func (h *Host) goneFromNetconf(data []byte) (datapath.Key, bool) {
 	return datapath.Key{}, false
 }
 
-// goneFromNftables reports whether the message m ends an nftables transaction in which another program removed our
-// rules or chains. *touched records such a removal between the messages of one transaction. Transactions during our own
-// iptables update, or within ownRestoreGrace after it, are treated as our own.
+// goneFromNftables reports whether the notification m ends an nftables transaction in which another program removed
+// Towtank's iptables rules or chains. The returned key stands for all iptables objects.
+//
+// The caller must pass the same flag touched with every message. The flag remembers a removal until the transaction
+// ends. A transaction is attributed to Towtank if it ends during Towtank's own iptables update, or within
+// ownRestoreGrace after that update.
 func (h *Host) goneFromNftables(m syscall.NetlinkMessage, touched *bool) (datapath.Key, bool) {
 	has := func(text string) bool { return bytes.Contains(m.Data, []byte(text)) }
 	switch m.Header.Type & 0xff {

@@ -22,18 +22,19 @@ import (
 // This file uses netlink directly. The nft program reads all tables before it adds one, which takes half a minute if
 // 100 Pods start at once.
 
-// guardTablePrefix is followed by the link's name to form the name of a guard's table.
+// guardTablePrefix starts the name of a guard: an nftables table that drops every packet that one link receives. The
+// link's name follows the prefix.
 const guardTablePrefix = "towtank-guard-"
 
-// guardPriority is the hook priority of a guard's chain. It is low so that the chain runs before other programs'
-// chains.
+// guardPriority is the hook priority of a link's guard, the nftables ingress chain that drops every packet from that
+// link. The number is low so that the chain runs before other programs' chains.
 const guardPriority = -500
 
 // nfDrop is NF_DROP of linux/netfilter.h.
 const nfDrop = 0
 
-// guardedLinks returns the set of link names that have a guard table. It uses netlink, because "nft list tables" also
-// reads all rules.
+// guardedLinks returns the names of the links that have a guard: an nftables table that drops every packet that the
+// link receives. It uses netlink, because "nft list tables" also reads all rules.
 func guardedLinks() (map[string]bool, error) {
 	req := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_GETTABLE, unix.NLM_F_DUMP)
 	req.AddData(&nl.Nfgenmsg{NfgenFamily: unix.NFPROTO_NETDEV, Version: unix.NFNETLINK_V0})
@@ -55,12 +56,16 @@ func guardedLinks() (map[string]bool, error) {
 	return out, nil
 }
 
-// sweepBatchSize is the number of guards that sweepGuards removes in one transaction. It is limited because the
-// kernel's replies must fit into the socket buffer.
+// sweepBatchSize is the largest number of stale nftables tables that sweepGuards deletes in one transaction. The number
+// is limited because the kernel's replies must fit into the socket buffer.
 const sweepBatchSize = 50
 
-// sweepGuards removes the guard of each link that is in guarded but not in links. Nothing else would remove it: a veth
-// disappears with its Pod's namespace, and the agent sends no delete op for a link that is missing from a dump.
+// sweepGuards deletes the guards of links that no longer exist. A guard is an nftables table that drops every packet
+// that one link receives. The set guarded holds the link names that have a guard, and the slice links holds all
+// existing links.
+//
+// Nothing else would delete such a guard. A veth disappears with its Pod's namespace, and the agent does not request
+// the deletion of a link that is already gone.
 func sweepGuards(guarded map[string]bool, links []netlink.Link) {
 	left := maps.Clone(guarded)
 	for _, l := range links {
@@ -76,9 +81,11 @@ func sweepGuards(guarded map[string]bool, links []netlink.Link) {
 	}
 }
 
-// setGuard adds or removes the guard of a link, in the namespace of the calling thread. It first checks whether the
-// guard exists, to avoid a needless deletion. After a transaction that deletes something or fails, the kernel waits for
-// all CPUs, which takes longer than the rest of a Pod's setup.
+// setGuard adds or removes a link's guard: an nftables table that drops every packet that the link receives. It works
+// in the network namespace of the calling thread.
+//
+// setGuard first checks whether the guard exists, to avoid a needless deletion. After a transaction that deletes
+// something or fails, the kernel waits for all CPUs. That wait takes longer than all other steps of a Pod's setup.
 func setGuard(link string, on bool) error {
 	name := nl.ZeroTerminated(guardTablePrefix + link)
 	table := nl.NewRtAttr(unix.NFTA_TABLE_NAME, name)
@@ -111,7 +118,8 @@ func hasTable(name *nl.RtAttr) (bool, error) {
 	return err == nil, err
 }
 
-// guardChain returns the netlink message that creates the ingress chain, with policy drop, for link in table.
+// guardChain returns the netlink message that creates an nftables ingress chain in the named table. The chain drops
+// every packet that the named link receives.
 func guardChain(table []byte, link string) []byte {
 	hook := nl.NewRtAttr(unix.NFTA_CHAIN_HOOK|unix.NLA_F_NESTED, nil)
 	hook.AddRtAttr(unix.NFTA_HOOK_HOOKNUM, bigEndian32(unix.NF_NETDEV_INGRESS))

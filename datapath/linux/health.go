@@ -21,7 +21,8 @@ import (
 	"towtank/internal/lib/httplimit"
 )
 
-// healthServer serves the HTTP response of one host.Health object, on each of its addresses.
+// healthServer serves the health check node port of one Service, as a host.Health object describes it. It has one HTTP
+// server for each listening address.
 type healthServer struct {
 	host.Health
 	servers []*http.Server
@@ -42,16 +43,18 @@ func (s *healthServer) close() {
 	}
 }
 
-// freeBind sets IP_FREEBIND, so that a listener can bind to an address that the node does not have. A Node may list
-// addresses that a cloud translates, and a new IPv6 address is unusable until duplicate address detection has finished.
+// freeBind creates listeners with IP_FREEBIND, so that they can bind to an address that the node does not have. There
+// are two reasons. A Node object may list addresses that exist only in a cloud provider's NAT. Also, a new IPv6 address
+// is unusable until duplicate address detection has finished.
 var freeBind = net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
 	var set error
 	err := c.Control(func(fd uintptr) { set = unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_FREEBIND, 1) })
 	return errors.Join(err, set)
 }}
 
-// putHealth starts the health check listeners for o, and replaces any different ones on the same port. It must run on
-// the worker, because a socket belongs to the namespace of the thread that creates it.
+// putHealth starts the HTTP listeners for the Service health check o. If a different health check uses the same port,
+// putHealth stops that one first. It must run on the Host's worker goroutine, because a socket belongs to the network
+// namespace of the thread that creates it.
 func (h *Host) putHealth(o host.Health) error {
 	if old := h.health[o.Port]; old != nil {
 		if old.Health == o {

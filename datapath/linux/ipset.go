@@ -20,8 +20,9 @@ func isSet(o datapath.Object) bool {
 	return false
 }
 
-// setLine returns the "ipset restore" line for op. The line uses -exist, except to destroy a set, so that creating an
-// existing set, adding an existing member or deleting a missing member succeeds.
+// setLine returns the line of "ipset restore" input that performs the given operation on an ipset or a member. Every
+// line except "destroy" has the flag -exist. So creating an existing set, adding an existing member and deleting a
+// missing member all succeed.
 func setLine(op datapath.Op) string {
 	switch o := objectOf(op).(type) {
 	case host.IPSet:
@@ -38,12 +39,15 @@ func setLine(op datapath.Op) string {
 	return ""
 }
 
-// applySets applies ops on ipsets and their members in one run of "ipset restore". If that fails, it applies them one
-// at a time. The error of ops[i] is stored in errs[i].
+// applySets applies operations on ipsets and their members in one run of "ipset restore". If that run fails, it applies
+// the operations one at a time. The error of ops[i] is stored in errs[i].
 //
-// An existing set may have a wanted name but a different type or options, for example because another Towtank version
-// or a user created it. applySets replaces such a set. If the set is in use, the kernel keeps it and the op fails; if
-// it is a foreign set, so do ops that add members to it. A foreign set that no op replaces is left alone.
+// A set with the wanted name may already exist with a different type or options, for example because another Towtank
+// version or a user created it. applySets replaces such a set. If the set is in use, the kernel keeps the set and the
+// operation fails.
+//
+// A set is foreign if host.IPSet cannot express its type or options. Adding a member to a foreign set fails. An
+// operation that deletes a foreign set or one of its members does nothing.
 func applySets(ops []datapath.Op, errs []error) {
 	live, err := readSets()
 	if err != nil {
@@ -121,8 +125,8 @@ type liveSet struct {
 	foreignMembers []string // members that a host.IPSetEntry cannot express
 }
 
-// replace destroys the set and creates o in its place, with the members in s.members. If the set is in use, it cannot
-// be destroyed, and replace returns an error without changing it.
+// replace destroys this ipset and creates the set o in its place, then adds the members in s.members again. An ipset
+// that is in use cannot be destroyed. In that case, replace returns an error and changes nothing.
 func (s *liveSet) replace(o host.IPSet) error {
 	if _, err := runCommand("", "ipset", "destroy", o.Name); err != nil {
 		return err
@@ -177,8 +181,8 @@ func readSets() (map[string]*liveSet, error) {
 	return out, nil
 }
 
-// ownSets returns Towtank's sets in live and their members. Foreign sets and members are passed to reportForeign
-// instead.
+// ownSets converts ipsets that were read from the kernel to host.IPSet and host.IPSetEntry objects. Sets and members
+// that these types cannot express are left out, and reported to Config.Foreign.
 func (h *Host) ownSets(live map[string]*liveSet) []datapath.Object {
 	var out []datapath.Object
 	for _, name := range slices.Sorted(maps.Keys(live)) {
@@ -198,7 +202,8 @@ func (h *Host) ownSets(live map[string]*liveSet) []datapath.Object {
 	return out
 }
 
-// reportForeign passes the text of a foreign ipset or member to Config.Foreign, once for each text.
+// reportForeign calls Config.Foreign with the text of an ipset or member that has a type or option that Towtank never
+// uses. Each text is reported only once.
 func (h *Host) reportForeign(text string) {
 	if h.cfg.Foreign != nil && !h.reportedForeign[text] {
 		h.reportedForeign[text] = true

@@ -21,8 +21,9 @@ func iptablesProgram(f host.Family) string {
 	return "iptables"
 }
 
-// liveRule is a rule in the kernel. text is the rule as iptables-save prints it, without "-A CHAIN". spec is nil for a
-// foreign rule that was skipped or that host.RuleSpec cannot express.
+// liveRule is an iptables rule that was read from the kernel. The field text holds the rule as iptables-save prints it,
+// without "-A CHAIN". The field spec holds the parsed rule. It is nil if the rule is irrelevant to Towtank, or if
+// host.RuleSpec cannot express the rule.
 type liveRule struct {
 	text string
 	spec *host.RuleSpec
@@ -34,8 +35,9 @@ type liveRule struct {
 // liveTable maps each chain of an iptables table to its rules in the kernel.
 type liveTable map[string][]liveRule
 
-// loadTables runs the -save command of program with args, and returns the parsed tables by name. Without args, it reads
-// all tables of the family.
+// loadTables reads the iptables tables of one IP family, and returns them parsed, by table name. It runs the named
+// program with the suffix -save, such as iptables-save, and the given arguments. Without arguments, it reads all tables
+// of the family.
 func loadTables(f host.Family, program string, args ...string) (map[string]liveTable, error) {
 	text, handles, err := saveText(f, program, args...)
 	if err != nil {
@@ -50,8 +52,9 @@ func loadTables(f host.Family, program string, args ...string) (map[string]liveT
 	return tables, nil
 }
 
-// parseTables parses the output of iptables-save into tables by name. It parses a rule into a RuleSpec only if
-// host.Concerns selects the rule, because kube-proxy may have a hundred thousand rules.
+// parseTables parses the output of iptables-save, and returns the tables by name. Every rule keeps its text, but only
+// the rules that may matter to Towtank are parsed into a RuleSpec (see host.Concerns). This saves time, because
+// kube-proxy may have a hundred thousand rules.
 func parseTables(f host.Family, text string) map[string]liveTable {
 	out := map[string]liveTable{}
 	name := ""
@@ -120,15 +123,17 @@ func (t liveTable) objects(f host.Family, table string) (out []host.IPTables) {
 	return out
 }
 
-// tableBatch lists the ops of one Apply call that affect one iptables table, by their index.
+// tableBatch groups the operations of one Host.Apply call that affect the same iptables table. The field ops holds
+// their indexes in that call's list of operations.
 type tableBatch struct {
 	family host.Family
 	table  string
 	ops    []int
 }
 
-// addToBatch adds the index op to the batch for the family and table of o, creates that batch if necessary, and returns
-// the updated list.
+// addToBatch records that the operation with index op changes the iptables rule or chain o. It adds the index to the
+// batch for that object's IP family and table, and creates the batch if necessary. It returns the updated list of
+// batches.
 func addToBatch(list []*tableBatch, o host.IPTables, op int) []*tableBatch {
 	for _, b := range list {
 		if b.family == o.Family && b.table == o.Table {
@@ -139,8 +144,8 @@ func addToBatch(list []*tableBatch, o host.IPTables, op int) []*tableBatch {
 	return append(list, &tableBatch{o.Family, o.Table, []int{op}})
 }
 
-// apply applies the batch's ops in one transaction. If that fails, it applies them one at a time in dependency order,
-// to find the ops that fail. The error of ops[i] is stored in errs[i].
+// apply applies the batch's iptables operations in one transaction. If the transaction fails, it applies them one at a
+// time in dependency order, to find the operations that fail. The error of ops[i] is stored in errs[i].
 func (b *tableBatch) apply(ops []datapath.Op, errs []error) {
 	err := b.restore(ops, errs, b.ops)
 	if err == nil {
@@ -159,8 +164,8 @@ func (b *tableBatch) apply(ops []datapath.Op, errs []error) {
 	}
 }
 
-// dependencyOrder returns the sort key of an iptables op. Chains are added first, then rules are added, then rules are
-// deleted, and chains are deleted last.
+// dependencyOrder returns the sort key of an iptables operation. The keys give this order: add chains, add rules,
+// delete rules, delete chains.
 func dependencyOrder(op datapath.Op) int {
 	chain := objectOf(op).(host.IPTables).Rule == ""
 	switch {
@@ -174,8 +179,9 @@ func dependencyOrder(op datapath.Op) int {
 	return 1
 }
 
-// restore applies the ops whose indexes are in list. It also applies them to the iptables-legacy table, if that table
-// is in use (see legacyTable).
+// restore reads the batch's iptables table, and uses iptables-restore to apply ops[i] for each index i in the slice
+// list. If the table needs a copy in iptables-legacy, restore updates the copy too (see legacyTable). An invalid
+// operation is skipped, and its error is stored in errs[i].
 func (b *tableBatch) restore(ops []datapath.Op, errs []error, list []int) error {
 	tables, err := loadTables(b.family, iptablesProgram(b.family), "-t", b.table)
 	if err != nil {
@@ -210,9 +216,11 @@ func (b *tableBatch) restore(ops []datapath.Op, errs []error, list []int) error 
 	return errors.Join(err, errors.Join(legacyErrs...))
 }
 
-// write applies the ops whose indexes are in list to the table live, in one run of the -restore command of program.
-// Rules with an nftables handle are deleted afterwards. An op that is invalid is skipped, and its error is stored in
-// errs.
+// write applies ops[i] to the batch's iptables table, for each index i in the slice list. The parameter live holds the
+// table's current rules. An invalid operation is skipped, and its error is stored in errs[i].
+//
+// The changes are made in one run of the named program with the suffix -restore, such as iptables-restore. Rules in a
+// chain that iptables cannot read are deleted afterwards over netlink, by their nftables handles.
 func (b *tableBatch) write(program string, live liveTable, ops []datapath.Op, errs []error, list []int) error {
 	exists := map[string]bool{}
 	for _, c := range host.BuiltinChains(b.table) {
@@ -303,12 +311,14 @@ func (b *tableBatch) write(program string, live liveTable, ops []datapath.Op, er
 	return nftCommit(removals...) // last, so that a jump that moves is never missing
 }
 
-// diffChain returns the iptables-restore lines that change a chain's rules from old to want. Both lists must contain
-// the same foreign rules in the same order.
+// diffChain returns the iptables-restore lines that change a chain from the old rules to the wanted rules. Rules of
+// other programs must be the same in both lists, and in the same order.
 //
-// Other programs may change the chain between our read and our write. So rules are deleted by their text, which cannot
-// hit a foreign rule, and positions are used only to insert our rules. Rules that have an nftables handle are returned
-// in handles instead; the caller deletes them after it has applied the lines.
+// Other programs may change the chain between Towtank's read and its write. So rules are deleted by their text, which
+// cannot hit another program's rule. Positions are used only to insert Towtank's rules.
+//
+// A rule that has an nftables handle cannot be deleted by its text, so diffChain returns the handle instead. The caller
+// deletes these rules after it has applied the lines.
 func diffChain(table, chain string, old, want []liveRule) (lines []string, handles []uint64) {
 	gone := rulesToDelete(table, chain, old, want)
 	var left []liveRule // the rules that are in the chain while ours are inserted
@@ -339,9 +349,9 @@ func diffChain(table, chain string, old, want []liveRule) (lines []string, handl
 	return lines, handles
 }
 
-// rulesToDelete returns the texts of our rules in old that must be deleted, because they are not in want or are in the
-// wrong position relative to other rules. If one of two rules with the same text must be deleted, both are, because the
-// text cannot distinguish them.
+// rulesToDelete compares a chain's old rules with its wanted rules, and returns the texts of Towtank's rules that must
+// be deleted. A rule must be deleted if it is no longer wanted, or if it is in the wrong position relative to other
+// rules. Rules with the same text are deleted together, because the text cannot distinguish them.
 func rulesToDelete(table, chain string, old, want []liveRule) map[string]bool {
 	gone := map[string]bool{}
 	foreign := map[string]bool{}

@@ -10,8 +10,8 @@ import (
 	"towtank/datapath/host"
 )
 
-// dumpLeftovers returns the host objects that Antrea's agent left behind. Once it finds none, it stops searching,
-// because nothing creates them again.
+// dumpLeftovers returns the objects that Antrea's agent left behind on the node, such as its links, iptables chains and
+// ipsets. Once a call finds none, later calls skip the search, because nothing creates these objects again.
 func (h *Host) dumpLeftovers(names map[int]string) ([]datapath.Object, error) {
 	if h.noLeftovers {
 		return nil, nil
@@ -36,5 +36,6 @@ func (h *Host) dumpLeftovers(names map[int]string) ([]datapath.Object, error) {
 	return out, nil
 }
 
-// runShell runs a shell command line in the namespace of the calling thread, which must be locked.
+// runShell runs a shell command line in the network namespace of the calling thread, and returns the standard output.
+// The calling goroutine must be locked to its OS thread.
 func runShell(line string) (string, error) { return runCommand("", "sh", "-c", line) }

@@ -25,9 +25,11 @@ var iptablesIsLegacy = sync.OnceValue(func() bool {
 	return err == nil && !strings.Contains(version, "nf_tables")
 })
 
-// legacyTable returns the iptables-legacy table if it needs a copy of our rules, and nil otherwise. Only the filter
-// table needs a copy, and only if iptables itself uses nf_tables and the legacy table has a rule, a DROP policy or one
-// of our chains.
+// legacyTable returns the named table of iptables-legacy if Towtank must keep a copy of its rules there, and nil
+// otherwise. A packet must pass the filters of both iptables backends, so a copy is needed if all of these hold:
+//   - The table is the filter table.
+//   - The iptables program itself uses nf_tables.
+//   - The legacy table has a rule, a DROP policy or one of Towtank's chains.
 func legacyTable(f host.Family, table string) (liveTable, error) {
 	if table != "filter" {
 		return nil, nil
@@ -50,9 +52,12 @@ func legacyTable(f host.Family, table string) (liveTable, error) {
 	return parseTables(f, text)[table], nil
 }
 
-// mergeLegacyCopy merges our objects in a table (primary) with those in its iptables-legacy copy. A rule that is
-// missing or different on one side gets its Behind field set, which marks it as misplaced, so that the agent writes it
-// again or deletes it.
+// mergeLegacyCopy merges Towtank's rules from two versions of an iptables table. The slice primary comes from
+// nf_tables, and the slice copied comes from iptables-legacy. The result holds all of the primary objects, and the
+// rules that exist only in the legacy copy.
+//
+// If a rule is missing or different on one side, its Behind field is set in the result. That marks the rule as
+// misplaced, so that the agent writes the rule again or deletes it.
 func mergeLegacyCopy(primary, copied []host.IPTables) []host.IPTables {
 	const legacyMarker = "iptables-legacy"
 	left := map[datapath.Key]host.IPTables{}

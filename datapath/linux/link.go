@@ -18,8 +18,8 @@ import (
 	"towtank/datapath/host"
 )
 
-// typeOf returns the host.LinkType for the kernel's type of l. It returns host.LinkDevice for types that Towtank never
-// creates.
+// typeOf converts the kernel's type of link l to a host.LinkType. It returns host.LinkDevice for types that Towtank
+// never creates.
 func typeOf(l netlink.Link) host.LinkType {
 	switch t := host.LinkType(l.Type()); t {
 	case host.LinkVeth, host.LinkBridge, host.LinkDummy, host.LinkVLAN, host.LinkWireGuard:
@@ -32,8 +32,11 @@ func typeOf(l netlink.Link) host.LinkType {
 // to show this: a veth may be one that we created for a Pod, or an uplink.
 const deviceSuffix = "!device"
 
-// dumpLinks returns the links that have a Towtank alias, with the peers and allowed IPs of a WireGuard link. It also
-// removes the guards of links that no longer exist.
+// dumpLinks converts Towtank's links among the given kernel links to host.Link objects. A link is Towtank's if its
+// alias or link group marks it so. A WireGuard link is followed by its peers and allowed IPs.
+//
+// As a side effect, dumpLinks deletes the packet-dropping nftables tables of links that no longer exist (see
+// sweepGuards).
 func (h *Host) dumpLinks(links []netlink.Link, names map[int]string) ([]datapath.Object, error) {
 	guards, err := guardedLinks()
 	if err != nil {
@@ -80,8 +83,9 @@ func (h *Host) dumpLinks(links []netlink.Link, names map[int]string) ([]datapath
 	return out, nil
 }
 
-// putLink creates, replaces or updates the link o. It fails if a link of that name exists that Towtank did not create,
-// unless o is a host.LinkDevice.
+// putLink creates, replaces or updates a network link so that it matches the description o. It fails if the name
+// belongs to a link that Towtank did not create. The exception is the type host.LinkDevice, which describes such an
+// existing link; putLink only configures that link.
 func (h *Host) putLink(o host.Link) error {
 	l, err := netlink.LinkByName(o.Name)
 	var none netlink.LinkNotFoundError
@@ -138,8 +142,9 @@ func (h *Host) putLink(o host.Link) error {
 	return h.configureLink(l, o)
 }
 
-// putDevice configures the link l, which Towtank did not create, as o specifies. It then sets up the container's
-// interface if o has a peer. l is nil if the link does not exist, which is an error.
+// putDevice configures an existing link that Towtank did not create, such as an uplink. The parameter l is the kernel's
+// link, and o is the wanted configuration. If l is nil, the link does not exist and putDevice fails. If o.Peer is set,
+// putDevice also sets up the container's interface that the parameter peer describes.
 func (h *Host) putDevice(l netlink.Link, o host.Link, peer host.Peer) error {
 	if l == nil {
 		return fmt.Errorf("device %s does not exist", o.Name)
@@ -163,8 +168,9 @@ func (h *Host) putDevice(l netlink.Link, o host.Link, peer host.Peer) error {
 	return h.inNetns(peer.Netns, func() error { return configurePeer(peer) })
 }
 
-// canReuseLink reports whether the existing link l can be updated to o instead of being replaced. The type must match,
-// and so must the parent and ID of a VLAN link. The peer of a veth must be in peer.Netns.
+// canReuseLink reports whether the existing link l can be updated in place to match the wanted link o. The link types
+// must be equal. A VLAN link must also have the wanted parent and VLAN ID. For a veth, the other end must be in the
+// namespace peer.Netns.
 func (h *Host) canReuseLink(l netlink.Link, o host.Link, peer host.Peer) (bool, error) {
 	if typeOf(l) != o.Type {
 		return false, nil
@@ -180,7 +186,8 @@ func (h *Host) canReuseLink(l netlink.Link, o host.Link, peer host.Peer) (bool, 
 	return true, nil
 }
 
-// vethPeerName returns the current name of the peer of the veth l, or "" if that peer is not in peer.Netns.
+// vethPeerName returns the current name of the other end of the veth l. It returns "" if that end is not in the network
+// namespace peer.Netns.
 func (h *Host) vethPeerName(l netlink.Link, peer host.Peer) (name string, err error) {
 	other, err := netlink.VethPeerIndex(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: l.Attrs().Name}})
 	if err != nil {
@@ -200,7 +207,8 @@ func (h *Host) vethPeerName(l netlink.Link, peer host.Peer) (name string, err er
 	return name, err
 }
 
-// checkPair returns an error unless the peer of the veth l is in peer.Netns and is named peer.Name.
+// checkPair returns an error unless the other end of the veth l is in the network namespace peer.Netns and is named
+// peer.Name.
 func (h *Host) checkPair(l netlink.Link, peer host.Peer) error {
 	switch other, err := h.vethPeerName(l, peer); {
 	case err != nil:
@@ -217,8 +225,9 @@ func (h *Host) checkPair(l netlink.Link, peer host.Peer) error {
 // linkGroup is the link group (IFLA_GROUP) that marks the links that Towtank creates.
 const linkGroup = 11600
 
-// aliasOf returns the alias of l, or host.AliasLost if l is in linkGroup but lacks a Towtank alias. Such a link is
-// still ours: the agent was killed before it set the alias, or another program changed the alias.
+// aliasOf returns the interface alias of link l, by which Towtank recognises its links. If Towtank's link group
+// (linkGroup) shows that Towtank created the link, but the Towtank alias is missing, aliasOf returns host.AliasLost.
+// This happens if the agent was killed before it set the alias, or if another program changed the alias.
 func aliasOf(l netlink.Link) string {
 	a := l.Attrs()
 	if a.Group == linkGroup && !isOurAlias(a.Alias) && typeOf(l) != host.LinkDevice {
@@ -286,8 +295,9 @@ func addLink(o host.Link, peer host.Peer) error {
 	return netlink.LinkAdd(l)
 }
 
-// configureLink sets the alias, MAC address, MTU, guard, checksum offload and up or down state of the existing link l,
-// as o specifies.
+// configureLink applies the wanted configuration o to the existing link l. It sets the alias, MAC address, MTU, and up
+// or down state, and adds or removes the nftables table that drops the link's incoming packets (o.Guard). For a
+// host.LinkDevice, it also sets transmit checksum offload.
 func (h *Host) configureLink(l netlink.Link, o host.Link) error {
 	a := l.Attrs()
 	if a.Alias != o.Alias {
@@ -337,7 +347,8 @@ func (h *Host) configureLink(l netlink.Link, o host.Link) error {
 
 // bringUpPort brings up a veth that is an OVS port. ovs-vswitchd rescans all ports or routes whenever a link, address
 // or route of the node changes. To avoid such changes, bringUpPort disables IPv6 on the veth. For the userspace
-// datapath, it also sets promiscuous mode in the same request, which ovs-vswitchd would otherwise do later.
+// datapath, bringUpPort also sets promiscuous mode in the same request, because ovs-vswitchd would otherwise set it
+// later.
 func bringUpPort(a *netlink.LinkAttrs, userspace bool) error {
 	err := writeSysctl("net.ipv6.conf."+strings.ReplaceAll(a.Name, ".", "/")+".disable_ipv6", "1")
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // no IPv6 in this kernel
@@ -356,8 +367,11 @@ func bringUpPort(a *netlink.LinkAttrs, userspace bool) error {
 	return err
 }
 
-// deleteLink deletes a link that Towtank created. For a host.LinkDevice, it keeps the link, removes the guard and the
-// alias, and sets the link down if Towtank brought it up. Foreign links are left alone.
+// deleteLink deletes a link that Towtank created. Links of other programs are left alone.
+//
+// A host.LinkDevice is a link that Towtank only configured, so it is kept. deleteLink clears its alias, removes the
+// nftables table that drops its incoming packets, and sets it down if Towtank brought it up. A device that was moved
+// into a container together with the link returns to the node.
 func (h *Host) deleteLink(o host.Link) error {
 	l, err := netlink.LinkByName(o.Name)
 	var none netlink.LinkNotFoundError
@@ -392,7 +406,8 @@ func (h *Host) deleteLink(o host.Link) error {
 	return errors.Join(err, h.forgetLink(o.Name))
 }
 
-// forgetLink removes link from the MACs and Raised entries of the state file.
+// forgetLink removes two records about the named link from the state file: the MAC address that Towtank set, and
+// whether Towtank brought the link up.
 func (h *Host) forgetLink(link string) error {
 	if _, ok := h.state.MACs[link]; !ok && !slices.Contains(h.state.Raised, link) {
 		return nil

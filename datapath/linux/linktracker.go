@@ -24,8 +24,8 @@ type linkTracker struct {
 	links map[int]*trackedLink // by index
 }
 
-// trackedLink is an existing link and its addresses. While its name is unknown (empty), no events are posted for its
-// addresses.
+// trackedLink is linkTracker's record of an existing link and its addresses. While the link's name is unknown (empty),
+// no events are sent for its addresses.
 type trackedLink struct {
 	name      string
 	addresses map[netip.Prefix]bool
@@ -38,7 +38,8 @@ func newLinkTracker(lookupName func(int) (string, bool), postAddress func(datapa
 	}
 }
 
-// onLink records that a link was added or changed, or removed if present is false, and posts the resulting events.
+// onLink handles a netlink update for the link with attributes a. The link was added or changed if the flag present is
+// true, and removed otherwise. onLink updates the tracker, and sends the resulting link and address events.
 func (w *linkTracker) onLink(a *netlink.LinkAttrs, present bool) {
 	if !present {
 		w.removeLink(a)
@@ -56,8 +57,9 @@ func (w *linkTracker) onLink(a *netlink.LinkAttrs, present bool) {
 		Present: true})
 }
 
-// rename changes the name of l and posts its addresses under the new name. Only then does it post the removal of the
-// addresses and the link under the old name, so that no address appears to be missing in between.
+// rename gives the tracked link l a new name. It first sends events that add the link's addresses under the new name.
+// If the link had a name before, it then sends events that remove the addresses and the link under the old name. With
+// this order, no address appears to be missing in between.
 func (w *linkTracker) rename(l *trackedLink, name string) {
 	old := l.name
 	l.name = name
@@ -82,8 +84,9 @@ func (w *linkTracker) removeLink(a *netlink.LinkAttrs) {
 	w.postLink(datapath.LinkEvent{Name: l.name})
 }
 
-// postRemovedSince posts removal events for the links and addresses that are in before but not in w. These were removed
-// while there was no subscription. Links are compared by name, because a recreated link has a new index.
+// postRemovedSince sends removal events for the links and addresses that disappeared while there was no netlink
+// subscription. It finds them by comparing this tracker with the given tracker of the previous subscription. Links are
+// compared by name, because a recreated link has a new index.
 func (w *linkTracker) postRemovedSince(before *linkTracker) {
 	linksByName := map[string]*trackedLink{}
 	for _, l := range w.links {
@@ -122,8 +125,12 @@ func (w *linkTracker) postAddresses(l *trackedLink, name string, present bool) {
 	}
 }
 
-// onAddress records that the address p was added to or removed from the link with the given index, and posts an event
-// where needed. If the link of a new address is not known yet, it looks up the link's name.
+// onAddress handles a netlink update for the address p on the link with the given index. The address was added if the
+// flag present is true, and removed otherwise. If a new address belongs to an unknown link, onAddress looks up the
+// link's name.
+//
+// onAddress updates the tracker and sends an address event. It sends no event if the link or its name is unknown, or if
+// the link still has a removed address with another prefix length.
 func (w *linkTracker) onAddress(index int, p netip.Prefix, present bool) {
 	l := w.links[index]
 	if present && (l == nil || l.name == "") {

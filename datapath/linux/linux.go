@@ -50,8 +50,9 @@ type Config struct {
 	Link    func(datapath.LinkEvent)
 	// LocalRoutes is called through Post with the local routes, at the start and after each change. It may be nil.
 	LocalRoutes func(datapath.LocalRoutesEvent)
-	// Gone is called through Post when an object other than a link or an address is removed, whether by this Host or by
-	// another program. It may be nil.
+	// Gone is called through Post when one of Towtank's routes, policy rules or neighbours is removed, whether by this
+	// Host or by another program. It is also called when another program removes Towtank's netfilter rules, and when
+	// forwarding is turned off or an rp_filter sysctl that Towtank has set changes. It may be nil.
 	Gone func(datapath.GoneEvent)
 	// WireGuard is called through Post when the WireGuard link's public key or handshakes change. It may be nil.
 	WireGuard func(datapath.WireGuardEvent)
@@ -94,7 +95,8 @@ type Host struct {
 	keepsAddressProto bool // the kernel was seen to store IFA_PROTO for addresses; worker only
 }
 
-// Open returns a Host for the namespace in cfg. It starts the worker and the watches for kernel events.
+// Open returns a Host for the network namespace cfg.Netns. It starts the worker goroutine that changes the kernel's
+// state, and subscribes to the kernel's notifications about links, addresses, routes and netfilter rules.
 func Open(cfg Config) (*Host, error) {
 	ns, err := openNetns(cfg.Netns)
 	if err != nil {
@@ -125,7 +127,8 @@ func Open(cfg Config) (*Host, error) {
 	return h, nil
 }
 
-// openNetns opens a network namespace by its path or its name. An empty name selects the current namespace.
+// openNetns opens a network namespace, given its path or its name below /run/netns. An empty string selects the current
+// namespace.
 func openNetns(name string) (netns.NsHandle, error) {
 	var h netns.NsHandle
 	var err error
@@ -158,7 +161,8 @@ func (h *Host) dupNetns() (netns.NsHandle, error) {
 	return netns.NsHandle(fd), nil
 }
 
-// Close waits for the worker to finish the queued work. Then it stops the watches and the health check listeners.
+// Close waits for the Host's worker goroutine to finish the queued work. Then it stops watching the kernel, and closes
+// the health check listeners and the Host's other sockets.
 func (h *Host) Close() {
 	h.mu.Lock()
 	if h.closed {
@@ -180,8 +184,11 @@ func (h *Host) Close() {
 	_ = h.ns.Close()
 }
 
-// runWorker enters the node's namespace, sends the result on entered, and runs queued functions until Close. It never
-// unlocks its thread, so the thread exits with the goroutine and is not reused in the wrong namespace.
+// runWorker is the Host's worker goroutine. It enters the node's network namespace, and sends the error or nil on the
+// channel entered. After a success, it runs the queued functions in order until Close.
+//
+// The goroutine never unlocks its OS thread. So the thread exits with the goroutine, and is not reused in the wrong
+// namespace.
 func (h *Host) runWorker(entered chan<- error) {
 	defer close(h.workerDone)
 	runtime.LockOSThread()
@@ -206,7 +213,8 @@ func (h *Host) runWorker(entered chan<- error) {
 	}
 }
 
-// enqueue queues f to run on the worker. After Close, f is dropped.
+// enqueue queues the function f to run on the Host's worker goroutine, inside the node's network namespace. After
+// Close, the function is dropped.
 func (h *Host) enqueue(f func()) {
 	h.mu.Lock()
 	if !h.closed {
@@ -216,8 +224,8 @@ func (h *Host) enqueue(f func()) {
 	h.wake.Signal()
 }
 
-// inNetns runs f on the calling thread inside the named namespace, and then returns to the node's namespace. It panics
-// if it cannot return. If name is empty, f runs without a switch.
+// inNetns switches the calling thread to the named network namespace, runs the function f, and switches back to the
+// node's namespace. It panics if it cannot switch back. If the name is empty, f runs without a switch.
 func (h *Host) inNetns(name string, f func() error) error {
 	if name == "" {
 		return f()
@@ -238,8 +246,8 @@ func (h *Host) inNetns(name string, f func() error) error {
 	return err
 }
 
-// runCommand runs a program in the namespace of the calling thread, which must be locked, and returns its standard
-// output. If the program fails, the error contains its standard error.
+// runCommand runs a program in the network namespace of the calling thread, and returns the program's standard output.
+// If the program fails, the error contains its standard error. The calling goroutine must be locked to its OS thread.
 func runCommand(stdin, name string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
@@ -257,9 +265,11 @@ func runCommand(stdin, name string, args ...string) (string, error) {
 	return out.String(), nil
 }
 
-// Apply implements datapath.Host. All iptables ops for one family and table form one transaction, which runs at the
-// position of the first iptables op. Consecutive ipset ops are also applied together. An op that fails does not block
-// the other ops.
+// Apply implements datapath.Host. It applies the operations to the kernel in the background, and passes one result for
+// each operation to the callback done. An operation that fails does not block the others.
+//
+// Operations run in order, except that all iptables operations run when the first of them is reached. They form one
+// transaction for each IP family and table. Consecutive ipset operations are also applied together.
 func (h *Host) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
 	h.enqueue(func() {
 		results := make([]datapath.OpResult, len(ops))
@@ -272,7 +282,8 @@ func (h *Host) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath.O
 	})
 }
 
-// apply applies ops on the worker and returns the error of each op, in the same order.
+// apply applies the operations to the kernel, and returns the error of each operation in the same order. It must run on
+// the Host's worker goroutine.
 func (h *Host) apply(ops []datapath.Op) []error {
 	errs := make([]error, len(ops))
 	var tables []*tableBatch
@@ -309,9 +320,9 @@ func (h *Host) apply(ops []datapath.Op) []error {
 	return errs
 }
 
-// retryInterruptedDump calls f, and retries with exponential backoff for about a second while f returns
-// netlink.ErrDumpInterrupted. That error means that the kernel's state changed during a dump, so the list may be
-// incomplete.
+// retryInterruptedDump calls the function f, and calls it again as long as it returns netlink.ErrDumpInterrupted. It
+// uses exponential backoff, and gives up after about a second. That error means that the kernel's state changed while
+// netlink was listing it, so the list may be incomplete.
 func retryInterruptedDump(f func() error) error {
 	err := f()
 	for wait := time.Millisecond; errors.Is(err, netlink.ErrDumpInterrupted) && wait < time.Second; wait *= 2 {
@@ -321,7 +332,7 @@ func retryInterruptedDump(f func() error) error {
 	return err
 }
 
-// objectOf returns the new object of op, or the old object if op is a deletion.
+// objectOf returns the object that an operation is about: op.New, or op.Old for a deletion.
 func objectOf(op datapath.Op) datapath.Object {
 	if op.New != nil {
 		return op.New
@@ -329,7 +340,8 @@ func objectOf(op datapath.Op) datapath.Object {
 	return op.Old
 }
 
-// applyOne applies an op of a kind that is not batched, which is every kind except iptables and ipsets.
+// applyOne creates, updates or deletes one object on the node, such as a link or a route. It does not handle iptables
+// and ipsets, whose operations are applied in batches.
 func (h *Host) applyOne(op datapath.Op) error {
 	del := op.Delete()
 	switch o := objectOf(op).(type) {

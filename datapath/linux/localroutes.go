@@ -13,8 +13,9 @@ import (
 	"towtank/datapath"
 )
 
-// isLocalRoute reports whether m adds or deletes a route of type local in the local table that the kernel did not
-// create itself. These are the routes that datapath.LocalRoutesEvent lists.
+// isLocalRoute reports whether the netlink message m adds or deletes a route of type local in the routing table
+// "local". Routes that the kernel created itself do not count. datapath.LocalRoutesEvent lists the routes that do
+// count.
 func isLocalRoute(m syscall.NetlinkMessage) bool {
 	const table, protocol, kind = 4, 5, 7 // in struct rtmsg
 	isRoute := m.Header.Type == unix.RTM_NEWROUTE || m.Header.Type == unix.RTM_DELROUTE
@@ -22,8 +23,8 @@ func isLocalRoute(m syscall.NetlinkMessage) bool {
 		m.Data[table] == unix.RT_TABLE_LOCAL && m.Data[kind] == unix.RTN_LOCAL && m.Data[protocol] != unix.RTPROT_KERNEL
 }
 
-// localRoutesChanged queues a read of the local routes on the worker, unless one is already queued. A failed read is
-// retried every second.
+// localRoutesChanged makes the Host's worker goroutine read the routes of type local again, and pass them to
+// Config.LocalRoutes. It does nothing if such a read is already queued. A failed read is retried every second.
 func (h *Host) localRoutesChanged() {
 	if h.localRoutesDirty.Swap(true) {
 		return
@@ -36,7 +37,8 @@ func (h *Host) localRoutesChanged() {
 	})
 }
 
-// postLocalRoutes lists the local routes that the kernel did not create itself, and posts them to Config.LocalRoutes.
+// postLocalRoutes passes the destinations of the routes of type local in the routing table "local" to
+// Config.LocalRoutes. It leaves out the routes that the kernel created itself.
 func (h *Host) postLocalRoutes() error {
 	if h.cfg.LocalRoutes == nil {
 		return nil

@@ -16,12 +16,14 @@ import (
 // original name is kept in the state file and in its alias. The alias is needed because, if the container's namespace
 // is deleted first, the kernel returns the device to the node under an arbitrary name.
 
-// movedAliasPrefix is followed by the original name in the alias of a device that was moved into a container. It
-// differs from host.AliasPrefix, because the device is not one of the agent's objects.
+// movedAliasPrefix starts the interface alias of a device that was moved into a container. The device's original name
+// follows the prefix. The prefix differs from host.AliasPrefix, so that the device is not mistaken for a link that the
+// agent manages.
 const movedAliasPrefix = "towtank-device:"
 
-// moveIn moves the node's device p.Device into the namespace p.Netns, unless it is already there, and renames it to
-// p.Name. link is the node's link to that container, and the key of the record in the state file.
+// moveIn moves the node's device p.Device into the container's network namespace p.Netns, unless the device is already
+// there. It then renames the device to p.Name. The move is recorded in the state file under the key link, which is the
+// name of the node's link to that container.
 func (h *Host) moveIn(link string, p host.Peer) error {
 	l, err := netlink.LinkByName(p.Device)
 	var none netlink.LinkNotFoundError
@@ -63,7 +65,8 @@ func (h *Host) move(l netlink.Link, link string, p host.Peer) error {
 	return errors.Join(netlink.LinkSetDown(l), netlink.LinkSetNsFd(l, int(ns)))
 }
 
-// checkMoved returns an error unless the device p.Device is in the namespace of the calling thread and is named p.Name.
+// checkMoved verifies that the node's device p.Device was moved into a container. It must run in the container's
+// network namespace, and returns an error unless the device is there under the name p.Name.
 func checkMoved(p host.Peer) error {
 	l, err := findMoved(p.Device)
 	if err == nil && (l == nil || l.Attrs().Name != p.Name) {
@@ -72,8 +75,9 @@ func checkMoved(p host.Peer) error {
 	return err
 }
 
-// moveBack undoes moveIn for link: it returns the device from the container to the node, restores its name and MTU, and
-// clears its alias. It does nothing if no device is recorded for link.
+// moveBack undoes moveIn: it returns a device from a container to the node, restores the device's name and MTU, and
+// clears its alias. The parameter link names the node's link to that container. moveBack does nothing if the state file
+// has no moved device for that link.
 func (h *Host) moveBack(link string) error {
 	m, ok := h.state.Moved[link]
 	if !ok {
@@ -108,8 +112,8 @@ func (h *Host) moveBack(link string) error {
 	return h.state.save()
 }
 
-// findMoved finds a moved device in the namespace of the calling thread by its alias, given its original name. It
-// returns nil if the device is not there.
+// findMoved finds a device that moveIn moved, given the device's original name on the node. It searches the calling
+// thread's network namespace for the alias that moveIn set, and returns nil if the device is not there.
 func findMoved(device string) (netlink.Link, error) {
 	links, err := netlink.LinkList()
 	if err != nil {

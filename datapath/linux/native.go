@@ -25,9 +25,11 @@ var incompatibleTable = regexp.MustCompile("(?m)^# Table `(\\w+)' is incompatibl
 // chainRef identifies an iptables chain by its table and name.
 type chainRef struct{ table, chain string }
 
-// saveText returns the output of the -save command of program. If that output omits one of the tables that Towtank
-// uses, because it has native nftables rules, saveText appends the result of saveChains for the table. handles has the
-// nftables handles of all rules in the chains that program cannot read.
+// saveText runs the named program with the suffix -save, such as iptables-save, and returns the output.
+//
+// iptables-save omits a table that contains native nftables rules. If Towtank uses such a table, saveText reads the
+// table chain by chain, and appends it to the output (see saveChains). Some built-in chains may be readable only over
+// netlink. For each of these chains, the result handles lists the nftables handles of its rules.
 func saveText(f host.Family, program string, args ...string) (text string, handles map[chainRef][]uint64, err error) {
 	if text, err = runCommand("", program+"-save", args...); err != nil {
 		return "", nil, err
@@ -46,8 +48,11 @@ func saveText(f host.Family, program string, args ...string) (text string, handl
 	return text, handles, nil
 }
 
-// saveChains returns the built-in chains, Towtank's chains and Antrea's chains of a table in the format of
-// iptables-save. For a built-in chain that program cannot read, it stores the handles of the rules in handles.
+// saveChains reads a table that iptables-save cannot print, one chain at a time. It returns the built-in chains,
+// Towtank's chains and Antrea's chains in the format of iptables-save.
+//
+// If the given iptables program cannot read a built-in chain, saveChains reads that chain over netlink. It then stores
+// the nftables handles of the chain's rules in the map handles.
 func saveChains(f host.Family, program, table string, handles map[chainRef][]uint64) (string, error) {
 	chains, err := nftList(f, unix.NFT_MSG_GETCHAIN)
 	if err != nil {
@@ -74,8 +79,9 @@ func saveChains(f host.Family, program, table string, handles map[chainRef][]uin
 	return "*" + table + "\n" + names.String() + rules.String() + "COMMIT\n", nil
 }
 
-// saveJumps reads a chain over netlink, and returns an iptables-save line and the nftables handle for each rule. Our
-// jump rules are printed in full. A foreign rule gets the placeholder "handle N".
+// saveJumps reads an iptables chain over netlink, for chains that iptables itself cannot read. For each rule, it
+// returns a line in the format of iptables-save, and the nftables handle. Towtank's rules must be plain jumps, and are
+// printed in full. Any other rule gets the placeholder text "handle N".
 func saveJumps(f host.Family, at chainRef) (text string, handles []uint64, err error) {
 	rules, err := nftList(f, unix.NFT_MSG_GETRULE, at.attributes()...)
 	if err != nil {
@@ -100,8 +106,9 @@ func saveJumps(f host.Family, at chainRef) (text string, handles []uint64, err e
 	return text, handles, nil
 }
 
-// readJump parses the expressions of an nftables rule, and returns its comment and the chain that it jumps to. more is
-// true if the expressions cannot be parsed, or include any other than a comment, a counter or an immediate verdict.
+// readJump parses the expressions of an nftables rule, and returns the rule's comment and the chain that the rule jumps
+// to. The result more is true if the rule is not a plain jump: it has an expression other than a comment, a counter or
+// an immediate verdict, or it cannot be parsed.
 func readJump(expressions []byte) (comment, to string, more bool) {
 	inside := func(b []byte, path ...uint16) []byte {
 		for _, attr := range path {
@@ -141,8 +148,9 @@ func (at chainRef) attributes() []*nl.RtAttr {
 		nl.NewRtAttr(unix.NFTA_RULE_CHAIN, nl.ZeroTerminated(at.chain))}
 }
 
-// nftList sends an nftables dump request of type msgType, such as NFT_MSG_GETCHAIN, with the attributes in filter. It
-// returns the attributes of each listed chain or rule, by type.
+// nftList lists nftables chains or rules over netlink. It sends a dump request of type msgType, such as
+// NFT_MSG_GETCHAIN, with the given filter attributes. For each chain or rule, it returns a map from attribute type to
+// value.
 func nftList(f host.Family, msgType int, filter ...*nl.RtAttr) (list []map[uint16][]byte, err error) {
 	var messages [][]byte
 	err = retryInterruptedDump(func() (err error) {

@@ -11,8 +11,9 @@ import (
 	"towtank/datapath"
 )
 
-// NATUsage returns the number of source-translated connections in zone 0 for each translated address, and the number of
-// failed conntrack insertions. It blocks while it reads the whole conntrack table. Any goroutine may call it.
+// NATUsage returns statistics about source NAT on the node. It counts the connections in conntrack zone 0 that use each
+// NAT address, and the failed conntrack insertions. It blocks while it reads the whole conntrack table. Any goroutine
+// may call it.
 func (h *Host) NATUsage() (datapath.NATUsage, error) {
 	usage := datapath.NATUsage{Connections: map[netip.Addr]int{}}
 	done := make(chan error)

@@ -58,8 +58,9 @@ func (e neighbourEntry) object(link string) host.Neighbour {
 	return o
 }
 
-// getNeighbour looks up the neighbour entry, or the proxy entry, for ip on the link with the given index. It uses the
-// netlink sockets in sockets, or a new socket in the calling thread's namespace if sockets is nil.
+// getNeighbour looks up the kernel's neighbour entry for the address ip on the link with the given index. If the flag
+// proxy is set, it looks up the proxy entry instead. The request uses the given netlink sockets. If that map is nil,
+// the request uses a new socket in the calling thread's network namespace.
 func getNeighbour(sockets map[int]*nl.SocketHandle, link int, ip netip.Addr, proxy bool) (e neighbourEntry, found bool,
 	err error) {
 	req := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, 0)
@@ -87,7 +88,8 @@ func getNeighbour(sockets map[int]*nl.SocketHandle, link int, ip netip.Addr, pro
 // dump for a caller that waits for one entry, because a node may have many neighbours.
 type NeighbourTable struct{ sockets map[int]*nl.SocketHandle }
 
-// OpenNeighbours opens the neighbour table of a network namespace. name has the same form as Config.Netns.
+// OpenNeighbours opens the neighbour table of a network namespace, given the namespace's path or its name below
+// /run/netns. An empty string selects the current namespace.
 func OpenNeighbours(name string) (*NeighbourTable, error) {
 	ns, err := openNetns(name)
 	if err != nil {
@@ -119,8 +121,8 @@ func (t *NeighbourTable) Get(link int, ip netip.Addr) (mac host.MAC, state int, 
 	return e.mac, int(e.state), found && e.hwLen == len(e.mac), err
 }
 
-// neighbours lists all permanent neighbour entries, or all proxy entries if proxy is set, including foreign ones. names
-// maps link indexes to names.
+// neighbours lists the kernel's permanent neighbour entries, including entries of other programs. If the flag proxy is
+// set, it lists the proxy entries instead. The map names gives the link name for each interface index.
 func neighbours(names map[int]string, proxy bool) ([]host.Neighbour, error) {
 	req := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, unix.NLM_F_DUMP)
 	hdr := &netlink.Ndmsg{}

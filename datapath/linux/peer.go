@@ -17,8 +17,9 @@ import (
 	"towtank/datapath/host"
 )
 
-// adaptPeer sets the MTU and the transmit checksum offload of a container's interface, which OVS requires even if
-// another plugin created the interface. It must run in the container's namespace.
+// adaptPeer sets the MTU and the transmit checksum offload of the container's interface that p describes. OVS requires
+// these two settings even if another plugin created the interface. adaptPeer must run in the container's network
+// namespace.
 func adaptPeer(p host.Peer) error {
 	l, err := netlink.LinkByName(p.Name)
 	if err != nil {
@@ -32,9 +33,12 @@ func adaptPeer(p host.Peer) error {
 	return setTxOffload(p.Name, p.TxOffload)
 }
 
-// configurePeer brings up a container's interface, and gives it the MTU, MAC address, IP addresses and routes in p. It
-// leaves alone addresses and routes that the Pod or another plugin has added or changed since the first call. It must
-// run in the container's namespace.
+// configurePeer brings up a container's interface, and gives it the MTU, MAC address, IP addresses and routes that p
+// describes. It must run in the container's network namespace.
+//
+// A repeated call keeps the addresses that the Pod or another plugin has added. If none of the wanted addresses is
+// missing, it also keeps existing routes, even changed ones. The exception is a default route through the wanted
+// gateway, which is written again if the MTU changes.
 func configurePeer(p host.Peer) error {
 	l, err := netlink.LinkByName(p.Name)
 	if err != nil {
@@ -113,7 +117,8 @@ func configurePeer(p host.Peer) error {
 	return nil
 }
 
-// peerAddresses returns the addresses of l, except IPv6 link-local addresses, which the kernel adds by itself.
+// peerAddresses returns the IP addresses of a container's interface l. It leaves out IPv6 link-local addresses, which
+// the kernel adds by itself.
 func peerAddresses(l netlink.Link) ([]netlink.Addr, error) {
 	list, err := netlink.AddrList(l, netlink.FAMILY_ALL)
 	if err != nil {
@@ -143,8 +148,9 @@ func setTxOffload(link string, on bool) error {
 	return err
 }
 
-// ethtool gets or sets a 32-bit setting of a link with the SIOCETHTOOL ioctl, in the namespace of the calling thread.
-// Every Pod needs this several times, and running the ethtool program takes a hundred times as long.
+// ethtool gets or sets a 32-bit setting of a link with the SIOCETHTOOL ioctl, in the calling thread's network
+// namespace. It uses the ioctl because every Pod needs several calls, and running the ethtool program takes a hundred
+// times as long.
 func ethtool(link string, cmd, value uint32) (uint32, error) {
 	fail := func(err error) (uint32, error) { return 0, fmt.Errorf("checksum offload of %s: %w", link, err) }
 	if len(link) >= unix.IFNAMSIZ {
@@ -169,8 +175,9 @@ func ethtool(link string, cmd, value uint32) (uint32, error) {
 	return data.value, nil
 }
 
-// Check implements datapath.Host. It reports an error if o is missing from the node or differs. For a link with a peer,
-// it also checks the container's interface.
+// Check implements datapath.Host. It compares the object o with the node's actual state, and passes an error to the
+// callback done if the object is missing or differs. For a link that leads into a container, it also checks the
+// container's interface.
 func (h *Host) Check(o datapath.Object, done func(error)) {
 	h.enqueue(func() {
 		err := retryInterruptedDump(func() error { return h.check(o) })
@@ -226,9 +233,9 @@ func (h *Host) check(o datapath.Object) error {
 	})
 }
 
-// checkPeer compares a container's interface with want, and returns the differences as one joined error. It checks that
-// the interface is up, and its MAC address, checksum offload, addresses and routes. It must run in the container's
-// namespace.
+// checkPeer compares a container's interface with the wanted configuration, and returns the differences as one joined
+// error. The interface must be up, and must have the wanted MAC address, IP addresses and routes. Transmit checksum
+// offload must be off unless it is wanted. checkPeer must run in the container's network namespace.
 func checkPeer(want host.Peer) error {
 	var errs []error
 	bad := func(format string, args ...any) {

@@ -23,8 +23,9 @@ import (
 // netlink library does not define it.
 const attrNeighbourProto = 12
 
-// attrAddressProto is IFA_PROTO (linux/if_addr.h), which identifies the creator of an address. Linux before 5.18
-// ignores it, and state.Addresses is used instead. It is a variable so that a test can simulate such a kernel.
+// attrAddressProto is the netlink attribute IFA_PROTO (linux/if_addr.h), which identifies the creator of an address.
+// Linux before 5.18 ignores the attribute, so Towtank records its addresses in the state file there (state.Addresses).
+// attrAddressProto is a variable so that a test can simulate such a kernel.
 var attrAddressProto uint16 = 11
 
 func linkIndex(link string) (int, error) {
@@ -92,7 +93,8 @@ func lifetimes(deprecated bool) []byte {
 	return append(append(nativeEndian32(preferred), nativeEndian32(0xffffffff)...), make([]byte, 8)...)
 }
 
-// addresses lists all IP addresses of the node, including foreign ones. names maps link indexes to names.
+// addresses lists all IP addresses of the node, including addresses that Towtank did not add. The map names gives the
+// link name for each interface index.
 func (h *Host) addresses(names map[int]string) ([]host.Address, error) {
 	req := nl.NewNetlinkRequest(unix.RTM_GETADDR, unix.NLM_F_DUMP)
 	req.AddData(nl.NewIfAddrmsg(unix.AF_UNSPEC))
@@ -185,8 +187,10 @@ func (h *Host) putAddress(o host.Address) error {
 	return err
 }
 
-// deleteOtherLength deletes an IPv6 address of ours if the link has it with another prefix length. A link has such an
-// address only once, and replacing it would keep the old length.
+// deleteOtherLength prepares for adding the IPv6 address o to the link with the given index. If Towtank has already
+// added the same IP there with another prefix length, that old address is deleted. This is needed because a link can
+// have an IPv6 address only once, and replacing the address would keep the old length. For IPv4, deleteOtherLength does
+// nothing.
 func (h *Host) deleteOtherLength(o host.Address, index int) error {
 	if !o.Prefix.Addr().Is6() {
 		return nil
@@ -299,7 +303,8 @@ func kernelRoute(o host.Route) (*netlink.Route, error) {
 	return r, nil
 }
 
-// routes lists the routes of an address family in all tables, including foreign ones. names maps link indexes to names.
+// routes lists the routes of an address family in all routing tables, including routes that Towtank did not add. The
+// map names gives the link name for each interface index.
 func routes(fam int, names map[int]string) ([]host.Route, error) {
 	list, err := netlink.RouteListFiltered(fam, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
 	if err != nil {
@@ -415,8 +420,9 @@ var probeIPv6 = func() error {
 	return err
 }
 
-// families returns the IP families that the kernel supports. Callers must not dump IPv6 objects without support: a
-// kernel booted with ipv6.disable=1 replies with EAFNOSUPPORT or with IPv4 objects.
+// families returns the IP families that the kernel supports: IPv4, and IPv6 unless it is disabled. Callers must list
+// kernel objects only for these families. A kernel booted with ipv6.disable=1 answers an IPv6 request with EAFNOSUPPORT
+// or with IPv4 objects.
 func families() []host.Family {
 	if errors.Is(probeIPv6(), unix.EAFNOSUPPORT) {
 		return []host.Family{host.V4}
@@ -424,7 +430,8 @@ func families() []host.Family {
 	return []host.Family{host.V4, host.V6}
 }
 
-// rules lists all routing policy rules, including foreign ones. It drops selectors that host.Rule lacks.
+// rules lists all routing policy rules, including rules that Towtank did not add. Selectors for which host.Rule has no
+// field are left out of the result.
 func rules() ([]host.Rule, error) {
 	var out []host.Rule
 	for _, fam := range families() {

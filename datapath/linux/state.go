@@ -12,9 +12,9 @@ import (
 	"path/filepath"
 )
 
-// state is the content of Config.StateFile: the ownership and original values that the kernel cannot store. An entry is
-// saved before the kernel is changed, so a crash can leave an entry for a change that was not made, but not an
-// unrecorded change.
+// state is the content of the file Config.StateFile. It records facts about Towtank's changes that the kernel cannot
+// store, such as the original values of sysctls. An entry is saved before the kernel is changed. So a crash can leave
+// an entry for a change that was not made, but never an unrecorded change.
 type state struct {
 	path string
 	// Version is the version of the file format; see stateVersion.
@@ -31,8 +31,8 @@ type state struct {
 	Addresses map[string]uint8 `json:"addresses,omitempty"`
 }
 
-// stateVersion is the version of the file format that save writes. New versions only add keys, and an agent can safely
-// ignore keys that it does not know. So a file of any version can be opened, as can a file without a version.
+// stateVersion is the format version that is written to the state file. New versions only add keys, and an agent can
+// safely ignore keys that it does not know. So a file of any version can be opened, as can a file without a version.
 const stateVersion = 2
 
 // movedDevice records a device that was moved from the node into a container.
@@ -72,8 +72,9 @@ func openState(path string) (*state, error) {
 	return s, nil
 }
 
-// saveAddressProto records the protocol of the address with the given key in the state file. A proto of 0 removes the
-// record. If the file cannot be saved, s is left unchanged.
+// saveAddressProto records in the state file who created an address, for kernels that do not store IFA_PROTO. The
+// parameter key is the name in the address's datapath.Key, and proto is the IFA_PROTO value. A proto of 0 removes the
+// record. If the file cannot be saved, the state in memory is left unchanged.
 func (s *state) saveAddressProto(key string, proto uint8) error {
 	was := s.Addresses
 	if was[key] == proto {

@@ -17,9 +17,11 @@ import (
 // buffer overflowed.
 const resubscribeDelay = 100 * time.Millisecond
 
-// watch posts an event for each existing link and address before it returns, and then posts changes in the background
-// until Close. before is the tracker of the previous subscription, or nil for the first one. watch also posts the
-// removal of the links and addresses in before that no longer exist.
+// watch subscribes to the kernel's link and address updates, and passes them as events to Config.Link and
+// Config.Address until Close. Before it returns, it sends an event for each existing link and address.
+//
+// The parameter before is the tracker of the previous subscription, or nil for the first subscription. watch sends
+// removal events for the links and addresses in that tracker that no longer exist.
 func (h *Host) watch(before *linkTracker) error {
 	ns, err := h.dupNetns()
 	if err != nil {
@@ -48,7 +50,8 @@ func (h *Host) watch(before *linkTracker) error {
 	return nil
 }
 
-// postInitialState posts an event for each existing link and address, and returns a tracker that contains them.
+// postInitialState passes an event for each existing link to Config.Link, and for each existing address to
+// Config.Address. It returns a new tracker that contains these links and addresses.
 func (h *Host) postInitialState() (*linkTracker, error) {
 	ns, err := h.dupNetns()
 	if err != nil {
@@ -104,8 +107,9 @@ func (h *Host) linkName(index int) (name string, exists bool) {
 	return l.Attrs().Name, true
 }
 
-// postUpdates passes address and link updates to w, which posts the events, until Close. If either subscription fails,
-// it ends both and calls resubscribe.
+// postUpdates passes the kernel's address and link updates to the tracker w, which turns them into events. It runs
+// until Close, or until either subscription fails. After a failure, it starts to subscribe again in the background. In
+// both cases it closes the channel end, which cancels the old subscriptions.
 func (h *Host) postUpdates(
 	w *linkTracker, addrs chan netlink.AddrUpdate, links chan netlink.LinkUpdate, end chan struct{},
 ) {
@@ -130,7 +134,8 @@ func (h *Host) postUpdates(
 	}
 }
 
-// resubscribe retries watch in the background until it succeeds or the Host is closed.
+// resubscribe renews the subscription to link and address updates after a failure. It retries Host.watch in the
+// background, with the given tracker of the failed subscription, until that succeeds or the Host is closed.
 func (h *Host) resubscribe(before *linkTracker) {
 	go func() {
 		for {

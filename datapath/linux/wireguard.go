@@ -20,15 +20,17 @@ import (
 	"towtank/datapath/host"
 )
 
-// These bound the exponential backoff for polling the WireGuard link, which restarts after each write. Polling is
-// necessary because the kernel sends no notification of handshakes.
+// These constants bound the exponential backoff between polls of the WireGuard link. The backoff starts again at
+// minPollDelay after each change to the link's configuration. Polling is necessary because the kernel sends no
+// notification of handshakes.
 const (
 	minPollDelay = 20 * time.Millisecond
 	maxPollDelay = 5 * time.Second
 )
 
-// wireGuard configures the WireGuard link, and reports its public key and handshakes. Only the worker uses it. The
-// private key is generated here and passed to the kernel; it is never stored, returned or printed.
+// wireGuard configures the node's WireGuard link, and reports the link's public key and handshakes. Only the Host's
+// worker goroutine uses it. It generates the private key and passes that key to the kernel; the key is never stored,
+// returned or printed.
 type wireGuard struct {
 	h         *Host
 	client    *wgctrl.Client // nil until it is needed
@@ -45,7 +47,8 @@ func (w *wireGuard) open() (err error) {
 	return err
 }
 
-// close stops polling and closes the WireGuard client. It must be called after the worker has exited.
+// close stops polling the WireGuard link and closes the wgctrl client. Call it only after the Host's worker goroutine
+// has exited.
 func (w *wireGuard) close() {
 	if w.timer != nil {
 		w.timer.Stop()
@@ -130,8 +133,8 @@ func (w *wireGuard) applyAllowedIP(o host.AllowedIP, del bool) error {
 	return w.write(o.Link, del, wgtypes.PeerConfig{PublicKey: key, AllowedIPs: addresses})
 }
 
-// write applies peer changes to a WireGuard link. If del is set, a missing link is not an error, because the peers were
-// removed with it.
+// write applies peer changes to the named WireGuard link. The flag del marks the changes as deletions. For deletions, a
+// missing link is not an error, because the peers were removed with the link.
 func (w *wireGuard) write(link string, del bool, peers ...wgtypes.PeerConfig) error {
 	err := w.configure(link, wgtypes.Config{Peers: peers})
 	if del && errors.Is(err, os.ErrNotExist) {
@@ -170,8 +173,8 @@ func (w *wireGuard) dump(o host.Link) ([]datapath.Object, error) {
 	return out, nil
 }
 
-// start looks for a Towtank WireGuard link that an earlier agent created. If there is one, it posts the link's state
-// and starts polling.
+// start looks for a WireGuard link that an earlier Towtank agent created. If there is one, start passes the link's
+// public key and handshakes to Config.WireGuard, and begins to poll the link.
 func (w *wireGuard) start() error {
 	links, _, err := linkList()
 	if err != nil {
@@ -204,8 +207,8 @@ func (w *wireGuard) poll() {
 	}
 }
 
-// postIfChanged reads the WireGuard link, and posts a WireGuardEvent if its public key or handshakes differ from the
-// last event. If the link is gone, the event is empty and polling stops.
+// postIfChanged reads the WireGuard link's public key and handshakes. If they differ from the last event, it passes a
+// new event to Config.WireGuard. If the link is gone, the event is empty and polling stops.
 func (w *wireGuard) postIfChanged() error {
 	if w.link == "" {
 		return nil

@@ -19,10 +19,11 @@ type Action interface {
 	wireLen() int
 }
 
-// ActionText returns the canonical text of an action.
+// ActionText returns an action in the syntax of ovs-ofctl, in this package's canonical spelling.
 func ActionText(a Action) string { return string(a.appendText(nil)) }
 
-// invalidAction is returned by an action constructor whose arguments are invalid. It makes Build fail with err.
+// invalidAction is the placeholder that an action constructor returns for invalid arguments. Building a flow or group
+// with this action fails with the stored error.
 type invalidAction struct{ err error }
 
 func (a invalidAction) appendText(b []byte) []byte { return append(b, "invalid"...) }
@@ -32,8 +33,8 @@ func (a invalidAction) wireLen() int               { return 0 }
 // OutputAction sends the packet out of a port, which may be a reserved port: IN_PORT, NORMAL, FLOOD, ALL or LOCAL.
 type OutputAction struct{ Port uint32 }
 
-// Output returns an action that sends the packet out of a port. The switch does not send a packet out of its own input
-// port this way; use OutputInPort for that.
+// Output returns an action that sends the packet out of a port. For PortController, it returns a Controller action. The
+// switch ignores an output to the packet's own input port; use OutputInPort to send the packet back.
 func Output(port uint32) Action {
 	if port == PortController {
 		return Controller{}
@@ -67,7 +68,8 @@ func (a OutputAction) wireLen() int { return 16 }
 // OutputRegAction sends the packet out of the port whose number is in a field.
 type OutputRegAction struct{ Src Range }
 
-// OutputReg returns an action that sends the packet out of the port whose number is stored in the bits src.
+// OutputReg returns an action that sends the packet out of a port. The action reads the port number from the bit range
+// src, for example a register.
 func OutputReg(src Range) Action { return OutputRegAction{src} }
 
 func (a OutputRegAction) appendText(b []byte) []byte {
@@ -76,8 +78,8 @@ func (a OutputRegAction) appendText(b []byte) []byte {
 func (a OutputRegAction) check(c *matchContext) error { return c.checkSource(a.Src) }
 func (a OutputRegAction) wireLen() int                { return 24 }
 
-// Controller is the action that sends the packet to the OpenFlow controller. As in OVS, its text is CONTROLLER:N if no
-// field but MaxLen is set.
+// Controller is the action that sends the packet to the OpenFlow controller. If no field other than MaxLen is set, the
+// action prints as CONTROLLER:N, as it does in OVS.
 type Controller struct {
 	MaxLen   uint16 // how many bytes of the packet to send; 0 and 65535 mean all
 	Userdata []byte
@@ -169,8 +171,8 @@ type ResubmitAction struct {
 	SetPort bool
 }
 
-// Resubmit returns an action that looks the packet up in table and runs the matching flow, then continues with the next
-// action.
+// Resubmit returns an action that looks the packet up in the given table and runs the actions of the matching flow.
+// Processing then continues with the action after the resubmit.
 func Resubmit(table uint8) Action { return resubmits[table] }
 
 // resubmits caches the resubmit action for each table, so that tens of thousands of flows can share a few values.
@@ -220,7 +222,7 @@ func (a GotoAction) appendText(b []byte) []byte {
 func (a GotoAction) check(*matchContext) error { return nil }
 func (a GotoAction) wireLen() int              { return 8 }
 
-// SetFieldAction is the set_field action. It copies the bits that Mask selects from Value into Field.
+// SetFieldAction is the set_field action. It writes Value to Field, but changes only the bits that are set in Mask.
 type SetFieldAction struct {
 	Field       Field
 	Value, Mask Value
@@ -229,8 +231,8 @@ type SetFieldAction struct {
 // Set returns an action that sets the whole field to n.
 func (f Field) Set(n uint64) Action { return f.SetMasked(Num(n), Ones(f.Bits())) }
 
-// SetMasked returns an action that copies the bits that mask selects from v into the field. For VLANVID, it also sets
-// the "tag present" bit in v.
+// SetMasked returns an action that writes the value v to the field, but changes only the bits that are set in the mask.
+// For VLANVID, it also adds the "tag present" bit to the value.
 func (f Field) SetMasked(v, mask Value) Action {
 	if f == VLANVID {
 		v = v.Or(Num(0x1000))
@@ -238,7 +240,8 @@ func (f Field) SetMasked(v, mask Value) Action {
 	return SetFieldAction{f, v, mask}
 }
 
-// SetAddr returns an action that sets an address field or a register to a. The field must be as wide as the address.
+// SetAddr returns an action that writes the given IP address to an address field or a register. The field must be as
+// wide as the address.
 func (f Field) SetAddr(a netip.Addr) Action {
 	if !addrFits(f, a) {
 		return invalidAction{fmt.Errorf("set %s: address %s is not of the field's width of %d bits", f, a, f.Bits())}
@@ -257,7 +260,7 @@ func (f Field) SetMAC(m MAC) Action {
 // Set returns an action that sets the bits of the range to n, which must fit into the range.
 func (r Range) Set(n uint64) Action { return r.SetValue(Num(n)) }
 
-// SetValue returns an action that sets the bits of the range to v, which must fit into the range.
+// SetValue returns an action that writes the value v to the bits of the range. The value must fit into the range.
 func (r Range) SetValue(v Value) Action {
 	if err := r.check(); err != nil {
 		return invalidAction{err}
@@ -353,7 +356,8 @@ func (a DecTTLAction) wireLen() int                { return 8 }
 // MeterAction passes the packet through a meter; it must be the first action of a flow.
 type MeterAction struct{ ID uint32 }
 
-// ToMeter passes the packet through a meter. It must be the first action of a flow.
+// ToMeter returns an action that passes the packet through the meter with the given ID. It must be the first action of
+// a flow.
 func ToMeter(id uint32) Action { return MeterAction{id} }
 
 func (a MeterAction) appendText(b []byte) []byte {
@@ -365,8 +369,8 @@ func (a MeterAction) wireLen() int              { return 8 }
 // maxTags is how many VLAN tags OVS handles (FLOW_MAX_VLAN_HEADERS).
 const maxTags = 2
 
-// PushVLANAction adds an 802.1Q tag with VLAN ID 0. Build rejects a flow whose match and actions together imply more
-// than two tags.
+// PushVLANAction adds an 802.1Q tag with VLAN ID 0. Builder.Build rejects a flow that would give a packet more than two
+// tags, counting a tag that the flow's match requires.
 type PushVLANAction struct{}
 
 // PushVLAN adds an 802.1Q tag with VLAN id 0.
@@ -425,14 +429,15 @@ func (c *matchContext) checkSource(r Range) error {
 	return c.require(fields[r.Field].pre, r.String())
 }
 
-// canSet reports whether an action may set the field f in this context. The prerequisites of f must be met, conntrack
-// fields must be set inside ct(exec), and other fields outside it. This runs for every action, so building the error
-// text is left to setError.
+// canSet reports whether an action may set the field f in this context. The flow's match must meet the field's
+// prerequisites. In addition, ct_mark and ct_label may be set only inside ct(exec), and other fields only outside
+// ct(exec). canSet runs for every action, so it leaves building the error text to setError.
 func (c *matchContext) canSet(f Field) bool {
 	return fields[f].ctField == c.inCT && c.allows(fields[f].pre)
 }
 
-// setError returns the error that explains why the action a may not set the field f. Call it if canSet is false.
+// setError returns an error that explains why the given action may not set the field f. Call it only after canSet has
+// returned false.
 func (c *matchContext) setError(f Field, a Action) error {
 	switch {
 	case fields[f].ctField && !c.inCT:

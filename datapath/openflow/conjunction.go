@@ -10,10 +10,11 @@ import (
 // maxClauses is how many clauses OVS allows in a conjunction.
 const maxClauses = 64
 
-// Conjunction is the action that adds its flow to a conjunctive match. The match has between 2 and 64 clauses
-// (Clauses), and the flow belongs to the clause numbered Clause, counted from 1. If a packet matches one flow of each
-// clause, all with the same priority, OVS searches the table again with ConjID set to ID. A flow may have many
-// Conjunction actions, but cannot mix them with other actions.
+// Conjunction is the action that makes its flow part of an OVS conjunctive match. The field Clauses is the number of
+// clauses, from 2 to 64. The field Clause is the clause that this flow belongs to, counted from 1.
+//
+// If a packet matches one flow of each clause, all with the same priority, OVS searches the table again with conj_id
+// set to the field ID. A flow may have many Conjunction actions, but cannot mix them with other actions.
 type Conjunction struct {
 	ID              uint32
 	Clause, Clauses uint8
@@ -38,7 +39,8 @@ func (a Conjunction) check(c *matchContext) error {
 	return nil
 }
 
-// appendWire appends the action's encoding, in which clauses are numbered from 0.
+// appendWire appends the action's OpenFlow encoding to b. The encoding counts clauses from 0, while the field Clause
+// counts from 1.
 func (a Conjunction) appendWire(b []byte) []byte {
 	start := len(b)
 	b = append(appendNiciraHeader(b, nxConjunction), a.Clause-1, a.Clauses)

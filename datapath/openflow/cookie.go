@@ -1,11 +1,12 @@
 package openflow
 
-// MaxCookieKind is the highest unit kind that the top 8 bits of a Towtank flow's cookie can hold; see OurCookie.
+// MaxCookieKind is the highest value in the top 8 bits of a Towtank flow's cookie. These bits give the kind of thing
+// that the flow was generated for, such as a Pod sandbox or a Service port.
 const MaxCookieKind = 7
 
-// OurCookie reports whether cookie marks a flow as Towtank's. In such a cookie, the top 8 bits hold the kind of the
-// unit that rendered the flow, from 1 to MaxCookieKind. Other programs leave these bits 0, unless they use all 64 bits
-// for random cookies.
+// OurCookie reports whether a flow with this cookie is Towtank's, which means that the top 8 bits are between 1 and
+// MaxCookieKind. These bits give the kind of thing that the flow was generated for, such as a Pod sandbox or a Service
+// port. Other programs leave the bits 0, unless they use all 64 bits for random cookies.
 func OurCookie(cookie uint64) bool {
 	kind := cookie >> 56
 	return kind >= 1 && kind <= MaxCookieKind

@@ -7,8 +7,8 @@ import (
 	"strconv"
 )
 
-// Next is the optional table argument of a ct action, where the tracked packet continues. The zero value means no
-// table. Use ToTable to create other values.
+// Next is the optional table argument of a ct action: the table in which the packet continues after connection
+// tracking. The zero value means no table. Use ToTable to create other values.
 type Next uint16
 
 // ToTable returns the CT.Table value that makes the packet continue in table n after connection tracking.
@@ -36,22 +36,25 @@ type NAT struct {
 	Port, MaxPort uint16 // range of ports; 0 keeps the packet's port if it is free
 }
 
-// SNAT translates the source to addr, keeping the port if it is free.
+// SNAT returns the nat argument of a ct action that translates the source address to addr. The source port is kept if
+// it is free.
 func SNAT(addr netip.Addr) *NAT { return &NAT{Kind: NATSrc, Addr: addr} }
 
 // FreePort returns a source NAT that keeps the address. It changes the source port only if the reply tuple would clash
 // with another connection.
 func FreePort() *NAT { return &NAT{Kind: NATSrc} }
 
-// DNAT translates the destination to addr:port. If port is 0, the packet's destination port is kept.
+// DNAT returns the nat argument of a ct action that translates the destination to addr:port. If port is 0, the packet's
+// destination port is kept.
 func DNAT(addr netip.Addr, port uint16) *NAT { return &NAT{Kind: NATDst, Addr: addr, Port: port} }
 
-// StoredNAT returns the plain nat argument, which applies the translation that is stored with the connection, in either
-// direction.
+// StoredNAT returns the argument "nat" of a ct action, without src or dst. It applies the translation that conntrack
+// has stored for the connection, to packets in either direction.
 func StoredNAT() *NAT { return &NAT{} }
 
 // CT is the ct action, which sends the packet to connection tracking. If Table is set, a copy of the packet continues
-// in that table with the ct fields set, while the original continues with the next action, untracked.
+// in that table with ct_state and the other conntrack fields filled in. The original packet continues with the next
+// action, untracked.
 type CT struct {
 	Commit bool
 	Force  bool // with Commit: make this packet's direction the connection's original direction
@@ -149,8 +152,9 @@ func (a CT) check(c *matchContext) error {
 	return nil
 }
 
-// checkArguments returns an error if the arguments of the ct action are inconsistent, or if c does not meet its
-// prerequisites. For the actions in Exec, it checks only their types.
+// checkArguments returns an error if the arguments of the ct action are inconsistent, or if the flow's match does not
+// meet the action's prerequisites. The context c describes that match. For the nested actions in Exec, it checks only
+// that they are set_field or move.
 func (a *CT) checkArguments(c *matchContext) error {
 	if !c.allows(preIP) {
 		return errors.New("needs a match on ip or ipv6 (OFPBAC_MATCH_INCONSISTENT)")

@@ -26,11 +26,11 @@ func DecodeHeader(b []byte) (Header, error) {
 	return h, nil
 }
 
-// Message is a decoded OpenFlow message, such as Hello, FlowStats, *PacketIn or *Error. It is nil for a message type
-// that Decode does not parse. DecodeMod uses it for a *Flow, *Group or *Meter.
+// Message is a decoded OpenFlow message, such as Hello, FlowStats, *PacketIn or *Error. Decode returns a nil Message
+// for a message type that it does not parse. A Message from DecodeMod is a *Flow, *Group or *Meter.
 type Message any
 
-// The messages that Decode returns. Slices in them are copies.
+// These are messages that Decode returns. Their slices do not share memory with the decoded buffer.
 type (
 	// Hello is the first message of a connection; its header has the highest version of the switch.
 	Hello struct{}
@@ -215,8 +215,8 @@ func (r *reader) multipartReply() Message {
 	return nil
 }
 
-// entry consumes a dump entry that starts with its own 16-bit length, which must be at least minLen. It returns a
-// reader for the entry's bytes after the length.
+// entry consumes one entry of a multipart reply, or one bucket of a group. The entry starts with its own 16-bit length,
+// which must be at least minLen. entry returns a reader for the entry's bytes after the length.
 func (r *reader) entry(minLen int) reader {
 	if len(r.b) < 2 {
 		r.fail("an entry of a dump has %d bytes", len(r.b))
@@ -251,7 +251,8 @@ func (r *reader) flowEntry() FlowEntry {
 	return entry
 }
 
-// finishFlow decodes the remaining bytes of r as instructions, adds their actions to b, and builds the flow.
+// finishFlow decodes the reader's remaining bytes as the instructions of a flow. It adds their actions to the builder
+// b, and returns the built flow.
 func (r *reader) finishFlow(b *Builder) (*Flow, error) {
 	for len(r.b) > 0 && r.err == nil {
 		kind, body := r.property(false)
@@ -295,7 +296,8 @@ func (r *reader) groupEntry() GroupEntry {
 	return entry
 }
 
-// finishGroup decodes n bytes of buckets and the group properties that follow them into s, and builds the group.
+// finishGroup decodes the end of an encoded group: n bytes of buckets, followed by the group's properties. It adds both
+// to the specification s, and returns the built group.
 func (r *reader) finishGroup(s GroupSpec, n int) (*Group, error) {
 	buckets := r.subReader(n)
 	for len(buckets.b) > 0 && buckets.err == nil {

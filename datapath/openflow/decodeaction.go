@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// decodeActions decodes all of b as a list of actions. depth is 1 inside a ct action and 0 elsewhere: ct is allowed
-// only at depth 0, and nat only inside ct.
+// decodeActions decodes the whole buffer b as a list of actions. The parameter depth is 1 for the actions nested in a
+// ct action, and 0 otherwise. A ct action is allowed only at depth 0, and a nat action only at depth 1.
 func decodeActions(b []byte, depth int) ([]Action, error) {
 	r := reader{b: b}
 	var list []Action
@@ -155,7 +155,8 @@ func (r *reader) controller2() Action {
 	return a
 }
 
-// natAction represents a nat action while the actions nested in ct are decoded. The decoder then moves it to CT.NAT.
+// natAction is a temporary Action that the decoder uses for a nat action nested in a ct action. The decoder then stores
+// the NAT in the field CT.NAT, so natAction never appears in a finished flow.
 type natAction struct{ nat *NAT }
 
 func (a natAction) appendText(b []byte) []byte { return a.nat.appendText(b) }

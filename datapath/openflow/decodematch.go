@@ -62,8 +62,8 @@ func (r *reader) oxm() (f Field, v, mask Value) {
 	return f, v, mask
 }
 
-// wireTerm converts a decoded OXM entry to a match term. If OVS encodes a field with more bits than the field has,
-// wireTerm narrows the mask. VLAN ID and priority become terms on VLANTCI.
+// wireTerm converts the field, value and mask of a decoded OXM entry to a match condition. Some fields are encoded with
+// more bits than they have, and wireTerm narrows their masks. VLAN ID and VLAN priority become conditions on VLANTCI.
 func wireTerm(f Field, v, mask Value) Term {
 	full := mask == Ones(8*uint(fieldBytes(f)))
 	switch f {
@@ -97,8 +97,8 @@ func wireTerm(f Field, v, mask Value) Term {
 	return f.IsMasked(v, mask)
 }
 
-// rangeOf reads a 4-byte OXM header, and returns the range of that field that starts at bit lo and has the given number
-// of bits.
+// rangeOf reads a 4-byte OXM header, which identifies a field. It returns the range of that field that starts at bit lo
+// and has the given number of bits.
 func (r *reader) rangeOf(lo, bits uint16) Range {
 	h := r.u32()
 	if r.err != nil {

@@ -55,8 +55,8 @@ const (
 // Command is the operation of a flow_mod, group_mod or meter_mod message.
 type Command uint16
 
-// The commands. For a flow, Put adds it or replaces the flow with the same key. For a group or meter, OpenFlow
-// distinguishes the two cases: use Put for a new one, and Change for an existing one.
+// The commands for a flow, group or meter. For a flow, Put adds the flow, or replaces an existing flow with the same
+// table, priority and match. For a group or meter, use Put to add a new one, and Change to modify an existing one.
 const (
 	Put Command = iota
 	Change
@@ -126,7 +126,8 @@ func AppendHello(b []byte, xid uint32) []byte {
 	return finishShort(append(appendHeader(b, TypeHello, xid), 0, 1, 0, 8, 0, 0, 0, 1<<Version), start)
 }
 
-// AppendEchoReply appends an echo reply that carries data, the payload of the echo request.
+// AppendEchoReply appends an echo reply to b. The parameter data is the payload of the echo request, which the reply
+// sends back.
 func AppendEchoReply(b []byte, xid uint32, data []byte) []byte {
 	start := len(b)
 	data = data[:min(len(data), MaxMessage-headerLen)]
@@ -148,8 +149,8 @@ func AppendBarrierRequest(b []byte, xid uint32) []byte {
 	return finishShort(appendHeader(b, TypeBarrierRequest, xid), len(b))
 }
 
-// AppendSetConfig appends a set_config message that sets missSendLen, the number of bytes of a packet that a packet-in
-// carries. OVS sends no packet-ins until this is greater than 0.
+// AppendSetConfig appends a set_config message to b. The message sets missSendLen: how many bytes of a packet the
+// switch includes in a packet-in. OVS sends no packet-ins until that number is greater than 0.
 func AppendSetConfig(b []byte, xid uint32, missSendLen uint16) []byte {
 	start := len(b)
 	return finishShort(be.AppendUint16(append(appendHeader(b, TypeSetConfig, xid), 0, 0), missSendLen), start)
@@ -159,15 +160,15 @@ func appendExperimenterHeader(b []byte, xid, subtype uint32) []byte {
 	return be.AppendUint32(be.AppendUint32(appendHeader(b, TypeExperimenter, xid), vendorNicira), subtype)
 }
 
-// AppendSetPacketInFormat appends a request to send packet-ins as NXT_PACKET_IN2, which includes userdata and
-// connection tracking fields.
+// AppendSetPacketInFormat appends a message that asks the switch to send packet-ins in the format NXT_PACKET_IN2. That
+// format includes userdata and connection tracking fields.
 func AppendSetPacketInFormat(b []byte, xid uint32) []byte {
 	start := len(b)
 	return finishShort(be.AppendUint32(appendExperimenterHeader(b, xid, nxtSetPacketInFormat), 2), start)
 }
 
-// AppendFlowMod appends a flow_mod message that applies c to f. Change and Delete are strict: they affect only the flow
-// with the same table, priority and match.
+// AppendFlowMod appends a flow_mod message that adds, changes or deletes the flow f, depending on the command c. Change
+// and Delete are strict: they affect only the flow with the same table, priority and match.
 func AppendFlowMod(b []byte, xid uint32, c Command, f *Flow) ([]byte, error) {
 	start := len(b)
 	return finish(appendFlowMod(b, xid, c, f), start)
@@ -201,8 +202,8 @@ func appendFlowMod(b []byte, xid uint32, c Command, f *Flow) []byte {
 	return putLength(b, start)
 }
 
-// putLength sets the length field of the message that begins at b[start], which may be nested in a bundle_add. It does
-// not check the size; the caller does that with finish.
+// putLength sets the length field of the message that begins at b[start]. The message may be nested in a bundle_add.
+// putLength does not check the length against MaxMessage; the caller does that by calling finish.
 func putLength(b []byte, start int) []byte {
 	be.PutUint16(b[start+2:], uint16(len(b)-start))
 	return b
@@ -231,7 +232,7 @@ func appendInstructions(b []byte, actions []Action) []byte {
 	return b
 }
 
-// AppendGroupMod appends a group_mod.
+// AppendGroupMod appends a group_mod message that adds, changes or deletes the group g, depending on the command c.
 func AppendGroupMod(b []byte, xid uint32, c Command, g *Group) ([]byte, error) {
 	start := len(b)
 	return finish(appendGroupMod(b, xid, c, g), start)
@@ -276,7 +277,8 @@ func (k *Bucket) appendWire(b []byte, t GroupType) []byte {
 	return b
 }
 
-// appendSelection appends the experimenter property with selection_method and fields.
+// appendSelection appends the experimenter property of a group_mod that holds the group's selection_method and hash
+// fields.
 func appendSelection(b []byte, s *GroupSpec) []byte {
 	const nameLen = 16
 	at := len(b)
@@ -299,7 +301,7 @@ const (
 	meterBurst = 4
 )
 
-// AppendMeterMod appends a meter_mod.
+// AppendMeterMod appends a meter_mod message that adds, changes or deletes the meter m, depending on the command c.
 func AppendMeterMod(b []byte, xid uint32, c Command, m *Meter) []byte {
 	start := len(b)
 	flags := uint16(meterKbps)
@@ -352,7 +354,8 @@ func appendMultipartHeader(b []byte, xid uint32, t uint16) []byte {
 // AppendFlowDumpRequest appends a request to dump all flows.
 func AppendFlowDumpRequest(b []byte, xid uint32) []byte { return AppendCookieDumpRequest(b, xid, 0, 0) }
 
-// AppendCookieDumpRequest appends a request to dump the flows whose cookies equal cookie in the bits of mask.
+// AppendCookieDumpRequest appends a request to dump the flows with the given cookie. The switch compares only the
+// cookie bits that are set in the mask.
 func AppendCookieDumpRequest(b []byte, xid uint32, cookie, mask uint64) []byte {
 	start := len(b)
 	b = append(appendMultipartHeader(b, xid, multipartFlow), allTables, 0, 0, 0)
@@ -395,7 +398,8 @@ func AppendPortDescRequest(b []byte, xid uint32) []byte {
 	return finishShort(append(be.AppendUint32(b, anyPort), 0, 0, 0, 0), start)
 }
 
-// AppendPacketOut appends a packet_out message. The switch applies actions to packet as if it had arrived on inPort.
+// AppendPacketOut appends a packet_out message. The switch applies the given actions to the packet, as if the packet
+// had arrived on the port inPort.
 func AppendPacketOut(b []byte, xid, inPort uint32, actions []Action, packet []byte) ([]byte, error) {
 	start := len(b)
 	b = be.AppendUint32(appendHeader(b, TypePacketOut, xid), noBuffer)
@@ -411,13 +415,14 @@ func AppendPacketOut(b []byte, xid, inPort uint32, actions []Action, packet []by
 	return finish(append(b, packet...), start)
 }
 
-// CTTuple selects connections by their source and destination in one direction. A zero address or port matches any.
+// CTTuple selects conntrack entries by their source and destination in one direction. A zero address or port is a
+// wildcard.
 type CTTuple struct {
 	Src, Dst netip.AddrPort
 }
 
-// AppendCTFlush appends an NXT_CT_FLUSH message. It deletes the conntrack entries of zone and proto that match orig in
-// the original direction and reply in the reply direction.
+// AppendCTFlush appends an NXT_CT_FLUSH message, which deletes conntrack entries of the given zone and IP protocol. An
+// entry is deleted if its original direction matches the tuple orig, and its reply direction matches the tuple reply.
 func AppendCTFlush(b []byte, xid uint32, zone uint16, proto uint8, orig, reply CTTuple) []byte {
 	const propOrig, propReply, propZone = 0, 1, 2
 	start := len(b)

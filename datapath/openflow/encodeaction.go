@@ -60,7 +60,8 @@ func appendNiciraHeader(b []byte, subtype uint16) []byte {
 	return be.AppendUint16(be.AppendUint32(b, vendorNicira), subtype)
 }
 
-// endAction pads the action that begins at start and sets its length.
+// endAction finishes the encoded action that begins at b[start]. It pads the action to a multiple of 8 bytes, and sets
+// the action's length field.
 func endAction(b []byte, start int) []byte {
 	b = padTo8(b, start)
 	be.PutUint16(b[start+2:], uint16(len(b)-start))

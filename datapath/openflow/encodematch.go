@@ -16,7 +16,8 @@ func appendWireValue(b []byte, v Value, n int) []byte {
 	return b
 }
 
-// appendOXM appends an OXM entry with the header h and the value v. It includes mask unless exact is set.
+// appendOXM appends an OXM entry with the header h and the value v. The entry also includes the mask, unless the flag
+// exact is set.
 func appendOXM(b []byte, h uint32, v, mask Value, exact bool) []byte {
 	n := int(h & 0xff)
 	if exact {
@@ -26,7 +27,8 @@ func appendOXM(b []byte, h uint32, v, mask Value, exact bool) []byte {
 	return appendWireValue(appendWireValue(b, v, n), mask, n)
 }
 
-// matchOrder is the order in which OVS sends the fields of a match. Registers are sent in pairs, at Reg0.
+// matchOrder is the order in which OVS encodes the fields of a match. Reg0 marks the position of all registers, which
+// are encoded in pairs as 64-bit fields.
 var matchOrder = []Field{
 	ConjID, InPort, EthSrc, EthDst, EthType, VLANTCI, IPSrc, IPDst, IPv6Src, IPv6Dst, IPFrag, IPTOS, IPTTL, IPProto,
 	TCPSrc, TCPDst, TCPFlags, UDPSrc, UDPDst, SCTPSrc, SCTPDst, ICMPType, ICMPCode, ICMPv6Type, ICMPv6Code, NDTarget,

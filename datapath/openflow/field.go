@@ -9,8 +9,9 @@ import (
 // order in which ovs-ofctl prints a match.
 type Field uint8
 
-// The fields. A Match stores its conditions on these, and not on the views further down. The table named fields has
-// their names in ovs-ofctl's syntax.
+// The fields that this package supports. The constants from VLANVID to XXReg3 are views: parts or combinations of other
+// fields. A Match stores a condition on a view as conditions on the underlying fields. The variable named fields holds
+// each field's name in ovs-ofctl's syntax.
 const (
 	FieldNone Field = iota
 	PktMark
@@ -276,8 +277,9 @@ var fields = [numFields]fieldInfo{
 	IPECN:   {name: "nw_ecn", nxm: "NXM_NX_IP_ECN", bits: 2, pre: preIP, noMask: true},
 }
 
-// fieldByName maps the names that a field has in set_field, in a match and in NXM notation to the field. The parsers
-// resolve names that depend on the protocol, such as tp_src, and icmp_type for ICMPv6.
+// fieldByName maps field names to fields. It holds each field's set_field name, its NXM name and common alternative
+// names. Some names depend on the flow's protocol, such as tp_src, and icmp_type for ICMPv6. The parsers resolve those
+// names themselves.
 var fieldByName = map[string]Field{
 	"dl_src":                EthSrc,
 	"dl_dst":                EthDst,
@@ -340,7 +342,7 @@ func init() {
 	}
 }
 
-// Name returns the name that set_field and learn use, such as eth_dst or reg4.
+// Name returns the field's name as it is written in set_field and learn actions, such as eth_dst or reg4.
 func (f Field) Name() string {
 	if f == FieldNone || f >= numFields {
 		return fmt.Sprintf("field(%d)", uint8(f))
@@ -365,9 +367,11 @@ func FieldByName(name string) (Field, bool) {
 	return f, ok
 }
 
-// Base returns the field that underlies the view f, and the offset of f's lowest bit in that field. For example,
-// VLANPCP gives VLANTCI and 13. For an xreg or xxreg, which spans several registers, it returns the first register and
-// -1. If f is not a view, it returns f and 0.
+// Base resolves a field that is a part or a combination of other fields.
+//   - For a part of a field, it returns the whole field and the offset of the part's lowest bit. For example, VLANPCP
+//     gives VLANTCI and 13.
+//   - For an xreg or xxreg, which spans several registers, it returns the first register and -1.
+//   - For any other field, it returns the field itself and 0.
 func (f Field) Base() (Field, int) {
 	switch {
 	case f == VLANVID:

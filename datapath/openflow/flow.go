@@ -101,7 +101,7 @@ func usedMeters(ids []uint32, actions []Action) []uint32 {
 	return ids
 }
 
-// Builder collects the parts of a flow.
+// Builder collects the match, actions and timeouts of a flow. Create it with NewFlow, and finish it with Build.
 type Builder struct {
 	f   *Flow
 	err error
@@ -115,7 +115,7 @@ func NewFlow(table uint8, priority uint16, cookie uint64) *Builder {
 	return &Builder{f: f}
 }
 
-// Match adds terms to the match.
+// Match adds the given conditions to the flow's match. If a condition is invalid, Build returns the error.
 func (b *Builder) Match(terms ...Term) *Builder {
 	for _, t := range terms {
 		if b.err == nil {
@@ -131,15 +131,16 @@ func (b *Builder) Actions(actions ...Action) *Builder {
 	return b
 }
 
-// Timeouts sets the idle and the hard timeout in seconds; 0: none.
+// Timeouts sets the flow's idle timeout and hard timeout, in seconds. 0 means no timeout.
 func (b *Builder) Timeouts(idle, hard uint16) *Builder {
 	b.f.idleTimeout = idle
 	b.f.hardTimeout = hard
 	return b
 }
 
-// Build returns the flow, and may be called only once. It returns an error that quotes the flow if the flow has no
-// canonical form, is too large to dump, or would be rejected by OVS regardless of the switch's other contents.
+// Build validates the flow and returns it. Build may be called only once. It fails if a match condition or action is
+// invalid, or if the flow is too large for one dump reply. It also fails if OVS would reject the flow regardless of the
+// switch's other contents. The error quotes the flow.
 func (b *Builder) Build() (*Flow, error) {
 	f := b.f
 	if f == nil {
@@ -173,8 +174,9 @@ func (b *Builder) Build() (*Flow, error) {
 	return f, nil
 }
 
-// maxQuotedText is the maximum number of bytes of a flow's text that an error quotes. Build also skips the size check
-// for shorter flows, which are far below the message size limit.
+// maxQuotedText is the maximum number of bytes of a flow's text that an error quotes. Builder.Build also uses it as a
+// threshold: a flow with a text of at most this length is far below the OpenFlow message size limit, so its size is not
+// checked.
 const maxQuotedText = 2048
 
 // scratchPool holds temporary buffers for building the texts of flows and groups. The finished text is copied into a
@@ -190,7 +192,8 @@ func (b *Builder) Must() *Flow {
 	return f
 }
 
-// appendText appends the flow's canonical text to b. It also returns the part of that text that is the match.
+// appendText appends the flow in ovs-ofctl's syntax to b, and returns the extended slice as text. The result match is
+// the subslice that holds the flow's match conditions.
 func (f *Flow) appendText(b []byte) (text, match []byte) {
 	b = appendHex(append(b, "cookie="...), Num(f.cookie))
 	b = strconv.AppendUint(append(b, ", table="...), uint64(f.table), 10)

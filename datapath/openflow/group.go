@@ -30,16 +30,17 @@ func (t GroupType) String() string {
 	return fmt.Sprintf("type(%d)", uint8(t))
 }
 
-// Bucket is one action list of a group. Weight applies only to select groups, where ParseGroup defaults it to 1.
+// Bucket is one action list of a group. Weight applies only to select groups. For these, ParseGroup sets Weight to 1 if
+// the text has no weight.
 type Bucket struct {
 	ID      uint32
 	Weight  uint16
 	Actions []Action
 }
 
-// GroupSpec describes a group for NewGroup. SelectionMethod is "dp_hash", "hash", or "" for the OVS default, which does
-// not hash UDP ports. HashFields are allowed only with "hash"; NewGroup sorts them in the order in which OVS prints
-// them.
+// GroupSpec describes a group for NewGroup. SelectionMethod is "dp_hash", "hash", or "" for the default method of OVS.
+// The default method does not hash UDP ports. HashFields are allowed only with "hash", and NewGroup sorts them into the
+// order in which OVS prints them.
 type GroupSpec struct {
 	ID              uint32
 	Type            GroupType

@@ -6,8 +6,8 @@ import (
 	"strconv"
 )
 
-// Learn is the learn action, which adds or refreshes a flow in Table. Specs define the match and the actions of the
-// learned flow from the current packet.
+// Learn is the OVS learn action, which adds or refreshes a flow in the table Table. The field Specs defines how the
+// match and the actions of that learned flow are derived from the current packet.
 type Learn struct {
 	Table          uint8
 	Priority       uint16
@@ -31,8 +31,9 @@ const (
 	LearnKindOutput                  // the learned flow outputs to the port in the source
 )
 
-// LearnSpec defines one match condition or action of a learned flow. Its source is the bits Src of the current packet,
-// or the constant Value if Src.Field is FieldNone.
+// LearnSpec defines one match condition or action of the flow that a learn action creates. The value to match, load or
+// output comes from the bit range Src of the current packet. If Src.Field is FieldNone, the constant Value is used
+// instead.
 type LearnSpec struct {
 	Kind  LearnKind
 	Dst   Range
@@ -40,10 +41,12 @@ type LearnSpec struct {
 	Value Value
 }
 
-// LearnMatch makes the learned flow match the field f against its value in the current packet.
+// LearnMatch returns a match condition for a learn action. The learned flow matches packets whose field f has the same
+// value as in the current packet.
 func LearnMatch(f Field) LearnSpec { return LearnSpec{Dst: f.All(), Src: f.All()} }
 
-// LearnMatchFrom makes the learned flow match dst against the value of src in the current packet.
+// LearnMatchFrom returns a match condition for a learn action. The learned flow matches packets whose bit range dst has
+// the value that the bit range src has in the current packet.
 func LearnMatchFrom(dst, src Range) LearnSpec { return LearnSpec{Dst: dst, Src: src} }
 
 // LearnMatchValue makes the learned flow match dst against the constant n.
@@ -59,7 +62,8 @@ func LearnLoadFrom(dst, src Range) LearnSpec {
 	return LearnSpec{Kind: LearnKindLoad, Dst: dst, Src: src}
 }
 
-// LearnOutput makes the learned flow output to the port whose number is in src in the current packet.
+// LearnOutput returns an output action for the flow that a learn action creates. The port number is taken from the bit
+// range src of the current packet.
 func LearnOutput(src Range) LearnSpec { return LearnSpec{Kind: LearnKindOutput, Src: src} }
 
 func (s LearnSpec) appendText(b []byte) []byte {
@@ -112,8 +116,9 @@ func (a Learn) appendText(b []byte) []byte {
 	return append(b, ')')
 }
 
-// check validates the learn action as OVS does. The prerequisites of a spec's source must be met by c, the match of the
-// flow with this action. The prerequisites of its destination must be met by the earlier match specs.
+// check validates the learn action as OVS does. The context c describes the match of the flow that contains the action.
+// That match must meet the prerequisites of each LearnSpec's source field. The prerequisites of a destination field
+// must be met by the learned flow's match, as far as the earlier specs define it.
 func (a Learn) check(c *matchContext) error {
 	if a.Table >= 254 {
 		return fmt.Errorf("learn: table %d: want 0 to 253", a.Table)

@@ -48,7 +48,7 @@ type FieldMatch struct {
 func (m FieldMatch) Exact() bool { return m.Mask == Ones(m.Field.Bits()) }
 
 // Term is one condition of a match, created by a function such as Field.Is or Src. If the function's arguments are
-// invalid, the Term carries the error, and Build fails with it.
+// invalid, the Term carries an error. Builder.Build and NewMatch then return that error.
 type Term struct {
 	m     FieldMatch
 	proto uint32 // if m.Field is FieldNone: Ethernet type<<16 | protocol<<8 | 1 if the protocol is set
@@ -86,8 +86,8 @@ func IPFamily(v6 bool) Term {
 	return IP
 }
 
-// L4 returns a term that matches the IP protocol proto, in IPv6 if v6 is true and in IPv4 otherwise. It is printed as a
-// shorthand such as tcp or tcp6 if there is one, and with nw_proto otherwise.
+// L4 returns a match condition for the IP protocol proto, over IPv6 if v6 is true and over IPv4 otherwise. The
+// condition is printed as a shorthand such as tcp or tcp6 if one exists, and with nw_proto otherwise.
 func L4(v6 bool, proto uint8) Term {
 	if v6 {
 		return protoTerm(EthTypeIPv6, proto)
@@ -98,7 +98,8 @@ func L4(v6 bool, proto uint8) Term {
 // Is returns a term that matches if the whole field equals n.
 func (f Field) Is(n uint64) Term { return f.IsMasked(Num(n), Ones(f.Bits())) }
 
-// IsMasked returns a term that matches if the field equals v in the bits of mask. v must have no bits outside mask.
+// IsMasked returns a match condition that compares the field with the value v, but only in the bits that are set in the
+// mask. The value must have no bits outside the mask.
 func (f Field) IsMasked(v, mask Value) Term {
 	t := Term{m: FieldMatch{f, v, mask}}
 	if w := f.Bits(); v.Len() > int(w) || mask.Len() > int(w) {
@@ -110,8 +111,8 @@ func (f Field) IsMasked(v, mask Value) Term {
 	return t
 }
 
-// IsAddr returns a term that matches if an address field or a register equals a. The field must be as wide as the
-// address.
+// IsAddr returns a match condition that compares an address field or a register with the given IP address. The field
+// must be as wide as the address.
 func (f Field) IsAddr(a netip.Addr) Term {
 	if !addrFits(f, a) {
 		return Term{err: fmt.Errorf("match %s: address %s is not of the field's width of %d bits", f, a, f.Bits())}
@@ -119,8 +120,8 @@ func (f Field) IsAddr(a netip.Addr) Term {
 	return f.IsMasked(AddrValue(a), Ones(f.Bits()))
 }
 
-// IsPrefix matches an address field with a prefix. Host bits are cleared; a prefix of length 0
-// matches everything.
+// IsPrefix returns a match condition that is true if the address in the field is within the prefix p. The prefix's host
+// bits are ignored. A prefix of length 0 matches everything.
 func (f Field) IsPrefix(p netip.Prefix) Term {
 	if !p.IsValid() || !addrFits(f, p.Addr()) {
 		return Term{err: fmt.Errorf("match %s: prefix %s is not of the field's width of %d bits", f, p, f.Bits())}
@@ -153,7 +154,7 @@ func (r Range) Is(n uint64) Term {
 	return r.Field.IsMasked(Num(n).Shl(uint(r.Lo)), r.Mask())
 }
 
-// InPortIs matches in_port.
+// InPortIs returns a match condition for packets that arrived on the given OpenFlow port (in_port).
 func InPortIs(port uint32) Term {
 	v, err := portValue(port)
 	if err != nil {
@@ -162,17 +163,20 @@ func InPortIs(port uint32) Term {
 	return InPort.Is(v)
 }
 
-// Src matches the source address against the prefix p, in nw_src or ipv6_src depending on the family of p. The flow
-// must also match the Ethernet type.
+// Src returns a match condition for packets whose source address is within the prefix p. It uses nw_src for IPv4 and
+// ipv6_src for IPv6. The flow must also match the Ethernet type.
 func Src(p netip.Prefix) Term { return familyField(p.Addr(), IPSrc, IPv6Src).IsPrefix(p) }
 
-// Dst matches the destination address against the prefix p, in nw_dst or ipv6_dst depending on the family of p.
+// Dst returns a match condition for packets whose destination address is within the prefix p. It uses nw_dst for IPv4
+// and ipv6_dst for IPv6. The flow must also match the Ethernet type.
 func Dst(p netip.Prefix) Term { return familyField(p.Addr(), IPDst, IPv6Dst).IsPrefix(p) }
 
-// SrcAddr matches the source address a, in nw_src or ipv6_src depending on its family.
+// SrcAddr returns a match condition for packets with the given source address. It uses nw_src for IPv4 and ipv6_src for
+// IPv6.
 func SrcAddr(a netip.Addr) Term { return familyField(a, IPSrc, IPv6Src).IsAddr(a) }
 
-// DstAddr matches the destination address a, in nw_dst or ipv6_dst depending on its family.
+// DstAddr returns a match condition for packets with the given destination address. It uses nw_dst for IPv4 and
+// ipv6_dst for IPv6.
 func DstAddr(a netip.Addr) Term { return familyField(a, IPDst, IPv6Dst).IsAddr(a) }
 
 func familyField(a netip.Addr, v4, v6 Field) Field {
@@ -182,13 +186,16 @@ func familyField(a netip.Addr, v4, v6 Field) Field {
 	return v4
 }
 
-// SrcPort matches the source port of proto, which is TCP, UDP or SCTP. The flow must also match that protocol.
+// SrcPort returns a match condition for the given source port. The protocol proto must be TCP, UDP or SCTP, and the
+// flow must also match that protocol.
 func SrcPort(proto uint8, port uint16) Term { return portField(proto, 0).Is(uint64(port)) }
 
-// DstPort matches the destination port of proto, which is TCP, UDP or SCTP. The flow must also match that protocol.
+// DstPort returns a match condition for the given destination port. The protocol proto must be TCP, UDP or SCTP, and
+// the flow must also match that protocol.
 func DstPort(proto uint8, port uint16) Term { return portField(proto, 1).Is(uint64(port)) }
 
-// portField returns the source port field of proto if dst is 0, and the destination port field if dst is 1.
+// portField returns a port field of the IP protocol proto: the source port if dst is 0, and the destination port if dst
+// is 1. It returns FieldNone unless the protocol is TCP, UDP or SCTP.
 func portField(proto uint8, dst Field) Field {
 	switch proto {
 	case ProtoTCP:
@@ -207,7 +214,8 @@ func DstPortField(proto uint8) Field { return portField(proto, 1) }
 // SrcPortField returns the source port field of proto, or FieldNone unless proto is TCP, UDP or SCTP.
 func SrcPortField(proto uint8) Field { return portField(proto, 0) }
 
-// CTStateIs matches packets whose ct_state has all bits of set, and no bits of clear.
+// CTStateIs returns a match condition on ct_state. Its first argument holds the flags that must be set, such as CTNew,
+// and its second argument the flags that must be clear.
 func CTStateIs(set, clear uint32) Term {
 	if set&clear != 0 {
 		return Term{err: fmt.Errorf("match ct_state: a bit cannot be set and clear: %#x", set&clear)}
@@ -215,7 +223,8 @@ func CTStateIs(set, clear uint32) Term {
 	return CTState.IsMasked(Num(uint64(set)), Num(uint64(set|clear)))
 }
 
-// CTStateText matches ct_state in ovs-ofctl's notation: "+new+trk", "-rpl+trk".
+// CTStateText returns a match condition on ct_state, given as text in ovs-ofctl's notation, such as "+new+trk" or
+// "-rpl+trk".
 func CTStateText(s string) Term {
 	v, m, err := parseFlags(s, ctStateNames[:], 32)
 	if err != nil {
@@ -239,8 +248,8 @@ func VLANTagged() Term { return VLANTCI.IsMasked(Num(0x1000), Num(0x1000)) }
 func NoVLAN() Term { return VLANTCI.IsMasked(Num(0), Num(0x1fff)) }
 
 // Match is the set of conditions that a packet must meet to match a flow. It is in canonical form: sorted by field,
-// with one condition for each field, and without conditions that are always true. Views such as VLANVID are replaced by
-// their underlying fields.
+// with one condition for each field, and without conditions that are always true. A condition on a partial or combined
+// field is stored on the underlying fields; for example, VLANVID becomes VLANTCI.
 type Match struct{ fields []FieldMatch }
 
 // Fields returns the conditions in order. The caller must not change them.
@@ -318,8 +327,9 @@ func (m *Match) add(t Term) error {
 	return m.put(f)
 }
 
-// put adds the condition f, whose field must not be a view. It merges f with any existing condition on that field, and
-// returns an error if the two contradict each other.
+// put adds the condition f to the match, and merges it with any existing condition on the same field. It returns an
+// error if the two contradict each other. The caller must already have resolved partial and combined fields, such as
+// VLANVID, to their underlying fields (see Field.Base).
 func (m *Match) put(f FieldMatch) error {
 	if f.Mask.IsZero() {
 		return nil
@@ -390,7 +400,8 @@ func (m Match) context() matchContext {
 
 func (c matchContext) isIP() bool { return c.eth == EthTypeIPv4 || c.eth == EthTypeIPv6 }
 
-// allows reports whether the prerequisite p is met.
+// allows reports whether the flow's match guarantees the prerequisite p, for example that the packet is IPv4. In a
+// group's bucket, which has no match, every prerequisite counts as met.
 func (c matchContext) allows(p prereq) bool {
 	if c.inBucket {
 		return true

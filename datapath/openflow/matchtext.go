@@ -10,7 +10,8 @@ var ctStateNames = [...]string{"new", "est", "rel", "rpl", "inv", "trk", "snat",
 
 var tcpFlagNames = [...]string{"fin", "syn", "rst", "psh", "ack", "urg", "ece", "cwr", "ns"}
 
-// protoNames are the shorthands for an Ethernet type and an IP protocol; proto 0 stands for any.
+// protoNames lists the shorthands of ovs-ofctl, such as "tcp6", with the Ethernet type and IP protocol that each stands
+// for. A proto of 0 means any IP protocol.
 var protoNames = []struct {
 	eth   uint16
 	proto uint8
@@ -51,7 +52,8 @@ func (m Match) shorthand() (name string, withProto bool) {
 	return name, false
 }
 
-// String returns the match as ovs-ofctl prints it, without priority; empty if it matches all.
+// String returns the match as ovs-ofctl prints it, without the priority. A match without conditions gives the empty
+// string.
 func (m Match) String() string { return string(m.appendText(nil)) }
 
 func (m Match) appendText(b []byte) []byte {
@@ -163,7 +165,8 @@ func appendTCI(b []byte, v, mask uint16) []byte {
 	return fmt.Appendf(b, "vlan_tci=0x%04x/0x%04x", v, mask)
 }
 
-// appendValue appends a value of a field as set_field prints it, with the mask unless it is full.
+// appendValue appends the value v of field f to b, in the notation of a set_field action. It adds "/mask" unless the
+// mask covers the whole field or the field is VLANVID.
 func appendValue(b []byte, f Field, v, mask Value) []byte {
 	info := &fields[f]
 	full := mask == Ones(info.bits)

@@ -8,7 +8,8 @@ import (
 	"towtank/datapath"
 )
 
-// Meter is an OpenFlow meter with one band, which drops the traffic that exceeds Rate. It is comparable.
+// Meter is an OpenFlow meter with a single band, which drops the traffic that exceeds Rate. Meter values can be
+// compared with ==.
 type Meter struct {
 	ID        uint32
 	PktPS     bool   // Rate is in packets per second instead of kilobits per second

@@ -91,8 +91,8 @@ func cutActions(s string) (head, actions string, err error) {
 	return "", "", errors.New(`no "actions="; for a flow that drops write actions=drop`)
 }
 
-// splitItems splits at commas outside parentheses and brackets, and at white space if spaces is set.
-// Empty items are left out.
+// splitItems splits the text s at commas. If the flag spaces is set, it also splits at white space. It never splits
+// inside parentheses or brackets, and it leaves out empty items.
 func splitItems(s string, spaces bool) []string {
 	var items []string
 	depth := 0
@@ -185,7 +185,7 @@ func parseGroup(s string) (*Group, error) {
 }
 
 // splitBuckets splits the text of a group at each "bucket=" outside parentheses. The first part holds the group's own
-// properties.
+// properties, and each later part holds one bucket.
 func splitBuckets(s string) []string {
 	var parts []string
 	depth := 0

@@ -8,8 +8,9 @@ import (
 	"strings"
 )
 
-// parseActions parses a comma-separated list of actions. c describes the flow's match, which resolves names such as
-// tp_dst. table is the flow's table, or 255 for a bucket.
+// parseActions parses a comma-separated list of actions in ovs-ofctl's syntax. The context c describes the flow's
+// match, whose protocol decides the meaning of names such as tp_dst. The parameter table is the flow's table, or 255
+// for the actions of a group's bucket.
 func parseActions(s string, c *matchContext, table uint8) ([]Action, error) {
 	items := splitItems(s, false)
 	if len(items) == 0 || (len(items) == 1 && items[0] == "drop") {
@@ -26,7 +27,8 @@ func parseActions(s string, c *matchContext, table uint8) ([]Action, error) {
 	return list, nil
 }
 
-// cutName splits "name(args)", "name:args" or "name=args". paren is true for the first form.
+// cutName splits the text of an action into its name and its arguments. It accepts "name(args)", "name:args",
+// "name=args" and a bare name. The result paren is true for the first form.
 func cutName(s string) (name, args string, paren bool) {
 	i := strings.IndexAny(s, "(:=")
 	switch {
@@ -200,7 +202,8 @@ func parseResubmit(args string, paren bool) (Action, error) {
 	return a, nil
 }
 
-// actionField returns the field with the given name. It resolves tp_src and tp_dst by the protocol in c.
+// actionField returns the field that an action refers to by the given name. For the names tp_src and tp_dst, it picks
+// the TCP, UDP or SCTP port field, depending on the protocol that the flow matches (c.proto).
 func actionField(name string, c *matchContext) (Field, error) {
 	d := Field(0)
 	if strings.HasSuffix(name, "dst") || strings.HasSuffix(name, "code") {
@@ -240,7 +243,8 @@ func parseSetField(args string, c *matchContext) (Action, error) {
 	return SetFieldAction{f, v, m}, nil
 }
 
-// parseLoad parses the Nicira spelling of set_field: load:VALUE->FIELD[LO..HI].
+// parseLoad parses the arguments of load:VALUE->FIELD[LO..HI], which is Nicira's spelling of set_field. It returns the
+// equivalent SetFieldAction.
 func parseLoad(args string) (Action, error) {
 	val, name, ok := strings.Cut(args, "->")
 	if !ok {

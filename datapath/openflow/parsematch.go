@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// parseTerms parses the items of a match. It parses the Ethernet type and the IP protocol first, because the meaning of
-// names such as tp_src depends on them.
+// parseTerms parses the items of a match in ovs-ofctl's syntax, such as "tcp" and "tp_dst=80". It parses the Ethernet
+// type and the IP protocol first, because the meaning of names such as tp_src depends on them.
 func parseTerms(items []string) ([]Term, error) {
 	terms := make([]Term, 0, len(items))
 	var probe Match
@@ -40,8 +40,8 @@ func parseTerms(items []string) ([]Term, error) {
 	return terms, nil
 }
 
-// parseProto parses item if it is a protocol shorthand such as "tcp", or a match on dl_type or nw_proto. ok is false
-// for any other item.
+// parseProto parses one item of a match if the item selects a protocol. Such an item is a shorthand like "tcp", or a
+// condition on dl_type or nw_proto. For any other item, the result ok is false.
 func parseProto(item string) (t Term, ok bool, err error) {
 	name, val, hasVal := strings.Cut(item, "=")
 	if !hasVal {
@@ -69,7 +69,8 @@ func parseProto(item string) (t Term, ok bool, err error) {
 	return t, false, nil
 }
 
-// parseTerm parses one "field=value" item of a match. c provides the protocol, which resolves names such as tp_src.
+// parseTerm parses one "field=value" item of a match. The context c gives the protocol that the flow matches, which
+// decides the meaning of names such as tp_src.
 func parseTerm(item string, c *matchContext) (Term, error) {
 	name, val, hasVal := strings.Cut(item, "=")
 	if !hasVal {
@@ -148,7 +149,9 @@ func termOf(f Field, val string) (Term, error) {
 	return t, t.err
 }
 
-// parseValue parses "value" or "value/mask" of a field.
+// parseValue parses the text s as a value of the field f, in the form "value" or "value/mask". If the text specifies no
+// mask, the mask covers the whole field. Flag fields such as ct_state and ip_frag also accept names, which imply a
+// mask.
 func parseValue(f Field, s string) (v, mask Value, err error) {
 	info := &fields[f]
 	full := Ones(info.bits)

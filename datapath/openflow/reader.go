@@ -2,8 +2,8 @@ package openflow
 
 import "fmt"
 
-// reader consumes big-endian values from the front of b. After the first error, such as a short read, it keeps that
-// error in err and all reads return zero.
+// reader decodes big-endian values from the front of a byte slice. It stores the first error, such as a short read, in
+// the field err. After an error, all reads return zero.
 type reader struct {
 	b   []byte
 	err error
@@ -55,8 +55,9 @@ func (r *reader) subReader(n int) reader {
 	return reader{b: b, err: r.err}
 }
 
-// property reads a type-length-value item, such as a property or an action, and returns its type and a reader for its
-// body. If pad is set, it also skips the padding to a multiple of 8 bytes, which may be missing after the last item.
+// property reads a type-length-value item, such as a property or an action. It returns the item's type and a reader for
+// the item's body. If the flag pad is set, it also skips the padding to a multiple of 8 bytes. That padding may be
+// missing after the last item.
 func (r *reader) property(pad bool) (kind uint16, body reader) {
 	if len(r.b) < 4 {
 		r.fail("%d bytes are left, a property has 4 or more", len(r.b))

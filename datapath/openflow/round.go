@@ -6,20 +6,19 @@ import (
 	"towtank/datapath"
 )
 
-// Round represents all flows that one run of Antrea's agent left on the switch, identified by their cookies. It exists
-// only to be deleted. The deletion goes into the bundle that adds Towtank's flows, so that a packet sees either
-// Antrea's flows or Towtank's.
+// Round represents all flows that one run of Antrea's agent left on the switch, identified by their cookies. Towtank
+// never installs a Round; it only deletes one when it takes over from Antrea. The deletion goes into the OpenFlow
+// bundle that adds Towtank's flows, so that a packet sees either Antrea's flows or Towtank's.
 //
-// In Antrea's cookies, the top 16 bits are the number of the run, counted from 1. They are followed by 8 bits for the
-// kind of flow, of which the upper 4 are 0, and by 8 unused bits. From run 256 on, such a cookie looks like a Towtank
-// cookie.
+// In Antrea's cookies, the top 16 bits are the number of the run, counted from 1. The next 8 bits are the kind of flow,
+// and the upper 4 of them are 0. Then come 8 unused bits. From run 256 on, such a cookie looks like a Towtank cookie.
 type Round struct{ number uint8 }
 
-// roundMask selects the cookie bits that are the same in all flows of a Round.
+// roundMask selects the cookie bits that are the same in all flows from one run of Antrea's agent (a Round).
 const roundMask = 0xfffff0ff00000000
 
-// RoundOf returns the Round that a flow with this cookie belongs to. It returns false unless the cookie has Antrea's
-// format, with a run number from 1 to 255.
+// RoundOf returns the run of Antrea's agent that installed the flow with this cookie. It returns false unless the
+// cookie has Antrea's format, with a run number from 1 to 255.
 func RoundOf(cookie uint64) (Round, bool) {
 	r := Round{uint8(cookie >> 48)}
 	return r, r.number != 0 && cookie&roundMask == r.cookie()
@@ -33,13 +32,14 @@ func (Round) Kind() datapath.Kind { return datapath.KindRound }
 // Key identifies the Round by the text that String returns.
 func (r Round) Key() datapath.Key { return datapath.Key{Kind: datapath.KindRound, Name: r.String()} }
 
-// String returns the cookie and mask that select the Round's flows in ovs-ofctl del-flows.
+// String returns "cookie=VALUE/MASK", which selects the flows from this run of Antrea's agent in ovs-ofctl del-flows.
 func (r Round) String() string { return fmt.Sprintf("cookie=%#x/%#x", r.cookie(), uint64(roundMask)) }
 
-// Has reports whether a flow with this cookie belongs to the Round.
+// Has reports whether the flow with this cookie was installed by this run of Antrea's agent.
 func (r Round) Has(cookie uint64) bool { return cookie&roundMask == r.cookie() }
 
-// AppendBundleRound appends the flow_mod that deletes all flows of a Round as part of a bundle.
+// AppendBundleRound appends a bundle_add message that deletes all flows from one run of Antrea's agent. The message
+// wraps a flow_mod that selects the flows of run r by their cookies.
 func AppendBundleRound(b []byte, xid, bundle uint32, r Round) ([]byte, error) {
 	const deleteAll = 3
 	outer := len(b)

@@ -25,13 +25,13 @@ func (f *Flow) WireLen() int {
 	return n
 }
 
-// dumpOverhead is how many bytes longer a flow is in a dump reply than in the message that adds it. The reply has an
-// ofp_multipart_reply (16 bytes), an ofp_flow_desc (24) and statistics (56), instead of an ofp_bundle_add_msg and an
-// ofp_flow_mod (48).
+// dumpOverhead is how many bytes longer a flow is in a dump reply than in the message that adds the flow. The reply has
+// an ofp_multipart_reply (16 bytes), an ofp_flow_desc (24) and statistics (56). The adding message has an
+// ofp_bundle_add_msg (16) and an ofp_flow_mod (48) instead.
 const dumpOverhead = 16 + 24 + 56 - bundleHeaderLen - 48
 
-// checkLen returns an error if the flow would not fit into one dump reply. OVS accepts some such flows, but then its
-// flows can no longer be dumped.
+// checkLen returns an error if the flow would not fit into one reply message of a flow dump. OVS accepts some flows of
+// that size, but dumping the switch's flows then fails.
 func (f *Flow) checkLen() error {
 	if n := f.WireLen() + dumpOverhead; n > MaxMessage {
 		return fmt.Errorf("with its %d actions a dump of it would have %d bytes, OpenFlow allows %d", len(f.actions), n,

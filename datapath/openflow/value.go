@@ -66,7 +66,7 @@ func (v Value) AndNot(o Value) Value { return Value{v.Hi &^ o.Hi, v.Lo &^ o.Lo} 
 // IsZero reports whether no bit is set.
 func (v Value) IsZero() bool { return v.Hi == 0 && v.Lo == 0 }
 
-// Shl shifts left by n bits, n at most 128.
+// Shl returns the value shifted left by n bits. n must be at most 128.
 func (v Value) Shl(n uint) Value {
 	if n >= 64 {
 		return Value{v.Lo << (n - 64), 0}
@@ -77,7 +77,7 @@ func (v Value) Shl(n uint) Value {
 	return Value{v.Hi<<n | v.Lo>>(64-n), v.Lo << n}
 }
 
-// Shr shifts right by n bits, n at most 128.
+// Shr returns the value shifted right by n bits. n must be at most 128.
 func (v Value) Shr(n uint) Value {
 	if n >= 64 {
 		return Value{0, v.Hi >> (n - 64)}
@@ -109,7 +109,8 @@ func (v Value) Len() int {
 	return bits.Len64(v.Lo)
 }
 
-// prefixLen returns the prefix length of the netmask v in a field of width bits, or -1 if v is not a prefix mask.
+// prefixLen treats the value as a netmask with the given width in bits, and returns its prefix length. It returns -1 if
+// the value is not a run of ones followed by zeros.
 func (v Value) prefixLen(width uint) int {
 	ones := bits.OnesCount64(v.Hi) + bits.OnesCount64(v.Lo)
 	if v == Ones(width).AndNot(Ones(width-uint(ones))) {
@@ -133,7 +134,8 @@ func appendHex(b []byte, v Value) []byte {
 	return b
 }
 
-// appendAltHex appends the value as C's %#x does: zero has no prefix.
+// appendAltHex appends the value v in hexadecimal with the prefix 0x, except that zero is written as "0". This matches
+// %#x in C.
 func appendAltHex(b []byte, v Value) []byte {
 	if v.IsZero() {
 		return append(b, '0')
@@ -151,7 +153,7 @@ func appendMAC(b []byte, m MAC) []byte {
 	return b
 }
 
-// parseNum parses a decimal or 0x number of up to 128 bits.
+// parseNum parses a decimal number of up to 64 bits, or a hexadecimal number of up to 128 bits with the prefix 0x.
 func parseNum(s string) (Value, error) {
 	if len(s) > 2 && s[0] == '0' && (s[1] == 'x' || s[1] == 'X') {
 		h := s[2:]
@@ -181,7 +183,8 @@ func parseNum(s string) (Value, error) {
 	return Num(n), nil
 }
 
-// parseUint parses s as a decimal or hexadecimal number of at most width bits. what names the number in errors.
+// parseUint parses the text s as a decimal or hexadecimal number that must fit into the given width in bits. The first
+// argument names the number in error messages.
 func parseUint(what, s string, width int) (uint64, error) {
 	v, err := parseNum(s)
 	if err != nil {

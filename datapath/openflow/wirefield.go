@@ -18,8 +18,9 @@ const (
 	oxmInPort = classOXM<<16 | 4 // 32 bits; NXM_OF_IN_PORT has 16
 )
 
-// wireHeaders maps each field to the header that OVS uses for it in OpenFlow 1.5. A match encodes some fields
-// differently: in_port with 32 bits, vlan_tci as VLAN_VID and VLAN_PCP, nw_tos as DSCP and ECN, and registers in pairs.
+// wireHeaders maps each field to the OXM or NXM header that OVS uses for the field in OpenFlow 1.5. In a match, some
+// fields are encoded differently: in_port with 32 bits, vlan_tci as VLAN_VID and VLAN_PCP, nw_tos as DSCP and ECN, and
+// registers in pairs.
 var wireHeaders = [numFields]uint32{
 	PktMark:    oxm(classNXM1, 33, 4),
 	DPHash:     oxm(classNXM1, 35, 4),
@@ -79,8 +80,8 @@ var wireHeaders = [numFields]uint32{
 	IPECN:      oxm(classOXM, 9, 1),
 }
 
-// wireAliases maps fields to their alternative headers, mostly from the older NXM format. The decoder accepts them, and
-// learn actions are encoded with them (see learnHeader).
+// wireAliases maps fields to alternative headers that identify them on the wire, mostly from the older NXM format. The
+// decoder accepts these headers, and the encoder uses them in learn actions (see learnHeader).
 var wireAliases = map[Field][]uint32{
 	EthDst:     {oxm(classNXM0, 1, 6)},
 	EthSrc:     {oxm(classNXM0, 2, 6)},
