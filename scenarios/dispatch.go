@@ -17,8 +17,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// runOnTank resolves and validates a step, and passes it to Tank.Do. A step for all nodes runs once per node. Any
-// output is stored in s.Detail.
+// runOnTank validates the step st and runs it on the backend, through Tank.Do. It first replaces references such as
+// owner/IP by plain names. A step for all nodes (*) runs once per node. Any output is stored in s.Detail.
 func (r *Runner) runOnTank(st lang.Step, s *Step) error {
 	if n, ok := st.(lang.Nodes); ok && r.opts.NewTank != nil && len(n.Names) > lang.MaxNodes {
 		return callErrorf("found %d nodes, allowed with backend %s: %d", len(n.Names), r.opts.Backend, lang.MaxNodes)
@@ -44,8 +44,9 @@ func (r *Runner) runOnTank(st lang.Step, s *Step) error {
 	return nil
 }
 
-// resolve returns a copy of st in which references to nodes (owner/IP) and Pods (backend/NAME) are replaced by plain
-// names, as a Tank requires. If the step is for all nodes, resolve returns one copy per node.
+// resolve returns a copy of the step st with plain node and Pod names, as a Tank requires. It replaces owner/IP by the
+// node that has that IP, and backend/NAME by the Pod that answered the connection NAME. If the step is for all nodes
+// (*), resolve returns one copy per node.
 func (r *Runner) resolve(st lang.Step) ([]lang.Step, error) {
 	v := reflect.New(reflect.TypeOf(st)).Elem()
 	v.Set(reflect.ValueOf(st))
@@ -66,8 +67,9 @@ func (r *Runner) resolve(st lang.Step) ([]lang.Step, error) {
 	return out, nil
 }
 
-// resolveField replaces the NodeRef or PodRef in v, a field of st, by a plain name. If v is a slice, it resolves each
-// element.
+// resolveField updates v, which is a field of the step st. If the field is a NodeRef or PodRef such as owner/IP, it is
+// replaced by a reference with a plain name. If the field is a slice, each element is resolved. Other fields are left
+// unchanged.
 func (r *Runner) resolveField(st lang.Step, v reflect.Value) error {
 	switch ref := v.Interface().(type) {
 	case lang.NodeRef:
@@ -97,8 +99,9 @@ func (r *Runner) resolveField(st lang.Step, v reflect.Value) error {
 	return nil
 }
 
-// resolveNodeName returns the name of the node that ref refers to. It returns * and none unchanged, and also plain
-// names in partition and loss steps.
+// resolveNodeName returns the name of the node that ref refers to, or an error if there is no such node. An empty ref
+// and the keywords * and none are returned without a lookup. So are plain names in partition and loss steps, which can
+// also name machines that are not nodes.
 func (r *Runner) resolveNodeName(st lang.Step, ref lang.NodeRef) (string, error) {
 	_, isPartition := st.(lang.Partition)
 	_, isLoss := st.(lang.Loss)
@@ -111,7 +114,8 @@ func (r *Runner) resolveNodeName(st lang.Step, ref lang.NodeRef) (string, error)
 	return n.Name, err
 }
 
-// validateStep returns an error if st conflicts with the current state of the cluster, so that no backend could run it.
+// validateStep returns an error if the step conflicts with the current state of the cluster, so that no backend could
+// run it. Examples are reusing an address and removing the last node.
 func (r *Runner) validateStep(st lang.Step) error {
 	switch t := st.(type) {
 	case lang.External:
@@ -143,8 +147,9 @@ func (r *Runner) validateStep(st lang.Step) error {
 	return nil
 }
 
-// checkSubnet returns an error if the traffic mode is noEncap and one of ips, the new addresses of node, is outside the
-// subnet of another node. The routers between subnets have no routes to the Pod CIDRs.
+// checkSubnet validates ips as the new addresses of the named node. In the traffic mode noEncap, it returns an error if
+// an address is outside the subnet of any other node. The reason is that the routers between subnets have no routes to
+// the Pod CIDRs.
 func (r *Runner) checkSubnet(node string, ips []netip.Addr) error {
 	for _, n := range r.tank.Nodes() {
 		for _, ip := range ips {
@@ -175,8 +180,8 @@ func (r *Runner) checkUnused(ips []netip.Addr, exceptNode string) error {
 	return nil
 }
 
-// runPodStep runs the steps pod, pod-delete, pod-ready and pod-terminate. It changes the Pod in the API, and passes the
-// step to the backend if the node is affected directly.
+// runPodStep runs the steps pod, pod-delete, pod-ready and pod-terminate. It changes the Pod in the Kubernetes API.
+// Except for pod-delete, it also passes the step to the backend, which acts on the Pod's node.
 func (r *Runner) runPodStep(st lang.Step, s *Step) error {
 	switch t := st.(type) {
 	case lang.Pod:
@@ -220,7 +225,8 @@ func (r *Runner) runPodStep(st lang.Step, s *Step) error {
 	return nil
 }
 
-// changePod resolves ref, and calls do with the API and the Pod's namespace and name.
+// changePod resolves the Pod reference ref. It then calls the function do with the Kubernetes API and the Pod's
+// namespace and name.
 func (r *Runner) changePod(ref lang.PodRef, do func(k *kube.Cluster, namespace, name string) error) error {
 	key, err := r.podKey(ref)
 	if err != nil {
@@ -230,8 +236,8 @@ func (r *Runner) changePod(ref lang.PodRef, do func(k *kube.Cluster, namespace, 
 	return asInvalidStep(r.withAPI(func(k *kube.Cluster) error { return do(k, ns, name) }))
 }
 
-// runCNI runs a cni step, which calls the CNI plugin directly. If the step has an expectation, the backend waits for
-// the reply, and runCNI checks it.
+// runCNI runs a cni step, which calls the CNI plugin directly. If the step has an expect clause, the backend waits for
+// the plugin's reply, and runCNI compares the reply with that clause.
 func (r *Runner) runCNI(in *lang.Instance, t lang.CNI, s *Step) error {
 	if t.Node.IsZero() {
 		return callErrorf("cni %s: node=N is missing", t.Op)
@@ -267,8 +273,8 @@ func (r *Runner) runCNI(in *lang.Instance, t lang.CNI, s *Step) error {
 	return nil
 }
 
-// runTimeStep runs the steps settle, advance and step. An error in settle or advance fails the step, but does not stop
-// the run.
+// runTimeStep runs the commands that let time pass: settle, advance and step. An error in settle or advance marks the
+// result s as failed, but does not stop the run.
 func (r *Runner) runTimeStep(st lang.Step, s *Step) error {
 	var err error
 	switch t := st.(type) {
@@ -330,7 +336,7 @@ func (r *Runner) runHostCommand(st lang.Step, s *Step) error {
 	return nil
 }
 
-// prefixOf returns ip with the prefix length bits. If bits is 0, it uses the full length of the address.
+// prefixOf returns the address ip as a prefix of the given length. A length of 0 selects the full length, /32 or /128.
 func prefixOf(ip netip.Addr, bits int) netip.Prefix {
 	if bits == 0 {
 		bits = ip.BitLen()

@@ -13,7 +13,7 @@ import (
 	"towtank/sim/dns"
 )
 
-// dnsTank is implemented by backends whose servers can answer DNS queries.
+// dnsTank is implemented by backends in which the servers of a scenario (Pods and hosts) can act as DNS resolvers.
 type dnsTank interface {
 	// Ask sends the query of x on a new connection, like sim.World.Ask.
 	Ask(f Flow, x dns.Exchange) (sim.Result, error)
@@ -34,8 +34,9 @@ func (s simulator) Ask(f Flow, x dns.Exchange) (sim.Result, error) {
 	return s.World.Ask(waitingForHeldPackets(flow), x)
 }
 
-// waitingForHeldPackets returns f with Patient set. Virtual time then passes while an agent holds a packet for a rule
-// with domain names; otherwise that packet would count as denied.
+// waitingForHeldPackets returns the flow f with Patient set, so that the simulator lets time pass while an agent delays
+// a packet. Agents delay packets to enforce policy rules with domain names. Without waiting, a delayed packet would
+// count as denied.
 func waitingForHeldPackets(f sim.Flow) sim.Flow {
 	f.Patient = true
 	return f
@@ -93,7 +94,8 @@ func (r *Runner) setDNSRecords(st lang.DNS, s *Step) error {
 // Padding addresses come from the ranges that are reserved for benchmarks (RFC 2544, RFC 5180).
 var paddingPrefix4, paddingPrefix6 = netip.MustParsePrefix("198.18.0.0/15"), netip.MustParsePrefix("2001:2::/48")
 
-// paddingAddresses returns the n-th IPv4 and IPv6 address for the pad option of a dns step.
+// paddingAddresses returns the n-th IPv4 and the n-th IPv6 filler address. The pad option of a dns step adds such
+// addresses to make a DNS reply larger.
 func paddingAddresses(n int) []netip.Addr {
 	v4 := paddingPrefix4.Addr().As4()
 	v6 := paddingPrefix6.Addr().As16()
@@ -106,8 +108,8 @@ func paddingAddresses(n int) []netip.Addr {
 	return []netip.Addr{netip.AddrFrom4(v4), netip.AddrFrom16(v6)}
 }
 
-// isDomain reports whether a is a domain name that a dns step has defined. An external host with the same name takes
-// precedence.
+// isDomain reports whether address a is a domain name that a dns step has defined. It returns false if an external host
+// has the same name.
 func (r *Runner) isDomain(a lang.Address) bool {
 	_, exists := r.domains.zone[a.Name]
 	if !exists || a.Kind != lang.AddrExternal {
@@ -117,7 +119,8 @@ func (r *Runner) isDomain(a lang.Address) bool {
 	return !isHost
 }
 
-// addressesOfDomain returns the addresses that dns steps have assigned to name, without the padding addresses.
+// addressesOfDomain returns the addresses that dns steps have assigned to the domain name. It omits the filler
+// addresses that the pad option generates.
 func (r *Runner) addressesOfDomain(name string) (list []netip.Addr) {
 	for _, a := range r.domains.zone[name].Addresses {
 		if !paddingPrefix4.Contains(a.Addr) && !paddingPrefix6.Contains(a.Addr) {
@@ -127,7 +130,8 @@ func (r *Runner) addressesOfDomain(name string) (list []netip.Addr) {
 	return list
 }
 
-// lookup runs a lookup step. If the step has no expectation, it only records the result.
+// lookup runs a lookup step, which sends a DNS query from a client. It records the result in s, and checks the result
+// against the step's expectation, if there is one.
 func (r *Runner) lookup(st lang.Lookup, s *Step) error {
 	res, f, err := r.resolveName(st)
 	if err != nil {
@@ -141,7 +145,8 @@ func (r *Runner) lookup(st lang.Lookup, s *Step) error {
 	return nil
 }
 
-// handleLookupError is like failOrAbort, but also returns a skippedError or a backend failure unchanged.
+// handleLookupError handles an error from a DNS lookup. It returns err unchanged if err means that the step is invalid
+// or skipped, or that the backend has failed. For any other error, it marks the result s as failed and returns nil.
 func (r *Runner) handleLookupError(s *Step, err error) error {
 	if errors.As(err, new(skippedError)) || errors.Is(err, ErrTank) {
 		return err
@@ -213,11 +218,11 @@ func (r *Runner) buildExchange(st lang.Lookup, v6, tcp bool) (x dns.Exchange, er
 	return x, asInvalidStep(err)
 }
 
-// lookUpTarget sends a DNS lookup from the client of st if the step's target is a domain name. It reports whether the
-// step can proceed.
+// lookUpTarget sends a DNS lookup from the step's client if the step's target is a domain name. It reports whether the
+// step can proceed, which is so if the lookup succeeded or none was needed.
 //
-// A failed lookup fails the step, except for a probe without an expectation. Otherwise a blocked resolver would satisfy
-// expect drop.
+// A failed lookup fails the step, because a blocked resolver would otherwise satisfy "expect drop". The exception is a
+// probe without an expectation.
 func (r *Runner) lookUpTarget(st lang.Step, s *Step) (proceed bool, err error) {
 	var from lang.Address
 	var to lang.Target

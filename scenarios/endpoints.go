@@ -14,14 +14,16 @@ import (
 // One connection to a Service reaches one endpoint, which the seed picks. So that no expectation passes by luck, the
 // simulator also tries every other endpoint that the connection could have been sent to.
 
-// flowBranches holds the possible results of one flow, with a branch for each endpoint that it can be sent to.
+// flowBranches holds the possible results of one connection to a Service. There is one result, called a branch, for
+// each endpoint that the connection can be sent to.
 type flowBranches struct {
 	flow sim.Flow
 	all  []sim.Branch
 }
 
-// branchesOf tries f with each endpoint that it can be sent to. It returns no branches if there are fewer than two, if
-// f has a fixed source port, or if the backend cannot try them.
+// branchesOf tries the connection f once with each Service endpoint that it can be sent to, and returns one result
+// (branch) per endpoint. It returns no branches if there are fewer than two endpoints, if f has a fixed source port, or
+// if the backend cannot try endpoints individually.
 func (r *Runner) branchesOf(to lang.Target, f Flow) (flowBranches, error) {
 	tank, simulated := r.tank.(simulator)
 	if !simulated || !tank.CanPeek() || f.SPort != 0 || !f.To.IsValid() || !r.mayBeService(to) {
@@ -55,11 +57,12 @@ func (r *Runner) hasSessionAffinity(to lang.Target) bool {
 	return err == nil && svc.Spec.SessionAffinity == corev1.ServiceAffinityClientIP
 }
 
-// checkBranches compares every branch with the probe's expectation. If a branch fails, it marks s as failed, stores the
-// explanation in s, and returns true.
+// checkBranches compares the expectation of probe p with every branch in b. A branch is the probe's result for one
+// endpoint of the Service. If a branch fails, checkBranches marks the step s as failed, stores an explanation in s, and
+// returns true.
 //
-// It returns false if no branch fails. It also returns false if the probe and all branches have failed and there is no
-// session affinity; the caller then explains the probe's own failure.
+// There is one exception: the probe itself and all branches have failed, and the Service has no session affinity. Then
+// checkBranches returns false, and the caller explains the probe's own failure.
 func (r *Runner) checkBranches(s *Step, p lang.Probe, f Flow, b flowBranches) bool {
 	e := *p.Expect
 	e.SameAs = nil // same-as is about which endpoint is chosen, so it does not apply to each branch
@@ -98,7 +101,8 @@ func (r *Runner) checkBranches(s *Step, p lang.Probe, f Flow, b flowBranches) bo
 	return true
 }
 
-// retrace repeats the connection of a branch, and returns its result and packet trace.
+// retrace repeats the connection b.flow to the Service endpoint of the given branch, and returns the result and the
+// packet trace.
 func (r *Runner) retrace(b flowBranches, branch sim.Branch) (res sim.Result, trace []TraceLine) {
 	res = branch.Result
 	trace = r.tank.Traced(func() {
@@ -109,7 +113,8 @@ func (r *Runner) retrace(b flowBranches, branch sim.Branch) (res sim.Result, tra
 	return res, trace
 }
 
-// endpointOf names the endpoint that a branch was sent to.
+// endpointOf formats the Service endpoint that the trial connection b was sent to, for messages. The text has the
+// endpoint's address, and its name if that is known.
 func (r *Runner) endpointOf(b sim.Branch) string {
 	if !b.Endpoint.IsValid() {
 		return "(unknown)"
@@ -127,8 +132,8 @@ func (r *Runner) endpointOf(b sim.Branch) string {
 	return b.Endpoint.String()
 }
 
-// findLostConnection tries the connection of p, with each possible endpoint, and returns the first attempt that gets no
-// answer. It returns the zero Sent if there is none.
+// findLostConnection tries the connection of probe p with each possible Service endpoint, and returns the first attempt
+// whose verdict is not ok. It returns the zero Sent if there is no such attempt.
 func (r *Runner) findLostConnection(p lang.Probe) Sent {
 	live := &Live{r}
 	f, _, err := live.flow(p)

@@ -15,8 +15,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// explainConnection returns a sentence or two that explain, in terms of Kubernetes objects, why a connection got no
-// answer, or an answer that e does not allow. e may be nil.
+// explainConnection explains a connection's unexpected result in a sentence or two, in terms of Kubernetes objects. The
+// connection either got no answer, or got an answer that the expectation e does not allow. The expectation may be nil.
 func (r *Runner) explainConnection(from lang.Address, to lang.Target, e *lang.Expect, f Flow, res sim.Result,
 	trace []TraceLine) string {
 	if res.Verdict == sim.Unclosed {
@@ -54,7 +54,8 @@ func (r *Runner) explainConnection(from lang.Address, to lang.Target, e *lang.Ex
 	return r.addUnsettledNote(why)
 }
 
-// connectionOf describes a flow in terms of Kubernetes objects. The trace may be empty.
+// connectionOf converts the flow f and its packet trace to a reason.Connection, from which package reason derives
+// explanations. The trace may be empty.
 func (r *Runner) connectionOf(from lang.Address, to lang.Target, f Flow, trace []TraceLine) reason.Connection {
 	x := reason.Connection{
 		From: from.String(), Addr: f.From.Addr(f.To.Is6()), To: netip.AddrPortFrom(f.To, f.Port),
@@ -86,7 +87,8 @@ func (r *Runner) connectionOf(from lang.Address, to lang.Target, f Flow, trace [
 	return x
 }
 
-// explainMissingAddress returns a sentence that says that a has no IP address. For a Pod, it includes the reason.
+// explainMissingAddress returns a sentence that says that the address expression a resolves to no IP address. For a Pod
+// without an IP, the sentence gives the reason.
 func (r *Runner) explainMissingAddress(a lang.Address) string {
 	why := "has no address"
 	if ref, ok := a.Pod(); ok {
@@ -102,8 +104,8 @@ func (r *Runner) explainMissingAddress(a lang.Address) string {
 	return a.String() + " " + why
 }
 
-// addUnsettledNote appends a warning to why if the cluster has changed since the last settle, because nodes may not
-// have seen the change yet.
+// addUnsettledNote appends a warning to the explanation why if API objects have changed since the last settle step.
+// Nodes may not have seen such a change yet.
 func (r *Runner) addUnsettledNote(why string) string {
 	if r.unsettledLine == 0 {
 		return why
@@ -115,7 +117,7 @@ func (r *Runner) addUnsettledNote(why string) string {
 		r.unsettledLine)
 }
 
-// explainHolders explains why ip is assigned to its current nodes, and not to others.
+// explainHolders explains why the address ip is configured on the nodes that have it now, and not on other nodes.
 func (r *Runner) explainHolders(ip netip.Addr) (why string) {
 	held := reason.Held{IP: ip, By: r.tank.Holders(ip), Failback: !r.fileOpts.NoFailback}
 	if tank, ok := r.tank.(simulator); ok {
@@ -129,7 +131,7 @@ func (r *Runner) explainHolders(ip netip.Addr) (why string) {
 	return r.addUnsettledNote(why)
 }
 
-// wantedPods returns the namespace/name of the Pods that e expects to answer.
+// wantedPods returns the namespace/name of each Pod that the expectation e names as a backend that should answer.
 func (r *Runner) wantedPods(e *lang.Expect) []string {
 	if e == nil {
 		return nil
@@ -149,8 +151,8 @@ func (r *Runner) wantedPods(e *lang.Expect) []string {
 	return out
 }
 
-// changesAPIObjects reports whether st is one of the steps that change API objects, after which nodes need a settle to
-// catch up.
+// changesAPIObjects reports whether the step is one of those that change Kubernetes API objects. After such a step,
+// nodes may be out of date until the next settle step.
 func changesAPIObjects(st lang.Step) bool {
 	switch st.(type) {
 	case lang.Nodes, lang.Label, lang.Apply, lang.Delete, lang.Patch, lang.Namespace, lang.Endpoints, lang.Pod,
@@ -162,7 +164,8 @@ func changesAPIObjects(st lang.Step) bool {
 	return false
 }
 
-// nodeOf returns the node name of the Pod namespace/name, or "" if the Pod does not exist or is not scheduled.
+// nodeOf returns the name of the node of the Pod whose namespace/name is key. It returns "" if the Pod does not exist
+// or is not scheduled.
 func (r *Runner) nodeOf(key string) string {
 	if pod := r.pod(key); pod != nil {
 		return pod.Spec.NodeName
@@ -195,8 +198,8 @@ func LastDrop(trace []TraceLine) TraceLine {
 	return TraceLine{}
 }
 
-// isFlooded reports whether l is a switch's output of a frame that the switch also sent to other ports, as it does with
-// an ARP request.
+// isFlooded reports whether the trace line l shows a switch sending out a frame that the switch also sent to another
+// port. Switches flood ARP requests in this way, for example.
 func isFlooded(trace []TraceLine, l TraceLine) bool {
 	sent, ok := l.Event.(packet.Switched)
 	return ok && slices.ContainsFunc(trace, func(other TraceLine) bool {

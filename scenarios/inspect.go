@@ -138,7 +138,7 @@ func (r *Runner) showObjects(t lang.Get, s *Step) error {
 	return nil
 }
 
-// showService runs a get step with on=N, which prints how the agent of that node implements a Service.
+// showService runs a get step that has the option on=NODE. It prints how the agent of that node implements a Service.
 func (r *Runner) showService(t lang.Get, s *Step) error {
 	node, err := r.node(t.On)
 	if err != nil {
@@ -166,7 +166,8 @@ func (r *Runner) showService(t lang.Get, s *Step) error {
 	return nil
 }
 
-// showEvents prints the Kubernetes Events of the objects with the name in about, or all Events if about has no name.
+// showEvents stores a table of Kubernetes Events in s.Detail. If the given reference has a name, the table has only the
+// Events of objects with that name. Otherwise it has all Events.
 func (r *Runner) showEvents(about lang.ObjectRef, s *Step) error {
 	var events []kube.RecordedEvent
 	r.tank.API(func(k *kube.Cluster) { events = k.AllEvents() })
@@ -180,8 +181,9 @@ func (r *Runner) showEvents(about lang.ObjectRef, s *Step) error {
 	return nil
 }
 
-// expectationOf returns the value of Step.Want for st, as --json prints it: the step's text without the command and its
-// subject. It returns nil for the steps that it does not cover.
+// expectationOf returns the expectation of the step st, as the map for Step.Want. The key "expect" holds the step's
+// text without the command and without the node or object that it checks. It covers stream-stop and most expect-*
+// steps, and returns nil for other steps.
 func expectationOf(st lang.Step) map[string]string {
 	text := st.String()
 	words := 2
@@ -203,8 +205,8 @@ func expectationOf(st lang.Step) map[string]string {
 	return map[string]string{"expect": parts[len(parts)-1]}
 }
 
-// forEachNode calls look with the name of the node that ref refers to, or of every node if ref is *. It stops at the
-// first error.
+// forEachNode calls the given function with the name of the node that ref refers to. If ref is *, it calls the function
+// for every node, and stops at the first error.
 func (r *Runner) forEachNode(ref lang.NodeRef, look func(node string) error) error {
 	list, err := r.nodesOf(ref)
 	if err != nil {
@@ -388,7 +390,8 @@ func (r *Runner) expectWrites(t lang.ExpectWrites, s *Step) error {
 	})
 }
 
-// unitMatch returns a predicate that reports whether an agent's unit belongs to the Kubernetes object u.
+// unitMatch returns a predicate that reports whether a unit, given by name, belongs to the Kubernetes object u. A unit
+// is a group of flows, routes and rules that an agent installs together.
 func unitMatch(u lang.ObjectRef) func(string) bool {
 	return func(unit string) bool { return sim.UnitBelongs(unit, u.Kind, u.Namespace, u.Name) }
 }

@@ -15,11 +15,12 @@ type reportedFailure struct {
 	node, detail string
 }
 
-// checkInvariants runs the checks that follow every settle, and reports their failures.
+// checkInvariants checks the invariants that must hold after every settle step, and reports the violations to the
+// Observer.
 func (r *Runner) checkInvariants() { r.reportInvariants(r.tank.Invariants().AfterSettle()) }
 
-// reportInvariants passes results to the observer, and counts the failures. It omits failures that were already
-// reported, and those beyond maxInvariantReports.
+// reportInvariants passes the results of invariant checks to the Observer, and counts the failures. It omits failures
+// that were already reported. One call reports at most maxInvariantReports failures of each invariant.
 func (r *Runner) reportInvariants(results []check.Result) {
 	countByID := map[int]int{}
 	for _, c := range results {

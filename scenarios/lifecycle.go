@@ -52,8 +52,8 @@ func (r *Runner) shutDown(t lang.NodeShutdown, s *Step) error {
 	return r.runOnTank(lang.NodeDown{Node: node}, s)
 }
 
-// checkAddresses returns an error if node cannot use ips as its transport addresses, because of a wrong IP family, a
-// wrong subnet or an address conflict.
+// checkAddresses returns an error if the named node cannot use ips as its addresses on the nodes' network. The possible
+// reasons are a wrong IP family, a wrong subnet, and an address that is already in use.
 func (r *Runner) checkAddresses(node string, ips []netip.Addr) error {
 	for _, ip := range ips {
 		if !r.hasFamily(ip) {

@@ -9,8 +9,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// Do runs the step in line as if it were the next line of the file, and reports it to the run's Observer. manifests are
-// additional files that the step can refer to. Do returns an error if the step is invalid or the backend fails.
+// Do runs the step in the given line as if it were the next line of the scenario file, and reports the result to the
+// run's Observer. The step can also refer to the given manifests. Do returns an error if the step is invalid or the
+// backend fails.
 func (l *Live) Do(line lang.Line, manifests ...lang.Manifest) error {
 	f := &lang.File{Name: l.r.file.Name, Lines: []lang.Line{line}, Files: slices.Concat(l.r.file.Files, manifests)}
 	in := f.Instance(0)
@@ -21,7 +22,8 @@ func (l *Live) Do(line lang.Line, manifests ...lang.Manifest) error {
 // API calls f with exclusive access to the Kubernetes API.
 func (l *Live) API(f func(*kube.Cluster)) { l.r.tank.API(f) }
 
-// End runs the cleanup and the checks of the end of a file, and reports violated invariants to the Observer.
+// End does what a run does at the end of a scenario file: it deletes all objects, and checks that nothing is left on
+// the nodes. A keep step disables that cleanup. End reports violated invariants to the Observer.
 func (l *Live) End() error { return l.r.end() }
 
 // Machines returns the nodes and the external hosts.
@@ -30,13 +32,14 @@ func (l *Live) Machines() []Machine { return slices.Concat(l.r.tank.Nodes(), l.r
 // Holders returns the names of the running nodes that have the address ip.
 func (l *Live) Holders(ip netip.Addr) []string { return l.r.tank.Holders(ip) }
 
-// WhyHeld explains the result of Holders in terms of Kubernetes objects.
+// WhyHeld explains, in terms of Kubernetes objects, why the address ip is on the nodes that have it now.
 func (l *Live) WhyHeld(ip netip.Addr) string { return l.r.explainHolders(ip) }
 
 // Addresses resolves an address expression, such as svc/default/web, to its current IP addresses.
 func (l *Live) Addresses(a lang.Address) ([]netip.Addr, error) { return l.r.addresses(a) }
 
-// Denial evaluates the network policies in the API for the connection that p describes. It sends no packets.
+// Denial evaluates the network policies in the Kubernetes API for the connection of probe p. The result describes
+// whether they deny the connection. Denial sends no packets.
 func (l *Live) Denial(p lang.Probe) (d reason.Denial, err error) {
 	f, err := l.r.flow(p.From, p.To, p.Flow)
 	if err != nil {

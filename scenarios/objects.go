@@ -39,7 +39,8 @@ func (r *Runner) pod(key string) *corev1.Pod {
 	return pod
 }
 
-// changeKeys sets and removes labels of a node, or its annotations if annotations is set.
+// changeKeys sets and removes labels of the node that ref refers to. If the last argument is true, it changes the
+// node's annotations instead.
 func (r *Runner) changeKeys(ref lang.NodeRef, changes []lang.KeyChange, annotations bool) error {
 	n, err := r.node(ref)
 	if err != nil {
@@ -132,7 +133,8 @@ func asRejected(err error) error {
 	return rejectedError{err}
 }
 
-// noteIgnoredObjects lists in s.Detail the applied objects that have no effect in the tank.
+// noteIgnoredObjects lists in s.Detail the applied objects that have no effect in the test cluster. If there are any,
+// it sets the step's outcome to Info.
 func noteIgnoredObjects(s *Step, results []kube.Result) {
 	var none []string
 	for _, res := range results {
@@ -145,8 +147,8 @@ func noteIgnoredObjects(s *Step, results []kube.Result) {
 	}
 }
 
-// checkAPIResult fails s if err, the API server's response to a change, does not match want. If want is nil, it returns
-// a non-nil err as a rejectedError.
+// checkAPIResult compares the API server's response to a change (err) with the expected response (want). On a mismatch,
+// it marks the step s as failed. If want is nil, the change must succeed, and any error is returned as a rejectedError.
 func checkAPIResult(s *Step, want *lang.APIResult, err error) error {
 	if want == nil {
 		return asRejected(err)

@@ -15,7 +15,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// recordingTank is implemented by backends that can read their agents' connection records.
+// recordingTank is implemented by backends that can read the records that agents keep of allowed and denied
+// connections.
 type recordingTank interface {
 	// Connections queries the records of a node's agent. On a real node, the agent first handles the reports that are
 	// in flight.
@@ -119,7 +120,8 @@ func pathsOf(t reflect.Type, prefix string) (paths []string) {
 	return paths
 }
 
-// hasFields reports whether the JSON form of r satisfies all of fields. An empty value matches an absent field.
+// hasFields reports whether the JSON form of the record r satisfies all of the given field expectations. An expected
+// value that is empty matches an absent field.
 func hasFields(r *flowrecord.Record, fields []lang.FieldMatch) bool {
 	var object map[string]any
 	data, _ := json.Marshal(r) // a Record always marshals

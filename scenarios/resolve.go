@@ -17,8 +17,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// node resolves ref to a node, either by name or, for owner/IP, as the only node that has that address now. It also
-// accepts the name "controller".
+// node returns the node that ref refers to. The reference is either a name or owner/IP, which means the only node that
+// has that IP now. The name "controller" is accepted too, and returns a Machine without addresses.
 func (r *Runner) node(ref lang.NodeRef) (Machine, error) {
 	name := ref.Name
 	if ref.Owner.IsValid() {
@@ -70,8 +70,8 @@ func (r *Runner) nodesOf(ref lang.NodeRef) ([]Machine, error) {
 	return []Machine{n}, nil
 }
 
-// podKey returns the namespace/name of the Pod p. For backend/NAME, it returns the backend that last answered NAME,
-// which can also be a node or an external host.
+// podKey returns the namespace/name of the Pod that p refers to. For the reference backend/NAME, it returns the server
+// that last answered the probe or connection called NAME. That server can also be a node (node/N) or an external host.
 func (r *Runner) podKey(p lang.PodRef) (string, error) {
 	if p.Backend == "" {
 		return p.Namespace + "/" + p.Name, nil
@@ -89,9 +89,9 @@ func (r *Runner) podKey(p lang.PodRef) (string, error) {
 	return n.backend, nil
 }
 
-// disambiguate handles namespaces that are named like a keyword of the language. For example, it returns egress/web as
-// a Pod address if there is no Egress "web", but there is a Pod "web" in the namespace "egress". Otherwise it returns a
-// unchanged.
+// disambiguate handles namespaces that are named like a keyword of the scenario language. For example, it turns
+// egress/web into a Pod address if there is no Egress "web", but there is a Pod "web" in the namespace "egress". Other
+// addresses are returned unchanged.
 func (r *Runner) disambiguate(a lang.Address) lang.Address {
 	known := true
 	switch a.Kind {
@@ -111,8 +111,8 @@ func (r *Runner) disambiguate(a lang.Address) lang.Address {
 	return lang.Address{Kind: lang.AddrPod, Namespace: ns, Name: name}
 }
 
-// resolveObject replaces the Pod reference backend/NAME by the Pod that last answered NAME. It returns other references
-// unchanged.
+// resolveObject replaces the Pod reference backend/NAME by the Pod that last answered the probe or connection called
+// NAME. It returns other references unchanged.
 func (r *Runner) resolveObject(o lang.ObjectRef) (lang.ObjectRef, error) {
 	isConnectionName := r.lastBackends[o.Name] != nil || r.skipReasons[o.Name] != ""
 	if o.Kind != "pod" || o.Namespace != "backend" || !isConnectionName {
@@ -131,7 +131,7 @@ func (r *Runner) resolveObject(o lang.ObjectRef) (lang.ObjectRef, error) {
 	return o, nil
 }
 
-// source returns the machine that sends traffic for a, the FROM argument of a step.
+// source returns the Pod, node or external host that sends a step's traffic. The address a is the step's FROM argument.
 func (r *Runner) source(a lang.Address) (Machine, error) {
 	a = r.disambiguate(a)
 	switch a.Kind {
@@ -183,8 +183,8 @@ func (r *Runner) backendMachine(key string) (Machine, error) {
 	return m, nil
 }
 
-// spellingHint returns a "did you mean" suffix with the object of the given kind whose namespace/name is closest to
-// key, or "" if none is close.
+// spellingHint returns a "did you mean" suffix for an error about the unknown namespace/name in key. It suggests the
+// existing object of the given kind with the most similar name. It returns "" if no name is similar.
 func (r *Runner) spellingHint(kind kube.Kind, key string) string {
 	var known []string
 	for _, o := range r.list(kind) {
@@ -221,9 +221,9 @@ func (r *Runner) sourceAt(ip netip.Addr) (Machine, error) {
 	return Machine{}, fmt.Errorf("%s: no Pod, external host or node has this address now", ip)
 }
 
-// bindAddress returns the source address that a client must bind to, if from selects one of the sender's several
-// addresses: a gateway address, an Egress IP, or an additional address of a node or external host. Otherwise the result
-// is invalid, and the sender's routes select the address.
+// bindAddress returns the source address that the sender must bind to. Binding is needed if the step's FROM argument
+// selects a gateway address, an Egress IP, or an additional address of a node or external host. Otherwise bindAddress
+// returns the zero Addr, and the sender's routes select the address.
 func (r *Runner) bindAddress(from lang.Address, sender Machine, v6 bool) netip.Addr {
 	switch {
 	case from.Kind == lang.AddrGateway:
@@ -415,8 +415,9 @@ func (r *Runner) flow(from lang.Address, to lang.Target, o lang.FlowOptions) (Fl
 	return f, nil
 }
 
-// servicePort returns the port number and protocol to dial for a Service target. It selects the Service's port by name
-// or by number. If the target has neither, only one port may match.
+// servicePort returns the port number and protocol to dial for a target that is a Service. The target selects one of
+// the Service's ports by name or by number, and a number that the Service lacks is used as written. A target with
+// neither is an error unless exactly one port matches.
 func (r *Runner) servicePort(to lang.Target) (uint16, string, error) {
 	svc, err := r.service(to.Address)
 	if err != nil {
@@ -470,8 +471,8 @@ func (r *Runner) servicePort(to lang.Target) (uint16, string, error) {
 		len(svc.Spec.Ports))
 }
 
-// statusAddresses returns the status.podIPs of the Pod namespace/name. It is the fallback for a Pod that is not
-// running.
+// statusAddresses returns the status.podIPs of the Pod whose namespace/name is key. The Runner uses these addresses for
+// a Pod that is not running.
 func (r *Runner) statusAddresses(key string) []netip.Addr {
 	pod := r.pod(key)
 	if pod == nil {

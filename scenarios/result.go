@@ -23,7 +23,7 @@ const (
 	Skip Outcome = "skip" // the step does not run on this backend
 )
 
-// Step is the result of one step.
+// Step is the result of running one command of a scenario file.
 type Step struct {
 	File    string
 	Line    int
@@ -65,7 +65,8 @@ type Got struct {
 	Verdicts map[string]int `json:"-"`
 }
 
-// MarshalJSON implements json.Marshaler. If Sent is not zero, it includes the field lost even if that is 0.
+// MarshalJSON implements json.Marshaler. If g.Sent is not zero, the output includes the field "lost" even if no packet
+// was lost.
 func (g Got) MarshalJSON() ([]byte, error) {
 	type plain Got
 	if g.Sent == 0 {
@@ -117,7 +118,7 @@ func (g Got) String() string {
 	return strings.Join(p, " ")
 }
 
-// TraceLine is one line of a packet's path.
+// TraceLine is one line of a packet trace. It describes what happened to the packet at one place on its path.
 type TraceLine struct {
 	Node  string `json:"node"`
 	Where string `json:"where"`
@@ -140,7 +141,8 @@ func (t TraceLine) String() string {
 	return s
 }
 
-// Invariant is the result of checking one invariant on one node.
+// Invariant is the result of checking one invariant on one node. An invariant is a rule that every scenario must
+// satisfy without stating it.
 type Invariant struct {
 	ID     int
 	Node   string
@@ -153,7 +155,7 @@ type Invariant struct {
 	Want string
 }
 
-// End is the result of a file.
+// End is the overall result of running one scenario file.
 type End struct {
 	File    string
 	Backend string
@@ -181,6 +183,6 @@ type Observer interface {
 	End(End)
 }
 
-// Stopped is an optional interface of an Observer. It receives the step whose error stops the run. Observer.Step is not
-// called for that step, so other Observers learn of it only from the run's error.
+// Stopped is an optional interface of an Observer. If an error in a step stops the run, the Runner passes that step to
+// Stopped, and not to Observer.Step. An Observer without this method learns of the step only from the run's error.
 type Stopped interface{ Stopped(Step) }

@@ -70,8 +70,8 @@ type Options struct {
 	NewTank func(o lang.Options, found func([]check.Result)) (Tank, error)
 }
 
-// Runner runs one file, step by step, on the simulator or on real nodes, and reports each step to an Observer. The run
-// continues after a failed expectation, and stops at an invalid step.
+// Runner runs one scenario file, step by step, on the simulator or on real nodes. It reports each step to an Observer.
+// The run continues after a failed expectation, and stops at an invalid step.
 type Runner struct {
 	file          *lang.File
 	opts          Options
@@ -100,8 +100,8 @@ type Runner struct {
 	reported map[reportedFailure]bool
 }
 
-// backendRef identifies the backend that last answered a named probe or connection. Later steps refer to that backend
-// with backend/NAME and same-as.
+// backendRef identifies the server that last answered a named probe or connection. Later steps refer to that server
+// with backend/NAME and same-as=NAME.
 type backendRef struct {
 	backend string // namespace/name, node/N, or the name of an external host
 	port    uint16
@@ -128,7 +128,8 @@ type skippedError struct{ why string }
 
 func (e skippedError) Error() string { return e.why }
 
-// asInvalidStep wraps err in an invalidStepError. It returns nil, and errors that wrap ErrTank, unchanged.
+// asInvalidStep marks err as a mistake in the scenario, by wrapping it in an invalidStepError. A nil error and a
+// backend failure (ErrTank) are returned unchanged.
 func asInvalidStep(err error) error {
 	if err == nil || errors.Is(err, ErrTank) {
 		return err
@@ -264,13 +265,13 @@ func (r *Runner) run() error {
 	return nil
 }
 
-// lineError wraps err in a LineError with the position and text of the step in.
+// lineError wraps err in a LineError, which adds the file name, line number and text of the given step.
 func (r *Runner) lineError(in *lang.Instance, err error) error {
 	return &LineError{File: r.file.Name, Line: in.Line.Number, Step: in.Step.String(), Err: err}
 }
 
-// runInstance runs or skips one step of the unrolled file, and reports the result to the observer. After a settle, it
-// also checks the invariants. It returns an error only if the run must stop.
+// runInstance runs or skips one step of the scenario, and reports the result to the Observer. After a settle step, it
+// also checks the invariants, unless they are disabled. It returns an error only if the run must stop.
 func (r *Runner) runInstance(index int, in *lang.Instance) error {
 	s := Step{File: r.file.Name, Line: in.Line.Number, Index: index, Text: in.Step.String()}
 	for _, b := range in.Iter {
@@ -371,7 +372,7 @@ func (r *Runner) ensureTank() error {
 	return nil
 }
 
-// do passes a step to the handler for its type, which records the result in s.
+// do runs one step by calling the handler for the step's type. The handler records the result in s.
 func (r *Runner) do(in *lang.Instance, s *Step) error {
 	if err := r.ensureTank(); err != nil {
 		return err

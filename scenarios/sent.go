@@ -15,8 +15,8 @@ type Sent struct {
 	Way      []TraceLine
 }
 
-// connectAndReport calls do to open a connection. If Options.Sent is set and the backend is the simulator, it also
-// traces the connection and passes it to Options.Sent.
+// connectAndReport opens a connection by calling the function do, and returns the result. If Options.Sent is set and
+// the backend is the simulator, it also traces the connection, and passes the result and the trace to Options.Sent.
 func (r *Runner) connectAndReport(
 	from lang.Address, to lang.Target, f Flow, do func() (sim.Result, error),
 ) (sim.Result, error) {
@@ -44,8 +44,8 @@ func (r *Runner) newSent(from lang.Address, to lang.Target, f Flow, res sim.Resu
 // probes.
 type Live struct{ r *Runner }
 
-// Try opens the connection of p, returns its result and trace, and undoes its effects on the simulation. It works only
-// in the simulator.
+// Try opens the connection of probe p, and returns the result and the packet trace. It then undoes the connection's
+// effects on the simulation. Try returns an error on backends other than the simulator.
 func (l *Live) Try(p lang.Probe) (Sent, error) {
 	f, flow, err := l.flow(p)
 	if err != nil {
@@ -58,8 +58,8 @@ func (l *Live) Try(p lang.Probe) (Sent, error) {
 	return l.r.newSent(p.From, p.To, f, res, trace), nil
 }
 
-// Flow resolves p to a flow of the simulator, without sending anything. The flow's destination is invalid if the target
-// has no address yet.
+// Flow converts the probe p to a sim.Flow with resolved addresses, without sending anything. The flow's destination is
+// invalid if the target has no address yet. Flow returns an error on backends other than the simulator.
 func (l *Live) Flow(p lang.Probe) (sim.Flow, error) {
 	_, flow, err := l.flow(p)
 	return flow, err
@@ -78,7 +78,8 @@ func (l *Live) flow(p lang.Probe) (Flow, sim.Flow, error) {
 	return f, flow, err
 }
 
-// peek probes f, returns the result and the packet trace, and undoes all changes that the connection made.
+// peek opens the connection f, and returns the result and the packet trace. It then undoes all changes that the
+// connection made to the simulation.
 func (s simulator) peek(f sim.Flow) (res sim.Result, trace []TraceLine, err error) {
 	trace = s.Traced(func() {
 		if peek := s.Peek(func(probe func(sim.Flow) (sim.Result, error)) { res, err = probe(f) }); err == nil {

@@ -19,8 +19,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// newSimulator creates the default backend: a simulated world and, unless invariants are disabled, their checker. It
-// passes violations that occur during a step to found.
+// newSimulator creates the default backend, which is a simulated world. Unless Options.NoInvariants is set, it also
+// creates an invariant checker. That checker passes the violations that occur during a step to the callback found.
 func (r *Runner) newSimulator(o lang.Options, found func([]check.Result)) (Tank, error) {
 	w, err := sim.New(worldOptions(o, r.opts))
 	if err != nil {
@@ -70,7 +70,8 @@ type simulator struct {
 	checker *rules.Checker // nil with Options.NoInvariants
 }
 
-// machineOf returns a Machine with the valid IPv4 and IPv6 addresses that addr returns.
+// machineOf returns a Machine with the given name. It calls the function addr once for IPv4 and once for IPv6, and
+// keeps the addresses that are valid.
 func machineOf(name string, addr func(v6 bool) netip.Addr) Machine {
 	m := Machine{Name: name}
 	for _, v6 := range []bool{false, true} {
@@ -85,8 +86,8 @@ func (s simulator) API(f func(k *kube.Cluster)) { f(s.Kube) }
 
 func (s simulator) Invariants() Invariants { return simInvariants{s} }
 
-// simInvariants implements Invariants for the simulator. With Options.NoInvariants, only Clean checks anything, because
-// expect-clean requests it explicitly.
+// simInvariants implements Invariants for the simulator. With Options.NoInvariants, all methods except Clean do
+// nothing. Clean still runs, because an expect-clean step requests that check explicitly.
 type simInvariants struct{ s simulator }
 
 func (i simInvariants) AfterSettle() []check.Result {
@@ -115,8 +116,8 @@ func (i simInvariants) Probed(f Flow, r sim.Result) []check.Result {
 	return i.s.checker.Probed(flow, r)
 }
 
-// beginProbeCheck prepares the invariant checks for a connection. Call it before sending f, and pass the result to the
-// function that it returns.
+// beginProbeCheck prepares the invariant checks for the connection f. Call it before opening the connection.
+// Afterwards, call the returned function with the connection's result.
 func (s simulator) beginProbeCheck(f sim.Flow) func(sim.Result) {
 	if s.checker == nil {
 		return func(sim.Result) {}
@@ -164,7 +165,8 @@ func (s simulator) Pod(key string) (Machine, error) {
 	return machineOf(key, src.Addr), nil
 }
 
-// source looks up the current traffic source for m by name, because a Pod may have restarted since m was resolved.
+// source returns the simulator's current traffic source for machine m. It looks the machine up by name each time,
+// because a Pod may have restarted since m was obtained.
 func (s simulator) source(m Machine) (*sim.Source, error) {
 	if n := s.World.Node(m.Name); n != nil {
 		return s.NodeSource(n), nil
@@ -249,7 +251,8 @@ func (s simulator) Traced(do func()) []TraceLine {
 	return out
 }
 
-// owner returns the Kubernetes object that owns the OpenFlow flow of a trace step, or "" if the step is not on a node.
+// owner returns the Kubernetes object that owns the OpenFlow flow that the trace step t shows. It returns "" if the
+// trace step did not happen on a node.
 func (s simulator) owner(t packet.TraceStep) string {
 	if n := s.World.Node(t.Node); n != nil {
 		return n.Owner(t.Cookie)
@@ -265,7 +268,8 @@ func (s simulator) Objects(node string, match func(unit string) bool) ([]string,
 	return out, nil
 }
 
-// These limit the writes that Writes.First shows: their number per seam, and the bytes of text for each.
+// These constants limit the sample of an agent's writes in Writes.First. maxFirstWrites is the number of writes for
+// each destination (switch, host or API), and maxWriteText is the bytes of text for each write.
 const (
 	maxFirstWrites = 5
 	maxWriteText   = 300

@@ -11,8 +11,9 @@ import (
 	"towtank/sim/packet"
 )
 
-// ForTank lists the types of steps that every Tank must handle. Apart from a few optional types, the Runner implements
-// the other steps itself, through the Kubernetes API and the other methods of Tank.
+// ForTank lists the types of steps that every backend's Tank.Do must handle or declare unsupported. A few optional
+// types, such as node-join, also go to Tank.Do. The Runner implements all other steps itself, through the Kubernetes
+// API and the other methods of Tank.
 var ForTank = []lang.Step{
 	lang.Nodes{}, lang.External{}, lang.Network{}, lang.Endpoints{},
 	lang.Pod{}, lang.PodStart{}, lang.PodStop{}, lang.PodReady{}, lang.PodTerminate{}, lang.CNI{},
@@ -21,8 +22,8 @@ var ForTank = []lang.Step{
 	lang.Watch{}, lang.Fail{}, lang.Host{}, lang.Encryption{},
 }
 
-// optional lists further types of steps that are passed to Tank.Do. A backend may omit them, and then does not support
-// them. They cannot be added to ForTank, because that would break existing backends.
+// optional lists the types of steps that a backend's Tank.Do may omit. An omitted type counts as unsupported. These
+// types cannot be added to the mandatory list ForTank, because that would break existing backends.
 var optional = []lang.Step{
 	lang.NodeJoin{}, lang.NodeRemove{}, lang.NodeChange{}, lang.APIRestore{}, lang.ConntrackFill{},
 }
@@ -32,29 +33,32 @@ type UnableError struct{ Command, Why string }
 
 func (e *UnableError) Error() string { return e.Command + ": " + e.Why }
 
-// Steps is a backend's dispatch table. It maps each type of step to a handler, or to the reason why it is unsupported.
-// T is the backend's Tank type.
+// Steps is a backend's dispatch table. It maps each type of step to a handler, or to the reason why the backend does
+// not support that type. T is the backend's Tank type.
 type Steps[T any] map[reflect.Type]Deed[T]
 
-// Deed is an entry of a Steps table: the handler for one type of step, or the reason why it is unsupported. Create it
-// with Does, Tells or Cannot.
+// Deed is an entry of a backend's dispatch table, Steps. It holds the handler for one type of step, or the reason why
+// the backend does not support that type. Create it with Does, Tells or Cannot.
 type Deed[T any] struct {
 	stepType    reflect.Type
 	do          func(T, lang.Step) (string, error)
 	unsupported string
 }
 
-// Does returns a table entry that handles steps of type S with do, and has no output.
+// Does returns an entry for a Steps dispatch table. The entry runs steps of type S with the given handler, which
+// produces no output.
 func Does[T any, S lang.Step](do func(T, S) error) Deed[T] {
 	return Tells(func(t T, st S) (string, error) { return "", do(t, st) })
 }
 
-// Tells returns a table entry that handles steps of type S with do. The text that do returns is the step's output.
+// Tells returns an entry for a Steps dispatch table. The entry runs steps of type S with the given handler. The text
+// that the handler returns is the step's output.
 func Tells[T any, S lang.Step](do func(T, S) (string, error)) Deed[T] {
 	return Deed[T]{stepType: reflect.TypeFor[S](), do: func(t T, st lang.Step) (string, error) { return do(t, st.(S)) }}
 }
 
-// Cannot returns a table entry that marks steps of type S as unsupported, for the reason why.
+// Cannot returns an entry for a Steps dispatch table. The entry marks steps of type S as unsupported, with the given
+// reason.
 func Cannot[T any, S lang.Step](why string) Deed[T] {
 	return Deed[T]{stepType: reflect.TypeFor[S](), unsupported: why}
 }

@@ -10,7 +10,7 @@ import (
 	"towtank/sim/effects"
 )
 
-// Sweep is the result of one run of KillSweep, in which one agent was killed at one of its writes.
+// Sweep is the result of one run of KillSweep, in which one agent or the controller was killed at one of its writes.
 type Sweep struct {
 	Node     string
 	Position int // number of effects (writes) of the node's agent before the kill
@@ -18,14 +18,13 @@ type Sweep struct {
 	Problems []string
 }
 
-// KillSweep checks that agents recover from a crash at any write. It first runs file without faults. Then it repeats
-// the run for each agent and the controller, for each of their effects (writes), and in the modes die and die-after.
-// Each run kills the process at that effect, and restarts it a second later. If every is above 1, only one in that many
-// effects is tried.
+// KillSweep checks that the agents and the controller recover from a crash at any write. It first runs the file without
+// faults. It then repeats the run twice for each write of each process, and kills the process just before or just after
+// that write. The process restarts a second later. If the argument every is N > 1, only every N-th write is tried.
 //
-// All expectations must still pass, and the nodes' final state must equal the state in the first run, apart from
-// identifiers that are assigned by chance. KillSweep passes the result of each run to report, and returns the number of
-// runs with a kill.
+// In each run, all expectations must still pass. The nodes' final state must also equal their state in the first run,
+// apart from identifiers that are assigned by chance. KillSweep passes the result of each run to the function report,
+// and returns the number of runs with a kill.
 func KillSweep(file *lang.File, seed uint64, every int, report func(Sweep)) (runs int, err error) {
 	base, err := sweepRun(file, seed, "", 0, "")
 	if err != nil {
@@ -65,7 +64,8 @@ type sweepResult struct {
 // restartAfter is how long a killed agent stays down.
 const restartAfter = time.Second
 
-// sweepRun runs file once, and kills the agent of node after pos effects. If mode is empty, it injects no fault.
+// sweepRun runs the file once, and kills the agent of the named node after that agent has made pos writes. If mode is
+// empty, no agent is killed.
 func sweepRun(file *lang.File, seed uint64, node string, pos int, mode effects.Mode) (*sweepResult, error) {
 	res := &sweepResult{effectCounts: map[string]int{}, fingerprints: map[string][]string{}}
 	obs := &sweepObserver{res: res}

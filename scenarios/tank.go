@@ -68,7 +68,7 @@ type Tank interface {
 // does not start, or a machine runs out of resources.
 var ErrTank = errors.New("the tank failed")
 
-// Report summarises a tank's run so far.
+// Report summarises a backend's run so far.
 type Report struct {
 	LogHash      string   // hash of the event log; "" if the log is not deterministic
 	FaultsUnused []string // injected faults that fired less often than requested

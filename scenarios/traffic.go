@@ -69,8 +69,9 @@ func (r *Runner) probe(st lang.Step, s *Step) error {
 	return nil
 }
 
-// skipIfUnsupported marks s as skipped and returns true if Options.Cannot rejects f. It records the reason under name,
-// so that later steps that use the name are skipped too.
+// skipIfUnsupported checks with Options.Cannot whether the backend supports the flow f. If not, it marks the step s as
+// skipped and returns true. It also records the reason under the connection's name, so that later steps that use the
+// name are skipped too.
 func (r *Runner) skipIfUnsupported(s *Step, name string, to lang.Address, f Flow) bool {
 	delete(r.skipReasons, name)
 	if r.opts.Cannot == nil {
@@ -92,8 +93,8 @@ func (s *Step) skip(why string) {
 	s.Detail = why
 }
 
-// failOrAbort returns err if it is an invalidStepError, which stops the run. Any other error, such as an address that
-// is not assigned yet, only marks s as failed.
+// failOrAbort returns err if err is an invalidStepError, which stops the run. For any other error, such as an address
+// that is not assigned yet, it marks the step s as failed and returns nil.
 func (r *Runner) failOrAbort(s *Step, err error) error {
 	if _, ok := err.(invalidStepError); ok {
 		return err
@@ -105,9 +106,9 @@ func (r *Runner) failOrAbort(s *Step, err error) error {
 // maxTraceAttempts is the maximum number of new connections that traceFailure opens to reproduce a failure.
 const maxTraceAttempts = 16
 
-// traceFailure stores a packet trace for the failed connection in s. It opens new connections for f until one has the
-// same result as failed. If none does, it retries with the failed connection's source port, if known, and notes in
-// s.Detail that the trace may differ.
+// traceFailure stores a packet trace of a failed connection in the step s. It opens up to maxTraceAttempts new
+// connections for the flow f, until one reproduces the failed result. If none does, it notes in s.Detail that the trace
+// may differ. It then also retries with the failed connection's source port, if that port is known.
 func (r *Runner) traceFailure(s *Step, f Flow, failed sim.Result) {
 	want := gotOf([]sim.Result{failed})
 	for range maxTraceAttempts {
@@ -128,7 +129,8 @@ func (r *Runner) traceFailure(s *Step, f Flow, failed sim.Result) {
 	s.Detail += "\nthe same packet again: got " + summarize(got)
 }
 
-// summarize formats g without its note and packet counts, so that the results of two connections can be compared.
+// summarize formats the observed values g without the note and the packet counts, so that the results of two
+// connections can be compared.
 func summarize(g Got) string {
 	g.Note = ""
 	g.Sent = 0
@@ -136,7 +138,7 @@ func summarize(g Got) string {
 	return g.String()
 }
 
-// trace probes f with tracing enabled, and returns the result and the packet trace.
+// trace opens the connection f with tracing enabled, and returns the observed values and the packet trace.
 func (r *Runner) trace(f Flow) (Got, []TraceLine) {
 	var got Got
 	lines := r.tank.Traced(func() {
@@ -151,8 +153,8 @@ func (r *Runner) trace(f Flow) (Got, []TraceLine) {
 	return got, lines
 }
 
-// gotOf summarises results, which must not be empty. The counts cover all results, and the other fields describe the
-// last result.
+// gotOf summarises the results of one or more connections. The counts cover all results, but Sent and Lost stay 0 if
+// there is only one. The other fields describe the last result.
 func gotOf(results []sim.Result) Got {
 	var g Got
 	for _, res := range results {
@@ -187,8 +189,9 @@ func gotOf(results []sim.Result) Got {
 	return g
 }
 
-// checkResults records results in s, and fails s if they do not meet e, which may be nil. It returns the index of the
-// first offending result, or the last index if no single result is at fault.
+// checkResults records the results of connections in the step s, and fails the step if they do not meet the expectation
+// e. A nil expectation accepts anything. It returns the index of the first offending result, or the last index if no
+// single result is at fault.
 func (r *Runner) checkResults(s *Step, e *lang.Expect, results []sim.Result) int {
 	s.Got = gotOf(results)
 	last := len(results) - 1
@@ -239,8 +242,8 @@ func (r *Runner) checkResults(s *Step, e *lang.Expect, results []sim.Result) int
 	return last
 }
 
-// checkBackendSet fails s unless exactly the backends in want have answered. It returns the index of the first result
-// from another backend, or the last index if there is none.
+// checkBackendSet fails the step s unless the servers that answered are exactly the set in want. It returns the index
+// of the first result from a server outside that set, or the last index if there is no such result.
 func (r *Runner) checkBackendSet(s *Step, want []lang.Endpoint, results []sim.Result) int {
 	for i, res := range results {
 		if !slices.ContainsFunc(want, func(w lang.Endpoint) bool { return r.isBackend(w, res) }) {
@@ -257,7 +260,8 @@ func (r *Runner) checkBackendSet(s *Step, want []lang.Endpoint, results []sim.Re
 	return len(results) - 1
 }
 
-// compare returns a description of the first mismatch between e and res, or "" if res meets the expectation.
+// compare checks a connection's result against the expectation e. It returns a description of the first mismatch, or ""
+// if there is none.
 func (r *Runner) compare(e *lang.Expect, res sim.Result) string {
 	if want := e.Want(); want != "" && !want.Allows(lang.Verdict(res.Verdict)) {
 		return fmt.Sprintf("want %s, got %s", want, res.Verdict)
@@ -299,7 +303,8 @@ func (r *Runner) compare(e *lang.Expect, res sim.Result) string {
 	return ""
 }
 
-// tunnelOf returns how a connection's packets crossed between nodes: "clear", "encrypted" or "none".
+// tunnelOf returns how a connection's packets travelled between nodes. It returns "clear" if any packet was
+// unencrypted, "encrypted" if all were encrypted, and "none" if no packet travelled between nodes.
 func tunnelOf(res sim.Result) string {
 	switch {
 	case res.Clear:
@@ -326,9 +331,11 @@ func (r *Runner) compareSameAs(e *lang.SameAs, res sim.Result) string {
 	return ""
 }
 
-// compareField checks one expectation m of the form name=A|B or name!=A|B, and returns the mismatch or "". is reports
-// whether a listed value equals the observed value, and got is the observed value as text. If nothing arrived, = fails
-// and != passes.
+// compareField checks one expectation m of the form KEY=A|B or KEY!=A|B. It returns a description of the mismatch, or
+// "" if there is none. If no packet arrived, the form with = fails, and the form with != passes.
+//
+// The argument "name" is the KEY. The function "is" reports whether a listed value equals the observed value, and "got"
+// is the observed value as text.
 func compareField[T fmt.Stringer](m *lang.Match[T], arrived bool, name string, is func(T) bool, got string) string {
 	if m == nil {
 		return ""
@@ -371,8 +378,8 @@ func (r *Runner) isBackend(w lang.Endpoint, res sim.Result) bool {
 	return r.isAddress(w.Address, res.To)
 }
 
-// formatSeenAddress formats an address that a receiver saw. It returns a placeholder if the backend did not report the
-// address.
+// formatSeenAddress formats an address that a receiver saw in a packet. It returns a placeholder if the address is
+// invalid, which means that the backend did not report it.
 func formatSeenAddress(a netip.Addr) string {
 	if !a.IsValid() {
 		return "an address that is not known"
@@ -525,13 +532,15 @@ func (r *Runner) startOrStopStream(st lang.Step, s *Step) error {
 }
 
 // trackedStream is a Stream with an explanation for its packet loss. When the stream first loses a packet, the Runner
-// tries another connection, and keeps it in loss if it also gets no answer.
+// tries another connection to the same target. If that connection fails too, its result and trace are stored in the
+// field loss.
 type trackedStream struct {
 	Stream
 	loss Sent
 }
 
-// checkStream records the results of a stopped stream in s, and checks them against the expectations of c.
+// checkStream records the results of a stopped stream in s, and checks them against the expectations of the stream-stop
+// step c.
 func (r *Runner) checkStream(c lang.StreamStop, results []sim.Result, s *Step) {
 	lost := 0
 	var first, last time.Duration

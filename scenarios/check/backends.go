@@ -41,19 +41,23 @@ type Common struct {
 	Cluster
 }
 
-// AfterSettle checks that the right nodes hold the addresses of Egresses and Services, and that the statuses of these
-// objects name the holders.
+// AfterSettle checks that the addresses of Egresses and Services are assigned to the right nodes, and that the statuses
+// of these objects name those nodes. It returns the violations. Call it when the cluster has no pending work.
 func (c *Common) AfterSettle() []Result {
 	j := &invariant.Judge{}
 	addresses.Check(c.Cluster, j)
 	return j.Take()
 }
 
-// Quiet reports whether every node must be up to date with the API objects, and gossip membership has converged.
+// Quiet reports whether the agents' gossip membership has converged, and every node is up, connected and free of
+// injected faults. All nodes must then be up to date with the API objects.
 func (c *Common) Quiet() bool { return invariant.Quiet(c.Cluster) }
 
-// Orphaned checks that the agent's unit u belongs to an existing Kubernetes object. It returns "" if so, and otherwise
-// the reason. If u is a sandbox, pod is the sandbox's Pod, or "" if the agent does not know it.
+// Orphaned checks that the unit named u belongs to an existing Kubernetes object. A unit is a group of flows, routes
+// and rules that an agent installs together. Orphaned returns "" if the object exists, and otherwise a description of
+// the problem.
+//
+// If the unit is for a Pod sandbox, the second argument is the sandbox's Pod, or "" if the agent does not know the Pod.
 func (c *Common) Orphaned(u, pod string) string {
 	return node.Owners{Cluster: c.Cluster}.Orphaned(u, pod)
 }
@@ -64,12 +68,12 @@ func (c *Common) Targets(nodes []Host, cidrs []netip.Prefix) []Target {
 	return trials.Targets(c.Cluster, nodes, cidrs)
 }
 
-// End checks invariant 6 at the end of a scenario file. It ends all faults, deletes all objects, and checks that
-// nothing is left on the nodes. If keep is set, it does nothing.
+// End checks that nothing is left on the nodes at the end of a scenario file (invariant 6). It first clears all
+// injected faults and deletes all Kubernetes objects. It returns the violations. If keep is true, it does nothing.
 func (c *Common) End(e Ender, keep bool) []Result { return node.End(c.Cluster, e, keep) }
 
-// Dial describes a new connection to a Service address, with the reference model's prediction for it. [Dial.Judge]
-// checks the result against that prediction (invariant 5).
+// Dial describes a new connection to a Service address, together with the outcomes that package reference predicts for
+// it. [Dial.Judge] checks the actual result against that prediction (invariant 5).
 type Dial struct {
 	From   string
 	At     netip.AddrPort
@@ -86,8 +90,8 @@ type Dial struct {
 	Refuses, Silent func(endpoint netip.AddrPort) bool
 }
 
-// Judge compares the connection's result r with the reference model. It returns the failure, or nil if r is correct or
-// is explained by Lossy, Refuses or Silent.
+// Judge compares the connection's actual result r with the prediction in d.Answer. It returns the violation, or nil if
+// the result is correct. It also returns nil if the fields Lossy, Refuses or Silent explain the difference.
 func (d *Dial) Judge(r sim.Result) *Result {
 	strict := connection.Dial{From: d.From, At: d.At, Proto: d.Proto, Client: d.Client, View: d.View, Answer: d.Answer,
 		KeepsDestination: d.Itself}
@@ -102,20 +106,22 @@ func (d *Dial) Judge(r sim.Result) *Result {
 	return nil
 }
 
-// Unroutable reports whether a is an internal address that may appear only between a node's bridge and its host.
+// Unroutable reports whether address a is one of the agent's internal addresses, which may appear only between a node's
+// OVS bridge and its host.
 func Unroutable(a netip.Addr) bool { return invariant.Unroutable(a) }
 
 // BadSource checks the source addresses of a frame that a node sends onto the network (invariant 4), using only the
-// frame's contents. It returns the problem, or "" if there is none.
+// frame's contents. It returns a description of the problem, or "" if there is none.
 //
-// has reports whether the sending node may use an address as the source of tunnel packets. isTransport reports whether
-// any node may. The latter is needed because a node forwards tunnel packets that were sent to an address it no longer
-// has.
+// The function "has" reports whether the sending node may use an address as the source of tunnel packets. The function
+// isTransport reports whether any node may do so. It is needed because a node forwards tunnel packets that were sent to
+// one of its former addresses.
 func BadSource(p *packet.Packet, has, isTransport func(netip.Addr) bool) string {
 	return frames.BadSource(p, has, isTransport)
 }
 
-// BadFrames is the set of frame violations that were already reported, so that each is reported only once.
+// BadFrames remembers which problems with the nodes' Ethernet frames were already reported, so that each is reported
+// only once.
 type BadFrames map[badFrame]bool
 
 type badFrame struct {
@@ -123,14 +129,16 @@ type badFrame struct {
 	node, cause string
 }
 
-// Note returns a failure of invariant 4 for frame p, which node sent with a wrong source for the reason why. It returns
-// nil if why is "", or if the same node, reason and source address were already reported.
+// Note returns a violation of invariant 4: the named node has sent frame p with a wrong source address. The argument
+// "why" describes the problem, as returned by BadSource. Note returns nil if that text is empty, or if the same node,
+// problem and source address were already reported.
 func (b BadFrames) Note(node, why string, p *packet.Packet) []Result {
 	return b.once(frames.SourceRule, frames.SourceFailure(node, why, p))
 }
 
-// Unencrypted returns a failure of invariant 14 for frame p, which should have been encrypted for the reason why. It
-// returns nil if the same node and reason were already reported.
+// Unencrypted returns a violation of invariant 14: the named node has sent frame p in clear text. The argument "why"
+// says why the frame should have been encrypted. Unencrypted returns nil if the same node and reason were already
+// reported.
 func (b BadFrames) Unencrypted(node, why string, p *packet.Packet) []Result {
 	return b.once(frames.EncryptionRule, frames.ClearTextFailure(node, why, p))
 }
@@ -143,8 +151,8 @@ func (b BadFrames) once(r *invariant.Rule, f *invariant.Failure) []Result {
 	return []Result{f.Result(r)}
 }
 
-// Dangling returns the flows and groups in objs that refer to a group or meter that is not in objs, or to a port that
-// is not in ports.
+// Dangling describes each OpenFlow flow and group in objs that refers to a missing group, meter or port. A group or
+// meter is missing if it is not in objs. A port is missing if it is not in the given set of ports.
 func Dangling(objs []datapath.Object, ports map[uint32]bool) []string {
 	return node.Dangling(objs, ports)
 }
@@ -153,10 +161,12 @@ func Dangling(objs []datapath.Object, ports map[uint32]bool) []string {
 // "new:".
 func Changes(before, now []string) (out []string) { return node.Changes(before, now) }
 
-// AgainstConntrack compares a node's connection records with the conntrack entries of the zones in which its switch
-// translates Services, and returns the mismatches. Each entry needs exactly one record. Each record of a delivered
-// connection that is more recent than newer needs an entry. A dialled address is not compared if the host has
-// translated it before the switch.
+// AgainstConntrack compares the connection records of a node's agent with the conntrack entries of the node's switch,
+// and returns the mismatches. The entries must be from the zones in which the switch translates Services.
+//
+// Each entry needs exactly one record. Each record of a delivered connection needs an entry, if the record's time is
+// later than the parameter "newer". The dialled address is not compared if the host has translated it before the packet
+// reached the switch.
 func AgainstConntrack(list []flowrecord.Record, entries []datapath.ConntrackEntry, newer time.Time) (wrong []string) {
 	return records.AgainstConntrack(list, entries, newer)
 }

@@ -15,8 +15,8 @@ import (
 // Result describes a violation of an invariant. Checks that pass return no Result.
 type Result = invariant.Result
 
-// Checker checks the invariants of one simulated world: the invariants of [Common], and those that need the simulator's
-// internal state. Like the world, it is not safe for concurrent use.
+// Checker checks the invariants of one simulated world. These are the invariants that [Common] checks on every backend,
+// plus those that need the simulator's internal state. Like the world, a Checker is not safe for concurrent use.
 type Checker struct {
 	Common
 	rules *simulator.Checker
@@ -34,44 +34,51 @@ func (c *Checker) Count() int { return c.rules.Judge.Tally().Total().Judged() }
 // AtStep checks the invariants that must hold after every write of any agent. Call it from World.AfterEffect.
 func (c *Checker) AtStep() []Result { return c.rules.AtStep() }
 
-// AfterStep records the changes that a scenario step has made. Call it after each step, before time advances.
+// AfterStep records the faults and changes that a scenario step has caused, for later checks. Call it after each step,
+// before time advances.
 func (c *Checker) AfterStep() { c.rules.AfterStep() }
 
-// AfterSettle checks the nodes, the addresses, and a sample of connections. If nothing has happened since the last
-// call, nothing is checked again.
+// AfterSettle checks the invariants that must hold once the cluster has no pending work, and returns the violations. It
+// checks the nodes' state, the addresses from pools, and a sample of connections. It skips these checks if nothing has
+// happened since the last call.
 func (c *Checker) AfterSettle() []Result { return c.rules.AfterSettle() }
 
-// Recording prepares to check the nodes' connection records of a probe. Call it before sending the probe f, and call
-// the returned function with the probe's result.
+// Recording prepares to check that the agents keep correct records of the connection f. Call it before opening the
+// connection. Afterwards, call the returned function with the connection's result.
 func (c *Checker) Recording(f sim.Flow) func(sim.Result) { return c.rules.Recording(f) }
 
-// Awaited checks the world's last probe, whose first packet was delayed until the agent sent that packet again. f is
-// the probe, and r is its result. A later check returns any failure.
+// Awaited checks that a Pod can use an address as soon as it has received the address in a DNS answer. The arguments
+// are the world's last connection and its result. That connection must have waited for any packet that an agent delayed
+// to enforce a rule with domain names. A later check, such as AfterSettle, returns any violation.
 func (c *Checker) Awaited(f sim.Flow, r sim.Result) { c.rules.Awaited(f, r) }
 
-// Probed checks the result r of the world's last probe f. It compares r with the reference model only if nothing has
-// happened since the last AfterSettle.
+// Probed checks the world's last connection f and its result r, and returns the violations. It compares the result with
+// the prediction of package reference only if nothing has happened since the last AfterSettle.
 func (c *Checker) Probed(f sim.Flow, r sim.Result) []Result { return c.rules.Probed(f, r) }
 
 // Clean returns a message for each way in which node n is not clean. A clean node has exactly its agent's desired
 // state, and every object on it belongs to an existing Service, Egress, Pod or Node, or to the node itself.
 func (c *Checker) Clean(n *sim.Node) []string { return node.Clean(c.Cluster, n) }
 
-// End deletes everything in the world, and checks that nothing is left on the nodes (invariant 6). If keep is set, it
-// skips both.
+// End clears all injected faults, deletes all Kubernetes objects, and checks that nothing is left on the nodes
+// (invariant 6). It returns the violations. If keep is true, it only returns earlier violations that were not returned
+// yet.
 func (c *Checker) End(keep bool) []Result { return c.rules.End(keep) }
 
-// EndFaults implements Ender.
+// EndFaults implements Ender. It clears all injected faults, starts everything that is stopped, and lets gossip
+// converge.
 func (c *Checker) EndFaults() error { return c.rules.EndFaults() }
 
-// Settle implements Ender.
+// Settle implements Ender. It runs the simulated cluster until no work is pending, and returns an error if that takes
+// too long.
 func (c *Checker) Settle() error { return c.rules.Settle() }
 
-// Last implements Ender.
+// Last implements Ender. It runs the checks of AfterSettle once more, before End deletes the objects.
 func (c *Checker) Last() []Result { return c.rules.Last() }
 
-// RemoveContainers implements Ender.
+// RemoveContainers implements Ender. It removes the containers that belong to no Pod.
 func (c *Checker) RemoveContainers() { c.rules.RemoveContainers() }
 
-// Empty implements Ender. It compares every node with a node of a world that never had any workloads.
+// Empty implements Ender. It returns a violation for each node that has leftover state. To find leftovers, it compares
+// each node with its counterpart in a new world without workloads.
 func (c *Checker) Empty() []Result { return c.rules.Empty() }

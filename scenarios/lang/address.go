@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 )
 
-// AddressKind is a form in which an Address can be written.
+// AddressKind identifies the form of an address expression, such as an IP literal, a Pod or a Service.
 type AddressKind int
 
 // The kinds of addresses.
@@ -41,7 +41,7 @@ type Address struct {
 	Name string
 }
 
-// Pod returns a as a PodRef. ok is false unless the kind is AddrPod or AddrBackend.
+// Pod converts the address to a PodRef. ok is false unless the address's kind is AddrPod or AddrBackend.
 func (a Address) Pod() (p PodRef, ok bool) {
 	switch a.Kind {
 	case AddrPod:
@@ -60,7 +60,8 @@ func (a Address) IsService() bool {
 // String returns the address as a scenario writes it, without a port.
 func (a Address) String() string { return a.text(false) }
 
-// text formats a in scenario syntax. If port is set, it puts an IPv6 address in brackets, so that :PORT can follow.
+// text formats the address in scenario syntax. If port is true, it puts an IPv6 address in brackets, so that :PORT can
+// follow.
 func (a Address) text(port bool) string {
 	ip := func(ip netip.Addr) string {
 		if port && ip.Is6() {
@@ -97,12 +98,13 @@ func (a Address) text(port bool) string {
 	return ""
 }
 
-// addressForms lists the forms of an address, for errors.
+// addressForms lists the ways to write an address expression, for error messages and help.
 const addressForms = "an IP address, an external host, node/N, owner/IP, NS/POD, backend/NAME, gateway/N, " +
 	"svc/NS/NAME, lb/NS/NAME, nodeport/N/NS/NAME, egress/NAME"
 
-// ParseAddress parses an address expression without a port. A namespace may be named like a keyword, so text such as
-// svc/web, which is valid only as NS/POD, is parsed as a Pod.
+// ParseAddress parses an address expression without a port, such as svc/default/web. A namespace may be named like a
+// keyword. For example, svc/web is not a valid Service address, so it is parsed as the Pod "web" in the namespace
+// "svc".
 func ParseAddress(s string) (Address, error) {
 	a, err := parseAddress(s)
 	if err != nil {
@@ -235,7 +237,7 @@ const (
 	ProtoHTTP = "http" // a GET to a health port
 )
 
-// Target is where a connection goes: TO[:PORT[/PROTO]] or TO/icmp.
+// Target is the destination of a connection. It is written as ADDRESS[:PORT[/PROTO]] or ADDRESS/icmp.
 type Target struct {
 	Address
 	// Port is 0 if the scenario gives none. The default is then a Service's only port, or 8080 for other targets.
@@ -265,7 +267,7 @@ func (t Target) String() string {
 	return s
 }
 
-// ParseTarget reads TO[:PORT[/PROTO]] or TO/icmp.
+// ParseTarget parses the destination of a connection, written as ADDRESS[:PORT[/PROTO]] or ADDRESS/icmp.
 func ParseTarget(s string) (Target, error) {
 	if head, ok := strings.CutSuffix(s, "/"+ProtoICMP); ok {
 		if a, err := ParseAddress(head); err == nil {
@@ -318,7 +320,7 @@ func OneOf[T fmt.Stringer](of ...T) *Match[T] { return &Match[T]{Of: of} }
 // NoneOf returns a Match that rejects all of the given values.
 func NoneOf[T fmt.Stringer](of ...T) *Match[T] { return &Match[T]{Not: true, Of: of} }
 
-// String returns A|B.
+// String returns the listed values joined by |, such as A|B. It does not show whether the match is negated.
 func (m Match[T]) String() string { return join(m.Of, "|") }
 
 func parseMatch[T fmt.Stringer](op, s string, parse func(string) (T, error)) (*Match[T], error) {

@@ -69,8 +69,8 @@ func (a *args) failf(format string, v ...any) {
 // hasMore reports whether any words are still unread.
 func (a *args) hasMore() bool { return a.pos < len(a.words) }
 
-// next consumes and returns the next word. At the end of the line it returns false, and records that the argument named
-// what is missing, unless there is already an error.
+// next consumes and returns the next word of the command. At the end of the line, it returns false and records the
+// error "<what> is missing". That error is omitted if there is already another one.
 func (a *args) next(what string) (string, bool) {
 	if !a.hasMore() {
 		if len(a.errs) == 0 { // otherwise the earlier error may be the cause
@@ -82,7 +82,8 @@ func (a *args) next(what string) (string, bool) {
 	return a.words[a.pos-1], true
 }
 
-// read parses word into the field that p describes, and records any error.
+// read parses the word as the value of the argument or option p, and records any error. op is the operator before the
+// value, such as =.
 func (a *args) read(p *part, op, word string) {
 	err := p.read(op, word)
 	var u usageError
@@ -99,8 +100,8 @@ func (a *args) read(p *part, op, word string) {
 // usageError marks an error whose message should be followed by the command's usage.
 type usageError struct{ error }
 
-// require records the error that what is missing, unless given is true. It records nothing after another error, which
-// may be the cause.
+// require records the error "<what> is missing" if the condition is false. It records nothing after an earlier error,
+// which may be the cause.
 func (a *args) require(given bool, what string) {
 	if !given && len(a.errs) == 0 {
 		a.failf("%s is missing; usage: %s", what, a.command.usage)
@@ -119,12 +120,14 @@ func keyOpValue(word string) (key, op, value string) {
 	return word[:i], "=", word[i+1:]
 }
 
-// acceptsOp reports whether the option can be written with the operator op, where "" means without a value.
+// acceptsOp reports whether the option can be written with the operator op, such as = or !=. An empty op asks whether
+// the option is written without a value.
 func (p *part) acceptsOp(op string) bool {
 	return op == p.ops || (op != "" && slices.Contains(strings.Fields(p.ops), op))
 }
 
-// options reads all words up to "expect", or up to the end, as options.
+// options parses the remaining words, up to "expect" or the end of the line, as the options that parts describes. It
+// records errors for unknown, repeated and missing options.
 func (a *args) options(parts []part) {
 	given := make([]bool, len(parts))
 	catchAll := slices.IndexFunc(parts, func(p part) bool { return p.readUnknown != nil })
@@ -194,7 +197,7 @@ func optionNames(parts []part) string {
 	return strings.Join(names, ", ")
 }
 
-// argumentUsage returns the usage text of p as a positional argument.
+// argumentUsage returns the text that stands for p in a command's usage, when p is a positional argument.
 func (p *part) argumentUsage() string {
 	if p.usageText != "" {
 		return p.usageText
@@ -202,7 +205,7 @@ func (p *part) argumentUsage() string {
 	return p.name
 }
 
-// usage returns the usage text of p as an option, such as count=N.
+// usage returns the text that stands for p in a command's usage, when p is an option. An example is count=N.
 func (p *part) usage() string {
 	switch {
 	case p.readUnknown != nil:
@@ -234,7 +237,8 @@ func optionsUsage(parts []part) string {
 	return strings.Join(words, " ")
 }
 
-// option prints o if it is set or required. options lists all options of the command.
+// option prints the option o if it has a value or is required. If o has its own write function, option calls that
+// function instead, with the list of all options of the command.
 func (p *printer) option(o *part, options []part) {
 	switch {
 	case o.write != nil:

@@ -58,7 +58,8 @@ func (c *checker) check() {
 	}
 }
 
-// checkManifests checks that the manifests can be written into one archive and read back.
+// checkManifests checks that the scenario's manifests can be written into one txtar archive and read back. Their names
+// must be valid and unique, and no line in them may look like a file marker.
 func (c *checker) checkManifests() {
 	seen := map[string]bool{}
 	for _, m := range c.file.Files {
@@ -77,8 +78,9 @@ func (c *checker) checkManifests() {
 	}
 }
 
-// checkFileLevelCommands checks that backends, option and nodes are not inside a loop, and that only option has a
-// backend prefix. depth is the number of loops around lines.
+// checkFileLevelCommands checks the commands that apply to the whole file: "backends", "option" and "nodes". They must
+// not be inside a loop, and only "option" may have a backend prefix such as [sim]. depth is the number of loops around
+// the given lines.
 func (c *checker) checkFileLevelCommands(lines []Line, depth int) {
 	for i := range lines {
 		l := &lines[i]
@@ -96,8 +98,8 @@ func (c *checker) checkFileLevelCommands(lines []Line, depth int) {
 	}
 }
 
-// walk resets the checker's state, and checks the names in the steps that run on backend. If backend is "", it checks
-// all steps.
+// walk visits the steps that run on the given backend, and checks that each name is declared before it is used. If
+// backend is "", it visits all steps. It first forgets the names from any earlier walk.
 func (c *checker) walk(instances []Instance, backend string) {
 	c.commands = 0
 	c.nodes = nil
@@ -123,7 +125,7 @@ func (c *checker) walk(instances []Instance, backend string) {
 	}
 }
 
-// nameVisitor checks the names that one step uses and declares.
+// nameVisitor checks the names that one step uses and declares, such as the names of nodes, manifests and connections.
 type nameVisitor struct {
 	c  *checker
 	in *Instance
@@ -131,7 +133,8 @@ type nameVisitor struct {
 	pendingDeclarations []func(*nameVisitor)
 }
 
-// check checks the names that p uses, and queues the declaration of any name that p introduces.
+// check validates the names that the argument or option p uses. If p declares a new name, check queues that declaration
+// until the whole step has been checked.
 func (v *nameVisitor) check(p *part) {
 	if p.check != nil {
 		p.check(v)
@@ -150,8 +153,8 @@ func (v *nameVisitor) failf(format string, a ...any) {
 	v.c.errors.add(v.c.file.Name, number, "%s: "+format+strings.ReplaceAll(v.in.iterationSuffix(), "%", "%%"), a...)
 }
 
-// These patterns find namespaces in a manifest that are named like an address keyword, such as svc, and documents that
-// create a Namespace.
+// These patterns search a YAML manifest for namespaces that are named like a keyword of an address expression, such as
+// svc or node. makesNamespace matches a document that creates a Namespace.
 var (
 	wordInYAML      = `"?:\s*["']?(` + strings.Join(addressWords, "|") + `)["']?\s*(?:[,}\n]|$)`
 	namespaceInYAML = regexp.MustCompile(`\bnamespace` + wordInYAML)
@@ -239,8 +242,8 @@ func (v *nameVisitor) declare() {
 	}
 }
 
-// declareNamespacesIn records the namespaces that a manifest uses or creates, if they are named like an address
-// keyword.
+// declareNamespacesIn records the namespaces that a manifest uses or creates. It records only those that are named like
+// a keyword of an address expression, such as svc or node.
 func (c *checker) declareNamespacesIn(manifest []byte) {
 	for document := range bytes.SplitSeq(manifest, []byte("\n---")) {
 		if !mayHaveWord.Match(document) {
@@ -256,8 +259,8 @@ func (c *checker) declareNamespacesIn(manifest []byte) {
 	}
 }
 
-// failUnknown reports that no earlier line declares name, and lists the known names. what is the kind of name, such as
-// "node".
+// failUnknown records the error that no earlier line declares the given name. The message lists up to 20 known names.
+// The first argument is the kind of name, such as "node".
 func (v *nameVisitor) failUnknown(what, name string, known map[string]bool) {
 	names := slices.Sorted(maps.Keys(known))
 	if len(names) == 0 {
@@ -328,7 +331,8 @@ func (v *nameVisitor) pod(p PodRef) {
 	}
 }
 
-// connection checks that an earlier step created a probe, connection or stream with this name. It need not be open.
+// connection checks that an earlier step created a probe, connection or stream with the given name. The connection or
+// stream may have been closed since.
 func (v *nameVisitor) connection(name string) {
 	if _, ok := v.c.commandByName[name]; ok {
 		return
@@ -383,8 +387,8 @@ func (v *nameVisitor) probe(name string) {
 	}
 }
 
-// open declares the name of a connection or stream. A stream's name can be reused only after stream-stop. A
-// connection's name can always be reused, because only the run can tell whether one of its ends is gone.
+// open declares the name of a new connection or stream. It records an error if a running stream has that name. The name
+// of a connection can always be reused, because the connection may have ended in a way that shows only at run time.
 func (v *nameVisitor) open(command, name string) {
 	if v.c.commandByName[name] == "stream" {
 		v.failf("the name %s is taken by an earlier stream", name)
@@ -392,7 +396,8 @@ func (v *nameVisitor) open(command, name string) {
 	v.c.commandByName[name] = command
 }
 
-// useOpen checks that the connection or stream is open.
+// useOpen records an error unless the named connection or stream is open. command is "open" for a connection, and
+// "stream" for a stream.
 func (v *nameVisitor) useOpen(command, name string) {
 	if v.c.commandByName[name] == command {
 		return

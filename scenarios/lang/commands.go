@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// command is the description of a command, taken from the syntax method of its step.
+// command holds the name, usage and help text of one scenario command. commandOf collects them from the syntax method
+// of the command's step type.
 type command struct {
 	name string
 	// forms holds the usage text of each form of the command, and usage joins them in one line.
@@ -56,10 +57,10 @@ func init() {
 	}
 }
 
-// commandNamed returns the command, or nil.
+// commandNamed returns the command with the given name, or nil if there is none.
 func commandNamed(name string) *command { return commandsByName[name] }
 
-// commandNames returns the names of all commands, with "for", sorted.
+// commandNames returns the sorted names of all commands, including the loop keyword "for".
 func commandNames() []string {
 	names := []string{"for"}
 	for name := range commandsByName {
@@ -76,7 +77,8 @@ type Description struct {
 	Meaning string `json:"meaning"`
 }
 
-// Descriptions returns the help text of all commands, including for. Editors use it for hints.
+// Descriptions returns the help text of all commands, including the loop keyword "for". Editors show these texts as
+// hints.
 func Descriptions() []Description {
 	list := []Description{{"for", forUsage + " … }", "repeats the lines up to } with $VAR replaced"}}
 	for _, g := range groups {

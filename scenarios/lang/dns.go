@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// DNS sets what the resolvers of a scenario answer for a name.
+// DNS is the step that sets the addresses that the scenario's DNS resolvers return for a domain name.
 type DNS struct {
 	Name      string
 	Addresses []Address

@@ -21,8 +21,8 @@ func (e Error) Error() string {
 	return fmt.Sprintf("%s:%d: %s", e.File, e.Line, e.Text)
 }
 
-// Errors are the mistakes in a scenario file, in the order of their lines. After MaxErrors of them, a last entry says
-// how many more there are.
+// Errors lists the mistakes in a scenario file, sorted by line. If there are more than MaxErrors, the list is cut
+// there, and a final entry says how many were omitted.
 type Errors []Error
 
 // Error returns one line for each mistake.

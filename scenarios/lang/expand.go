@@ -8,8 +8,8 @@ import (
 // Binding is a loop variable with its value in one iteration.
 type Binding struct{ Var, Value string }
 
-// Instance is one step of an unrolled file. A line outside loops yields one Instance, and a line in a loop yields one
-// per iteration.
+// Instance is one step of a scenario file after its loops are unrolled. A line outside loops yields one Instance, and a
+// line in a loop yields one per iteration.
 type Instance struct {
 	// Line is the source line of the step.
 	Line *Line
@@ -36,13 +36,14 @@ func (in *Instance) Data(name string) ([]byte, bool) {
 	return []byte(substitute(string(data), in.Iter)), true
 }
 
-// Instance returns f.Lines[i] as an Instance, without unrolling the file. The line must be a plain step; its prefixes
-// are ignored.
+// Instance returns f.Lines[i] as an Instance, without unrolling the file's loops. The line must be a single step
+// without loop variables. Its backend prefixes, such as [sim], are ignored.
 func (f *File) Instance(i int) Instance {
 	return Instance{Line: &f.Lines[i], Step: f.Lines[i].Step, file: f}
 }
 
-// Expand unrolls the loops. The error, if any, is of type Errors.
+// Expand unrolls the file's loops, and returns all steps in the order in which they run. The error, if any, is of type
+// Errors.
 func (f *File) Expand() ([]Instance, error) {
 	e := &expander{file: f}
 	e.count(f.Lines, 1)
@@ -61,8 +62,9 @@ type expander struct {
 	errors errorList
 }
 
-// count returns the number of steps that lines have when unrolled, without unrolling them. It records an error if the
-// steps, a loop's size or the nesting depth exceed their limits.
+// count returns the number of steps that the given lines would have with their loops unrolled. It does not unroll them.
+// It records an error if there are too many steps, if a loop has no or too many values, or if loops are nested too
+// deeply.
 func (e *expander) count(lines []Line, depth int) int {
 	n := 0
 	for i := range lines {
@@ -111,8 +113,8 @@ func (e *expander) lines(lines []Line, vars []Binding, backends []string) {
 	}
 }
 
-// instantiate substitutes vars into the template t of line l, and parses the result. It returns nil on an error, and
-// reports only the first failing iteration of a line.
+// instantiate replaces the loop variables in the template t by their values in vars, and parses the result as a step.
+// On an error, it returns nil and records the error for line l. Only the first failing iteration of a line is reported.
 func (e *expander) instantiate(l *Line, t Template, vars []Binding) Step {
 	if e.errors.has(l.Number) {
 		return nil
@@ -139,8 +141,9 @@ func formatBindings(vars []Binding) string {
 	return s
 }
 
-// filterBackends returns the backends in on that match only, and do not match except. A nil on, or an empty only, means
-// all backends.
+// filterBackends narrows the list of backends in the first argument by a line's prefixes. It keeps the backends that
+// match the list "only" ([NAME]) and do not match the list "except" ([!NAME]). An empty "only" list matches every
+// backend. A nil list of backends, as argument or result, means all backends.
 func filterBackends(on, only, except []string) []string {
 	if len(only)+len(except) == 0 {
 		return on
@@ -157,8 +160,9 @@ func filterBackends(on, only, except []string) []string {
 	return out
 }
 
-// includes reports whether a name in list matches backend. The name netns also matches the kernel backend, which runs
-// netns in a virtual machine. Both sim and kernel match SimKernel.
+// includes reports whether any name in the list matches the given backend. Besides equal names, "netns" matches the
+// backend "kernel", which is netns inside a virtual machine. The backend SimKernel is matched by both "sim" and
+// "kernel".
 func includes(list []string, backend string) bool {
 	if backend == SimKernel {
 		return slices.Contains(list, "sim") || slices.Contains(list, Kernel)

@@ -18,7 +18,8 @@ const (
 	Reset  Verdict = "reset"  // the connection was reset; only for send
 )
 
-// Allows reports whether got satisfies the expected verdict v, which may list alternatives such as drop|reject.
+// Allows reports whether the observed verdict satisfies the expected verdict v. The expected verdict may list
+// alternatives, such as drop|reject.
 func (v Verdict) Allows(got Verdict) bool {
 	return slices.Contains(strings.Split(string(v), "|"), string(got))
 }
@@ -55,7 +56,7 @@ const (
 // HTTPStatus is an HTTP response status code.
 type HTTPStatus int
 
-// String returns the number.
+// String returns the status code in decimal.
 func (h HTTPStatus) String() string { return strconv.Itoa(int(h)) }
 
 func parseHTTPStatus(s string) (HTTPStatus, error) {
@@ -63,15 +64,15 @@ func parseHTTPStatus(s string) (HTTPStatus, error) {
 	return HTTPStatus(n), err
 }
 
-// SameAs is the expectation same-as=NAME: the backend must be the one that answered the probe or connection Name. With
-// Not (same-as!=NAME), it must not be.
+// SameAs is the expectation same-as=NAME. It requires that the same server answers as for the earlier probe or
+// connection called Name. If Not is set (same-as!=NAME), that server must not answer.
 type SameAs struct {
 	Not  bool
 	Name string
 }
 
-// Want returns the required verdict. If e.Verdict is empty, that is OK if another expectation needs an answer, and
-// otherwise "", which accepts any verdict.
+// Want returns the verdict that the connection must have. That is e.Verdict if it is set. Otherwise it is OK if another
+// field, such as source=, can only match an answered connection. Otherwise it is "", which accepts any verdict.
 func (e *Expect) Want() Verdict {
 	if e.Verdict == "" && e.needsAnswer() != "" {
 		return OK
@@ -79,8 +80,8 @@ func (e *Expect) Want() Verdict {
 	return e.Verdict
 }
 
-// needsAnswer returns the key, such as "source=", of the first expectation in e that requires an answer, or "" if none
-// does.
+// needsAnswer returns the key, such as "source=", of the first field of e that can only match an answered connection.
+// It returns "" if there is no such field.
 func (e *Expect) needsAnswer() string {
 	switch {
 	case e.Backend != nil && !e.Backend.Not:
@@ -107,8 +108,8 @@ func (e *Expect) needsAnswer() string {
 	return ""
 }
 
-// parts returns a part for each option that can follow the word expect. allowed lists the verdicts that the command
-// accepts.
+// parts returns a parser and printer (a part) for each option that can follow the word "expect", bound to the fields of
+// e. The argument lists the verdicts that the command accepts.
 func (e *Expect) parts(allowed []string) []part {
 	var parts []part
 	for _, v := range []Verdict{OK, Drop, Reject, Reset} {
@@ -165,17 +166,19 @@ func (e *Expect) parts(allowed []string) []part {
 	)
 }
 
-// backendMatch returns the part for the expectation backend=A|B.
+// backendMatch describes how the expectation backend=A|B is parsed into *v and printed.
 func backendMatch(v **Match[Endpoint]) part {
 	return matching("backend", "A|…", v, parseEndpoint, func(c *nameVisitor, e Endpoint) { c.address(e.Address) })
 }
 
-// addressMatch returns the part for an expectation about an address that the receiver saw, such as source=A.
+// addressMatch describes how an expectation such as source=A|B is parsed into *v and printed. The expectation is about
+// an address that the receiver saw, and name is its key.
 func addressMatch(name string, v **Match[Address]) part {
 	return matching(name, "A", v, ParseAddress, (*nameVisitor).address)
 }
 
-// expect declares the expect clause of a traffic command. allowed lists the verdicts and keys that the command accepts.
+// expect declares the optional expect clause of a traffic command, which is stored in *e. The remaining arguments list
+// the verdicts and keys that the command accepts, such as "ok" and "source".
 func (x *syntax) expect(e **Expect, allowed ...string) {
 	verdicts := slices.DeleteFunc([]string{string(OK), string(Drop), string(Reject), string(Reset)},
 		func(v string) bool { return !slices.Contains(allowed, v) })
@@ -196,8 +199,8 @@ func (x *syntax) expect(e **Expect, allowed ...string) {
 
 func plainNode(s string) (NodeRef, error) { return parseNode(s) }
 
-// expectResult declares an expect clause that consists of a single word, such as the result of a CNI call. read parses
-// that word into *v.
+// expectResult declares an optional expect clause that consists of a single word, such as "expect ok" for a CNI call.
+// The function read parses that word, and the result is stored in *v.
 func expectResult[T fmt.Stringer](x *syntax, v **T, usage string, read func(string) (*T, error)) {
 	switch {
 	case x.in != nil:

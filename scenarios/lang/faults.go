@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Agent stops and starts agents.
+// Agent is the step that stops, kills, starts, pauses or resumes the agent of a node, all agents, or the controller.
 type Agent struct {
 	// Node may also be Controller or AllNodes.
 	Node NodeRef
@@ -101,7 +101,7 @@ func (s Partition) syntax(x *syntax) Step {
 	return s
 }
 
-// Heal ends the partition.
+// Heal is the step that ends a network partition.
 type Heal struct{}
 
 func (s Heal) String() string { return text(s) }
@@ -175,8 +175,8 @@ func (s Watch) syntax(x *syntax) Step {
 	return s
 }
 
-// watchedKindList returns the part for the KIND… list of a watch command. It accepts only kinds that agents or the
-// controller watch.
+// watchedKindList describes how the list of Kubernetes kinds in a watch command is parsed into *v and printed. It
+// accepts only kinds that agents or the controller watch.
 func watchedKindList(v *[]string) part {
 	return part{
 		value: "KIND…",
@@ -192,7 +192,8 @@ func watchedKindList(v *[]string) part {
 	}
 }
 
-// effects lists the valid values of Fail.Effect.
+// effects lists the classes of agent operations that a fail step can make fail. They are the valid values of
+// Fail.Effect.
 var effects = []string{
 	"switch", "ports", "meters", "flush", "iptables", "ipset", "route", "address", "link", "ipam", "api-status",
 	"api-get", "announce", "dump-conntrack", "any",

@@ -66,7 +66,7 @@ func (t Template) String() string { return t.tokens.String() }
 
 func (t Template) syntax(*syntax) Step { return t }
 
-// Equal reports whether the text is the same; go-cmp uses it.
+// Equal reports whether two templates have the same text. The package go-cmp calls it.
 func (t Template) Equal(o Template) bool { return t.String() == o.String() }
 
 // Backends returns the backends that the file is limited to, nil if it runs everywhere.
@@ -79,8 +79,8 @@ func (f *File) Backends() []string {
 	return nil
 }
 
-// RunsOn reports whether the file can run on backend: its backends command, if any, must include the backend, and the
-// backend must support the file's datapath.
+// RunsOn reports whether the file can run on the named backend. If the file has a "backends" command, that command must
+// include the backend. The backend must also support the OVS datapath that the file selects.
 func (f *File) RunsOn(backend string) bool {
 	list := f.Backends()
 	return (len(list) == 0 || includes(list, backend)) && HasDatapath(backend, f.Options(backend).Datapath)
@@ -110,7 +110,8 @@ func (f *File) Options(backend string) Options {
 	return o
 }
 
-// presets returns the settings that defaults=VERSION implies, or nil if list does not contain that option.
+// presets looks for the option defaults=VERSION in the list, and returns the recommended settings of that Towtank
+// version. It returns nil if the list has no such option.
 func presets(list []Setting) (out []Setting) {
 	if i := slices.IndexFunc(list, func(s Setting) bool { return s.Key == "defaults" }); i >= 0 {
 		for _, s := range defaults.Of(list[i].Value) {
@@ -120,7 +121,8 @@ func presets(list []Setting) (out []Setting) {
 	return out
 }
 
-// Sets reports whether the file sets an option.
+// Sets reports whether the file sets the option with the given key, for any backend. Options that defaults=VERSION
+// implies count as set.
 func (f *File) Sets(key string) bool {
 	for i := range f.Lines {
 		s, _ := f.Lines[i].Step.(Option)
@@ -132,7 +134,7 @@ func (f *File) Sets(key string) bool {
 	return false
 }
 
-// Manifest returns a file of the archive by its name.
+// Manifest returns the contents of the manifest with the given name, and reports whether f.Files has it.
 func (f *File) Manifest(name string) ([]byte, bool) {
 	for i := range f.Files {
 		if f.Files[i].Name == name {
@@ -143,8 +145,8 @@ func (f *File) Manifest(name string) ([]byte, bool) {
 }
 
 // Format returns the canonical text of the file. Words are separated by one space, options are in their documented
-// order, and loop bodies are indented by two spaces. Comments stay where they are. A parsed file has no consecutive
-// empty lines.
+// order, and loop bodies are indented by two spaces. Comments stay where they are. Consecutive empty lines do not
+// survive parsing, so a parsed file is printed without them.
 func (f *File) Format() []byte {
 	var b bytes.Buffer
 	formatLines(&b, f.Lines, "")
@@ -193,7 +195,7 @@ func (l *Loop) head() string {
 	return fmt.Sprintf("for %s in %s {", l.Var, over)
 }
 
-// size is the number of values of the loop.
+// size returns the number of iterations of the loop.
 func (l *Loop) size() int {
 	if len(l.Values) > 0 {
 		return len(l.Values)
@@ -201,7 +203,7 @@ func (l *Loop) size() int {
 	return l.To - l.From + 1
 }
 
-// value is the i-th value of the loop, from 0.
+// value returns the value of the loop's variable in iteration i, counted from 0.
 func (l *Loop) value(i int) string {
 	if len(l.Values) > 0 {
 		return l.Values[i]

@@ -9,7 +9,7 @@ import (
 	"towtank/internal/lib/resources"
 )
 
-// ExpectOwner checks which node has the address IP.
+// ExpectOwner is the step that checks which node currently has an IP address, such as an Egress IP.
 type ExpectOwner struct {
 	IP netip.Addr
 	// Of lists the acceptable nodes. Exactly one node must have the address, and it must be in the list. NoNode accepts
@@ -59,7 +59,8 @@ func (s ExpectStatus) syntax(x *syntax) Step {
 	return s
 }
 
-// fieldMatches returns a part that parses every otherwise unknown option as PATH=VALUE or PATH!=VALUE.
+// fieldMatches describes how expectations of the form PATH=VALUE or PATH!=VALUE are parsed into *v and printed. It
+// takes every option that the command does not otherwise know.
 func fieldMatches(v *[]FieldMatch) part {
 	return part{
 		value: "PATH=VALUE…", ops: "= !=",
@@ -95,7 +96,8 @@ func (s ExpectEvent) syntax(x *syntax) Step {
 	return s
 }
 
-// Mark sets the point from which later expect-writes steps count writes.
+// Mark is the step that resets the counts of the agents' writes. Later expect-writes steps count only the writes after
+// it.
 type Mark struct{}
 
 func (s Mark) String() string { return text(s) }
@@ -105,10 +107,12 @@ func (s Mark) syntax(x *syntax) Step {
 	return s
 }
 
-// unitKinds are the kinds of units that a scenario can name.
+// unitKinds lists the Kubernetes kinds that the option unit=KIND/NAME accepts. That option selects an agent's flows,
+// routes and rules for one object.
 var unitKinds = []string{"pod", "service", "egress", "node"}
 
-// parseUnit reads pod/NS/NAME, service/NS/NAME, egress/NAME or node/NAME.
+// parseUnit parses the value of the option unit=, which names a Kubernetes object: pod/NS/NAME, service/NS/NAME,
+// egress/NAME or node/NAME.
 func parseUnit(s string) (ObjectRef, error) {
 	kind, name, ok := strings.Cut(s, "/")
 	if !ok {
@@ -126,10 +130,11 @@ func parseUnit(s string) (ObjectRef, error) {
 	return parseObject(kind, name)
 }
 
-// unitText returns a unit as a scenario writes it.
+// unitText formats the object u as the value of the option unit=, such as service/default/web.
 func unitText(u ObjectRef) string { return u.Kind + "/" + u.String() }
 
-// ExpectWrites checks how much agents have written since the last Mark.
+// ExpectWrites is the step that checks how many writes an agent has made to OVS, the host and the Kubernetes API since
+// the last mark step.
 type ExpectWrites struct {
 	// Node may also be AllNodes.
 	Node NodeRef
@@ -182,7 +187,7 @@ func (s ExpectObjects) syntax(x *syntax) Step {
 	return s
 }
 
-// ExpectDump checks whether the dump of a node contains Text.
+// ExpectDump is the step that checks whether Text occurs in a text dump of a node's switch or host state.
 type ExpectDump struct {
 	Node NodeRef
 	// Where is host or switch.
@@ -261,7 +266,8 @@ func (s Get) syntax(x *syntax) Step {
 	return s
 }
 
-// serviceAddress extends the part name to also accept ADDRESS:PORT/PROTOCOL if v is a Service.
+// serviceAddress extends the parser of an object's name, given as the first argument. If the kind in *v is "service",
+// the returned parser also accepts ADDRESS:PORT/PROTOCOL in place of the name.
 func serviceAddress(name part, v *ObjectRef) part {
 	read := name.read
 	name.read = func(key, w string) error {

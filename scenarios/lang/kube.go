@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Apply creates or updates the objects of a file.
+// Apply is the step that creates or updates the Kubernetes objects in a manifest, like kubectl apply.
 type Apply struct {
 	File string
 	// Expect is the expected response of the API server. If it is nil, the server must accept all objects.
@@ -23,7 +23,8 @@ func (s Apply) syntax(x *syntax) Step {
 	return s
 }
 
-// Delete deletes an object, or every object of File if that is set.
+// Delete is the step that deletes one Kubernetes object. If File is set, it deletes every object in that manifest
+// instead.
 type Delete struct {
 	File   string
 	Object ObjectRef
@@ -41,7 +42,7 @@ func (s Delete) syntax(x *syntax) Step {
 	return s
 }
 
-// Patch changes an object.
+// Patch is the step that applies a JSON merge patch to a Kubernetes object.
 type Patch struct {
 	Object ObjectRef
 	// JSON is a merge patch (RFC 7396).
@@ -63,7 +64,7 @@ func (s Patch) syntax(x *syntax) Step {
 	return s
 }
 
-// Namespace creates a Namespace.
+// Namespace is the step that creates a Namespace, or adds labels to an existing one.
 type Namespace struct {
 	Name   string
 	Labels []KeyValue
@@ -111,7 +112,7 @@ func (s Pod) syntax(x *syntax) Step {
 	return s
 }
 
-// PodStart starts a Pod.
+// PodStart is the step that starts an existing Pod. It runs CNI ADD in a new sandbox.
 type PodStart struct{ Pod PodRef }
 
 func (s PodStart) String() string { return text(s) }
@@ -122,7 +123,7 @@ func (s PodStart) syntax(x *syntax) Step {
 	return s
 }
 
-// PodStop stops a Pod.
+// PodStop is the step that stops a Pod. It runs CNI DEL, and keeps the Pod object.
 type PodStop struct{ Pod PodRef }
 
 func (s PodStop) String() string { return text(s) }
@@ -215,7 +216,8 @@ func (s CNI) syntax(x *syntax) Step {
 	return s
 }
 
-// containerIDs returns the part for a comma-separated list of container IDs. The empty list is written as none.
+// containerIDs describes how a comma-separated list of container IDs is parsed into *v and printed. The empty list is
+// written as "none".
 func containerIDs(v *[]string) part {
 	return part{
 		name: "ID,…|none",
@@ -234,7 +236,8 @@ func containerIDs(v *[]string) part {
 	}
 }
 
-// checkContainer accepts a container id, and "-" for the container in which the Pod runs.
+// checkContainer returns an error unless s is a valid container ID or "-". The "-" stands for the container in which
+// the Pod runs.
 func checkContainer(s string) error {
 	if s == "-" {
 		return nil
@@ -242,8 +245,9 @@ func checkContainer(s string) error {
 	return checkContainerID(s)
 }
 
-// checkContainerID accepts the ids that the CNI specification allows: of letters, digits, _, . and -, beginning with a
-// letter or digit.
+// checkContainerID returns an error unless s is a container ID as the CNI specification defines it. Such an ID consists
+// of letters, digits, "_", "." and "-", and begins with a letter or digit. IDs longer than 128 bytes and the keyword
+// "none" are rejected too.
 func checkContainerID(s string) error {
 	ok := s != "" && s != "none" && len(s) <= 128
 	for i, r := range s {

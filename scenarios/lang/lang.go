@@ -34,9 +34,10 @@ func Command(s Step) string {
 // maxTotalNodes is the maximum number of nodes in a nodes command.
 const maxTotalNodes = 1_000
 
-// Limits of a scenario file. The k-th node has the address 172.18.0.(10+k), and the k-th external host has
-// 172.18.0.(100+k). MaxNodes is the number of nodes whose addresses fit below those of the external hosts. In total, a
-// file may have 1,000 nodes.
+// Limits of a scenario file.
+//
+// MaxNodes follows from the default addresses: the k-th node has 172.18.0.(10+k), and the k-th external host has
+// 172.18.0.(100+k). It limits only backends other than the simulator. In the simulator, a file may have 1,000 nodes.
 const (
 	MaxSteps     = 100_000 // after loops are unrolled
 	MaxLoopDepth = 2
@@ -48,7 +49,7 @@ const (
 // Backends are the names of the backends a file or a line can be limited to.
 var Backends = []string{"sim", "ovsdummy", "netns", "cluster", "kernel"}
 
-// ParseStep parses a single command, without a prefix or a comment.
+// ParseStep parses a single command. The text must not have a backend prefix such as [sim], or a comment.
 func ParseStep(text string) (Step, error) {
 	p := &parser{name: "step", lines: []string{text}}
 	if strings.Contains(text, "\n") {

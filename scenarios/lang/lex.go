@@ -51,7 +51,7 @@ func (l *lexer) next() (word string, ok bool, err error) {
 	return b.String(), true, nil
 }
 
-// rest returns the rest of the line as it is written.
+// rest consumes the rest of the line, and returns it verbatim, except for blanks at both ends.
 func (l *lexer) rest() string {
 	l.skipBlanks()
 	s := strings.TrimRight(l.text[l.pos:], " \t")
@@ -73,7 +73,7 @@ func quote(word string) string {
 	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(word) + `"`
 }
 
-// quoteOption returns KEY=VALUE with VALUE quoted if it needs it.
+// quoteOption joins an option's key, operator and value, as in KEY=VALUE. It adds quotes where the lexer needs them.
 func quoteOption(key, op, value string) string {
 	if value == "" {
 		return quote(key + op)
@@ -84,15 +84,16 @@ func quoteOption(key, op, value string) string {
 	return key + op + quote(value)
 }
 
-// tokens are the words of a command, and the rest of the line for commands that take it literally.
+// tokens holds the words of one command. For commands that end in verbatim text, such as "host", it also holds that
+// text.
 type tokens struct {
 	words   []string
 	rest    string
 	hasRest bool
 }
 
-// lex splits the rest of l's line into the tokens of one command. It stops at a comment. For commands such as host, it
-// keeps the trailing text verbatim.
+// lex splits the rest of the lexer's line into the words of one command. It stops at a comment. For commands that end
+// in verbatim text, such as "host", it keeps that text unsplit.
 func lex(l *lexer) (tokens, error) {
 	var t tokens
 	for {
@@ -134,7 +135,8 @@ func (t tokens) String() string {
 
 var variable = regexp.MustCompile(`\$(?:\{([A-Za-z_][A-Za-z0-9_]*)\}|([A-Za-z_][A-Za-z0-9_]*))`)
 
-// substitute replaces $VAR and ${VAR} by the values of the loops' variables. Other texts with a $ stay as they are.
+// substitute replaces each $VAR and ${VAR} in s by the value of that loop variable. References to names that are not in
+// vars stay unchanged.
 func substitute(s string, vars []Binding) string {
 	if len(vars) == 0 || !strings.Contains(s, "$") {
 		return s
@@ -150,7 +152,7 @@ func substitute(s string, vars []Binding) string {
 	})
 }
 
-// uses reports whether the tokens contain one of the variables.
+// uses reports whether the command's text refers to any of the named loop variables, as $VAR or ${VAR}.
 func (t tokens) uses(vars []string) bool {
 	uses := func(s string) bool {
 		for _, m := range variable.FindAllStringSubmatch(s, -1) {
@@ -178,10 +180,10 @@ func (t tokens) substitute(vars []Binding) tokens {
 	return out
 }
 
-// printer writes the words of a command.
+// printer builds the text of a command, with a space between words.
 type printer struct{ b strings.Builder }
 
-// raw adds text that is already quoted.
+// raw appends s as the next word, without adding quotes.
 func (p *printer) raw(s string) {
 	if p.b.Len() > 0 {
 		p.b.WriteByte(' ')

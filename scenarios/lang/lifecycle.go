@@ -29,7 +29,7 @@ func (s NodeJoin) syntax(x *syntax) Step {
 	return s
 }
 
-// parsePodCIDRs reads one network, or one of each family.
+// parsePodCIDRs parses a single CIDR, or an IPv4 and an IPv6 CIDR separated by a comma.
 func parsePodCIDRs(w string) ([]netip.Prefix, error) {
 	list, err := splitList(w, parsePrefix)
 	if len(list) > 2 || (len(list) == 2 && list[0].Addr().Is4() == list[1].Addr().Is4()) {
@@ -76,7 +76,7 @@ func (s NodeRemove) syntax(x *syntax) Step {
 	return s
 }
 
-// NodeChange changes the uplink of a running node.
+// NodeChange is the step that changes the IP addresses or the MTU of a running node's uplink.
 type NodeChange struct {
 	Node NodeRef
 	// IPs replace the node's transport addresses of the same IP families.

@@ -101,7 +101,8 @@ func (o Options) IPv4() bool { return o.IP != "v6" }
 // IPv6 reports whether the cluster has IPv6.
 func (o Options) IPv6() bool { return o.IP != "v4" }
 
-// parts returns a part for each option, bound to the fields of o, in the order of the documentation.
+// parts returns a parser and printer (a part) for each cluster option, in the order of the documentation. Each part
+// reads and writes its field in o.
 func (o *Options) parts() []part {
 	networks := func(name, value string, v *[]netip.Prefix) part {
 		parse := func(w string) ([]netip.Prefix, error) { return splitList(w, parsePrefix) }
@@ -162,7 +163,7 @@ func (o *Options) parts() []part {
 	}
 }
 
-// parsePortRange reads FIRST-LAST.
+// parsePortRange parses a range of ports written as FIRST-LAST, such as 30000-32767.
 func parsePortRange(w string) ([2]uint16, error) {
 	a, b, _ := strings.Cut(w, "-")
 	first, err := parsePort(a)
@@ -172,7 +173,7 @@ func parsePortRange(w string) ([2]uint16, error) {
 	return [2]uint16{}, fmt.Errorf("found %q, allowed: FIRST-LAST, such as 30000-32767", w)
 }
 
-// parseVersion reads MAJOR.MINOR.
+// parseVersion returns w if it is a version of the form MAJOR.MINOR, and otherwise an error.
 func parseVersion(w string) (string, error) {
 	major, minor, _ := strings.Cut(w, ".")
 	_, err := strconv.ParseUint(major, 10, 8)
@@ -182,7 +183,8 @@ func parseVersion(w string) (string, error) {
 	return w, nil
 }
 
-// servicesOrIPs returns the part for a comma-separated list of Services (NS/NAME) and IP addresses.
+// servicesOrIPs describes how an option with a comma-separated list of Services (NS/NAME) and IP addresses is parsed
+// into *v and printed.
 func servicesOrIPs(name, value string, v *[]string) part {
 	return part{
 		name: name, value: value, ops: "=",
@@ -200,7 +202,7 @@ func servicesOrIPs(name, value string, v *[]string) part {
 	}
 }
 
-// set applies one setting.
+// set parses the value of one KEY=VALUE setting, and stores it in the matching field of o.
 func (o *Options) set(s Setting) error {
 	parts := o.parts()
 	i := slices.IndexFunc(parts, func(p part) bool { return p.name == s.Key })

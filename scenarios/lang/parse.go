@@ -15,12 +15,12 @@ import (
 	"towtank/internal/lib/manifest"
 )
 
-// Parse reads a scenario file, and finds all mistakes that can be found without running it. name is for errors. The
-// error, if any, is of type Errors.
+// Parse parses a scenario file, and reports all mistakes that can be found without running it. The file's name appears
+// in error messages. The error, if any, is of type Errors.
 func Parse(name string, data []byte) (*File, error) { return ParseBeside(name, data, nil) }
 
-// ParseBeside is like Parse, but also allows manifests that are not in the scenario's archive. It calls read with the
-// name of each such manifest.
+// ParseBeside is like Parse, but also allows manifests that are not embedded in the scenario file. To load such a
+// manifest, it calls the given function with the manifest's name.
 func ParseBeside(name string, data []byte, read func(name string) ([]byte, error)) (*File, error) {
 	a := txtar.Parse(bytes.ReplaceAll(bytes.TrimPrefix(data, []byte("\ufeff")), []byte("\r\n"), []byte("\n")))
 	if i := bytes.IndexByte(a.Comment, 0); i >= 0 {
@@ -75,8 +75,8 @@ func (p *parser) failf(number int, format string, v ...any) {
 	p.errors.add(p.name, number, format, v...)
 }
 
-// block parses lines up to the closing brace of loop, or to the end of the file if loop is nil. opened is the line
-// number of the loop's for, and vars are the variables of all enclosing loops.
+// block parses the lines up to the closing brace of the given loop, or to the end of the file if the loop is nil. The
+// second argument is the line number at which the loop was opened. vars names the variables of all enclosing loops.
 func (p *parser) block(loop *Loop, opened int, vars ...string) []Line {
 	var out []Line
 	for p.next < len(p.lines) {
@@ -191,7 +191,8 @@ func (p *parser) parseLine(number int, text string, vars []string) Line {
 	return line
 }
 
-// prefixes reads the [NAME] and [!NAME] that a line begins with.
+// prefixes parses the backend prefixes at the start of a line. It stores each [NAME] in line.Only, and each [!NAME] in
+// line.Except.
 func (p *parser) prefixes(line *Line, lx *lexer) {
 	for {
 		lx.skipBlanks()
@@ -220,7 +221,8 @@ func (p *parser) prefixes(line *Line, lx *lexer) {
 
 const forUsage = "for VAR in A..B | W,W,… {"
 
-// oneLineLoop matches a loop with one command on a single line. It captures the head, the command and any comment.
+// oneLineLoop matches a loop with one command on a single line, such as "for i in 1..3 { settle }". It captures the
+// text up to the opening brace, the command, and any comment.
 var oneLineLoop = regexp.MustCompile(`^((?:\[[^]]*\]\s*)*for\s+\S+\s+in\s+\S+\s+\{)\s+([^#\s].*?)\s+\}(\s*#.*)?$`)
 
 var (
@@ -228,8 +230,8 @@ var (
 	numberRange  = regexp.MustCompile(`^(-?[0-9]+)\.\.(-?[0-9]+)$`)
 )
 
-// loop reads the words after for. It returns a loop even after a mistake, so that the lines up to the closing brace are
-// still read as its body.
+// loop parses the words that follow the keyword "for". It returns a Loop even after a mistake, so that the lines up to
+// the closing brace are still parsed as the loop's body.
 func (p *parser) loop(number int, words []string, vars []string) *Loop {
 	l := &Loop{Var: firstOf(words)}
 	if len(words) != 4 || words[1] != "in" || words[3] != "{" {

@@ -48,20 +48,22 @@ type part struct {
 	write func(p *printer, options []part)
 }
 
-// required returns p as an option that cannot be omitted.
+// required returns a copy of the option p that is marked as mandatory.
 func required(p part) part {
 	p.required = true
 	return p
 }
 
-// withCheck returns p with check as the function that validates its names.
+// withCheck returns a copy of p that uses the given function to check that the names in its value, such as node names,
+// are declared.
 func (p part) withCheck(check func(v *nameVisitor)) part {
 	p.check = check
 	return p
 }
 
-// field returns a part for *v that is parsed with read and printed with text. The zero value means that the part is not
-// set.
+// field describes an argument or option whose value is stored in *v. The function read parses the value, and the
+// function text formats it. A zero value counts as not set. The first two arguments are the name and the value's
+// placeholder in the usage text.
 func field[T comparable](name, value string, v *T, read func(string) (T, error), text func(T) string) part {
 	return part{
 		name: name, value: value, ops: "=",
@@ -71,8 +73,8 @@ func field[T comparable](name, value string, v *T, read func(string) (T, error),
 	}
 }
 
-// listField returns a part for the list *v, which is parsed with read and printed with separator between its elements.
-// An empty list means that the part is not set.
+// listField describes an argument or option whose value is a list, stored in *v. The function read parses the whole
+// list. The list is printed with the separator between its elements. An empty list counts as not set.
 func listField[T fmt.Stringer](name, value, separator string, v *[]T, read func(string) ([]T, error)) part {
 	return part{
 		name: name, value: value, ops: "=",
@@ -84,12 +86,12 @@ func listField[T fmt.Stringer](name, value, separator string, v *[]T, read func(
 
 func identity(s string) string { return s }
 
-// word returns a part for a string that check validates.
+// word describes an argument or option whose value is a string, stored in *v. The given function validates the string.
 func word(name, value string, v *string, check func(string) error) part {
 	return field(name, value, v, func(w string) (string, error) { return w, check(w) }, identity)
 }
 
-// literal returns a part for the fixed word w, such as ->.
+// literal describes an argument that must be exactly the word w, such as "->".
 func literal(w string) part {
 	return part{
 		name: w, omitNameInErrors: true,
@@ -103,7 +105,7 @@ func literal(w string) part {
 	}
 }
 
-// flag returns a part for an option without a value, such as yaml.
+// flag describes an option without a value, such as "yaml". If the option is present, *v is set to true.
 func flag(name string, v *bool) part {
 	return part{
 		name:  name,
@@ -113,7 +115,8 @@ func flag(name string, v *bool) part {
 	}
 }
 
-// choice returns a part that accepts one of words. For a positional argument, name can be empty.
+// choice describes an argument or option whose value must be one of the given words, and is stored in *v. For a
+// positional argument, the name can be empty.
 func choice(name string, v *string, words ...string) part {
 	parse := func(w string) (string, error) { return oneOf(w, words...) }
 	p := field(name, strings.Join(words, "|"), v, parse, identity)
@@ -124,8 +127,8 @@ func choice(name string, v *string, words ...string) part {
 	return p
 }
 
-// boolChoice returns a part for a bool that is written as one of words. words[0] sets *v to first, and words[1], if
-// present, sets it to !first.
+// boolChoice describes an argument or option that sets the bool *v, and is written as one of at most two words.
+// words[0] stores the value of the parameter "first" in *v, and words[1] stores the opposite value.
 func boolChoice(name string, v *bool, first bool, words ...string) part {
 	p := field(name, strings.Join(words, "|"), v, func(w string) (bool, error) {
 		w, err := oneOf(w, words...)
@@ -138,13 +141,13 @@ func boolChoice(name string, v *bool, first bool, words ...string) part {
 	return p
 }
 
-// number returns a part for a decimal number from low to high.
+// number describes an argument or option whose value is a decimal number from low to high, stored in *v.
 func number(name string, v *int, low, high int) part {
 	return field(name, "N", v, func(w string) (int, error) { return parseInt(w, low, high) },
 		func(n int) string { return fmt.Sprint(n) })
 }
 
-// count returns a part for an optional number, where 0 is a valid value. *v stays nil if the option is omitted.
+// count describes an option whose value is a number that may be 0. If the option is omitted, *v stays nil.
 func count(name string, v **int) part {
 	return part{
 		name: name, value: "N", ops: "=",
@@ -158,7 +161,7 @@ func count(name string, v **int) part {
 	}
 }
 
-// bound returns a part for KEY=N or KEY<=N.
+// bound describes an option that expects an exact number (KEY=N) or an upper limit (KEY<=N). The value is stored in *v.
 func bound(name string, v **Bound) part {
 	return part{
 		name: name, value: "N|<=N", ops: "= <=",
@@ -174,8 +177,8 @@ func bound(name string, v **Bound) part {
 	}
 }
 
-// matching returns a part for KEY=A|B or KEY!=A|B. read parses each value, and check, if not nil, validates the names
-// in it.
+// matching describes an option of the form KEY=A|B or KEY!=A|B, stored in *v. The function read parses each listed
+// value. The function check, if not nil, checks that the names in each value are declared.
 func matching[T fmt.Stringer](name, value string, v **Match[T], read func(string) (T, error),
 	check func(*nameVisitor, T)) part {
 	return part{
@@ -201,7 +204,8 @@ func equalOrNot(not bool) string {
 	return "="
 }
 
-// duration returns a part for a duration of at least low.
+// duration describes an argument or option whose value is a duration, stored in *v. The last argument is the shortest
+// duration allowed.
 func duration(name, value string, v *time.Duration, low time.Duration) part {
 	return field(name, value, v, func(w string) (time.Duration, error) { return parseDuration(w, low) }, formatDuration)
 }
@@ -210,7 +214,7 @@ func ipAddress(name string, v *netip.Addr) part {
 	return field(name, "A", v, parseIP, netip.Addr.String)
 }
 
-// ips returns a part for one IP address, or one of each family.
+// ips describes an option whose value is one IP address, or an IPv4 and an IPv6 address. They are stored in *v.
 func ips(name string, v *[]netip.Addr) part { return listField(name, "A[,B]", ",", v, parseIPs) }
 
 func network(name string, v *netip.Prefix) part {
@@ -221,7 +225,8 @@ func servedPorts(name string, v *[]PortProto) part {
 	return listField(name, "8080/tcp,8080/udp", ",", v, parseServe)
 }
 
-// node returns a part for a node's name, owner/IP, or one of the keywords in extra, such as *.
+// node describes an argument or option that refers to a node, and is stored in *v. It accepts a node's name, owner/IP
+// (the node that has that IP), and the given extra keywords, such as *.
 func node(name string, v *NodeRef, extra ...string) part {
 	p := field(name, "N", v, func(w string) (NodeRef, error) { return parseNode(w, extra...) }, NodeRef.String)
 	if len(extra) > 0 {
@@ -230,15 +235,17 @@ func node(name string, v *NodeRef, extra ...string) part {
 	return p.withCheck(func(c *nameVisitor) { c.node(*v) })
 }
 
-// agentSelector returns a part that selects the agent of one node, the controller, or the agents of all nodes.
+// agentSelector describes an argument that selects a process: the agent of one node, the controller, or the agents of
+// all nodes (*).
 func agentSelector(v *NodeRef) part { return node("N", v, Controller, AllNodes) }
 
-// machine returns a part for a node or an external host.
+// machine describes an argument or option that names a node or an external host, and is stored in *v.
 func machine(name string, v *NodeRef) part {
 	return node(name, v).withCheck(func(c *nameVisitor) { c.machine(*v) })
 }
 
-// nodes returns a part for a list of nodes, which may include the keywords in extra.
+// nodes describes an argument or option whose value is a list of nodes, stored in *v. The list may also contain the
+// given extra keywords, such as *.
 func nodes(name, value, separator string, v *[]NodeRef, extra ...string) part {
 	return listField(name, value, separator, v, func(w string) (out []NodeRef, err error) {
 		for one := range strings.SplitSeq(w, separator) {
@@ -256,15 +263,17 @@ func nodes(name, value, separator string, v *[]NodeRef, extra ...string) part {
 	})
 }
 
-// hostName returns a part for the name of a node, an external host or a network that need not exist yet.
+// hostName describes an argument or option that holds the name of a node, an external host or a network. Only the
+// name's syntax is checked, so the name need not be declared yet.
 func hostName(name, value string, v *string) part { return word(name, value, v, checkHostName) }
 
-// pod returns a part for a Pod, written as NS/NAME or backend/NAME.
+// pod describes an argument that refers to a Pod, and is stored in *v. It accepts NS/NAME, and backend/NAME for the Pod
+// that answered the connection called NAME.
 func pod(v *PodRef) part {
 	return field("NS/NAME", "", v, parsePod, PodRef.String).withCheck(func(c *nameVisitor) { c.pod(*v) })
 }
 
-// namespaced returns a part that parses NS/NAME into *ns and *objName.
+// namespaced describes an argument of the form NAMESPACE/NAME, whose halves are stored in *ns and *objName.
 func namespaced(name string, ns, objName *string) part {
 	return part{
 		name: name,
@@ -273,8 +282,8 @@ func namespaced(name string, ns, objName *string) part {
 	}
 }
 
-// object returns the parts for the kind and the name of a Kubernetes object. extra lists keywords that can replace the
-// name.
+// object describes two arguments, the kind and the name of a Kubernetes object, which are stored in *v. The extra
+// keywords, such as *, are accepted in place of the name.
 func object(v *ObjectRef, extra ...string) []part {
 	return []part{objectKind(v), objectName(v, extra...)}
 }
@@ -304,15 +313,16 @@ func objectName(v *ObjectRef, extra ...string) part {
 	}
 }
 
-// unit returns the part for the option unit=KIND/NAME of expect-writes and expect-objects.
+// unit describes the option unit=KIND/NAME, which limits expect-writes and expect-objects to one Kubernetes object.
 func unit(v *ObjectRef) part { return field("unit", "KIND/NAME", v, parseUnit, unitText) }
 
-// address returns a part for an address expression, such as svc/default/web.
+// address describes an argument or option whose value is an address expression, such as svc/default/web. It is stored
+// in *v.
 func address(name string, v *Address) part {
 	return field(name, "A", v, ParseAddress, Address.String).withCheck(func(c *nameVisitor) { c.address(*v) })
 }
 
-// file returns a part for the name of a manifest, which must exist.
+// file describes an argument that names a manifest, and is stored in *v. The manifest must exist.
 func file(v *string) part {
 	return word("FILE", "", v, notEmpty).withCheck(func(c *nameVisitor) { c.file(*v) })
 }
@@ -324,8 +334,8 @@ func notEmpty(w string) error {
 	return nil
 }
 
-// labels returns a part that parses every otherwise unknown option KEY=VALUE as a label. A key that resembles the name
-// of an option needs the prefix label:.
+// labels describes the Kubernetes labels of a command, which are stored in *v. Every KEY=VALUE that is not one of the
+// command's options is taken as a label. A key that resembles the name of an option must be written as label:KEY.
 func labels(v *[]KeyValue) part {
 	return part{
 		value: "KEY=VALUE…", ops: "=",
@@ -356,13 +366,15 @@ func labels(v *[]KeyValue) part {
 	}
 }
 
-// looksMisspelled reports whether key is so close to the name option that it is probably a typo, and not a label.
+// looksMisspelled reports whether key is probably a typo of the given option name, and not a label. That is so if they
+// differ by at most one edit, ignoring case. Option names shorter than four characters never match.
 func looksMisspelled(key, option string) bool {
 	return len(option) >= 4 && spelling.Distance(strings.ToLower(key), strings.ToLower(option)) <= 1
 }
 
-// settings returns parts that validate the options in known, and store them in *list in the order in which they are
-// written. If shown is not empty, the usage text shows it instead of the individual options.
+// settings wraps the given options so that parsing validates each one and appends it to *list as a key and value. The
+// list keeps the order in which the options are written. If the first argument is not empty, the command's usage shows
+// that text instead of the individual options.
 func settings(shown string, list *[]KeyValue, known []part) []part {
 	canonical := func(kv KeyValue) string {
 		i := slices.IndexFunc(known, func(p part) bool { return p.name == kv.Key })
@@ -390,8 +402,9 @@ func settings(shown string, list *[]KeyValue, known []part) []part {
 	return parts
 }
 
-// argList declares one or more positional arguments, with the word separator between them unless that is empty. element
-// returns the part for a single argument. Duplicates are an error.
+// argList declares one or more positional arguments of the same type, which are stored in *list. If the separator is
+// not empty, it must appear as a word between them. The function element describes a single argument. Duplicates are an
+// error.
 func argList[T any](x *syntax, list *[]T, separator string, element func(*T) part) {
 	if x.about != nil {
 		p := element(new(T))

@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// injectFields are the fields that inject can set, by their names in OVS (ovs-fields(7)). Where OVS has two names for a
-// field, both are allowed.
+// injectFields lists the packet header fields that an inject step can set, by their names in ovs-fields(7). Some fields
+// have several names, such as tp_src and tcp_src.
 var injectFields = []struct {
 	name  string
 	check func(value string) error
@@ -50,7 +50,7 @@ var injectFields = []struct {
 	{"nd_tll", checkMAC},
 }
 
-// InjectFields returns the names of the fields that inject can set.
+// InjectFields returns the names of the packet header fields that an inject step can set.
 func InjectFields() []string {
 	names := make([]string, len(injectFields))
 	for i, f := range injectFields {
@@ -59,7 +59,7 @@ func InjectFields() []string {
 	return names
 }
 
-// rawFields returns injectFields as options of a command.
+// rawFields returns one option of the inject command for each packet header field in injectFields.
 func rawFields() []part {
 	parts := make([]part, len(injectFields))
 	for i, f := range injectFields {
@@ -148,7 +148,8 @@ var layers = []struct {
 	{"tp_", 0, 0},
 }
 
-// contradiction returns an error message if two of fields cannot be in the same packet, or "" if all are compatible.
+// contradiction returns an error message if two of the given header fields cannot be in the same packet, such as
+// tcp_src and udp_dst. It returns "" if all are compatible.
 func contradiction(fields []KeyValue) string {
 	var eth, proto uint64
 	var ethBy, protoBy string

@@ -22,8 +22,9 @@ func (l *Loop) longestValue() (n int) {
 	return n
 }
 
-// commandBytes returns an upper bound on the text size of the loops in lines, without unrolling them. It records an
-// error and returns 0 above maxBytes. longest is the length of the longest value of any enclosing loop's variable.
+// commandBytes returns an upper bound on the bytes of text that the loops in the given lines unroll to. It does not
+// unroll them. If the bound exceeds maxBytes, it records an error and returns 0. The second argument is the length of
+// the longest value of any enclosing loop's variable.
 func (e *expander) commandBytes(lines []Line, longest int, inLoop bool) (n int64) {
 	for i := range lines {
 		l := &lines[i]
@@ -76,8 +77,9 @@ func (c *checker) appliesTooMuch(instances []Instance) bool {
 	return false
 }
 
-// appliedBytes estimates the size of the manifest name after in's loop variables and the YAML aliases are expanded. It
-// errs on the large side. sizes caches the measures by file name.
+// appliedBytes estimates the size of the named manifest when the given step applies it. The estimate includes
+// substituted loop variables and expanded YAML aliases, and errs on the large side. The map caches the measurements by
+// file name.
 func (c *checker) appliedBytes(in *Instance, name string, sizes map[string]*fileSize) int64 {
 	var data []byte
 	size := sizes[name]

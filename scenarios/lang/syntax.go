@@ -60,8 +60,8 @@ func (x *syntax) arg(parts ...part) {
 	}
 }
 
-// optionalArg declares a positional argument that can be omitted. next lists the words that may follow it, which are
-// never parsed as the argument.
+// optionalArg declares a positional argument that can be omitted. The remaining parameters list words that may come
+// next in the command. Such a word is never parsed as this argument.
 func (x *syntax) optionalArg(p part, next ...string) {
 	switch {
 	case x.in != nil:
@@ -97,8 +97,8 @@ func (x *syntax) options(parts ...part) {
 	}
 }
 
-// expect declares a command's optional expect clause, which is stored in *e. parts returns the options that can follow
-// the word expect.
+// expect declares a command's optional expect clause, which is stored in *e. The given function returns the options
+// that can follow the word "expect".
 func expect[E any](x *syntax, e **E, parts func(*E) []part) {
 	switch {
 	case x.in != nil:
@@ -123,7 +123,8 @@ func expect[E any](x *syntax, e **E, parts func(*E) []part) {
 	}
 }
 
-// rest declares a last argument that takes the rest of the line verbatim. what is its name in the usage text.
+// rest declares a final argument that takes the rest of the line verbatim, and is stored in *text. The first parameter
+// is the argument's name in the usage text, and the function check validates the text.
 func (x *syntax) rest(what string, text *string, check func(string) error) {
 	switch {
 	case x.in != nil:
@@ -148,8 +149,9 @@ func (x *syntax) peek() string {
 	return x.in.words[x.in.pos]
 }
 
-// isSecondForm reports whether a command with two forms uses its second form. When parsing, it calls detect. When
-// printing or checking an existing step, it returns current. When collecting usage text, it selects each form in turn.
+// isSecondForm reports whether a command that can be written in two forms uses its second form. When parsing, it
+// returns the result of detect. When printing or checking an existing step, it returns the argument "current". When
+// collecting usage text, it selects each form in turn.
 func (x *syntax) isSecondForm(detect func() bool, current bool) bool {
 	switch {
 	case x.in != nil:
@@ -161,8 +163,8 @@ func (x *syntax) isSecondForm(detect func() bool, current bool) bool {
 	return current
 }
 
-// verb declares an argument that selects an operation, such as "add|del". Each string in forms groups the operations
-// that take the same further arguments, and has its own usage text.
+// verb declares an argument that selects an operation, which is stored in *v. Each string in forms lists operations
+// that take the same further arguments, such as "add|del". Each such group has its own usage text.
 func (x *syntax) verb(v *string, forms ...string) {
 	if x.about != nil {
 		x.forms = len(forms)
@@ -173,15 +175,16 @@ func (x *syntax) verb(v *string, forms ...string) {
 	x.arg(choice("", v, strings.Split(strings.Join(forms, "|"), "|")...))
 }
 
-// failIf records a parse error if wrong is true. Commands use it for parts that are valid alone but conflict with each
-// other.
+// failIf records a parse error if the condition is true. Commands use it for arguments and options that are valid alone
+// but conflict with each other. It does nothing unless x is parsing.
 func (x *syntax) failIf(wrong bool, format string, v ...any) {
 	if wrong && x.in != nil {
 		x.in.failf(format, v...)
 	}
 }
 
-// require records the parse error that what is missing, unless given is true.
+// require records the parse error "<what> is missing" if the condition is false. It does nothing after an earlier
+// error, or if x is not parsing.
 func (x *syntax) require(given bool, what string) {
 	if x.in != nil {
 		x.in.require(given, what)

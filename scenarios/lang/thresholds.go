@@ -8,8 +8,8 @@ import (
 	"towtank/agent/config"
 )
 
-// thresholdParts returns a part for each field of t. Each range goes from the smallest working value to the production
-// value.
+// thresholdParts returns a parser and printer (a part) for each threshold in t. Each accepts numbers from the smallest
+// value that works up to the value used in production.
 func thresholdParts(t *config.Thresholds) []part {
 	return []part{
 		number("groupBits", &t.GroupBits, 4, 8),
@@ -26,7 +26,8 @@ func thresholdParts(t *config.Thresholds) []part {
 	}
 }
 
-// thresholds returns the part for the option thresholds=NAME:N,…, which lowers some of the agent's thresholds.
+// thresholds describes the option thresholds=NAME:N,…, which is stored in *v. The option lowers the sizes at which
+// agents change strategy, so that small scenarios can reach those sizes.
 func thresholds(v *config.Thresholds) part {
 	return field("thresholds", "NAME:N,…", v, parseThresholds, func(t config.Thresholds) string {
 		var set []string

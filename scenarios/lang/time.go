@@ -8,7 +8,7 @@ type Settle struct {
 	Within time.Duration
 }
 
-// DefaultSettle is the time limit of a settle without within=.
+// DefaultSettle is the time limit of a settle step that has no within= option.
 const DefaultSettle = 30 * time.Second
 
 func (s Settle) String() string { return text(s) }

@@ -97,7 +97,8 @@ type KeyChange struct {
 	Remove     bool
 }
 
-// keyChange returns a part for KEY=VALUE, which sets a label or annotation, or KEY-, which removes it.
+// keyChange describes one argument of the label or annotate command, which is stored in *c. KEY=VALUE sets a label or
+// annotation, and KEY- removes it.
 func keyChange(c *KeyChange, annotation bool) part {
 	return part{
 		name: "KEY=VALUE|KEY-", omitNameInErrors: true,
@@ -156,7 +157,8 @@ func (s Annotate) syntax(x *syntax) Step {
 	return s
 }
 
-// labelTarget returns the part for the node/N argument of label and annotate.
+// labelTarget describes the first argument of the label and annotate commands. It is written as node/NAME, and stored
+// in *v.
 func labelTarget(x *syntax, v *NodeRef) part {
 	p := node("node/N", v)
 	p.read = func(_, w string) error {

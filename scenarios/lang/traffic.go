@@ -20,8 +20,8 @@ type FlowOptions struct {
 	Next NodeRef
 }
 
-// parts returns the parts for the flow options, followed by more. from is the step's sender, which must be an external
-// host or an IP address if next= is set.
+// parts describes the options sport, size, df, family and next, which are stored in f. It appends the given further
+// options. The first argument is the step's sender, which must be an external host or an IP address if next= is set.
 func (f *FlowOptions) parts(from *Address, more ...part) []part {
 	return append([]part{
 		field("sport", "N", &f.SPort, parsePort, func(n uint16) string { return fmt.Sprint(n) }),
@@ -39,7 +39,8 @@ func (f *FlowOptions) parts(from *Address, more ...part) []part {
 
 func packetSize(v *int) part { return number("size", v, 28, 65535) }
 
-// sourceAndTarget returns the parts for the arguments FROM -> TO.
+// sourceAndTarget describes the three arguments "FROM -> TO" of a traffic command. The sender is stored in *from, and
+// the destination in *to.
 func sourceAndTarget(from *Address, to *Target) []part {
 	sender := address("FROM", from)
 	read := sender.read
@@ -85,7 +86,7 @@ func (s Probe) syntax(x *syntax) Step {
 	return s
 }
 
-// Open opens a connection that stays open, for Send.
+// Open is the step that opens a named connection and leaves it open, so that later send steps can use it.
 type Open struct {
 	Name   string
 	From   Address
@@ -105,8 +106,9 @@ func (s Open) syntax(x *syntax) Step {
 	return s
 }
 
-// connectionName returns the part for the name of a connection or stream. command is "open" or "stream". action is the
-// nameVisitor method that opens, uses or closes the name.
+// connectionName describes the argument that names a connection or stream, and is stored in *v. The parameter command
+// is "open" for a connection, and "stream" for a stream. The function action tells the name checker whether the step
+// opens, uses or closes the name.
 func connectionName(command string, v *string, action func(v *nameVisitor, command, name string)) part {
 	p := word("NAME", "", v, checkName)
 	p.declare = func(c *nameVisitor) { action(c, command, *v) }
@@ -124,7 +126,7 @@ func (s Close) syntax(x *syntax) Step {
 	return s
 }
 
-// Send sends on an open connection.
+// Send is the step that sends packets on a connection that an open step has opened.
 type Send struct {
 	Name string
 	// Count is the number of packets; 0 stands for 1.
@@ -149,8 +151,8 @@ func (s Send) syntax(x *syntax) Step {
 	return s
 }
 
-// Stream starts to send traffic at the interval Every, until a StreamStop. By default, each packet opens a new
-// connection.
+// Stream is the step that starts to send a packet at a fixed interval, until a stream-stop step. By default, each
+// packet opens a new connection.
 type Stream struct {
 	Name  string
 	From  Address

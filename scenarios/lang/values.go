@@ -14,8 +14,9 @@ import (
 	"towtank/internal/lib/spelling"
 )
 
-// NodeRef refers to a node by name or, with owner/IP, as the node that has the address Owner when the step runs. In
-// some commands, Name can also be * (all nodes), controller, any, none, api, or an external host.
+// NodeRef refers to a node in one of two ways. Either Name is the node's name, or Owner is an IP address that the node
+// has when the step runs (written owner/IP). In some commands, Name can also be an external host or a keyword: * (all
+// nodes), controller, any, none or api.
 type NodeRef struct {
 	Name  string
 	Owner netip.Addr
@@ -41,14 +42,15 @@ const (
 	API        = "api"        // in partition: the API server
 )
 
-// addressWords are the keywords that begin an address other than a Pod, such as svc in svc/default/web. reservedNames
-// are all keywords that checkHostName rejects as names.
+// addressWords lists the keywords that can begin an address expression, such as svc in svc/default/web. reservedNames
+// lists all keywords that checkHostName rejects as the name of a node, external host or network.
 var (
 	addressWords  = []string{"node", "gateway", "svc", "lb", "nodeport", "egress", "owner", "backend"}
 	reservedNames = append([]string{Controller, AnyNode, NoNode, API}, addressWords...)
 )
 
-// parseNode reads a node's name, owner/IP, or one of the extra words.
+// parseNode parses a reference to a node: its name, owner/IP (the node that has that IP), or one of the given extra
+// keywords.
 func parseNode(s string, extra ...string) (NodeRef, error) {
 	if slices.Contains(extra, s) {
 		return NodeRef{Name: s}, nil
@@ -67,7 +69,8 @@ func parseNode(s string, extra ...string) (NodeRef, error) {
 	return NodeRef{Name: s}, nil
 }
 
-// checkHostName accepts the names of nodes, external hosts and networks.
+// checkHostName returns an error unless s is a valid name for a node, external host or network. The name must be a DNS
+// subdomain, and not a keyword of the scenario language.
 func checkHostName(s string) error {
 	if slices.Contains(reservedNames, s) {
 		return fmt.Errorf("%q is a word of the language, not a name", s)
@@ -96,8 +99,8 @@ func truncate(s string) string {
 	return s
 }
 
-// variableHint returns a suffix for an error about s if s contains a $, which suggests an undefined loop variable.
-// Otherwise it returns "".
+// variableHint returns a hint to append to an error about the word s. If s contains a $, the hint says that no
+// enclosing loop defines this variable. Otherwise the hint is empty.
 func variableHint(s string) string {
 	if strings.Contains(s, "$") {
 		return "; no enclosing for has this variable"
@@ -105,7 +108,8 @@ func variableHint(s string) string {
 	return ""
 }
 
-// checkName accepts the names that a scenario gives to probes, connections and streams.
+// checkName returns an error unless s is a DNS label. That rule applies to the names of probes, connections, streams
+// and namespaces.
 func checkName(s string) error {
 	if e := validation.IsDNS1123Label(s); len(e) > 0 {
 		return fmt.Errorf("%q is not a name: %s%s", truncate(s), labelRule, variableHint(s))
@@ -138,7 +142,7 @@ func parsePod(s string) (PodRef, error) {
 	return PodRef{Namespace: ns, Name: name}, err
 }
 
-// parseNamespaced reads NS/NAME.
+// parseNamespaced splits NAMESPACE/NAME, and checks both halves against Kubernetes' naming rules.
 func parseNamespaced(s string) (ns, name string, err error) {
 	ns, name, ok := strings.Cut(s, "/")
 	rule := ""
@@ -175,7 +179,8 @@ var (
 	watchedKinds = resources.Words(func(r *resources.Resource) bool { return r.Watched })
 )
 
-// parseKind reads a kind by any name that kubectl understands.
+// parseKind parses a Kubernetes kind by any name that kubectl understands, and returns its lower-case name. The kind
+// must be in the allowed list.
 func parseKind(s string, allowed []string) (string, error) {
 	if r := resources.Named(s); r != nil && slices.Contains(allowed, r.Word()) {
 		return r.Word(), nil
@@ -205,8 +210,8 @@ func parseObject(kind, s string) (ObjectRef, error) {
 	return o, nil
 }
 
-// hint returns "; did you mean x?" if a word in allowed resembles word, and otherwise ";". The caller appends the list
-// of allowed words.
+// hint returns the middle of an error message about an unknown word. That is "; did you mean x?" if an allowed word x
+// is similar, and otherwise ";". The caller appends the list of allowed words.
 func hint(word string, allowed []string) string {
 	if h := spelling.Hint(word, allowed); h != "" {
 		return h
@@ -256,7 +261,7 @@ func parseAnyIPs(s string) ([]netip.Addr, error) {
 	return out, nil
 }
 
-// parseIPs reads A or A,B with one address of each family.
+// parseIPs parses a single IP address, or an IPv4 and an IPv6 address separated by a comma.
 func parseIPs(s string) ([]netip.Addr, error) {
 	out, err := parseAnyIPs(s)
 	if len(out) > 2 || (len(out) == 2 && out[0].Is4() == out[1].Is4()) {
@@ -338,7 +343,7 @@ func parseServe(s string) ([]PortProto, error) {
 	return out, nil
 }
 
-// KeyValue is a label, an annotation, or a raw field.
+// KeyValue is a key with its value, such as a label, a cluster option, or a header field of an injected packet.
 type KeyValue struct{ Key, Value string }
 
 // Bound is an expected number, exact or as an upper limit.
@@ -354,7 +359,7 @@ func Exactly(n int) *Bound { return &Bound{N: n} }
 // AtMost returns a Bound that accepts any number up to n.
 func AtMost(n int) *Bound { return &Bound{N: n, AtMost: true} }
 
-// Holds reports whether n is within the bound.
+// Holds reports whether n satisfies the bound: n must equal b.N, or be at most b.N if b.AtMost is set.
 func (b Bound) Holds(n int) bool { return n == b.N || (b.AtMost && n < b.N) }
 
 // String returns N or <=N.
@@ -368,7 +373,7 @@ func (b Bound) String() string {
 // Int returns a pointer to n, for the optional counts of steps.
 func Int(n int) *int { return &n }
 
-// join joins the texts of values.
+// join formats each element of the list with its String method, and joins the results with the separator.
 func join[T fmt.Stringer](list []T, separator string) string {
 	words := make([]string, len(list))
 	for i := range list {

@@ -30,19 +30,20 @@ func requestedIPs(e *v1beta1.Egress) []requestedIP {
 	return out
 }
 
-// HasFromPool reports whether the spec of e pairs address a with an ExternalIPPool.
+// HasFromPool reports whether the spec of Egress e lists address a together with an ExternalIPPool, and not as a static
+// address.
 func HasFromPool(e *v1beta1.Egress, a netip.Addr) bool {
 	fromPool := func(w requestedIP) bool { return w.pool != "" && containsIP([]string{w.ip}, a) }
 	return slices.ContainsFunc(requestedIPs(e), fromPool)
 }
 
-// Names reports whether address a appears as an Egress IP in the spec or the status of e.
+// Names reports whether address a appears as an Egress IP in the spec or the status of Egress e.
 func Names(e *v1beta1.Egress, a netip.Addr) bool {
 	return containsIP([]string{e.Status.EgressIP}, a) || containsIP(e.Status.EgressIPs, a) ||
 		slices.ContainsFunc(requestedIPs(e), func(w requestedIP) bool { return containsIP([]string{w.ip}, a) })
 }
 
-// SaysHeld reports whether the status of any Egress or Service names node as the holder of address a.
+// SaysHeld reports whether the status of any Egress or Service says that address a is assigned to the named node.
 func (v *View) SaysHeld(a netip.Addr, node string) bool {
 	ofAddress := func(c v1beta1.EgressCondition) bool {
 		return string(c.Type) == "Address/"+a.String() && c.Node == node
@@ -60,8 +61,8 @@ func (v *View) SaysHeld(a netip.Addr, node string) bool {
 	return false
 }
 
-// HasOwnSubnet reports whether a is the load balancer IP of a Service, and comes from an ExternalIPPool that sets
-// subnetInfo.
+// HasOwnSubnet reports whether address a is the load balancer IP of a Service, and comes from an ExternalIPPool that
+// sets subnetInfo.
 func (v *View) HasOwnSubnet(a netip.Addr) bool {
 	for _, s := range v.Services {
 		if ip, pool := BalancerOf(s); ip == a && v.Pools[pool] != nil && v.Pools[pool].Spec.SubnetInfo != nil {
@@ -88,8 +89,8 @@ func (v *View) PoolOf(a netip.Addr) *v1beta1.ExternalIPPool {
 	return nil
 }
 
-// Wishes returns the addresses that the spec of e requests, each with its ExternalIPPool. The pool is empty for a
-// static address, and the IP is empty if it has not been allocated yet.
+// Wishes returns the addresses that the spec of Egress e requests, each with its ExternalIPPool. The pool is empty for
+// a static address. The IP is empty if it has not been allocated yet.
 func Wishes(e *v1beta1.Egress) (out []v1beta1.EgressAddress) {
 	for _, w := range requestedIPs(e) {
 		if w != (requestedIP{}) {

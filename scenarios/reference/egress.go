@@ -32,9 +32,9 @@ type Leaving struct {
 	Awaited bool
 }
 
-// LeavesFor is like [View.Leaves], but for one destination. Of the Egresses that select the Pod, the one with the
-// longest prefix that matches the destination wins, and then the oldest. No Egress applies to ExceptCIDRs or to
-// link-local destinations.
+// LeavesFor returns the source addresses with which a Pod's new connections to the given destination may leave the
+// cluster. The Pod is given as namespace/name. If several Egresses select the Pod, the one with the longest prefix that
+// matches the destination wins, and then the oldest. No Egress applies to ExceptCIDRs or to link-local destinations.
 func (v *View) LeavesFor(pod string, to netip.Addr) Leaving {
 	if inPrefixes(v.Options.ExceptCIDRs, to) || to.IsLinkLocalUnicast() {
 		return Leaving{Plain: true}
@@ -44,8 +44,9 @@ func (v *View) LeavesFor(pod string, to netip.Addr) Leaving {
 	return v.leavingByFirstMatch(matching, pod, to.Is6())
 }
 
-// matchLength returns the length of the longest CIDR in the spec.to of e that matches the destination, or -1 if none
-// matches. It returns 0 if e has no spec.to, and so applies to all destinations.
+// matchLength returns the prefix length of the most specific CIDR in the Egress's spec.to that matches the destination
+// address. It returns -1 if none matches. It returns 0 if the Egress has no spec.to, and so applies to all
+// destinations.
 func matchLength(e *v1beta1.Egress, to netip.Addr) int {
 	if len(e.Spec.To) == 0 {
 		return 0
@@ -63,10 +64,10 @@ func matchLength(e *v1beta1.Egress, to netip.Addr) int {
 	return longest
 }
 
-// Leaves returns the source addresses with which new connections of a Pod on this node may leave the cluster, for an
-// unknown destination. They use the address of the oldest Egress that selects the Pod and has an address, or else the
-// node's address. The result also includes the addresses of Egresses that apply only to some destinations. pod is a
-// namespace/name.
+// Leaves returns the source addresses with which a Pod's new connections may leave the cluster, when their destination
+// is unknown. The Pod runs on this node, and is given as namespace/name. Its connections use the oldest Egress that
+// selects the Pod and has a usable address, or else the node's address. The result also includes the addresses of
+// Egresses that apply only to some destinations.
 func (v *View) Leaves(pod string, v6 bool) Leaving {
 	all := v.egressesByAge()
 	limited := func(e *v1beta1.Egress) bool { return len(e.Spec.To) > 0 }
@@ -83,8 +84,9 @@ func (v *View) Leaves(pod string, v6 bool) Leaving {
 	return out
 }
 
-// leavingByFirstMatch returns how pod leaves the cluster under the first of egresses that selects it and has a usable
-// address. If it is uncertain whether a node holds that address, the result also includes the later alternatives.
+// leavingByFirstMatch returns the source addresses with which a Pod may leave the cluster. It uses the first of the
+// given Egresses that selects the Pod and has a usable address. If it is uncertain whether any node has that address,
+// the result also includes the later Egresses or the node's own address.
 func (v *View) leavingByFirstMatch(egresses []*v1beta1.Egress, pod string, v6 bool) Leaving {
 	var out Leaving
 	var fates map[netip.Addr]Place // the result of Schedule, computed on first use
@@ -130,8 +132,9 @@ func (v *View) leavingByFirstMatch(egresses []*v1beta1.Egress, pod string, v6 bo
 	return out
 }
 
-// waitsForUnableNode reports whether a pool of e selects a node that is listed in v.Unable. The Pods of the Egress wait
-// for such a node, even if it has no capacity for the address.
+// waitsForUnableNode reports whether an ExternalIPPool of Egress e selects a node whose agent runs but cannot forward
+// traffic (see View.Unable). The Egress's Pods wait for such a node, even if the node has no capacity for the Egress
+// IP.
 func (v *View) waitsForUnableNode(e *v1beta1.Egress) bool {
 	return slices.ContainsFunc(v.Unable, func(name string) bool {
 		n := v.Nodes[name]
@@ -147,8 +150,8 @@ func (v *View) egressesByAge() []*v1beta1.Egress {
 	})
 }
 
-// AddressesOf returns the Egress IPs in the spec of e, whether static or allocated from a pool. It omits addresses of
-// an IP family that Pods do not have, because no Pod can use them.
+// AddressesOf returns the Egress IPs in the spec of Egress e, whether static or allocated from a pool. It omits
+// addresses of an IP family that Pods do not have, because no Pod can use them.
 func (v *View) AddressesOf(e *v1beta1.Egress) []netip.Addr {
 	var out []netip.Addr
 	for _, a := range requestedIPs(e) {
@@ -159,16 +162,17 @@ func (v *View) AddressesOf(e *v1beta1.Egress) []netip.Addr {
 	return out
 }
 
-// Picks reports whether the selectors of e match the Pod whose namespace/name is key. It ignores EgressGroups.
+// Picks reports whether the selectors of Egress e match the Pod whose namespace/name is key. It ignores EgressGroups.
+// Only Pods of this node match, and never finished or hostNetwork Pods.
 func (v *View) Picks(e *v1beta1.Egress, key string) bool {
 	plain := *v
 	plain.Groups = nil
 	return plain.selects(e, key)
 }
 
-// selects reports whether e applies to the Pod of this node whose namespace/name is key. It uses the EgressGroup if
-// v.Groups is set, and otherwise the selectors. Finished Pods and hostNetwork Pods are never selected, and an Egress
-// without selectors selects no Pod.
+// selects reports whether Egress e applies to the Pod of this node whose namespace/name is key. If v.Groups is set, the
+// member list of the Egress's EgressGroup decides. Otherwise the Egress's selectors decide, and an Egress without
+// selectors selects no Pod. Finished Pods and hostNetwork Pods are never selected.
 func (v *View) selects(e *v1beta1.Egress, key string) bool {
 	pod := v.Pods[key]
 	to := e.Spec.AppliedTo
@@ -209,11 +213,11 @@ func matches(s *metav1.LabelSelector, l map[string]string) bool {
 	return err == nil && sel.Matches(labels.Set(l))
 }
 
-// Fate is the model's prediction of whether some node holds an address from an ExternalIPPool.
+// Fate is the reference model's prediction of whether an address from an ExternalIPPool is assigned to any node.
 type Fate int
 
-// The values of Fate. The model does not predict which node takes which address. If several pools share nodes that lack
-// capacity for all addresses, it may therefore be unable to tell which address is left without a node.
+// The values of Fate. The model does not predict which node takes which address. So if several pools share nodes that
+// cannot take all addresses, the model may not know which address is left without a node.
 const (
 	// Unplaced means that no node may hold the address.
 	Unplaced Fate = iota
@@ -223,7 +227,8 @@ const (
 	Open
 )
 
-// Place is the model's prediction of where an address from an ExternalIPPool is held.
+// Place is the reference model's prediction for one address from an ExternalIPPool: whether the address is assigned to
+// a node, and which nodes may have it.
 type Place struct {
 	Fate  Fate
 	Nodes []string // the nodes that may hold the address, sorted
@@ -241,8 +246,9 @@ type placementRequest struct {
 	service *corev1.Service // nil for an Egress
 }
 
-// placementRequests returns the requests of all Egresses and Services, oldest first. The addresses of an Egress form
-// one request if their pools select a common node, and one request each otherwise.
+// placementRequests returns the ExternalIPPool addresses of all Egresses and Services, grouped into sets that must go
+// to the same node. The oldest object comes first. The addresses of an Egress form one set if their pools select a
+// common node. Otherwise each address is a set of its own.
 func (v *View) placementRequests() []placementRequest {
 	var out []placementRequest
 	for _, e := range v.Egresses { //determinism:ignore the claims are sorted below
@@ -273,8 +279,8 @@ func (v *View) placementRequests() []placementRequest {
 	return out
 }
 
-// poolsShareNode reports whether some Node, alive or not, is selected by all of pools. With fewer than two pools, any
-// Node counts.
+// poolsShareNode reports whether all of the named ExternalIPPools select some common Node, alive or not. With fewer
+// than two pools, it only checks that a Node exists.
 func (v *View) poolsShareNode(pools []string) bool {
 	for _, n := range v.Nodes { //determinism:ignore it is an or
 		if len(pools) < 2 || v.allPoolsSelect(pools, n) {
@@ -284,7 +290,7 @@ func (v *View) poolsShareNode(pools []string) bool {
 	return false
 }
 
-// allPoolsSelect reports whether each of pools exists and has a node selector that matches n.
+// allPoolsSelect reports whether each of the named ExternalIPPools exists and has a node selector that matches node n.
 func (v *View) allPoolsSelect(pools []string, n *corev1.Node) bool {
 	return !slices.ContainsFunc(pools, func(pool string) bool {
 		p := v.Pools[pool]
@@ -292,7 +298,8 @@ func (v *View) allPoolsSelect(pools []string, n *corev1.Node) bool {
 	})
 }
 
-// IsSplit reports whether the pools of e select no common node, so that each of its addresses is placed separately.
+// IsSplit reports whether the ExternalIPPools of Egress e select no common node. Each address of such an Egress is
+// assigned to a node separately.
 func (v *View) IsSplit(e *v1beta1.Egress) bool {
 	var pools []string
 	for _, w := range requestedIPs(e) {
@@ -318,9 +325,9 @@ func BalancerOf(s *corev1.Service) (ip netip.Addr, pool string) {
 	return ip, pool
 }
 
-// nodesWithEndpoints returns the subset of nodes that may hold the address of c. For a Service with
-// externalTrafficPolicy Local, these are the nodes with a ready endpoint, or else the nodes with a terminating endpoint
-// that still serves. For any other request, it returns all of nodes.
+// nodesWithEndpoints narrows the given nodes to those that may be assigned the address of request c. For a Service with
+// externalTrafficPolicy Local, it keeps the nodes with a ready endpoint. If there are none, it keeps the nodes with a
+// terminating endpoint that still serves. For any other Service or an Egress, it keeps all nodes.
 func (v *View) nodesWithEndpoints(c placementRequest, nodes []string) []string {
 	if c.service == nil || c.service.Spec.ExternalTrafficPolicy != corev1.ServiceExternalTrafficPolicyLocal {
 		return nodes
@@ -345,9 +352,10 @@ func (v *View) nodesWithEndpoints(c placementRequest, nodes []string) []string {
 	return slices.Compact(ready)
 }
 
-// nodesForSharedIP is like nodesWithEndpoints, but considers all Services that share the address of c. Each Service,
-// oldest first, narrows nodes to the nodes that can serve it, unless none would remain. It returns nil if none of the
-// Services can be served.
+// nodesForSharedIP narrows the given nodes to those that may be assigned the address of request c, which several
+// Services may share. Each of these Services, oldest first, narrows the list with nodesWithEndpoints. A Service that
+// would leave no node is ignored, and the result is nil if that is true of all of them. For an Egress, the nodes are
+// returned unchanged.
 func (v *View) nodesForSharedIP(c placementRequest, all []placementRequest, nodes []string) []string {
 	if c.service == nil {
 		return nodes
@@ -368,9 +376,10 @@ func (v *View) nodesForSharedIP(c placementRequest, all []placementRequest, node
 	return nodes
 }
 
-// Schedule predicts, for every address from an ExternalIPPool, whether a node holds it and which nodes may. The oldest
-// Egresses and Services are placed first. Each may go to any live node that its pools select and that has capacity for
-// all of its addresses. An address that several objects share is counted once.
+// Schedule predicts, for every ExternalIPPool address of an Egress or Service, whether the address is assigned to a
+// node, and which nodes may have it. The oldest objects are placed first. An object may go to any live node that its
+// pools select and that has capacity for all of the object's addresses. An address that several objects share is
+// counted once.
 func (v *View) Schedule() map[netip.Addr]Place {
 	out := map[netip.Addr]Place{}
 	// A placement records the candidate nodes of an older address that was placed (certain), or may have been.
@@ -432,9 +441,9 @@ func (v *View) Schedule() map[netip.Addr]Place {
 	return out
 }
 
-// Belongs reports whether the cluster itself uses ip, so that node must not hold it for an Egress or a Service. That is
-// so if ip is the transport address of another node, or lies in a Pod CIDR or a Service CIDR. It returns false for the
-// transport address of node itself.
+// Belongs reports whether the cluster already uses the address ip, so that the named node must not take it for an
+// Egress or a Service. That is so if ip is another node's transport address (its first InternalIP), or lies in a Pod
+// CIDR or a Service CIDR. It returns false for the named node's own transport address.
 func (v *View) Belongs(ip netip.Addr, node string) bool {
 	other := false
 	for name, n := range v.Nodes { //determinism:ignore it is an or
@@ -448,8 +457,8 @@ func (v *View) Belongs(ip netip.Addr, node string) bool {
 	return other || v.nodeOfPodAddress(ip) != "" || inPrefixes(v.Options.ServiceCIDRs, ip)
 }
 
-// eligibleNodes returns the sorted names of the live nodes that all of pools select. It omits Windows nodes and nodes
-// with a capacity of zero.
+// eligibleNodes returns the sorted names of the live nodes that all of the named ExternalIPPools select. It omits
+// Windows nodes, and nodes whose limit for pool addresses is zero.
 func (v *View) eligibleNodes(pools []string) []string {
 	var out []string
 	for _, name := range v.Alive {
@@ -465,8 +474,9 @@ func (v *View) eligibleNodes(pools []string) []string {
 	return out
 }
 
-// Capacity returns how many addresses from pools node may hold. That is the value of its max-egress-ips annotation if
-// it is a number from 0 to 8191, and otherwise Options.MaxEgressIPsPerNode.
+// Capacity returns the maximum number of ExternalIPPool addresses that the named node may be assigned. That is the
+// value of the node's max-egress-ips annotation if it is a number from 0 to 8191, and otherwise
+// Options.MaxEgressIPsPerNode.
 func (v *View) Capacity(node string) int {
 	if n := v.Nodes[node]; n != nil {
 		if i, err := strconv.Atoi(n.Annotations[maxIPsAnnotation]); err == nil && i >= 0 && i <= 8191 {

@@ -21,8 +21,9 @@ type endpoint struct {
 	nodeHints []string
 }
 
-// endpoints returns the endpoints of a Service port in one IP family, sorted and without duplicates. If an address has
-// several entries, as while a Pod is replaced, a ready entry is preferred, and then a draining one.
+// endpoints returns the endpoints of a Service port in one IP family, sorted and without duplicates. An address can
+// have several entries, for example while a Pod is replaced. A ready entry is then preferred, and next a terminating
+// entry that still serves.
 func (v *View) endpoints(service string, port *corev1.ServicePort, v6 bool) []endpoint {
 	family := discoveryv1.AddressTypeIPv4
 	if v6 {
@@ -125,8 +126,8 @@ func filterEndpoints(in []endpoint, keep func(endpoint) bool) []endpoint {
 func isReady(e endpoint) bool    { return e.ready }
 func isDraining(e endpoint) bool { return e.draining }
 
-// readyElseDraining returns the ready endpoints, or the draining endpoints if none is ready. This is the rule of
-// Kubernetes for terminating endpoints (KEP-1669).
+// readyElseDraining returns the ready endpoints. If none is ready, it returns the terminating endpoints that still
+// serve. This is Kubernetes' rule for terminating endpoints (KEP-1669).
 func readyElseDraining(in []endpoint) []endpoint {
 	if r := filterEndpoints(in, isReady); len(r) > 0 {
 		return r
@@ -134,9 +135,10 @@ func readyElseDraining(in []endpoint) []endpoint {
 	return filterEndpoints(in, isDraining)
 }
 
-// usable returns the endpoints in all to which this node may send a new connection. If local is set (the traffic policy
-// Local), these are on this node, and topology hints are ignored. Otherwise they may be on any node, and hints apply.
-// exists reports whether any node has a ready or draining endpoint.
+// usable returns those of the given endpoints to which this node may send a new connection. If local is true (the
+// traffic policy Local), only endpoints on this node qualify, and topology hints are ignored. Otherwise endpoints on
+// any node qualify, and hints apply. The second result reports whether any node has an endpoint that is ready, or is
+// terminating and still serves.
 func (v *View) usable(all []endpoint, local bool) (use []endpoint, exists bool) {
 	anywhere := readyElseDraining(all)
 	if local {
@@ -149,9 +151,10 @@ func (v *View) usable(all []endpoint, local bool) (use []endpoint, exists bool) 
 	return anywhere, len(anywhere) > 0
 }
 
-// onNodesOf returns the endpoints that may receive a connection under direct server return: the ready (or else
-// draining) endpoints in all that share a node with an endpoint in use. The ingress node picks from use, but the node
-// of that endpoint then picks again among all of its own endpoints.
+// onNodesOf returns the endpoints that may receive a connection under direct server return. The ingress node picks an
+// endpoint from the first list, but that endpoint's node then picks again among its own endpoints. So the result has
+// each endpoint of the second list that shares a node with an endpoint of the first. Only ready endpoints count, or the
+// terminating ones that still serve if none is ready.
 func onNodesOf(use, all []endpoint) []endpoint {
 	return filterEndpoints(readyElseDraining(all), func(e endpoint) bool {
 		return slices.ContainsFunc(use, func(u endpoint) bool { return u.node == e.node })
@@ -159,7 +162,8 @@ func onNodesOf(use, all []endpoint) []endpoint {
 }
 
 // hinted filters the ready endpoints by their topology hints. Hints apply only if every endpoint has one, and at least
-// one names this node or its zone. Node hints take precedence over zone hints.
+// one names this node or its zone. Node hints take precedence over zone hints. If no hints apply, all endpoints are
+// returned.
 func (v *View) hinted(ready []endpoint) []endpoint {
 	apply := func(hints func(endpoint) []string, target string) []endpoint {
 		if target == "" || slices.ContainsFunc(ready, func(e endpoint) bool { return len(hints(e)) == 0 }) {

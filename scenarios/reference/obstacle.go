@@ -8,8 +8,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// Obstacle explains why [View.Schedule] does not allow node to hold the pool address ip. The result is a clause for a
-// failure message, such as "which runs Windows".
+// Obstacle explains why [View.Schedule] does not allow the ExternalIPPool address ip to be assigned to the named node.
+// The result is a clause about the node for a failure message, such as "which runs Windows".
 func (v *View) Obstacle(ip netip.Addr, node string) string {
 	all := v.placementRequests()
 	i := slices.IndexFunc(all, func(c placementRequest) bool { return slices.Contains(c.ips, ip) })

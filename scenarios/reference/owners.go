@@ -15,7 +15,7 @@ var agentInternalPrefixes = []netip.Prefix{
 	netip.MustParsePrefix("fc01:0:0:1::/64"), netip.MustParsePrefix("fc01::aabb:ccdd:eefe/127"),
 }
 
-// isAssignedTo reports whether a is a ClusterIP or a load balancer IP of svc.
+// isAssignedTo reports whether address a is a ClusterIP or a load balancer IP of the Service.
 func isAssignedTo(svc *corev1.Service, a netip.Addr) bool {
 	if containsIP(svc.Spec.ClusterIPs, a) || containsIP([]string{svc.Spec.ClusterIP}, a) {
 		return true
@@ -35,8 +35,8 @@ func (v *View) egressesWith(a netip.Addr) (list []*v1beta1.Egress) {
 	return list
 }
 
-// mayUseExternalIP reports whether the Services of namespace may use a as an external IP. The first of these rules that
-// applies decides:
+// mayUseExternalIP reports whether Services in the given namespace may use address a as an external IP. The first of
+// these rules that applies decides:
 //   - A ClusterIP or load balancer IP is available only to the namespaces of the Services that it is assigned to.
 //   - Any other address in a Service CIDR is available to no namespace.
 //   - An Egress IP is available to the namespaces whose Pods its Egresses can select.
@@ -64,7 +64,8 @@ func (v *View) mayUseExternalIP(namespace string, a netip.Addr) bool {
 	})
 }
 
-// isHostPortOfOtherNamespace reports whether a Pod on this node, outside namespace, uses port as a hostPort.
+// isHostPortOfOtherNamespace reports whether a Pod on this node uses the port as a hostPort, and is not in the given
+// namespace.
 func (v *View) isHostPortOfOtherNamespace(namespace string, port uint16) bool {
 	has := func(c corev1.Container) bool {
 		return slices.ContainsFunc(c.Ports, func(p corev1.ContainerPort) bool { return p.HostPort == int32(port) })
@@ -77,17 +78,17 @@ func (v *View) isHostPortOfOtherNamespace(namespace string, port uint16) bool {
 	return false
 }
 
-// isNodeComponentPort reports whether port is the port of Geneve, VXLAN, the kubelet or the agents' gossip. A node may
-// need these ports on any address that it holds.
+// isNodeComponentPort reports whether the port is used by Geneve, VXLAN, the kubelet or the agents' gossip protocol. A
+// node may need these ports on any of its addresses.
 func isNodeComponentPort(port uint16) bool {
 	return slices.Contains([]uint16{genevePort, vxlanPort, 10250, 10351}, port)
 }
 
 const genevePort, vxlanPort = 6081, 4789
 
-// claimPriority ranks the claim of svc to address a, for the case that several Services use the same address and port.
-// The highest priority wins, and then the oldest Service. A ClusterIP or node port ranks above a load balancer IP,
-// which ranks above an external IP.
+// claimPriority ranks the Service svc among several Services that use address a with the same port. The Service with
+// the highest priority gets the traffic, and the oldest wins a tie. A ClusterIP or node port has priority 2, a load
+// balancer IP has 1, and an external IP has 0.
 func (v *View) claimPriority(svc *corev1.Service, r role, a netip.Addr) int {
 	switch {
 	case r == roleCluster, r == roleNode:
@@ -98,9 +99,9 @@ func (v *View) claimPriority(svc *corev1.Service, r role, a netip.Addr) int {
 	return 0
 }
 
-// exceedsShare reports whether the Services of namespace have more external IPs and load balancer IPs than nodes are
-// guaranteed to serve. The guarantee is an equal share of Options.MostAddresses for each namespace that has any such
-// address.
+// exceedsShare reports whether the Services in the namespace have more external IPs and load balancer IPs than nodes
+// are guaranteed to serve. The limit Options.MostAddresses is divided equally among the namespaces that have such
+// addresses. Without that limit, the result is false.
 func (v *View) exceedsShare(namespace string) bool {
 	if v.Options.MostAddresses == 0 {
 		return false

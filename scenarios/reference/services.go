@@ -77,16 +77,16 @@ type Answer struct {
 // Allows reports whether v is one of the allowed verdicts.
 func (a *Answer) Allows(v Verdict) bool { return slices.Contains(a.Verdicts, v) }
 
-// candidate is the answer for one Service port that matches the dialled address and port. If several match, priority
-// and creation time decide between them.
+// candidate is the predicted outcome of a connection for one Service port that matches the dialled address and port. If
+// several Service ports match, their priority and creation time decide between them.
 type candidate struct {
 	priority int
 	created  int64
 	answer   Answer
 }
 
-// Dial predicts the outcome of a new connection from client c to the address to, when this node load-balances it. proto
-// is an IP protocol number. A node port matches only on an address of this node.
+// Dial predicts the outcome of a new connection from client c to the given address and port, when this node
+// load-balances the connection. proto is an IP protocol number. A node port matches only on an address of this node.
 func (v *View) Dial(c Client, to netip.AddrPort, proto uint8) Answer {
 	if component := v.clusterComponentAt(to, proto); component != "" {
 		return Answer{Why: to.String() + " is the port of " + component}
@@ -148,8 +148,9 @@ func (v *View) Dial(c Client, to netip.AddrPort, proto uint8) Answer {
 	return Answer{Why: "no Service has " + to.String()}
 }
 
-// portConflict explains why svc may not get port on an address with role r, because a tunnel, a hostPort or a cluster
-// component uses that port. It returns "" if there is no conflict. key is the namespace/name of svc.
+// portConflict returns the reason why nodes may not serve the given port of Service svc: a tunnel, a hostPort or a
+// cluster component uses that port. It returns "" if there is no conflict. key is the Service's namespace/name, and r
+// says how the Service uses the dialled address, for example as an external IP.
 func (v *View) portConflict(svc *corev1.Service, key string, r role, port uint16, proto uint8) string {
 	isTunnelPort := proto == protoUDP && (port == genevePort || port == vxlanPort)
 	switch {
@@ -163,10 +164,11 @@ func (v *View) portConflict(svc *corev1.Service, key string, r role, port uint16
 	return ""
 }
 
-// hasAllPorts reports whether address a belongs to svc on all ports, so that connections to ports that no Service
-// defines are rejected. Otherwise those ports belong to the host that has the address. That is the case for a node
-// address, an external IP, an address of the API server, and a load balancer IP that is in Options.Machines and not
-// from a pool.
+// hasAllPorts reports whether the Service svc owns address a on all ports. Connections to ports that no Service defines
+// are then rejected. Otherwise those ports belong to the machine that has the address.
+//
+// It returns false for a node address, an external IP and an address of the API server. It also returns false for a
+// load balancer IP that is in Options.Machines and not from an ExternalIPPool.
 func (v *View) hasAllPorts(svc *corev1.Service, r role, a netip.Addr) bool {
 	if r == roleNode || r == roleExternal || v.isAPIServer(a) {
 		return false
@@ -175,9 +177,9 @@ func (v *View) hasAllPorts(svc *corev1.Service, r role, a netip.Addr) bool {
 	return r == roleCluster || pooled == a || !inPrefixes(v.Options.Machines, a)
 }
 
-// clusterComponentAt describes the cluster component that listens, or may listen, at the address and port to: a node's
-// tunnels or gossip, a kubelet, or the API server. It returns "" if there is none. No Service may take over such a
-// port.
+// clusterComponentAt returns a description of the cluster component that may listen at the given address and port, or
+// "" if there is none. The components are a node's tunnels, the agents' gossip, a kubelet and the API server. No
+// Service may take over such a port.
 func (v *View) clusterComponentAt(to netip.AddrPort, proto uint8) string {
 	mayBeHeld := func(a netip.Addr) bool { return len(v.egressesWith(a)) > 0 || inPrefixes(v.Options.Machines, a) }
 	if isNodeComponentPort(to.Port()) && mayBeHeld(to.Addr()) {
@@ -213,7 +215,7 @@ func (v *View) isNodePortReserved(port uint16, proto uint8) bool {
 	})
 }
 
-// isAPIServer reports whether a is an endpoint of the Service default/kubernetes.
+// isAPIServer reports whether address a is an endpoint of the Service default/kubernetes.
 func (v *View) isAPIServer(a netip.Addr) bool {
 	for _, slice := range v.Slices["default/kubernetes"] { // the order does not affect the result
 		if slices.ContainsFunc(slice.Endpoints, func(e discoveryv1.Endpoint) bool {
@@ -278,7 +280,7 @@ const (
 	roleForeign       // an address of a Service that nodes skip or leave to another proxy
 )
 
-// Serves reports whether this node serves a as a load balancer IP or an external IP of any Service.
+// Serves reports whether this node load-balances address a as a load balancer IP or an external IP of any Service.
 func (v *View) Serves(a netip.Addr) bool {
 	for key, svc := range v.Services { //determinism:ignore it is an or
 		if r := v.roleOf(svc, key, a); r == roleBalancer || r == roleExternal {
@@ -288,8 +290,9 @@ func (v *View) Serves(a netip.Addr) bool {
 	return false
 }
 
-// roleOf returns the role of address a for svc, whose namespace/name is key. Unlike addressRole, it takes into account
-// that nodes do not proxy some Services, such as headless or skipped Services.
+// roleOf returns how the Service svc uses address a, for example as a ClusterIP or an external IP. key is the Service's
+// namespace/name. Unlike addressRole, roleOf takes into account that nodes do not proxy some Services, such as headless
+// Services and those in Options.SkipServices.
 func (v *View) roleOf(svc *corev1.Service, key string, a netip.Addr) role {
 	if svc.Spec.Type == corev1.ServiceTypeExternalName || svc.Spec.ClusterIP == corev1.ClusterIPNone ||
 		svc.Spec.ClusterIP == "" {
@@ -311,7 +314,8 @@ func (v *View) roleOf(svc *corev1.Service, key string, a netip.Addr) role {
 	return r
 }
 
-// addressRole returns the role of address a for svc, assuming that nodes proxy svc.
+// addressRole returns how the Service svc uses address a, for example as a ClusterIP or an external IP. It assumes that
+// nodes proxy the Service.
 func (v *View) addressRole(svc *corev1.Service, a netip.Addr) role {
 	ips := svc.Spec.ClusterIPs
 	if len(ips) == 0 {
@@ -343,8 +347,8 @@ func (v *View) addressRole(svc *corev1.Service, a netip.Addr) role {
 	return roleNone
 }
 
-// servesNodePortsAt reports whether a is a loopback address or an address of this node, and is allowed by
-// Options.NodePortAddresses.
+// servesNodePortsAt reports whether this node serves node ports on address a. The address must be a loopback address or
+// an address of this node, and Options.NodePortAddresses must allow it.
 func (v *View) servesNodePortsAt(a netip.Addr) bool {
 	if !a.IsLoopback() && !slices.Contains(nodeAddresses(v.Nodes[v.Node]), a) {
 		return false
@@ -352,7 +356,8 @@ func (v *View) servesNodePortsAt(a netip.Addr) bool {
 	return len(v.Options.NodePortAddresses) == 0 || inPrefixes(v.Options.NodePortAddresses, a)
 }
 
-// servesLoadBalancerIP reports whether nodes serve a as a load balancer IP of svc.
+// servesLoadBalancerIP reports whether address a is a load balancer IP of the Service svc that nodes load-balance
+// themselves.
 func (v *View) servesLoadBalancerIP(svc *corev1.Service, a netip.Addr) bool {
 	pooled, _ := BalancerOf(svc)
 	if (!v.Options.ProxyLoadBalancerIPs && !pooled.IsValid()) || svc.Spec.Type != corev1.ServiceTypeLoadBalancer {
@@ -384,8 +389,9 @@ func protocolNumber(p corev1.Protocol) uint8 {
 	return protoTCP
 }
 
-// IsDirect reports whether svc should use direct server return. Its load-balancer-mode annotation overrides the
-// cluster's default, except that a Service with external IPs cannot opt in.
+// IsDirect reports whether the Service should use direct server return (DSR). The Service's load-balancer-mode
+// annotation overrides the cluster's default. However, the annotation cannot enable DSR for a Service with external
+// IPs.
 func (v *View) IsDirect(svc *corev1.Service) bool {
 	mode := svc.Annotations["service.antrea.io/load-balancer-mode"]
 	if v.Options.DSR {
@@ -394,8 +400,9 @@ func (v *View) IsDirect(svc *corev1.Service) bool {
 	return strings.EqualFold(mode, "dsr") && len(svc.Spec.ExternalIPs) == 0
 }
 
-// checkSourceRanges reports whether the loadBalancerSourceRanges of svc are certain to admit client c. If not, it also
-// returns the connection's Answer: a drop, or no prediction. what describes the Service port for Answer.Why.
+// checkSourceRanges reports whether the Service's loadBalancerSourceRanges are certain to admit client c. If they are
+// not, it also returns the predicted outcome, which is either a drop or unknown. The last argument names the Service
+// port, for the explanation in Answer.Why.
 func (v *View) checkSourceRanges(svc *corev1.Service, c Client, what string) (answer Answer, admitted bool) {
 	ranges := svc.Spec.LoadBalancerSourceRanges
 	admitsNodeAddress := func(a netip.Addr) bool { return a.Is6() == c.Addr.Is6() && inRanges(ranges, a) }
@@ -421,7 +428,8 @@ func (a *Answer) addVerdict(verdict Verdict) {
 	}
 }
 
-// addNested merges next into a. next is the answer for an endpoint that is itself the address of a Service.
+// addNested merges the prediction for a nested Service into this Answer. A Service is nested if its address is an
+// endpoint of the dialled Service.
 func (a *Answer) addNested(next Answer) {
 	a.Nested = true
 	a.Via = append(a.Via, next.Via...)
@@ -438,8 +446,9 @@ func (a *Answer) addNested(next Answer) {
 	}
 }
 
-// dialServicePort predicts the outcome of a connection from client c to port p of svc. key is the namespace/name of
-// svc, a is the dialled address, and r is the role of that address.
+// dialServicePort predicts the outcome of a connection from client c to port p of the Service svc. key is the Service's
+// namespace/name. The last argument is the dialled address, and r says how the Service uses that address, for example
+// as a ClusterIP.
 func (v *View) dialServicePort(
 	svc *corev1.Service, key string, p *corev1.ServicePort, r role, c Client, a netip.Addr,
 ) Answer {
@@ -499,16 +508,16 @@ func (v *View) dialServicePort(
 	return out
 }
 
-// isOutsideCluster reports whether a is a destination to which Egresses apply. It must not be an address of a Pod, a
-// node or a Service CIDR, nor link-local, nor in ExceptCIDRs.
+// isOutsideCluster reports whether address a is a destination to which Egresses apply. That excludes the addresses of
+// Pods and nodes, the Service CIDRs, link-local addresses and Options.ExceptCIDRs.
 func (v *View) isOutsideCluster(a netip.Addr) bool {
 	inside := v.isPodAddress(a) || v.IsPooled(a) || v.isNodeAddress(a) || inPrefixes(v.Options.ServiceCIDRs, a)
 	return !inside && !inPrefixes(v.Options.ExceptCIDRs, a) && !a.IsLinkLocalUnicast()
 }
 
-// leadsOn handles an endpoint that is itself the address and port of a Service. The boolean reports whether the
-// endpoint to is, or may be, such a nested Service. If so, the Answer predicts the outcome of the connection there.
-// keepsSource is set if the outer Service preserves the client's address.
+// leadsOn reports whether an endpoint's address and port belong, or may belong, to another Service. If so, the Answer
+// predicts the outcome of client c's connection at that nested Service. keepsSource is true if the outer Service
+// preserves the client's address.
 func (v *View) leadsOn(c Client, keepsSource bool, to netip.AddrPort, proto uint8) (Answer, bool) {
 	a := to.Addr()
 	if inPrefixes(v.Options.ServiceCIDRs, a) || v.Serves(a) {
@@ -536,8 +545,9 @@ func (v *View) leadsOn(c Client, keepsSource bool, to netip.AddrPort, proto uint
 	return Answer{Why: "a node may have " + a.String()}, true
 }
 
-// mayServeOnNodeAddress reports whether any Service would match the address and port to, if a node had that address. It
-// matches if the port is its node port, or if it has the port and lists the address as an external address.
+// mayServeOnNodeAddress reports whether any Service would match the given address and port if a node had that address.
+// A Service matches if the port is one of its node ports. It also matches if the port is one of its Service ports, and
+// the address is one of its external IPs or load balancer IPs.
 func (v *View) mayServeOnNodeAddress(to netip.AddrPort, proto uint8) bool {
 	for _, svc := range v.Services { // the order does not affect the result
 		for _, p := range svc.Spec.Ports {
@@ -550,7 +560,7 @@ func (v *View) mayServeOnNodeAddress(to netip.AddrPort, proto uint8) bool {
 	return false
 }
 
-// HasExternal reports whether a is an external IP or a load balancer IP of svc.
+// HasExternal reports whether address a is an external IP or a load balancer IP of the Service.
 func HasExternal(svc *corev1.Service, a netip.Addr) bool {
 	return containsIP(svc.Spec.ExternalIPs, a) || slices.ContainsFunc(svc.Status.LoadBalancer.Ingress,
 		func(in corev1.LoadBalancerIngress) bool { return containsIP([]string{in.IP}, a) })
@@ -560,8 +570,9 @@ func HasExternal(svc *corev1.Service, a netip.Addr) bool {
 // makes no prediction.
 const maxNestingDepth = 4
 
-// dialNested is Dial for a connection that one Service has forwarded to another Service. The node handles it like a
-// connection from its own host, unless the client is outside and keepsSource is set.
+// dialNested predicts the outcome of a connection that one Service has forwarded to another Service. The node handles
+// such a connection as if it came from the node's own host network. The exception is an outside client whose address
+// the first Service preserves (keepsSource).
 func (v *View) dialNested(c Client, keepsSource bool, to netip.AddrPort, proto uint8) Answer {
 	if v.nestingDepth == maxNestingDepth {
 		return Answer{Why: "Services lead to each other"}
@@ -574,16 +585,16 @@ func (v *View) dialNested(c Client, keepsSource bool, to netip.AddrPort, proto u
 	return deeper.Dial(c, to, proto)
 }
 
-// isUnroutablePod reports whether e is a Pod whose address only its own node can route. The address is in no Pod CIDR,
-// is not an address of e's node, and no IPPool has allocated it on that node. This includes a stale endpoint whose
-// IPPool address has moved to a Pod on another node.
+// isUnroutablePod reports whether endpoint e is a Pod whose address only the Pod's own node can route. Such an address
+// is in no Pod CIDR, is not an address of that node, and is not allocated on that node by an IPPool. This includes a
+// stale endpoint whose IPPool address has moved to a Pod on another node.
 func (v *View) isUnroutablePod(e endpoint) bool {
 	return e.isPod && v.nodeOfPodAddress(e.addr.Addr()) == "" && v.nodeOfIPPoolAddress(e.addr.Addr()) != e.node &&
 		!slices.Contains(nodeAddresses(v.Nodes[e.node]), e.addr.Addr())
 }
 
-// inRanges reports whether the loadBalancerSourceRanges in texts admit address a. If no range has the IP family of a, a
-// /0 range of the other family admits it.
+// inRanges reports whether the given loadBalancerSourceRanges admit address a. If no range has the address's IP family,
+// a /0 range of the other family admits the address.
 func inRanges(texts []string, a netip.Addr) bool {
 	hasSameFamily, allowsAllOfOther := false, false
 	for _, t := range texts {
@@ -603,8 +614,8 @@ func inRanges(texts []string, a netip.Addr) bool {
 	return allowsAllOfOther && !hasSameFamily
 }
 
-// SourceAt reports whether seen is a correct source address for endpoint to observe on a connection from client c.
-// local is the field Local of the connection's [Answer].
+// SourceAt reports whether the address "seen" is a correct source address for the given endpoint to observe, on a
+// connection from client c. For the last argument, pass the field Local of the connection's [Answer].
 func (v *View) SourceAt(c Client, endpoint netip.AddrPort, seen netip.Addr, local bool) bool {
 	e := endpoint.Addr()
 	v6 := e.Is6()

@@ -154,8 +154,8 @@ func (v *View) withParsedNodes() *View {
 	return &fixed
 }
 
-// nodeOfPodAddress returns the name of the node whose Pod CIDR contains a, or "" if there is none. Pod CIDRs do not
-// overlap.
+// nodeOfPodAddress returns the name of the node whose Pod CIDR contains address a, or "" if there is none. Pod CIDRs do
+// not overlap.
 func (v *View) nodeOfPodAddress(a netip.Addr) string {
 	for _, n := range v.parsedNodes() {
 		if inPrefixes(n.podNetworks, a) {
@@ -168,13 +168,14 @@ func (v *View) nodeOfPodAddress(a netip.Addr) string {
 // IsPooled reports whether an IPPool has allocated address a to a Pod on some node.
 func (v *View) IsPooled(a netip.Addr) bool { return v.nodeOfIPPoolAddress(a) != "" }
 
-// NodeOf returns the name of the node that hosts the Pod address a, according to the Pod CIDRs or else the IPPools. It
-// returns "" if neither contains a.
+// NodeOf returns the name of the node that hosts the Pod with address a. It looks first at the nodes' Pod CIDRs, and
+// then at the allocations of the IPPools. It returns "" if neither has the address.
 func (v *View) NodeOf(a netip.Addr) string {
 	return cmp.Or(v.nodeOfPodAddress(a), v.nodeOfIPPoolAddress(a))
 }
 
-// nodeOfIPPoolAddress returns the node of the Pod to which an IPPool has allocated a, or "" if there is no such Pod.
+// nodeOfIPPoolAddress returns the node of the Pod to which an IPPool has allocated address a, or "" if there is no such
+// Pod.
 func (v *View) nodeOfIPPoolAddress(a netip.Addr) string {
 	for _, p := range v.IPPools { //determinism:ignore no two pools have an address in common
 		for _, s := range p.Status.IPAddresses {
@@ -197,8 +198,8 @@ func gateway(n *corev1.Node, v6 bool) netip.Addr {
 	return netip.Addr{}
 }
 
-// HasItself reports whether ip is the transport address or the gateway address of node. A node has these addresses
-// regardless of any Egress or Service.
+// HasItself reports whether ip is the named node's transport address (its first InternalIP) or the gateway address of
+// its Pod CIDR. A node has these addresses regardless of any Egress or Service.
 func (v *View) HasItself(node string, ip netip.Addr) bool {
 	n := v.Nodes[node]
 	return transport(n, ip.Is6()) == ip || gateway(n, ip.Is6()) == ip
@@ -219,7 +220,7 @@ func (v *View) podsHaveFamily(v6 bool) bool {
 	return !known
 }
 
-// inPrefixes reports whether any prefix in list contains a.
+// inPrefixes reports whether any prefix in the list contains address a.
 func inPrefixes(list []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(list, func(p netip.Prefix) bool { return p.Contains(a) })
 }

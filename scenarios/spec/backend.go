@@ -14,9 +14,9 @@ type Runner func(*lang.File, scenarios.Options, scenarios.Observer) (scenarios.E
 
 var backendIsSimulated bool
 
-// On makes this process run its scenarios with r instead of the simulator. Each scenario then runs only once, because
-// runs on real nodes are not repeatable. simulated tells whether r's nodes belong to a simulated world, which
-// Scenario.Inspect needs.
+// On makes this process run its scenarios with the Runner r instead of the simulator. Each scenario then runs only
+// once, because runs on real nodes are not repeatable. Set the second argument if the Runner still uses a simulated
+// world (sim.World). Otherwise Scenario.Inspect skips its test.
 func On(r Runner, simulated bool) {
 	backend.Run = r
 	backendIsSimulated = simulated
@@ -30,14 +30,15 @@ type skipper interface {
 	Skipf(format string, args ...any)
 }
 
-// skip skips the test with the reason why, if its T supports skipping.
+// skip skips the test with the given reason. It does nothing if the test's T has no Skipf method.
 func (s *Scenario) skip(why string) {
 	if t, ok := s.t.(skipper); ok {
 		t.Skipf("%s", why)
 	}
 }
 
-// runElsewhere runs f once, with the first seed, on the backend that On has set.
+// runElsewhere runs the file f once, with the first seed, on the backend that the function On has selected in place of
+// the simulator.
 func (s *Scenario) runElsewhere(f *lang.File, text []byte) {
 	s.t.Helper()
 	var b bytes.Buffer

@@ -56,8 +56,8 @@ func (s *Scenario) run(f *lang.File, text []byte) {
 	}
 }
 
-// File reads and parses the scenario file name, and fails the test if that is not possible. To also run the file, use
-// RunFile.
+// File reads and parses the scenario file with the given name, and fails the test if that is not possible. To also run
+// the file, use RunFile.
 func File(t T, name string) *lang.File {
 	t.Helper()
 	data, err := os.ReadFile(name)
@@ -121,8 +121,8 @@ func withLineNumbers(text []byte) string {
 	return b.String()
 }
 
-// Inspect runs the scenario once, without the checks at the end of a file, and calls inspect with the resulting
-// simulated world. On real nodes there is no such world, and the test is skipped.
+// Inspect runs the scenario once, without the cleanup and checks at the end of a file. It then calls the given function
+// with the resulting simulated world. On real nodes there is no such world, and the test is skipped.
 func (s *Scenario) Inspect(seed uint64, inspect func(w *sim.World)) {
 	s.t.Helper()
 	s.ran = true

@@ -90,7 +90,8 @@ func (s *Scenario) Do(lines ...string) *Scenario {
 	return s
 }
 
-// line adds one step or comment.
+// line parses the text as one step or one comment, and appends it to the scenario. A parse error is recorded for Run to
+// report.
 func (s *Scenario) line(text string) {
 	if strings.HasPrefix(text, "#") {
 		*s.lines = append(*s.lines, lang.Line{Comment: text})
@@ -140,7 +141,7 @@ func (s *Scenario) Comment(text string) *Scenario {
 	return s
 }
 
-// On calls body, and restricts the steps that it adds to the named backend.
+// On calls the function body. The steps that body adds to the scenario run only on the named backend.
 func (s *Scenario) On(backend string, body func()) *Scenario {
 	old := s.only
 	s.only = []string{backend}
@@ -149,7 +150,8 @@ func (s *Scenario) On(backend string, body func()) *Scenario {
 	return s
 }
 
-// For adds a loop over values, with the steps that body adds. In those steps, $name is replaced by the current value.
+// For adds a loop over the given values. The loop contains the steps that the function body adds. In those steps, $name
+// is replaced by the current value.
 func (s *Scenario) For(name string, values []string, body func()) *Scenario {
 	loop := &lang.Loop{Var: name, Values: values}
 	old := s.lines
@@ -165,7 +167,7 @@ func (s *Scenario) Options(settings ...string) *Scenario {
 	return s.step(append([]string{"option"}, settings...)...)
 }
 
-// Nodes adds the nodes; the k-th has transport address 172.18.0.(10+k).
+// Nodes adds nodes with the given names. The k-th node has the IP address 172.18.0.(10+k).
 func (s *Scenario) Nodes(names ...string) *Scenario {
 	return s.step(append([]string{"nodes"}, names...)...)
 }
@@ -212,8 +214,8 @@ func (s *Scenario) Apply(yaml string) *Scenario {
 	return s.step("apply", s.manifest([]byte(yaml)))
 }
 
-// ApplyRefused applies a manifest, and expects the API to reject at least one of its objects with an error that
-// contains text.
+// ApplyRefused applies a YAML manifest, and expects the API server to reject at least one of its objects. The error
+// must contain the given text.
 func (s *Scenario) ApplyRefused(yaml, text string) *Scenario {
 	return s.step("apply", s.manifest([]byte(yaml)), "expect", "error="+text)
 }
@@ -244,8 +246,8 @@ func (s *Scenario) Patch(kind, name, json string) *Scenario {
 	return s.step("patch", kind, name, json)
 }
 
-// Endpoints gives a Service without a selector count endpoints that answer connections. They are spread round-robin
-// over nodes, or over all nodes if none is given.
+// Endpoints creates the given number of endpoints for a Service that has no selector. The endpoints answer connections.
+// They are spread round-robin over the named nodes, or over all nodes if none is named.
 func (s *Scenario) Endpoints(service string, count int, nodes ...string) *Scenario {
 	words := []string{"endpoints", service, fmt.Sprint(count)}
 	if len(nodes) > 0 {
@@ -260,11 +262,11 @@ func (s *Scenario) Settle() *Scenario { return s.step("settle") }
 // Advance lets virtual time pass.
 func (s *Scenario) Advance(d time.Duration) *Scenario { return s.step("advance", d.String()) }
 
-// Mark sets the point from which ExpectWrites counts writes.
+// Mark resets the counts of the agents' writes. A later ExpectWrites counts only the writes after this step.
 func (s *Scenario) Mark() *Scenario { return s.step("mark") }
 
-// ExpectWrites checks the number of writes by a node's agent since Mark against bounds such as "switch=0" or "host<=2".
-// With "unit=service/default/web", only the writes for that object count.
+// ExpectWrites checks how many writes a node's agent has made since Mark. The bounds have the form "switch=0" or
+// "host<=2". With "unit=service/default/web", only the writes for that Kubernetes object count.
 func (s *Scenario) ExpectWrites(node string, bounds ...string) *Scenario {
 	return s.step(append([]string{"expect-writes", node}, bounds...)...)
 }
@@ -280,8 +282,8 @@ func (s *Scenario) ExpectEvent(kind, name, reason string, options ...string) *Sc
 	return s.step(append([]string{"expect-event", kind, name, "reason=" + reason}, options...)...)
 }
 
-// ExpectOwner expects node, and no other node, to hold the address ip. node may also be "none", or "any" for exactly
-// one node.
+// ExpectOwner expects the named node, and no other node, to have the address ip. In place of a name, pass "none" for no
+// node, or "any" for exactly one node.
 func (s *Scenario) ExpectOwner(ip, node string) *Scenario {
 	return s.step("expect-owner", ip, "node="+node)
 }
@@ -292,13 +294,14 @@ func (s *Scenario) Agent(node, op string) *Scenario { return s.step("agent", nod
 // OVS applies op to the Open vSwitch of a node: restart, kill or start.
 func (s *Scenario) OVS(node, op string) *Scenario { return s.step("ovs", node, op) }
 
-// Watch holds, closes or releases the watches of an agent.
+// Watch disturbs the Kubernetes watches of a node's agent, for the given kinds or else for all kinds. The operation
+// "hold" queues events, "close" loses them, and "release" resumes the watch.
 func (s *Scenario) Watch(node, op string, kinds ...string) *Scenario {
 	return s.step(append([]string{"watch", node, op}, kinds...)...)
 }
 
-// Fail makes upcoming writes of the kind effect fail for a node's agent, with options such as "mode=refuse", "count=1"
-// or "skip=2".
+// Fail makes upcoming operations of a node's agent fail. The argument effect selects the class of operations, such as
+// "route" or "any". Examples of options are "mode=refuse", "count=1" and "skip=2".
 func (s *Scenario) Fail(node, effect string, options ...string) *Scenario {
 	return s.step(append([]string{"fail", node, effect}, options...)...)
 }

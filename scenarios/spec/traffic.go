@@ -25,10 +25,11 @@ var (
 	Sticky = expects("sticky") // the same backend answers all connections
 )
 
-// Backend expects one of the given backends to answer.
+// Backend expects one of the given servers, such as the Pod "default/web", to answer the connection.
 func Backend(who ...string) Option { return expects("backend=%s", strings.Join(who, "|")) }
 
-// Backends expects exactly the given set of backends to answer the connections of a probe with Count.
+// Backends expects that each of the given servers, and no other, answers at least one connection of a probe. Use it
+// with Count.
 func Backends(who ...string) Option { return expects("backends=%s", strings.Join(who, ",")) }
 
 // Source expects the receiver to see one of the given source addresses.
@@ -40,10 +41,10 @@ func NotSource(a ...string) Option { return expects("source!=%s", strings.Join(a
 // To expects the receiver to see one of the given destination addresses.
 func To(a ...string) Option { return expects("to=%s", strings.Join(a, "|")) }
 
-// Via expects node to be the last node or external host that the request left before it arrived.
+// Via expects that the request reaches the receiver from the named node or external host, as its last hop.
 func Via(node string) Option { return expects("via=%s", node) }
 
-// ReplyVia expects node to be the last node or external host that the reply left before it arrived.
+// ReplyVia expects that the reply reaches the client from the named node or external host, as its last hop.
 func ReplyVia(node string) Option { return expects("reply-via=%s", node) }
 
 // Tunnel expects packets to travel between nodes in the given way: "encrypted" or "clear".
@@ -79,7 +80,7 @@ var (
 	V6 = Option{text: "family=v6"}
 )
 
-// As names a probe for SameAs.
+// As gives a probe a name, so that a later step can refer to the probe with SameAs or NotSameAs.
 func As(name string) Option { return Option{text: "as=" + name} }
 
 // Every sets the interval at which a stream sends.
@@ -106,9 +107,9 @@ func appendOptions(head []string, options []Option) []string {
 	return head
 }
 
-// Probe opens new connections. from is NAMESPACE/POD, node/NAME or an external host. to is an address expression with a
-// port, such as "svc/default/web:80", "nodeport/n1/default/web" or "lb/default/web:dns". Unless options include an
-// expectation, Probe asserts nothing.
+// Probe opens new connections and closes them again. The sender is NAMESPACE/POD, node/NAME or an external host. The
+// destination is an address expression with an optional port, such as "svc/default/web:80", "nodeport/n1/default/web"
+// or "lb/default/web:dns". Unless the options include an expectation, Probe asserts nothing.
 func (s *Scenario) Probe(from, to string, options ...Option) *Scenario {
 	return s.step(appendOptions([]string{"probe", from, "->", to}, options)...)
 }
@@ -118,12 +119,12 @@ func (s *Scenario) Open(name, from, to string, options ...Option) *Scenario {
 	return s.step(appendOptions([]string{"open", name, from, "->", to}, options)...)
 }
 
-// Send sends data on a connection from Open.
+// Send sends data on the named connection, which Open must have opened.
 func (s *Scenario) Send(name string, options ...Option) *Scenario {
 	return s.step(appendOptions([]string{"send", name}, options)...)
 }
 
-// Close closes a connection from Open.
+// Close closes the named connection, which Open must have opened.
 func (s *Scenario) Close(name string) *Scenario { return s.step("close", name) }
 
 // Stream starts a named stream, which opens a connection at regular intervals. In the simulator, it also does so after
