@@ -92,7 +92,8 @@ func (c *Writer) writeBlock(kind uint32, body []byte) {
 	}
 }
 
-// Frame adds f to the capture. If f has no packet, Frame instead adds its notes to the comment of the previous frame.
+// Frame adds a frame to the capture. A frame without a packet carries only notes, which are appended to the pcapng
+// comment of the previous frame.
 func (c *Writer) Frame(f sim.Frame) {
 	if f.Packet == nil {
 		c.pendingNotes = append(c.pendingNotes, f.Notes...)
@@ -125,7 +126,7 @@ func (c *Writer) Frame(f sim.Frame) {
 	c.pendingNotes = f.Notes
 }
 
-// flush writes the pending frame, if there is one.
+// flush writes the frame that is buffered in c.pending, if there is one, with its notes as the pcapng comment.
 func (c *Writer) flush() {
 	if c.pending == nil {
 		return
@@ -202,7 +203,8 @@ func tunnelHeader(p *packet.Packet) []byte {
 	return binary.BigEndian.AppendUint32([]byte{8, 0, 0, 0}, vni)
 }
 
-// appendPayload appends payload to frame, the marshalled TCP or UDP packet p, and recomputes the lengths and checksums.
+// appendPayload appends the payload to an Ethernet frame, and recomputes the lengths and checksums in its headers. The
+// frame must be the wire format of p, a TCP or UDP packet.
 func appendPayload(frame []byte, p *packet.Packet, payload []byte) []byte {
 	be := binary.BigEndian
 	frame = append(frame, payload...)

@@ -10,7 +10,7 @@ import (
 	"towtank/sim"
 )
 
-// Campaign is a run of many seeds.
+// Campaign configures a fuzzing run over many seeds. Each seed generates one random scenario.
 type Campaign struct {
 	Config
 	// From and To are the first and the last seed. If To is 0, there is no last seed.
@@ -33,7 +33,7 @@ type Campaign struct {
 	Each func(*Seed)
 }
 
-// Seed is the result of one seed.
+// Seed is the result of generating and running the scenario of one random seed.
 type Seed struct {
 	Version  int       `json:"v"`
 	Kind     string    `json:"kind"` // always "seed"
@@ -53,14 +53,15 @@ type Seed struct {
 	Tally invariant.Tally `json:"tally,omitempty"`
 }
 
-// Failed reports whether the seed has a finding or could not be run.
+// Failed reports whether the seed's scenario found a failure, or could not be run.
 func (s *Seed) Failed() bool { return len(s.Findings) > 0 || s.Wrong != "" }
 
 // resultVersion is the version of Seed's JSON format.
 const resultVersion = 1
 
-// Try generates the scenario of seed and runs it on the backend on, or in the simulator if on is nil. It returns the
-// result and, if coverage is set, the coverage that the run reached.
+// Try generates the scenario for a seed, runs it, and returns the result. A nil Backend means the simulator. If
+// coverage is true, Try also lists what the run exercised: decisions of agents, shapes of objects, and the writes that
+// faults hit.
 func Try(seed uint64, cfg Config, coverage bool, on Backend) (*Seed, []string) {
 	var world *sim.World
 	out, reached := runSeed(seed, cfg, RunOptions{Coverage: coverage, On: on, Hook: func(w *sim.World) { world = w }})
@@ -70,7 +71,8 @@ func Try(seed uint64, cfg Config, coverage bool, on Backend) (*Seed, []string) {
 	return out, reached
 }
 
-// runSeed generates the scenario of seed, runs it with the options o, and returns the result and the coverage.
+// runSeed generates the scenario for a seed and runs it with the given options. It returns the result, and the run's
+// coverage if o.Coverage is set.
 func runSeed(seed uint64, cfg Config, o RunOptions) (*Seed, []string) {
 	began := time.Now()
 	out := &Seed{Version: resultVersion, Kind: "seed", Seed: seed, Args: cfg.Args(), Kill: cfg.Kill}
@@ -161,11 +163,12 @@ type seedResult struct {
 	reached []string
 }
 
-// variationsPerSeed is how many variations of a seed are queued when the seed adds coverage.
+// variationsPerSeed is how many similar seeds (see Variation) a campaign queues when a seed reaches new coverage and
+// Campaign.Steer is set.
 const variationsPerSeed = 3
 
-// seedQueue hands out the seeds of a campaign: queued variations first, and then consecutive seeds. It is safe for
-// concurrent use.
+// seedQueue hands out the seeds of a campaign in ascending order. Seeds that addVariations has queued take priority. It
+// is safe for concurrent use.
 type seedQueue struct {
 	mu         sync.Mutex
 	next, last uint64
@@ -191,7 +194,8 @@ func (s *seedQueue) take() (uint64, bool) {
 	return seed, true
 }
 
-// addVariations queues variationsPerSeed new variations of seed, ahead of all other seeds.
+// addVariations queues variationsPerSeed seeds whose scenarios start with the same cluster as the given seed (see
+// Variation). They run before all other queued seeds.
 func (s *seedQueue) addVariations(seed uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -6,8 +6,7 @@ import (
 	"strings"
 )
 
-// addServiceChains appends to some scenarios an episode with Services whose endpoint is an external host or another
-// Service.
+// addServiceChains appends to some scenarios a test of Services whose endpoint is an external host or another Service.
 func (g *generator) addServiceChains() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(chainStream)<<32))
 	if g.brokenNode != "" || g.cfg.Profile == realProfile || g.cfg.Profile == SweepProfile || g.fewClusterIPs ||
@@ -23,8 +22,8 @@ func (g *generator) addServiceChains() {
 	g.endEpisode()
 }
 
-// tempChainedService creates a Service on port 80 whose only endpoint is endpoint:port, until the end of the episode.
-// spec holds additional fields of the Service's spec.
+// tempChainedService creates a Service on port 80 whose only endpoint is the given address and port. spec holds
+// additional YAML fields of the Service's spec. endEpisode deletes the Service.
 func (g *generator) tempChainedService(name, spec, endpoint string, port int) {
 	g.tempObject("Service", episodeNS+"/"+name, "", "spec: {"+joinNonEmpty(", ", "ports: [{port: 80}]", spec)+"}")
 	g.tempObject("EndpointSlice", episodeNS+"/"+name, "labels: {kubernetes.io/service-name: "+name+"}",
@@ -33,11 +32,13 @@ func (g *generator) tempChainedService(name, spec, endpoint string, port int) {
 			fmt.Sprintf("endpoints: [{addresses: [%q]}]", endpoint)}, "\n"))
 }
 
-// innerAddress returns the fixed ClusterIP of the second Service in a chain. No other Service gets this address.
+// innerAddress returns the fixed ClusterIP for a Service that serves as the endpoint of another Service. No other
+// Service gets this address.
 func (g *generator) innerAddress() string { return g.inFamily("10.96.200.1", "fd00:96::c801") }
 
-// innerAffinity returns, for every third seed, a sessionAffinity field for the second Service in a chain. With
-// affinity, the switch on the client's node cannot skip that Service.
+// innerAffinity returns a YAML field that enables session affinity for every third seed, and "" for the other seeds.
+// The field is for a Service that is the endpoint of another Service. With affinity, the switch on the client's node
+// cannot bypass this inner Service.
 func (g *generator) innerAffinity() string {
 	if g.seed%3 == 0 {
 		return ", sessionAffinity: ClientIP"
@@ -63,8 +64,8 @@ func (g *generator) egressThroughServices() {
 	g.add("probe %s -> ext:8080/udp size=1200 count=4", pod)
 }
 
-// policyBehindServices probes a Pod through a chain of two Services. If the scenario uses policies, a NetworkPolicy
-// allows only one of the clients.
+// policyBehindServices probes a Pod through a Service whose endpoint is the ClusterIP of the Pod's own Service. If the
+// scenario uses policies, a NetworkPolicy allows only one of the clients.
 func (g *generator) policyBehindServices() {
 	home := g.anyNode()
 	g.tempPod(episodeNS, home, "app=store")

@@ -7,8 +7,8 @@ func (g *generator) poolAddresses() (first, second string) {
 	return g.inFamily("172.18.0.80", "fd00:18::80"), g.inFamily("172.18.0.81", "fd00:18::81")
 }
 
-// tempPool creates an ExternalIPPool for all nodes, until the end of the episode. Its first range is inside a Pod CIDR,
-// so the controller must skip it.
+// tempPool creates an ExternalIPPool that selects all nodes. The pool's first range is inside a Pod CIDR, so the
+// controller must skip that range. endEpisode deletes the pool.
 func (g *generator) tempPool() {
 	first, second := g.poolAddresses()
 	g.tempObject("ExternalIPPool", "stage", "", fmt.Sprintf(
@@ -16,15 +16,15 @@ func (g *generator) tempPool() {
 		g.inFamily("10.10.1.8/30", "fd00:10:1::8/126"), first, second))
 }
 
-// tempEgress creates an Egress for the Pods with the label app=victim, until the end of the episode. It uses the pool
-// of tempPool. more holds additional fields of the spec.
+// tempEgress creates an Egress that selects the Pods with the label app=victim, and gets its address from the pool that
+// tempPool creates. The argument holds additional YAML fields of the spec. endEpisode deletes the Egress.
 func (g *generator) tempEgress(more string) {
 	fields := joinNonEmpty(", ", "externalIPPool: stage", more)
 	g.tempObject("Egress", "stage", "", "spec: {appliedTo: {podSelector: {matchLabels: {app: victim}}}, "+fields+"}")
 }
 
-// shareAddress makes two Services, and sometimes an Egress, request the same address from a pool. Each Service may
-// allow sharing it.
+// shareAddress makes two Services, and sometimes an Egress, request the same address from an ExternalIPPool. Each
+// Service allows or forbids sharing the address at random.
 func (g *generator) shareAddress() {
 	g.tempPool()
 	address, _ := g.poolAddresses()
@@ -43,8 +43,8 @@ func (g *generator) shareAddress() {
 	g.add("probe %s -> %s:81", pod, g.inFamily(address, "["+address+"]"))
 }
 
-// allNodesRefuse makes the kernel of every node reject an Egress IP for a while. Afterwards one node must hold the
-// address.
+// allNodesRefuse makes the kernel of every node reject a new Egress IP for a while. After the fault ends, one node must
+// configure the address.
 func (g *generator) allNodesRefuse() {
 	g.tempPool()
 	pod := g.tempPod(episodeNS, g.anyNode(), "app=victim")
@@ -58,8 +58,9 @@ func (g *generator) allNodesRefuse() {
 	g.add("probe %s -> ext", pod)
 }
 
-// deleteWhileAgentDown deletes an Egress, its pool and a Service while one agent is down. The restarted agent finds the
-// orphans on its node, and its first writes of one kind fail.
+// deleteWhileAgentDown deletes an Egress, its pool and a Service while one agent is down. The restarted agent must
+// remove the leftover state from its node. Meanwhile two writes of one random kind, such as route changes, are set to
+// fail.
 func (g *generator) deleteWhileAgentDown() {
 	n := g.anyNode()
 	g.tempPool()

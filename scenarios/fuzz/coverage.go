@@ -11,7 +11,8 @@ import (
 	"towtank/sim"
 )
 
-// coverage collects what a run exercises: decisions of agents, shapes of objects, and the writes that faults hit.
+// coverage collects what a run exercises: the named decisions that agents take, the forms of the flows and other
+// objects that they want (see shape), and the kinds of writes that injected faults hit.
 type coverage struct {
 	reached           map[string]bool
 	journalReadByNode map[string]int  // how many entries of each node's journal were read
@@ -32,8 +33,8 @@ func (c *coverage) hook(w *sim.World) {
 	w.OnDecision = func(name string) { c.reached["decision "+name] = true }
 }
 
-// step updates the coverage after the step s. It records the writes that faults have hit since the last step and, after
-// a settle, the shapes of the desired objects.
+// step updates the coverage after a scenario step. It records the writes that faults have hit since the last step.
+// After a settle step, it also records the form (see shape) of the objects that the agents want on their nodes.
 func (c *coverage) step(w *sim.World, s scenarios.Step) {
 	if w == nil {
 		return
@@ -52,8 +53,9 @@ func (c *coverage) step(w *sim.World, s scenarios.Step) {
 	}
 }
 
-// recordShapes records the shape of each desired object in s. The filter always returns false, so that the Store does
-// not spend time on sorting the objects.
+// recordShapes adds each desired object in the Store to the coverage, as its text without names and numbers (see
+// shape). The callback that it passes to DesiredWhere always returns false, which saves the Store from sorting the
+// objects.
 func (c *coverage) recordShapes(s *datapath.Store) {
 	s.DesiredWhere(func(k datapath.Key) bool {
 		o := s.Wanted(k)
@@ -69,7 +71,8 @@ func (c *coverage) recordShapes(s *datapath.Store) {
 	})
 }
 
-// unitKinds returns the distinct kinds of the named units, sorted and joined with "+".
+// unitKinds returns the distinct kinds of the given unit names, sorted and joined with "+". The kind is the part of a
+// name before the first slash.
 func unitKinds(units []string) string {
 	var out []string
 	for _, u := range units {
@@ -82,8 +85,8 @@ func unitKinds(units []string) string {
 	return strings.Join(out, "+")
 }
 
-// shape returns the kind and text of o without device names, numbers and addresses, so that similar objects have the
-// same shape. For ports and links it returns only the kind, because their texts are full of names.
+// shape returns the kind and text of an object without its device name, numbers and addresses, so that similar objects
+// give the same string. For ports and links it returns only the kind, because their texts are full of names.
 func shape(o datapath.Object) string {
 	k := o.Kind()
 	if k == datapath.KindPort || k == datapath.KindLink {

@@ -19,7 +19,8 @@ var (
 	domainClients = []string{"names/a", "names/b"}
 )
 
-// These policy rules allow *.example.com, and deny all other hosts on the nodes' network.
+// These ClusterNetworkPolicy rules allow traffic to *.example.com, and deny traffic to the nodes' subnet, which also
+// contains the external hosts.
 const (
 	allowExampleRule = `{action: Accept, to: [{domainNames: ["*.example.com"]}]}`
 	denyHostsRule    = `{action: Deny, to: [{networks: [172.18.0.0/16, "fd00:18::/64"]}]}`
@@ -31,8 +32,8 @@ func allowPortRule(port int) string {
 		"{udp: {destinationPort: {number: %d}}}, {tcp: {destinationPort: {number: %[1]d}}}]}", port)
 }
 
-// addDomainSteps inserts policy rules with domain names, DNS lookups and probes by name between the existing steps and
-// faults of some scenarios. Like addObservation, it runs after all rounds have been generated.
+// addDomainSteps adds tests of domain-name policies to some scenarios. It inserts policy rules, DNS lookups and probes
+// by name between the existing steps. It must therefore run after the main steps have been generated.
 func (g *generator) addDomainSteps() {
 	g.reseed(domainStream)
 	// A small Pod CIDR has no room for more Pods.
@@ -69,9 +70,11 @@ func (g *generator) addDomainSteps() {
 	}
 }
 
-// domainLifetime probes one address from the first DNS answer until that answer has expired. Among the other steps, a
-// second name or a long TTL nearly always hides the expiry of a single answer. These steps come at the end because they
-// let minutes pass.
+// domainLifetime appends steps that probe one address repeatedly, from the DNS answer that allows the address until
+// after the answer has expired. The argument is the settle step to use between the probes.
+//
+// Random steps rarely test expiry, because a second name or a long TTL nearly always keeps the address allowed. These
+// steps come after the random steps because they let minutes pass.
 func (g *generator) domainLifetime(settle lang.Line) {
 	const client, name = "names/last", "last.example.com"
 	node := g.anyNode()
@@ -97,8 +100,9 @@ func (g *generator) domainLifetime(settle lang.Line) {
 	g.lines = append(g.lines, settle)
 }
 
-// domainsOverTCP continues domainLifetime in half of the scenarios. The client forges a DNS answer, and then queries a
-// resolver with two endpoints over TCP.
+// domainsOverTCP appends, in half of the scenarios, steps in which a Pod forges a DNS answer and then queries a
+// resolver with two endpoints over TCP. It reuses the Pod and the policy that domainLifetime created. The argument is
+// the settle step to use.
 func (g *generator) domainsOverTCP(settle lang.Line) {
 	const client, name = "names/last", "tcp.example.com"
 	if !g.chance(50) {
@@ -119,8 +123,8 @@ func (g *generator) domainsOverTCP(settle lang.Line) {
 	g.lines = append(g.lines, settle)
 }
 
-// followsSettle reports whether lines end with a settle, followed only by probes. A probe is checked against the
-// reference model only in that position, so no other step should be inserted there.
+// followsSettle reports whether the last of the lines that is not a probe is a settle step. Only probes that directly
+// follow a settle are checked against the reference model, so callers should not insert another step there.
 func followsSettle(lines []lang.Line) bool {
 	for _, line := range slices.Backward(lines) {
 		if _, probes := line.Step.(lang.Probe); !probes {
@@ -131,8 +135,8 @@ func followsSettle(lines []lang.Line) bool {
 	return false
 }
 
-// domainOptions adds the options for rules with domain names. It may lower the threshold domainAddresses, unless the
-// lines in others already set thresholds.
+// domainOptions adds the scenario options that policy rules with domain names need. It may also lower the limit on the
+// addresses that a Pod learns from DNS (domainAddresses), unless one of the given lines already sets thresholds.
 func (g *generator) domainOptions(others []lang.Line) {
 	const resolvers = "kube-system/kube-dns,172.18.0.190,fd00:18::190"
 	g.add("option resolvers=%s minDomainTTL=%s", resolvers, pick(g, "1s", "20s", "60s"))
@@ -172,8 +176,8 @@ spec:
 	g.domainPolicy()
 }
 
-// domainClient creates a Pod that the policy with domain names selects. Half of these Pods have fixed addresses, which
-// their later sandboxes reuse.
+// domainClient creates the named Pod, with the label that the domain-name policy selects. Half of these Pods get fixed
+// addresses, which stay the same when the sandbox is recreated.
 func (g *generator) domainClient(client string) {
 	node := g.anyNode()
 	if g.chance(50) {
@@ -205,8 +209,8 @@ func (g *generator) domainRecord(name string) {
 	}
 }
 
-// claimResolverAddress applies a Service whose externalIPs either claim the address of the trusted external resolver,
-// or are empty and so release it.
+// claimResolverAddress applies a Service that lists the address of the trusted external DNS resolver in its
+// externalIPs. One time in three, the list is empty instead, which releases the address.
 func (g *generator) claimResolverAddress() {
 	addresses := pick(g, `172.18.0.190, "fd00:18::190"`, `172.18.0.190, "fd00:18::190"`, "")
 	g.apply("taken", fmt.Sprintf(`apiVersion: v1
@@ -219,8 +223,8 @@ spec:
 `, addresses))
 }
 
-// domainPolicy applies a policy that allows DNS and some random domain names, and denies the rest of the nodes'
-// network.
+// domainPolicy applies a ClusterNetworkPolicy that allows DNS and some random domain names, and denies other traffic to
+// the nodes' subnet.
 func (g *generator) domainPolicy() {
 	rules := []string{allowPortRule(53)}
 	for range g.between(1, 3) {
@@ -244,7 +248,8 @@ spec:
 `, tier, priority, strings.Join(rules, ", ")))
 }
 
-// domainTraffic adds either a probe by domain name, or an optional lookup followed by probes of both external hosts.
+// domainTraffic adds traffic from a Pod that the domain-name policy may select. The Pod either probes a domain name, or
+// probes the external hosts "ext" and "site", usually after a DNS lookup.
 func (g *generator) domainTraffic() {
 	client := pick(g, domainClients...)
 	name := pick(g, domainNames...)
@@ -263,7 +268,8 @@ func (g *generator) domainTraffic() {
 	}
 }
 
-// domainChange makes one random change to the policy, a client Pod, the resolver's address or a DNS record.
+// domainChange makes one random change that affects domain-name policies. It replaces the policy, relabels or restarts
+// a client Pod, lets a Service claim or release the resolver's address, or changes a DNS record.
 func (g *generator) domainChange() {
 	client := pick(g, domainClients...)
 	switch g.rng.IntN(6) {

@@ -5,8 +5,9 @@ import (
 	"math/rand/v2"
 )
 
-// addDSRConnections appends to some scenarios an episode with TCP connections that use direct server return (DSR). The
-// Service gains endpoints, and the entry node then loses its connection state. The connections must keep their backend.
+// addDSRConnections appends to some scenarios a test of TCP connections that use direct server return (DSR). While the
+// connections are open, their Service gains endpoints. Then OVS restarts, or its connection state expires, on the node
+// where they enter the cluster. The connections must keep their backend.
 func (g *generator) addDSRConnections() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(dsrStream)<<32))
 	supportsDSR := g.opts.ProxyAll && g.opts.ProxyLoadBalancerIPs && g.opts.Traffic == "encap" && len(g.nodes) > 1

@@ -7,11 +7,12 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// encryptionStream decides whether tunnels are encrypted, and how that setting changes.
+// encryptionStream identifies the random number sequence that decides whether a scenario encrypts its tunnels, and how
+// the encryption mode changes.
 const encryptionStream randomStream = 100
 
-// healedMarker is a temporary Line.Number. It marks the point in each round at which all faults have ended, until
-// Generate numbers the lines.
+// healedMarker is a special value of lang.Line.Number. It marks each line at which all injected faults have ended, so
+// that addEncryption can insert steps there. Generate later overwrites it with the real line number.
 const healedMarker = -1
 
 // The CIDRs that cover all Pod addresses, including those from IPPools.
@@ -26,8 +27,9 @@ var nextEncryptionModes = map[string][]string{
 // addEncryption enables encryption in some scenarios that use the kernel datapath. It only inserts steps, so the seed's
 // other steps stay the same.
 //
-// Half of these scenarios also change the mode after each round. The next round's restarts and reboots then apply it
-// node by node, amid all faults, and the remaining agents restart when that round's faults have ended.
+// Half of these scenarios also change the encryption mode after each period of faults. An agent applies the new mode
+// when it restarts, so the faults of the next period roll the mode out node by node. When that period ends, all agents
+// are restarted.
 func (g *generator) addEncryption() {
 	g.reseed(encryptionStream)
 	excludedProfile := g.cfg.Profile == SweepProfile || g.cfg.Profile == realProfile
@@ -90,8 +92,8 @@ func (g *generator) addEncryption() {
 	}
 }
 
-// addEncryptionChecks adds the steps that test encryption in the given mode after a round's faults have ended. hasExt
-// tells whether the external host exists yet.
+// addEncryptionChecks adds steps that test the given encryption mode, at a point where all injected faults have ended.
+// hasExt is true if the scenario has already created the external host.
 func (g *generator) addEncryptionChecks(mode string, hasExt bool) {
 	if mode == "required" && hasExt { // spoof a packet from a Pod on the second node to a Pod on the first
 		g.addSimOnly("inject ext %s nw_proto=17", g.inFamily("nw_src=10.10.2.2 nw_dst=10.10.1.2",
@@ -105,14 +107,15 @@ func (g *generator) addEncryptionChecks(mode string, hasExt bool) {
 	}
 }
 
-// addSimOnly is like add, but the step runs only in the simulator, like the datapath option.
+// addSimOnly appends a formatted step to the scenario, as add does, and marks the step to run only in the simulator.
 func (g *generator) addSimOnly(format string, args ...any) {
 	g.add(format, args...)
 	g.lines[len(g.lines)-1].Only = []string{"sim"}
 }
 
-// routeToExt routes the Pod CIDRs on node to the external host. This replaces the default route that simulated nodes
-// lack, through which a packet for a Pod could leak.
+// routeToExt adds routes on a node that send traffic for the cluster's Pod ranges to the external host. A real node
+// could leak such traffic through its default route. Simulated nodes have no default route, so these routes take its
+// place.
 func (g *generator) routeToExt(node any) {
 	for cidr := range strings.SplitSeq(g.inFamily(clusterCIDRs, clusterCIDRs6), ",") {
 		g.addSimOnly("host %s : %s route replace %s via %s dev eth0 onlink", node, g.inFamily("ip", "ip -6"), cidr,
@@ -120,8 +123,9 @@ func (g *generator) routeToExt(node any) {
 	}
 }
 
-// unknownPod sends packets between one node and a remote Pod whose address that node does not know yet, because its
-// IPPool watch is held. Sometimes the node's agent is also killed, and damageEncryption is applied.
+// unknownPod tests encryption for a remote Pod whose address a node does not know yet, because the node's IPPool watch
+// is paused. It sends packets in both directions. Sometimes it first kills the node's agent and removes one of the
+// node's safeguards (see damageEncryption).
 func (g *generator) unknownPod() {
 	order := g.rng.Perm(len(g.nodes))
 	near := g.nodes[order[0]]

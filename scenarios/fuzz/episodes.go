@@ -6,9 +6,10 @@ import (
 	"strings"
 )
 
-// An episode is a sequence of steps that single random steps would hardly ever form. It runs after the faults of a
-// round have ended, alongside the objects that the round has left, and deletes the objects that it creates. Its probes
-// have no expectations, because the round's objects may change the result; the reference model checks them instead.
+// An episode is a scripted sequence of steps that random steps would hardly ever form. It runs after all temporary
+// faults have ended, and finally deletes the objects that it created. Objects from earlier random steps still exist and
+// may change the result of its probes. The probes therefore state no expectation, and the reference model checks them
+// instead.
 type episode struct {
 	weight   int
 	possible func(*generator) bool // reports whether the episode can run; nil means always
@@ -37,10 +38,12 @@ var episodes = []episode{
 // mayFailWrites reports whether the scenario injects write faults and has no permanently broken node.
 func (g *generator) mayFailWrites() bool { return g.weights[topicEffects] > 0 && g.brokenNode == "" }
 
-// episodeNS is the namespace for the objects of episodes. The random actions never touch it.
+// episodeNS is the namespace in which scripted step sequences (episodes) create their objects. The random actions never
+// touch it.
 const episodeNS = "stage"
 
-// addEpisode adds a randomly chosen episode after 70% of the rounds.
+// addEpisode appends a randomly chosen scripted sequence of steps, and its cleanup, with a probability of 70%. It adds
+// nothing in the profile for real nodes.
 func (g *generator) addEpisode() {
 	g.reseed(episodeStream)
 	if g.cfg.Profile == realProfile || g.chance(30) {
@@ -57,7 +60,8 @@ func (g *generator) addEpisode() {
 	g.endEpisode()
 }
 
-// endEpisode adds the cleanup steps of the current episode in reverse order, followed by a settle if there were any.
+// endEpisode appends the steps that addCleanup has registered, newest first, and clears the list. If there were any, it
+// also appends a settle step.
 func (g *generator) endEpisode() {
 	for _, step := range slices.Backward(g.cleanupSteps) {
 		g.add("%s", step)
@@ -68,7 +72,7 @@ func (g *generator) endEpisode() {
 	g.cleanupSteps = nil
 }
 
-// useNamespace creates a namespace, unless it exists.
+// useNamespace adds a step that creates the named Kubernetes Namespace, unless the scenario already has it.
 func (g *generator) useNamespace(name string) {
 	if !slices.Contains(g.namespaces, name) {
 		g.namespaces = append(g.namespaces, name)
@@ -76,7 +80,7 @@ func (g *generator) useNamespace(name string) {
 	}
 }
 
-// addCleanup registers a step for endEpisode to add.
+// addCleanup formats a cleanup step and saves it. The next call of endEpisode appends the step to the scenario.
 func (g *generator) addCleanup(format string, args ...any) {
 	g.cleanupSteps = append(g.cleanupSteps, fmt.Sprintf(format, args...))
 }
@@ -87,7 +91,8 @@ func (g *generator) newPodKey(namespace string) string {
 	return fmt.Sprintf("%s/x%d", namespace, g.counter)
 }
 
-// tempPod creates a Pod that is deleted at the end of the episode, and returns its NAMESPACE/NAME.
+// tempPod creates a Pod and returns its NAMESPACE/NAME. options holds additional arguments of the "pod" step.
+// endEpisode deletes the Pod.
 func (g *generator) tempPod(namespace, node, options string) string {
 	key := g.newPodKey(namespace)
 	g.add("pod %s node=%s %s", key, node, options)
@@ -95,8 +100,8 @@ func (g *generator) tempPod(namespace, node, options string) string {
 	return key
 }
 
-// tempObject creates an object that is deleted at the end of the episode. key is NAMESPACE/NAME or NAME, metadata holds
-// additional metadata fields, and rest is the YAML that follows the metadata.
+// tempObject creates a Kubernetes object, which endEpisode deletes. key is NAMESPACE/NAME or NAME. metadata holds
+// additional metadata fields, and the last argument is the YAML that follows the metadata.
 func (g *generator) tempObject(kind, key, metadata, rest string) {
 	versions := map[string]string{
 		"Service": "v1", "Pod": "v1", "NetworkPolicy": "networking.k8s.io/v1", "Egress": "crd.antrea.io/v1beta1",

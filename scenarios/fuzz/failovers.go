@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// addFailovers appends to some scenarios two failures of the node that holds an Egress IP, while every node has a Pod
-// that uses the Egress. The failures target the state that other nodes cache: the holder's MAC address and its
-// membership.
+// addFailovers appends two Egress IP failovers to some scenarios. Every node runs a Pod that uses the Egress. The
+// failovers test the state that each node caches about the node with the Egress IP: its MAC address, and whether it is
+// alive.
 func (g *generator) addFailovers() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(failoverStream)<<32))
 	allowed := g.profileAllows(topicEgress, topicOVS, topicPower, topicNetwork, topicWatches)
@@ -30,15 +30,15 @@ func (g *generator) addFailovers() {
 	g.endEpisode()
 }
 
-// failoverEpisode generates the failures for addFailovers. order lists the nodes in random order, and the first one
-// fails.
+// failoverEpisode generates the steps for Egress IP failovers (see addFailovers). Its field order lists the nodes in
+// random order. The first of these nodes is the one that loses the Egress IP.
 type failoverEpisode struct {
 	*generator
 	order     []string
 	podByNode map[string]string // the client Pod of each node
 }
 
-// moveTo moves the Egress IP to holder by cordoning all other nodes.
+// moveTo moves the Egress IP to the given node, by uncordoning that node and cordoning all others.
 func (f failoverEpisode) moveTo(holder string) {
 	f.add(`patch node %s {"spec":{"unschedulable":null}}`, holder)
 	for _, n := range f.nodes {
@@ -56,8 +56,8 @@ func (f failoverEpisode) probeAll() {
 	}
 }
 
-// agentDies makes the holder fail silently, so that the Egress IP stays configured in its kernel. It first waits until
-// the other nodes' neighbour entries for the address have expired.
+// agentDies makes the node with the Egress IP fail silently, so that the address stays configured in its kernel. Before
+// the failure, it waits until the other nodes' neighbour entries for the address have expired.
 func (f failoverEpisode) agentDies() {
 	f.moveTo(f.order[0])
 	f.add("advance %s", gossipTime)
@@ -68,9 +68,9 @@ func (f failoverEpisode) agentDies() {
 	f.add("advance %s", gossipTime)
 }
 
-// holderIsCutOff moves the Egress IP across all nodes, and then partitions the last holder and the API server from the
-// rest. The next holder must announce an address that it announced recently, while the status still names the former
-// holder.
+// holderIsCutOff moves the Egress IP to each node in turn. It then cuts the last of these nodes and the API server off
+// from all other machines. The node that takes over must announce the address again, although it did so recently and
+// the Egress status still names the unreachable node.
 func (f failoverEpisode) holderIsCutOff() {
 	for _, n := range slices.Backward(f.order) {
 		f.moveTo(n)
@@ -82,8 +82,8 @@ func (f failoverEpisode) holderIsCutOff() {
 	f.add("advance %s", gossipTime)
 }
 
-// nodeMissesMove pauses the agent of a client's node while the Egress IP moves. That node keeps sending to the former
-// holder, which relays the packets.
+// nodeMissesMove pauses the agent on a client Pod's node while the Egress IP moves between two other nodes. The
+// client's node keeps sending to the address's previous node, which relays the packets.
 func (f failoverEpisode) nodeMissesMove() {
 	former := f.order[0]
 	holder := f.order[1]
@@ -99,7 +99,8 @@ func (f failoverEpisode) nodeMissesMove() {
 	f.add("stream-stop relayed")
 }
 
-// switchReturns stops OVS on the holder until the other nodes consider the holder dead, and then starts OVS again.
+// switchReturns kills OVS on the node with the Egress IP, and starts OVS again after the other nodes have declared that
+// node dead.
 func (f failoverEpisode) switchReturns() {
 	f.moveTo(f.order[0])
 	f.add("ovs %s kill", f.order[0])

@@ -19,9 +19,9 @@ type faultState struct {
 	failuresByNode                    map[string]int  // how many writes are set to fail before the next settle
 }
 
-// maxFailures is how many writes of one node may fail between two settles. They may all hit one object, whose backoff
-// doubles from 5 s to 300 s. After seven failures, the object is retried within 10 min 15 s, before the settle times
-// out.
+// maxFailures is how many writes of one node may be set to fail between two settle steps. All failures may hit the same
+// object, whose retry backoff doubles from 5 s to 300 s. With seven failures, the last retry comes within 10 min 15 s,
+// before the settle step times out.
 const maxFailures = 7
 
 func (b *faultState) reset() {
@@ -74,10 +74,11 @@ func (g *generator) agentFault(n string) {
 	}
 }
 
-// chooseAntrea decides whether the scenario takes nodes over from Antrea's agent. A takeover loses up to a second of
-// traffic, so it needs a scenario with disruptive faults. It also needs clean nodes, encap mode and no custom CNI
-// networks: Antrea does not work on dirty nodes, its routes to other nodes stay, and its own interfaces and pools are
-// not taken over.
+// chooseAntrea decides whether the scenario migrates nodes from Antrea's agent to Towtank's. A migration loses up to a
+// second of traffic, so it is used only in scenarios whose faults may lose packets anyway. The scenario must also have:
+//   - no state that other software left on the nodes, because Antrea does not work on such nodes;
+//   - encap mode, because Antrea's routes to other nodes would stay behind;
+//   - no custom CNI networks, because Towtank does not take over Antrea's additional interfaces and pools.
 func (g *generator) chooseAntrea() {
 	saved := g.rng
 	defer func() { g.rng = saved }()
@@ -133,8 +134,8 @@ func (g *generator) powerFault() {
 	}
 }
 
-// newAddress picks and records a new IPv4 address for the booting node n. No other node has this address, and no node
-// had it at the start.
+// newAddress picks and records a new IPv4 address for node n, which is about to boot. The address differs from every
+// node's original address, and from the current addresses of the other nodes.
 func (g *generator) newAddress(n string) string {
 	for {
 		ip := fmt.Sprintf("172.18.0.%d", g.between(30, 49))
@@ -198,8 +199,8 @@ var watchedKinds = []string{
 	"service", "endpointslice", "pod", "node", "namespace", "egress", "externalippool", "ippool",
 }
 
-// watchFault holds, closes or delays watches of a random node. If that node already has a watch fault, it releases some
-// or all of the events instead.
+// watchFault pauses, closes or delays the API watches of a random node. If that node already has a watch fault,
+// watchFault instead delivers some or all of the withheld events.
 func (g *generator) watchFault() {
 	n := g.anyNode()
 	if g.watchFaults[n] {

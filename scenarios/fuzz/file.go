@@ -7,9 +7,9 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// Text formats the failing scenario f as a file. Header comments record the finding, the step that failed and the seed
-// to run with. For a generated scenario, origin and args are the seed and flags that generated it; otherwise origin is
-// 0.
+// Text formats the scenario f as a file that reproduces a failure. Comments at the top give the seed to run with and,
+// if found is not nil, the failure and its step. If the fuzzer generated the scenario, origin and args are the seed and
+// the flags that it used. Otherwise origin must be 0.
 func Text(f *lang.File, seed uint64, found *Finding, origin uint64, args string) []byte {
 	c := *f
 	comment := func(format string, a ...any) lang.Line {
@@ -28,7 +28,9 @@ func Text(f *lang.File, seed uint64, found *Finding, origin uint64, args string)
 	return c.Format()
 }
 
-// stepAt describes the step at the given line number of f. Failures after the last step belong to the end of the file.
+// stepAt returns the text of the step at the given line number of f, for a failure report. It returns "the end of the
+// file" if the line has no step. For the last line it mentions both, because the checks at the end of the file report
+// that line too.
 func stepAt(f *lang.File, line int) string {
 	for i := range f.Lines {
 		if f.Lines[i].Number == line && f.Lines[i].Step != nil {

@@ -26,7 +26,8 @@ type Finding struct {
 // equal.
 func (f *Finding) Same(o *Finding) bool { return f.Key() == o.Key() }
 
-// Key returns the string by which findings are grouped. It consists of What and About.
+// Key returns a string that is equal for failures of the same kind. It joins the name of the failed check (What) and
+// the failure text without names and numbers (About).
 func (f *Finding) Key() string { return f.What + ": " + f.About }
 
 // String returns a one-line summary of the finding.

@@ -6,9 +6,9 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// addHostFirewall appends an episode to some scenarios that set hostRulesFirst. An administrator adds iptables rules
-// that block the external host and then reject all other forwarded traffic. The agent restarts, and a Pod probes that
-// host.
+// addHostFirewall appends a test of the node's own firewall to some scenarios that enable the hostRulesFirst setting.
+// The test adds FORWARD rules that drop traffic to the external host and reject all other traffic. It then restarts the
+// agent, and probes the external host from a Pod.
 func (g *generator) addHostFirewall() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(firewallStream)<<32))
 	file := lang.File{Lines: g.lines}

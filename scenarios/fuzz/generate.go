@@ -129,9 +129,9 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	return f, nil
 }
 
-// reseed replaces g.rng with a source derived from the seed, the stream s and the current number of lines. A step that
-// consumes more or fewer random numbers therefore does not change later steps. setupStream ignores the variation bits
-// of the seed.
+// reseed replaces g.rng with a source derived from the seed, the given stream and the number of lines generated so far.
+// A step that consumes more or fewer random numbers therefore does not change later steps. For setupStream it uses only
+// the lower 32 bits of the seed, so that all variations of a seed (see Variation) get the same cluster.
 func (g *generator) reseed(s randomStream) {
 	seed := g.seed
 	if s == setupStream {
@@ -140,11 +140,12 @@ func (g *generator) reseed(s randomStream) {
 	g.rng = rand.New(rand.NewPCG(seed, uint64(s)<<32+uint64(len(g.lines))))
 }
 
-// variationShift is the position of the variation number in a seed: the upper 32 bits. All variations of a seed have
-// the same cluster and the same topic weights, and differ in the steps that follow.
+// variationShift is the bit position at which Variation stores its number in a seed. Seeds that differ only in these
+// upper 32 bits get the same cluster and the same mix of actions, but different random steps.
 const variationShift = 32
 
-// Variation returns the n-th variation of a seed; 0 is the seed itself.
+// Variation returns the seed with its upper 32 bits replaced by n. All variations of a seed generate the same cluster
+// and the same mix of actions, but different random steps. For a seed below 2^32, variation 0 is the seed itself.
 func Variation(seed uint64, n uint32) uint64 {
 	return seed%(1<<variationShift) | uint64(n)<<variationShift
 }
@@ -162,8 +163,8 @@ func (g *generator) add(format string, args ...any) {
 	g.lines = append(g.lines, lang.Line{Step: step})
 }
 
-// forRealNodes adapts a step for real nodes, which cannot run single events and wait in real time. A "step" becomes an
-// "advance" of 200 ms, and an "advance" is limited to 200 ms.
+// forRealNodes adapts a step for real nodes, where waiting takes real time and events cannot be run one at a time. It
+// replaces a "step" command with an "advance" of 200 ms, and limits every "advance" to 200 ms.
 func forRealNodes(s lang.Step) lang.Step {
 	const moment = 200 * time.Millisecond
 	switch s := s.(type) {
@@ -192,14 +193,14 @@ func (g *generator) between(a, b int) int { return a + g.rng.IntN(b-a+1) }
 // pick returns a random element of list. Repeat an element to make it more likely.
 func pick[T any](g *generator, list ...T) T { return list[g.rng.IntN(len(list))] }
 
-// The bounds of the number of steps in a safety phase.
+// The bounds on the length of one run of random steps and faults (see safetyPhase), in steps.
 const (
 	minPhaseSteps = 15
 	maxPhaseSteps = 60
 )
 
-// safetyPhase adds the first half of a round: random steps of all topics, mixed with faults. During this phase, only
-// the invariants that must hold at every moment are checked.
+// safetyPhase appends a run of random steps, mixed with faults. While the faults last, only safety is checked: the
+// invariants that must hold at every moment.
 func (g *generator) safetyPhase() {
 	g.reseed(planStream)
 	n := min(g.between(minPhaseSteps, maxPhaseSteps), max(g.cfg.Steps-len(g.lines), 1))
@@ -218,8 +219,8 @@ func (g *generator) safetyPhase() {
 	}
 }
 
-// chooseAction picks one of the currently possible actions at random, weighted by the action's weight times the weight
-// of its topic.
+// chooseAction picks one of the currently possible actions at random. An action's probability is proportional to its
+// own weight times the weight of its category (topic).
 func (g *generator) chooseAction() *action {
 	var total float64
 	weight := func(a *action) float64 {
@@ -246,8 +247,8 @@ func (g *generator) chooseAction() *action {
 // gossipTime is the longest that gossip takes to detect any membership change, with the default options.
 const gossipTime = "90s"
 
-// livenessPhase adds the second half of a round, after the faults have ended. It lets the cluster settle and then sends
-// probes, which must now all behave correctly.
+// livenessPhase appends the steps that check recovery after the faults have ended. It lets the cluster settle and then
+// sends probes, which must now all behave correctly.
 func (g *generator) livenessPhase() {
 	g.setCanariesReady(true)
 	g.add("advance %s", gossipTime)

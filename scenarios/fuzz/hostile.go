@@ -30,8 +30,8 @@ func (g *generator) claimAddresses() {
 		listenerSpec(addresses, pick(g, 80, 81, 4317, 10250, 10256, 30000), pick(g, 53, 80, 4317, g.tunnelPort()))))
 }
 
-// listenerSpec returns the YAML spec of a Service that forwards one TCP port and one UDP port of the given external IPs
-// to the intruder's Pod.
+// listenerSpec returns the YAML spec of a malicious tenant's Service. The Service forwards one TCP port and one UDP
+// port of the given external IPs to the Pods with the label app=listener.
 func listenerSpec(addresses []string, tcp, udp int) string {
 	return fmt.Sprintf("spec: {selector: {app: listener}, externalIPs: [%s], ports: ["+
 		"{name: tcp, port: %d, targetPort: 8080}, {name: udp, port: %d, protocol: UDP, targetPort: 8080}]}",
@@ -45,8 +45,9 @@ func (g *generator) tunnelPort() int {
 	return 6081
 }
 
-// stealAddresses creates an intruder Service whose externalIPs a pool later assigns to another tenant's Service and
-// Egress. The intruder's Service is older. It claims the tunnel port, and usually the victim Service's port.
+// stealAddresses tests a malicious tenant who claims addresses in advance. The tenant's Service lists two addresses as
+// externalIPs. A pool then assigns these addresses to a victim's Service and Egress. The malicious Service uses the
+// nodes' tunnel port, and usually also the port of the victim's Service.
 func (g *generator) stealAddresses() {
 	first, second := g.poolAddresses()
 	g.useNamespace(intruderNamespace)
@@ -76,8 +77,8 @@ func (g *generator) stealAddresses() {
 	g.add("probe %s -> %s:%d/udp", pods[0], g.inFamily(second, "["+second+"]"), g.tunnelPort())
 }
 
-// floodAddresses creates an intruder Service with more external IPs than the nodes can serve. It then probes the
-// external IP of a newer Service in another namespace.
+// floodAddresses creates a malicious tenant's Service with more external IPs than the agents can serve. It then probes
+// the external IP of a newer Service in another namespace.
 func (g *generator) floodAddresses() {
 	g.useNamespace(intruderNamespace)
 	var addresses []string
@@ -98,9 +99,9 @@ func (g *generator) floodAddresses() {
 	g.add("probe %s -> 192.0.2.41:80", pod)
 }
 
-// hostilePolicies creates a NetworkPolicy with many rules in intruderNamespace, and probes a Pod in another namespace.
-// If the seed lowered ruleHashBits, the rules' hashes collide with those of the other namespace. Sometimes the policy
-// also exceeds its namespace's budget.
+// hostilePolicies tests that a malicious tenant's NetworkPolicy does not affect another namespace. The policy has many
+// rules, so its rule IDs collide with those of the other namespace if the scenario lowered the threshold ruleHashBits.
+// Sometimes the policy also exceeds the limit on the size of one namespace's policies.
 func (g *generator) hostilePolicies() {
 	n := g.anyNode()
 	g.useNamespace(intruderNamespace)

@@ -8,9 +8,10 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// addCommonHostSetups may enable resolveNames in scenarios with domain names, and may append the episode
-// balancerWithHostSetup. Its random numbers do not depend on the number of lines, so a seed makes the same choices on
-// both datapaths.
+// addCommonHostSetups may append a load-balancer test on nodes with common firewall and sysctl settings (see
+// balancerWithHostSetup). In scenarios with domain-name policies, it may also enable the resolveNames setting. Its
+// random numbers do not depend on the number of lines, so a seed makes the same choices for the kernel and the
+// userspace datapath.
 func (g *generator) addCommonHostSetups() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(hostSetupStream)<<32))
 	if g.chance(50) && g.hasDomains {
@@ -69,7 +70,8 @@ func (g *generator) balancerWithHostSetup() {
 	}
 }
 
-// onAllNodes runs command on each node now, and undo on each node at the end of the episode.
+// onAllNodes adds steps that run a shell command on each node. It also registers the command undo for each node, which
+// endEpisode adds as cleanup.
 func (g *generator) onAllNodes(command, undo string) {
 	for _, n := range g.nodes {
 		g.add("host %s : %s", n, command)

@@ -10,7 +10,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// lifecycleProfile is the profile that always runs addLifecycleEvents, with five events instead of two.
+// lifecycleProfile names the fuzzing profile that stresses cluster lifecycle events, such as the replacement of a node.
+// Every scenario that can have such events gets five of them. In other profiles, only some scenarios get two.
 const lifecycleProfile = "lifecycle"
 
 // addLifecycleEvents ends some scenarios with cluster lifecycle events: nodes join, leave and change, the API server is
@@ -50,8 +51,9 @@ func (g *generator) addLifecycleEvents() {
 	}
 }
 
-// lifecycleEpisode generates the events for addLifecycleEvents. Each node has a resident Pod, which is an endpoint of
-// one Service and is selected by one Egress.
+// lifecycleEpisode generates cluster lifecycle events, such as the replacement of a node (see addLifecycleEvents). It
+// keeps one test Pod, the resident, on each node. All residents are endpoints of one Service, and are selected by one
+// Egress.
 type lifecycleEpisode struct {
 	*generator
 	machines       map[string]machine
@@ -61,7 +63,7 @@ type lifecycleEpisode struct {
 	mtu            int               // of all uplinks; 0 for the default
 }
 
-// machine holds the values of a node's options ip and podCIDR.
+// machine holds a node's addresses and Pod CIDRs, in the syntax of the "node-join" step.
 type machine struct{ ip, podCIDR string }
 
 func (l *lifecycleEpisode) setUp() {
@@ -99,8 +101,8 @@ func (l *lifecycleEpisode) addResident(n string) {
 	l.add("pod %s node=%s app=victim", l.podByNode[n], n)
 }
 
-// probeAll waits for gossip to converge. It then sends probes from every node's resident Pod, and one from the external
-// host to a NodePort.
+// probeAll waits for gossip to converge. It then sends two probes from the test Pod on each node, and one probe from
+// the external host to a NodePort.
 func (l *lifecycleEpisode) probeAll() {
 	l.add("advance %s", gossipTime)
 	l.settle()
@@ -111,16 +113,17 @@ func (l *lifecycleEpisode) probeAll() {
 	l.add("probe ext -> nodeport/%s/%s/life:tcp", l.anyNode(), episodeNS)
 }
 
-// advanceBriefly runs nothing, a few events or up to three seconds, so that the next step may interrupt unfinished
-// work.
+// advanceBriefly may add a step that runs a few simulator events, or advances time by up to three seconds. The next
+// step can then interrupt unfinished work.
 func (l *lifecycleEpisode) advanceBriefly() {
 	if step := pick(l.generator, "", "step 3", "step 30", "advance 20ms", "advance 3s"); step != "" {
 		l.add("%s", step)
 	}
 }
 
-// withLaggingNode calls event. Sometimes it stops the agent or the watches of a node other than subject during the
-// event, so that this node learns of the event only afterwards.
+// withLaggingNode calls the function event, which adds the steps of a cluster change. Sometimes it stops the agent or
+// the watches of one random node around those steps, so that this node learns of the change late. The node named
+// subject is never chosen.
 func (l *lifecycleEpisode) withLaggingNode(subject string, event func()) {
 	other := pick(l.generator, remove(slices.Clone(l.nodes), subject)...)
 	steps := pick(l.generator, [2]string{}, [2]string{}, [2]string{"agent %s stop", "agent %s start"},
@@ -139,7 +142,8 @@ func (l *lifecycleEpisode) join() {
 	l.withLaggingNode("", func() { l.boot(fmt.Sprint("n", l.machineCount+1), machine{}) })
 }
 
-// boot adds a node with a resident Pod. Empty fields of m are filled from plannedMachine.
+// boot adds steps in which a new node joins the cluster and gets a test Pod. An empty address or Pod CIDR in m is
+// replaced by its default (see plannedMachine).
 func (l *lifecycleEpisode) boot(name string, m machine) {
 	l.machineCount++
 	plan := l.plannedMachine(l.machineCount)
@@ -206,7 +210,7 @@ func (l *lifecycleEpisode) changeMTU() {
 }
 
 // restore backs up the API server, changes a few objects, and restores the backup. Afterwards it may cordon a node and
-// create a Pod, which can repeat the lost changes.
+// create a Pod, so that some of the changes that the restore undid happen a second time.
 func (l *lifecycleEpisode) restore() {
 	l.add("api-backup")
 	n := l.anyNode()

@@ -8,7 +8,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// withMoveStream calls draw with g.rng seeded from moveStream, and then restores g.rng.
+// withMoveStream calls the function draw with a separate random source in g.rng (moveStream), and then restores g.rng.
+// The random numbers that draw consumes thus do not affect the caller.
 func (g *generator) withMoveStream(draw func()) {
 	saved := g.rng
 	g.reseed(moveStream)
@@ -16,8 +17,8 @@ func (g *generator) withMoveStream(draw func()) {
 	g.rng = saved
 }
 
-// destinations returns a random spec.to line for a quarter of the Egresses, and "" for the rest. The CIDRs overlap, and
-// some contain the external hosts.
+// destinations returns a random "to:" line for the YAML spec of an Egress in a quarter of the calls, and otherwise "".
+// The line's CIDRs may overlap, and may contain the external hosts.
 func (g *generator) destinations() (field string) {
 	g.withMoveStream(func() {
 		one := func() string {
@@ -32,8 +33,8 @@ func (g *generator) destinations() (field string) {
 	return field
 }
 
-// addPlacementOptions sets the options failback=false, strictEgress=true and the latest recommended defaults, each in
-// some seeds.
+// addPlacementOptions may prepend three options to the scenario, each chosen independently: failback=false,
+// strictEgress=true, and the latest set of recommended defaults.
 func (g *generator) addPlacementOptions() {
 	g.reseed(moveStream)
 	for _, s := range []lang.Setting{{Key: "failback", Value: "false"}, {Key: "strictEgress", Value: "true"}} {
@@ -47,8 +48,8 @@ func (g *generator) addPlacementOptions() {
 	}
 }
 
-// addEgressMoves appends to some scenarios an episode that moves an Egress IP off each node in turn, while two Pods
-// keep connections open from the same source port. During some moves, an agent dies at one of its writes.
+// addEgressMoves appends to some scenarios a test that moves an Egress IP off each node in turn. Meanwhile two Pods
+// keep connections open, both from the same source port. During some moves, an agent dies at one of its writes.
 func (g *generator) addEgressMoves() {
 	g.reseed(moveStream)
 	if g.cfg.Profile == realProfile || g.weights[topicEgress] == 0 || g.brokenNode != "" || !g.chance(40) {
@@ -103,8 +104,8 @@ func (g *generator) evictAddresses(n string) {
 	g.add(steps[1], n)
 }
 
-// tempZonedEgress creates an Egress for the Pods with the label app=victim, until the end of the episode. It uses two
-// pools: one for node n1, and one for all other nodes.
+// tempZonedEgress creates an Egress for the Pods with the label app=victim. The Egress uses two new pools: one for node
+// n1, and one for all other nodes. endEpisode deletes the Egress and the pools.
 func (g *generator) tempZonedEgress() {
 	first, second := g.poolAddresses()
 	for i, operator := range []string{"In", "NotIn"} {

@@ -17,8 +17,8 @@ type cniNetwork struct {
 	v4, v6 string // subnets, in which K is replaced by the node's number
 }
 
-// cniNetworks lists the custom networks. Even if another IPAM plugin assigns a Pod's primary address, that address is
-// inside the node's Pod CIDR, because other addresses are reachable only on that node.
+// cniNetworks lists the custom CNI network configurations that scenarios may use. Their ranges for a Pod's primary
+// address all lie inside the node's Pod CIDR, because other nodes cannot reach addresses outside that CIDR.
 var cniNetworks = []cniNetwork{
 	{"vlan", "net1", `{"name": "vlan", "vlan": 7, "mtu": 1400}`, "", ""},
 	{"uplink", "net1", `{"name": "uplink", "vlan": 8, "uplink": "eth1",
@@ -41,8 +41,9 @@ func (g *generator) chooseNetworks() {
 	}
 }
 
-// networkOption returns a "conf=" option that selects a random custom network for a CNI call on node and ifname, and
-// adds the configuration file if necessary. It returns "" to select the default network.
+// networkOption picks a random CNI network for the Pod interface ifname on the given node. For a custom network, it
+// returns the "conf=" option of a CNI step, and adds the configuration file to the scenario if necessary. For the
+// default network, it returns "".
 func (g *generator) networkOption(node, ifname string) string {
 	if !g.usesNetworks || !g.chance(70) {
 		return ""
@@ -68,7 +69,8 @@ func (g *generator) networkOption(node, ifname string) string {
 	return " conf=" + file
 }
 
-// hostLocalRange returns subnet for the k-th node, in the JSON syntax of the host-local IPAM plugin.
+// hostLocalRange returns a range in the JSON syntax of the host-local IPAM plugin. The letter K in subnet is replaced
+// by the node number k.
 func hostLocalRange(subnet string, k int) string {
 	return `[{"subnet": "` + strings.ReplaceAll(subnet, "K", strconv.Itoa(k)) + `"}]`
 }
@@ -111,7 +113,8 @@ func (g *generator) secondaryProbes() {
 }
 
 // cniGC sometimes adds a CNI GC call that omits one container, as if the runtime had lost it, and checks that the
-// container is gone. CNI allows no concurrent calls, so this happens at the start of a phase.
+// container is gone. CNI forbids other calls during a GC, so cniGC must be called while the cluster is settled, before
+// the next random steps.
 func (g *generator) cniGC() {
 	g.reseed(networkStream)
 	hasFaults := len(g.agentFaults) > 0 || g.brokenNode != "" || g.cfg.Profile == SweepProfile

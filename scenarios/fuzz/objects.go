@@ -44,7 +44,8 @@ func (g *generator) hasService() bool { return len(g.services) > 0 }
 
 func (g *generator) anyService() *service { return pick(g, g.services...) }
 
-// serviceApply creates a Service. It picks from few names, so that names are reused, also across Namespaces.
+// serviceApply creates a random Service. It picks the name from a small set, so that names recur after deletions and in
+// different Namespaces.
 func (g *generator) serviceApply() {
 	s := &service{}
 	for s.name == "" || slices.ContainsFunc(g.services, func(o *service) bool { return o.name == s.name }) {
@@ -122,8 +123,8 @@ func (g *generator) serviceWrite(s *service) {
 	g.apply(namespace+"-"+name, head+b.String())
 }
 
-// address returns one of n addresses at random, in a family that the cluster has. v4 and v6 are format strings with %d
-// for a number below n. An IPv6 address is quoted for YAML.
+// address returns one of n addresses at random, in an IP family that the cluster has. v4 and v6 are format strings,
+// whose %d is replaced by a random number below n. An IPv6 address is quoted for YAML.
 func (g *generator) address(v4, v6 string, n int) string {
 	i := g.rng.IntN(n)
 	if g.opts.IP == "v6" || (g.opts.IP == "dual" && g.chance(30)) {
@@ -141,8 +142,8 @@ func (g *generator) externalIP() string {
 	).Replace(g.address("192.0.2.2%d", "2001:db8::2%d", 6))
 }
 
-// balancerAddress returns a random load-balancer IP. An Egress may have the same address, but never as one of several
-// static addresses (see docs/reference/services.md).
+// balancerAddress returns a random load-balancer IP. The address may collide with an Egress IP. It never collides with
+// an entry of an Egress's spec.egressIPs list (see docs/reference/services.md).
 func (g *generator) balancerAddress() string {
 	return strings.NewReplacer("192.0.2.14", "172.18.0.50", "192.0.2.15", "172.18.0.63",
 		"2001:db8::14", "fd00:18::50", "2001:db8::15", "fd00:18::63",
@@ -159,7 +160,7 @@ func (g *generator) choosePorts(s *service) {
 	}
 }
 
-// servicePatch changes one field of a Service.
+// servicePatch makes one small random change to the spec, labels or load-balancer status of a random Service.
 func (g *generator) servicePatch() {
 	s := g.anyService()
 	patches := []string{
@@ -344,8 +345,8 @@ func (g *generator) egressWrite(e *egress) {
 			pick(g, "v1beta1", "v1beta1", "v1beta1", "v1alpha2"), e.name, to, where, band+g.destinations()))
 }
 
-// addManyEgressIPs gives node n1 about 255 Egress IPs in 1% of the scenarios, so that later Egress IPs need marks of
-// more than eight bits.
+// addManyEgressIPs gives node n1 about 255 Egress IPs in at most 1% of the scenarios. Each Egress IP needs its own
+// packet mark, so later Egress IPs then get marks of more than eight bits.
 func (g *generator) addManyEgressIPs() {
 	saved := g.rng
 	defer func() { g.rng = saved }()
@@ -438,8 +439,8 @@ func (g *generator) egressDelete() {
 	g.egresses = slices.DeleteFunc(g.egresses, func(o *egress) bool { return o == e })
 }
 
-// toggleStaticIP picks an address that Egresses without a pool use. It adds the address to a node, as an operator
-// would, or removes it if a node already has it.
+// toggleStaticIP picks a random static Egress IP, which is an address that no pool manages. It adds the address to a
+// node's interface, as an operator would. If a node already has the address, it removes the address instead.
 func (g *generator) toggleStaticIP() {
 	if g.nodeByStaticIP == nil {
 		g.nodeByStaticIP = map[string]string{}

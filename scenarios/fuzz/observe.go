@@ -6,8 +6,9 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// addObservation makes the nodes of some scenarios record allowed connections: either always, or for a minute before
-// some settles. It runs after the rounds have been generated, so it does not change their steps.
+// addObservation makes the nodes of some scenarios write flow records for allowed connections. Recording is either
+// always on, or is turned on for a minute before some settle steps. addObservation runs after the main steps have been
+// generated, so it does not change them.
 func (g *generator) addObservation() {
 	g.reseed(observeStream)
 	switch {

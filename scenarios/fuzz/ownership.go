@@ -9,8 +9,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// addOwnershipIncidents appends to some scenarios an episode with incidents that must not wrongly take an Egress IP
-// from the node that holds it, or from the Egress that owns it.
+// addOwnershipIncidents appends to some scenarios a few incidents, such as partitions and restarts, that test the
+// stability of an Egress IP. No incident may needlessly move the address to another node, or give it to another Egress.
 func (g *generator) addOwnershipIncidents() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(ownershipStream)<<32))
 	allowed := g.profileAllows(topicEgress, topicAgents, topicPower, topicNetwork)
@@ -37,8 +37,9 @@ func (g *generator) addOwnershipIncidents() {
 	g.endEpisode()
 }
 
-// ownershipChance returns the probability, in percent, that a scenario gets ownership incidents. It is higher if
-// failback is off, because most ownership rules apply only then.
+// ownershipChance returns the probability, in percent, that addOwnershipIncidents adds its Egress IP stability tests.
+// The probability is higher if the failback setting is off, because most rules that keep an address on its node apply
+// only then.
 func (g *generator) ownershipChance() int {
 	if file := (lang.File{Lines: g.lines}); file.Options("sim").NoFailback {
 		return 60
@@ -46,14 +47,15 @@ func (g *generator) ownershipChance() int {
 	return 15
 }
 
-// ownershipEpisode generates the incidents for addOwnershipIncidents. The first node in order holds the Egress IP, and
-// the last one runs the client Pod.
+// ownershipEpisode generates incidents that must not needlessly move an Egress IP (see addOwnershipIncidents). The
+// first node in the field order has the Egress IP, and the last node runs the client Pod.
 type ownershipEpisode struct {
 	failoverEpisode
 	pod string
 }
 
-// placeOn moves the Egress IP to holder, and then uncordons all nodes.
+// placeOn moves the Egress IP to the given node by cordoning the others. It then uncordons all nodes, and waits for the
+// cluster to settle.
 func (o ownershipEpisode) placeOn(holder string) {
 	o.moveTo(holder)
 	for _, n := range o.nodes {
@@ -67,7 +69,8 @@ func (o ownershipEpisode) converge() {
 	o.add("settle")
 }
 
-// withConnection calls incident while the client Pod keeps a connection to the external host open.
+// withConnection calls the function incident, and surrounds the steps that it adds with an open connection from the
+// client Pod to the external host.
 func (o ownershipEpisode) withConnection(incident func()) {
 	o.counter++
 	name := fmt.Sprint("owned", o.counter)
@@ -100,16 +103,16 @@ func (o ownershipEpisode) allAgentsRestart() {
 	})
 }
 
-// cableIsPulled partitions the holder until the Egress IP has moved. When the partition heals, the address must stay
-// where it is.
+// cableIsPulled cuts the node with the Egress IP off from the network until another node has taken the address. It then
+// heals the partition while a connection is open. With failback off, the address must stay on its new node.
 func (o ownershipEpisode) cableIsPulled() {
 	o.add("partition %s | *", o.order[0])
 	o.converge()
 	o.withConnection(func() { o.add("heal") })
 }
 
-// holderBootsWithoutAPI reboots the holder while no node can reach the API server, so the Egress IP moves without a
-// status update.
+// holderBootsWithoutAPI reboots the node with the Egress IP while no node can reach the API server. The address
+// therefore moves without an update of the Egress status.
 func (o ownershipEpisode) holderBootsWithoutAPI() {
 	o.add("partition api | %s", strings.Join(o.nodes, ","))
 	o.add("node-down %s", o.order[0])
@@ -127,8 +130,9 @@ func (o ownershipEpisode) autoscalerRemovesHolder() {
 	o.add(`patch node %s {"spec":{"taints":null}}`, o.order[0])
 }
 
-// poolIsReplaced deletes and reapplies the pool, or clears the address of a second Egress. The first Egress is deleted
-// and recreated meanwhile, so the second one is the older when both need addresses.
+// poolIsReplaced makes two Egresses request addresses in the reverse of their original order. It creates a second
+// Egress and deletes the first. It then either deletes the pool or clears the address of the second Egress. Finally it
+// applies the pool and the first Egress again.
 func (o ownershipEpisode) poolIsReplaced() {
 	outer := o.cleanupSteps
 	o.cleanupSteps = nil
@@ -155,8 +159,8 @@ func (o ownershipEpisode) secondEgress() {
 		"spec: {appliedTo: {podSelector: {matchLabels: {app: second}}}, externalIPPool: stage}")
 }
 
-// nextPodHasAnotherEgress relabels the client Pod back and forth between two Egresses on the same holder, and sends UDP
-// from the same source port before each change.
+// nextPodHasAnotherEgress relabels the client Pod back and forth between two Egresses whose addresses are on the same
+// node. Before each change, the Pod sends UDP from the same source port.
 func (o ownershipEpisode) nextPodHasAnotherEgress() {
 	outer := o.cleanupSteps
 	o.cleanupSteps = nil
@@ -171,8 +175,8 @@ func (o ownershipEpisode) nextPodHasAnotherEgress() {
 	o.cleanupSteps = outer
 }
 
-// zoneGatewayIsSlow kills the agent of n1, the only node of one pool, and keeps it down for longer than the failure
-// timeout.
+// zoneGatewayIsSlow creates an Egress with two pools, one of which selects only node n1. While a connection is open, it
+// kills the agent of n1 for long enough that the other nodes declare n1 dead.
 func (o ownershipEpisode) zoneGatewayIsSlow() {
 	o.tempZonedEgress()
 	const zone = "topology.kubernetes.io/zone"

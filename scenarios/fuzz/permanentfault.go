@@ -28,8 +28,8 @@ func (g *generator) checkNewPodStarts() {
 	g.add("delete pod %s", key)
 }
 
-// addOpeningSequence adds, in some seeds, a fixed sequence with explicit expectations. It runs during setup, because
-// the expected result is known only while the cluster has no other workloads or policies.
+// addOpeningSequence adds, in some scenarios, a scripted policy test whose steps state their expected results. It must
+// run during setup, because those results are known only while the cluster has no other workloads or policies.
 func (g *generator) addOpeningSequence() {
 	saved := g.rng
 	defer func() { g.rng = saved }()
@@ -43,8 +43,9 @@ func (g *generator) addOpeningSequence() {
 	g.endEpisode()
 }
 
-// antreaKeepsProtection starts an agent that does not enforce policies on a node with Antrea's flows, while a
-// NetworkPolicy exists. A flow with Antrea's cookie represents the policy, and must stay until the policy is deleted.
+// antreaKeepsProtection tests a migration from Antrea to an agent that does not enforce policies. It creates a
+// NetworkPolicy, and a flow with Antrea's cookie that stands for the policy. The new agent must keep that flow until
+// the policy is deleted, and must then remove the flow.
 func (g *generator) antreaKeepsProtection() {
 	n := g.anyNode()
 	const flow = "priority=999,udp,tp_dst=999"

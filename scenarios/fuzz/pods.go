@@ -81,7 +81,7 @@ func (g *generator) anyNode() string { return pick(g, remove(slices.Clone(g.node
 
 func (g *generator) anyPod() string { return pick(g, g.podOrder...) }
 
-// podCreate creates a Pod. It picks from few names, so that the names of deleted Pods are reused.
+// podCreate creates a random Pod. It picks the name from a small set, so that the names of deleted Pods are reused.
 func (g *generator) podCreate() {
 	var key string
 	for key == "" || g.pods[key] != nil {

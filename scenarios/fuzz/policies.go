@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Every seed of policyProfile has network policies. In most other profiles, policyPercent percent of the seeds have
-// them.
+// policyProfile names the fuzzing profile in which every scenario has network policies. policyPercent is the percentage
+// of scenarios that have policies in most other profiles.
 const (
 	policyProfile = "policies"
 	policyPercent = 40
@@ -65,8 +65,9 @@ func (g *generator) choosePolicies() {
 
 func (g *generator) usesPolicies() bool { return g.weights[topicPolicies] > 0 }
 
-// firstPolicies adds the initial policies during setup. The canaries may get a policy that allows all their traffic. It
-// selects peers by label, so it depends on the agents' watches.
+// firstPolicies adds up to three random policies during setup, if the scenario uses policies. It may also add a policy
+// that allows all traffic of the canary Pods, which must never lose packets. That policy selects peers by label, so it
+// depends on the agents' watches.
 func (g *generator) firstPolicies() {
 	if !g.usesPolicies() {
 		return
@@ -117,7 +118,8 @@ spec:
 	g.add("advance 1ms") // later steps can refer to the Pod only after its kubelet has seen it
 }
 
-// policyApply creates a policy. It picks from few names, so that names are reused.
+// policyApply creates a random NetworkPolicy or ClusterNetworkPolicy. It picks the name from a small set, so that the
+// names of deleted policies are reused.
 func (g *generator) policyApply() {
 	var policy string
 	for policy == "" || slices.Contains(g.policies, policy) {
@@ -149,12 +151,13 @@ func (g *generator) yamlList(field string, minItems, maxItems int, item func() s
 	return field + ": [" + strings.Join(items, ", ") + "]"
 }
 
-// joinNonEmpty joins the non-empty strings in all with separator.
+// joinNonEmpty joins the given strings with the separator, and skips empty strings.
 func joinNonEmpty(separator string, all ...string) string {
 	return strings.Join(remove(all, ""), separator)
 }
 
-// policyWrite applies a policy with a random spec.
+// policyWrite applies a random spec to the given policy. The argument is "networkpolicy NAMESPACE/NAME" or
+// "clusternetworkpolicy NAME".
 func (g *generator) policyWrite(policy string) {
 	_, key, _ := strings.Cut(policy, " ")
 	namespace, name, namespaced := strings.Cut(key, "/")
@@ -182,8 +185,8 @@ func (g *generator) podSelector() string {
 		"{matchExpressions: [{key: tier, operator: DoesNotExist}]}")
 }
 
-// namespaceSelector returns a random namespace selector. Unless all is set, the selector never matches the canaries'
-// namespace.
+// namespaceSelector returns a random namespace selector in YAML. If the argument is false, the selector never matches
+// the namespace "canary", whose Pods must not lose packets.
 func (g *generator) namespaceSelector(all bool) string {
 	if all && g.chance(35) {
 		return pick(g, "{}", "{}", "{matchExpressions: [{key: team, operator: NotIn, values: [x]}]}")
@@ -193,8 +196,8 @@ func (g *generator) namespaceSelector(all bool) string {
 		"{matchExpressions: [{key: kubernetes.io/metadata.name, operator: NotIn, values: [canary]}]}")
 }
 
-// ipBlock returns a random CIDR and some smaller CIDRs inside it, all quoted for YAML. The CIDR covers Pods, an IPPool,
-// Services, nodes and external hosts, or all addresses.
+// ipBlock returns a random CIDR and zero or more smaller CIDRs inside it, all quoted for YAML. The outer CIDR covers
+// one of the following: Pods, an IPPool, Services, the nodes' subnet, an external host, or all addresses.
 func (g *generator) ipBlock() (network string, inside []string) {
 	blocks := [][]string{
 		{"0.0.0.0/0", "10.10.0.0/16", "172.18.0.101/32", "10.10.2.0/24"},
@@ -288,8 +291,8 @@ func (g *generator) clusterPolicyWrite(name string) {
 			g.yamlList("egress", 0, 3, func() string { return rule(true) }))))
 }
 
-// protocol returns a random entry for the protocols of a ClusterNetworkPolicy rule. It may be a named port only if
-// named is set.
+// protocol returns a random YAML entry for the protocols list of a ClusterNetworkPolicy rule. The argument permits the
+// entry to be a named port.
 func (g *generator) protocol(named bool) string {
 	if named && g.chance(30) {
 		return "destinationNamedPort: " + pick(g, portNames...)

@@ -29,17 +29,18 @@ const (
 	topicPolicies      topic = "policies" // see choosePolicies
 )
 
-// faultTopics are the topics whose actions inject faults. Each seed leaves out some of them.
+// faultTopics lists the categories of actions that inject faults. Each seed disables a random subset of them.
 var faultTopics = []topic{
 	topicAgents, topicOVS, topicPower, topicNetwork, topicWatches, topicEffects, topicClocks, topicManualChanges,
 	topicController,
 }
 
-// nonFaultTopics are the remaining topics, except topicPolicies, which choosePolicies handles.
+// nonFaultTopics lists the categories of actions that inject no faults. It omits topicPolicies, whose weight
+// choosePolicies sets.
 var nonFaultTopics = []topic{topicPods, topicServices, topicEgress, topicNodes, topicTraffic, topicTime, topicCNI}
 
-// profiles maps a profile's name to the factors that it applies to topic weights. A topic that is not listed has the
-// factor 1, and the factor 0 disables a topic.
+// profiles maps the name of each fuzzing profile to its mix of actions: a factor for the weight of each category of
+// actions (topic). A category that is not listed has the factor 1, and the factor 0 disables a category.
 var profiles = map[string]map[topic]float64{
 	"all": {},
 	"churn": {topicPods: 3, topicCNI: 3, topicOVS: 0, topicPower: 0, topicNetwork: 0, topicManualChanges: 0,
@@ -56,21 +57,24 @@ var profiles = map[string]map[topic]float64{
 	SweepProfile:     calmWeights,
 }
 
-// realProfile is the profile for real nodes. It has only steps that they support and that finish quickly.
+// realProfile names the fuzzing profile for real nodes, as opposed to the simulator. Its scenarios have only steps that
+// real nodes support and that finish quickly.
 const realProfile = "real"
 
-// calmWeights disables all fault topics.
+// calmWeights is a mix of actions (see profiles) that injects no faults.
 var calmWeights = map[topic]float64{
 	topicAgents: 0, topicOVS: 0, topicPower: 0, topicNetwork: 0, topicWatches: 0, topicEffects: 0, topicClocks: 0,
 	topicManualChanges: 0,
 	topicController:    0,
 }
 
-// Profiles returns the names of the profiles, sorted.
+// Profiles returns the sorted names of the fuzzing profiles, which are the valid values of Config.Profile. A profile
+// determines the mix of steps in generated scenarios.
 func Profiles() []string { return slices.Sorted(maps.Keys(profiles)) }
 
-// profileAllows reports whether the profile enables all of topics, whatever weights this seed gives them. Rare episodes
-// use this instead of the seed's weights, which would make them rarer still.
+// profileAllows reports whether the fuzzing profile enables all the given categories of actions. It ignores whether the
+// current seed has disabled a category at random. Rare tests use it, because checking the seed's weights would make
+// them rarer still.
 func (g *generator) profileAllows(topics ...topic) bool {
 	for _, t := range topics {
 		if weight, listed := profiles[g.cfg.Profile][t]; listed && weight <= 0 {
@@ -80,8 +84,8 @@ func (g *generator) profileAllows(topics ...topic) bool {
 	return true
 }
 
-// chooseTopicWeights picks a random weight for each topic, and disables some topics. This is swarm testing: a scenario
-// with fewer kinds of steps finds bugs that stay hidden when everything happens at once.
+// chooseTopicWeights picks a random weight for each category of actions (topic), and disables some categories. This is
+// swarm testing: a scenario with fewer kinds of steps finds bugs that stay hidden when everything happens at once.
 func (g *generator) chooseTopicWeights() {
 	profileWeight := func(t topic) float64 {
 		if w, ok := profiles[g.cfg.Profile][t]; ok {
@@ -102,7 +106,8 @@ func (g *generator) chooseTopicWeights() {
 	}
 }
 
-// action adds one or a few steps to a scenario.
+// action is one kind of random event that the generator can pick, such as creating a Pod. It adds one or a few steps to
+// the scenario.
 type action struct {
 	topic    topic
 	weight   float64
@@ -111,7 +116,8 @@ type action struct {
 	run      func(*generator)
 }
 
-// actions lists the actions of all topics. It is set in init to avoid an initialization cycle.
+// actions lists all actions from which the generator picks random steps. It is set in init to avoid an initialization
+// cycle.
 var actions []action
 
 func init() {
@@ -119,7 +125,8 @@ func init() {
 		policyActions, raceActions, hostileActions)
 }
 
-// timeActions let time pass.
+// timeActions are the random actions that advance the simulation: by some events, by a duration, or until the cluster
+// has settled.
 var timeActions = []action{
 	{topicTime, 8, planStream, nil, func(g *generator) { g.add("step %d", pick(g, 1, 2, 5, 10, 30, 100)) }},
 	{topicTime, 4, planStream, nil, func(g *generator) {

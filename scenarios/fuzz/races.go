@@ -2,8 +2,8 @@ package fuzz
 
 import "fmt"
 
-// raceActions make a node learn about Pods out of order, while other faults are active. The episodes in this file cause
-// the same races, and add a policy that makes a wrong result visible.
+// raceActions are random actions that make a node learn about Pods out of order, while other faults may be active. The
+// scripted tests in this file cause the same races, and add a policy that makes a wrong result visible.
 var raceActions = []action{
 	{topicPolicies, 1, objectStream, func(g *generator) bool { return g.weights[topicWatches] > 0 },
 		(*generator).startAheadOfWatch},
@@ -33,7 +33,8 @@ func (g *generator) startAheadOfWatch() {
 	g.add("probe %s -> %s", g.anyPod(), key)
 }
 
-// replaceByForce deletes a Pod's object and creates another with its name while the old container is still there.
+// replaceByForce force-deletes a random Pod from the API. It then creates a Pod with the same name while the old
+// container still exists.
 func (g *generator) replaceByForce() {
 	key := g.anyPod()
 	g.add("delete pod %s", key)
@@ -41,7 +42,8 @@ func (g *generator) replaceByForce() {
 	g.podNew(key)
 }
 
-// isolateVault creates a client on a node, and a policy that isolates the Pods with the label app=vault.
+// isolateVault creates a NetworkPolicy that denies all ingress to the Pods with the label app=vault. It also creates a
+// client Pod on the given node, and returns the client's NAMESPACE/NAME.
 func (g *generator) isolateVault(node string) (client string) {
 	client = g.tempPod(episodeNS, node, "")
 	g.tempObject("NetworkPolicy", episodeNS+"/vault", "",
@@ -50,8 +52,8 @@ func (g *generator) isolateVault(node string) (client string) {
 	return client
 }
 
-// releaseSlowly releases the first event of node's held watch on kind, and then all remaining events. After each
-// release, it probes the target to from the client from.
+// releaseSlowly resumes a node's paused watch on the given kind in two stages: first one event, and then all remaining
+// events. After each stage it adds a probe, whose source and destination are the last two arguments.
 func (g *generator) releaseSlowly(node, kind, from, to string) {
 	for _, count := range []string{" count=1", ""} {
 		g.add("settle")
@@ -61,8 +63,9 @@ func (g *generator) releaseSlowly(node, kind, from, to string) {
 	}
 }
 
-// stalePodEvent makes a CNI ADD read a Pod whose label isolates it. The watch then delivers an older version of the
-// Pod, without the label.
+// stalePodEvent tests that a stale watch event does not remove a Pod's isolation. During a CNI ADD, the agent reads a
+// Pod with a label that a deny-all policy selects. The watch then delivers an older version of the Pod, without the
+// label.
 func (g *generator) stalePodEvent() {
 	n := g.anyNode()
 	client := g.isolateVault(n)
@@ -73,7 +76,9 @@ func (g *generator) stalePodEvent() {
 	g.releaseSlowly(n, "pod", client, key)
 }
 
-// staleNamespaceEvent is like stalePodEvent, but the label that isolates the Pod is on its Namespace.
+// staleNamespaceEvent tests that a stale watch event does not remove a Pod's isolation. The Pod starts in a Namespace
+// with a label that a deny-all ClusterNetworkPolicy selects. The watch then delivers an older version of the Namespace,
+// without the label.
 func (g *generator) staleNamespaceEvent() {
 	n := g.anyNode()
 	client := g.tempPod(episodeNS, n, "")
@@ -123,9 +128,9 @@ func (g *generator) containerOutlivesPod() {
 	g.add("probe %s -> ext", client)
 }
 
-// startBesideAnotherPolicy checks that a Pod that no policy selects can start while its node waits for the list of all
-// Pods, which a policy in another namespace needs. It must run before any other policy exists, so that the node does
-// not have that list yet.
+// startBesideAnotherPolicy checks that a policy does not delay the start of a Pod in another namespace. The policy
+// makes the agent list all Pods, and that list is held back. A Pod that no policy selects must still start. This test
+// must run before any other policy exists, so that the agent does not have the list yet.
 func (g *generator) startBesideAnotherPolicy() {
 	n := g.anyNode()
 	g.useNamespace(episodeNS)

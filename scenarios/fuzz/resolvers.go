@@ -7,11 +7,11 @@ import (
 	"slices"
 )
 
-// resolverStream is the random stream of addResolverIncidents.
+// resolverStream identifies the random number sequence that addResolverIncidents uses.
 const resolverStream randomStream = 101
 
-// namedHostCount is how many external hosts get their own domain name. It exceeds the number of DNS answers that an
-// agent confirms at a time.
+// namedHostCount is how many external hosts get their own domain name. The number exceeds how many DNS answers an agent
+// verifies with the resolver at a time.
 const namedHostCount = 12
 
 // addResolverIncidents appends three to five incidents to scenarios that have rules with domain names. In each
@@ -71,8 +71,9 @@ func (g *generator) resolverIncident(port int) {
 	g.add("pod-delete %s", client)
 }
 
-// lookupsWithFaults adds DNS lookups by client, with random faults before and after them, and returns how many names
-// were looked up. endpoint and spare are the ready and the unready Pod of the resolver.
+// lookupsWithFaults adds DNS lookups by the client Pod, with random faults before and after them. It returns how many
+// names were looked up. node is the client's node. The arguments endpoint and spare name two Pods of the resolver's
+// Service: endpoint is ready, and spare is not.
 func (g *generator) lookupsWithFaults(client, node, endpoint, spare string) (names int) {
 	agentFault := pick(g, "", "pause", "restart", "restart")
 	if !g.profileAllows(topicAgents, topicWatches) {
@@ -131,8 +132,9 @@ func (g *generator) probeNamedHosts(client string, hosts int) {
 	}
 }
 
-// replacePodWhileAgentDown replaces pod while the agent of node is down, and returns the new Pod's name. The agent may
-// restart again during the CNI ADD, which the runtime then repeats for the same container.
+// replacePodWhileAgentDown replaces a Pod while the agent on its node is stopped, and returns the NAMESPACE/NAME of the
+// new Pod. options holds the arguments of the new Pod's "pod" step. After the agent starts, it may restart once more
+// during the CNI ADD. The ADD is then repeated for the same container.
 func (g *generator) replacePodWhileAgentDown(pod, node, options string) string {
 	next := g.newPodKey("names")
 	container := fmt.Sprintf("c%d %s node=%s", g.counter, next, node)
@@ -176,9 +178,9 @@ func (g *generator) isolate(node string) (end []string) {
 	return end
 }
 
-// lookups makes client look up the names of the first few named hosts, and returns the number of names. early means
-// that the agent has not synced yet. The client may then repeat the last lookup until the agent has no room for more
-// answers.
+// lookups makes the client Pod look up the domain names of the first few external hosts, and returns the number of
+// names. The argument early is true if the agent has not synced yet. Over UDP, the client may then repeat the last
+// lookup until the agent has no room for more answers.
 func (g *generator) lookups(client string, overTCP, early bool) int {
 	transport := ""
 	names := g.between(2, 3)

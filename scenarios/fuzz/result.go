@@ -24,7 +24,8 @@ type Summary struct {
 	counted       map[string]bool   // keyed by seed and flags, so that no seed counts twice
 }
 
-// Sort is a group of findings with the same Finding.Key. Example, Seed and Args come from the lowest seed in the group.
+// Sort is a group of failures of the same kind, that is, with the same Finding.Key. (The name means "kind"; it is
+// unrelated to sorting.) The fields Example, Seed and Args come from the lowest seed in the group.
 type Sort struct {
 	Example Finding
 	Seed    uint64
@@ -38,8 +39,8 @@ func NewSummary() *Summary {
 		Tally: invariant.Tally{}}
 }
 
-// add adds the result r to the summary, unless the same seed and flags were already counted. It appends the items of
-// reached that are new to the summary to r.Reached.
+// add counts the result of one seed, unless the same seed and flags were already counted. The slice reached lists the
+// seed's coverage. Items that no earlier seed has covered are appended to r.Reached.
 func (s *Summary) add(r *Seed, reached []string) {
 	key := fmt.Sprint(r.Seed, r.Args)
 	if s.counted[key] {
@@ -86,8 +87,8 @@ func (s *Summary) add(r *Seed, reached []string) {
 	}
 }
 
-// Merge adds the results that `towtank fuzz --json` wrote, read from r. It skips seeds that were already counted. name
-// is the file name for error messages.
+// Merge reads the output of `towtank fuzz --json` from r, and adds its results to the summary. It skips seeds that were
+// already counted with the same flags. name is the file name for error messages.
 func (s *Summary) Merge(name string, r io.Reader) error {
 	in := bufio.NewScanner(r)
 	in.Buffer(nil, maxLineBytes)

@@ -7,9 +7,9 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// slowRollout changes the encryption mode a few times, starting from mode, while one node learns the other nodes' keys
-// late. A connection between two nodes must not lose a packet. Scenarios with policies are skipped, because a policy
-// could deny that connection.
+// slowRollout changes the encryption mode two or three times, starting from the given mode. Each time, one node learns
+// the other nodes' WireGuard keys late. A connection between Pods on two nodes must not lose a packet. Scenarios with
+// policies are skipped, because a policy could deny that connection.
 func (g *generator) slowRollout(mode string) {
 	smallPodCIDR := g.opts.PodCIDRSize != lang.DefaultOptions().PodCIDRSize
 	allowed := g.profileAllows(topicAgents, topicWatches)

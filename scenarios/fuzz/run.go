@@ -51,7 +51,8 @@ type RunOptions struct {
 // Backend is a function that runs a scenario, with the signature of scenarios.Run.
 type Backend func(*lang.File, scenarios.Options, scenarios.Observer) (scenarios.End, error)
 
-// Do runs the scenario f and returns its findings. It recovers from a panic, and reports the panic as a finding.
+// Do runs the scenario f and returns the result, which lists the failures that were found. It recovers from a panic,
+// and reports the panic as such a failure.
 func Do(f *lang.File, o RunOptions) (run *Run) {
 	run = &Run{Seed: o.Seed}
 	w := &findingCollector{run: run, next: o.Observer, until: o.Until}
@@ -127,8 +128,8 @@ func errorLines(err error) []int {
 // errStopRun is the panic value that ends a run early, when RunOptions.Until returns true.
 var errStopRun = errors.New("enough")
 
-// findingCollector is a scenarios.Observer that records failed steps and invariants as findings, and forwards all
-// results to next.
+// findingCollector is a scenarios.Observer that records each failed step and each violated invariant as a Finding. It
+// also forwards all results to the observer in its field next, if that is set.
 type findingCollector struct {
 	run   *Run
 	next  scenarios.Observer
@@ -172,7 +173,8 @@ func (w *findingCollector) End(e scenarios.End) {
 	}
 }
 
-// record appends f to the run's findings. It panics with errStopRun if the run should end at f.
+// record appends the finding f to the run's result. If RunOptions.Until returns true for f, record ends the run by
+// panicking with errStopRun.
 func (w *findingCollector) record(f Finding) {
 	w.run.Findings = append(w.run.Findings, f)
 	if w.until != nil && w.until(&f) {
@@ -190,7 +192,8 @@ func panicFinding(r any, stack []byte, w *findingCollector) Finding {
 		Detail: fmt.Sprintf("%v\n%s", r, stack)}
 }
 
-// panicOrigin returns the innermost Towtank function below the panic in stack, or "?" if there is none.
+// panicOrigin returns the name of the Towtank function that is closest to the panic in a stack trace, or "?" if there
+// is none.
 func panicOrigin(stack []byte) string {
 	belowPanic := false
 	for line := range strings.Lines(string(stack)) {

@@ -28,7 +28,7 @@ type ShrinkOptions struct {
 // DefaultShrink is how long Shrink may take by default.
 const DefaultShrink = 60 * time.Second
 
-// Shrunk is the smallest scenario that was found to fail in the same way.
+// Shrunk is the result of Shrink: the smallest scenario it found that still has the original failure.
 type Shrunk struct {
 	File     *lang.File
 	Seed     uint64 // a seed with which File fails
@@ -93,8 +93,9 @@ type shrinker struct {
 
 func (s *shrinker) timedOut() bool { return time.Now().After(s.deadline) }
 
-// flatten unrolls the loops of f, so that every line has one step and can be removed individually. It drops backend
-// lists and the steps that do not run in the simulator.
+// flatten returns a copy of the scenario f with its loops unrolled, so that every line has one step and can be removed
+// individually. The copy omits the steps that do not run in the simulator, and any line that lists the supported
+// backends.
 func flatten(f *lang.File) (*lang.File, error) {
 	list, err := f.Expand()
 	if err != nil {
@@ -119,8 +120,9 @@ func flatten(f *lang.File) (*lang.File, error) {
 	return renumberAndPrune(out), nil
 }
 
-// unrollStep returns the step of in, the i-th expanded line. If the step is inside a loop and uses a manifest, it adds
-// a copy of that manifest to out, with the loop variables substituted, and makes the step refer to the copy.
+// unrollStep returns the step of one unrolled line, whose index is i. A step inside a loop may use a manifest that
+// contains loop variables. In that case, unrollStep adds a copy of the manifest with the variables substituted to
+// out.Files, and the returned step refers to the copy.
 func unrollStep(out *lang.File, in *lang.Instance, i int) lang.Step {
 	copyManifest := func(name string) string {
 		data, ok := in.Data(name)
@@ -167,16 +169,19 @@ func renumberAndPrune(f *lang.File) *lang.File {
 	return f
 }
 
-// withLines returns a copy of the best scenario in which lines replace the steps.
+// withLines returns a candidate scenario that consists of the given lines and the manifests that they use. The name and
+// the manifests come from the smallest failing scenario so far.
 func (s *shrinker) withLines(lines []lang.Line) *lang.File {
 	return renumberAndPrune(&lang.File{Name: s.best.Name, Lines: slices.Clone(lines), Files: s.best.Files})
 }
 
-// maxRepairs limits how many times try removes invalid steps from one candidate and runs it again.
+// maxRepairs limits how many times shrinker.try runs one candidate scenario. After each run that reports invalid steps,
+// it removes those steps and runs the candidate again.
 const maxRepairs = 30
 
-// try runs the candidate f. If f fails in the same way, try makes it the best scenario and returns true. It first
-// removes steps that have become invalid, such as the deletion of a Pod that is no longer created.
+// try runs the candidate scenario f, and reports whether it still has the failure being shrunk. If so, the candidate
+// becomes s.best. Steps that have become invalid, such as the deletion of a Pod that is no longer created, are removed
+// from the candidate first.
 func (s *shrinker) try(f *lang.File) bool {
 	for range maxRepairs {
 		if s.timedOut() {
@@ -205,7 +210,8 @@ func (s *shrinker) try(f *lang.File) bool {
 	return false
 }
 
-// accept makes f the best scenario if the last finding of run is the failure to preserve, and reports whether it did.
+// accept reports whether the run of candidate f ended with the failure being shrunk. If so, it stores the candidate in
+// s.best, without the steps after the failure.
 func (s *shrinker) accept(f *lang.File, run *Run) bool {
 	if len(run.Findings) == 0 {
 		return false
@@ -220,15 +226,15 @@ func (s *shrinker) accept(f *lang.File, run *Run) bool {
 	return true
 }
 
-// truncate removes everything after the failing step.
+// truncate removes the steps after the failing step from s.best, the smallest failing scenario so far.
 func (s *shrinker) truncate() {
 	if n := s.finding.Line; n > 0 && n < len(s.best.Lines) {
 		s.best = s.withLines(s.best.Lines[:n])
 	}
 }
 
-// tryTail tries candidates that consist of the setup, up to the first settle, and the last 4, 8, 16, … steps. That is
-// often enough, and short candidates run fast.
+// tryTail tries to drop the middle of the scenario. Its candidates keep the steps up to the first settle, and the last
+// 4, 8, 16, … steps. These often suffice to reproduce the failure, and short candidates run fast.
 func (s *shrinker) tryTail() {
 	lines := s.best.Lines
 	setup := slices.IndexFunc(lines, func(l lang.Line) bool { _, ok := l.Step.(lang.Settle); return ok }) + 1
@@ -239,7 +245,8 @@ func (s *shrinker) tryTail() {
 	}
 }
 
-// dropSteps removes ever smaller ranges of steps, until no single step can be removed or the time is up.
+// dropSteps removes ranges of steps from the scenario, as long as the failure remains. It halves the size of the ranges
+// until no single step can be removed, or the time is up.
 func (s *shrinker) dropSteps() {
 	for size := max(len(s.best.Lines)/2, 1); ; {
 		changed := false
@@ -262,8 +269,8 @@ func (s *shrinker) dropSteps() {
 	}
 }
 
-// addExpectation appends the reference model's expectation to the failing probe, so that the scenario also fails when
-// it runs without the model. It keeps the change only if that expectation then fails.
+// addExpectation appends an "expect" clause to the failing probe, with the result that the reference model predicted.
+// The scenario then also fails when it runs without the model. The change is kept only if the new clause does fail.
 func (s *shrinker) addExpectation() {
 	last := len(s.best.Lines) - 1
 	if s.finding.Want == "" || last < 0 {
@@ -288,8 +295,8 @@ func (s *shrinker) addExpectation() {
 // maxLowSeed is the highest seed that tryLowSeeds tries.
 const maxLowSeed = 8
 
-// tryLowSeeds switches to the lowest seed, up to maxLowSeed, with which the best scenario fails in the same way. People
-// and tests usually run with low seeds.
+// tryLowSeeds switches to the lowest seed, up to maxLowSeed, with which the shrunk scenario still has the same failure.
+// People and tests usually run with low seeds.
 func (s *shrinker) tryLowSeeds() {
 	for seed := uint64(1); seed <= maxLowSeed && seed < s.opts.Seed; seed++ {
 		run := s.run(s.best, seed, func(x *Finding) bool { return x.Same(&s.finding) })

@@ -22,7 +22,7 @@ func (s *shrinker) simplify() {
 	}
 }
 
-// fewerNodes removes nodes from the end of the nodes step, as long as the failure remains.
+// fewerNodes removes nodes from the end of the list in the scenario's "nodes" step, as long as the failure remains.
 func (s *shrinker) fewerNodes() {
 	for i := range s.best.Lines {
 		for {
@@ -169,8 +169,9 @@ func formatDocuments(docs []any) []byte {
 // requiredFields are the fields that smallerTrees never removes, because every object needs them.
 var requiredFields = []string{"apiVersion", "kind", "metadata", "name"}
 
-// smallerTrees returns every copy of a decoded JSON or YAML tree that lacks exactly one field or list item. At each
-// level, copies that lack a whole child come before copies that lack only a part of a child.
+// smallerTrees returns every copy of a decoded JSON or YAML tree that lacks exactly one field or list item. It never
+// removes the fields in requiredFields. At each level, copies that lack a whole child come before copies that lack only
+// a part of a child.
 func smallerTrees(tree any) []any {
 	var out []any
 	switch t := tree.(type) {

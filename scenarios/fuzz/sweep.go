@@ -13,11 +13,12 @@ import (
 	"towtank/sim/effects"
 )
 
-// SweepProfile is the profile with policies and no faults, so that killing an agent is the only fault of a run.
+// SweepProfile names the fuzzing profile that Sweep requires. Its scenarios have network policies but no random faults,
+// so that killing an agent is the only fault of a run.
 const SweepProfile = "sweep"
 
-// killSteps parses kill, a value of Config.Kill. It returns the step that sets up the fatal write fault, and the step
-// that starts the agent again.
+// killSteps parses a value of Config.Kill. It returns two steps: the first makes the agent die at the chosen write, and
+// the second starts the agent again.
 func killSteps(kill string) (fail, start lang.Step, err error) {
 	parts := strings.Split(kill, ":")
 	if len(parts) == 3 && (parts[2] == "die" || parts[2] == "die-after") {
@@ -32,8 +33,9 @@ func killSteps(kill string) (fail, start lang.Step, err error) {
 	return fail, start, nil
 }
 
-// withKill returns lines with the fault from kill inserted after the nodes step. Every settle is followed by a start of
-// the agent and a second settle. Starting a running agent does nothing.
+// withKill returns a copy of the scenario's lines in which one agent dies, as specified by a value of Config.Kill. It
+// inserts the fault after the "nodes" step. After every settle step, it inserts a start of that agent and a second
+// settle. Starting a running agent does nothing.
 func withKill(lines []lang.Line, kill string) ([]lang.Line, error) {
 	fail, start, err := killSteps(kill)
 	if err != nil {
@@ -60,9 +62,12 @@ func faultWasInjected(w *sim.World) bool {
 	})
 }
 
-// Sweep runs a seed of SweepProfile once without faults. For every n-th write of every agent, it then runs the seed
-// twice more, and kills that agent before and after the write. The first such write is number seed%n. Sweep returns the
-// first result that fails, or else the fault-free result, and the number of runs with a kill.
+// Sweep tests crash recovery for one seed of SweepProfile. It first runs the seed's scenario without faults, and counts
+// each agent's writes. For every n-th write, starting at number seed%n, it then runs the scenario twice more. One run
+// kills the agent before the write, and the other kills it after the write.
+//
+// Sweep returns the first result that fails, or the fault-free result if none fails. It also returns the number of runs
+// with a kill.
 func Sweep(seed uint64, cfg Config, n int) (result *Seed, runs int) {
 	var world *sim.World
 	writes := map[string]int{}
@@ -92,7 +97,8 @@ func Sweep(seed uint64, cfg Config, n int) (result *Seed, runs int) {
 	return result, runs
 }
 
-// stepFunc is an observer that is called after each step.
+// stepFunc is a scenarios.Observer that calls the function after each step of a scenario, and ignores all other
+// results.
 type stepFunc func()
 
 func (f stepFunc) Step(scenarios.Step) { f() }

@@ -5,12 +5,12 @@ import (
 	"strings"
 )
 
-// loweredStandIns is the lowered value of the threshold standIns, which limits how many external IPs the agents serve.
-// Only floodAddresses exceeds a namespace's share of it.
+// loweredStandIns is the lowered limit on how many external IPv4 addresses the agents serve (the threshold standIns).
+// It is still high enough that only the Service from floodAddresses exceeds its namespace's quota.
 const loweredStandIns = 48
 
-// chooseThresholds lowers some of the agent's thresholds in half of the seeds, so that a few nodes and Pods exercise
-// the code for large clusters.
+// chooseThresholds lowers some of the agent's internal size limits in about half of the scenarios, so that a few nodes
+// and Pods exercise the code for large clusters.
 func (g *generator) chooseThresholds() {
 	saved := g.rng
 	defer func() { g.rng = saved }()

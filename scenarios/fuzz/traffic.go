@@ -42,7 +42,7 @@ func (g *generator) probe() {
 	g.add("%s", text)
 }
 
-// destination returns a random target for traffic from the client from: an address of a Service, a Pod, a host port, a
+// destination returns a random target for a probe from the given client: an address of a Service, a Pod, a host port, a
 // node or the external host.
 func (g *generator) destination(from string) string {
 	if len(g.hostPortNodes) > 0 && g.chance(15) {
@@ -81,8 +81,9 @@ func (g *generator) destination(from string) string {
 	return "node/" + g.anyNode()
 }
 
-// streamStart starts a stream without an expectation, so only the invariants check its packets. If there is no Pod, or
-// two streams already run, it adds a probe instead.
+// streamStart starts periodic traffic (a "stream" step) from a random Pod. The step states no expected result, so only
+// the invariants check its packets. If there is no Pod, or two streams already run, streamStart adds a single probe
+// instead.
 func (g *generator) streamStart() {
 	if len(g.podOrder) == 0 || len(g.streams) >= 2 {
 		g.probe()
@@ -111,8 +112,8 @@ func (g *generator) streamStop() {
 	g.streams = remove(g.streams, s)
 }
 
-// addCanaries creates, in some scenarios with only harmless faults, two Pods and a Service that the random actions
-// never touch. Changes to other objects must not disturb their traffic.
+// addCanaries may create the canaries: two Pods and a Service that the random actions never touch. Changes to other
+// objects must not disturb their traffic. Only scenarios whose faults cannot cause packet loss get canaries.
 func (g *generator) addCanaries() {
 	g.hasCanaries = g.harmlessFaultsOnly && g.chance(70)
 	if !g.hasCanaries {
@@ -132,7 +133,8 @@ func (g *generator) addCanaries() {
 		"status: {loadBalancer: {ingress: [{ip: "+balancer+"}]}}\n")
 }
 
-// startCanaries may start a stream to or from the canaries. The stream must not lose a packet until stopCanaries.
+// startCanaries may start periodic traffic to or from the canary Pods, which the random actions never touch. That
+// traffic must not lose a packet until stopCanaries ends it.
 func (g *generator) startCanaries() {
 	if !g.hasCanaries || g.chance(40) {
 		return

@@ -10,19 +10,21 @@ import (
 	"strings"
 )
 
-// hintsFile records the seed and the scenario that last caught each mutant. It affects only the order of the trials.
+// hintsFile is the path of the file that records which seed and which scenario last caught each planted bug (mutant).
+// The museum tries these first, so the file affects only the order of the tests.
 const hintsFile = "scenarios/museum/caught.txt"
 
 const hintsHeader = "# The seed and the scenario that the museum tries first for each bug. " +
 	"make museum MUSEUM=-update writes them.\n"
 
-// hint names a seed and a scenario that caught a mutant. A seed of 0, or an empty scenario, means that there is none.
+// hint names a fuzzing seed and a scenario file that caught a planted bug. The seed is 0 if no seed caught the bug, and
+// the scenario is empty if no scenario did.
 type hint struct {
 	seed     uint64
 	scenario string
 }
 
-// hints maps a mutant's bug number to its hint.
+// hints maps the number of each planted bug to the seed and the scenario that last caught it.
 type hints map[int]hint
 
 func readHints(root string) (hints, error) {
@@ -48,8 +50,8 @@ func readHints(root string) (hints, error) {
 	return out, nil
 }
 
-// updatedWith returns a copy of h with the seeds and scenarios that caught mutants in rows. Where a row has no seed or
-// no scenario, the old one is kept.
+// updatedWith returns a copy of the hints, updated with the seeds and scenarios that caught bugs in the given results.
+// If a result has no seed or no scenario, the previous value is kept.
 func (h hints) updatedWith(rows []*result) hints {
 	out := maps.Clone(h)
 	for _, r := range rows {

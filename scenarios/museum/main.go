@@ -71,7 +71,8 @@ func main() {
 	}
 }
 
-// selectMutants returns the mutants that the value of the -only flag selects, or all of them if only is empty.
+// selectMutants filters the planted bugs by the value of the -only flag, a comma-separated list of bug numbers and
+// ranges A..B. An empty value selects all bugs.
 func selectMutants(all []*mutant.Mutant, only string) ([]*mutant.Mutant, error) {
 	if only == "" {
 		return all, nil
@@ -94,8 +95,8 @@ func selectMutants(all []*mutant.Mutant, only string) ([]*mutant.Mutant, error) 
 	return out, nil
 }
 
-// run tries the selected mutants, and prints a table of the results. It reports whether every mutant that must be
-// caught was caught.
+// run tests each selected planted bug (mutant), and prints a table of the results. It reports whether every bug that
+// must be caught was caught.
 func (o *options) run(ctx context.Context) (bool, error) {
 	all, err := mutant.Load(filepath.Join(o.root, "scenarios", "museum", "mutants"))
 	if err != nil {
@@ -147,7 +148,8 @@ func (o *options) run(ctx context.Context) (bool, error) {
 	return o.printSummary(rows), context.Cause(ctx)
 }
 
-// result records the seed and the scenario that caught a mutant, if any. It prints as a row of a Markdown table.
+// result records the fuzzing seed and the scenario that caught a planted bug, if any did. It prints as a row of a
+// Markdown table.
 type result struct {
 	m *mutant.Mutant
 	hint
@@ -177,8 +179,9 @@ func (r *result) String() string {
 		string(found[:min(len(found), maxFindingRunes)]))
 }
 
-// printSummary prints how many mutants were caught. It reports whether the run passes: each mutant was caught or is
-// marked as a survivor, and a seed caught each mutant that requires one.
+// printSummary prints how many planted bugs were caught, and reports whether the run passes. To pass, each bug must be
+// caught, unless it is marked as undetectable (Mutant.Survives). A bug with Mutant.BySeeds must be caught by a fuzzing
+// seed, unless the -no-seeds flag is set.
 func (o *options) printSummary(rows []*result) bool {
 	caught := 0
 	byScenario := 0

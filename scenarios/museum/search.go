@@ -19,14 +19,15 @@ import (
 	"towtank/internal/lib/mutant"
 )
 
-// scenarioDirByArea maps a mutant's area to the directory of the scenarios that are most likely to catch it.
+// scenarioDirByArea maps the feature area of a planted bug to the directory of the scenarios that are most likely to
+// catch the bug.
 var scenarioDirByArea = map[string]string{"Egress": "egress", "Services": "services", "Pods": "pods", "OVS": "restart",
 	"Restart": "restart", "Policies": "policies", "Encryption": "encryption", "Domains": "domains"}
 
-// trialLimit is the timeout of one scenario or seed. A planted bug can make it hang.
+// trialLimit is the timeout for running one scenario or fuzzing seed, which a planted bug may cause to hang.
 const trialLimit = 90 * time.Second
 
-// search looks for scenarios and seeds that catch mutants.
+// search looks for scenarios and fuzzing seeds that catch planted bugs (mutants).
 type search struct {
 	*options
 	program       string   // the path of the worker binary
@@ -51,8 +52,9 @@ func newSearch(o *options) (s *search, err error) {
 	})
 }
 
-// try looks for a scenario and a seed that catch m. It always tries the likely scenarios and seeds. It tries the others
-// only while m must be caught and has not been.
+// try looks for a scenario and a fuzzing seed that catch the planted bug m. It first tries the likely scenarios and
+// seeds. If these miss the bug, it tries the remaining ones, unless the bug is marked as undetectable (m.Survives). If
+// m.BySeeds is set, it tries the remaining seeds even after a scenario has caught the bug.
 func (s *search) try(ctx context.Context, m *mutant.Mutant) (*result, error) {
 	r := &result{m: m}
 	nearFiles, otherFiles := s.scenariosFor(m)
@@ -85,9 +87,11 @@ func (s *search) try(ctx context.Context, m *mutant.Mutant) (*result, error) {
 	return r, s.shrink(ctx, r)
 }
 
-// firstCatch returns the first of trials that catches the mutant of r, with its failure message. The message is "" if
-// no trial does. A busy machine can also stall or kill a worker, so a trial that ends this way is run again, and the
-// second result counts.
+// firstCatch runs the given scenarios or seeds against the planted bug r.m. It returns the first trial that catches the
+// bug, and the failure message. The message is "" if no trial catches the bug.
+//
+// If the worker process hangs or dies, the cause may be a busy machine. Such a trial is run again, and the second
+// result counts.
 func (s *search) firstCatch(ctx context.Context, r *result, trials []trial) (trial, string, error) {
 	period := s.seedPeriod
 	if r.m.BySeeds {
@@ -118,15 +122,16 @@ func (s *search) firstCatch(ctx context.Context, r *result, trials []trial) (tri
 	return trial{}, "", nil
 }
 
-// workerResult is the outcome of running a list of trials in one worker process.
+// workerResult is the outcome of running a list of scenarios or seeds in one worker process.
 type workerResult struct {
 	tried   int    // how many trials the worker started
 	finding string // the failure message of the last of them, or "" if all passed
 	aborted bool   // the worker hung or died
 }
 
-// catches reports whether the result of trial t counts as catching m. Normally any failure counts. If t is a seed and m
-// must be caught by seeds, the worker must not have hung or died, and the message must contain m.Found.
+// catches reports whether this result of the trial t counts as catching the planted bug m. Normally any failure counts.
+// The rule is stricter if the trial is a fuzzing seed and m.BySeeds is set. Then the worker must not have hung or died,
+// and the failure message must contain m.Found.
 func (f workerResult) catches(m *mutant.Mutant, t trial) bool {
 	if t.Seed != 0 && m.BySeeds {
 		return f.finding != "" && !f.aborted && strings.Contains(f.finding, m.Found)
@@ -134,8 +139,8 @@ func (f workerResult) catches(m *mutant.Mutant, t trial) bool {
 	return f.finding != ""
 }
 
-// runControl returns an error if t also fails without a mutant. Such a trial would appear to catch every mutant. Each
-// trial is checked only once.
+// runControl runs a scenario or seed without any planted bug, and returns an error if it fails. Such a test would
+// appear to catch every bug. A test that has passed once is not run again.
 func (s *search) runControl(ctx context.Context, t trial) error {
 	if _, known := s.passedControl.Load(t); known {
 		return nil
@@ -149,8 +154,8 @@ func (s *search) runControl(ctx context.Context, t trial) error {
 	return err
 }
 
-// shrink reduces the seed that caught the mutant of r to a small scenario file, in the directory of the -out flag. It
-// does nothing without that flag, or if no seed caught the mutant.
+// shrink reduces the scenario of the seed r.seed, which caught a planted bug, to a small scenario file. It writes the
+// file to the directory that the -out flag names. It does nothing without that flag, or if no seed caught the bug.
 func (s *search) shrink(ctx context.Context, r *result) error {
 	if s.out == "" || r.seed == 0 {
 		return nil
@@ -167,8 +172,9 @@ func (s *search) shrink(ctx context.Context, r *result) error {
 	return err
 }
 
-// scenariosFor splits the scenarios into those that are likely to catch m, and the others. The likely ones are, in
-// order, the scenario that caught m last time, the scenarios named after its bug, and the scenarios of its area.
+// scenariosFor splits the scenario files into those that are likely to catch the planted bug m, and all others. The
+// likely files are, in order: the file that caught the bug last time, the files named after the bug's number, and the
+// files for its feature area.
 func (s *search) scenariosFor(m *mutant.Mutant) (near, others []trial) {
 	if s.noScenarios {
 		return nil, nil
@@ -190,8 +196,9 @@ func (s *search) scenariosFor(m *mutant.Mutant) (near, others []trial) {
 	return slices.Concat(last, own, area), others
 }
 
-// seedsFor splits the seeds for m into two lists. first has the seed that caught m last time, followed by the seeds up
-// to the -few flag. others has the remaining seeds up to the -seeds flag.
+// seedsFor splits the fuzzing seeds for the planted bug m into two lists. The first list has the seed that caught the
+// bug last time, followed by the seeds up to the value of the -few flag. The second list has the remaining seeds up to
+// the value of the -seeds flag.
 func (s *search) seedsFor(m *mutant.Mutant) (first, others []trial) {
 	if s.noSeeds {
 		return nil, nil
@@ -210,8 +217,9 @@ func (s *search) seedsFor(m *mutant.Mutant) (first, others []trial) {
 	return first, others
 }
 
-// firstFailure runs trials in a worker process until one fails. The worker has the mutant with the number bug switched
-// on, or none if bug is 0. It also stops after the first seed that ends later than period.
+// firstFailure runs the given scenarios or seeds in a worker process, until one of them fails. The argument bug is the
+// number of the planted bug to switch on, or 0 for none. The argument period limits the total time for seeds: once it
+// has elapsed, the run stops after the current seed.
 func (s *search) firstFailure(
 	ctx context.Context, bug int, trials []trial, period time.Duration,
 ) (workerResult, error) {

@@ -45,8 +45,9 @@ var suiteCases = []suiteCase{
 	{"services", 61, "moves a UDP flow off an endpoint"},
 }
 
-// runSuites runs the spec of each suiteCase whose bug is in chosen twice: without the bug, when it must pass, and with
-// the bug. It reports whether an assertion caught every bug.
+// runSuites checks that the Ginkgo suites catch the chosen planted bugs. It runs the spec that suiteCases lists for
+// each bug twice: first without the bug, which must pass, and then with the bug. It returns true if at least one spec
+// ran, and an assertion failed in every run with a bug. The slice all lists the bugs to compile into the suites.
 func (o *options) runSuites(ctx context.Context, all, chosen []*mutant.Mutant) (bool, error) {
 	dir, err := os.MkdirTemp("", "towtank-suites-")
 	if err != nil {
@@ -94,8 +95,9 @@ func failedByAssertion(r types.SpecReport) bool {
 		slices.ContainsFunc(r.ReportEntries, func(e types.ReportEntry) bool { return e.Name == mutant.Assertion })
 }
 
-// run runs the spec of c, and returns its report. The mutant with the number bug is switched on, or none if bug is 0.
-// dir contains the compiled suites. The variant of the spec with the label released-defaults is skipped.
+// run runs the case's Ginkgo spec, and returns the spec's report. dir contains the compiled suites. The argument bug is
+// the number of the planted bug to switch on, or 0 for none. The variant of the spec with the label released-defaults
+// is skipped.
 func (c suiteCase) run(ctx context.Context, dir string, bug int) (types.SpecReport, error) {
 	file := filepath.Join(dir, fmt.Sprintf("%s-%d-%d.json", c.suite, c.bug, bug))
 	test := exec.CommandContext(ctx, filepath.Join(dir, c.suite+".test"),

@@ -13,7 +13,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// trial is one test run against a mutant: either a scenario file, or a fuzzing seed with its profile.
+// trial is one test to run against a planted bug: either a scenario file, or a fuzzing seed with the name of its
+// fuzzing profile.
 type trial struct {
 	Scenario string
 	Seed     uint64
@@ -23,8 +24,9 @@ type trial struct {
 	Within   time.Duration
 }
 
-// runWorker reads a JSON list of trials from in, and runs them in order. For each, it writes a JSON string to out: the
-// failure message, or "" if the trial passed. It stops after the first failure.
+// runWorker is the main loop of a worker process. It reads a JSON list of trials (scenarios or seeds), and runs them in
+// order. For each trial it writes a JSON string: the failure message, or "" if the trial passed. It stops after the
+// first failure.
 func runWorker(in io.Reader, out io.Writer) error {
 	var trials []trial
 	if err := json.NewDecoder(in).Decode(&trials); err != nil {

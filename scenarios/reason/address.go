@@ -26,13 +26,15 @@ func (c *Cluster) NoAddress(svc *corev1.Service) string {
 	return ""
 }
 
-// NotHeld explains why no node holds ip, the address that svc got from a pool.
+// NotHeld returns a sentence that states that no node has configured the given load-balancer IP of the Service. The
+// sentence ends with the cause, if a Warning Event or a condition of the Service gives one.
 func (c *Cluster) NotHeld(svc *corev1.Service, ip string) string {
 	return fmt.Sprintf("no node holds %s, the address of Service %s%s", ip, objectKey(svc), c.addressWarning(svc))
 }
 
-// addressWarning returns ": " and the message of the Service's last Warning Event or, without such an Event, of its
-// first False condition. It returns "" if there is neither.
+// addressWarning returns a sentence suffix that explains a problem with the Service's load-balancer IP. The suffix is
+// ": " followed by the message of the latest Warning Event. Without such an Event, the message of the first False
+// condition is used. The result is "" if there is neither.
 func (c *Cluster) addressWarning(svc *corev1.Service) string {
 	if why := c.lastWarning(kube.KindService, svc); why != "" {
 		return why

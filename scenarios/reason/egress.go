@@ -15,7 +15,7 @@ import (
 )
 
 // explainEgress explains a failed connection from a Pod whose Egress is not assigned to any node. It returns "" if no
-// such Egress applies to x.
+// such Egress applies to the connection.
 func (c *Cluster) explainEgress(x Connection) string {
 	pods := list[corev1.Pod](c.Objects, kube.KindPod)
 	i := slices.IndexFunc(pods, func(p *corev1.Pod) bool { return objectKey(p) == x.From })
@@ -31,7 +31,8 @@ func (c *Cluster) explainEgress(x Connection) string {
 	return ""
 }
 
-// coversDestination reports whether the spec.to of eg includes the address to. An empty spec.to includes all addresses.
+// coversDestination reports whether the Egress's spec.to includes the given destination address. An empty spec.to
+// includes all addresses.
 func coversDestination(eg *v1beta1.Egress, to netip.Addr) bool {
 	has := func(cidr string) bool {
 		network, err := netip.ParsePrefix(cidr)
@@ -41,7 +42,8 @@ func coversDestination(eg *v1beta1.Egress, to netip.Addr) bool {
 		func(d v1beta1.EgressDestination) bool { return has(d.CIDR) && !slices.ContainsFunc(d.Except, has) })
 }
 
-// explainUnassignedEgress explains why no node holds the address of eg, and how that affects pod, which eg selects.
+// explainUnassignedEgress returns a sentence about an Egress that is not assigned to a node. The sentence gives the
+// cause from the Egress's conditions, and the effect on the given Pod, which the Egress selects.
 func (c *Cluster) explainUnassignedEgress(eg *v1beta1.Egress, pod *corev1.Pod) string {
 	ips := eg.IPs()
 	why := ""
@@ -80,8 +82,8 @@ func (c *Cluster) Egresses() (withoutANode, withoutAPod []string) {
 	return withoutANode, withoutAPod
 }
 
-// explainUnmatchedSelector returns a sentence suffix that names the selector of eg that matches nothing, and the
-// closest existing label.
+// explainUnmatchedSelector returns a sentence suffix that explains why an Egress selects no Pod. The suffix names the
+// selector that matches nothing, and a similar existing label if there is one.
 func (c *Cluster) explainUnmatchedSelector(eg *v1beta1.Egress) string {
 	to := eg.Spec.AppliedTo
 	if to.PodSelector == nil && to.NamespaceSelector == nil {

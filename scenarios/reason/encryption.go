@@ -11,8 +11,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// explainEncryptionDrop explains a packet that was dropped outside the switch on a node that requires encryption: the
-// peer node has no WireGuard key, or no known Pod has the address. Otherwise it returns "".
+// explainEncryptionDrop explains a packet that a node dropped outside OVS because the node requires encryption. It
+// recognizes two causes: the peer node has no WireGuard key, or the node knows no Pod at the destination address. In
+// all other cases it returns "".
 func (c *Cluster) explainEncryptionDrop(x Connection) string {
 	if len(x.ClusterCIDRs) == 0 || x.End.Event != nil {
 		return ""

@@ -14,7 +14,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// drainAnnotation is the Node annotation that excludes a node from all pools if its value is 0.
+// drainAnnotation is the Node annotation that limits the node's Egress IPs. The value 0 excludes the node from all
+// ExternalIPPools.
 const drainAnnotation = "node.antrea.io/max-egress-ips"
 
 // Held describes which nodes currently hold an Egress IP or a load-balancer IP. It is the input of WhyHeld.
@@ -28,8 +29,8 @@ type Held struct {
 	Failback bool
 }
 
-// WhyHeld explains why the nodes in h.By hold h.IP and other nodes do not. It returns one or more sentences, without
-// the final full stop.
+// WhyHeld explains why an Egress IP or load-balancer IP (h.IP) is configured on the nodes in h.By, and not on other
+// nodes. It returns one or more sentences, without the final full stop.
 func (c *Cluster) WhyHeld(h Held) string {
 	ip := h.IP.String()
 	var sentences []string
@@ -58,8 +59,8 @@ func (c *Cluster) WhyHeld(h Held) string {
 	return strings.Join(sentences, ". ")
 }
 
-// whyHeldFor returns the sentences of WhyHeld for owner, one Egress or Service that has h.IP. poolName is empty for a
-// static address.
+// whyHeldFor returns sentences that explain which nodes can have the address h.IP. owner is the Egress or Service that
+// uses the address. poolName is the ExternalIPPool that the address comes from, or "" for a static address.
 func (c *Cluster) whyHeldFor(h Held, kind kube.Kind, owner metav1.Object, poolName string) []string {
 	has := fmt.Sprintf("%s %s has %s", kind, kube.Key(kind, owner.GetNamespace(), owner.GetName()), h.IP)
 	if poolName == "" {
@@ -84,8 +85,8 @@ func (c *Cluster) whyHeldFor(h Held, kind kube.Kind, owner metav1.Object, poolNa
 	return sentences
 }
 
-// describeCandidates returns sentences that list the healthy nodes of pool, and explain what keeps its other nodes from
-// holding an address.
+// describeCandidates returns sentences about the nodes that could hold an address from the pool. They list the healthy
+// nodes that the pool selects, and explain why its other nodes are excluded or come last.
 func (c *Cluster) describeCandidates(h Held, pool *v1beta1.ExternalIPPool) (sentences []string) {
 	var healthy []string
 	for _, n := range list[corev1.Node](c.Objects, kube.KindNode) {

@@ -17,8 +17,9 @@ func (c *Cluster) enforces() bool {
 	return c.NetworkPolicy == "" || c.NetworkPolicy == config.PolicyEnforce
 }
 
-// explainPolicyDrop explains the drop d by the policy that denies the connection. If the policies in the API allow the
-// connection, it blames the namespace's policy budget or a lagging node.
+// explainPolicyDrop explains a connection that network policies dropped, usually by naming the policy that denies it.
+// The policies in the API may allow the connection, however. The explanation is then that the namespace's policies may
+// exceed their size limit, or that the node has not caught up with the API.
 func (c *Cluster) explainPolicyDrop(x Connection, d netpol.Drop) string {
 	s := netpol.Read(c.Objects).WithNames(c.names)
 	seen := s.Connection(d)
@@ -41,8 +42,8 @@ func (c *Cluster) explainPolicyDrop(x Connection, d netpol.Drop) string {
 	return why
 }
 
-// clientPath returns the path of x for the reference model, with the client and the entry node filled in but without an
-// endpoint.
+// clientPath converts a connection to the netpol.Path that policy evaluation needs. It fills in the client, and the
+// node at which the connection enters the cluster. The caller must add the endpoint that receives the connection.
 func (c *Cluster) clientPath(s *netpol.State, x Connection) netpol.Path {
 	w := netpol.Path{Client: netpol.End{Addr: x.Addr}, Dialled: x.To, Proto: x.Proto, Entry: x.Node}
 	if pod := s.Pods[x.From]; pod != nil {
@@ -64,8 +65,9 @@ func (c *Cluster) clientPath(s *netpol.State, x Connection) netpol.Path {
 	return w
 }
 
-// explainPossibleDenial explains a drop whose trace names no policy. It returns the reason for the first endpoint that
-// policies may deny, or "" if there is none.
+// explainPossibleDenial explains a dropped connection whose trace names no policy. It evaluates the policies for each
+// endpoint that the connection could reach, and returns the reason for the first possible denial. It returns "" if
+// there is none.
 func (c *Cluster) explainPossibleDenial(x Connection) string {
 	s, paths := c.endpointPaths(x)
 	for _, w := range paths {
@@ -76,7 +78,8 @@ func (c *Cluster) explainPossibleDenial(x Connection) string {
 	return ""
 }
 
-// Denial counts how many of a connection's possible endpoints the policies in the API deny.
+// Denial is the result of evaluating network policies for a connection. It counts the endpoints that the connection
+// could reach, and how many of them the policies deny.
 type Denial struct {
 	// Endpoints is the number of possible endpoints, or 0 if no policy is enforced.
 	Endpoints int
@@ -85,8 +88,8 @@ type Denial struct {
 	Sure, Maybe int
 }
 
-// Denial evaluates the policies for every possible endpoint of x, using the reference model. names is as for
-// WhyWithNames.
+// Denial evaluates the network policies in the API for every endpoint that the connection could reach, and counts the
+// denials. The function names returns the domain names for which a client has received a server's address from DNS.
 func (c Cluster) Denial(x Connection, names func(client, server netip.Addr) netpol.Names) Denial {
 	c.names = names
 	s, paths := c.endpointPaths(x)
@@ -102,8 +105,8 @@ func (c Cluster) Denial(x Connection, names func(client, server netip.Addr) netp
 	return d
 }
 
-// endpointPaths returns the policy state and the path to each possible endpoint of x. Both are nil if no policy is
-// enforced.
+// endpointPaths reads the network policies from the API. It returns them, together with one path for each endpoint that
+// the connection could reach. Both results are nil if no policy is enforced.
 func (c *Cluster) endpointPaths(x Connection) (s *netpol.State, ways []netpol.Path) {
 	s = netpol.Read(c.Objects).WithNames(c.names)
 	if s == nil || !c.enforces() {
@@ -121,7 +124,7 @@ func (c *Cluster) endpointPaths(x Connection) (s *netpol.State, ways []netpol.Pa
 	return s, ways
 }
 
-// endpoints returns the ready endpoints of a Service port.
+// endpoints returns the ready endpoints of a Service port in one IP family: IPv6 if v6 is true, and otherwise IPv4.
 func (c *Cluster) endpoints(svc *corev1.Service, port *corev1.ServicePort, v6 bool) (out []netip.AddrPort) {
 	for _, s := range list[discoveryv1.EndpointSlice](c.Objects, kube.KindEndpointSlice) {
 		for _, p := range s.Ports {

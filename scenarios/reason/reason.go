@@ -52,7 +52,7 @@ type Connection struct {
 	ClusterCIDRs []netip.Prefix
 }
 
-// End is the step of a trace at which a packet ended.
+// End describes where a packet's journey ended: the last relevant line of its trace.
 type End struct {
 	Node, Where, Text string
 	// Event is the value from which Text was printed, or nil.
@@ -71,8 +71,8 @@ type Cluster struct {
 	names func(client, server netip.Addr) netpol.Names
 }
 
-// WhyWithNames is like Why, but also evaluates policy rules with domain names. names returns the domain names for which
-// a client has received a server's address from DNS.
+// WhyWithNames is like Why, but also evaluates policy rules with domain names. The function argument must return the
+// domain names for which a client has received a server's address from DNS.
 func (c Cluster) WhyWithNames(x Connection, names func(client, server netip.Addr) netpol.Names) string {
 	c.names = names
 	return c.Why(x)
@@ -117,8 +117,9 @@ func (c *Cluster) Why(x Connection) string {
 	return explainSwitchDrop(x.End)
 }
 
-// mayHideDenial reports whether policies may have dropped a packet although its trace does not show a denial. Traces
-// from real nodes name no policy, and a meter limits how many denials a switch reports.
+// mayHideDenial reports whether network policies may have dropped a packet although the end of its trace names no
+// policy. This happens because traces from real nodes never name policies, and because a meter limits how many denials
+// OVS reports.
 func mayHideDenial(end End) bool {
 	switch e := end.Event.(type) {
 	case packet.Observed:
@@ -131,8 +132,8 @@ func mayHideDenial(end End) bool {
 	return end.Where == ""
 }
 
-// explainSwitchDrop explains a drop from the last step of the trace alone. It recognizes a switch that is down and the
-// common drop flows, and otherwise quotes the step. It returns "" if the step is unknown.
+// explainSwitchDrop explains a dropped packet using only the last step of its trace. It recognizes that OVS is down,
+// and the common drop flows. Otherwise it quotes the step. It returns "" if the step has no text.
 func explainSwitchDrop(end End) string {
 	if end.Text == "" {
 		return ""
@@ -187,8 +188,9 @@ func (c *Cluster) explainLastStep(x Connection) string {
 	return ""
 }
 
-// declaredPortsHint returns a sentence suffix that lists the ports that the Pod key declares, or "" if it declares none
-// or only the defaults. The list helps to distinguish a wrong targetPort from a port that is open but not declared.
+// declaredPortsHint returns a sentence suffix that lists the container ports of the Pod whose NAMESPACE/NAME is key.
+// The list helps a user to distinguish a wrong targetPort from a port that is open but not declared. The result is ""
+// if the Pod declares no ports, or only the simulator's default ports.
 func (c *Cluster) declaredPortsHint(key string, dialled uint16) string {
 	for _, pod := range list[corev1.Pod](c.Objects, kube.KindPod) {
 		if objectKey(pod) != key {
@@ -207,8 +209,8 @@ func (c *Cluster) declaredPortsHint(key string, dialled uint16) string {
 	return ""
 }
 
-// explainMissingPod explains a drop if ip belongs to a Pod that is not running, or is an unused address in a node's Pod
-// CIDR. Otherwise it returns "".
+// explainMissingPod explains a dropped packet whose destination address has no running Pod. The address either belongs
+// to a Pod that is not running, or is unused in a node's Pod CIDR. For any other address it returns "".
 func (c *Cluster) explainMissingPod(ip netip.Addr) string {
 	for _, pod := range list[corev1.Pod](c.Objects, kube.KindPod) {
 		if !slices.ContainsFunc(pod.Status.PodIPs, func(p corev1.PodIP) bool { return equalsIP(p.IP, ip) }) {

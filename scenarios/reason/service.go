@@ -16,8 +16,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// serviceAt returns the Service and the Service port that x dialled, by NodePort or by one of the Service's IPs. The
-// port is nil if the Service has the IP but no such port. Both are nil if no Service matches.
+// serviceAt returns the Service and the Service port to which the connection was sent, by NodePort or by one of the
+// Service's IPs. The port is nil if the Service has the IP but no such port. Both are nil if no Service matches.
 func (c *Cluster) serviceAt(x Connection) (*corev1.Service, *corev1.ServicePort) {
 	for _, svc := range list[corev1.Service](c.Objects, kube.KindService) {
 		for i := range svc.Spec.Ports {
@@ -79,8 +79,9 @@ func protocolOrTCP(p corev1.Protocol) corev1.Protocol {
 	return p
 }
 
-// explainService explains x from the configuration and endpoints of svc. port is the dialled port, or nil if svc has no
-// such port. It returns "" if it finds no problem with the Service.
+// explainService looks in a Service's configuration and endpoints for the cause of a connection's unexpected outcome.
+// port is the Service port to which the client connected, or nil if the Service has no such port. The result is "" if
+// the Service has no problem.
 func (c *Cluster) explainService(svc *corev1.Service, port *corev1.ServicePort, x Connection) string {
 	what := "Service " + objectKey(svc)
 	if x.Proto == "" {
@@ -125,8 +126,9 @@ func (c *Cluster) explainService(svc *corev1.Service, port *corev1.ServicePort, 
 	return ""
 }
 
-// whyNotBackend explains why one of the wanted Pods is not an endpoint of svc: it is not selected, or not ready. It
-// returns "" if all are endpoints.
+// whyNotBackend explains why a Pod that was expected to answer is not a ready endpoint of the Service: the Pod is not
+// selected, or not ready. The slice wanted lists the expected Pods as NAMESPACE/NAME. The result is "" if none of them
+// has such a problem.
 func (c *Cluster) whyNotBackend(svc *corev1.Service, wanted []string) string {
 	for _, pod := range list[corev1.Pod](c.Objects, kube.KindPod) {
 		if !slices.Contains(wanted, objectKey(pod)) {
@@ -241,9 +243,9 @@ func (c *Cluster) WithoutEndpoint(svc *corev1.Service, port *corev1.ServicePort)
 	return strings.Join(why, ", ")
 }
 
-// closestLabelHint returns a sentence suffix such as "; default/a has app=wbe", which names the label of objects that
-// is closest to selector: the same key with another value, or a similarly spelled key. It returns "" if no label is
-// close.
+// closestLabelHint suggests a possible typo when a selector matches nothing. It searches the labels of the given
+// objects for the label that is most similar to the selector: the same key with another value, or a similarly spelled
+// key. It returns a sentence suffix such as "; default/a has app=wbe", or "" if no label is similar.
 func closestLabelHint[T metav1.Object](selector map[string]string, objects []T) string {
 	best := 1 << 10
 	text := ""
@@ -334,8 +336,8 @@ func (c *Cluster) Unready(pod *corev1.Pod) string {
 	return "is not ready"
 }
 
-// schedulerMessage returns the message of the Pod's PodScheduled condition, which lists why the nodes that the Pod
-// selects do not fit. It is "" if the Pod selects no node.
+// schedulerMessage returns the message of the Pod's PodScheduled condition, which explains why no node fits the Pod.
+// The result is "" if the condition is missing or has no message, as when the Pod's selectors match no node.
 func schedulerMessage(pod *corev1.Pod) string {
 	for _, c := range pod.Status.Conditions {
 		if c.Type == corev1.PodScheduled {

@@ -19,8 +19,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// changeTracker remembers the state of the cluster at the last recorded Moment, to find what has changed since. It
-// compares only the Pods, Services and Egresses that were written since then.
+// changeTracker finds what has changed in the simulated cluster since the last recorded snapshot (Moment). To save
+// time, it compares Pods, Services and Egresses only if they were written since that snapshot.
 type changeTracker struct {
 	objects  map[string]runtime.Object // the newest versions, by id
 	dirty    map[string]bool           // ids of the objects that were written since the last moment
@@ -43,7 +43,8 @@ var thingKinds = map[kube.Kind]string{
 	kube.KindNode: KindNode, kube.KindPod: KindPod, kube.KindService: KindService, kube.KindEgress: KindEgress,
 }
 
-// onAPIWrite stores the object from an API write, and marks its Thing as dirty. An EndpointSlice marks its Service.
+// onAPIWrite stores the object from an API write, and marks the object for comparison in the next call of changes. A
+// write of an EndpointSlice marks the slice's Service. Kinds that the web page does not draw are ignored.
 func (b *changeTracker) onAPIWrite(e kube.Event) {
 	if slice, ok := e.Object.(*discoveryv1.EndpointSlice); ok {
 		id := KindService + "/" + slice.Namespace + "/" + slice.Labels[discoveryv1.LabelServiceName]
@@ -70,7 +71,8 @@ func (b *changeTracker) onAPIWrite(e kube.Event) {
 	b.dirty[id] = true
 }
 
-// changes returns the Things that are new or have changed since the last call, and the ids of deleted Things.
+// changes returns the items of the cluster diagram (Things) that are new or have changed since the last call, and the
+// ids of the deleted items.
 func (b *changeTracker) changes(w *sim.World) (set []Thing, gone []string) {
 	show := func(t Thing) {
 		if old, ok := b.recorded[t.ID]; !ok || !reflect.DeepEqual(old, t) {
@@ -124,7 +126,8 @@ func (b *changeTracker) changes(w *sim.World) (set []Thing, gone []string) {
 	return set, gone
 }
 
-// outsideLargestGroup returns the members of all groups of a partition except the largest group.
+// outsideLargestGroup returns the machines that a network partition has cut off: the members of all groups except the
+// largest one.
 func outsideLargestGroup(groups [][]string) []string {
 	largest := 0
 	for i, g := range groups {
@@ -188,8 +191,8 @@ func (b *changeTracker) node(n *sim.Node) Thing {
 	return t
 }
 
-// customLabels returns all without the standard kubernetes.io/ and beta.kubernetes.io/ labels, which every node has. It
-// returns nil if no label remains.
+// customLabels returns a copy of the given labels without the standard keys that start with kubernetes.io/ or
+// beta.kubernetes.io/. It returns nil if no label remains.
 func customLabels(all map[string]string) map[string]string {
 	out := map[string]string{}
 	for k, v := range all {

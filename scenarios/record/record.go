@@ -9,7 +9,7 @@ import (
 	"towtank/scenarios"
 )
 
-// Version is the version of the format. Within a version, fields may only be added.
+// Version is the version of the JSON format of Run. Within a version, fields may only be added.
 const Version = 1
 
 // Run is the record of one run of a scenario.
@@ -41,7 +41,8 @@ type Run struct {
 	Table json.RawMessage `json:"table,omitempty"`
 }
 
-// Brief removes the moments, events and packets from r, and keeps the results. Use it for runs that need no inspection.
+// Brief shrinks the record to its results, by removing the cluster snapshots (Moments), events and packets. Use it for
+// runs that nobody will inspect.
 func (r *Run) Brief() {
 	r.Moments = []Moment{}
 	r.Events = []Event{}
@@ -62,7 +63,8 @@ type Step struct {
 	Why    string            `json:"why,omitempty"`
 }
 
-// Moment lists the changes to the cluster's state up to one point in virtual time, relative to the previous Moment.
+// Moment is an incremental snapshot of the cluster at one point in virtual time. It lists only the changes since the
+// previous Moment.
 type Moment struct {
 	// Step is the index of the step that was running, or had just ended.
 	Step int   `json:"step"`
@@ -123,8 +125,8 @@ type Loss struct {
 	Percent int    `json:"percent"`
 }
 
-// Event is something that happened within a step: a write to the API, a change that an agent made on its node, a
-// process that was killed.
+// Event is an entry of the simulator's event log during a scenario step. Examples are a write to the API, a change that
+// an agent made on its node, and a process that was killed.
 type Event struct {
 	Step int    `json:"step"`
 	Time int64  `json:"t_ns"`
@@ -133,8 +135,8 @@ type Event struct {
 	Text string `json:"text"`
 }
 
-// Packet is the path and outcome of a connection. Connections of one step that have the same outcome share one Packet,
-// which holds the path of the first.
+// Packet is the path and outcome of a connection. Within one scenario step, connections with the same source,
+// destination and outcome share one Packet, which holds the path of the first connection.
 type Packet struct {
 	Step int `json:"step"`
 	// From and To are written as in a scenario.
@@ -168,7 +170,8 @@ type Invariant struct {
 	Detail string `json:"detail"`
 }
 
-// Error is an error at one line of a file. The file is the manifest named File, or the scenario if File is "".
+// Error is an error at one line of a scenario, or of a manifest that the scenario applies. The field File names the
+// manifest, and is "" for the scenario itself.
 type Error struct {
 	File string `json:"file,omitempty"`
 	Line int    `json:"line"`

@@ -26,8 +26,9 @@ const (
 	maxEventTextBytes = 400 // longer event texts are truncated
 )
 
-// Recorder is a scenarios.Observer that builds the record of a run in its field Run. With Watch, it also reads the
-// event log and observes the writes to the API. Recording does not affect the run.
+// Recorder is a scenarios.Observer that builds the record of a run in its field Run. If the run uses the options from
+// the Watch method, the Recorder also captures the event log, API writes and connections. Recording does not affect the
+// run.
 type Recorder struct {
 	Run     *Run
 	world   *sim.World
@@ -42,11 +43,12 @@ type Recorder struct {
 	packetIndexByKey map[string]int // this step's indexes into Run.Packets, by endpoints and outcome
 }
 
-// initialInterval is the minimum time between two Moments at the start of a step.
+// initialInterval is the minimum virtual time between two cluster snapshots (Moments) at the start of each scenario
+// step. The interval grows if a step records many snapshots.
 const initialInterval = time.Millisecond
 
-// New returns a Recorder for a run of f. Pass it to the run as the observer. source is the text of f; if it is empty,
-// the formatted file is used.
+// New returns a Recorder for one run of the scenario f. Pass the Recorder to the run as its observer. source is the
+// scenario's original text. If source is empty, New formats f instead.
 func New(f *lang.File, source string) *Recorder {
 	return &Recorder{
 		Run: &Run{
@@ -58,8 +60,8 @@ func New(f *lang.File, source string) *Recorder {
 	}
 }
 
-// Watch returns o with hooks that let the Recorder see API writes, the event log and connections. Without these hooks,
-// it records only the results that an observer receives.
+// Watch returns a copy of the run options with hooks that pass API writes, the event log and connections to the
+// Recorder. Without these hooks, the Recorder sees only the results of steps and invariants.
 func (r *Recorder) Watch(o scenarios.Options) scenarios.Options {
 	hook := o.Hook
 	log := o.LogTo
@@ -75,8 +77,8 @@ func (r *Recorder) Watch(o scenarios.Options) scenarios.Options {
 	return o
 }
 
-// logWriter passes each line of the event log to the Recorder, and then to next if that is set. Each Write must be one
-// line.
+// logWriter passes each line of the simulator's event log to the Recorder, and then to the writer in its field next, if
+// there is one. Each call of Write must contain exactly one line.
 type logWriter struct {
 	r    *Recorder
 	next interface{ Write([]byte) (int, error) }
@@ -127,7 +129,8 @@ func shorten(s string) string {
 	return strings.ToValidUTF8(s[:maxEventTextBytes], "") + "…"
 }
 
-// recordMoment appends a Moment with the changes since the previous Moment, if there are any.
+// recordMoment appends a snapshot (Moment) of the cluster's changes to the record, at the given virtual time. It
+// appends nothing if the cluster has not changed since the previous snapshot.
 func (r *Recorder) recordMoment(at time.Duration) {
 	r.changed = false
 	if r.world == nil {
@@ -198,7 +201,8 @@ func (r *Recorder) End(e scenarios.End) {
 	run.Errors = append(run.Errors, Errors(run.File, e.Err)...)
 }
 
-// recordConnection adds s to Run.Packets, or counts it in an existing Packet of this step that has the same outcome.
+// recordConnection adds a connection to Run.Packets. If the current step already has a Packet with the same source,
+// destination and outcome, it increments the Count of that Packet instead.
 func (r *Recorder) recordConnection(s scenarios.Sent) {
 	p := Try(s)
 	p.Step = r.step
@@ -211,7 +215,8 @@ func (r *Recorder) recordConnection(s scenarios.Sent) {
 	r.Run.Packets = append(r.Run.Packets, p)
 }
 
-// Try converts the connection s to a Packet that belongs to no step: its Step is -1.
+// Try converts the result of a test connection to a Packet. The Packet belongs to no scenario step, so its Step field
+// is -1.
 func Try(s scenarios.Sent) Packet {
 	p := Packet{
 		Step: -1, From: s.From, To: s.To, Count: 1, Verdict: displayVerdict(string(s.Result.Verdict)),
@@ -225,8 +230,8 @@ func Try(s scenarios.Sent) Packet {
 	return p
 }
 
-// displayVerdict returns the verdict that the web page shows. It maps "unclosed" to "drop", because the path of an
-// unclosed connection is the path of its lost FIN.
+// displayVerdict returns the verdict that the web page shows for a connection. It changes only "unclosed", which means
+// that a FIN was lost. The page shows the path of that FIN, so the verdict becomes "drop".
 func displayVerdict(verdict string) string {
 	if verdict == "unclosed" {
 		return "drop"
@@ -234,7 +239,8 @@ func displayVerdict(verdict string) string {
 	return verdict
 }
 
-// describeOutcome returns why as a sentence or, if why is empty, a generic sentence for the verdict.
+// describeOutcome returns a sentence about the outcome of a connection. It uses the explanation in the last argument
+// or, if that is empty, a generic sentence for the verdict.
 func describeOutcome(verdict, backend, why string) string {
 	switch {
 	case why != "":
@@ -267,8 +273,8 @@ func hops(lines []scenarios.TraceLine) []Hop {
 	return out
 }
 
-// Errors splits err, from parsing or running the scenario file, into one Error for each invalid line. If err names no
-// line, the result is a single Error without a line.
+// Errors splits an error from parsing or running the named scenario file into one Error for each problem at a line. If
+// err names no line, the result is a single Error with Line 0. If err is nil, the result is nil.
 func Errors(file string, err error) []Error {
 	if err == nil {
 		return nil

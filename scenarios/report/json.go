@@ -9,8 +9,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// JSONVersion is the version of the objects that JSON writes. It changes when a consumer that
-// ignores unknown keys could be misled.
+// JSONVersion is the format version of the objects that the JSON observer writes. It increases only for a change that
+// could mislead a consumer that ignores unknown keys.
 const JSONVersion = 1
 
 // JSON is a scenarios.Observer that writes one JSON object per line to W. The objects have the kinds "step",
@@ -71,7 +71,8 @@ type jsonEnd struct {
 	Errors       []jsonError       `json:"errors,omitempty"` // why the file could not be run to its end
 }
 
-// jsonBroken replaces jsonEnd if the file could not be read, or the simulator failed.
+// jsonBroken is the final JSON object for a scenario file that could not be read, or on which the simulator failed. It
+// takes the place of jsonEnd.
 type jsonBroken struct {
 	V      int         `json:"v"`
 	Kind   string      `json:"kind"`
@@ -85,8 +86,8 @@ type jsonError struct {
 	Text string `json:"text"`
 }
 
-// errorsOf splits err into one jsonError for each line that it names. If it names no line, the result is a single
-// jsonError.
+// errorsOf splits err into one jsonError for each scenario line that err refers to. If err refers to no line, the
+// result is a single jsonError without a line number. If err is nil, the result is nil.
 func errorsOf(err error) []jsonError {
 	if err == nil {
 		return nil
@@ -145,7 +146,8 @@ func (j *JSON) Step(s scenarios.Step) {
 // in "detail".
 func (j *JSON) Stopped(s scenarios.Step) { j.Step(s) }
 
-// Broken writes an object of kind "broken", which reports that file has no result because of err.
+// Broken writes an object of kind "broken". The object reports that the named scenario file has no result, and gives
+// err as the cause.
 func (j *JSON) Broken(file string, err error) {
 	j.write(jsonBroken{V: JSONVersion, Kind: "broken", File: file, Result: "broken", Errors: errorsOf(err)})
 }

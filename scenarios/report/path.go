@@ -38,7 +38,7 @@ type Path struct {
 	Mark func(string) string
 }
 
-// Write prints the trace in lines to w.
+// Write prints a packet's trace to w, using the options in p.
 func (p Path) Write(w io.Writer, lines []scenarios.TraceLine) {
 	mark := p.Mark
 	if mark == nil {
@@ -84,8 +84,9 @@ func (p Path) Write(w io.Writer, lines []scenarios.TraceLine) {
 	}
 }
 
-// unmarkBystanders returns a copy of lines in which a machine that ignores a flooded frame does not count as a drop. If
-// nothing else explains a lost packet, those lines stay marked, because no machine has the frame's MAC address.
+// unmarkBystanders clears the Drop flag, in a copy of the trace, wherever a machine merely ignored a flooded frame for
+// another MAC address. There is one exception: if the packet was lost and the trace shows no other drop, the trace is
+// returned unchanged. The cause of the loss is then that no machine has the frame's MAC address.
 func (p Path) unmarkBystanders(lines []scenarios.TraceLine) []scenarios.TraceLine {
 	if p.Drop && scenarios.LastDrop(lines).Text == "" {
 		return lines
@@ -101,15 +102,15 @@ func (p Path) unmarkBystanders(lines []scenarios.TraceLine) []scenarios.TraceLin
 
 var legNames = []string{"request", "reply", "the rest of the exchange"}
 
-// isDelivery reports whether l delivers the packet to its final receiver. The delivery of a tunnel's outer packet does
-// not count, because the inner packet continues.
+// isDelivery reports whether a trace line shows the packet reaching its final receiver. The delivery of a tunnel's
+// outer packet does not count, because the inner packet continues.
 func isDelivery(l scenarios.TraceLine) bool {
 	e, ok := l.Event.(packet.Delivered)
 	return ok && !e.Outer
 }
 
-// Legs splits a trace after each of its first two deliveries, into at most three parts: the request, the reply and the
-// rest of the exchange.
+// Legs splits a packet trace into at most three parts: the request, the reply and the rest of the exchange. The request
+// and the reply each end where the packet reaches its final receiver.
 func Legs(lines []scenarios.TraceLine) [][]scenarios.TraceLine {
 	var out [][]scenarios.TraceLine
 	var leg []scenarios.TraceLine
@@ -126,8 +127,9 @@ func Legs(lines []scenarios.TraceLine) [][]scenarios.TraceLine {
 	return out
 }
 
-// continuesAfterFlow reports whether l is a flow without actions after which the switch still processes the packet,
-// because the table was only consulted by a resubmit. Open vSwitch prints such a flow with "actions=drop".
+// continuesAfterFlow reports whether the trace line l shows a flow without actions, and the following line shows
+// another table lookup on the same node. Open vSwitch prints such a flow with "actions=drop". The packet is not
+// dropped, however, because the flow's table was only consulted by a resubmit.
 func continuesAfterFlow(l, next scenarios.TraceLine) bool {
 	m, ok := l.Event.(packet.Matched)
 	if !ok || len(m.Flow.Actions()) > 0 || next.Node != l.Node {
@@ -151,13 +153,14 @@ var cookieAndTable = regexp.MustCompile(`^cookie=0x[0-9a-f]+, table=\d+, `)
 // defaultGotoFlow matches, in the syntax of ovs-ofctl, a table's default flow that passes packets on to another table.
 var defaultGotoFlow = regexp.MustCompile(`^priority=0 actions=goto_table:\d+$`)
 
-// onlyPassesThrough reports whether l is a table miss or a default flow that passes the packet on to another table.
+// onlyPassesThrough reports whether a trace line shows a table miss, or a default flow that passes the packet on to
+// another table.
 func onlyPassesThrough(l scenarios.TraceLine) bool {
 	return l.Event == packet.Missed{} || defaultGotoFlow.MatchString(lineText(l))
 }
 
-// decisiveLines returns the lines of a trace at which something was decided (see isDecision). It stops at the last drop
-// or, if nothing was dropped, at the end of the request.
+// decisiveLines reduces a trace to the lines that decide where the packet goes, or that rewrite it (see isDecision). It
+// stops at the last drop or, if nothing was dropped, at the end of the request.
 func decisiveLines(lines []scenarios.TraceLine) []scenarios.TraceLine {
 	end := 0
 	if legs := Legs(lines); len(legs) > 0 {
@@ -184,8 +187,8 @@ func decisiveLines(lines []scenarios.TraceLine) []scenarios.TraceLine {
 	return out
 }
 
-// isDecision reports whether l determines where the packet goes or rewrites it: a tunnel, NAT, a drop, a delivery, an
-// action of the agent, or a flow or rule of a Kubernetes object.
+// isDecision reports whether a trace line decides where the packet goes, or rewrites the packet. Such a line shows a
+// tunnel, NAT, a drop, a delivery, an action of the agent, or a flow or rule that belongs to a Kubernetes object.
 func isDecision(l scenarios.TraceLine) bool {
 	switch l.Event.(type) {
 	case packet.Tunnelled, packet.Translated:
@@ -197,8 +200,8 @@ func isDecision(l scenarios.TraceLine) bool {
 
 var actionsPattern = regexp.MustCompile(` actions=\S+`)
 
-// lineText returns the text of l without the cookie and table number. It appends the owner, unless that is the node
-// itself.
+// lineText returns the text of a trace line without the OpenFlow cookie and table number. If the line's flow or rule
+// belongs to a Kubernetes object, the object's name is appended.
 func lineText(l scenarios.TraceLine) string {
 	text := cookieAndTable.ReplaceAllString(l.Text, "")
 	if l.Owner != "" && l.Owner != "host" {
@@ -207,8 +210,8 @@ func lineText(l scenarios.TraceLine) string {
 	return text
 }
 
-// Verdict returns a one-line summary of the outcome of the traced packet in s. For a lost packet, it includes where the
-// packet was dropped.
+// Verdict returns a one-line summary of what happened to the packet that a scenario step traced. For a lost packet, the
+// summary includes where the packet was dropped.
 func Verdict(s scenarios.Step) string {
 	if s.Got.Verdict == "" {
 		return "verdict: unknown"

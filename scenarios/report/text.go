@@ -53,7 +53,8 @@ var outcomeStyles = map[scenarios.Outcome]struct{ text, color string }{
 	scenarios.Skip: {"skip", yellow},
 }
 
-// Step implements scenarios.Observer. Unless Verbose is set, it prints only failures and informational steps.
+// Step implements scenarios.Observer. It prints a failed step, up to the limit Max. Unless OneOfMany is set, it also
+// prints informational steps, such as traces. If Verbose is set, it prints all other steps too.
 func (t *Text) Step(s scenarios.Step) {
 	t.file = s.File
 	hasExpectation := !lacksExpectation(s)
@@ -84,7 +85,8 @@ func (t *Text) Step(s scenarios.Step) {
 	t.printTrace(s)
 }
 
-// remainingDetail returns s.Detail without its first line if that line only repeats the "want" and "got" lines.
+// remainingDetail returns the step's Detail text for printing. For a failed step, it omits a first line of the form
+// "want X, got Y", because the report prints both values separately.
 func remainingDetail(s scenarios.Step) string {
 	first, rest, _ := strings.Cut(s.Detail, "\n")
 	want, _, _ := strings.Cut(s.Want["expect"], " ")
@@ -121,8 +123,8 @@ func (t *Text) printIndented(text string) {
 	}
 }
 
-// Sentence returns why with a full stop. It capitalizes only a leading "no", "nothing", "the" or "a", so that the name
-// of a Pod, node or host keeps its spelling.
+// Sentence turns an explanation into a sentence by appending a full stop. It capitalizes the first word only if that
+// word is "no", "nothing", "the" or "a", so that the name of a Pod, node or host keeps its spelling.
 func Sentence(why string) string {
 	first, _, _ := strings.Cut(why, " ")
 	if first == "no" || first == "nothing" || first == "the" || first == "a" {
@@ -131,8 +133,8 @@ func Sentence(why string) string {
 	return why + "."
 }
 
-// lacksExpectation reports whether s sent packets without any expectation. It is false for trace steps, and for failed
-// or skipped steps.
+// lacksExpectation reports whether a scenario step sent packets without stating an expected result. It is false for
+// trace steps, and for failed or skipped steps.
 func lacksExpectation(s scenarios.Step) bool {
 	return s.Outcome != scenarios.Fail && s.Outcome != scenarios.Skip && len(s.Want) == 0 && s.Got.Verdict != "" &&
 		!isTrace(s)
@@ -148,8 +150,8 @@ func (t *Text) printTrace(s scenarios.Step) {
 	}
 }
 
-// countFailure counts one failure, and reports whether it exceeds Max and should be suppressed. It prints a notice for
-// the first suppressed failure.
+// countFailure counts one failure. It returns true if more than t.Max failures have now occurred, so that the caller
+// should not print this one. The first time, it prints a notice. A Max of 0 means no limit.
 func (t *Text) countFailure() bool {
 	t.failed++
 	if t.Max > 0 && t.failed == t.Max+1 {
@@ -192,8 +194,9 @@ var InvariantTitles = map[int]string{
 	13: "the records of a connection say what it experienced",
 }
 
-// End implements scenarios.Observer. It prints unused faults, a summary line and, after a failure, the command that
-// replays the run.
+// End implements scenarios.Observer. It prints the injected faults that did not fully trigger, a summary line and,
+// after a failure, the command that replays the run. If OneOfMany is set and Verbose is not, it prints nothing for a
+// run without failures or such faults.
 func (t *Text) End(e scenarios.End) {
 	if t.OneOfMany && !t.Verbose && e.Outcome != scenarios.Fail && len(e.FaultsUnused) == 0 {
 		return
@@ -224,8 +227,8 @@ func (t *Text) result(o scenarios.Outcome) string {
 	return t.paint(outcomeStyles[o].color, s)
 }
 
-// Short formats d rounded for display: to 100 ms from one second up, to 1 ms from one millisecond up, and otherwise to
-// 1 µs.
+// Short formats a duration for display. It rounds to 100 ms if the duration is at least a second, to 1 ms if it is at
+// least a millisecond, and otherwise to 1 µs.
 func Short(d time.Duration) string {
 	switch {
 	case d >= time.Second:

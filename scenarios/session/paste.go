@@ -14,9 +14,9 @@ type Pasted struct {
 	plan *plan.Plan
 }
 
-// FromManifests generates a scenario from manifests, which may be the output of `kubectl get -o yaml`. Nodes and Pods
-// in the manifests keep their addresses and readiness. The simulated cluster creates the derived objects:
-// EndpointSlices, and the Pods of a Deployment whose Pods are not included.
+// FromManifests generates a scenario from Kubernetes manifests, which may be the output of `kubectl get -o yaml`. Nodes
+// and Pods in the manifests keep their addresses and readiness. The simulated cluster creates the EndpointSlices
+// itself. It also creates the Pods of a Deployment, if the manifests do not contain them.
 func FromManifests(files ...lang.Manifest) (*Pasted, error) {
 	p, err := plan.New("", files...)
 	if err != nil {

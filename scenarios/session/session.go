@@ -34,8 +34,8 @@ type Request struct {
 	Node string `json:"node"`
 }
 
-// Response is the result of a Request. Usually one field is set. For table, Text is also set, to the scenario in which
-// the table's probes can be run.
+// Response is the result of a Request. Usually only one field is set. The operation "table" sets both Table and Text.
+// Text is then a scenario in which the table's connections can be probed.
 type Response struct {
 	Run    *record.Run    `json:"run,omitempty"`
 	Packet *record.Packet `json:"packet,omitempty"`
@@ -67,7 +67,8 @@ func (l *cancelWriter) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// runKey identifies the state of a scenario after a number of steps; step 0 means after all steps.
+// runKey identifies a cached state of the simulated cluster: by the scenario's text, the seed and the number of steps
+// that have run. A step count of 0 means all steps.
 type runKey struct {
 	source string
 	seed   uint64
@@ -132,9 +133,9 @@ func (s *Session) Do(q Request) Response {
 	return r
 }
 
-// run runs the scenario in q and returns its record. If end is false, it records all details and keeps the cluster
-// after the last step. If end is true, it also checks the invariants and runs the end of the file, but records only the
-// results.
+// run runs the scenario in the request, and returns the record of the run. If the argument end is false, it records all
+// details and caches the cluster as it is after the last step. If end is true, it also checks the invariants and
+// performs the final teardown, but records only the results.
 func (s *Session) run(q Request, end bool) (*record.Run, error) {
 	f, err := lang.Parse(q.File, []byte(q.Source))
 	if err != nil {
@@ -155,8 +156,8 @@ func (s *Session) run(q Request, end bool) (*record.Run, error) {
 	return rec.Run, ignoreScenarioError(err)
 }
 
-// ignoreScenarioError returns nil if err is a mistake in the scenario, which the record already contains, and otherwise
-// err.
+// ignoreScenarioError filters the error from running a scenario. It returns nil for a mistake in the scenario itself,
+// because the run's record already lists such mistakes. It returns any other error unchanged.
 func ignoreScenarioError(err error) error {
 	if errors.Is(err, scenarios.ErrCall) {
 		return nil

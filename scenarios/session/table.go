@@ -9,8 +9,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// table computes which clients reach which targets in the cluster that the manifests in q describe. It returns that
-// cluster as a scenario, and the table as JSON.
+// table computes which clients reach which targets in the cluster that the request's manifests describe. It returns a
+// scenario that builds this cluster, and the reachability table as JSON.
 func (s *Session) table(q Request) (scenario string, data json.RawMessage, err error) {
 	p, err := plan.New("", lang.Manifest{Name: "manifests", Data: []byte(q.Source)})
 	if err != nil {
@@ -24,8 +24,8 @@ func (s *Session) table(q Request) (scenario string, data json.RawMessage, err e
 	return t.Scenario(p.File), data, err
 }
 
-// buildTable tests the connections of the plan p. If q.Against is set, it compares them with the connections of those
-// earlier manifests.
+// buildTable simulates the cluster that p describes, and returns a table of which clients reach which targets. If the
+// request also has earlier manifests (q.Against), the table compares the connections of the two clusters.
 func (s *Session) buildTable(p *plan.Plan, q Request) (*format.Table, error) {
 	if q.Against == "" {
 		live, err := reach.BuildLogged(p, q.Seed, &s.canceler)

@@ -18,8 +18,8 @@ type function struct {
 	statements, reached int
 }
 
-// functionsIn lists the functions that file declares, without their coverage. file is relative to the module's
-// directory root.
+// functionsIn lists the functions that a Go file declares, without their coverage. root is the module's directory, and
+// the file's path is relative to it.
 func functionsIn(root, file string) ([]function, error) {
 	set := token.NewFileSet()
 	parsed, err := parser.ParseFile(set, filepath.Join(root, file), nil, parser.SkipObjectResolution)

@@ -11,8 +11,8 @@ import (
 
 const reasonsFile = "scenarios/soak/unreached.txt"
 
-// reason is an entry of unreached.txt. It explains why fuzzing need not reach some functions of a file, or a whole
-// directory that the simulator does not run.
+// reason is an entry of unreached.txt. It explains why fuzzing need not reach certain code. The code is either some
+// functions of one file, or a whole directory that the simulator does not run.
 type reason struct {
 	line  int
 	path  string   // a directory ends with a slash
@@ -56,9 +56,9 @@ func readReasons(name string) ([]reason, error) {
 	return out, nil
 }
 
-// report prints the unreached functions with their reasons, and the percentage of statements that were reached. That
-// percentage omits only the directories that are listed in reasons. report returns an error if an unreached function
-// has no reason, or if nothing was reached.
+// report prints the functions that fuzzing did not reach, each with its reason from unreached.txt. It then prints the
+// statement coverage. Directories that unreached.txt excludes are left out of both. report returns an error if an
+// unreached function has no reason, or if nothing was reached.
 func report(w io.Writer, all []function, reasons []reason) error {
 	statements := 0
 	reached := 0

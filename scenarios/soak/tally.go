@@ -9,8 +9,9 @@ import (
 	"towtank/scenarios/fuzz"
 )
 
-// ensureJSONFlag returns the arguments for towtank fuzz, and the results file that their --json flag names. If args
-// lacks the flag, it adds one with a file in the directory tmp.
+// ensureJSONFlag makes sure that the arguments for towtank fuzz include the --json flag. If the flag is missing, it is
+// added with a file in the directory tmp. The function returns the complete arguments, and the path of the file that
+// the flag names.
 func ensureJSONFlag(args []string, tmp string) (all []string, file string) {
 	for i, arg := range args {
 		if name, is := strings.CutPrefix(arg, "--json="); is {
@@ -24,8 +25,10 @@ func ensureJSONFlag(args []string, tmp string) (all []string, file string) {
 	return append(args, "--json", file), file
 }
 
-// checkTally appends the file results to the results of earlier runs, which are kept in the directory counters. It
-// returns an error if the runs together have exercised an invariant rule or an exemption too rarely.
+// checkTally checks that fuzzing has exercised the invariants enough. The first argument is the path of the latest
+// output of `towtank fuzz --json`. The second is the directory that keeps the results of earlier runs, to which
+// checkTally appends that output. It returns an error if all runs together checked an invariant rule too rarely, or
+// never needed one of the rules' exemptions.
 func checkTally(results, counters string) error {
 	part, err := os.ReadFile(results)
 	if err != nil {

@@ -20,15 +20,15 @@ import (
 	"towtank/sim/kube"
 )
 
-// columns defines the columns of one kind that follow NAMESPACE and NAME: their tab-separated headings, and a function
-// that returns an object's cells.
+// columns defines the table columns that follow NAMESPACE and NAME for one Kubernetes kind. It holds their
+// tab-separated headings, and a function that returns the cells of an object.
 type columns struct {
 	heading string
 	row     func(runtime.Object) []any
 }
 
-// columnsFor returns the columns for objects of type T. The row function panics for other types, which cannot occur
-// because a list from the API has one kind.
+// columnsFor builds the column definition for objects of type T from the headings and a typed row function. The
+// resulting row function panics for other types. That cannot happen, because a list from the API has only one kind.
 func columnsFor[T runtime.Object](heading string, row func(T) []any) columns {
 	return columns{heading, func(o runtime.Object) []any { return row(o.(T)) }}
 }
@@ -56,8 +56,8 @@ var columnsByKind = map[kube.Kind]columns{
 	}),
 }
 
-// Objects returns a table with one row for each object in list, which must all be of the given kind. It returns Empty
-// for an empty list.
+// Objects formats Kubernetes objects as a table like the output of kubectl get, with one row for each object. All
+// objects must be of the given kind. For an empty list, it returns the constant Empty.
 func Objects(kind kube.Kind, list []runtime.Object) string {
 	if len(list) == 0 {
 		return Empty
@@ -93,7 +93,8 @@ func Objects(kind kube.Kind, list []runtime.Object) string {
 	return b.String()
 }
 
-// Events returns a table with one row for each Event in list, or Empty for an empty list.
+// Events formats Kubernetes Events as a table with one row for each Event. For an empty list, it returns the constant
+// Empty.
 func Events(list []kube.RecordedEvent) string {
 	if len(list) == 0 {
 		return Empty
