@@ -7,8 +7,9 @@ import (
 	"strings"
 )
 
-// RequireKey protects next from other users of the machine: it rejects a request unless its "key" query parameter
-// equals key. Only files that are the same for everyone, such as the page's scripts, are served without the key.
+// RequireKey wraps an HTTP handler to keep out other users of the machine. It rejects a request unless the query
+// parameter "key" equals the given key. Only files that are the same for everyone, such as the page's scripts, are
+// served without the key.
 func RequireKey(key string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		given := r.URL.Query().Get("key")

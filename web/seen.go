@@ -8,8 +8,8 @@ import (
 //go:embed seen.html
 var seenPage []byte
 
-// Seen returns the handler for towtank observe --view: a page that shows the map of observed connections, without a
-// simulator. The page polls /seen.json, which returns the result of graph.
+// Seen returns the handler for towtank observe --view. It serves a page that shows a map of the observed connections,
+// without a simulator. The page polls /seen.json, which responds with the JSON that the graph function returns.
 func Seen(graph func() []byte) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET /", http.FileServerFS(Page()))

@@ -17,13 +17,17 @@ import (
 // maxRequestBytes limits the body of POST /tank. It leaves room for a scenario with the manifests of a large cluster.
 const maxRequestBytes = 64 << 20
 
-// Handler returns a handler that serves the web page, and runs the page's scenarios in this process. start is the
-// scenario that the page opens with. If start is nil, the page opens the first example in the gallery.
+// Handler returns an HTTP handler that serves the web page, and runs the page's scenarios in this process. The page
+// opens with the given scenario. If that argument is nil, the page opens with the first built-in example.
 func Handler(start *gallery.Example) (http.Handler, error) { return handler(start, nil) }
 
-// Following is like Handler, but the page follows a cluster that changes. The page polls /cluster.json?after=TAG, which
-// the cluster handler must answer with a gallery.Example and a tag. That handler also receives /manifests.json,
-// /connections/, and POST /fault, which carries the scenario steps of the page's buttons.
+// Following is like Handler, but the page shows a live cluster and follows its changes. The given handler provides that
+// cluster. It must serve these requests:
+//
+//   - GET /cluster.json?after=TAG, which the page polls. The response is a gallery.Example with a tag that identifies
+//     the cluster's state.
+//   - GET /manifests.json and GET /connections/.
+//   - POST /fault, which carries the scenario steps that the page's buttons send.
 func Following(cluster http.Handler) (http.Handler, error) { return handler(nil, cluster) }
 
 func handler(start *gallery.Example, cluster http.Handler) (http.Handler, error) {

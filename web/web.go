@@ -67,8 +67,8 @@ var (
 	exports = regexp.MustCompile(`(?m)^export `)
 )
 
-// bundle concatenates the modules into one script, and strips their imports and export keywords. This works because
-// their top-level names are unique.
+// bundle concatenates the page's JavaScript modules into one script, and strips their import statements and export
+// keywords. This works because the modules' top-level names are unique.
 func bundle() (string, error) {
 	var b strings.Builder
 	for _, m := range modules {

@@ -1,6 +1,6 @@
 // Command towtank-cni is the CNI plugin. It forwards every call to the node's agent over a Unix socket, and prints the
-// agent's result. If the network configuration names an IPAM plugin, it calls that plugin too. It keeps no state. Start
-// reading at add.
+// agent's result. If the network configuration names an IPAM plugin, towtank-cni calls the IPAM plugin too. towtank-cni
+// keeps no state. Start reading at the function add.
 package main
 
 import (
@@ -39,8 +39,9 @@ type podArgs struct {
 // callTimeout limits each request to the agent, except STATUS. The agent answers an ADD within 30 s.
 const callTimeout = 60 * time.Second
 
-// statusTimeout is how long a STATUS waits for an agent that accepts connections but does not answer or is not ready.
-// It is short because the container runtime's status call waits for STATUS, and kubeadm allows that call only 2 s.
+// statusTimeout is how long a CNI STATUS call waits for an agent that accepts connections but does not answer or is not
+// ready. The timeout is short because the container runtime's own status call waits for this plugin, and kubeadm gives
+// the runtime only 2 s.
 const statusTimeout = time.Second
 
 // addRetryTimeout is how long an ADD is retried while the plugin cannot connect to the agent. After a boot, the kubelet
@@ -95,9 +96,9 @@ func parseRequest(command boundary.CNIVerb, args *skel.CmdArgs) (*netconf.Config
 	return c, call, nil
 }
 
-// send sends call to the agent, and runs the IPAM plugin too if c names one. conf is the raw network configuration for
-// that plugin. An error code in the reply becomes a CNI error. ipamResult is the IPAM plugin's result for an ADD, and
-// nil otherwise.
+// send sends a CNI request to the agent. If the network configuration c names an IPAM plugin, send also runs that
+// plugin, with the raw configuration conf as input. An error code in the reply becomes a CNI error. The ipamResult is
+// nil unless an IPAM plugin has handled an ADD.
 func send(
 	c *netconf.Config, call *cnicall.Request, conf []byte,
 ) (result *boundary.CNIResult, ipamResult *current.Result, err error) {
@@ -133,9 +134,9 @@ func send(
 	return result, ipamResult, err
 }
 
-// callWithRetry invokes call, and returns its last answer. It retries an ADD while the agent cannot be reached, for up
-// to addRetryTimeout. It retries a STATUS while the agent is reachable but unavailable, for up to statusTimeout. Other
-// verbs are not retried.
+// callWithRetry calls the agent through the given function, and returns the last answer. It retries a CNI ADD while the
+// agent cannot be reached, for up to addRetryTimeout. It retries a STATUS while the agent is reachable but unavailable,
+// for up to statusTimeout. Other verbs are not retried.
 func callWithRetry(verb boundary.CNIVerb, call func() *cnicall.Answer) *cnicall.Answer {
 	began := time.Now()
 	shouldRetry := func(a *cnicall.Answer) bool {
@@ -171,9 +172,11 @@ func isUnavailable(a *cnicall.Answer) bool {
 	return a.Code == boundary.CNITryAgainLater || a.Code == boundary.CNIPluginNotAvailable
 }
 
-// hasPods reports whether this node has a Pod link that an agent has set up. If so, STATUS succeeds even while the
-// agent is unavailable. Those Pods need no agent for their traffic, and a failing STATUS would make the node NotReady,
-// which removes them from their Services at once and later evicts them.
+// hasPods reports whether this node has a Pod's network interface that an agent has set up.
+//
+// On such a node, CNI STATUS succeeds even while the agent is unavailable, because running Pods need no agent for their
+// traffic. A failing STATUS would make the node NotReady. Kubernetes would then remove the Pods from their Services at
+// once, and later evict them.
 func hasPods() bool {
 	links, _ := netlink.LinkList() // a partial list from an interrupted dump is good enough
 	return slices.ContainsFunc(links, func(l netlink.Link) bool {
@@ -186,8 +189,8 @@ func hasPods() bool {
 // CONTAINER/INTERFACE follows the prefix.
 const linkAliasPrefix = "towtank:"
 
-// delegate runs an IPAM plugin as the CNI specification describes: it finds the plugin in CNI_PATH, and passes it conf
-// and the environment of this call. Only an ADD returns a result.
+// delegate runs the named IPAM plugin as the CNI specification describes. The plugin is looked up in CNI_PATH, and
+// receives the network configuration conf and this process's environment. Only an ADD returns a result.
 func delegate(verb boundary.CNIVerb, plugin string, conf []byte) (*current.Result, error) {
 	ctx := context.Background() // the container runtime kills a call that takes too long
 	switch verb {
@@ -217,7 +220,8 @@ func forward(verb boundary.CNIVerb, args *skel.CmdArgs) error {
 	return err
 }
 
-// status handles CNI STATUS. It fails without calling the agent if every ADD would reject the network configuration.
+// status handles CNI STATUS by forwarding it to the agent. If the network configuration is invalid, status fails
+// without calling the agent.
 func status(args *skel.CmdArgs) error {
 	if err := netconf.Check(args.StdinData, args.IfName); err != nil {
 		return err
@@ -225,8 +229,11 @@ func status(args *skel.CmdArgs) error {
 	return forward(boundary.CNIStatus, args)
 }
 
-// add handles CNI ADD. If the configuration has a prevResult, another plugin has created the interface: add passes that
-// interface to the agent, and prints the earlier result with any missing details filled in.
+// add handles CNI ADD: it sends the request to the agent, and prints the result.
+//
+// If the network configuration has a prevResult, another plugin has already created the Pod's interface. In that case
+// add passes the existing interface to the agent. It then prints the other plugin's result, with missing details filled
+// in.
 func add(args *skel.CmdArgs) error {
 	if err := netconf.Check(args.StdinData, args.IfName); err != nil {
 		return err
@@ -338,7 +345,7 @@ func previousResult(c *netconf.Config) (*current.Result, error) {
 	return r, nil
 }
 
-// isDefaultRoute reports whether to is the destination of a default route: nil, or a prefix of length 0.
+// isDefaultRoute reports whether a route's destination is nil or a prefix of length 0.
 func isDefaultRoute(to *net.IPNet) bool {
 	if to == nil {
 		return true
@@ -347,9 +354,9 @@ func isDefaultRoute(to *net.IPNet) bool {
 	return ones == 0
 }
 
-// completeResult adds the MAC address of the container's interface and the host's end of its veth to r, another
-// plugin's result, if r lacks them. The result of the plugin chain then contains them, and so does the prevResult of a
-// later CHECK.
+// completeResult fills in two details if another plugin's result r lacks them: the MAC address of the container's
+// interface, and the host's end of the veth pair. The details then appear in the result of the plugin chain, and in the
+// prevResult of a later CHECK.
 func completeResult(r *current.Result, ifname string, podEnd, hostEnd *netlink.LinkAttrs) {
 	for _, x := range r.Interfaces {
 		if x.Sandbox != "" && x.Name == ifname && x.Mac == "" {
@@ -416,8 +423,8 @@ func inspectVeth(args *skel.CmdArgs) (podEnd, hostEnd *netlink.LinkAttrs, hops [
 	return podEnd, hostEnd, hops, nil
 }
 
-// answerOf converts the CNI result r of an ADD to the agent's format. It uses the container interface named ifname with
-// its addresses, and the first host interface. It ignores all other interfaces.
+// answerOf converts the CNI result r of an ADD to the agent's format. It copies the container interface named ifname,
+// that interface's addresses and gateways, and the name of the first host interface. It ignores all other interfaces.
 func answerOf(r *current.Result, ifname string) (*cnicall.Answer, error) {
 	a := &cnicall.Answer{}
 	at := -1

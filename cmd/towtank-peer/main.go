@@ -1,7 +1,8 @@
 //go:build linux
 
-// Command towtank-peer listens and connects inside a network namespace on behalf of the netns backend. It reads one
-// request per line from standard input, and exits at the end of the input. The logic is in e2e/peer.
+// Command towtank-peer is a test client and server. The netns test backend runs it inside a network namespace to listen
+// on ports and to open connections. It reads one request per line from standard input, and exits at the end of the
+// input. The logic is in e2e/peer.
 package main
 
 import (

@@ -17,8 +17,9 @@ import (
 // tolerance is the factor by which a measured ratio may exceed the documented one.
 const tolerance = 1.25
 
-// resultsByRow maps the title of each row in the documentation to the benchmark results that give its ratio: either a
-// single result, or a numerator and a denominator. A result is named "BENCHMARK UNIT".
+// resultsByRow lists the benchmark results from which each ratio in the benchmark documentation is computed. The key is
+// the title of a table row. The value names either one result, which is the ratio itself, or a numerator and a
+// denominator. Each name has the form "BENCHMARK UNIT".
 var resultsByRow = map[string][]string{
 	"Cold start, 10,000 Services":                      {"ColdStart/agent s-median", "ColdStart/kube-proxy s-median"},
 	"Cold start, compared with OVS alone":              {"ColdStart/agent cold/floor"},
@@ -84,8 +85,9 @@ func parseResults(output string) map[string]float64 {
 
 var pageRow = regexp.MustCompile("(?m)^\\| (.*?) \\|.*\\| (\\S+) \\| `make bench-real` \\|$")
 
-// compare returns a report with the documented and the measured ratio of each bench-real row in page. The error lists
-// the rows that exceed the tolerance or could not be compared.
+// compare checks the measured results against the text of the benchmark documentation page. The report has the
+// documented and the measured ratio of each table row that make bench-real covers. The error lists the rows that exceed
+// the tolerance or could not be compared.
 func compare(page string, measured map[string]float64) (report string, err error) {
 	rows := pageRow.FindAllStringSubmatch(page, -1)
 	if len(rows) == 0 {

@@ -5,13 +5,16 @@ import (
 	"slices"
 )
 
-// typePair is a type in a release, and the type at the same position in the working tree's API.
+// typePair holds two versions of one type: the type in a release, and the type that the working tree's API has in its
+// place.
 type typePair struct {
 	released *types.TypeName
 	current  *types.TypeName
 }
 
-// exposedTypes returns the types that users reach through exported names, and that are internal in either tree.
+// exposedTypes returns the internal types that users can reach through exported names, for example as a function's
+// result. Each pair has the released and the current version of a type. A type is included if either version is in an
+// internal package.
 func exposedTypes(released, current *module) []typePair {
 	w := &apiWalker{module: released, visited: map[*types.TypeName]bool{}}
 	currentPackages := map[string]*types.Package{}
@@ -38,7 +41,8 @@ type apiWalker struct {
 	pairs   []typePair
 }
 
-// walkObject walks a declaration, a field or a method. current is nil if it has been removed.
+// walkObject walks the types of the released and the current version of a declaration, field or method. It skips an
+// object that is unexported, or whose current version is nil because it was removed.
 func (w *apiWalker) walkObject(released, current types.Object) {
 	if released.Exported() && current != nil {
 		w.walk(released.Type(), current.Type())

@@ -9,11 +9,12 @@ import (
 	"golang.org/x/exp/apidiff"
 )
 
-// compareGoAPI returns the changes that would keep a user's Go program from compiling.
+// compareGoAPI returns the changes since a release that would keep a user's Go program from compiling.
 //
-// Released signatures expose internal types. Users cannot name such a type, so it may move or be renamed, but they can
-// use its fields and methods. apidiff identifies a type of another package by its name alone. So each exposed type gets
-// the same name in both trees, and its members are compared separately.
+// Released signatures expose internal types. Users cannot name such a type, so the type may move or be renamed. Users
+// can still use its fields and methods. However, apidiff identifies a type of another package by its name alone. So
+// compareGoAPI temporarily gives each exposed type the same name in both versions, and compares the type's members
+// separately.
 func compareGoAPI(released, current *module) (breaks []string) {
 	pairs := exposedTypes(released, current)
 	var names renamer
@@ -34,7 +35,8 @@ func compareGoAPI(released, current *module) (breaks []string) {
 	return breaks
 }
 
-// compareMembers compares the two versions of a type as if each were the only type of a package.
+// compareMembers returns the incompatible changes between the released and the current version of a type, such as
+// removed fields or methods. To get them from apidiff, it puts each version into a package of its own.
 func compareMembers(pair typePair) (breaks []string) {
 	var names renamer
 	defer names.undo()
@@ -64,12 +66,13 @@ func incompatible(report apidiff.Report) (messages []string) {
 	return messages
 }
 
-// renamer temporarily changes the package and name of go/types type names. undo restores them.
+// renamer temporarily changes the package and name of types.TypeName objects. Its undo method restores the originals.
 type renamer struct {
 	originals map[*types.TypeName]types.TypeName
 }
 
-// rename gives object the package p and a new name, unless this renamer has already renamed it.
+// rename moves the given type name to package p and changes its name. It does nothing if this renamer has already
+// renamed that object.
 func (r *renamer) rename(object *types.TypeName, p *types.Package, name string) {
 	if _, done := r.originals[object]; done {
 		return

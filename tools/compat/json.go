@@ -92,9 +92,9 @@ func jsonType(t types.Type) string {
 	return "object"
 }
 
-// compareJSON returns a message for each JSON key of a released struct that is missing or has another type in the
-// current struct of the same name. If the struct is anonymous, renamed or moved, it is compared with the current struct
-// that lacks the fewest of its keys.
+// compareJSON returns a message for each JSON key of a released struct that has since been removed or has changed its
+// type. Structs are matched by name. If a released struct is anonymous, or no current struct has its name, the match is
+// the current struct with the most keys in common.
 func compareJSON(released, current []jsonStruct) (breaks []string) {
 	for _, r := range released {
 		candidates := slices.DeleteFunc(slices.Clone(current), func(c jsonStruct) bool { return c.name != r.name })

@@ -28,7 +28,8 @@ type listedPackage struct {
 	Module                  struct{ Main bool }
 }
 
-// goList runs go list with args in the directory tree.
+// goList runs go list with the given arguments, and returns the listed packages. The first parameter is the working
+// directory.
 func goList(tree string, args ...string) (packages []listedPackage, err error) {
 	args = append([]string{"list", "-json=ImportPath,Dir,Export,GoFiles,Module"}, args...)
 	out, err := run(tree, "go", args...)
@@ -40,9 +41,9 @@ func goList(tree string, args ...string) (packages []listedPackage, err error) {
 	return packages, err
 }
 
-// load parses and type-checks the module in the directory tree. It avoids go/packages, which would compile the whole
-// module first and take minutes for a release. Only the dependencies are loaded from compiler export data, which is in
-// the build cache.
+// load parses and type-checks the module in the given directory. It does not use go/packages, because that library
+// would first compile the whole module, which takes minutes for a release. Only the dependencies are loaded from
+// compiler export data, which is in the build cache.
 func load(tree string) (*module, error) {
 	all, err := goList(tree, "-deps", "./...") // in dependency order
 	if err != nil {
@@ -88,8 +89,8 @@ func load(tree string) (*module, error) {
 	return m, nil
 }
 
-// sourceImporter is a types.Importer. It returns the module's own packages as load has type-checked them, and loads all
-// other packages from compiler export data.
+// sourceImporter is a types.Importer. It returns the module's own packages from the map fromSource, which the function
+// load fills as it type-checks them. It reads all other packages from compiler export data.
 type sourceImporter struct {
 	fromSource map[string]*types.Package
 	compiled   types.Importer
@@ -102,7 +103,7 @@ func (i sourceImporter) Import(path string) (*types.Package, error) {
 	return i.compiled.Import(path)
 }
 
-// inspect calls f for every node of every file.
+// inspect calls f for every syntax tree node in every file of the module.
 func (m *module) inspect(f func(p *types.Package, n ast.Node)) {
 	for _, p := range m.packages {
 		for _, file := range m.files[p] {

@@ -25,8 +25,9 @@ var releases = []release{
 	{commit: "013b43f8"},
 }
 
-// gnostic is the version of gnostic-models to which the first releases are upgraded from 0.7.0; see release.upgrade.
-// Most of client-go imports this module.
+// gnostic is the version of the module gnostic-models that the working tree uses. The first releases use 0.7.0, and are
+// upgraded to this version before they are built. Most of client-go imports the module, so the upgrade lets the builds
+// share compiled packages.
 const gnostic = "github.com/google/gnostic-models@v0.7.1"
 
 // accepted lists the reported differences that do not break compatibility, each below a comment with the reason.
@@ -67,8 +68,8 @@ func main() {
 	os.Exit(status)
 }
 
-// subtract returns the multiset difference of lines and others, sorted. Each entry in others cancels only one
-// occurrence in lines.
+// subtract returns the entries of the first list that are not in the second list, sorted. Duplicates count: each entry
+// of the second list cancels only one occurrence in the first.
 func subtract(lines, others []string) (rest []string) {
 	count := map[string]int{}
 	for _, line := range others {
@@ -84,7 +85,8 @@ func subtract(lines, others []string) (rest []string) {
 	return rest
 }
 
-// removedLines returns a "removed or changed" message for each line that is in released but not in current.
+// removedLines returns a "removed or changed" message for each line that is in the released list but not in the current
+// list.
 func removedLines(released, current []string) (breaks []string) {
 	for _, line := range subtract(released, current) {
 		breaks = append(breaks, line+": removed or changed")

@@ -15,14 +15,15 @@ import (
 
 var reportRuns = regexp.MustCompile(`(?s)<script type="application/json" id="runs">(.*?)</script>`)
 
-// releaseLacks reports whether the file or directory name is absent from the release's source tree.
+// releaseLacks reports whether the named file or directory is absent from the release's source tree.
 func (p builtTrees) releaseLacks(name string) bool {
 	_, err := os.Stat(filepath.Join(p.releasedTree, name))
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// compareRecords checks that the current code can read the run records that the release writes. It records two tour
-// scenarios with the released binary, decodes and re-encodes each record, and reports any loss of data.
+// compareRecords checks that the current code can read the JSON that a release embeds in the HTML report of a run. It
+// runs two example scenarios with the released binary, and decodes and re-encodes each report's JSON with the current
+// types. It returns a message for each report that loses data.
 func (p builtTrees) compareRecords() ([]string, error) {
 	if p.releaseLacks("scenarios/record") {
 		return nil, nil
@@ -56,8 +57,8 @@ func (p builtTrees) compareRecords() ([]string, error) {
 	return breaks, nil
 }
 
-// includes reports whether the decoded JSON value whole contains all data in part. Objects in whole may have extra
-// keys.
+// includes reports whether the first decoded JSON value contains all data of the second. Objects in the first value may
+// have extra keys.
 func includes(whole, part any) bool {
 	switch part := part.(type) {
 	case map[string]any:
@@ -83,8 +84,9 @@ func includes(whole, part any) bool {
 // linkModule is the JavaScript module that encodes and decodes the web page's shareable links.
 const linkModule = "web/page/js/link.js"
 
-// openLink is a Node.js script. It encodes a link with the module in its first argument, decodes the link with the
-// module in its second argument, and prints "lost" if the run has changed.
+// openLink is a Node.js script that tests the web page's shareable links. Its two arguments are JavaScript modules. The
+// script encodes a sample scenario as a link with the first module, and decodes the link with the second. It prints
+// "lost" if the decoded scenario differs.
 const openLink = `
 import { readFileSync } from "node:fs";
 const load = (file) => import("data:text/javascript;base64," + readFileSync(file, "base64"));

@@ -28,8 +28,9 @@ func (r release) build() (p builtTrees, err error) {
 	return p, err
 }
 
-// comparePrograms checks that the current binaries and web page still accept the commands, flags, scenario files, run
-// records and page links of the release r.
+// comparePrograms checks that the current binaries and web page are compatible with release r. They must still accept
+// the release's commands, flags, scenario files, recorded runs and shareable page links. It returns a message for each
+// incompatibility.
 func comparePrograms(r release) (breaks []string, err error) {
 	p, err := r.build()
 	if err != nil {
@@ -64,8 +65,9 @@ func (p builtTrees) compareCommandLines() (breaks []string, err error) {
 	return breaks, nil
 }
 
-// commandLine runs the command in words with --help, using the binaries in bin. It returns one line for the command and
-// one for each flag, and recursively the same for all subcommands.
+// commandLine lists a program's commands and flags by running it with --help. The words are the program's name and any
+// subcommands, and bin is the directory of the binaries. The result has one line for the command and one for each flag,
+// followed by the same lines for every subcommand.
 func commandLine(bin string, words ...string) ([]string, error) {
 	help, err := run(".", filepath.Join(bin, words[0]), slices.Concat(words[1:], []string{"--help"})...)
 	if err != nil {
@@ -91,8 +93,8 @@ var (
 	helpFlag = regexp.MustCompile(`(?m)^  (?:(-\w), |    )(--[\w-]+)( \S)?`)
 )
 
-// parseHelp parses the cobra help text of command. It returns one line for the command and for each flag, and the names
-// of the subcommands.
+// parseHelp parses the cobra help text of the named command. The first result has one line for the command, and one for
+// each short or long flag name. The second result has the names of the subcommands.
 func parseHelp(command, help string) (lines, subcommands []string) {
 	lines = []string{"command " + command}
 	_, flags, _ := strings.Cut(help, "\nFlags:\n")
@@ -155,9 +157,9 @@ func (p builtTrees) runReleasedScenarios() (breaks []string, err error) {
 	return breaks, runErr
 }
 
-// updateNodes runs the rolling update tests in e2e/netns between the release r and the working tree. For the latest
-// release, the test of direct server return also runs in a guest, because the kernel datapath tracks those connections
-// differently.
+// updateNodes runs the rolling update tests in e2e/netns between release r and the working tree. It returns the output
+// of a failed test run. For the latest release, the test of direct server return also runs in a virtual machine,
+// because the kernel datapath tracks those connections differently.
 func updateNodes(r release) ([]string, error) {
 	p, err := r.build()
 	if err != nil {

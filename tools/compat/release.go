@@ -81,7 +81,8 @@ func unpack(archive []byte, dir string) error {
 	}
 }
 
-// build builds all commands of the source directory tree into tree/bin, and returns the absolute path of tree/bin.
+// build builds all commands of the given source tree into the tree's bin directory, and returns the absolute path of
+// that directory.
 func build(tree string) (string, error) {
 	if _, err := run(tree, "go", "build", "-o", "bin/", "./cmd/..."); err != nil {
 		return "", err
@@ -89,7 +90,8 @@ func build(tree string) (string, error) {
 	return filepath.Abs(filepath.Join(tree, "bin"))
 }
 
-// run runs program in dir and returns its standard output, even if it fails. The error includes its standard error.
+// run runs a program in dir, and returns the program's standard output even if the program fails. The error includes
+// the program's standard error.
 func run(dir, program string, args ...string) ([]byte, error) {
 	c := exec.Command(program, args...)
 	var stderr bytes.Buffer

@@ -38,8 +38,9 @@ func compareModules(released, current *module) []string {
 	return append(breaks, compareJSON(released.jsonStructs(), current.jsonStructs())...)
 }
 
-// routesAndMetrics returns one line for each HTTP route, metric and metric label in the module. It finds them by the
-// names of the functions that declare them, because a scrape shows only the metrics that already have a value.
+// routesAndMetrics returns one line for each HTTP route, metric and metric label in the module. It searches the source
+// for calls that declare them, such as HandleFunc and gauge. Scraping a running program would not work, because a
+// scrape shows only the metrics that already have a value.
 func (m *module) routesAndMetrics() []string {
 	var routes, metrics []string
 	m.inspect(func(_ *types.Package, n ast.Node) {

@@ -17,8 +17,9 @@ func compareTry(r release) ([]string, error) {
 	return differences[r.commit], err
 }
 
-// tryDifferences runs the CLI tests once against the binaries of all releases, and returns the differences by release
-// commit. cmd/towtank/cli/released_test.go writes the differences to files.
+// tryDifferences finds the test inputs for which towtank try behaves differently in a release and in the working tree.
+// On its first call, it runs the tests of cmd/towtank/cli against the binaries of all releases. It reads the
+// differences from the files that released_test.go writes there. The returned map's key is the release's commit.
 var tryDifferences = sync.OnceValues(func() (map[string][]string, error) {
 	dir, err := os.MkdirTemp("", "compat-")
 	if err != nil {

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// banned lists, by package path, the functions whose result or timing differs between runs. In names, "*" matches every
-// package-level function, and "-Name" exempts one function.
+// banned lists, by package path, the functions whose result or timing differs between runs. In the field names, "*"
+// matches every package-level function, and "-Name" exempts one function.
 var banned = map[string]struct {
 	names []string
 	why   string
@@ -36,8 +36,8 @@ var banned = map[string]struct {
 	"k8s.io/apimachinery/pkg/util/wait": {[]string{"*"}, "waits on the wall clock"},
 }
 
-// checkUse reports id if it refers to a nondeterministic function or variable, whether it is called or used as a value.
-// stack has the ancestors of id.
+// checkUse reports a finding if the identifier refers to a nondeterministic function or variable. It does not matter
+// whether the function is called or used as a value. The stack holds the identifier's ancestors in the syntax tree.
 func (c *checker) checkUse(id *ast.Ident, stack []ast.Node) {
 	switch obj := c.pass.TypesInfo.Uses[id].(type) {
 	case *types.Var:
@@ -66,7 +66,8 @@ func (c *checker) checkUse(id *ast.Ident, stack []ast.Node) {
 	}
 }
 
-// checkMethod reports obj if it is a method that yields elements in map order. path is its package's path.
+// checkMethod reports a finding if obj is a method that yields elements in map order, such as sync.Map's Range. The
+// path is the import path of the method's package.
 func (c *checker) checkMethod(id *ast.Ident, obj *types.Func, path string) {
 	name := obj.Name()
 	switch {
@@ -82,8 +83,9 @@ func (c *checker) checkMethod(id *ast.Ident, obj *types.Func, path string) {
 // sorters are the functions of package slices that collect an iterator into a sorted slice.
 var sorters = []string{"Sorted", "SortedFunc", "SortedStableFunc"}
 
-// checkMapIterator reports a use of maps.Keys, maps.Values or maps.All, unless the result is passed directly to one of
-// the sorters. The result of maps.All may also be passed to maps.Collect or maps.Insert.
+// checkMapIterator reports a finding for a use of maps.Keys, maps.Values or maps.All. There is no finding if the
+// iterator is passed directly to slices.Sorted or a variant of it. The result of maps.All may also be passed to
+// maps.Collect or maps.Insert.
 func (c *checker) checkMapIterator(id *ast.Ident, name string, stack []ast.Node) {
 	// Walk up the ancestors to find two calls: the call of the maps function, and the call that takes its result as an
 	// argument.
@@ -120,7 +122,8 @@ func (c *checker) checkMapIterator(id *ast.Ident, name string, stack []ast.Node)
 		"pass it directly to slices.Sorted, SortedFunc or SortedStableFunc", name)
 }
 
-// callee returns the function or method that call invokes, or nil for a function value, builtin or conversion.
+// callee returns the function or method that the call expression invokes. It returns nil for a function value, a
+// builtin or a conversion.
 func callee(info *types.Info, call *ast.CallExpr) *types.Func {
 	fun := ast.Unparen(call.Fun)
 	switch f := fun.(type) {
@@ -145,7 +148,7 @@ func callee(info *types.Info, call *ast.CallExpr) *types.Func {
 	return fn
 }
 
-// isBuiltin reports whether call invokes one of the named builtin functions.
+// isBuiltin reports whether the call expression invokes one of the named builtin functions.
 func isBuiltin(info *types.Info, call *ast.CallExpr, names ...string) bool {
 	id, ok := ast.Unparen(call.Fun).(*ast.Ident)
 	if !ok {
@@ -161,7 +164,8 @@ var purePackages = []string{
 	"k8s.io/apimachinery/pkg/types", "k8s.io/utils/ptr",
 }
 
-// pureFunctions lists, by package path, further functions without side effects. A trailing * matches any suffix.
+// pureFunctions lists functions that have no side effects, although their package is not in purePackages. The key is
+// the package path. A trailing * in a name matches any suffix.
 var pureFunctions = map[string][]string{
 	"fmt":   {"Sprint*", "Errorf"},
 	"net":   {"Parse*", "JoinHostPort", "SplitHostPort", "CIDRMask"},
@@ -172,7 +176,8 @@ var pureFunctions = map[string][]string{
 	"time": {"Duration", "Date", "Unix*", "Parse*"},
 }
 
-// pureMethods lists, by package path, further methods that are treated as pure. A trailing * matches any suffix.
+// pureMethods lists methods that are treated as having no side effects, although their package is not in purePackages.
+// The key is the package path. A trailing * in a name matches any suffix.
 var pureMethods = map[string][]string{
 	// Time and Duration are values. Timers are reported where they are created.
 	"time":                                 {"*"},
@@ -187,8 +192,9 @@ func matches(patterns []string, name string) bool {
 	})
 }
 
-// knownPure reports whether f is assumed to be free of side effects without analyzing its body: it is in purePackages,
-// pureFunctions or pureMethods, or it is a String method or error.Error.
+// knownPure reports whether function f is assumed to have no side effects, without analysis of its body. This is true
+// if purePackages, pureFunctions or pureMethods covers the function. It is also true of every String method, and of
+// error.Error.
 func knownPure(f *types.Func) bool {
 	if f.Pkg() == nil {
 		return f.Name() == "Error" // the method of the predeclared interface

@@ -26,13 +26,14 @@ import (
 )
 
 // DefaultScope is a comma-separated list of packages that must be deterministic. A "/..." suffix includes subpackages,
-// and a "-" prefix excludes packages again. The production shell is excluded, because its job is to turn the results of
-// goroutines into events.
+// and a "-" prefix excludes packages again. The package agent/shell is excluded, because it connects the agent to a
+// real node and turns the results of goroutines into events.
 const DefaultScope = "towtank/agent/...,-towtank/agent/shell/...,towtank/sim/...," +
 	"towtank/scenarios/reference/...,towtank/scenarios/check/...," +
 	"towtank/datapath,towtank/datapath/openflow,towtank/datapath/ovsdb,towtank/datapath/host"
 
-// internalScope has the packages under internal/ that are checked too.
+// internalScope lists the packages under internal/ that must be deterministic too. It is appended to DefaultScope, so
+// it starts with a comma.
 const internalScope = ",towtank/internal/sim/reactors,towtank/internal/agent/flowcache,towtank/internal/sim/journey," +
 	"towtank/internal/scenarios/invariant/..."
 
@@ -173,7 +174,7 @@ func (c *checker) report(pos token.Pos, format string, args ...any) {
 	c.pass.Reportf(pos, format, args...)
 }
 
-// checkNode reports n if it is a source of nondeterminism. stack has the ancestors of n.
+// checkNode reports a finding if syntax node n is a source of nondeterminism. The stack holds the node's ancestors.
 func (c *checker) checkNode(n ast.Node, stack []ast.Node) {
 	switch n := n.(type) {
 	case *ast.GoStmt:
@@ -213,8 +214,8 @@ func (c *checker) checkNode(n ast.Node, stack []ast.Node) {
 	}
 }
 
-// inSelect reports whether the channel operation with the ancestors in stack is a case of a select statement. The
-// select is reported instead of its cases.
+// inSelect reports whether a channel operation is a case of a select statement. The stack holds the operation's
+// ancestors in the syntax tree. The analyzer reports such a select once, instead of reporting each case.
 func inSelect(stack []ast.Node) bool {
 	for i := len(stack) - 1; i >= 0; i-- {
 		switch n := stack[i].(type) {
@@ -230,7 +231,7 @@ func inSelect(stack []ast.Node) bool {
 	return false
 }
 
-// enclosingFunc returns the body of the innermost function in stack, or nil if there is none.
+// enclosingFunc returns the body of the innermost function in a stack of nested syntax nodes, or nil if there is none.
 func enclosingFunc(stack []ast.Node) *ast.BlockStmt {
 	for i := len(stack) - 1; i >= 0; i-- {
 		switch n := stack[i].(type) {

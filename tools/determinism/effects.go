@@ -15,9 +15,9 @@ type orderLeak struct {
 	why string
 }
 
-// region is the code whose side effects are being analyzed: a loop over a map, or a function. It may freely change the
-// variables that it declares. Only changes to outside state matter. Its check methods return the first orderLeak that
-// they find, or nil.
+// region is a piece of code whose side effects are being analyzed: a loop over a map, or a function. The code may
+// freely change the variables that it declares; only changes to outside state matter. Each check method of region
+// returns the first place where map iteration order could affect the program, or nil.
 type region struct {
 	c             *checker
 	node          ast.Node
@@ -50,8 +50,8 @@ type (
 	}
 )
 
-// isPure reports whether f has no side effects that its caller can observe. A function from another package is pure
-// only if knownPure lists it.
+// isPure reports whether function f has no side effects that its caller can observe. A function from another package is
+// pure only if knownPure accepts it.
 func (c *checker) isPure(f *types.Func) bool {
 	if knownPure(f) {
 		return true
@@ -76,7 +76,7 @@ func (c *checker) newRegion(n ast.Node) *region {
 	return r
 }
 
-// isLocal reports whether o is declared inside the region.
+// isLocal reports whether object o is declared inside the analyzed loop or function.
 func (r *region) isLocal(o types.Object) bool {
 	return o != nil && r.node.Pos() <= o.Pos() && o.Pos() < r.node.End()
 }
@@ -89,8 +89,8 @@ func (r *region) object(e ast.Expr) types.Object {
 	return nil
 }
 
-// findFresh fills r.fresh. A local variable is fresh if every value assigned to it was allocated in the region, so that
-// changes to its elements are invisible outside.
+// findFresh fills the map r.fresh. A local variable is fresh if every value assigned to it was allocated inside the
+// analyzed loop or function. Changes to the elements of such a variable are invisible outside.
 func (r *region) findFresh() {
 	set := func(lhs, rhs ast.Expr) {
 		o := r.object(lhs)
@@ -130,7 +130,8 @@ func (r *region) findFresh() {
 	})
 }
 
-// isFresh reports whether e is nil, newly allocated, or derived only from self, the variable being assigned.
+// isFresh reports whether expression e is nil, is newly allocated, or is derived only from the variable self, as in
+// append(self, x). The variable self is the target of the assignment whose right side is e.
 func (r *region) isFresh(e ast.Expr, self types.Object) bool {
 	info := r.c.pass.TypesInfo
 	switch e := ast.Unparen(e).(type) {
@@ -162,8 +163,9 @@ func (r *region) isFresh(e ast.Expr, self types.Object) bool {
 	return false
 }
 
-// outerPath returns the text of the outside location that an assignment to e modifies, or "" if the assignment is local
-// to the region. If e is an element of a map, slice or array, path names the container and keyed is the index.
+// outerPath returns the source text, such as "x.f", of the location that an assignment to expression e modifies. It
+// returns "" if the location is local to the analyzed loop or function. If e is an element of a map, slice or array,
+// the first result names the container and the second is the index.
 func (r *region) outerPath(e ast.Expr) (path string, keyed ast.Expr) {
 	info := r.c.pass.TypesInfo
 	e = ast.Unparen(e)
@@ -205,8 +207,9 @@ func isPointer(t types.Type) bool {
 	return ok
 }
 
-// checkStmts checks the statements in list, which belong to block. breakIsLocal is true if an unlabelled break there
-// would not leave the loop over the map.
+// checkStmts returns the first of the given statements through which map iteration order could affect the program, or
+// nil. The block is the syntax node that contains the statements. breakIsLocal is true if an unlabelled break among
+// them would not leave the loop over the map.
 func (r *region) checkStmts(block ast.Node, list []ast.Stmt, breakIsLocal bool) *orderLeak {
 	outer := r.block
 	r.block = block
@@ -267,7 +270,8 @@ func (r *region) checkStmt(s ast.Stmt, breakIsLocal bool) *orderLeak {
 	return &orderLeak{s.Pos(), "does what cannot be followed (defer, go, select or a channel)"}
 }
 
-// checkTypeAssert checks the x in switch v := x.(type). v needs no check, because it is local to each clause.
+// checkTypeAssert checks the expression x in a type switch header, v := x.(type), for effects of map iteration order.
+// The variable v needs no check, because it is local to each clause.
 func (r *region) checkTypeAssert(s ast.Stmt) *orderLeak {
 	switch s := s.(type) {
 	case *ast.AssignStmt:
@@ -278,7 +282,7 @@ func (r *region) checkTypeAssert(s ast.Stmt) *orderLeak {
 	return nil
 }
 
-// firstLeak runs steps in order, and returns the first non-nil result.
+// firstLeak calls the given check functions in order, and returns the first non-nil result.
 func firstLeak(steps ...func() *orderLeak) *orderLeak {
 	for _, f := range steps {
 		if l := f(); l != nil {
@@ -360,7 +364,8 @@ func (r *region) matchMinMax(s *ast.IfStmt) (class, path string) {
 	return "min", path
 }
 
-// checkRangeTargets returns a leak if s assigns its key or value to a variable outside the region.
+// checkRangeTargets returns an order leak if range statement s assigns its key or value to a variable outside the
+// analyzed code. That variable would keep the value of the last iteration.
 func (r *region) checkRangeTargets(s *ast.RangeStmt) *orderLeak {
 	if s.Tok != token.ASSIGN {
 		return nil
@@ -375,7 +380,8 @@ func (r *region) checkRangeTargets(s *ast.RangeStmt) *orderLeak {
 	return nil
 }
 
-// checkRangeFunc returns a leak if s ranges over a function value, which may have side effects.
+// checkRangeFunc returns an order leak if statement s ranges over a function value, because that function may have side
+// effects. An iterator that a call returns is accepted.
 func (r *region) checkRangeFunc(s *ast.RangeStmt) *orderLeak {
 	if _, ok := r.c.pass.TypesInfo.TypeOf(s.X).Underlying().(*types.Signature); ok {
 		if _, call := ast.Unparen(s.X).(*ast.CallExpr); !call { // a pure call returns a pure iterator
@@ -385,7 +391,8 @@ func (r *region) checkRangeFunc(s *ast.RangeStmt) *orderLeak {
 	return nil
 }
 
-// checkBranch records s as an exit if it leaves the loop over the map.
+// checkBranch adds the break, continue or goto statement s to r.exits if it can leave the loop over the map. It always
+// returns nil.
 func (r *region) checkBranch(s *ast.BranchStmt, breakIsLocal bool) *orderLeak {
 	switch {
 	case r.loop == nil || s.Tok == token.FALLTHROUGH:
@@ -398,7 +405,8 @@ func (r *region) checkBranch(s *ast.BranchStmt, breakIsLocal bool) *orderLeak {
 	return nil
 }
 
-// checkReturn checks the results of s, which must not depend on the iteration, and records s as an exit.
+// checkReturn checks the results of return statement s, and adds the statement to r.exits. In a loop over a map, the
+// results must not use a variable that the loop declares.
 func (r *region) checkReturn(s *ast.ReturnStmt) *orderLeak {
 	var text []string
 	for _, e := range s.Results {
@@ -414,7 +422,8 @@ func (r *region) checkReturn(s *ast.ReturnStmt) *orderLeak {
 	return nil
 }
 
-// usesLocal reports whether e refers to a variable that is declared in the region, including the loop variables.
+// usesLocal reports whether expression e refers to a variable that is declared inside the analyzed loop or function.
+// The loop's key and value variables count too.
 func (r *region) usesLocal(e ast.Expr) bool {
 	found := false
 	ast.Inspect(e, func(n ast.Node) bool {

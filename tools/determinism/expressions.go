@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// checkExprStmt checks an expression statement, which is usually a call. It records a delete from a map that is visible
-// outside the region as a change.
+// checkExprStmt checks whether an expression statement, usually a call, could reveal map iteration order. If the
+// statement deletes from a map that is visible outside the analyzed code, the method records that change.
 func (r *region) checkExprStmt(s *ast.ExprStmt) *orderLeak {
 	call, ok := ast.Unparen(s.X).(*ast.CallExpr)
 	if !ok {
@@ -36,8 +36,8 @@ func (r *region) checkExprStmt(s *ast.ExprStmt) *orderLeak {
 	return r.checkExpr(call)
 }
 
-// checkExpr returns the first leak in e, or nil. An expression may call only pure functions, and must not read anything
-// that the loop changes.
+// checkExpr returns the first place in expression e where map iteration order could affect the program, or nil. An
+// expression may call only functions without side effects, and must not read anything that the loop changes.
 func (r *region) checkExpr(e ast.Expr) (found *orderLeak) {
 	if e == nil {
 		return nil
@@ -93,7 +93,8 @@ func pathOf(e ast.Expr) (string, bool) {
 	return "", false
 }
 
-// checkRead returns a leak if reading e, whose text is path, could observe a change made by another iteration.
+// checkRead returns an order leak if reading expression e could observe a change that another iteration of the loop has
+// made. The path is the source text of e, such as "x.f".
 func (r *region) checkRead(e ast.Expr, path string) *orderLeak {
 	if v, ok := r.object(e).(*types.Var); ok && r.isLocal(v) && !isPointer(v.Type()) {
 		return nil
@@ -106,14 +107,16 @@ func (r *region) checkRead(e ast.Expr, path string) *orderLeak {
 	return nil
 }
 
-// checkFuncLit checks that a function literal is pure, because the function that receives it may call it.
+// checkFuncLit checks that a function literal has no side effects, and reads nothing that the loop changes. The check
+// is needed even if the literal is only passed on, because the receiving function may call it.
 func (r *region) checkFuncLit(f *ast.FuncLit) *orderLeak {
 	in := r.c.newRegion(f)
 	in.changedPaths = r.changedPaths
 	return in.checkStmts(f.Body, f.Body.List, true)
 }
 
-// checkCall checks the callee and the arguments of call. Function values among the arguments must be pure too.
+// checkCall returns an order leak if a call or one of its arguments may have side effects, or reads something that the
+// loop changes. Functions that are passed as arguments must have no side effects either.
 func (r *region) checkCall(call *ast.CallExpr) *orderLeak {
 	info := r.c.pass.TypesInfo
 	if l := r.checkCallee(call); l != nil {
@@ -134,7 +137,8 @@ func (r *region) checkCall(call *ast.CallExpr) *orderLeak {
 	return nil
 }
 
-// checkCallee returns a leak if the function that call invokes may have side effects outside the region.
+// checkCallee returns an order leak if the called function may have side effects outside the analyzed loop or function.
+// It also checks a method's receiver expression.
 func (r *region) checkCallee(call *ast.CallExpr) *orderLeak {
 	info := r.c.pass.TypesInfo
 	if tv := info.Types[call.Fun]; tv.IsType() || tv.IsBuiltin() {
@@ -166,20 +170,22 @@ func (r *region) checkCallee(call *ast.CallExpr) *orderLeak {
 	return nil
 }
 
-// firstArgIsFresh reports whether the first argument of call is a local variable that holds only values allocated in
-// the region, so that modifying it is invisible outside.
+// firstArgIsFresh reports whether the call's first argument is a local variable whose values were all allocated inside
+// the analyzed loop or function. Changes to such an argument are invisible outside.
 func (r *region) firstArgIsFresh(call *ast.CallExpr) bool {
 	o := r.object(call.Args[0])
 	return len(call.Args) > 0 && r.isLocal(o) && r.fresh[o]
 }
 
-// isLocalValue reports whether e is a variable that is declared in the region and is not a pointer.
+// isLocalValue reports whether expression e is a non-pointer variable that is declared inside the analyzed loop or
+// function.
 func (r *region) isLocalValue(e ast.Expr) bool {
 	v, ok := r.object(e).(*types.Var)
 	return ok && r.isLocal(v) && !isPointer(v.Type())
 }
 
-// sortsFreshSlice reports whether call, whose callee is f, sorts a slice that is visible only inside the region.
+// sortsFreshSlice reports whether the call sorts a slice that is visible only inside the analyzed loop or function. The
+// parameter f is the called function.
 func (r *region) sortsFreshSlice(f *types.Func, call *ast.CallExpr) bool {
 	return len(call.Args) > 0 && r.c.sortsFirstArg(f) && r.firstArgIsFresh(call)
 }

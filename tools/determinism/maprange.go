@@ -42,7 +42,8 @@ func isBlank(e ast.Expr) bool {
 	return e == nil || (ok && id.Name == "_")
 }
 
-// findChanged fills r.changedPaths with the outside paths that body modifies.
+// findChanged fills r.changedPaths with the source text, such as "x.f", of each location outside the loop that the
+// loop's body modifies.
 func (r *region) findChanged(body *ast.BlockStmt) {
 	add := func(e ast.Expr) {
 		if p, _ := r.outerPath(e); p != "" && !slices.Contains(r.changedPaths, p) {
@@ -68,8 +69,9 @@ func (r *region) findChanged(body *ast.BlockStmt) {
 	})
 }
 
-// checkExits returns a leak if leaving the loop early could reveal the iteration order. All exits must be identical.
-// The loop may change outside state only by a constant change in the same block as its only exit.
+// checkExits returns an order leak if leaving the loop early could reveal the map's iteration order. All statements
+// that leave the loop must be identical. If such a loop also changes outside state, it must have only one exit. Each
+// change must then be in the same block as that exit, and must not depend on the iteration.
 func (r *region) checkExits() *orderLeak {
 	if len(r.exits) == 0 {
 		return nil
@@ -89,8 +91,12 @@ func (r *region) checkExits() *orderLeak {
 	return nil
 }
 
-// recordChange records a change of the given class to the outside path. It returns a leak if the region is a function,
-// or if path is also changed with another class. constant is true if the change does not depend on the iteration.
+// recordChange records that the analyzed code modifies an outside location. The path is the location's source text,
+// such as "x.f". The class names the operation, such as "add" or "max". The last argument is true if the change does
+// not depend on the iteration.
+//
+// It returns an order leak if the analyzed code is a function, or if the same location is also changed by another class
+// of operation.
 func (r *region) recordChange(pos token.Pos, path, class string, constant bool) *orderLeak {
 	if r.loop == nil {
 		return &orderLeak{pos, "changes " + path}
@@ -103,8 +109,9 @@ func (r *region) recordChange(pos token.Pos, path, class string, constant bool) 
 	return nil
 }
 
-// checkTarget checks an assignment to e. class is "set" for a plain assignment, or else names a commutative operation.
-// rhs is the assigned value, or nil for ++, -- and assignments from a multi-valued expression.
+// checkTarget checks whether an assignment to expression e could reveal map iteration order. The class is "set" for a
+// plain assignment, or else names a commutative operation such as "add". The assigned value is rhs. That value is nil
+// for ++ and --, and for an assignment from a multi-valued expression.
 func (r *region) checkTarget(e ast.Expr, class string, rhs ast.Expr) *orderLeak {
 	if l := r.checkIndexes(e); l != nil {
 		return l
@@ -131,7 +138,8 @@ func (r *region) checkTarget(e ast.Expr, class string, rhs ast.Expr) *orderLeak 
 	return &orderLeak{e.Pos(), fmt.Sprintf("assigns to %s what depends on the iteration", path)}
 }
 
-// checkIndexes checks the index expressions and calls inside the assignment target e.
+// checkIndexes checks whether the index expressions and calls inside the assignment target e could reveal map iteration
+// order.
 func (r *region) checkIndexes(e ast.Expr) *orderLeak {
 	switch e := ast.Unparen(e).(type) {
 	case *ast.IndexExpr:
@@ -169,8 +177,9 @@ func (r *region) isLoopKey(e ast.Expr) bool {
 	return false
 }
 
-// commutingOps maps each assignment operator whose order does not matter for integers to its class. Operators of the
-// same class commute with each other.
+// commutingOps lists the assignment operators whose order does not matter for integers. Each operator maps to the name
+// of a class, and operators of the same class commute with each other. For example, += and -= are both in the class
+// "add".
 var commutingOps = map[token.Token]string{
 	token.ADD_ASSIGN: "add", token.SUB_ASSIGN: "add", token.OR_ASSIGN: "or", token.AND_ASSIGN: "and",
 	token.AND_NOT_ASSIGN: "and", token.XOR_ASSIGN: "xor", token.MUL_ASSIGN: "multiply",
@@ -210,8 +219,8 @@ func (r *region) checkAssign(s *ast.AssignStmt) *orderLeak {
 	return nil
 }
 
-// checkSingleAssign checks lhs = rhs. It allows accumulations such as x = max(x, y), and appending to a slice that is
-// sorted later.
+// checkSingleAssign checks whether the assignment lhs = rhs could reveal map iteration order. It allows accumulations
+// such as x = max(x, y), and appending to a slice that is sorted later.
 func (r *region) checkSingleAssign(lhs, rhs ast.Expr) *orderLeak {
 	path, keyed := r.outerPath(lhs)
 	if path != "" && keyed == nil && r.loop != nil {
@@ -234,8 +243,12 @@ func (r *region) checkSingleAssign(lhs, rhs ast.Expr) *orderLeak {
 		func() *orderLeak { return r.checkTarget(lhs, "set", rhs) })
 }
 
-// matchAccumulation recognises the right side of x = append(x, …), x = max(x, …), x = min(x, …), x = x && … and x = x
-// || …, where x is path. It returns the other operands, and the operation as class. class is "" if rhs does not match.
+// matchAccumulation reports how the right side of an assignment accumulates into a variable x. The path is the source
+// text of x. These forms match:
+//
+//	append(x, …)   max(x, …)   min(x, …)   x && …   x || …
+//
+// It returns the operands other than x, and the name of the operation. The name is "" if no form matches.
 func (r *region) matchAccumulation(path string, rhs ast.Expr) (rest []ast.Expr, class string) {
 	same := func(e ast.Expr) bool { return types.ExprString(ast.Unparen(e)) == path }
 	switch e := ast.Unparen(rhs).(type) {
@@ -264,7 +277,8 @@ func (r *region) matchAccumulation(path string, rhs ast.Expr) (rest []ast.Expr, 
 	return nil, ""
 }
 
-// sortedLater reports whether the enclosing function sorts the slice at path after the loop.
+// sortedLater reports whether the enclosing function sorts a slice after the loop. The path is the slice's source text,
+// such as "x.f".
 func (r *region) sortedLater(path string) bool {
 	found := false
 	ast.Inspect(r.enclosingBody, func(n ast.Node) bool {

@@ -9,15 +9,15 @@ import (
 	"strings"
 )
 
-// entry describes one file in a tar archive. It is a symlink if link is set, a copy of the local file from if that is
-// set, and otherwise has the contents text.
+// entry describes one file in a tar archive. If the field link is set, the file is a symlink to that target. Otherwise,
+// if the field from is set, the file is a copy of that local file. If neither is set, the field text has the contents.
 type entry struct {
 	name, from, text, link string
 	mode                   int64
 }
 
-// writeArchive writes a tar file with the entries that fill adds, and compresses it if path ends in .gz. It renames a
-// temporary file into place, so path never holds a partial archive.
+// writeArchive writes a tar file to path, and calls the fill function to add the entries. The file is compressed if its
+// name ends in .gz. It is written under a temporary name and then renamed, so path never holds a partial archive.
 func writeArchive(path string, fill func(*tar.Writer) error) error {
 	f, err := os.Create(path + ".new")
 	if err != nil {

@@ -60,7 +60,8 @@ func (r *release) commandLine() error {
 	return nil
 }
 
-// debianPackage writes the .deb file for arch, which installs the binary at program.
+// debianPackage writes the .deb file of the towtank command for one architecture. The first argument is the path of the
+// compiled binary.
 func (r *release) debianPackage(program, arch string) error {
 	contents := files.Contents{
 		{Source: program, Destination: "/usr/bin/towtank", FileInfo: &files.ContentFileInfo{Mode: 0o755}},

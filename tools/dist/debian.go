@@ -26,8 +26,9 @@ var basePackages = []string{
 var unusedFiles = regexp.MustCompile(`^(dev/.|var/(cache|lib/apt|run|lock)|etc/(apt|hostname|resolv.conf)|` +
 	`usr/share/(man|info|locale|lintian)/)`)
 
-// postInstallFiles are the files that the packages' installation scripts would create. The packages are only unpacked,
-// which works for any architecture and without root. A symlink is added only if the image contains its target.
+// postInstallFiles are the files that the installation scripts of the image's Debian packages would create. Those
+// scripts do not run: the packages are only unpacked, which works for any architecture and without root. A symlink is
+// added only if the image contains its target.
 var postInstallFiles = []entry{
 	{name: "etc/passwd", text: "root:x:0:0:root:/root:/bin/bash\n"}, {name: "etc/group", text: "root:x:0:\n"},
 	{name: "var/run", link: "/run"}, {name: "usr/bin/awk", link: "/usr/bin/mawk"},
@@ -44,7 +45,8 @@ const nft = "/usr/sbin/xtables-nft-multi"
 const listPackages = `d="$1/var/lib/dpkg/status.d"; mkdir -p "$d"; for p in "$1"/var/cache/apt/archives/*.deb; do ` +
 	`dpkg-deb -f "$p" >"$d/$(dpkg-deb -f "$p" Package)"; done`
 
-// packages returns basePackages and the Debian packages that the build stage target of deploy/Dockerfile installs.
+// packages returns the Debian packages for a container image: basePackages, and the packages that deploy/Dockerfile
+// installs. The target is the name of the image's build stage in the Dockerfile.
 func (r *release) packages(target string) ([]string, error) {
 	text, err := os.ReadFile(filepath.Join(r.root, "deploy/Dockerfile"))
 	if err != nil {
@@ -69,8 +71,9 @@ func mirrors() (out []string) {
 	return out
 }
 
-// debianLayer returns the path of the base layer of the image target for arch: a .tar.gz file of Debian packages. It
-// builds the layer with mmdebstrap unless it is cached.
+// debianLayer returns the path of a container image's base layer, a .tar.gz file of unpacked Debian packages. The
+// target is the name of the image's build stage in deploy/Dockerfile. The layer is built with mmdebstrap unless it is
+// cached.
 func (r *release) debianLayer(target, arch string) (string, error) {
 	packages, err := r.packages(target)
 	if err != nil {

@@ -65,8 +65,9 @@ func (r *release) image(target string) error {
 	})
 }
 
-// cniPlugins builds the reference CNI plugins, which are listed as tools in this module's go.mod, and returns their
-// archive entries. They are copied to nodes that lack them, so they must not depend on a C library.
+// cniPlugins builds the reference CNI plugins loopback and portmap for platform p, and returns their tar entries. This
+// module's go.mod lists them as tools. The plugins are linked statically, because they are copied to nodes that lack
+// them and cannot rely on a C library there.
 func (r *release) cniPlugins(p platform) ([]entry, error) {
 	dir := filepath.Join(r.work, "cni_"+p.arch)
 	err := r.compile(p, filepath.Join(r.root, "tools/dist"), dir, "tool")
@@ -77,7 +78,8 @@ func (r *release) cniPlugins(p platform) ([]entry, error) {
 	return files, err
 }
 
-// imageFor builds the image target for the platform p from two layers: Debian's packages, and Towtank's files.
+// imageFor builds the named container image for platform p. The image has two layers: Debian's packages, and Towtank's
+// files.
 func (r *release) imageFor(target string, p platform) (v1.Image, error) {
 	config := v1.Config{
 		Env: []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"},

@@ -95,7 +95,8 @@ func run(ctx context.Context, args []string) error {
 	return r.make(wanted)
 }
 
-// parseList splits the comma-separated value of flag, and returns an error if an item is not in allowed.
+// parseList splits a comma-separated flag value. If an item is not one of the allowed values, it returns an error that
+// names the flag.
 func parseList(flag, list string, allowed []string) ([]string, error) {
 	names := strings.Split(list, ",")
 	for _, name := range names {
@@ -127,7 +128,7 @@ func (r *release) prepare() error {
 	return nil
 }
 
-// make builds the named parts, and then writes the checksums.
+// make builds the named parts of the release, such as "cli" or "chart", and then writes the checksums.
 func (r *release) make(parts []string) error {
 	// Report missing tools before spending minutes on compilation.
 	needs := map[string]string{"chart": "helm", "towtank": "mmdebstrap", "towtank-ovs": "mmdebstrap"}
@@ -163,8 +164,8 @@ func (r *release) outputPath(format string, a ...any) string {
 	return path
 }
 
-// command runs a program with the extra environment variables in env, and returns its standard output. The error
-// includes its standard error.
+// command runs a program with the extra environment variables in env, and returns the program's standard output. The
+// error includes the program's standard error.
 func (r *release) command(env []string, name string, args ...string) ([]byte, error) {
 	c := exec.CommandContext(r.ctx, name, args...)
 	c.Cancel = func() error { return c.Process.Signal(syscall.SIGTERM) } // lets the program clean up
@@ -187,7 +188,8 @@ func (r *release) build(p platform, programs ...string) (string, error) {
 	return dir, r.compile(p, r.source, dir, packages...)
 }
 
-// compile builds packages of a module as static programs in dir.
+// compile builds the given packages as static binaries for platform p, and writes them to dir. The module parameter is
+// the directory of the packages' Go module.
 func (r *release) compile(p platform, module, dir string, packages ...string) error {
 	args := []string{"build", "-C", module, "-trimpath", "-buildvcs=auto", "-ldflags=-s -w", "-o", dir + "/"}
 	env := []string{"CGO_ENABLED=0", "GOOS=" + p.os, "GOARCH=" + p.arch}

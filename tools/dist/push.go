@@ -56,7 +56,7 @@ func (r *release) push(registry string) error {
 	return err
 }
 
-// readImage unpacks the OCI archive of image, and returns its multi-architecture index.
+// readImage unpacks the OCI archive of the named image, and returns the image's multi-architecture index.
 func (r *release) readImage(image string) (v1.ImageIndex, error) {
 	dir := filepath.Join(r.work, image)
 	if err := os.Mkdir(dir, 0o755); err != nil {

@@ -4,7 +4,7 @@ package main
 
 import "context"
 
-// datapath selects the datapath of a test's nodes.
+// datapath selects the Open vSwitch datapath, userspace or kernel, that a test's nodes use.
 type datapath struct {
 	// backend is the name by which scenarios and suites refer to nodes with this datapath.
 	backend string
@@ -16,8 +16,8 @@ var (
 	kernelDatapath    = datapath{backend: "kernel", env: []string{"TOWTANK_DATAPATH=system"}}
 )
 
-// withKernelFallback returns a function that runs a test on the userspace datapath. If the test is skipped there, and
-// the machine has the kernel datapath, the function runs it on the kernel datapath instead.
+// withKernelFallback returns a function that runs a test on the userspace datapath. If the test is skipped there, the
+// function runs the test again on the kernel datapath, provided that this machine has one.
 func (f *finder) withKernelFallback(run func(context.Context, datapath) outcome) func(context.Context) outcome {
 	return func(ctx context.Context) outcome {
 		first := run(ctx, userspaceDatapath)

@@ -42,8 +42,8 @@ func executeShared(ctx context.Context, dir string, env []string, args ...string
 	return execute(ctx, dir, append(env, singleThreadEnv), args...)
 }
 
-// execute runs args in dir with the extra environment variables in env, and waits for the program to exit. The program
-// has its own process group, which receives SIGTERM when ctx is cancelled.
+// execute runs the command line args in directory dir, with the extra environment variables in env. It waits for the
+// program to exit. The program has its own process group, which receives SIGTERM when ctx is cancelled.
 func execute(ctx context.Context, dir string, env []string, args ...string) execution {
 	c := exec.CommandContext(ctx, args[0], args[1:]...)
 	c.Dir, c.Env = dir, append(os.Environ(), env...)
@@ -58,8 +58,8 @@ func execute(ctx context.Context, dir string, env []string, args ...string) exec
 	return e
 }
 
-// failure returns a failed outcome whose reason is the program's output, with an explanation if the output may lack
-// one.
+// failure returns a failed test outcome, with the program's output as the reason. It appends an explanation if the
+// program exited successfully, printed nothing, was killed or could not start.
 func (e execution) failure() outcome {
 	reason := e.output
 	switch {

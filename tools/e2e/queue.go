@@ -53,7 +53,7 @@ type result struct {
 	firstRun *result
 }
 
-// queue runs tests in parallel, at most jobs at a time.
+// queue runs tests in parallel. Its field jobs limits how many run at a time.
 type queue struct {
 	out    io.Writer
 	jobs   int
@@ -61,8 +61,8 @@ type queue struct {
 	stalls func(from, to time.Time) []pressure.Stall
 }
 
-// run runs the parallel tests, then the tests that must run alone, and returns all results. A test that failed while
-// the machine stalled is retried once, alone. Any other failure is final.
+// run runs the parallel tests, then the tests that must run alone, and returns all results. If a test failed while the
+// machine was overloaded, it is retried once, alone. Any other failure is final.
 func (q *queue) run(ctx context.Context, tests []test) []result {
 	shared := slices.DeleteFunc(slices.Clone(tests), func(t test) bool { return t.alone })
 	results := q.runTogether(ctx, shared, len(tests))
@@ -85,8 +85,8 @@ func (q *queue) run(ctx context.Context, tests []test) []result {
 	return results
 }
 
-// runTogether runs tests in parallel. It starts the longest first, so that no long test is left running by itself at
-// the end. total is the number of tests to show in progress lines.
+// runTogether runs tests in parallel. It starts the longest tests first, so that no long test is left running by itself
+// at the end. The total parameter is the number of tests in the whole run, which progress lines show.
 func (q *queue) runTogether(ctx context.Context, tests []test, total int) []result {
 	slices.SortStableFunc(tests, func(a, b test) int { return cmp.Compare(b.estimate, a.estimate) })
 	var (
@@ -118,8 +118,8 @@ func (q *queue) runTogether(ctx context.Context, tests []test, total int) []resu
 	return results
 }
 
-// stallWindow is the period before the end of a test in which a stall justifies a retry. Without this limit, a test
-// that takes an hour would always overlap a stall.
+// stallWindow limits retries: a failed test is retried only if the machine was overloaded within this time before the
+// test ended. Without this limit, a test that takes an hour would always overlap an overload.
 const stallWindow = time.Minute
 
 func (q *queue) runOne(ctx context.Context, t test) result {

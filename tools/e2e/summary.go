@@ -47,8 +47,8 @@ func byPart(results []result) map[string][]result {
 	return parts
 }
 
-// summarize prints the failures and a table of results. It reports whether the run succeeded: no test failed, at least
-// one passed, and no part was skipped entirely.
+// summarize prints the failures and a table of results, and reports whether the run succeeded. Success means that no
+// test failed, that at least one test passed, and that no group of tests, such as "scenarios", was skipped entirely.
 func summarize(w io.Writer, results []result, took time.Duration, stalls []pressure.Stall) bool {
 	for _, r := range results {
 		if r.firstRun != nil {

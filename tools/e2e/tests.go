@@ -36,7 +36,8 @@ const (
 	perSpec = 20 * time.Second
 )
 
-// finder discovers the tests to run. bin has the compiled programs, and the tests write their reports into dir.
+// finder discovers the tests to run. Its field bin is the directory of the compiled programs. Its field dir is the
+// directory into which the tests write their reports.
 type finder struct {
 	options
 	bin, dir string
@@ -110,8 +111,8 @@ func (f *finder) goTest(ctx context.Context, d datapath, pkg string, args ...str
 	return executeShared(ctx, pkg, env, args...)
 }
 
-// scenarioTests returns a test for each scenario file that the command-line arguments name, or that is below a
-// directory they name. It skips testdata subdirectories.
+// scenarioTests returns a test for each scenario file that the command line names. For a directory on the command line,
+// it returns a test for each scenario below it, except in testdata subdirectories.
 func (f *finder) scenarioTests() (tests []test, err error) {
 	for _, root := range f.scenarios {
 		err = errors.Join(err, filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
@@ -156,8 +157,8 @@ func (f *finder) scenarioTest(path string) test {
 	return test{part: "scenarios", name: path, estimate: estimate(path, maxAdvance), run: f.withKernelFallback(run)}
 }
 
-// estimate returns the expected duration of the scenario at path. It returns 0 if the scenario's advance steps add up
-// to more than maxAdvance, because the scenario is then skipped.
+// estimate returns the expected duration of the scenario file at path. On real nodes, the scenario's "advance" steps
+// sleep. If their durations add up to more than maxAdvance, the scenario will be skipped, and estimate returns 0.
 func estimate(path string, maxAdvance time.Duration) time.Duration {
 	data, _ := manifest.ReadFile(path) // towtank run reports all errors
 	file, err := lang.Parse(path, data)
@@ -226,8 +227,8 @@ func (f *finder) specTest(pkg, suite, text string) test {
 	return test{part: "specs", name: suite + ": " + text, estimate: perSpec, run: f.withKernelFallback(run)}
 }
 
-// nodeTests returns the TestShow tests in pkg, which cover behaviour that needs real nodes, such as large transfers.
-// They saturate the machine or measure time, so they run alone.
+// nodeTests returns a test for each Go test in package pkg whose name starts with TestShow. These tests cover behaviour
+// that needs real nodes, such as large transfers. They saturate the machine or measure time, so they run alone.
 func (f *finder) nodeTests(ctx context.Context, pkg string) (tests []test, err error) {
 	list := f.goTest(ctx, userspaceDatapath, pkg, "-test.list=^TestShow")
 	if list.err != nil {

@@ -61,8 +61,9 @@ func cacheDir() (string, error) {
 	return dir, os.MkdirAll(dir, 0o755)
 }
 
-// findGoCaches returns the Go build and module caches for the commands, normally the caller's own. If the caller is
-// root, whose caches other users cannot read, it creates them in the directory cache, where .ci/run also keeps them.
+// findGoCaches returns the Go build and module caches that the simulated new user will use. These are normally the
+// current user's own caches. However, other users cannot read the caches of root. For root, the function therefore
+// creates the caches in the given directory, where .ci/run also keeps them.
 func findGoCaches(cache string) (goCaches, error) {
 	if os.Geteuid() != 0 {
 		dirs, err := output("go", "env", "GOCACHE", "GOMODCACHE")

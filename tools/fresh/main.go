@@ -113,7 +113,7 @@ func run(commands []command) error {
 	return nil
 }
 
-// lockFile takes an exclusive lock on the file name, and blocks until it is available. Closing the returned file
+// lockFile takes an exclusive lock on the named file, and blocks until the lock is available. Closing the returned file
 // releases the lock.
 func lockFile(name string) (*os.File, error) {
 	f, err := os.Create(name)
@@ -126,7 +126,8 @@ func lockFile(name string) (*os.File, error) {
 	return f, nil
 }
 
-// copyCheckout copies the tracked files, and the untracked files that git does not ignore, into the directory to.
+// copyCheckout copies the git checkout into the given directory. It copies the tracked files, and the untracked files
+// that git does not ignore.
 func copyCheckout(to string) error {
 	files, err := output("git", "-c", "core.quotePath=false", "ls-files", "--cached", "--others", "--exclude-standard")
 	if err != nil {

@@ -12,8 +12,9 @@ import (
 	"strings"
 )
 
-// requiredPrograms are the programs to put in the PATH besides Debian's essential ones: the README's prerequisites, the
-// C toolchain, and awk, which Debian's packages provide under other names.
+// requiredPrograms are the programs that the simulated new user finds in the PATH, besides the programs of Debian's
+// essential packages. They are the README's prerequisites, the C toolchain, and awk. The list needs awk because
+// Debian's packages install it under other names.
 var requiredPrograms = []string{"go", "make", "git", "gcc", "cc", "as", "ld", "awk"}
 
 // linkPrograms creates dir and fills it with symlinks to requiredPrograms and to the programs of Debian's base system.
@@ -41,7 +42,8 @@ func linkPrograms(dir string) error {
 	return nil
 }
 
-// basePrograms returns the programs of the essential packages, which every Debian machine has in every user's PATH.
+// basePrograms returns the paths of the programs in /bin and /usr/bin that belong to Debian's essential packages. Every
+// user of every Debian machine has these programs.
 func basePrograms() ([]string, error) {
 	packages, err := output("dpkg-query", "--show", "--showformat=${Essential} ${binary:Package}\n")
 	if err != nil {

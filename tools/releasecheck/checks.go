@@ -27,7 +27,7 @@ type check struct {
 	needs []string
 }
 
-// inCluster returns a check that creates a test cluster, and then runs targets against it.
+// inCluster returns a check that creates a test cluster, and then runs the given make targets against that cluster.
 func inCluster(name string, targets ...string) check {
 	return check{name: name, makeArgs: append([]string{"cluster"}, targets...), cluster: true}
 }

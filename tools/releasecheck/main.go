@@ -75,8 +75,8 @@ func release(ctx context.Context, fresh, tableOnly bool, only []string) error {
 	return err
 }
 
-// findPrograms adds the sbin directories and the programs that .ci/run installs to the PATH. It returns an error for
-// each program that the checks in due need and that is still missing.
+// findPrograms extends the PATH with the sbin directories and the directory into which .ci/run installs programs. It
+// then returns an error that lists each program that the given checks need and that is still missing.
 func findPrograms(due []check) error {
 	conda := filepath.Join(cmp.Or(os.Getenv("TOWTANK_CACHE"), "/var/cache/towtank"), "conda", "bin")
 	errs := []error{os.Setenv("PATH", os.Getenv("PATH")+":/usr/sbin:/sbin:"+conda)}

@@ -21,7 +21,8 @@ type result struct {
 	Took   time.Duration `json:"nanoseconds"`
 }
 
-// results has the latest result of each check. It is stored as results.json in dir, next to one log file per check.
+// results holds the latest result of each check. The results are stored in the file results.json in the directory dir,
+// next to one log file per check.
 type results struct {
 	dir    string
 	byName map[string]result
@@ -67,8 +68,8 @@ func (r results) anyRanOn(commit string) bool {
 	return false
 }
 
-// print writes a table with the result of each check in all, and reports whether every check has passed. A pass on a
-// commit other than head also counts.
+// print writes a table with the latest result of each given check, and reports whether they have all passed. A pass
+// counts even if it was on a commit other than the given head commit.
 func (r results) print(w io.Writer, all []check, head string) bool {
 	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	fmt.Fprint(table, "\nCHECK\tRESULT\tCOMMIT\tTIME\tLOG\n")

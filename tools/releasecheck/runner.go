@@ -48,8 +48,9 @@ func (r *runner) selectChecks(all []check, names []string) ([]check, error) {
 	}), nil
 }
 
-// run runs the realTime and background checks in parallel, and then the alone checks. A failed check is not an error:
-// run returns one only if it is interrupted or cannot record a result.
+// run runs the given checks. The scheduling classes realTime and background run at the same time. The checks that must
+// run alone follow afterwards. A failed check is not an error. The method returns an error only if it is interrupted or
+// cannot record a result.
 func (r *runner) run(ctx context.Context, due []check) error {
 	both, shared := errgroup.WithContext(ctx)
 	both.Go(func() error { return r.runLane(shared, due, realTime, 1) })
@@ -99,7 +100,8 @@ func (r *runner) runAndRecord(ctx context.Context, c check) error {
 	return r.report(c, &result{Passed: failure == nil, Commit: commit, Took: time.Since(began)}, outcome)
 }
 
-// report prints line, and saves latest as the result of c. A nil latest deletes the stored result.
+// report prints the given line, and saves the given result as the latest result of check c. A nil result deletes the
+// stored result.
 func (r *runner) report(c check, latest *result, line string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -111,8 +113,8 @@ func (r *runner) report(c check, latest *result, line string) error {
 	return r.results.save()
 }
 
-// runTargets runs the make targets of c. If c creates a cluster, it deletes the cluster afterwards, even after a
-// failure or an interrupt.
+// runTargets runs the make targets of check c. If the check creates a cluster, runTargets deletes the cluster
+// afterwards, even after a failure or an interrupt.
 func (r *runner) runTargets(ctx context.Context, c check, log io.Writer) error {
 	if !c.cluster {
 		return r.make(ctx, c.lane, log, c.arguments()...)

@@ -1,5 +1,5 @@
-// Command style checks that each statement of some Go files does one thing. CONTRIBUTING.md has the rules. It only
-// parses the files, so it also covers those of other platforms, build tags and modules.
+// Command style checks that each statement in the given Go files does only one thing. CONTRIBUTING.md has the rules.
+// The command only parses the files, so it also works for files of other platforms, build tags and modules.
 //
 //	style FILE...
 package main

@@ -18,7 +18,7 @@ type finding struct {
 	message string
 }
 
-// check returns the findings of a file, in the order of their positions.
+// check returns the style violations in a Go file, in the order of their positions.
 func check(file *ast.File) (findings []finding) {
 	for node := range ast.Preorder(file) {
 		if header := headerOf(node); header != nil && !isAllowedInHeader(header) {

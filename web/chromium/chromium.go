@@ -117,8 +117,8 @@ func (b *Browser) Close() error {
 	}
 }
 
-// read dispatches the browser's NUL-terminated messages until the pipe closes: replies to their callers, and events to
-// recordEvent.
+// read reads the browser's NUL-terminated DevTools messages until the pipe closes. It passes each reply to the waiting
+// caller, and each event to recordEvent.
 func (b *Browser) read(r io.Reader) {
 	in := bufio.NewReaderSize(r, 1<<20)
 	for {
@@ -283,7 +283,7 @@ func (b *Browser) Eval(expression string, result any) error {
 	return json.Unmarshal(r.Result.Value, result)
 }
 
-// Wait polls a JavaScript expression until it is truthy. It returns an error if that takes longer than within.
+// Wait polls a JavaScript expression until it is truthy. It returns an error if the given time limit passes first.
 func (b *Browser) Wait(expression string, within time.Duration) error {
 	for deadline := time.Now().Add(within); ; time.Sleep(20 * time.Millisecond) {
 		var ok bool

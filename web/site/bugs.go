@@ -13,8 +13,9 @@ import (
 	"towtank/web"
 )
 
-// recordBugs runs each of the gallery's bug scenarios with an agent that has that bug, and writes the records to
-// dir/bugs. It returns the gallery section that refers to them.
+// recordBugs records the example scenarios that demonstrate known bugs. It runs each scenario with an agent into which
+// that bug was deliberately added, and writes the recordings to dir/bugs. It returns the section of the page's example
+// gallery that lists the recordings.
 func recordBugs(dir string) (web.Group, error) {
 	const title = "Bugs that others had. With the bug it is a recording; mended it is the agent of this page."
 	group := web.Group{Title: title}
@@ -48,8 +49,8 @@ func recordBugs(dir string) (web.Group, error) {
 	return group, nil
 }
 
-// recordBug runs the scenario x with its planted bug enabled, and returns the gzipped record. It returns an error if
-// the scenario does not fail.
+// recordBug runs example scenario x in the given recorder program, with the bug that the example demonstrates enabled.
+// It returns the recording of the run as gzipped JSON. It returns an error if the scenario does not fail.
 func recordBug(recorder string, x gallery.Example) ([]byte, error) {
 	run := exec.Command(recorder, x.Name)
 	run.Env = append(os.Environ(), fmt.Sprintf("%s=%d", bugVariable, x.Bug))

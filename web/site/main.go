@@ -25,7 +25,7 @@ import (
 	"towtank/web"
 )
 
-// maxBytes limits the total size of the site's files, not counting the records of bugs.
+// maxBytes limits the total size of the site's files. The recorded runs that the flag -bugs adds do not count.
 const maxBytes = 9_000_000
 
 func main() {
@@ -38,7 +38,8 @@ func main() {
 	}
 }
 
-// write writes the site into dir. If bugs is set, it adds recorded runs of agents with planted bugs.
+// write writes the static site into dir. If the bugs parameter is true, it adds recorded runs of agents into which
+// known bugs were deliberately added.
 func write(dir string, bugs bool) error {
 	total := 0
 	put := func(name string, data []byte) error {
@@ -127,15 +128,15 @@ func write(dir string, bugs bool) error {
 	return nil
 }
 
-// removableLines matches the indentation, empty lines and comment lines in scripts and styles, which the site omits. A
-// JavaScript template literal must therefore not depend on them.
+// removableLines matches the indentation, empty lines and comment lines in scripts and style sheets. The site omits
+// them to save space. A JavaScript template literal must therefore not depend on them.
 var removableLines = regexp.MustCompile(`(?m)^[ \t]*(//.*|/\*([^*]|\*+[^*/])*\*+/)?\n|^[ \t]+`)
 
 // removableInStyles matches CSS comments, and the space around braces and after semicolons and colons.
 var removableInStyles = regexp.MustCompile(`(?s)/\*.*?\*/|\s*([{}])\s*|([;:])\s+`)
 
-// buildWasm compiles the simulator to WebAssembly, and returns it compressed with Zstandard, because not every file
-// server compresses responses.
+// buildWasm compiles the simulator to WebAssembly, and returns the program compressed with Zstandard. The program is
+// compressed in advance because not every file server compresses responses.
 func buildWasm() ([]byte, error) {
 	tmp, err := os.MkdirTemp("", "towtank-site-")
 	if err != nil {
@@ -179,8 +180,8 @@ func gzipRecord(data []byte) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// recordFirstRun runs x, the scenario that the page opens with, and returns its gzipped record. The page shows this
-// record while the simulator is still loading.
+// recordFirstRun runs example scenario x, and returns the recording of the run as gzipped JSON. The web page opens with
+// this scenario, and shows the recording while the simulator is still loading.
 func recordFirstRun(x gallery.Example) ([]byte, error) {
 	answer := (&session.Session{}).Do(session.Request{Do: "run", File: x.Name, Source: x.Source, Seed: 1})
 	if answer.Run == nil || answer.Run.Result != scenarios.Pass {

@@ -10,11 +10,12 @@ import (
 	"towtank/scenarios/gallery"
 )
 
-// bugVariable is the environment variable that selects which planted bug the recorder enables.
+// bugVariable is the environment variable that selects which deliberately added bug is enabled in the program
+// web/site/recorder.
 const bugVariable = mutant.Variable
 
-// buildRecorder builds the recorder program in dir and returns its path. The binary contains all the given bugs, and
-// bugVariable selects one at run time.
+// buildRecorder builds the program web/site/recorder in dir, and returns its path. The binary's agent contains the bugs
+// that the given examples demonstrate. The environment variable bugVariable enables one of these bugs at run time.
 func buildRecorder(bugs []gallery.Example, dir string) (string, error) {
 	out, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}").Output()
 	if err != nil {

@@ -40,8 +40,8 @@ type flags struct {
 	faults                     bool
 }
 
-// Main runs the command line, and exits with status 1 on an error. inject may be nil; in that case --faults replaces
-// the process with towtank-agent-faults, which has an Injector.
+// Main runs the agent's command line, and exits with status 1 on an error. The Injector may be nil. In that case the
+// flag --faults replaces the process with the program towtank-agent-faults, which has an Injector.
 func Main(inject Injector) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -108,7 +108,8 @@ func (f *flags) addLocationFlags(p *pflag.FlagSet) {
 		"directory that stores the IP addresses allocated to Pods")
 }
 
-// daemonOptions returns daemon options with the logger, and with the bridge and paths that the location flags select.
+// daemonOptions returns daemon options that contain the logger, the bridge's name, and the paths of the Open vSwitch
+// sockets and state directories. It takes the name and paths from the flags that addLocationFlags registers.
 func (f *flags) daemonOptions() daemon.Options {
 	return daemon.Options{
 		Bridge: f.bridge, Database: filepath.Join(f.runDir, "db.sock"),
@@ -172,8 +173,8 @@ func reduceStartupGC() {
 	}
 }
 
-// readGossipKey reads the key in file, the value of --gossip-key, and checks its length. It returns nil if file is
-// empty.
+// readGossipKey reads the encryption key for the agents' gossip from the file that --gossip-key names. The key must
+// have 16, 24 or 32 bytes. readGossipKey returns nil if the file name is empty.
 func readGossipKey(file string) ([]byte, error) {
 	if file == "" {
 		return nil, nil

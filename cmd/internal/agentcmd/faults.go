@@ -20,14 +20,16 @@ import (
 	"towtank/internal/agent/settings"
 )
 
-// Wrap intercepts the calls and events between the agent's loop and its node. See daemon.Options.
+// Wrap is a function that intercepts the agent's calls to its node, and the events that the agent receives. Tests use
+// it to inject faults. See the field Wrap of daemon.Options.
 type Wrap = func(context.Context, *shell.Queue, agent.Seams, func(any)) (agent.Seams, func(any))
 
-// Injector creates the Wrap that implements --faults. Before each write by the agent, that Wrap asks the scenario's API
-// server, which config describes, whether the write should fail.
+// Injector creates the Wrap function that implements --faults. Before each write by the agent, the Wrap function asks
+// the test scenario's API server whether the write should fail. The config parameter is the client configuration for
+// that server.
 type Injector func(config *rest.Config, log klog.Logger) (Wrap, error)
 
-// faultsProgram is the name of the agent binary that has an Injector linked in.
+// faultsProgram is the name of the agent binary that includes fault injection for tests.
 const faultsProgram = "towtank-agent-faults"
 
 // execFaults replaces this process with faultsProgram from the same directory, keeping the process ID and arguments. It
@@ -46,8 +48,9 @@ func execFaults(ctx context.Context) error {
 	return fmt.Errorf("--faults is for tests and needs %s (make build): %w", path, err)
 }
 
-// readThresholds parses the thresholds that a scenario passes to its agents in an environment variable. It returns the
-// zero value if the variable is not set.
+// readThresholds parses a test scenario's overrides of the agent's internal size limits. The scenario passes them as
+// JSON in the environment variable settings.ThresholdsVariable. The result is the zero value if the variable is not
+// set.
 func readThresholds() (t config.Thresholds, err error) {
 	if text := os.Getenv(settings.ThresholdsVariable); text != "" {
 		if err := json.Unmarshal([]byte(text), &t); err != nil {

@@ -116,14 +116,16 @@ func inspectCommands() []*cobra.Command {
 // requestTimeout limits each request to the agent's status socket.
 const requestTimeout = 10 * time.Second
 
-// queryAgent requests path from the agent's status socket, and decodes the JSON response into the value into.
+// queryAgent sends an HTTP request for the given path to the agent's status socket. It decodes the JSON response into
+// the last argument.
 func queryAgent(ctx context.Context, socket, path string, into any) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	return shell.Ask(ctx, socket, path, into)
 }
 
-// printResult writes v to w as indented JSON if asJSON is set. Otherwise it calls text to print it.
+// printResult writes the value v to w as indented JSON if asJSON is set. Otherwise it calls the given text function
+// with w.
 func printResult(w io.Writer, asJSON bool, v any, text func(io.Writer) error) error {
 	if !asJSON {
 		return text(w)

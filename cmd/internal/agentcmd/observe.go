@@ -55,8 +55,8 @@ func observe(socket *string, asJSON *bool) *cobra.Command {
 	return c
 }
 
-// printPage prints one line for each record of p. It first reports on standard error how many records were lost since
-// the page earlier.
+// printPage prints one line for each connection record in page p. If records were lost between the earlier page and
+// page p, printPage first reports their number on standard error.
 func printPage(c *cobra.Command, p, earlier *flowrecord.Page) error {
 	if lost := p.LostSince(earlier); lost > 0 {
 		fmt.Fprintf(c.ErrOrStderr(), "%d records were lost\n", lost)

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// deathSignal is the signal that this process gets when its parent dies (PR_GET_PDEATHSIG), or 0. The setting belongs
-// to the main thread only, so it is read during package initialisation, which runs on that thread.
+// deathSignal is the signal that this process gets when its parent dies (PR_GET_PDEATHSIG), or 0. Only the main thread
+// has this attribute. The value is therefore read during package initialisation, which runs on the main thread.
 var deathSignal = func() (signal int32) {
 	_, _, _ = unix.Syscall(unix.SYS_PRCTL, unix.PR_GET_PDEATHSIG, uintptr(unsafe.Pointer(&signal)), 0) // 0 on failure
 	return signal

@@ -15,9 +15,10 @@ import (
 	"towtank/internal/agent/restart"
 )
 
-// IfNeeded restarts the program if err, the error that stopped it, wraps restart.ErrNeeded. It then returns only if the
-// restart fails. If a signal has already cancelled ctx, it skips the restart and returns nil. Any other err is returned
-// unchanged.
+// IfNeeded restarts the program if the given error wraps restart.ErrNeeded. Any other error is returned unchanged.
+//
+// A successful restart does not return. If ctx is already cancelled, for example by a signal, IfNeeded skips the
+// restart and returns nil.
 func IfNeeded(ctx context.Context, err error) error {
 	if !errors.Is(err, restart.ErrNeeded) {
 		return err

@@ -22,15 +22,16 @@ type backend struct {
 	checkAvailable func() error
 }
 
-// backends maps the values of --backend to backends. backend_linux.go adds those that need Linux.
+// backends maps each value of the flag --backend to its implementation. backend_linux.go adds the backends that need
+// Linux.
 var backends = map[string]backend{"sim": {run: scenarios.Run}}
 
 // inRealTime reports whether the named backend runs real nodes on the wall clock, instead of using the simulator's
 // virtual clock.
 func inRealTime(backend string) bool { return backend != "sim" && backend != "ovsdummy" }
 
-// muteOnSignal wraps run so that it reports no more results once a signal is terminating the process. Steps that fail
-// at that point fail only because the backend is being torn down.
+// muteOnSignal wraps a backend's run function so that no more results are reported once a signal is terminating the
+// process. Steps that fail at that point fail only because the backend is being torn down.
 func muteOnSignal(run runFunc) runFunc {
 	return func(f *lang.File, o scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
 		defer signalAwareObserver{}.exitIfSignalled()
@@ -41,7 +42,8 @@ func muteOnSignal(run runFunc) runFunc {
 // signalAwareObserver forwards results to another observer until a signal starts to terminate the process.
 type signalAwareObserver struct{ scenarios.Observer }
 
-// exitIfSignalled runs the cleanup and never returns if a signal is terminating the process. Otherwise it does nothing.
+// exitIfSignalled does nothing unless a signal is terminating the process. In that case it runs the registered cleanup
+// functions, and never returns.
 func (signalAwareObserver) exitIfSignalled() {
 	if cleanup.Ending() != nil {
 		cleanup.Run()
@@ -73,8 +75,9 @@ func (u signalAwareObserver) End(e scenarios.End) {
 // lookupBackend returns the backend with the given name, or an error if it is unknown or cannot run on this machine.
 func lookupBackend(name string) (backend, error) { return checkBackend(name, backends[name]) }
 
-// checkBackend returns b, the backend called name. It also returns an error if the name is unknown, if this build lacks
-// the backend, or if the backend cannot run on this machine.
+// checkBackend checks that backend b, which has the given name, can be used. It returns an error if the name is
+// unknown, if this build lacks the backend, or if the backend cannot run on this machine. It always returns b
+// unchanged.
 func checkBackend(name string, b backend) (backend, error) {
 	_, ok := backends[name]
 	known := false

@@ -51,7 +51,7 @@ func checkNetnsAvailable() error {
 	return netns.Programs()
 }
 
-// backendOptions holds the flags of towtank run that apply to only one backend each.
+// backendOptions holds the backend-specific flags of towtank run, such as --kubeconfig for the cluster backend.
 type backendOptions struct {
 	cluster incluster.Settings
 	system  guest.System
@@ -76,8 +76,8 @@ func choices(all []string, usual string) string {
 	return strings.Join(all, ", ") + " (default " + usual + ")"
 }
 
-// backend returns the named backend, configured with o, and a function that releases its resources. It rejects flags
-// that belong to another backend.
+// backend returns the named backend, configured with the flags in o, and a function that releases the backend's
+// resources. It returns an error if a flag for a different backend is set.
 func (o *backendOptions) backend(t *terminal, name string) (b backend, closeBackend func(), err error) {
 	switch s := o.system; {
 	case name != "cluster" && o.cluster != (incluster.Settings{}):
@@ -103,8 +103,9 @@ func (o *backendOptions) backend(t *terminal, name string) (b backend, closeBack
 	return backends[name], func() {}, nil
 }
 
-// matchInstalledOVS configures the simulated userspace datapath to keep ports if the version of Open vSwitch on this
-// machine does (see datapath.Features.KeepsPorts). It does nothing for the kernel datapath.
+// matchInstalledOVS makes the simulator handle source port collisions like the Open vSwitch version on this machine;
+// see datapath.Features.KeepsPorts. It does nothing if the simulator models the kernel datapath, or if the version
+// cannot be determined.
 func matchInstalledOVS(w *sim.World) {
 	if v, err := vswitchd.Version(); err == nil && w.Options().Datapath != "system" {
 		w.KeepPorts(v.KeepsPorts())

@@ -79,8 +79,9 @@ cluster, no agent, or missing permissions.`,
 	return c
 }
 
-// bundle writes a bundle of the cluster to file, or to a timestamped file if file is empty. It reads the given nodes,
-// or all nodes if there are none. It overwrites an existing file only if that file is a bundle.
+// bundle saves a real cluster's network state in a diagnostic archive, called a bundle. An empty file name selects a
+// name with a timestamp. The method reads the given nodes, or all nodes if the list is empty. It overwrites an existing
+// file only if that file is a bundle.
 func (t *terminal) bundle(ctx context.Context, o *clusterOptions, file string, nodes []string) error {
 	s, err := o.open(ctx)
 	if err != nil {
@@ -121,8 +122,8 @@ func (t *terminal) bundle(ctx context.Context, o *clusterOptions, file string, n
 	return nil
 }
 
-// writeBundle writes a bundle of the nodes to w, and returns the problems that it met while reading them. On a terminal
-// it shows a progress line, which it erases at the end.
+// writeBundle writes a diagnostic archive of the cluster and the given nodes to w. It returns a message for each
+// problem that occurred during reading. On a terminal it shows a progress line, and erases that line at the end.
 func (t *terminal) writeBundle(ctx context.Context, s *bundle.Source, w io.Writer, nodes []string,
 	now time.Time) ([]string, error) {
 	if t.interactive {
@@ -136,13 +137,13 @@ func (t *terminal) writeBundle(ctx context.Context, s *bundle.Source, w io.Write
 	return s.Write(ctx, w, nodes, now)
 }
 
-// existsAsNonBundle reports whether file exists, and is anything other than a regular file that contains a bundle.
+// existsAsNonBundle reports whether the path exists, but is not a regular file with an archive from towtank bundle.
 func existsAsNonBundle(file string) bool {
 	info, err := os.Lstat(file)
 	return err == nil && (!info.Mode().IsRegular() || !isBundle(file))
 }
 
-// isBundle reports whether file can be read as a bundle.
+// isBundle reports whether the file can be read as an archive from towtank bundle.
 func isBundle(file string) bool {
 	_, err := bundle.Read(file)
 	return err == nil

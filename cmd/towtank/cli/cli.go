@@ -1,6 +1,6 @@
 // Package cli implements the subcommands of towtank. Start reading at Main and newRoot. Each command has a constructor,
-// such as newRun, and most do their work in a method of terminal. Larger commands span several files with a common
-// prefix, such as try*.go.
+// such as newRun. Most commands do their work in a method of the type terminal. Larger commands span several files with
+// a common prefix, such as try*.go.
 package cli
 
 import (
@@ -31,8 +31,8 @@ const (
 	exitUnavailable = 3 // the backend or cluster is not available, or every file was skipped
 )
 
-// exitError is an error that carries the exit status of the process. Main prints err, which is nil if the command has
-// already reported the failure.
+// exitError is an error that carries the exit status of the process. Main prints the field err. That field is nil if
+// the command has already reported the failure.
 type exitError struct {
 	code int
 	err  error
@@ -52,8 +52,8 @@ func invalidf(format string, args ...any) error {
 	return &exitError{exitInvalid, fmt.Errorf(format, args...)}
 }
 
-// invalidScenario converts an error that wraps scenarios.ErrCall to one with the exit status exitInvalid. It strips
-// ErrCall's text, so that the message starts with the file and line.
+// invalidScenario gives the exit status exitInvalid to an error about a mistake in a scenario file. Such an error wraps
+// scenarios.ErrCall. The function removes ErrCall's text, so that the message starts with the file and line.
 func invalidScenario(err error) error {
 	return invalidf("%s", strings.TrimPrefix(err.Error(), scenarios.ErrCall.Error()+": "))
 }
@@ -132,8 +132,8 @@ func isTerminal(w io.Writer) bool {
 	return err == nil && info.Mode()&os.ModeCharDevice != 0 && os.Getenv("TERM") != "dumb"
 }
 
-// withoutArrow removes every "->" argument. Users may write one between two addresses, and cobra would parse it as a
-// flag.
+// withoutArrow returns the arguments without any "->". Users may write such an arrow between two addresses, but cobra
+// would parse the arrow as a flag.
 func withoutArrow(args []string) []string {
 	return slices.DeleteFunc(slices.Clone(args), func(a string) bool { return a == "->" })
 }
@@ -210,8 +210,9 @@ func addGroup(root *cobra.Command, title string, commands ...*cobra.Command) {
 // name.
 var badValue = regexp.MustCompile(`^invalid argument (".*") for "(?:-\w, )?--([^"]+)" flag: `)
 
-// flagError rewrites cobra's error for an unparsable flag value in the form "--flag: found X, allowed: Y" that
-// towtank's other errors use. For other errors and flag types it returns the original text.
+// flagError returns the message for cobra's error about a flag. If the value of a numeric, duration or boolean flag
+// cannot be parsed, the message has the form "--flag: found X, allowed: Y", like towtank's other errors. Otherwise it
+// is cobra's original text.
 func flagError(c *cobra.Command, err error) string {
 	m := badValue.FindStringSubmatch(err.Error())
 	if m == nil {

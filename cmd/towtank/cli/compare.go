@@ -68,8 +68,8 @@ func (s *backendRun) Invariant(scenarios.Invariant) {}
 
 func (s *backendRun) End(e scenarios.End) { s.end = e }
 
-// compare runs the scenario at path in the simulator and on the backend called name, and prints the first step that
-// differs.
+// compare runs the scenario file at path twice: in the simulator, and on the named backend. It prints the first step
+// whose results differ.
 func (t *terminal) compare(path, name string, seed uint64) error {
 	if name == "sim" {
 		return invalidf("--backend sim: it is what the other one is compared with; allowed: %s",
@@ -128,8 +128,8 @@ func comparableBackends() []string {
 	return out
 }
 
-// run runs f on b, and records the results in s. A failed step is not an error, because both backends should fail in
-// the same way.
+// run runs scenario f on backend b, and records the results in the receiver. A failed step is not an error, because the
+// caller only compares whether two backends give the same results.
 func (s *backendRun) run(b backend, f *lang.File, seed uint64, noEnd bool) error {
 	_, err := b.run(f, scenarios.Options{Seed: seed, NoEnd: noEnd, Hook: matchInstalledOVS, Datapath: s.datapath}, s)
 	switch {
@@ -143,11 +143,12 @@ func (s *backendRun) run(b backend, f *lang.File, seed uint64, noEnd bool) error
 	return nil
 }
 
-// dumpInserter adds steps to a scenario that dump the switch and the host of each node after every settle. It tracks
-// which nodes can be dumped.
+// dumpInserter adds dump steps to a scenario. After every settle step, the added steps print the switch and host state
+// of each node. The field nodes lists the nodes that can still be dumped.
 type dumpInserter struct{ nodes []string }
 
-// insert returns a copy of list with the dump steps added, also inside loops.
+// insert returns a copy of the scenario lines, with steps that dump each node's state after every settle step. It also
+// adds them inside loops.
 func (d *dumpInserter) insert(list []lang.Line) (out []lang.Line) {
 	for _, l := range list {
 		if l.Loop != nil {
@@ -183,12 +184,13 @@ func (d *dumpInserter) dropNode(ref lang.NodeRef) {
 	d.nodes = slices.DeleteFunc(slices.Clone(d.nodes), func(n string) bool { return ref.Name == "" || ref.Name == n })
 }
 
-// fieldDifference is one part of a step's result that differs between the simulator (model) and the other backend
-// (real).
+// fieldDifference is one part of a step's result that differs between two runs. The field what names the part. The
+// field model has its value in the simulator, and the field real has its value on the other backend.
 type fieldDifference struct{ what, model, real string }
 
-// compareSteps returns the differences between a step's result in the simulator (a) and on the other backend (b). Set
-// compareAddresses only if both backends allocate addresses in the same order.
+// compareSteps returns the differences between two results of the same scenario step. Result a is from the simulator,
+// and result b is from the other backend. Set compareAddresses only if both backends allocate addresses in the same
+// order.
 func compareSteps(a, b *scenarios.Step, compareAddresses bool) (out []fieldDifference) {
 	add := func(what, x, y string) {
 		if x != y {
@@ -216,13 +218,15 @@ func compareSteps(a, b *scenarios.Step, compareAddresses bool) (out []fieldDiffe
 	return out
 }
 
-// learnedLine matches the lines of a dump that are learned from traffic: session affinity flows and dynamic neighbour
-// entries. They depend on which endpoints the OpenFlow groups picked, so the comparison ignores them.
+// learnedLine matches the lines of a node's dump that are learned from traffic: session affinity flows and dynamic
+// neighbour entries. These lines depend on which Service endpoints the OpenFlow groups picked, so towtank diff ignores
+// them.
 var learnedLine = regexp.MustCompile(
 	fmt.Sprintf(` table=%d, | dev \S+ (lladdr \S+ )?(router )?(REACHABLE|STALE|DELAY|PROBE|INCOMPLETE|FAILED)$`,
 		pipeline.TableAffinity))
 
-// onlyIn returns the lines of dump a that dump b lacks, except those that match learnedLine.
+// onlyIn returns the lines that are in the first node dump but not in the second. It omits lines that are learned from
+// traffic; see learnedLine.
 func onlyIn(a, b string) (out []string) {
 	has := map[string]bool{}
 	for l := range strings.Lines(b) {
@@ -237,8 +241,9 @@ func onlyIn(a, b string) (out []string) {
 	return out
 }
 
-// printDifference prints the differences d between step a in the simulator and step b on the other backend. For a
-// probe, it also traces the packet on both backends.
+// printDifference prints how the results of one scenario step differ between two runs. Result a is from the simulator,
+// result b is from the other backend, and the list d has their differences. If the step is a probe (a test connection),
+// it also prints the packet's path on both backends.
 func (t *terminal) printDifference(
 	f *lang.File, seed uint64, other backend, a, b *scenarios.Step, model, real *backendRun, d []fieldDifference,
 ) {
@@ -273,11 +278,13 @@ func orNone(s string) string {
 	return s
 }
 
-// probeOnlyOptions matches the parts of a probe command that the trace command does not accept.
+// probeOnlyOptions matches the options of a scenario's probe command that the trace command does not accept: count=,
+// as= and the expectation.
 var probeOnlyOptions = regexp.MustCompile(` (count|as)=\S+| expect .*`)
 
-// printProbePath prints the path of a probe's packet on backend b. To get the path, it reruns f up to the line of step
-// s and adds a trace. It prints nothing if s is not a probe or cannot be traced.
+// printProbePath prints the path that the test packet of probe step s takes on backend b. To get the path, it reruns
+// scenario f up to that step's line, and appends a trace command. It prints nothing if the step is not a probe or
+// cannot be traced.
 func (t *terminal) printProbePath(f *lang.File, seed uint64, b backend, on *backendRun, s *scenarios.Step) {
 	rest, ok := strings.CutPrefix(s.Text, "probe ")
 	if !ok {

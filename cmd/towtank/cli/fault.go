@@ -16,7 +16,8 @@ import (
 	"towtank/internal/lib/escape"
 )
 
-// faultPath is where towtank serve accepts steps, one in each line of the request's body.
+// faultPath is the URL path at which towtank serve accepts scenario steps, such as "node-down n1". Each line of the
+// request body is one step.
 const faultPath = "/fault"
 
 // newFault returns the command towtank fault, which injects or repairs a fault in the cluster of towtank serve.
@@ -44,7 +45,8 @@ Exit status: 0 done; 2 invalid command; 3 towtank serve does not answer.`,
 	return c
 }
 
-// fault posts one scenario step to the towtank serve at address, which must be on loopback, and prints the response.
+// fault posts one scenario step to a running towtank serve, and prints the response. The address is the server's URL,
+// and must be on loopback.
 func (t *terminal) fault(address, step string) error {
 	u, err := url.Parse(address)
 	if err != nil || (u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback()) {

@@ -27,8 +27,9 @@ const (
 	stdinName = inputs.StdinName
 )
 
-// findFiles expands arguments to paths of scenario files. A directory becomes the scenarios below it, and a builtin:
-// name becomes the matching built-in scenarios. Files and "-" are returned unchanged.
+// findFiles expands command-line arguments to paths of scenario files. A directory expands to all scenarios below it.
+// An argument with the prefix "builtin:" expands to the matching scenarios that are embedded in this program. File
+// names and "-" are returned unchanged.
 func findFiles(args []string) ([]string, error) {
 	var out []string
 	for _, a := range args {
@@ -95,7 +96,8 @@ func (t *terminal) read(path string) (name string, data []byte, err error) {
 	return nameOf(path), data, err
 }
 
-// dirOf returns the directory in which to look for the manifests that the scenario at path applies but does not embed.
+// dirOf returns the directory of the scenario file at path, or "." for the standard input. Manifests that the scenario
+// applies but does not embed are read from that directory.
 func dirOf(path string) string {
 	if path == stdin {
 		return "."
@@ -141,13 +143,15 @@ func isManifest(data []byte) bool { return manifestStart.Match(manifest.Text(dat
 
 var manifestStart = regexp.MustCompile(`\A(\s*(#.*)?\n|---.*\n|%.*\n)*\s*(\w+:(\s|$)|(--- +|\[\s*)?\{)`)
 
-// planIfManifests returns the plan of a simulated cluster for the manifests or the bundle at path. It returns nil if
-// path is a scenario, or a directory that contains scenarios.
+// planIfManifests reads the file or directory at path, and returns a plan for building its cluster in the simulator.
+// The path may hold Kubernetes manifests or an archive from towtank bundle. The plan is nil if the path is a scenario,
+// or a directory that contains scenarios.
 func (t *terminal) planIfManifests(path string) (*plan.Plan, error) {
 	return t.planIfManifestsIn(path, "")
 }
 
-// planIfManifestsIn is like planIfManifests, but puts objects that have no namespace into the given one.
+// planIfManifestsIn returns a plan for simulating the manifests at path, or nil if the path holds scenarios. Unlike
+// planIfManifests, it takes a default namespace for objects that have none.
 func (t *terminal) planIfManifestsIn(path, namespace string) (*plan.Plan, error) {
 	info, err := os.Stat(path)
 	switch {
@@ -180,8 +184,9 @@ func notAScenario(name string) error {
 	return invalidf("%s: this is a manifest, not a scenario: towtank try %s", name, name)
 }
 
-// withFinalCommand returns a copy of f that ends after line upTo (0 keeps all lines), with command appended as the last
-// step. Errors about the command have no file position, because the command is not in the file.
+// withFinalCommand returns a copy of scenario f, with the given command appended as the last step. If upTo is positive,
+// it first drops the lines after that line number. Errors about the command have no file position, because the command
+// is not in the file.
 func withFinalCommand(f *lang.File, upTo int, command string) (*lang.File, error) {
 	step, err := lang.ParseStep(command)
 	if err != nil {

@@ -64,8 +64,8 @@ func (t *terminal) format(o *fmtOptions, args []string) error {
 	return nil
 }
 
-// formatFile formats one scenario, and prints, lists, diffs or rewrites it as o selects. It reports whether formatting
-// changes the text.
+// formatFile formats the scenario file at path, and reports whether formatting changes its text. Depending on the
+// options, it prints the formatted text, prints the file's name, prints a diff, or rewrites the file.
 func (t *terminal) formatFile(o *fmtOptions, path string) (differs bool, err error) {
 	name, data, err := t.read(path)
 	if err != nil {

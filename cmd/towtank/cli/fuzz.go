@@ -200,8 +200,8 @@ func (t *terminal) fuzz(o *fuzzOptions) error {
 	return nil
 }
 
-// reportFailedSeed prints the findings of a failed seed, and saves its scenario if --out is set. shrunk holds the kinds
-// of failure that were already shrunk.
+// reportFailedSeed prints why the scenario of a fuzzing seed failed, and saves the scenario if --out is set. The map
+// shrunk holds the kinds of failure for which a minimal scenario was already written.
 func (t *terminal) reportFailedSeed(o *fuzzOptions, s *fuzz.Seed, shrunk map[string]bool) {
 	fmt.Fprintf(t.out, "seed %d: FAIL\n", s.Seed)
 	if s.Wrong != "" {
@@ -225,9 +225,11 @@ func (t *terminal) reportFailedSeed(o *fuzzOptions, s *fuzz.Seed, shrunk map[str
 	}
 }
 
-// saveFailedSeed writes the scenario of a failed seed to the directory of --out. For the simulator it also writes an
-// HTML report. With --shrink it adds a shrunk scenario, unless this kind of failure is already in shrunk, which it
-// updates.
+// saveFailedSeed writes the scenario of a failed fuzzing seed to the directory of --out. If the seed ran in the
+// simulator, it also writes an HTML report.
+//
+// With --shrink it also writes a minimal failing scenario, but only once for each kind of failure. It records those
+// kinds in the map shrunk.
 func (t *terminal) saveFailedSeed(o *fuzzOptions, s *fuzz.Seed, shrunk map[string]bool) error {
 	cfg := o.cfg
 	cfg.Kill = s.Kill
@@ -267,8 +269,8 @@ func (t *terminal) saveFailedSeed(o *fuzzOptions, s *fuzz.Seed, shrunk map[strin
 	return writeFindingPage(path, text, small.Seed)
 }
 
-// resultWriter writes the result of each seed as a JSON line to the file of --json. It also collects the seeds that
-// added coverage, and writes them to the file of --corpus when it is closed.
+// resultWriter writes the result files of towtank fuzz. Each seed's result becomes one JSON line in the file of --json.
+// The seeds that added coverage are written to the file of --corpus when the writer is closed.
 type resultWriter struct {
 	file   *os.File
 	w      *bufio.Writer
@@ -318,8 +320,8 @@ func (r *resultWriter) close() error {
 	return errors.Join(r.err, r.w.Flush(), r.file.Close())
 }
 
-// fuzzProgress prints the progress of a campaign. On a terminal it overwrites one line; elsewhere it prints a new line
-// every plainProgressInterval.
+// fuzzProgress prints the progress of towtank fuzz to standard error. On a terminal it overwrites one line. Elsewhere
+// it prints a new line at most every plainProgressInterval.
 type fuzzProgress struct {
 	t           *terminal
 	began       time.Time
@@ -335,7 +337,7 @@ type fuzzProgress struct {
 // plainProgressInterval is how often fuzz prints its progress if standard error is not a terminal.
 const plainProgressInterval = 30 * time.Second
 
-// addSeed counts a finished seed, and prints the progress if it is due.
+// addSeed counts a finished seed, and prints the progress if enough time has passed since the last update.
 func (p *fuzzProgress) addSeed(s *fuzz.Seed) {
 	p.seeds++
 	p.virtual += time.Duration(s.Virtual)

@@ -27,8 +27,8 @@ func writePage(file, title string, runs ...*record.Run) error {
 	return nil
 }
 
-// sourceOf returns the text of the scenario at path, exactly as written. It returns "" if the file cannot be read, and
-// for the standard input, which has already been consumed.
+// sourceOf returns the text of the scenario file at path, exactly as written. It returns "" if the file cannot be read.
+// It also returns "" for the standard input, because that input has already been consumed.
 func sourceOf(path string) string {
 	data, err := inputs.ReadFile(path)
 	if path == stdin || err != nil {

@@ -33,7 +33,8 @@ func newInit(t *terminal) *cobra.Command {
 	}
 }
 
-// writeExample writes the first scenario of the tour to file. It fails if the file exists.
+// writeExample copies the built-in example scenarios/tour/first.scenario to the given file. It fails if the file
+// exists.
 func writeExample(file string) error {
 	const first = "scenarios/tour/first.scenario"
 	text, err := towtank.Scenarios.ReadFile(first)

@@ -33,7 +33,8 @@ func (o *inspectOptions) flags(c *cobra.Command) {
 	c.Flags().BoolVar(&o.json, "json", false, "print a JSON object in the format of towtank run --json")
 }
 
-// checkLine rejects an explicit --line below 1. Only the default of 0 means the whole file.
+// checkLine returns an error if the user has set --line to a value below 1. The default value 0, which selects the
+// whole file, cannot be given explicitly.
 func (o *inspectOptions) checkLine(c *cobra.Command) error {
 	if c.Flags().Changed("line") && o.line < 1 {
 		return invalidf("--line: found %d, allowed: 1 and more", o.line)
@@ -41,11 +42,12 @@ func (o *inspectOptions) checkLine(c *cobra.Command) error {
 	return nil
 }
 
-// inspect runs the scenario or manifests at path up to --line, and then runs command. It prints the command's step as
-// JSON with --json, and otherwise passes the step to show.
+// inspect simulates the scenario or manifests at path, and then runs one more scenario command, such as "get pods".
+// With --line, the scenario stops after that line. With --json, inspect prints the command's result as JSON. Otherwise
+// it passes the result to the show callback.
 //
-// Steps of the file that fail are listed on standard error, one per line, and do not prevent the inspection. Neither
-// does a change that the API rejected, but the exit status is then exitInvalid, as for towtank run.
+// Failed steps of the scenario are listed on standard error, and do not prevent the inspection. If the API rejected one
+// of the scenario's changes, the command still runs, but the exit status is exitInvalid.
 func (t *terminal) inspect(o *inspectOptions, path, command string, show func(scenarios.Step) error) error {
 	p, err := t.planIfManifests(path)
 	if err != nil {
@@ -68,7 +70,9 @@ func (t *terminal) inspect(o *inspectOptions, path, command string, show func(sc
 	})
 }
 
-// scenarioFor returns the scenario that builds plan p. If p is nil, it parses the scenario at path.
+// scenarioFor returns the scenario to run for an input. If the input was manifests, p is their cluster plan, and the
+// result is the plan's generated scenario; --line is then an error. If p is nil, scenarioFor parses the scenario file
+// at path.
 func (t *terminal) scenarioFor(o *inspectOptions, path string, p *plan.Plan) (*lang.File, error) {
 	switch {
 	case p == nil:
@@ -80,8 +84,10 @@ func (t *terminal) scenarioFor(o *inspectOptions, path string, p *plan.Plan) (*l
 	return p.File, nil
 }
 
-// inspectFile runs f up to --line, then runs command, and passes the command's step to show. p is the plan that f came
-// from, or nil if the user gave a scenario.
+// inspectFile runs scenario f in the simulator, followed by one more scenario command. It passes that command's result
+// to the show callback. With --line, the scenario stops after that line.
+//
+// If the scenario was generated from manifests, p is their cluster plan. Otherwise p is nil.
 func (t *terminal) inspectFile(o *inspectOptions, path string, p *plan.Plan, f *lang.File, command string,
 	show func(scenarios.Step, *scenarios.Live) error) error {
 	f, err := withFinalCommand(f, o.line, command)
@@ -124,8 +130,9 @@ func (t *terminal) inspectFile(o *inspectOptions, path string, p *plan.Plan, f *
 	return nil
 }
 
-// addLineHint extends the error reported with a hint to use --line, if err shows that the run stopped at an invalid
-// line of f. It adds no hint for the first line, or for the last one, which is the appended command.
+// addLineHint returns the first error, extended with a hint to use --line if the run stopped at an invalid line of
+// scenario f. The second error is the run's original error, which has the line number. No hint is added for the
+// scenario's first line, or for its last line, which came from the command line.
 func addLineHint(reported, err error, f *lang.File) error {
 	var lineErr *scenarios.LineError
 	if !errors.As(err, &lineErr) {
@@ -138,8 +145,8 @@ func addLineHint(reported, err error, f *lang.File) error {
 	return invalidf("%w\nwith --line %d you see what is there before it", reported, lineErr.Line-1)
 }
 
-// stripFinalPosition returns err with the exit status exitInvalid, and removes the file and line number from messages
-// about the last line of f. withFinalCommand appended that line from the command line, so it is not in the user's file.
+// stripFinalPosition returns err with the exit status exitInvalid. It removes the file name and line number from
+// messages about the last line of scenario f. That line is not in the user's file: withFinalCommand appended it.
 func stripFinalPosition(err error, f *lang.File) error {
 	last := f.Lines[len(f.Lines)-1]
 	place := fmt.Sprintf("%s:%d: ", f.Name, last.Number)
@@ -155,8 +162,8 @@ func stripFinalPosition(err error, f *lang.File) error {
 	return invalidf("%s", strings.Join(out, "\n"))
 }
 
-// lastStepObserver keeps the last step of a run, and a one-line summary of each earlier failed step and of each
-// violated invariant.
+// lastStepObserver remembers the last step of a scenario's run. It also keeps a one-line summary of each earlier step
+// that failed, and of each violated invariant.
 type lastStepObserver struct {
 	index  int
 	step   scenarios.Step

@@ -35,7 +35,7 @@ func (b teeObserver) End(e scenarios.End) {
 	b.second.End(e)
 }
 
-// writeJUnit writes the results of all files as one test suite.
+// writeJUnit writes the results of all scenario files to the file of --junit, as one JUnit test suite.
 func writeJUnit(o *runOptions, paths []string, outcomes []*fileResult) error {
 	suite := report.JUnit{Name: fmt.Sprintf("towtank %s seed=%d", o.backend, o.seed)}
 	for i, x := range outcomes {

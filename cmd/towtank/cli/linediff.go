@@ -5,16 +5,16 @@ import (
 	"strings"
 )
 
-// diffContext is the number of unchanged lines that diff prints before and after the changes.
+// diffContext is the number of unchanged lines that the function diff includes before and after the changes.
 const diffContext = 2
 
 func splitLines(data []byte) []string {
 	return strings.Split(strings.TrimSuffix(string(data), "\n"), "\n")
 }
 
-// diff returns the changes from a to b as a single hunk, in a format like that of diff -u. It skips the common prefix
-// and suffix first, because the rest needs time and memory proportional to len(a)·len(b). That is acceptable for
-// towtank fmt, which changes few lines.
+// diff compares the old lines a with the new lines b, and returns a single hunk in a format like that of diff -u. It
+// skips the common prefix and suffix. The comparison of the remaining lines takes quadratic time and memory, which is
+// acceptable because towtank fmt changes few lines.
 func diff(a, b []string) []string {
 	head := 0
 	for head < len(a) && head < len(b) && a[head] == b[head] {
@@ -36,8 +36,8 @@ func diff(a, b []string) []string {
 	return out
 }
 
-// diffByLCS returns all lines of a and b, each prefixed with " ", "-" or "+", based on their longest common
-// subsequence.
+// diffByLCS merges the old lines a and the new lines b into a diff, using their longest common subsequence. Each
+// returned line starts with " " if it is unchanged, "-" if it was removed, or "+" if it was added.
 func diffByLCS(a, b []string) (out []string) {
 	common := make([][]int32, len(a)+1) // common[i][j] is the LCS length of a[i:] and b[j:]
 	for i := range common {

@@ -34,8 +34,9 @@ type observeOptions struct {
 	port            int
 }
 
-// watches reports whether the command keeps running after it has read the existing records. While it does, the nodes
-// also record allowed connections.
+// watches reports whether towtank observe keeps following new connections after it has read the existing records. This
+// is the case with --follow, --view or --for. During such a watch, the nodes record allowed connections as well as
+// denied ones.
 func (o *observeOptions) watches() bool { return o.follow || o.view || o.duration > 0 }
 
 // newObserve returns the command towtank observe, which shows the connections in a cluster.
@@ -135,9 +136,11 @@ func (o *observeOptions) check(args []string) error {
 	return nil
 }
 
-// cluster opens the cluster to observe: the towtank serve at --url if that flag is set, and otherwise the cluster of
-// the kubeconfig. If kubectl's default cluster has no agent Pods, as is the case for towtank serve, it falls back to
-// $TOWTANK_URL.
+// cluster opens the cluster to observe. If --url is set, that is the simulated cluster of towtank serve. Otherwise it
+// is the cluster of the kubeconfig.
+//
+// The method falls back to the URL in $TOWTANK_URL if the kubeconfig's cluster has no agent Pods, and neither
+// --kubeconfig nor --context is set. The cluster of towtank serve has no agent Pods.
 func (o *observeOptions) cluster(ctx context.Context) (observe.Cluster, error) {
 	address := o.url
 	if address == "" {

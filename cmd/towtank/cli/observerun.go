@@ -17,10 +17,11 @@ import (
 )
 
 const (
-	// objectRefreshInterval is the minimum time between two reads of the API objects, when they are needed to name Pods
-	// that no agent has identified.
+	// objectRefreshInterval is the minimum time between two reads of the API objects. They are read again when a
+	// connection record lacks the name of a Pod.
 	objectRefreshInterval = 10 * time.Second
-	// maxSearchedRecords is how many earlier records, summed over all nodes, are fetched to search them with a filter.
+	// maxSearchedRecords is how many earlier connection records are fetched when a filter is set, summed over all
+	// nodes.
 	maxSearchedRecords = 100_000
 )
 
@@ -37,8 +38,9 @@ type observation struct {
 	objectsReadAt, objectsTriedAt time.Time
 }
 
-// observe prints, shows or saves the connections of cluster c, as o selects. It calls stop after a watch to restore the
-// default signal handling, so that a second Ctrl-C exits at once.
+// observe implements towtank observe for cluster c. Depending on the options, it prints the connections, shows them in
+// a browser, or saves them to a file. After it has finished following new connections, it calls the stop function. That
+// restores the default signal handling, so that a second Ctrl-C exits at once.
 func (t *terminal) observe(ctx context.Context, stop func(), o *observeOptions, c observe.Cluster) error {
 	x := &observation{terminal: t, o: o, reader: observe.Reader{Cluster: c}}
 	if o.save != "" { // fail now, and not after an hour of watching
@@ -77,7 +79,8 @@ func (t *terminal) observe(ctx context.Context, stop func(), o *observeOptions, 
 	return x.save(answers)
 }
 
-// readObjects refreshes x.objects from the cluster. After an error, the previous objects stay in place.
+// readObjects reads the cluster's Kubernetes objects into x.objects. After an error, the previous objects stay in
+// place.
 func (x *observation) readObjects(ctx context.Context) error {
 	x.objectsTriedAt = time.Now()
 	list, err := x.reader.Cluster.Objects(ctx)
@@ -99,8 +102,8 @@ func (x *observation) shouldPrint() bool {
 	return x.o.follow || x.o.json || !hasOtherOutput
 }
 
-// readInitial queries every node once, prints the most recent connections, and returns the nodes' answers. It also
-// reports why the output may be incomplete.
+// readInitial queries every node once for its recorded connections, and returns the nodes' answers. It prints the most
+// recent connections, and the reasons why the output may be incomplete.
 func (x *observation) readInitial(ctx context.Context) ([]observe.Answer, error) {
 	o := x.o
 	nodes := x.reader.Nodes()
@@ -175,8 +178,9 @@ func requireAnswer(answers []observe.Answer) error {
 	return &exitError{exitUnavailable, fmt.Errorf("no node was read; node %s: %w", answers[0].Node, answers[0].Err)}
 }
 
-// reportIncomplete writes a JSON line that says why records are missing, so that try --seen does not treat the output
-// as complete. node is empty if the reason applies to all nodes. It does nothing without --json.
+// reportIncomplete prints a JSON line that explains why connection records are missing. The line keeps towtank try
+// --seen from treating the output as complete. The node name is empty if the reason applies to all nodes. The method
+// does nothing without --json.
 func (x *observation) reportIncomplete(node, why string) {
 	if x.o.json {
 		line := flowrecord.Loss{Time: time.Now().UTC(), Node: node, Partial: why}
@@ -184,8 +188,9 @@ func (x *observation) reportIncomplete(node, why string) {
 	}
 }
 
-// addAnswer passes the records in one node's answer to the merger, and reports read errors, lost records and gaps in
-// the recording.
+// addAnswer adds the connection records of one node's answer to x.merger, which joins the client's and the server's
+// record of each connection. It also prints a notice if the node is new, could not be read, has lost records, or has
+// paused its recording.
 func (x *observation) addAnswer(a observe.Answer, now time.Time) {
 	x.graph.AddNodeStatus(a)
 	if a.Joined {
@@ -212,8 +217,9 @@ func (x *observation) addAnswer(a observe.Answer, now time.Time) {
 	}
 }
 
-// takeMatching removes from the merger the connections that arrived no later than until, and returns those that match
-// the filter. It names their unidentified ends from the API objects, which it refreshes if necessary.
+// takeMatching removes from x.merger the connection records that arrived by the given time. It returns the removed
+// records that match the user's filter. Where a record lacks the name of its client or server, the method looks the
+// name up in the cluster's objects. It reads those objects again if necessary.
 func (x *observation) takeMatching(ctx context.Context, until time.Time) []flowrecord.Record {
 	records := x.merger.Take(until)
 	for i := range records {
@@ -284,7 +290,8 @@ func (x *observation) watch(ctx context.Context) (err error) {
 	}
 }
 
-// save writes the connection counts in answers to the file of --save, and prints a summary to standard error.
+// save writes the connection counts from the nodes' answers to the file of --save, and prints a summary to standard
+// error.
 func (x *observation) save(answers []observe.Answer) error {
 	if err := requireAnswer(answers); err != nil {
 		return err

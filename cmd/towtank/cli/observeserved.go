@@ -17,8 +17,8 @@ import (
 	"towtank/internal/app/try/inputs"
 )
 
-// connectionsPath is the URL path at which towtank serve lists its nodes. With a node's name appended, it responds like
-// GET /connections of that node's agent.
+// connectionsPath is the URL path at which towtank serve lists its nodes. Below it, the path /connections/NODE returns
+// one node's connection records, in the same format as a real agent's GET /connections.
 const connectionsPath = "/connections/"
 
 // serveConnections registers the handlers below connectionsPath, which towtank observe reads.
@@ -46,7 +46,8 @@ type servedCluster struct {
 	nodes []string
 }
 
-// openServed connects to the towtank serve at address, which must be on loopback, and reads its list of nodes.
+// openServed connects to a running towtank serve, and reads its list of nodes. The address is the server's URL, and
+// must be on loopback.
 func openServed(ctx context.Context, address string) (*servedCluster, error) {
 	u, err := url.Parse(address)
 	if err != nil || (u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback()) {

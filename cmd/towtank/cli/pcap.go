@@ -10,8 +10,8 @@ import (
 	"towtank/sim"
 )
 
-// startCapture creates file, and adds a hook to o that writes every frame of the run to it. The caller must call
-// closeFile after the run.
+// startCapture creates the given packet capture file. It adds a hook to the run options o, which writes every simulated
+// frame to that file. The caller must call closeFile after the run.
 func startCapture(file string, o *scenarios.Options) (closeFile func() error, err error) {
 	f, err := os.Create(file)
 	if err != nil {

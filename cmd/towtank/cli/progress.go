@@ -39,7 +39,7 @@ func newProgress(t *terminal, files int) *progress {
 	return p
 }
 
-// step updates the progress line after step s, if an update is due.
+// step updates the progress line after scenario step s, if enough time has passed since the last update.
 func (p *progress) step(s scenarios.Step) {
 	if p.w == nil {
 		return

@@ -16,7 +16,8 @@ import (
 	"towtank/scenarios/report"
 )
 
-// replayOptions holds the flags of towtank replay. towtank shrink uses the generator configuration and the seed too.
+// replayOptions holds the flags of towtank replay. The command towtank shrink also uses the fields cfg, seed and
+// seedSet.
 type replayOptions struct {
 	cfg      fuzz.Config
 	seed     uint64
@@ -70,7 +71,8 @@ Exit status: 0 everything passed; 1 something failed; 2 invalid file or argument
 	return c
 }
 
-// checkGeneratorFlags rejects the flags that only affect how a scenario is generated, if args names a scenario file.
+// checkGeneratorFlags returns an error if the arguments name a scenario file and a flag of the scenario generator, such
+// as --steps, is set. Those flags have no effect on an existing file.
 func checkGeneratorFlags(cmd *cobra.Command, args []string) error {
 	for _, name := range []string{"steps", "nodes", "profile", "datapath"} {
 		if len(args) > 0 && cmd.Flags().Changed(name) {
@@ -80,9 +82,12 @@ func checkGeneratorFlags(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// loadScenario parses the file in args or, if there is none, generates a scenario from --seed. seed is the seed to run
-// the scenario with; a file's own seed is used unless --seed is given. generatorSeed is the seed that generated the
-// scenario, or 0 for a file.
+// loadScenario parses the scenario file that the arguments name. Without an argument, it generates a scenario from
+// --seed.
+//
+// The first returned seed is the one to run the scenario with. For a file, that is the seed recorded in the file,
+// unless --seed is given or the file has none. The generatorSeed is the seed that generated the scenario, or 0 for a
+// file.
 func (t *terminal) loadScenario(o *replayOptions, args []string) (f *lang.File, seed, generatorSeed uint64, err error) {
 	if err := invariant.CheckExemptions(o.cfg.Without); err != nil {
 		return nil, 0, 0, invalidf("--without: %w", err)
@@ -177,7 +182,8 @@ func (t *terminal) replay(o *replayOptions, args []string) error {
 	return nil
 }
 
-// replayAndInspect runs f up to --step, and then prints the results of --trace and --dump. It modifies f.
+// replayAndInspect runs scenario f, and then prints the packet trace of --trace and the node state of --dump. With
+// --step, it stops the scenario after that many steps. It modifies f.Lines.
 func (t *terminal) replayAndInspect(o *replayOptions, f *lang.File, seed uint64) error {
 	list, err := f.Expand()
 	if err != nil {
@@ -209,7 +215,7 @@ func (t *terminal) replayAndInspect(o *replayOptions, f *lang.File, seed uint64)
 	return err
 }
 
-// prefixed returns command followed by rest, or "" if rest is empty.
+// prefixed joins a command and its arguments with a space. It returns "" if the arguments are empty.
 func prefixed(command, rest string) string {
 	if rest == "" {
 		return ""
@@ -217,8 +223,8 @@ func prefixed(command, rest string) string {
 	return command + " " + rest
 }
 
-// truncateAtStep returns the lines up to and including the n-th step. It fails if it meets a loop first, because it
-// cannot cut inside one.
+// truncateAtStep returns a scenario's lines up to and including the n-th step. It returns an error if there is a loop
+// before that step, because a loop cannot be cut.
 func truncateAtStep(lines []lang.Line, n int) ([]lang.Line, error) {
 	for i := range lines {
 		if lines[i].Loop != nil {
@@ -234,7 +240,7 @@ func truncateAtStep(lines []lang.Line, n int) ([]lang.Line, error) {
 	return lines, nil
 }
 
-// tailObserver prints only the steps whose index is at least from.
+// tailObserver prints only the last steps of a run. The field from is the index of the first step to print.
 type tailObserver struct {
 	text *report.Text
 	from int

@@ -121,11 +121,11 @@ func requireFiles(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// skipReasonPrefix matches the line number at the start of a skip reason. The summary removes it to count equal reasons
-// across files.
+// skipReasonPrefix matches the line number at the start of the reason why a scenario was skipped. The summary of a run
+// removes the number, so that equal reasons from different files are counted together.
 var skipReasonPrefix = regexp.MustCompile(`^line \d+: `)
 
-// fileResult is the result of running one scenario file. done is closed when the other fields are final.
+// fileResult is the result of running one scenario file. The channel done is closed when the other fields are final.
 type fileResult struct {
 	end        scenarios.End
 	invalidErr error        // the scenario is unreadable or invalid, or an output file failed
@@ -218,8 +218,8 @@ func (t *terminal) run(o *runOptions, args []string) error {
 	return t.summary(o, outcomes, time.Since(started))
 }
 
-// checkSingleFileFlags validates --events, --agent-log and --pcap, which work only for a single scenario and on some
-// backends. It warns if the event log will be empty.
+// checkSingleFileFlags validates the flags --events, --agent-log and --pcap. Each needs exactly one scenario file, and
+// the last two work only on some backends. For --events, it prints a warning if the backend has no event log.
 func (t *terminal) checkSingleFileFlags(o *runOptions, paths []string) error {
 	if o.events != "" && len(paths) != 1 {
 		return invalidf("--events: want one scenario file, found %d", len(paths))
@@ -240,8 +240,8 @@ func (t *terminal) checkSingleFileFlags(o *runOptions, paths []string) error {
 	return nil
 }
 
-// checkWritable returns an error that names flag if file cannot be opened for writing. It creates a missing file, but
-// does not truncate an existing one. An empty name is accepted.
+// checkWritable returns an error if the file cannot be opened for writing. The error starts with the given flag name.
+// The check creates a missing file, but does not truncate an existing one. An empty file name is accepted.
 func checkWritable(flag, file string) error {
 	if file == "" {
 		return nil
@@ -262,7 +262,8 @@ func sameFile(a, b string) bool {
 
 const agentLogUsage = "print the agents' log to standard error, with node and virtual time"
 
-// agentLog returns a value for scenarios.Options.AgentLog that prints each log entry, or nil if wanted is false.
+// agentLog returns a callback for scenarios.Options.AgentLog that prints each log entry to the given writer. It returns
+// nil if the log is not wanted.
 func agentLog(wanted bool, to io.Writer) func(sim.LogEntry) {
 	if !wanted {
 		return nil
@@ -273,8 +274,8 @@ func agentLog(wanted bool, to io.Writer) func(sim.LogEntry) {
 // maxFailures is how many failures of a file are shown in full without -v.
 const maxFailures = 10
 
-// runFile runs the scenario at path, and stores the result in x. If only is set, no other file runs, so the output is
-// printed directly instead of being buffered in x.
+// runFile runs the scenario file at path on backend b, and stores the result in x. The last parameter is true if this
+// is the only file of the run. The output is then printed directly; otherwise it is buffered in x.text.
 func (t *terminal) runFile(b backend, o *runOptions, path string, x *fileResult, p *progress, only bool) {
 	var w io.Writer = &x.text
 	if only {
@@ -348,8 +349,8 @@ func (t *terminal) runFile(b backend, o *runOptions, path string, x *fileResult,
 	}
 }
 
-// summary returns the exit status for all results as an error, or nil for success. If there are several files and the
-// output is text, it first prints how many passed, failed and were skipped.
+// summary derives the exit status of towtank run from the results of all files. It returns an exitError, or nil for
+// success. If there are several files and --json is not set, it also prints how many passed, failed and were skipped.
 func (t *terminal) summary(o *runOptions, outcomes []*fileResult, wall time.Duration) error {
 	var passed, failed, invalid, skipped int
 	reasons := map[string]int{}

@@ -93,7 +93,7 @@ Exit status: the status of COMMAND, or 0 without one; 2 invalid arguments; 3 ser
 	return c
 }
 
-// maxServedNodes is the upper limit of --nodes, which is the most nodes that a scenario may have.
+// maxServedNodes is the highest value of towtank serve --nodes. It equals the maximum number of nodes in a scenario.
 const maxServedNodes = 1000
 
 // serviceCIDRs validates the values of --option, and returns the resulting Service CIDRs of the enabled IP families,
@@ -120,8 +120,9 @@ func serviceCIDRs(settings []string) (string, error) {
 	return strings.Join(networks, ","), nil
 }
 
-// serve starts a control plane unless --kubeconfig is set, joins the simulated nodes to it, and serves the web page. It
-// returns when command exits or, if there is no command, when ctx is cancelled.
+// serve implements towtank serve. It starts a control plane unless --kubeconfig is set, joins the simulated nodes to
+// the cluster, and serves the web page. If a command is given, serve runs it and returns when the command exits.
+// Otherwise serve returns when ctx is cancelled.
 func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) (err error) {
 	networks, err := serviceCIDRs(o.settings)
 	if err != nil {
@@ -199,9 +200,9 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 	return nil
 }
 
-// copyContext copies one context of the kubeconfig file from into the new file to, and returns its client
-// configuration. An empty name selects the current context. Commands get the copy, so that they can only use the
-// cluster that the simulated nodes have joined.
+// copyContext copies the named context of one kubeconfig file into a new kubeconfig file, and returns the context's
+// client configuration. An empty name selects the current context. towtank serve gives the user's commands only the
+// copy, so that they cannot reach the other clusters in the original file.
 func copyContext(from, name, to string) (*rest.Config, error) {
 	all, err := (&clientcmd.ClientConfigLoadingRules{ExplicitPath: from}).Load()
 	if err != nil {
@@ -225,8 +226,8 @@ func unavailableUnlessCanceled(ctx context.Context, err error) error {
 	return &exitError{exitUnavailable, err}
 }
 
-// describeBuiltinComponents returns a clause for the startup message that names the control plane components that the
-// simulator replaces, or "" if it replaces none.
+// describeBuiltinComponents returns a clause for the startup message of towtank serve. The clause says whether the
+// simulator acts as the scheduler, the controller manager, or both. It is empty if the simulator acts as neither.
 func describeBuiltinComponents(nodes *join.Nodes) string {
 	switch s := nodes.StandsIn; {
 	case s.Controllers && s.Scheduler:
@@ -239,8 +240,8 @@ func describeBuiltinComponents(nodes *join.Nodes) string {
 	return ""
 }
 
-// runWithEnv runs command with additional environment variables, and returns its exit status as an error. Cancelling
-// ctx sends the command SIGTERM.
+// runWithEnv runs a command with additional environment variables. If the command fails, it returns an exitError with
+// the command's exit status. Cancelling ctx sends the command SIGTERM.
 func (t *terminal) runWithEnv(ctx context.Context, command []string, variables ...string) error {
 	c := exec.CommandContext(ctx, command[0], command[1:]...)
 	c.Cancel = func() error { return c.Process.Signal(syscall.SIGTERM) }

@@ -26,7 +26,7 @@ const (
 	callersPollInterval = 3 * time.Second
 )
 
-// withSteps inserts lines after the last command of a scenario's text, before any embedded files.
+// withSteps returns a scenario's text with the given lines added after its last command, before any embedded files.
 func withSteps(scenario string, lines []string) string {
 	if len(lines) == 0 {
 		return scenario
@@ -38,9 +38,12 @@ func withSteps(scenario string, lines []string) string {
 	return commands + "\n" + strings.Join(lines, "\n") + "\n" + files
 }
 
-// servedPage returns the HTTP handler of towtank serve. The web page, try and trace download the cluster's objects from
-// it, and build their own simulation from them. Only steps that are posted to faultPath change the served cluster.
-// Every request needs key, which keeps out other users of the machine.
+// servedPage returns the HTTP handler of towtank serve. The web page, towtank try and towtank trace download the
+// cluster's objects from this handler, and build their own simulations. Only scenario steps that are posted to
+// faultPath change the served cluster.
+//
+// Every request, except for the page's static files, must carry the given access key. The key keeps out other users of
+// the machine.
 func servedPage(nodes *join.Nodes, cluster *remote.Cluster, key string) (http.Handler, error) {
 	manifests := func(r *http.Request) (list []byte, changed <-chan struct{}, err error) {
 		callers, err := inputs.Callers(r.Context(), cluster, addons.AsWritten)

@@ -97,7 +97,8 @@ file's changes; 3 no cluster, no agent, or missing permissions.`,
 	return c
 }
 
-// beginsWithFile reports whether args has the form FILE FROM TO, with an existing file or "-", instead of FROM TO.
+// beginsWithFile reports whether the arguments of towtank trace have the form FILE FROM TO, as opposed to FROM TO. FILE
+// must be an existing path or "-".
 func beginsWithFile(args []string) bool {
 	if len(traceWords(args)) < 3 {
 		return false
@@ -106,8 +107,8 @@ func beginsWithFile(args []string) bool {
 	return err == nil || args[0] == stdin
 }
 
-// traceWords splits every argument after the first at white space, so that 'FROM -> TO' may be one argument, and
-// removes the arrow.
+// traceWords splits the arguments of towtank trace at white space, and removes any "->". A user may therefore pass
+// 'FROM -> TO' as one argument. The first argument is not split, because it may be a file name.
 func traceWords(args []string) []string {
 	if len(args) == 0 {
 		return args
@@ -119,8 +120,8 @@ func traceWords(args []string) []string {
 	return slices.DeleteFunc(words, func(w string) bool { return w == "->" })
 }
 
-// requireArgs returns a usage error if there are fewer than n arguments. It also detects an unquoted ->, of which the
-// shell passes on only the "-".
+// requireArgs returns a usage error if there are fewer than n arguments. It also returns an error if the user seems to
+// have typed -> without quotes. The shell takes the > for a redirection, so only "-" arrives as an argument.
 func requireArgs(cmd *cobra.Command, args []string, n int) error {
 	if len(args) > 0 && slices.Contains(args[1:], "-") && len(args) <= n {
 		return invalidf("%s: found - where an address should be: did the shell take the > of -> for a redirection? "+
@@ -139,8 +140,9 @@ type traceDetail struct{ all, brief bool }
 // one.
 const verdictUnknown = "unknown"
 
-// trace simulates one packet and prints its path. words holds FILE, FROM, TO and any options. If cluster is not nil,
-// the trace uses that real cluster, and the first word is only a name for messages.
+// trace simulates one packet and prints its path. The slice words holds the arguments FILE, FROM and TO, followed by
+// any options. If the cluster parameter is not nil, the simulation is built from that real cluster. FILE is then only a
+// name for messages.
 func (t *terminal) trace(ctx context.Context, o *inspectOptions, cluster *bundle.Source, detail traceDetail,
 	words []string) error {
 	r := tracing.Request{From: words[1], To: words[2], Options: words[3:], Namespace: o.namespace}
@@ -199,15 +201,17 @@ func (t *terminal) printTrace(s scenarios.Step, path report.Path, brief bool) {
 	fmt.Fprintln(t.out, report.Verdict(s))
 }
 
-// preparedTrace is a resolved trace request, with the scenario that builds the cluster for it. plan is nil if the user
-// gave a scenario.
+// preparedTrace is a request to trace a packet, with its names resolved. The field file is the scenario that builds the
+// simulated cluster. The field plan is the cluster plan that generated the scenario, or nil if the user gave a
+// scenario.
 type preparedTrace struct {
 	tracing.Prepared
 	plan *plan.Plan
 	file *lang.File
 }
 
-// prepareFile loads the scenario, manifests or bundle at path, and prepares the request r for tracing in it.
+// prepareFile loads the scenario, manifests or diagnostic bundle at path. It resolves the names in trace request r
+// against that cluster.
 func (t *terminal) prepareFile(o *inspectOptions, path string, r tracing.Request) (*preparedTrace, error) {
 	p, err := t.planIfManifestsIn(path, r.Namespace)
 	if err != nil {
@@ -223,9 +227,11 @@ func (t *terminal) prepareFile(o *inspectOptions, path string, r tracing.Request
 	return prepareTrace(o, p, f, r)
 }
 
-// prepareTrace runs f once to resolve the names in r. If the connection needs extra setup steps, it adds them to copies
-// of f and clusterPlan. If f cannot be run, it returns the request unchanged, and the later run of the trace reports
-// the error.
+// prepareTrace runs scenario f once, to resolve the source and destination names in trace request r. If the connection
+// needs extra setup steps, the result has copies of the scenario and of the cluster plan that include those steps.
+//
+// If the scenario cannot be run, the result has the request unchanged. The later run of the trace then reports the
+// error.
 func prepareTrace(o *inspectOptions, clusterPlan *plan.Plan, f *lang.File, r tracing.Request) (*preparedTrace, error) {
 	x := &preparedTrace{Prepared: tracing.Prepared{Request: r}, plan: clusterPlan, file: f}
 	if r.IsPlain() && clusterPlan == nil {

@@ -14,8 +14,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// steeringOwner matches the owner of a flow or rule if it is an object with which users steer or filter packets: a
-// Service, an Egress or a network policy.
+// steeringOwner matches the description of a Service, an Egress or a network policy in a packet trace. A trace names
+// the Kubernetes object that owns each flow or rule, and trace --brief prints only these kinds.
 var steeringOwner = regexp.MustCompile(`^(Service|Egress|\w*NetworkPolicy) `)
 
 // writeBriefPath prints one line for each machine on a packet's path, for trace --brief. The path ends where the packet

@@ -18,9 +18,9 @@ import (
 	"towtank/sim"
 )
 
-// prepareCluster rebuilds a real cluster in the simulator for a trace. It reads only the nodes on the packet's path. To
-// find them, it computes the path without any node's state, reads the nodes on that path, and repeats until the path
-// reaches no unread node.
+// prepareCluster rebuilds a real cluster in the simulator, and resolves trace request r against it. It reads the state
+// of only the nodes on the packet's path. To find those nodes, it first computes the path from the Kubernetes objects
+// alone. It then reads the nodes on the path and computes the path again, until no unread node appears.
 func (t *terminal) prepareCluster(ctx context.Context, o *inspectOptions, s *bundle.Source,
 	r tracing.Request) (*preparedTrace, error) {
 	b, err := s.Read(ctx)
@@ -48,8 +48,9 @@ func (t *terminal) prepareCluster(ctx context.Context, o *inspectOptions, s *bun
 	}
 }
 
-// assumedPortsNote returns a note for the first Pod in the trace, other than the sender, that declares no ports,
-// because the simulation has to guess where it listens. It returns nil if there is no such Pod.
+// assumedPortsNote returns a note if a traced packet reaches a Pod that declares no ports. The simulation has to guess
+// the ports on which such a Pod listens. Only the first such Pod is named, and the sender is ignored. The result is nil
+// if there is no such Pod.
 func assumedPortsNote(p *plan.Plan, s *scenarios.Step, from lang.Address) []string {
 	for _, l := range s.Trace {
 		if l.Node != from.String() && p.Workload("Pod "+l.Node).HasAssumedPorts {
@@ -59,8 +60,9 @@ func assumedPortsNote(p *plan.Plan, s *scenarios.Step, from lang.Address) []stri
 	return nil
 }
 
-// addRealNodeNotes adds to the trace step s how the real nodes on the path differ from what their agents should have
-// written, and which of them were not read. If a difference decides the verdict, it becomes the step's reason.
+// addRealNodeNotes adds notes about the real nodes on a packet's path to the trace result s. The notes list where a
+// node's actual state differs from the state that its agent should have written, and which nodes were not read. If a
+// difference changes the packet's verdict, s.Why names that difference.
 func addRealNodeNotes(p *plan.Plan, seed uint64, s *scenarios.Step, live *scenarios.Live) {
 	step, _ := lang.ParseStep(s.Text) // the step has run, so it parses
 	traced, ok := step.(lang.Trace)
@@ -77,8 +79,9 @@ func addRealNodeNotes(p *plan.Plan, seed uint64, s *scenarios.Step, live *scenar
 	}
 }
 
-// decisiveDifferences describes the differences of real nodes without which the trace would get another verdict. It
-// returns "" if there are none.
+// decisiveDifferences explains whether unexpected state on real nodes has caused the verdict of a packet trace. Plan p
+// lists where the nodes differ from the state that their agents should have written. The result names the differences
+// without which the verdict would change. It is "" if there are none.
 func decisiveDifferences(p *plan.Plan, seed uint64, traced lang.Trace, verdict string) string {
 	if !slices.ContainsFunc(p.Real.Differences, func(d plan.Difference) bool { return d.Simulated }) {
 		return ""

@@ -136,9 +136,9 @@ func (o *tryOptions) check(args []string) error {
 // GOMEMLIMIT.
 const softMemoryLimit = 2400 << 20
 
-// limitMemory lowers the soft memory limit if p is folded, which means that it simulates only a few Pods of each class
-// of equivalent Pods. Such a simulation needs well under perClass bytes for each class. The limit stays as it is if a
-// second simulation follows, or if GOMEMLIMIT is set.
+// limitMemory lowers Go's soft memory limit if the cluster plan p simulates only a few Pods from each class of
+// equivalent Pods. Such a simulation needs well under 800 KiB for each class. The limit is not changed if a second
+// simulation follows, or if GOMEMLIMIT is set.
 func (o *tryOptions) limitMemory(p *plan.Plan) {
 	const perClass, minLimit = 800 << 10, 800 << 20
 	isAlone := len(o.against) == 0 && (o.expect == "" || !p.NeedsBothModes()) // no second simulation follows
@@ -178,8 +178,8 @@ func (t *terminal) try(args []string, o *tryOptions) error {
 	return &exitError{exitInvalid, errors.Join(append(t.input.failures, err)...)}
 }
 
-// tryConnections builds the cluster, computes who can reach whom, and prints the result. With --against it also builds
-// the earlier version, and compares the two.
+// tryConnections implements the default mode of towtank try. It simulates the cluster, computes who can reach whom, and
+// prints the result. With --against it also simulates the earlier version of the input, and compares the two versions.
 func (t *terminal) tryConnections(args []string, o *tryOptions) error {
 	expect, err := o.expectations()
 	if err != nil {
@@ -244,8 +244,9 @@ func (t *terminal) tryConnections(args []string, o *tryOptions) error {
 	return buildErr
 }
 
-// expectations parses the file of --expect, or returns nil if there is none. For --format expect it returns empty
-// expectations, so that the table is computed as it will be when the written file is checked.
+// expectations parses the file of --expect, which lists the connections that must be allowed or denied. It returns nil
+// if that flag is not set, except with --format expect. For that format it returns empty expectations. The connections
+// are then tested in the same way as in a later run that checks the generated file.
 func (o *tryOptions) expectations() (*expect.Expectations, error) {
 	if o.expect == "" && o.format != "expect" {
 		return nil, nil
@@ -276,8 +277,8 @@ func (o *tryOptions) expectations() (*expect.Expectations, error) {
 
 const maxExpectBytes = 4 << 20
 
-// builtCluster is a running simulated cluster, with the scenario that built it. plan is nil if the user gave a scenario
-// instead of manifests.
+// builtCluster is a running simulated cluster, with the scenario that built it. Its field plan is nil if the user gave
+// a scenario instead of manifests.
 type builtCluster struct {
 	file *lang.File
 	plan *plan.Plan
@@ -286,8 +287,8 @@ type builtCluster struct {
 	planner plan.Planner
 }
 
-// build simulates the cluster that args describes: one scenario, or manifests and other inputs. If a scenario fails
-// after it has created its cluster, build returns both the cluster and an error.
+// build simulates the cluster that the arguments describe. They name either one scenario file, or manifests and other
+// inputs. If a scenario fails after creating its cluster, build returns both the cluster and an error.
 func (t *terminal) build(args []string, o *tryOptions) (builtCluster, error) {
 	if len(args) != 1 || !strings.HasSuffix(args[0], scenarioSuffix) {
 		planner, err := t.planner(args, o.namespace, plan.NewFolded)
@@ -316,7 +317,8 @@ func (t *terminal) build(args []string, o *tryOptions) (builtCluster, error) {
 	return b, buildFailure(err)
 }
 
-// buildPlan gets a plan from planner, and builds its cluster in the simulator.
+// buildPlan calls the planner to turn the input manifests into a cluster plan. It then builds that cluster in the
+// simulator.
 func (o *tryOptions) buildPlan(planner plan.Planner) (builtCluster, error) {
 	p, err := planner()
 	if err != nil {

@@ -8,8 +8,11 @@ import (
 	"towtank/internal/app/try/reach"
 )
 
-// noteMode adds a finding to now that explains how a comparison treats policies that are not enforced. The plan's own
-// warning is not enough, because a comparison hides the warnings that both versions have.
+// noteMode adds a note for towtank try --against if the newer version of the input does not enforce network policies.
+// The note explains how the comparison treats those policies. It is added to the findings of the given plan, which
+// describes the newer version.
+//
+// The plan has its own warning about enforcement, but a comparison hides the warnings that both versions have.
 func noteMode(now *plan.Plan) {
 	switch {
 	case now.NeedsBothModes():
@@ -26,19 +29,23 @@ func addModeNote(p *plan.Plan, text string) {
 	p.Findings = append(p.Findings, finding.Finding{Check: finding.EnforcementAssumed, Key: text, Text: text})
 }
 
-// buildAgainst builds the cluster of --against. It tolerates invalid Towtank settings in that earlier version.
+// buildAgainst simulates the earlier version of the input, which --against names. It tolerates invalid Towtank settings
+// in that version.
 func (t *terminal) buildAgainst(o *tryOptions) (builtCluster, error) {
 	t.input.mode.Earlier = true
 	defer func() { t.input.mode.Earlier = false }()
 	return t.build(o.against, o)
 }
 
-// buildEarlier builds the version of --against. If that version may or may not enforce policies, it is simulated
-// without enforcement: otherwise the simulation could block a connection that real nodes delivered, and the comparison
-// would miss its loss.
+// buildEarlier simulates the earlier version of the input, which --against names. The given plan describes the newer
+// version, and is nil if that version is a scenario.
 //
-// The exception is a newer version whose enforcement is uncertain for the same reason. The mode has then not changed,
-// and both versions enforce policies. now is the plan of the newer version, or nil for a scenario.
+// It may be uncertain whether the earlier version enforces network policies. That version is then simulated without
+// enforcement. Otherwise the simulation could block a connection that real nodes delivered, and the comparison would
+// miss the connection's loss.
+//
+// There is one exception: if enforcement is uncertain in both versions for the same reason, both are simulated with
+// enforcement.
 func (t *terminal) buildEarlier(now *plan.Plan, o *tryOptions) (builtCluster, error) {
 	before, err := t.buildAgainst(o)
 	if err != nil || before.plan == nil || before.plan.Enforcement.State != plan.AssumedEnforced {
@@ -61,8 +68,9 @@ func (t *terminal) buildEarlier(now *plan.Plan, o *tryOptions) (builtCluster, er
 	return o.buildPlan(before.planner)
 }
 
-// buildEnforced rebuilds the earlier and the newer cluster with policies enforced, for an input that must be tested
-// both with and without enforcement. Without --against, before is the zero value.
+// buildEnforced simulates the earlier and the newer cluster again, this time with network policies enforced. It is for
+// an input that must be tested both with and without enforcement. Without --against, the earlier cluster is the zero
+// value, both as an argument and as a result.
 func (t *terminal) buildEnforced(before, now builtCluster, o *tryOptions) (was, is reach.Cluster, err error) {
 	t.input.mode.Simulate = plan.EnforceAlways
 	if now, err = o.buildPlan(now.planner); err != nil {

@@ -21,8 +21,9 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// tryInput holds the flags and the state for reading the input of try and related commands: manifests, Helm charts, a
-// cluster, or a git revision. A comparison reads the newer version first, and then the earlier one.
+// tryInput holds the flags and the state for reading the input of towtank try and related commands. The input may be
+// manifests, Helm charts, a cluster, or a git revision. With --against, the newer version of the input is read first,
+// and then the earlier version.
 type tryInput struct {
 	// warnings describe problems with the earlier version. They are added to the result of the comparison.
 	warnings []finding.Finding
@@ -63,9 +64,9 @@ func (in *tryInput) chartFlags(c *cobra.Command) {
 		"let helm download the remote charts that the input names, into --charts or your cache directory")
 }
 
-// resolveInputs validates the positional arguments and the values of --against, and returns the inputs of the newer and
-// of the earlier version. It adds inputs.Cluster to the versions that include a real cluster. If --against is a git
-// revision, it sets in.revision and in.paths.
+// resolveInputs validates the positional arguments and the values of --against. It returns the list of inputs for the
+// newer version, and the list for the earlier version. If a version includes a real cluster, its list ends with the
+// marker inputs.Cluster. If --against names a git revision, the method also sets in.revision and in.paths.
 func (in *tryInput) resolveInputs(cmd *cobra.Command, args, against []string) (now, earlier []string, err error) {
 	for _, flag := range []string{"kubeconfig", "context", "against", "expect", "release"} {
 		// An unset variable in a script must not select the current cluster, or skip the comparison or the
@@ -111,7 +112,8 @@ func (in *tryInput) resolveInputs(cmd *cobra.Command, args, against []string) (n
 	return append(now, inputs.Cluster), earlier, nil
 }
 
-// isRevision reports whether an argument of --against can only be a git revision.
+// isRevision reports whether a value of --against must be treated as a git revision. That is the case if the value is
+// not an existing path, "-", a towtank serve URL, a scenario's file name or a "builtin:" name.
 func isRevision(arg string) bool {
 	_, err := os.Lstat(arg)
 	return err != nil && !hasNoRevisions(arg) && !strings.HasPrefix(arg, inputs.Builtin)
@@ -123,12 +125,13 @@ func hasNoRevisions(arg string) bool {
 	return arg == stdin || inputs.IsServed(arg) || strings.HasSuffix(arg, scenarioSuffix)
 }
 
-// layoutFunc turns manifests into the plan of a simulated cluster. It is plan.OfReal, plan.FoldedOfReal or
-// plan.ForRollout.
+// layoutFunc turns manifests into a plan for building their cluster in the simulator. The string is the namespace for
+// objects that have none. The implementations are plan.NewForReal, plan.NewFolded and plan.ForRollout.
 type layoutFunc func(plan.Real, string, ...lang.Manifest) (*plan.Plan, error)
 
-// plan reads the inputs in args, and returns the plan of their simulated cluster. layout is not used for a bundle,
-// which keeps all its Pods.
+// plan reads the inputs that the arguments name, and returns a plan for building their cluster in the simulator. The
+// layout function creates that plan from the manifests. It is not used for an archive from towtank bundle, because such
+// an archive's Pods are all kept.
 func (t *terminal) plan(args []string, namespace string, layout layoutFunc) (*plan.Plan, error) {
 	planner, err := t.planner(args, namespace, layout)
 	if err != nil {
@@ -137,8 +140,9 @@ func (t *terminal) plan(args []string, namespace string, layout layoutFunc) (*pl
 	return planner()
 }
 
-// planner reads the inputs in args once, and returns a function that plans their cluster together with any additional
-// manifests. Each call of that function uses the current value of t.input.mode.Simulate.
+// planner reads the inputs that the arguments name, and returns a function that creates a plan for simulating their
+// cluster. The function can be called repeatedly, with additional manifests, and does not read the inputs again. Each
+// call uses the policy enforcement mode that is in t.input.mode.Simulate at that time.
 func (t *terminal) planner(args []string, namespace string, layout layoutFunc) (plan.Planner, error) {
 	for _, a := range args {
 		if strings.HasSuffix(a, scenarioSuffix) {
@@ -217,8 +221,8 @@ func (t *terminal) planner(args []string, namespace string, layout layoutFunc) (
 	}, nil
 }
 
-// readInputs reads and renders the files, directories or git revision in args. The first call reads the newer version,
-// and later calls read the earlier one.
+// readInputs reads and renders the files, directories or git revision that the arguments name. The first call reads the
+// newer version of the input. Later calls read the earlier version, which --against names.
 func (t *terminal) readInputs(args []string, namespace string) (*inputs.Set, error) {
 	in := &t.input
 	o := in.render
@@ -268,7 +272,8 @@ func (t *terminal) readInputs(args []string, namespace string) (*inputs.Set, err
 	return found, nil
 }
 
-// warnOfNewValues adds a warning for each Helm values file that the earlier version lacks.
+// warnOfNewValues adds a warning for each of the given Helm values files, saying that the earlier version of the input
+// lacks the file. The first argument is the name of that version, such as a git revision.
 func (in *tryInput) warnOfNewValues(earlier string, files []string) {
 	for _, path := range files {
 		text := fmt.Sprintf("%s has no file %s, so both versions are rendered with its present values",

@@ -18,7 +18,8 @@ import (
 
 var tryFormats = []string{"text", "json", "markdown", "sarif", "mermaid", "dot", "expect"}
 
-// tryResult is the result of towtank try for the cluster that file builds. changes is nil without --against.
+// tryResult is the result of towtank try. The field file is the scenario that builds the simulated cluster, and the
+// field table shows who can reach whom. The field changes is nil without --against.
 type tryResult struct {
 	file    *lang.File
 	table   *format.Table
@@ -76,7 +77,8 @@ func printJSON(out io.Writer, result any) {
 	_ = encoder.Encode(result)
 }
 
-// findingFormats lists the values of --format that --seen and --rollout accept. These modes produce no table.
+// findingFormats lists the values of --format that try --seen and try --rollout accept. The other formats need a table
+// of who can reach whom, and these modes produce none.
 var findingFormats = []string{"", "text", "json", "markdown", "sarif"}
 
 // summarisedResult is the result of try --seen or try --rollout.
@@ -124,7 +126,8 @@ func isFile(path string) bool {
 }
 
 // representativeFile returns a file to which findings about the whole input can be attributed. It uses the first
-// argument that is a file, or a directory with a kustomization or Chart.yaml. If there is none, it returns otherwise.
+// argument that is a file, or that is a directory with a kustomization file or Chart.yaml. For a directory, it returns
+// that file inside it. If no argument qualifies, it returns the given fallback name.
 func representativeFile(args []string, otherwise string) string {
 	for _, arg := range args {
 		for _, name := range []string{"", "kustomization.yaml", "kustomization.yml", "Kustomization", "Chart.yaml"} {
@@ -136,8 +139,9 @@ func representativeFile(args []string, otherwise string) string {
 	return otherwise
 }
 
-// writeTryReport writes the HTML report of try --report. It records a run that builds the cluster and probes the
-// connections in the table. Probes of failing connections expect success, so that the report shows them as failures.
+// writeTryReport writes the HTML report of try --report. For the report, it records a simulation that builds the
+// cluster and tests the connections in the result. Connections that are known to fail are tested with the expectation
+// of success, so that the report shows them as failures.
 func writeTryReport(o *tryOptions, found tryResult) error {
 	text := found.table.WithProbes(found.file, true).Format()
 	written, err := lang.Parse(found.file.Name, text) // parse the formatted text to get its line numbers

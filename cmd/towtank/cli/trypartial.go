@@ -13,8 +13,9 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// reportInvalid handles an error in the input. If partial input is allowed, it records err once, to be reported after
-// the results, and returns nil. Otherwise it returns err with the exit status exitInvalid.
+// reportInvalid handles an error in the input of towtank try. If the command may continue without the broken part
+// (in.allowPartial), the method stores the error and returns nil. Stored errors are printed after the results, without
+// duplicates. If the command may not continue, the method returns the error with the exit status exitInvalid.
 func (in *tryInput) reportInvalid(err error) error {
 	if !in.allowPartial {
 		return &exitError{exitInvalid, err}
@@ -25,7 +26,7 @@ func (in *tryInput) reportInvalid(err error) error {
 	return nil
 }
 
-// incompleteNamespaces returns the namespaces in which the failed parts of the input might have created objects. The
+// incompleteNamespaces returns the namespaces that may lack objects because a part of the input could not be read. The
 // single entry "" means all namespaces.
 func incompleteNamespaces(found *inputs.Set) (namespaces []string) {
 	for _, f := range found.Failed {
@@ -37,8 +38,9 @@ func incompleteNamespaces(found *inputs.Set) (namespaces []string) {
 	return namespaces
 }
 
-// skipFailedPart adds a finding to found that the part f was not read. It returns an error instead if the failure is
-// not tolerated and the command does not allow partial input.
+// skipFailedPart adds a finding to the input set, saying that the part of the input in failure f was not read
+// completely. Unless f.Tolerated is set, the failure also counts as an input error. If the command may not continue
+// after such an error, skipFailedPart returns the error and adds no finding.
 func (in *tryInput) skipFailedPart(found *inputs.Set, f inputs.Failure) error {
 	if !f.Tolerated {
 		if err := in.reportInvalid(f.Err); err != nil {
@@ -51,9 +53,11 @@ func (in *tryInput) skipFailedPart(found *inputs.Set, f inputs.Failure) error {
 	return nil
 }
 
-// dropInvalid removes from the input each rendered part, such as the output of Helm, in which err reports an invalid
-// object. It reports whether it removed any, in which case the caller should build again. It never removes a plain file
-// or the only remaining part, and does nothing unless partial input is allowed.
+// dropInvalid removes the rendered parts of the input, such as a Helm chart's output, that contain an invalid object.
+// The given error names the invalid objects. The method reports whether it removed a part; if so, the caller should
+// build the cluster again.
+//
+// It never removes a plain file or the only remaining part. It does nothing unless in.allowPartial is set.
 func (in *tryInput) dropInvalid(err error) bool {
 	found := in.last
 	before := len(in.last.Files)
@@ -73,8 +77,8 @@ func (in *tryInput) dropInvalid(err error) bool {
 	return len(found.Files) < before
 }
 
-// unreadSummary returns one line that counts the failed parts of the input and the references that were not followed.
-// It returns nil if everything was read.
+// unreadSummary returns one line of text that counts the parts of the input that failed, and the Flux and Argo CD
+// references that were not followed. It returns nil if everything was read.
 func unreadSummary(found *inputs.Set) []string {
 	unfollowed := 0
 	for _, err := range found.Referred {

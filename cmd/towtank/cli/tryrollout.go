@@ -34,7 +34,8 @@ func (t *terminal) tryRollout(args []string, o *tryOptions) error {
 	return t.printFindings(report, report.OK, report.Notes(), representativeFile(args, name), o)
 }
 
-// runRollout runs the rollout test on one version of the input. It returns the report and the name of the plan's file.
+// runRollout simulates the cluster that the arguments describe, and tests which Services lose connections during
+// rollouts and node drains. It returns the report, and the name of the generated scenario that builds the cluster.
 func (t *terminal) runRollout(args []string, o *tryOptions) (*rollout.Report, string, error) {
 	if i := slices.IndexFunc(args, bundle.Is); i >= 0 {
 		return nil, "", invalidf("%s: found a bundle, allowed with --rollout: manifests or a cluster", args[i])

@@ -49,8 +49,8 @@ func (t *terminal) trySeen(args []string, o *tryOptions) error {
 	return t.printFindings(result, result.OK, result.Notes, representativeFile(args, now.file.Name), o)
 }
 
-// rejectScenarios returns an error if any argument is a scenario file. with names the flag or command that does not
-// accept one.
+// rejectScenarios returns an error if any argument is a scenario file. The last parameter is for the error message: it
+// names the flag or command that does not accept scenarios.
 func rejectScenarios(args []string, with string) error {
 	if i := slices.IndexFunc(args, func(arg string) bool { return strings.HasSuffix(arg, scenarioSuffix) }); i >= 0 {
 		return invalidf("%s: found a scenario, allowed with %s: manifests, a bundle or a cluster", args[i], with)
@@ -58,8 +58,9 @@ func rejectScenarios(args []string, with string) error {
 	return nil
 }
 
-// readRecording reads and merges the files of --seen in names. It returns nil if there are none. args holds the
-// command's other inputs, so that it can check that the standard input is used only once.
+// readRecording reads and merges the named files of recorded connections, which --seen lists. It returns nil if there
+// are no names. The slice args holds the command's other inputs. It is needed only to check that the standard input is
+// not used twice.
 func (t *terminal) readRecording(names, args []string) (*recording.Recording, error) {
 	if all := slices.Concat(names, args); slices.Contains(all[slices.Index(all, stdin)+1:], stdin) {
 		return nil, invalidf("found - twice, allowed: once, as there is one standard input")

@@ -114,8 +114,9 @@ func (t *terminal) comparisonExample(cmd *cobra.Command, args, against []string)
 	return &gallery.Example{Name: name, Source: found.Scenario(after.File), Table: string(data)}, err
 }
 
-// scenarioAndTable returns the scenario text of p, and its table of who can reach whom as JSON. If the cluster cannot
-// be built, the table is empty and the error is nil, because the web page shows the error at its line in the scenario.
+// scenarioAndTable simulates the cluster of plan p for the web page. It returns the text of the scenario that builds
+// the cluster, and a JSON table of who can reach whom. If the cluster cannot be built, the table is empty and the error
+// is nil. The web page then shows the build error at its line in the scenario.
 func scenarioAndTable(p *plan.Plan) (scenario, table string, err error) {
 	live, err := reach.Build(p, 1)
 	if err != nil {
@@ -129,7 +130,8 @@ func scenarioAndTable(p *plan.Plan) (scenario, table string, err error) {
 	return found.Scenario(p.File), string(data), err
 }
 
-// view serves the web page, with start as its initial content, until the process gets SIGINT or SIGTERM.
+// view serves the web page until the process gets SIGINT or SIGTERM. The page opens with the given example, or with the
+// first built-in example if that argument is nil.
 func (t *terminal) view(start *gallery.Example, port int, browser bool) error {
 	handler, err := web.Handler(start)
 	if err != nil {
@@ -147,8 +149,9 @@ func (t *terminal) view(start *gallery.Example, port int, browser bool) error {
 	return nil
 }
 
-// listenLocally serves page on a loopback port until closePage is called. The returned address contains a random key,
-// which keeps out other users of the machine. If browser is set, it also opens the address in a browser.
+// listenLocally serves the given page on a loopback port until closePage is called. The returned address is a URL with
+// a random access key, which keeps out other users of the machine. If the browser parameter is true, listenLocally also
+// opens the URL in a browser.
 func listenLocally(page http.Handler, port int, browser bool) (address string, closePage func(), err error) {
 	l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 	if err != nil {
