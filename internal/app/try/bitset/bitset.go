@@ -105,17 +105,17 @@ func Of(i int) (s Set) {
 	return s
 }
 
-// Refine splits every set in classes that lies partly inside and partly outside the set by. The outside part replaces
-// the original set in the slice, and the inside part is appended. Refine returns the updated slice.
-func Refine(classes []Set, by Set) []Set {
+// Refine splits each set in classes that lies partly inside and partly outside splitter. The outside part replaces the
+// original set in the slice, and the inside part is appended. Refine returns the updated slice.
+func Refine(classes []Set, splitter Set) []Set {
 	for i, class := range classes {
 		var inside, outside uint64
 		for k, w := range class {
-			inside, outside = inside|w&by.word(k), outside|w&^by.word(k)
+			inside, outside = inside|w&splitter.word(k), outside|w&^splitter.word(k)
 		}
 		if inside != 0 && outside != 0 {
-			classes[i] = class.Without(by)
-			classes = append(classes, class.And(by))
+			classes[i] = class.Without(splitter)
+			classes = append(classes, class.And(splitter))
 		}
 	}
 	return classes

@@ -10,7 +10,8 @@ import (
 // Level is the severity of a finding.
 type Level string
 
-// The levels. An error always makes the command fail, a warning does so with --strict, and a note never does.
+// These are the values of Level. An error makes the command fail. With --strict, so does a warning, unless Finding.Old
+// is set. A note never makes the command fail.
 const (
 	Error   Level = "error"
 	Warning Level = "warning"
@@ -30,7 +31,7 @@ type Finding struct {
 	// File is "" if the finding has no position in the input.
 	File string `json:"file,omitempty"`
 	Line int    `json:"line,omitempty"`
-	// Old is set if the earlier version of a comparison has the same finding.
+	// Old is set for a warning or note that the earlier version of a comparison also has.
 	Old bool `json:"old,omitempty"`
 
 	// NotChecked is set if the finding is about a change that was not evaluated.

@@ -69,13 +69,13 @@ func (f *follower) applicationSources(r reference) (out []source, err error) {
 }
 
 // addArgoValues copies the Helm values, parameters and flags of the Argo CD source s into the given Release. The source
-// belongs to the Application r. The slice all has every source of that Application, because a values file may come from
-// another source.
-func (f *follower) addArgoValues(to *Release, r reference, s plan.Fields, all []plan.Fields) error {
+// belongs to the Application r. The last argument lists every source of that Application, because a values file may
+// come from another source.
+func (f *follower) addArgoValues(to *Release, r reference, s plan.Fields, sources []plan.Fields) error {
 	helm := s.Map("helm")
 	for _, file := range helm.Texts("valueFiles") {
 		of := s
-		for _, other := range all {
+		for _, other := range sources {
 			if rest, ok := strings.CutPrefix(file, "$"+other.Text("ref")+"/"); ok {
 				of = other
 				file = "/" + rest

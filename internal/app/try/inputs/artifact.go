@@ -39,12 +39,12 @@ func (f *follower) artifactOf(r reference) (generator, artifact plan.Fields) {
 // directory. An example is @repo/apps/**.
 var copyOfDirectory = regexp.MustCompile(`^@([^/]+)/((?:[^*?[{]+/)?)\*\*$`)
 
-// resolveArtifactPath maps name, a path in the artifact of a Flux ArtifactGenerator, back to the repository. It returns
-// a reference to the Flux source, the path inside that source, and the directories that the artifact copies.
+// resolveArtifactPath maps artifactPath, a path in the artifact of a Flux ArtifactGenerator, back to the repository. It
+// returns a reference to the Flux source, the path inside that source, and the directories that the artifact copies.
 //
 // The artifact is never built; its files are read in the repository. So the function fails unless the artifact only
 // copies whole directories of one source, and keeps their relative positions.
-func (f *follower) resolveArtifactPath(generator, artifact plan.Fields, name string) (
+func (f *follower) resolveArtifactPath(generator, artifact plan.Fields, artifactPath string) (
 	ref plan.Fields, inside string, dirs []string, err error,
 ) {
 	var origins [][2]string // the alias of a source, and the directory in it that becomes the root
@@ -62,7 +62,7 @@ func (f *follower) resolveArtifactPath(generator, artifact plan.Fields, name str
 		if len(origins) == 1 && source.Text("alias") == origins[0][0] {
 			ref = maps.Clone(source)
 			ref["namespace"] = cmp.Or(source.Text("namespace"), generator.Text("metadata", "namespace"))
-			return ref, filepath.Join(".", origins[0][1], name), dirs, nil
+			return ref, filepath.Join(".", origins[0][1], artifactPath), dirs, nil
 		}
 	}
 	return nil, "", nil, errors.New("its ArtifactGenerator does more than copy directories of one source; render it " +

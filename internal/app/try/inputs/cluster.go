@@ -56,11 +56,11 @@ func inGroup(group, without string, names ...string) (out []resource) {
 	return out
 }
 
-// onlyWith makes listing the given resources conditional. They are listed only if an earlier resource whose name ends
-// with the suffix other had objects. It modifies the slice in place, and returns it.
-func onlyWith(other string, list []resource) []resource {
+// onlyWith sets the field dependsOn of each given resource to nameSuffix, and returns the modified slice. These
+// resources are then listed only if the cluster had objects of an earlier resource whose name ends with that suffix.
+func onlyWith(nameSuffix string, list []resource) []resource {
 	for i := range list {
-		list[i].dependsOn = other
+		list[i].dependsOn = nameSuffix
 	}
 	return list
 }
@@ -131,9 +131,9 @@ func FromCluster(ctx context.Context, c *remote.Cluster) (*Set, error) {
 		AllPolicies: true}, nil
 }
 
-// Callers lists the objects that make a proxy or the API server call a Service: Ingresses, Gateway API routes, webhook
-// configurations and APIServices. It also lists the related IngressClasses, GatewayClasses, Gateways and
-// ReferenceGrants. Each object is first passed to the callback restore, which may modify the object.
+// Callers reads from a cluster the objects that make a proxy or the API server call a Service: Ingresses, Gateway API
+// routes, webhook configurations and APIServices. It also returns the related IngressClasses, GatewayClasses, Gateways
+// and ReferenceGrants. The callback restore is called with each object first, and may modify the object.
 func Callers(ctx context.Context, c *remote.Cluster, restore func(*unstructured.Unstructured)) (
 	all []runtime.Object, err error,
 ) {
@@ -200,9 +200,11 @@ func (l *clusterReader) discover(ctx context.Context, timeout time.Duration, pat
 	return json.Unmarshal(data, into)
 }
 
-// version uses API discovery to find a version in which the API group serves the named resource. It returns "" if there
-// is none. Requesting the resource directly would not work: a user with few rights gets Forbidden, whether the resource
-// exists or not.
+// version uses API discovery to find a version in which the API group serves the resource with the given name. It
+// returns "" if there is none. For the core group and networking.k8s.io, it always returns "v1".
+//
+// Discovery is needed because a user with few rights gets Forbidden for a direct request, whether or not the resource
+// exists.
 func (l *clusterReader) version(ctx context.Context, group, name string) (string, error) {
 	if group == "" || group == "networking.k8s.io" { // every cluster has them
 		return "v1", nil
@@ -224,8 +226,8 @@ func (l *clusterReader) version(ctx context.Context, group, name string) (string
 }
 
 // read lists the objects of resource r. It uses the first API group in r.groups that the cluster serves and that the
-// user may list. The result name is the resource's name in the form RESOURCE.GROUP, for error messages.
-func (l *clusterReader) read(ctx context.Context, r resource) (name string, refused error) {
+// user may list. qualifiedName has the form RESOURCE.GROUP, and is meant for error messages.
+func (l *clusterReader) read(ctx context.Context, r resource) (qualifiedName string, refused error) {
 	for _, group := range r.groups {
 		at := schema.GroupVersionResource{Group: group, Resource: r.name}
 		var err error
@@ -235,13 +237,13 @@ func (l *clusterReader) read(ctx context.Context, r resource) (name string, refu
 		if err == nil {
 			err = l.list(ctx, at)
 		}
-		name = at.GroupResource().String()
+		qualifiedName = at.GroupResource().String()
 		if !apierrors.IsForbidden(err) {
-			return name, err
+			return qualifiedName, err
 		}
 		refused = err
 	}
-	return name, refused
+	return qualifiedName, refused
 }
 
 func (l *clusterReader) list(ctx context.Context, at schema.GroupVersionResource) error {

@@ -11,8 +11,8 @@ import (
 
 // Flux and Argo CD objects may deploy to several clusters, but only one cluster is simulated.
 
-// destination returns the name of the cluster to which the Flux or Argo CD object o deploys. It is "" for the cluster
-// in which Flux or Argo CD runs.
+// destination returns the name, server URL or kubeconfig name of the cluster to which the Flux or Argo CD object o
+// deploys. It returns "" for the cluster in which Flux or Argo CD runs.
 func destination(o plan.Fields) string {
 	to := o.Map("spec", "destination")
 	kubeConfig := o.Map("spec", "kubeConfig")
@@ -24,12 +24,12 @@ func destination(o plan.Fields) string {
 	return name
 }
 
-// keepOneCluster handles Flux and Argo CD objects that deploy to several clusters. It chooses the first cluster that
-// gets a workload or a Service, and drops the rendered manifests for the other clusters. The objects that produced the
-// dropped manifests are marked as not read. A manifest that contains only further Flux or Argo CD objects is never
-// dropped.
+// keepOneCluster reduces the input to one cluster if Flux and Argo CD objects deploy to several. It prefers the first
+// cluster that gets a Deployment, StatefulSet, DaemonSet or Service. It drops the rendered manifests for the other
+// clusters, and marks the objects that produced those manifests as not read. A manifest that contains only further Flux
+// or Argo CD objects is never dropped.
 //
-// It also records the labels that Argo CD adds to Namespaces in the chosen cluster.
+// keepOneCluster also records the labels that Argo CD adds to Namespaces in the chosen cluster.
 func (f *follower) keepOneCluster() {
 	chosen := ""
 	if slices.ContainsFunc(f.followed, func(r reference) bool { return r.cluster != "" }) {

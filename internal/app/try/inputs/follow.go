@@ -79,8 +79,8 @@ type follower struct {
 var mayRefer = regexp.MustCompile(`toolkit\.fluxcd\.io/|argoproj\.io/v`)
 
 // followReferences renders the manifests that Flux and Argo CD objects refer to, and merges them into s.Files. It
-// returns the root directory of the repository. The root is "" if the input has no such objects, or if none of the
-// command-line arguments is an existing path.
+// returns the root directory of the repository. It does nothing and returns "" if the input mentions no Flux or Argo CD
+// API group, or if none of the command-line arguments is an existing path.
 func (s *Set) followReferences(args []string) (root string, _ error) {
 	f := &follower{Set: s, objects: map[string]plan.Fields{}, covered: map[string]bool{},
 		owners: map[[4]string]string{}}
@@ -127,9 +127,12 @@ func (s *Set) followReferences(args []string) (root string, _ error) {
 	return f.root, nil
 }
 
-// findRoot sets f.root and f.remotes from the git repository that contains the first existing path in args. If that
-// path is in no repository, the root is the path's directory. The temporary copy of a git revision, or else
-// Options.root, overrides the root. findRoot returns false if no argument is an existing path.
+// findRoot sets f.root and f.remotes for the first existing path in args. It returns false if no such path exists. The
+// root is the first of these that is available:
+//   - The temporary copy of the git revision that is being read.
+//   - Options.root.
+//   - The top of the git work tree that contains the path.
+//   - The path itself, or its directory if the path is a file.
 func (f *follower) findRoot(args []string) bool {
 	for _, arg := range args {
 		info, err := os.Stat(arg)
@@ -188,9 +191,11 @@ func (f *follower) index(m lang.Manifest, origin, cluster string) {
 	}
 }
 
-// next chooses the Flux or Argo CD object in f.pending to render next. It prefers an object whose file is outside the
-// paths that the other pending objects apply, because those objects may still patch it. HelmReleases are not preferred,
-// because a kustomization at any path may patch them.
+// next returns the Flux or Argo CD object in f.pending that should be rendered next. One pending object may still patch
+// another. So next picks the first object that is not a HelmRelease, and whose file is outside the paths that the other
+// pending objects apply. If no object qualifies, it returns the first pending object.
+//
+// HelmReleases wait because a kustomization at any path may patch them.
 func (f *follower) next() reference {
 	i := slices.IndexFunc(f.pending, func(r reference) bool {
 		return r.Text("kind") != "HelmRelease" && !slices.ContainsFunc(f.pending, func(other reference) bool {
@@ -304,8 +309,8 @@ func (f *follower) isReferred(file string) bool {
 	})
 }
 
-// shortPath makes path relative to the working directory. A path in the temporary copy of a git revision is returned
-// unchanged.
+// shortPath makes path relative to the working directory, if possible. A path in the temporary copy of a git revision
+// is returned unchanged.
 func (s *Set) shortPath(path string) string {
 	if relative, err := filepath.Rel(realPath("."), path); err == nil && s.workTreePath(path) == "" {
 		return relative
@@ -356,9 +361,9 @@ func (f *follower) merge(args []string) {
 	f.Files = slices.Concat(stray, manifests, named)
 }
 
-// locate resolves name, a path relative to the repository's root, to an absolute path without symbolic links. url is
-// the repository URL that the Flux or Argo CD object gives, or "" if the URL is unknown. locate fails if the URL names
-// another repository, or if the file is missing or outside the root.
+// locate takes a path relative to the repository's root, and returns the absolute path without symbolic links. url is
+// the repository URL from a Flux or Argo CD object, or "" if unknown. locate fails if the URL does not match the
+// repository's known git remotes, or if the file is missing or outside the root.
 func (f *follower) locate(url, name string) (string, error) {
 	if url != "" && f.remotes != nil && !slices.Contains(f.remotes, repositoryName(url)) {
 		return "", fmt.Errorf("its source is another repository, %s", repositoryName(url))

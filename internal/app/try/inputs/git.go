@@ -41,7 +41,7 @@ func gitOutput(dir string, args ...string) (string, error) {
 	return strings.TrimSuffix(string(out), "\n"), err
 }
 
-// The modes of entries in a git tree that are not files.
+// These are the git tree modes of a symbolic link and of a submodule.
 const (
 	modeLink      = "120000"
 	modeSubmodule = "160000"

@@ -124,7 +124,7 @@ func runHelm(helm string, args []string) (data []byte, messages string, err erro
 	return data, strings.Join(lines, "\n"), err
 }
 
-// dependency is a chart that another one depends on.
+// dependency is an entry in the list of a Helm chart's dependencies.
 type dependency struct{ Name, Version, Repository string }
 
 // directory returns the path in the dependency's file:// repository URL, which is usually relative to the parent chart.
@@ -156,10 +156,10 @@ func dependenciesOf(chart string, files ...string) (all []dependency) {
 // file:// dependencies and for remote charts. For a chart from a git revision, it also looks for an archive of the same
 // version in the work tree.
 //
-// The result found maps the name that each dependency needs in charts/ to the dependency's path. The result missing is
-// the error for the first dependency that was not found.
-func (s *Set) findUnbuiltDependencies(chart string) (found map[string]string, missing error) {
-	found = map[string]string{}
+// pathsByName maps the name that each dependency needs in charts/ to the dependency's path. firstErr is the error for
+// the first remote chart that was not found.
+func (s *Set) findUnbuiltDependencies(chart string) (pathsByName map[string]string, firstErr error) {
+	pathsByName = map[string]string{}
 	built, _ := os.ReadDir(filepath.Join(chart, "charts")) // it is optional
 	locked := dependenciesOf(chart, "Chart.lock", "requirements.lock")
 	for _, d := range dependenciesOf(chart, chartFile, requirementsFile) {
@@ -174,9 +174,9 @@ func (s *Set) findUnbuiltDependencies(chart string) (found map[string]string, mi
 		switch dir := d.directory(); {
 		case slices.ContainsFunc(built, isBuilt), strings.ContainsAny(archive, `/\`), !filepath.IsLocal(d.Name):
 		case filepath.IsAbs(dir):
-			found[d.Name] = dir
+			pathsByName[d.Name] = dir
 		case dir != "":
-			found[d.Name] = filepath.Join(chart, dir)
+			pathsByName[d.Name] = filepath.Join(chart, dir)
 		default:
 			inWorkTree := cmp.Or(s.workTreePath(chart), chart)
 			path := filepath.Join(inWorkTree, "charts", archive)
@@ -186,15 +186,15 @@ func (s *Set) findUnbuiltDependencies(chart string) (found map[string]string, mi
 					realPath(chart), realPath(inWorkTree))
 			}
 			if err != nil {
-				missing = cmp.Or(missing, err)
+				firstErr = cmp.Or(firstErr, err)
 			} else if isChart(path) {
-				found[d.Name] = path
+				pathsByName[d.Name] = path
 			} else {
-				found[archive] = path
+				pathsByName[archive] = path
 			}
 		}
 	}
-	return found, missing
+	return pathsByName, firstErr
 }
 
 var archiveVersion = regexp.MustCompile(`^v?\d+\.\d.*\.tgz$`)
@@ -202,10 +202,10 @@ var archiveVersion = regexp.MustCompile(`^v?\d+\.\d.*\.tgz$`)
 // maxUnbuilt limits the number of dependencies that are assembled for one chart, because they may form a cycle.
 const maxUnbuilt = 200
 
-// assembleChart imitates helm dependency build without modifying the chart. It creates a directory at the path given by
-// the parameter to, and fills it with symbolic links to the chart's files. It then adds the missing dependencies
-// recursively. count is the number of charts assembled so far.
-func (s *Set) assembleChart(chart, to string, count *int) error {
+// assembleChart imitates helm dependency build without modifying the chart. It creates targetDir, and fills it with
+// symbolic links to the chart's files. It then adds the missing dependencies recursively. *count is the number of
+// charts assembled so far.
+func (s *Set) assembleChart(chart, targetDir string, count *int) error {
 	*count++
 	if *count > maxUnbuilt {
 		return fmt.Errorf("found more than %d local dependencies, allowed: %[1]d, and no cycle", maxUnbuilt)
@@ -217,24 +217,24 @@ func (s *Set) assembleChart(chart, to string, count *int) error {
 	if info, err := os.Stat(chart); err != nil {
 		return err
 	} else if !info.IsDir() {
-		return os.Symlink(chart, to)
+		return os.Symlink(chart, targetDir)
 	}
 	s.used[realPath(chart)] = *count > 1 || s.used[realPath(chart)] // a dependency
-	if err := os.MkdirAll(filepath.Join(to, "charts"), 0o700); err != nil {
+	if err := os.MkdirAll(filepath.Join(targetDir, "charts"), 0o700); err != nil {
 		return err
 	}
 	for _, dir := range []string{".", "charts"} {
 		entries, _ := os.ReadDir(filepath.Join(chart, dir)) // helm reports what is missing
 		for _, e := range entries {
 			if name := filepath.Join(dir, e.Name()); name != "charts" {
-				err = cmp.Or(err, os.Symlink(filepath.Join(chart, name), filepath.Join(to, name)))
+				err = cmp.Or(err, os.Symlink(filepath.Join(chart, name), filepath.Join(targetDir, name)))
 			}
 		}
 	}
 	unbuilt, _ := s.findUnbuiltDependencies(chart) // helm reports what is missing
 	for name, from := range unbuilt {
 		if err == nil {
-			err = s.assembleChart(from, filepath.Join(to, "charts", name), count)
+			err = s.assembleChart(from, filepath.Join(targetDir, "charts", name), count)
 		}
 	}
 	return err

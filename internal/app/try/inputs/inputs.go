@@ -62,7 +62,7 @@ type Set struct {
 	Charts int
 	// NewValues lists the values files that did not exist at the git revision. Their current content is used instead.
 	NewValues []string
-	// Failed are the parts that were not rendered, or not completely.
+	// Failed lists the charts and kustomizations that were not rendered, or were rendered only in part.
 	Failed []Failure
 	// Referred has the Flux and Argo CD objects that refer to manifests, by ID. The value is nil if the manifests were
 	// read, and otherwise the reason why they were not.
@@ -151,9 +151,9 @@ func isBroken(err error) bool {
 	return is
 }
 
-// BrokenSince returns an error for each Flux or Argo CD object that has become unrenderable since an earlier version of
-// the input. The object must either be new, or have been rendered in the earlier version. Only mistakes in the input
-// count, not limitations of this program.
+// BrokenSince compares s with an earlier version of the input. It returns an error for each Flux or Argo CD object
+// whose manifests cannot be rendered in s because of a mistake in the input. It skips objects that already failed to
+// render in the earlier version.
 func (s *Set) BrokenSince(earlier *Set) (errs []error) {
 	for _, id := range lists.SortedKeys(s.broken) {
 		switch err, had := earlier.Referred[id]; {
@@ -207,8 +207,8 @@ func (s *Set) describeSkippedPaths() {
 	}
 }
 
-// unreadFinding returns a finding with the text "WHAT was not read: WHY". The base name of key identifies the finding
-// across versions of the input.
+// unreadFinding returns a finding with the text "<what> was not read: <why>". The last path element of key identifies
+// the finding across versions of the input.
 func unreadFinding(what, key, why string) finding.Finding {
 	return finding.Finding{Check: finding.InputNotRead, Key: filepath.Base(key),
 		Text: escape.Line(fmt.Sprintf("%s was not read: %s", filepath.ToSlash(what), why))}
@@ -310,8 +310,8 @@ func hasObjects(data []byte) bool {
 }
 
 // readDirectory reads the manifests and charts in dir and its subdirectories. It does not render kustomizations.
-// Instead, it appends their directories to the slice *kustomized.
-func (s *Set) readDirectory(dir string, kustomized *[]string) error {
+// Instead, it appends their directories to *kustomizationDirs.
+func (s *Set) readDirectory(dir string, kustomizationDirs *[]string) error {
 	real, err := filepath.EvalSymlinks(dir)
 	real, _ = filepath.Abs(real)
 	if err != nil || s.seenDirs[real] {
@@ -336,7 +336,7 @@ func (s *Set) readDirectory(dir string, kustomized *[]string) error {
 		case strings.HasPrefix(name, ".") || name == "node_modules":
 			s.skip(path, "hidden, or of a tool")
 		case info.IsDir() && kustomizationIn(path) != "":
-			*kustomized = append(*kustomized, path)
+			*kustomizationDirs = append(*kustomizationDirs, path)
 		case info.IsDir() && isLibrary(path):
 			s.skip(path, "a library chart")
 		case info.IsDir() && isChart(path):
@@ -346,7 +346,7 @@ func (s *Set) readDirectory(dir string, kustomized *[]string) error {
 				err = nil
 			}
 		case info.IsDir():
-			err = s.readDirectory(path, kustomized)
+			err = s.readDirectory(path, kustomizationDirs)
 		case !isManifestName(name) || !info.Mode().IsRegular():
 			s.skip(path, "not named *.yaml, *.yml or *.json")
 		default:

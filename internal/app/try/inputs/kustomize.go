@@ -49,26 +49,26 @@ func (s *Set) readKustomization(dir string) error {
 	return s.add(dir+Rendered, result.YAML)
 }
 
-// kustomize renders the kustomization in dir, like kubectl kustomize. The fields in the optional map edit are first
-// merged into the kustomization. Remote resources are not fetched, and plugins are not run. If some entries of the
+// kustomize renders the kustomization in dir, like kubectl kustomize. It first merges extraFields, which may be nil,
+// into the kustomization. Remote resources are not fetched, and plugins are not run. If some entries of the
 // kustomization had to be skipped, it returns both the partial result and an error.
-func (s *Set) kustomize(dir string, edit plan.Fields) (*renderResult, error) {
+func (s *Set) kustomize(dir string, extraFields plan.Fields) (*renderResult, error) {
 	absolute := realPath(dir) // kustomize treats some relative paths as git URLs
 	result := s.kustomized[absolute]
-	if result == nil || len(edit) > 0 {
+	if result == nil || len(extraFields) > 0 {
 		var err error
-		for _, name := range append(edit.Texts("components"), ".") {
+		for _, name := range append(extraFields.Texts("components"), ".") {
 			_, tooMany := (&includeCounter{countByPath: map[string]int{}}).count(filepath.Join(dir, name))
 			err = cmp.Or(err, tooMany)
 		}
 		if err == nil {
-			result, err = s.runRenderer(absolute, edit)
+			result, err = s.runRenderer(absolute, extraFields)
 		}
 		if err != nil {
 			return nil, err
 		}
 		maps.Copy(s.used, result.Read)
-		if len(edit) == 0 {
+		if len(extraFields) == 0 {
 			s.kustomized[absolute] = result
 		}
 	}
@@ -95,8 +95,8 @@ const maxIncluded = 10_000
 
 const nothingFetched = "nothing is fetched here"
 
-// remoteName matches the common forms of remote URLs in a kustomization. Entries that match are skipped, because
-// nothing is fetched. A URL that does not match makes rendering fail.
+// remoteName matches the common forms of remote URLs in a kustomization. Resources that match are skipped, because
+// nothing is fetched. A remote resource in any other form is not fetched either, but causes an error.
 var remoteName = regexp.MustCompile(`(?i)^(git::|[a-z][a-z0-9+]*://|[\w.-]+@[\w.-]+[:/]|github\.com[:/])`)
 
 // includeCounter counts the objects and kustomizations that a kustomization includes.

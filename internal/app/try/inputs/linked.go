@@ -26,7 +26,7 @@ type Kustomize interface {
 	Parses(data []byte) bool
 }
 
-// Files provides the file contents that kustomize reads, which may differ from those on disk.
+// Files provides the file contents that kustomize reads, which may differ from the contents on disk.
 type Files interface {
 	ReadFile(path string) ([]byte, error)
 	// IsVirtual reports whether path exists only for ReadFile, and not on disk.
@@ -36,9 +36,9 @@ type Files interface {
 // linked is the kustomize library that was registered with Link. It is nil if this program was built without kustomize.
 var linked Kustomize
 
-// Link registers the kustomize library k. The program can then render kustomizations in a child process of its own
-// executable. Link must be called from an init function. In such a child process, Link renders the kustomization and
-// exits instead of returning.
+// Link registers the kustomize library k, and must be called from an init function. The program can then render a
+// kustomization by starting its own executable as a child process. In that child process, Link renders the
+// kustomization and exits instead of returning.
 func Link(k Kustomize) {
 	linked = k
 	if dir := os.Getenv(rendererVariable); dir != "" {

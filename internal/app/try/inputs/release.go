@@ -51,9 +51,8 @@ var usualAPIs = []struct{ version, kinds string }{
 }
 
 // helmArguments returns the arguments for helm template that render the chart as release r, without the chart's tests.
-// It writes copies of the values files into the directory scratch, because helm would download a file whose name is a
-// URL.
-func (s *Set) helmArguments(chart string, r Release, scratch *os.Root) ([]string, error) {
+// It passes the values as files that it writes into tempDir, because helm would download a file whose name is a URL.
+func (s *Set) helmArguments(chart string, r Release, tempDir *os.Root) ([]string, error) {
 	if strings.HasPrefix(chart, "-") {
 		chart = "./" + chart
 	}
@@ -69,10 +68,10 @@ func (s *Set) helmArguments(chart string, r Release, scratch *os.Root) ([]string
 	}
 	for i, data := range r.values {
 		name := fmt.Sprintf("values-%d.yaml", i+1)
-		if err := scratch.WriteFile(name, data, 0o600); err != nil {
+		if err := tempDir.WriteFile(name, data, 0o600); err != nil {
 			return nil, err
 		}
-		args = append(args, "--values="+filepath.Join(scratch.Name(), name))
+		args = append(args, "--values="+filepath.Join(tempDir.Name(), name))
 	}
 	for _, value := range r.Set {
 		args = append(args, "--set="+value)
@@ -89,31 +88,30 @@ func (s *Set) helmArguments(chart string, r Release, scratch *os.Root) ([]string
 	return args, nil
 }
 
-// ForCheckout returns the options for reading another version of the input. The receiver has the options for the path
-// input, and checkout is the path of the other version. Each values file is replaced by the file at the same relative
-// position in the other version. Values files that do not exist there stay unchanged, and are listed in the result
-// missing.
-func (o Options) ForCheckout(checkout, input string) (_ Options, missing []string) {
-	checkout, input = realPath(checkout), realPath(input)
+// ForCheckout adapts the options o to another version of the input. o has the options for the version at inputPath, and
+// the other version is at checkoutPath. Each values file is replaced by the file at the same relative position in the
+// other version. If the other version lacks a values file, the original file is kept and is listed in missingFiles.
+func (o Options) ForCheckout(checkoutPath, inputPath string) (_ Options, missingFiles []string) {
+	checkoutPath, inputPath = realPath(checkoutPath), realPath(inputPath)
 	o.ValueFiles = slices.Clone(o.ValueFiles)
 	for i, name := range o.ValueFiles {
-		relative, err := filepath.Rel(input, realPath(name))
-		other := filepath.Join(checkout, relative)
+		relative, err := filepath.Rel(inputPath, realPath(name))
+		other := filepath.Join(checkoutPath, relative)
 		if _, absent := os.Stat(other); err != nil || absent != nil {
-			missing = append(missing, name)
+			missingFiles = append(missingFiles, name)
 		} else if other != realPath(name) {
 			o.ValueFiles[i] = other
 		}
 	}
 	// A checkout inside the work tree needs its own root, or its references would resolve to the current files.
-	dir := input
-	if info, err := os.Stat(input); err == nil && !info.IsDir() {
-		dir = filepath.Dir(input)
+	dir := inputPath
+	if info, err := os.Stat(inputPath); err == nil && !info.IsDir() {
+		dir = filepath.Dir(inputPath)
 	}
 	if top, err := gitOutput(dir, "rev-parse", "--show-toplevel"); err == nil {
-		if root, ok := strings.CutSuffix(checkout, strings.TrimPrefix(input, filepath.FromSlash(top))); ok {
+		if root, ok := strings.CutSuffix(checkoutPath, strings.TrimPrefix(inputPath, filepath.FromSlash(top))); ok {
 			o.root = root
 		}
 	}
-	return o, missing
+	return o, missingFiles
 }

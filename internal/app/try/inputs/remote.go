@@ -38,9 +38,9 @@ func (c remoteChart) cachePath() string {
 // findChart returns the local path of the remote chart c. It looks in Options.ChartDirectory, and downloads the chart
 // only if Options.Pull is set.
 //
-// wrappers are the paths of the parent chart that depends on c. These paths are never returned: a parent chart often
-// has the same name as its dependency, and could be mistaken for it.
-func (s *Set) findChart(c remoteChart, wrappers ...string) (string, error) {
+// parentDirs are the directories of the parent chart that depends on c. They are never returned: a parent chart often
+// has the same name as its dependency, and could be mistaken for that dependency.
+func (s *Set) findChart(c remoteChart, parentDirs ...string) (string, error) {
 	if dir, name := path.Split(c.name); dir != "" {
 		c.repository = strings.TrimSuffix(c.repository, "/") + "/" + strings.TrimSuffix(dir, "/")
 		c.name = name
@@ -59,7 +59,7 @@ func (s *Set) findChart(c remoteChart, wrappers ...string) (string, error) {
 		}
 		for _, at := range []string{s.pathAtRevision(filepath.Join(dir, file)), filepath.Join(dir, file)} {
 			info, err := os.Stat(at)
-			if err == nil && (!info.IsDir() || (isChart(at) && !slices.Contains(wrappers, realPath(at)))) {
+			if err == nil && (!info.IsDir() || (isChart(at) && !slices.Contains(parentDirs, realPath(at)))) {
 				return realPath(at), nil
 			}
 		}

@@ -60,9 +60,9 @@ func (r *renderResult) describeSkipped() string {
 }
 
 // runRenderer starts a child process that renders the kustomization in dir, and returns the result. Meanwhile, it
-// renders any Helm charts that the child requests. dir must be absolute. The fields in the optional map edit are merged
-// into the kustomization.
-func (s *Set) runRenderer(dir string, edit plan.Fields) (*renderResult, error) {
+// renders any Helm charts that the child requests. dir must be absolute. The child first merges extraFields, which may
+// be nil, into the kustomization.
+func (s *Set) runRenderer(dir string, extraFields plan.Fields) (*renderResult, error) {
 	command, err := rendererCommand()
 	if err != nil {
 		return nil, err
@@ -78,8 +78,8 @@ func (s *Set) runRenderer(dir string, edit plan.Fields) (*renderResult, error) {
 	r := &renderResult{}
 	from := gob.NewDecoder(out)
 	to := gob.NewEncoder(in)
-	text, _ := json.Marshal(edit) // it came from JSON
-	_ = to.Encode(text)           // if the renderer has exited, Decode fails
+	text, _ := json.Marshal(extraFields) // it came from JSON
+	_ = to.Encode(text)                  // if the renderer has exited, Decode fails
 	for err = from.Decode(r); err == nil && r.Chart != nil; err = from.Decode(r) {
 		_ = to.Encode(s.handleChartRequest(r.Chart)) // if the renderer has exited, Decode fails
 		r.Chart = nil

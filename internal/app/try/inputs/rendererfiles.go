@@ -85,19 +85,18 @@ func (r *renderer) ReadFile(path string) ([]byte, error) {
 	return yaml.Marshal(k)
 }
 
-// applyEdit merges the fields of edit into the kustomization k, as Flux and Argo CD do, and returns the result. Lists
-// are appended to, maps are merged, and other fields are replaced. If the list replicas then names a workload twice,
-// the later entry wins.
-func applyEdit(k, edit plan.Fields) plan.Fields {
+// applyEdit merges extraFields into the kustomization k, as Flux and Argo CD do, and returns the result. Lists are
+// appended to, maps are merged, and other fields are replaced. The maps in k are modified in place.
+func applyEdit(k, extraFields plan.Fields) plan.Fields {
 	out := plan.Fields{}
 	maps.Copy(out, k)
-	for name, value := range edit {
+	for name, value := range extraFields {
 		switch has := k.Map(name); {
 		case value == nil:
-		case edit.List(name) != nil:
-			out[name] = append(k.List(name), edit.List(name)...)
+		case extraFields.List(name) != nil:
+			out[name] = append(k.List(name), extraFields.List(name)...)
 		case has != nil:
-			maps.Copy(has, edit.Map(name))
+			maps.Copy(has, extraFields.Map(name))
 		default:
 			out[name] = value
 		}
@@ -141,8 +140,9 @@ func (r *renderer) checkEntry(dir, name string) error {
 }
 
 // namespaces returns the namespaces of the rendered objects. Callers assume that the kustomization entries which could
-// not be rendered use the same namespaces. The result is nil, meaning unknown, if a workload or a Service has no
-// namespace, or if no object has a namespace.
+// not be rendered use the same namespaces. The result is nil, meaning unknown, in two cases:
+//   - A Service, or an object with a spec.template, has no namespace.
+//   - No object is a Namespace or has a namespace.
 func (r *renderResult) namespaces() (out []string) {
 	for _, o := range objectsIn(r.YAML) {
 		namespace := o.Text("metadata", "namespace")
@@ -168,8 +168,8 @@ func isFileOutside(dir, name string) bool {
 	return err == nil && !info.IsDir() && !isInside
 }
 
-// targetPatches returns the patches of the kustomization k, and gives an explicit target to each patch that has none.
-// Without a target, kustomize would fail on a patch for an object that could not be rendered.
+// targetPatches returns the patches of the kustomization k. It gives an explicit target to each strategic merge patch
+// that has none. Without a target, kustomize would fail on a patch for an object that could not be rendered.
 func (r *renderer) targetPatches(dir string, k plan.Fields) (out []plan.Fields) {
 	for _, patch := range k.Maps("patches") {
 		text := []byte(patch.Text("patch"))

@@ -23,10 +23,10 @@ const maxRevisionBytes = 512 << 20
 // revision.
 const emptyCluster = "{apiVersion: v1, kind: Namespace, metadata: {name: default}}\n"
 
-// AtRevision is like Find, but reads the paths as they were at a git revision. The result absent lists the paths that
-// had no manifests at that revision. The necessary files are copied to a temporary directory, and the repository is not
+// AtRevision is like Find, but reads the paths as they were at a git revision. absentPaths lists the paths that had no
+// manifests at that revision. The necessary files are copied to a temporary directory, and the repository is not
 // modified.
-func AtRevision(revision string, paths []string, o Options) (s *Set, absent []string, err error) {
+func AtRevision(revision string, paths []string, o Options) (s *Set, absentPaths []string, err error) {
 	if strings.HasPrefix(revision, "-") {
 		return nil, nil, fmt.Errorf("found %q, allowed: a file, a directory, or a git revision that does not start "+
 			"with a dash", revision)
@@ -55,7 +55,7 @@ func AtRevision(revision string, paths []string, o Options) (s *Set, absent []st
 			}
 		}
 		if len(s.Files) == before {
-			absent = append(absent, name)
+			absentPaths = append(absentPaths, name)
 		}
 	}
 	if err := s.finish(copied); err != nil {
@@ -68,14 +68,14 @@ func AtRevision(revision string, paths []string, o Options) (s *Set, absent []st
 		s.Unresolved[s.displayPaths(s.Files[i].Name)] = s.Unresolved[s.Files[i].Name]
 		s.Files[i].Name = s.displayPaths(s.Files[i].Name)
 	}
-	return s, absent, nil
+	return s, absentPaths, nil
 }
 
-// addValuesAtRevision adds the named Helm values file to Options.Release, with the content that the file had at a git
-// revision. The revision belongs to the repository that contains the path input. The current content is used if the
-// file is outside that repository, or did not exist at the revision.
-func (s *Set) addValuesAtRevision(revision, name, input string) error {
-	c, _, err := s.copyFor(revision, input)
+// addValuesAtRevision adds a Helm values file to Options.Release, with the content that the file had at a git revision.
+// The revision is looked up in the repository that contains inputPath. The current content is used if the file is
+// outside that repository, or did not exist at the revision.
+func (s *Set) addValuesAtRevision(revision, name, inputPath string) error {
+	c, _, err := s.copyFor(revision, inputPath)
 	if err != nil {
 		return err
 	}
@@ -97,8 +97,8 @@ func realPath(name string) string {
 	return cmp.Or(real, name)
 }
 
-// relativeInside returns the path name relative to dir. The second result is true if the path is dir itself or lies
-// below dir.
+// relativeInside takes a directory and a path, and returns the path relative to the directory. The second result is
+// true if the path is the directory itself or lies below it.
 func relativeInside(dir, name string) (string, bool) {
 	inside, err := filepath.Rel(dir, name)
 	return inside, err == nil && filepath.IsLocal(inside)
@@ -111,14 +111,14 @@ type revisionCopy struct {
 	root      *os.Root
 	entries   []treeEntry
 	blobs     map[string]*blobReader // by repository
-	requested map[string]bool        // the paths passed to copy, each with its argument whole
+	requested map[string]bool        // the paths passed to copy, each with its argument copyAll
 	written   map[string]bool        // false if the entry has only an empty placeholder file
 	size      int
 }
 
 // copyFor finds the git repository that contains the given path, and returns that repository's revisionCopy. The copy
-// is created on first use. The result inside is the given path relative to the repository's root.
-func (s *Set) copyFor(revision, name string) (c *revisionCopy, inside string, err error) {
+// is created on first use. repoPath is the given path relative to the repository's root.
+func (s *Set) copyFor(revision, name string) (c *revisionCopy, repoPath string, err error) {
 	dir, err := filepath.Abs(name)
 	if err == nil {
 		dir, err = filepath.EvalSymlinks(dir)
@@ -136,9 +136,9 @@ func (s *Set) copyFor(revision, name string) (c *revisionCopy, inside string, er
 			name, err)
 	}
 	top, prefix, _ := strings.Cut(out, "\n")
-	top, inside = filepath.FromSlash(top), path.Join(".", prefix, base)
+	top, repoPath = filepath.FromSlash(top), path.Join(".", prefix, base)
 	if i := slices.IndexFunc(s.copies, func(c *revisionCopy) bool { return c.workTree == top }); i >= 0 {
-		return s.copies[i], inside, nil
+		return s.copies[i], repoPath, nil
 	}
 	commit, err := gitOutput(top, "rev-parse", "--verify", "--quiet", revision+"^{commit}")
 	if err != nil || strings.HasPrefix(commit, "^") {
@@ -154,7 +154,7 @@ func (s *Set) copyFor(revision, name string) (c *revisionCopy, inside string, er
 		return nil, "", err
 	}
 	s.copies = append(s.copies, c)
-	return c, inside, nil
+	return c, repoPath, nil
 }
 
 // newTempDir creates a temporary directory. Its path has no symbolic links, so other programs report the same path.
@@ -224,20 +224,20 @@ func (s *Set) pathAtRevision(name string) string {
 }
 
 // copyArgument copies the files that a command-line argument needs out of the git revision. It returns the argument's
-// path in the copy, or "" if the revision lacks that path.
+// path in the copy, or "" if the revision lacks that path. For a Chart.yaml or a kustomization file, it returns the
+// directory.
 //
-// The parameter name is the argument as the user wrote it. The parameter resolved is the same path relative to the
-// repository, with symbolic links resolved. The path as written is tried first, because a link may have had another
-// target at the revision.
-func (c *revisionCopy) copyArgument(name, resolved string) (string, error) {
-	candidates := []string{resolved}
+// resolvedPath is the argument's path relative to the repository, with symbolic links resolved. The argument as the
+// user wrote it is tried first, because a link may have had another target at the revision.
+func (c *revisionCopy) copyArgument(argument, resolvedPath string) (string, error) {
+	candidates := []string{resolvedPath}
 	here, _ := os.Getwd()
 	here, _ = filepath.EvalSymlinks(here)
-	if !filepath.IsAbs(name) {
-		name = filepath.Join(here, name)
+	if !filepath.IsAbs(argument) {
+		argument = filepath.Join(here, argument)
 	}
-	if written, err := filepath.Rel(c.workTree, name); err == nil && filepath.IsLocal(written) {
-		candidates = []string{filepath.ToSlash(written), resolved}
+	if written, err := filepath.Rel(c.workTree, argument); err == nil && filepath.IsLocal(written) {
+		candidates = []string{filepath.ToSlash(written), resolvedPath}
 	}
 	for _, inside := range candidates {
 		if isChartOrKustomizationFile(inside) {
@@ -265,18 +265,19 @@ func isBelow(name, dir string) bool {
 	return dir == "." || (ok && (rest == "" || rest[0] == '/'))
 }
 
-// ensure copies the named file or directory out of the git revision into the temporary directory. It also copies
-// everything that the copied symbolic links, kustomizations and charts refer to. Files whose content is not needed are
-// created empty.
+// ensure copies a file or directory out of the git revision into the temporary directory. It also copies the targets of
+// symbolic links, the resources of kustomizations, and the local dependencies of charts. Files whose content is not
+// needed are created empty.
 func (c *revisionCopy) ensure(name string) error { return c.copy(name, false) }
 
-// copy copies the named file or directory out of the git revision, with everything that it refers to. If whole is
-// false, hidden files are skipped, and files whose content is not needed are created empty.
-func (c *revisionCopy) copy(name string, whole bool) error {
-	if was, done := c.requested[name]; done && (was || !whole) {
+// copy copies a file or directory out of the git revision, together with the files that its symbolic links,
+// kustomizations and charts include. If copyAll is false, hidden files are skipped, and files whose content is not
+// needed are created empty.
+func (c *revisionCopy) copy(name string, copyAll bool) error {
+	if was, done := c.requested[name]; done && (was || !copyAll) {
 		return nil
 	}
-	c.requested[name] = whole
+	c.requested[name] = copyAll
 	for i := 0; i < len(c.entries); i++ { // submodules add entries
 		e := c.entries[i]
 		inside := isBelow(e.path, name)
@@ -284,15 +285,15 @@ func (c *revisionCopy) copy(name string, whole bool) error {
 		hidden := inside && strings.Contains("/"+strings.TrimPrefix(e.path, name+"/"), "/.")
 		var err error
 		switch {
-		case !inside && !onTheWay, hidden && !whole && !onTheWay:
+		case !inside && !onTheWay, hidden && !copyAll && !onTheWay:
 		case e.mode == modeSubmodule:
 			err = c.addSubmodule(e)
 		case e.mode == modeLink && onTheWay:
-			err = c.copyLink(e, strings.TrimPrefix(name, e.path), whole)
+			err = c.copyLink(e, strings.TrimPrefix(name, e.path), copyAll)
 		case e.mode == modeLink:
-			err = c.copyLink(e, "", whole)
+			err = c.copyLink(e, "", copyAll)
 		case inside:
-			err = c.copyFile(e, whole || onTheWay || isManifestName(e.path) || isConfigFile(e.path) ||
+			err = c.copyFile(e, copyAll || onTheWay || isManifestName(e.path) || isConfigFile(e.path) ||
 				isChartOrKustomizationFile(e.path))
 		}
 		if err != nil {
@@ -315,9 +316,9 @@ func (c *revisionCopy) addSubmodule(e treeEntry) error {
 	return err
 }
 
-// copyLink recreates the symbolic link e in the temporary directory, and copies the link's target. If the suffix rest
-// is not empty, only that subpath of the target is copied.
-func (c *revisionCopy) copyLink(e treeEntry, rest string, whole bool) error {
+// copyLink recreates the symbolic link e in the temporary directory, and copies the link's target. If subpath is not
+// empty, only that part of the target is copied.
+func (c *revisionCopy) copyLink(e treeEntry, subpath string, whole bool) error {
 	data, err := c.read(e)
 	if err != nil {
 		return err
@@ -334,20 +335,19 @@ func (c *revisionCopy) copyLink(e treeEntry, rest string, whole bool) error {
 		}
 	}
 	const longestPath = 4096
-	if len(target+rest) > longestPath {
+	if len(target+subpath) > longestPath {
 		return fmt.Errorf("%s: too many levels of symbolic links", c.absPath(e.path))
 	}
-	return c.copy(path.Clean(target+rest), whole || isManifestName(e.path))
+	return c.copy(path.Clean(target+subpath), whole || isManifestName(e.path))
 }
 
-// resolve converts a relative path to a path from the repository's root. The parameter reference is the relative path,
-// and the parameter from is the file that contains it. resolve fails if the path is absolute or leads out of the
-// repository.
-func (c *revisionCopy) resolve(from, reference string) (string, error) {
-	target := path.Join(path.Dir(from), reference)
-	if path.IsAbs(reference) || !filepath.IsLocal(target) {
+// resolve converts relativePath, which the given file refers to, into a path from the repository's root. It fails if
+// the path is absolute or leads out of the repository.
+func (c *revisionCopy) resolve(file, relativePath string) (string, error) {
+	target := path.Join(path.Dir(file), relativePath)
+	if path.IsAbs(relativePath) || !filepath.IsLocal(target) {
 		return "", fmt.Errorf("%s refers to %s, which is outside the repository and so has no earlier version",
-			c.absPath(from), reference)
+			c.absPath(file), relativePath)
 	}
 	return target, nil
 }

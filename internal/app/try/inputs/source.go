@@ -121,16 +121,16 @@ func (f *follower) render(from source) (p *renderedSource, err error) {
 	return p, nil
 }
 
-// addKustomization renders the kustomization in dir, and adds the resulting objects to p. The fields in the map edit
-// are first merged into the kustomization.
-func (f *follower) addKustomization(p *renderedSource, dir string, edit plan.Fields) error {
+// addKustomization renders the kustomization in dir, and adds the resulting objects to p. It first merges extraFields
+// into the kustomization.
+func (f *follower) addKustomization(p *renderedSource, dir string, extraFields plan.Fields) error {
 	inside, _ := relativeInside(f.root, dir)
-	for _, name := range edit.Texts("components") {
+	for _, name := range extraFields.Texts("components") {
 		if _, err := f.locate("", filepath.Join(inside, name)); err != nil {
 			return err
 		}
 	}
-	result, err := f.kustomize(dir, edit)
+	result, err := f.kustomize(dir, extraFields)
 	if result == nil {
 		return err
 	}

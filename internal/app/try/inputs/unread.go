@@ -96,7 +96,7 @@ var (
 )
 
 // recordIfUnused is a callback for walkConfiguration. It adds the file at path to s.unreadFiles if nothing has read the
-// file. All files of a rendered chart count as read. The exception is a chart's additional values files, if the user
+// file. In a rendered chart, it considers only additional values files such as values-prod.yaml, and only if the user
 // has passed no values file.
 func (s *Set) recordIfUnused(path string, isDir bool) error {
 	switch _, known := s.unreadFiles[path]; {
@@ -155,11 +155,11 @@ func (f *follower) recordUnreadFiles(r reference) {
 	}
 }
 
-// eachPath searches the Flux or Argo CD spec o recursively for fields that may hold a path, such as path, chart and
-// valueFiles. It calls the callback note twice for each value: as written, and joined to the nearest enclosing "path"
-// field. The directory base is used if there is no such field.
-func eachPath(o plan.Fields, base string, note func(name string)) {
-	base = cmp.Or(o.Text("path"), base)
+// eachPath searches the Flux or Argo CD spec o recursively for fields that may hold a path, such as "path", "chart" and
+// "valueFiles". It calls visit twice for each value: once with the value itself, and once with the value joined to the
+// nearest enclosing "path" field. If there is no such field, baseDir is used. It may also call visit with "".
+func eachPath(o plan.Fields, baseDir string, visit func(name string)) {
+	baseDir = cmp.Or(o.Text("path"), baseDir)
 	for _, key := range lists.SortedKeys(o) {
 		switch key {
 		case "path", "chart", "valueFiles", "valuesFiles", "components", "from":
@@ -167,9 +167,9 @@ func eachPath(o plan.Fields, base string, note func(name string)) {
 				if strings.HasPrefix(name, "$") || strings.HasPrefix(name, "@") { // the alias of a source
 					_, name, _ = strings.Cut(name, "/")
 				}
-				note(name)
+				visit(name)
 				if name != "" {
-					note(filepath.Join(base, name))
+					visit(filepath.Join(baseDir, name))
 				}
 			}
 		case "values", "valuesObject", "patches", "postRenderers", "ignoreDifferences":
@@ -177,7 +177,7 @@ func eachPath(o plan.Fields, base string, note func(name string)) {
 		}
 		for _, inner := range append(o.Maps(key), o.Map(key)) {
 			if inner != nil {
-				eachPath(inner, base, note)
+				eachPath(inner, baseDir, visit)
 			}
 		}
 	}

@@ -1,4 +1,4 @@
-// Package lists has small helpers for slices and maps that all stages of towtank try use.
+// Package lists has small helpers for slices and maps that the packages of towtank try share.
 package lists
 
 import (
@@ -9,10 +9,9 @@ import (
 	"strings"
 )
 
-// Union appends the elements of more to list, and returns the result. It skips each element that is already in the
-// list.
-func Union[T comparable](list []T, more ...T) []T {
-	for _, v := range more {
+// Union appends the given elements to list, and returns the result. It skips each element that is already in the list.
+func Union[T comparable](list []T, elements ...T) []T {
+	for _, v := range elements {
 		if !slices.Contains(list, v) {
 			list = append(list, v)
 		}

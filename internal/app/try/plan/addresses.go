@@ -32,7 +32,7 @@ var (
 )
 
 // maxDefaultNodes is the largest node count, by IP family, for which the simulator's default node addresses are
-// consecutive. With more nodes, the scenario must list the addresses explicitly.
+// consecutive. With more nodes, the generated scenario lists the addresses explicitly.
 var maxDefaultNodes = [2]int{89, 9}
 
 // addrRange is an inclusive range of IP addresses.
@@ -104,8 +104,8 @@ func fieldOfEach(list []Fields, field string) (out []string) {
 }
 
 // assignAddresses chooses the node IPs, the Pod CIDRs, the Service CIDRs, and the IPs of the simulated host outside the
-// cluster. It keeps the addresses that the input specifies where possible, and allocates the others so that they do not
-// conflict.
+// cluster. Where possible, it keeps the addresses that the input specifies. It allocates the missing addresses so that
+// they do not conflict.
 func (p *Plan) assignAddresses() {
 	machines := p.readNodeAddresses()
 	for _, n := range p.nodes {
@@ -340,11 +340,11 @@ func (p *Plan) referencedAddresses() (out addrRanges) {
 	return out
 }
 
-// chooseServiceCIDRs chooses a Service CIDR for each IP family, and returns their address ranges. It prefers a CIDR
-// that contains all ClusterIPs of the input and avoids the ranges in the list used. If no such CIDR exists, it removes
-// the ClusterIPs from the Services. A family that has no ClusterIPs to keep gets a CIDR that avoids both lists of
+// chooseServiceCIDRs chooses a Service CIDR for each IP family, and returns the address ranges of those CIDRs. It
+// prefers a CIDR that contains all ClusterIPs of the input and avoids usedRanges. If it finds no such CIDR, it removes
+// the ClusterIPs from the Services. A family that has no ClusterIPs to keep gets a CIDR that avoids both given lists of
 // ranges.
-func (p *Plan) chooseServiceCIDRs(families []int, used, referenced addrRanges) (out addrRanges) {
+func (p *Plan) chooseServiceCIDRs(families []int, usedRanges, referenced addrRanges) (out addrRanges) {
 	var given [2][]netip.Addr
 	for _, o := range p.kept {
 		for _, a := range clusterIPs(o) {
@@ -362,7 +362,7 @@ func (p *Plan) chooseServiceCIDRs(families []int, used, referenced addrRanges) (
 		least := addrRange{all.first.Prev(), all.last.Next()}.coveringPrefix().Bits()
 		for _, narrower := range []int{8, 4, 0} {
 			network := netip.PrefixFrom(all.first, min(least, defaults[family].Bits()+narrower)).Masked()
-			if least >= 8 && all.first.IsGlobalUnicast() && !used.overlapEnd(network).IsValid() {
+			if least >= 8 && all.first.IsGlobalUnicast() && !usedRanges.overlapEnd(network).IsValid() {
 				chosen[family] = network
 			}
 		}
@@ -379,7 +379,7 @@ func (p *Plan) chooseServiceCIDRs(families []int, used, referenced addrRanges) (
 	var texts []string
 	for _, family := range families {
 		if !chosen[family].IsValid() {
-			all := slices.Concat(used, referenced)
+			all := slices.Concat(usedRanges, referenced)
 			chosen[family] = all.allocate(defaults[family])
 		}
 		out = append(out, rangeOfPrefix(chosen[family]))
@@ -402,9 +402,8 @@ func clusterIPs(o *object) []netip.Addr {
 
 // addPoolNetworks configures the simulated network so that all machines can reach the addresses of ExternalIPPools. A
 // pool without subnetInfo is put on the nodes' link. A pool with subnetInfo gets a VLAN with a router at the pool's
-// gateway, if the simulator supports that layout. The slice outside has the IPs of the simulated host outside the
-// cluster.
-func (p *Plan) addPoolNetworks(outside []netip.Addr) {
+// gateway, if the simulator supports that layout. externalHostIPs belong to the simulated host outside the cluster.
+func (p *Plan) addPoolNetworks(externalHostIPs []netip.Addr) {
 	var onLink []string
 	for _, o := range p.kept {
 		if !o.is(kube.KindExternalIPPool) {
@@ -419,12 +418,12 @@ func (p *Plan) addPoolNetworks(outside []netip.Addr) {
 			conflicts := func(o lang.Network) bool { return o.VLAN == n.VLAN || o.CIDR.Overlaps(n.CIDR) }
 			if isSupported && p.externalHost.IPs == nil &&
 				!n.CIDR.Overlaps(sim.Subnet(firstNodeIP[policy.Family(gateway)])) &&
-				slices.ContainsFunc(outside, hasSameFamily) && !slices.ContainsFunc(p.networks, conflicts) {
+				slices.ContainsFunc(externalHostIPs, hasSameFamily) && !slices.ContainsFunc(p.networks, conflicts) {
 				p.networks = append(p.networks, n)
 			}
 		}
 		for _, r := range rangesOf(o) {
-			if info == nil && slices.ContainsFunc(outside, func(a netip.Addr) bool {
+			if info == nil && slices.ContainsFunc(externalHostIPs, func(a netip.Addr) bool {
 				return a.Is6() == r.first.Is6() && !(sim.Subnet(a).Contains(r.first) && sim.Subnet(a).Contains(r.last))
 			}) {
 				onLink = append(onLink, r.coveringPrefix().String())

@@ -10,15 +10,15 @@ import (
 	"towtank/sim/kube"
 )
 
-// The predecessors of ClusterNetworkPolicy.
+// These are the kinds of admin policy that preceded ClusterNetworkPolicy.
 const (
 	kindAdmin    = "AdminNetworkPolicy"
 	kindBaseline = "BaselineAdminNetworkPolicy"
 )
 
-// maxActionRuns limits the rules of one admin policy in one direction. A run is a sequence of consecutive rules with
-// the same action. An agent can keep at most this many runs in order within one policy priority. The reason is that
-// package agent/internal/rule has 63 sub-priorities (ranks), and each run takes up to two.
+// maxActionRuns is the maximum number of runs in the ingress rules, or in the egress rules, of one admin policy. A run
+// is a sequence of consecutive rules with the same action. An agent cannot keep more runs in order: package
+// agent/internal/rule has 63 sub-priorities (ranks) for each policy priority, and each run takes up to two.
 const maxActionRuns = 31
 
 func (o *object) isAdminPolicy() bool {

@@ -90,8 +90,8 @@ func (p *Plan) routeOf(o *object) (r Route) {
 	return r
 }
 
-// grantFor checks whether route may use the Service namespace/service. A Service in another namespace needs a
-// ReferenceGrant.
+// grantFor checks whether the Gateway API route may use the Service with the given namespace and name. A Service
+// outside the route's own namespace needs a ReferenceGrant.
 func (p *Plan) grantFor(route *object, namespace, service string) Grant {
 	isRoute := func(from Fields) bool {
 		return from.Text("group") == gatewayAPI && from.Text("kind") == route.kind &&

@@ -20,8 +20,8 @@ import (
 )
 
 // checkSettings validates the settings in the agents' ConfigMap o. It also applies the settings that do not concern
-// policies, such as the IP families and the Egress options. Settings that would keep an agent from starting are
-// recorded as an error. They cause only a warning if Mode.Enforce or Mode.Earlier is set.
+// policies, such as the IP families and the Egress options. A setting that would keep an agent from starting is
+// recorded as an error, or only as a warning if Mode.Enforce or Mode.Earlier is set.
 func (p *Plan) checkSettings(o *object) {
 	s, err := parseSettings(o)
 	if err == nil {
@@ -47,12 +47,13 @@ func (p *Plan) checkSettings(o *object) {
 	}
 }
 
-// applyEgressSettings copies the settings that affect the source address of Pods' outgoing traffic into the scenario's
-// options. valid is false if s failed validation.
-func (p *Plan) applyEgressSettings(s *settings.Settings, valid bool) {
+// applyEgressSettings copies the agents' settings for Egresses into the scenario's options. It always copies
+// strictEgress and failback. It copies the remaining settings, such as exceptCIDRs, only if the input has an Egress and
+// isValid confirms that s passed validation.
+func (p *Plan) applyEgressSettings(s *settings.Settings, isValid bool) {
 	p.setOption("strictEgress", fmt.Sprint(s.StrictEgress), "false")
 	p.setOption("failback", fmt.Sprint(s.Failback == nil || *s.Failback), "true")
-	if !valid || !slices.ContainsFunc(p.kept, func(o *object) bool { return o.is(kube.KindEgress) }) {
+	if !isValid || !slices.ContainsFunc(p.kept, func(o *object) bool { return o.is(kube.KindEgress) }) {
 		return
 	}
 	var except []string
@@ -66,8 +67,9 @@ func (p *Plan) applyEgressSettings(s *settings.Settings, valid bool) {
 	}
 }
 
-// preferIPv6 sets ipFamilies to IPv6 in the Services that specify neither a family nor a ClusterIP. A real API server
-// chooses IPv6 if its first Service CIDR is an IPv6 network, but the simulated API server would choose IPv4.
+// preferIPv6 sets ipFamilies to IPv6 in the Services that specify neither a family nor a ClusterIP, except for
+// ExternalName Services. A real API server chooses IPv6 if its first Service CIDR is an IPv6 network, but the simulated
+// API server would choose IPv4.
 func (p *Plan) preferIPv6() {
 	for _, o := range p.kept {
 		if o.is(kube.KindService) && len(o.List("spec", "ipFamilies")) == 0 && len(clusterIPs(o)) == 0 &&
@@ -146,7 +148,8 @@ func (p *Plan) checkNodes(s *settings.Settings) error {
 	return nil
 }
 
-// runsAgent reports whether a Node is a Linux machine. Others, such as Windows and virtual nodes, have no agent.
+// runsAgent reports whether Towtank's agent can run on a Node. It is false if the Node's labels show a virtual kubelet,
+// or an operating system other than Linux.
 func runsAgent(node *object) bool {
 	labels := node.Map("metadata", "labels")
 	return cmp.Or(labels.Text(corev1.LabelOSStable), "linux") == "linux" && labels.Text("type") != "virtual-kubelet"

@@ -34,9 +34,9 @@ const (
 	nodesPerKind = 3
 )
 
-// fold shrinks the simulated cluster if it has more than maxPods Pods. It keeps only a few of each group of equivalent
-// Pods and nodes. If that could change the result for any connection, it keeps everything and records the reason in
-// p.Assumptions.
+// fold shrinks the simulated cluster if it has more than maxPods Pods. From each group of equivalent Pods or nodes, it
+// keeps only a few. If shrinking could change the result for any connection, fold keeps everything and records the
+// reason in p.Assumptions.
 func (p *Plan) fold(maxPods int) {
 	all := p.podCount
 	for _, o := range p.kept {
@@ -96,40 +96,40 @@ func (s *foldAnalysis) mapNodes(keepAll bool) map[*node]*node {
 	return targets
 }
 
-// chooseAssignedPods chooses which of the Pods with a nodeName stay in the shrunken cluster. targets maps each node to
-// the node that takes over its Pods.
+// chooseAssignedPods chooses which of the Pods with a nodeName stay in the shrunken cluster. nodeTargets maps each node
+// to the node that takes over its Pods.
 //
-// The result staying maps each remaining Pod to its new node. The result foldedPods has the number of Pods omitted from
-// each group of equivalent Pods. Its key is the ID of the group's first remaining Pod.
+// keptPods maps each remaining Pod to its new node. omittedCounts has the number of Pods omitted from each group of
+// equivalent Pods, keyed by the ID of the group's first remaining Pod.
 func (s *foldAnalysis) chooseAssignedPods(
-	targets map[*node]*node,
-) (staying map[*object]*node, foldedPods map[string]int) {
-	staying = map[*object]*node{}
-	foldedPods = map[string]int{}
+	nodeTargets map[*node]*node,
+) (keptPods map[*object]*node, omittedCounts map[string]int) {
+	keptPods = map[*object]*node{}
+	omittedCounts = map[string]int{}
 	for _, c := range s.classes {
 		var chosen []*object
 		if c.placementMatters {
-			chosen = s.choosePerNode(c, targets, staying)
+			chosen = s.choosePerNode(c, nodeTargets, keptPods)
 		} else {
-			chosen = s.choosePair(c, targets, staying)
+			chosen = s.choosePair(c, nodeTargets, keptPods)
 		}
 		if more := len(c.pods) - len(chosen); more > 0 {
-			foldedPods[chosen[0].id()] = more
+			omittedCounts[chosen[0].id()] = more
 		}
 	}
-	return staying, foldedPods
+	return keptPods, omittedCounts
 }
 
 // choosePerNode chooses up to podsPerClass of the equivalent Pods in c on each node that stays in the cluster. It
-// returns the chosen Pods, and records their nodes in the map staying. Ignoring the removed nodes is safe, because
+// returns the chosen Pods, and records their nodes in keptPods. Ignoring the removed nodes is safe, because
 // interchangeable nodes have the same number of these Pods.
-func (s *foldAnalysis) choosePerNode(c *podClass, targets map[*node]*node, staying map[*object]*node) []*object {
+func (s *foldAnalysis) choosePerNode(c *podClass, targets map[*node]*node, keptPods map[*object]*node) []*object {
 	var chosen []*object
 	count := map[*node]int{}
 	for _, pod := range c.pods {
 		if n := s.nodeOf[pod]; targets[n] == n && count[n] < podsPerClass {
 			count[n]++
-			staying[pod] = n
+			keptPods[pod] = n
 			chosen = append(chosen, pod)
 		}
 	}
@@ -137,22 +137,22 @@ func (s *foldAnalysis) choosePerNode(c *podClass, targets map[*node]*node, stayi
 }
 
 // choosePair chooses two of the equivalent Pods in c to stay in the cluster, or one if c has only one. It returns the
-// chosen Pods, and records their new nodes in the map staying. The two Pods get different nodes, unless all Pods of c
-// were on one node.
-func (s *foldAnalysis) choosePair(c *podClass, targets map[*node]*node, staying map[*object]*node) []*object {
+// chosen Pods, and records their new nodes in keptPods. The two Pods get different nodes, unless all Pods of c were on
+// one node.
+func (s *foldAnalysis) choosePair(c *podClass, targets map[*node]*node, keptPods map[*object]*node) []*object {
 	first := c.pods[0]
 	target := targets[s.nodeOf[first]]
-	staying[first] = target
+	keptPods[first] = target
 	if len(c.pods) == 1 {
 		return c.pods
 	}
 	elsewhere := slices.IndexFunc(c.pods, func(pod *object) bool { return s.nodeOf[pod] != s.nodeOf[first] })
 	second := c.pods[max(1, elsewhere)]
-	staying[second] = targets[s.nodeOf[second]]
-	if staying[second] == target && elsewhere > 0 {
+	keptPods[second] = targets[s.nodeOf[second]]
+	if keptPods[second] == target && elsewhere > 0 {
 		// Both original nodes are of the same kind, and several nodes of each kind are kept.
 		kind := s.nodesByKind[s.traits[target].kind]
-		staying[second] = kind[(slices.Index(kind, target)+1)%s.minNodesPerKind]
+		keptPods[second] = kind[(slices.Index(kind, target)+1)%s.minNodesPerKind]
 	}
 	return []*object{first, second}
 }
@@ -167,8 +167,9 @@ func podCapacity(n *node) int {
 }
 
 // widenPodCIDRs returns larger IPv4 Pod CIDRs for the nodes that may run out of addresses after taking over the Pods of
-// removed nodes. If the input gave the old CIDR, the new CIDR matches the same ipBlocks of policies. The second result
-// is false if no such CIDR is found, or if the Pod addresses of such a node must not change.
+// removed nodes. If a node's old CIDR comes from the input, the new CIDR matches the same ipBlocks of policies. The
+// second result is false if a node needs a larger CIDR but cannot get one, for example because its Pods must keep their
+// addresses.
 func (s *foldAnalysis) widenPodCIDRs(
 	targets map[*node]*node, staying map[*object]*node,
 ) (map[*node]netip.Prefix, bool) {
@@ -306,8 +307,8 @@ func (s *foldAnalysis) foldNodes(targets map[*node]*node, networks map[*node]net
 	}
 }
 
-// maxEnforcedPolicies is a threshold for speeding up large simulations. A cluster with more policies, whose equivalent
-// Pods were already omitted, may be built with agents that ignore policies; see Plan.WithoutEnforcement.
+// maxEnforcedPolicies is the number of policies above which the simulated agents may ignore policies, so that the
+// cluster is faster to build. Plan.WithoutEnforcement has the other conditions.
 const maxEnforcedPolicies = 100
 
 // WithoutEnforcement returns a variant of the scenario in which the agents ignore policies, which is faster to build.

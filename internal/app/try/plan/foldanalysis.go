@@ -284,9 +284,9 @@ func (s *foldAnalysis) readServices() {
 	}
 }
 
-// findScheduled fills in s.scheduled with the workloads whose Pods the simulated cluster places. For each workload, it
-// determines the eligible nodes and the number of replicas to simulate. Nodes that accept different workloads are
-// marked as not interchangeable.
+// findScheduled fills in s.scheduled with the workloads and Pods for which the simulated cluster chooses the nodes. For
+// each of them, it determines the eligible nodes and the number of replicas to simulate. Nodes that accept different
+// workloads are marked as not interchangeable.
 func (s *foldAnalysis) findScheduled() {
 	fitting := map[string][]*node{}
 	replicasByKey := map[string]int{}
@@ -329,16 +329,16 @@ func (s *foldAnalysis) findScheduled() {
 	s.checkPodCapacity(fitting, replicasByKey, total)
 }
 
-// fittingNodes returns the nodes on which a Pod with the given spec can run. The parameter number identifies the spec's
-// scheduling constraints. It is appended to the comparison key nodeTraits.kind of each returned node, so that these
-// nodes are not considered interchangeable with the others.
-func (s *foldAnalysis) fittingNodes(spec *corev1.PodSpec, daemon bool, number int) (out []*node) {
+// fittingNodes returns the nodes on which a Pod with the given spec can run. constraintID identifies the spec's
+// scheduling constraints. fittingNodes appends that ID to nodeTraits.kind of each returned node. A node that meets the
+// constraints is then never considered interchangeable with a node that does not.
+func (s *foldAnalysis) fittingNodes(spec *corev1.PodSpec, daemon bool, constraintID int) (out []*node) {
 	for _, n := range s.nodes {
 		t := s.traits[n]
 		isCandidate := spec.NodeName == "" && (daemon || t.ready)
 		if spec.NodeName == n.name || (isCandidate && kube.Admits(t.typed, spec, daemon)) {
 			out = append(out, n)
-			t.kind += fmt.Sprint(" fits", number)
+			t.kind += fmt.Sprint(" fits", constraintID)
 		}
 	}
 	return out
@@ -419,8 +419,8 @@ func (s *foldAnalysis) computeNodeKeys() {
 }
 
 // podKey returns a key for grouping equivalent Pods. Two Pods get the same key if they have the same owner, and differ
-// only in name, node and IP addresses. Their addresses must match the same ipBlocks of policies. A Pod without an owner
-// has a unique key.
+// only in details that affect no connection, such as their names. Their nodes are not compared, and their IP addresses
+// only need to match the same ipBlocks of policies. A Pod without an owner has a unique key.
 func (s *foldAnalysis) podKey(pod *object) string {
 	id, owner := pod.id(), s.InputIDs[pod.id()]
 	podLabels := maps.Clone(pod.Map("metadata", "labels"))
@@ -533,9 +533,9 @@ func (s *foldAnalysis) checkScheduled() {
 }
 
 // selectsOnlyOwnWorkload reports whether an affinity term of the Pod or workload o can match only Pods of the same
-// workload. That is the case if the term stays in its own namespace, and requires a label that no other workload has.
-// The map owners caches, for each label, the only workload with that label, or "several".
-func (s *foldAnalysis) selectsOnlyOwnWorkload(o *object, term Fields, owners map[string]string) bool {
+// workload. That is the case if the term stays in its own namespace, and requires a label that only this workload has.
+// ownerCache maps each label that was looked up to the only workload with that label, or to "several".
+func (s *foldAnalysis) selectsOnlyOwnWorkload(o *object, term Fields, ownerCache map[string]string) bool {
 	if term["namespaces"] != nil || term["namespaceSelector"] != nil {
 		return false
 	}
@@ -550,12 +550,12 @@ func (s *foldAnalysis) selectsOnlyOwnWorkload(o *object, term Fields, owners map
 		}
 	}
 	return slices.ContainsFunc(required, func(label string) bool {
-		if list := s.byLabel[label]; owners[label] == "" && len(list) > 0 {
-			owners[label] = ownerOf(list[0])
-			if slices.ContainsFunc(list, func(other *object) bool { return ownerOf(other) != owners[label] }) {
-				owners[label] = "several"
+		if list := s.byLabel[label]; ownerCache[label] == "" && len(list) > 0 {
+			ownerCache[label] = ownerOf(list[0])
+			if slices.ContainsFunc(list, func(other *object) bool { return ownerOf(other) != ownerCache[label] }) {
+				ownerCache[label] = "several"
 			}
 		}
-		return owners[label] == ownerOf(o)
+		return ownerCache[label] == ownerOf(o)
 	})
 }

@@ -68,14 +68,14 @@ func namespaceLabel(key string) labelReader {
 
 func namespaceName(s selectorSubject) (string, bool) { return s.namespace, true }
 
-// requirement returns the matcher for one entry of a label selector's matchExpressions. The function read looks up the
-// entry's label. If that function is nil, the label's value is unknown, and the matcher matches every Pod.
-func requirement(read labelReader, operator string, values []string) matcher {
-	if read == nil {
+// requirement returns the matcher for one entry of a label selector's matchExpressions. readLabel looks up the entry's
+// label. If readLabel is nil, the label's value is unknown, and the matcher matches every Pod.
+func requirement(readLabel labelReader, operator string, values []string) matcher {
+	if readLabel == nil {
 		return matchAll
 	}
 	return func(s selectorSubject) bool {
-		value, has := read(s)
+		value, has := readLabel(s)
 		switch operator {
 		case "In":
 			return has && slices.Contains(values, value)
@@ -90,18 +90,18 @@ func requirement(read labelReader, operator string, values []string) matcher {
 	}
 }
 
-// labelSelector returns the matcher for a Kubernetes label selector. The callback find supplies the labelReader for
-// each label key in the selector. A nil selector matches everything.
-func labelSelector(selector Fields, find func(key string) labelReader) matcher {
+// labelSelector returns the matcher for a Kubernetes label selector. readerForKey supplies the labelReader for each
+// label key in the selector. A nil selector matches everything.
+func labelSelector(selector Fields, readerForKey func(key string) labelReader) matcher {
 	var all []matcher
 	for key, value := range selector.Map("matchLabels") {
 		if text, ok := value.(string); ok {
-			all = append(all, requirement(find(key), "In", []string{text}))
+			all = append(all, requirement(readerForKey(key), "In", []string{text}))
 		}
 	}
 	for _, e := range selector.Maps("matchExpressions") {
 		if values := e.Texts("values"); len(values) == len(e.List("values")) {
-			all = append(all, requirement(find(e.Text("key")), e.Text("operator"), values))
+			all = append(all, requirement(readerForKey(e.Text("key")), e.Text("operator"), values))
 		}
 	}
 	return allOf(all)
@@ -202,10 +202,11 @@ func ciliumScope(o *object) (selects matcher, ingress, egress bool) {
 }
 
 // calicoScope returns a matcher for the Pods that the Calico policy o may select, and the directions that the policy
-// may affect. hostEndpoints is set if the input has a Calico HostEndpoint, so that policies may also apply to nodes.
-func calicoScope(o *object, hostEndpoints bool) (selects matcher, ingress, egress bool) {
+// may affect. hasHostEndpoints is true if the input has a Calico HostEndpoint, so that policies may also apply to
+// nodes.
+func calicoScope(o *object, hasHostEndpoints bool) (selects matcher, ingress, egress bool) {
 	spec := o.Map("spec")
-	maySelectNodes := hostEndpoints && spec.Text("namespaceSelector") == ""
+	maySelectNodes := hasHostEndpoints && spec.Text("namespaceSelector") == ""
 	if o.namespace == "" && (spec["applyOnForward"] == true || maySelectNodes) {
 		return matchAll, true, true
 	}

@@ -113,9 +113,9 @@ func isHostnameChar(r rune) bool {
 
 func isWordSeparator(r rune) bool { return strings.ContainsRune(wordSeparators, r) }
 
-// find returns the distinct Services and hosts that text mentions. Host names are resolved as for a Pod in the given
-// namespace. text is the value of an environment variable, flag or ConfigMap key with the given name. The value may
-// itself contain key-value pairs, as a file or a command line does.
+// find returns the distinct Services and hosts that text mentions as likely destinations. The text is the value of an
+// environment variable, flag or ConfigMap key with the given name. It may contain key-value pairs of its own, as a file
+// or a command line does. Host names are resolved as for a Pod in the given namespace.
 func (h *hostFinder) find(namespace, name, text string) (out []dialTarget) {
 	seen := map[dialTarget]bool{}
 	outer := roleOf(name)
@@ -149,17 +149,17 @@ func (h *hostFinder) find(namespace, name, text string) (out []dialTarget) {
 const wordSeparators = " \t\r=\"'`;()[]{}<>|&"
 
 // parseTarget parses word as HOST, HOST:PORT or a URL, each with an optional user and path. It resolves the host as for
-// a Pod in the given namespace. The second result reports whether a program is likely to connect to the target. That
-// depends in part on setting, the role of the variable or flag that contains the word.
-func (h *hostFinder) parseTarget(namespace, word string, setting settingRole) (dialTarget, bool) {
+// a Pod in the given namespace. The second result reports whether a program is likely to connect to the target. The
+// answer depends in part on the role of the variable or flag that contains the word.
+func (h *hostFinder) parseTarget(namespace, word string, role settingRole) (dialTarget, bool) {
 	scheme, rest, isURL := strings.Cut(word, "://")
-	if setting == notDialed || (isURL && slices.Contains(hostlessSchemes, scheme)) {
+	if role == notDialed || (isURL && slices.Contains(hostlessSchemes, scheme)) {
 		return dialTarget{}, false
 	}
 	word = stripURL(word)
 	if lookup, name, ok := strings.Cut(word, "+"); ok && strings.HasPrefix(lookup, "dns") { // as Thanos writes it
 		word = name
-		setting = hostValue
+		role = hostValue
 	}
 	host, number, hasPort := strings.Cut(word, ":")
 	port, err := strconv.ParseUint(number, 10, 16)
@@ -177,12 +177,12 @@ func (h *hostFinder) parseTarget(namespace, word string, setting settingRole) (d
 	before, _, _ := strings.Cut(rest, "?")
 	at := strings.LastIndexByte(before, '@')
 	if !isPlausible && at >= 0 && strings.Contains(before[:at], "/") && !strings.Contains(scheme, "http") {
-		return h.parseTarget(namespace, scheme+"://"+rest[at+1:], setting)
+		return h.parseTarget(namespace, scheme+"://"+rest[at+1:], role)
 	}
 	if malformed {
 		return dialTarget{}, false
 	}
-	expectsHost := isURL || setting == hostValue
+	expectsHost := isURL || role == hostValue
 	if svc == nil {
 		d := dialTarget{host: strings.TrimSuffix(strings.ToLower(host), "."), port: int(port)}
 		if isURL && !hasPort {
@@ -237,9 +237,8 @@ func isDatabase(scheme string) bool {
 }
 
 // resolve returns the Service that the cluster's DNS would find when a Pod in namespace looks up host. It returns nil
-// if there is no such Service. The result qualified is set if host has more than the Service's bare name, as in
-// "db.shop".
-func (h *hostFinder) resolve(namespace, host string) (svc *object, qualified bool) {
+// if there is no such Service. isQualified is set if host has more than the Service's bare name, as in "db.shop".
+func (h *hostFinder) resolve(namespace, host string) (svc *object, isQualified bool) {
 	if !strings.Contains(host, ".") {
 		return h.services[namespace+"/"+host], false
 	}

@@ -24,7 +24,7 @@ func (m Match) String() string {
 	return strings.Join(strings.Fields(m.Host+cmp.Or(m.Path, "/")+" "+m.Type+" "+m.Conditions), " ")
 }
 
-// Covers reports whether every request that matches the argument is certain to match m too.
+// Covers reports whether m is certain to match every request that the given Match does.
 func (m Match) Covers(other Match) bool {
 	coversPrefix := m.Type == "" && strings.HasPrefix(other.Path+"/", m.Path+"/")
 	hasSamePath := m.Type == other.Type && m.Path == other.Path

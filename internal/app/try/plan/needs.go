@@ -192,8 +192,8 @@ func (f *needFinder) scanContainer(field string, container Fields) {
 	}
 }
 
-// valueOfFlag returns the value of flag in the command line words, written as "FLAG=VALUE" or "FLAG VALUE". It returns
-// "" if the flag is absent.
+// valueOfFlag searches a command line for the given flag, written as "FLAG=VALUE" or "FLAG VALUE", and returns the
+// value. It returns "" if the flag is absent.
 func valueOfFlag(words []string, flag string) string {
 	for i, word := range words {
 		if value, ok := strings.CutPrefix(word, flag+"="); ok && flag != "" {

@@ -94,9 +94,9 @@ func (p *Plan) findNodes() {
 }
 
 // generateNodes creates enough nodes for the given Pods and workloads, which have no nodeName. The nodes get the labels
-// that those Pods require. The callback add returns the named node, and creates it if necessary. Given an empty name,
-// the callback creates a node with a new name.
-func (p *Plan) generateNodes(unplaced []*object, add func(name string) *node) {
+// that requiredNodeLabels returns for those Pods. addNode returns the node with a given name, and creates the node if
+// necessary. Given an empty name, addNode creates a node with a new name.
+func (p *Plan) generateNodes(unplaced []*object, addNode func(name string) *node) {
 	// need sums up the Pods that require one set of node labels. maxSpread and totalSpread are the largest and the
 	// total replica count of the workloads whose Pods must be on different nodes.
 	type need struct {
@@ -156,7 +156,7 @@ func (p *Plan) generateNodes(unplaced []*object, add func(name string) *node) {
 		}
 		var names []string
 		for range count {
-			generated := add(n.labels[corev1.LabelHostname])
+			generated := addNode(n.labels[corev1.LabelHostname])
 			maps.Copy(generated.labels, n.labels)
 			names = append(names, generated.name)
 		}
@@ -186,15 +186,15 @@ func usesHostPorts(spec Fields) bool {
 	})
 }
 
-// defaultNodeLabels are the labels that every simulated node has.
+// defaultNodeLabels are the labels that a simulated node has unless the input overrides them.
 var defaultNodeLabels = labels.Set{
 	corev1.LabelOSStable: "linux", corev1.LabelArchStable: "amd64",
 	"beta.kubernetes.io/os": "linux", "beta.kubernetes.io/arch": "amd64",
 }
 
-// requiredNodeLabels returns labels that make a node satisfy the nodeSelector and required node affinity of a Pod spec.
-// It returns only labels whose key has a prefix, such as topology.kubernetes.io/zone. Kubernetes or the cloud provider
-// sets such labels. Other labels are not assumed, because an administrator may forget to set them.
+// requiredNodeLabels returns the labels that a generated node gets for the nodeSelector and required node affinity of a
+// Pod spec. It returns only labels whose key has a prefix, such as topology.kubernetes.io/zone, because Kubernetes or
+// the cloud provider sets those. Other labels are not assumed, because an administrator may forget to set them.
 func requiredNodeLabels(spec Fields) labels.Set {
 	require := func(set labels.Set, key string, values ...string) {
 		if len(values) == 0 || !strings.Contains(key, "/") {

@@ -58,30 +58,30 @@ func (p *Plan) hasUnapplied(dir string) bool {
 }
 
 // compareUnchecked compares two versions of a part of the input that the simulation does not evaluate. The earlier
-// version is was[0], and the current version is is[0]. One of the slices is empty if the part was added or removed. The
-// returned finding should be reported only if the second result is true.
-func compareUnchecked(was, is []Unchecked) (f finding.Finding, differs bool) {
-	u := slices.Concat(is, was)[0]
+// version is oldList[0], and the current version is newList[0]. One of the lists is empty if the part was added or
+// removed. The caller should report the returned finding only if the second result is true.
+func compareUnchecked(oldList, newList []Unchecked) (f finding.Finding, differs bool) {
+	u := slices.Concat(newList, oldList)[0]
 	how := "is new"
 	f = finding.Finding{Check: u.Check, Object: u.Object, Key: u.Key, File: u.File, Line: u.Line, NotChecked: true}
 	switch {
-	case len(was) > 0 && len(is) > 0 && u.whole != nil && reflect.DeepEqual(u.whole, was[0].whole):
-	case len(was) > 0 && len(is) > 0:
-		fields := changedFields(was[0].Content, u.Content, was[0].live && !u.live)
+	case len(oldList) > 0 && len(newList) > 0 && u.whole != nil && reflect.DeepEqual(u.whole, oldList[0].whole):
+	case len(oldList) > 0 && len(newList) > 0:
+		fields := changedFields(oldList[0].Content, u.Content, oldList[0].live && !u.live)
 		how = "has changed"
 		differs = len(fields) > 0
 		if differs && fields[0] != "" {
 			how = how + " in " + lists.Summarize(fields)
 			f.Field = fields[0]
 		}
-		if was[0].Check == finding.InputNotRead && u.onlyEdits { // the earlier version was not read
+		if oldList[0].Check == finding.InputNotRead && u.onlyEdits { // the earlier version was not read
 			f.Check = finding.InputNotRead
 			u.Why = u.Object + " was not read in the earlier version"
 			differs = true
 			how = "is read now"
 		}
 	case u.onlyEdits:
-	case len(is) == 0:
+	case len(newList) == 0:
 		how = "is gone"
 		differs = true
 		f.File = ""
@@ -93,11 +93,11 @@ func compareUnchecked(was, is []Unchecked) (f finding.Finding, differs bool) {
 	return f, differs
 }
 
-// changedFields returns the field paths at which the JSON values a and b differ. It ignores container images, and
-// comments in embedded files. If merged is set, b is treated as a patch on top of a, so a field that is missing from b
-// counts as unchanged.
-func changedFields(a, b any, merged bool) (out []string) {
-	if reflect.DeepEqual(a, b) {
+// changedFields returns the field paths at which two decoded JSON values differ. It ignores container images, and
+// comments in embedded files. If isPatch is set, newValue is treated as a patch on top of oldValue, so a field that is
+// missing from newValue counts as unchanged.
+func changedFields(oldValue, newValue any, isPatch bool) (out []string) {
+	if reflect.DeepEqual(oldValue, newValue) {
 		return nil
 	}
 	var compare func(path string, a, b any)
@@ -105,7 +105,7 @@ func changedFields(a, b any, merged bool) (out []string) {
 		was, wasMap := a.(map[string]any)
 		is, isMap := b.(map[string]any)
 		switch {
-		case merged && b == nil:
+		case isPatch && b == nil:
 		case (wasMap || a == nil) && (isMap || b == nil) && len(was)+len(is) > 0:
 			for _, key := range lists.Union(lists.SortedKeys(was), lists.SortedKeys(is)...) {
 				compare(strings.Replace(path+"."+key, ".[", "[", 1), was[key], is[key])
@@ -114,7 +114,7 @@ func changedFields(a, b any, merged bool) (out []string) {
 			out = append(out, strings.TrimPrefix(path, "."))
 		}
 	}
-	compare("", withoutImages("", a), withoutImages("", b))
+	compare("", withoutImages("", oldValue), withoutImages("", newValue))
 	return out
 }
 
@@ -124,19 +124,19 @@ var (
 	imageLine = regexp.MustCompile(`(?m)^\s*(#.*|//.*|(- )?(image|tag):.*)?\n`)
 )
 
-// withoutImages returns a copy of the JSON value v without the fields that choose container images. parent is the key
-// under which v is stored. Multi-line strings are parsed as YAML, which removes their comments. A map that loses all
-// its fields becomes nil.
-func withoutImages(parent string, v any) any {
+// withoutImages returns a copy of the JSON value v without the fields that choose container images. parentKey is the
+// key under which v is stored. Lists become maps with keys such as "[2]". Multi-line strings are parsed as YAML, which
+// removes their comments. A map that loses all its fields becomes nil.
+func withoutImages(parentKey string, v any) any {
 	switch v := v.(type) {
 	case Fields:
-		return withoutImages(parent, map[string]any(v))
+		return withoutImages(parentKey, map[string]any(v))
 	case []any:
 		entries := map[string]any{}
 		for i, entry := range v {
 			entries[fmt.Sprintf("[%d]", i)] = entry
 		}
-		return withoutImages(parent, entries)
+		return withoutImages(parentKey, entries)
 	case map[string]any:
 		out := map[string]any{}
 		isParameter := imageKey.MatchString(Fields(v).Text("name")) && v["value"] != nil
@@ -145,7 +145,7 @@ func withoutImages(parent string, v any) any {
 				value = "null" // an explicit null removes a default value of a chart
 			}
 			_, isMap := value.(map[string]any)
-			isImage := !isMap && ((imageKey.MatchString(key) && parent != "ref") || imageKey.MatchString(parent))
+			isImage := !isMap && ((imageKey.MatchString(key) && parentKey != "ref") || imageKey.MatchString(parentKey))
 			if key == "images" {
 				value = nonImageEntries(value)
 			}
@@ -166,8 +166,7 @@ func withoutImages(parent string, v any) any {
 }
 
 // nonImageEntries takes the value of a key named "images", and returns the map entries that do not describe a container
-// image. It returns nil if there are none. Such entries can exist because the key may configure an application that is
-// called "images".
+// image, or nil if there are none. Such entries exist if the key configures an application that is called "images".
 func nonImageEntries(v any) any {
 	images, _ := v.(map[string]any)
 	rest := map[string]any{}

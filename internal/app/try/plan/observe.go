@@ -105,9 +105,10 @@ func (p *Plan) observeWorkload(o *object, spec Fields) {
 	}
 }
 
-// podResolvers returns the DNS configuration of a Pod spec. The result own is true if the Pod bypasses the cluster's
-// DNS. The result servers has the Pod's name servers if its dnsPolicy is None, and is nil otherwise.
-func podResolvers(spec Fields) (servers []netip.Addr, own bool) {
+// podResolvers returns the DNS configuration of a Pod spec. The first result has the Pod's name servers if its
+// dnsPolicy is None, and is nil for any other policy. The second result reports whether the Pod bypasses the cluster's
+// DNS.
+func podResolvers(spec Fields) (servers []netip.Addr, bypassesClusterDNS bool) {
 	switch corev1.DNSPolicy(spec.Text("dnsPolicy")) {
 	case corev1.DNSNone:
 		return parseAddrs(spec.Texts("dnsConfig", "nameservers")...), true
@@ -271,7 +272,8 @@ func (p *Plan) Namespaces() []string {
 	return slices.Sorted(maps.Keys(has))
 }
 
-// IsFromCluster reports whether an object of the input was read from a cluster, and not from a manifest.
+// IsFromCluster reports whether the input object with the given ID was exported from a cluster. That is assumed if the
+// object has a uid, a resourceVersion or a creationTimestamp.
 func (p *Plan) IsFromCluster(id string) bool {
 	o := cmp.Or(p.byID[id], p.customObjects[id])
 	return o != nil && o.live

@@ -27,7 +27,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// The maximum size of a planned cluster.
+// MaxNodes and MaxPods limit the size of the cluster that a Plan describes.
 const (
 	MaxNodes = 1_000
 	MaxPods  = 30_000
@@ -151,17 +151,16 @@ func NewForReal(real Real, namespace string, files ...lang.Manifest) (*Plan, err
 	return buildPlan(real, math.MaxInt, false, namespace, files)
 }
 
-// NewFolded is like NewForReal, but shrinks a large cluster without changing which connections succeed. If the input
-// has more than 100 Pods, it keeps two Pods from each group of equivalent Pods, on a few nodes. It keeps more Pods
-// where their placement matters. Workload.Folded counts the omitted Pods that each remaining Pod or workload
-// represents.
+// NewFolded is like NewForReal, but tries to shrink a cluster of more than 100 Pods without changing which connections
+// succeed. It usually keeps two Pods from each group of equivalent Pods, on a few nodes. It keeps more Pods where their
+// placement matters. Workload.Folded counts the omitted Pods that each remaining Pod or workload represents.
 func NewFolded(real Real, namespace string, files ...lang.Manifest) (*Plan, error) {
 	return buildPlan(real, smallInputLimit, false, namespace, files)
 }
 
 // buildPlan runs the stages of planning in order, and stops after the first stage that records an error. If the cluster
-// has more than foldAbove Pods, it is shrunk by omitting equivalent Pods and nodes.
-func buildPlan(real Real, foldAbove int, rollout bool, namespace string, files []lang.Manifest) (*Plan, error) {
+// has more than podLimit Pods, buildPlan tries to shrink it by omitting equivalent Pods and nodes.
+func buildPlan(real Real, podLimit int, rollout bool, namespace string, files []lang.Manifest) (*Plan, error) {
 	p := &Plan{
 		rollout: rollout,
 		Real:    real, options: slices.Clone(real.Settings), Ignored: map[string][]string{},
@@ -189,7 +188,7 @@ func buildPlan(real Real, foldAbove int, rollout bool, namespace string, files [
 		p.findUnchecked,
 		p.assignAddresses,
 		p.clean,
-		func() { p.fold(foldAbove) },
+		func() { p.fold(podLimit) },
 		func() { p.writeScenario(files[0].Name, verbatim()) },
 	} {
 		stage()
@@ -336,17 +335,18 @@ func (p *Plan) warn(check string, o *object, field, format string, a ...any) {
 	p.Findings = append(p.Findings, f)
 }
 
-// applyOverLive imitates kubectl apply for an object that is in the input twice. It acts only if the earlier copy
-// (before) came from a live cluster, and the later copy (o) is a manifest. A Service then keeps its ClusterIP. The
-// object's entries in p.Real.Differences are dropped, because the agents would rewrite the object's flows.
-func (p *Plan) applyOverLive(o, before *object) {
-	if o.live || !before.live {
+// applyOverLive imitates kubectl apply for an object that is in the input twice. It acts only if earlierCopy came from
+// a live cluster, and the later copy o is a manifest. A Service without a ClusterIP in o then keeps its earlier
+// ClusterIP. The object's entries in p.Real.Differences are dropped, because the agents would rewrite the object's
+// flows.
+func (p *Plan) applyOverLive(o, earlierCopy *object) {
+	if o.live || !earlierCopy.live {
 		return
 	}
 	p.Real.Differences = slices.DeleteFunc(p.Real.Differences, func(d Difference) bool { return d.OwnerID == o.id() })
-	if spec := o.Map("spec"); spec != nil && len(clusterIPs(before)) > 0 && spec["clusterIP"] == nil &&
+	if spec := o.Map("spec"); spec != nil && len(clusterIPs(earlierCopy)) > 0 && spec["clusterIP"] == nil &&
 		spec["clusterIPs"] == nil && spec.Text("type") != "ExternalName" {
-		spec["clusterIP"] = clusterIPs(before)[0].String()
+		spec["clusterIP"] = clusterIPs(earlierCopy)[0].String()
 	}
 }
 
@@ -380,8 +380,8 @@ func typeFieldProblem(o *object, field string) string {
 	return ""
 }
 
-// IsAPIServer reports whether address a refers to the Service default/kubernetes, by name or by ClusterIP. It is false
-// if the input lacks that Service. The simulated cluster always omits the Service.
+// IsAPIServer reports whether the given address refers to the Service default/kubernetes, by name or by ClusterIP. It
+// is false if the input lacks that Service. The simulated cluster always omits the Service.
 func (p *Plan) IsAPIServer(a lang.Address) bool {
 	o := p.byID["Service default/kubernetes"]
 	return o != nil && (a.String() == "svc/default/kubernetes" || slices.Contains(clusterIPs(o), a.IP))

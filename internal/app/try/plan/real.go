@@ -54,13 +54,14 @@ type Mode struct {
 	Earlier bool
 }
 
-// Simulation selects when the simulated agents enforce policies. Whichever value is chosen, Plan.Enforcement reports if
-// the real agents do not enforce them.
+// Simulation selects when the simulated agents enforce policies. With any value, Plan.Enforcement still describes
+// whether the real agents enforce policies.
 type Simulation int
 
-// The values of Simulation. With EnforceIfAnyDoes, the simulated agents enforce policies if any real agent may enforce
-// them. With EnforceIfAllDo, they enforce policies only if all real agents do. With EnforceAlways, the real agents do
-// not matter.
+// These are the values of Simulation. The simulated agents enforce policies:
+//   - with EnforceIfAnyDoes, if any real agent may enforce them;
+//   - with EnforceIfAllDo, only if all real agents do;
+//   - with EnforceAlways, whatever the real agents do.
 const (
 	EnforceIfAnyDoes Simulation = iota
 	EnforceIfAllDo

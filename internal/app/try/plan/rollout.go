@@ -14,8 +14,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// The fields of Pods and containers that control how Pods are placed, started and stopped. They go into the simulated
-// cluster for testing a rollout; see ForRollout.
+// These fields of Pods and containers control how Pods are placed, started and stopped. They are always kept when a
+// rollout is tested; see ForRollout.
 var (
 	podLifecycleFields       = []string{"terminationGracePeriodSeconds", "topologySpreadConstraints"}
 	containerLifecycleFields = []string{"readinessProbe", "livenessProbe", "startupProbe", "lifecycle"}
@@ -93,11 +93,12 @@ func (p *Plan) scaleUpFromZero() {
 	}
 }
 
-// Minimum identifies an autoscaler, and its field that sets the minimum number of replicas.
+// Minimum locates the setting for a workload's minimum number of replicas. Object is the ID of the autoscaler, and
+// Field is the path of the setting in that autoscaler.
 type Minimum struct{ Object, Field string }
 
 // scaleToMinimum scales the target workload of the autoscaler o to the autoscaler's minimum, but to at least one
-// replica. It does nothing if o is not an autoscaler.
+// replica. It does nothing if o is not an autoscaler, or if the input lacks the workload.
 func (p *Plan) scaleToMinimum(o *object) {
 	w, fewest := p.scaleTarget(o)
 	if w == nil {
@@ -112,9 +113,9 @@ func (p *Plan) scaleToMinimum(o *object) {
 	p.assume("%s has the fewest replicas that %s allows: %d", w.id(), o.id(), fewest)
 }
 
-// recordRolloutAssumptions adds a note to p.Assumptions for each feature of the workload o that affects a real rollout
-// but is not simulated. It also sets Workload.Exclusive if the Pods use a PersistentVolumeClaim that only one node can
-// mount.
+// recordRolloutAssumptions adds notes to p.Assumptions about features of the workload o that affect a real rollout but
+// are not simulated, such as readiness gates. It also sets Workload.Exclusive if the Pods use a PersistentVolumeClaim
+// that only one node can mount.
 func (p *Plan) recordRolloutAssumptions(o *object) {
 	pod := o.template().Map("spec")
 	if pod == nil {
@@ -176,9 +177,9 @@ func (p *Plan) assignZones() {
 	p.assume("the input has no Nodes: the cluster has %d zones, each with several nodes", len(names))
 }
 
-// cleanPod removes the fields of a Pod spec that should not go into the simulated cluster, such as volumes and env. If
-// live is set, the Pod came from a real cluster, and only a fixed list of fields is kept.
-func (p *Plan) cleanPod(pod Fields, live bool) {
+// cleanPod removes the fields of a Pod spec that should not go into the simulated cluster, such as volumes and env.
+// isLive means that the Pod came from a real cluster; only a fixed list of fields is then kept.
+func (p *Plan) cleanPod(pod Fields, isLive bool) {
 	keep := func(f Fields, lifecycle, removed, keptIfLive []string) {
 		if p.rollout {
 			kept := func(name string) bool { return slices.Contains(lifecycle, name) }
@@ -186,7 +187,7 @@ func (p *Plan) cleanPod(pod Fields, live bool) {
 			keptIfLive = slices.Concat(keptIfLive, lifecycle)
 		}
 		f.remove(removed...)
-		if live {
+		if isLive {
 			f.keepOnly(keptIfLive...)
 		}
 	}

@@ -16,9 +16,9 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// smallInputLimit is the largest number of Pods in a small cluster, whose workloads and Services are applied together.
-// In a larger cluster, Services are applied after the Pods are running. Otherwise each starting Pod would cause an
-// update on every node.
+// smallInputLimit is the largest number of Pods in a cluster that counts as small. A small cluster's workloads and
+// Services are applied together. In a larger cluster, Services are applied after the Pods are running, so that each
+// starting Pod does not cause an update on every node.
 const smallInputLimit = 100
 
 // verbatimText lets the scenario reuse the user's original text, with its comments. It takes a snapshot of the objects,
@@ -60,10 +60,10 @@ func (o *object) requestsFixedAddress() bool {
 		o.Text("spec", "egressIP")+o.Text("spec", "loadBalancerIP") != "" || len(o.List("spec", "egressIPs")) > 0
 }
 
-// writeScenario generates the scenario that builds the cluster, and stores it in p.File under the given name. verbatim
-// is the original text of the input, or nil. If the scenario has only one manifest file, that text replaces the file's
-// generated content.
-func (p *Plan) writeScenario(name string, verbatim []byte) {
+// writeScenario generates the scenario that builds the cluster, and stores it in p.File under the given name.
+// originalText is the text of the input, or nil. If the text is not nil and the scenario has only one manifest file,
+// the text replaces that file's generated content.
+func (p *Plan) writeScenario(name string, originalText []byte) {
 	f := &lang.File{Name: name}
 	p.File = f
 	comment := func(text string) {
@@ -143,8 +143,8 @@ func (p *Plan) writeScenario(name string, verbatim []byte) {
 		states()
 	}
 	apply("pasted.yaml", rest)
-	if verbatim != nil && len(f.Files) == 1 {
-		f.Files[0].Data = verbatim
+	if originalText != nil && len(f.Files) == 1 {
+		f.Files[0].Data = originalText
 	}
 	do(lang.Settle{})
 	if len(workloads) == 0 && len(p.podStateSteps) > 0 {
@@ -156,14 +156,14 @@ func (p *Plan) writeScenario(name string, verbatim []byte) {
 	}
 }
 
-// stages splits the simulated cluster's objects into four groups, which are applied in this order:
-//   - nodes has the Nodes.
-//   - addressed has the Namespaces, the IP pools, and the Pods with fixed IPs. These Pods must get their IPs before
-//     other Pods start.
-//   - workloads has the other Pods and the workloads.
-//   - rest has everything else, such as Services and policies.
+// stages splits the simulated cluster's objects into four groups, and returns them in the order in which they are
+// applied:
+//   - The Nodes.
+//   - The Namespaces, the IP pools, and the Pods with fixed IPs. These Pods must get their IPs before other Pods start.
+//   - The remaining Pods, and the workloads.
+//   - Everything else, such as Services and policies.
 //
-// A group is merged into the next group if it need not be applied separately, as in a small cluster.
+// The second or third group is merged into the next group if it need not be applied separately, as in a small cluster.
 func (p *Plan) stages() (nodes, addressed, workloads, rest []*object) {
 	rank := map[*object]int{}
 	for _, o := range p.kept {

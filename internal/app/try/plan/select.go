@@ -27,7 +27,8 @@ var simulatedKinds = []kube.Kind{
 	kube.KindEndpointSlice, kube.KindEgress, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy,
 }
 
-// The keys of Plan.omittedCounts that are not kinds.
+// These constants are keys of Plan.omittedCounts. They describe omissions that a Kubernetes kind alone does not
+// describe.
 const (
 	endedPod  = "Pod that has ended"
 	idleJob   = "Job or CronJob that runs no Pod"
@@ -164,8 +165,9 @@ func (p *Plan) isDerived(o *object) bool {
 	return false
 }
 
-// omit records that the object o is left out of the simulated cluster. It adds a warning if the object refers to
-// manifests that were not read, as a HelmRelease may.
+// omit handles an object o that does not go into the simulated cluster. For a Flux or Argo CD object whose manifests
+// were rendered, it only adds a note to p.Assumptions. Any other object is counted in p.omittedCounts. It gets a
+// warning if it refers to manifests that were not read, and is added to p.Foreign if it is another plugin's policy.
 func (p *Plan) omit(o *object) {
 	failure, isReferred := p.Real.Referred[o.id()]
 	if isReferred && failure == nil {
@@ -236,9 +238,9 @@ func (p *Plan) describeOmitted() {
 	}
 }
 
-// These fields are removed from objects before they go into the simulated cluster. Some are set only by a running
-// cluster. The others do not affect packets, and may be confidential. A handwritten manifest keeps its unknown fields,
-// so that validation finds misspelt names.
+// These fields are removed from objects before the objects go into the simulated cluster. Each field is either set only
+// by a running cluster, or is not needed for the simulation and may be confidential. A handwritten manifest keeps its
+// unknown fields, so that validation finds misspelt names.
 var (
 	removedMetaFields = []string{
 		"uid", "resourceVersion", "generation", "creationTimestamp", "managedFields", "ownerReferences", "selfLink",
@@ -331,9 +333,9 @@ func maskNetworks(o *object) {
 
 const ipPoolsAnnotation = "ipam.antrea.io/ippools"
 
-// cleanMeta removes server-set fields and irrelevant annotations from meta, the metadata of the object o or of its Pod
-// template. It keeps all labels. It also removes an annotation that requests an address from a pool which is not in the
-// input, if the object already got its address in a real cluster.
+// cleanMeta removes server-set fields and irrelevant annotations from meta, which is the metadata of the object o or of
+// its Pod template. It keeps all labels. If the object already got its address in a real cluster, cleanMeta also
+// removes annotations that name an IP pool which the input lacks.
 func (p *Plan) cleanMeta(o *object, meta Fields) {
 	meta.remove(removedMetaFields...)
 	annotations := meta.Map("annotations")

@@ -30,8 +30,8 @@ type Enforcement struct {
 	disabledByConfigMap bool
 }
 
-// EnforcementState tells whether the simulation enforces policies, and whether all real agents are known to do the
-// same.
+// EnforcementState describes whether the simulation enforces policies, and whether all real agents are known to enforce
+// them too.
 type EnforcementState int
 
 // The values of EnforcementState.
@@ -42,9 +42,9 @@ const (
 	NotEnforced
 )
 
-// readSettings reads the agents' settings from the input. From them, it decides whether the simulated agents enforce
-// policies, and which DNS resolvers they trust. If the input has both a support bundle and the agents' ConfigMap, the
-// ConfigMap wins, as it would if it were applied to that cluster.
+// readSettings validates and applies the agents' settings in the input. If the cluster has policies, it also decides
+// whether the simulated agents enforce them, and which DNS resolvers the agents trust. If the input has both a support
+// bundle and the agents' ConfigMap, the ConfigMap wins, as it would if it were applied to that cluster.
 func (p *Plan) readSettings() {
 	found := p.findSettings()
 	// selectObjects counted these ConfigMaps as omitted, but they have an effect.
@@ -110,41 +110,41 @@ func (p *Plan) readSettings() {
 	}
 }
 
-// chooseMode returns the value of the agents' networkPolicy setting to simulate. ofBundle is the value from a support
-// bundle, or "enforce" if there is no bundle.
-//
-// If any real agent may enforce policies, the mode is "enforce". The result doubts then has messages that explain why
-// other agents may not enforce them. Otherwise the mode is the one that the real agents have, and the result where is
-// the ConfigMap that sets it, if any.
-func (p *Plan) chooseMode(found settingsSources, ofBundle string) (mode string, where *object, doubts []string) {
+// chooseMode returns the value of the agents' networkPolicy setting to simulate. bundleMode is the value from a support
+// bundle, or "enforce" if there is no bundle. There are two cases:
+//   - Some real agent may enforce policies. The mode is then "enforce", and caveats has messages that explain why other
+//     agents may not enforce them.
+//   - No real agent enforces policies. The mode is then the real agents' value, and configMap is the ConfigMap that
+//     sets it, if any.
+func (p *Plan) chooseMode(found settingsSources, bundleMode string) (mode string, configMap *object, caveats []string) {
 	const notEnforced = "networkPolicy is %s in %s, so policies block nothing on the nodes with that setting"
 	enforces := len(found.missing) > 0
 	if found.bundle || len(found.configMaps) == 0 {
-		mode = ofBundle
+		mode = bundleMode
 		if mode != config.PolicyEnforce {
-			doubts = append(doubts, fmt.Sprintf(notEnforced, mode, "the bundle"))
+			caveats = append(caveats, fmt.Sprintf(notEnforced, mode, "the bundle"))
 		} else if nodes := p.Real.NotEnforcing; len(nodes) > 0 {
-			doubts = append(doubts, fmt.Sprintf("networkPolicy is not enforce on %s, so policies block nothing there",
+			caveats = append(caveats, fmt.Sprintf("networkPolicy is not enforce on %s, so policies block nothing there",
 				strings.Join(nodes, ", ")))
 		}
 		enforces = enforces || mode == config.PolicyEnforce
 	}
 	for _, o := range found.configMaps {
-		where, mode = o, p.applySettings(o)
+		configMap, mode = o, p.applySettings(o)
 		if mode != config.PolicyEnforce {
-			doubts = append(doubts, escape.Line(fmt.Sprintf(notEnforced, mode, o.id())))
+			caveats = append(caveats, escape.Line(fmt.Sprintf(notEnforced, mode, o.id())))
 		}
 		enforces = enforces || mode == config.PolicyEnforce
 	}
 	if !enforces {
-		return mode, where, nil
+		return mode, configMap, nil
 	}
 	if len(found.missing) > 0 {
-		doubts = append(doubts, escape.Line(fmt.Sprintf("the input lacks %s, which Towtank's agents mount, "+
+		caveats = append(caveats, escape.Line(fmt.Sprintf("the input lacks %s, which Towtank's agents mount, "+
 			"so they may not enforce policies", strings.Join(found.missing, " and "))))
 	}
-	slices.Sort(doubts) // two versions are compared by this text
-	return config.PolicyEnforce, nil, doubts
+	slices.Sort(caveats) // two versions are compared by this text
+	return config.PolicyEnforce, nil, caveats
 }
 
 // settingsSources lists where the agents in the input get their settings. During a rollout there may be several
@@ -209,10 +209,10 @@ func isAgent(o *object) bool {
 	return o.pod().Text("metadata", "labels", "app.kubernetes.io/component") == "agent"
 }
 
-// NeedsBothModes reports whether the input should be simulated a second time, with policies enforced. That is the case
-// if the simulated agents ignore policies, but real agents may still enforce them. Either only a ConfigMap in the input
-// turns enforcement off, or the settings of some real nodes were not read. It is false if a support bundle shows that
-// no node enforces policies.
+// NeedsBothModes reports whether the input should be simulated a second time, with policies enforced. That is needed if
+// the simulated agents ignore policies, but real agents may still enforce them for one of these reasons:
+//   - Only a ConfigMap in the input turns enforcement off, and the real agents may not have it yet.
+//   - The settings of some real nodes were not read.
 func (p *Plan) NeedsBothModes() bool {
 	return p.Enforcement.disabledByConfigMap || (p.Enforcement.State == NotEnforced && len(p.Real.Unread) > 0)
 }
@@ -253,11 +253,11 @@ func (p *Plan) applySettings(o *object) (mode string) {
 	return config.PolicyOff
 }
 
-// setOption sets the scenario option key to value. The parameter usual is the simulator's default for that option. If
-// the value equals the default, the option is removed instead.
-func (p *Plan) setOption(key, value, usual string) {
+// setOption sets the scenario option key to value. If value equals defaultValue, which is the simulator's default for
+// that option, it removes the option instead.
+func (p *Plan) setOption(key, value, defaultValue string) {
 	p.options = slices.DeleteFunc(p.options, func(s lang.Setting) bool { return s.Key == key })
-	if value != usual {
+	if value != defaultValue {
 		p.options = append(p.options, lang.Setting{Key: key, Value: value})
 	}
 }

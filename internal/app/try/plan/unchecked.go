@@ -250,7 +250,7 @@ func networkMetadata(o Fields) Fields {
 	return out
 }
 
-// withAnnotations adds metadata of the object o to the map fields, and returns that map. It adds the labels that may
+// withAnnotations adds metadata of the object o to the given fields, and returns them. It adds the labels that may
 // configure the network, and the annotations that a proxy or load balancer may read.
 func withAnnotations(o *object, fields Fields) Fields {
 	maps.Copy(fields, networkMetadata(o.Fields))
@@ -342,8 +342,9 @@ func directoriesOf(o *object) (out []string) {
 	return out
 }
 
-// withSources adds the contents of the objects that the Flux object o refers to, such as its repository and its values
-// ConfigMaps, to the map fields. It returns that map. A change to one of those objects then counts as a change to o.
+// withSources adds to the given fields the contents of the objects that the Flux object o refers to, such as its
+// repository and its values ConfigMaps. It returns the updated fields. A change to one of those objects then counts as
+// a change to o.
 func (p *Plan) withSources(o *object, fields Fields) Fields {
 	for i, source := range p.sourcesOf(o) {
 		fields[fmt.Sprintf("%s[%d]", source.kind, i)] = contentOf(source)
@@ -409,13 +410,13 @@ func withoutPaths(f Fields, paths map[string]bool) Fields {
 	})
 }
 
-// pickNames returns a copy of f with only the fields, at any depth, whose names are in names.
+// pickNames returns a copy of f with only the fields, at any depth, whose names are in the given set.
 func pickNames(f Fields, names map[string]bool) Fields {
 	return filter(f, func(_, name string, _ any) (keep, drop bool) { return names[name], false })
 }
 
-// filter returns a copy of f with only the values that the callback choose selects. The callback can keep a value
-// whole, or drop it. If it does neither, filter descends into the value. A list that filter descends into becomes a map
+// filter returns a copy of f with only the values that the callback selects. The callback can keep a value whole, or
+// drop it. If the callback does neither, filter descends into the value. A list that filter descends into becomes a map
 // with keys such as "[2]", so that the remaining entries keep their indexes.
 func filter(f Fields, choose func(path, name string, v any) (keep, drop bool)) Fields {
 	var into func(out map[string]any, key, path, name string, v any)

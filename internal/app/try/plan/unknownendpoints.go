@@ -76,9 +76,9 @@ func (p *Plan) findOperatorSelectors() {
 	}
 }
 
-// possibleCreator looks for something that may create matching objects which are not in the input. The objects must
-// have the given kind and namespace, and match the label selector. It returns a description of the creator: an
-// operator, Kubernetes itself, or manifests that were not rendered. It returns "" if there is no candidate.
+// possibleCreator looks for something that may create an object which the input lacks. The object is described by its
+// kind, its namespace, and a selector that matches its labels. The result names the creator: an operator, Kubernetes
+// itself, or manifests that were not rendered. The result is "" if no creator is found.
 func (p *Plan) possibleCreator(kind kube.Kind, namespace string, selector Fields) string {
 	for _, o := range p.operatorResources {
 		// The Prometheus operator creates one Service for each of its kinds, with a label such as operated-prometheus.
@@ -100,9 +100,9 @@ func (p *Plan) possibleCreator(kind kube.Kind, namespace string, selector Fields
 	return p.UnreadIn(namespace, values...)
 }
 
-// UnreadIn looks for manifests that were not rendered, such as those of a HelmRelease, and that may create an object in
-// namespace. It returns a description of them, or "" if there are none. The optional names are the wanted object's name
-// or label values. They serve to rule out unrelated charts.
+// UnreadIn looks for manifests that were not rendered, such as the chart of a HelmRelease, and that may create an
+// object in namespace. It returns a description of those manifests, or "" if there are none. The optional names are the
+// object's name or label values. A chart is ignored if it is unlikely to generate any of these names.
 func (p *Plan) UnreadIn(namespace string, names ...string) string {
 	for _, o := range p.unreadReferences {
 		target := cmp.Or(o.Text("spec", "targetNamespace"), o.Text("spec", "destination", "namespace"))
@@ -160,7 +160,8 @@ func mentions(selector Fields, resource *object) bool {
 }
 
 // nearlySelects reports whether the Service svc seems to be meant for Pods in the input. That is the case if a workload
-// has the same name as the Service, or if the selector matches some Pod's labels with at most two typos.
+// has the same name as the Service, or if the selector matches the labels of some Pod or Pod template with at most two
+// typos in the values.
 func (p *Plan) nearlySelects(svc *object) bool {
 	selector := svc.Map("spec", "selector")
 	return slices.ContainsFunc(p.kept, func(o *object) bool {

@@ -75,13 +75,14 @@ func (p *Plan) workloadOf(o *object) *Workload {
 	return p.workloads[o.id()]
 }
 
-// Templates returns the workloads that may start Pods, each with its Pod template. It leaves out the workloads whose
-// IDs are in the set skip, and the Jobs that a real cluster has already started. It also leaves out workloads that
-// belong to another one, such as the ReplicaSets of a Deployment.
-func (p *Plan) Templates(skip map[string]bool) (out []*Workload) {
+// Templates returns the workloads that may start Pods, each with its Pod template. It leaves out:
+//   - the workloads in skipIDs;
+//   - the Jobs that a real cluster has already started;
+//   - the workloads that belong to another workload, such as the ReplicaSets of a Deployment.
+func (p *Plan) Templates(skipIDs map[string]bool) (out []*Workload) {
 	for _, o := range p.all {
 		hasRun := o.live && o.is(kindJob) && o.spec()["suspend"] != true
-		if o.template() == nil || o.isPart || hasRun || skip[o.id()] {
+		if o.template() == nil || o.isPart || hasRun || skipIDs[o.id()] {
 			continue
 		}
 		w := *p.Workload(o.id())
@@ -95,7 +96,7 @@ func (p *Plan) Templates(skip map[string]bool) (out []*Workload) {
 }
 
 // labelJobs adds the labels that the Job controller would set, such as job-name, to the Pod templates of Jobs and
-// CronJobs.
+// CronJobs. It skips Jobs and CronJobs with manualSelector.
 func (p *Plan) labelJobs() {
 	for _, o := range p.all {
 		if !o.is(kindJob, kindCronJob) || o.template() == nil || o.spec()["manualSelector"] == true {

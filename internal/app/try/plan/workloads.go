@@ -28,7 +28,8 @@ var nativeWorkloadKinds = []kube.Kind{
 // scalableCustomKinds are custom resources that are known to keep replicas of a Pod template running.
 var scalableCustomKinds = []string{"Rollout", "DeploymentConfig", "CloneSet"}
 
-// spec returns the map that contains the Pod template of o: the Job spec for a CronJob, and otherwise o's own spec.
+// spec returns the map that contains the Pod template of o. For a CronJob, that is spec.jobTemplate.spec. For any other
+// kind, it is the object's own spec.
 func (o *object) spec() Fields {
 	if o.is(kindCronJob) {
 		return o.Map("spec", "jobTemplate", "spec")
@@ -75,7 +76,7 @@ func (o *object) pod() Fields {
 	return o.template()
 }
 
-// replicas returns the number of Pods that o runs. For a DaemonSet it is the number per node.
+// replicas returns the number of Pods that the Pod or workload o runs. For a DaemonSet it is the number per node.
 func (o *object) replicas() int {
 	field := "replicas"
 	if o.is(kindJob, kindCronJob) {
@@ -88,11 +89,13 @@ func (o *object) replicas() int {
 }
 
 // keepWorkload adds the workload o to the simulated cluster. If the simulator has no controller for the workload's
-// kind, a ReplicaSet is added instead. Jobs and CronJobs that run no Pod are omitted. The parameter dumped is set if
-// the input has the Pods of other workloads; a Job or CronJob from a live cluster then counts as running no Pod.
-func (p *Plan) keepWorkload(o *object, dumped bool) {
+// kind, a ReplicaSet is added instead. Jobs and CronJobs that run no Pod are omitted.
+//
+// inputHasPods is true if the input has the Pods of other workloads. A Job or CronJob from a live cluster then counts
+// as running no Pod.
+func (p *Plan) keepWorkload(o *object, inputHasPods bool) {
 	isInactiveJob := o.is(kindJob) && o.Number("status", "active") == 0
-	isIdle := o.Map("spec")["suspend"] == true || (o.live && (dumped || isInactiveJob))
+	isIdle := o.Map("spec")["suspend"] == true || (o.live && (inputHasPods || isInactiveJob))
 	if o.is(kindJob, kindCronJob) && isIdle {
 		p.omittedCounts[idleJob]++
 		return
@@ -137,14 +140,14 @@ func (p *Plan) keepWorkload(o *object, dumped bool) {
 	}
 }
 
-// nameTaken reports whether the simulated Pods of the workload o would have the same names as other Pods. The parameter
-// given is the workload's original ID in the input.
-func (p *Plan) nameTaken(o *object, given string) bool {
+// nameTaken reports whether the simulated Pods of the workload o could have the same names as other Pods. inputID is
+// the workload's original ID in the input.
+func (p *Plan) nameTaken(o *object, inputID string) bool {
 	if o.name == "" {
 		return false
 	}
 	for _, kind := range []string{"StatefulSet ", "Deployment ", "ReplicaSet "} {
-		if id := kind + o.key(); id == given {
+		if id := kind + o.key(); id == inputID {
 			break
 		} else if p.byID[id] != nil || p.InputIDs[id] != "" {
 			return true
@@ -262,9 +265,11 @@ func (p *Plan) checkReadiness(o *object, c *corev1.Container) {
 	}
 }
 
-// checkProbes warns about probes that probably use the wrong port. It reports a port that the Pod does not declare,
-// unless the number occurs in the container's command, args or env, or in a ConfigMap of the namespace. It skips
-// objects from a live cluster, and containers that declare no ports.
+// checkProbes warns about probes that probably use the wrong port, because the Pod does not declare that port. It gives
+// no warning in these cases:
+//   - The port number occurs in the container's command, args or env, or in a ConfigMap of the namespace.
+//   - The container declares no ports.
+//   - The object o is from a live cluster.
 func (p *Plan) checkProbes(o *object, containers []Fields, declared map[kube.PodPort]bool) {
 	for _, c := range containers {
 		var ports []int
