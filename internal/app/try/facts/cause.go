@@ -12,8 +12,8 @@ import (
 // Cause explains a verdict: why a connection failed, why its result is unknown, or a remark on a successful connection.
 type Cause struct {
 	Verdict Verdict
-	// Key is equal for causes that one fix would remove. The output prints the Text of the first of them, followed by
-	// the Subject of each of the others.
+	// Key is equal for causes that one fix would remove. Subject names the affected object, such as a Pod. For causes
+	// with one Key, the output prints the Text of the first cause, followed by the Subjects of the later causes.
 	Key, Subject string
 	Text         func() string
 	// Empty is set if the result is unknown because the target has no endpoint in the input. Leaves is set if the
@@ -35,10 +35,10 @@ func Because(v Verdict, format string, a ...any) *Cause {
 }
 
 // OfClients returns a Cause that many clients share, although different policies apply to each client. The argument
-// text is the general wording. The function argument returns the specific Cause for one client Pod.
-func OfClients(v Verdict, text string, of func(client *model.Pod) *Cause) *Cause {
+// text is the general wording. The function causeForClient must return the specific Cause for one client Pod.
+func OfClients(v Verdict, text string, causeForClient func(client *model.Pod) *Cause) *Cause {
 	why := Because(v, "%s", text)
-	why.Of = of
+	why.Of = causeForClient
 	return why
 }
 

@@ -121,9 +121,12 @@ type Line struct {
 	Domain        *names.Domain   // for ToOutside, if the target is a domain name
 	// IsAPI is set for a ToOutside Line that covers exactly one address and port of the API server.
 	IsAPI bool
-	// Undeclared is set for ports on which no process is known to listen. They have no row in the table. Unmentioned is
-	// then also set, unless a rule or an expectation names these ports for the workload and covers no declared port.
-	// Ruled is set if any applicable rule names the ports, and Admitted if an ingress rule allows them.
+	// Undeclared is set for ports on which no process is known to listen. Such a Line has no row in the table.
+	//
+	// Unmentioned is set for undeclared ports that are not worth reporting. They are worth reporting only if a rule or
+	// an expectation names them for the workload, in a range that contains no declared port.
+	//
+	// Ruled is set if any applicable rule names the ports. Admitted is set if an ingress rule names and allows them.
 	Undeclared, Unmentioned, Ruled, Admitted bool
 	// IsRest is set for the remaining ports of a workload that declares no ports, if the ports that rules name have
 	// Lines of their own.
@@ -203,9 +206,9 @@ func (l *Line) Of(c *model.Client) *Outcome {
 }
 
 // Where returns the indexes of the clients whose outcome satisfies the given predicate.
-func (l *Line) Where(is func(*Outcome) bool) (out bitset.Set) {
+func (l *Line) Where(predicate func(*Outcome) bool) (out bitset.Set) {
 	for _, g := range l.Groups {
-		if is(g.Outcome) {
+		if predicate(g.Outcome) {
 			out = out.Or(g.Clients)
 		}
 	}
@@ -213,19 +216,19 @@ func (l *Line) Where(is func(*Outcome) bool) (out bitset.Set) {
 }
 
 // OutcomesByClient returns the outcome of each client for the target of Line l, as a slice that is indexed by
-// Client.Index. An entry is nil if the client has no outcome, and all entries are nil if l is nil. The result reuses
-// the memory of the given slice.
-func (f *Facts) OutcomesByClient(l *Line, into []*Outcome) []*Outcome {
-	into = slices.Grow(into[:0], len(f.Clients))[:len(f.Clients)]
-	clear(into)
+// Client.Index. An entry is nil if the client has no outcome, and all entries are nil if l is nil. The result
+// overwrites and reuses the memory of the given buffer.
+func (f *Facts) OutcomesByClient(l *Line, buffer []*Outcome) []*Outcome {
+	buffer = slices.Grow(buffer[:0], len(f.Clients))[:len(f.Clients)]
+	clear(buffer)
 	if l != nil {
 		for _, g := range l.Groups {
 			for i := range g.Clients.All() {
-				into[i] = g.Outcome
+				buffer[i] = g.Outcome
 			}
 		}
 	}
-	return into
+	return buffer
 }
 
 // IsTested reports whether the Line's target is a Service, or a workload of the input manifests in a tested namespace.
@@ -237,9 +240,11 @@ func (l *Line) IsTested() bool {
 // IsElsewhere reports whether the Line's target is a workload outside the namespace to which the test is limited.
 func (l *Line) IsElsewhere() bool { return l.Workload != nil && l.Workload.Elsewhere }
 
-// IsEntryFor reports whether client c is not a Pod, and needs no route to Pod IPs to use the Line's target. That holds
-// for the API server and for the client that represents arbitrary outside hosts. For an outside network that a rule
-// names, it holds only if the target is a Service.
+// IsEntryFor reports whether client c is a non-Pod client that can use the Line's target without a route to Pod IPs. It
+// is true for these clients:
+//   - the API server;
+//   - the client that represents arbitrary outside hosts;
+//   - an outside network that a rule names, if the target is a Service.
 func (l *Line) IsEntryFor(c *model.Client) bool {
 	return c.Kind == model.FromOutside || c.Kind == model.FromAPIServer ||
 		(c.Kind == model.FromNetwork && l.Kind == ToService)

@@ -30,8 +30,9 @@ func (l *Line) Detail() (text string) {
 
 // ClientGroup is a compact description of a set of clients, for output.
 type ClientGroup struct {
-	// All is set if the set has every workload of the input. Otherwise Namespaces lists the namespaces of which it has
-	// every workload. In both cases the target itself may be missing. Others are the remaining clients.
+	// All is set if the set has every workload of the input. If All is not set, Namespaces lists the namespaces whose
+	// workloads are all in the set. In both cases the set may lack the target workload itself. Others are the clients
+	// that All and Namespaces do not cover.
 	All        bool
 	Namespaces []string
 	Others     []*model.Client
@@ -141,9 +142,10 @@ func (l *Line) Heading() string {
 	}
 }
 
-// DomainHeading returns the heading in the result table for a Line whose target is a domain name, such as
-// "example.com:443/tcp". The heading is the name alone if Domain.AnyPort is set. Otherwise, if nothing mentions the
-// Line's port together with the name, DomainHeading returns "" and the Line gets no row.
+// DomainHeading returns the heading in the result table for a Line whose target is a domain name:
+//   - the name alone, if Domain.AnyPort is set;
+//   - the name and the port, as in "example.com:443/tcp", if the port is in Domain.Named;
+//   - "" in all other cases, so that the Line gets no row.
 func (l *Line) DomainHeading() string {
 	isNamed := func(p policy.PortRange) bool { return p.Has(l.Port.First, l.Port.Protocol) }
 	switch d := l.Domain; {

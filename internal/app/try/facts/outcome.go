@@ -16,7 +16,7 @@ type Outcome struct {
 	Tried, Failed int
 	Causes        []*Cause
 	// Doubts are reasons why a real cluster may give a different verdict. Certain is set if at least one connection is
-	// blocked regardless of them.
+	// blocked regardless of those reasons.
 	Doubts  []*Cause
 	Certain bool
 	// Probe repeats a connection that failed or, if none failed, the first connection. Got is its result. Anyone is set
@@ -35,7 +35,7 @@ type Outcome struct {
 	// Passed is set if a connection got through, not counting that of a Pod to itself, which sets Itself. Stopped is
 	// set if a connection did not get through, and Broken if one failed for a reason other than a policy.
 	Passed, Itself, Stopped, Broken bool
-	// These are the workload ports at which connections got through, and at which they failed.
+	// Open lists the workload ports at which connections got through. Shut lists the ports at which connections failed.
 	Open, Shut []ReachedPort
 	// Dead is the number of unreachable backends of a route or a webhook.
 	Dead int
@@ -85,17 +85,19 @@ func Only(why *Cause) *Outcome {
 	return o
 }
 
-// Add counts one connection in the outcome. The cause explains the result, and is nil for a plain success. The argument
-// probe describes how a scenario can repeat the connection, and got is the simulated result.
-func (o *Outcome) Add(why *Cause, probe lang.Probe, got sim.Verdict) { o.Count(why, probe, got, 1) }
+// Add counts one connection in the outcome. The cause explains the result, and is nil for a plain success. The probe
+// describes how a scenario can repeat the connection, and simVerdict is the simulator's verdict for that probe.
+func (o *Outcome) Add(cause *Cause, probe lang.Probe, simVerdict sim.Verdict) {
+	o.Count(cause, probe, simVerdict, 1)
+}
 
 // Count is like Add, but counts the connection n times.
-func (o *Outcome) Count(why *Cause, probe lang.Probe, got sim.Verdict, n int) {
+func (o *Outcome) Count(why *Cause, probe lang.Probe, simVerdict sim.Verdict, n int) {
 	broken := why != nil && why.Verdict == Unreached
 	failed := broken || (why != nil && why.Verdict == Blocked)
 	if (failed && o.Failed == 0) || (broken && !o.Broken) || o.Tried == 0 {
 		o.Probe = probe
-		o.Got = got
+		o.Got = simVerdict
 	}
 	o.Tried += n
 	if failed {
@@ -111,18 +113,18 @@ func (o *Outcome) Count(why *Cause, probe lang.Probe, got sim.Verdict, n int) {
 }
 
 // From returns a copy of the outcome for another client Pod that gets the same result. If o.Anyone is set, the copy's
-// probe (the scenario step that repeats a connection) starts at the given address. If name is not empty, the copy
-// records it as the name of the client's StatefulSet Pod.
-func (o *Outcome) From(a lang.Address, name string) *Outcome {
+// probe (the scenario step that repeats a connection) starts at clientAddr. If podName is not empty, the copy records
+// podName as the name of the client's StatefulSet Pod.
+func (o *Outcome) From(clientAddr lang.Address, podName string) *Outcome {
 	same := *o
 	if o.Anyone {
-		same.Probe.From = a
+		same.Probe.From = clientAddr
 	}
-	if name != "" {
+	if podName != "" {
 		same.Open, same.Shut = slices.Clone(o.Open), slices.Clone(o.Shut)
 		for _, doors := range [][]ReachedPort{same.Open, same.Shut} {
 			for i := range doors {
-				doors[i].client = name
+				doors[i].client = podName
 			}
 		}
 	}
@@ -226,9 +228,10 @@ func Merge(list []*Outcome) *Outcome {
 	return &all
 }
 
-// Simulated returns the worst verdict among the causes of the outcome, or Reached if there are no causes. Unlike
-// Verdict, it ignores the reasons why a real cluster may behave differently (o.Doubts). It returns None if o is nil or
-// counts no connections.
+// Simulated returns the worst verdict among the causes of the outcome. From best to worst, the order is Reached, None,
+// Unknown, Blocked, Unreached. The result is None if o is nil or counts no connections.
+//
+// Unlike the method Verdict, Simulated ignores the reasons why a real cluster may behave differently (o.Doubts).
 func (o *Outcome) Simulated() Verdict {
 	if o == nil || o.Tried == 0 {
 		return None

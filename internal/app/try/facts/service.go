@@ -86,11 +86,13 @@ func IsUsable(e discoveryv1.Endpoint) bool {
 }
 
 // IsNameOnly reports whether the Service has no ClusterIP that the simulated agents serve. That is the case for a
-// headless Service, an ExternalName Service, and a Service that another proxy implements.
+// headless Service, an ExternalName Service, and a Service that another proxy implements. IsNameOnly is always false
+// for a Service that was not tested.
 func (svc *Service) IsNameOnly() bool { return len(svc.Lines) == 1 && svc.Lines[0].Port.Protocol == "" }
 
 // Needed returns the results (Lines) that matter to a client which connects to the given port of Service svc. Port 0
-// means all declared ports. For a headless Service, Needed returns the Lines of the Pods behind the Service.
+// means all declared ports. If the agents serve no ClusterIP for the Service, as when it is headless, Needed returns
+// the Lines of the Pods behind the Service.
 func (f *Facts) Needed(svc *Service, port int) (out []*Line) {
 	lines := svc.Lines
 	if len(lines) == 1 && lines[0].Port.Protocol == "" {
@@ -114,10 +116,11 @@ func (sp *ServicePort) Local() bool {
 }
 
 // NotLocal returns the cause for a connection that fails because the Service's traffic policy is Local, and the given
-// node has no endpoint. The text names externalTrafficPolicy if outside is true, and otherwise internalTrafficPolicy.
-func (sp *ServicePort) NotLocal(node string, outside bool) *Cause {
+// node has no endpoint. The text names externalTrafficPolicy if isExternal is true, and otherwise
+// internalTrafficPolicy.
+func (sp *ServicePort) NotLocal(node string, isExternal bool) *Cause {
 	policy := "internalTrafficPolicy"
-	if outside {
+	if isExternal {
 		policy = "externalTrafficPolicy"
 	}
 	return &Cause{Verdict: Unreached, Key: sp.ID + policy, Subject: node, Text: func() string {

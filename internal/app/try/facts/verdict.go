@@ -8,15 +8,15 @@ import (
 	"towtank/internal/app/try/lists"
 )
 
-// Verdict says whether a target is reached.
+// Verdict tells whether the connections from a client reach a target.
 type Verdict string
 
-// The verdicts.
+// These are the possible verdicts on the connections from a client to a target.
 const (
-	Reached   Verdict = "reached"   // by every connection
-	Unreached Verdict = "unreached" // by at least one
-	Blocked   Verdict = "blocked"   // policies drop at least one connection, and the others succeed
-	Unknown   Verdict = "unknown"   // it depends on what is not simulated
+	Reached   Verdict = "reached"   // every connection succeeds
+	Unreached Verdict = "unreached" // a connection fails for a reason other than a policy
+	Blocked   Verdict = "blocked"   // policies drop at least one connection
+	Unknown   Verdict = "unknown"   // the result depends on something that is not simulated
 	None      Verdict = "none"      // the target is not meant for the client
 )
 
@@ -50,17 +50,17 @@ func (o *Outcome) IsEmpty() bool {
 // OnlyItself reports whether the outcome consists only of successful connections from a Pod to itself.
 func (o *Outcome) OnlyItself() bool { return o.Itself && !o.Passed && !o.Stopped }
 
-// Closes reports whether access gets worse when the outcome changes from o to the given outcome. Access gets worse if
-// more backends are unreachable. It also gets worse if a workload's port goes from open to partly or fully closed, or
-// from partly open to fully closed.
-func (o *Outcome) Closes(other *Outcome) bool {
-	return other.Dead > o.Dead || slices.ContainsFunc(other.Shut, func(d ReachedPort) bool {
-		return containsPort(o.Open, d) && (!containsPort(o.Shut, d) || !containsPort(other.Open, d))
+// Closes reports whether access gets worse when the outcome changes from o to newOutcome. Access gets worse if more
+// backends are unreachable. It also gets worse if a workload's port goes from open to partly or fully closed, or from
+// partly open to fully closed.
+func (o *Outcome) Closes(newOutcome *Outcome) bool {
+	return newOutcome.Dead > o.Dead || slices.ContainsFunc(newOutcome.Shut, func(d ReachedPort) bool {
+		return containsPort(o.Open, d) && (!containsPort(o.Shut, d) || !containsPort(newOutcome.Open, d))
 	})
 }
 
-// HasVerdict reports whether the outcome has a verdict other than None. It is false if no connection was attempted, as
-// for a headless or ExternalName Service.
+// HasVerdict reports whether the outcome has a verdict other than None. The verdict is None if there is no connection
+// to test, as for a headless or ExternalName Service.
 func (o *Outcome) HasVerdict() bool { return o.Simulated() != None }
 
 // AsSimulated returns the outcome as if each domain name really had the address that the simulation invented for it. It
@@ -83,8 +83,8 @@ func (o *Outcome) MayPass() bool { return o.Level() >= SomePass || o.Doubtful() 
 // and joined by "or".
 func (o *Outcome) SeenAs() string { return strings.Join(slices.Sorted(slices.Values(o.Seen)), " or ") }
 
-// Address describes the source address that the target sees. For an Egress IP from a pool, it includes the simulated
-// address.
+// Address describes the source address that the target sees for the client, like SeenAs. For an Egress IP that a pool
+// allocated, the text also includes the IP that was allocated in the simulation.
 func (o *Outcome) Address() string {
 	if seen := o.SeenAs(); !strings.Contains(seen, " from pool ") {
 		return seen

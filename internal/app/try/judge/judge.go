@@ -149,26 +149,26 @@ var clusterNameDoubt = facts.Because(facts.Unknown,
 		"whose addresses the client receives for that name, and such answers are not simulated")
 
 // doubtCause explains why the input manifests are not enough to decide whether the subject Pod's policies allow a
-// connection in direction d. The last two arguments are the results of policy.Access.Why: the rule that may or may not
-// match, and the reason that decides otherwise.
-func (c *Judge) doubtCause(d policy.Direction, subject *model.Pod, peer model.End, open *policy.Rule,
-	decisive *policy.Reason) *facts.Cause {
+// connection in direction d. The arguments uncertainRule and decidingReason must be the results of policy.Access.Why
+// for the connection's port.
+func (c *Judge) doubtCause(d policy.Direction, subject *model.Pod, peer model.End, uncertainRule *policy.Rule,
+	decidingReason *policy.Reason) *facts.Cause {
 	const madeUpText = "An egress rule names networks, and the simulation has made up the addresses of %s. " + AddNodes
 	switch isForeign := subject.Policies(d)[0].Tier == policy.Foreign; {
 	case isForeign && d == policy.Egress && !subject.Of.IsAbsent():
 		return c.clientForeignDoubt
 	case isForeign:
 		return c.foreignDoubt(subject, d)
-	case open == nil:
+	case uncertainRule == nil:
 		id := "A ClusterNetworkPolicy"
-		if decisive != nil && decisive.Rule != nil {
-			id = decisive.Rule.Policy.ID
+		if decidingReason != nil && decidingReason.Rule != nil {
+			id = decidingReason.Rule.Policy.ID
 		}
 		return c.CachedDoubt("%s has the same priority as another policy that decides this differently, "+
 			"so either may come first. Give them different priorities", id)
 	case d == policy.Ingress:
 		return c.CachedDoubt("%s admits clients by an ipBlock (%s), and the simulation has made up the addresses "+
-			"of Pods or nodes. %s", open.Policy.ID, open.Networks.Blocks[0].CIDR, AddNodes)
+			"of Pods or nodes. %s", uncertainRule.Policy.ID, uncertainRule.Networks.Blocks[0].CIDR, AddNodes)
 	case peer.IsAPIServer:
 		return c.CachedDoubt("An egress rule names networks or nodes, " +
 			"and the input does not say where the API server is. " +
@@ -179,8 +179,8 @@ func (c *Judge) doubtCause(d policy.Direction, subject *model.Pod, peer model.En
 	return c.CachedDoubt(madeUpText, "Pods")
 }
 
-// CachedDoubt returns a cause with the verdict Unknown and a formatted text. Calls that produce the same text return
-// the same pointer.
+// CachedDoubt returns a cause with the verdict Unknown and a text that is formatted as by fmt.Sprintf. Calls that
+// produce the same text return the same pointer.
 func (c *Judge) CachedDoubt(format string, a ...any) *facts.Cause {
 	why := facts.Because(facts.Unknown, format, a...)
 	c.doubts[why.Key] = cmp.Or(c.doubts[why.Key], why)
@@ -238,8 +238,9 @@ func (c *Judge) decideAddress(from *model.Pod, to netip.Addr, port policy.PortRa
 	return c.Decide(k, c.Real)
 }
 
-// IsAllowedByNetwork reports whether a connection between two Pods would be blocked if rules could not match Pods by
-// their IP addresses, as an ipBlock does. It is meant for connections that are known to be allowed.
+// IsAllowedByNetwork reports whether a connection between two Pods is allowed only by a rule that matches IP addresses,
+// such as an ipBlock. The caller must already know that the connection is allowed. IsAllowedByNetwork evaluates the
+// policies again without the Pods' addresses, and reports whether they then block the connection.
 func (c *Judge) IsAllowedByNetwork(link Link) bool {
 	if link.From.Pod == nil || link.To.Pod == nil || link.To.Pod.View == nil {
 		return false

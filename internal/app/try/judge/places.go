@@ -17,8 +17,8 @@ import (
 // outcome is for a connection from Pod p to an address that the simulation invented for the domain. Rules with CIDRs
 // may treat the real address differently.
 //
-// The argument byName is true if the Pod has an egress rule for the name and can resolve the name. In that case
-// AddAddressDoubt also records in o.Opens the networks that the Pod can reach only because of that rule.
+// The caller sets byName if the Pod has an egress rule for the domain name and may be able to resolve the name.
+// AddAddressDoubt then also records in o.Opens the networks that the Pod can reach only because of that rule.
 func (c *Judge) AddAddressDoubt(o *facts.Outcome, p *model.Pod, d *names.Domain, port policy.PortRange, byName bool) {
 	if !c.Restricted.Has(p.Index) {
 		return

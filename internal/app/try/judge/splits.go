@@ -10,8 +10,9 @@ import (
 	"towtank/internal/app/try/policy"
 )
 
-// Splits returns sets of client Pods that policies may treat differently for connections to destination d. Two Pods
-// that belong to exactly the same sets get the same verdict, so only one of them needs to be tested.
+// Splits returns sets of client Pods, such that policy rules may treat the Pods in a set differently from the Pods
+// outside it, for connections to destination d. Callers use the sets to group equivalent Pods, so that not every Pod
+// needs to be tested.
 func (c *Judge) Splits(d model.Destination) []bitset.Set {
 	if out, known := c.splitsAt[d]; known || len(c.Enforced) == 0 {
 		return out
@@ -92,19 +93,19 @@ func (m *matchedPods) sets() []bitset.Set {
 	return []bitset.Set{m.certain, m.possible, m.simulated}
 }
 
-// matchNetworks returns the client Pods whose addresses lie in the CIDRs of the ingress rule r. The address argument
-// only selects the IP family.
-func (c *Judge) matchNetworks(r *policy.Rule, to netip.Addr) (m matchedPods) {
+// matchNetworks returns the client Pods whose addresses lie, or may lie, in the CIDRs of the ingress rule r. The
+// argument serverAddr only selects the IP family.
+func (c *Judge) matchNetworks(r *policy.Rule, serverAddr netip.Addr) (m matchedPods) {
 	if r.Networks.IsEmpty() {
 		return m
 	}
-	key := fmt.Sprint(to.Is6(), r.Networks.Blocks)
+	key := fmt.Sprint(serverAddr.Is6(), r.Networks.Blocks)
 	m, known := c.networkMatches[key]
 	for _, p := range c.Senders {
 		if known {
 			break
 		}
-		from := c.LinkOf(p, model.Destination{End: model.End{Addr: to}}).From
+		from := c.LinkOf(p, model.Destination{End: model.End{Addr: serverAddr}}).From
 		if !from.Addr.IsValid() {
 			continue
 		}

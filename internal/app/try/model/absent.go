@@ -83,8 +83,8 @@ type AbsentPods struct {
 
 // FindAbsent considers the Pods that the input manifests do not contain, and groups them into classes that the policy
 // rules of the given clusters distinguish. It always finds the classes of clients. It finds the classes of servers
-// (AbsentPods.Servers) only if the argument servers is true.
-func FindAbsent(clusters []*Cluster, servers bool) (out AbsentPods) {
+// (AbsentPods.Servers) only if withServers is true.
+func FindAbsent(clusters []*Cluster, withServers bool) (out AbsentPods) {
 	f := &classFinder{namespaces: map[string]labels.Set{}, assumed: map[string]bool{},
 		bySelector: map[string]*AbsentClass{}, byExample: map[string]*AbsentClass{}, ids: map[string]bool{}}
 	rules := map[string][]*policy.Rule{}
@@ -114,7 +114,7 @@ func FindAbsent(clusters []*Cluster, servers bool) (out AbsentPods) {
 			out.Clients[w.Name] = f.classesOfRules(policy.Ingress, rules[w.Name])
 		}
 	}
-	if servers {
+	if withServers {
 		out.Servers = f.classesOfRules(policy.Egress, out.EgressRules)
 	}
 	out.Unlabelled = map[string]*AbsentClass{}
@@ -191,14 +191,14 @@ func exampleKey(p *policy.Pod) string {
 }
 
 // classOf returns the class of the Pods that selector s matches in namespaces which the input manifests do not contain.
-// It returns nil if the selector cannot match in such a namespace. If classOf creates a new class, the argument wider
-// becomes its enclosing class (AbsentClass.Wider).
-func (f *classFinder) classOf(s *policy.Selector, wider *AbsentClass) *AbsentClass {
+// It returns nil if the selector cannot match in such a namespace. If classOf creates a new class, it stores
+// parentClass as the enclosing class (AbsentClass.Wider).
+func (f *classFinder) classOf(s *policy.Selector, parentClass *AbsentClass) *AbsentClass {
 	a, known := f.bySelector[s.Key]
 	if !known && s.Namespaces != nil {
 		if example := s.Example(func(name string) bool { return f.namespaces[name] != nil }); example != nil {
 			example.Namespace = cmp.Or(example.Namespace, anyNamespace)
-			a = f.add(example, s, wider)
+			a = f.add(example, s, parentClass)
 		}
 		f.bySelector[s.Key] = a
 	}
@@ -206,13 +206,13 @@ func (f *classFinder) classOf(s *policy.Selector, wider *AbsentClass) *AbsentCla
 }
 
 // add returns the class that the given example Pod represents. If there is no such class yet, add creates one with a
-// unique ID, the selector s and the given enclosing class.
-func (f *classFinder) add(example *policy.Pod, s *policy.Selector, wider *AbsentClass) *AbsentClass {
+// unique ID, the selector s, and parentClass as its enclosing class (AbsentClass.Wider).
+func (f *classFinder) add(example *policy.Pod, s *policy.Selector, parentClass *AbsentClass) *AbsentClass {
 	key := exampleKey(example)
 	if f.byExample[key] != nil {
 		return f.byExample[key]
 	}
-	a := &AbsentClass{Example: *example, Selector: s, Wider: wider, IsAssumed: f.assumed[key], Title: "any Pod"}
+	a := &AbsentClass{Example: *example, Selector: s, Wider: parentClass, IsAssumed: f.assumed[key], Title: "any Pod"}
 	if len(example.Labels) > 0 {
 		a.Title += " with " + example.Labels.String()
 	}
@@ -315,11 +315,10 @@ func (f *classFinder) classesOfRules(d policy.Direction, rules []*policy.Rule) [
 }
 
 // classesOfSelector returns the classes of Pods that selector s could match although the input manifests do not contain
-// them.
-//
-// If the selector can match in a namespace that the input lacks, the result is one class for such namespaces.
-// Otherwise, if the selector matches Pods without labels, the result has one class for each matching namespace of the
-// input. In all other cases the result is nil.
+// those Pods. The first case that applies gives the result:
+//   - If the selector can match in a namespace that the input lacks, the result is one class for such namespaces.
+//   - If the selector matches Pods without labels, the result has one class for each matching namespace of the input.
+//   - In all other cases the result is nil.
 func (f *classFinder) classesOfSelector(s *policy.Selector) (out []*AbsentClass) {
 	if a := f.classOf(s, f.root); a != nil {
 		return []*AbsentClass{a}

@@ -145,7 +145,7 @@ func (c *Cluster) Real(e End) policy.Endpoint {
 	return out
 }
 
-// Gateway returns the source address with which the named node connects to Pods: the first host address of the node's
+// Gateway returns the source address with which the given node connects to Pods: the first host address of the node's
 // Pod CIDR. It returns the zero Addr if the node has no Pod CIDR of the given family (0 for IPv4, 1 for IPv6).
 func (c *Cluster) Gateway(node string, family int) netip.Addr {
 	for _, network := range c.machineOf[node].PodNetworks {

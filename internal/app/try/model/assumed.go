@@ -38,7 +38,7 @@ type AssumedPod struct {
 	// set, a workload of the input that has no Pods.
 	StandsFor    string
 	idleWorkload *plan.Workload
-	// IsReplica is set if the Pod was added as a second replica of such a workload.
+	// IsReplica is set if the Pod was added as a second replica of another workload.
 	IsReplica bool
 	// Class is set for the example of an AbsentClass. Such a Pod is never started; its verdicts are only computed.
 	Class *AbsentClass
@@ -112,15 +112,15 @@ type assumedPodFinder struct {
 }
 
 // FindAssumedPods returns the Pods that must be added to the simulations of the given clusters in order to test their
-// policies. These are a Pod in another namespace, a DNS Pod if one is needed, and a Pod for each selector that matches
-// nothing. The second result counts the Pods that were left out because of maxAssumedPods.
+// policies. These are a Pod in another namespace, a DNS Pod if one is needed, and Pods for the policy selectors that
+// match nothing. The second result counts the Pods that were left out because of maxAssumedPods.
 //
-// The DNS Pod and the Pod in another namespace are tested as targets if a policy restricts egress, or if the argument
-// servers is true.
-func FindAssumedPods(clusters []*Cluster, servers bool) (list []*AssumedPod, beyond int) {
+// The DNS Pod and the Pod in another namespace are tested as targets if a policy restricts egress, or if forceTargets
+// is true.
+func FindAssumedPods(clusters []*Cluster, forceTargets bool) (list []*AssumedPod, beyond int) {
 	h := &assumedPodFinder{clusters: clusters, byLabels: map[string]*AssumedPod{}, usedKeys: map[string]bool{},
 		created: map[string]labels.Set{}}
-	restricted := servers || slices.ContainsFunc(clusters, (*Cluster).RestrictsEgress)
+	restricted := forceTargets || slices.ContainsFunc(clusters, (*Cluster).RestrictsEgress)
 	stranger := h.add(h.newNamespace(nil), nil, OtherNamespacePodName)
 	stranger.Title = "a Pod in another namespace"
 	stranger.Server = restricted
@@ -158,21 +158,24 @@ func (c *Cluster) RestrictsEgress() bool {
 		!c.UnderForeign.Empty()
 }
 
-// assumeEach adds Pods to the finder's list so that selector s matches something in cluster c. It calls assume once for
-// the whole selector, and once for each single value of the selector's "In" expressions.
-func (h *assumedPodFinder) assumeEach(c *Cluster, s *policy.Selector, server bool, rules []*policy.Rule) {
-	h.assume(c, s, server, rules)
+// assumeEach adds Pods to the finder's list so that selector s matches something in cluster c. It calls the method
+// assume once for the whole selector. If an "In" expression of the selector lists several values, it also calls that
+// method once for each value.
+func (h *assumedPodFinder) assumeEach(c *Cluster, s *policy.Selector, isTarget bool, rules []*policy.Rule) {
+	h.assume(c, s, isTarget, rules)
 	for _, narrower := range s.ByValue() {
-		h.assume(c, narrower, server, rules)
+		h.assume(c, narrower, isTarget, rules)
 	}
 }
 
-// assume adds a Pod that matches selector s to the finder's list, if the selector matches no Pod of cluster c. The new
-// Pod declares the named ports of the given rules. If server is true, the Pod is tested as a target as well as a
-// client.
+// assume makes sure that the finder's list has a Pod that matches selector s. That Pod declares the named ports of the
+// given rules. If isTarget is true, the Pod is tested as a target as well as a client.
 //
-// assume adds nothing if the selector means the cluster's DNS or hostNetwork Pods, or if the list is full.
-func (h *assumedPodFinder) assume(c *Cluster, s *policy.Selector, server bool, rules []*policy.Rule) {
+// No Pod is added in these cases:
+//   - The selector already matches a Pod of cluster c, or can match no Pod at all.
+//   - The selector is meant for the cluster's DNS or for hostNetwork Pods.
+//   - The list already has maxAssumedPods entries.
+func (h *assumedPodFinder) assume(c *Cluster, s *policy.Selector, isTarget bool, rules []*policy.Rule) {
 	matches := func(namespace string, has labels.Set) bool {
 		return s.InNamespace(namespace, c.Namespaces[namespace]) && s.Pods.Matches(has)
 	}
@@ -180,7 +183,7 @@ func (h *assumedPodFinder) assume(c *Cluster, s *policy.Selector, server bool, r
 	if !ok || !c.selectedPods(s).Empty() {
 		return
 	}
-	meansDNS := has["k8s-app"] != "" || (server && onlyDNS(rules))
+	meansDNS := has["k8s-app"] != "" || (isTarget && onlyDNS(rules))
 	if matches(DNSNamespace, DNSLabels) && h.hasDNS && meansDNS {
 		return
 	}
@@ -202,7 +205,7 @@ func (h *assumedPodFinder) assume(c *Cluster, s *policy.Selector, server bool, r
 		n.isPlaceholder = len(has) > 0 &&
 			slices.ContainsFunc(h.clusters, func(other *Cluster) bool { return !other.selectedPods(s).Empty() })
 	}
-	n.Server = n.Server || server
+	n.Server = n.Server || isTarget
 	for _, r := range rules {
 		for _, p := range r.Ports {
 			if p.Name != "" && !slices.ContainsFunc(n.portNames,
@@ -296,7 +299,8 @@ func (h *assumedPodFinder) newNamespace(has labels.Set) string {
 	}
 }
 
-// slug turns the values of a set of labels into a lower-case text of at most 40 characters, for use in a name.
+// slug turns a set of labels into a lower-case text of at most 40 characters, for use in a name. It uses each label's
+// value, or the label's key if the value is uninformative, such as "true".
 func slug(has labels.Set) string {
 	var words []string
 	for _, k := range lists.SortedKeys(has) {
@@ -375,11 +379,11 @@ func (w *Workload) IsOtherNamespacePod() bool {
 	return w != nil && w.Assumed != nil && w.Assumed.Name == OtherNamespacePodName
 }
 
-// WildcardNamespace is for a workload that represents Pods which the input manifests do not contain. It returns the
-// workload's namespace, so that a wildcard such as "shop/*" in a file of expectations also matches the workload.
+// WildcardNamespace returns the namespace of a workload that represents Pods which the input manifests do not contain.
+// A wildcard for that namespace in a file of expectations, such as "shop/*", also matches the workload.
 //
-// It returns "" for a workload that has a name of its own, such as a real workload or the cluster's DNS. It also
-// returns "" if the namespace is invented.
+// The result is "" for a workload that has a name of its own, such as a real workload or the cluster's DNS. The result
+// is also "" if the namespace is invented.
 func (w *Workload) WildcardNamespace() string {
 	n := w.Assumed
 	if n == nil || n.StandsFor != "" || n.Name == DNSName || n.IsReplica || n.NamespaceLabels != nil ||

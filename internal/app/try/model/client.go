@@ -3,7 +3,7 @@ package model
 // clientKind classifies the source of a connection.
 type clientKind int
 
-// The kinds of clients. FromWorkload is a workload of the input that is tested.
+// These are the kinds of clients. FromWorkload is a tested workload of the input manifests.
 const (
 	FromWorkload  clientKind = iota
 	FromAssumed              // a Pod that is not in the input
@@ -11,7 +11,7 @@ const (
 	FromOutside              // any host outside the cluster that no rule names
 	FromNetwork              // an outside network that a rule names
 	FromAPIServer
-	FromAbsent // a class of absent Pods; see absent.go
+	FromAbsent // a class of Pods that the input lacks; see AbsentClass
 	FromRouted // like FromOutside, but with a route to Pod IPs; used only by expectations
 )
 
@@ -40,8 +40,8 @@ const (
 )
 
 // IsElsewhere reports whether the client represents a class of Pods in namespaces that the input manifests do not
-// contain (see AbsentClass). The output shows only these classes. For a class in a namespace of the input, it lists the
-// workloads of that namespace instead.
+// contain (see AbsentClass). The output shows such classes as clients. It does not show a class in a namespace of the
+// input, and lists the workloads of that namespace instead.
 func (c *Client) IsElsewhere() bool {
 	return c.Kind == FromAbsent && c.Workload.Assumed.Class.Selector != nil
 }

@@ -47,7 +47,7 @@ func (c *Cluster) InputID(id string) string {
 
 // Source is the input of Read: the API objects, nodes and settings of a simulation.
 type Source struct {
-	// Plan is nil for the cluster of a scenario. Namespace, if set, is the only one that is tested.
+	// Plan is nil for the cluster of a scenario. Namespace, if set, is the only namespace that is tested.
 	Plan      *plan.Plan
 	Namespace string
 	API       API
@@ -88,8 +88,8 @@ type Machine struct {
 	Address lang.Address
 }
 
-// Cluster is an indexed snapshot of the nodes, workloads and policies of a simulation. The code that tests connections
-// only reads it. After Pods are added to the simulation, Read must build a new Cluster.
+// Cluster is an indexed snapshot of the nodes, workloads and policies of a simulation. It does not follow changes to
+// the simulation. After adding Pods, callers must build a new Cluster with Read.
 type Cluster struct {
 	Source
 	lists      map[kube.Kind][]runtime.Object
@@ -213,8 +213,9 @@ func (c *Cluster) findNodes() {
 	delete(c.NodeNameAt, netip.Addr{})
 }
 
-// findSenders finds the Pods that can open connections, and creates a Client for each of their workloads. If no tested
-// workload has such a Pod, the first node is used as a client instead.
+// findSenders finds the Pods that can open connections, and creates a Client for each of their workloads. It skips the
+// DNS Pod that was added only to test policies. If no tested workload can open connections, the first node becomes a
+// client too.
 func (c *Cluster) findSenders() {
 	for _, w := range c.Workloads {
 		for _, p := range w.Pods {
@@ -282,8 +283,8 @@ func (c *Cluster) newClient(w *Workload, index int) {
 	}
 }
 
-// HasFamily reports whether the simulated external host has an address in the same IP family as the given address. That
-// host is on the network of the nodes.
+// HasFamily reports whether the simulated external host has an address in the same IP family as the given address. The
+// external host is a machine outside the cluster, on the network of the nodes.
 func (c *Cluster) HasFamily(a netip.Addr) bool { return c.OutsideAddrs[policy.Family(a)].IsValid() }
 
 // ByObject returns the workloads that can open connections, keyed by object ID. A workload is listed under the ID of

@@ -81,9 +81,9 @@ func (c *Cluster) EgressNetworkRules() (out []*policy.Rule) {
 	return out
 }
 
-// ZoneAddresses returns the Egress IPs of the given family (0 for IPv4, 1 for IPv6) that are assigned to nodes
-// separately, as when the Egress has one pool for each zone. Such an IP has a true condition of its own in the status
-// of the Egress.
+// ZoneAddresses returns those IPs of the Egress that are each assigned to a node separately, as when the Egress has one
+// pool for each zone. It recognises such an IP by a condition for that IP in the Egress's status, which must be True.
+// Only IPs of the given family (0 for IPv4, 1 for IPv6) are returned.
 func (e AppliedEgress) ZoneAddresses(family int) (out []netip.Addr) {
 	for _, ip := range Addresses(e.IPs()) {
 		for _, c := range e.Status.Conditions {

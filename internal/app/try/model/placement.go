@@ -12,12 +12,12 @@ import (
 // Placement describes what determines the node on which a Pod runs.
 type Placement int
 
-// The placements.
+// These are the ways in which the node of a Pod may be determined.
 const (
-	Placed          Placement = iota // the input names its node
-	onEveryNode                      // it belongs to a DaemonSet
-	HasPodAffinity                   // it has a required podAffinity
-	nodeConstrained                  // it has a nodeSelector or a required nodeAffinity
+	Placed          Placement = iota // the input names the Pod's node
+	onEveryNode                      // the Pod belongs to a DaemonSet
+	HasPodAffinity                   // the Pod has a required podAffinity
+	nodeConstrained                  // the Pod has a nodeSelector or a required nodeAffinity
 	Unconstrained                    // the simulated scheduler was free to choose any node
 )
 

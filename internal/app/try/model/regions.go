@@ -53,9 +53,10 @@ func byStart(a, b netip.Prefix) int { return cmp.Or(a.Addr().Compare(b.Addr()), 
 // kubeadmDNS is the ClusterIP that kubeadm gives to the cluster's DNS.
 var kubeadmDNS = netip.MustParsePrefix("10.96.0.10/32")
 
-// internalPrefixes returns the addresses that cannot belong to a host outside the cluster. These are the addresses that
-// the input manifests give to Pods, Services and Egresses, kubeadm's default ClusterIP for DNS, and unroutable networks
-// such as loopback.
+// internalPrefixes returns the addresses that cannot belong to a host outside the cluster:
+//   - the Pod CIDRs of the input manifests, and the Pod IPs that lie outside their node's Pod CIDRs;
+//   - the known addresses of Services and Egresses, and kubeadm's default ClusterIP for DNS;
+//   - unroutable networks such as loopback.
 func (c *Cluster) internalPrefixes() []netip.Prefix {
 	out := slices.Concat(unroutable, c.Plan.PodNetworks, []netip.Prefix{kubeadmDNS})
 	for _, a := range c.APIServiceIPs() {

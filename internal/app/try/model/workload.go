@@ -22,7 +22,7 @@ import (
 // Workload is a group of Pods that is reported as one client and one target: the Pods of one controller, or Pods
 // without an owner that have the same labels.
 type Workload struct {
-	ID string // Deployment default/web
+	ID string // the kind and the name, as in "Deployment default/web"
 	// Name identifies the workload across compared clusters, even if its kind changes, as in "default/web".
 	Name    string
 	Assumed *AssumedPod
@@ -48,8 +48,8 @@ type Pod struct {
 	Network     Network
 	// Input is the description of the Pod in the input, or else the description of its controller.
 	Input *plan.Workload
-	// Weight is the number of real Pods that this Pod represents. The next field has its addresses in the input, if
-	// any.
+	// Weight is the number of real Pods that this Pod represents. InputAddresses are the Pod's addresses according to
+	// the input, if any.
 	Weight         int
 	InputAddresses []netip.Addr
 	Placement      Placement
@@ -60,14 +60,15 @@ type Pod struct {
 	PeerOf []*EgressRule
 }
 
-// Network has the properties of a Pod, other than its node, that affect the path of its packets. Pooled is set if it
-// has an address outside the Pod CIDRs of its node.
+// Network has the properties of a Pod, other than its node, that affect the path of the Pod's packets. Pooled is set if
+// the Pod has an address outside the Pod CIDRs of its node.
 type Network struct{ HostNetwork, Pooled, V4, v6 bool }
 
 // Plain reports whether the Pod gets its addresses from the Pod CIDRs of its node.
 func (k Network) Plain() bool { return !k.HostNetwork && !k.Pooled }
 
-// findPods groups the Pods into workloads by their controller. Pods without a controller are grouped by their labels.
+// findPods reads the Pods that have not terminated, and groups them into workloads by their controller. Pods without a
+// controller form one workload if they have the same namespace and the same non-empty labels.
 func (c *Cluster) findPods() {
 	byGroup := map[string]*Workload{}
 	named := map[string]bool{}
@@ -118,20 +119,20 @@ func (c *Cluster) findPods() {
 }
 
 // newWorkload returns a Workload, still without Pods, for an object ID such as "Deployment shop/web". For a Pod that
-// the input manifests do not contain, the AssumedPod argument provides the ID and the name instead.
+// the input manifests do not contain, assumedPod is not nil, and provides the ID and the name instead.
 //
-// The map holds the workload names that are in use, and newWorkload adds the new name to it. If the object's name is
-// taken, its kind is appended, as in "shop/web.deployment".
-func newWorkload(id string, assumed *AssumedPod, named map[string]bool) *Workload {
+// newWorkload adds the new workload's name to the set usedNames. If the object's name is already in that set, the
+// workload's name gets the object's kind as a suffix, as in "shop/web.deployment".
+func newWorkload(id string, assumedPod *AssumedPod, usedNames map[string]bool) *Workload {
 	kind, name, _ := strings.Cut(id, " ")
 	switch {
-	case assumed != nil:
-		id, name = assumed.Title+" (assumed)", assumed.ID()
-	case named[name]:
+	case assumedPod != nil:
+		id, name = assumedPod.Title+" (assumed)", assumedPod.ID()
+	case usedNames[name]:
 		name += "." + strings.ToLower(kind)
 	}
-	named[name] = true
-	return &Workload{ID: id, Name: name, Assumed: assumed}
+	usedNames[name] = true
+	return &Workload{ID: id, Name: name, Assumed: assumedPod}
 }
 
 // Rank returns a sort key that puts the tested workloads of the input manifests first. It is 0 for those workloads. It
@@ -164,14 +165,14 @@ func (c *Cluster) copyInputToPods() {
 	}
 }
 
-// addAddress adds the given IP to the Pod's addresses, and updates p.Network. The Machine argument is the Pod's node,
-// and may be nil.
-func (p *Pod) addAddress(ip netip.Addr, on *Machine) {
+// addAddress adds the given IP to the Pod's addresses, and updates p.Network. The argument node is the Pod's node, and
+// may be nil.
+func (p *Pod) addAddress(ip netip.Addr, node *Machine) {
 	p.Addresses = append(p.Addresses, ip)
 	p.Network.V4, p.Network.v6 = p.Network.V4 || ip.Is4(), p.Network.v6 || ip.Is6()
-	if on != nil && !p.Network.HostNetwork {
+	if node != nil && !p.Network.HostNetwork {
 		p.Network.Pooled = p.Network.Pooled ||
-			!slices.ContainsFunc(on.PodNetworks, func(n netip.Prefix) bool { return n.Contains(ip) })
+			!slices.ContainsFunc(node.PodNetworks, func(n netip.Prefix) bool { return n.Contains(ip) })
 	}
 }
 
@@ -210,7 +211,8 @@ func (c *Cluster) OwnResolver(w *Workload) (servers []netip.Addr, own bool) {
 	return w.Clients[0].Input.Resolvers, w.Clients[0].Input.OwnResolver
 }
 
-// Serves reports whether Pod p is known to listen on the given port and protocol.
+// Serves reports whether Pod p declares a container port with the given number and protocol. The Pod is then assumed to
+// listen on that port.
 func Serves(p *Pod, port uint16, protocol corev1.Protocol) bool {
 	return slices.ContainsFunc(p.Ports,
 		func(q kube.PodPort) bool { return q.Port == port && q.Protocol == protocol })

@@ -21,7 +21,8 @@ type Domain struct {
 	Addrs       []netip.Addr
 	// Region is used only for its Ports and Other fields: the port ranges that rules distinguish for this name.
 	Region *model.Region
-	// Named are the ports that are mentioned together with the name. Each gets a table row, unless AnyPort is set.
+	// Named are the ports that are mentioned together with the name. Each of these ports gets a row in the result
+	// table. If AnyPort is set, the name gets one row for all ports instead.
 	Named   []policy.PortRange
 	AnyPort bool
 	// Places are the networks that may contain the real addresses of the name.
@@ -122,8 +123,8 @@ func NewAddressPool(clusters []*model.Cluster, rules []*policy.Rule, regions []*
 	return s
 }
 
-// Take removes an address of the given family from the pool and returns it. It prefers an address that no rule names.
-// It returns the zero Addr if no cluster has that family.
+// Take removes an address of the given family (0 for IPv4, 1 for IPv6) from the pool and returns it. Take prefers an
+// address that no rule names. It returns the zero Addr if no cluster has that family.
 func (s *addressPool) Take(family int) netip.Addr {
 	if !s.families[family] {
 		return netip.Addr{}
@@ -166,16 +167,17 @@ func KnownPlaces(addrs []netip.Addr) (out []Place) {
 }
 
 var (
-	// No named host is expected in reservedNetworks. The names of hosts in localNetworks usually end in one of
-	// localTLDs.
+	// No host with a domain name is expected to have an address in reservedNetworks. localNetworks are the private
+	// networks; the names of their hosts usually end in one of localTLDs.
 	reservedNetworks = policy.Prefixes("169.254.0.0/16", "192.0.0.0/24", "198.18.0.0/15")
 	localNetworks    = slices.Concat(model.Private[0], model.Private[1], policy.Prefixes("100.64.0.0/10"))
 	localTLDs        = []string{"internal", "local", "corp", "lan"}
 )
 
 // FindPlaces determines where the real addresses of domain d may be, and stores the result in d.Places. If recorded
-// traffic or a diagnostic bundle shows addresses for the name, those are the only places in their IP family. Otherwise
-// the places are those of the given regions (outside networks that rules name) that may contain a named host.
+// traffic or a diagnostic bundle shows addresses for the name, only those addresses count in their IP family. For an IP
+// family without known addresses, FindPlaces picks the given regions (outside networks that rules name) that may
+// contain a host with a domain name.
 //
 // For a public name, private networks are included only if isDenied is true, which means that the user expects
 // connections to the name to be denied. Such a name may still have a private address, as a cloud database often does.

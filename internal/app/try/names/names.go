@@ -24,7 +24,8 @@ import (
 var domainSyntax = regexp.MustCompile(`^(\*\.)?([a-z0-9]([-\w]{0,61}[a-z0-9])?\.)+[a-z0-9]([-\w]{0,61}[a-z0-9])?$`)
 
 const (
-	// wildcardLabel replaces a wildcard in the name that clients look up.
+	// wildcardLabel is the DNS label that replaces the "*" of a wildcard domain name, so that clients can look the name
+	// up.
 	wildcardLabel = "any-name"
 	clusterDomain = "cluster.local"
 )
@@ -59,7 +60,8 @@ var (
 	namespaceLikeTLDs = strings.Fields("qa ci cd db ml mq ns ui")
 )
 
-// hasCommonTLD reports whether a name ends in a country code or a common top-level domain.
+// hasCommonTLD reports whether a name ends in a common top-level domain, or in two letters like a country code. The
+// two-letter endings in namespaceLikeTLDs, such as "db", do not count.
 func hasCommonTLD(name string) bool {
 	last := lastLabel(name)
 	isCountry := len(last) == 2 && strings.Trim(last, "abcdefghijklmnopqrstuvwxyz") == ""
@@ -179,7 +181,8 @@ func (c *Zones) Aliases() []*corev1.Service {
 func (c *Zones) FullName(svc *corev1.Service) string { return c.FullNames(svc)[0] }
 
 // FullNames returns the fully qualified DNS names that Service svc may have. There may be several, because the cluster
-// domain need not be cluster.local. It is inferred from the domain names in egress rules, and those rules may disagree.
+// domain need not be cluster.local. The cluster domain is inferred from the domain names in egress rules, and those
+// rules may disagree.
 //
 // A name in a domain that is only guessed to be the cluster domain comes last, and never replaces the name in
 // cluster.local. That way, none of the user's expectations passes because of a guess.

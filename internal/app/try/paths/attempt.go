@@ -63,8 +63,9 @@ func (c *Dialler) Compute(o *facts.Outcome, k judge.Link) {
 	c.tally(o, k.Client, k.To, c.Judge.Decide(k, c.Cluster.Real), lang.Probe{}, "")
 }
 
-// tally counts a connection in the outcome o, and records the destination port as open or closed. If the server Pod
-// represents several real Pods, the connection counts once for each of them.
+// tally counts a connection in the outcome o, and records the destination port in o.Open or o.Shut. If the server Pod
+// represents several real Pods, the connection counts once for each real Pod. A Pod's successful connection to itself
+// counts once, and sets o.Itself instead of recording the port.
 func (c *Dialler) tally(o *facts.Outcome, from *model.Pod, to model.Destination, result judge.Decision,
 	probe lang.Probe, got sim.Verdict) {
 	why := result.Blocked
@@ -229,10 +230,11 @@ func (c *Dialler) kubeProxyDoubt(a *attempt, k judge.Link) *facts.Cause {
 
 // retryFromOtherNode corrects a connection from a hostNetwork client that succeeded by chance. A node can always reach
 // its own Pods, and the simulated scheduler may have put the client and the server on one node although no manifest
-// requires it. In that case retryFromOtherNode replaces the given attempt with the same connection from another node.
+// requires that. In this case retryFromOtherNode repeats the connection from another node. If policies block or may
+// block the repeated connection, it replaces the given attempt.
 //
-// If podAffinity might really put both Pods on one node, the result explains that uncertainty. Otherwise the result is
-// nil.
+// The result is normally nil. If the attempt was replaced, but podAffinity might really put both Pods on one node, the
+// result explains that uncertainty.
 func (c *Dialler) retryFromOtherNode(a *attempt) (doubt *facts.Cause) {
 	from := a.from
 	server := a.to.Pod

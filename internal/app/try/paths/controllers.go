@@ -80,8 +80,8 @@ func isController(p *model.Pod, route plan.Route) policy.Match {
 	return match
 }
 
-// Controllers returns the Pods of the input manifests that may be the ingress or gateway controller of the given route.
-// It returns only the likeliest candidates, and one Pod for each workload.
+// Controllers returns the Pods of the input manifests that are most likely to be the ingress or gateway controller of
+// the given route. The result has at most one Pod of each workload.
 func (c *Dialler) Controllers(route plan.Route) []*model.Pod {
 	var by [policy.Yes + 1][]*model.Pod
 	for _, p := range c.Cluster.EveryPod {
@@ -115,12 +115,12 @@ func (c *Dialler) isExposed(p *model.Pod) bool {
 	return p.Network.HostNetwork || len(portmap.Ports(p.Pod)) > 0
 }
 
-// looksLikeController guesses whether Pod n is meant to be the ingress or gateway controller of the given route. The
-// input manifests do not contain this Pod; it was invented to match a policy's selector. The generic Pod in another
-// namespace always counts as the controller.
+// looksLikeController guesses whether Pod n is meant to be the ingress or gateway controller of the given route. Pod n
+// is not in the input manifests; it was added to the simulation to test policies. The result is always Yes for the Pod
+// without labels that represents other namespaces.
 //
-// The result is at most Maybe if the Pod shares a namespace with workloads of the input. A controller rarely runs
-// there, so the rule has probably lost its namespaceSelector.
+// For any other Pod, the result is at most Maybe if the Pod shares a namespace with workloads of the input. A
+// controller rarely runs in such a namespace, so the policy rule has probably lost its namespaceSelector.
 func (c *Dialler) looksLikeController(n *model.AssumedPod, route plan.Route) policy.Match {
 	if n.Name == model.OtherNamespacePodName {
 		return policy.Yes
@@ -203,9 +203,9 @@ func addDoubt(o *facts.Outcome, why *facts.Cause) *facts.Outcome {
 	return o
 }
 
-// fromAssumedController handles a route whose ingress or gateway controller is not in the input manifests. The
-// candidates are the Pods that the simulation added to test policies. It connects to the endpoints of Service port sp
-// from each candidate that may be the controller, and returns the most successful outcome.
+// fromAssumedController handles a route whose ingress or gateway controller is not in the input manifests. It looks for
+// possible controllers among the Pods that the simulation added to test policies. It connects from each possible
+// controller to the endpoints of Service port sp, and returns the most successful outcome.
 func (c *Dialler) fromAssumedController(route plan.Route, sp *facts.ServicePort) *facts.Outcome {
 	c.Facts.Assumptions = lists.Union(c.Facts.Assumptions,
 		"the input has no ingress or gateway controller for the class of a route: it is "+

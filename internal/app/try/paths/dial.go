@@ -27,13 +27,15 @@ type dialSpec struct {
 	dial func(from *model.Pod) *facts.Outcome
 }
 
-// maxIndividualPods is the largest number of client Pods that are tested one by one where Pods of the same node may get
-// different results. Above it, one Pod on each node is tested. The limit applies to all Pods of a cluster whose nodes
-// may behave differently, and to a group of equivalent Pods of the target itself.
+// maxIndividualPods limits how many client Pods are tested one by one, rather than by testing one Pod on each node.
+// Dialler.dialsIndividually compares it with two numbers:
+//   - the number of all Pods, in a cluster whose nodes may behave differently;
+//   - the size of a class of equivalent client Pods that belong to the target itself.
 const maxIndividualPods = 50
 
 // clientClasses partitions the client Pods into classes for the target that spec describes. Pods of one class that run
-// on the same node get the same outcome. The second result has the indexes of the target's own Pods (spec.targetPods).
+// on the same node are expected to get the same outcome. The second result has the indexes of the target's own Pods
+// (spec.targetPods).
 func (c *Dialler) clientClasses(spec *dialSpec) (classes []bitset.Set, near bitset.Set) {
 	classes = bitset.Refine(bitset.Refine(slices.Clone(c.Cluster.Kinds), c.Cluster.UnderForeign),
 		c.Zones.UnderClusterNames)
@@ -67,19 +69,18 @@ func (c *Dialler) clientClasses(spec *dialSpec) (classes []bitset.Set, near bits
 
 // representatives picks two Pods to test for a class of equivalent client Pods. Both results may be the same Pod.
 //
-// The argument near is true if the class consists of the target's own Pods; the results are then the first and the last
-// Pod. Otherwise, where possible, the first result runs on the target's node (the argument home), and the second runs
-// on another node.
-func (c *Dialler) representatives(class bitset.Set, home string, near bool) (one, two *model.Pod) {
+// The caller sets isTarget if the class consists of the target's own Pods. The results are then the first and the last
+// Pod of the class. For any other class, representatives tries to return a Pod on targetNode and a Pod on another node.
+func (c *Dialler) representatives(class bitset.Set, targetNode string, isTarget bool) (one, two *model.Pod) {
 	one = c.Cluster.SenderAt[class.First()]
 	for i := range class.All() {
 		switch p := c.Cluster.SenderAt[i]; {
-		case near, two == nil && p.Node != home:
+		case isTarget, two == nil && p.Node != targetNode:
 			two = p
-		case p.Node == home && one.Node != home, one == two && p.Node != two.Node:
+		case p.Node == targetNode && one.Node != targetNode, one == two && p.Node != two.Node:
 			one = p
 		}
-		if !near && two != nil && one.Node == home {
+		if !isTarget && two != nil && one.Node == targetNode {
 			break
 		}
 	}
@@ -179,9 +180,8 @@ func (c *Dialler) dialsIndividually(p *model.Pod, class bitset.Set, isTarget boo
 }
 
 // addOutcomes adds one outcome for each client workload to Line l, by merging the outcomes of the workload's Pods. For
-// a Pod whose index is in the set visited, the outcome is read from c.scratch. All other Pods have the outcome that is
-// passed as the last argument.
-func (c *Dialler) addOutcomes(l *facts.Line, visited bitset.Set, usual *facts.Outcome) {
+// a Pod whose index is in the set visitedPods, the outcome is read from c.scratch. Every other Pod has defaultOutcome.
+func (c *Dialler) addOutcomes(l *facts.Line, visitedPods bitset.Set, defaultOutcome *facts.Outcome) {
 	clients := c.Cluster.Given
 	if !l.IsElsewhere() {
 		clients = clients.Or(c.Cluster.OfAssumed)
@@ -190,17 +190,17 @@ func (c *Dialler) addOutcomes(l *facts.Line, visited bitset.Set, usual *facts.Ou
 		clients = clients.Or(c.Cluster.OfElsewhere)
 	}
 	of := func(p *model.Pod) *facts.Outcome {
-		if visited.Has(p.Index) {
+		if visitedPods.Has(p.Index) {
 			return c.scratch[p.Index]
 		}
-		return usual
+		return defaultOutcome
 	}
 	var special bitset.Set
-	for i := range visited.All() {
+	for i := range visitedPods.All() {
 		special.Add(c.Cluster.SenderAt[i].Of.Client.Index)
 	}
-	if rest := clients.Without(special); !rest.Empty() && usual.Tried > 0 {
-		l.Groups = append(l.Groups, facts.Group{Clients: rest, Outcome: usual})
+	if rest := clients.Without(special); !rest.Empty() && defaultOutcome.Tried > 0 {
+		l.Groups = append(l.Groups, facts.Group{Clients: rest, Outcome: defaultOutcome})
 	}
 	for i := range special.And(clients).All() {
 		w := c.Cluster.Dialling[i]

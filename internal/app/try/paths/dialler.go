@@ -28,11 +28,11 @@ import (
 const maxTraced = 100
 
 // tracedCause returns the cause for the failed connection b when the API objects do not explain the failure. The
-// cause's text is computed on first use, by tracing the given probe through the simulation. Failures with the same key
-// and verdict are reported together.
+// cause's text is computed on first use, by tracing the given probe through the simulation. After maxTraced traces, the
+// text only states the verdict. Failures with the same key and verdict are reported together.
 //
 // If a policy denied the connection, and the namespace's NetworkPolicies may exceed an agent's size limits, the cause
-// says that instead.
+// blames those limits, and nothing is traced.
 func (c *Dialler) tracedCause(key string, probe lang.Probe, b sim.Branch) *facts.Cause {
 	got := b.Verdict
 	if d := b.Denied; d != nil {
@@ -113,7 +113,7 @@ type Dialler struct {
 	overruled, podsByAddress bool
 }
 
-// New returns a dialler for a simulation.
+// New returns a Dialler for the given running simulation.
 func New(live *scenarios.Live, o Options) *Dialler {
 	w := live.World()
 	c := &Dialler{Plan: o.Plan, Facts: &facts.Facts{}, Expect: o.Expect, scope: &surveyScope{}, live: live, World: w,
@@ -138,8 +138,8 @@ func New(live *scenarios.Live, o Options) *Dialler {
 	return c
 }
 
-// Read rebuilds the Dialler's model of the cluster from the given source. It must be called again after Pods or
-// namespaces are added to the simulation.
+// Read rebuilds the Dialler's model of the cluster from the given source. Callers must call Read again after they add
+// Pods or namespaces to the simulation.
 func (c *Dialler) Read(from model.Source) {
 	c.Cluster = model.Read(from)
 	c.Cluster.ExceptCIDRs = c.World.Options().ExceptCIDRs
@@ -175,7 +175,7 @@ func modelsOf(clusters []*Dialler) (out []*model.Cluster) {
 	return out
 }
 
-// Listener is a port on which the named workload listens.
+// Listener identifies a port on which a workload listens. The field Workload holds the workload's name.
 type Listener struct {
 	Workload string
 	Port     policy.PortRange

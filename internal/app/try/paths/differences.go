@@ -26,14 +26,14 @@ func simulatedDifferences(p *plan.Plan) (out []*plan.Difference) {
 }
 
 // applyDifferences writes OpenFlow flows and groups to the simulated switches. Each Difference describes a flow or
-// group in which a real node differs from what its agent should have written. If the Difference is in the set repaired,
-// the switch gets the correct version. Otherwise it gets the real node's version.
-func applyDifferences(w *sim.World, all []*plan.Difference, repaired map[*plan.Difference]bool) {
+// group in which a real node differs from what its agent should have written. For a Difference in repairedSet, the
+// switch gets the correct version. For any other Difference, the switch gets the real node's version.
+func applyDifferences(w *sim.World, differences []*plan.Difference, repairedSet map[*plan.Difference]bool) {
 	// Groups come first, because a flow needs its group, and is deleted with it.
 	for _, kind := range []datapath.Kind{datapath.KindGroup, datapath.KindFlow} {
-		for _, d := range all {
+		for _, d := range differences {
 			op := datapath.Op{Old: d.Object(), New: d.Actual}
-			if repaired[d] {
+			if repairedSet[d] {
 				op.New = d.Desired
 			}
 			if op.Kind() == kind {
@@ -44,8 +44,9 @@ func applyDifferences(w *sim.World, all []*plan.Difference, repaired map[*plan.D
 }
 
 // Decisive finds out whether wrong OpenFlow flows or groups on real nodes explain the result of a connection. The plan
-// p lists how the real switches differ from what their agents should have written. Decisive describes the differences
-// that change the result, or returns "" if there are none.
+// p lists how the real switches differ from what their agents should have written. Decisive returns "" if repairing all
+// those differences leaves the result unchanged. If the result changes, Decisive describes the differences that are
+// responsible. If there are more than maxTestedDifferences, it states only their total number.
 //
 // Decisive temporarily repairs differences in the simulated switches, and calls sameResult after each change. That
 // function must retry the connection, and report whether the result is still the original one.

@@ -70,8 +70,9 @@ func (c *Dialler) addOutsideLine(l *facts.Line) {
 	c.Facts.AddLine(l)
 }
 
-// dialOutsideHost connects from every client Pod to the external host c.Outside, to learn the source address with which
-// each Pod leaves the cluster. It stores the outcomes in Line l, and adds l to c.Facts.
+// dialOutsideHost connects from the client Pods to the external host c.Outside, to learn the source address with which
+// each Pod leaves the cluster. It skips workloads outside the tested namespace. It stores the outcomes in Line l, and
+// adds l to c.Facts.
 func (c *Dialler) dialOutsideHost(l *facts.Line) {
 	c.addOutsideLine(l)
 	if l.Region != nil {
@@ -148,9 +149,9 @@ func (c *Dialler) dialOut(l *facts.Line, to ...model.Destination) {
 }
 
 // DialOutside simulates a connection from Pod p to the destination d outside the cluster. It adds the result, and the
-// source address that the destination sees, to the outcome o. If that address belongs to a node, the IP itself is added
-// to o.As only if ofNode is true.
-func (c *Dialler) DialOutside(o *facts.Outcome, p *model.Pod, d model.Destination, ofNode bool) {
+// source address that the destination sees, to the outcome o. A source IP that belongs to a node is added to o.As only
+// if listNodeIP is true.
+func (c *Dialler) DialOutside(o *facts.Outcome, p *model.Pod, d model.Destination, listNodeIP bool) {
 	to, applied := d.Addr, c.Cluster.EgressesOf(p, d.Addr)
 	isSame := func(a, b model.AppliedEgress) bool { return a.Egress == b.Egress }
 	isStoodIn := d.StandsFor.IsValid() && !slices.EqualFunc(applied, c.Cluster.EgressesOf(p, d.StandsFor), isSame)
@@ -190,7 +191,7 @@ func (c *Dialler) DialOutside(o *facts.Outcome, p *model.Pod, d model.Destinatio
 		}
 		for _, source := range possibleSources(p, b.Source, applied) {
 			seen, by := c.describeSource(source, applied)
-			if seen != facts.NodesAddress || ofNode {
+			if seen != facts.NodesAddress || listNodeIP {
 				o.As = lists.Union(o.As, source.String())
 			}
 			o.Seen, o.Sources = lists.Union(o.Seen, seen), lists.Union(o.Sources, by)
@@ -246,8 +247,8 @@ func (c *Dialler) addAPIServerLine() {
 	}
 }
 
-// findIdleEgresses adds a message to c.Facts.General for each Egress that is assigned to no node. If all namespaces are
-// tested, it also adds a message for each Egress that selects no Pod.
+// findIdleEgresses adds a message to c.Facts.General for each Egress that selects a tested Pod but is assigned to no
+// node. If all namespaces are tested, it also adds a message for each Egress that selects no Pod.
 func (c *Dialler) findIdleEgresses() {
 	tested := &reason.Cluster{Objects: testedPods{c.Cluster}, StrictEgress: c.explainer.StrictEgress}
 	withoutNode, withoutPod := tested.Egresses()

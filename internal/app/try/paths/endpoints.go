@@ -10,7 +10,7 @@ import (
 
 // neverReady returns a cause if Service port sp may have no ready endpoint in a real cluster. That is the case if every
 // endpoint Pod has a readiness probe that cannot succeed, or has readiness gates; the simulation ignores both.
-// Otherwise neverReady returns nil.
+// neverReady returns nil in all other cases, and for a Service with publishNotReadyAddresses.
 func (c *Dialler) neverReady(sp *facts.ServicePort) (why *facts.Cause) {
 	if c.Plan == nil || sp.Spec.PublishNotReadyAddresses || len(sp.Pods) < len(sp.At) {
 		return nil
@@ -30,7 +30,7 @@ func (c *Dialler) neverReady(sp *facts.ServicePort) (why *facts.Cause) {
 	return why
 }
 
-// placementDoubt is for a Service port with internalTrafficPolicy Local. It returns the client Pods whose verdict is
+// placementDoubt examines a Service port with internalTrafficPolicy Local. It returns the client Pods whose verdict is
 // uncertain, because the scheduler decides whether their node has an endpoint. The second result is the explanation to
 // report for those Pods.
 func (c *Dialler) placementDoubt(sp *facts.ServicePort) (clients bitset.Set, doubt *facts.Cause) {

@@ -37,9 +37,9 @@ func (c *Dialler) hostPorts(p *model.Pod) (out []corev1.ContainerPort) {
 
 // isMappedAt reports whether the container port q is exposed at the given node address, according to its hostIP. A port
 // without a hostIP is exposed at every address.
-func isMappedAt(q corev1.ContainerPort, of netip.Addr) bool {
+func isMappedAt(q corev1.ContainerPort, nodeAddr netip.Addr) bool {
 	ip, err := netip.ParseAddr(q.HostIP)
-	return err != nil || ip == of || (ip.IsUnspecified() && ip.Is6() == of.Is6())
+	return err != nil || ip == nodeAddr || (ip.IsUnspecified() && ip.Is6() == nodeAddr.Is6())
 }
 
 // dialHostPorts tests the connections from outside the cluster to the host ports of the given Pods, and adds the

@@ -14,9 +14,9 @@ import (
 	"towtank/sim"
 )
 
-// connectInternet adds a host that plays the internet to the simulation, and stores it in c.internet. The host has an
-// address in each of the given outside regions, unless the simulation already uses that address. It also has the
-// addresses of the tested domain names and of the API server.
+// connectInternet adds a host that plays the internet to the simulation, and stores that host in c.internet. The host
+// gets the addresses of the given outside regions, of the tested domain names and of the API server, except for
+// addresses that the simulation already uses. If no address remains, no host is added.
 func (c *Dialler) connectInternet(regions []*model.Region) {
 	c.Facts.Regions = regions
 	var own []netip.Addr
@@ -98,9 +98,11 @@ func (o outsideClient) source(to netip.Addr) netip.Addr {
 	return cmp.Or(o.real[policy.Family(to)], o.host.Addr(to.Is6()))
 }
 
-// StandIn returns the end of a connection that represents the given outside address in the simulation. If the
-// simulation has a host with that address, the result uses the address itself. Otherwise the result uses an outside
-// address that no rule names or, as a last resort, the address of the external host c.Outside.
+// StandIn returns the end of a connection that represents the given real outside address in the simulation. The result
+// uses the first of these addresses that is available:
+//   - the given address itself, if the host c.internet has it, or if it is the real address of a simulated node;
+//   - an address of c.internet that no rule names;
+//   - the address of the external host c.Outside.
 func (c *Dialler) StandIn(a netip.Addr) model.End {
 	has := func(a netip.Addr) bool { return c.internet != nil && c.internet.Netns().HasAddress(a) }
 	if c.Cluster.NodeNameAt[a] != "" && slices.Contains(c.Plan.NodeAddresses[c.Cluster.NodeNameAt[a]], a) {
@@ -149,26 +151,26 @@ func (o outsideClient) flow(c *Dialler, to netip.Addr) (f sim.Flow, from lang.Ad
 			(o.Client == c.Facts.OutsideClient || o.real[policy.Family(to)].IsValid())
 }
 
-// outsideClients returns the clients outside the cluster from which to test a target. The argument lists the networks
+// outsideClients returns the clients outside the cluster from which to test a target. The caller passes the networks
 // that the target's rules name. The first client represents all hosts that no rule names. Each further client
-// represents one of the listed networks, or a part of one. The result is nil if the simulation has no external host.
-func (c *Dialler) outsideClients(named []netip.Prefix) []outsideClient {
+// represents one of the given networks, or a part of one. The result is nil if the simulation has no external host.
+func (c *Dialler) outsideClients(networks []netip.Prefix) []outsideClient {
 	if c.Outside == nil {
 		return nil
 	}
 	unnamed := [2]netip.Addr{c.unnamedAddress(0), c.unnamedAddress(1)}
 	out := []outsideClient{{Client: c.Facts.OutsideClient, host: c.Outside, real: unnamed}}
 	// The external host has a made-up address, which a rule may name by chance.
-	chance := slices.ContainsFunc(named,
+	chance := slices.ContainsFunc(networks,
 		func(p netip.Prefix) bool { return p.Contains(c.Outside.Addr(p.Addr().Is6())) })
 	for _, r := range c.Facts.Regions {
 		switch {
 		case r.Network.Bits() == 0 && chance && c.internet != nil:
 			out[0].host, out[0].bind[policy.Family(r.Addr)] = c.internet, r.Addr
-		case len(named) == 0:
+		case len(networks) == 0:
 			return out
 		case r.IsNode, !c.Outside.Addr(r.Addr.Is6()).IsValid():
-		case slices.ContainsFunc(named, func(p netip.Prefix) bool {
+		case slices.ContainsFunc(networks, func(p netip.Prefix) bool {
 			return p == r.Network || (policy.Within(r.Network, p) && !c.hasRegion(p))
 		}):
 			o := c.outsideClientAt(r.Addr)

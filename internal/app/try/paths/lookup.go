@@ -148,10 +148,10 @@ func (c *Dialler) dialDomain(p *model.Pod, d *names.Domain, port policy.PortRang
 }
 
 // WithLookup returns the outcome of a connection from Pod p to the domain d, adjusted for whether the Pod's DNS lookup
-// works. It calls the function connect, which must add the connection itself to the outcome o. That function's argument
-// answered is true if the Pod gets an answer from a DNS server that the agent trusts.
+// works. It calls the function connect, which must add the connection itself to the outcome o. WithLookup passes true
+// for hasTrustedAnswer if the Pod gets an answer from a DNS server that the agent trusts.
 func (c *Dialler) WithLookup(p *model.Pod, d *names.Domain, port policy.PortRange,
-	connect func(o *facts.Outcome, answered bool)) *facts.Outcome {
+	connect func(o *facts.Outcome, hasTrustedAnswer bool)) *facts.Outcome {
 	r := c.resolver()
 	o := &facts.Outcome{}
 	query := &facts.Outcome{}
@@ -224,8 +224,7 @@ func (c *Dialler) withoutAnswer(p *model.Pod, query *facts.Outcome) *facts.Cause
 	return why
 }
 
-// Lookup is the result of a simulated DNS lookup. Such a lookup runs before a single connection to a domain name is
-// traced.
+// Lookup is the result of the simulated DNS lookup that precedes the trace of a single connection to a domain name.
 type Lookup struct {
 	// Address is the address that the name resolves to.
 	Address netip.Addr
@@ -246,8 +245,8 @@ type Lookup struct {
 	doubtAddress func(*facts.Outcome, policy.PortRange)
 }
 
-// Doubt is for a name that resolved to an address which the simulation invented. It returns the reason why the name's
-// real address may get a different verdict for the flow f. It returns "" if there is no such reason.
+// Doubt returns the reason why the flow f may get a different verdict with the real address of the looked-up name. It
+// returns "" if there is no such reason, or if the simulation did not invent the name's address.
 func (l Lookup) Doubt(f sim.Flow) string {
 	o := &facts.Outcome{}
 	if l.doubtAddress != nil {
@@ -259,16 +258,16 @@ func (l Lookup) Doubt(f sim.Flow) string {
 	return o.Doubts[0].Text()
 }
 
-// LookUp simulates a DNS lookup of the given name by the client, which is given as "namespace/name". No query is sent
-// unless the client is a Pod with its own network namespace.
+// LookUp simulates a DNS lookup of the given name by the client, which is given as "namespace/name". A query is sent
+// only if the client is a Pod with its own network namespace.
 //
-// The name resolves to the given address. If that address is invalid, the name resolves to an entry of the Pod's
-// hostAliases or else to an invented address. The argument v6 selects its IP family.
-func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Addr, v6 bool) (Lookup, error) {
+// If fixedAddr is valid, the name resolves to fixedAddr. If not, the name resolves to an entry of the Pod's
+// hostAliases, or else to an invented address. The argument v6 selects the IP family of that entry or invented address.
+func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, fixedAddr netip.Addr, v6 bool) (Lookup, error) {
 	c := New(live, Options{Plan: p})
-	out := Lookup{Address: at}
+	out := Lookup{Address: fixedAddr}
 	rules := [2][]*policy.Rule{policy.Egress: c.Cluster.Rules(policy.Egress)}
-	if !at.IsValid() {
+	if !fixedAddr.IsValid() {
 		out.Address = names.NewAddressPool([]*model.Cluster{c.Cluster}, rules[policy.Egress],
 			nil).Take(map[bool]int{true: 1}[v6])
 	}
@@ -277,7 +276,7 @@ func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Ad
 		return out, nil
 	}
 	for _, a := range c.Cluster.HostAliases(from, name) {
-		if a.Is6() == v6 && (!at.IsValid() || at == a) {
+		if a.Is6() == v6 && (!fixedAddr.IsValid() || fixedAddr == a) {
 			return Lookup{Address: a, Pinned: true}, nil
 		}
 	}
@@ -302,7 +301,7 @@ func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Ad
 	if why := c.untrustedDoubt(from); why != nil && !out.Failed && c.Zones.PodsWithRuleFor(name).Has(from.Index) {
 		out.Unknown = why.Text()
 	}
-	if !at.IsValid() && !out.Failed {
+	if !fixedAddr.IsValid() && !out.Failed {
 		d := c.Zones.NewDomain(name)
 		c.Zones.FindPlaces(d, model.FindRegions([]*model.Cluster{c.Cluster}, rules), nil, false)
 		d.Addrs = []netip.Addr{out.Address}
@@ -329,7 +328,8 @@ func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, at netip.Ad
 	return out, c.Err
 }
 
-// IsOutsideName reports whether a name is treated as that of a host outside the cluster.
+// IsOutsideName reports whether the given name refers to a host outside the cluster, rather than to a Service or Pod
+// (see names.Zones.IsOutsideName). It is false for a name that starts with a wildcard.
 func IsOutsideName(live *scenarios.Live, p *plan.Plan, name string) bool {
 	return !strings.HasPrefix(name, "*") && New(live, Options{Plan: p}).Zones.IsOutsideName(name)
 }

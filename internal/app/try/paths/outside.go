@@ -22,8 +22,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// resolveOutsideMACs makes the nodes and the external host resolve each other's MAC addresses once. Otherwise each
-// tested connection would send its ARP or NDP request to all machines again.
+// resolveOutsideMACs makes the nodes and the external host resolve each other's MAC addresses once. Without this step,
+// each tested connection would send its ARP or NDP request to all machines again.
 func (c *Dialler) resolveOutsideMACs() {
 	for _, n := range c.Nodes {
 		for _, v6 := range []bool{false, true} {
@@ -42,8 +42,11 @@ type serviceEntry struct {
 }
 
 // fromOutside tests the connections from an outside client to a Service port; e holds both. It tries the Service's load
-// balancer IPs, external IPs and node port, and lists them in l.Exposures. As in a real cluster, the port is
-// unreachable if the Service has not been given an address that it requests, or if no node holds that address.
+// balancer IPs, external IPs and node port, and returns the merged outcome. It also records in l.Exposures how the
+// manifests expose the port.
+//
+// If the Service requests an address from an ExternalIPPool, but has no address or no node holds the address,
+// fromOutside reports the port as unreachable without testing it.
 func (c *Dialler) fromOutside(e serviceEntry, l *facts.Line) *facts.Outcome {
 	sp := e.ServicePort
 	if len(c.Nodes) == 0 {
@@ -182,26 +185,27 @@ func sourceRanges(svc *corev1.Service) policy.Networks {
 }
 
 // isAdmitted reports whether the Service's loadBalancerSourceRanges admit the real address that the outside client
-// represents. The address argument only selects the IP family.
-func (e serviceEntry) isAdmitted(to netip.Addr) bool {
+// represents. The argument serviceIP only selects the IP family.
+func (e serviceEntry) isAdmitted(serviceIP netip.Addr) bool {
 	ranges := sourceRanges(e.Service.Service)
-	return ranges.IsEmpty() || ranges.Contains(e.source(to))
+	return ranges.IsEmpty() || ranges.Contains(e.source(serviceIP))
 }
 
 // isSimulatedSourceAdmitted reports whether the Service's loadBalancerSourceRanges admit the source address that the
-// outside client has in the simulation. The address argument only selects the IP family.
-func (e serviceEntry) isSimulatedSourceAdmitted(to netip.Addr) bool {
+// outside client has in the simulation. The argument serviceIP only selects the IP family.
+func (e serviceEntry) isSimulatedSourceAdmitted(serviceIP netip.Addr) bool {
 	ranges := sourceRanges(e.Service.Service)
-	return ranges.IsEmpty() || ranges.Contains(cmp.Or(e.bind[policy.Family(to)], e.host.Addr(to.Is6())))
+	return ranges.IsEmpty() || ranges.Contains(cmp.Or(e.bind[policy.Family(serviceIP)], e.host.Addr(serviceIP.Is6())))
 }
 
 // enterEach calls the function enter for the nodes through which an outside client may reach Service port sp, and
 // merges the outcomes.
 //
-// The argument checked is true if a load balancer with health checks picks the node. With externalTrafficPolicy Local,
-// only nodes with an endpoint are then used. Where the choice of node should not matter, enterEach tries one node with
-// an endpoint and one without, and skips the other nodes if these two agree.
-func (c *Dialler) enterEach(sp *facts.ServicePort, checked bool, enter func(*sim.Node) *facts.Outcome) *facts.Outcome {
+// The caller sets hasHealthChecks if a load balancer with health checks picks the node. With externalTrafficPolicy
+// Local, only nodes with an endpoint are then used, if there are any. Where the choice of node should not matter,
+// enterEach tries one node with an endpoint and one without. It skips the other nodes if these two agree.
+func (c *Dialler) enterEach(sp *facts.ServicePort, hasHealthChecks bool,
+	enter func(*sim.Node) *facts.Outcome) *facts.Outcome {
 	var with, without []*sim.Node
 	for _, n := range c.Nodes {
 		if sp.On[n.Name()] {
@@ -216,7 +220,7 @@ func (c *Dialler) enterEach(sp *facts.ServicePort, checked bool, enter func(*sim
 		}
 		return out
 	}
-	if sp.Local() && checked && len(with) > 0 {
+	if sp.Local() && hasHealthChecks && len(with) > 0 {
 		return facts.Merge(all(with))
 	}
 	if !sp.Local() && !sp.Hinted && c.nodesAreUniform() && !judge.AdmitsByAddress(sp.Destinations()...) {
@@ -230,17 +234,17 @@ func (c *Dialler) enterEach(sp *facts.ServicePort, checked bool, enter func(*sim
 }
 
 // enter simulates a connection from the outside client of e to the given IP of the Service, entering the cluster
-// through node n. The last argument names the same target in the scenario language, so that a probe can repeat the
-// connection.
-func (c *Dialler) enter(e serviceEntry, n *sim.Node, ip netip.Addr, to lang.Target) *facts.Outcome {
+// through node n. The argument probeTarget names the same target in the scenario language, so that a probe can repeat
+// the connection.
+func (c *Dialler) enter(e serviceEntry, n *sim.Node, ip netip.Addr, probeTarget lang.Target) *facts.Outcome {
 	sp := e.ServicePort
 	f, from, ok := e.flow(c, ip)
-	probe := lang.Probe{From: from, To: to}
-	f.Port = to.Port
+	probe := lang.Probe{From: from, To: probeTarget}
+	f.Port = probeTarget.Port
 	switch {
 	case !ok:
 		return &facts.Outcome{}
-	case to.Kind == lang.AddrNodePort:
+	case probeTarget.Kind == lang.AddrNodePort:
 		f.Port = uint16(sp.Port.NodePort)
 		if ip.Is6() && n.Transport(false).IsValid() {
 			probe.Flow.Family = "v6"

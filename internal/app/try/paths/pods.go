@@ -107,9 +107,11 @@ func (c *Dialler) addWorkloadLines(w *model.Workload) {
 	}
 }
 
-// servesWithin reports whether the given port range needs no mention as an undeclared port of workload w. That is the
-// case if the workload declares exactly that range. It is also the case if every enclosing range that a rule or an
-// expectation names contains a declared port, because the unused rest of such a range is not worth reporting.
+// servesWithin reports whether the given port range can be left out of the reports on undeclared ports of workload w.
+// That is true in two cases:
+//   - The workload declares exactly that range.
+//   - Each enclosing range that a rule or an expectation names contains a declared port. The unused remainder of such a
+//     range is not worth reporting.
 func (c *Dialler) servesWithin(w *model.Workload, piece policy.PortRange) bool {
 	declared := c.scope.declaredPorts[w.Name]
 	if slices.Contains(declared, piece) {
@@ -122,7 +124,8 @@ func (c *Dialler) servesWithin(w *model.Workload, piece policy.PortRange) bool {
 }
 
 // addPodLine tests the connections from all clients to one port of the given Pods. Line l names the workload and the
-// port. addPodLine stores the outcomes in l, and adds l to c.Facts unless none of the Pods can be tested or reported.
+// port. addPodLine stores the outcomes in l, and adds l to c.Facts. The Line is not added if there is no Pod to connect
+// to, and no reason to report for that, such as a Pod that failed to start.
 func (c *Dialler) addPodLine(l *facts.Line, pods []*model.Pod) {
 	w := l.Workload
 	l.Kind = facts.ToPods
@@ -195,7 +198,8 @@ func (c *Dialler) addPodLine(l *facts.Line, pods []*model.Pod) {
 }
 
 // fromNetworks tests the connections from outside clients that have a route to Pod IPs. The target is the workload port
-// of Line l, and the outcomes are added to l.
+// of Line l, and the outcomes are added to l. For a hostNetwork workload, it only copies the Line's existing outcome
+// for arbitrary outside hosts.
 func (c *Dialler) fromNetworks(l *facts.Line) {
 	if l.Workload.Pods[0].Network.HostNetwork {
 		c.copyOutsideOutcome(l)
@@ -210,9 +214,9 @@ func (c *Dialler) fromNetworks(l *facts.Line) {
 	}
 }
 
-// copyOutsideOutcome is for a target that treats all clients outside the cluster alike. Line l already has an outcome
-// for arbitrary outside hosts. copyOutsideOutcome copies that outcome to each network that the file of expectations
-// names as a client of the target.
+// copyOutsideOutcome copies the outcome that Line l has for arbitrary outside hosts to each network that the file of
+// expectations names as a client of the Line's target. Callers use it for targets that treat all clients outside the
+// cluster alike.
 func (c *Dialler) copyOutsideOutcome(l *facts.Line) {
 	for _, x := range c.outsideClients(c.Expect.NetworksTo(l)) {
 		if x.Client != c.Facts.OutsideClient {
@@ -228,36 +232,36 @@ func (c *Dialler) isComputed(l *facts.Line) bool {
 	return (l.Undeclared && c.nodesAreUniform()) || !slices.Contains(policy.Protocols, l.Dialled.Protocol)
 }
 
-// Connect tests the connections from the first Pod to the port l.Dialled of the second Pod, and adds them to the
-// outcome o. It tests each IP family that both Pods have. If they have none in common, it adds a failure.
-func (c *Dialler) Connect(o *facts.Outcome, from, to *model.Pod, l *facts.Line) {
+// Connect tests the connections from clientPod to the port l.Dialled of serverPod, and adds them to the outcome o. It
+// tests each IP family that both Pods have. If the Pods have no family in common, it adds a failure.
+func (c *Dialler) Connect(o *facts.Outcome, clientPod, serverPod *model.Pod, l *facts.Line) {
 	before := o.Tried
-	for _, ip := range to.Addresses {
-		switch d := to.At(ip, l.Dialled); {
-		case !from.HasFamily(ip):
+	for _, ip := range serverPod.Addresses {
+		switch d := serverPod.At(ip, l.Dialled); {
+		case !clientPod.HasFamily(ip):
 		case c.isComputed(l):
-			c.Compute(o, c.Judge.LinkOf(from, d))
+			c.Compute(o, c.Judge.LinkOf(clientPod, d))
 		default:
-			a := c.dialPod(sim.Flow{From: c.sourceOf(from)}, from.Address, d)
-			a.from = from
+			a := c.dialPod(sim.Flow{From: c.sourceOf(clientPod)}, clientPod.Address, d)
+			a.from = clientPod
 			c.Record(o, a)
 		}
 	}
 	if o.Tried == before {
-		o.Add(facts.Because(facts.Unreached, "%s and %s have no addresses of the same family", from.Of.ID, to.Of.ID),
-			lang.Probe{}, "")
+		o.Add(facts.Because(facts.Unreached, "%s and %s have no addresses of the same family",
+			clientPod.Of.ID, serverPod.Of.ID), lang.Probe{}, "")
 	}
 }
 
-// dialPod simulates one connection from the source of flow f to the destination Pod. The lang.Address argument names
+// dialPod simulates one connection from the source of flow f to the destination Pod. The argument probeSource names
 // that source in the scenario language. If the Pod does not declare the port, a refusal by the Pod counts as success,
 // because the network has let the connection through.
-func (c *Dialler) dialPod(f sim.Flow, from lang.Address, d model.Destination) attempt {
+func (c *Dialler) dialPod(f sim.Flow, probeSource lang.Address, d model.Destination) attempt {
 	to := d.Pod
 	f.To = d.Addr
 	f.Port = d.Port
 	f.Proto = kube.ProtocolNumber(d.Protocol)
-	probe := lang.Probe{From: from, To: podTarget(to.Address, f.Port, d.Protocol)}
+	probe := lang.Probe{From: probeSource, To: podTarget(to.Address, f.Port, d.Protocol)}
 	probe.Flow.Family = familyOption(f.To, to.Addresses)
 	a := attempt{flow: f, to: d, probe: probe}
 	if f.Next != nil {
@@ -276,14 +280,14 @@ func (c *Dialler) dialPod(f sim.Flow, from lang.Address, d model.Destination) at
 	return a
 }
 
-// fromNetwork returns the outcome of connections from the outside client x directly to the given Pod IPs, as if its
-// network had routes to them. If computed is true, it sends no packets.
-func (c *Dialler) fromNetwork(x outsideClient, to []model.Destination, computed bool) *facts.Outcome {
+// fromNetwork returns the outcome of connections from the outside client x directly to the given Pod IPs, as if the
+// client's network had routes to those IPs. If computeOnly is true, it evaluates the policies without sending packets.
+func (c *Dialler) fromNetwork(x outsideClient, to []model.Destination, computeOnly bool) *facts.Outcome {
 	o := &facts.Outcome{}
 	for _, d := range to {
 		switch f, from, ok := x.flow(c, d.Addr); {
 		case !ok, d.Pod.Network.Pooled:
-		case computed:
+		case computeOnly:
 			c.Compute(o, judge.Link{From: model.End{StandsFor: x.source(d.Addr)}, To: d})
 		default:
 			f.Next = c.World.Node(d.Pod.Node)

@@ -24,7 +24,7 @@ import (
 
 // resolver describes the cluster's DNS Service, and caches the lookups that Pods have made.
 type resolver struct {
-	// service is nil if the simulation has none.
+	// service is the cluster's DNS Service, or nil if the simulation has none.
 	service *corev1.Service
 	// trusted has the Services and addresses whose DNS answers the agents trust, from their setting "resolvers".
 	trusted []string

@@ -15,9 +15,10 @@ import (
 	"towtank/internal/lib/spelling"
 )
 
-// addRouteLines tests each Ingress and each Gateway API route, and adds one Line of results for each to c.Facts. No
-// controller runs in the simulation. A route therefore counts as working if it is accepted, its Services have the
-// referenced ports and working endpoints, and policies let a controller reach those endpoints.
+// addRouteLines tests each Ingress and each Gateway API route of the tested namespaces, and adds one Line of results
+// for each to c.Facts. The simulation runs no proxy that could forward a request. A route therefore counts as working
+// if it is accepted, its Services have the referenced ports and working endpoints, and policies let a controller reach
+// those endpoints.
 func (c *Dialler) addRouteLines() {
 	if c.Plan == nil || c.Facts.OutsideClient == nil {
 		return
@@ -118,8 +119,8 @@ func (c *Dialler) addWebhookLines() {
 }
 
 // addBackendLines groups the given backends by the route or webhook that refers to them, and adds one Line of results
-// for each such object to c.Facts. It calls the function dial for each backend. The merged results of an object's
-// backends become the outcome of the given client.
+// for each such object to c.Facts. It skips routes of untested namespaces. It calls the function dial for each backend.
+// The merged results of an object's backends become the outcome of the given client.
 func (c *Dialler) addBackendLines(kind facts.TargetKind, backends []plan.Backend, from *model.Client,
 	dial func(plan.Backend) *facts.Outcome) {
 	var order []*facts.Line
@@ -162,13 +163,14 @@ func (c *Dialler) addBackendLines(kind facts.TargetKind, backends []plan.Backend
 	}
 }
 
-// addRouting records in l.Routings that a route sends certain requests to the given destinations. The argument matches
-// describes those requests, for example by host and path. It is nil for a webhook, which sends all requests there.
-func addRouting(l *facts.Line, matches []plan.Match, to facts.Routing) {
-	if matches == nil {
-		matches = []plan.Match{{}}
+// addRouting records in l.Routings that a route or a webhook sends certain requests to the given destinations. The
+// argument requestMatches describes those requests, for example by host and path. A nil list means all requests, as for
+// a webhook.
+func addRouting(l *facts.Line, requestMatches []plan.Match, to facts.Routing) {
+	if requestMatches == nil {
+		requestMatches = []plan.Match{{}}
 	}
-	for _, m := range matches {
+	for _, m := range requestMatches {
 		i := slices.IndexFunc(l.Routings, func(lead facts.Routing) bool { return lead.Match == m })
 		if i < 0 {
 			i = len(l.Routings)
@@ -179,9 +181,10 @@ func addRouting(l *facts.Line, matches []plan.Match, to facts.Routing) {
 	}
 }
 
-// portOf returns the Service port that the backend b of a route or webhook refers to. If the input manifests lack the
-// Service or the port, it returns a cause that says so. Both results are nil if the reference is valid but leads to no
-// simulated Pod, as for an ExternalName Service. An empty protocol matches any protocol.
+// portOf returns the Service port that the backend b of a route or webhook refers to. An empty protocol matches any
+// protocol. If the input manifests lack the Service or the port, portOf returns a cause that says so. Both results are
+// nil if the reference is valid but there is no port to test, as for an ExternalName Service or the Service of the API
+// server.
 func (c *Dialler) portOf(b plan.Backend, protocol corev1.Protocol) (*facts.ServicePort, *facts.Cause) {
 	id := "Service " + b.Namespace + "/" + b.Service
 	svc := c.Facts.ServiceAt[b.Namespace+"/"+b.Service]

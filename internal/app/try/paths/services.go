@@ -147,9 +147,10 @@ func (c *Dialler) withoutAddress(svc *facts.Service) *facts.Cause {
 }
 
 // withoutEndpoint returns the cause for a port of Service svc that has no usable endpoint. The argument index is the
-// port's position in spec.ports. The last argument is the phrase that follows the Service's name in the text, such as
-// "has no ready endpoint".
-func (c *Dialler) withoutEndpoint(svc *facts.Service, port *corev1.ServicePort, index int, how string) *facts.Cause {
+// port's position in spec.ports. The argument problem is the phrase that follows the Service's name in the cause's
+// text, such as "has no ready endpoint".
+func (c *Dialler) withoutEndpoint(svc *facts.Service, port *corev1.ServicePort, index int,
+	problem string) *facts.Cause {
 	if c.Plan != nil && c.Plan.UnknownEndpoints[model.Key(svc)] != "" && !c.selectsAny(svc) {
 		reason := c.Plan.UnknownEndpoints[model.Key(svc)]
 		why := facts.Because(facts.Unknown, "%s has no endpoint here; %s", svc.ID, reason)
@@ -161,7 +162,7 @@ func (c *Dialler) withoutEndpoint(svc *facts.Service, port *corev1.ServicePort, 
 		why.Key += " " + port.Name
 	}
 	why.Text = func() string {
-		return fmt.Sprintf("%s %s: %s", svc.ID, how, cmp.Or(c.mismatch(svc, port, index),
+		return fmt.Sprintf("%s %s: %s", svc.ID, problem, cmp.Or(c.mismatch(svc, port, index),
 			c.explainer.WithoutEndpoint(svc.Service, port)))
 	}
 	return why
@@ -223,10 +224,10 @@ func (c *Dialler) mismatch(svc *facts.Service, port *corev1.ServicePort, index i
 	return ""
 }
 
-// findEndpoints fills in the endpoints of Service port sp from the given EndpointSlices, and notes which of them can be
-// simulated. The map has the addresses of external hosts and Services in the simulation; an endpoint at such an address
-// can be simulated although it is not a Pod.
-func (c *Dialler) findEndpoints(sp *facts.ServicePort, sets []endpointSet, others map[netip.Addr]bool) {
+// findEndpoints fills in the endpoints of Service port sp from the given EndpointSlices, and notes which endpoints can
+// be simulated. The set simulatedAddrs has the addresses of external hosts and Services in the simulation. An endpoint
+// at such an address can be simulated although it is not a Pod.
+func (c *Dialler) findEndpoints(sp *facts.ServicePort, sets []endpointSet, simulatedAddrs map[netip.Addr]bool) {
 	sp.At = map[netip.AddrPort]*model.Pod{}
 	sp.On = map[string]bool{}
 	for _, set := range sets {
@@ -249,7 +250,7 @@ func (c *Dialler) findEndpoints(sp *facts.ServicePort, sets []endpointSet, other
 				if sp.Declared == nil && !p.Input.HasAssumedPorts {
 					sp.Declared = p
 				}
-			case others[ips[0]] || len(c.World.Holders(ips[0])) > 0 ||
+			case simulatedAddrs[ips[0]] || len(c.World.Holders(ips[0])) > 0 ||
 				(c.Plan == nil && set.slice.Labels[discoveryv1.LabelManagedBy] == "towtank"):
 				sp.Within++
 				sp.Nested = true
@@ -270,24 +271,24 @@ func (c *Dialler) onUnknownNode(p *model.Pod) *facts.Cause {
 	return why
 }
 
-// familyOption returns the option with which a probe in a scenario selects the IP family of the given IP. The list has
-// all addresses of the target, and a probe uses the first one by default. The result is "" if the IP is in the family
-// of that first address, and otherwise "v4" or "v6".
-func familyOption(ip netip.Addr, all []netip.Addr) string {
-	if len(all) == 0 || all[0].Is6() == ip.Is6() {
+// familyOption returns the option with which a probe in a scenario selects the IP family of the given IP. By default, a
+// probe uses the first of the target's addresses, targetAddrs. The result is "" if the IP is in the family of that
+// first address, and otherwise "v4" or "v6".
+func familyOption(ip netip.Addr, targetAddrs []netip.Addr) string {
+	if len(targetAddrs) == 0 || targetAddrs[0].Is6() == ip.Is6() {
 		return ""
 	}
 	return map[bool]string{false: "v4", true: "v6"}[ip.Is6()]
 }
 
 // servicePortLine tests Service port sp from all clients inside and outside the cluster, and returns a Line with their
-// outcomes. The second argument lists the IDs of the objects that affect the Service, for Line.Related.
-func (c *Dialler) servicePortLine(sp *facts.ServicePort, related []string) *facts.Line {
+// outcomes. It stores relatedIDs, the IDs of the objects that affect the Service, in Line.Related.
+func (c *Dialler) servicePortLine(sp *facts.ServicePort, relatedIDs []string) *facts.Line {
 	to := sp.Target(lang.AddrService)
 	port := policy.Port(uint16(sp.Port.Port), sp.Port.Protocol)
 	l := &facts.Line{Kind: facts.ToService, Target: sp.ID + ":" + port.String(), Object: sp.ID, Name: model.Key(sp),
 		Port:    port,
-		Dialled: port, Related: related, Backends: sp.Backends(), Routings: []facts.Routing{sp.Routing()}}
+		Dialled: port, Related: relatedIDs, Backends: sp.Backends(), Routings: []facts.Routing{sp.Routing()}}
 	l.ID = l.Target
 	local := ptr.Deref(sp.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal
 	ips := model.Addresses(sp.Spec.ClusterIPs)
@@ -327,7 +328,7 @@ func (c *Dialler) servicePortLine(sp *facts.ServicePort, related []string) *fact
 	return l
 }
 
-// dialService simulates a connection to Service port sp that the named node load-balances. The outcome covers all
+// dialService simulates a connection to Service port sp that the given node load-balances. The outcome covers all
 // endpoints that the node can choose. The given attempt is a template: it has the client, the flow and the probe, but
 // no result yet.
 func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *facts.Outcome {
@@ -383,9 +384,9 @@ func (c *Dialler) isAnswered(sp *facts.ServicePort, b sim.Branch) bool {
 		c.Cluster.OnHost[model.HostPort{At: b.At, Protocol: sp.Port.Protocol}]
 }
 
-// branchCause explains the result of a simulated connection to Service port sp through the named node. It is for
-// connections that no policy has dropped. The cause is nil if the connection works. The second result is the scenario
-// probe that best repeats the result.
+// branchCause explains the result of a simulated connection to Service port sp through the given node. The caller must
+// have ruled out that a policy dropped the connection. The cause is nil if the connection works. The second result is
+// the scenario probe that best repeats the result.
 //
 // The argument hasOtherBranches is true if the same connection can also take other paths, for example to other
 // endpoints.

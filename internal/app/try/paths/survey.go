@@ -295,7 +295,8 @@ func (c *Dialler) findNeeds() {
 	}
 }
 
-// noteOnlyIPv4 adds a note to the assumptions if the cluster has no IPv6, and a policy denies 0.0.0.0/0 but not ::/0.
+// noteOnlyIPv4 adds a note to c.Facts.Assumptions if the cluster has no IPv6, and a policy denies egress to 0.0.0.0/0
+// but not to ::/0.
 func (c *Dialler) noteOnlyIPv4() {
 	var ids []string
 	for _, p := range c.Cluster.Enforced {

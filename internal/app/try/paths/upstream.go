@@ -18,9 +18,11 @@ import (
 
 var dnsOverTLS = policy.Port(853, corev1.ProtocolTCP)
 
-// checkUpstream checks whether policies let the given DNS Pods reach upstream servers outside the cluster. If one of
-// the Pods can reach no such server, it returns a cause with the verdict Unknown. Otherwise it returns nil. If policies
-// allow only some networks, it records the assumption that the upstream server is in one of those networks.
+// checkUpstream checks whether policies let the given DNS Pods reach upstream servers outside the cluster. It returns a
+// cause with the verdict Unknown if one of the Pods can reach no such server, and otherwise nil. If policies allow only
+// some networks, it records the assumption that the upstream server is in one of those networks.
+//
+// The check is skipped if the cluster has NodeLocal DNSCache, because that cache queries the upstream servers itself.
 func (c *Dialler) checkUpstream(servers []*model.Pod) *facts.Cause {
 	servers = slices.DeleteFunc(servers, func(p *model.Pod) bool { return !c.Cluster.Restricted.Has(p.Index) })
 	if len(servers) == 0 || c.Plan.DNSCache.IsValid() { // NodeLocal DNSCache queries the upstream servers itself
@@ -59,7 +61,8 @@ func (c *Dialler) checkUpstream(servers []*model.Pod) *facts.Cause {
 	return nil
 }
 
-// tcpIsBlocked reports whether a policy blocks a Pod's queries over TCP, at some endpoint of the cluster's DNS.
+// tcpIsBlocked reports whether a policy blocks DNS queries over TCP from Pod p to at least one endpoint of the
+// cluster's DNS.
 func (c *Dialler) tcpIsBlocked(p *model.Pod) bool {
 	f, ok := c.queryOf(p)
 	if !ok {
@@ -74,7 +77,8 @@ func (c *Dialler) tcpIsBlocked(p *model.Pod) bool {
 	return false
 }
 
-// lacksTCP reports whether a Pod's dnsConfig has the option use-vc, and a policy blocks its queries over TCP.
+// lacksTCP reports whether Pod p needs DNS over TCP but cannot use it. Such a Pod has the option use-vc in its
+// dnsConfig, and a policy blocks its TCP queries to the cluster's DNS.
 func (c *Dialler) lacksTCP(p *model.Pod) bool {
 	return p.Input.UsesTCPForDNS && !p.Network.HostNetwork && !c.usesOtherResolver(p) && c.tcpIsBlocked(p)
 }

@@ -22,20 +22,20 @@ type Reason struct {
 	Match Match
 }
 
-// Why explains the verdict for one port. The second result is the first Reason that certainly allows or denies the
-// port. The first result is the earliest rule before that Reason which may or may not match the peer. Either result is
-// nil if there is no such Reason or rule.
-func (a Access) Why(number uint16, protocol corev1.Protocol) (open *Rule, decisive *Reason) {
+// Why explains the verdict for one port. The result decidingReason is the first Reason that certainly allows or denies
+// the port. The result uncertainRule is the first rule, before that Reason, which may or may not match the peer. Either
+// result is nil if there is no such Reason or rule.
+func (a Access) Why(number uint16, protocol corev1.Protocol) (uncertainRule *Rule, decidingReason *Reason) {
 	for i, r := range a.Reasons {
 		switch {
 		case !r.Ports.Has(number, protocol):
-		case r.Match == Maybe && open == nil:
-			open = r.Rule
+		case r.Match == Maybe && uncertainRule == nil:
+			uncertainRule = r.Rule
 		case r.Match == Yes && (r.Rule == nil || r.Rule.Action != Pass):
-			return open, &a.Reasons[i]
+			return uncertainRule, &a.Reasons[i]
 		}
 	}
-	return open, nil
+	return uncertainRule, nil
 }
 
 // Evaluate returns the ports on which the policies of the subject Pod allow connections with the given peer. The peer

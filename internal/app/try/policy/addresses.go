@@ -172,7 +172,7 @@ func Exactly(a netip.Addr) Address {
 // Match is a three-valued truth value: No, Maybe or Yes.
 type Match int
 
-// The values are ordered so that max is the logical "or".
+// These are the values of Match. They are in ascending order, so that the built-in function max acts as a logical "or".
 const (
 	No Match = iota
 	Maybe

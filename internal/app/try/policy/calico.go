@@ -17,10 +17,10 @@ import (
 // policies.
 const orderOfNetworkPolicies = 1000
 
-// OfCalico translates the JSON spec of a Calico policy. It translates only the rules of the directions that are true in
-// the array restricts, which is indexed by Direction. It returns one Policy for each "||" alternative of the policy's
-// selector. It returns nil if the policy cannot be translated, for example because it is not in the default tier.
-func OfCalico(o Origin, data []byte, restricts [2]bool) (out []*Policy) {
+// OfCalico translates the JSON spec of a Calico policy. The array directions is indexed by Direction, and selects the
+// directions whose rules are translated. The result has one Policy for each "||" alternative of the policy's selectors.
+// The result is nil if the policy cannot be translated, for example because it is not in the default tier.
+func OfCalico(o Origin, data []byte, directions [2]bool) (out []*Policy) {
 	var spec struct {
 		Selector, NamespaceSelector, Tier string
 		Order                             *float64
@@ -36,14 +36,14 @@ func OfCalico(o Origin, data []byte, restricts [2]bool) (out []*Policy) {
 	}
 	for _, subject := range o.calicoSelectors(o.Namespace, spec.Selector, spec.NamespaceSelector) {
 		p := o.policy(subject, priority)
-		p.Restricts = restricts
+		p.Restricts = directions
 		out = append(out, p)
 		for d, rules := range [2][]json.RawMessage{spec.Ingress, spec.Egress} {
 			for _, data := range rules {
 				var given struct{ Action string }
 				_ = json.Unmarshal(data, &given) // the action stays unknown
 				switch action, known := map[string]Action{"Allow": Allow, "Deny": Deny}[given.Action]; {
-				case !restricts[d]:
+				case !directions[d]:
 				case given.Action == "Log":
 					// matches nothing, but keeps the numbering of the rules
 					p.addComputed(Direction(d), Deny, &Rule{}, nil)
@@ -117,14 +117,14 @@ func (o Origin) calicoRule(d Direction, data []byte) (r *Rule, blocks []Block) {
 	return r, blocks
 }
 
-// calicoSelectors translates two Calico selector expressions, one for Pods and one for their namespaces, into a list of
-// alternative Selectors. A Pod matches both expressions if it matches any Selector of the list. A non-empty first
-// argument also limits the Selectors to that namespace. The result is nil if an expression cannot be translated, or if
-// there are more than 64 alternatives.
-func (o Origin) calicoSelectors(namespace, pods, namespaces string) (out []*Selector) {
+// calicoSelectors translates two Calico selector expressions, podExpr for Pods and namespaceExpr for their namespaces,
+// into a list of alternative Selectors. A Pod matches both expressions if it matches any Selector of the list. If the
+// argument namespace is not empty, the Selectors are also limited to that namespace. The result is nil if an expression
+// cannot be translated, or if there are more than 64 alternatives.
+func (o Origin) calicoSelectors(namespace, podExpr, namespaceExpr string) (out []*Selector) {
 	const maxSelectors = 64
-	for _, ofPod := range calicoTerms(pods, false) {
-		for _, ofNamespace := range calicoTerms(namespaces, true) {
+	for _, ofPod := range calicoTerms(podExpr, false) {
+		for _, ofNamespace := range calicoTerms(namespaceExpr, true) {
 			s := o.selector(namespace, slices.Concat(ofPod, ofNamespace))
 			if s == nil || len(out) == maxSelectors {
 				return nil

@@ -79,14 +79,14 @@ func (o Origin) selector(namespace string, terms []labelTerm) *Selector {
 }
 
 // addPorts adds one port or one port range to the rule, and reports whether the ports and the protocol are valid. For a
-// range, the arguments first and last are its bounds. For a single port, first is a port number or a port name, and
-// last is "".
-func (r *Rule) addPorts(protocol, first, last string) bool {
-	from, err := strconv.ParseUint(first, 10, 16)
-	to, otherErr := strconv.ParseUint(cmp.Or(last, first), 10, 16)
+// range, firstPort and lastPort are its bounds. For a single port, firstPort is a port number or a port name, and
+// lastPort is "".
+func (r *Rule) addPorts(protocol, firstPort, lastPort string) bool {
+	from, err := strconv.ParseUint(firstPort, 10, 16)
+	to, otherErr := strconv.ParseUint(cmp.Or(lastPort, firstPort), 10, 16)
 	ports := PortRange{Protocol: corev1.Protocol(protocol), First: uint16(from), Last: uint16(to)}
-	if last == "" && len(validation.IsValidPortName(first)) == 0 {
-		ports.Name = first
+	if lastPort == "" && len(validation.IsValidPortName(firstPort)) == 0 {
+		ports.Name = firstPort
 	} else if err != nil || otherErr != nil || from == 0 || from > to {
 		return false
 	}

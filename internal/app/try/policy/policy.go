@@ -18,7 +18,7 @@ import (
 // Direction is ingress or egress, from the point of view of the Pod that a policy selects.
 type Direction int
 
-// The directions.
+// These are the two directions of a connection, as seen from the Pod that a policy selects.
 const (
 	Ingress Direction = iota
 	Egress
@@ -30,12 +30,13 @@ func (d Direction) String() string { return [...]string{"ingress", "egress"}[d] 
 // the next tier.
 type Tier int
 
-// The tiers.
+// These are the tiers of policies, in the order in which they are evaluated.
 const (
 	// Foreign policies are those of other network plugins that are not translated. They may allow or deny anything.
 	Foreign Tier = iota
 	Admin
-	// Namespaced policies deny what none of them allows.
+	// Namespaced is the tier of NetworkPolicies, and of translated Cilium and Calico policies. If a policy of this tier
+	// isolates a Pod, connections that the tier does not allow are denied.
 	Namespaced
 	Baseline
 )
@@ -43,11 +44,12 @@ const (
 // Action is what a rule does with the connections that it matches.
 type Action int
 
-// The actions.
+// These are the actions that a policy rule can take on a connection that it matches. Allow and Deny decide the
+// connection. Pass skips the remaining rules of the tier, and leaves the decision to the next tier.
 const (
 	Allow Action = iota
 	Deny
-	Pass // skips the rest of the tier
+	Pass
 )
 
 // Policy is the common form into which NetworkPolicies, ClusterNetworkPolicies, and Cilium and Calico policies are
@@ -117,10 +119,11 @@ type Rule struct {
 	named    []PortRange
 }
 
-// Peers is a broad category of peers. Each category includes the ones before it.
+// Peers is a broad category of the peers that a policy rule may match. Each category includes all categories with a
+// lower value.
 type Peers int
 
-// The categories of peers, from the narrowest to the widest.
+// These are the categories of a rule's peers, from the narrowest to the widest.
 const (
 	Nobody   Peers = iota
 	Machines       // nodes and the API server

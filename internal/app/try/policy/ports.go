@@ -51,7 +51,8 @@ type port uint32
 
 func (p port) compare(q port) int { return cmp.Compare(p, q) }
 
-// portless stands for all protocols without ports, such as ICMP. Only a rule without ports matches them.
+// portless is the encoded port that stands for all protocols without ports, such as ICMP. Only a rule without ports
+// matches those protocols.
 const portless port = 3 << 16
 
 func portOf(number uint16, protocol corev1.Protocol) port {

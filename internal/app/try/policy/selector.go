@@ -19,12 +19,12 @@ type Selector struct {
 	Key string
 }
 
-// NewSelector returns a Selector that matches Pods by the label selector pods. If the argument namespace is not empty,
-// the Pods must be in that namespace. Otherwise their namespace must match the label selector namespaces.
-func NewSelector(namespace string, namespaces, pods labels.Selector) *Selector {
-	s := &Selector{namespace, namespaces, pods, namespace + "|" + pods.String()}
-	if namespaces != nil {
-		s.Key = "{" + namespaces.String() + "}" + s.Key
+// NewSelector returns a Selector for the Pods whose labels match podSelector. If the argument namespace is not empty,
+// the Pods must be in that namespace. If it is empty, the labels of the Pods' namespace must match namespaceSelector.
+func NewSelector(namespace string, namespaceSelector, podSelector labels.Selector) *Selector {
+	s := &Selector{namespace, namespaceSelector, podSelector, namespace + "|" + podSelector.String()}
+	if namespaceSelector != nil {
+		s.Key = "{" + namespaceSelector.String() + "}" + s.Key
 	}
 	return s
 }
@@ -62,7 +62,8 @@ func (s *Selector) InNamespace(name string, has labels.Set) bool {
 	return s.Namespaces.Matches(has)
 }
 
-// IsPositive reports whether the label requirement r can be met only if its label is present.
+// IsPositive reports whether the label requirement r has the operator Equals, In or Exists. Such a requirement can be
+// met only if its label is present.
 func IsPositive(r labels.Requirement) bool {
 	return r.Operator() == selection.Equals || r.Operator() == selection.In || r.Operator() == selection.Exists
 }
@@ -127,7 +128,8 @@ func (s *Selector) ByValue() (out []*Selector) {
 	return out
 }
 
-// requirement returns a label requirement. It panics unless the key and values have been validated before.
+// requirement returns a label requirement. It ignores validation errors, so the caller must pass a valid key and valid
+// values.
 func requirement(key string, op selection.Operator, values ...string) labels.Requirement {
 	r, _ := labels.NewRequirement(key, op, values)
 	return *r
@@ -159,17 +161,17 @@ func (s *Selector) Example(isTaken func(namespace string) bool) *Pod {
 	return nil
 }
 
-// Split divides the Pods that s selects into disjoint parts, and returns a Selector for each part. The selector in the
-// argument matches either all Pods of a part or none. Parts may be empty.
+// Split divides the Pods that s selects into disjoint parts, and returns a Selector for each part. The selector
+// splitter matches either all Pods of a part or none. Parts may be empty. s.Namespaces must not be nil.
 //
-// The receiver must select namespaces by label. Split is meant for namespaces that the input manifests do not contain,
-// so it returns s undivided if the argument is limited to one named namespace.
-func (s *Selector) Split(by *Selector) (parts []*Selector) {
-	if by.Namespaces == nil {
+// Split is meant for namespaces that the input manifests do not contain. It therefore returns s undivided if splitter
+// is limited to one named namespace.
+func (s *Selector) Split(splitter *Selector) (parts []*Selector) {
+	if splitter.Namespaces == nil {
 		return []*Selector{s}
 	}
 	inside := [2]labels.Selector{s.Namespaces, s.Pods}
-	for i, selector := range []labels.Selector{by.Namespaces, by.Pods} {
+	for i, selector := range []labels.Selector{splitter.Namespaces, splitter.Pods} {
 		needs, _ := selector.Requirements()
 		for _, r := range needs {
 			outside := inside
