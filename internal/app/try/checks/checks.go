@@ -61,7 +61,7 @@ func Of(f finding.Finding) *Check { return checksByID()[f.Check] }
 
 // IsListed reports whether the finding f is printed in the Warnings or Notes section of a result. This is true if its
 // check has no SARIF rule of its own, or if f is an error that a towtank/ignore annotation has turned into a note.
-// Other findings have their own place in the output.
+// Other findings, such as lost connections, have their own place in the output.
 func IsListed(f finding.Finding) bool {
 	return Of(f).Rule == "" || (Of(f).Acceptable && f.Level == finding.Note)
 }
@@ -91,15 +91,15 @@ type Options struct {
 	Incomplete bool
 }
 
-// Passes reports whether a run with the given findings succeeds. Any error fails the run. With o.Strict, so does any
-// warning that the earlier version of the manifests does not have.
+// Passes reports whether a run with the given findings succeeds. Any error fails the run. If o.Strict is set, warnings
+// fail it too, except those that the earlier version of the manifests also has (Finding.Old).
 func (o Options) Passes(findings []finding.Finding) bool {
 	return !slices.ContainsFunc(findings, func(f finding.Finding) bool {
 		return f.Level == finding.Error || (f.Level == finding.Warning && o.Strict && !f.Old)
 	})
 }
 
-// Input is one version of the manifests to check. Plan and Facts may be nil.
+// Input is what the checks know about one version of the manifests. Its fields Plan and Facts may be nil.
 type Input struct {
 	Plan  *plan.Plan
 	Facts *facts.Facts
@@ -107,15 +107,15 @@ type Input struct {
 	Found []finding.Finding
 }
 
-// Run runs all checks on the current version of the manifests, which is the parameter now. It returns their findings
-// together with those that other packages have reported, except the ones that are turned off. It removes duplicates,
-// and merges findings that differ only in their workloads.
+// Run runs the checks on newInput, the current version of the manifests. It returns their findings together with the
+// findings that other packages have reported, except those that are turned off. It removes duplicates, and merges
+// findings that differ only in their workloads.
 //
-// The parameter earlier is the previous version, or the zero value if there is none. Run sets Old on the warnings and
-// notes that the previous version also has.
-func Run(now, earlier Input, o Options) []finding.Finding {
+// oldInput is the previous version, or the zero value if there is none. Run sets Finding.Old on the warnings and notes
+// that the previous version also has.
+func Run(newInput, oldInput Input, o Options) []finding.Finding {
 	old := map[string]bool{}
-	for _, f := range earlier.findings(Options{Disabled: o.Disabled, OnlyWarnings: true}, nil) {
+	for _, f := range oldInput.findings(Options{Disabled: o.Disabled, OnlyWarnings: true}, nil) {
 		old[f.ID()] = f.Level != finding.Error
 	}
 	var out []finding.Finding
@@ -125,7 +125,7 @@ func Run(now, earlier Input, o Options) []finding.Finding {
 	}
 	mergedIndex := map[string]int{}
 	seen := map[string]bool{}
-	for _, f := range now.findings(o, earlier.Plan) {
+	for _, f := range newInput.findings(o, oldInput.Plan) {
 		// The same problem may be found in several Pods of a workload.
 		id := f.ID() + f.Text
 		if seen[id] {
@@ -134,7 +134,7 @@ func Run(now, earlier Input, o Options) []finding.Finding {
 		seen[id], f.Old = true, old[f.ID()] && !f.NotChecked
 		// If the workload's probes used known ports in the earlier version, the author probably changed a port and
 		// forgot the probe, so the note becomes a warning.
-		if f.Check == finding.UndeclaredProbe && !f.Old && earlier.Plan.Workload(f.Object).ProbedPorts != nil {
+		if f.Check == finding.UndeclaredProbe && !f.Old && oldInput.Plan.Workload(f.Object).ProbedPorts != nil {
 			f.Level = finding.Warning
 		}
 		if f.Wording == nil {
@@ -157,11 +157,12 @@ func Run(now, earlier Input, o Options) []finding.Finding {
 }
 
 // findings runs the checks on this version of the manifests. It returns their findings and those of other packages,
-// with the level, file and line filled in. A warning or note that is turned off is dropped. An accepted error, or a
-// change that was not checked, becomes a note instead, so that it stays visible. The parameter earlier describes the
-// previous version, and may be nil.
-func (in Input) findings(o Options, earlier *plan.Plan) (out []finding.Finding) {
-	p := &Pass{Facts: in.Facts, earlier: earlier}
+// with the level, file and line filled in. oldPlan describes the previous version, and may be nil.
+//
+// If the user has turned off a check, its warnings and notes are dropped. Two kinds of findings become notes instead,
+// so that they stay visible: an error that its object accepts, and a finding about a change that was not checked.
+func (in Input) findings(o Options, oldPlan *plan.Plan) (out []finding.Finding) {
+	p := &Pass{Facts: in.Facts, earlier: oldPlan}
 	var ignored map[string][]string
 	if in.Plan != nil {
 		p.findings = slices.Clone(in.Plan.Findings)

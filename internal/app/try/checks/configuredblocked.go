@@ -53,8 +53,8 @@ var configuredBlocked = &Check{
 }
 
 // reportBlockedHosts reports each outside host that a workload is configured to dial, if policies block the host's port
-// for every outside address. It skips the hosts in p.Needs, because the caller checks them. Those hosts were tested by
-// name, since their workloads have rules with domain names.
+// for every outside address. It skips the hosts in p.Needs: these were tested by their domain names, and the caller
+// checks the results.
 func reportBlockedHosts(p *Pass) {
 	if p.Plan == nil || len(p.Plan.Hosts) == 0 || len(p.Regions) == 0 {
 		return

@@ -28,9 +28,9 @@ var connectionFails = &Check{
 }
 
 // reportFailures adds findings for the connections to the given target ports that fail for a reason other than a
-// policy. The slice general has further failures that belong to no target. Each cause is reported once, for the first
+// policy. generalCauses lists further failures, which belong to no target. Each cause is reported once, for the first
 // target that has it.
-func reportFailures(p *Pass, lines []*facts.Line, general []*facts.Cause) {
+func reportFailures(p *Pass, lines []*facts.Line, generalCauses []*facts.Cause) {
 	var reasons facts.Reasons
 	var objects []string
 	note := func(object string, why *facts.Cause) {
@@ -47,7 +47,7 @@ func reportFailures(p *Pass, lines []*facts.Line, general []*facts.Cause) {
 			}
 		}
 	}
-	for _, why := range general {
+	for _, why := range generalCauses {
 		note("", why)
 	}
 	for i, text := range reasons.Sentences()[:len(objects)] {

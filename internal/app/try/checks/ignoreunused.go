@@ -14,13 +14,13 @@ var ignoreUnused = &Check{
 	Remedy: "Correct the ID, or remove it from the annotation.",
 }
 
-// reportUnusedIgnores reports the entries of towtank/ignore annotations that are invalid or match no finding. It must
-// run after all checks. A check whose findings come from another package is never reported as unused, because those
-// findings depend on the command's options.
+// reportUnusedIgnores reports the entries of towtank/ignore annotations that are invalid or match no finding. The
+// caller must have run all checks first. A check whose findings come from another package is never reported as unused,
+// because those findings depend on the command's options.
 //
-// The map ignored has the check IDs in the annotation of each object. withoutErrors is set if the checks with the level
+// idsByObject has the check IDs in the annotation of each object. withoutErrors is set if the checks with the level
 // Error did not run.
-func (p *Pass) reportUnusedIgnores(ignored map[string][]string, withoutErrors bool) {
+func (p *Pass) reportUnusedIgnores(idsByObject map[string][]string, withoutErrors bool) {
 	used := map[[2]string]bool{}
 	for _, f := range p.findings {
 		for _, object := range append([]string{f.Object}, f.Others...) {
@@ -28,8 +28,8 @@ func (p *Pass) reportUnusedIgnores(ignored map[string][]string, withoutErrors bo
 		}
 	}
 	p.check = ignoreUnused
-	for _, object := range lists.SortedKeys(ignored) {
-		for _, id := range ignored[object] {
+	for _, object := range lists.SortedKeys(idsByObject) {
+		for _, id := range idsByObject[object] {
 			const field = "metadata.annotations"
 			isAcceptableError := checksByID()[id] != nil && checksByID()[id].Acceptable
 			if isAcceptableError && withoutErrors {

@@ -24,8 +24,8 @@ type Pass struct {
 	policyMistakes *[]netpol.Mistake
 }
 
-// Report adds a finding of the current check about a field of an object. key becomes finding.Finding.Key, which
-// distinguishes findings about the same field.
+// Report adds a finding of the current check about a field of an object. The text is formatted as by fmt.Sprintf. The
+// key distinguishes findings about the same field.
 func (p *Pass) Report(object, field, key, format string, a ...any) {
 	p.findings = append(p.findings, finding.Finding{
 		Check:  p.check.ID,
@@ -36,15 +36,15 @@ func (p *Pass) Report(object, field, key, format string, a ...any) {
 	})
 }
 
-// ReportFor adds a finding of the current check about a problem that affects the workload w. The parameter object is
-// the ID of the object that causes the problem, and may be "". Run later merges the findings that differ only in their
-// workload. The merged text is the list of workloads between the strings before and after.
-func (p *Pass) ReportFor(w *model.Workload, object, before, after string) {
+// ReportFor adds a finding of the current check about a problem that affects the workload w. objectID identifies the
+// object that causes the problem, and may be "". Run later merges the findings that differ only in their workload. The
+// merged text is the prefix, the list of workloads, and the suffix.
+func (p *Pass) ReportFor(w *model.Workload, objectID, prefix, suffix string) {
 	p.findings = append(p.findings, finding.Finding{
 		Check:   p.check.ID,
-		Object:  p.InputID(object),
+		Object:  p.InputID(objectID),
 		Others:  []string{w.ID},
-		Wording: func(workloads string) string { return before + workloads + after },
+		Wording: func(workloads string) string { return prefix + workloads + suffix },
 	})
 }
 

@@ -42,8 +42,8 @@ var portClosed = &Check{
 }
 
 // policiesClosing returns the IDs of the ingress policies that close the destination d, a port of a Pod, to all
-// clients. It returns nil if no policy isolates the Pod, if any rule allows the port, or if a policy of another network
-// plugin applies to the Pod.
+// clients. It returns nil if no policy isolates the Pod, or if any rule allows the port. It also returns nil if a
+// policy that Towtank cannot evaluate (policy.Foreign) applies to the Pod.
 func policiesClosing(d model.Destination) (ids []string) {
 	admits := func(r *policy.Rule) bool {
 		return r.Action == policy.Allow && r.HasPort(d.Port, d.Protocol, d.Pod.View)

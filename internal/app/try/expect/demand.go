@@ -12,10 +12,12 @@ import (
 // that it matches, but requires only those that exist according to the input, or that it names explicitly. This file
 // decides which connections are required.
 
-// CanFailAt reports whether the connections to the target port l can violate the expectation e. The target of e must
-// match l. Only an "allow" has ports that cannot violate it:
+// CanFailAt reports whether the connections to the target port l can violate the expectation e. The caller must have
+// checked that e matches l. The result is always true unless e is an "allow", which does not require every port that it
+// matches:
 //
-//   - An "allow" without a port requires only the ports that a workload declares.
+//   - An "allow" without a port does not require ports that are marked as optional (l.Optional). The exception is an
+//     "allow" with the exact name of a workload that declares no ports.
 //   - An "allow" with a port range requires the whole range, but only at the workloads that use some port in the range.
 //   - An "allow" does not require the workloads and outside networks that requiresWorkload and requiresRegion exclude.
 func (e *Expectation) CanFailAt(f *facts.Facts, l *facts.Line) bool {
@@ -62,21 +64,24 @@ func (e *Expectation) Requires(f *facts.Facts, from *model.Client, l *facts.Line
 }
 
 // requiresWorkload reports whether an "allow" expectation demands that the connections of workload w work. The pattern
-// p is the client or target of that expectation, and must match w.
+// p is the client or target of that expectation. The caller must have checked that p matches w.
 //
-// A workload with Pods in the input is always required. A Pod that is only assumed to exist is required if p has its
-// exact name. A wildcard that matches the Pod's name is also enough, with two exceptions: a Pod that represents a whole
-// class of missing Pods (IsAbsent), and, in a file of version 0.3.0 or earlier, a workload without real Pods (IsIdle).
+// The result is true if the manifests contain Pods of w, or if p is the exact name of w. If p matches the name of w
+// with a wildcard, the result is true except in these cases:
+//
+//   - w only represents a class of Pods that the manifests lack (IsAbsent).
+//   - w has no replicas (IsIdle), and Towtank 0.3.0 or earlier wrote the expectations file.
 func (p Pattern) requiresWorkload(w *model.Workload) bool {
 	return w.Assumed == nil || p.Name == w.Name ||
 		(p.MatchesWorkloadName(w) && !w.IsAbsent() && !(w.IsIdle() && p.sampled))
 }
 
-// requiresRegion reports whether an "allow" expectation with the pattern p demands that the connections of the outside
-// network r work. The region r may be nil.
+// requiresRegion reports whether an "allow" expectation with the client or target p demands that the connections of the
+// outside network r work. r may be nil. The result is false only if all of these conditions hold:
 //
-// The result is true except in one case: the file is from version 0.3.0 or earlier, the simulator uses the region's
-// address for something else, and p is not exactly the region's network. Those versions could not test such a region.
+//   - Towtank 0.3.0 or earlier wrote the expectations file.
+//   - The simulator uses the address of r for something else, so those versions could not test r.
+//   - p is not exactly the network of r.
 func (p Pattern) requiresRegion(r *model.Region) bool {
 	return r == nil || !r.IsTaken || !p.sampled || p.Network == r.Network
 }

@@ -36,8 +36,8 @@ type Expectations struct {
 	Sampled bool
 }
 
-// Header is the first line of the files that --format expect writes. sampledHeader is the first line that version 0.3.0
-// and earlier wrote instead.
+// Header is the first line of the expectations files that towtank try --format expect writes. sampledHeader is the
+// first line that Towtank 0.3.0 and earlier wrote instead.
 const (
 	Header = "# Connections that must work (allow) and must not (deny), on all ports. " +
 		"The first matching line decides."
@@ -48,7 +48,7 @@ const (
 // Verb is the first word of a line in a file of expectations.
 type Verb string
 
-// These are the verbs with which a line of the file may start.
+// These are the verbs with which a line of an expectations file may start.
 const (
 	Allow  Verb = "allow"
 	Deny   Verb = "deny"
@@ -63,8 +63,8 @@ const (
 // This is true for "deny" and "ignore". It matters when two versions of a cluster are compared.
 func (v Verb) AcceptsLoss() bool { return v == Deny || v == Ignore }
 
-// Expectation is one pair of a client and a target from a line of the file. A line with several clients or targets
-// yields several Expectations, which share its line Number.
+// Expectation is one pair of a client and a target from a line of an expectations file. A line with several clients or
+// targets yields several Expectations, which share its line Number.
 type Expectation struct {
 	Number   int
 	Verb     Verb
@@ -76,7 +76,7 @@ type Expectation struct {
 
 func (e *Expectation) String() string { return fmt.Sprint(e.Verb, " ", e.From, " -> ", e.Target()) }
 
-// Target returns the text after "->": the target, followed by the "as" clause if there is one.
+// Target returns the part of the expectation's line that follows "->": the target, and the "as" clause if there is one.
 func (e *Expectation) Target() string {
 	return strings.TrimSuffix(e.To.String()+" as "+strings.Join(e.As, ", "), " as ")
 }
@@ -105,19 +105,19 @@ func (p Pattern) String() string {
 	return strings.TrimSuffix(text+":"+p.Port.Short(), ":")
 }
 
-// maxExpectations is how many pairs of a client and a target a file may have.
+// maxExpectations is how many pairs of a client and a target an expectations file may have.
 const maxExpectations = 50_000
 
-// Parse parses the contents of an expectations file, which may be empty. The parameter file is the file name for error
-// messages. The returned error lists the invalid lines, up to lang.MaxErrors of them.
-func Parse(file string, data []byte) (*Expectations, error) {
-	x := &Expectations{File: file}
+// Parse parses the contents of an expectations file, which may be empty. fileName is used in messages. The returned
+// error lists the invalid lines, up to lang.MaxErrors of them.
+func Parse(fileName string, data []byte) (*Expectations, error) {
+	x := &Expectations{File: fileName}
 	var errs []error
 	for i, text := range strings.Split(string(manifest.Text(data)), "\n") {
 		x.Sampled = x.Sampled || strings.TrimSpace(text) == sampledHeader
 		text, _, _ = strings.Cut(text, "#")
 		if err := x.parseLine(i+1, strings.Join(strings.Fields(text), " ")); err != nil {
-			errs = append(errs, fmt.Errorf("%s:%d: %w", file, i+1, err))
+			errs = append(errs, fmt.Errorf("%s:%d: %w", fileName, i+1, err))
 		}
 		if len(errs) == lang.MaxErrors || len(x.Lines) > maxExpectations {
 			break
@@ -248,9 +248,12 @@ func parsePorts(text string, p *policy.PortRange) bool {
 		slices.Contains(policy.Protocols, p.Protocol)
 }
 
-// IsMetBy reports whether the connections with the outcome o satisfy the verb v. Allow needs them to work for certain,
-// and Deny needs them to fail for certain. Partial is met unless they certainly work, and also if a Pod reaches only
-// itself. Ignore and Keep accept any outcome.
+// IsMetBy reports whether the connections with the outcome o satisfy an expectation with the verb v:
+//
+//   - Allow is met if the connections certainly work.
+//   - Deny is met if they certainly fail.
+//   - Partial is met if they are not certain to work, or if they only go from a Pod to itself.
+//   - Ignore and Keep are always met.
 func (v Verb) IsMetBy(o *facts.Outcome) bool {
 	return v == Ignore || v == Keep || (v == Allow && o.IsOpen()) || (v == Deny && o.IsClosed()) ||
 		(v == Partial && (!o.IsOpen() || o.OnlyItself()))

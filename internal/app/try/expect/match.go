@@ -25,8 +25,8 @@ func (p Pattern) MatchesName(name string) bool {
 }
 
 // MatchesWorkload reports whether the pattern p matches the workload w, by its name or by its namespace. A pattern such
-// as "shop/*" also matches Pods that the manifests do not contain, but that are assumed to exist in that namespace. In
-// a file of version 0.3.0 or earlier, that applies only to the Pods for which IsAbsent is true.
+// as "shop/*" also matches Pods that the manifests do not contain, but that are assumed to exist in that namespace. If
+// Towtank 0.3.0 or earlier wrote the expectations file, the match by namespace also requires w.IsAbsent.
 func (p Pattern) MatchesWorkload(w *model.Workload) bool {
 	return p.MatchesWorkloadName(w) || ((w.IsAbsent() || !p.sampled) && p.coversNamespace(w.WildcardNamespace()))
 }
@@ -121,7 +121,7 @@ func (e *Expectation) MatchesLine(l *facts.Line) bool {
 
 // Rules converts the outside networks, domain names and ports in the expectations to policy rules, so that these
 // addresses and ports get tested. The result is indexed by policy.Direction: networks that are clients become ingress
-// rules, and outside targets become egress rules. x may be nil.
+// rules, and outside targets become egress rules. The receiver may be nil.
 func (x *Expectations) Rules() (out [2][]*policy.Rule) {
 	if x == nil {
 		return out
@@ -183,36 +183,36 @@ func Matching(all []*Expectation, l facts.Part) (out []*Expectation) {
 	return out
 }
 
-// Shadows reports whether the expectation e is an "allow" that overrides a later "deny" for a domain name completely.
-// It returns false if e is only a narrower exception to that "deny". It compares only the targets, and not the clients.
+// Shadows reports whether the expectation e is an "allow" that completely overrides laterLine, a later "deny" for a
+// domain name. It returns false if e is only a narrower exception to the "deny". It compares only the targets, and not
+// the clients.
 //
-// The caller must have checked that both expectations match the same tested domain name. If the target of e is a
-// network, that network therefore contains the address that the simulation has given the name.
-func (e *Expectation) Shadows(later *Expectation) bool {
-	if e.Verb != Allow || later.Verb != Deny || later.To.Domain == "" {
+// The caller must have checked that both expectations match the same tested domain name. An "allow" for a network then
+// always shadows the "deny", because the network contains the name's simulated address.
+func (e *Expectation) Shadows(laterLine *Expectation) bool {
+	if e.Verb != Allow || laterLine.Verb != Deny || laterLine.To.Domain == "" {
 		return false
 	}
-	if e.To.Domain == later.To.Domain {
-		return later.To.IsWithin(e.To)
+	if e.To.Domain == laterLine.To.Domain {
+		return laterLine.To.IsWithin(e.To)
 	}
-	return e.To.coversDomain(later.To.Domain) || e.To.Network.IsValid()
+	return e.To.coversDomain(laterLine.To.Domain) || e.To.Network.IsValid()
 }
 
 // LossAcceptor returns a function that reports whether the expectations accept that a client loses access to one port
 // of a target. The function takes the client and its outcome after the change.
 //
-// The parameter was holds the results for that port before the change. The parameter is holds the results after the
-// change, and may be nil. Expectations that match either version count, because the name of a workload no longer
-// matches a Service that has lost the workload's Pods.
+// oldLine and newLine hold the results for the port before and after the change. Expectations that match either of them
+// count, because the name of a workload no longer matches a Service that has lost the workload's Pods.
 //
-// LossAcceptor returns nil if the receiver or the older version is nil.
-func (x *Expectations) LossAcceptor(was, is *facts.Line) func(*model.Client, *facts.Outcome) bool {
-	if x == nil || was == nil {
+// newLine may be nil. LossAcceptor returns nil if the receiver or oldLine is nil.
+func (x *Expectations) LossAcceptor(oldLine, newLine *facts.Line) func(*model.Client, *facts.Outcome) bool {
+	if x == nil || oldLine == nil {
 		return nil
 	}
-	parts := was.Parts()
-	if is != nil {
-		parts = append(parts, is.Parts()...)
+	parts := oldLine.Parts()
+	if newLine != nil {
+		parts = append(parts, newLine.Parts()...)
 	}
 	lists := make([][]*Expectation, len(parts))
 	for i, p := range parts {
@@ -223,7 +223,7 @@ func (x *Expectations) LossAcceptor(was, is *facts.Line) func(*model.Client, *fa
 			i := slices.IndexFunc(list, func(e *Expectation) bool { return e.From.MatchesClient(c) })
 			switch p := parts[k]; {
 			case now != nil && !now.At(p.Backend).Stopped && len(p.Backends) > 1: // this backend is not lost
-			case i >= 0 && !list[i].Verb.AcceptsLoss(), i < 0 && p.Line == was:
+			case i >= 0 && !list[i].Verb.AcceptsLoss(), i < 0 && p.Line == oldLine:
 				return false
 			default:
 				excused = excused || i >= 0
@@ -235,8 +235,9 @@ func (x *Expectations) LossAcceptor(was, is *facts.Line) func(*model.Client, *fa
 
 // IsMetBy reports whether the outcome o satisfies the verb of the expectation e, and its "as" clause if it has one.
 //
-// If the target of e is a network, "outside" or "*", it ignores that a domain name may have another address in reality
-// than in the simulation. Each network is tested separately, and package gate checks the domain names.
+// The outcome for a domain name may be uncertain because the name's real address is unknown. IsMetBy ignores this
+// uncertainty if the target of e is a network, "outside" or "*". Package gate checks separately whether a domain name
+// opens a denied network.
 func (e *Expectation) IsMetBy(o *facts.Outcome) bool {
 	if e.To.OutsideNetworks() != nil {
 		o = o.AsSimulated()
@@ -259,9 +260,9 @@ func (e *Expectation) HasSources(o *facts.Outcome) bool {
 	})
 }
 
-// IsBehind reports whether the pattern p matches something that an ExternalName Service points to, directly or through
-// other ExternalName Services. The chain starts with that Service. The pattern may match the externalName of any
-// Service in the chain, or any Service in the chain after the first.
+// IsBehind reports whether the pattern p matches a domain name or a Service to which an ExternalName Service points,
+// directly or indirectly. The chain lists that ExternalName Service, followed by the further ExternalName Services
+// through which it resolves.
 func (p Pattern) IsBehind(chain names.AliasChain) bool {
 	if p.Domain != "" {
 		return slices.ContainsFunc(chain,
@@ -288,8 +289,8 @@ func (p Pattern) OutsideNetworks() []netip.Prefix {
 	return nil
 }
 
-// IsWithin reports whether the pattern other matches everything that the pattern p matches: the domain name of p, and
-// its whole port range. p must be a pattern for a domain name.
+// IsWithin reports whether the given pattern covers both the domain name and the whole port range of the pattern p. The
+// caller must ensure that p is a pattern for a domain name.
 func (p Pattern) IsWithin(other Pattern) bool {
 	return other.coversDomain(p.Domain) && other.HasPort(p.Port) &&
 		other.HasPort(policy.Port(p.Port.Last, p.Port.Protocol))
@@ -303,7 +304,7 @@ func (p Pattern) coversDomain(entry string) bool {
 }
 
 // DeniesName reports whether the target of some "deny" expectation is a domain name that matches d. If d is the name of
-// an ExternalName Service, a "deny" for that Service also counts. x may be nil.
+// an ExternalName Service, a "deny" for that Service also counts. The receiver may be nil.
 func (x *Expectations) DeniesName(d *names.Domain) bool {
 	return slices.ContainsFunc(cmp.Or(x, &Expectations{}).Lines, func(e *Expectation) bool {
 		isName := e.To.Domain != "" && policy.DomainMatches(e.To.Domain, d.Host)
@@ -312,8 +313,8 @@ func (x *Expectations) DeniesName(d *names.Domain) bool {
 }
 
 // DeniedTo filters the given namespaces. It keeps a namespace if an expectation such as "deny shop/* -> …" forbids all
-// its Pods to reach the target port l. A namespace appears once for each such expectation. The result is nil for a file
-// of version 0.3.0 or earlier. x may be nil.
+// its Pods to reach the target port l. A namespace appears once for each such expectation. The result is nil if the
+// receiver is nil, or if Towtank 0.3.0 or earlier wrote the expectations file.
 func (x *Expectations) DeniedTo(l *facts.Line, namespaces []string) (out []string) {
 	for _, e := range cmp.Or(x, &Expectations{}).Lines {
 		if e.Verb == Deny && !x.Sampled && strings.HasSuffix(e.From.Name, "/"+model.Anything) && e.MatchesLine(l) {

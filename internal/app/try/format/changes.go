@@ -23,16 +23,16 @@ type Changes struct {
 	earlier *facts.Facts
 }
 
-// NewChanges returns the printable result of comparing two clusters. The table t describes the newer cluster, and the
-// facts in earlier describe the older one. The parameter ok becomes Changes.OK. NewChanges also replaces t.Map with a
-// map that marks the changes.
-func NewChanges(t *Table, earlier *facts.Facts, changes []gate.Change, found []finding.Finding, ok bool) *Changes {
+// NewChanges returns the printable result of comparing two clusters. The table t describes the newer cluster, and
+// oldFacts describes the older one. The parameter ok becomes Changes.OK. NewChanges also replaces t.Map with a map that
+// marks the changes.
+func NewChanges(t *Table, oldFacts *facts.Facts, changes []gate.Change, found []finding.Finding, ok bool) *Changes {
 	asTested := slices.DeleteFunc(slices.Clone(changes), func(c gate.Change) bool { return c.IfEnforced })
 	t.Map = t.view.graph(t.view.arrows(), asTested)
 	t.Map.Compared = true
-	t.Map.markNodes(earlier, t.view.Facts)
+	t.Map.markNodes(oldFacts, t.view.Facts)
 	notes := NotesOf(t.view.Facts, found)
-	return &Changes{OK: ok, Changes: append([]gate.Change{}, changes...), Notes: notes, table: t, earlier: earlier}
+	return &Changes{OK: ok, Changes: append([]gate.Change{}, changes...), Notes: notes, table: t, earlier: oldFacts}
 }
 
 // maxUngrouped is the largest number of similar items that are listed individually. It applies to changes that differ
@@ -116,9 +116,9 @@ func (c *Changes) Summary() string {
 	return conclusion + text + "."
 }
 
-// newNotes returns the notes that a reviewer of the change needs. They have only the findings and assumptions that the
-// earlier manifests do not have, and the whole LeftOut section. The old warnings are replaced by one line with their
-// number.
+// newNotes returns the Notes that a reviewer of the change needs. They have only the findings and assumptions that are
+// new with the change, and the whole LeftOut section. One line gives the number of warnings that the earlier manifests
+// also have.
 func (c *Changes) newNotes() Notes {
 	n := NewNotes(slices.DeleteFunc(slices.Clone(c.Findings), func(f finding.Finding) bool { return f.Old }))
 	old := NotesOf(c.earlier, nil).Assumed

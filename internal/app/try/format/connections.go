@@ -86,7 +86,7 @@ func (c *view) isOpen(a arrow) bool {
 	return reachedByAll && a.line.Of(c.OutsideClient) == nil && !a.line.Workload.HasIngressPolicy()
 }
 
-// reachability classifies how many of a client's connections reach a target.
+// reachability classifies how well a client reaches a target: fully, partly, possibly, or not at all.
 type reachability int
 
 const (
@@ -97,7 +97,7 @@ const (
 	numReachabilities
 )
 
-// reachabilityOf returns how many connections of the outcome o reach their target. The second result is false if
+// reachabilityOf classifies how well the connections of the outcome o reach their target. The second result is false if
 // policies block all the connections, or if none was tested. The output then does not list the client for that target.
 func reachabilityOf(o *facts.Outcome) (reachability, bool) {
 	switch verdict := o.Verdict(); verdict {
@@ -141,8 +141,9 @@ func (a *arrow) empty() bool {
 	return !slices.ContainsFunc(a.clients[:], func(s bitset.Set) bool { return !s.Empty() })
 }
 
-// arrows returns an arrow for each target to show, with the clients that reach the target. Connections from Pods to a
-// Service with backends are listed at the backend workloads. They are listed at the Service only if they fail there.
+// arrows returns an arrow, which is a target with its clients, for each target that the output shows. Connections from
+// Pods to a Service with backends are listed at the backend workloads. They are listed at the Service only if they fail
+// there.
 //
 // A Pod that is only assumed to exist is listed as a client of two kinds of targets: workloads of the manifests, and
 // other assumed Pods that have an ingress policy.
@@ -256,8 +257,8 @@ func (c *view) outsideArrows(lines []*facts.Line) (out []arrow) {
 	return out
 }
 
-// remainderName returns a label for the region r, as in "other than 10.0.0.0/8". The region must be the one for all
-// outside addresses of an IP family that no rule names.
+// remainderName returns a label such as "other than 10.0.0.0/8" for the region r. The caller passes the catch-all
+// region of an IP family, which has all outside addresses that no rule names.
 func (c *view) remainderName(r *model.Region) string {
 	var named []string
 	var last netip.Prefix
@@ -277,9 +278,11 @@ func (c *view) remainderName(r *model.Region) string {
 	return "other than " + strings.Join(named, " and ")
 }
 
-// connections converts the arrows, each a target with its clients, to the list for Table.Connections. A target that no
-// client may reach is omitted if it is a Service or a route, or if its connections fail for a reason other than a
-// policy. The entries from sourceAddresses come last.
+// connections converts the arrows, each a target with its clients, to the list for Table.Connections. The entries from
+// sourceAddresses come last.
+//
+// A target that no client reaches is still listed, except in two cases: it is a Service or a route, or its connections
+// fail for a reason other than a policy.
 func (c *view) connections(arrows []arrow) []Connection {
 	out := []Connection{}
 	for _, a := range arrows {

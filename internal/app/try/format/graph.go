@@ -19,7 +19,8 @@ type Map struct {
 	Compared bool `json:"compared,omitempty"`
 }
 
-// Node is a vertex of a Map: a workload, the outside, the API server or an ingress controller.
+// Node is a vertex of a Map. It is a workload, the outside, the API server, an ingress controller, or a Service or
+// route without backends.
 type Node struct {
 	// ID is "NAMESPACE/NAME" for a workload.
 	ID        string `json:"id"`
@@ -78,9 +79,9 @@ type arrowKey struct {
 	routed bool
 }
 
-// graph builds the Map of connections from the arrows, each of which is a target with its clients. In a comparison of
-// two clusters, connections that are lost, gained or now unknown get edges of their own. Otherwise the list of changes
-// is nil.
+// graph builds the Map of connections from the arrows, each of which is a target with its clients. The list of changes
+// comes from a comparison of two clusters, and is nil if there is no comparison. Connections that are lost, gained or
+// now unknown get edges of their own.
 func (c *view) graph(arrows []arrow, changes []gate.Change) *Map {
 	m := &mapBuilder{view: c, Map: Map{Nodes: []Node{}, Edges: []Edge{}}, hasNode: map[string]bool{},
 		arrowsByKey: map[arrowKey][]arrow{}}
@@ -172,9 +173,10 @@ func (m *mapBuilder) apiNode() string {
 
 // addArrow adds the target of the given arrow to the map as a Node, and stores a copy of the arrow in m.arrowsByKey for
 // addEdges. If the target is a Service or a route with backends, each backend workload gets a Node and a copy instead.
+// An arrow without clients is ignored.
 //
-// The parameter change is the kind of change, such as gate.Lost, or "". The function adjust may modify each copy before
-// it is stored.
+// The string parameter is the kind of change, such as gate.Lost, or "". The callback may modify each copy before it is
+// stored.
 func (m *mapBuilder) addArrow(a arrow, change string, adjust func(arrowKey, *arrow)) {
 	l := a.line
 	file := func(to, label string) {
@@ -252,9 +254,9 @@ func (m *mapBuilder) currentLine(l *facts.Line) *facts.Line { return m.ByID[l.ID
 
 // addClientEdges adds a copy of the edge e for each of the given clients. If the clients include all workloads of a
 // namespace or of the cluster, a single edge stands for these workloads. The target port l provides each edge's example
-// connection and reasons. The flag routed is set if the target is a route, whose outside clients are drawn as the
-// ingress controller.
-func (m *mapBuilder) addClientEdges(e Edge, clients bitset.Set, l *facts.Line, routed bool) {
+// connection and reasons. isRoute is set if the target is a route, whose outside clients are drawn as the ingress
+// controller.
+func (m *mapBuilder) addClientEdges(e Edge, clients bitset.Set, l *facts.Line, isRoute bool) {
 	self := m.ClientByID[e.To]
 	if self != nil && self.Workload != nil {
 		if clients.Has(self.Index) && e.Change == "" && e.Verdict == facts.Reached {
@@ -294,7 +296,7 @@ func (m *mapBuilder) addClientEdges(e Edge, clients bitset.Set, l *facts.Line, r
 			id = m.addWorkload(from.Workload)
 		case from.Kind == model.FromAPIServer:
 			id = m.apiNode()
-		case routed:
+		case isRoute:
 			id = m.addNode(Node{ID: ingressID, Name: "ingress", Kind: ingressID})
 		default:
 			id = m.outsideNode()

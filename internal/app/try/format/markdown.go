@@ -16,7 +16,8 @@ import (
 // more than 65,536 characters.
 const maxCommentBytes = 60_000
 
-// comment builds a pull request comment in Markdown, and counts the entries that do not fit.
+// comment builds a pull request comment in Markdown, and counts the entries that are omitted because they would exceed
+// maxCommentBytes.
 type comment struct {
 	strings.Builder
 	omitted int

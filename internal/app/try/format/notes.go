@@ -28,8 +28,9 @@ type Notes struct {
 	Findings []finding.Finding `json:"checks,omitempty"`
 }
 
-// NewNotes returns Notes that hold the given findings. It sorts their texts into the sections Unmet, NotChecked,
-// Warnings and Remarks. A finding that the output shows elsewhere, such as a lost connection, is in no section.
+// NewNotes returns a Notes value that holds the given findings. It sorts their texts into the fields Unmet, NotChecked,
+// Warnings and Remarks. A finding that the output shows elsewhere, such as a lost connection, goes into none of these
+// four.
 func NewNotes(findings []finding.Finding) Notes {
 	n := Notes{Findings: findings}
 	for _, f := range findings {
@@ -81,10 +82,12 @@ func (n Notes) Write(out *Text, realNodes []string) {
 }
 
 // Conclusion returns a sentence to put before the summary of a result, followed by a space. The parameter ok is set if
-// the run passes.
+// the run passes. The result is the first of these that applies:
 //
-// The sentence explains a failure that the list of connections does not show, or warns that no target was reached. If
-// neither applies and hasExpectations is set, it states that all expectations are met. Otherwise the result is "".
+//   - The reason for a failure that the list of connections does not show.
+//   - A warning that no target is known to be reached.
+//   - "All expectations are met. ", if hasExpectations is set.
+//   - The empty string.
 func (n Notes) Conclusion(ok, hasExpectations bool) string {
 	switch {
 	case slices.ContainsFunc(n.Findings, func(f finding.Finding) bool { return f.Check == finding.InputInvalid }):

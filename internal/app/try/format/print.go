@@ -108,8 +108,8 @@ func (t *Table) writeLists(out *Text) {
 	out.Paragraph("", t.Summary())
 }
 
-// Problem is a group of connections that fail, or whose result is unknown, for the same reasons. Verdict is Unreached
-// or Unknown, or None for a note.
+// Problem is a group of connections that fail, or whose result is unknown, for the same reasons. Its Verdict is
+// facts.Unreached or facts.Unknown. A Problem with the verdict facts.None is only a note.
 type Problem struct {
 	Verdict facts.Verdict
 	// Connections has entries such as "✗ Service shop/db:5432/tcp ← web, worker".

@@ -25,8 +25,9 @@ func (t *Table) withSetup(f *lang.File) *lang.File {
 }
 
 // WithProbes returns a scenario that repeats the table's connections. It is a copy of the scenario f, which built the
-// cluster, followed by the steps in t.Setup and by a probe step for each cell. A table that is too large for a matrix
-// gets only one probe for each distinct result in a row. Each probe expects the verdict in the table.
+// cluster, followed by the steps in t.Setup and by a probe step for each cell that has an example connection. A table
+// that is too large for a matrix gets only one probe for each distinct result in a row. Each probe expects the
+// simulated result.
 //
 // If forReport is set, the probes of connections that fail for a reason other than a policy expect success instead. The
 // edges of t.Map then get probes too.

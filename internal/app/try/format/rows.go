@@ -18,9 +18,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// maxDetailedClients is the largest number of clients for which each cell of a Table cites the client's own policies.
-// In a larger table, clients with the same outcome share a cell. Citing their own policies would need a separate cell
-// for every client in every row.
+// maxDetailedClients is the largest number of clients for which a Table computes a separate cell for each client, which
+// cites that client's own policies. In a larger table, clients with the same outcome share a cell, so that the table
+// stays small.
 const maxDetailedClients = 40
 
 // view holds the connection results from which a Table is built. It also numbers the reasons that the table's cells
@@ -75,7 +75,7 @@ func NewTable(f *facts.Facts, findings []finding.Finding, ok, hasExpectations bo
 }
 
 // maxListedObjects limits the list of Pods, Services and Egresses in the text output. If any of these kinds has more
-// objects, the whole list is omitted.
+// than this number of objects, the whole list is omitted.
 const maxListedObjects = 60
 
 // objects returns the Pods, Services and Egresses as kubectl prints them. It returns "" if any kind has more than

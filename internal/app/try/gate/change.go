@@ -10,7 +10,8 @@ import (
 	"towtank/internal/lib/escape"
 )
 
-// The kinds of Change, as values of Change.What.
+// These are the ways in which a connection can differ between two compared clusters. They are the values of
+// Change.What.
 const (
 	Lost    = "lost"
 	Broken  = "broken"  // a new target is not reached

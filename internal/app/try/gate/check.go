@@ -53,10 +53,10 @@ type Violation struct {
 // Check tests the connection results f against the expectations x, and returns the violations and warnings. x may be
 // nil.
 //
-// An expectation that matches nothing is a violation, because a misspelt name would otherwise pass. The parameter
-// earlier holds the results before a change, and may be nil. Any expectation other than "allow" may name a client or
-// target that existed only before the change.
-func Check(x *expect.Expectations, f, earlier *facts.Facts, used Recorded) (unmet []Violation,
+// An expectation that matches nothing is a violation, because a misspelt name would otherwise pass. oldFacts holds the
+// results before a change, and may be nil. Any expectation other than "allow" may name a client or target that exists
+// only in oldFacts.
+func Check(x *expect.Expectations, f, oldFacts *facts.Facts, recorded Recorded) (unmet []Violation,
 	warnings []finding.Finding) {
 	if x == nil {
 		return nil, nil
@@ -64,7 +64,7 @@ func Check(x *expect.Expectations, f, earlier *facts.Facts, used Recorded) (unme
 	c := &checker{Facts: f, Expect: x, clientsOf: expect.ClientsOf(f), accepted: map[*model.Workload]bitset.Set{},
 		unmet:     map[*expect.Expectation][]string{},
 		hasTarget: map[*expect.Expectation]bool{}, hasFact: map[*expect.Expectation]bool{}}
-	maps.Copy(c.unmet, used.StillUsed)
+	maps.Copy(c.unmet, recorded.StillUsed)
 	for _, l := range c.Lines {
 		for _, p := range l.Parts() {
 			warnings = append(warnings, c.checkPart(p)...)
@@ -74,8 +74,8 @@ func Check(x *expect.Expectations, f, earlier *facts.Facts, used Recorded) (unme
 		}
 	}
 	for _, e := range x.Lines {
-		if !used.Matched[e] {
-			c.checkNames(e, earlier)
+		if !recorded.Matched[e] {
+			c.checkNames(e, oldFacts)
 		}
 		// The simulation may enforce policies that the real agents do not.
 		if p := c.Plan; e.Verb == expect.Deny && len(c.unmet[e]) == 0 && p != nil &&
@@ -143,18 +143,19 @@ func (c *checker) checkPart(p facts.Part) (warnings []finding.Finding) {
 	return warnings
 }
 
-// describe returns the message for a violation of the expectation e at the target p. The set named wrong has the
+// describe returns the message for a violation of the expectation e at the target p. The set of violators has the
 // clients that violate e, and the group g has their outcome.
-func (c *checker) describe(e *expect.Expectation, p facts.Part, g facts.Group, wrong bitset.Set) string {
-	text := fmt.Sprintf("%s -> %s%s is %s.", strings.Join(c.Names(wrong, p.Line), ", "), p.Target, p.Detail(), g.Sign())
-	why := facts.Explain(g.At(p.Backend).Why(c.Clients[wrong.First()]))
+func (c *checker) describe(e *expect.Expectation, p facts.Part, g facts.Group, violators bitset.Set) string {
+	text := fmt.Sprintf("%s -> %s%s is %s.", strings.Join(c.Names(violators, p.Line), ", "), p.Target, p.Detail(),
+		g.Sign())
+	why := facts.Explain(g.At(p.Backend).Why(c.Clients[violators.First()]))
 	if !e.HasSources(g.Outcome) {
 		why = append(why, "It leaves as "+strings.Join(sourcesOf(g.Outcome), " or ")+".")
 	}
 	if p.IsAPI && e.Verb == expect.Deny && e.To.OutsideNetworks() != nil {
 		why = append(why, "That is the API server. To accept it, first allow the target "+model.APIServerID+".")
 	}
-	if e.Verb == expect.Deny && c.Clients[wrong.First()].Kind == model.FromRouted {
+	if e.Verb == expect.Deny && c.Clients[violators.First()].Kind == model.FromRouted {
 		why = append(why, "If no host outside the cluster has such a route, add above: ignore "+model.RoutedID+" -> *")
 	}
 	return strings.Join(append([]string{text}, why...), " ")
@@ -169,21 +170,21 @@ func (c *checker) undeclaredIsOpen(e *expect.Expectation, from *model.Client, l 
 }
 
 // checkNames records a violation if the expectation e matches nothing: its client or its target does not exist, or e
-// needs a connection between them and none was tested. Otherwise it reports the untested ExternalName Services that e
-// denies.
+// needs a connection between them and none was tested. If e does match something, checkNames records a violation for
+// each ExternalName Service that e denies but cannot check (see untestedAliases).
 //
-// The parameter earlier holds the results before a change, and may be nil. Unless e is an "allow", a client or target
-// that existed before the change also counts.
-func (c *checker) checkNames(e *expect.Expectation, earlier *facts.Facts) {
+// oldFacts holds the results before a change, and may be nil. Unless e is an "allow", a client or target also counts as
+// existing if it is in oldFacts.
+func (c *checker) checkNames(e *expect.Expectation, oldFacts *facts.Facts) {
 	clients := c.clientsOf(e.From)
 	hasTarget := c.hasTarget[e]
 	hasClient := !clients.Empty()
-	if e.Verb != expect.Allow && earlier != nil {
-		hasClient = hasClient || slices.ContainsFunc(earlier.Clients, e.From.MatchesClient)
-		hasTarget = hasTarget || slices.ContainsFunc(earlier.Lines, e.MatchesLine)
+	if e.Verb != expect.Allow && oldFacts != nil {
+		hasClient = hasClient || slices.ContainsFunc(oldFacts.Clients, e.From.MatchesClient)
+		hasTarget = hasTarget || slices.ContainsFunc(oldFacts.Lines, e.MatchesLine)
 	}
 	if e.To.Domain != "" && !c.IsOutsideName(e.To.Domain+e.To.Dot) {
-		hasTarget = earlier != nil && e.Verb != expect.Allow && earlier.IsOutsideName(e.To.Domain+e.To.Dot)
+		hasTarget = oldFacts != nil && e.Verb != expect.Allow && oldFacts.IsOutsideName(e.To.Domain+e.To.Dot)
 	}
 	needsConnection := e.Verb == expect.Allow || e.Verb == expect.Partial
 	switch {
@@ -198,7 +199,7 @@ func (c *checker) checkNames(e *expect.Expectation, earlier *facts.Facts) {
 	}
 }
 
-// IfEnforced is the phrase that marks a failure which would occur only if the cluster enforced its policies.
+// IfEnforced is the phrase that marks a failure which would occur only if the cluster enforced its network policies.
 const IfEnforced = "if policies were enforced"
 
 // ViolationFindings returns a finding for each violation. The finding points to the violated line in the expectations
@@ -211,9 +212,13 @@ func ViolationFindings(x *expect.Expectations, list []Violation) (out []finding.
 	return out
 }
 
-// checkedClients returns the clients whose connections to the target port l can violate the expectation e. The caller
-// passes the clients that e matches. An "allow" checks only the clients that it requires to connect. A "deny" for Pods
-// that the manifests lack may be checked with an unlabelled Pod of another namespace instead.
+// checkedClients returns the clients whose connections to the target port l must be checked against the expectation e.
+// The caller passes the clients that e matches. The result is usually the same set, with these exceptions:
+//
+//   - It is empty if no connection to l can violate e.
+//   - For an "allow", it has only the clients that e requires to connect.
+//   - For a "deny" that names Pods which the manifests lack and which have no result at l, it is
+//     foreignNamespaceClients.
 func (c *checker) checkedClients(e *expect.Expectation, l *facts.Line, clients bitset.Set) bitset.Set {
 	switch named := c.ClientByID[e.From.Name]; {
 	case !e.CanFailAt(c.Facts, l):
@@ -233,8 +238,8 @@ func (c *checker) checkedClients(e *expect.Expectation, l *facts.Line, clients b
 	return clients
 }
 
-// foreignNamespaceClients returns the clients that represent an unrelated Pod: a Pod without labels, in a namespace
-// that the manifests do not contain.
+// foreignNamespaceClients returns the clients that represent an arbitrary Pod of another namespace. Such a client has
+// no labels, and is in a namespace that the manifests do not contain.
 func (c *checker) foreignNamespaceClients() (out bitset.Set) {
 	for _, from := range c.Clients {
 		if from.Workload.IsOtherNamespacePod() {
@@ -248,9 +253,9 @@ func (c *checker) foreignNamespaceClients() (out bitset.Set) {
 // It returns nil in these cases:
 //
 //   - The queries are not blocked.
-//   - The first expectation that matches the queries has one of the accepting verbs.
+//   - The first expectation that matches the queries has one of the verbs in skipVerbs.
 //   - The client has its own name servers, or is not a workload of the manifests or of a recording.
-func BlockedDNS(x *expect.Expectations, c *facts.Facts, from *model.Client, accepting ...expect.Verb) *facts.Outcome {
+func BlockedDNS(x *expect.Expectations, c *facts.Facts, from *model.Client, skipVerbs ...expect.Verb) *facts.Outcome {
 	if from == nil || from.Workload == nil || from.Kind == model.FromAbsent ||
 		(from.Kind == model.FromAssumed && from.Workload.Assumed.StandsFor == "") {
 		return nil
@@ -269,7 +274,7 @@ func BlockedDNS(x *expect.Expectations, c *facts.Facts, from *model.Client, acce
 		rules := expect.Matching(x.Lines, facts.Part{Line: c.LinesOf[w][i]})
 		k := slices.IndexFunc(rules, func(e *expect.Expectation) bool { return e.From.MatchesClient(from) })
 		if o := c.LinesOf[w][i].Of(from); o.Verdict() == facts.Blocked &&
-			(k < 0 || !slices.Contains(accepting, rules[k].Verb)) {
+			(k < 0 || !slices.Contains(skipVerbs, rules[k].Verb)) {
 			blocked = o
 		}
 	}

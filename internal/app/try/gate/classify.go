@@ -9,8 +9,8 @@ import (
 // This file classifies how connections have changed, from their outcomes in two clusters.
 
 // classify returns how a client's connections to the target port l have changed, such as Lost or Gained. The pair p
-// holds the outcomes before and after the change. The result is "" if nothing has changed. It is Unsure instead of Lost
-// or Gained if the client, the target or the port may not really be in use.
+// holds the outcomes before and after the change. The result is "" if there is nothing to report. A loss is downgraded
+// to Unsure if the connection may be unused, for example because the client is only assumed to exist.
 func (c *comparison) classify(p outcomePair, l *facts.Line) string {
 	what := c.difference(p)
 	if what == Unsure && l.Domain != nil {
@@ -96,16 +96,16 @@ func oneSidedDifference(p outcomePair) string {
 }
 
 // doubtfulDifference returns the kind of change if at least one outcome in the pair p is uncertain, which means that a
-// real cluster may give another verdict. The flags worse and better are set if fewer or more connections get through in
-// the newer simulation. The result is Lost, Unsure, or "" for no change.
-func (c *comparison) doubtfulDifference(p outcomePair, worse, better bool) string {
+// real cluster may give another verdict. isWorse is set if fewer connections get through in the newer simulation, and
+// isBetter if more do. The result is Lost, Unsure, or "" for no change.
+func (c *comparison) doubtfulDifference(p outcomePair, isWorse, isBetter bool) string {
 	hasChangedPolicy := func(why *facts.Cause) bool {
 		return (why.Of != nil && p.foreignChanged) || len(c.changedAmong(why.Policies)) > 0
 	}
 	switch {
-	case worse && !p.was.Doubtful() && p.is.Certain:
+	case isWorse && !p.was.Doubtful() && p.is.Certain:
 		return Lost
-	case worse, better, p.was.Doubtful() != p.is.Doubtful():
+	case isWorse, isBetter, p.was.Doubtful() != p.is.Doubtful():
 		return Unsure
 	case slices.ContainsFunc(p.was.Doubts, hasChangedPolicy), slices.ContainsFunc(p.is.Doubts, hasChangedPolicy):
 		return Unsure

@@ -104,8 +104,8 @@ func (c *comparison) pairClients() {
 	}
 }
 
-// runningClient returns the client with the given ID. It returns nil if the facts have no such client, or if the client
-// is a workload without real Pods.
+// runningClient returns the client with the given ID. It returns nil if f has no such client, or if the client is a
+// workload without replicas.
 func runningClient(f *facts.Facts, id string) *model.Client {
 	if c := f.ClientByID[id]; c != nil && !c.Workload.IsIdle() {
 		return c
@@ -113,7 +113,8 @@ func runningClient(f *facts.Facts, id string) *model.Client {
 	return nil
 }
 
-// outcomePair has the outcomes of one client at one target in the older (was) and the newer (is) cluster.
+// outcomePair holds two outcomes of one client's connections to one target: the field "was" for the older of two
+// compared clusters, and the field "is" for the newer one.
 type outcomePair struct {
 	// needed is set if the client is configured to dial the target, or if the target is the cluster's DNS.
 	needed                         bool
@@ -126,40 +127,40 @@ type outcomePair struct {
 	replaced bool
 }
 
-// compareLine records the changes at one port of one target. The parameters was and is hold the results for that port
-// in the older and the newer cluster. One of them is nil if only one cluster has the port.
-func (c *comparison) compareLine(was, is *facts.Line) {
-	l := cmp.Or(is, was)
-	alone := was == nil || is == nil
+// compareLine records the changes at one port of one target. oldLine and newLine hold the results for that port in the
+// older and the newer cluster. One of them is nil if only one cluster has the port.
+func (c *comparison) compareLine(oldLine, newLine *facts.Line) {
+	l := cmp.Or(newLine, oldLine)
+	alone := oldLine == nil || newLine == nil
 	if (alone && (l.IsPortGuessed() || l.IsElsewhere())) || l.Workload.IsIdle() {
 		return
 	}
 	// Ports that nothing mentions are compared only if ingress policies select the workload in both clusters.
-	if l.Unmentioned && !(was.Workload.HasIngressPolicy() && is.Workload.HasIngressPolicy()) {
+	if l.Unmentioned && !(oldLine.Workload.HasIngressPolicy() && newLine.Workload.HasIngressPolicy()) {
 		return
 	}
 	// If Pods come or go behind a Service that both clusters have, the Service's Line reports the change for them.
-	service, successor := c.commonService(was, is)
-	if service != nil && is == nil {
-		c.was, c.is = c.before.OutcomesByClient(was, c.was), c.after.OutcomesByClient(successor, c.is)
+	service, successor := c.commonService(oldLine, newLine)
+	if service != nil && newLine == nil {
+		c.was, c.is = c.before.OutcomesByClient(oldLine, c.was), c.after.OutcomesByClient(successor, c.is)
 	} else if service != nil {
-		c.was, c.is = c.before.OutcomesByClient(successor, c.was), c.after.OutcomesByClient(is, c.is)
+		c.was, c.is = c.before.OutcomesByClient(successor, c.was), c.after.OutcomesByClient(newLine, c.is)
 	} else {
-		c.was, c.is = c.before.OutcomesByClient(was, c.was), c.after.OutcomesByClient(is, c.is)
+		c.was, c.is = c.before.OutcomesByClient(oldLine, c.was), c.after.OutcomesByClient(newLine, c.is)
 	}
 	var pairs []outcomePair
 	clients := map[outcomePair]*bitset.Set{}
 	last := outcomePair{}
 	var members *bitset.Set
-	acceptsLoss := c.expect.LossAcceptor(was, is)
+	acceptsLoss := c.expect.LossAcceptor(oldLine, newLine)
 	for _, from := range c.after.Clients {
-		p, ok := c.pairOf(from, was, is)
+		p, ok := c.pairOf(from, oldLine, newLine)
 		switch {
 		case !ok, l.Unmentioned && c.changed[l.Workload.Name].Has(from.Index):
 			continue
 		case service != nil && from.Workload != nil:
 			continue
-		case service != nil && from.Kind == model.FromNetwork && successor != nil && was == nil:
+		case service != nil && from.Kind == model.FromNetwork && successor != nil && oldLine == nil:
 			continue // the line that is gone is compared with this one
 		}
 		p.expected = acceptsLoss != nil && acceptsLoss(from, p.is)
@@ -174,24 +175,25 @@ func (c *comparison) compareLine(was, is *facts.Line) {
 		members.Add(from.Index)
 	}
 	for _, p := range pairs {
-		c.comparePair(p, *clients[p], was, is)
+		c.comparePair(p, *clients[p], oldLine, newLine)
 	}
 	if !alone {
-		c.compareExposures(was, is)
-		c.compareRouting(was, is)
+		c.compareExposures(oldLine, newLine)
+		c.compareRouting(oldLine, newLine)
 	}
 }
 
-// commonService finds the Service in front of a workload port that only one of the two compared clusters has. The
-// parameters are that port in the older and the newer cluster. If neither is nil, both results are nil.
+// commonService finds the Service in front of a workload port that only one of the two compared clusters has. oldLine
+// and newLine hold the results for that port in the older and the newer cluster, so one of them is nil. If both are
+// set, commonService returns nil twice.
 //
-// The result service is a Service port that leads to the workload and exists in both clusters. The result successor is
-// the workload port to which that Service port leads in the other cluster. Either result may be nil.
-func (c *comparison) commonService(was, is *facts.Line) (service, successor *facts.Line) {
-	if was != nil && is != nil {
+// The first result is a Service port that leads to the workload and exists in both clusters. The second result is the
+// workload port to which that Service port leads in the cluster that lacks the given port. Either result may be nil.
+func (c *comparison) commonService(oldLine, newLine *facts.Line) (service, successor *facts.Line) {
+	if oldLine != nil && newLine != nil {
 		return nil, nil
 	}
-	for _, s := range cmp.Or(is, was).Services {
+	for _, s := range cmp.Or(newLine, oldLine).Services {
 		old := c.before.ByID[s.ID]
 		now := c.after.ByID[s.ID]
 		if s.Port.Protocol == "" || old == nil || now == nil {
@@ -199,19 +201,20 @@ func (c *comparison) commonService(was, is *facts.Line) (service, successor *fac
 		}
 		service = s
 		successor = podsLine(c.before, old)
-		if is == nil {
+		if newLine == nil {
 			successor = podsLine(c.after, now)
 		}
 	}
 	return service, successor
 }
 
-// comparePair records a change if the older and the newer outcome in the pair p differ. All the given clients have
-// these outcomes. The parameters was and is are the target port in the older and the newer cluster.
-func (c *comparison) comparePair(p outcomePair, clients bitset.Set, was, is *facts.Line) {
-	l := cmp.Or(is, was)
+// comparePair records a Change for the given clients if their connections to one target port have changed, according to
+// classify. The pair p holds the old and the new outcome, which all these clients share. oldLine and newLine hold the
+// port's results in the older and the newer cluster.
+func (c *comparison) comparePair(p outcomePair, clients bitset.Set, oldLine, newLine *facts.Line) {
+	l := cmp.Or(newLine, oldLine)
 	what := c.classify(p, l)
-	if what == Lost && is == nil && !p.outside && c.changesKind(was) {
+	if what == Lost && newLine == nil && !p.outside && c.changesKind(oldLine) {
 		what = Unsure
 	}
 	if what == "" {
@@ -220,13 +223,14 @@ func (c *comparison) comparePair(p outcomePair, clients bitset.Set, was, is *fac
 	if l.Workload != nil {
 		c.changed[l.Workload.Name] = c.changed[l.Workload.Name].Or(clients)
 	}
-	c.recordChange(what, p, clients, was, is)
+	c.recordChange(what, p, clients, oldLine, newLine)
 }
 
-// newPair returns the outcomes of one client at one target port, in the older and the newer cluster. The parameters was
-// and is are that port in each cluster. The caller must have loaded the outcomes of all clients into c.was and c.is.
-func (c *comparison) newPair(from *model.Client, was, is *facts.Line) outcomePair {
-	l := cmp.Or(is, was)
+// newPair returns the outcomes of one client at one target port, in the older and the newer cluster. oldLine and
+// newLine hold the port's results in these clusters. The caller must have loaded the outcomes of all clients into c.was
+// and c.is.
+func (c *comparison) newPair(from *model.Client, oldLine, newLine *facts.Line) outcomePair {
+	l := cmp.Or(newLine, oldLine)
 	old := c.earlier[from.Index]
 	p := outcomePair{
 		is:             c.is[from.Index],
@@ -235,9 +239,9 @@ func (c *comparison) newPair(from *model.Client, was, is *facts.Line) outcomePai
 		isNew:          old == nil && from.Workload != nil,
 		absent:         from.Kind == model.FromAbsent || l.Workload.IsAbsent(),
 	}
-	if is != nil && from.Kind == model.FromWorkload {
-		isDNS := is.Workload != nil && is.Workload.Name == model.DNSID && is.Port.Protocol == "UDP"
-		p.needed = is.Needing.Has(from.Index) || isDNS
+	if newLine != nil && from.Kind == model.FromWorkload {
+		isDNS := newLine.Workload != nil && newLine.Workload.Name == model.DNSID && newLine.Port.Protocol == "UDP"
+		p.needed = newLine.Needing.Has(from.Index) || isDNS
 	}
 	if old != nil {
 		p.was = c.was[old.Index]
@@ -245,7 +249,8 @@ func (c *comparison) newPair(from *model.Client, was, is *facts.Line) outcomePai
 	p.replaced = len(c.replaced) > 0 && p.is.Level() < p.was.Level() && c.isReplaced(from, l)
 	// If no workload is in both clusters, the first new one represents the former clients of a target that is gone or
 	// broken.
-	if c.inBoth.Empty() && from.Index == c.after.Given.First() && was != nil && (is == nil || p.is.IsBroken()) {
+	if c.inBoth.Empty() && from.Index == c.after.Given.First() && oldLine != nil &&
+		(newLine == nil || p.is.IsBroken()) {
 		for i := range c.before.Given.All() {
 			if c.was[i].Level() > p.was.Level() {
 				p.was = c.was[i]
@@ -256,31 +261,31 @@ func (c *comparison) newPair(from *model.Client, was, is *facts.Line) outcomePai
 	return p
 }
 
-// pairOf returns the outcomes of one client at one target port, in the older and the newer cluster. The parameters was
-// and is are that port in each cluster. The second result is false if the outcomes should not be compared, for example
-// because the client has no real Pods.
-func (c *comparison) pairOf(from *model.Client, was, is *facts.Line) (outcomePair, bool) {
-	l := cmp.Or(is, was)
+// pairOf returns the outcomes of one client at one target port, in the older and the newer cluster. oldLine and newLine
+// hold the port's results in these clusters. The second result is false if the outcomes should not be compared, for
+// example because the client has no replicas.
+func (c *comparison) pairOf(from *model.Client, oldLine, newLine *facts.Line) (outcomePair, bool) {
+	l := cmp.Or(newLine, oldLine)
 	old := c.earlier[from.Index]
-	p := c.newPair(from, was, is)
+	p := c.newPair(from, oldLine, newLine)
 	switch self := from.Workload != nil && l.Workload != nil && from.ID == l.Workload.Name; {
 	case from.Workload.IsIdle(), from.Kind == model.FromRouted: // these matter only for expectations
 		return p, false
 	case p.absent:
-		return p, p.is != nil && !p.is.Broken && (p.was != nil || (was == nil && from.IsElsewhere()))
+		return p, p.is != nil && !p.is.Broken && (p.was != nil || (oldLine == nil && from.IsElsewhere()))
 	case from.Workload.IsPlaceholder(), l.Workload.IsPlaceholder():
 		return p, false
-	case p.isNew && !p.needed && p.is.IsBroken() && was != nil && c.wasBroken(was):
+	case p.isNew && !p.needed && p.is.IsBroken() && oldLine != nil && c.wasBroken(oldLine):
 		return p, false // the new client does not use it, and is not why it fails
 	case p.was == nil && p.is == nil, p.isNew && l.IsPortGuessed(), self && (p.was == nil || p.is == nil),
 		l.IsElsewhere() && (p.was.IsBroken() || p.is.IsBroken()):
 		return p, false
-	case was == nil && agreesWithoutFamily(c.before, old, is, p.is),
-		is == nil && agreesWithoutFamily(c.after, from, was, p.was):
+	case oldLine == nil && agreesWithoutFamily(c.before, old, newLine, p.is),
+		newLine == nil && agreesWithoutFamily(c.after, from, oldLine, p.was):
 		return p, len(c.nodes) > 0
 	case from.Kind == model.FromNetwork &&
 		l.Kind == facts.ToService: // a network that no rule names is like all others
-		p.was, p.is = cmp.Or(p.was, was.Of(c.before.OutsideClient)), cmp.Or(p.is, is.Of(c.after.OutsideClient))
+		p.was, p.is = cmp.Or(p.was, oldLine.Of(c.before.OutsideClient)), cmp.Or(p.is, newLine.Of(c.after.OutsideClient))
 	case l.Workload != nil && l.Workload.Name == model.DNSID && from.Workload != nil:
 		_, own := c.after.OwnResolver(from.Workload)
 		return p, !own
@@ -324,13 +329,13 @@ func podsLine(f *facts.Facts, l *facts.Line) *facts.Line {
 	return nil
 }
 
-// changesKind reports whether a Service has gained or lost its ClusterIP, and still works in the newer cluster. The
-// parameter is a target port of the older cluster. After such a change, clients that use the Service's name dial
-// another address, and perhaps another port.
-func (c *comparison) changesKind(was *facts.Line) bool {
-	now := c.after.ServiceAt[was.Name]
-	return was.Kind == facts.ToService && now != nil && len(now.Lines) > 0 &&
-		(now.Lines[0].Port.Protocol == "") != (was.Port.Protocol == "") &&
+// changesKind reports whether a Service has gained or lost its ClusterIP, and still works in the newer cluster. oldLine
+// holds the results for one port of the Service in the older cluster. After such a change, clients that use the
+// Service's name dial another address, and perhaps another port.
+func (c *comparison) changesKind(oldLine *facts.Line) bool {
+	now := c.after.ServiceAt[oldLine.Name]
+	return oldLine.Kind == facts.ToService && now != nil && len(now.Lines) > 0 &&
+		(now.Lines[0].Port.Protocol == "") != (oldLine.Port.Protocol == "") &&
 		!now.Lines[0].Where(func(o *facts.Outcome) bool { return o.Level() >= facts.SomePass }).Empty()
 }
 
@@ -338,14 +343,14 @@ func (c *comparison) changesKind(was *facts.Line) bool {
 // the change. It also limits the length of several lists in the output.
 const MaxExplainedClients = 20
 
-// recordChange records a Change for the given clients, with its reasons and the objects that probably caused it. The
-// parameter what is the kind of change, such as Lost. The pair p holds the outcomes that the clients share. The
-// parameters was and is are the target port in the older and the newer cluster.
-func (c *comparison) recordChange(what string, p outcomePair, clients bitset.Set, was, is *facts.Line) {
-	target := cmp.Or(is, was)
-	change := Change{What: what, To: target.Target, Before: p.was.Sign(), After: p.is.Sign(), Line: target,
-		Clients: clients, NewClients: p.isNew, Expected: p.expected && what == Lost, Target: target.Target}
-	if what == Address {
+// recordChange records a Change of the given kind, such as Lost, for the given clients. It includes the reasons, and
+// the edited objects that probably caused the change. The pair p holds the outcomes that the clients share. oldLine and
+// newLine hold the target port's results in the older and the newer cluster.
+func (c *comparison) recordChange(kind string, p outcomePair, clients bitset.Set, oldLine, newLine *facts.Line) {
+	target := cmp.Or(newLine, oldLine)
+	change := Change{What: kind, To: target.Target, Before: p.was.Sign(), After: p.is.Sign(), Line: target,
+		Clients: clients, NewClients: p.isNew, Expected: p.expected && kind == Lost, Target: target.Target}
+	if kind == Address {
 		change.Before, change.After = p.was.Address(), p.is.Address()
 		byRegion := c.before.EgressNetworkRules() != nil || c.after.EgressNetworkRules() != nil
 		if r := target.Region; byRegion && r != nil && r.Network.Bits() > 0 {
@@ -382,13 +387,13 @@ func (c *comparison) recordChange(what string, p outcomePair, clients bitset.Set
 	for _, now := range why {
 		policies = lists.Union(policies, now.Policies...)
 	}
-	if what != Gained && what != Address {
+	if kind != Gained && kind != Address {
 		change.Reasons = facts.Explain(why)
 	}
-	if what == Unsure {
-		change.Reasons = append(change.Reasons, c.unsureReasons(p, clients, was, is)...)
+	if kind == Unsure {
+		change.Reasons = append(change.Reasons, c.unsureReasons(p, clients, oldLine, newLine)...)
 	}
-	for _, l := range []*facts.Line{was, is} {
+	for _, l := range []*facts.Line{oldLine, newLine} {
 		if l != nil {
 			ofTarget = append(ofTarget, l.Related...)
 		}
@@ -403,7 +408,8 @@ func (c *comparison) recordChange(what string, p outcomePair, clients bitset.Set
 }
 
 // unsureReasons returns extra sentences that explain why a change is classified as Unsure, for example that the port
-// may be unused. They add to the reasons in the newer outcome of the pair p. The result may be nil.
+// may be unused. The result may be nil. The caller appends the sentences to the reasons from the newer outcome of the
+// pair p.
 func (c *comparison) unsureReasons(p outcomePair, clients bitset.Set, was, is *facts.Line) []string {
 	switch {
 	case !p.is.Doubtful() && p.was.Doubtful():
@@ -420,11 +426,12 @@ func (c *comparison) unsureReasons(p outcomePair, clients bitset.Set, was, is *f
 }
 
 // add appends the change to c.out. If c.out already has the same change for other clients, add merges the two sets of
-// clients instead. A change with the flag apart is never merged with a change without it; this keeps outside hosts
-// apart from workloads.
+// clients instead. Changes are merged only if they were added with the same value of keepApart, which separates outside
+// hosts from workloads.
 //
-// add also fills in Causes, and marks the change as expected if the target object ignores the corresponding check.
-func (c *comparison) add(change Change, apart bool) {
+// add also fills in Causes. It marks the change as expected if the target's towtank/ignore annotation names the check
+// for this kind of change.
+func (c *comparison) add(change Change, keepApart bool) {
 	accepts := map[string]string{Lost: finding.ConnectionLost, Broken: finding.ConnectionFails,
 		Rerouted: finding.ConnectionRerouted}
 	change.Expected = change.Expected || c.after.Plan.Ignores(change.Line.Object, accepts[change.What])
@@ -433,7 +440,7 @@ func (c *comparison) add(change Change, apart bool) {
 		change.Causes = append(change.Causes, c.summary[id])
 	}
 	key := fmt.Sprint(change.What, change.Target, change.Before, change.After, change.Reasons,
-		change.edited[:min(len(change.edited), MaxExplainedClients)], change.Expected, change.NewClients, apart)
+		change.edited[:min(len(change.edited), MaxExplainedClients)], change.Expected, change.NewClients, keepApart)
 	if i, known := c.merged[key]; known {
 		c.out[i].Clients = c.out[i].Clients.Or(change.Clients)
 		return
@@ -442,41 +449,42 @@ func (c *comparison) add(change Change, apart bool) {
 }
 
 // compareExposures records a change for each outside address and port at which the manifests newly expose a target, or
-// no longer expose it. The parameters are the target port in the older and the newer cluster. It considers only the
-// clients that are not Pods and that reach the target in both clusters.
-func (c *comparison) compareExposures(was, is *facts.Line) {
-	if len(was.Exposures)+len(is.Exposures) == 0 {
+// no longer expose it. oldLine and newLine hold the target's results in the older and the newer cluster. Only clients
+// that are not Pods, and that reach the target in both clusters, are considered.
+func (c *comparison) compareExposures(oldLine, newLine *facts.Line) {
+	if len(oldLine.Exposures)+len(newLine.Exposures) == 0 {
 		return
 	}
 	var clients bitset.Set
 	for _, from := range c.after.Clients {
-		if from.Workload == nil && was.Of(c.earlier[from.Index]).Level() >= facts.SomePass &&
-			is.Of(from).Level() >= facts.SomePass {
+		if from.Workload == nil && oldLine.Of(c.earlier[from.Index]).Level() >= facts.SomePass &&
+			newLine.Of(from).Level() >= facts.SomePass {
 			clients.Add(from.Index)
 		}
 	}
-	for _, door := range unionOf(was.Exposures, is.Exposures) {
-		change := Change{What: Lost, To: is.Target + " at " + door, Before: "✓", After: "-", Line: is, Clients: clients,
-			edited: c.causes(false, nil, slices.Concat(was.Related, is.Related), nil)}
+	for _, door := range unionOf(oldLine.Exposures, newLine.Exposures) {
+		change := Change{What: Lost, To: newLine.Target + " at " + door, Before: "✓", After: "-",
+			Line: newLine, Clients: clients,
+			edited: c.causes(false, nil, slices.Concat(oldLine.Related, newLine.Related), nil)}
 		change.Target = change.To
 		switch {
-		case clients.Empty() || slices.Contains(was.Exposures, door) == slices.Contains(is.Exposures, door):
+		case clients.Empty() || slices.Contains(oldLine.Exposures, door) == slices.Contains(newLine.Exposures, door):
 			continue
-		case slices.Contains(is.Exposures, door):
+		case slices.Contains(newLine.Exposures, door):
 			change.What = Gained
 			change.Before = "-"
 			change.After = "✓"
 		default:
-			change.Expected = c.acceptsLossOfAll(clients, was, is)
+			change.Expected = c.acceptsLossOfAll(clients, oldLine, newLine)
 		}
 		c.add(change, true)
 	}
 }
 
-// acceptsLossOfAll reports whether the expectations accept that all the given clients lose access to a target port. The
-// parameters was and is are that port in the older and the newer cluster.
-func (c *comparison) acceptsLossOfAll(clients bitset.Set, was, is *facts.Line) bool {
-	acceptsLoss := c.expect.LossAcceptor(was, is)
+// acceptsLossOfAll reports whether the expectations accept that all the given clients lose access to a target port.
+// oldLine and newLine hold the port's results in the older and the newer cluster.
+func (c *comparison) acceptsLossOfAll(clients bitset.Set, oldLine, newLine *facts.Line) bool {
+	acceptsLoss := c.expect.LossAcceptor(oldLine, newLine)
 	for i := range clients.All() {
 		if acceptsLoss == nil || !acceptsLoss(c.after.Clients[i], nil) {
 			return false
@@ -487,8 +495,8 @@ func (c *comparison) acceptsLossOfAll(clients bitset.Set, was, is *facts.Line) b
 
 func unionOf(a, b []string) []string { return lists.Union(slices.Clone(a), b...) }
 
-// nameClients sets the fields From, All and Who of the change from its Clients. From lists every client. Who is
-// shorter: it has one phrase for all workloads of a namespace, or of the cluster.
+// nameClients fills in the fields of the change that name its clients: From, All and Who. From lists every client in
+// change.Clients. Who is a shorter text, with one phrase for all workloads of a namespace or of the cluster.
 func (c *comparison) nameClients(change *Change) {
 	with := change.Clients
 	if self := change.Line.Workload; self != nil && c.after.ClientByID[self.Name] != nil {

@@ -82,12 +82,14 @@ func (e *edits) changedAmong(ids []string) []string {
 	return lists.SortedKeys(found)
 }
 
-// causes returns the IDs of the edited objects that most likely caused a connection to change. It tries several lists
-// of candidates in order, and returns the edited objects of the first list that has any.
+// causes returns the IDs of the edited objects that most likely caused a connection to change. ofTarget and ofClient
+// are the IDs of the objects related to the connection's target and client. The result is the edited objects in the
+// first of these groups that has any:
 //
-// If byPolicy is true, the lists are: the given policies; the objects of the target and the client, with their
-// Namespaces; all policies. Otherwise the lists are ofTarget and then ofClient. In both cases, the fallbacks are the
-// Nodes and then all objects.
+//   - If byPolicy is true: the given policies; then ofTarget and ofClient together with their Namespaces; then all
+//     network policies.
+//   - If byPolicy is false: ofTarget; then ofClient.
+//   - In both cases, as a fallback: all Nodes; then all objects.
 func (e *edits) causes(byPolicy bool, policies, ofTarget, ofClient []string) []string {
 	candidates := [][]string{ofTarget, ofClient}
 	if byPolicy {

@@ -10,9 +10,9 @@ import (
 // Such a cluster is therefore tested a second time with enforced policies, and with the same Expectations.
 
 // WithEnforced merges the violations of two runs. The first list comes from the cluster as it is, and the second from
-// the same cluster with its policies enforced. A violation that only the second list has is appended, with the prefix
-// IfEnforced, if it concerns an "allow" expectation. Other expectations, such as "deny", must be met in the cluster as
-// it is.
+// the same cluster with its policies enforced. The result is the first list, followed by the violations of "allow"
+// expectations that only the second list has. Their messages get the prefix IfEnforced. Expectations with other verbs,
+// such as "deny", are judged only in the cluster as it is.
 func WithEnforced(violations, enforced []Violation) []Violation {
 	for _, v := range enforced {
 		if v.Verb == expect.Allow && !slices.Contains(violations, v) {

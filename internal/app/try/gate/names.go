@@ -20,11 +20,13 @@ import (
 // the name's address, or the host behind an ExternalName Service. This file finds such openings.
 
 // untestedAliases returns error messages for the ExternalName Services that the "deny" expectation e matches but cannot
-// check. Such a Service points to another Service in the cluster, and is not tested itself.
+// check. Such a Service does not lead to an outside host, so it is not tested.
 //
-// hasFact is set if e also matches some tested connection. In that case, an ExternalName Service gets no message if e
-// also matches the Service that it points to. It also gets none if earlier expectations match it for all client
-// workloads of e.
+// hasFact is set if e also matches some tested connection. An ExternalName Service then gets no message in these cases:
+//
+//   - The target of e has no wildcard.
+//   - e also matches the Service to which the ExternalName points.
+//   - Earlier expectations match the ExternalName Service for all client workloads of e.
 func (c *checker) untestedAliases(e *expect.Expectation, hasFact bool,
 	clientsOf func(expect.Pattern) bitset.Set) (out []string) {
 	if e.Verb != expect.Deny || !strings.HasPrefix(e.To.Name, model.ServicePrefix) ||
@@ -48,9 +50,8 @@ func (c *checker) untestedAliases(e *expect.Expectation, hasFact bool,
 	return out
 }
 
-// decidesForPods reports whether the expectation e is the deciding one for the connections from some workload to the
-// Service svc. It returns false if earlier expectations match svc for all client workloads of e. The caller must have
-// checked that e matches svc.
+// decidesForPods reports whether, for at least one client workload, e is the first expectation that matches the
+// connections to the Service svc. The caller must have checked that e matches svc.
 func (c *checker) decidesForPods(e *expect.Expectation, svc *corev1.Service,
 	clientsOf func(expect.Pattern) bitset.Set) bool {
 	left := clientsOf(e.From)

@@ -13,7 +13,7 @@ import (
 
 // replacement identifies a policy rule whose selector a change has corrected. Before the change, the selector matched
 // no Pod of the manifests, so a matching Pod was assumed to exist. After the change, the rule selects a real workload.
-// The field assumed is the name of the assumed Pod.
+// The fields hold the name of the assumed Pod, the ID of the policy, and the direction of the rule.
 type replacement struct {
 	assumed, policy string
 	direction       policy.Direction
@@ -62,24 +62,24 @@ func assumedIn(f *facts.Facts, r *policy.Rule) (names []string) {
 	return names
 }
 
-// selectsNewRealPod reports whether a policy rule has been edited to select a Pod of the manifests that it did not
-// select before. The parameters was and is are the old and the new rule. Rules have no names, so the two count as the
-// same rule if they have the same action, and the same index or the same ports.
+// selectsNewRealPod reports whether newRule is an edited version of oldRule that selects an additional Pod of the
+// manifests. Policy rules have no names, so two rules count as versions of each other if they have the same action, and
+// the same index or the same ports.
 //
-// The slice earlier has the old rules of the policy. A Pod does not count if one of these rules selected it for the
-// same ports, because that rule may only have moved.
-func selectsNewRealPod(after *facts.Facts, earlier []*policy.Rule, was, is *policy.Rule) bool {
-	hasSamePorts := len(is.Ports) > 0 && slices.Equal(is.Ports, was.Ports)
-	if is.Action != was.Action || (is.Index != was.Index && !hasSamePorts) {
+// oldRules has the policy's rules before the edit. A Pod does not count as additional if one of these rules selected it
+// for the same ports, because that rule may only have moved.
+func selectsNewRealPod(after *facts.Facts, oldRules []*policy.Rule, oldRule, newRule *policy.Rule) bool {
+	hasSamePorts := len(newRule.Ports) > 0 && slices.Equal(newRule.Ports, oldRule.Ports)
+	if newRule.Action != oldRule.Action || (newRule.Index != oldRule.Index && !hasSamePorts) {
 		return false
 	}
-	for i := range after.SelectedBy(is).All() {
+	for i := range after.SelectedBy(newRule).All() {
 		p := after.EveryPod[i]
 		isSelected := func(s *policy.Selector) bool { return s.Matches(p.View) }
 		hadIt := func(r *policy.Rule) bool {
-			return (r == was || slices.Equal(r.Ports, is.Ports)) && slices.ContainsFunc(r.Pods, isSelected)
+			return (r == oldRule || slices.Equal(r.Ports, newRule.Ports)) && slices.ContainsFunc(r.Pods, isSelected)
 		}
-		if p.Of.Assumed == nil && !slices.ContainsFunc(earlier, hadIt) {
+		if p.Of.Assumed == nil && !slices.ContainsFunc(oldRules, hadIt) {
 			return true
 		}
 	}

@@ -11,17 +11,17 @@ import (
 )
 
 // compareRouting records how the routing of a Service or a route has changed: requests that go to other backends, and
-// hosts and paths that are added or removed. The parameters are the Service or route in the older and the newer
-// cluster.
-func (c *comparison) compareRouting(was, is *facts.Line) {
-	if len(is.Routings) == 0 {
+// hosts and paths that are added or removed. oldLine and newLine describe the Service or route in the older and the
+// newer cluster.
+func (c *comparison) compareRouting(oldLine, newLine *facts.Line) {
+	if len(newLine.Routings) == 0 {
 		return
 	}
 	var clients bitset.Set
 	mayWork := func(o *facts.Outcome) bool { return o.MayPass() || o.IsEmpty() }
 	for _, from := range c.after.Clients {
-		old := was.Of(c.earlier[from.Index])
-		now := is.Of(from)
+		old := oldLine.Of(c.earlier[from.Index])
+		now := newLine.Of(from)
 		// A connection that starts or stops working is reported as a separate change.
 		if mayWork(old) && mayWork(now) && old.Broken == now.Broken && from.Kind != model.FromAssumed {
 			clients.Add(from.Index)
@@ -31,17 +31,17 @@ func (c *comparison) compareRouting(was, is *facts.Line) {
 		return
 	}
 	note := func(what string, m plan.Match, before, after string, reasons ...string) {
-		change := Change{What: what, To: is.Target, Before: before, After: after, Line: is, Clients: clients,
-			Reasons: reasons, edited: c.causes(false, nil, slices.Concat(was.Related, is.Related), nil)}
+		change := Change{What: what, To: newLine.Target, Before: before, After: after, Line: newLine, Clients: clients,
+			Reasons: reasons, edited: c.causes(false, nil, slices.Concat(oldLine.Related, newLine.Related), nil)}
 		if m.Host != "" {
 			change.To += " at " + m.String()
 		}
 		change.Target = change.To
-		change.Expected = (what == Lost || what == Rerouted) && c.acceptsLossOfAll(clients, was, is)
+		change.Expected = (what == Lost || what == Rerouted) && c.acceptsLossOfAll(clients, oldLine, newLine)
 		c.add(change, true)
 	}
-	for _, old := range was.Routings {
-		switch now := c.routingFor(old.Match, is); {
+	for _, old := range oldLine.Routings {
+		switch now := c.routingFor(old.Match, newLine); {
 		case now == nil:
 			note(Lost, old.Match, "✓", "-")
 		case c.isRerouted(old, *now):
@@ -51,8 +51,8 @@ func (c *comparison) compareRouting(was, is *facts.Line) {
 			note(Unsure, old.Match, "✓", "✓", why)
 		}
 	}
-	for _, now := range is.Routings {
-		if !slices.ContainsFunc(was.Routings, func(old facts.Routing) bool { return old.Match == now.Match }) {
+	for _, now := range newLine.Routings {
+		if !slices.ContainsFunc(oldLine.Routings, func(old facts.Routing) bool { return old.Match == now.Match }) {
 			note(Gained, now.Match, "-", "✓")
 		}
 	}
@@ -79,10 +79,11 @@ func (c *comparison) routingFor(m plan.Match, l *facts.Line) (best *facts.Routin
 	return best
 }
 
-// isRerouted reports whether requests now go to a different program. The parameters are the old and the new routing
-// rule for these requests. A workload that is renamed, or whose port changes, still counts as the same program. In
-// those cases the old backend no longer exists, and the new backend did not exist before.
-func (c *comparison) isRerouted(was, is facts.Routing) bool {
+// isRerouted reports whether a change sends the same requests to a different program. oldRouting and newRouting
+// describe where the requests go before and after the change. A workload that is only renamed, or whose port changes,
+// still counts as the same program. isRerouted recognises this by the old backend being gone and the new backend not
+// having existed before.
+func (c *comparison) isRerouted(oldRouting, newRouting facts.Routing) bool {
 	// movesTo reports whether lead has a backend that other lacks, although the backend exists in the cluster of other.
 	movesTo := func(lead, other facts.Routing, of *facts.Facts) bool {
 		return slices.ContainsFunc(lead.Backends, func(b facts.Backend) bool {
@@ -97,12 +98,13 @@ func (c *comparison) isRerouted(was, is facts.Routing) bool {
 		})
 	}
 	switch {
-	case len(was.Backends)+len(was.Others) == 0, len(is.Backends)+len(is.Others) == 0:
+	case len(oldRouting.Backends)+len(oldRouting.Others) == 0, len(newRouting.Backends)+len(newRouting.Others) == 0:
 		return false
-	case len(was.Others) > 0 && len(is.Others) > 0 && describeRouting(was) != describeRouting(is):
+	case len(oldRouting.Others) > 0 && len(newRouting.Others) > 0 &&
+		describeRouting(oldRouting) != describeRouting(newRouting):
 		return true
 	}
-	return movesTo(was, is, c.after) || movesTo(is, was, c.before)
+	return movesTo(oldRouting, newRouting, c.after) || movesTo(newRouting, oldRouting, c.before)
 }
 
 func describeRouting(lead facts.Routing) string {

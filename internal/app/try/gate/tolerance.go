@@ -9,12 +9,13 @@ import (
 	"towtank/internal/app/try/model"
 )
 
-// toleratedClients returns the clients that get only a warning, although the "deny" expectation e forbids their
-// connections to the target port l. The given clients are the candidates, and o is their outcome. There are two cases:
+// toleratedClients filters the given clients, whose connections to the target port l violate the expectation e with the
+// outcome o. It returns the clients that get only a warning instead of an error. That happens only for a "deny", in two
+// cases:
 //
-//   - The expectation has no port, the target does not declare the port l, and an expectation lets the client use a
-//     declared port of the target.
-//   - The file is from version 0.3.0 or earlier, and those versions did not test such a connection.
+//   - e has no port, the target does not declare the port l, and an expectation lets the client use a declared port of
+//     the target.
+//   - Towtank 0.3.0 or earlier wrote the expectations file, and those versions did not test such a connection.
 func (c *checker) toleratedClients(e *expect.Expectation, l *facts.Line, o *facts.Outcome,
 	clients bitset.Set) bitset.Set {
 	if e.Verb != expect.Deny {
@@ -41,8 +42,8 @@ func (c *checker) toleratedClients(e *expect.Expectation, l *facts.Line, o *fact
 }
 
 // isUnsampledTarget reports whether Towtank 0.3.0 and earlier did not test the target port l, so that the expectations
-// files of those versions cannot mention it. An example is a port that its workload does not declare. Such a port does
-// not count if the workload's own ingress policies certainly open it, according to the outcome o.
+// files of those versions cannot mention it. Examples are a workload without replicas, and an undeclared port of a
+// workload that has no ingress policy. Some targets were untested only if their outcome o is uncertain.
 func isUnsampledTarget(l *facts.Line, o *facts.Outcome) bool {
 	if l.Undeclared && (!l.Workload.HasIngressPolicy() || l.Workload.IsAbsent() || o.Doubtful()) {
 		return true

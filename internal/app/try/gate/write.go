@@ -16,11 +16,12 @@ import (
 )
 
 // Write returns the text of an expectations file that describes the given connection results. The file allows the
-// connections that work, marks uncertain and partly working connections as "partial", and denies all others. It has no
-// "ignore" lines, because those would accept a later loss.
+// connections that work, marks uncertain and partly working connections as "partial", and denies the remaining ones. A
+// connection that none of these verbs can describe gets a "keep" line. There are no "ignore" lines, because they would
+// accept a later loss.
 //
-// The results must have been collected with expectations, even if empty ones. Only then do they cover all the Pods and
-// ports that a later check of the file uses.
+// The caller must have collected the results with expectations, even if empty ones. Only then do the results cover all
+// the Pods and ports that a later check of the file uses.
 func Write(c *facts.Facts) string {
 	w := &fileWriter{Facts: c, clientsOf: expect.ClientsOf(c), sets: judge.New(c.Zones),
 		newPods: map[string]*model.Pod{}}
@@ -77,8 +78,8 @@ func narrowness(l *facts.Line) int {
 	return l.Region.Network.Bits()
 }
 
-// fileWriter holds the state of one call of Write. Its field rules has the expectations generated so far, in the order
-// of the file.
+// fileWriter holds the state of one call of Write, which generates an expectations file. The field "rules" has the
+// expectations generated so far, in the order of the file.
 type fileWriter struct {
 	*facts.Facts
 	rules     []*expect.Expectation
@@ -89,9 +90,9 @@ type fileWriter struct {
 	newPods map[string]*model.Pod
 }
 
-// cover adds expectations for the target port l. It adds them only for the clients whose outcome the file does not yet
-// describe correctly. If giveUp is true, it adds only a "keep" line, which checks nothing, for the clients that still
-// violate the file.
+// cover adds lines for the target port l to the expectations file that Write is generating. It adds them only for the
+// clients whose outcome the file does not yet describe correctly. If giveUp is true, it adds only "keep" lines, which
+// check nothing, for the clients that still violate the file.
 func (w *fileWriter) cover(l *facts.Line, giveUp bool) {
 	all := l.Where((*facts.Outcome).HasVerdict)
 	var wrong bitset.Set
@@ -136,8 +137,8 @@ func (w *fileWriter) cover(l *facts.Line, giveUp bool) {
 }
 
 // understates reports whether the expectation e is too weak to describe the outcome o at the target port l, even if o
-// meets it. The port then needs a line of its own. Examples are a "partial" for connections that all fail, and an
-// "allow" without an "as" clause for a client that uses an Egress.
+// meets e. The port then needs its own line in the expectations file that Write generates. Examples are a "partial" for
+// connections that all fail, and an "allow" without an "as" clause for a client that uses an Egress.
 func understates(e *expect.Expectation, l *facts.Line, o *facts.Outcome) bool {
 	if e.Verb == expect.Partial {
 		return o.IsClosed() && len(l.Backends) == 0
@@ -163,8 +164,9 @@ func sourcesOf(o *facts.Outcome) (out []string) {
 	return out
 }
 
-// add puts expectations for the connections from the given clients to the target port l at the top of the file. It
-// takes their verb and their "as" clause from e. It does nothing if there are no clients.
+// add inserts lines at the top of the expectations file that Write is generating. The lines are for the connections
+// from the given clients to the target port l, and have the verb and the "as" clause of e. add does nothing if there
+// are no clients.
 func (w *fileWriter) add(e expect.Expectation, clients bitset.Set, l *facts.Line) {
 	if clients.Empty() {
 		return
@@ -180,8 +182,8 @@ func (w *fileWriter) add(e expect.Expectation, clients bitset.Set, l *facts.Line
 	w.put(e, from...)
 }
 
-// put adds one line for the given clients at the top of the file. It takes the line's verb, target and "as" clause from
-// e.
+// put inserts one line at the top of the expectations file that Write is generating. The line has the given clients,
+// and the verb, the target and the "as" clause of e.
 func (w *fileWriter) put(e expect.Expectation, clients ...expect.Pattern) {
 	w.written++
 	var added []*expect.Expectation
@@ -191,9 +193,9 @@ func (w *fileWriter) put(e expect.Expectation, clients ...expect.Pattern) {
 	w.rules = append(added, w.rules...)
 }
 
-// patternsFor returns the patterns that name the given clients in a line with the verb v and the target port l. A
-// wildcard such as "shop/*" also accepts Pods that are added later. It is therefore used only if the policies already
-// admit such Pods, and never in a "deny" line.
+// patternsFor returns the patterns that name the given clients in a line of an expectations file. The line has the verb
+// v and the target port l. A wildcard such as "shop/*" also matches Pods that are added later. patternsFor therefore
+// uses it only if the policies already admit such Pods, and never in a "deny" line.
 func (w *fileWriter) patternsFor(v expect.Verb, clients bitset.Set, l *facts.Line) (out []expect.Pattern) {
 	others := l.Where((*facts.Outcome).HasVerdict).Without(clients)
 	left := clients
@@ -225,8 +227,8 @@ func (w *fileWriter) patternsFor(v expect.Verb, clients bitset.Set, l *facts.Lin
 	return out
 }
 
-// maxListedClients is the largest number of clients that a generated line names individually although a wildcard could
-// replace them.
+// maxListedClients decides when Write uses a wildcard such as "shop/*" in a line of an expectations file. The wildcard
+// must replace more than this number of client names.
 const maxListedClients = 2
 
 // admitsNewPod reports whether the policies may let a new Pod reach all endpoints of the target port l. The Pod is in

@@ -68,12 +68,12 @@ func (*failureCollector) Invariant(scenarios.Invariant) {}
 
 func (*failureCollector) End(scenarios.End) {}
 
-// SimulateRealDifferences makes the simulated switches differ from their expected state in the same ways as the real
-// switches do (p.Real.Differences). For each difference, it appends a command to the scenario p.File, and marks the
-// difference as Simulated. No time passes after these commands, so no agent repairs anything.
+// SimulateRealDifferences reproduces in the simulation how the real switches differ from their expected state
+// (p.Real.Differences). For each difference, it appends a command to the scenario p.File, and marks the difference as
+// Simulated. No time passes after these commands, so no agent repairs anything.
 //
-// It skips a difference that has no command, or whose command the simulator rejects. It stops after
-// maxSimulatedDifferences.
+// It skips a difference that has no command, or whose command the simulator rejects. It reproduces at most
+// maxSimulatedDifferences differences.
 func SimulateRealDifferences(p *plan.Plan) error {
 	if !slices.ContainsFunc(p.Real.Differences, func(d plan.Difference) bool { return d.Command() != "" }) {
 		return nil

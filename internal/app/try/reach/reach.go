@@ -49,13 +49,13 @@ func Find(live *scenarios.Live, o Options) (*format.Table, error) {
 }
 
 // Compare tests the simulations of a cluster before and after a change. Both are tested with the same addresses and
-// ports, and with the same stand-ins for Pods that the manifests lack. The parameter earlier is the plan from which the
-// older simulation was built.
+// ports, and with the same stand-ins for Pods that the manifests lack. The older simulation was built from oldPlan, and
+// the newer one from o.Plan.
 //
 // Compare returns the table of the newer cluster and the changed connections. The table's map also shows the changes.
 // If the older simulation is nil, Compare tests only the newer one, and the changes are nil.
-func Compare(before, after *scenarios.Live, earlier *plan.Plan, o Options) (*format.Table, *format.Changes, error) {
-	r, err := survey(Cluster{before, earlier}, Cluster{after, o.Plan}, o)
+func Compare(before, after *scenarios.Live, oldPlan *plan.Plan, o Options) (*format.Table, *format.Changes, error) {
+	r, err := survey(Cluster{before, oldPlan}, Cluster{after, o.Plan}, o)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -106,8 +106,8 @@ func Diff(before, after *plan.Plan, seed uint64, namespace string) (*format.Tabl
 	return table, changes, nil
 }
 
-// format runs the named checks of package checks, and returns the result table and the changed connections. The changes
-// are nil unless two clusters are compared.
+// format runs the checks of package checks, and returns the result table and the changed connections. The changes are
+// nil unless two clusters are compared.
 func (r *surveyResult) format(o Options) (*format.Table, *format.Changes) {
 	stageFindings := append(gate.ChangeFindings(r.changes), r.findings...)
 	now := checks.Input{Plan: r.after.Plan, Facts: r.after, Found: stageFindings}
@@ -131,8 +131,8 @@ func (r *surveyResult) format(o Options) (*format.Table, *format.Changes) {
 	return table, format.NewChanges(table, r.before, r.changes, changeFindings, o.Checks.Passes(changeFindings))
 }
 
-// surveyResult holds the connection results of one or two clusters, and the changes between them. The named checks and
-// the output are based on it. The field before is nil unless two clusters are compared.
+// surveyResult holds the connection results of one or two clusters, and the changes between them. Packages checks and
+// format work on these results. The field "before" is nil unless two clusters are compared.
 type surveyResult struct {
 	before, after *facts.Facts
 	changes       []gate.Change
@@ -140,8 +140,8 @@ type surveyResult struct {
 	findings, findingsBefore []finding.Finding
 }
 
-// survey tests the connections of the newer cluster. If the older cluster has a simulation (before.Live), survey tests
-// that cluster too, and lists the changes between the two.
+// survey tests the connections of the second cluster, which is the newer one. If the first cluster has a simulation
+// (before.Live), survey tests that cluster too, and lists the changes between the two.
 func survey(before, after Cluster, o Options) (*surveyResult, error) {
 	var diallers []*paths.Dialler
 	for _, c := range []Cluster{after, before} {

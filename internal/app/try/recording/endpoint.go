@@ -46,8 +46,8 @@ func (e *endpoint) namespace() string {
 	return e.Namespace
 }
 
-// These ranks order the descriptions of an endpoint from least to most informative. A node appears as "host" in its own
-// flows, and as "remote-node" in the flows of other nodes.
+// These constants rank Hubble's descriptions of an endpoint from least to most informative. Hubble labels a node as
+// "host" in the node's own flows (rankOwnHost), and as "remote-node" in the flows of other nodes (rankRemoteNode).
 const (
 	rankNothing = iota
 	rankWorld
@@ -133,8 +133,9 @@ func (e *endpoint) workload() flowrecord.Workload {
 	return w
 }
 
-// ownerByName guesses the workload of a Pod from the suffixes that Kubernetes adds to Pod names. kind is empty if the
-// suffix fits several kinds. A name without such a suffix gives the kind "Pod".
+// ownerByName guesses the kind and the name of a Pod's workload from the suffixes that Kubernetes adds to Pod names.
+// The kind is "" if the suffix fits several kinds. For a Pod name without such a suffix, it returns "Pod" and the
+// unchanged name.
 func ownerByName(pod string) (kind, name string) {
 	parts := strings.Split(pod, "-")
 	is := func(fromEnd int, alphabet string, least, most int) bool {

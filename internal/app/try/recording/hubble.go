@@ -63,7 +63,7 @@ const policyVerdict = 5
 // more is an error.
 const maxConversations = 1_000_000
 
-// socket is one end of a connection. The port is 0 for ICMP.
+// socket is the address, port and protocol of one end of a connection. The port is 0 for ICMP.
 type socket struct {
 	at       netip.AddrPort
 	protocol string
@@ -220,8 +220,8 @@ func (r *parser) addFlow(f *flow) error {
 	return nil
 }
 
-// transport returns the protocol and the ports of the flow. The result known is false if the flow belongs to no
-// connection. Of ICMP, only echo messages count: a request is given the TCP flag SYN, and a reply SYN and ACK.
+// transport returns the protocol and the ports of the flow. The last result is false if the flow belongs to no
+// connection. For ICMP, only echo messages count: a request is given the TCP flag SYN, and a reply SYN and ACK.
 func (f *flow) transport() (protocol string, ports transport, known bool) {
 	echo := func(protocol string, kind, request, reply int) (string, transport, bool) {
 		ports.Flags.SYN = true
@@ -411,12 +411,13 @@ func (c *conversation) isToService() bool {
 	return server.service != "" && server.namespace() == ""
 }
 
-// pairWithServices finds the connections that Hubble shows twice: with the address of a Service, and with the address
-// of the Service's endpoint. This happens without socket-level load balancing. Two conversations form a pair if they
-// have the same client socket and start within a second.
+// pairWithServices finds the connections that Hubble shows as two conversations: one with the address of a Service, and
+// one with the address of the Service's endpoint. This happens without socket-level load balancing. Two conversations
+// form a pair if they have the same client socket and start within a second. The result has these entries:
 //
-// In the result, the conversation with the endpoint maps to the conversation with the Service, and the conversation
-// with the Service maps to nil. A conversation with a Service maps to itself if its endpoint was not seen.
+//   - In a pair, the conversation with the endpoint maps to the conversation with the Service.
+//   - In a pair, the conversation with the Service maps to nil.
+//   - A conversation with a Service maps to itself if it has no partner.
 func (h *hubbleState) pairWithServices() map[*conversation]*conversation {
 	serviceConversation := map[*conversation]*conversation{}
 	open := map[socket][]*conversation{}
@@ -439,9 +440,9 @@ func (h *hubbleState) pairWithServices() map[*conversation]*conversation {
 	return serviceConversation
 }
 
-// reportMissingNodes adds an entry to r.Gaps if the recording seems to lack a node. This is the case if only other
-// nodes have seen the packets of some Pod. Hubble sets an endpoint's ID only on the Pod's own node, which shows who saw
-// a packet.
+// reportMissingNodes adds an entry to r.Gaps if Hubble's flows seem to lack a node. That is the case if the packets of
+// some Pod were reported only by nodes other than the Pod's own. The flows reveal this, because Hubble sets an
+// endpoint's ID only on the Pod's own node.
 func (r *parser) reportMissingNodes() {
 	seenOnOwnNode := map[string]bool{}
 	hasIDs := false

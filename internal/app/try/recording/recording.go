@@ -139,7 +139,7 @@ func jsonType(wrong *json.UnmarshalTypeError) string {
 	return "an object, or a string for an address or a time"
 }
 
-// readObject detects the format of one JSON object, and adds its contents to the recording. The result known is false
+// readObject detects the format of one JSON object, and adds its contents to the recording. The first result is false
 // if the format is not recognised.
 func (r *parser) readObject(data []byte) (known bool, err error) {
 	var keys map[string]json.RawMessage
@@ -171,8 +171,8 @@ func (r *parser) node(name string) *flowrecord.Node {
 	return r.nodes[name]
 }
 
-// markRecording notes that the named node was recording at the given time. It extends the node's recording period, from
-// Since to Until, to include that time.
+// markRecording notes that the node with the given name was recording at the given time. It extends the node's
+// recording period (the fields Since and Until) to include that time.
 func (r *parser) markRecording(name string, at time.Time) {
 	n := r.node(cmp.Or(name, "unknown"))
 	if n.Since.IsZero() || at.Before(n.Since) {
@@ -217,9 +217,9 @@ func (r *parser) finish() {
 	r.APIServer = slices.Compact(r.APIServer)
 }
 
-// resolvePodOwners reassigns the connections of each Pod that was recorded without an owner. It guesses the workload
-// from the Pod's name, and uses the guess if other connections have that workload. This is needed because an agent no
-// longer knows the owner of a deleted Pod whose container still runs.
+// resolvePodOwners moves the connections of a Pod that was recorded without an owner to the Pod's workload. It guesses
+// the workload from the Pod's name, and uses the guess only if that workload occurs in other recorded connections. This
+// is needed because an agent no longer knows the owner of a deleted Pod whose container still runs.
 func (r *parser) resolvePodOwners() {
 	owners := map[[2]string]flowrecord.End{}
 	for _, c := range r.Connections {

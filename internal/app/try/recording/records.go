@@ -20,7 +20,8 @@ type recordKey struct {
 }
 
 // readRecord reads one JSON line that describes a connection, from an agent's flow log or from towtank observe --json.
-// It counts the connection in r.records.
+// It counts the connection in r.records. It skips the record of a node that only forwards the connection for an Egress,
+// because the client's node has its own record.
 func (r *parser) readRecord(data []byte) error {
 	var line flowrecord.Record
 	if err := json.Unmarshal(data, &line); err != nil {
@@ -50,8 +51,8 @@ func (r *parser) readRecord(data []byte) error {
 	return nil
 }
 
-// readLoss reads a JSON line that reports missing records. If the line says that the recording is partial, the reason
-// goes to r.Gaps. Otherwise its number of lost records is added to its node.
+// readLoss reads a JSON line that reports missing records. If the line gives a reason why the recording is partial,
+// readLoss adds the reason to r.Gaps. Otherwise it adds the number of lost records to the count of the line's node.
 func (r *parser) readLoss(data []byte) error {
 	var line flowrecord.Loss
 	if err := json.Unmarshal(data, &line); err != nil {

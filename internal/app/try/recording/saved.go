@@ -55,27 +55,27 @@ func (r *parser) readSaved(data []byte) error {
 	})
 }
 
-// decodeEach decodes each element of a JSON list, and calls the function take with the value. The parameter field is
-// the list's name for error messages, and whole is the JSON object that contains the list. It stops at the first error,
-// which it returns with the element's offset in that object.
-func decodeEach[T any](whole []byte, field string, entries []json.RawMessage, take func(T) error) error {
+// decodeEach decodes each entry of a JSON list, and passes the value to the callback. The document is the JSON object
+// that contains the list, and listName is used in error messages. decodeEach stops at the first error, which it returns
+// with the entry's offset in the document.
+func decodeEach[T any](document []byte, listName string, entries []json.RawMessage, handle func(T) error) error {
 	offset := 0
 	for i, entry := range entries {
-		offset += max(0, bytes.Index(whole[offset:], entry))
+		offset += max(0, bytes.Index(document[offset:], entry))
 		var value T
 		if err := json.Unmarshal(entry, &value); err != nil {
-			return offsetError{offset, fmt.Errorf("%s[%d]: %w", field, i, err)}
+			return offsetError{offset, fmt.Errorf("%s[%d]: %w", listName, i, err)}
 		}
-		if err := take(value); err != nil {
-			return offsetError{offset, fmt.Errorf("%s[%d].%w", field, i, err)}
+		if err := handle(value); err != nil {
+			return offsetError{offset, fmt.Errorf("%s[%d].%w", listName, i, err)}
 		}
 	}
 	return nil
 }
 
 // addSavedNode adds the node n from a file of towtank observe --save. If another file has the same node, the longer
-// recording counts, and the node is unread only if it is unread in every file. A pause in the node's recording is added
-// to r.Gaps.
+// recording counts. The node is marked as unreadable (Node.Unread) only if every file marks it so. A pause in the
+// node's recording is added to r.Gaps.
 func (r *parser) addSavedNode(n flowrecord.Node) error {
 	if n.Name == "" {
 		return errors.New("name: is required")

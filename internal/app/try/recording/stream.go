@@ -15,11 +15,11 @@ import (
 	"towtank/internal/lib/manifest"
 )
 
-// chunkBytes is how much of a file is read at once, unless one object is larger.
+// chunkBytes is how many bytes of a file are read at once. More are read if a single JSON object is larger.
 const chunkBytes = 1 << 20
 
-// fileProgress tracks the reading of one file. The field line is the current line number, known counts the recognised
-// JSON objects, and other counts the skipped lines and objects.
+// fileProgress tracks the reading of one file. It holds the file's name, the current line number, the number of
+// recognised JSON objects ("known"), and the number of skipped lines and objects ("other").
 type fileProgress struct {
 	name               string
 	line, known, other int

@@ -86,9 +86,9 @@ func (r *replayer) verbFor(u *recordedConnection) expect.Verb {
 	return expect.Allow
 }
 
-// checkExpectations checks the expectations against the simulated cluster, and returns the violations and warnings. The
-// general test dials outside networks by address only. checkExpectations therefore also replays each recorded
-// connection to a domain name that a "deny" expectation covers. It is a violation if such a connection may still work.
+// checkExpectations checks the expectations against the simulated cluster, and returns the violations and warnings. It
+// also replays each recorded connection to a domain name that a "deny" expectation covers, because gate.Check does not
+// know the recorded addresses of such names. It is a violation if such a connection may still work.
 func (r *replayer) checkExpectations() ([]gate.Violation, []finding.Finding) {
 	for _, u := range r.connections {
 		if u.domainName() == "" || r.verbFor(u) != expect.Deny {
@@ -153,8 +153,8 @@ func (u *recordedConnection) domainName() string {
 }
 
 // portOf returns the port of the Service svc that the recorded connection used, or nil if svc has no such port. If the
-// recording lacks the Service port, it returns the port that leads to the recorded server port, or the Service's only
-// port.
+// recording lacks the Service's port number, portOf infers it: it takes the Service port whose target is the recorded
+// server port, or the Service's only port.
 func (u *recordedConnection) portOf(svc *facts.Service) *facts.ServicePort {
 	for _, sp := range svc.Ports {
 		leads := slices.ContainsFunc(sp.Backends(), func(b facts.Backend) bool { return b.Port == u.port() })

@@ -82,8 +82,8 @@ func (r *replayer) unknownPodOutcome(e flowrecord.End) *facts.Outcome {
 }
 
 // dialService replays the recorded connection u through the Service svc, and returns its outcome. It tests every
-// endpoint of the Service port, because the next connection may go to any of them. The client is nil if it is not a
-// Pod.
+// endpoint of the Service port, because the next connection may go to any of them. The caller passes a nil client if
+// the recorded client is not a Pod.
 func (r *replayer) dialService(u *recordedConnection, from *model.Client, svc *facts.Service) *facts.Outcome {
 	sp := u.portOf(svc)
 	switch {
@@ -158,7 +158,7 @@ func (r *replayer) checkEntryPoint(u *recordedConnection, sp *facts.ServicePort)
 }
 
 // dialDirect replays the recorded connection u straight to its recorded server, without a Service, and returns its
-// outcome. The client is nil if it is not a Pod.
+// outcome. The caller passes a nil client if the recorded client is not a Pod.
 func (r *replayer) dialDirect(u *recordedConnection, from *model.Client) *facts.Outcome {
 	if u.to == nil {
 		switch {
@@ -269,7 +269,7 @@ func (r *replayer) fromAddress(client flowrecord.End, w *model.Workload, port po
 
 // dialHost replays the recorded connection u to a node or an outside host, and returns its outcome. It simulates the
 // DNS lookup of the recorded domain name only if a policy of the client has a rule for that name. Without such a rule,
-// the DNS response does not affect the verdict, and blockedDNSClients tests the lookup.
+// the DNS response does not affect the verdict. blockedDNSClients checks separately whether the client can reach DNS.
 func (r *replayer) dialHost(from *model.Client, u *recordedConnection) *facts.Outcome {
 	to := model.Destination{End: r.StandIn(u.Server.Address), Port: u.Port, Protocol: corev1.Protocol(u.Protocol)}
 	if r.isGateway(u.Server.Address) && r.Cluster.GatewayOf[u.Server.Address] != "" {

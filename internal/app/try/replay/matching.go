@@ -69,7 +69,10 @@ type replayer struct {
 
 // newReplayer prepares the given simulation for replaying the recording rec, which may be nil. It matches the recorded
 // workloads to the simulated ones, and starts stand-in Pods for workloads that the manifests lack. It then tests the
-// cluster's connections, which fills the replayer's Facts. The two flags set the replayer's fields of the same names.
+// cluster's connections, which fills the replayer's Facts.
+//
+// inputIsCurrent is set if the manifests describe the cluster as it is, and not a proposed change. suggestsNames is set
+// if policies with domain names are being suggested.
 func newReplayer(
 	live *scenarios.Live, o paths.Options, rec *recording.Recording, inputIsCurrent, suggestsNames bool,
 ) (*replayer, error) {
@@ -120,7 +123,7 @@ func newReplayer(
 	return r, nil
 }
 
-// isSelectedNamespace reports whether the -n flag is unset or names namespace.
+// isSelectedNamespace reports whether the -n flag is unset or names the given namespace.
 func (r *replayer) isSelectedNamespace(namespace string) bool {
 	return r.onlyNamespace == "" || namespace == r.onlyNamespace
 }
@@ -249,10 +252,14 @@ func (r *replayer) isFromCluster(w *model.Workload) bool {
 	return len(w.Pods[0].InputAddresses) > 0 || r.Plan.IsFromCluster(w.ID) || r.Plan.IsFromCluster("Pod "+w.Pods[0].Key)
 }
 
-// successor returns the candidate that is probably the recorded workload m under a new name, judging by labels and
-// Services. It returns nil if no candidate fits, or if the choice is ambiguous. The map taken has the names of the
-// candidates that are already matched. Such a candidate is chosen only if its stable labels equal those of m.
-func (r *replayer) successor(m *workloadMatch, candidates []*model.Workload, taken map[string]bool) *model.Workload {
+// successor looks among the given workloads of the manifests for the one that is probably the recorded workload m under
+// a new name. It judges by labels and Services, and returns nil if no workload fits or if the choice is ambiguous.
+//
+// matchedNames has the workloads that already correspond to another recorded workload. Such a workload is chosen only
+// if it has the same labels as m, apart from the labels that stableLabels removes.
+func (r *replayer) successor(
+	m *workloadMatch, candidates []*model.Workload, matchedNames map[string]bool,
+) *model.Workload {
 	var had labels.Set
 	if m.recorded != nil {
 		had = stableLabels(m.recorded.Labels)
@@ -275,7 +282,7 @@ func (r *replayer) successor(m *workloadMatch, candidates []*model.Workload, tak
 		switch bothLabelled := len(had) > 0 && len(has) > 0; {
 		case bothLabelled && maps.Equal(had, has):
 			return w
-		case taken[w.Name]:
+		case matchedNames[w.Name]:
 		case r.isFromCluster(w) && m.end.Kind != "Pod":
 		case r.inputIsCurrent && m.recorded != nil && isBehindService:
 		case isBehindService, bothLabelled && (had.AsSelector().Matches(has) || has.AsSelector().Matches(had)):
@@ -390,8 +397,8 @@ func (r *replayer) addReplicas() {
 }
 
 // findListeners marks in r.Listening the recorded server ports that are assumed to be open even if the manifests do not
-// declare them. A port is marked if the workload did not declare it during the recording either. It is also marked if
-// the manifests do not propose a new version of the workload.
+// declare them. It marks a port in two cases: the workload did not declare the port during the recording either, or the
+// manifests propose no new version of the workload.
 func (r *replayer) findListeners() {
 	running := map[string]bool{}
 	for _, w := range r.Cluster.Workloads {
@@ -409,8 +416,8 @@ func (r *replayer) findListeners() {
 }
 
 // findProbes sets isKubeletProbe on the recorded connections that go from a node straight to one of its own Pods. It
-// makes an exception for a port that the Pod declares and that no probe uses. The client of such a port may be a
-// hostNetwork Pod that shares the node only by chance.
+// does not set the flag if the Pod declares the port and no probe uses that port. The client may then be a hostNetwork
+// Pod that shares the node only by chance.
 func (r *replayer) findProbes() {
 	for _, u := range r.connections {
 		u.isKubeletProbe = u.Local && u.Service == ""

@@ -35,8 +35,8 @@ type Sources struct {
 	DomainNames bool
 }
 
-// Needs holds the connections that suggested policies must allow. It describes them as a policy does: with Pods and
-// their ports instead of Services.
+// Needs holds the connections that the policies of towtank suggest must allow. It describes the connections as a policy
+// does: with Pods and their ports instead of Services.
 type Needs struct {
 	// Namespaces lists the namespaces that get policies. These and their workloads are called covered.
 	Namespaces []string
@@ -106,9 +106,12 @@ type Need struct {
 	Why string
 }
 
-// FindNeeds lists the connections that suggested policies must allow in the given simulated cluster. If o.Namespace is
-// set, only that namespace gets policies. Otherwise the namespaces of the workloads in the manifests get policies. If
-// all workloads were read from a real cluster, every namespace with workloads gets policies, except those named kube-*.
+// FindNeeds lists the connections that suggested policies must allow in the given simulated cluster. The first of these
+// cases that applies decides which namespaces get policies:
+//
+//   - If o.Namespace is set, only that namespace.
+//   - If some workloads come from manifest files, their namespaces.
+//   - If all workloads were read from a real cluster, every namespace with workloads, except those named kube-*.
 func FindNeeds(live *scenarios.Live, o paths.Options, sources Sources) (*Needs, error) {
 	o.Expect = sources.Expect
 	r, err := newReplayer(live, o, sources.Seen, true, sources.DomainNames)
@@ -139,8 +142,8 @@ func FindNeeds(live *scenarios.Live, o paths.Options, sources Sources) (*Needs, 
 // covers reports whether policies are suggested for the given namespace.
 func (n *Needs) covers(namespace string) bool { return slices.Contains(n.Namespaces, namespace) }
 
-// isCovered reports whether policies are suggested for the workload w, which may be nil. It must be one of n.Workloads,
-// and be in one of n.Namespaces.
+// isCovered reports whether policies are suggested for the workload w. That is the case if w is in n.Workloads, and its
+// namespace is in n.Namespaces. w may be nil.
 func (n *Needs) isCovered(w *model.Workload) bool {
 	return w != nil && n.workloadsByName[w.Name] != nil && n.covers(w.Pods[0].Namespace)
 }
@@ -266,9 +269,9 @@ func (u *recordedConnection) isClusterDNSLookup() bool {
 	return isNodeCache || isDNSService
 }
 
-// usingAPIServer returns the workloads whose suggested policies must allow the API server. These are all workloads that
-// get policies, except those that an expectation denies the API server. The second result is true if there is no such
-// exception.
+// usingAPIServer returns the workloads that the suggested policies must let reach the API server. These are all
+// workloads that get policies, except those whose access to the API server an expectation denies. The second result is
+// true if no workload was excluded.
 func (n *Needs) usingAPIServer(r *replayer) (out []*model.Workload, all bool) {
 	all = true
 	rules := expect.Matching(r.Expect.Lines, facts.Part{Line: &facts.Line{Kind: facts.ToAPIServer}})
@@ -318,8 +321,8 @@ func (n *Needs) addAPIServer() {
 	}
 }
 
-// wantedConnections returns the recorded connections that the suggested policies must allow. Their client, server or
-// Service is in a namespace that gets policies, and the expectations do not deny or ignore them.
+// wantedConnections returns the recorded connections that the suggested policies must allow. A connection qualifies if
+// its client, server or Service is in a namespace that gets policies, and the expectations do not deny or ignore it.
 func (n *Needs) wantedConnections(r *replayer) []*recordedConnection {
 	return slices.DeleteFunc(slices.Clone(r.connections), func(u *recordedConnection) bool {
 		return !n.involvesCovered(u) || r.verbFor(u) != expect.Allow
@@ -382,9 +385,9 @@ func (n *Needs) addToWorkload(from Peer, w *model.Workload, port policy.PortRang
 }
 
 // addToNodes records that the given client must reach a port of a hostNetwork server. The server may move to any node,
-// so this adds a Need for each node address, and for each address in the list used. If the node addresses are unknown,
-// or more than maxAddressesPerRule, it adds one Need for any address instead.
-func (n *Needs) addToNodes(from Peer, port policy.PortRange, used ...netip.Addr) {
+// so addToNodes adds a Need for each node address, and for each of extraAddrs. If no node address is known, or if there
+// are more than maxAddressesPerRule, it adds one Need for any address instead.
+func (n *Needs) addToNodes(from Peer, port policy.PortRange, extraAddrs ...netip.Addr) {
 	var nodes []netip.Addr
 	for _, node := range n.before.rec.Nodes {
 		nodes = lists.Union(nodes, node.Addresses...)
@@ -396,7 +399,7 @@ func (n *Needs) addToNodes(from Peer, port policy.PortRange, used ...netip.Addr)
 		n.add(from, Peer{}, port, whyHost)
 		return
 	}
-	for _, a := range lists.Union(nodes, used...) {
+	for _, a := range lists.Union(nodes, extraAddrs...) {
 		n.add(from, Peer{Network: policy.Host(a)}, port,
 			"its target uses the network of a node. Add new nodes to this rule")
 	}
@@ -518,7 +521,7 @@ func (n *Needs) addDomain(from Peer, name string, port policy.PortRange, why str
 
 // addAlias records that the given client must reach the ExternalName Service svc, by the Service's full DNS name. If
 // the given port is the zero value, it adds a Need for each port of the Service, or for all ports if the Service has
-// none.
+// none. Unless rules with domain names are enabled (Sources.DomainNames), it only adds a warning.
 func (n *Needs) addAlias(from Peer, svc *corev1.Service, port policy.PortRange) {
 	name := n.before.Zones.FullName(svc)
 	switch {
@@ -533,9 +536,9 @@ func (n *Needs) addAlias(from Peer, svc *corev1.Service, port policy.PortRange) 
 	}
 }
 
-// bypassed returns the workloads that the suggested rules for domain names do not restrict on the API server's ports.
-// This happens if the API server's address is unknown, or if the cluster runs Cilium. The rule for the API server then
-// allows any address on these ports.
+// bypassed returns the names of the workloads that can get around their suggested rules for domain names by using the
+// API server's ports. This happens if the API server's address is unknown, or if the cluster runs Cilium, because the
+// rule for the API server then allows any address on these ports.
 func (n *Needs) bypassed() (out []string) {
 	if len(n.before.Plan.APIServer) > 0 && !n.before.Plan.RunsCilium {
 		return nil
@@ -551,9 +554,8 @@ func (n *Needs) bypassed() (out []string) {
 	return out
 }
 
-// addressesUsed returns how many different addresses, other than Pods, a client has dialled on one port in the
-// recording. The client and the port are those of the connection u. It does not count the API server, or hosts that are
-// allowed by their domain name.
+// addressesUsed returns how many different addresses the client of the connection u has dialled on the same port in the
+// recording. It does not count Pods, the API server, or hosts that are allowed by their domain name.
 func (n *Needs) addressesUsed(u *recordedConnection) int {
 	r := n.before
 	key := func(u *recordedConnection) flowrecord.Edge {

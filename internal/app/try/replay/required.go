@@ -57,8 +57,8 @@ func (n *Needs) requiredConnections(r *replayer) []requiredConnection {
 	return out
 }
 
-// isRejected reports whether the expectations x deny or ignore the connection. Only the first matching expectation
-// counts. If the target has several backends, one such backend is enough.
+// isRejected reports whether the first expectation in x that matches the connection is a "deny" or an "ignore". If the
+// target has several backends, the result is true if this holds for any of them.
 func (p requiredConnection) isRejected(x *expect.Expectations) bool {
 	return slices.ContainsFunc(p.Parts(), func(part facts.Part) bool {
 		rules := expect.Matching(x.Lines, part)
@@ -120,8 +120,9 @@ func (n *Needs) configured(r *replayer) (out []requiredConnection) {
 	return out
 }
 
-// servedLines filters the given target ports, which belong to the Service svc or to its Pods. It keeps the ports on
-// which a process is known to listen. If there is no such port, it returns all the given ports.
+// servedLines filters the given target ports, which belong to the Service svc or to its Pods. It drops the ports that
+// the Pods do not declare, and the Service ports that no client can reach. If that leaves no port, it returns all the
+// given ports.
 func (r *replayer) servedLines(svc *facts.Service, lines []*facts.Line) []*facts.Line {
 	out := slices.DeleteFunc(slices.Clone(lines), func(l *facts.Line) bool {
 		i := slices.Index(svc.Lines, l)
@@ -200,8 +201,8 @@ func (n *Needs) addToPart(from Peer, p facts.Part, why string) {
 }
 
 // addExpectedEgress adds a Need for each domain name, ExternalName Service and outside network that an "allow"
-// expectation lets a workload reach. It omits the names and networks that an earlier expectation with another verb,
-// such as "deny", covers.
+// expectation lets a workload reach. It omits a target if an earlier expectation for the same workload covers the
+// target and is not an "allow".
 func (n *Needs) addExpectedEgress() {
 	r := n.before
 	aliases := r.Zones.Aliases()
@@ -241,9 +242,9 @@ func (n *Needs) addExpectedEgress() {
 	}
 }
 
-// networkExcept returns a policy peer for the given network, without the outside networks that the target patterns
-// match. A pattern counts only if it covers the whole given port range. The second result is false if one pattern
-// removes the whole network.
+// networkExcept returns a policy peer for the given network, with an exception for each smaller network that one of the
+// given patterns matches. A pattern counts only if it covers the whole given port range. The second result is false if
+// a pattern covers the whole network.
 func networkExcept(network netip.Prefix, port policy.PortRange, targets []expect.Pattern) (Peer, bool) {
 	out := Peer{Network: network}
 	for _, t := range targets {

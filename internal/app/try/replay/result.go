@@ -104,8 +104,8 @@ func Replay(live *scenarios.Live, o paths.Options, rec *recording.Recording, all
 	return out, r.Err
 }
 
-// notes returns the Notes for the given findings. Their sections Assumed and LeftOut cover both the recording and the
-// simulated cluster.
+// notes returns the format.Notes for the given findings. The fields Assumed and LeftOut of the result describe both the
+// recording and the simulated cluster.
 func (r *replayer) notes(found []finding.Finding) format.Notes {
 	n := format.NotesOf(r.Facts, found)
 	n.Assumed, n.LeftOut = slices.Concat(r.recordingAssumptions(), n.Assumed), slices.Concat(r.leftOut(), n.LeftOut)
@@ -182,9 +182,11 @@ func (r *replayer) newResult(from, to string, o *facts.Outcome, c *model.Client)
 	return result
 }
 
-// gaps returns the reasons why the recording may be incomplete. It starts with Recording.Gaps. It adds a reason if a
-// node runs Pods of the input but has no records, and another if one of the given namespaces has no recorded
-// connection. It returns nil if there is no recording.
+// gaps returns the reasons why the recording may be incomplete, or nil if there is no recording. The result has
+// Recording.Gaps, and a further reason for each of these problems:
+//
+//   - A node runs Pods of the input, but has no records.
+//   - One of the given namespaces has no recorded connection.
 func (r *replayer) gaps(namespaces []string) []string {
 	if len(r.rec.Connections) == 0 {
 		return nil
@@ -215,8 +217,8 @@ func (r *replayer) gaps(namespaces []string) []string {
 	return out
 }
 
-// unseen returns the names of the tested workloads that have no connection in the recording. Their own DNS lookups and
-// the kubelet's probes do not count as connections.
+// unseen returns the names of the tested workloads that have no connection in the recording. A workload's own DNS
+// lookups and the kubelet's probes do not count as connections. The result is nil if no connection is replayed at all.
 func (r *replayer) unseen() (out []string) {
 	active := map[string]bool{}
 	for _, u := range r.connections {
@@ -237,8 +239,9 @@ func (r *replayer) unseen() (out []string) {
 	return out
 }
 
-// olderPods returns a warning that lists the workloads with Pods that started before the recording. The recording may
-// lack their long-lived connections.
+// olderPods returns a warning that lists the workloads with Pods that started before the recording, because the
+// recording may lack their long-lived connections. It returns nil if there are no such Pods, or if the recording has
+// Hubble's flows, which also show old connections.
 func (r *replayer) olderPods() []finding.Finding {
 	since := map[string]time.Time{}
 	for _, n := range r.rec.Nodes {
@@ -393,7 +396,8 @@ func (r *Result) Summary() string {
 	return text
 }
 
-// writeUsed writes the results whose verdict is not Kept, with their reasons. The list must be sorted by sortUsed.
+// writeUsed writes to t the results whose verdict is not Kept, with their reasons. The caller must have sorted the list
+// with sortUsed.
 func writeUsed(t *format.Text, list []ConnectionResult) {
 	const indent = "          "
 	for i, u := range list {

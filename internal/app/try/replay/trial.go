@@ -43,14 +43,14 @@ type Trial struct {
 	bypassed []string
 }
 
-// OK reports whether the suggested policies may be used, each needed connection is certain to work with them, and each
-// expectation is met.
+// OK reports whether the suggested policies have passed the trial: there is no Refusal, each needed connection is
+// certain to work, and each expectation is met.
 func (t *Trial) OK() bool {
 	return t.Refusal == "" && len(t.Unmet) == 0 && !slices.ContainsFunc(t.Connections, ConnectionResult.fails)
 }
 
-// Try tests whether the needed connections work with the suggested policies. The given simulation must include these
-// policies, and p is the plan from which it was built. If allowGaps is set, an incomplete recording is accepted.
+// Try tests whether the needed connections work with the suggested policies. The caller must have built the given
+// simulation from the plan p, with these policies included. If allowGaps is set, an incomplete recording is accepted.
 //
 // Try does not use n.List for the test. It derives the connections again from the recording, the expectations and the
 // manifests, so it also detects a connection that FindNeeds has missed.
@@ -132,9 +132,9 @@ func (n *Needs) Try(live *scenarios.Live, p *plan.Plan, allowGaps bool) (*Trial,
 	return t, r.Err
 }
 
-// outcome returns the simulated outcome of the required connection. A client outside the cluster counts as successful
-// if only the Service itself rejects it, as with loadBalancerSourceRanges. The Service does not require such a
-// connection.
+// outcome returns the simulated outcome of the required connection. If only the Service itself rejects a client outside
+// the cluster, as with loadBalancerSourceRanges, outcome reports success. The Service's author intends that rejection,
+// and the suggested policies do not cause it.
 func (p requiredConnection) outcome() *facts.Outcome {
 	o := p.Of(p.from).At(p.Backend)
 	if o == nil || p.from.Kind != model.FromOutside || p.Kind != facts.ToService || o.Doubtful() {
@@ -269,26 +269,26 @@ type closedCounts struct {
 	closedPorts []string
 }
 
-// countClosed updates the counts c for one target port. The parameter was holds that port's results in the cluster
-// without the suggested policies. Each connection that worked there is looked up in the replayer after, whose cluster
-// has the policies.
-func (n *Needs) countClosed(c *closedCounts, was *facts.Line, after *replayer) {
-	is := after.Facts.ByID[was.ID]
+// countClosed updates the counts c for one target port. oldLine holds the port's results in the cluster without the
+// suggested policies. For each connection that worked there, countClosed checks whether it is blocked in the cluster of
+// withPolicies, which has the suggested policies.
+func (n *Needs) countClosed(c *closedCounts, oldLine *facts.Line, withPolicies *replayer) {
+	is := withPolicies.Facts.ByID[oldLine.ID]
 	stillUsed := false
 	for _, from := range n.before.Facts.Clients {
-		o := was.Of(from)
+		o := oldLine.Of(from)
 		worked := o.Level() >= facts.SomePass && o.HasVerdict() && !o.OnlyItself()
-		if !worked || was.Undeclared || from.Kind == model.FromAbsent || from.Kind == model.FromRouted {
+		if !worked || oldLine.Undeclared || from.Kind == model.FromAbsent || from.Kind == model.FromRouted {
 			continue
 		}
-		now := is.Of(after.Facts.ClientByID[from.ID])
+		now := is.Of(withPolicies.Facts.ClientByID[from.ID])
 		isBlocked := now.Level() == facts.NonePass
 		stillUsed = stillUsed || !isBlocked
-		n.countConnection(c, was, from.Workload, isBlocked)
+		n.countConnection(c, oldLine, from.Workload, isBlocked)
 	}
-	isDeclaredPort := was.Kind == facts.ToPods && was.Port.Protocol != "" && !was.Undeclared
-	if isDeclaredPort && !stillUsed && n.isCovered(was.Workload) {
-		c.closedPorts = append(c.closedPorts, shortName(was))
+	isDeclaredPort := oldLine.Kind == facts.ToPods && oldLine.Port.Protocol != "" && !oldLine.Undeclared
+	if isDeclaredPort && !stillUsed && n.isCovered(oldLine.Workload) {
+		c.closedPorts = append(c.closedPorts, shortName(oldLine))
 	}
 }
 
@@ -363,15 +363,15 @@ func (n *Needs) describeClosed(after *replayer) (out []string) {
 }
 
 // openToAnyAddress returns the ports on which the suggested policies let some workload reach any outside address. The
-// given replayer has the cluster with the policies. Only workloads that get policies count, except those in the list
-// skipped.
-func (n *Needs) openToAnyAddress(after *replayer, skipped []string) (out []string) {
+// given replayer has the cluster with the policies. The function considers only the workloads that get policies and are
+// not in skipNames.
+func (n *Needs) openToAnyAddress(after *replayer, skipNames []string) (out []string) {
 	for _, l := range after.Facts.Lines {
 		if l.Region == nil || l.Domain != nil || l.Region.Network.Bits() > 0 || l.Port.Protocol == "" {
 			continue
 		}
 		for _, w := range after.Cluster.Dialling {
-			if n.isCovered(w) && !slices.Contains(skipped, w.Name) && l.Of(w.Client).Level() >= facts.SomePass {
+			if n.isCovered(w) && !slices.Contains(skipNames, w.Name) && l.Of(w.Client).Level() >= facts.SomePass {
 				out = lists.Union(out, l.Port.Short())
 			}
 		}

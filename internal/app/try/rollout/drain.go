@@ -106,9 +106,9 @@ func (r *runner) replicas(w *workload) int {
 	return len(r.podsOf(w))
 }
 
-// groups returns the workloads that a drain evicts, which excludes DaemonSets. Workloads that share a Service, directly
-// or through other workloads, are in the same group. Groups do not affect each other, so they are evicted one after the
-// other. Only one group's Services then need traffic at a time.
+// groups returns the workloads that a drain evicts, in groups. It omits DaemonSets. Workloads that share a Service,
+// directly or through other workloads, are in the same group. Groups do not affect each other, so a drain can evict one
+// group at a time, and send traffic only to that group's Services.
 func (r *runner) groups() (groups [][]*workload) {
 	seen := map[*workload]bool{}
 	for _, first := range r.workloads {
@@ -166,9 +166,9 @@ func (r *runner) cordon(shouldCordon func(node string) bool) error {
 }
 
 // drain evicts the Pods of the given workloads from one node while traffic runs. Like kubectl drain, it evicts them all
-// at once, as far as their PodDisruptionBudgets allow. The list others has the nodes that may take the replacements, in
+// at once, as far as their PodDisruptionBudgets allow. otherNodes lists the nodes that may take the replacements, in
 // order of preference. drain adds findings for lost connections, lost endpoints and blocked evictions.
-func (r *runner) drain(group []*workload, node string, others []string) error {
+func (r *runner) drain(group []*workload, node string, otherNodes []string) error {
 	var pods []*corev1.Pod
 	var services []*service
 	for _, w := range group {
@@ -191,8 +191,8 @@ func (r *runner) drain(group []*workload, node string, others []string) error {
 	for before := 0; before != len(pods) && len(pods) > 0; {
 		before = len(pods)
 		// Uncordon the other nodes one at a time, until no Pod is unscheduled.
-		for open := min(1, len(others)); open <= len(others); open++ {
-			if err := r.cordon(func(n string) bool { return !slices.Contains(others[:open], n) }); err != nil {
+		for open := min(1, len(otherNodes)); open <= len(otherNodes); open++ {
+			if err := r.cordon(func(n string) bool { return !slices.Contains(otherNodes[:open], n) }); err != nil {
 				return err
 			}
 			if open <= 1 {
@@ -254,8 +254,8 @@ func (r *runner) reportEvictionBlocked(pod *corev1.Pod, group []*workload) {
 	r.addFindingPerService(group[i], f)
 }
 
-// drainAdvice explains why a drain left the Service svc without endpoints. It returns a Finding in which only Object,
-// Field and Reason are set. They name the setting to change.
+// drainAdvice explains why a drain left the Service svc without endpoints. In the returned Finding, Object and Field
+// name the setting to change, and Reason has the explanation. No other field is set.
 func (r *runner) drainAdvice(svc *service, evicted []*corev1.Pod) Finding {
 	w := svc.workloads[0]
 	replicas := 0

@@ -16,8 +16,8 @@ import (
 // startup probe. Its Pod can be ready before the container listens. There is no finding if another container probes
 // that port, or if an annotation says that the Pod starts at once.
 //
-// Simulated traffic cannot reveal the problem if another container has a probe. All simulated containers of a Pod start
-// equally fast, but real ones do not.
+// This check reads the Pod template, because simulated traffic can miss the problem. All simulated containers of a Pod
+// start equally fast, so the probe of any container hides it.
 func (r *runner) checkProbes(w *workload, template *corev1.PodTemplateSpec) {
 	if d, err := time.ParseDuration(template.Annotations[kube.StartAfterAnnotation]); err == nil && d == 0 {
 		return
@@ -49,7 +49,8 @@ func (r *runner) checkProbes(w *workload, template *corev1.PodTemplateSpec) {
 	}
 }
 
-// minStopDelay is how long a deleted Pod should keep serving in a real cluster.
+// minStopDelay is the shortest time for which a deleted Pod should keep serving, so that the nodes of a real cluster
+// can stop sending connections to it.
 const minStopDelay = 5 * time.Second
 
 // warnOfShortStops adds a warning for each container that keeps running after its Pod is deleted, but for less than
@@ -78,7 +79,7 @@ func targetsOf(svc *service, pod *corev1.Pod) []kube.PodPort {
 	return ports
 }
 
-// probesPort reports whether the readiness or startup probe of c uses port.
+// probesPort reports whether the readiness or startup probe of the container c uses the given port.
 func probesPort(c *corev1.Container, port kube.PodPort) bool {
 	only := corev1.Container{ReadinessProbe: c.ReadinessProbe, StartupProbe: c.StartupProbe}
 	return slices.Contains(kube.ContainerPorts(&only), port)

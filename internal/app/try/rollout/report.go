@@ -15,7 +15,7 @@ import (
 // Kind is the kind of problem that a Finding reports.
 type Kind string
 
-// The kinds of findings.
+// These are the kinds of problems that towtank try --rollout reports for a Service.
 const (
 	LosesConnections Kind = "loses-connections"
 	LosesEndpoints   Kind = "loses-endpoints"
@@ -26,7 +26,8 @@ const (
 // Phase is the step of the test during which a problem occurs.
 type Phase string
 
-// The phases.
+// These are the phases of the rollout test: the check that everything works at the start, the restarts of the
+// workloads, and the drains of the nodes.
 const (
 	Start   Phase = "start"
 	Restart Phase = "restart"
@@ -93,8 +94,8 @@ func (f Finding) hasSameCause(o Finding) bool {
 	return o.Service == f.Service && o.Kind == f.Kind && (sameField || sameReplicas)
 }
 
-// cause is a Finding with the list of all Services that it affects. It merges the findings that have the same kind,
-// object and field. Old is set only if all the merged findings are old.
+// cause merges the findings that have the same kind, object and field, and lists the Services that they affect. The
+// field Old of the embedded Finding is set only if it is set in all the merged findings.
 type cause struct {
 	Finding
 	services []string // as in "Service shop/web"
@@ -114,8 +115,8 @@ func causesOf(findings []Finding) (out []*cause) {
 	return out
 }
 
-// Compare sets Old on each finding that the earlier report also has. It then recomputes r.OK and r.Checks, so that only
-// new findings fail the run.
+// Compare sets Finding.Old on each finding of r that the given report also has. That report is for the previous version
+// of the manifests. Compare then recomputes r.OK and r.Checks, so that only new findings fail the run.
 func (r *Report) Compare(earlier *Report, checkOptions checks.Options) {
 	for i, f := range r.Findings {
 		r.Findings[i].Old = slices.ContainsFunc(earlier.Findings,
@@ -136,10 +137,10 @@ func (r *Report) finish(in checks.Input, checkOptions checks.Options) {
 	r.runChecks(checks.Input{}, checkOptions)
 }
 
-// runChecks passes the findings that are not Old to checks.Run, which drops or downgrades the ones that the user has
-// turned off. It sets r.Checks, r.OK, r.Warnings and r.Remarks from the result. The parameter earlier is the previous
-// version of the manifests, or the zero value.
-func (r *Report) runChecks(earlier checks.Input, checkOptions checks.Options) {
+// runChecks passes the report's findings to checks.Run, which drops or downgrades those that the user has turned off.
+// It omits the findings that are marked as Old. It sets r.Checks, r.OK, r.Warnings and r.Remarks from the result.
+// oldInput is the previous version of the manifests, or the zero value.
+func (r *Report) runChecks(oldInput checks.Input, checkOptions checks.Options) {
 	in := r.input
 	for _, c := range causesOf(r.Findings) {
 		if c.Old {
@@ -149,7 +150,7 @@ func (r *Report) runChecks(earlier checks.Input, checkOptions checks.Options) {
 		in.Found = append(in.Found, finding.Finding{Check: checkIDByKind[c.Kind], Object: c.Object, Field: c.Field,
 			Others: c.services, File: c.File, Line: c.Line, Text: escape.Line(text)})
 	}
-	r.Checks = checks.Run(in, earlier, checkOptions)
+	r.Checks = checks.Run(in, oldInput, checkOptions)
 	notes := r.Notes()
 	r.OK = checkOptions.Passes(r.Checks)
 	r.Warnings = notes.Warnings

@@ -27,8 +27,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// assumedStartDelay is how long a new Pod needs before it listens, unless an annotation sets another delay. No real
-// server listens immediately, so a Pod without a readiness probe must not pass.
+// assumedStartDelay is how long a restarted Pod is assumed to need before it listens, unless an annotation sets another
+// delay. No real server listens immediately, and without a delay the test would miss a missing readiness probe.
 const assumedStartDelay = 2 * time.Second
 
 // workload is a Deployment, StatefulSet, DaemonSet or ReplicaSet, or a Pod without a controller.
@@ -263,8 +263,8 @@ func (r *runner) restartTemplate(w *workload) (*corev1.PodTemplateSpec, *Finding
 	return &corev1.PodTemplateSpec{}, skip("", "the simulator has no model of how this kind replaces its Pods")
 }
 
-// restartAdvice explains why a restart of the workload w left a Service without endpoints. It returns a Finding in
-// which only Object, Field and Reason are set. They name the setting to change.
+// restartAdvice explains why a restart of the workload w left a Service without endpoints. In the returned Finding,
+// Object and Field name the setting to change, and Reason has the explanation. No other field is set.
 func (r *runner) restartAdvice(w *workload) Finding {
 	f := Finding{Object: w.id()}
 	d, isDeployment := r.object(w).(*appsv1.Deployment)
@@ -285,8 +285,8 @@ func (r *runner) restartAdvice(w *workload) Finding {
 	return f
 }
 
-// scaled converts v to a number of Pods. The value v is a number, or a percentage of the given total. It must already
-// be validated.
+// scaled converts v to a number of Pods. The value v is a number, or a percentage of the given total. The caller must
+// have validated v.
 func scaled(v *intstr.IntOrString, total int, roundUp bool) int {
 	n, _ := intstr.GetScaledValueFromIntOrPercent(v, total, roundUp)
 	return n
@@ -305,9 +305,11 @@ func (r *runner) addFindingPerService(w *workload, f Finding) {
 	}
 }
 
-// addFinding adds the finding f to the report, with the file and line of the field to change. In two cases it points
-// the finding to the underlying cause. Lost endpoints are blamed on a volume claim that only one node can mount, if the
-// workload has one. Too few replicas are blamed on the workload's autoscaler, if it has one.
+// addFinding adds the finding f to the report, with the file and line of the field to change. In two cases it first
+// rewrites the finding to name the underlying cause:
+//
+//   - Lost endpoints are blamed on a volume claim that only one node can mount, if the workload has one.
+//   - Too few replicas are blamed on the workload's autoscaler, if it has one.
 func (r *runner) addFinding(f Finding) {
 	given := cmp.Or(r.plan.InputIDs[f.Object], f.Object)
 	if claim := r.plan.Workload(given).Exclusive; claim != "" && f.Kind == LosesEndpoints {

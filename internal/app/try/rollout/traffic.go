@@ -50,9 +50,9 @@ type traffic struct {
 }
 
 // startTraffic starts streams of connections from up to maxClientNodes nodes to every port of the given Services, and
-// starts watching their endpoints. It skips a Service that has no ready endpoint. The parameter drained names the node
-// that is being drained, if any. That node is not used as a client.
-func (r *runner) startTraffic(services []*service, during Phase, drained string) *traffic {
+// starts watching their endpoints. It skips a Service that has no ready endpoint, and sends no connections to a
+// headless Service. drainedNode is the node that is being drained, or "". That node is not used as a client.
+func (r *runner) startTraffic(services []*service, during Phase, drainedNode string) *traffic {
 	t := &traffic{
 		r: r, during: during, streams: map[*service][]*sim.Stream{}, lostEndpoints: map[*service]bool{},
 		owners: map[string]*workload{},
@@ -61,7 +61,7 @@ func (r *runner) startTraffic(services []*service, during Phase, drained string)
 		// Skip a Service that an earlier drain left without endpoints. It was reported then.
 		if t.hasEndpoint(svc) {
 			t.services = append(t.services, svc)
-			t.dial(svc, drained)
+			t.dial(svc, drainedNode)
 		}
 	}
 	r.world.AfterEffect = t.checkEndpoints
@@ -137,8 +137,8 @@ func (t *traffic) settle() error {
 	return err
 }
 
-// stop ends the traffic, and adds findings for lost connections and for Services that had no ready endpoint. It calls
-// the function advice to get the object, field and reason for a loss that no single Pod explains.
+// stop ends the traffic, and adds findings for lost connections and for Services that had no ready endpoint. If no
+// single Pod explains a loss, the given callback supplies the finding's object, field and reason.
 func (t *traffic) stop(advice func(*service) Finding) {
 	t.r.world.AfterEffect = nil
 	for _, svc := range t.services {
@@ -183,9 +183,9 @@ func (t *traffic) stop(advice func(*service) Finding) {
 	}
 }
 
-// explain describes why a connection through the Service svc reached a Pod whose port was closed. The gap describes
-// that connection. explain returns a Finding in which only Object, Field and Reason are set. They name the setting to
-// change.
+// explain describes why a connection through the Service svc reached a Pod whose port was closed. The gap identifies
+// the Pod, and says whether its container was starting or had stopped. In the returned Finding, Object and Field name
+// the setting to change, and Reason has the explanation. No other field is set.
 func (t *traffic) explain(gap *kubelet.Gap, svc *service) Finding {
 	w := t.owners[gap.Pod]
 	if w == nil {

@@ -79,8 +79,8 @@ func policiesFor(needs *replay.Needs, s *selectorChooser) (out []policy) {
 	return out
 }
 
-// policies returns the policies of one namespace: the given base policy, followed by a policy for each workload in the
-// list subjects. The map has the ingress and egress rules of each workload. Workloads with the same rules and the same
+// policies returns the policies of one namespace: the given base policy, followed by a policy for each of the given
+// workloads. The map has the ingress and egress rules of each workload. Workloads with the same rules and the same
 // selector share a policy. A workload without rules gets no policy.
 func (s *selectorChooser) policies(
 	base policy, subjects []*replay.Workload, rules map[*replay.Workload][2][]rule,
@@ -114,8 +114,8 @@ func (s *selectorChooser) policies(
 	return out
 }
 
-// covers reports whether the entry e allows every connection that the other entry allows. It may return false although
-// this is the case, for example for a namespace and a workload in that namespace.
+// covers reports whether the entry e allows every connection that the given entry allows. The test is conservative: for
+// example, it does not recognise that a namespace covers a workload in that namespace.
 func (e entry) covers(other entry) bool {
 	a := e.peer
 	b := other.peer
@@ -171,9 +171,8 @@ func (s *selectorChooser) rules(entries, alreadyAllowed []entry) (out []rule) {
 	return out
 }
 
-// rule returns one policy rule that allows the given peers on the given ports. A peer that matches anyone must be the
-// only peer, and gives a rule without peers. The method rules ensures this, because it removes the entries that such a
-// peer covers.
+// rule returns one policy rule that allows the given peers on the given ports. A peer that matches anyone gives a rule
+// without peers. The caller must not pass such a peer together with other peers.
 func (s *selectorChooser) rule(peers []replay.Peer, ports []replay.Port) (out rule) {
 	if ports[0].Protocol != "" {
 		out.ports = ports

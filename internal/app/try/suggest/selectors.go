@@ -84,18 +84,18 @@ func (s *selectorChooser) selectorFor(
 	return out, slices.DeleteFunc(others, func(other *replay.Workload) bool { return !out.matches(other) })
 }
 
-// exclude narrows the selector s, which selects the workload w, so that it no longer matches the other workload. It
+// exclude narrows the selector s, which selects the workload w, so that it no longer matches the unwanted workload. It
 // adds one requirement to the maps of s. It returns false if no label distinguishes the two workloads.
-func (s selector) exclude(other, w *replay.Workload) bool {
+func (s selector) exclude(unwanted, w *replay.Workload) bool {
 	someHave := func(of *replay.Workload, key, value string) bool {
 		return slices.ContainsFunc(of.Pods, func(pod labels.Set) bool { return pod.Has(key) && pod[key] == value })
 	}
 	// Labels that no release can change come first.
-	for _, pair := range [][2]labels.Set{{w.SelectorLabels, other.SelectorLabels}, {w.Labels, other.Labels}} {
+	for _, pair := range [][2]labels.Set{{w.SelectorLabels, unwanted.SelectorLabels}, {w.Labels, unwanted.Labels}} {
 		own := pair[0]
 		others := pair[1]
 		for _, key := range slices.Sorted(maps.Keys(own)) {
-			if !someHave(other, key, own[key]) {
+			if !someHave(unwanted, key, own[key]) {
 				s.matchLabels[key] = own[key]
 				return true
 			}

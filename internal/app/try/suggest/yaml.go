@@ -115,7 +115,8 @@ var (
 	keywords    = []string{"y", "n", "yes", "no", "on", "off", "true", "false", "null"}
 )
 
-// scalar returns text as a YAML scalar. It adds quotes unless every YAML version reads the bare text as a string.
+// scalar returns the given text as a YAML scalar. It quotes the text unless it is a simple name or an IPv4 CIDR that
+// every YAML version reads as a string.
 func scalar(text string) string {
 	if plainScalar.MatchString(text) && !slices.Contains(keywords, strings.ToLower(text)) {
 		return text
