@@ -10,7 +10,7 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// Run runs a scenario file on the selected backend. If it is nil, scenarios run in the simulator.
+// Run is the function that runs a scenario file on the selected backend. If Run is nil, scenarios run in the simulator.
 var Run func(*lang.File, scenarios.Options, scenarios.Observer) (scenarios.End, error)
 
 // Variable is the environment variable that selects a backend.

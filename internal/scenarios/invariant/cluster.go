@@ -30,8 +30,8 @@ type Cluster interface {
 	GroupsKept() bool
 }
 
-// NodeState describes whether a node is quiet. A quiet node is up, is connected and has no fault, so it must apply all
-// objects that it has received.
+// NodeState describes whether a node is quiet. A quiet node is up, is connected and has no fault. It is therefore
+// expected to apply all Kubernetes objects that it has received.
 type NodeState struct {
 	Name string
 	// Unquiet is the reason why the node may lag behind the objects that it has received, or "" if the node is quiet.

@@ -20,7 +20,7 @@ type Result struct {
 	Flow *sim.Flow
 }
 
-// String returns the result in one line.
+// String returns the result as text: the number of the invariant, the node and the detail.
 func (r Result) String() string {
 	where := ""
 	if r.Node != "" {
@@ -29,7 +29,7 @@ func (r Result) String() string {
 	return fmt.Sprintf("invariant %d%s: %s", r.ID, where, r.Detail)
 }
 
-// Failure describes how an observation violates a rule. Its first fields have the same meaning as in Result.
+// Failure describes how an observation violates a rule. Node, Detail, Want and Flow have the same meaning as in Result.
 type Failure struct {
 	Node, Detail, Want string
 	Flow               *sim.Flow
@@ -57,7 +57,7 @@ func (f *Failure) Result(r *Rule) Result {
 // Reason explains why an observation could not be judged.
 type Reason string
 
-// The reasons that several rules share.
+// The values of Reason that the rules of several packages use.
 const (
 	// Unsettled means that a node on which the result depends has a fault or unfinished work.
 	Unsettled Reason = "unsettled"

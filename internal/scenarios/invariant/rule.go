@@ -61,7 +61,8 @@ type Exemption struct {
 // Rules returns the rules whose failures the exemption may accept.
 func (e *Exemption) Rules() []*Rule { return sortedRules(e.rules) }
 
-// The rules and exemptions of all packages. They are written only while packages are initialised.
+// rules and exemptions hold everything that NewRule and NewExemption have registered. They are written only while
+// packages are initialised.
 var (
 	rules      []*Rule
 	exemptions []*Exemption
@@ -122,8 +123,8 @@ type Excuse[O any] struct {
 	applies   func(O) bool
 }
 
-// When returns an Excuse that accepts a failure under the exemption e if applies returns true for the observation.
-func When[O any](e *Exemption, applies func(O) bool) Excuse[O] { return Excuse[O]{e, applies} }
+// When returns an Excuse that accepts a failure under the exemption e if hasCause returns true for the observation.
+func When[O any](e *Exemption, hasCause func(O) bool) Excuse[O] { return Excuse[O]{e, hasCause} }
 
 // Check is a rule together with the exemptions that may accept its failures.
 type Check[O any] struct {
@@ -131,8 +132,8 @@ type Check[O any] struct {
 	excuses []Excuse[O]
 }
 
-// Allow returns a Check of the rule r. The Check tries the given excuses on a failure, in order. Allow also adds the
-// rule to the list of rules of each excuse's exemption.
+// Allow returns a Check of the rule r. On a failure, the Check tries the given excuses in order. Allow also registers r
+// with the exemption of each excuse, so that Exemption.Rules lists it.
 func Allow[O any](r *Rule, excuses ...Excuse[O]) Check[O] {
 	for _, x := range excuses {
 		if !slices.Contains(x.exemption.rules, r) {
@@ -142,9 +143,11 @@ func Allow[O any](r *Rule, excuses ...Excuse[O]) Check[O] {
 	return Check[O]{r, excuses}
 }
 
-// Decide counts the outcome of one observation in the Judge j. The observation has passed if the failure f is nil.
-// Otherwise it is exempt if one of the Check's enabled exemptions applies, and has failed if none does. Decide returns
-// true only if f is nil.
+// Decide counts the outcome of one observation in the Judge j, and reports whether the failure f is nil. There are
+// three outcomes:
+//   - passed, if f is nil
+//   - exempt, if an exemption of the Check applies and j has not disabled it
+//   - failed, in all other cases
 func (c Check[O]) Decide(j *Judge, observation O, f *Failure) bool {
 	if f == nil {
 		j.Pass(c.Rule)

@@ -79,7 +79,7 @@ func (r *Record) Read(key string, o metav1.Object) bool {
 }
 
 // Listed records that a list at the given resource version has ended. It returns the sorted keys of the objects that
-// the list shows to be deleted. A direct GET returned these objects before the list was taken, but the list lacks them.
+// must have been deleted, because an earlier direct GET returned them but the list lacks them.
 func (r *Record) Listed(version uint64) (gone []string) {
 	r.listed = max(r.listed, moment(2*version))
 	maps.DeleteFunc(r.latest, func(key string, s observation) bool {
@@ -95,8 +95,8 @@ func (r *Record) Listed(version uint64) (gone []string) {
 	return gone
 }
 
-// ForgetDeleted frees the observations of deleted objects. Afterwards, Read accepts a stale result for such an object,
-// so only a simulator that checks no invariants may call it.
+// ForgetDeleted frees the observations of deleted objects. Afterwards, Record.Read accepts a stale version of such an
+// object. Call ForgetDeleted only in a simulation that checks no invariants.
 func (r *Record) ForgetDeleted() {
 	maps.DeleteFunc(r.latest, func(_ string, s observation) bool { return !s.exists })
 }

@@ -10,9 +10,8 @@ type Cause struct {
 	Rule string
 }
 
-// Causes returns every reason for which the connection c may be denied in direction d. There are several if
-// ClusterNetworkPolicies have the same priority, or if several Deny rules of one policy match before any of its other
-// rules does.
+// Causes returns every reason for which the connection c may be denied in direction d. There can be several reasons.
+// For example, ClusterNetworkPolicies may have the same priority, or several Deny rules of one policy may match.
 func (s *State) Causes(d Direction, c Connection) (causes []Cause) {
 	j := s.judge(d, &c)
 	for _, g := range j.denials {

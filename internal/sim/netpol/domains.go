@@ -18,26 +18,26 @@ type Names struct {
 // use.
 type Answers struct{ names map[[2]netip.Addr][]string }
 
-// Add records that a DNS reply to the given client has resolved the domain name to the address server.
-func (a *Answers) Add(client, server netip.Addr, name string) {
+// Add records that a DNS reply to the given client has resolved the domain name to serverAddr.
+func (a *Answers) Add(client, serverAddr netip.Addr, name string) {
 	if a.names == nil {
 		a.names = map[[2]netip.Addr][]string{}
 	}
-	if key := [2]netip.Addr{client, server}; !slices.Contains(a.names[key], name) {
+	if key := [2]netip.Addr{client, serverAddr}; !slices.Contains(a.names[key], name) {
 		a.names[key] = append(a.names[key], name)
 	}
 }
 
-// Maybe returns the domain names that the client has resolved to the address server, in the field Names.Maybe. Use the
-// method as State.Names if some of the DNS replies may no longer be valid.
-func (a *Answers) Maybe(client, server netip.Addr) Names {
-	return Names{Maybe: a.names[[2]netip.Addr{client, server}]}
+// Maybe returns the domain names that the client has resolved to serverAddr, in the field Names.Maybe. Assign this
+// method to State.Names if some of the DNS replies may no longer be valid.
+func (a *Answers) Maybe(client, serverAddr netip.Addr) Names {
+	return Names{Maybe: a.names[[2]netip.Addr{client, serverAddr}]}
 }
 
-// Sure returns the domain names that the client has resolved to the address server, in the field Names.Sure. Use the
-// method as State.Names if all DNS replies are known to be valid.
-func (a *Answers) Sure(client, server netip.Addr) Names {
-	return Names{Sure: a.names[[2]netip.Addr{client, server}]}
+// Sure returns the domain names that the client has resolved to serverAddr, in the field Names.Sure. Assign this method
+// to State.Names if all DNS replies are known to be valid.
+func (a *Answers) Sure(client, serverAddr netip.Addr) Names {
+	return Names{Sure: a.names[[2]netip.Addr{client, serverAddr}]}
 }
 
 // WithNames sets s.Names, the function that looks up a client's DNS answers, and returns s. It does nothing if s is
@@ -105,8 +105,8 @@ func (s *State) Domains(client End) (entries []string) {
 	return entries
 }
 
-// dnsExplanation explains why the client's rules with domain names do not allow the connection. The text starts with ".
-// ", so that it can be appended to the message of a denial. It is "" if DNS is irrelevant.
+// dnsExplanation explains why the client's rules with domain names do not allow the connection. The text starts with a
+// full stop and a space, so that it can be appended to the message of a denial. The result is "" if DNS is irrelevant.
 func (j *evaluation) dnsExplanation() string {
 	entries := j.s.Domains(j.c.From)
 	if j.d != Egress || len(entries) == 0 {

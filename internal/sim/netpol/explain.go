@@ -51,8 +51,9 @@ func denyPhrase(keys []string) string {
 	return "NetworkPolicies " + joinFirst(keys, ", ") + " deny"
 }
 
-// Block explains a denial without naming a particular connection. A State from Read returns the same *Block for all
-// connections that the same rules deny, so callers can group connections by it.
+// Block is the explanation for a denial, in words that name no particular connection. A State that the function Read
+// has created returns the same *Block for all connections that the same rules deny, so callers can group connections by
+// that pointer.
 type Block struct {
 	Number   int      // from 1
 	Policies []string // with their kind: "NetworkPolicy shop/db"
@@ -239,9 +240,9 @@ func (j *evaluation) describeMismatches(keys []string) string {
 	return joinFirst(all, "; ")
 }
 
-// text describes the rule's peers, its ports, or both, as the arguments select. A rule without ports is always
-// described by its peers.
-func (r rule) text(peers, ports bool) string {
+// text describes the rule's peers if withPeers is set, and its ports if withPorts is set. A rule without ports is
+// always described by its peers.
+func (r rule) text(withPeers, withPorts bool) string {
 	if r.failsClosed {
 		return "everybody, as it has domainNames, which only an Accept may have"
 	}
@@ -256,9 +257,9 @@ func (r rule) text(peers, ports bool) string {
 		who = []string{"everybody"}
 	}
 	switch {
-	case !ports || len(where) == 0:
+	case !withPorts || len(where) == 0:
 		return joinFirst(who, " or ")
-	case !peers:
+	case !withPeers:
 		return joinFirst(where, " or ")
 	}
 	return joinFirst(who, " or ") + " on " + joinFirst(where, " or ")
@@ -284,11 +285,11 @@ func (p *peer) String() string {
 	return joinFirst(p.networks, " or ")
 }
 
-// withLabels describes the objects that the selector s matches, as in "Pods with app=web". The parameter what is the
-// plural noun for the objects. The selector is written in kubectl's syntax.
-func withLabels(what string, s *metav1.LabelSelector) string {
+// withLabels describes the objects that the selector s matches, as in "Pods with app=web". noun is the plural name of
+// the objects, such as "Pods". The selector is written in kubectl's syntax.
+func withLabels(noun string, s *metav1.LabelSelector) string {
 	if s == nil || len(s.MatchLabels)+len(s.MatchExpressions) == 0 {
-		return "all " + what
+		return "all " + noun
 	}
 	var terms []string
 	for key, value := range s.MatchLabels {
@@ -306,7 +307,7 @@ func withLabels(what string, s *metav1.LabelSelector) string {
 				fmt.Sprintf("%s %s (%s)", e.Key, strings.ToLower(string(e.Operator)), strings.Join(e.Values, ",")))
 		}
 	}
-	return what + " with " + strings.Join(terms, ",")
+	return noun + " with " + strings.Join(terms, ",")
 }
 
 func (p port) String() string {

@@ -9,8 +9,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// indexes holds the label indexes of a State that Read has returned. They keep queries fast when there are many
-// policies and Pods. Each index is built when it is first needed.
+// indexes holds the indexes by label of a State that the function Read has created. They keep queries fast when there
+// are many policies and Pods. Each index is built when it is first needed.
 type indexes struct {
 	policiesByLabel map[label][]string // by namespace and requiredLabel of the podSelector
 	podsByLabel     map[label][]*corev1.Pod

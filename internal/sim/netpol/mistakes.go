@@ -27,7 +27,8 @@ type Mistake struct {
 // MistakeKind classifies a Mistake.
 type MistakeKind int
 
-// The kinds of mistakes.
+// The kinds of probable mistakes in a policy: a selector that matches nothing, a Service's port in place of its target
+// port, and domainNames outside an Accept rule.
 const (
 	MatchesNothing MistakeKind = iota
 	PortOfService
@@ -165,9 +166,9 @@ func (s *State) describeEmptyPeer(p *peer) string {
 	return "matches nothing: there are no " + strings.TrimPrefix(p.String(), "all ") + hint
 }
 
-// describeServicePortMistake detects a rule that names a Service's port instead of the target port. p is a port of the
-// rule r, and services lists the Service ports with the same number or name. The result is a message if the rule covers
-// the Pods of such a Service, and these Pods listen on a port that the rule does not match. Otherwise it is "".
+// describeServicePortMistake detects a policy rule that names a Service's port instead of the target port. p is a port
+// of the rule r, and services lists the Service ports with the same number or name. The result is a message if the rule
+// covers the Pods of such a Service but not their target port. It is "" if there is no such mistake.
 func (s *State) describeServicePortMistake(subject *peer, d Direction, r *rule, p port, services []ServicePort) string {
 	for _, sp := range services {
 		if p.proto != "" && p.proto != sp.Port.Protocol {
@@ -204,9 +205,9 @@ func assumedDNS() *corev1.Pod {
 	}
 }
 
-// WithoutDNS returns a function that checks whether policies cut a Pod off from DNS. The function returns nil if the
-// Pod can reach one of the cluster's DNS servers over UDP, and otherwise an explanation. If the State has no DNS Pod,
-// the function assumes a DNS Pod at an address next to the client's.
+// WithoutDNS returns a function that checks whether policies cut a Pod off from DNS. That function returns an
+// explanation if policies may deny the Pod's UDP queries to every DNS Pod of the cluster. It returns nil if they allow
+// one of them. If the State has no DNS Pod, the function assumes a typical one in kube-system.
 func (s *State) WithoutDNS() func(pod *corev1.Pod) *Block {
 	var servers []*corev1.Pod
 	for _, p := range s.Pods {

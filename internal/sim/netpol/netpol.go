@@ -123,7 +123,7 @@ type Connection struct {
 // Direction is the direction of a connection, as seen by the Pod whose policies are evaluated.
 type Direction string
 
-// The directions.
+// The values of Direction: Ingress is towards the Pod whose policies are evaluated, and Egress is away from that Pod.
 const (
 	Ingress Direction = "ingress"
 	Egress  Direction = "egress"
@@ -201,11 +201,11 @@ func (s *State) Judge(d Direction, c Connection) Verdict { return s.judge(d, &c)
 
 func (s *State) judge(d Direction, c *Connection) *evaluation { return s.judgeWith(d, c, nil) }
 
-// judgeWith evaluates the policies for the connection c in direction d. If the list peers is not nil, judgeWith assumes
-// that these Pods have the address of the remote end, instead of looking the address up.
-func (s *State) judgeWith(d Direction, c *Connection, peers []*corev1.Pod) *evaluation {
+// judgeWith evaluates the policies for the connection c in direction d. If peerPods is not nil, judgeWith assumes that
+// these Pods have the address of the remote end, instead of looking the address up.
+func (s *State) judgeWith(d Direction, c *Connection, peerPods []*corev1.Pod) *evaluation {
 	subject, peer := c.ends(d)
-	j := &evaluation{s: s, c: c, d: d, peer: peer, peers: peers, peersFound: peers != nil}
+	j := &evaluation{s: s, c: c, d: d, peer: peer, peers: peerPods, peersFound: peerPods != nil}
 	if s == nil || subject.Pod == "" {
 		j.Allow = true
 		j.AllowedByDefault = true
@@ -231,8 +231,8 @@ func (s *State) judgeWith(d Direction, c *Connection, peers []*corev1.Pod) *eval
 	return j
 }
 
-// policiesOf returns the keys of the NetworkPolicies in the given namespace. The keys are sorted only if the State was
-// returned by Read.
+// policiesOf returns the keys of the NetworkPolicies in the given namespace. The keys are sorted only if the function
+// Read has created the State.
 func (s *State) policiesOf(namespace string) []string {
 	if s.byNamespace != nil {
 		return s.byNamespace[namespace]
@@ -280,8 +280,8 @@ func (j *evaluation) evalNetworkPolicies() (next bool) {
 	return len(keys) == 0
 }
 
-// evalNetworkPolicy sets Allow in the verdict if a rule of the policy p may match the connection. It reports whether a
-// rule certainly matches.
+// evalNetworkPolicy sets the verdict's Allow field if a rule of the policy p may match the connection. It reports
+// whether a rule certainly matches.
 func (j *evaluation) evalNetworkPolicy(key string, p *networkingv1.NetworkPolicy) bool {
 	for i, r := range rulesOf(p, j.d) {
 		m := j.matches(&r)
@@ -331,9 +331,9 @@ func (j *evaluation) evalTier(t policyv1beta1.Tier) (next bool) {
 	return next || decided == ""
 }
 
-// evalClusterPolicy evaluates the rules of the policy p in order, and updates the verdict. The result passes is true if
-// a Pass rule may match. The result decides is true if any rule certainly matches.
-func (j *evaluation) evalClusterPolicy(name string, p *policyv1beta1.ClusterNetworkPolicy) (passes, decides bool) {
+// evalClusterPolicy evaluates the rules of the policy p in order, and updates the verdict. mayPass is true if a Pass
+// rule may match. hasMatch is true if some rule certainly matches.
+func (j *evaluation) evalClusterPolicy(name string, p *policyv1beta1.ClusterNetworkPolicy) (mayPass, hasMatch bool) {
 	applies := j.s.selectsPod(subjectOf(p), j.subject)
 	if applies == no {
 		return false, false
@@ -349,13 +349,13 @@ func (j *evaluation) evalClusterPolicy(name string, p *policyv1beta1.ClusterNetw
 		case deny:
 			j.deny(decidingRule{byClusterRule, name, i})
 		default:
-			passes = true
+			mayPass = true
 		}
 		if m == yes {
-			return passes, true
+			return mayPass, true
 		}
 	}
-	return passes, false
+	return mayPass, false
 }
 
 // peerPods returns the Pods that have the address of the connection's remote end. The first call looks them up. It sets
@@ -369,9 +369,12 @@ func (j *evaluation) peerPods() []*corev1.Pod {
 	return j.peers
 }
 
-// podsAt returns the Pods at the connection end e. If e.Pod is set, the result is that Pod. Otherwise it is the Pods
-// whose status has e.Addr, where terminating Pods count only if no other Pod has the address. Pods that have terminated
-// or use hostNetwork never count.
+// podsAt returns the Pods at the connection end e. If e.Pod is set, it looks the Pod up by that name. If e.Pod is
+// empty, it returns the Pods whose status has e.Addr, with these exceptions:
+//   - In the State of a node, the node's own Pods are not found by address.
+//   - Terminating Pods count only if no other Pod has the address.
+//
+// Pods that have terminated or use hostNetwork are never returned.
 func (s *State) podsAt(e End) []*corev1.Pod {
 	if e.Pod != "" {
 		if p := s.pod(e); p != nil && !hasEnded(p) && !p.Spec.HostNetwork {

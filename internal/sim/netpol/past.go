@@ -10,11 +10,12 @@ import (
 	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 )
 
-// Past evaluates one connection incrementally while the objects of a State change one at a time. The cost of a change
-// does not grow with the number of policies, unless it affects one of the connection's ends.
+// Past is an incremental evaluator for the policy verdict on one connection, while the objects of a State change one at
+// a time. The cost of a change does not grow with the number of policies, unless the change affects one of the
+// connection's ends.
 //
-// Policies with the same outcome for the connection are interchangeable, and there are few possible outcomes. So Past
-// groups the policies by outcome, and evaluates a State that has one policy from each group.
+// Policies with the same outcome for the connection are interchangeable, and there are few possible outcomes. The
+// evaluator therefore groups the policies by outcome, and evaluates a State that has one policy from each group.
 type Past struct {
 	d Direction
 	c Connection
@@ -36,8 +37,8 @@ type policyOutcome struct {
 	allow, deny, blind, passes, decided bool
 }
 
-// key encodes the outcome as a string. Past groups the policies with the same outcome, and stores one policy of each
-// group under this key.
+// key encodes the outcome as a string. The evaluator Past uses the string as a map key, under which it stores one of
+// the policies with this outcome.
 func (y policyOutcome) key() string {
 	key := []byte{byte(y.priority >> 8), byte(y.priority), 0}
 	for i, set := range [...]bool{y.allow, y.deny, y.blind, y.passes, y.decided} {
@@ -49,7 +50,8 @@ func (y policyOutcome) key() string {
 }
 
 // Past returns an evaluator for the connection c in direction d, which updates its verdict as objects change one at a
-// time. The State s must be that of a node. The evaluator starts with the objects of s, and never modifies s.
+// time. The caller must use a State that holds one node's objects, not the API server's. The evaluator starts with the
+// objects of s, and never modifies s.
 func (s *State) Past(d Direction, c Connection) *Past {
 	p := &Past{d: d, c: c, regroup: true, groups: map[policyOutcome]int{},
 		policies:        map[string]*networkingv1.NetworkPolicy{},
@@ -85,7 +87,7 @@ func put[T any](m map[string]*T, key string, o *T) bool {
 	return true
 }
 
-// SetPolicy replaces a NetworkPolicy. Here and in the other setters, nil deletes the object.
+// SetPolicy replaces the NetworkPolicy with the given namespace/name key, or deletes it if policy is nil.
 func (p *Past) SetPolicy(key string, policy *networkingv1.NetworkPolicy) {
 	if subject, _ := p.c.ends(p.d); namespaceOf(key) != namespaceOf(subject.Pod) {
 		return
@@ -97,7 +99,7 @@ func (p *Past) SetPolicy(key string, policy *networkingv1.NetworkPolicy) {
 	put(p.policies, key, policy)
 }
 
-// SetClusterPolicy replaces a ClusterNetworkPolicy.
+// SetClusterPolicy replaces the ClusterNetworkPolicy with the given name, or deletes it if policy is nil.
 func (p *Past) SetClusterPolicy(name string, policy *policyv1beta1.ClusterNetworkPolicy) {
 	if !p.regroup {
 		p.countCluster(p.clusterPolicies[name], -1)
@@ -113,7 +115,7 @@ func (p *Past) SetPod(key string, pod *corev1.Pod) {
 	}
 }
 
-// SetPeers replaces the Pods of all nodes; nil means that they are not known.
+// SetPeers replaces the Pods of all nodes (State.Peers). A nil map means that these Pods are not known.
 func (p *Past) SetPeers(peers map[string]*corev1.Pod) {
 	p.ends.Peers = nil
 	p.regroup = true
@@ -125,8 +127,8 @@ func (p *Past) SetPeers(peers map[string]*corev1.Pod) {
 	}
 }
 
-// SetPeer replaces one entry among the Pods of all nodes (State.Peers), or deletes it if pod is nil. These Pods must be
-// known: the last call of SetPeers must not have passed nil.
+// SetPeer replaces one entry among the Pods of all nodes (State.Peers), or deletes it if pod is nil. Call it only while
+// these Pods are known, that is, after SetPeers has received a map that is not nil.
 func (p *Past) SetPeer(key string, pod *corev1.Pod) {
 	_, peer := p.c.ends(p.d)
 	has := func(ip corev1.PodIP) bool {
@@ -139,7 +141,7 @@ func (p *Past) SetPeer(key string, pod *corev1.Pod) {
 	p.regroup = put(p.ends.Peers, key, pod) || p.regroup
 }
 
-// SetNode replaces a Node.
+// SetNode replaces the Node with the given name, or deletes it if node is nil.
 func (p *Past) SetNode(name string, node *corev1.Node) {
 	if _, peer := p.c.ends(p.d); node != nil && !isAddressOf(node, peer.Addr) && !peer.isHeldBy(name) {
 		node = nil
@@ -147,7 +149,7 @@ func (p *Past) SetNode(name string, node *corev1.Node) {
 	p.regroup = put(p.ends.Nodes, name, node) || p.regroup
 }
 
-// SetNamespace replaces a Namespace.
+// SetNamespace replaces the Namespace with the given name, or deletes it if namespace is nil.
 func (p *Past) SetNamespace(name string, namespace *corev1.Namespace) {
 	put(p.ends.Namespaces, name, namespace)
 	p.regroup = p.regroup || name == namespaceOf(p.c.From.Pod) || name == namespaceOf(p.c.To.Pod)
@@ -224,8 +226,9 @@ func (p *Past) countCluster(policy *policyv1beta1.ClusterNetworkPolicy, delta in
 	updateGroup(p, p.ends.ClusterPolicies, y, policy, delta)
 }
 
-// updateGroup adds delta to the number of policies that have the outcome y. The map representatives holds one policy
-// for each outcome. The first policy with an outcome is stored there, and stays until the number drops to zero.
+// updateGroup adds delta to the number of policies that have the outcome y. It also maintains the map of
+// representatives, which holds one policy for each outcome. The first policy with an outcome is stored in that map, and
+// stays until the number drops to zero.
 func updateGroup[T any](p *Past, representatives map[string]*T, y policyOutcome, policy *T, delta int) {
 	p.groups[y] += delta
 	switch {

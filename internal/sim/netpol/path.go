@@ -33,8 +33,9 @@ func (w Path) Egress() Connection {
 	return c
 }
 
-// Ingress returns the connection as the server's node may see it, once for each possible source address, most likely
-// first. Traffic from a node has the node's gateway address as its source or, without a tunnel, the node's own address.
+// Ingress returns the connection as the ingress policies of the server's node may see it. The list has one entry for
+// each possible source address, the most likely first. There can be several, because traffic from a node may have the
+// node's gateway address or its own address as the source.
 func (w Path) Ingress(nodes map[string]*corev1.Node) []Connection {
 	v6 := w.Server.Addr.Is6()
 	entry := w.Entry
@@ -124,7 +125,7 @@ func (s *State) Forbids(w Path) *Reason {
 }
 
 // To returns a copy of the path w with the given endpoint as its server. It looks up the endpoint's Pod and node in the
-// State, which must have been returned by Read.
+// State s. The function Read must have created s.
 func (s *State) To(w Path, endpoint netip.AddrPort) Path {
 	w.Server = s.EndAt(endpoint.Addr())
 	w.Port = endpoint.Port()

@@ -12,8 +12,8 @@ import (
 	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 )
 
-// rule is a rule of a NetworkPolicy or a ClusterNetworkPolicy. It matches if one of its peers and one of its ports
-// match. An empty list matches everything.
+// rule is a rule of a NetworkPolicy or a ClusterNetworkPolicy. It matches a connection if one of its peers and one of
+// its ports match. An empty list of peers or ports matches everything.
 type rule struct {
 	name   string
 	action policyv1beta1.ClusterNetworkPolicyRuleAction
@@ -41,7 +41,8 @@ type peer struct {
 
 func (p *peer) isPods() bool { return p.namespace != "" || p.namespaces != nil }
 
-// port is a port range or a named port. A named port without a protocol accepts the protocol of the container's port.
+// port is a port range or a named port in a policy rule. A named port without a protocol matches a container port of
+// any protocol.
 type port struct {
 	proto       corev1.Protocol
 	first, last int32
@@ -191,8 +192,8 @@ func matchIf(b bool) match {
 	return no
 }
 
-// matches returns whether the rule r matches the connection. Several Pods may have the address of the remote end. A
-// Deny rule then matches if it matches at least one of them, and any other rule only if it matches all of them.
+// matches returns whether the rule r matches the connection. Several Pods may have the address of the remote end. In
+// that case, a Deny rule needs to match only one of these Pods, and any other rule must match all of them.
 func (j *evaluation) matches(r *rule) match {
 	if j.d == Ingress && j.portMatches(r, j.subject) == no {
 		return no

@@ -174,8 +174,8 @@ func newList(gvk schema.GroupVersionKind) (runtime.Object, error) {
 	return scheme.Scheme.New(gvk)
 }
 
-// reactWatch opens a watch. If the client gives a resource version, the watch begins with the changes after that
-// version. Otherwise it begins with all objects.
+// reactWatch opens a watch. If the client gives a resource version other than "0", the watch begins with the changes
+// after that version. In all other cases, it begins with an Added event for each selected object.
 func (s *server) reactWatch(action testing.Action) (handled bool, ret watch.Interface, err error) {
 	a, ok := action.(testing.WatchActionImpl)
 	if !ok {

@@ -36,8 +36,9 @@ func checkSupported(action testing.Action) error {
 	return nil
 }
 
-// scale returns the scale subresource of a workload. If wanted is not nil, it first updates the workload's replicas.
-func (s *server) scale(kind kube.Kind, namespace, name string, wanted *autoscalingv1.Scale) (runtime.Object, error) {
+// scale returns the scale subresource of a Deployment, ReplicaSet or StatefulSet. If newScale is not nil, it first sets
+// the object's replicas from newScale.
+func (s *server) scale(kind kube.Kind, namespace, name string, newScale *autoscalingv1.Scale) (runtime.Object, error) {
 	o, err := s.c.Get(kind, namespace, name)
 	if err != nil {
 		return nil, err
@@ -67,8 +68,8 @@ func (s *server) scale(kind kube.Kind, namespace, name string, wanted *autoscali
 	if replicas == nil {
 		return nil, fmt.Errorf("%s/scale is not modelled", kind.Resource().Resource)
 	}
-	if wanted != nil {
-		*replicas, m.ResourceVersion = wanted.Spec.Replicas, wanted.ResourceVersion
+	if newScale != nil {
+		*replicas, m.ResourceVersion = newScale.Spec.Replicas, newScale.ResourceVersion
 		if _, err := s.c.Update(o); err != nil {
 			return nil, err
 		}

@@ -51,7 +51,8 @@ type Owners struct {
 	lastActive   map[netip.AddrPort]time.Duration
 }
 
-// owner describes the node that held an Egress IP when the cluster last settled.
+// owner describes the node that held an Egress IP when the cluster last settled. It also holds the state that is needed
+// to tell whether that node has stayed healthy since.
 type owner struct {
 	node        *sim.Node
 	handVersion int
@@ -115,9 +116,9 @@ func (c *Owners) AfterSettle() {
 	}
 }
 
-// allArePreferred reports whether every address from a pool must now be on the node that ranks first for it. This
-// requires that gossip has converged and no node has a fault. Each node must also have room for all addresses, so that
-// no address can displace another.
+// allArePreferred reports whether every address from a pool must now be on its preferred node, the node that placement
+// ranks first for the address. This requires that gossip has converged and no node has a fault. Each node must also
+// have room for all addresses, so that no address can displace another.
 func (c *Owners) allArePreferred() bool {
 	view := c.cluster.View(c.world.Nodes()[0])
 	addresses := len(view.Schedule())
@@ -126,8 +127,10 @@ func (c *Owners) allArePreferred() bool {
 }
 
 // ownerOf returns a record of the node that holds ip, an address of the Egress eg. It ignores nodes that are cut off
-// from the network or whose agent is down. It returns nil unless exactly one node remains, and that node is healthy,
-// idle and not cordoned. It also returns nil if the node's agent did not configure the address.
+// from the network or whose agent is down. It returns nil unless all of the following are true:
+//   - Exactly one of the remaining nodes has the address.
+//   - That node is healthy, idle and not cordoned.
+//   - The agent of that node has configured the address.
 func (c *Owners) ownerOf(eg *v1beta1.Egress, ip netip.Addr) *owner {
 	holders := slices.DeleteFunc(c.world.Holders(ip), func(name string) bool {
 		n := c.world.Node(name)
@@ -177,8 +180,8 @@ func (c *Owners) isIsolated(n *sim.Node) bool {
 		!slices.ContainsFunc(w.Externals(), func(x *sim.External) bool { return w.Reachable(n.Name(), x.Name()) })
 }
 
-// isSplit reports whether the network is partitioned between two nodes that both still reach another machine. Each of
-// the two may then consider itself the holder of an address.
+// isSplit reports whether the network is partitioned between two nodes, each of which still reaches some other machine.
+// Both nodes may then configure the same Egress IP.
 func (c *Owners) isSplit() bool {
 	nodes := c.world.Nodes()
 	for i, a := range nodes {
@@ -219,9 +222,9 @@ func (c *Owners) forgetUnhealthy() {
 	})
 }
 
-// ObjectChanged must be called for each change in the API server. It suspends all checks if the change can move an
-// address to another node. If the change can only affect which Egress applies to a Pod, it suspends only the check for
-// TCP resets.
+// ObjectChanged must be called for each event e in the API server. It suspends all checks of Owners if the event can
+// move an Egress IP to another node. If the event can only affect which Egress applies to a Pod, it suspends only the
+// check for TCP resets.
 func (c *Owners) ObjectChanged(e kube.Event) {
 	var inputs any
 	switch o := e.Object.(type) {
@@ -259,9 +262,9 @@ func (c *Owners) ObjectChanged(e kube.Event) {
 	}
 }
 
-// servicesChanged handles the API event e for a Service that has an address from a pool. It suspends the checks if the
-// Service is new, or if its address, pool or spec has changed, because the Service may share an address. key is the
-// Service's kind and name.
+// servicesChanged handles the API event e for a Service that has an address from a pool. It suspends the checks of
+// Owners if the Service is new, or if the Service's address, pool or spec has changed. The reason is that the Service
+// may share its address with an Egress. key is the Service's kind and name.
 func (c *Owners) servicesChanged(e kube.Event, key string) {
 	svc := e.Object.(*corev1.Service)
 	ip, pool := reference.BalancerOf(svc)
@@ -305,10 +308,10 @@ func (c *Owners) BeforeTold(n *sim.Node, ev any) {
 	}
 }
 
-// Frame inspects the packet p. from is the name of the machine that sends it. Frame reports a failure if the packet
-// resets a tracked TCP connection whose path has changed, although the node that holds the connection's Egress IP is
-// healthy.
-func (c *Owners) Frame(from string, p *packet.Packet) {
+// Frame inspects the packet p, which the machine named sender sends. It watches for TCP resets on the tracked
+// connections, whose Egress IP is still on a healthy node. It reports a failure if a reset shows that such a connection
+// has moved to another node or source address.
+func (c *Owners) Frame(sender string, p *packet.Packet) {
 	if p.Proto != packet.ProtoTCP || p.Inner != nil {
 		return
 	}
@@ -333,12 +336,12 @@ func (c *Owners) Frame(from string, p *packet.Packet) {
 			case p.TCPFlags&packet.RST == 0:
 				c.lastActive[e.OrigSrc] = c.world.Now()
 				c.judge.Pass(resetRule)
-			case toServer && c.world.Node(from) == nil: // a router forwards what a node has sent
-			case toServer && from != t.node.Name(), fromServer && dst != e.ReplyDst:
+			case toServer && c.world.Node(sender) == nil: // a router forwards what a node has sent
+			case toServer && sender != t.node.Name(), fromServer && dst != e.ReplyDst:
 				r := reset{c.cluster, e, t.node, p.Dst, c.movedSince(p.Dst, e.OrigSrc)}
 				noResetCheck.Decide(c.judge, r, invariant.Failf(t.node.Name(),
-					"%s has reset the connection from %s to %s, although its holder of %s is healthy", from, e.OrigSrc,
-					e.OrigDst, ip))
+					"%s has reset the connection from %s to %s, although its holder of %s is healthy", sender,
+					e.OrigSrc, e.OrigDst, ip))
 			}
 		}
 	}

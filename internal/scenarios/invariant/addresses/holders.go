@@ -45,9 +45,9 @@ var Removed = invariant.NewExemption(invariant.Exemption{
 	Accepts:      "The source address was removed from the node, and the agent has not finished following that.",
 })
 
-// oneHolderCheck checks that at most one node has an address. Its observation is the number of nodes that have the
-// address and have no fault or partition. Only such nodes can know of each other, so a conflict is accepted unless
-// there are at least two.
+// oneHolderCheck checks that at most one node has an address. The value passed to its Decide method is the number of
+// nodes that have the address and have no fault or partition. A conflict is accepted if that number is 0 or 1, because
+// only nodes without a fault or partition can know of each other.
 var oneHolderCheck = invariant.Allow(holderRule, invariant.When(TwoHolders, func(quiet int) bool { return quiet <= 1 }))
 
 // Holders maps each Egress IP, and each load-balancer IP from a pool, to the nodes that hold it. It omits a node that
@@ -158,8 +158,10 @@ func placementFailure(format string, args ...any) *invariant.Failure {
 	return failure
 }
 
-// misplaced returns a failure if the address ip is on a node that is not eligible for it. It also returns a failure if
-// no node has the address, although the reference model expects a node to have it. Otherwise it returns nil.
+// misplaced checks the placement of the address ip, and returns nil if it finds no problem. It returns a failure in two
+// cases:
+//   - Exactly one node has the address, and that node is not eligible for it.
+//   - No node has the address, although the reference model expects a node to have it.
 func (s *snapshot) misplaced(ip netip.Addr) *invariant.Failure {
 	p := s.places[ip]
 	held := s.holders[ip]
@@ -172,8 +174,8 @@ func (s *snapshot) misplaced(ip netip.Addr) *invariant.Failure {
 	return nil
 }
 
-// checkCordoned checks that no cordoned node holds an Egress IP while another eligible node has room for it. It skips
-// an Egress for which a node has reported that it cannot hold the address.
+// checkCordoned checks that no cordoned node holds an Egress IP while an eligible node that is not cordoned has room
+// for the IP. It skips each Egress whose status has a per-node condition (see isNodeCondition).
 func (s *snapshot) checkCordoned() {
 	held := map[string]int{}
 	for _, names := range s.holders {
@@ -222,9 +224,9 @@ func isNodeCondition(c v1beta1.EgressCondition) bool {
 // that holds no address can no longer be explained by chance.
 const minAddressesPerNode = 10
 
-// checkSpread checks that every eligible node holds at least one address. The check applies only if there are at least
-// minAddressesPerNode addresses for each eligible node. Cordoned nodes stay empty while others have room, so they are
-// ignored unless all eligible nodes are cordoned.
+// checkSpread checks that addresses from pools are spread over their eligible nodes, so that no such node stays empty.
+// It groups the addresses by their set of eligible nodes, and checks only groups with at least minAddressesPerNode
+// addresses per node. A cordoned node may stay empty, unless all nodes of the group are cordoned.
 func (s *snapshot) checkSpread() {
 	view := s.view
 	places := s.places

@@ -85,8 +85,9 @@ func (c *Moves) checkSwitchDown() {
 	}
 }
 
-// recordHoldings records each Egress IP from a pool that is on exactly one node and has open TCP connections. That node
-// must be idle and free of faults. If the IP moves later, these connections must move with it.
+// recordHoldings records each Egress IP from a pool that is on exactly one node and has open TCP connections. It skips
+// the IP if that node is busy or has a fault. The records are used to check that the connections move along with the
+// IP. Connections are recorded only on the kernel datapath, and not in the mode noEncap.
 func (c *Moves) recordHoldings() {
 	c.forgetUncertain()
 	if !c.world.GossipSettled() || c.anyFault() {
@@ -147,8 +148,9 @@ func (c *Moves) forgetUncertain() {
 	})
 }
 
-// ObjectChanged stops tracking the Egress IPs whose connections need no longer survive a move to another node after the
-// API event e. For example, the event may delete a Node or edit the Egress.
+// ObjectChanged handles the API event e. After some events, such as the deletion of a Node or an edit of an Egress,
+// connections need not survive when their Egress IP moves to another node. ObjectChanged stops tracking the affected
+// Egress IPs.
 func (c *Moves) ObjectChanged(e kube.Event) {
 	maps.DeleteFunc(c.holdings, func(_ netip.Addr, t *holding) bool {
 		switch e.Kind {
@@ -164,8 +166,8 @@ func (c *Moves) ObjectChanged(e kube.Event) {
 }
 
 // BeforeTold must be called before the agent of node n receives the event ev. It tracks switch disconnections and
-// changes of gossip membership. If the node has lost an Egress IP, BeforeTold checks that the IP's connections have
-// moved to the next node.
+// changes of gossip membership. If the node has lost a tracked Egress IP, BeforeTold checks that the IP's connections
+// have moved to the node that has the IP now.
 func (c *Moves) BeforeTold(n *sim.Node, ev any) {
 	c.forgetUncertain()
 	switch e := ev.(type) {

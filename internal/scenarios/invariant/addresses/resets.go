@@ -38,15 +38,15 @@ type reset struct {
 	datapath.OpenConnection
 	holder *sim.Node
 	to     netip.Addr // the destination of the reset, which is the source that the server has seen
-	// moved is set if a node has configured the address to since the connection last worked.
+	// moved is set if a node has configured the address in the field "to" since the connection last worked.
 	moved bool
 }
 
 // maxFollowDelay is how long Pods on other nodes may take to start using an Egress IP after a node has configured it.
 const maxFollowDelay = 2 * time.Second
 
-// movedSince reports whether a node has configured the address ip after the connection from client last worked. A time
-// up to maxFollowDelay before the connection last worked also counts.
+// movedSince reports whether some node has configured the address ip since the connection from the given client last
+// worked. The comparison has a tolerance: a configuration up to maxFollowDelay earlier counts too.
 func (c *Owners) movedSince(ip netip.Addr, client netip.AddrPort) bool {
 	configured, known := c.configuredAt[ip]
 	active, seen := c.lastActive[client]

@@ -14,7 +14,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// checkEgressStatuses checks that the status of every Egress names its addresses, and the node that holds them.
+// checkEgressStatuses checks that the status of each Egress names its addresses, and the node that holds them. It skips
+// an Egress that has no address, or that has an address on several nodes.
 func (s *snapshot) checkEgressStatuses() {
 	for _, o := range invariant.List(s.cluster, kube.KindEgress) {
 		eg := o.(*v1beta1.Egress)

@@ -121,8 +121,9 @@ func (c *Tenants) ObjectChanged(e kube.Event) {
 
 // endLease stops tracking the allocation of the address ip. t is the Egress or Service that has changed.
 //
-// If t owned ip and has dropped that address entry or changed the entry's pool, t may still reuse ip. endLease then
-// allows ip as a replacement in each other entry of t that has the same pool and specifies no IP.
+// An Egress can request several addresses. If it drops the request that held ip, or moves that request to another pool,
+// it may reuse ip for a remaining request. endLease therefore allows ip in each remaining request that has the same
+// pool and specifies no IP.
 func (c *Tenants) endLease(ip netip.Addr, t tenant) {
 	ended := c.leases[ip]
 	delete(c.leases, ip)

@@ -42,11 +42,11 @@ func (a *Attempt) endedOnLossyLink() bool {
 	})
 }
 
-// endedBeforeUnreachable reports whether the connection's last packet was lost because the next machine is powered off
-// or partitioned, or because the network lacks a router. The packet may have been sent to that machine, or may have
-// waited for its MAC address.
+// endedBeforeUnreachable reports whether the connection's last packet was lost because the next machine on its path is
+// powered off or partitioned. It also returns true if the network lacks a router (see lackedRouter).
 //
-// The result is false if a frame for a node's transport address was sent to the wrong machine.
+// A frame that was sent to the wrong machine for a node's transport address does not count, even if that machine is
+// unreachable.
 func (a *Attempt) endedBeforeUnreachable() bool {
 	w := a.cluster.World
 	switch a.Journey.End.(type) {
@@ -82,8 +82,8 @@ func (a *Attempt) lackedRouter() bool {
 	})
 }
 
-// leaving returns the source addresses with which the connection may leave the cluster. It returns the zero value if
-// the client is not a Pod, or the destination is in a Pod network.
+// leaving returns the reference model's prediction of the source addresses with which the connection may leave the
+// cluster. It returns the zero value if the client is not a Pod, or the destination is in a Pod network.
 func (a *Attempt) leaving() (l reference.Leaving) {
 	from, to := a.Flow.From, a.destination().Addr()
 	if from.Pod == "" || a.cluster.PodNetwork(to) != nil {
@@ -96,8 +96,8 @@ func (a *Attempt) leaving() (l reference.Leaving) {
 func (a *Attempt) stayedOnNode() bool { return a.failed() && len(a.Journey.Hops) == 0 }
 
 // nodes returns the nodes to which the connection's packets were sent, or whose MAC address a packet waited for. If the
-// connection failed before it entered a tunnel, the result also has the nodes of its destination and of its Egress IPs.
-// The client's own node is never included.
+// request was lost before it entered a tunnel, the result also includes the nodes that have the destination address or
+// the client's Egress IPs. The client's own node is never included.
 func (a *Attempt) nodes() (list []*sim.Node) {
 	names := a.neighbours()
 	for _, h := range a.Journey.Hops {
@@ -122,9 +122,10 @@ func (a *Attempt) metUnsettledNode() bool {
 	return slices.ContainsFunc(a.nodes(), func(n *sim.Node) bool { return !a.cluster.Settled(n) })
 }
 
-// endedAtTypedCommand reports whether the connection failed and a command of the scenario may have caused that. The
-// command must have run in the client Pod, in the server Pod, or on the node where the last packet ended. Commands on a
-// node count only in handwritten scenarios, because generated scenarios run none that could break a connection.
+// endedAtTypedCommand reports whether the connection failed, and a shell command that the scenario has run may be the
+// cause. The command must have run in the client Pod, in the server Pod, or on the node where the last packet ended.
+// Commands on a node count only in handwritten scenarios, because generated scenarios run none that could break a
+// connection.
 func (a *Attempt) endedAtTypedCommand() bool {
 	w := a.cluster.World
 	last := w.Node(a.Journey.At())
@@ -162,7 +163,8 @@ func lacksKey(n, peer *sim.Node) bool {
 	return n.Encryption() == config.EncryptionRequired && known != peer.Netns().WireGuard().PublicKey
 }
 
-// tunnelHop is the transmission of one frame between two machines, with the cluster in which to look up addresses.
+// tunnelHop is the transmission of one frame between two machines. It also holds the cluster, so that its methods can
+// look up which node has an address.
 type tunnelHop struct {
 	cluster *history.Cluster
 	journey.Hop
@@ -173,8 +175,8 @@ type tunnelHop struct {
 // address every 5 s.
 const maxRelearnDelay = 10 * time.Second
 
-// wentToSecondHolder reports whether the frame went to one of several nodes that all have its destination address. It
-// also requires the following:
+// wentToSecondHolder reports whether the frame's destination address is on several nodes at once, and the frame went to
+// one of them. It returns true only if the following also holds:
 //   - One of these nodes has a fault or is partitioned, so that it cannot know of the conflict.
 //   - The sender can reach the receiver.
 //   - The sender has cached the receiver's MAC address for at most maxRelearnDelay.
@@ -192,9 +194,9 @@ func (a *Attempt) metSecondHolder() bool {
 	})
 }
 
-// missedUnannounced reports whether the frame missed the only node that has its destination address, and that node
-// never announced the address. An address is not announced if other software has configured it on a link other than the
-// uplink.
+// missedUnannounced reports whether the frame failed to reach the only node that has its destination address, and that
+// node never announced the address by ARP or NDP. A node does not announce an address that other software has
+// configured on a link other than the uplink.
 func (h tunnelHop) missedUnannounced() bool {
 	holders := h.cluster.World.Holders(h.Dst)
 	if len(holders) != 1 || holders[0] == h.To {
@@ -210,8 +212,9 @@ func (a *Attempt) missedUnannounced() bool {
 	return slices.ContainsFunc(a.Journey.Hops, missed) || (awaited.IsValid() && missed(journey.Hop{Dst: awaited}))
 }
 
-// wasNotReported reports whether an OpenFlow meter dropped the packet on its way to the agent, and the agent could have
-// had a reason to act on it. The agent would have sent a rejection, or recorded a denial by a network policy.
+// wasNotReported reports whether an OpenFlow meter dropped the packet on its way to the agent, and the packet may have
+// been sent to the agent for a valid reason. The valid reasons are a Service that rejects the connection, and a network
+// policy that denies it.
 func (a *Attempt) wasNotReported() bool {
 	if _, unreported := a.Journey.End.(packet.Unreported); !unreported {
 		return false
@@ -229,8 +232,8 @@ func (a *Attempt) wasOverBandwidth() bool {
 		})
 }
 
-// atLeast reports whether kilobits is at least quantity, a Kubernetes quantity in bits that is rounded down to
-// kilobits.
+// atLeast reports whether the number kilobits is at least as large as the given Kubernetes quantity. The quantity is in
+// bits, and is rounded down to kilobits for the comparison. An invalid quantity gives false.
 func atLeast(kilobits uint32, quantity string) bool {
 	bits, err := resource.ParseQuantity(quantity)
 	return err == nil && int64(kilobits) >= bits.Value()/1000
@@ -267,7 +270,7 @@ func (a *Attempt) lackedPeer() bool {
 }
 
 // metCapturedHost reports whether the client or the server has an address that is also the address of a Service. The
-// nodes intercept packets for such an address, so the packets do not reach the machine that has it.
+// nodes intercept packets for such an address, so the packets do not reach the client or server.
 func (a *Attempt) metCapturedHost() bool {
 	captured := func(x *sim.External) bool { return x != nil && a.cluster.IsBalancer(x) }
 	return captured(a.Flow.From.Ext) || captured(a.cluster.ExternalAt(a.destination().Addr())) ||
@@ -275,9 +278,9 @@ func (a *Attempt) metCapturedHost() bool {
 		a.repliedToCapturedNode()
 }
 
-// repliedToCapturedNode reports whether the client is a node, and another node's switch dropped the reply because it
-// was addressed to a Service. This happens if other software has added the Service's address to the client, and the
-// request used it as the source. In IPv6, the kernel may choose such a source.
+// repliedToCapturedNode reports whether the client is a node, and another node's switch dropped the reply because the
+// reply was addressed to a Service. This happens if other software has added the Service's address to the client node,
+// and the request used that address as its source. In IPv6, the kernel may choose such a source.
 func (a *Attempt) repliedToCapturedNode() bool {
 	client, last := a.Flow.From.Node, a.cluster.World.Node(a.Journey.At())
 	fromNode := client != nil && a.Flow.From.Pod == ""
@@ -304,8 +307,7 @@ func (a *Attempt) mayCapture(n *sim.Node, ip netip.Addr) bool {
 }
 
 // wasChainedAtHolder reports whether a Pod dialled a Service whose endpoint is the address of a second Service, and the
-// Pod's Egress applies to that endpoint. The Egress then treats the second Service as a destination outside the
-// cluster.
+// Pod has an Egress for that address. The Egress then treats the second Service as a destination outside the cluster.
 func (a *Attempt) wasChainedAtHolder() bool {
 	from := a.Flow.From
 	if a.dial == nil || !a.dial.Answer.Nested || from.Pod == "" || len(a.Journey.Translations) == 0 {
@@ -315,9 +317,11 @@ func (a *Attempt) wasChainedAtHolder() bool {
 	return l.Awaited || len(l.IPs) > 0
 }
 
-// wasMasqueradedBehindServices reports whether the connection left the cluster with the address of the last node on its
-// path, after an indirect translation of its destination. Indirect means by more than one Service, or by a node other
-// than the client's. With strictEgress, the result is true only if a node on the path has a fault or unfinished work.
+// wasMasqueradedBehindServices reports whether the connection went through Services and was then masqueraded. It
+// returns true if all of the following hold:
+//   - The destination was translated by more than one Service, or by a node other than the client's.
+//   - The server saw the address of the last node on the path as the source.
+//   - The setting strictEgress is off, or a node on the path has a fault or unfinished work.
 func (a *Attempt) wasMasqueradedBehindServices() bool {
 	path := &a.Journey
 	mayNotKnow := !a.cluster.Settled(a.Flow.From.Node) || a.metUnsettledNode()
@@ -349,9 +353,9 @@ func (a *Attempt) leftWithFormerAddress() bool {
 		!n.Netns().HasAddress(ip) && a.cluster.MayUseRemovedAddress(n, ip)
 }
 
-// wasUnrefusedFragment reports whether a fragmented datagram that should have been rejected was dropped instead. Only
-// the first fragment has a port, so the others may end in a switch, or travel on towards the dialled address and wait
-// for a neighbour on the way.
+// wasUnrefusedFragment reports whether a Service should have rejected a fragmented datagram, but the datagram was
+// dropped instead. This can happen because only the first fragment has a port number. The later fragments may be
+// dropped in a switch, or be routed towards the dialled address and get lost on the way.
 func (a *Attempt) wasUnrefusedFragment() bool {
 	from, awaited := a.Flow.From, a.Journey.AwaitedNeighbour()
 	_, inTunnel := a.Journey.End.(packet.NoTunnelNeighbour)

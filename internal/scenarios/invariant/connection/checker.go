@@ -44,7 +44,7 @@ var (
 		"A Pod's connection has the result that follows from the objects of its own one or two namespaces.")
 )
 
-// The reasons for which these rules cannot judge a connection.
+// The reasons for which the rules of this package may skip a connection instead of judging it.
 const (
 	tooLarge     invariant.Reason = "larger-than-mtu"
 	unknownEntry invariant.Reason = "entry-node-unknown"
@@ -117,11 +117,10 @@ func (a *Attempt) String() string {
 	return fmt.Sprintf("%s -> %s/%s", a.Flow.From.Name, a.way.Dialled, packet.ProtoName(a.Flow.Proto))
 }
 
-// decide records the outcome of the attempt a under the given check. failure is nil if the result was correct. decide
-// reports whether the result was correct without an exemption. There are two special cases:
-//   - A drop by a network policy counts as correct here. The policy checker judges it instead.
-//   - If the result was correct only after a retransmission, the lost first packet needs an exemption, but decide
-//     returns true.
+// decide records the outcome of the attempt a under the given check. The caller passes a nil failure if the attempt had
+// the expected result. decide returns true if failure is nil. There are two special cases:
+//   - If a network policy has dropped the connection, decide treats failure as nil. The policy checker judges the drop.
+//   - If only a retransmission had the expected result, decide also looks for an exemption for the lost first packet.
 func (c *Checker) decide(check invariant.Check[*Attempt], a *Attempt, failure *invariant.Failure) bool {
 	if a.Result.Verdict == sim.Drop && a.Result.Denied != nil {
 		c.policies.Denied(&a.Observation, &a.way)
@@ -138,8 +137,8 @@ func (c *Checker) decide(check invariant.Check[*Attempt], a *Attempt, failure *i
 	return check.Decide(c.judge, a, failure)
 }
 
-// judgeTunnelHops checks that each tunnel packet of the attempt went to the node that has the packet's destination
-// address. This check applies to any connection, whatever its destination.
+// judgeTunnelHops checks that each tunnel packet of the attempt a went to the node that has the packet's destination
+// address. See judgeHop for the cases that are skipped.
 func (c *Checker) judgeTunnelHops(a *Attempt) {
 	for _, hop := range a.Journey.Hops {
 		if hop.Tunnel {
@@ -148,9 +147,12 @@ func (c *Checker) judgeTunnelHops(a *Attempt) {
 	}
 }
 
-// judgeHop checks that the tunnel packet hop was sent to the node that has its destination address. It skips the check
-// unless exactly one reachable node without a fault has that address. It also skips the check if the sender is busy or
-// faulty, or if the address may be moving.
+// judgeHop checks that the tunnel packet in the given hop was sent to the node that has the packet's destination
+// address. It skips the check in these cases:
+//   - The sender or the receiver is not a node.
+//   - The sender is busy or has a fault.
+//   - The address may be moving between nodes.
+//   - The number of reachable nodes without a fault that have the address is not exactly one.
 func (c *Checker) judgeHop(a *Attempt, hop journey.Hop) {
 	from := c.world.Node(hop.From)
 	if from == nil {

@@ -21,16 +21,16 @@ type Caller struct {
 	NodeAddr netip.Addr // the address of that node as other nodes see it
 }
 
-// Decider returns the node that chooses the Service endpoint for the caller's connection, and the client as that node
-// sees it. The parameter at names the node whose own address is dialled. The parameter next names the node through
-// which an external host routes. Either may be "".
-func (c Caller) Decider(at, next string) (node string, client reference.Client) {
+// Decider returns the node that chooses the Service endpoint for the connection of the client c. It also returns the
+// client as that node sees it. dialledNode names the node whose own address is dialled. nextHop names the node through
+// which an external host routes. Either name may be "".
+func (c Caller) Decider(dialledNode, nextHop string) (node string, client reference.Client) {
 	switch {
 	case c.Node == "":
-		return cmp.Or(at, next), reference.Client{Addr: c.Addr, Kind: reference.Outside}
+		return cmp.Or(dialledNode, nextHop), reference.Client{Addr: c.Addr, Kind: reference.Outside}
 	// a connection to another node's address leaves with the address of the client's node
-	case at != "" && at != c.Node:
-		return at, reference.Client{Addr: c.NodeAddr, Kind: reference.Outside}
+	case dialledNode != "" && dialledNode != c.Node:
+		return dialledNode, reference.Client{Addr: c.NodeAddr, Kind: reference.Outside}
 	case c.Pod:
 		return c.Node, reference.Client{Addr: c.Addr, Kind: reference.LocalPod}
 	}
@@ -54,9 +54,9 @@ type Dial struct {
 
 // Judge compares the actual result r of the connection with the expected result. It returns nil if r is correct.
 //
-// If the caller knows that nothing listens at the chosen endpoint, it passes that endpoint as closed. A rejection or a
-// drop is then correct too. Otherwise closed is the zero value.
-func (d *Dial) Judge(r sim.Result, closed netip.AddrPort) *invariant.Failure {
+// closedEndpoint is the chosen endpoint if it is known not to answer, and the zero value if not. If closedEndpoint is
+// one of the expected endpoints, a rejection or a drop is correct too.
+func (d *Dial) Judge(r sim.Result, closedEndpoint netip.AddrPort) *invariant.Failure {
 	a := d.Answer
 	why := ""
 	model := d.Answer.Model
@@ -76,15 +76,15 @@ func (d *Dial) Judge(r sim.Result, closed netip.AddrPort) *invariant.Failure {
 	case sim.Unclosed:
 		why = "answered, but " + r.Note
 	case sim.Reject:
-		if !a.Allows(reference.Reject) && !slices.Contains(a.Backends, closed) {
+		if !a.Allows(reference.Reject) && !slices.Contains(a.Backends, closedEndpoint) {
 			why = "refused"
 		}
 	default:
-		if !a.Allows(reference.Drop) && !slices.Contains(a.Backends, closed) {
+		if !a.Allows(reference.Drop) && !slices.Contains(a.Backends, closedEndpoint) {
 			why = "silence" + noteSuffix(r)
 		}
 	}
-	if why == "" || (d.alternative != nil && d.alternative.Judge(r, closed) == nil) {
+	if why == "" || (d.alternative != nil && d.alternative.Judge(r, closedEndpoint) == nil) {
 		return nil
 	}
 	want := fmt.Sprint(a.Verdicts)

@@ -17,7 +17,8 @@ import (
 )
 
 // egressPerSettle is the maximum number of test connections from Pods to external hosts after the cluster has settled.
-// egressPerStep is the maximum after a write by an agent that could change source addresses.
+// egressPerStep is the maximum number of such connections after an agent has made a write that could change source
+// addresses.
 const (
 	egressPerSettle = 12
 	egressPerStep   = 2
@@ -46,8 +47,8 @@ func (c *Checker) egressFlows(pods []string) (out []sim.Flow) {
 }
 
 // AtEffect must be called after an agent has made the write e to its node. If the write can affect source addresses,
-// AtEffect sends test connections to external hosts and checks their source. The clients are the Pods whose Egress the
-// write concerns. If there are none, the client is an arbitrary Pod.
+// AtEffect sends test connections from Pods to external hosts, and checks their source. It sends them from the Pods
+// whose Egress the write concerns. If there is no such Pod, it may send them from an arbitrary Pod.
 func (c *Checker) AtEffect(e effects.Entry) {
 	if len(c.world.Externals()) == 0 {
 		return
@@ -90,9 +91,9 @@ func servedPort(x *sim.External) uint16 {
 	return 0
 }
 
-// takeTrialCredit limits the rate of test connections after writes that concern no Pod's Egress. It reports whether to
-// send one now. A test connection costs more in a larger cluster. A cluster with more than 100 nodes and Pods in total
-// therefore gets one only after some of these writes.
+// takeTrialCredit reports whether to send a test connection now, after an agent's write that concerns no Pod's Egress.
+// It acts as a rate limiter, because a test connection costs more in a larger cluster. With at most 100 nodes and Pods
+// in total, it always returns true. In a larger cluster, it returns true for only a share of the calls.
 func (c *Checker) takeTrialCredit() bool {
 	const spacesPerTrial = 100
 	c.trialCredit += spacesPerTrial
@@ -106,8 +107,8 @@ func (c *Checker) takeTrialCredit() bool {
 // listedPerEffect bounds the average cost of nextPod, as the number of Pods listed per call.
 const listedPerEffect = 64
 
-// nextPod returns a list with one running Pod, which varies between calls, or nil. In a large cluster, it reuses its
-// list of Pods for many calls.
+// nextPod returns a list with the namespace/name of one running Pod, or nil if it finds none. Successive calls rotate
+// through the Pods. In a large cluster, the Pods are listed only once for many calls.
 func (c *Checker) nextPod() []string {
 	c.podsAge++
 	if c.podsAge*listedPerEffect >= len(c.pods) {
@@ -157,15 +158,15 @@ func (c *Checker) tryEgress() {
 	})
 }
 
-// Arrived checks the source address of the connection f, which the scenario has opened from a Pod. The parameter at is
-// the socket that the connection has reached, and seen is the source address that the socket saw. Arrived ignores the
-// checkers' own test connections.
-func (c *Checker) Arrived(f sim.Flow, seen netip.Addr, at netip.AddrPort) {
+// Arrived checks the source address of the connection f, which the scenario has opened from a Pod. socket is the
+// address that the connection has reached, and source is the source address that the server saw. Arrived ignores the
+// checkers' own test connections, and connections that arrive inside the cluster.
+func (c *Checker) Arrived(f sim.Flow, source netip.Addr, socket netip.AddrPort) {
 	if c.trials.Sending() || f.From.Pod == "" || f.Bind.IsValid() {
 		return
 	}
 	o := trials.Observation{Flow: f, Journey: c.world.LastJourney()}
-	o.Result = sim.Result{Arrived: true, Source: seen, To: at.Addr(), Port: at.Port()}
+	o.Result = sim.Result{Arrived: true, Source: source, To: socket.Addr(), Port: socket.Port()}
 	for _, h := range o.Journey.Hops {
 		if !h.Reply && c.world.Node(h.From) != nil {
 			o.Result.Via = h.From
@@ -174,8 +175,8 @@ func (c *Checker) Arrived(f sim.Flow, seen netip.Addr, at netip.AddrPort) {
 	c.judgeSource(c.attempt(o))
 }
 
-// judgeSource checks the source address of a Pod's connection that has arrived outside the cluster. It applies even if
-// the Pod dialled another address, such as that of a Service.
+// judgeSource checks the source address of a Pod's connection that has arrived at a server outside the cluster. The
+// check applies even if the Pod dialled a Service instead of the server's own address.
 func (c *Checker) judgeSource(a *Attempt) {
 	from := a.Flow.From
 	r := a.Result
@@ -247,25 +248,25 @@ func (c *Checker) awaitsHolder(a *Attempt) bool {
 	return l.Awaited || slices.ContainsFunc(l.IPs, unheld)
 }
 
-// egressFailure returns a failure for the attempt a, a connection from a Pod to an external host. The parameter to is
-// the host's address, and the parameter what describes the wrong result.
-func (c *Checker) egressFailure(a *Attempt, to netip.Addr, what string) *invariant.Failure {
-	from, server := a.Flow.From, to.String()
-	if x := c.cluster.ExternalAt(to); x != nil {
+// egressFailure returns a failure for the attempt a, a connection from a Pod to an external host. hostAddr is the
+// host's address, and problem describes the wrong result.
+func (c *Checker) egressFailure(a *Attempt, hostAddr netip.Addr, problem string) *invariant.Failure {
+	from, server := a.Flow.From, hostAddr.String()
+	if x := c.cluster.ExternalAt(hostAddr); x != nil {
 		server = x.Name()
 	}
-	if to != a.Flow.To {
+	if hostAddr != a.Flow.To {
 		server += " through " + a.way.Dialled.String()
 	}
-	failure := invariant.Failf(from.Node.Name(), "a new connection from Pod %s to %s %s; %s", from.Pod, server, what,
-		c.wantSource(from, to))
-	l := c.cluster.View(from.Node).LeavesFor(from.Pod, to)
+	failure := invariant.Failf(from.Node.Name(), "a new connection from Pod %s to %s %s; %s", from.Pod, server, problem,
+		c.wantSource(from, hostAddr))
+	l := c.cluster.View(from.Node).LeavesFor(from.Pod, hostAddr)
 	var sources []string
 	for _, ip := range l.IPs {
 		sources = append(sources, ip.String())
 	}
 	if l.Plain {
-		sources = append(sources, from.Node.Transport(to.Is6()).String())
+		sources = append(sources, from.Node.Transport(hostAddr.Is6()).String())
 	}
 	failure.Flow = &a.Flow
 	failure.Model = "reference.View.LeavesFor"

@@ -21,8 +21,8 @@ import (
 // This file checks the parts of invariant 5 that need more than one connection or packet: parallel connections, ICMP
 // errors, and repeated requests. They are checked for the probes of generated scenarios.
 
-// exchangeKey identifies traffic that must stay with one Service endpoint. This is normally one UDP flow. If the source
-// port is 0, it is all connections of a client under session affinity.
+// exchangeKey identifies traffic that must stay with one Service endpoint. Normally the key stands for one UDP or SCTP
+// flow. A key with the source port 0 stands for all connections of one client to a Service port with session affinity.
 type exchangeKey struct {
 	from  netip.AddrPort
 	to    netip.AddrPort
@@ -34,7 +34,7 @@ type exchangeKey struct {
 type exchange struct {
 	*Attempt
 	at          time.Duration
-	fingerprint string // see factsOf
+	fingerprint string // see endpointFingerprint
 }
 
 // maxExchangeIdle is the longest pause after which a UDP flow must still have its endpoint. Conntrack forgets the flow
@@ -93,10 +93,10 @@ type lastReply struct {
 // server return.
 const maxFlowIdle = 300 * time.Second
 
-// allowFormerEndpoint handles an observed UDP or SCTP probe o that continues an earlier flow. Such a probe may keep the
-// flow's endpoint, even though new connections go elsewhere. If that endpoint is still serving, allowFormerEndpoint
-// adds it to the backends that the expectation d allows. It ignores TCP, because a TCP probe is always a new
-// connection.
+// allowFormerEndpoint widens the expected result d for the observed connection o, which the scenario has sent. If o
+// continues an earlier UDP or SCTP flow, it may keep that flow's endpoint, even though new connections go elsewhere.
+// allowFormerEndpoint therefore adds that endpoint to d, provided that the endpoint is still serving. It also records
+// the endpoint of o for the next call. It ignores TCP.
 func (c *Checker) allowFormerEndpoint(p *plan, d *Dial, o trials.Observation) {
 	f := o.Flow
 	if f.SPort == 0 || f.Proto == packet.ProtoTCP {
@@ -124,7 +124,7 @@ func (c *Checker) shortestAffinity() time.Duration {
 
 // endpointFingerprint returns a string that changes whenever a client may legitimately be moved to another endpoint.
 // backend is the namespace/name of the Pod that is the client's current endpoint. The result is "" if that Pod is not
-// ready. It is also "" if gossip has not converged, because an address may then be moving.
+// ready or is terminating. It is also "" if gossip has not converged, because an address may then be moving.
 func (c *Checker) endpointFingerprint(p *plan, backend string) string {
 	namespace, name, _ := strings.Cut(backend, "/")
 	pod, _ := invariant.Get(c.cluster, kube.KindPod, namespace, name).(*corev1.Pod)
@@ -155,9 +155,11 @@ func (c *Checker) endpointFingerprint(p *plan, backend string) string {
 const parallelConnections = 6
 
 // checkParallelAffinity checks session affinity for a client that opens its first connections to the target t
-// simultaneously. All of them must reach the same endpoint. To simulate this, each connection is rolled back before the
-// next, so none sees the flows that the switch has learned from another. The client is chosen at random, because the
-// switch already knows the client of the scenario's probe.
+// simultaneously. All of these connections must reach the same endpoint.
+//
+// To simulate simultaneous connections, the effects of each one are rolled back before the next. No connection then
+// sees the flows that the switch has learned from another. The client is chosen at random, because the switch has
+// already learned flows for the scenario's own client.
 func (c *Checker) checkParallelAffinity(t trials.Target) {
 	clients := c.trials.Clients()
 	src := clients[c.trials.Draw(len(clients))]
@@ -210,9 +212,11 @@ func (c *Checker) checkICMPError(p *plan, probe *Attempt) {
 	})
 }
 
-// checkDSRSource checks that, with direct server return, the endpoint sees the address of an external client. This is
-// stricter than the reference model, which also allows NAT because some addresses need it. The check therefore covers
-// only load-balancer IPs that no machine can have, and addresses from a pool in the nodes' subnet.
+// checkDSRSource checks that the endpoint sees the external client's own address if a Service uses direct server
+// return. The reference model is less strict and also allows NAT, because some Service addresses need NAT. The check
+// therefore covers only these dialled addresses:
+//   - load-balancer IPs that no machine can have
+//   - addresses from a pool in the nodes' subnet
 func (c *Checker) checkDSRSource(p *plan, a *Attempt) {
 	direct := a.dial.Answer.Direct && c.cluster.Options.Tunnelled && p.src.Ext != nil && p.Node == "" && !p.Each
 	if !direct || c.cluster.PodAt(a.Result.To) == "" || c.needsNAT(p) {
@@ -225,9 +229,11 @@ func (c *Checker) checkDSRSource(p *plan, a *Attempt) {
 	dsrSourceCheck.Decide(c.judge, a, failure)
 }
 
-// needsNAT reports whether the dialled address in plan p needs NAT even with direct server return. This holds for an
-// Egress IP, for an address from a pool with a subnet of its own, and for an address that other software has put on the
-// node.
+// needsNAT reports whether the address that the planned connection p dials needs NAT even with direct server return.
+// This holds for these addresses:
+//   - an Egress IP
+//   - an address from a pool with a subnet of its own
+//   - an address that other software has put on the node that chooses the endpoint
 func (c *Checker) needsNAT(p *plan) bool {
 	ip := p.At.Addr()
 	copies := 0

@@ -9,8 +9,8 @@ import (
 )
 
 var (
-	// FirstPacket accepts the loss of a first packet while a userspace switch resolves a tunnel neighbour. It also
-	// applies on real nodes.
+	// FirstPacket is the exemption for a first packet that a userspace switch drops while it resolves the MAC address
+	// of a tunnel's next hop. It is used both in the simulator and on real nodes.
 	FirstPacket = invariant.NewExemption(invariant.Exemption{
 		Name: "first-packet", Kind: invariant.Limit, Doc: "reference/nodes.md#the-userspace-datapath",
 		Scenario: "egress/E-001-static-address", Mutant: 2701,
@@ -109,15 +109,16 @@ var (
 	})
 )
 
-// excuse returns an Excuse that accepts a failure under the exemption e if the function applies returns true. Unlike
-// invariant.When, it never accepts the placeholder Attempt that stands for a lost first packet.
-func excuse(e *invariant.Exemption, applies func(*Attempt) bool) invariant.Excuse[*Attempt] {
-	return invariant.When(e, func(a *Attempt) bool { return !a.retried && applies(a) })
+// excuse returns an Excuse that accepts a failure under the exemption e if hasCause returns true for the Attempt.
+// Unlike invariant.When, it never accepts an Attempt whose field retried is set, because all other fields of such an
+// Attempt are empty.
+func excuse(e *invariant.Exemption, hasCause func(*Attempt) bool) invariant.Excuse[*Attempt] {
+	return invariant.When(e, func(a *Attempt) bool { return !a.retried && hasCause(a) })
 }
 
-// Allow returns a Check of the rule r for connections. The Check first tries the exemptions that any connection may
-// need, such as a lossy link, and then the excuses in the parameter others.
-func Allow(r *invariant.Rule, others ...invariant.Excuse[*Attempt]) invariant.Check[*Attempt] {
+// Allow returns a Check of the rule r for connections. On a failure, the Check first tries the exemptions that any
+// connection may need, such as that for a lossy link. It then tries extraExcuses.
+func Allow(r *invariant.Rule, extraExcuses ...invariant.Excuse[*Attempt]) invariant.Check[*Attempt] {
 	return invariant.Allow(r, append([]invariant.Excuse[*Attempt]{
 		invariant.When(FirstPacket, func(a *Attempt) bool { return a.retried }),
 		excuse(lossyLink, (*Attempt).endedOnLossyLink),
@@ -125,7 +126,7 @@ func Allow(r *invariant.Rule, others ...invariant.Excuse[*Attempt]) invariant.Ch
 		excuse(unsettledNode, (*Attempt).metUnsettledNode),
 		excuse(addresses.TwoHolders, (*Attempt).metSecondHolder),
 		excuse(refusalRate, (*Attempt).wasNotReported),
-	}, others...)...)
+	}, extraExcuses...)...)
 }
 
 var (

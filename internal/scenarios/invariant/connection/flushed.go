@@ -12,9 +12,9 @@ import (
 // checkFlushedFlows checks that open UDP, SCTP and ICMP flows leave the cluster with the source address that new flows
 // would get.
 //
-// The kernel keeps a connection's NAT for the connection's whole life. When another Egress applies to a Pod, the agent
-// must therefore flush these flows; TCP connections keep their address. The holder of an Egress IP flushes the flows of
-// other nodes' Pods at the request of their agents, which is checked only while all nodes are quiet.
+// The kernel keeps a connection's NAT for the connection's whole life. When a Pod's Egress changes, the agent must
+// therefore delete the conntrack entries of these flows. TCP connections keep their address. Entries on a node other
+// than the Pod's are checked only while no node has a fault or is partitioned.
 func (c *Checker) checkFlushedFlows() {
 	quiet := invariant.Quiet(c.cluster) && c.world.GossipSettled()
 	for _, n := range c.world.Nodes() {

@@ -18,8 +18,9 @@ import (
 )
 
 // JudgePod checks the observation o of a direct connection from a Pod or a node to the given Pod. The connection must
-// have reached that Pod with the right source address. JudgePod records the outcome under the given check, and reports
-// whether the result was correct. The message of a failure begins with prefix.
+// have reached that Pod. If the client is a Pod, the connection must also have kept its source address. JudgePod
+// records the outcome under the given check, and reports whether the result was correct. The message of a failure
+// begins with prefix.
 func (c *Checker) JudgePod(check invariant.Check[*Attempt], pod *sim.Source, o trials.Observation, prefix string) bool {
 	a := c.attempt(o)
 	f := o.Flow
@@ -62,8 +63,8 @@ func (c *Checker) hostPortOf(f sim.Flow) (*sim.Source, netip.AddrPort) {
 }
 
 // judgeHostPortProbe checks that the observed connection o to a hostPort has reached the given Pod, unless a policy
-// denies the client. The parameter at is the Pod's address and port behind the hostPort.
-func (c *Checker) judgeHostPortProbe(pod *sim.Source, at netip.AddrPort, o trials.Observation) {
+// denies the client. podAddr is the Pod's address and port behind the hostPort.
+func (c *Checker) judgeHostPortProbe(pod *sim.Source, podAddr netip.AddrPort, o trials.Observation) {
 	a := c.attempt(o)
 	f := o.Flow
 	r := o.Result
@@ -79,7 +80,7 @@ func (c *Checker) judgeHostPortProbe(pod *sim.Source, at netip.AddrPort, o trial
 	}
 	var failure *invariant.Failure
 	answered := r.Verdict == sim.OK && r.Backend == pod.Pod
-	reached := answered || (r.Verdict == sim.Reject && !c.cluster.Listens(at, f.Proto))
+	reached := answered || (r.Verdict == sim.Reject && !c.cluster.Listens(podAddr, f.Proto))
 	if !reached {
 		failure = invariant.Failf(pod.Node.Name(), "%s, a host port of Pod %s: got %s from %q%s", a, pod.Pod, r.Verdict,
 			r.Backend, noteSuffix(r))

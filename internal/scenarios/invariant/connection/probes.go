@@ -11,8 +11,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// Probed compares the result of a probe, a connection that the scenario has sent, with the reference model. The caller
-// must ensure that nothing has happened since the cluster last settled.
+// Probed compares the result of a probe, a connection that the scenario has sent, with the reference model. Call it
+// only if nothing has happened since the cluster last settled; call ProbedTooEarly in all other cases.
 func (c *Checker) Probed(o trials.Observation) {
 	f := o.Flow
 	rule, judge := c.ruleFor(o)
@@ -36,8 +36,8 @@ func (c *Checker) ProbedTooEarly(o trials.Observation) {
 	}
 }
 
-// ruleFor returns the rule that covers the destination of the observed connection o, and a function that applies the
-// rule. Both are nil if no rule covers the connection.
+// ruleFor returns the rule that covers the destination of the observed connection o, and a function that checks an
+// observation against that rule. Both are nil if no rule covers the connection.
 func (c *Checker) ruleFor(o trials.Observation) (*invariant.Rule, func(trials.Observation)) {
 	f := o.Flow
 	if t, ok := c.targetOf(f); ok && !isPing(f) && c.canDial(f.From, t) {
@@ -100,9 +100,9 @@ func podMTU(w *sim.World) int {
 	return longest
 }
 
-// targetOf returns the Service address and port that the flow f dials. found is false unless the flow goes to an
-// address of a Service, to a NodePort, or into the Service CIDR.
-func (c *Checker) targetOf(f sim.Flow) (t trials.Target, found bool) {
+// targetOf returns the Service address and port that the flow f dials. ok is true if the flow goes to an address of a
+// Service, to a NodePort, or into the Service CIDR.
+func (c *Checker) targetOf(f sim.Flow) (t trials.Target, ok bool) {
 	at := netip.AddrPortFrom(f.To, f.Port)
 	for _, x := range c.trials.Targets() {
 		if x.At.Addr() != f.To || (x.Node != "" && (x.At != at || x.Proto != f.Proto)) {
@@ -110,15 +110,15 @@ func (c *Checker) targetOf(f sim.Flow) (t trials.Target, found bool) {
 		}
 		served := x.At == at && x.Proto == f.Proto
 		t = trials.Target{At: at, Proto: f.Proto, Node: x.Node, Inner: x.Inner, Each: x.Each && served}
-		found = true
+		ok = true
 		if served {
 			break
 		}
 	}
-	if !found && invariant.InPrefixes(c.cluster.Options.ServiceCIDRs, f.To) {
+	if !ok && invariant.InPrefixes(c.cluster.Options.ServiceCIDRs, f.To) {
 		return trials.Target{At: at, Proto: f.Proto, Inner: true}, true
 	}
-	return t, found
+	return t, ok
 }
 
 func (c *Checker) judgeServiceProbe(t trials.Target, o trials.Observation) {

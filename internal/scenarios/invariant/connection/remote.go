@@ -55,8 +55,8 @@ func (r *Remote) hasFailingEndpoint() bool {
 	return false
 }
 
-// Unexplained reports whether the probe went to a Service and has a wrong result without an explanation. An explanation
-// is an endpoint on which nothing listens, or which a network policy denies.
+// Unexplained reports whether the probe went to a Service and had a wrong result that no endpoint accounts for. An
+// endpoint can account for a failed connection if nothing listens on it, or if a network policy may deny it.
 func (r *Remote) Unexplained() bool {
 	return r.Dial != nil && r.failure() != nil && !r.hasFailingEndpoint()
 }

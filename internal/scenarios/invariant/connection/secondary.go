@@ -40,30 +40,30 @@ func segmentOf(s *secondaryInterface) (seg segment) {
 	return seg
 }
 
-// judgeSecondaryProbe checks the observed connection o between the secondary interfaces of two Pods. The parameter to
-// is the destination interface. The connection must succeed if both interfaces are on the same layer 2 network, and
-// must not arrive otherwise.
-func (c *Checker) judgeSecondaryProbe(to *secondaryInterface, o trials.Observation) {
+// judgeSecondaryProbe checks the observed connection o between the secondary interfaces of two Pods. dst is the
+// destination interface. The connection must succeed if both interfaces are on the same layer 2 network. If they are on
+// different networks, the connection must not arrive.
+func (c *Checker) judgeSecondaryProbe(dst *secondaryInterface, o trials.Observation) {
 	f := o.Flow
 	r := o.Result
 	from := c.secondaryAt(f.From.AddrTo(f.To))
-	if from == nil || from.Net == to.Net || !to.Net.Listens(netip.AddrPortFrom(f.To, f.Port), f.Proto) {
+	if from == nil || from.Net == dst.Net || !dst.Net.Listens(netip.AddrPortFrom(f.To, f.Port), f.Proto) {
 		return
 	}
-	if !c.cluster.SettledAndConnected(c.world.Node(to.Node)) || !c.cluster.SettledAndConnected(f.From.Node) {
+	if !c.cluster.SettledAndConnected(c.world.Node(dst.Node)) || !c.cluster.SettledAndConnected(f.From.Node) {
 		c.judge.Skip(segmentRule, invariant.Unsettled)
 		return
 	}
 	want := "drop"
 	ok := !r.Arrived
-	if segmentOf(from) == segmentOf(to) {
-		want = "ok backend=" + to.Pod
-		ok = r.Verdict == sim.OK && r.Backend == to.Pod
+	if segmentOf(from) == segmentOf(dst) {
+		want = "ok backend=" + dst.Pod
+		ok = r.Verdict == sim.OK && r.Backend == dst.Pod
 	}
 	var failure *invariant.Failure
 	if !ok {
-		failure = invariant.Failf(to.Node, "%s of %s -> %s of %s, %s: got %s%s; want %s", from.Ifname, from.Pod,
-			to.Ifname, to.Pod, f.To, r.Verdict, noteSuffix(r), want)
+		failure = invariant.Failf(dst.Node, "%s of %s -> %s of %s, %s: got %s%s; want %s", from.Ifname, from.Pod,
+			dst.Ifname, dst.Pod, f.To, r.Verdict, noteSuffix(r), want)
 		failure.Flow = &f
 		failure.Want = "expect " + want
 	}

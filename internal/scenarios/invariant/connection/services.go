@@ -47,9 +47,9 @@ func (c *Checker) canDial(src *sim.Source, t trials.Target) bool {
 }
 
 // planOf determines which node chooses the endpoint for a connection from the client src to the target t. It returns a
-// non-empty Reason if that node is unknown. The parameter next is the node through which an external client routes to
-// an address that no node holds.
-func (c *Checker) planOf(src *sim.Source, t trials.Target, next *sim.Node) (plan, invariant.Reason) {
+// non-empty Reason if that node is unknown. nextHop is the node through which an external client routes to an address
+// that no node holds.
+func (c *Checker) planOf(src *sim.Source, t trials.Target, nextHop *sim.Node) (plan, invariant.Reason) {
 	to := t.At.Addr()
 	p := plan{Target: t, src: src}
 	at := t.Node
@@ -62,11 +62,11 @@ func (c *Checker) planOf(src *sim.Source, t trials.Target, next *sim.Node) (plan
 	case at != "" && src.Ext != nil:
 		p.next = c.world.Node(at)
 	case src.Ext != nil && len(holders) == 0:
-		p.next = next
-		if next == nil || src.Ext.Net() != "" { // the client's router chooses the node
+		p.next = nextHop
+		if nextHop == nil || src.Ext.Net() != "" { // the client's router chooses the node
 			return p, unknownEntry
 		}
-		at = next.Name()
+		at = nextHop.Name()
 	case src.Ext != nil:
 		// The host resolves the address by ARP or NDP, or has learned the holder from an announcement.
 		inVLAN := c.cluster.View(c.world.Node(holders[0])).HasOwnSubnet(to)
@@ -120,19 +120,20 @@ func (c *Checker) dialOf(p *plan, v *reference.View) *Dial {
 	return d
 }
 
-// expect returns the plan and the expected result for a connection from the client src to the target t. It returns a
-// non-empty Reason if the connection cannot be judged. For the parameter next, see planOf.
-func (c *Checker) expect(src *sim.Source, t trials.Target, next *sim.Node) (plan, *Dial, invariant.Reason) {
-	p, why := c.planOf(src, t, next)
+// expect determines which node chooses the endpoint for a connection from the client src to the target t, and which
+// result the connection should have. It returns a non-empty Reason if the connection cannot be judged. nextHop is the
+// node through which an external client routes to an address that no node holds.
+func (c *Checker) expect(src *sim.Source, t trials.Target, nextHop *sim.Node) (plan, *Dial, invariant.Reason) {
+	p, why := c.planOf(src, t, nextHop)
 	if why != "" {
 		return p, nil, why
 	}
 	return c.expectAtDecider(p)
 }
 
-// expectAtDecider returns the plan p unchanged, and the expected result of its connection. p.decider must be the node
-// that chooses the endpoint. The Reason is not empty if that node has not settled, or if the reference model predicts
-// no result.
+// expectAtDecider returns the plan p unchanged, together with the expected result of the planned connection. The caller
+// must have set p.decider to the node that chooses the endpoint. The Reason is not empty if that node has not settled,
+// or if the reference model predicts no result.
 func (c *Checker) expectAtDecider(p plan) (plan, *Dial, invariant.Reason) {
 	if !c.cluster.Settled(p.decider) {
 		return p, nil, invariant.Unsettled
@@ -144,11 +145,12 @@ func (c *Checker) expectAtDecider(p plan) (plan, *Dial, invariant.Reason) {
 	return p, d, ""
 }
 
-// followClient corrects the plan p and the expectation d if an external client has sent its request to a node that no
-// longer has the dialled address. That node then chooses the endpoint, and must serve the request as usual.
+// followClient handles an external client that has sent its request to a node other than the expected one, p.decider.
+// This is acceptable if other software has put the dialled address on p.decider. Agents do not announce such an
+// address, so the client's neighbour cache may be stale.
 //
-// This is acceptable only if other software has moved the address. Agents do not announce such an address, so the
-// client's neighbour cache picks the node. In all other cases, followClient returns p and d unchanged.
+// In that case, followClient returns a plan and an expected result for the node that received the request. In all other
+// cases, it returns p and d unchanged.
 func (c *Checker) followClient(p plan, d *Dial, o trials.Observation) (plan, *Dial, invariant.Reason) {
 	if p.src.Ext == nil || p.next != nil || len(o.Journey.Hops) == 0 {
 		return p, d, ""
@@ -285,7 +287,8 @@ func (a *Attempt) failf(format string, args ...any) *invariant.Failure {
 }
 
 // TryClusterIP opens a test connection from the given Pod to the ClusterIP t, and records the outcome under the given
-// check. It does so even if the Pod's node has a fault or unfinished work. The message of a failure begins with prefix.
+// check. The Pod's node need not have settled: it may have a fault or unfinished work. The message of a failure begins
+// with prefix.
 func (c *Checker) TryClusterIP(check invariant.Check[*Attempt], prober trials.Prober, pod *sim.Source, t trials.Target,
 	prefix string,
 ) {

@@ -17,9 +17,9 @@ func (a *Attempt) endedAtSubnetMismatch() bool {
 	return a.failed() && (a.endedAtWrongVLAN() || a.endedOnPoolLink())
 }
 
-// endedAtWrongVLAN reports whether the last packet was lost because its next address is on the wrong VLAN. The scenario
-// has configured the address on one VLAN, but the network has its subnet on another. Either address resolution got no
-// reply, or the node with the address did not accept the frame.
+// endedAtWrongVLAN reports whether the last packet was lost because its next-hop address is on the wrong VLAN. That is,
+// the scenario has configured the address on one VLAN, but the network has the address's subnet on another. As a
+// result, ARP or NDP got no reply, or the node with the address did not accept the frame.
 func (a *Attempt) endedAtWrongVLAN() bool {
 	path := &a.Journey
 	ip := path.AwaitedNeighbour()
@@ -36,10 +36,10 @@ func (a *Attempt) endedAtWrongVLAN() bool {
 	})
 }
 
-// configuredVLAN returns the VLAN that the scenario has chosen for the address ip of node n. The scenario chooses it
-// through the address's pool, or by adding the address to the uplink. known is false if it has done neither. The result
-// ignores where the agent has actually put the address.
-func (a *Attempt) configuredVLAN(n *sim.Node, ip netip.Addr) (vlan int, known bool) {
+// configuredVLAN returns the VLAN that the scenario has chosen for the address ip of node n. The scenario chooses the
+// VLAN through the address's pool, or by adding the address to the uplink. ok is false if the scenario has done
+// neither. The result ignores where the agent has actually put the address.
+func (a *Attempt) configuredVLAN(n *sim.Node, ip netip.Addr) (vlan int, ok bool) {
 	pool := a.cluster.View(n).PoolOf(ip)
 	switch {
 	case pool == nil:

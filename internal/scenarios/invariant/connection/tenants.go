@@ -32,9 +32,10 @@ type tenantTarget struct {
 	pod       *sim.Source // nil for a Service
 }
 
-// CheckTenants sends a few test connections, and checks that objects in unrelated namespaces do not affect their
-// results (invariant 12). Where possible, every second connection goes to an address that a Service in another
-// namespace lists as an external IP.
+// CheckTenants checks that namespaces are isolated from each other (invariant 12). It sends a few test connections from
+// Pods. Their results must not depend on objects outside the namespaces of the client and the destination. Where
+// possible, every second connection goes to an address that a Service outside the destination's namespace lists as an
+// external IP.
 func (c *Checker) CheckTenants() {
 	var active []string // the namespaces with Services or policies
 	for _, o := range slices.Concat(invariant.List(c.cluster, kube.KindService),
@@ -80,9 +81,9 @@ func namespaceOf(key string) string {
 }
 
 // tenantTargets lists the destinations for CheckTenants: one port of each of the given Pods, and the ports of all
-// Services. It omits addresses that are allocated in several namespaces. The result contested is the subset whose
-// address a Service in another namespace lists as an external IP.
-func (c *Checker) tenantTargets(pods []*sim.Source) (all, contested []tenantTarget) {
+// Services. It omits a destination if a Service in another namespace has been allocated the same address.
+// contestedTargets is the subset whose address a Service in another namespace lists as an external IP.
+func (c *Checker) tenantTargets(pods []*sim.Source) (all, contestedTargets []tenantTarget) {
 	givenTo := map[netip.Addr][]string{}
 	wantedBy := map[netip.Addr][]string{}
 	for _, o := range invariant.List(c.cluster, kube.KindService) {
@@ -121,10 +122,10 @@ func (c *Checker) tenantTargets(pods []*sim.Source) (all, contested []tenantTarg
 	all = slices.DeleteFunc(all, func(x tenantTarget) bool { return hasOther(givenTo[x.At.Addr()], x) })
 	for _, x := range all {
 		if hasOther(wantedBy[x.At.Addr()], x) {
-			contested = append(contested, x)
+			contestedTargets = append(contestedTargets, x)
 		}
 	}
-	return all, contested
+	return all, contestedTargets
 }
 
 // listenedPort returns the first TCP containerPort in the spec of pod, or 0.
@@ -140,8 +141,8 @@ func listenedPort(pod *sim.Source) uint16 {
 }
 
 // tryTenant opens a test connection from a Pod to a target, and compares its result with the reference model. The model
-// sees only the Services in the namespaces of the client and the target, which the parameter own lists.
-func (c *Checker) tryTenant(prober trials.Prober, from *sim.Source, to tenantTarget, own []string) {
+// sees only the Services in the given namespaces, which are the client's and the target's.
+func (c *Checker) tryTenant(prober trials.Prober, from *sim.Source, to tenantTarget, namespaces []string) {
 	p, why := c.planOf(from, to.Target, nil)
 	if !c.canDial(from, to.Target) || why != "" || from == to.pod || from.AddrTo(to.At.Addr()) != p.client.Addr {
 		return
@@ -149,7 +150,9 @@ func (c *Checker) tryTenant(prober trials.Prober, from *sim.Source, to tenantTar
 	whole := c.cluster.View(from.Node)
 	v := *whole
 	v.Services = maps.Clone(v.Services)
-	maps.DeleteFunc(v.Services, func(_ string, s *corev1.Service) bool { return !slices.Contains(own, s.Namespace) })
+	maps.DeleteFunc(v.Services, func(_ string, s *corev1.Service) bool {
+		return !slices.Contains(namespaces, s.Namespace)
+	})
 	d := c.dialOf(&p, &v)
 	switch {
 	case to.pod != nil && d.Answer.Known:
@@ -158,11 +161,11 @@ func (c *Checker) tryTenant(prober trials.Prober, from *sim.Source, to tenantTar
 	case !d.Answer.Known:
 		c.judge.Skip(tenantRule, invariant.NoExpectation)
 		return
-	case whole.Dial(p.client, to.At, to.Proto).Nested || leadsToOtherNamespace(whole, d.Answer.Backends, own):
+	case whole.Dial(p.client, to.At, to.Proto).Nested || leadsToOtherNamespace(whole, d.Answer.Backends, namespaces):
 		return // the owner has chosen an endpoint that is another Service's address
 	}
 	o, ok := prober.SendWithRetry(p.flow())
-	prefix := "judged by the objects of " + strings.Join(own, " and ") + " alone: "
+	prefix := "judged by the objects of " + strings.Join(namespaces, " and ") + " alone: "
 	switch {
 	case !ok:
 	case to.pod != nil:
@@ -172,14 +175,14 @@ func (c *Checker) tryTenant(prober trials.Prober, from *sim.Source, to tenantTar
 	}
 }
 
-// leadsToOtherNamespace reports whether one of the endpoints is an external address of a Service in an unrelated
-// namespace. The parameter own lists the related namespaces. This check is needed because the reference model does not
-// set Answer.Nested for such an endpoint if kube-proxy serves the address.
-func leadsToOtherNamespace(v *reference.View, endpoints []netip.AddrPort, own []string) bool {
-	for _, key := range slices.Sorted(maps.Keys(v.Services)) {
-		svc := v.Services[key]
+// leadsToOtherNamespace reports whether one of the endpoints is an external IP or load-balancer IP of a Service outside
+// ownNamespaces. It searches the Services in the given view. Answer.Nested does not cover this case, because the
+// reference model leaves that field unset if kube-proxy serves the address.
+func leadsToOtherNamespace(view *reference.View, endpoints []netip.AddrPort, ownNamespaces []string) bool {
+	for _, key := range slices.Sorted(maps.Keys(view.Services)) {
+		svc := view.Services[key]
 		has := func(e netip.AddrPort) bool { return reference.HasExternal(svc, e.Addr()) }
-		if !slices.Contains(own, svc.Namespace) && slices.ContainsFunc(endpoints, has) {
+		if !slices.Contains(ownNamespaces, svc.Namespace) && slices.ContainsFunc(endpoints, has) {
 			return true
 		}
 	}

@@ -18,7 +18,8 @@ import (
 const firstAgentPort, lastAgentPort = 224, 239
 
 // ResemblesAgentFlow reports whether f is a TCP flow from a Pod that could be mistaken for the agent's own connection
-// to a DNS resolver. This is so if the flow uses a source port that is reserved for the agent, or is fragmented.
+// to a DNS resolver. This is so if the flow uses a source port that is reserved for the agent. It is also so if the
+// flow's packet exceeds trials.WireMTU, and is therefore fragmented.
 func ResemblesAgentFlow(f sim.Flow) bool {
 	return f.From.Pod != "" && f.Proto == packet.ProtoTCP && (isReserved(f.SPort) || f.Size > trials.WireMTU)
 }
@@ -26,9 +27,9 @@ func ResemblesAgentFlow(f sim.Flow) bool {
 func isReserved(port uint16) bool { return port >= firstAgentPort && port <= lastAgentPort }
 
 // CheckAgentPorts checks that a Pod cannot inject packets into the agent's connections to a DNS resolver (invariant 8).
-// It applies to Pods that have policy rules for domain names. r is the result of the Pod's connection f. The connection
-// must not arrive if it uses one of the agent's source ports. It must not arrive in fragments either, because a
-// fragment may belong to any connection.
+// r is the result of the Pod's connection f. A TCP connection must not arrive if it uses one of the agent's source
+// ports. It must not arrive in fragments either, because a fragment may belong to any connection. The check covers only
+// Pods that have policy rules for domain names.
 func (c *Checker) CheckAgentPorts(f sim.Flow, r sim.Result) {
 	n, own := f.From.Node, f.From.AddrTo(f.To)
 	if !c.policies.InUse() || !ResemblesAgentFlow(f) ||

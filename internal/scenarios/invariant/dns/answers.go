@@ -71,7 +71,8 @@ type answerSummary struct {
 	maxTTL time.Duration
 }
 
-// The minimum numbers of addresses and names that the agent keeps, according to docs/reference/policies.md.
+// keptAddressesPerName and keptNamesPerAddress are lower bounds on how much the agent remembers from DNS answers: the
+// addresses of one domain name, and the domain names of one address (docs/reference/policies.md).
 const keptAddressesPerName, keptNamesPerAddress = 256, 32
 
 func (c *Checker) resolvers() []string {
@@ -105,9 +106,9 @@ func (c *Checker) resolverIPs(svc *corev1.Service) (list []netip.Addr) {
 	return list
 }
 
-// trusts reports whether node n may trust DNS answers from the server that the flow f dials, and whether it must trust
-// them. r is the flow's result.
-func (c *Checker) trusts(n *sim.Node, f sim.Flow, r sim.Result) (may, must bool) {
+// trusts reports whether node n may trust DNS answers from the server that the flow f dials (mayTrust), and whether the
+// node is required to trust them (mustTrust). r is the flow's result.
+func (c *Checker) trusts(n *sim.Node, f sim.Flow, r sim.Result) (mayTrust, mustTrust bool) {
 	if slices.Contains(c.resolvers(), f.To.String()) && r.To == f.To {
 		return true, true
 	}
@@ -115,18 +116,20 @@ func (c *Checker) trusts(n *sim.Node, f sim.Flow, r sim.Result) (may, must bool)
 		return p.Port == simdns.Port && p.Protocol == netpol.Protocol(f.Proto)
 	}
 	for _, svc := range n.Told().Services { //determinism:ignore it is any of them
-		must = must || (slices.Contains(c.resolverIPs(svc), f.To) && slices.ContainsFunc(svc.Spec.Ports, hasPort))
+		mustTrust = mustTrust ||
+			(slices.Contains(c.resolverIPs(svc), f.To) && slices.ContainsFunc(svc.Spec.Ports, hasPort))
 	}
-	return must || (c.everTrusted[f.To] && !c.cluster.SettledAndConnected(n)), must
+	return mustTrust || (c.everTrusted[f.To] && !c.cluster.SettledAndConnected(n)), mustTrust
 }
 
 // Queried records the DNS exchange x, in which the agent of node n has queried a resolver on behalf of the Pod with the
-// address client. The reply may be lost, so policies may allow its addresses, but need not.
-func (c *Checker) Queried(n *sim.Node, client, resolver netip.Addr, x simdns.Exchange) {
-	if c.cluster.PodAt(client) == "" || c.cluster.SourceAt(client).Node != n || !c.world.Options().ResolveNames {
+// address podAddr. The reply may be lost. Policies are therefore permitted, but not required, to allow the addresses in
+// the reply.
+func (c *Checker) Queried(n *sim.Node, podAddr, resolver netip.Addr, x simdns.Exchange) {
+	if c.cluster.PodAt(podAddr) == "" || c.cluster.SourceAt(podAddr).Node != n || !c.world.Options().ResolveNames {
 		return
 	}
-	f := sim.Flow{From: c.cluster.SourceAt(client), To: resolver, Port: simdns.Port, Proto: packet.ProtoUDP}
+	f := sim.Flow{From: c.cluster.SourceAt(podAddr), To: resolver, Port: simdns.Port, Proto: packet.ProtoUDP}
 	c.recordAnswer(f, x, sim.Result{To: resolver}, false)
 }
 
@@ -147,9 +150,9 @@ func (c *Checker) Answered(f sim.Flow, x simdns.Exchange, r sim.Result) {
 	c.recordAnswer(f, x, r, true)
 }
 
-// mayCopy reports whether the client's switch may copy the reply to the DNS query f to the agent. Only replies from
-// trusted resolvers may be copied. A configured resolver address is not trusted if a Service has taken that address,
-// and the switch itself has redirected the query to the Service.
+// mayCopy reports whether the client's switch may send the agent a copy of the reply to the DNS query f. r is the
+// query's result. Only replies from trusted resolvers may be copied. A configured resolver address loses that trust if
+// a Service has taken the address, and the switch has redirected the query to that Service.
 func (c *Checker) mayCopy(f sim.Flow, r sim.Result) bool {
 	if c.everTrusted[f.To] {
 		return true
@@ -257,13 +260,13 @@ func (c *Checker) expire(a *answer) {
 	})
 }
 
-// isAnswerFor reports whether the answer a was sent to a Pod on node n that had the address client. It returns false if
-// another sandbox has that address now.
-func (c *Checker) isAnswerFor(a *answer, n *sim.Node, client netip.Addr) bool {
-	if a.node != n || a.client.Addr != client {
+// isAnswerFor reports whether the DNS answer a was sent to a Pod on node n that had the address podAddr. It returns
+// false if another sandbox has that address now.
+func (c *Checker) isAnswerFor(a *answer, n *sim.Node, podAddr netip.Addr) bool {
+	if a.node != n || a.client.Addr != podAddr {
 		return false
 	}
-	pod := c.cluster.SourceAt(client)
+	pod := c.cluster.SourceAt(podAddr)
 	return pod == nil || pod.NS == a.sandbox
 }
 
@@ -300,13 +303,13 @@ func (c *Checker) NamesOn(n *sim.Node) func(client, server netip.Addr) netpol.Na
 	}
 }
 
-// Doubt implements policy.Answers. It returns the reason why node n may have missed a DNS answer that gave the address
-// server to the client, or policy.NoDoubt. Only unexpired answers from trusted resolvers count. If several have a
-// reason, the newest is used.
-func (c *Checker) Doubt(n *sim.Node, client, server netip.Addr) policy.Doubt {
+// Doubt implements policy.Answers. It looks at the DNS answers in which a trusted resolver gave serverAddr to the Pod
+// at clientAddr, and which have not expired. It returns the reason why node n may have missed one of these answers, or
+// policy.NoDoubt. If several answers have a reason, the reason of the newest answer is returned.
+func (c *Checker) Doubt(n *sim.Node, clientAddr, serverAddr netip.Addr) policy.Doubt {
 	for _, a := range slices.Backward(c.answers) {
-		lasts := func(x simdns.Address) bool { return x.Addr == server && c.world.Now() < a.at+x.TTL }
-		if a.trusted && c.isAnswerFor(a, n, client) && slices.ContainsFunc(a.addresses, lasts) &&
+		lasts := func(x simdns.Address) bool { return x.Addr == serverAddr && c.world.Now() < a.at+x.TTL }
+		if a.trusted && c.isAnswerFor(a, n, clientAddr) && slices.ContainsFunc(a.addresses, lasts) &&
 			c.doubtOf(a) != policy.NoDoubt {
 			return c.doubtOf(a)
 		}
@@ -321,9 +324,9 @@ func (c *Checker) WithoutDoubt(f func()) {
 	c.ignoreDoubts = false
 }
 
-// Awaited checks that a Pod can use an address as soon as it has received the address in a DNS answer. o is a
-// connection of the scenario that has waited until the agent resent its first packet. That packet must be neither
-// wrongly denied nor lost.
+// Awaited checks that a Pod can use an address as soon as it has received the address in a DNS answer. The first packet
+// of the observed connection o must be neither wrongly denied nor lost. If an agent has held that packet back, the
+// caller must have waited until the agent released it.
 func (c *Checker) Awaited(o trials.Observation) {
 	f := o.Flow
 	r := o.Result
@@ -351,9 +354,9 @@ func (c *Checker) Awaited(o trials.Observation) {
 	c.judge.Decide(firstPacketRule, failure)
 }
 
-// mustDeliverFirstPacket reports whether the first packet of the flow f must arrive. This is so if the Pod has just
-// resolved the address of the destination, an external host, and only the agent could lose the packet. The result is
-// false for a Pod with an Egress, because the tunnel to the Egress node can also lose the packet.
+// mustDeliverFirstPacket reports whether the first packet of the flow f must arrive. This is so if the destination is
+// an external host whose address the client Pod has just received from DNS, and nothing but the agent could lose the
+// packet. The result is false for a Pod with an Egress, because the tunnel to the Egress node can also lose the packet.
 func (c *Checker) mustDeliverFirstPacket(f sim.Flow) bool {
 	n, x := f.From.Node, c.cluster.ExternalAt(f.To)
 	if n == nil || x == nil || !c.world.CanPeek() {

@@ -94,7 +94,8 @@ func (c *Checker) BeforeTold(n *sim.Node, ev any) {
 }
 
 // AfterSettle must be called after the cluster has settled. It updates the recorded DNS answers of all nodes. For each
-// node without a fault, partition or pending work, it also saves counters by which later disturbances are detected.
+// node without a fault, partition or pending work, it also takes a snapshot of counters, such as the number of API
+// changes. Later checks compare against the snapshot to detect changes.
 func (c *Checker) AfterSettle() {
 	c.settledAt = c.world.Events()
 	hands := c.handVersionSum()

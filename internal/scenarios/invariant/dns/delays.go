@@ -46,7 +46,8 @@ const (
 // node has no fault, partition or pending work.
 type baseline struct{ edits, life, effects, handVersions int }
 
-// agentStart records when the first watch of an agent synced, and in which run of the agent.
+// agentStart records the time at which the first watch of an agent synced. It also records the node's numbers of agent
+// starts and pauses at that time.
 type agentStart struct {
 	life, pauses int
 	at           time.Duration
@@ -70,7 +71,8 @@ type delay struct {
 	stalled, losing              bool
 }
 
-// ObjectChanged records the API event e if it may affect how an agent processes a DNS answer.
+// ObjectChanged must be called for each event e in the API server. It records the changes that may affect how an agent
+// processes a DNS answer.
 func (c *Checker) ObjectChanged(e kube.Event) {
 	c.edits++
 	switch e.Kind {
@@ -97,9 +99,9 @@ func (c *Checker) undisturbed(n *sim.Node, pod string, b baseline) bool {
 	return unchanged && n.Up() && !n.TakenOver() && !slices.ContainsFunc(n.JournalSince(b.effects), failed)
 }
 
-// beginDelay starts tracking the answer a as delayed instead of possibly missed, if the switch has copied it to an
-// agent that will read it eventually. The answer's addresses must then be allowed once the node has settled. f, x and r
-// are the flow, the DNS exchange and the result of the query.
+// beginDelay handles the DNS answer a, which has reached a node that has not settled. If the node's agent will read the
+// answer eventually, beginDelay marks the answer as delayed instead of possibly missed. The node must then allow the
+// answer's addresses once it has settled. f, x and r are the flow, the DNS exchange and the result of the query.
 func (c *Checker) beginDelay(a *answer, f sim.Flow, x simdns.Exchange, r sim.Result) {
 	n := a.node
 	b, known := c.baselines[n]
@@ -116,9 +118,9 @@ func (c *Checker) beginDelay(a *answer, f sim.Flow, x simdns.Exchange, r sim.Res
 	c.updateDelay(a, false)
 }
 
-// recordReplacedReply must be called for each DNS exchange x over TCP. It looks for different, earlier answers from the
-// same server to the same question that the agent may not have processed yet. The server can no longer confirm those
-// answers, so they are marked as possibly missed.
+// recordReplacedReply must be called for each DNS exchange x over TCP. An agent confirms such an answer by repeating
+// the query, which fails if the server's reply has changed meanwhile. recordReplacedReply therefore marks an earlier,
+// unconfirmed answer as possibly missed if x is a different reply from the same server to the same question.
 func (c *Checker) recordReplacedReply(x simdns.Exchange, r sim.Result) {
 	if len(x.Addresses) == 0 { // the reply may be forged, and may evict other answers
 		c.edits++
@@ -133,11 +135,10 @@ func (c *Checker) recordReplacedReply(x simdns.Exchange, r sim.Result) {
 	}
 }
 
-// evictEarly models the limited buffer in which a restarted agent keeps DNS answers until it has read the policies. The
-// parameter newest is the answer that has just arrived. If its sandbox has received more answers than fit, evictEarly
-// marks answers as possibly evicted. The agent must keep the latest answer to each question, as long as these fit into
-// the buffer.
-func (c *Checker) evictEarly(newest *answer) {
+// evictEarly models the limited buffer in which a restarted agent keeps DNS answers until it has read the policies. If
+// the sandbox of newAnswer has received more answers than fit, evictEarly marks answers as possibly evicted. It spares
+// the latest answer to each question, unless even these answers exceed the buffer.
+func (c *Checker) evictEarly(newAnswer *answer) {
 	type question struct {
 		name               string
 		resolver, endpoint netip.Addr
@@ -146,7 +147,7 @@ func (c *Checker) evictEarly(newest *answer) {
 	var early, repeated []*answer
 	asked := map[question]bool{}
 	for _, a := range slices.Backward(c.answers) {
-		if d := a.delay; d != nil && d.early && a.sandbox == newest.sandbox {
+		if d := a.delay; d != nil && d.early && a.sandbox == newAnswer.sandbox {
 			q := question{a.name, d.query.To, d.endpoint, a.client.Addr.Is6(), d.cached == nil}
 			early = append(early, a)
 			if asked[q] {
@@ -167,15 +168,15 @@ func (c *Checker) evictEarly(newest *answer) {
 	}
 }
 
-// FollowDelays updates the DNS answers that agents may not have processed yet. The caller sets settled if the cluster
-// has just settled. FollowDelays may send packets, so it must not be called while an agent handles an event.
-func (c *Checker) FollowDelays(settled bool) {
+// FollowDelays updates the DNS answers that agents may not have processed yet. justSettled is true if the cluster has
+// just settled. FollowDelays may send packets, so it must not be called while an agent handles an event.
+func (c *Checker) FollowDelays(justSettled bool) {
 	if !slices.ContainsFunc(c.answers, func(a *answer) bool { return a.delay != nil }) {
 		return
 	}
 	for _, a := range slices.Clone(c.answers) {
 		if a.delay != nil {
-			c.updateDelay(a, settled)
+			c.updateDelay(a, justSettled)
 		}
 	}
 }
@@ -234,9 +235,9 @@ func (c *Checker) cutOff(a, b *sim.Node) bool {
 	return b != nil && c.cluster.Loss(a.Name(), b.Name()) == 100
 }
 
-// updateEndpoint updates a DNS answer that the agent may process late, after the Pod of the resolver has changed. The
-// agent trusts a resolver's endpoint only until it removes the endpoint from the switch. The answer may therefore be
-// marked as possibly missed, or as one that the agent must discard.
+// updateEndpoint updates the DNS answer a after the resolver's Pod has changed, while the agent may not have processed
+// the answer yet. The agent trusts a resolver's endpoint only until it removes the endpoint from the switch.
+// updateEndpoint may therefore mark the answer as possibly missed, or record that the agent must discard it.
 func (c *Checker) updateEndpoint(a *answer) {
 	d := a.delay
 	readAtOnce := d.lastStalledAt < 0 && d.cached == nil

@@ -22,18 +22,18 @@ func readableTunnel(p *packet.Packet) *packet.Packet {
 	return nil
 }
 
-// checkEncryption checks that the frame p exposes no traffic of a node that enforces encryption. from is the name of
-// the machine that sends the frame. An unencrypted tunnel packet is blamed on the node that created it, not on the
-// sender, because the sender may have decrypted and forwarded it.
-func (c *Checker) checkEncryption(from string, p *packet.Packet) {
+// checkEncryption checks that the frame p exposes no traffic of a node that enforces encryption. sender is the name of
+// the machine that sends the frame. An unencrypted tunnel packet is blamed on the node that created it, because the
+// sender may only have decrypted and forwarded the packet.
+func (c *Checker) checkEncryption(sender string, p *packet.Packet) {
 	tunnel := readableTunnel(p)
 	if tunnel == nil {
-		c.checkTunnelBypass(c.world.Node(from), p)
+		c.checkTunnelBypass(c.world.Node(sender), p)
 		return
 	}
 	for _, n := range c.world.Nodes() {
 		if n.Up() && n.Netns().HasAddress(tunnel.Src) && n.EnforcesEncryption() {
-			failure := ClearTextFailure(n.Name(), from+" sends a tunnel packet of the node unencrypted", p)
+			failure := ClearTextFailure(n.Name(), sender+" sends a tunnel packet of the node unencrypted", p)
 			encryptionCheck.Decide(c.judge, frame{Packet: tunnel, cluster: c.cluster, node: n}, failure)
 		}
 	}
@@ -62,8 +62,8 @@ func (c *Checker) Unauthenticated(n *sim.Node, p *packet.Packet) {
 	}
 }
 
-// ClearTextFailure returns the failure for the unencrypted packet p, with the description why. A Judge reports the
-// failure only once for each node and description.
-func ClearTextFailure(node, why string, p *packet.Packet) *invariant.Failure {
-	return &invariant.Failure{Node: node, Detail: fmt.Sprintf("%s: %s", why, p), Cause: why}
+// ClearTextFailure returns a failure on the given node for the unencrypted packet p. problem describes what has
+// happened. A Judge reports the failure only once for each node and problem.
+func ClearTextFailure(node, problem string, p *packet.Packet) *invariant.Failure {
+	return &invariant.Failure{Node: node, Detail: fmt.Sprintf("%s: %s", problem, p), Cause: problem}
 }

@@ -24,9 +24,9 @@ func compareFamilies(a, b history.PodFamily) int {
 	return 1
 }
 
-// podConnections tracks the TCP connections from one Pod to the outside, and their source addresses after NAT. A
-// connection must keep its source while the same Egress applies to the Pod. After a change of the Egress it is no
-// longer checked, because the server may no longer recognise it.
+// podConnections tracks the TCP connections from one Pod to external hosts, and their source addresses after NAT. A
+// connection must keep its source while the same Egress applies to the Pod. If the Pod's Egress changes, the existing
+// connections are no longer checked, because their servers may no longer recognise them.
 type podConnections struct {
 	node   *sim.Node
 	life   int
@@ -91,7 +91,8 @@ func (c *Checker) checkEstablished(f frame) bool {
 }
 
 // isLosingEgressIP reports whether the Pod f.Pod has just lost the Egress IP ip, through a change that the agent of
-// node n is still processing. A restart counts as such a change until the agent's watches have synced.
+// node n is still processing. After a restart of the agent, it may also return true until the agent's watches have
+// synced.
 func (c *Checker) isLosingEgressIP(n *sim.Node, f history.PodFamily, ip netip.Addr) bool {
 	uses := func(v *reference.View) bool { return slices.Contains(v.Leaves(f.Pod, f.V6).IPs, ip) }
 	return !uses(c.cluster.View(n)) && c.cluster.Ever(n, uses)
@@ -128,8 +129,9 @@ func (c *Checker) markEgressChanged(f history.PodFamily, d *podConnections) {
 	d.egress, d.life = now, d.node.Life()
 }
 
-// markEgressChangedOnNode stops checking the tracked connections of each Pod on node n whose Egress has changed or
-// whose agent has restarted. It runs before the agent receives an event that can affect an Egress.
+// markEgressChangedOnNode stops checking the tracked connections of each Pod on node n whose Egress has changed. If the
+// node's agent has restarted, this affects all Pods on the node. The method runs before the agent receives an event
+// that can affect an Egress.
 func (c *Checker) markEgressChangedOnNode(n *sim.Node) {
 	for _, f := range slices.SortedFunc(maps.Keys(c.connectionsByPod), compareFamilies) {
 		if d := c.connectionsByPod[f]; d.node == n && len(d.firstSource) > 0 {

@@ -76,8 +76,8 @@ func (f frame) hasMachineSource() bool {
 }
 
 // hasRemovedSource reports whether the packet's source may come from a stale NAT rule for an address that was removed
-// from the node. Such rules also translate tunnel packets that the node forwards. They do not translate tunnel packets
-// that the node creates.
+// from the node. It returns false for a tunnel packet that the node has created, because such rules translate only the
+// tunnel packets that the node forwards.
 func (f frame) hasRemovedSource() bool {
 	forwardedTunnel := f.isTunnel() && f.TTL < sentTTL && !f.node.Netns().HasAddress(f.Src) &&
 		!invariant.Unroutable(f.Src) && !(f.Inner.IsIP() && invariant.Unroutable(f.Inner.Src))
@@ -96,8 +96,8 @@ func (f frame) goesToDeletedPod() bool {
 }
 
 // hasKernelChosenSource reports whether the kernel datapath has given an IPv6 tunnel packet a source address that other
-// software added to the node. Addresses that the agent has configured do not count, because the kernel must never
-// choose them (RFC 6724).
+// software added to the node. Addresses that the agent has configured do not count, because the kernel's source address
+// selection (RFC 6724) should never choose them.
 func (f frame) hasKernelChosenSource() bool {
 	return f.isTunnel() && f.Src.Is6() && f.cluster.World.Options().Datapath == invariant.KernelDatapath &&
 		f.Src != f.node.Transport(true) && f.node.Netns().HasAddress(f.Src) &&

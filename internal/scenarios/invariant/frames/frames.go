@@ -13,7 +13,7 @@ import (
 )
 
 var (
-	// SourceRule and EncryptionRule also apply on real nodes.
+	// SourceRule and EncryptionRule are exported because they are also checked on real nodes, outside the simulator.
 	SourceRule = invariant.NewRule(4, "frame-source",
 		"A node sends from its own addresses, from a dialled address, and without tunnels from the client Pod's.")
 	EncryptionRule = invariant.NewRule(14, "encryption",
@@ -22,7 +22,7 @@ var (
 		"A TCP connection keeps its source address while the same Egress applies to its Pod.")
 )
 
-// The reasons for which these rules cannot judge a frame.
+// The reasons for which the rules of this package may skip a frame instead of judging it.
 const (
 	noExchange    invariant.Reason = "sent-by-the-kernel"
 	egressChanged invariant.Reason = "egress-changed"
@@ -46,12 +46,12 @@ func New(h *history.Cluster, j *invariant.Judge) *Checker {
 	return c
 }
 
-// Frame checks the encryption and the source address of the frame p. from is the name of the machine that sends the
+// Frame checks the encryption and the source address of the frame p. sender is the name of the machine that sends the
 // frame on the network.
-func (c *Checker) Frame(from string, p *packet.Packet) {
-	c.checkEncryption(from, p)
+func (c *Checker) Frame(sender string, p *packet.Packet) {
+	c.checkEncryption(sender, p)
 	p = p.Unsealed()
-	n := c.world.Node(from)
+	n := c.world.Node(sender)
 	if n == nil {
 		if p.IsIP() {
 			c.isForwarded(nil, p) // record the source, so that a node that forwards the packet is not blamed for it
@@ -80,7 +80,7 @@ func (c *Checker) Frame(from string, p *packet.Packet) {
 		c.judge.Skip(SourceRule, noExchange)
 		return
 	}
-	sourceCheck.Decide(c.judge, f, SourceFailure(from, why, p))
+	sourceCheck.Decide(c.judge, f, SourceFailure(sender, why, p))
 }
 
 // sourceUse records which machine first used a source address during the current request and its reply. node is nil for
@@ -91,9 +91,9 @@ type sourceUse struct {
 }
 
 // badPlainSource describes what is wrong with the source address of the packet p, which node n sends outside a tunnel.
-// It returns "" if nothing is wrong. judged is false if the answer depends on the connection to which the packet
-// belongs, and that connection is unknown.
-func (c *Checker) badPlainSource(n *sim.Node, p *packet.Packet) (why string, judged bool) {
+// It returns "" if nothing is wrong. ok is false if the packet cannot be judged, because the connection to which it
+// belongs is unknown.
+func (c *Checker) badPlainSource(n *sim.Node, p *packet.Packet) (why string, ok bool) {
 	isPodSource := c.cluster.PodNetwork(p.Src) != nil
 	if !isPodSource && n.Netns().HasAddress(p.Src) {
 		return "", true
@@ -122,8 +122,8 @@ func (c *Checker) badPlainSource(n *sim.Node, p *packet.Packet) (why string, jud
 }
 
 // isForwarded reports whether node n only forwards the packet p, and so has not chosen its source address. This is so
-// if another machine has already used that source during the same request and reply. It happens when a client still
-// sends to the previous holder of an address. isForwarded also records the first use of each source.
+// if another machine has already used that source during the same request and reply. For example, a client may still
+// send to a node that has given up the destination address. isForwarded also records the first use of each source.
 func (c *Checker) isForwarded(n *sim.Node, p *packet.Packet) bool {
 	if p.Trace == 0 {
 		return false
@@ -160,7 +160,7 @@ func (c *Checker) badInnerSource(n *sim.Node, p *packet.Packet) string {
 	return "the source inside the tunnel is neither the client's nor the node's"
 }
 
-// isRejection reports whether p is an ICMP error or a TCP reset, which the receiver's kernel generates.
+// isRejection reports whether p is an ICMP error or a TCP reset.
 func isRejection(p *packet.Packet) bool {
 	return p.IsICMPError() || (p.Proto == packet.ProtoTCP && p.TCPFlags&packet.RST != 0)
 }

@@ -82,12 +82,12 @@ func (c *Cluster) NodeOfPodAt(a netip.Addr) *sim.Node {
 	return nil
 }
 
-// LastPodAt returns the last Pod on node n that had the address a, as long as the node may still have flows for that
-// Pod. Otherwise it returns nil.
+// LastPodAt returns the last Pod on node n that had the address a. It returns nil if there was none, or if the node can
+// no longer have flows for that Pod.
 func (c *Cluster) LastPodAt(n *sim.Node, a netip.Addr) *sim.Source { return c.pods.lastByNode[n][a] }
 
-// Intact reports whether pod is running, the scenario has run no command in it, and its node has received its Pod
-// object.
+// Intact reports whether the given Pod is running, the scenario has run no command in the Pod, and the Pod's node has
+// received the Pod object.
 func (c *Cluster) Intact(pod *sim.Source) bool {
 	return c.World.PodRuns(pod.Pod) && !c.World.Tampered(pod.Pod) && pod.Node.Told().Pods[pod.Pod] != nil
 }

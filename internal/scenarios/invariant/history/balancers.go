@@ -15,9 +15,9 @@ import (
 // balancer. The nodes serve that address themselves, so their packets to it reach an endpoint instead of the host. This
 // includes their replies to the host.
 
-// IsBalancer reports whether the external host x has an address that some node serves for a Service. It also returns
-// true if a Service has had the address since all nodes were last free of faults, because switches may still have flows
-// for it.
+// IsBalancer reports whether the external host x has an address that some node serves for a Service. An address of a
+// former Service counts too, because switches may still have flows for it. Such an address is forgotten when the
+// cluster settles while no node has a fault or is partitioned.
 func (c *Cluster) IsBalancer(x *sim.External) bool {
 	return c.balancers[x.Name()] || c.isBalancerNow(x)
 }

@@ -90,7 +90,7 @@ func (c *Cluster) usesEgressGroups() bool {
 // State describes how far a node can be expected to have applied the objects that it has received.
 type State int
 
-// The states, from worst to best. A partition from other nodes does not affect a node's state.
+// The values of State, from worst to best. A partition from other nodes does not affect a node's State.
 const (
 	Faulty   State = iota // the agent or the switch is down, or another fault is active
 	Detached              // the node cannot reach the API server
@@ -118,9 +118,9 @@ func (c *Cluster) Settled(n *sim.Node) bool { return c.StateOf(n) == Settled }
 // other nodes.
 func (c *Cluster) SettledAndConnected(n *sim.Node) bool { return c.Settled(n) && n.Unquiet() == "" }
 
-// Trusted reports whether node n can be expected to forward packets, given that a command of the scenario may have
-// broken it on purpose. This is so if the scenario has run no command on the node, or if the node has been seen to
-// forward packets since the last command.
+// Trusted reports whether node n can be expected to forward packets. A shell command of the scenario may break a node
+// on purpose. Trusted therefore returns true only if the scenario has run no command on the node, or if Trust was
+// called for the node after the last command.
 func (c *Cluster) Trusted(n *sim.Node) bool { return c.trustedCommandCount[n] == n.Commands() }
 
 // Trust records that node n has been seen to forward packets. Trusted then returns true until the scenario runs another

@@ -17,8 +17,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// eventLog records the events that a node has received since its agent was last idle. Until the agent is idle again,
-// the node may handle a packet according to any of the intermediate states.
+// eventLog records the events that a node has received since its agent was last idle. The node may not have applied all
+// of these events yet, so it may handle a packet according to the objects as they were before or after any of them.
 type eventLog struct {
 	// life identifies the run of the agent, see sim.Node.Life.
 	life         int
@@ -144,11 +144,11 @@ func (c *Cluster) logOf(n *sim.Node) *eventLog {
 	return h
 }
 
-// MayUseRemovedAddress reports whether the agent of node n may still use the address a after the address was removed by
-// hand. The agent may not have received the removal yet, or may still be processing it.
+// MayUseRemovedAddress reports whether the agent of node n may still use the address a, although the address was
+// removed from the node by hand. The agent may not have noticed the removal yet, or may still be processing it.
 //
-// The agent itself removes Egress IPs that come from pools. They therefore count only if the node was also changed by
-// hand.
+// For an Egress IP from a pool, the result is false unless the node was recently changed by hand, because the agent
+// normally removes such addresses itself.
 func (c *Cluster) MayUseRemovedAddress(n *sim.Node, a netip.Addr) bool {
 	h := c.logOf(n)
 	if h.handVersion == n.HandVersion() {
@@ -163,9 +163,9 @@ func (c *Cluster) MayUseRemovedAddress(n *sim.Node, a netip.Addr) bool {
 }
 
 // ReplacedObject returns the previous version of the object in the event e, or nil if there is none. t holds the
-// objects that the node has received before the event. relevant reports whether the object can affect an Egress. For
-// kinds that never can, the returned object is always nil.
-func ReplacedObject(t sim.Told, e boundary.ObjectEvent) (o runtime.Object, relevant bool) {
+// objects that the node has received before the event. affectsEgress reports whether the object can affect an Egress.
+// If the object's kind can never affect an Egress, the returned object is always nil.
+func ReplacedObject(t sim.Told, e boundary.ObjectEvent) (o runtime.Object, affectsEgress bool) {
 	key := e.Key
 	switch e.Kind {
 	case boundary.KindService: // a Service with an address from a pool competes with Egress IPs for room on a node

@@ -99,8 +99,8 @@ func (c *Checker) BeforeTold(n *sim.Node, ev any) {
 // AfterSettle must be called after the cluster has settled. It checks the readiness and CNI STATUS of all nodes. It
 // also checks the installed objects of the nodes that have no fault and reach the API server.
 //
-// The most expensive check is a dry run of an agent's restart. It runs on at most maxRestarts nodes, and each call
-// starts at another node.
+// The most expensive check is a dry run of an agent's restart. The dry run is done on at most maxRestarts nodes, which
+// rotate between calls.
 func (c *Checker) AfterSettle(maxRestarts int) {
 	nodes := c.world.Nodes()
 	c.rotation++

@@ -49,9 +49,9 @@ func (c *Checker) EndFaults() error {
 // Settle waits up to endSettleTimeout for the simulated cluster to finish its pending work at the end of a scenario.
 func (c *Checker) Settle() error { return c.world.Settle(endSettleTimeout) }
 
-// CheckEmpty checks that nothing is left on the nodes after all Kubernetes objects were deleted. It compares each node
-// with its counterpart in a new simulated cluster without workloads. It also checks that no OpenFlow group ID, packet
-// mark or Pod address is still allocated.
+// CheckEmpty checks that nothing is left on the nodes after the scenario's Kubernetes objects were deleted. It compares
+// each node with its counterpart in a new simulated cluster without workloads. It also checks that no OpenFlow group
+// ID, packet mark or Pod address is still allocated.
 func (c *Checker) CheckEmpty() {
 	fresh, err := c.freshWorldDumps()
 	if err != nil {
@@ -179,8 +179,8 @@ func (c *Checker) freshWorldDumps() ([][]keyedObject, error) {
 }
 
 // extraNodePortAddresses returns the addresses on the uplink of node n, except its transport and link-local addresses.
-// With the setting nodePortAddresses, the agent installs objects for such addresses even without a Service. Without
-// that setting, the result is nil.
+// It returns nil if the setting nodePortAddresses is empty. With that setting, the agent installs objects for these
+// addresses even if no Service exists.
 func (c *Checker) extraNodePortAddresses(n *sim.Node) []netip.Prefix {
 	if len(c.world.Options().NodePortAddresses) == 0 {
 		return nil
@@ -190,9 +190,9 @@ func (c *Checker) extraNodePortAddresses(n *sim.Node) []netip.Prefix {
 	})
 }
 
-// diffDumps compares the installed objects, have, with the expected objects, want. It returns a message for each object
-// that is left over, changed or missing.
-func diffDumps(want, have []keyedObject) []string {
+// diffDumps compares the installed objects, gotObjects, with the expected objects, wantObjects. It returns a message
+// for each object that is left over, changed or missing.
+func diffDumps(wantObjects, gotObjects []keyedObject) []string {
 	var out []string
 	in := func(list []keyedObject) map[datapath.Key]string {
 		m := make(map[datapath.Key]string, len(list))
@@ -201,9 +201,9 @@ func diffDumps(want, have []keyedObject) []string {
 		}
 		return m
 	}
-	w := in(want)
-	h := in(have)
-	for _, i := range have {
+	w := in(wantObjects)
+	h := in(gotObjects)
+	for _, i := range gotObjects {
 		switch t, ok := w[i.key]; {
 		case !ok:
 			out = append(out, "left over: "+describe(i.obj))
@@ -211,7 +211,7 @@ func diffDumps(want, have []keyedObject) []string {
 			out = append(out, "changed: "+describe(i.obj)+"\n  was: "+t)
 		}
 	}
-	for _, i := range want {
+	for _, i := range wantObjects {
 		if _, ok := h[i.key]; !ok {
 			out = append(out, "missing: "+describe(i.obj))
 		}

@@ -25,12 +25,13 @@ type Ender interface {
 }
 
 // End checks that nothing is left on the nodes at the end of a scenario (invariant 6). It clears all faults, deletes
-// all Kubernetes objects, and returns the failures that it finds. It does nothing if keep is set.
-func End(c invariant.Cluster, e Ender, keep bool) []invariant.Result {
+// the objects of the kinds in deletedKinds, and returns the failures that it finds. It does nothing if keepObjects is
+// set.
+func End(c invariant.Cluster, e Ender, keepObjects bool) []invariant.Result {
 	fail := func(what string, err error) []invariant.Result {
 		return []invariant.Result{{ID: 6, Detail: what + ": " + err.Error()}}
 	}
-	if keep {
+	if keepObjects {
 		return nil
 	}
 	if err := e.EndFaults(); err != nil {
@@ -57,7 +58,7 @@ var deletedKinds = []kube.Kind{
 	kube.KindIPPool, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy, kube.KindServiceCIDR, kube.KindNamespace,
 }
 
-// builtinNamespaces are the Namespaces that every cluster has. End keeps them.
+// builtinNamespaces are the Namespaces that End does not delete, because every cluster has them.
 var builtinNamespaces = []string{"default", "kube-system", "kube-public"}
 
 func deleteAll(c invariant.Cluster) error {

@@ -19,9 +19,10 @@ import (
 // state, such as the flows of one Service port.
 type Owners struct{ invariant.Cluster }
 
-// Orphaned checks the agent's unit u, a piece of desired state such as one Service port. It returns "" if the unit is
-// permanent or belongs to an existing Kubernetes object. Otherwise it describes the missing object. For the unit of a
-// sandbox, pod is the namespace/name of its Pod, or "" if the agent knows none.
+// Orphaned checks whether the agent's unit u has outlived its Kubernetes object. A unit is a piece of desired state,
+// such as one Service port. Orphaned returns a description of the missing object, or "" if the object exists or the
+// unit needs none. If u belongs to a sandbox, pod is the namespace/name of the sandbox's Pod, or "" if the agent knows
+// no such Pod.
 func (c Owners) Orphaned(u, pod string) string {
 	kind, rest := unit.Split(u)
 	if kind.Permanent || kind == unit.EgressLocal.Kind {

@@ -26,13 +26,13 @@ func setOf(lines []string) map[string]bool {
 	return set
 }
 
-// ProgramWrites wraps one write by another program on node n, such as kube-proxy. It calls the function write, records
-// the objects that the call adds and removes, and returns the call's error.
-func (c *Checker) ProgramWrites(n *sim.Node, write func() error) error {
+// ProgramWrites wraps one write by another program on node n, such as kube-proxy. It calls doWrite, records the objects
+// that the call adds and removes, and returns the call's error.
+func (c *Checker) ProgramWrites(n *sim.Node, doWrite func() error) error {
 	s := c.recordOf(n)
 	before := setOf(n.Foreign())
 	c.checkProgramObjects(n, before)
-	err := write()
+	err := doWrite()
 	after := setOf(n.Foreign())
 	if s.program.objects == nil {
 		s.program.objects = map[string]bool{}
@@ -46,16 +46,16 @@ func (c *Checker) ProgramWrites(n *sim.Node, write func() error) error {
 }
 
 // checkProgramObjects reports a failure if an object that another program, such as kube-proxy, has written on node n is
-// gone. The set now holds the node's current objects that are not Towtank's. There is no failure if the node was
-// changed by hand. In either case, the missing objects are no longer tracked.
-func (c *Checker) checkProgramObjects(n *sim.Node, now map[string]bool) {
+// gone. foreignObjects holds the node's current objects that are not Towtank's. No failure is reported if the node was
+// changed by hand. Missing objects are dropped from the tracking, with or without a failure.
+func (c *Checker) checkProgramObjects(n *sim.Node, foreignObjects map[string]bool) {
 	p := &c.recordOf(n).program
 	var gone []string
 	maps.DeleteFunc(p.objects, func(line string, _ bool) bool {
-		if !now[line] {
+		if !foreignObjects[line] {
 			gone = append(gone, "gone: "+line)
 		}
-		return !now[line]
+		return !foreignObjects[line]
 	})
 	if len(gone) > 0 && p.handVersion == n.HandVersion() {
 		slices.Sort(gone)
@@ -64,14 +64,14 @@ func (c *Checker) checkProgramObjects(n *sim.Node, now map[string]bool) {
 	p.handVersion = n.HandVersion()
 }
 
-// withoutProgram returns the list foreign without the objects that the sim.Program of node n, such as kube-proxy, has
-// written. The list holds the node's objects that are not Towtank's, and is modified in place. withoutProgram also
-// checks that none of the program's objects has disappeared.
-func (c *Checker) withoutProgram(n *sim.Node, foreign []string) []string {
+// withoutProgram removes from foreignObjects the objects that another program, such as kube-proxy, has written on node
+// n. It modifies the slice in place and returns it. foreignObjects must list all of the node's objects that are not
+// Towtank's. withoutProgram also checks that none of the program's objects has disappeared.
+func (c *Checker) withoutProgram(n *sim.Node, foreignObjects []string) []string {
 	own := c.recordOf(n).program.objects
 	if len(own) == 0 {
-		return foreign
+		return foreignObjects
 	}
-	c.checkProgramObjects(n, setOf(foreign))
-	return slices.DeleteFunc(foreign, func(line string) bool { return own[line] })
+	c.checkProgramObjects(n, setOf(foreignObjects))
+	return slices.DeleteFunc(foreignObjects, func(line string) bool { return own[line] })
 }

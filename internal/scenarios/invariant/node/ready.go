@@ -77,17 +77,18 @@ func (c *Checker) recordHealthEvent(n *sim.Node, ev any) {
 }
 
 // BeforeEffect must be called before each write by the agent of node n. If the agent has become ready since the last
-// check, BeforeEffect checks its health now. Afterwards, the write could hide that the agent became ready too early.
+// check, BeforeEffect checks the agent's health. A check after the write could miss that the agent became ready too
+// early.
 func (c *Checker) BeforeEffect(n *sim.Node) {
 	if c.world.AfterEffect != nil && c.world.Node(n.Name()) == n && !c.healthOf(n).ready && n.Unready() == "" {
 		c.CheckHealth(n, false)
 	}
 }
 
-// CheckHealth checks the readiness and the CNI STATUS of node n. If the parameter settled is true, it always checks
-// both. Otherwise it checks readiness only if the node has just become ready, and CNI STATUS only if its result has
-// changed.
-func (c *Checker) CheckHealth(n *sim.Node, settled bool) {
+// CheckHealth checks the readiness and the CNI STATUS of node n. If justSettled is true, it checks both. If justSettled
+// is false, it checks readiness only if the node has just become ready, and CNI STATUS only if that has changed between
+// success and failure.
+func (c *Checker) CheckHealth(n *sim.Node, justSettled bool) {
 	if n.Life() == 0 || !n.Up() {
 		return
 	}
@@ -100,33 +101,34 @@ func (c *Checker) CheckHealth(n *sim.Node, settled bool) {
 	h.statusOK = status == nil
 	h.wasReady = h.wasReady || unready == ""
 	h.changePending = h.changePending && !n.Idle()
-	if settled || turnedReady {
-		c.judgeReadiness(n, unready, settled, turnedReady)
+	if justSettled || turnedReady {
+		c.judgeReadiness(n, unready, justSettled, turnedReady)
 	}
-	if settled || statusChanged {
+	if justSettled || statusChanged {
 		c.judge.Decide(statusRule, c.healthFailure(n, c.WrongStatus(n, status)))
 	}
 }
 
-// healthFailure returns a failure on node n with the description why, or nil if the description is empty. A Judge
+// healthFailure returns a failure on node n with problem as its description, or nil if problem is empty. A Judge
 // reports the failure only once until the agent restarts.
-func (c *Checker) healthFailure(n *sim.Node, why string) *invariant.Failure {
-	if why == "" {
+func (c *Checker) healthFailure(n *sim.Node, problem string) *invariant.Failure {
+	if problem == "" {
 		return nil
 	}
-	return &invariant.Failure{Node: n.Name(), Detail: why, Cause: fmt.Sprint("life ", n.Life())}
+	return &invariant.Failure{Node: n.Name(), Detail: problem, Cause: fmt.Sprint("life ", n.Life())}
 }
 
-// judgeReadiness checks that /readyz on node n is truthful. unready is the agent's reason for not being ready, or "" if
-// it is ready. settled is true if the cluster has just settled, and turnedReady if the agent has just become ready.
-func (c *Checker) judgeReadiness(n *sim.Node, unready string, settled, turnedReady bool) {
+// judgeReadiness checks that /readyz on node n is truthful. unreadyReason is the agent's reason for not being ready, or
+// "" if the agent is ready. justSettled is true if the cluster has just settled. turnedReady is true if the agent has
+// just become ready.
+func (c *Checker) judgeReadiness(n *sim.Node, unreadyReason string, justSettled, turnedReady bool) {
 	h := c.healthOf(n)
 	quiet := n.Unquiet() == "" && n.Idle()
 	why := ""
 	switch {
-	case unready != "" && (quiet || (settled && c.hasReceivedAll(n))) && !c.world.Options().PlainUplinks:
-		why = "the agent has nothing left to do, and says that it is not ready: " + unready
-	case unready != "":
+	case unreadyReason != "" && (quiet || (justSettled && c.hasReceivedAll(n))) && !c.world.Options().PlainUplinks:
+		why = "the agent has nothing left to do, and says that it is not ready: " + unreadyReason
+	case unreadyReason != "":
 	case len(h.unsyncedKinds) > 0:
 		why = "the agent says that it is ready, and has not received its list of kind " + h.unsyncedKinds[0]
 	case n.Told().SwitchDown:
@@ -148,8 +150,8 @@ func (c *Checker) judgeReadiness(n *sim.Node, unready string, settled, turnedRea
 }
 
 // hasReceivedAll reports whether node n has no fault and has received everything that its agent needs to become ready.
-// Unlike sim.Node.Idle, it does not rely on the agent's own state. It returns false while the switch has Antrea's
-// state, because the agent may then wait for an operator.
+// Unlike sim.Node.Idle, it does not rely on the agent's own state. It returns false while the switch still has state
+// that Antrea has installed, because the agent may then wait for an administrator.
 func (c *Checker) hasReceivedAll(n *sim.Node) bool {
 	ofAntrea := func(o datapath.Object) bool { return o.Kind() == datapath.KindRound }
 	return n.Unquiet() == "" && len(c.healthOf(n).unsyncedKinds) == 0 && n.CaughtUp() && n.Informed() &&
@@ -173,8 +175,8 @@ func (c *Checker) ping(p trials.Prober, pod *sim.Source) (trials.Observation, bo
 	return p.Send(trials.Ping(c.world.NodeSource(pod.Node), to))
 }
 
-// reachesItsPods reports whether node n can ping a random sample of its Pods, or has no Pods. It returns false with a
-// real switch, where test connections cannot be sent.
+// reachesItsPods reports whether node n can ping a random sample of its Pods, or has no Pods. It always returns false
+// if the simulator uses a real Open vSwitch, because test connections cannot be sent then.
 func (c *Checker) reachesItsPods(n *sim.Node) bool {
 	pods := c.intactPodsOf(n)
 	reached := c.world.CanPeek()
@@ -220,9 +222,9 @@ func (c *Checker) tryForwarding(n *sim.Node) {
 	})
 }
 
-// serves reports whether node n has received a Service with the ClusterIP of the target t, and must serve that Service
-// by now. A restarted agent may be ready before it has removed the old flows of a deleted Service, or of one that it
-// left to another proxy.
+// serves reports whether node n must already serve the ClusterIP of the target t. The node must have received a Service
+// with that ClusterIP. The result is false while the switch still has old flows that leave the Service to another
+// proxy, because a restarted agent may be ready before it has removed old flows.
 func serves(n *sim.Node, t trials.Target) bool {
 	for key, svc := range n.Told().Services { //determinism:ignore it is an or
 		if slices.Contains(svc.Spec.ClusterIPs, t.At.Addr().String()) && !stillSkips(n, key) {

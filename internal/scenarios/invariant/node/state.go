@@ -37,10 +37,8 @@ func dump(n *sim.Node) []keyedObject {
 }
 
 // checkState checks that node n has exactly its agent's desired state, and that the objects of other software are
-// unchanged (invariants 1 and 2). It skips the check if nothing has happened to the node since the last one.
-//
-// checkState returns false if it finds that the node differs from its desired state. The caller then need not check
-// that a restart would write nothing, because a restart would repair the difference.
+// unchanged (invariants 1 and 2). It returns false if it finds that the node differs from its desired state. If nothing
+// has happened to the node since the last call, it skips the checks and returns true.
 func (c *Checker) checkState(n *sim.Node) bool {
 	s := c.recordOf(n)
 	now := nodeVersion{life: n.Life(), effects: n.Effects(), hand: n.HandVersion(), facts: s.factEvents,
@@ -60,11 +58,12 @@ func (c *Checker) checkState(n *sim.Node) bool {
 	return len(differences)+len(unowned) == 0
 }
 
-// compare compares the installed objects, have, with the agent's Store s. It checks both the objects that the agent
-// wants and the ones that it believes to be installed. It returns the differences, and the installed objects that the
-// agent does not want. If both lists are empty, the agent's periodic audit would write nothing.
-func compare(s *datapath.Store, have []keyedObject) (differences, unowned []string) {
-	for _, h := range have {
+// compare compares the given objects, which are installed on a node, with the agent's Store s. It compares them both
+// with the objects that the agent wants and with the objects that the agent believes to be installed. It returns
+// messages for the differences, and separately for the installed objects that the agent does not want. If both lists
+// are empty, the agent's periodic audit would write nothing.
+func compare(s *datapath.Store, objects []keyedObject) (differences, unowned []string) {
+	for _, h := range objects {
 		want := s.Wanted(h.key)
 		if want == nil {
 			unowned = append(unowned, describe(h.obj))
@@ -76,9 +75,9 @@ func compare(s *datapath.Store, have []keyedObject) (differences, unowned []stri
 			differences = append(differences, "an audit would find: "+describe(h.obj))
 		}
 	}
-	if s.Len() != len(have) || len(unowned) > 0 {
-		installed := make(map[datapath.Key]bool, len(have))
-		for _, h := range have {
+	if s.Len() != len(objects) || len(unowned) > 0 {
+		installed := make(map[datapath.Key]bool, len(objects))
+		for _, h := range objects {
 			installed[h.key] = true
 		}
 		lacks := func(k datapath.Key) bool { return !datapath.IsEffect(k.Kind) && !installed[k] }
@@ -170,9 +169,9 @@ func (c *Checker) restartFailure(n *sim.Node) *invariant.Failure {
 	return invariant.ListFailure(n.Name(), "a restart would write", lines)
 }
 
-// diffReceivedAgainstAPI compares the simulator's record of the Pods and Namespaces that node n has received with the
-// API server, and returns the differences. The other invariants rely on that record, so they would miss a mistake that
-// the agent and the record share.
+// diffReceivedAgainstAPI checks the simulator's record of the Pods and Namespaces that node n has received. It returns
+// the differences between that record and the API server. It returns nil while events are still on their way to the
+// node. The other invariants rely on the record, so they would miss a mistake that the agent and the record share.
 func (c *Checker) diffReceivedAgainstAPI(n *sim.Node) []string {
 	if !n.CaughtUp() {
 		return nil

@@ -8,8 +8,9 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Dangling returns a message for each broken reference in the flows and groups among objs. A reference is broken if its
-// group or meter is not in objs, or if its port is not in the set ports.
+// Dangling returns a message for each broken reference in the flows and groups among objs. A reference to a group or
+// meter is broken if objs lacks that group or meter. A reference to a port is broken if the port is neither in the
+// given set of ports nor a reserved OpenFlow port.
 func Dangling(objs []datapath.Object, ports map[uint32]bool) []string {
 	groupExists := map[uint32]bool{}
 	meterExists := map[uint32]bool{}
@@ -78,16 +79,16 @@ func portOf(a openflow.Action) (uint32, bool) {
 	return 0, false
 }
 
-// Changes compares two lists of lines. It returns the lines that only the list before has, prefixed with "gone:", and
-// the lines that only the list now has, prefixed with "new:".
-func Changes(before, now []string) (out []string) {
-	for _, l := range before {
-		if !slices.Contains(now, l) {
+// Changes compares two lists of lines. It returns each line that is only in oldLines with the prefix "gone:", and each
+// line that is only in newLines with the prefix "new:".
+func Changes(oldLines, newLines []string) (out []string) {
+	for _, l := range oldLines {
+		if !slices.Contains(newLines, l) {
 			out = append(out, "gone: "+l)
 		}
 	}
-	for _, l := range now {
-		if !slices.Contains(before, l) {
+	for _, l := range newLines {
+		if !slices.Contains(oldLines, l) {
 			out = append(out, "new:  "+l)
 		}
 	}

@@ -15,30 +15,30 @@ import (
 	"towtank/sim/kube"
 )
 
-// Arrived checks that network policies allow the new connection f, which has reached its server. The parameter at is
-// the server's socket, and source is the source address that the socket saw. Arrived is called for every connection,
-// including the checkers' own test connections.
-func (c *Checker) Arrived(f sim.Flow, source netip.Addr, at netip.AddrPort) {
+// Arrived checks that network policies allow the new connection f, which has reached its server. socket is the server's
+// address and port, and source is the source address that the server saw. Arrived also checks the checkers' own test
+// connections.
+func (c *Checker) Arrived(f sim.Flow, source netip.Addr, socket netip.AddrPort) {
 	if !c.inUse || f.Bind.IsValid() {
 		return
 	}
 	own := f.From.AddrTo(f.To)
 	path := c.world.LastJourney()
-	if f.From.Pod != "" && (c.cluster.PodAt(own) != f.From.Pod || own == at.Addr()) {
+	if f.From.Pod != "" && (c.cluster.PodAt(own) != f.From.Pod || own == socket.Addr()) {
 		return // the Pod has stopped, uses a secondary interface, or connects to itself
 	}
-	if f.From.Pod != "" && c.cluster.InTransit(f.From.Node, at.Addr()) {
+	if f.From.Pod != "" && c.cluster.InTransit(f.From.Node, socket.Addr()) {
 		c.judge.Skip(allowRule, inTransit)
 	} else if f.From.Pod != "" {
-		c.judgePassage(f, f.From.Node, netpol.Egress, c.egressCandidates(f, own, at, &path))
+		c.judgePassage(f, f.From.Node, netpol.Egress, c.egressCandidates(f, own, socket, &path))
 	}
-	n := c.cluster.NodeOfPodAt(at.Addr())
+	n := c.cluster.NodeOfPodAt(socket.Addr())
 	switch {
 	case n == nil || (f.From.Pod == "" && f.From.Node == n):
 	case c.world.CanPeek() && receiver(&path) != n.Name():
 		c.judge.Skip(allowRule, inTransit) // a container on another node has the address too
 	default:
-		c.judgePassage(f, n, netpol.Ingress, c.ingressCandidates(f, n, source, at))
+		c.judgePassage(f, n, netpol.Ingress, c.ingressCandidates(f, n, source, socket))
 	}
 }
 
@@ -53,25 +53,25 @@ func receiver(path *journey.Journey) string {
 	return machine
 }
 
-// egressCandidates returns the forms in which the egress policies of the client's node may have seen the flow f. The
-// destination may have been the dialled address or the Service endpoint. The node must allow at least one of the forms.
-// The parameter own is the client's address, and at is the endpoint that the flow has reached.
+// egressCandidates returns the versions of the flow f that the egress policies of the client's node may have seen. The
+// versions differ in their destination, which is the dialled address or the Service endpoint. The policies must allow
+// at least one version. clientAddr is the client's address, and target is the endpoint that the flow has reached.
 func (c *Checker) egressCandidates(
-	f sim.Flow, own netip.Addr, at netip.AddrPort, path *journey.Journey,
+	f sim.Flow, clientAddr netip.Addr, target netip.AddrPort, path *journey.Journey,
 ) []netpol.Connection {
 	n, dialled := f.From.Node, netip.AddrPortFrom(f.To, f.Port)
-	asDialled := connectionOf(own, dialled, f.Proto)
-	if at == dialled || asDialled.Proto == "" {
+	asDialled := connectionOf(clientAddr, dialled, f.Proto)
+	if target == dialled || asDialled.Proto == "" {
 		return []netpol.Connection{asDialled}
 	}
 	// If one Service leads to another, the node's policies see the last endpoint that the node itself has chosen.
 	chosenHere := func(t journey.Translation) bool { return t.AtStart && t.Node == n.Name() }
 	for _, t := range path.Translations {
 		if chosenHere(t) && !invariant.Unroutable(t.To.Addr()) {
-			at = t.To
+			target = t.To
 		}
 	}
-	endpoint := connectionOf(own, at, f.Proto)
+	endpoint := connectionOf(clientAddr, target, f.Proto)
 	if c.cluster.IsTransport(f.To) && !n.Netns().HasAddress(f.To) {
 		if c.mayServe(n, trials.Target{At: dialled, Proto: f.Proto}) {
 			return []netpol.Connection{endpoint, asDialled}
@@ -81,7 +81,7 @@ func (c *Checker) egressCandidates(
 		}
 		return []netpol.Connection{asDialled} // a node port or a host port, which the other node translates
 	}
-	a := c.cluster.View(n).Dial(reference.Client{Addr: own, Kind: reference.LocalPod}, dialled, f.Proto)
+	a := c.cluster.View(n).Dial(reference.Client{Addr: clientAddr, Kind: reference.LocalPod}, dialled, f.Proto)
 	switch {
 	case c.world.Options().NoProxyAll && (!a.Known || (c.everOtherProxy[f.To] && !c.cluster.SettledAndConnected(n))):
 		// The agent ignores the Service, and a proxy on the host picks the endpoint.
@@ -92,8 +92,8 @@ func (c *Checker) egressCandidates(
 }
 
 // mayServe reports whether node n may itself serve the target t, a port on another node's address. This is so if a
-// Service has that address and port as an external IP or load-balancer IP. On a node with a fault or unfinished work,
-// former Services count too.
+// Service has that address as an external IP or load-balancer IP, and has that port. If node n has a fault or
+// unfinished work, former Services count too.
 func (c *Checker) mayServe(n *sim.Node, t trials.Target) bool {
 	for _, svc := range n.Told().Services { //determinism:ignore it is any of them
 		if slices.Contains(externalPorts(svc), t) {
@@ -118,28 +118,31 @@ func externalPorts(svc *corev1.Service) (list []trials.Target) {
 	return list
 }
 
-// ingressCandidates returns the forms in which the ingress policies of the server's node n may have seen the flow f.
-// The forms differ in the client's address, because of source NAT. The node must allow at least one of them. The
-// parameter at is the server's socket, and source is the source address that the socket saw.
-func (c *Checker) ingressCandidates(f sim.Flow, n *sim.Node, source netip.Addr, at netip.AddrPort) []netpol.Connection {
+// ingressCandidates returns the versions of the flow f that the ingress policies of the server's node n may have seen.
+// The versions differ in the client's address, because of source NAT. The policies must allow at least one version. dst
+// is the server's address and port, and source is the source address that the server saw.
+func (c *Checker) ingressCandidates(
+	f sim.Flow, n *sim.Node, source netip.Addr, dst netip.AddrPort,
+) []netpol.Connection {
 	if !n.Netns().HasAddress(source) && !invariant.Unroutable(source) {
-		return []netpol.Connection{connectionOf(source, at, f.Proto)}
+		return []netpol.Connection{connectionOf(source, dst, f.Proto)}
 	}
 	// The node has translated the source after it applied the policies.
-	out := []netpol.Connection{connectionOf(f.From.AddrTo(f.To), at, f.Proto)}
+	out := []netpol.Connection{connectionOf(f.From.AddrTo(f.To), dst, f.Proto)}
 	if from := f.From.Node; from != nil && from != n {
-		out = append(out, connectionOf(from.Transport(source.Is6()), at, f.Proto))
+		out = append(out, connectionOf(from.Transport(source.Is6()), dst, f.Proto))
 	}
-	if at.Addr() != f.To && (f.From.Pod == "" || (f.From.Node != n && n.Netns().HasAddress(f.To))) &&
+	if dst.Addr() != f.To && (f.From.Pod == "" || (f.From.Node != n && n.Netns().HasAddress(f.To))) &&
 		c.world.Options().NoProxyAll {
-		out = append(out, connectionOf(source, at, f.Proto)) // kube-proxy has masqueraded the client before the verdict
+		// kube-proxy has masqueraded the client before the verdict
+		out = append(out, connectionOf(source, dst, f.Proto))
 	}
 	return out
 }
 
-// judgePassage checks that node n was right to let the connection f pass in direction d. candidates are the forms in
-// which the node may have seen the connection. At least one form must be allowed by a version of the policies that the
-// node may be enforcing.
+// judgePassage checks that node n was right to let the connection f pass in direction d. NAT can change a connection's
+// addresses, so candidates lists the connection with each set of addresses that the node may have seen. The policies
+// that the node may be enforcing must allow at least one entry of the list.
 func (c *Checker) judgePassage(f sim.Flow, n *sim.Node, d netpol.Direction, candidates []netpol.Connection) {
 	var first supportResult
 	best := unsupported

@@ -27,7 +27,7 @@ var (
 		"The agent explains a denial with the Pod, policies and rule that the reference model names.")
 )
 
-// The reasons for which these rules cannot judge a connection.
+// The reasons for which the rules of this package may skip a connection instead of judging it.
 const (
 	otherFlows invariant.Reason = "flows-of-antrea"
 	inTransit  invariant.Reason = "container-without-pod"
@@ -40,8 +40,9 @@ type Answers interface {
 	// NamesOn returns a function for netpol.State.Names, which lists the domain names that a client on n has resolved
 	// to a server's address.
 	NamesOn(n *sim.Node) func(client, server netip.Addr) netpol.Names
-	// Doubt returns the reason why n may have missed a DNS answer that gave the address server to client, or NoDoubt.
-	Doubt(n *sim.Node, client, server netip.Addr) Doubt
+	// Doubt returns the reason why n may have missed a DNS answer that gave serverAddr to the Pod at clientAddr, or
+	// NoDoubt.
+	Doubt(n *sim.Node, clientAddr, serverAddr netip.Addr) Doubt
 	// WithoutDoubt calls f. During the call, every trusted answer counts as known to its node, regardless of its Doubt.
 	WithoutDoubt(f func())
 }
@@ -49,7 +50,7 @@ type Answers interface {
 // Doubt is a reason why an agent may deny an address although a trusted resolver has given it to a Pod.
 type Doubt int
 
-// The values of Doubt.
+// The reasons why an agent may deny an address from a trusted DNS answer. NoDoubt means that there is no such reason.
 const (
 	NoDoubt    Doubt = iota
 	Unread           // the node has not settled since the answer, or was disturbed before it could process it
@@ -91,12 +92,12 @@ func (c *Checker) Enforced() bool { return c.enforced }
 // InUse reports whether the agents enforce network policies, and at least one node has received a policy.
 func (c *Checker) InUse() bool { return c.inUse }
 
-// Failure returns a failure of the connection f on node n. The parameter what describes the problem. A Judge reports
-// the failure only once for each node and client.
-func Failure(n *sim.Node, f sim.Flow, what string) *invariant.Failure {
+// Failure returns a failure of the connection f on node n, with problem as its description. A Judge reports the failure
+// only once for each node and client.
+func Failure(n *sim.Node, f sim.Flow, problem string) *invariant.Failure {
 	f.SPort = 0
 	return &invariant.Failure{Node: n.Name(), Flow: &f, Cause: f.From.Name, Detail: fmt.Sprintf("%s -> %s/%s %s",
-		f.From.Name, netip.AddrPortFrom(f.To, f.Port), packet.ProtoName(f.Proto), what)}
+		f.From.Name, netip.AddrPortFrom(f.To, f.Port), packet.ProtoName(f.Proto), problem)}
 }
 
 func connectionOf(from netip.Addr, to netip.AddrPort, proto uint8) netpol.Connection {

@@ -29,9 +29,9 @@ func PathOf(f sim.Flow) netpol.Path {
 // Denied checks that a node's policies were right to drop the observed connection o. A version of the policies that the
 // node may be enforcing must deny the connection, with the addresses that the node saw.
 //
-// The parameter way is the connection's expected path, or nil. If it is set, an ingress denial must also be correct for
-// a source address that the client should have had on that path.
-func (c *Checker) Denied(o *trials.Observation, way *netpol.Path) {
+// path is the connection's expected path, or nil. If a path is given, Denied also guards against wrong source NAT: an
+// ingress denial must be correct for a source address that the client can have on that path.
+func (c *Checker) Denied(o *trials.Observation, path *netpol.Path) {
 	f := o.Flow
 	d := o.Result.Denied
 	denied := connectionOf(d.From, d.To, f.Proto)
@@ -64,8 +64,8 @@ func (c *Checker) Denied(o *trials.Observation, way *netpol.Path) {
 			c.Answers.WithoutDoubt(func() { v = verdict{support: c.findSupport(q).support, doubt: doubt} })
 		}
 	}
-	if v.support == byState && way != nil && d.Direction == netpol.Ingress {
-		v.support = c.deniesClient(q.node, *way, d.To)
+	if v.support == byState && path != nil && d.Direction == netpol.Ingress {
+		v.support = c.deniesClient(q.node, *path, d.To)
 		v.chained = (CountServices(&o.Journey) > 1 || invariant.Unroutable(d.From)) && c.mayHideClient(f)
 	}
 	v.unmarked = q.FromNode && d.Direction == netpol.Ingress && !c.cluster.Trusted(q.node) &&
@@ -106,8 +106,9 @@ func CountServices(path *journey.Journey) (count int) {
 	return count
 }
 
-// deniesClient returns the strongest justification that node n has for denying ingress to the given endpoint, which is
-// on that node. It considers every source address that the client of the path w may have on that node.
+// deniesClient checks whether the policies of node n justify denying ingress to the given endpoint, which is on that
+// node. It tries every source address that the client of the path w may have on that node, and returns the strongest
+// justification that it finds.
 func (c *Checker) deniesClient(n *sim.Node, w netpol.Path, endpoint netip.AddrPort) (best support) {
 	w.Server.Addr = endpoint.Addr()
 	w.Port = endpoint.Port()

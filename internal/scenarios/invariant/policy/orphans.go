@@ -14,10 +14,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// CheckOrphans checks that a container whose Pod was force-deleted accepts no new connection, if its namespace has a
-// NetworkPolicy (invariant 8). This also applies if a new Pod has the same name. A scenario cannot address such a
-// container, so CheckOrphans pings each of them from the given client Pod. It is called after a probe that the scenario
-// has sent from that Pod.
+// CheckOrphans checks that a container whose Pod was force-deleted accepts no new connection, if the Pod's namespace
+// has a NetworkPolicy (invariant 8). This holds even if a new Pod has the same name. A scenario cannot address such
+// containers, so CheckOrphans pings each of them from the given client Pod.
 func (c *Checker) CheckOrphans(client *sim.Source) {
 	if !c.enforced || client.Pod == "" {
 		return

@@ -14,9 +14,10 @@ import (
 	"towtank/sim"
 )
 
-// stateHistory holds the states whose policies a node may be enforcing: every state that it has received since its
-// agent was last idle. States are numbered in the order in which they end. The partial data of an agent whose watches
-// have not synced is not a state; otherwise a restart would be allowed to open everything.
+// stateHistory holds the versions of the policies that a node may be enforcing. Each version, called a state, is a set
+// of objects that the node has had since its agent was last idle. States are numbered in the order in which they end.
+// The partial data of an agent whose watches have not synced is not a state. If it were, a restart would be allowed to
+// open everything.
 //
 //	life 1: ── S1 ── S2 ── S3 ─┤killed     life 2: ├─ (listing) ─ S4 ── S5 now
 //	                     ▲ ADD of a Pod: for that Pod, S1 does not count
@@ -32,8 +33,8 @@ type stateHistory struct {
 	mayHaveOtherFlows bool
 }
 
-// sandbox records the Pod UID from a CNI ADD, and the position of the ADD in the node's stateHistory. The field after
-// is the number of states that had ended before the ADD.
+// sandbox records the Pod UID from a CNI ADD, and the position of that ADD in the node's stateHistory. The position is
+// the number of versions of the policies that had been superseded before the ADD.
 type sandbox struct {
 	uid   string
 	after int
@@ -66,13 +67,14 @@ type undoRecord struct {
 	end       int // the number of the state that the event ended
 }
 
-// policyKinds are the kinds of objects that a node needs in order to evaluate network policies. The Pods of other nodes
-// have a separate watch, which is not listed.
+// policyKinds are the kinds of objects that a node needs in order to evaluate network policies. The list omits
+// boundary.KindPeerPod, the separate watch for the Pods of other nodes.
 var policyKinds = []string{boundary.KindNetworkPolicy, boundary.KindClusterNetworkPolicy, boundary.KindPod,
 	boundary.KindNamespace, boundary.KindNode}
 
-// statesOf returns the up-to-date history of the policy states that node n may be enforcing. It adds an entry to the
-// history if the agent has restarted, and drops all earlier states if the agent is idle.
+// statesOf returns the up-to-date history of the versions of the policies that node n may be enforcing. If the agent
+// has restarted, it adds the new run to the history. If the agent has synced and is idle, it drops all versions except
+// the current one.
 func (c *Checker) statesOf(n *sim.Node) *stateHistory {
 	h := c.nodes[n]
 	if h == nil {
@@ -110,9 +112,10 @@ func (c *Checker) statesOf(n *sim.Node) *stateHistory {
 // awaitsPeers reports whether the agent has started to watch the Pods of all nodes, and that watch has not synced yet.
 func awaitsPeers(l *agentLife) bool { return l.peers == nil && l.readReceived().Peers != nil }
 
-// endState is called when the objects that the agent has received change. It saves the undo record u, which restores
-// the state before the change. It does nothing before the agent's watches have synced. It also does nothing while there
-// are no policies, because all states are equivalent then.
+// endState must be called when the agent receives a change of a policy-related object. It saves the undo record u,
+// which restores the objects as they were before the change. It saves nothing in two cases:
+//   - The agent's watches have not synced yet.
+//   - The change concerns no policy, and the node has neither policies nor undo records, so no verdict can change.
 func (h *stateHistory) endState(u undoRecord) {
 	l := h.lives[len(h.lives)-1]
 	if len(l.unsyncedKinds) > 0 {
@@ -204,10 +207,11 @@ func (l *agentLife) state(node string) *netpol.State {
 		Nodes: t.Nodes, Pods: t.Pods, Peers: l.peers, Names: l.names}
 }
 
-// changesSince returns the undo records that restore the states with a number greater than the parameter after. States
-// are numbered in the order in which they end, and the newest record is last.
-func (l *agentLife) changesSince(after int) []undoRecord {
-	first, _ := slices.BinarySearchFunc(l.undo, after+1, func(u undoRecord, end int) int { return u.end - end })
+// changesSince returns the undo records of the most recent states, the newest last. A state is a version of the node's
+// policy-related objects, and states are numbered in order. The result covers the states whose number is greater than
+// stateNumber.
+func (l *agentLife) changesSince(stateNumber int) []undoRecord {
+	first, _ := slices.BinarySearchFunc(l.undo, stateNumber+1, func(u undoRecord, end int) int { return u.end - end })
 	return l.undo[first:]
 }
 

@@ -14,27 +14,27 @@ import (
 	"towtank/sim/kube"
 )
 
-// rewind steps the evaluator past back through earlier states by applying the undo records, the newest first. It
-// reports whether the function agrees returns true for the verdict in any restored state.
-func rewind(past *netpol.Past, undo []undoRecord, agrees func(netpol.Verdict) bool) bool {
+// rewind steps the evaluator back through earlier versions of the policies by applying the undo records, the newest
+// first. It reports whether the predicate returns true for the verdict of any restored version.
+func rewind(evaluator *netpol.Past, undo []undoRecord, predicate func(netpol.Verdict) bool) bool {
 	for _, u := range slices.Backward(undo) {
 		switch u.kind {
 		case "":
-			past.SetPeers(u.peers)
+			evaluator.SetPeers(u.peers)
 		case boundary.KindNetworkPolicy:
-			undoWith(past.SetPolicy, u)
+			undoWith(evaluator.SetPolicy, u)
 		case boundary.KindClusterNetworkPolicy:
-			undoWith(past.SetClusterPolicy, u)
+			undoWith(evaluator.SetClusterPolicy, u)
 		case boundary.KindPod:
-			undoWith(past.SetPod, u)
+			undoWith(evaluator.SetPod, u)
 		case boundary.KindPeerPod:
-			undoWith(past.SetPeer, u)
+			undoWith(evaluator.SetPeer, u)
 		case boundary.KindNamespace:
-			undoWith(past.SetNamespace, u)
+			undoWith(evaluator.SetNamespace, u)
 		case boundary.KindNode:
-			undoWith(past.SetNode, u)
+			undoWith(evaluator.SetNode, u)
 		}
-		if agrees(past.Verdict()) {
+		if predicate(evaluator.Verdict()) {
 			return true
 		}
 	}
@@ -46,9 +46,9 @@ func undoWith[T any](set func(key string, o T), u undoRecord) {
 	set(u.key, before)
 }
 
-// unionState returns a State with the NetworkPolicies and Pods of s, plus all earlier ones in the undo records. The
-// result serves as an upper bound: it uses at least as much of a namespace's policy size budget as any of the earlier
-// states.
+// unionState returns a State with the NetworkPolicies and Pods of s, plus the earlier versions in the undo records. The
+// result is an upper bound for checking the size limits on a namespace's policies: its policies are at least as large
+// as in any earlier version.
 func unionState(s *netpol.State, undo []undoRecord) *netpol.State {
 	if len(undo) == 0 {
 		return s
@@ -84,8 +84,8 @@ const (
 	byState
 )
 
-// supportQuery asks whether a node's policies justify its decision on a connection in the given direction. The decision
-// is to allow the connection if the field allow is true, and to deny it otherwise.
+// supportQuery asks whether a node's policies justify the node's decision on a connection in the given direction. The
+// field named allow holds that decision: true if the node let the connection pass, and false if the node dropped it.
 type supportQuery struct {
 	allow     bool
 	node      *sim.Node
@@ -93,9 +93,9 @@ type supportQuery struct {
 	netpol.Connection
 }
 
-// supportResult is the answer to a supportQuery. support is the strongest justification that was found. newest is the
-// node's latest state with synced watches. Connection is the queried connection, with the names of the node's own Pods
-// filled in.
+// supportResult is the answer to a supportQuery. It holds the strongest justification that was found for the node's
+// decision. It also holds the node's latest policies with synced watches, and the queried connection with the names of
+// the node's own Pods filled in.
 type supportResult struct {
 	support support
 	newest  *netpol.State
@@ -149,10 +149,10 @@ func (c *Checker) MayAllow(n *sim.Node, d netpol.Direction, x netpol.Connection)
 	return c.findSupport(supportQuery{true, n, d, x}).support == byState
 }
 
-// searchStates searches the policy states of q.node for a justification of the decision in the query q. The caller must
-// have filled in the Pods at both ends of the connection. States are numbered in the order in which they end, and only
-// those with a number greater than the parameter after count.
-func (c *Checker) searchStates(q supportQuery, after int) supportResult {
+// searchStates searches the versions of the policies that q.node may be enforcing for one that justifies the decision
+// in the query q. The versions, called states, are numbered in order. Superseded states count only if their number is
+// greater than stateNumber. The caller must have filled in the names of the node's own Pods in q.Connection.
+func (c *Checker) searchStates(q supportQuery, stateNumber int) supportResult {
 	n := q.node
 	d := q.direction
 	x := q.Connection
@@ -166,7 +166,7 @@ func (c *Checker) searchStates(q supportQuery, after int) supportResult {
 		return !v.NeedsPeers && ((q.allow && v.Allow) || (!q.allow && v.Deny))
 	}
 	for i, l := range slices.Backward(h.lives) {
-		if len(l.unsyncedKinds) > 0 || (l.end != 0 && l.end <= after) {
+		if len(l.unsyncedKinds) > 0 || (l.end != 0 && l.end <= stateNumber) {
 			continue
 		}
 		s := l.state(n.Name())
@@ -177,7 +177,7 @@ func (c *Checker) searchStates(q supportQuery, after int) supportResult {
 			found.newest = s
 		}
 		isolated = false
-		undo := l.changesSince(after)
+		undo := l.changesSince(stateNumber)
 		if agrees(s.Judge(d, x)) || (len(undo) > 0 && rewind(l.state(n.Name()).Past(d, x), undo, agrees)) {
 			found.support = byState
 			return found

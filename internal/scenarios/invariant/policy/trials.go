@@ -48,10 +48,10 @@ func (c *Checker) AtPodStart() {
 	})
 }
 
-// Try checks the policies with up to count random test connections. Each goes from or to a Pod for which the function
-// wanted returns true, or any Pod if wanted is nil. A dropped connection is sent again from the same port before it is
-// judged, because its first packet may have left state behind.
-func (c *Checker) Try(count int, wanted func(*sim.Source) bool) {
+// Try checks the policies with up to count random test connections. Each connection goes from or to a Pod for which
+// podFilter returns true. A nil podFilter accepts every Pod. A dropped connection is sent again from the same port
+// before it is judged, because its first packet may have left state behind.
+func (c *Checker) Try(count int, podFilter func(*sim.Source) bool) {
 	if !c.inUse || !c.world.CanPeek() {
 		return
 	}
@@ -59,7 +59,7 @@ func (c *Checker) Try(count int, wanted func(*sim.Source) bool) {
 	for _, src := range c.cluster.Running() {
 		if c.world.PodRuns(src.Pod) {
 			all = append(all, src)
-			if wanted == nil || wanted(src) {
+			if podFilter == nil || podFilter(src) {
 				subjects = append(subjects, src)
 			}
 		}
@@ -107,10 +107,10 @@ func (c *Checker) DirectPath(f sim.Flow) *netpol.Path {
 	return &way
 }
 
-// drawFlow generates a random connection from or to the given Pod. The other end is a node, an external host, or a Pod
-// from the list all. The To field of the result is invalid if the chosen pair cannot connect.
-func (c *Checker) drawFlow(pod *sim.Source, all []*sim.Source) sim.Flow {
-	other := all[c.trials.Draw(len(all))]
+// drawFlow generates a random connection from or to the given Pod. The other end is a node, an external host, or one of
+// runningPods. If the chosen pair cannot connect, the result has no valid destination address.
+func (c *Checker) drawFlow(pod *sim.Source, runningPods []*sim.Source) sim.Flow {
+	other := runningPods[c.trials.Draw(len(runningPods))]
 	nodes := c.world.Nodes()
 	hosts := c.world.Externals()
 	switch c.trials.Draw(8) {
@@ -173,7 +173,8 @@ func (c *Checker) isWorthTrying(f sim.Flow) bool {
 }
 
 // maybeByService returns the flow f, possibly redirected from its destination Pod to a ClusterIP or NodePort of a
-// Service that selects the Pod. It tries to redirect all flows from external hosts, and a random third of the others.
+// Service that selects the Pod. It tries to redirect every flow from an external host, and a random third of the flows
+// from Pods and nodes.
 func (c *Checker) maybeByService(f sim.Flow) sim.Flow {
 	pod := c.cluster.PodAt(f.To)
 	if pod == "" || (f.From.Ext == nil && c.trials.Draw(3) != 0) {

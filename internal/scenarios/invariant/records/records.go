@@ -115,9 +115,9 @@ func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
 	}
 }
 
-// shouldBeRecorded reports whether the flow log must have a record of the connection. A connection that a policy has
-// denied always needs one. A connection that has arrived needs one if it involves a Pod and the flow log is set to
-// record all connections.
+// shouldBeRecorded reports whether the flow log must have a record of the connection. That is so in two cases:
+//   - A policy has denied the connection.
+//   - The connection has arrived, it involves a Pod, and the flow log is set to record all connections.
 func (x *probeRecords) shouldBeRecorded() bool {
 	withPod := x.flow.From.Pod != "" || x.checker.cluster.PodAt(x.result.To) != ""
 	logsAll := x.checker.world.Options().FlowLog == config.FlowLogAll
@@ -197,9 +197,9 @@ func (x *probeRecords) checkAnyNode(n *sim.Node) string {
 	return ""
 }
 
-// wrongNames checks the names of the workload and the policies in the record r against the API server. Each named
-// NetworkPolicy must select the client Pod for egress, or the server Pod for ingress. wrongNames describes the first
-// problem, or returns "".
+// wrongNames checks the names of the workload and the policies in the flow log record r against the API server. Each
+// NetworkPolicy in the record must select the client Pod for egress, or the server Pod for ingress. wrongNames
+// describes the first problem, or returns "".
 func (x *probeRecords) wrongNames(r *flowrecord.Record) string {
 	end := r.Server
 	if r.Direction == "egress" {
@@ -236,14 +236,18 @@ func (x *probeRecords) wrongNames(r *flowrecord.Record) string {
 	return ""
 }
 
-// onlyRecord returns the single record of node n for which the function match returns true, or a message if there is
-// not exactly one. Records with another client port count only if no record has the connection's port, as happens after
-// NAT. The reason is that a connection can release packets of earlier connections that have waited for a neighbour.
+// onlyRecord returns the single flow log record of node n that satisfies the predicate. If there is not exactly one
+// such record, it returns a message instead.
+//
+// Records with the connection's source port take precedence, because the node may also have recorded delayed packets of
+// earlier connections. If no record has that port, as happens after NAT, records with any port count.
 func (x *probeRecords) onlyRecord(
-	n *sim.Node, match func(*flowrecord.Record) bool,
+	n *sim.Node, predicate func(*flowrecord.Record) bool,
 ) (found *flowrecord.Record, why string) {
 	x.counted = true
-	list := slices.DeleteFunc(slices.Clone(x.byNode[n.Name()]), func(r flowrecord.Record) bool { return !match(&r) })
+	list := slices.DeleteFunc(slices.Clone(x.byNode[n.Name()]), func(r flowrecord.Record) bool {
+		return !predicate(&r)
+	})
 	otherPort := func(r flowrecord.Record) bool { return r.ClientPort != x.result.SPort }
 	if same := slices.DeleteFunc(slices.Clone(list), otherPort); len(same) > 0 {
 		list = same
@@ -254,8 +258,8 @@ func (x *probeRecords) onlyRecord(
 	return &list[0], ""
 }
 
-// checkClientNode checks the flow log record on the node of the client Pod. It applies only if n is that node, and the
-// connection has arrived or was denied by another node. It describes the problem, or returns "".
+// checkClientNode checks the flow log record on the node of the client Pod. It describes the problem, or returns "". It
+// checks nothing unless n is that node, and the connection has arrived or was denied by another node.
 func (x *probeRecords) checkClientNode(n *sim.Node) string {
 	f := x.flow
 	left := x.result.Arrived || (x.result.Denied != nil && x.result.Denied.Node != n.Name())
@@ -381,13 +385,13 @@ func (c *Checker) serviceWith(a netip.Addr) string {
 }
 
 // AgainstConntrack compares a node's flow log records with its conntrack entries, and describes each mismatch. The
-// entries must be from the zones in which the switch translates Services.
+// caller must pass only entries from the zones in which the switch translates Services.
 //
-// Each entry needs exactly one record. Each record of a delivered connection needs an entry, if the record's time is
-// later than the parameter newer. The dialled address is not compared if the host has replaced it before the packet
-// reached the switch.
+// Each entry needs exactly one record. Each record of a delivered connection needs an entry, if the record is later
+// than the time cutoff. The dialled address is not compared if the host has replaced it before the packet reached the
+// switch.
 func AgainstConntrack(
-	records []flowrecord.Record, entries []datapath.ConntrackEntry, newer time.Time,
+	records []flowrecord.Record, entries []datapath.ConntrackEntry, cutoff time.Time,
 ) (wrong []string) {
 	matches := func(r *flowrecord.Record, e *datapath.ConntrackEntry) bool {
 		server := netip.AddrPortFrom(r.Server.Address, r.Port)
@@ -416,7 +420,7 @@ func AgainstConntrack(
 		}
 	}
 	for j, r := range records {
-		if !found[j] && r.Verdict.Delivered() && r.Time.After(newer) {
+		if !found[j] && r.Verdict.Delivered() && r.Time.After(cutoff) {
 			wrong = append(wrong, "conntrack has no entry for the record"+recordLines(records[j:j+1]))
 		}
 	}

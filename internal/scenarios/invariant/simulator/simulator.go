@@ -118,7 +118,7 @@ func (c *Checker) AtStep() []invariant.Result {
 }
 
 // takeWithoutWant returns the collected failures with their Want field cleared. Want suggests the expected result for a
-// probe in the scenario, and these failures are not about such a probe.
+// connection that the scenario has sent, and these failures are not about such a connection.
 func (c *Checker) takeWithoutWant() []invariant.Result {
 	results := c.Judge.Take()
 	for i := range results {
@@ -173,8 +173,8 @@ func (c *Checker) lastProbe(f sim.Flow, r sim.Result) trials.Observation {
 	return trials.Observation{Flow: f, Result: r, Journey: c.world.LastJourney()}
 }
 
-// Awaited checks the policy rules for domain names against the scenario's last connection f and its result r. It is for
-// a connection that has waited until the agent resent its first packet.
+// Awaited checks the policy rules for domain names against the scenario's last connection f and its result r. If an
+// agent has held back the connection's first packet, the caller must have waited until the agent released it.
 func (c *Checker) Awaited(f sim.Flow, r sim.Result) {
 	if c.world.AfterEffect != nil {
 		c.answers.Awaited(c.lastProbe(f, r))
@@ -199,10 +199,10 @@ func (c *Checker) Probed(f sim.Flow, r sim.Result) []invariant.Result {
 	return c.Judge.Take()
 }
 
-// End deletes all Kubernetes objects, checks that nothing is left on the nodes (invariant 6), and returns the failures.
-// If keep is set, it deletes nothing, and returns only the earlier failures that are still queued.
-func (c *Checker) End(keep bool) []invariant.Result {
-	return append(node.End(c.Cluster, c, keep), c.takeWithoutWant()...)
+// End deletes the scenario's Kubernetes objects, checks that nothing is left on the nodes (invariant 6), and returns
+// the failures. If keepObjects is set, it deletes nothing, and returns only the earlier failures that are still queued.
+func (c *Checker) End(keepObjects bool) []invariant.Result {
+	return append(node.End(c.Cluster, c, keepObjects), c.takeWithoutWant()...)
 }
 
 // EndFaults implements node.Ender.

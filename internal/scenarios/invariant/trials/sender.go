@@ -58,8 +58,8 @@ type Prober struct {
 }
 
 // Peek calls the function f with a Prober, and then rolls back the effects of the test connections that f has sent. An
-// error in sending counts as a failure of the given rule. A real switch cannot roll back, so with a real switch Peek
-// does not call f.
+// error in sending counts as a failure of the given rule. Peek does not call f if the simulator uses a real Open
+// vSwitch, because a real switch cannot roll back.
 func (s *Sender) Peek(rule *invariant.Rule, f func(Prober)) {
 	w := s.cluster.World
 	if !w.CanPeek() {
@@ -112,10 +112,11 @@ func (p Prober) SendWithRetry(f sim.Flow) (Observation, bool) {
 	return o, ok
 }
 
-// SendAndRejectReply sends the datagram f from a client that responds to the reply with an ICMP error. delivered
-// reports whether the error reached the server, and o.Journey is the path of the error. ok is false if the datagram
-// could not be sent. The method retries if a switch has dropped a packet in order to resolve the MAC address of a
-// tunnel's next hop.
+// SendAndRejectReply sends the datagram f, and makes the client answer the reply with an ICMP error. It retries if a
+// switch has dropped a packet in order to resolve the MAC address of a tunnel's next hop. The results are:
+//   - o, the observation, whose Journey is the path of the ICMP error
+//   - delivered, which is true if the ICMP error reached the server
+//   - ok, which is false if the datagram could not be sent
 func (p Prober) SendAndRejectReply(f sim.Flow) (o Observation, delivered, ok bool) {
 	const maxAttempts = 4 // the request, the reply and the error may each lack a tunnel neighbour
 	for retries := range maxAttempts {

@@ -30,7 +30,8 @@ type Host struct {
 	Addrs []netip.Addr
 }
 
-// Unserved is a port number that no Service in a scenario uses.
+// Unserved is a port number on which Services and Pods in scenarios normally do not listen. Test connections use it to
+// dial a closed port.
 const Unserved = 9
 
 // Targets lists the destinations for test connections to Services:
