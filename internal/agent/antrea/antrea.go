@@ -47,8 +47,9 @@ type Options struct {
 	Limit int
 }
 
-// Protections returns a description of each policy and encryption setting that Antrea enforces in the cluster, and that
-// would stop working under Towtank. If Protections also returns an error, the list may be incomplete.
+// Protections describes the policies and encryption settings that Antrea enforces in the cluster, and that would stop
+// working under Towtank. It lists at most o.Limit policies of each kind, if that limit is set. If Protections also
+// returns an error, the list may be incomplete.
 func Protections(ctx context.Context, kube kubernetes.Interface, o Options) ([]string, error) {
 	kinds := neverEnforced
 	if o.PoliciesOff {

@@ -53,9 +53,10 @@ func Tune(s Sysctls, cores int) error {
 	)
 }
 
-// update reads the sysctl net.netfilter.nf_conntrack_SUFFIX, and passes its value to the function next. It writes the
-// result back if the result differs. A value of 0 is never changed, because for nf_conntrack_max it means no limit.
-func update(s Sysctls, suffix string, next func(now int) int) error {
+// update reads the sysctl net.netfilter.nf_conntrack_SUFFIX, and calls the function adjust to compute a new value from
+// the current value. It writes the new value if the two differ. A current value of 0 is never changed, because for
+// nf_conntrack_max it means no limit.
+func update(s Sysctls, suffix string, adjust func(now int) int) error {
 	name := "net.netfilter.nf_conntrack_" + suffix
 	text, err := s.Sysctl(name)
 	if err != nil {
@@ -65,8 +66,8 @@ func update(s Sysctls, suffix string, next func(now int) int) error {
 	if err != nil {
 		return fmt.Errorf("reading %s: %w", name, err)
 	}
-	if now == 0 || next(now) == now {
+	if now == 0 || adjust(now) == now {
 		return nil
 	}
-	return s.SetSysctl(name, strconv.Itoa(next(now)))
+	return s.SetSysctl(name, strconv.Itoa(adjust(now)))
 }

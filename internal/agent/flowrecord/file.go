@@ -81,8 +81,8 @@ func (f File) Encode() []byte {
 	return append(data, '\n')
 }
 
-// Paused returns how long the node was not recording connections between n.Since and n.Until. It returns 0 if that
-// total is at most 5 seconds, because a node may need so long to start recording.
+// Paused returns how long the node was not recording connections between n.Since and n.Until. It returns 0 for a total
+// of 5 seconds or less, because a node may take that long to start recording.
 func (n *Node) Paused() time.Duration {
 	const toBegin = 5 * time.Second
 	if d := n.Until.Sub(n.Since) - time.Duration(n.Seconds*float64(time.Second)); d > toBegin {

@@ -72,10 +72,10 @@ func Join(counts []Count, namer Namer) []Count {
 
 // mergeCounts combines the counts that the client's node and the server's node have for the same connections.
 //
-// The parameter only is true if no other client-side count matches the server-side count. The result then has the
-// server's number of connections. Otherwise this client's share is unknown, and the result has the smaller of the two
-// numbers.
-func mergeCounts(client, server *Count, only bool) Count {
+// isSoleClient is true if no other client-side count matches the server-side count. The result then has the server's
+// number of connections. If isSoleClient is false, this client's share is unknown, and the result has the smaller of
+// the two numbers.
+func mergeCounts(client, server *Count, isSoleClient bool) Count {
 	both := *server
 	if client.Client.Node != "" || client.Client.IsPod() {
 		both.Client = client.Client
@@ -88,7 +88,7 @@ func mergeCounts(client, server *Count, only bool) Count {
 	if client.Verdict == Audited && server.Verdict == Allowed {
 		both.Verdict = Audited
 	}
-	if !only {
+	if !isSoleClient {
 		both.Count = min(client.Count, server.Count)
 	}
 	return both

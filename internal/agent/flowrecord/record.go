@@ -19,7 +19,7 @@ import (
 // Verdict is the outcome of a new connection: allowed, audited, dropped or rejected.
 type Verdict string
 
-// The verdicts.
+// The values of Verdict, which are the possible outcomes of a new connection.
 const (
 	Allowed  Verdict = "allowed"
 	Audited  Verdict = "audited"  // a policy denies it, but it was delivered because the mode is audit
@@ -98,8 +98,8 @@ func Owner(kind, name, templateHash string) (workloadKind, workload string) {
 	return kind, name
 }
 
-// Edge is the key by which connections are counted: client, server, protocol, port, Service and verdict. It is
-// comparable, so it can be a map key.
+// Edge is the key by which connections are counted. Its main parts are the client, server, protocol, port, Service and
+// verdict. It is comparable, so it can be a map key.
 type Edge struct {
 	Client End `json:"client"`
 	// Server is the endpoint, never the address of a Service. It is empty if the verdict is Rejected.
@@ -135,9 +135,10 @@ type Record struct {
 	Masqueraded netip.AddrPort `json:"masqueraded,omitzero"`
 }
 
-// Counted returns the Edge (client, server, port and verdict) under which the connection r is counted. If the recording
-// node masqueraded the client to its gateway address, the Edge has that node as its client, because the server's
-// policies see that source.
+// Counted returns the key under which the connection r is counted. The key is r.Edge, with two changes:
+//   - If the client is neither a Pod nor a node and has dialled a Service, Entry is set to the dialled address.
+//   - If the recording node masqueraded the client to its gateway address, that node becomes the client, because the
+//     server's policies see that source. This does not apply to a connection with an Egress IP.
 func (r *Record) Counted() Edge {
 	e := r.Edge
 	if e.Service != "" && !e.Client.IsPod() && !e.Client.IsNode() {
@@ -149,8 +150,8 @@ func (r *Record) Counted() Edge {
 	return e
 }
 
-// Loss is an entry in a stream of connection Records. It reports how many records a node has lost since the node's
-// previous Loss.
+// Loss is an entry in a stream of connection Records that reports missing records. It has either the number of records
+// that a node has lost since its previous Loss, or the reason why an unknown number is missing.
 type Loss struct {
 	Time time.Time `json:"time"`
 	Node string    `json:"node"`
@@ -172,14 +173,14 @@ type Count struct {
 	Last  time.Time `json:"last,omitzero"`
 }
 
-// Add adds n connections to the count. The parameters first and last are the times of the earliest and the latest of
-// these connections, and the count's time range is extended to include them.
-func (c *Count) Add(n uint64, first, last time.Time) {
-	if c.Count == 0 || first.Before(c.First) {
-		c.First = first
+// Add adds n connections to the count. firstTime and lastTime are the times of the earliest and the latest of these
+// connections. Add extends the count's time range to include both times.
+func (c *Count) Add(n uint64, firstTime, lastTime time.Time) {
+	if c.Count == 0 || firstTime.Before(c.First) {
+		c.First = firstTime
 	}
-	if c.Count == 0 || last.After(c.Last) {
-		c.Last = last
+	if c.Count == 0 || lastTime.After(c.Last) {
+		c.Last = lastTime
 	}
 	c.Count += n
 }

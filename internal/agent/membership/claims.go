@@ -30,9 +30,9 @@ type release struct {
 // takes to spread. If the claim reappears later still, the node that held it releases it again.
 const releaseTTL = 10 * time.Minute
 
-// Own is like Merge, but for the address claims that this node makes itself. Before merging, it raises the Term of each
-// new claim above the Term of the last released claim for the same address. The agent's loop cannot do this, because it
-// does not see released claims.
+// Own is like Merge, but for the address claims that this node makes itself. Before merging, it makes sure that each
+// new claim has a higher Term than the last released claim for the same address. The agent's loop cannot choose such a
+// Term itself, because the loop does not see released claims.
 func (c *Claims) Own(list []boundary.Claim, now time.Time) []boundary.Claim {
 	list = slices.Clone(list)
 	for i, claim := range list {
@@ -43,8 +43,8 @@ func (c *Claims) Own(list []boundary.Claim, now time.Time) []boundary.Claim {
 	return c.Merge(list, now)
 }
 
-// Merge records the given address claims and releases. It ignores an entry if a greater one (see
-// boundary.Claim.Compare) is already known for the same address.
+// Merge records the given address claims and releases. It ignores duplicates, and any entry that loses to a known entry
+// for the same address (see boundary.Claim.Compare).
 //
 // It returns the entries that the caller must pass on by gossip. These are the newly recorded entries and, for each
 // given claim that is known to be released, the release.

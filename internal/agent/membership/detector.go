@@ -104,10 +104,10 @@ type Detector struct {
 	missed   bool
 }
 
-// NewDetector returns a Detector that knows no other nodes yet. The parameter self is the name of the local node. The
-// timeout is how long another node still counts as alive while it replies to pings but its agent is unresponsive.
-func NewDetector(self string, timeout time.Duration, seams Seams) *Detector {
-	return &Detector{seams: seams, self: self, timeout: timeout, members: map[string]*member{},
+// NewDetector returns a Detector for the agent on localNode. The Detector knows no other nodes yet. The timeout is how
+// long another node still counts as alive while it replies to pings but its agent is unresponsive.
+func NewDetector(localNode string, timeout time.Duration, seams Seams) *Detector {
+	return &Detector{seams: seams, self: localNode, timeout: timeout, members: map[string]*member{},
 		watched: map[string]*member{}}
 }
 
@@ -186,10 +186,10 @@ func (d *Detector) Adopt(name string, isUnattended bool) {
 }
 
 // Await initialises the members when a starting agent finds no other agent to learn them from. A lack of gossip does
-// not prove that a node is down. Each Node that is not a member yet is therefore added as suspected, and counts as
-// alive until a ping shows that it is dead.
+// not prove that a node is down, so Await adds the unknown Nodes as suspected members, and pings them. It skips a Node
+// that has the same address as this node or as a live member.
 //
-// Await calls the function done once the first ping of each such node has been evaluated. That call may happen before
+// Await calls the function done once the first ping of each added node has been evaluated. That call may happen before
 // Await returns.
 func (d *Detector) Await(done func()) {
 	pending := 1
@@ -363,7 +363,8 @@ func (d *Detector) forget(m *member) {
 // does nothing if no ping is due.
 //
 // All agents ping a suspected node when the suspicion begins and when it expires. In between, only a random few agents
-// ping the node, and an agent that gets no reply warns the others.
+// ping the node, and an agent that gets no reply warns the other agents. A node that has never replied to a ping is
+// probed only when the suspicion expires.
 func (d *Detector) probe(m *member) {
 	if m.busy || m.state == dead || d.network.isolated {
 		return
@@ -392,22 +393,22 @@ func (d *Detector) probe(m *member) {
 }
 
 // handleNoReply is called after the member m failed to reply to a ping. It tests this node's own connectivity, and
-// declares m dead unless the test points to a local network problem.
+// declares the member dead unless the test points to a local network problem.
 //
-// The parameter expired is true if the deadline of m has passed. If the parameter warn is true, the other agents are
-// warned before a suspected member is declared dead.
-func (d *Detector) handleNoReply(m *member, expired, warn bool) {
+// pastDeadline is true if the member's deadline has passed. If warnOthers is true, handleNoReply warns the other agents
+// before it declares a suspected member dead.
+func (d *Detector) handleNoReply(m *member, pastDeadline, warnOthers bool) {
 	m.busy = true
-	d.survey(m.name, expired, func(r reachability) {
+	d.survey(m.name, pastDeadline, func(r reachability) {
 		m.busy = false
 		switch {
 		case !d.watches(m) || d.network.isolated:
 		case r == isolated:
 			d.isolate()
-		case !expired && (r == upstreamOnly || d.seams.Now().Before(d.network.recoveredAt)):
+		case !pastDeadline && (r == upstreamOnly || d.seams.Now().Before(d.network.recoveredAt)):
 			m.maybePartitioned = true
 		default:
-			if warn && m.state == suspected {
+			if warnOthers && m.state == suspected {
 				d.seams.Warn(m.name)
 			}
 			d.declare(m, dead)

@@ -58,22 +58,22 @@ const recoveryPeriod = 3 * time.Second
 // sampleSize is the maximum number of other nodes that Detector.survey pings to test this node's connectivity.
 const sampleSize = 4
 
-// survey tests this node's own connectivity. It pings a random sample of the members, excluding the node named by
-// suspect. It also probes the router and the API servers. It calls the function done once, with the result.
+// survey tests this node's own connectivity. It pings a random sample of the members other than suspectNode, and probes
+// the router and the API servers. It calls the function done once, with the result.
 //
-// Members that have never replied to a ping are sampled only if the parameter all is true. Such a member counts as
+// Members that have never replied to a ping are sampled only if includeUnpingable is true. Such a member counts as
 // reachable if gossip reports it as alive, although gossip is slow to notice that this node is cut off.
-func (d *Detector) survey(suspect string, all bool, done func(reachability)) {
+func (d *Detector) survey(suspectNode string, includeUnpingable bool, done func(reachability)) {
 	sample := slices.DeleteFunc(slices.Sorted(maps.Keys(d.members)), func(name string) bool {
 		m := d.members[name]
 		countsAsAlive := m.state == alive || m.state == suspected
-		return name == suspect || !countsAsAlive || (!m.pingable && !all)
+		return name == suspectNode || !countsAsAlive || (!m.pingable && !includeUnpingable)
 	})
 	for i := range min(len(sample), sampleSize) {
 		j := i + d.seams.Random(len(sample)-i)
 		sample[i], sample[j] = sample[j], sample[i]
 	}
-	t := surveyTally{sampled: min(len(sample), sampleSize), pending: 1, hasSuspect: suspect != ""}
+	t := surveyTally{sampled: min(len(sample), sampleSize), pending: 1, hasSuspect: suspectNode != ""}
 	count := func() {
 		t.pending--
 		if r := t.reachability(); done != nil && (t.pending == 0 || r == connected) {

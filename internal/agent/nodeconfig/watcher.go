@@ -59,13 +59,13 @@ func (w *Watcher) Handle(ev any) bool {
 	return true
 }
 
-// restartIfChanged restarts the agent, unless the string change is empty. That string describes how the node's
-// configuration has changed, and becomes the reason for the restart. The result is true if there is no restart.
-func (w *Watcher) restartIfChanged(change string) bool {
-	if change != "" {
-		w.Restart(fmt.Errorf("node %s: %s: %w", w.Config.NodeName, change, restart.ErrNeeded))
+// restartIfChanged restarts the agent for the given reason, which describes a change of the node's configuration. An
+// empty reason means that nothing has changed, and causes no restart. The result is true if there is no restart.
+func (w *Watcher) restartIfChanged(reason string) bool {
+	if reason != "" {
+		w.Restart(fmt.Errorf("node %s: %s: %w", w.Config.NodeName, reason, restart.ErrNeeded))
 	}
-	return change == ""
+	return reason == ""
 }
 
 // checkUplink restarts the agent if the uplink differs from the configuration now, and still does after uplinkDebounce.

@@ -9,11 +9,11 @@ import (
 )
 
 // Preset applies the recommended settings that a configuration file selects with its key "defaults". The parameter data
-// is the file's YAML, and the parameter into points to the settings struct to fill.
+// is the file's YAML, and target points to the settings struct to fill.
 //
-// The caller then decodes the file into the same struct, so that explicit settings win. Preset ignores errors, because
-// that second decoding reports them.
-func Preset(data []byte, into any) {
+// The caller must then decode the file into the same struct, so that explicit settings win. Preset ignores errors,
+// because that second decoding reports them.
+func Preset(data []byte, target any) {
 	var file struct {
 		Defaults string `json:"defaults"`
 	}
@@ -23,5 +23,5 @@ func Preset(data []byte, into any) {
 		values[s.Name] = s.On
 	}
 	text, _ := json.Marshal(values)
-	_ = json.Unmarshal(text, into)
+	_ = json.Unmarshal(text, target)
 }

@@ -49,7 +49,8 @@ type Object struct {
 }
 
 // Of builds a snapshot of a node from the agent's in-memory state t and from the datapath objects read from the node.
-// Among these objects, it omits OVS ports that are not Towtank's or that have an IPsec key.
+// Among these objects, it omits OVS ports that are not Towtank's or that have an IPsec key. It leaves the fields
+// LocalRoutes, WireGuard and Unreadable for the caller to set.
 func Of(t *tables.Tables, objects []datapath.Object) *Node {
 	n := &Node{Version: version.Source(), Config: *t.Cfg, Features: t.Features, Members: t.Members()}
 	for _, name := range slices.Sorted(maps.Keys(t.Ports)) {

@@ -75,14 +75,15 @@ func Awaited(a boundary.Attachment, pod string) (names []string) {
 // same high 16 bits as the cookie of the Host unit.
 const LastCookie = 0x76
 
-// Cookie returns the OpenFlow cookie for a cookie kind and a name. The layout is:
+// Cookie returns the OpenFlow cookie for a cookie kind, such as CookieService, and a name, which is usually a unit's
+// name. The layout is:
 //
 //	kinds 1 to 7:   kind (8 bits) │ hash of the name (56)
 //	further kinds:     1 (8 bits) │ kind (8) │ hash of the name (48)
 //
-// Released agents recognise a flow as Towtank's only if the first 8 bits are 1 to 7. With this layout, they also delete
-// the flows of further kinds as orphans after a rollback, except those that they cannot decode, such as conjunctive
-// flows.
+// Further kinds start with 1 because released agents recognise a flow as Towtank's only if its first 8 bits are 1 to 7.
+// After a rollback, an older agent therefore deletes the leftover flows of kinds that it does not know, provided that
+// it can decode them. It cannot decode conjunctive flows, for example.
 func Cookie(kind uint64, name string) uint64 {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(name))

@@ -48,8 +48,8 @@ type server struct {
 	results  *gob.Decoder
 }
 
-// Prepare builds the boot image on its first call, downloading packages that are not cached. The error explains why
-// this machine cannot run guests.
+// Prepare builds the boot image on its first call, downloading packages that are not cached. If this machine cannot run
+// guest VMs, every call returns an error that explains why.
 func (b *Backend) Prepare() error {
 	b.prepare.Do(func() {
 		var self string
@@ -94,8 +94,8 @@ func (b *Backend) acquire() (*server, error) {
 	return &server{g, gob.NewEncoder(g.Port), gob.NewDecoder(g.Port)}, nil
 }
 
-// release returns the guest VM s to the pool of idle guests. It pauses qemu with SIGSTOP. Otherwise an emulated guest
-// would keep fast-forwarding its clock while idle, and use a whole CPU.
+// release returns the guest VM s to the pool of idle guests, and pauses its qemu process with SIGSTOP. Without the
+// pause, an idle emulated guest would keep fast-forwarding its clock, and use a whole CPU.
 func (b *Backend) release(s *server) {
 	s.qemu.signal(syscall.SIGSTOP)
 	b.mu.Lock()
@@ -143,10 +143,10 @@ func (b *Backend) replayFlags() (out string) {
 	return out
 }
 
-// run sends the scenario request r to the guest VM, and forwards the guest's progress messages to the observer obs. The
-// function complete is applied to the scenarios.End before the observer receives it. run returns the guest's final
+// run sends the scenario request r to the guest VM, and forwards the guest's progress messages to the observer obs. It
+// passes the scenarios.End through the function amendEnd before the observer receives it. run returns the guest's final
 // message, which has the return values of the scenario run.
-func (s *server) run(r request, obs scenarios.Observer, complete func(scenarios.End) scenarios.End) (message, error) {
+func (s *server) run(r request, obs scenarios.Observer, amendEnd func(scenarios.End) scenarios.End) (message, error) {
 	_ = s.Port.SetDeadline(time.Now().Add(replyTimeout))
 	if err := s.requests.Encode(r); err != nil {
 		return message{}, err
@@ -167,7 +167,7 @@ func (s *server) run(r request, obs scenarios.Observer, complete func(scenarios.
 		case kindInvariant:
 			obs.Invariant(x.Invariant)
 		case kindEnd:
-			obs.End(complete(x.end()))
+			obs.End(amendEnd(x.end()))
 		case kindReturn:
 			return x, nil
 		}

@@ -60,12 +60,11 @@ func (a *archive) addText(name string, mode uint32, text string) {
 
 func (a *archive) addSymlink(name, to string) { a.addText(name, unix.S_IFLNK|0o777, to) }
 
-// addTree copies a file or directory tree of the host into the archive. The parameter from is the path on the host, and
-// name is the path in the archive. A regular file or symlink is included only if the function keep returns true for its
-// path in the archive.
-func (a *archive) addTree(name, from string, keep func(name string) bool) {
-	err := filepath.WalkDir(from, func(p string, d fs.DirEntry, err error) error {
-		in := path.Join(name, strings.TrimPrefix(p, from))
+// addTree copies the file or directory tree at hostPath into the archive, at archivePath. A regular file or symlink is
+// included only if the function keep returns true for its path in the archive. Empty directories are not copied.
+func (a *archive) addTree(archivePath, hostPath string, keep func(name string) bool) {
+	err := filepath.WalkDir(hostPath, func(p string, d fs.DirEntry, err error) error {
+		in := path.Join(archivePath, strings.TrimPrefix(p, hostPath))
 		switch {
 		case err != nil:
 			return err
@@ -84,13 +83,12 @@ func (a *archive) addTree(name, from string, keep func(name string) bool) {
 	}
 }
 
-// addFile copies a regular file of the host into the archive. The parameter from is the path on the host, and name is
-// the path in the archive.
+// addFile copies the regular file at hostPath into the archive, at archivePath.
 //
-// An ELF executable is truncated after its last segment, which drops the debug information (a third of a Towtank
-// binary). If TOWTANK_PROFILE is set, the whole file is copied, because profiling needs that information.
-func (a *archive) addFile(name, from string) error {
-	f, err := os.Open(from)
+// An ELF executable of type ET_EXEC is truncated after its last segment, which drops the debug information (a third of
+// a Towtank binary). If TOWTANK_PROFILE is set, the whole file is copied, because profiling needs that information.
+func (a *archive) addFile(archivePath, hostPath string) error {
+	f, err := os.Open(hostPath)
 	if err != nil {
 		return err
 	}
@@ -107,7 +105,7 @@ func (a *archive) addFile(name, from string) error {
 			size = max(size, int64(p.Off+p.Filesz))
 		}
 	}
-	a.add(name, unix.S_IFREG|uint32(info.Mode().Perm()), size, f)
+	a.add(archivePath, unix.S_IFREG|uint32(info.Mode().Perm()), size, f)
 	return nil
 }
 

@@ -6,22 +6,22 @@ import (
 	"os"
 )
 
-// unpackKernel extracts the ELF kernel from a bzImage. Its parameters are the paths of the bzImage and of the output
-// file. qemu boots either form, but under emulation decompression takes as long as the rest of the boot. A bzImage that
-// is not compressed with xz is copied unchanged.
-func unpackKernel(from, to string) error {
-	image, err := os.ReadFile(from)
+// unpackKernel extracts the ELF kernel from the bzImage at imagePath, and writes it to outputPath. qemu boots either
+// form, but under emulation decompression takes as long as the rest of the boot. A bzImage that is not compressed with
+// xz is copied unchanged.
+func unpackKernel(imagePath, outputPath string) error {
+	image, err := os.ReadFile(imagePath)
 	if err != nil {
 		return err
 	}
 	payload := payloadOf(image)
 	if !bytes.HasPrefix(payload, []byte("\xfd7zXZ\x00")) {
-		return os.WriteFile(to, image, 0o644)
+		return os.WriteFile(outputPath, image, 0o644)
 	}
-	if err := os.WriteFile(to+".xz", payload, 0o644); err != nil {
+	if err := os.WriteFile(outputPath+".xz", payload, 0o644); err != nil {
 		return err
 	}
-	return Run("xz", "--decompress", to+".xz")
+	return Run("xz", "--decompress", outputPath+".xz")
 }
 
 // payloadOf returns the compressed kernel in a bzImage, without the size field that follows it, or nil if the header is

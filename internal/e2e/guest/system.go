@@ -109,12 +109,13 @@ func cacheDir() (string, error) {
 	return filepath.Join(dir, "kernel"), nil
 }
 
-// packFunc fills a cache directory from the Debian packages p. The parameter unpacked is the directory with the
-// extracted files, and the parameter to is the directory to fill.
-type packFunc func(p packageSet, unpacked, to string) error
+// packFunc is a function that fills the cache directory destDir from the Debian packages p. The extracted files of
+// these packages are in unpackedDir.
+type packFunc func(p packageSet, unpackedDir, destDir string) error
 
-// cached returns the cache directory for p. On a cache miss it extracts the packages with mmdebstrap, and calls pack to
-// fill the directory from the extracted files.
+// cached returns the cache directory that is built from the Debian packages p. On a cache miss, it downloads and
+// extracts the packages with mmdebstrap. It then calls the function pack to fill the directory from the extracted
+// files.
 func (p packageSet) cached(name string, log io.Writer, pack packFunc) (string, error) {
 	return CachedDir(name, fmt.Sprint(p, alternatives), func(work, dest string) error {
 		for _, tool := range [][2]string{{"mmdebstrap", "mmdebstrap"}, {"depmod", "kmod"}, {"xz", "xz-utils"}} {
@@ -136,10 +137,10 @@ func (p packageSet) cached(name string, log io.Writer, pack packFunc) (string, e
 // CachedDir returns the path of a directory in the cache, and creates the directory if necessary. The directory's name
 // consists of the given name and a hash of the string recipe, which should describe the contents.
 //
-// To create the directory, CachedDir calls the function fill. That function must write the contents into the directory
-// dest, and may use the directory work for temporary files. CachedDir then renames dest into place, so a cache
-// directory is never incomplete.
-func CachedDir(name, recipe string, fill func(work, dest string) error) (string, error) {
+// To create the directory, CachedDir calls the function fill. That function must write the contents into destDir, and
+// may use workDir for temporary files. CachedDir then renames destDir into place, so a cache directory is never
+// incomplete.
+func CachedDir(name, recipe string, fill func(workDir, destDir string) error) (string, error) {
 	cache, err := cacheDir()
 	if err != nil {
 		return "", err
@@ -168,8 +169,8 @@ func CachedDir(name, recipe string, fill func(work, dest string) error) (string,
 	return dir, nil
 }
 
-// workDir creates a temporary directory in cache. The directory is deleted when remove is called, or when a signal
-// terminates this process.
+// workDir creates a temporary directory inside the given cache directory. The new directory is deleted when the caller
+// calls the returned function, or when a signal terminates this process.
 func workDir(cache string) (dir string, remove func(), err error) {
 	if err := os.MkdirAll(cache, 0o755); err != nil {
 		return "", nil, err

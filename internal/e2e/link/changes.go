@@ -57,12 +57,11 @@ func record[T any](c *Changes, updates <-chan T) {
 	}
 }
 
-// MayHaveDropped reports whether a recorded link or route change may have made Open vSwitch drop a packet. The two
-// parameters are the start and the end of the period in which the packet was in flight. Changes up to switchDelay
-// before the start also count.
-func (c *Changes) MayHaveDropped(from, to time.Time) bool {
+// MayHaveDropped reports whether a recorded link or route change may have made Open vSwitch drop a packet that was in
+// flight between the times start and end. Changes up to switchDelay before the start also count.
+func (c *Changes) MayHaveDropped(start, end time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	first, _ := slices.BinarySearchFunc(c.times, from.Add(-switchDelay), time.Time.Compare)
-	return first < len(c.times) && c.times[first].Before(to)
+	first, _ := slices.BinarySearchFunc(c.times, start.Add(-switchDelay), time.Time.Compare)
+	return first < len(c.times) && c.times[first].Before(end)
 }

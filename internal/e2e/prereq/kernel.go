@@ -20,7 +20,7 @@ type Feature struct {
 	Probe func() error
 }
 
-// The features that only some tests need.
+// These are the kernel features that only some tests need.
 var (
 	KernelDatapath = newFeature("the openvswitch module", "ovs-dpctl add-dp probe")
 	VLAN           = newFeature("VLAN devices", addVeth, "ip link add vlan7 link veth0 type vlan id 7")

@@ -10,8 +10,9 @@ import (
 )
 
 // These constants control when a Gate lets a test start. A test starts at once if fewer than ungatedPerProcessor tests
-// per processor are running. Otherwise the CPU utilization must be below maxBusy. Because tests use the CPU in bursts,
-// this must hold both for the latest measurement, which lasts gateWindow, and over the last gateWindows measurements.
+// per processor are running. With more tests running, the CPU utilization must be below maxBusy. Because tests use the
+// CPU in bursts, the limit applies both to the latest measurement, which lasts gateWindow, and to the average of the
+// last gateWindows measurements.
 const (
 	ungatedPerProcessor = 2
 	gateWindow          = 400 * time.Millisecond

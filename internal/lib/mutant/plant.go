@@ -41,9 +41,9 @@ type insertion struct {
 	text   string
 }
 
-// Plant inserts the given mutants into copies of their source files. It also adds a file to each affected package that
-// reads the environment variable that enables a mutant. Plant returns the contents of all these files, keyed by their
-// path relative to the directory root. It writes nothing to disk.
+// Plant inserts the given mutants (deliberate bugs) into copies of their source files. It also adds the file planted.go
+// to each affected package. That file reads TOWTANK_BUG, the environment variable that enables a mutant. Plant returns
+// the contents of all these files, keyed by their path relative to the directory root. It writes nothing to disk.
 func Plant(root string, all []*Mutant) (map[string]string, error) {
 	files := map[string]string{}
 	insertions := map[string][]insertion{}

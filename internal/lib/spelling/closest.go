@@ -4,12 +4,12 @@ package spelling
 
 import "strings"
 
-// Closest returns the entry of the list allowed that has the smallest edit distance to the given word, ignoring case.
-// Of equally close entries, the first is returned. Closest returns "" if no entry is within max(1, len(word)/3) edits.
-func Closest(word string, allowed []string) string {
+// Closest returns the entry of validWords that has the smallest edit distance to the given word, ignoring case. Of
+// equally close entries, the first is returned. Closest returns "" if no entry is within max(1, len(word)/3) edits.
+func Closest(word string, validWords []string) string {
 	best := ""
 	bestDistance := max(1, len(word)/3) + 1
-	for _, a := range allowed {
+	for _, a := range validWords {
 		if d := Distance(strings.ToLower(word), strings.ToLower(a)); d < bestDistance {
 			best = a
 			bestDistance = d
@@ -20,8 +20,8 @@ func Closest(word string, allowed []string) string {
 
 // Hint returns the error suffix `; did you mean "x"?`, where x is the result of Closest. It returns "" if no word is
 // close.
-func Hint(word string, allowed []string) string {
-	if c := Closest(word, allowed); c != "" {
+func Hint(word string, validWords []string) string {
+	if c := Closest(word, validWords); c != "" {
 		return `; did you mean "` + c + `"?`
 	}
 	return ""

@@ -170,17 +170,17 @@ func (s *Source) snapshot(ctx context.Context, node string) ([]byte, error) {
 	return data, err
 }
 
-// readProblem formats a line of the bundle's problems.txt, such as "Node n1 was not read: ...". The parameter what
-// names the item, and err is the reason.
-func readProblem(what string, err error) string {
-	return escape.Line(what + " was not read: " + err.Error())
+// readProblem formats a line of the bundle's problems.txt, such as "Node n1 was not read: ...". The line says that the
+// given item could not be read because of err.
+func readProblem(item string, err error) string {
+	return escape.Line(item + " was not read: " + err.Error())
 }
 
 // list reads all objects of the given resources from the API server, and removes the fields that may hold secrets. It
-// returns a JSON List with one object per line. If the function wanted is not nil, only the objects that it accepts are
-// included. Resources that the API server does not serve are skipped.
+// returns a JSON List with one object per line. If filter is not nil, the List has only the objects for which filter
+// returns true. Resources that the API server does not serve are skipped.
 func (s *Source) list(ctx context.Context, kinds []resource, o metav1.ListOptions,
-	wanted func(*unstructured.Unstructured) bool) ([]byte, error) {
+	filter func(*unstructured.Unstructured) bool) ([]byte, error) {
 	var items [][]byte
 	for _, r := range kinds {
 		o.Limit = pageSize
@@ -196,7 +196,7 @@ func (s *Source) list(ctx context.Context, kinds []resource, o metav1.ListOption
 				return nil, wrapAccessDenied(err)
 			}
 			for i := range page.Items {
-				if item := &page.Items[i]; wanted == nil || wanted(item) {
+				if item := &page.Items[i]; filter == nil || filter(item) {
 					items = append(items, redactedJSON(item))
 				}
 			}

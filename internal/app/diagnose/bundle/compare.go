@@ -150,9 +150,9 @@ func Compare(objects []*unstructured.Unstructured, snapshot []byte) ([]plan.Diff
 	return n.compare(cluster)
 }
 
-// compare returns the differences between the node's installed objects and the objects that its agent should install.
-// It computes the latter with a dry run of an agent restart, using the given API objects. A restarted agent reads port
-// numbers, addresses and marks from the node, so these values do not cause differences.
+// compare returns the differences between the datapath objects that the node has and those that its agent should
+// install. To find the desired objects, it does a dry run of an agent restart with the given API objects. A restarted
+// agent reads port numbers, addresses and marks from the node, so these values do not cause differences.
 func (n *parsedNode) compare(a *apiObjects) ([]plan.Difference, error) {
 	name := n.Config.NodeName
 	cfg := n.Config
@@ -207,11 +207,12 @@ func (n *parsedNode) otherRelease() string {
 	return ""
 }
 
-// owner describes the Kubernetes object that a datapath object was installed for, such as "Service default/web". It
-// takes the names of the agent's units that contain the datapath object, and uses only the first name.
+// owner describes what a datapath object was installed for, such as "Service default/web", "Egress IP 192.0.2.1" or
+// "the policies". It takes the names of the agent's units (sets of datapath objects) that contain the object, and uses
+// only the first name.
 //
-// The result is "" if there is no name, or if the unit is the node's basic setup (unit.Host). If no Kubernetes object
-// is known for the unit, the result is the unit's name.
+// The result is "" if there is no name, or if the unit is the node's basic setup (unit.Host). For a unit without a
+// better description, the result is the unit's name.
 func (n *parsedNode) owner(units []string) string {
 	if len(units) == 0 {
 		return ""

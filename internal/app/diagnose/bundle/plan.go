@@ -157,17 +157,17 @@ func (n *parsedNode) addIdentityAnnotations(annotationsByObject map[string]map[s
 // simulationManifest returns the given objects as a JSON List for the simulator. It adds the annotations in
 // annotationsByObject, and omits EgressGroups.
 //
-// The map stale is keyed by the Services whose EndpointSlices are out of date. These Services lose their selector, so
-// that the simulator keeps their real EndpointSlices.
+// The keys of staleServices name the Services whose EndpointSlices are out of date. simulationManifest removes the
+// selector of these Services, so that the simulator keeps their real EndpointSlices.
 func simulationManifest(objects []unstructured.Unstructured, annotationsByObject map[string]map[string]string,
-	stale map[string]string) []byte {
+	staleServices map[string]string) []byte {
 	var items [][]byte
 	for i := range objects {
 		o := &objects[i]
 		if o.GetKind() == boundary.KindEgressGroup { // the simulated controller recreates them
 			continue
 		}
-		if key, isService := strings.CutPrefix(idOf(o), "Service "); isService && stale[key] != "" {
+		if key, isService := strings.CutPrefix(idOf(o), "Service "); isService && staleServices[key] != "" {
 			unstructured.RemoveNestedField(o.Object, "spec", "selector")
 		}
 		if more := annotationsByObject[idOf(o)]; more != nil {

@@ -61,18 +61,18 @@ type archive struct {
 
 // add writes data to the archive, as a file with the given name.
 //
-// The parameter err is the caller's error from reading the data. If it is not nil, add writes no file, and instead
-// records that the item could not be read. The parameter what names the item in that message.
+// The parameter err is the caller's error from reading the data. If err is not nil, add writes no file. Instead it
+// records the problem "DESCRIPTION was not read", using the given description.
 //
 // add itself returns an error only on cancellation or if the write fails. Such an error aborts the bundle.
-func (a *archive) add(name, what string, data []byte, err error) error {
+func (a *archive) add(name, description string, data []byte, err error) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	switch {
 	case errors.Is(err, context.Canceled):
 		return err
 	case err != nil:
-		a.problems = append(a.problems, readProblem(what, err))
+		a.problems = append(a.problems, readProblem(description, err))
 		return nil
 	}
 	h := &tar.Header{Name: path.Join(archiveRoot, name), Mode: 0o600, Size: int64(len(data)), ModTime: a.now}

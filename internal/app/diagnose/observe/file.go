@@ -45,27 +45,28 @@ func File(o *Objects, answers []Answer, f *Filter) flowrecord.File {
 	return file
 }
 
-// During returns each node's connection counts for one period of observation, whose duration is the given length. The
-// slices first and last hold the nodes' results at the start and at the end of the period. During subtracts the start
-// counters from the end counters.
+// During returns each node's connection counts for one period of observation, whose duration is the given length.
+// atStart and atEnd hold the nodes' results at the start and at the end of the period. During subtracts the start
+// counters from the end counters. It keeps the end counters where they may have been reset, as after a restart of the
+// agent.
 //
 // If an agent restarted or paused during the period, its result has a recording time shorter than the period.
-func During(first, last []Answer, length time.Duration) []Answer {
-	last = slices.Clone(last)
-	for i, a := range last {
+func During(atStart, atEnd []Answer, length time.Duration) []Answer {
+	atEnd = slices.Clone(atEnd)
+	for i, a := range atEnd {
 		if a.Err != nil {
 			continue
 		}
 		p := *a.Page
 		p.Since = p.Now.Add(-length)
-		last[i].Page = &p
-		j := slices.IndexFunc(first, func(f Answer) bool {
+		atEnd[i].Page = &p
+		j := slices.IndexFunc(atStart, func(f Answer) bool {
 			return f.Node == a.Node && f.Err == nil && f.Page.Started.Equal(p.Started)
 		})
 		if j < 0 {
 			continue
 		}
-		before := first[j].Page
+		before := atStart[j].Page
 		counted := map[flowrecord.Edge]uint64{}
 		p.Seconds -= before.Seconds
 		p.Lost -= before.Lost
@@ -83,5 +84,5 @@ func During(first, last []Answer, length time.Duration) []Answer {
 			}
 		}
 	}
-	return last
+	return atEnd
 }

@@ -64,8 +64,9 @@ func (g *Graph) AddRecord(r *flowrecord.Record) {
 	g.Add(flowrecord.Count{Edge: r.Edge, Count: 1}, why)
 }
 
-// Add adds c.Count connections to the graph's edge for their client, server and verdict. The parameter policy describes
-// the policy that decided the verdict, and may be empty.
+// Add adds c.Count connections to the graph's edge for their client, server and verdict. If that edge is new and the
+// graph already has maxEdges edges, the connections count as lost. The parameter policy describes the policy that
+// decided the verdict, and may be empty.
 func (g *Graph) Add(c flowrecord.Count, policy string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

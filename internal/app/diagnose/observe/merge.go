@@ -43,10 +43,10 @@ type halfRecord struct {
 	taken   bool
 }
 
-// Add queues one node's record of a connection. The parameter now is the record's arrival time. If the other node's
-// record of the same connection is already known, Add merges the two instead. If Take has already returned that other
-// record, the merged record is queued only if its verdict differs.
-func (m *Merger) Add(r flowrecord.Record, now time.Time) {
+// Add queues one node's record of a connection, with the time at which the record arrived. If the other node's record
+// of the same connection is already known, Add merges the two instead. If Take has already returned that other record,
+// the merged record is queued only if the merge changed the verdict.
+func (m *Merger) Add(r flowrecord.Record, arrivalTime time.Time) {
 	key := tuple{r.Protocol, cmp.Or(r.Masqueraded, netip.AddrPortFrom(r.Client.Address, r.ClientPort)),
 		netip.AddrPortFrom(r.Server.Address, r.Port)}
 	var other *halfRecord
@@ -59,7 +59,7 @@ func (m *Merger) Add(r flowrecord.Record, now time.Time) {
 		}
 	}
 	if other == nil {
-		h := &halfRecord{Record: r, tuple: key, arrived: now}
+		h := &halfRecord{Record: r, tuple: key, arrived: arrivalTime}
 		if m.unmatched == nil {
 			m.unmatched = map[tuple][]*halfRecord{}
 		}
@@ -72,7 +72,7 @@ func (m *Merger) Add(r flowrecord.Record, now time.Time) {
 	case !other.taken:
 		other.Record = both
 	case both.Verdict != other.Verdict: // correct the record that Take has returned
-		m.queue = append(m.queue, &halfRecord{Record: both, arrived: now})
+		m.queue = append(m.queue, &halfRecord{Record: both, arrived: arrivalTime})
 	}
 }
 

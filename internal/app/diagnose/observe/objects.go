@@ -140,7 +140,8 @@ func (o *Objects) NeedsPods(r *flowrecord.Record) bool {
 }
 
 // Complete fills in the Pod or node for the client and the server of the connection record r, by looking up their IP
-// addresses. It does not change a client or server that an agent has already identified.
+// addresses. It does not change a client or server that an agent has already identified. It also skips a client that
+// has an address of the server's node, because that node may have masqueraded the real client.
 func (o *Objects) Complete(r *flowrecord.Record) {
 	for _, e := range []*flowrecord.End{&r.Client, &r.Server} {
 		if e.Node != "" || !e.Address.IsValid() {
@@ -156,8 +157,9 @@ func (o *Objects) Complete(r *flowrecord.Record) {
 	}
 }
 
-// Has reports whether the object that the filter f names exists in the cluster. It checks the Service if the filter
-// names one, otherwise the Pod or workload, and otherwise the namespace. It returns true if the filter names nothing.
+// Has reports whether the object that the filter f names exists in the cluster. It checks only the first of f.Service,
+// f.Pod and f.Namespace that is set, and returns true if none is set. A Service is found only if it has an
+// EndpointSlice, and Pods on the host network are not found.
 func (o *Objects) Has(f Filter) bool {
 	f.Verdicts = nil
 	if f.Service != "" {

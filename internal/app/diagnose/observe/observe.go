@@ -25,9 +25,9 @@ type Cluster interface {
 	Nodes() []string
 	// Objects returns a JSON List that has at least the Nodes, Namespaces, Pods and EndpointSlices.
 	Objects(ctx context.Context) ([]byte, error)
-	// Pages sends the query q to the agent on node, and calls each with the page that it returns. If length is
-	// positive, Pages keeps streaming further pages for that long.
-	Pages(ctx context.Context, node string, q flowrecord.Query, length time.Duration, each func(*flowrecord.Page)) error
+	// Pages sends the query q to the agent on the given node, and passes the agent's response to the function emit. If
+	// length is positive, Pages keeps streaming further pages for that long.
+	Pages(ctx context.Context, node string, q flowrecord.Query, length time.Duration, emit func(*flowrecord.Page)) error
 }
 
 // ErrForbidden is wrapped by the error of a Cluster if the user lacks a permission, so that reading any other node

@@ -35,7 +35,7 @@ func (x *preparation) client() *sim.Source {
 	return nil
 }
 
-// storedDNSAnswers returns the DNS answers that the real node has stored for the Pod client.
+// storedDNSAnswers returns the DNS answers that the real cluster's agent has stored for the given client Pod.
 func (x *preparation) storedDNSAnswers(client *sim.Source) []plan.DNSAnswer {
 	own := x.plan.Workload("Pod " + client.Pod).Addresses
 	return slices.DeleteFunc(slices.Clone(x.plan.Real.Answers),

@@ -86,9 +86,12 @@ func (x *preparation) isMachine(name string) bool {
 	return x.world.External(name) != nil || x.world.Node(name) != nil
 }
 
-// inNamespace adds the given namespace to word, the name of a client or target as the user wrote it. This applies to a
-// Pod (NAME or pod/NAME) and to a Service (svc/NAME, lb/NAME or nodeport/NODE/NAME). The name of a workload is replaced
-// by the workload's first Pod. Any other word is returned unchanged.
+// inNamespace completes the name of a client or target, as the user wrote it, with the given namespace. It handles:
+//   - a Pod (NAME or pod/NAME);
+//   - a Service (svc/NAME, lb/NAME or nodeport/NODE/NAME);
+//   - a workload, whose name is replaced by the workload's first Pod.
+//
+// Any other name is returned unchanged. A name that matches no object in the namespace may also stay unchanged.
 func (x *preparation) inNamespace(word, namespace string) string {
 	isPod := func(namespace, name string) bool {
 		return get[*corev1.Pod](x.world, kube.KindPod, namespace, name) != nil
@@ -178,8 +181,8 @@ func (x *preparation) targetExternalName(svc *corev1.Service, port string) bool 
 }
 
 // targetService sets the target of the trace to the address that cluster DNS returns for the Service svc. That is the
-// ClusterIP or, for a headless Service, the first ready endpoint. If host is not "", the endpoint must have that
-// hostname. ExternalName Services are passed to targetExternalName.
+// ClusterIP or, for a headless Service, one ready endpoint. If host is not "", the endpoint must have that hostname. An
+// ExternalName Service is an error, unless targetExternalName can handle it.
 func (x *preparation) targetService(svc *corev1.Service, host, port string) error {
 	id := svc.Namespace + "/" + svc.Name
 	if x.targetExternalName(svc, port) {

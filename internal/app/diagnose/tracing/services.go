@@ -252,18 +252,18 @@ var proxyConfigs = []proxyConfig{
 }
 
 // dependsOnProxy returns the message for a verdict that depends on kube-proxy's configuration or choice of endpoint.
-// The parameter usual is the result with the most common configuration. The parameter other is the differing result
+// usualResult is the connection's result with the most common configuration, and otherResult is its differing result
 // with the configuration p.
-func dependsOnProxy(usual, other sim.Result, p proxyConfig) string {
+func dependsOnProxy(usualResult, otherResult sim.Result, p proxyConfig) string {
 	switch {
 	case p.masquerading != withClusterCIDR:
 		return fmt.Sprintf("the verdict is %s if kube-proxy %s, as with kubeadm and k3s, but %s if it %s",
-			outcome(usual), withClusterCIDR, outcome(other), p.masquerading)
+			outcome(usualResult), withClusterCIDR, outcome(otherResult), p.masquerading)
 	case p.chainsFirst:
 		return fmt.Sprintf("the verdict depends on the mode of kube-proxy and the order of its rules: %s, or %s",
-			outcome(usual), outcome(other))
+			outcome(usualResult), outcome(otherResult))
 	}
-	return dependsOnEndpoint(usual, other)
+	return dependsOnEndpoint(usualResult, otherResult)
 }
 
 func dependsOnEndpoint(a, b sim.Result) string {

@@ -23,7 +23,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// FirstPort is the client port that a trace uses by default, if it is the first connection in the simulated cluster.
+// FirstPort is the default source port of a traced connection, provided that the simulated cluster has had no earlier
+// connection.
 const FirstPort = 40000
 
 // Request is the connection to trace, as the user wrote it.
@@ -82,9 +83,9 @@ type preparation struct {
 // Prepare resolves the names in the request r, and changes the running simulation so that the connection can be traced.
 // For example, it may add an outside host or the rules of kube-proxy.
 //
-// The plan p describes the manifests or the real cluster that the simulation was built from. It is nil if the cluster
-// comes from a scenario file, and then Prepare only resolves names. A malformed request is returned without an error,
-// so that the trace itself reports the mistake.
+// The plan p describes the manifests or the real cluster that the simulation was built from. The plan is nil if the
+// cluster comes from a scenario file, and then Prepare only resolves names. A name that cannot be resolved may cause an
+// error. Syntax errors are left for the trace itself to report.
 func Prepare(live *scenarios.Live, p *plan.Plan, r Request) (Prepared, error) {
 	x := &preparation{Prepared: Prepared{Request: r}, live: live, world: live.World(), plan: p}
 	if err := x.resolve(); err != nil {
@@ -157,21 +158,21 @@ func (x *preparation) checkLoopbackHostPort(f sim.Flow) {
 // is not ready.
 const maxUnreadyNodes = 8
 
-// Nodes returns the sorted names of the nodes whose switches processed a packet of the traced connection p. The
-// parameter way holds the lines of the trace.
+// Nodes returns the sorted names of the nodes whose switches processed a packet of the connection p, according to the
+// lines of its trace.
 //
-// The parameter answered is false if the connection got no reply. The result then also includes the nodes of client and
-// target Pods that are not ready, because their switches may be the cause.
-func Nodes(live *scenarios.Live, p lang.Probe, way []scenarios.TraceLine, answered bool) []string {
+// If gotReply is false, the result also includes up to maxUnreadyNodes nodes that run a client or target Pod that is
+// not ready. The switches of these nodes may be the reason why the connection got no reply.
+func Nodes(live *scenarios.Live, p lang.Probe, traceLines []scenarios.TraceLine, gotReply bool) []string {
 	visited := map[string]bool{}
 	unready := map[string]bool{}
-	for _, l := range way {
+	for _, l := range traceLines {
 		switch l.Event.(type) {
 		case packet.Matched, packet.Missed:
 			visited[l.Node] = true
 		}
 	}
-	if !answered {
+	if !gotReply {
 		for _, pod := range podsAtEnds(live, p) {
 			if !isReady(pod) && pod.Spec.NodeName != "" && len(unready) < maxUnreadyNodes {
 				unready[pod.Spec.NodeName] = true

@@ -58,7 +58,7 @@ type objectRef struct {
 
 type object = *unstructured.Unstructured
 
-// fieldManager is the field manager name for all writes of this package.
+// fieldManager is the field manager name under which this package creates and updates objects.
 const fieldManager = "towtank-serve"
 
 // New returns add-ons that do nothing until Start.
@@ -147,12 +147,12 @@ func ignoreNotFound(err error) error {
 var errRetryLater = errors.New("waiting for another object")
 
 // startController watches an API resource until the context lifetime is done. It calls the function reconcile with a
-// copy of each object that is added or changed. If the function deleted is not nil, it is called with the key of each
-// deleted object. Failed calls are retried with backoff.
+// copy of each object that is added or changed. It calls onDelete, which may be nil, with the key of each deleted
+// object. Failed calls are retried with backoff.
 //
 // The returned function queues all objects for another reconcile.
 func (a *Addons) startController(lifetime context.Context, resource schema.GroupVersionResource,
-	reconcile func(context.Context, object) error, deleted func(ctx context.Context, key string) error,
+	reconcile func(context.Context, object) error, onDelete func(ctx context.Context, key string) error,
 ) (resync func()) {
 	const quietRetries = 5 // conflicts are normal, so the first errors are not printed
 	queue := workqueue.NewTypedRateLimitingQueue(
@@ -180,10 +180,10 @@ func (a *Addons) startController(lifetime context.Context, resource schema.Group
 		if o, exists, _ := store.GetByKey(key); exists { // a store in memory returns no errors
 			return ignoreNotFound(reconcile(ctx, o.(object).DeepCopy()))
 		}
-		if deleted == nil {
+		if onDelete == nil {
 			return nil
 		}
-		return deleted(ctx, key)
+		return onDelete(ctx, key)
 	}
 	context.AfterFunc(lifetime, queue.ShutDown)
 	a.running.Go(func() { informer.RunWithContext(lifetime) })

@@ -240,8 +240,8 @@ func (a *Addons) bypass(ctx context.Context, c serviceCaller, o object) (err err
 }
 
 // save writes the adjusted version of the object o to the API server, if the two differ. It then removes this package's
-// entry from the object's managedFields. With that entry, the next server-side apply, such as a helm upgrade, would
-// fail with a conflict.
+// entry from the object's managedFields, unless that is the only entry. If the entry stayed, the next server-side
+// apply, such as a helm upgrade, would fail with a conflict.
 func (a *Addons) save(ctx context.Context, c serviceCaller, o, adjusted object) (err error) {
 	if !reflect.DeepEqual(o.Object, adjusted.Object) {
 		if o, err = a.update(ctx, c.resource, adjusted); err != nil {

@@ -59,9 +59,9 @@ func findProgram(program string) (string, error) {
 }
 
 // Start starts etcd and the API server, and returns when the API server is ready and has Towtank's
-// CustomResourceDefinitions. If controllers is set, it also starts kube-controller-manager, provided that is installed.
-// ctx applies only to the startup; call Stop to stop the programs.
-func Start(ctx context.Context, serviceCIDRs string, controllers bool) (_ *Plane, err error) {
+// CustomResourceDefinitions. If withControllers is true and kube-controller-manager is installed, Start runs that
+// program too. ctx applies only to the startup; call Stop to stop the programs.
+func Start(ctx context.Context, serviceCIDRs string, withControllers bool) (_ *Plane, err error) {
 	etcd, err := findProgram("etcd")
 	if err != nil {
 		return nil, err
@@ -71,7 +71,7 @@ func Start(ctx context.Context, serviceCIDRs string, controllers bool) (_ *Plane
 		return nil, err
 	}
 	manager, missing := findProgram("kube-controller-manager")
-	controllers = controllers && missing == nil
+	withControllers = withControllers && missing == nil
 	p := &Plane{failed: make(chan error, 3)}
 	if p.dir, err = os.MkdirTemp("", "towtank-serve-"); err != nil {
 		return nil, err
@@ -119,7 +119,7 @@ func Start(ctx context.Context, serviceCIDRs string, controllers bool) (_ *Plane
 		"--egress-selector-config-file=egress.yaml"}
 	// Simulated nodes are ready at once, so the taint of a new Node would only cost a second write.
 	disabled := "--disable-admission-plugins=TaintNodesByCondition"
-	if !controllers { // nothing would create the ServiceAccounts that Pods need
+	if !withControllers { // nothing would create the ServiceAccounts that Pods need
 		disabled += ",ServiceAccount"
 	}
 	p.supervise(server, slices.Concat(flags, []string{disabled}, policyFlags(ctx, server))...)
@@ -130,7 +130,7 @@ func Start(ctx context.Context, serviceCIDRs string, controllers bool) (_ *Plane
 	if err == nil {
 		err = p.createCRDs(ctx)
 	}
-	if err != nil || !controllers {
+	if err != nil || !withControllers {
 		return p, err
 	}
 	p.supervise(manager, "--kubeconfig="+p.Kubeconfig, "--leader-elect=false", "--secure-port=0",

@@ -21,7 +21,7 @@ import (
 // simulated Nodes.
 const simulatedLabel = "towtank.io/simulated"
 
-// ErrRealNodes is returned by Start if the cluster has real nodes and Options.Beside is not set.
+// ErrRealNodes is wrapped by the error of Start if the cluster has real nodes and Options.Beside is not set.
 var ErrRealNodes = errors.New("it has real nodes, and their workloads would be scheduled to simulated ones")
 
 // inspectCluster detects whether the cluster has real nodes, a scheduler and a controller manager, and sets n.StandsIn

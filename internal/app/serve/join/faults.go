@@ -54,8 +54,9 @@ func (n *Nodes) Do(text string) (output string, err error) {
 	return output, nil
 }
 
-// Faults returns the current faults of the simulated nodes and links, as scenario steps that reproduce them in a copy
-// of the cluster.
+// Faults returns scenario steps that reproduce the current faults in a copy of the simulated cluster. It covers nodes
+// that are down, killed or paused agents, killed switches, held watches, partitions and packet loss. Other faults, such
+// as a changed clock, are not included.
 func (n *Nodes) Faults() (lines []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -108,8 +108,8 @@ const (
 	requestTimeout = 10 * time.Second
 )
 
-// Start creates the simulated nodes, registers them with the API server in config, and returns when they are Ready. ctx
-// applies only to the startup; call Stop or Leave to stop the nodes.
+// Start creates the simulated nodes, and registers them with the API server that config points to. It returns when
+// their Node objects have been written. ctx applies only to the startup; call Stop or Leave to stop the nodes.
 func Start(ctx context.Context, config *rest.Config, o Options) (_ *Nodes, err error) {
 	config = rest.CopyConfig(config)
 	config.QPS = -1

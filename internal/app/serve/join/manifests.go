@@ -10,9 +10,10 @@ import (
 	"towtank/sim/kube"
 )
 
-// Manifests returns the simulator's copies of the API objects that affect networking, as a JSON List in the format of
-// kubectl get -o json. The objects passed as arguments are added to the List. The returned channel is closed at the
-// next change of an object in the simulator, or of an injected fault.
+// Manifests returns the simulator's copies of the API objects that affect networking, except StatefulSets and
+// EgressGroups. The result is a JSON List in the format of kubectl get -o json. The objects passed as arguments are
+// added to the List. The returned channel is closed at the next change of an object in the simulator, or of an injected
+// fault.
 func (n *Nodes) Manifests(others ...runtime.Object) (list []byte, changed <-chan struct{}, err error) {
 	n.Lock()
 	all := slices.Clone(others)

@@ -34,14 +34,14 @@ func createPatch(from, to object) ([]byte, error) {
 	return jsonpatch.CreateMergePatch(a, b)
 }
 
-// rebase performs a three-way merge of an API object. It computes the changes between the versions base and local, and
-// applies them to a copy of the version onto.
-func rebase(kind kube.Kind, base, local, onto object) (object, error) {
-	patch, err := createPatch(base, local)
+// rebase performs a three-way merge of an API object. It computes the changes from baseVersion to localVersion, and
+// applies them to a copy of latestVersion.
+func rebase(kind kube.Kind, baseVersion, localVersion, latestVersion object) (object, error) {
+	patch, err := createPatch(baseVersion, localVersion)
 	if err != nil {
 		return nil, err
 	}
-	data, err := json.Marshal(onto)
+	data, err := json.Marshal(latestVersion)
 	if err != nil {
 		return nil, err
 	}

@@ -77,15 +77,15 @@ func (n *Nodes) kubeletEndpoint() corev1.NodeDaemonEndpoints {
 	return corev1.NodeDaemonEndpoints{KubeletEndpoint: corev1.DaemonEndpoint{Port: int32(port)}}
 }
 
-// requiresToleration reports whether the cluster runs real workloads. The simulated Nodes are then tainted, and receive
-// only Pods that tolerate the taint.
+// requiresToleration reports whether the cluster may run real workloads, because it may have real nodes and has a real
+// controller manager. The simulated Nodes are then tainted, and receive only Pods that tolerate the taint.
 func (n *Nodes) requiresToleration() bool {
 	return n.cluster == sharedCluster && !n.StandsIn.Controllers
 }
 
 // prepareNodeForServer changes a simulated Node, in place, to the form in which it is written to the real API server.
-// The parameter real is the API server's existing version of the Node, or nil.
-func (n *Nodes) prepareNodeForServer(node, real *corev1.Node) {
+// serverNode is the API server's existing version of the Node, or nil.
+func (n *Nodes) prepareNodeForServer(node, serverNode *corev1.Node) {
 	metav1.SetMetaDataLabel(&node.ObjectMeta, simulatedLabel, "true")
 	taint := corev1.Taint{Key: simulatedLabel, Effect: corev1.TaintEffectNoSchedule}
 	isSimulatedTaint := func(t corev1.Taint) bool { return t.MatchTaint(&taint) }
@@ -93,9 +93,9 @@ func (n *Nodes) prepareNodeForServer(node, real *corev1.Node) {
 		node.Spec.Taints = append(node.Spec.Taints, taint)
 	}
 	switch {
-	case real != nil: // Pod CIDRs are immutable
-		node.Spec.PodCIDR = real.Spec.PodCIDR
-		node.Spec.PodCIDRs = real.Spec.PodCIDRs
+	case serverNode != nil: // Pod CIDRs are immutable
+		node.Spec.PodCIDR = serverNode.Spec.PodCIDR
+		node.Spec.PodCIDRs = serverNode.Spec.PodCIDRs
 	case !n.view.podCIDRs:
 		node.Spec.PodCIDR = ""
 		node.Spec.PodCIDRs = nil

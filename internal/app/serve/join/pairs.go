@@ -194,22 +194,23 @@ func (n *Nodes) handleWatchEvent(id objectID, event watchEvent) {
 	}
 }
 
-// mergeFromServer updates the simulator's copy of an object from the real API server. The parameter real is the API
-// server's latest version, and is also stored in the object's pair. If the copy has changes that the API server lacks,
-// they are reapplied on top of the latest version. These changes are the differences between the version base and the
-// copy.
-func (n *Nodes) mergeFromServer(id objectID, base, real object) {
+// mergeFromServer updates the simulator's copy of an object to serverVersion, the latest version in the real API
+// server. It also stores serverVersion in the object's objectPair.
+//
+// If the copy has changes that are not written to the API server yet, mergeFromServer reapplies them on top of
+// serverVersion. It finds these changes by comparing the copy with baseVersion.
+func (n *Nodes) mergeFromServer(id objectID, baseVersion, serverVersion object) {
 	p := n.pair(id)
-	merged := real.DeepCopyObject().(object)
-	p.real = real
+	merged := serverVersion.DeepCopyObject().(object)
+	p.real = serverVersion
 	if p.state == unwritten {
 		var err error
-		if merged, err = rebase(id.kind, base, n.local(id), real); err != nil {
+		if merged, err = rebase(id.kind, baseVersion, n.local(id), serverVersion); err != nil {
 			n.warn("%s %s: %v", id.kind, id.key, err)
 			return
 		}
 	}
-	if pod, is := real.(*corev1.Pod); is && pod.Spec.NodeName != "" &&
+	if pod, is := serverVersion.(*corev1.Pod); is && pod.Spec.NodeName != "" &&
 		pod.Spec.NodeName != merged.(*corev1.Pod).Spec.NodeName { // another scheduler bound it first
 		merged = pod.DeepCopy()
 		p.state = inSync

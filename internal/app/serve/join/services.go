@@ -30,8 +30,8 @@ func (n *Nodes) setAPIServerEndpoint(slice *discoveryv1.EndpointSlice) {
 		Protocol: ptr.To(corev1.ProtocolTCP)}}
 }
 
-// ensureAPIServerSlice creates an EndpointSlice for the Service default/kubernetes if the real API server has published
-// none.
+// ensureAPIServerSlice creates an EndpointSlice for the Service default/kubernetes in the simulator, if the real API
+// server has published none. The slice is also written to the real API server if package controlplane runs that server.
 func (n *Nodes) ensureAPIServerSlice() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -64,7 +64,8 @@ func needsAddress(s *corev1.Service) bool {
 }
 
 // assignLoadBalancers gives each Service that waits for a load balancer one address per IP family. It uses
-// spec.loadBalancerIP if that is set, and otherwise a free address from loadBalancerNetworks.
+// spec.loadBalancerIP for the family of that address. For any other family, it picks a free address from
+// loadBalancerNetworks.
 func (n *Nodes) assignLoadBalancers() {
 	var waiting []*corev1.Service
 	used := map[string]bool{}

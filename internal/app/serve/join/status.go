@@ -9,12 +9,12 @@ import (
 )
 
 // prepareForServer prepares an object o from the simulator for writing to the real API server. It adds the fields that
-// real kubelets and controllers report but the simulated ones omit. It changes o in place, and returns o. The parameter
-// real is the API server's current version of the object, or nil.
-func (n *Nodes) prepareForServer(o, real object) object {
+// real kubelets and controllers report but the simulated ones omit. It changes o in place, and returns o. serverVersion
+// is the API server's current version of the object, or nil.
+func (n *Nodes) prepareForServer(o, serverVersion object) object {
 	switch o := o.(type) {
 	case *corev1.Node:
-		existing, _ := real.(*corev1.Node)
+		existing, _ := serverVersion.(*corev1.Node)
 		n.prepareNodeForServer(o, existing)
 	case *appsv1.Deployment:
 		o.Status.Conditions = conditionsOf(o)

@@ -18,7 +18,7 @@ import (
 const maxSyncRounds = 20
 
 // Sync waits until the simulator has received the API server's current objects, and has written back all resulting
-// changes. The caller must not hold the lock.
+// changes. If objects keep changing, Sync stops waiting after maxSyncRounds rounds. The caller must not hold the lock.
 //
 // Sync returns an error if the API server keeps rejecting a write. It ignores conflicts. It also ignores rejected
 // objects that a controller owns, because a real controller would keep retrying too.

@@ -18,8 +18,9 @@ import (
 
 const serviceDomain = ".svc.cluster.local"
 
-// resolve returns the address of host as cluster DNS would, using the Pod's search list. The lookup of a name fails
-// unless the Pod can reach DNS, which network policies often block; see reachesDNS.
+// resolve returns the address of host as cluster DNS would, using the Pod's search list. An IP address and "localhost"
+// need no lookup. Any other name resolves only if the Pod can reach DNS, which network policies often prevent; see
+// reachesDNS.
 func (p *process) resolve(host string) (netip.Addr, error) {
 	if host == "localhost" {
 		host = "127.0.0.1"
@@ -35,9 +36,11 @@ func (p *process) resolve(host string) (netip.Addr, error) {
 	return netip.Addr{}, errNoSuchHost
 }
 
-// matchesDomainRule reports whether a policy rule with domainNames applies to this Pod and matches the given host name.
-// Such a rule cannot be simulated here. This package resolves names without sending DNS replies, so the agent never
-// learns the address.
+// matchesDomainRule reports whether an enforced policy rule with domainNames applies to this Pod and matches the given
+// host name. It returns false for a name that does not resolve, or that resolves to a ClusterIP.
+//
+// This package cannot simulate such a rule. It resolves names without sending DNS replies, so the agent never learns
+// the address.
 func (p *process) matchesDomainRule(host string) bool {
 	policies := netpol.Read(p.w.Kube)
 	name, a, found := p.search(host)

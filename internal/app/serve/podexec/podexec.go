@@ -34,8 +34,9 @@ func failed(status int, format string, args ...any) Result {
 // "command not found".
 const NotSimulated = 127
 
-// supportedFlags lists, by program, the flags that are either simulated or have no effect on packets. The field valued
-// lists the flags that take a value, and the field plain lists the other flags.
+// supportedFlags lists, by program, the command-line flags that Run recognises. Run rejects other flags of these
+// programs as not simulated. The field valued lists the flags that take a value, and the field plain lists the flags
+// that take none.
 var supportedFlags = map[string]struct{ valued, plain []string }{
 	"curl": {
 		strings.Fields("m max-time connect-timeout o output w write-out H header X request d data u user A " +
@@ -171,16 +172,16 @@ func (p *process) dial(host, port string, proto uint8) (netip.Addr, string, erro
 	return to, path.Base(r.Backend), nil
 }
 
-// parseFlags splits command-line arguments into operands and a map from flag name to value. The parameter valued lists
-// the names of the short and long flags that take a value.
-func parseFlags(args []string, valued ...string) (operands []string, set map[string]string) {
+// parseFlags splits command-line arguments into operands and a map from flag name to value. flagsWithValue lists the
+// names of the short and long flags that take a value.
+func parseFlags(args []string, flagsWithValue ...string) (operands []string, set map[string]string) {
 	set = map[string]string{}
 	for len(args) > 0 {
 		arg := args[0]
 		args = args[1:]
 		value := func(name, attached string) {
 			set[name] = attached
-			if attached == "" && slices.Contains(valued, name) && len(args) > 0 {
+			if attached == "" && slices.Contains(flagsWithValue, name) && len(args) > 0 {
 				set[name], args = args[0], args[1:]
 			}
 		}
@@ -190,7 +191,7 @@ func parseFlags(args []string, valued ...string) (operands []string, set map[str
 			value(name, attached)
 		case len(arg) > 1 && arg[0] == '-':
 			for i := 1; i < len(arg); i++ {
-				if name := arg[i : i+1]; slices.Contains(valued, name) {
+				if name := arg[i : i+1]; slices.Contains(flagsWithValue, name) {
 					value(name, arg[i+1:])
 					break
 				}
