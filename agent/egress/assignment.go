@@ -11,15 +11,15 @@ import (
 	"towtank/agent/serviceip"
 )
 
-// isOutdated reports whether this node should delete the condition c from the status st of an Egress, because the
-// condition's author will not. These conditions are outdated:
-//   - TunnelAvailable, if no node holds the Egress IP, or if this node holds it and has tunnels;
-//   - the condition of a single address, unless the Egress still has that pool address and places its addresses on
-//     separate nodes (see isSplit);
-//   - the condition of a node that was deleted.
+// isOutdated reports whether this node should delete the condition c from the status st of an Egress. These conditions
+// are outdated:
+//   - TunnelAvailable, if the status names no node, or if it names this node and this node has tunnels;
+//   - the condition about one address, if the address is no longer a pool address of the Egress;
+//   - the condition about one address, if the Egress no longer places its addresses on separate nodes (see isSplit);
+//   - the condition about a node that was deleted.
 //
-// A node that holds the Egress IP deletes TunnelAvailable itself. In all other cases, only the node that is elected to
-// report on the Egress deletes the condition.
+// If the status names this node, this node deletes TunnelAvailable itself. In all other cases, the result is true only
+// on the node that is elected to report on the Egress.
 func (w *statusUpdater) isOutdated(eg *v1beta1.Egress, st *v1beta1.EgressStatus, c v1beta1.EgressCondition) bool {
 	me := w.Cfg.NodeName
 	isReporter := func() bool { return w.Spokesman(eg.Name) == me }
@@ -36,23 +36,23 @@ func (w *statusUpdater) isOutdated(eg *v1beta1.Egress, st *v1beta1.EgressStatus,
 
 // assignmentStatus returns the status of an Egress as this node would write it, and this node's view of where the
 // Egress's addresses are. It also records Kubernetes Events about the assignment. The argument eg is the Egress from
-// the watch. The argument base is its newest known version, whose status is the starting point.
-func (w *statusUpdater) assignmentStatus(eg, base *v1beta1.Egress) (v1beta1.EgressStatus, assignmentState) {
+// the watch. The argument newest is the newest known version of that Egress, and its status is the starting point.
+func (w *statusUpdater) assignmentStatus(eg, newest *v1beta1.Egress) (v1beta1.EgressStatus, assignmentState) {
 	me := w.Cfg.NodeName
-	a := w.statusInputOf(eg, base)
+	a := w.statusInputOf(eg, newest)
 	where := w.classify(&a)
 	booting := where == noNode && len(eligible(w.View, eg)) < len(membersOf(w.View, eg))
 	waits := where == nowhere || where == unreachableNode || booting
-	if a.wroteThisEpoch && a.shouldSkipWrite(where) && !w.IsAlive(base.Status.EgressNode) {
+	if a.wroteThisEpoch && a.shouldSkipWrite(where) && !w.IsAlive(newest.Status.EgressNode) {
 		w.scheduleRewrite(eg.Name)
 	}
 	if a.shouldSkipWrite(where) || (waits && !w.unassignedLongEnough(eg.Name)) {
-		return *base.Status.DeepCopy(), where
+		return *newest.Status.DeepCopy(), where
 	}
 	if !waits {
 		w.historyOf(eg.Name).stopUnassignedTimer()
 	}
-	st := *base.Status.DeepCopy()
+	st := *newest.Status.DeepCopy()
 	failed := func(node, message, event string) {
 		w.setCondition(&st, v1beta1.EgressCondition{Type: v1beta1.IPAssigned, Status: corev1.ConditionFalse,
 			Reason: v1beta1.ReasonAssignmentError, Message: message, Node: node})
@@ -62,19 +62,19 @@ func (w *statusUpdater) assignmentStatus(eg, base *v1beta1.Egress) (v1beta1.Egre
 	case heldHere:
 		for _, ip := range a.ips {
 			w.problems.Delete(ip)
-			if base.Status.EgressNode != me {
+			if newest.Status.EgressNode != me {
 				w.foundAtStart.Delete(ip) // Another node held it, or this node died before announcing it.
 			}
 		}
 		st.EgressNode = me
 		setIPs(&st, a.ips)
-		why := w.whyMoved(eg, base)
+		why := w.whyMoved(eg, newest)
 		rest := ""
 		if a.notUsed != "" {
 			rest = notUsedPrefix + a.notUsed
 		}
-		if a.pooled || rest != "" || hasAssignedCondition(base) {
-			w.setAssigned(&st, base, why, rest)
+		if a.pooled || rest != "" || hasAssignedCondition(newest) {
+			w.setAssigned(&st, newest, why, rest)
 		}
 		if !w.Cfg.HasTunnel() && !serviceip.IsService(eg) {
 			w.setCondition(&st, v1beta1.EgressCondition{Type: v1beta1.TunnelAvailable, Status: corev1.ConditionFalse,
@@ -103,9 +103,9 @@ func (w *statusUpdater) assignmentStatus(eg, base *v1beta1.Egress) (v1beta1.Egre
 		if !a.pooled {
 			setIPs(&st, nil)
 		}
-		was := base.Status.EgressIP
-		if len(base.Status.EgressIPs) > 0 {
-			was = strings.Join(base.Status.EgressIPs, " and ")
+		was := newest.Status.EgressIP
+		if len(newest.Status.EgressIPs) > 0 {
+			was = strings.Join(newest.Status.EgressIPs, " and ")
 		}
 		w.recordEvent(eg.Name, "Normal", eventUnassigned, "Unassigned address "+was+" from Node "+me)
 	case otherFamily:
@@ -115,7 +115,7 @@ func (w *statusUpdater) assignmentStatus(eg, base *v1beta1.Egress) (v1beta1.Egre
 	case noAddress:
 		st.EgressNode = ""
 		setIPs(&st, nil)
-		if hasAssignedCondition(base) { // No Event is recorded, because the controller reports the reason.
+		if hasAssignedCondition(newest) { // No Event is recorded, because the controller reports the reason.
 			w.setCondition(&st, v1beta1.EgressCondition{Type: v1beta1.IPAssigned, Status: corev1.ConditionFalse,
 				Reason: v1beta1.ReasonAssignmentError, Message: noAddressMessage})
 		}
@@ -139,15 +139,16 @@ func (w *statusUpdater) assignmentStatus(eg, base *v1beta1.Egress) (v1beta1.Egre
 }
 
 // whyMoved returns a message suffix, such as "; node n1 was deleted", that explains why the addresses of an Egress
-// moved to this node. It returns "" if the status of the Egress base names no other node as their previous holder.
-func (w *statusUpdater) whyMoved(eg, base *v1beta1.Egress) string {
+// moved to this node. It reads the previous node from the status of the argument newest, the newest known version of
+// the Egress. It returns "" if that status names no other node.
+func (w *statusUpdater) whyMoved(eg, newest *v1beta1.Egress) string {
 	t := w.View
-	was := base.Status.EgressNode
+	was := newest.Status.EgressNode
 	if was == "" {
 		// The previous holder has already removed its name from egressNode.
-		was = holderOf(assignedCondition(&base.Status))
+		was = holderOf(assignedCondition(&newest.Status))
 	}
-	rank, _ := nodeRank(base.Status.Conditions, poolIPs(t, eg), was)
+	rank, _ := nodeRank(newest.Status.Conditions, poolIPs(t, eg), was)
 	switch {
 	case was == "" || was == t.Cfg.NodeName:
 		return ""

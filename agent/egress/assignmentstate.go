@@ -84,11 +84,11 @@ type statusInput struct {
 }
 
 // statusInputOf gathers the information from which this node decides what to write into the status of an Egress. The
-// argument eg is the Egress as the watch delivered it. The argument base is the newest known version, which may be the
-// response to this node's last write.
-func (w *statusUpdater) statusInputOf(eg, base *v1beta1.Egress) statusInput {
+// argument eg is the Egress as the watch delivered it. The argument newest is the newest known version, which may be
+// the response to this node's last write.
+func (w *statusUpdater) statusInputOf(eg, newest *v1beta1.Egress) statusInput {
 	me := w.Cfg.NodeName
-	s := statusInput{eg: eg, base: base, blockedNode: blockedNodeOf(base)}
+	s := statusInput{eg: eg, base: newest, blockedNode: blockedNodeOf(newest)}
 	s.ips, s.notUsed = w.ipsByEgress.Get(eg.Name), notUsed(w.View, eg)
 	for i, ip := range poolIPs(w.View, eg) {
 		if node := w.assignedNode.Get(ip); i == 0 {
@@ -104,8 +104,8 @@ func (w *statusUpdater) statusInputOf(eg, base *v1beta1.Egress) statusInput {
 		}
 	}
 	s.wroteThisEpoch, s.lastWritten = w.wroteThisEpoch(eg.Name), w.historyOf(eg.Name).lastWrite.state
-	s.contradicted = base.Status.EgressNode != "" && base.Status.EgressNode != me && s.wroteThisEpoch
-	s.contradicted = s.contradicted || (s.pooled && w.lagsBehind(base.Status.EgressNode, w.EgressNodes.Get(eg.Name)))
+	s.contradicted = newest.Status.EgressNode != "" && newest.Status.EgressNode != me && s.wroteThisEpoch
+	s.contradicted = s.contradicted || (s.pooled && w.lagsBehind(newest.Status.EgressNode, w.EgressNodes.Get(eg.Name)))
 	s.blockedElsewhere = s.blockedNode != "" && s.blockedNode != me &&
 		(s.wroteThisEpoch || w.IsAlive(s.blockedNode))
 	return s
@@ -181,9 +181,10 @@ func (w *statusUpdater) isUp(ip netip.Addr) bool {
 	return w.isLocal(ip) && w.marks.of(ip) != 0 && concern.Settled(w.env, unit.EgressIP.Of(ip))
 }
 
-// shouldSkipWrite reports whether this node should leave the status of the Egress unchanged in the given state. It
-// skips the write while this node is still setting the address up, or has left the address to another node. It also
-// skips a write that would repeat its own failure report, or would start a fight over another node's report.
+// shouldSkipWrite reports whether this node should leave the status of the Egress unchanged in the given state. It is
+// true while this node is still setting the Egress IP up, or has left that address to another node after a failure.
+// Depending on the state, it is also true for a write that would repeat this node's last report, or would start a fight
+// over another node's report.
 func (s *statusInput) shouldSkipWrite(where assignmentState) bool {
 	switch where {
 	case comingHere, refusedHere:
@@ -204,8 +205,9 @@ func (s *statusInput) alreadyReported(where assignmentState) bool {
 		assignedCondition(&s.base.Status).Status == corev1.ConditionFalse
 }
 
-// isWrittenByReporter reports whether, in this state, the explanation why the address is not assigned comes from the
-// node that is elected to report on the Egress.
+// isWrittenByReporter reports whether this is one of the failure states noNode, otherFamily, nowhere and
+// unreachableNode. In these states, the node that is elected to report on the Egress writes why the Egress IP is not
+// assigned.
 func (where assignmentState) isWrittenByReporter() bool {
 	switch where {
 	case noNode, otherFamily, nowhere, unreachableNode:

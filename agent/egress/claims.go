@@ -96,24 +96,24 @@ func (c *claimManager) claim(ip netip.Addr) {
 	}
 }
 
-// raise queues a gossip claim that this node holds the address ip. The claim with the highest term wins, so the new
-// term exceeds the term of the known claim. It is also at least the current time in milliseconds, to beat claims that
-// this node has not received.
+// raise queues a gossip claim that this node holds the address ip. A claim has a version number, called its term, and
+// the highest term wins. The new term exceeds the term of knownClaim. Normally it is also at least the current time in
+// milliseconds, to beat claims that this node has not received.
 //
 // The time is not used for the first claim to an unclaimed address that was on this node when the agent started. Such
-// an address has not moved, so it gets the lowest term.
-func (c *claimManager) raise(ip netip.Addr, known boundary.Claim) {
-	claim := boundary.Claim{IP: ip, Holder: c.Cfg.NodeName, Term: known.Term + 1}
-	if known.Holder != "" || !c.foundAtStart.Holds(ip) || c.held[ip] != nil {
+// an address has not moved, so its claim should lose against any other node's newer claim.
+func (c *claimManager) raise(ip netip.Addr, knownClaim boundary.Claim) {
+	claim := boundary.Claim{IP: ip, Holder: c.Cfg.NodeName, Term: knownClaim.Term + 1}
+	if knownClaim.Holder != "" || !c.foundAtStart.Holds(ip) || c.held[ip] != nil {
 		claim.Term = max(claim.Term, uint64(c.env.Clock.Now().UnixMilli()))
 	}
 	c.held[ip] = &heldClaim{claim: claim}
 	c.unsent = append(c.unsent, claim)
 }
 
-// renew makes this node gossip a new claim that it holds the address ip, if another node's claim has replaced its own.
-// The new claim waits until the connections of the address are copied from the other node. renew does nothing if this
-// node has not claimed the address.
+// renew makes this node gossip again that it holds the address ip, if another node's gossip claim has replaced this
+// node's. The new claim waits until the connections of the address are copied from the other node. renew does nothing
+// if this node has not claimed the address.
 func (c *claimManager) renew(ip netip.Addr) {
 	if h := c.held[ip]; h != nil {
 		h.due = true

@@ -22,18 +22,19 @@ const holderPrefix = "the address is on node "
 // family that Pods do not have.
 const notUsedPrefix = "; not used: "
 
-// setAssigned sets the IPAssigned condition in the status st to say that this node holds the Egress's addresses. Two
-// suffixes are appended to the message: the string why explains a new move, and the string rest describes unused
-// addresses. If the existing Egress base already names this node, the transition time and the explanation of the last
-// move are kept.
-func (w *statusUpdater) setAssigned(st *v1beta1.EgressStatus, base *v1beta1.Egress, why, rest string) {
-	message, was := holderPrefix+w.Cfg.NodeName, assignedCondition(&base.Status)
-	if base.Status.EgressNode == st.EgressNode && holderOf(was) == st.EgressNode {
+// setAssigned sets the IPAssigned condition in the status st to say that this node holds the Egress's addresses. It
+// appends two suffixes to the message: moveReason explains a new move, and unusedSuffix describes unused addresses.
+//
+// The argument newest is the newest known version of the Egress. If its status already names this node, the transition
+// time and the explanation of the last move are kept.
+func (w *statusUpdater) setAssigned(st *v1beta1.EgressStatus, newest *v1beta1.Egress, moveReason, unusedSuffix string) {
+	message, was := holderPrefix+w.Cfg.NodeName, assignedCondition(&newest.Status)
+	if newest.Status.EgressNode == st.EgressNode && holderOf(was) == st.EgressNode {
 		message, _, _ = strings.Cut(was.Message, notUsedPrefix)
 	}
 	w.setCondition(st, v1beta1.EgressCondition{Type: v1beta1.IPAssigned, Status: corev1.ConditionTrue,
-		Reason: v1beta1.ReasonAssigned, Message: message + why + rest, Node: st.EgressNode})
-	if base.Status.EgressNode != st.EgressNode && holderOf(was) != st.EgressNode {
+		Reason: v1beta1.ReasonAssigned, Message: message + moveReason + unusedSuffix, Node: st.EgressNode})
+	if newest.Status.EgressNode != st.EgressNode && holderOf(was) != st.EgressNode {
 		i := slices.IndexFunc(st.Conditions,
 			func(c v1beta1.EgressCondition) bool { return c.Type == v1beta1.IPAssigned })
 		st.Conditions[i].LastTransitionTime = metav1.NewTime(w.env.Clock.Now())
@@ -47,8 +48,9 @@ func holderOf(c v1beta1.EgressCondition) string {
 }
 
 // nodeOf returns the node that the condition c names, or "" if the condition does not have the given status. It uses
-// the Node field if that is set. Otherwise it takes the part of the message between the strings prefix and end.
-func nodeOf(c v1beta1.EgressCondition, status corev1.ConditionStatus, prefix, end string) string {
+// the Node field if that is set. If the field is empty, it takes the part of the message between the given prefix and
+// terminator.
+func nodeOf(c v1beta1.EgressCondition, status corev1.ConditionStatus, prefix, terminator string) string {
 	rest, ok := strings.CutPrefix(c.Message, prefix)
 	switch {
 	case c.Status != status:
@@ -56,7 +58,7 @@ func nodeOf(c v1beta1.EgressCondition, status corev1.ConditionStatus, prefix, en
 	case c.Node != "" || !ok:
 		return c.Node
 	}
-	node, _, _ := strings.Cut(rest, end)
+	node, _, _ := strings.Cut(rest, terminator)
 	return node
 }
 

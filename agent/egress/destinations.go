@@ -51,10 +51,12 @@ func everywhere(v6 bool) netip.Prefix {
 	return netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 }
 
-// routesOf returns the destination networks of all Egresses that apply to a Pod in one IP family, each with its source
-// address. The list is ordered by precedence. An Egress applies if its selectors match the Pod. If the agent is
-// configured to read EgressGroups, the Egress applies only once its group lists the Pod. Until then, its routes drop
-// the traffic.
+// routesOf returns the destination networks of the Egresses that apply to a Pod in one IP family, each with its source
+// address. The list is ordered by precedence. An Egress without an address of that family is left out, except while
+// strictEgress makes its Pods wait for one (see awaitsAddress).
+//
+// Normally an Egress applies if its selectors match the Pod. If the agent is configured to read EgressGroups, the
+// Egress applies once its group lists the Pod. Until then, the routes of a matching Egress drop the traffic.
 func (v *view) routesOf(pod string, v6 bool) (list routes) {
 	add := func(eg *v1beta1.Egress, how selection) {
 		x := exit{egress: eg.Name, ip: sourceFor(pod, v.nearestIPs.Get(eg.Name), v6), how: how}
@@ -117,14 +119,15 @@ func destinationsOf(eg *v1beta1.Egress, x exit, v6 bool) (list routes) {
 	return list
 }
 
-// flatten turns a Pod's overlapping routes into a default and its exceptions. The result usual says how traffic leaves
-// the cluster by default. The result others lists the disjoint networks whose traffic leaves differently. Two flow
-// priorities are then enough, however deeply the networks are nested.
-func (list routes) flatten(v6 bool) (usual exit, others routes) {
+// flatten turns a Pod's overlapping routes into a default and its exceptions. The result defaultExit says how traffic
+// leaves the cluster by default. The result exceptions lists the disjoint networks whose traffic leaves differently.
+// Two flow priorities are then enough, however deeply the networks are nested.
+func (list routes) flatten(v6 bool) (defaultExit exit, exceptions routes) {
 	if i := slices.IndexFunc(list, func(r route) bool { return r.to.Bits() == 0 }); i >= 0 {
-		usual = list[i].exit
+		defaultExit = list[i].exit
 	}
-	return usual, slices.DeleteFunc(list.partition(everywhere(v6)), func(r route) bool { return r.exit == usual })
+	return defaultExit, slices.DeleteFunc(list.partition(everywhere(v6)),
+		func(r route) bool { return r.exit == defaultExit })
 }
 
 // partition divides the given network into disjoint prefixes, so that all traffic for one prefix leaves the cluster in

@@ -118,8 +118,9 @@ func objectsOf(names []string) (out []string) {
 	return out
 }
 
-// About returns the sorted names of the Egresses that the named unit belongs to. A unit is a set of datapath objects
-// that are rendered together, such as those of one Egress IP.
+// About returns the sorted names of the Egresses that the named unit belongs to. A Service with a pool address counts
+// as an Egress, and appears as namespace/name. A unit is a set of datapath objects that are rendered together, such as
+// those of one Egress IP.
 //
 // Deprecated: use agent.Loop.About.
 func (e *Egress) About(name string) (out []string) {
@@ -210,8 +211,8 @@ func (e *Egress) membersChanged(members boundary.MembersEvent) {
 }
 
 // addressChanged handles an address that appeared on this node or disappeared from it. It updates the records of which
-// addresses the agent installed, and which were present when the agent started. If an Egress uses the address, this
-// node may also write Egress statuses again.
+// addresses the agent installed, and which were present when the agent started. If an Egress uses the address, it also
+// lets this node overwrite the Egress statuses of other nodes once more (see statusUpdater.epoch).
 func (e *Egress) addressChanged(t datapath.AddressEvent) {
 	v := e.view
 	if t.Present && host.IsAntreaLink(t.Link) {

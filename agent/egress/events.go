@@ -38,9 +38,9 @@ func (w *statusUpdater) recordEvent(name, eventType, reason, message string) {
 }
 
 // recordAssigned records a Kubernetes Event on the named Egress, which says that the given addresses are assigned to
-// this node. The string why is appended to the message. The Event is not repeated, unless the addresses or their
-// network interfaces change.
-func (w *statusUpdater) recordAssigned(name string, ips []netip.Addr, why string) {
+// this node. The suffix is appended to the message. The Event is skipped if the previous assignment Event was for the
+// same addresses on the same network interfaces, or if an earlier agent process has recorded it.
+func (w *statusUpdater) recordAssigned(name string, ips []netip.Addr, suffix string) {
 	message := "Assigned address " + join(ips) + " to Node " + w.Cfg.NodeName
 	key := message
 	for _, ip := range ips {
@@ -49,7 +49,7 @@ func (w *statusUpdater) recordAssigned(name string, ips []netip.Addr, why string
 	if m := w.historyOf(name); m.lastEventKey[topicAssignment] == "" && w.EgressNodes.Get(name) == w.Cfg.NodeName {
 		m.lastEventKey[topicAssignment] = key // An earlier agent process on this node has recorded the Event.
 	}
-	w.recordEventOnce(name, topicAssignment, key, "Normal", eventAssigned, message+why)
+	w.recordEventOnce(name, topicAssignment, key, "Normal", eventAssigned, message+suffix)
 }
 
 // The reason and the message text for an Egress whose address is on a different node than a Pod, when there is no

@@ -21,10 +21,12 @@ func (v *view) renderHop(l *pipeline.List, ip netip.Addr) (rank datapath.Precede
 	return rank
 }
 
-// likelyHolder returns the node that most likely holds an Egress IP, or "" if none is known. It prefers a live node
-// that claims the address by gossip or is named in an Egress status, because that node has the address already. Next
-// comes the node to which the address is assigned, so that a failover does not wait for the API server. The last resort
-// is a named node that is down or cannot forward.
+// likelyHolder returns the node that most likely holds an Egress IP, or "" if none is known. In order of preference, it
+// returns:
+//   - a working node that claims the address by gossip or appears in an Egress status, because that node has the
+//     address already;
+//   - the node to which the address is assigned, so that a failover does not wait for the API server;
+//   - a node from a claim or a status, although that node is down or cannot forward.
 func (v *view) likelyHolder(ip netip.Addr) string {
 	named, placed := v.reportedHolders(ip), v.assignedNode.Get(ip)
 	// Any agent can name its own node in a status, but only the nodes of the pool can hold the address.

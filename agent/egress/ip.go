@@ -12,8 +12,9 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// allocateIP allocates the route table and the packet mark for an Egress IP, if this node is responsible for the
-// address. If no table or no mark is free, it records the problem for the Egress's status.
+// allocateIP allocates the resources for an Egress IP that this node is responsible for. The address gets a route table
+// if its pool has a subnet. It gets a packet mark once it is on this node, or its connections are being copied. If no
+// table or no mark is free, allocateIP records the problem for the Egress's status.
 func (e *Egress) allocateIP(ip netip.Addr) {
 	v := e.view
 	if !v.isOurs(ip) {
@@ -46,8 +47,8 @@ func (e *Egress) allocateIP(ip netip.Addr) {
 func (v *view) shouldRender(ip netip.Addr) bool { return v.isOurs(ip) && v.placedEgresses.Has(ip) }
 
 // renderIP renders the datapath objects of an Egress IP. If the address left this node while no agent was running, it
-// also adds an object whose later removal flushes the address's conntrack entries. Otherwise those entries would keep
-// their packet mark, which may belong to another address by the time this address returns.
+// also adds an object whose later removal flushes the address's conntrack entries. Without the flush, those entries
+// would keep their packet mark, which may belong to another address by the time this address returns.
 func (e *Egress) renderIP(l *pipeline.List, ip netip.Addr) datapath.Precedence {
 	if e.adopted.Has(ip) && !e.view.isLocal(ip) {
 		pipeline.Add(l, e.view.conntrackEffect(ip), nil)

@@ -71,17 +71,17 @@ func (e *Egress) noteRival(ip netip.Addr, node string) {
 	}
 }
 
-// fetchConnections starts to copy the conntrack entries of an Egress IP to this node, if another node may have some.
-// The argument newly is true if the address has just been assigned to this node. The entries then come from the
-// previous holder. Otherwise they come from a node that may have held the address during a partition, once that node is
-// alive.
-func (e *Egress) fetchConnections(ip netip.Addr, newly bool) {
+// fetchConnections starts to copy the conntrack entries of an Egress IP to this node, if another node may have some. If
+// justAssigned is true, the address has just been assigned to this node, and the entries come from the node that held
+// it before. If justAssigned is false, they come from a node that may have held the address during a partition, once
+// that node is alive.
+func (e *Egress) fetchConnections(ip netip.Addr, justAssigned bool) {
 	v := e.view
 	me := e.env.Cfg.NodeName
 	onNode := v.Addresses.Holds(ip)
 	other := e.moves.rivals.Get(ip)
 	stays := onNode || v.installed.Peek(ip) // an address that is being written is not removed again for the copy
-	if !newly {
+	if !justAssigned {
 		if v.IsAlive(other.node) {
 			e.moves.rivals.Delete(ip)
 			if cannotForward(v.View, other.node) && other.earlier {

@@ -12,10 +12,10 @@ import (
 	"towtank/agent/serviceip"
 )
 
-// followHolders requeues the given placement rule when a gossip claim or an Egress status disagrees with the node to
-// which an address is assigned. It does so only while the current holder can influence the placement, such as when
-// failback is off. Most updates only confirm the placement, and must not each cause all addresses to be scheduled
-// again.
+// followHolders makes the given rule, which assigns Egress IPs to nodes, run again when a gossip claim or an Egress
+// status disagrees with the assignment. It does so only while an address's current node can influence the assignment,
+// such as when failback is off. Most updates only confirm the assignment, and must not each cause all addresses to be
+// assigned again.
 func (e *Egress) followHolders(placement *reads.Rules[struct{}]) {
 	v := e.view
 	v.observedHolder.Follow(func(ip netip.Addr, was, is string, _, _ bool) {
@@ -100,9 +100,9 @@ type retention struct {
 }
 
 // updateRetention decides whether this node keeps an Egress IP that is now assigned to another node. The address stays
-// in use here until the new node claims it by gossip or is named in the Egress status, or until maxRetention has
-// passed. In the meantime both nodes have the address, and only the new node announces it. A node that is leaving, is
-// isolated or cannot forward keeps nothing.
+// in use here until another node claims it by gossip or is named in the Egress status, or until maxRetention has
+// passed. In the meantime both nodes have the address, and only the new node announces it. This node keeps an address
+// only while it is a live gossip member and can forward traffic.
 func (e *Egress) updateRetention(ip netip.Addr) {
 	v := e.view
 	me := e.env.Cfg.NodeName

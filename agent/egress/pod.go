@@ -19,9 +19,9 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// allocatePod records that a Pod may have Egress flows on this node. After a restart of the agent, the Pod keeps the
-// flows found on the switch. allocatePod ends that state once the watches have delivered the Pod and its namespace, or
-// the Pod's sandboxes are gone.
+// allocatePod records that a Pod may have Egress flows on this node. After a restart of the agent, a Pod at first keeps
+// the flows that were found on the switch. allocatePod lets those flows be replaced once the watches have delivered the
+// Pod and its namespace, or once the Pod's sandboxes are gone.
 func (e *Egress) allocatePod(key string) {
 	v := e.view
 	e.pods[key] = true
@@ -68,8 +68,9 @@ func (e *Egress) noteStrict(key string) {
 
 // isSelected reports whether an Egress applies to any destination of a Pod. The arguments are the Pod's default way out
 // of the cluster and the exceptions to it, as routes.flatten returns them.
-func isSelected(usual exit, others routes) bool {
-	return usual.how != notSelected || slices.ContainsFunc(others, func(r route) bool { return r.how != notSelected })
+func isSelected(defaultExit exit, exceptions routes) bool {
+	return defaultExit.how != notSelected ||
+		slices.ContainsFunc(exceptions, func(r route) bool { return r.how != notSelected })
 }
 
 func (v *view) renderPod(l *pipeline.List, key string) (rank datapath.Precedence) {
@@ -137,9 +138,9 @@ func (v *view) renderFamily(l *pipeline.List, key string, sandboxes []*state.San
 	}
 }
 
-// renderOrphan adds the Egress objects for a sandbox whose Pod is gone, so that the Pod's labels are no longer known.
-// If any Egress could have selected the Pod, the sandbox's traffic out of the cluster is dropped. It would otherwise
-// leave with the node's address.
+// renderOrphan adds the Egress objects for a sandbox whose Pod is gone. The Pod's labels are no longer known. So if any
+// Egress could have selected the Pod, the sandbox's traffic out of the cluster is dropped. That keeps the traffic from
+// leaving with the node's address.
 func (v *view) renderOrphan(l *pipeline.List, name string, s *state.Sandbox) {
 	mac, err := openflow.ParseMAC(s.MAC)
 	closed := err == nil && v.OFPorts.Has(s.HostIf) && v.mayBeSelected(s.PodNamespace)
@@ -226,13 +227,14 @@ func sourceFor(key string, ips []netip.Addr, v6 bool) (best netip.Addr) {
 }
 
 // renderSource adds an object that declares which source address the connections from the Pod address ip must leave
-// with. Conntrack entries that disagree are flushed. The argument usual gives the default source, and the argument
-// others the exceptions by destination.
-func (v *view) renderSource(l *pipeline.List, ip netip.Addr, usual exit, others routes) {
+// with. Conntrack entries that disagree are flushed. The argument defaultExit gives the default source address. The
+// argument exceptions lists the destinations that need a different one.
+func (v *view) renderSource(l *pipeline.List, ip netip.Addr, defaultExit exit, exceptions routes) {
 	s := &conntrack.Source{
-		From: ip, As: usual.ip, Mark: pipeline.MarkMask, Answered: v.Cfg.Traffic == config.Hybrid, Except: v.isExempt,
+		From: ip, As: defaultExit.ip, Mark: pipeline.MarkMask, Answered: v.Cfg.Traffic == config.Hybrid,
+		Except: v.isExempt,
 	}
-	for _, r := range others {
+	for _, r := range exceptions {
 		s.Routes = append(s.Routes, conntrack.Route{To: r.to, As: r.ip})
 	}
 	pipeline.Add(l, s, nil)

@@ -47,15 +47,15 @@ func nodeRank(conditions []v1beta1.EgressCondition, ips []netip.Addr, node strin
 	return rankNeutral, time.Time{}
 }
 
-// ranked returns the candidate nodes for the request c, best rank first (see rankPresent). Ties are broken in this
-// order:
-//   - among nodes that failed to hold the addresses, the oldest failure, because that node may have recovered;
-//   - a node to which the map placed already assigns one of the addresses, for an older Egress;
-//   - the current holder, if failback is off (see isSticky);
-//   - the order of the candidates in the request.
+// ranked returns the nodes that could hold the addresses of the placement request c, best rank first (see rankPresent).
+// Among nodes of the same rank, it prefers, in this order:
+//   - the node whose failure to hold the addresses is oldest, because that node may have recovered;
+//   - a node to which nodeByIP already assigns one of the addresses, for an older Egress;
+//   - the node that has the addresses now, if failback is off (see isSticky);
+//   - the node that comes first in c.nodes.
 //
-// Ranks and failures are ignored while an agent of the first release is a gossip member.
-func ranked(t *state.View, c placementRequest, placed map[netip.Addr]string) []string {
+// Ranks and failures are ignored while an agent of Towtank's first release is a gossip member.
+func ranked(t *state.View, c placementRequest, nodeByIP map[netip.Addr]string) []string {
 	nodes := slices.Clone(c.nodes)
 	prefer := func(node string) {
 		if i := slices.Index(nodes, node); i > 0 {
@@ -66,7 +66,7 @@ func ranked(t *state.View, c placementRequest, placed map[netip.Addr]string) []s
 		prefer(c.holder)
 	}
 	for _, ip := range c.ips {
-		prefer(placed[ip])
+		prefer(nodeByIP[ip])
 	}
 	members := t.Members()
 	if members.FirstRelease {
@@ -159,12 +159,12 @@ func (w *statusUpdater) withOwnCondition(eg *v1beta1.Egress, list []v1beta1.Egre
 }
 
 // refusedSince reports whether another node's Node/NAME condition reports a failure to hold one of the given addresses,
-// at time t or later. The argument own is the type of this node's condition, which is ignored.
-func refusedSince(list []v1beta1.EgressCondition, own v1beta1.EgressConditionType, ips []netip.Addr,
+// at time t or later. The argument ownType is the type of this node's condition, which is ignored.
+func refusedSince(list []v1beta1.EgressCondition, ownType v1beta1.EgressConditionType, ips []netip.Addr,
 	t time.Time) bool {
 	return slices.ContainsFunc(list, func(c v1beta1.EgressCondition) bool {
 		node, ok := strings.CutPrefix(string(c.Type), nodeCondition)
 		rank, refused := nodeRank(list, ips, node)
-		return ok && c.Type != own && rank == rankRefused && !refused.Before(t)
+		return ok && c.Type != ownType && rank == rankRefused && !refused.Before(t)
 	})
 }

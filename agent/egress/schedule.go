@@ -107,6 +107,8 @@ func placementRequests(t *state.View, sorted []*v1beta1.Egress,
 // balancing returns those of the given nodes that may hold an address that the given Services share. Each Service,
 // oldest first, narrows the set by its traffic policy. A Service that would leave no node is ignored, so that it cannot
 // take the address from the other Services. If all Services are ignored, the result is empty.
+//
+// While some agents run an earlier release that considers only the oldest Service, balancing does the same.
 func balancing(t *state.View, services, nodes []string) []string {
 	if t.Members().EarlierRelease {
 		services = services[:1]
@@ -121,8 +123,8 @@ func balancing(t *state.View, services, nodes []string) []string {
 	return out
 }
 
-// mayHold returns those of the given nodes that may hold all the given addresses. A node may not take an address that
-// belongs to another node, or to the Pod or Service network.
+// mayHold returns those of the given nodes that may hold all the given addresses. A node may not take another node's
+// transport address, or an address in a Pod CIDR or a Service CIDR.
 func mayHold(t *state.View, ips []netip.Addr, nodes []string) []string {
 	for _, ip := range ips {
 		if t.OwnAddress(ip, "") != "" {

@@ -151,15 +151,17 @@ func (w *statusUpdater) lagsBehind(newest, watched string) bool {
 	return isSticky(w.View) && newest != watched && newest != w.Cfg.NodeName && w.IsAlive(newest)
 }
 
-// mayStillForward reports whether the given holder of an Egress IP still gets traffic although its agent is down. This
-// is so with strictEgress, if the Node still exists and the Egress does not represent a Service. While no node can take
-// over, the status should then keep naming the holder, because WireGuard needs the name to reach it.
+// mayStillForward reports whether the given node may still get the traffic of an Egress although the node's agent is
+// down. That requires strictEgress, a Node object that still exists, and an Egress that does not represent a Service.
+// While no other node can take over, the status should keep naming such a node, because WireGuard needs the name to
+// reach it.
 func (w *statusUpdater) mayStillForward(eg *v1beta1.Egress, holder string) bool {
 	return w.Cfg.StrictEgress && !serviceip.IsService(eg) && w.NodeTraits.Has(holder) && !w.IsAlive(holder)
 }
 
-// unassignedAfter is how long a static Egress IP may be on no node before that is reported. A node that has the address
-// needs time to write the status.
+// unassignedAfter is the delay before the status of an Egress reports that no reachable node has its static address. A
+// node that has the address needs time to write the status. The delay also applies to a pool address whose nodes cannot
+// forward yet.
 const unassignedAfter = 5 * time.Second
 
 // unassignedLongEnough reports whether the named Egress has been without a holder for unassignedAfter. The first call
@@ -183,8 +185,9 @@ func (m *statusHistory) stopUnassignedTimer() {
 	m.overdue = false
 }
 
-// These bound the exponential backoff before this node rewrites a status that another node has overwritten. The other
-// node may be gone by then, and a node that already treated it as dead gets no event about that.
+// These constants bound the exponential backoff before this node rewrites an Egress status that another node has
+// overwritten. The rewrite is needed because the other node may be gone by then. If this node already treated the other
+// node as dead, it gets no event about that.
 const (
 	minRewriteBackoff = time.Minute
 	maxRewriteBackoff = time.Hour

@@ -92,13 +92,13 @@ func (s *subnets) adoptedTable(v *view, own subnet) uint32 {
 	return table
 }
 
-// pick returns a free route table, or 0 if there is none. Its first choice is the table in the argument want. Next is
-// the lowest free table that the previous agent process did not use, and then the lowest free table of all.
-func (s *subnets) pick(want uint32) uint32 {
+// pick returns a free route table, or 0 if there is none. Its first choice is preferredTable. Next is the lowest free
+// table that the previous agent process did not use, and then the lowest free table of all.
+func (s *subnets) pick(preferredTable uint32) uint32 {
 	used := s.used
 	had := map[uint32]bool{}
-	if pipeline.IsSubnetTable(want) && !used[want] {
-		return want
+	if pipeline.IsSubnetTable(preferredTable) && !used[preferredTable] {
+		return preferredTable
 	}
 	for _, t := range s.adopted {
 		had[t] = true

@@ -42,12 +42,12 @@ func partOf(e *v1beta1.Egress, s source) *v1beta1.Egress {
 
 // nearest returns those of the given addresses of an Egress that the Pods of this node should use. In each IP family,
 // it prefers addresses that some node holds. If the addresses are on separate nodes (see isSplit), it further prefers
-// those in this node's zone. The map nodes gives the node of each pool address.
-func (v *view) nearest(e *v1beta1.Egress, ips []netip.Addr, nodes map[netip.Addr]string) []netip.Addr {
+// those in this node's zone. The map nodeByIP gives the node of each pool address.
+func (v *view) nearest(e *v1beta1.Egress, ips []netip.Addr, nodeByIP map[netip.Addr]string) []netip.Addr {
 	const sameZone, otherZone, noHolder = 0, 1, 2
 	t, split := v.View, isSplit(v.View, e)
 	distance := func(ip netip.Addr) int {
-		node, pooled := nodes[ip]
+		node, pooled := nodeByIP[ip]
 		if pooled && node == "" {
 			node = v.unattendedHolder(ip)
 		}
@@ -85,9 +85,9 @@ func isAddressCondition(c v1beta1.EgressCondition) bool {
 	return strings.HasPrefix(string(c.Type), v1beta1.AddressCondition)
 }
 
-// addsHolders reports whether the status next only adds holders to the status base. A holder is the node that a True
-// per-address condition names. Every holder in base must be unchanged, and there must be at least one more.
-func addsHolders(next, base *v1beta1.EgressStatus) bool {
+// addsHolders reports whether newStatus assigns more Egress IPs to nodes than oldStatus, and keeps every address that
+// oldStatus assigns on the same node. It compares only the conditions that each describe one address and are True.
+func addsHolders(newStatus, oldStatus *v1beta1.EgressStatus) bool {
 	holders := func(st *v1beta1.EgressStatus) []v1beta1.EgressCondition {
 		return slices.DeleteFunc(slices.Clone(st.Conditions),
 			func(c v1beta1.EgressCondition) bool {
@@ -95,10 +95,10 @@ func addsHolders(next, base *v1beta1.EgressStatus) bool {
 			})
 	}
 	replaced := func(was v1beta1.EgressCondition) bool {
-		is := conditionOf(next, was.Type)
+		is := conditionOf(newStatus, was.Type)
 		return is.Status != was.Status || is.Node != was.Node
 	}
-	return len(holders(next)) > len(holders(base)) && !slices.ContainsFunc(holders(base), replaced)
+	return len(holders(newStatus)) > len(holders(oldStatus)) && !slices.ContainsFunc(holders(oldStatus), replaced)
 }
 
 // splitStatus returns the status that this node would write for an Egress whose addresses are on separate nodes. Each
@@ -137,10 +137,10 @@ func (w *statusUpdater) splitStatus(eg, base *v1beta1.Egress) v1beta1.EgressStat
 }
 
 // desiredAddressCondition returns the status condition for one address of an Egress whose addresses are on separate
-// nodes. It also reports whether this node should write that condition. The argument part is the Egress reduced to that
-// address, and the argument was is the current condition.
+// nodes. It also reports whether this node should write that condition. The argument part is a copy of the Egress with
+// only that address, and oldCondition is the condition that the status has now.
 func (w *statusUpdater) desiredAddressCondition(part *v1beta1.Egress, ip netip.Addr,
-	was v1beta1.EgressCondition) (v1beta1.EgressCondition, bool) {
+	oldCondition v1beta1.EgressCondition) (v1beta1.EgressCondition, bool) {
 	me := w.Cfg.NodeName
 	ips := []netip.Addr{ip}
 	c := v1beta1.EgressCondition{Type: addressCondition(ip), Status: corev1.ConditionFalse,
@@ -152,7 +152,7 @@ func (w *statusUpdater) desiredAddressCondition(part *v1beta1.Egress, ip netip.A
 		c.Message = holderPrefix + me
 		c.Node = me
 		w.problems.Delete(ip)
-		if was.Node != me {
+		if oldCondition.Node != me {
 			w.foundAtStart.Delete(ip)
 			w.recordAssigned(part.Name, ips, "")
 		}
@@ -160,13 +160,13 @@ func (w *statusUpdater) desiredAddressCondition(part *v1beta1.Egress, ip netip.A
 		c.Message = blockedPrefix + me + ": " + w.problems.Get(ip)
 	case placed == "" && w.Spokesman(part.Name) == me:
 		c.Message = "no Node available: " + whyNoNode(w.View, part)
-		if w.mayStillForward(part, was.Node) {
-			c.Node = was.Node
+		if w.mayStillForward(part, oldCondition.Node) {
+			c.Node = oldCondition.Node
 		}
-	case placed != me && placed != "" && was.Node == me:
+	case placed != me && placed != "" && oldCondition.Node == me:
 		c.Message = "the address is moving to node " + placed
 	default:
 		return c, false
 	}
-	return c, !w.lagsBehind(was.Node, w.statusHolder.Get(ip))
+	return c, !w.lagsBehind(oldCondition.Node, w.statusHolder.Get(ip))
 }

@@ -24,7 +24,8 @@ import (
 // Kinds lists the kinds of objects whose events the Controller needs.
 var Kinds = []string{boundary.KindEgress, boundary.KindEgressGroup, boundary.KindPod, boundary.KindNamespace}
 
-// Seams holds the interfaces through which the Controller reaches the API server, the clock and its event loop.
+// Seams holds the Controller's dependencies: the API server, the clock, the event loop and the log. Post queues a
+// function on the event loop.
 type Seams struct {
 	Cluster boundary.Cluster
 	Clock   boundary.Clock
@@ -210,15 +211,17 @@ func (c *Controller) send(name string, call func(done func(runtime.Object, error
 	})
 }
 
-// isNewer reports whether group a should replace the cached group b. That is so if b is nil, has another UID, or has a
-// lower resource version.
-func isNewer(a, b *v1beta1.EgressGroup) bool {
-	return b == nil || a.UID != b.UID || len(a.ResourceVersion) > len(b.ResourceVersion) ||
-		(len(a.ResourceVersion) == len(b.ResourceVersion) && a.ResourceVersion > b.ResourceVersion)
+// isNewer reports whether the given group should replace cachedGroup. That is so if cachedGroup is nil, has another
+// UID, or has a lower resource version.
+func isNewer(group, cachedGroup *v1beta1.EgressGroup) bool {
+	return cachedGroup == nil || group.UID != cachedGroup.UID ||
+		len(group.ResourceVersion) > len(cachedGroup.ResourceVersion) ||
+		(len(group.ResourceVersion) == len(cachedGroup.ResourceVersion) &&
+			group.ResourceVersion > cachedGroup.ResourceVersion)
 }
 
-// retryLater reconciles the named EgressGroup again after an exponential backoff. The error determines the longest
-// delay.
+// retryLater reconciles the named EgressGroup again after an exponential backoff. The upper limit of the delay depends
+// on the kind of error (see boundary.Backoff).
 func (c *Controller) retryLater(name string, err error) {
 	d := boundary.Backoff(c.backoff[name], err)
 	c.backoff[name] = d

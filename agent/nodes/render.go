@@ -96,14 +96,14 @@ func (r renderer) podIP(l *pipeline.List, a netip.Addr) (rank datapath.Precedenc
 }
 
 // addPodRoute adds the flows and host routes that send traffic for the given prefix to the given node. The argument
-// name identifies the owner of the flows. It returns the node's address that the flows use, or the zero Addr if the
-// node is unreachable (see state.View.WayTo).
-func (r renderer) addPodRoute(l *pipeline.List, name string, to netip.Prefix, node *state.Node) netip.Addr {
+// unitName identifies the owner of the flows. addPodRoute returns the node's address that the flows use, or the zero
+// Addr if the node is unreachable (see state.View.WayTo).
+func (r renderer) addPodRoute(l *pipeline.List, unitName string, to netip.Prefix, node *state.Node) netip.Addr {
 	peer := r.WayTo(node, to.Addr().Is6())
 	if !peer.IsValid() {
 		return peer
 	}
-	r.pipeline().PeerFlows(l, name, to, peer)
+	r.pipeline().PeerFlows(l, unitName, to, peer)
 	if r.HasGateway() {
 		r.pipeline().PeerRoutes(l, to, peer)
 	}

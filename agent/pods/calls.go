@@ -19,7 +19,7 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// The timeouts of a CNI ADD.
+// The timeouts of CNI calls. addTimeout limits an ADD, a CHECK, and the time that a GC waits for the agent to start.
 const (
 	addTimeout = 30 * time.Second // after this, the runtime gets a "try again later" error
 	podTimeout = 5 * time.Second  // for reading the Pod or its Namespace from the API server
@@ -212,8 +212,8 @@ func (c *call) sandbox() *state.Sandbox {
 	return c.p.wanted.Get(c.unit)
 }
 
-// abort fails an unfinished ADD or CHECK with "try again later". If an IPAM request is in flight, the rollback starts
-// when IPAM answers.
+// abort fails an unfinished ADD or CHECK with "try again later". If the ADD is waiting for IPAM to allocate addresses,
+// the rollback starts when IPAM answers. An ADD that is already being rolled back keeps its earlier error.
 func (c *call) abort(why string) {
 	err := failed(boundary.CNITryAgainLater, "%s/%s: %s", c.req.PodNamespace, c.req.PodName, why)
 	switch c.phase {

@@ -15,16 +15,17 @@ import (
 )
 
 // limitedConnectivity is the CNI STATUS error code which means that running containers are affected too (CNI 1.1.0,
-// "STATUS"). It is the only code that the plugin passes on to the runtime while the node has Pods. The agent returns it
-// once Open vSwitch has been unreachable for switchGracePeriod, which is longer than a restart takes.
+// "STATUS"). The agent returns this code if the node has Pods and Open vSwitch has been unreachable for
+// switchGracePeriod. That period is longer than a restart of Open vSwitch takes. While the node has Pods, the CNI
+// plugin hides the agent's other STATUS errors from the runtime.
 const (
 	limitedConnectivity = 51
 	switchGracePeriod   = 10 * time.Second
 )
 
 // handleStatus answers a CNI STATUS request. Success means that an ADD would be processed. STATUS does not fail when
-// the addresses run out; only ADD does. Otherwise Kubernetes would treat the node as having no network, and evict the
-// Pods that have the addresses.
+// the Pod addresses run out; only ADD does. A failed STATUS would make Kubernetes treat the node as having no network,
+// and evict the running Pods.
 func (p *Pods) handleStatus(req *boundary.CNIRequest) {
 	switch {
 	case p.noSwitch && p.wanted.Len() > 0 && p.env.Clock.Now().Sub(p.noSwitchSince) >= switchGracePeriod:
@@ -63,8 +64,9 @@ func (p *Pods) runDeferredGCs() {
 const defaultNetwork = "towtank"
 
 // handleGC answers a CNI GC request. It issues a DEL for every sandbox of the request's network that the request does
-// not list as valid, unless an ADD or CHECK for it is in progress. It also frees unused addresses. It answers only when
-// all that is done, because an IPAM plugin may then give the addresses to other containers.
+// not list as valid. It spares a sandbox with an ADD or CHECK in progress. If the agent allocates the addresses on that
+// network, handleGC also frees the unused ones. It answers only when all that is done, because an IPAM plugin may then
+// give the addresses to other containers.
 func (p *Pods) handleGC(req *boundary.CNIRequest) {
 	if !p.isRestored() {
 		w := &deferredGC{req: req}

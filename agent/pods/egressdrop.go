@@ -14,10 +14,11 @@ import (
 // node's address until its Egress is known, which may take a long time. If the flows of an earlier agent process are
 // still installed, they include the Pod's Egress. Nothing is added then, so that a restart writes nothing.
 
-// dropUntilEgressKnown adds flows that drop a sandbox's traffic out of the cluster until the Egresses have synced.
-// Otherwise the Pod could leave with its node's address. It adds nothing if the flows of an earlier agent process are
-// still installed without such a drop, because those flows include the Pod's Egress. The list l must already contain
-// the sandbox's other flows.
+// dropUntilEgressKnown adds flows that drop a sandbox's traffic out of the cluster until the Egresses have synced. They
+// keep the Pod from leaving with its node's address. The caller must first add the sandbox's other flows to the list l.
+//
+// If the switch already has the sandbox's flows but no drop flows, nothing is added. An earlier agent process then knew
+// the Pod's Egress, and its flows still apply that Egress.
 func (r *renderer) dropUntilEgressKnown(l *pipeline.List, s *state.Sandbox, mac openflow.MAC) {
 	unit := s.Unit()
 	if r.Synced(r.EgressSources()...) {

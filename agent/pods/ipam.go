@@ -37,9 +37,9 @@ func (p *Pods) checkPrimaryIPAM(g *boundary.Given, pod string) ([]netip.Prefix, 
 	return ips, routes, nil
 }
 
-// checkAddress returns an error if the named Pod cannot use the given address, for example because the address belongs
-// to a node or another Pod.
-func (p *Pods) checkAddress(a netip.Addr, pod string) error {
+// checkAddress returns an error if the Pod with the given namespace/name key cannot use the given address, for example
+// because the address belongs to a node or another Pod.
+func (p *Pods) checkAddress(a netip.Addr, podKey string) error {
 	gw, ok := p.env.Cfg.Gateway(a.Is6())
 	switch {
 	case !ok:
@@ -54,21 +54,22 @@ func (p *Pods) checkAddress(a netip.Addr, pod string) error {
 	if n := p.view.NodeOfPods(a); n != "" && n != p.env.Cfg.NodeName {
 		return fmt.Errorf("found address %s, which is reserved for Pods of Node %s", a, n)
 	}
-	return p.checkNotTaken(a, pod)
+	return p.checkNotTaken(a, podKey)
 }
 
-// checkNotTaken returns an error if the given address belongs to a Pod on this node other than the named one, or is any
-// local Pod's next hop. If another CNI plugin created a Pod's interface, the next hop can be the address of the link's
-// host end.
-func (p *Pods) checkNotTaken(a netip.Addr, pod string) error {
-	for _, name := range p.byAddress.Get(a) {
+// checkNotTaken returns an error if addr is already in use on this node, so that the Pod podKey (namespace/name) cannot
+// have it. Only the primary interfaces of Pods are checked. The address is in use in two cases:
+//   - a different Pod has it;
+//   - any Pod uses it as a gateway. If another CNI plugin set a Pod up, the Pod's gateway may differ from the node's.
+func (p *Pods) checkNotTaken(addr netip.Addr, podKey string) error {
+	for _, name := range p.byAddress.Get(addr) {
 		s := p.wanted.Get(name)
-		if s.First() && slices.Contains(s.NextHops, a) {
-			return fmt.Errorf("found address %s, which is the gateway of Pod %s", a, s.PodKey())
+		if s.First() && slices.Contains(s.NextHops, addr) {
+			return fmt.Errorf("found address %s, which is the gateway of Pod %s", addr, s.PodKey())
 		}
-		if s.First() && s.PodKey() != pod &&
-			slices.ContainsFunc(s.IPs, func(x netip.Prefix) bool { return x.Addr() == a }) {
-			return fmt.Errorf("found address %s, which is in use by Pod %s", a, s.PodKey())
+		if s.First() && s.PodKey() != podKey &&
+			slices.ContainsFunc(s.IPs, func(x netip.Prefix) bool { return x.Addr() == addr }) {
+			return fmt.Errorf("found address %s, which is in use by Pod %s", addr, s.PodKey())
 		}
 	}
 	return nil

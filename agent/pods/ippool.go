@@ -77,11 +77,11 @@ func (c *call) allocateAddresses(done func(ips []netip.Prefix, pooled bool, err 
 
 // allocateFromNode requests addresses of the node's Pod network from IPAM, and passes them to the callback done. A Pod
 // that another plugin or Antrea's agent set up may already use an address that IPAM considers free. In that case
-// allocateFromNode releases the addresses and tries again.
+// allocateFromNode releases the addresses and calls itself again.
 //
-// The slice first has the addresses of the first attempt, and is nil in the initial call. The allocation fails if IPAM
-// offers one of those again and it is still in use.
-func (c *call) allocateFromNode(first []netip.Prefix, done func([]netip.Prefix, error)) {
+// The caller passes nil for firstOffer. In a retry, firstOffer has the addresses of the first attempt. The allocation
+// fails if IPAM offers one of those again and it is still in use.
+func (c *call) allocateFromNode(firstOffer []netip.Prefix, done func([]netip.Prefix, error)) {
 	ipam := c.p.env.IPAM
 	ipam.Add(c.req.Attachment, func(ips []netip.Prefix, err error) {
 		var taken error
@@ -89,22 +89,22 @@ func (c *call) allocateFromNode(first []netip.Prefix, done func([]netip.Prefix, 
 		for _, ip := range ips {
 			if err := c.p.checkNotTaken(ip.Addr(), c.req.PodNamespace+"/"+c.req.PodName); err != nil {
 				taken = errors.Join(taken, err)
-				again = again || slices.Contains(first, ip)
+				again = again || slices.Contains(firstOffer, ip)
 			}
 		}
 		if err != nil || taken == nil || again || c.failure != nil {
 			done(ips, errors.Join(err, taken))
 			return
 		}
-		if first == nil {
-			first = ips
+		if firstOffer == nil {
+			firstOffer = ips
 		}
 		ipam.Del(c.req.Attachment, func(err error) {
 			if err != nil {
 				done(nil, errors.Join(taken, err))
 				return
 			}
-			c.allocateFromNode(first, done)
+			c.allocateFromNode(firstOffer, done)
 		})
 	})
 }
@@ -270,11 +270,11 @@ func (k *pendingAllocation) isOtherContainer(a v1beta1.IPAddressState) bool {
 }
 
 // ifPodIsCurrent runs the given callback if the API server confirms that the Pod of the CNI ADD exists on this node.
-// Otherwise it fails the allocation. A late ADD for a deleted Pod must not take the address of a running Pod with the
-// same name.
+// Without that confirmation, it fails the allocation. A late ADD for a deleted Pod must not take the address of a
+// running Pod with the same name.
 //
-// The pool was read before this check. So if a Pod with the same name appears afterwards, one of the two writes to the
-// pool gets a conflict.
+// The caller must read the IPPool before this check. If a Pod with the same name then appears after the check, one of
+// the two writes to the pool gets a conflict.
 func (k *pendingAllocation) ifPodIsCurrent(then func()) {
 	k.p.env.Cluster.Get(boundary.KindPod, k.req.PodNamespace, k.req.PodName, func(o runtime.Object, err error) {
 		if pod, ok := o.(*corev1.Pod); err == nil && (!ok || pod.Spec.NodeName != k.owner.Pod.Node ||
@@ -298,13 +298,13 @@ func uidOnNode(pod *corev1.Pod) string {
 	return string(pod.UID)
 }
 
-// checkPoolAddress returns an error if the named Pod cannot use the given IPPool address. The address must pass
-// checkAddress, and must be outside every node's Pod network.
-func (p *Pods) checkPoolAddress(a netip.Addr, pod string) error {
+// checkPoolAddress returns an error if the Pod with the given namespace/name key cannot use the given IPPool address.
+// The address must pass checkAddress, and must be outside every node's Pod network.
+func (p *Pods) checkPoolAddress(a netip.Addr, podKey string) error {
 	if n := p.view.NodeOfPods(a); n != "" {
 		return fmt.Errorf("found address %s, which is reserved for Pods of Node %s", a, n)
 	}
-	return p.checkAddress(a, pod)
+	return p.checkAddress(a, podKey)
 }
 
 // releaseUnused removes the entries of this node's deleted containers from the statuses of all IPPools.

@@ -39,17 +39,17 @@ func (c *call) podKnown() bool {
 	return false
 }
 
-// fetchOnce requests an object for a CNI ADD from the API server. The flag *asked prevents a second request. The
-// callback known reports whether the object is in the cache. If the object is still missing after the response or after
-// podTimeout, the ADD fails with "try again later".
-func (c *call) fetchOnce(asked *bool, kind, namespace, name string, known func() bool) {
-	if *asked {
+// fetchOnce requests an object for a CNI ADD from the API server. It sets *alreadyRequested, and does nothing if that
+// flag was set before. The callback isCached reports whether the object is in the cache. If the object is still missing
+// after the response or after podTimeout, the ADD fails with "try again later".
+func (c *call) fetchOnce(alreadyRequested *bool, kind, namespace, name string, isCached func() bool) {
+	if *alreadyRequested {
 		return
 	}
-	*asked = true
+	*alreadyRequested = true
 	p := c.p
 	finish := func(why string) {
-		if c.phase == waiting && !known() {
+		if c.phase == waiting && !isCached() {
 			c.answer(failed(boundary.CNITryAgainLater, "%s %s/%s: %s", kind, namespace, name, why))
 		}
 		p.advanceAll()

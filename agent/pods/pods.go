@@ -155,8 +155,9 @@ func (p *Pods) removeSandbox(s *state.Sandbox) {
 	p.wanted.Delete(s.Unit())
 }
 
-// finishRemovals forgets the terminating sandboxes whose objects are gone from the node. It releases their addresses to
-// IPAM, unless a CNI call for the attachment will do that.
+// finishRemovals forgets the terminating sandboxes whose objects are gone from the node. It returns the addresses of a
+// primary interface to IPAM, unless a CNI call for the attachment is in progress. For addresses from IPPools, it starts
+// the delay before their release.
 func (p *Pods) finishRemovals() {
 	for _, name := range reads.Keys(p.terminating.Keyed, strings.Compare) {
 		s := p.terminating.Get(name)

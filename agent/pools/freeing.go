@@ -29,11 +29,11 @@ type freeingWrite struct {
 	delay   time.Duration
 }
 
-// Free removes unused addresses from each pool's status (see Release), and writes the statuses that change. The
-// callback gone reports whether a container no longer exists. The callback over reports whether a StatefulSet was
-// deleted.
-func (f *Freeing) Free(pools map[string]*v1beta1.IPPool, gone func(*v1beta1.PodOwner) bool,
-	over func(*v1beta1.StatefulSetOwner) bool) {
+// Free removes the addresses of deleted containers and StatefulSets from each pool's status, and writes the statuses
+// that change. The two callbacks are passed to Release, which has the details. Free skips a pool while a write to it is
+// pending, or until the watch has delivered a newer version.
+func (f *Freeing) Free(pools map[string]*v1beta1.IPPool, isContainerGone func(*v1beta1.PodOwner) bool,
+	isStatefulSetGone func(*v1beta1.StatefulSetOwner) bool) {
 	if f.writes == nil {
 		f.writes = map[string]*freeingWrite{}
 	}
@@ -48,7 +48,7 @@ func (f *Freeing) Free(pools map[string]*v1beta1.IPPool, gone func(*v1beta1.PodO
 		if w.pending || w.version == p.ResourceVersion {
 			continue // Wait until the watch delivers the result of the write.
 		}
-		if next := Release(p, gone, over); next != nil {
+		if next := Release(p, isContainerGone, isStatefulSetGone); next != nil {
 			w.pending = true
 			w.version = p.ResourceVersion
 			f.Cluster.UpdateStatus(next, func(_ runtime.Object, err error) { f.written(name, w, err) })

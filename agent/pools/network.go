@@ -58,13 +58,13 @@ func clusterIPs(s *corev1.Service) []netip.Addr {
 }
 
 // owner describes the Node, Pod network or Service that the address ip belongs to, or returns "" if there is none. The
-// argument given is true if the address is already allocated to an Egress. A Node that only lists it as an additional
-// address then does not count as its owner.
-func (n *network) owner(ip netip.Addr, given bool) string {
+// caller sets isAllocated if an Egress already has the address. In that case, a Node counts as the owner only if ip is
+// its transport address.
+func (n *network) owner(ip netip.Addr, isAllocated bool) string {
 	if svc := n.clusterIPs[ip]; svc != "" {
 		return "the ClusterIP of Service " + svc
 	}
-	if nodes := n.NodesAt(ip); len(nodes) > 0 && !given {
+	if nodes := n.NodesAt(ip); len(nodes) > 0 && !isAllocated {
 		return "the address of Node " + nodes[0]
 	}
 	return n.OwnAddress(ip, "")

@@ -19,7 +19,7 @@ import (
 // This file allocates the addresses of Pods from IPPools. The agent on a Pod's node records them in the pool's status
 // and removes them again. The controller removes them for deleted Nodes and StatefulSets.
 
-// Wish lists the IPPools and addresses that a Pod requests through its own annotations or its Namespace's.
+// Wish is a Pod's request for addresses from IPPools. It comes from the annotations of the Pod and its Namespace.
 type Wish struct {
 	Pools []string
 	IPs   []netip.Addr // the requested addresses; if empty, any address will do
@@ -154,14 +154,16 @@ func Take(p *v1beta1.IPPool, c Claim) (*v1beta1.IPPool, netip.Addr, error) {
 // to search completely.
 const maxTried = 1 << 16
 
-// firstUsable returns the pool's first address in the claim's IP family that is not in the map used, and that c.Usable
-// accepts. If there is none, it returns an error whose text is meant to be appended to the caller's message. That text
-// gives the last rejection by c.Usable, and is empty if there was none.
-func (p *pool) firstUsable(c Claim, used map[netip.Addr]v1beta1.IPAddressOwner) (netip.Addr, error) {
+// firstUsable returns the pool's first address in the claim's IP family that is not in usedIPs, and that c.Usable
+// accepts. It gives up on a range after maxTried rejections.
+//
+// If it finds no address, it returns an error for the caller to append to its own message. The error's message gives
+// the last rejection by c.Usable, and is empty if there was none.
+func (p *pool) firstUsable(c Claim, usedIPs map[netip.Addr]v1beta1.IPAddressOwner) (netip.Addr, error) {
 	why := errors.New("")
 	for _, s := range p.spans {
 		for ip, tried := s.first, 0; ip.Is6() == c.V6 && s.contains(ip) && tried < maxTried; ip = ip.Next() {
-			if _, taken := used[ip]; taken || ip == p.gateway {
+			if _, taken := usedIPs[ip]; taken || ip == p.gateway {
 				continue
 			}
 			err := c.Usable(ip)
@@ -205,23 +207,24 @@ func (p *pool) setUsage(of *v1beta1.IPPool) {
 	of.Status.Usage = v1beta1.IPPoolUsage{Total: int(p.total()), Used: len(of.Status.IPAddresses)}
 }
 
-// Release returns a copy of the IPPool without the addresses of removed containers, and with updated usage counts. It
-// returns nil if nothing changes. The callback gone reports whether a container was removed. The address of a
-// StatefulSet's Pod becomes reserved instead. A reserved address is removed once the callback over reports that its
-// StatefulSet was deleted.
-func Release(p *v1beta1.IPPool, gone func(*v1beta1.PodOwner) bool,
-	over func(*v1beta1.StatefulSetOwner) bool) *v1beta1.IPPool {
+// Release returns a copy of the IPPool in which unused addresses are freed and the usage counts are updated. It returns
+// nil if nothing changes.
+//   - If isContainerGone is true for an address's container, the address is freed. For a Pod of a StatefulSet, the
+//     address becomes reserved instead.
+//   - If isStatefulSetGone is true for a reserved address's StatefulSet, the address is freed.
+func Release(p *v1beta1.IPPool, isContainerGone func(*v1beta1.PodOwner) bool,
+	isStatefulSetGone func(*v1beta1.StatefulSetOwner) bool) *v1beta1.IPPool {
 	next := p.DeepCopy()
 	var changed bool
 	next.Status.IPAddresses = slices.DeleteFunc(next.Status.IPAddresses, func(a v1beta1.IPAddressState) bool {
 		if a.Owner.Pod == nil {
-			return a.Owner.StatefulSet == nil || over(a.Owner.StatefulSet)
+			return a.Owner.StatefulSet == nil || isStatefulSetGone(a.Owner.StatefulSet)
 		}
-		return a.Owner.StatefulSet == nil && gone(a.Owner.Pod)
+		return a.Owner.StatefulSet == nil && isContainerGone(a.Owner.Pod)
 	})
 	changed = len(next.Status.IPAddresses) < len(p.Status.IPAddresses)
 	for i, a := range next.Status.IPAddresses {
-		if a.Owner.Pod != nil && a.Owner.StatefulSet != nil && gone(a.Owner.Pod) {
+		if a.Owner.Pod != nil && a.Owner.StatefulSet != nil && isContainerGone(a.Owner.Pod) {
 			next.Status.IPAddresses[i].Phase = v1beta1.IPAddressReserved
 			next.Status.IPAddresses[i].Owner.Pod = nil
 			changed = true
@@ -242,10 +245,10 @@ func ByAge(a, b *v1beta1.IPPool) int {
 	return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), strings.Compare(a.Name, b.Name))
 }
 
-// Before returns an error if one of the other IPPools is older than pool p and also contains the address ip. Where
-// pools overlap, only the oldest allocates the address.
-func Before(p *v1beta1.IPPool, others []*v1beta1.IPPool, ip netip.Addr) error {
-	for _, o := range others {
+// Before returns an error if one of the given pools is older than pool p and contains the address ip. Where IPPools
+// overlap, only the oldest allocates the address.
+func Before(p *v1beta1.IPPool, pools []*v1beta1.IPPool, ip netip.Addr) error {
+	for _, o := range pools {
 		if ByAge(o, p) >= 0 {
 			continue
 		}

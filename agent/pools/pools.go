@@ -20,8 +20,8 @@ import (
 	"towtank/agent/serviceip"
 )
 
-// Seams holds the interfaces through which a controller reaches the API server, the clock and the log. Post queues a
-// function on the controller's event loop.
+// Seams holds the dependencies of this package's controllers: the API server, the clock, the event loop and the log.
+// Post queues a function on the controller's event loop.
 type Seams struct {
 	Cluster boundary.Cluster
 	Clock   boundary.Clock
@@ -29,9 +29,9 @@ type Seams struct {
 	Log     klog.Logger
 }
 
-// Controller allocates addresses from ExternalIPPools. The allocation of an Egress is stored in its spec.egressIP. The
-// controller allocates nothing until its watches have synced. It represents a Service as an Egress (see
-// agent/serviceip).
+// Controller allocates addresses from ExternalIPPools to Egresses and Services. It stores an Egress's addresses in
+// spec.egressIP or spec.egressIPs, and a Service's address in the Service's status. It allocates nothing until its
+// watches have synced. Internally, it represents a Service as an Egress (see agent/serviceip).
 type Controller struct {
 	s            Seams
 	egresses     map[string]*v1beta1.Egress

@@ -120,17 +120,18 @@ func (p *pool) hasFamily(families []bool) bool {
 }
 
 // firstFree returns the pool's first free address in one of the given IP families, in the order of the ranges. An
-// address is free if the callback taken returns false for it, and no Node, Pod network or Service has it.
+// address is free if isTaken returns false for it, and no Node, Pod network or Service has it. The pool's gateway is
+// never free.
 //
-// If no address is free, it returns the zero Addr and a suffix for an error message. The suffix describes the first
-// address that was skipped because the cluster uses it, and is empty if there was none.
-func (p *pool) firstFree(families []bool, n *network, taken func(netip.Addr) bool) (free netip.Addr, own string) {
+// If no address is free, firstFree returns the zero Addr and a suffix for an error message. The suffix describes the
+// first address that was skipped because the cluster uses it, and is empty if there was none.
+func (p *pool) firstFree(families []bool, n *network, isTaken func(netip.Addr) bool) (free netip.Addr, own string) {
 	for _, s := range p.spans {
 		if !slices.Contains(families, s.first.Is6()) {
 			continue
 		}
 		for ip := s.first; s.contains(ip); ip = ip.Next() {
-			if !taken(ip) && ip != p.gateway {
+			if !isTaken(ip) && ip != p.gateway {
 				owner := n.owner(ip, false)
 				if owner == "" {
 					return ip, ""

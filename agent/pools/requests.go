@@ -102,20 +102,22 @@ func allocationText(a v1beta1.EgressAddress) string { return allocationPrefix + 
 
 const allocationPrefix = "address "
 
-// confirmAddresses validates the pool addresses that an Egress already names, and adds the valid ones to the map used.
-// If the argument had is true, it handles the addresses that a controller assigned before. Otherwise it handles those
-// that a user has newly requested. An address that has become unusable is cleared if the controller chose it. Other
-// invalid addresses are reported as problems.
-func (c *Controller) confirmAddresses(k *allocRequest, had bool, pools map[string]*pool,
-	used map[netip.Addr]addressUser) {
+// confirmAddresses validates the pool addresses that an Egress already has in its spec, and adds the valid ones to
+// usedIPs. If assignedBefore is true, it handles only the addresses that a controller has assigned before. If it is
+// false, it handles only the addresses that a user has newly requested.
+//
+// An address that the controller chose is cleared from the request if it has become unusable. Any other invalid address
+// is recorded in k.problems.
+func (c *Controller) confirmAddresses(k *allocRequest, assignedBefore bool, pools map[string]*pool,
+	usedIPs map[netip.Addr]addressUser) {
 	for i, a := range k.want {
 		was := k.wasAssigned(a)
-		if a.Pool == "" || a.IP == "" || was != had {
+		if a.Pool == "" || a.IP == "" || was != assignedBefore {
 			continue
 		}
 		ip, err := boundary.ParseAddr(a.IP)
 		p := pools[a.Pool]
-		o, taken := used[ip]
+		o, taken := usedIPs[ip]
 		own := c.network.owner(ip, was)
 		fits := slices.Contains(k.families, ip.Is6())
 		inPool := p != nil && (p.contains(ip) || (was && p.covers(ip)))
@@ -139,12 +141,12 @@ func (c *Controller) confirmAddresses(k *allocRequest, had bool, pools map[strin
 			k.fail("%s %s is used by %s", fieldPath(k.eg, a), ip, c.displayName(o.egress))
 		default:
 			if !taken {
-				used[ip] = addressUser{k.eg.Name, a.Pool}
+				usedIPs[ip] = addressUser{k.eg.Name, a.Pool}
 			}
 			was = true
 		}
-		if _, taken := used[ip]; was && !taken && k.want[i].IP != "" && !serviceip.IsService(k.eg) {
-			used[ip] = addressUser{egress: k.eg.Name} // Agents keep using it, although it is in no pool.
+		if _, taken := usedIPs[ip]; was && !taken && k.want[i].IP != "" && !serviceip.IsService(k.eg) {
+			usedIPs[ip] = addressUser{egress: k.eg.Name} // Agents keep using it, although it is in no pool.
 		}
 		if was && (k.want[i].IP != "" || !serviceip.IsService(k.eg)) { // A Service keeps requesting a lost address.
 			k.assigned = append(k.assigned, a.IP)
@@ -155,8 +157,8 @@ func (c *Controller) confirmAddresses(k *allocRequest, had bool, pools map[strin
 // sharedAnnotation lets several Services share an address if each of them sets it to "true". The name is Antrea's.
 const sharedAnnotation = "service.antrea.io/allow-shared-load-balancer-ip"
 
-// mayShare reports whether two users may have the same address. Both must request it from the same pool, and both must
-// be Services that allow sharing.
+// mayShare reports whether two Egresses may have the same address. Both must request it from the same pool, and both
+// must represent Services that allow sharing.
 func (c *Controller) mayShare(a, b addressUser) bool {
 	return a.pool == b.pool && c.allowsSharing(a.egress) && c.allowsSharing(b.egress)
 }

@@ -29,8 +29,8 @@ type releasedAddress struct {
 const maxReleased = 256
 
 // noteReleases updates the list of released addresses, given the addresses that are in use now. An address counts as
-// released if it was in use at the previous call and no longer is. If an address has a new user, it is also removed
-// from the last addresses remembered for earlier users.
+// released if it was in use at the previous call and no longer is. If another Egress now has an address, the controller
+// also forgets that address for its former Egress, which must not get it back.
 func (c *Controller) noteReleases(used map[netip.Addr]addressUser) {
 	if c.used == nil {
 		c.readStatuses()
@@ -129,8 +129,8 @@ func (c *Controller) rememberAddresses(k *allocRequest) {
 	k.last, c.last[k.eg.Name] = list, lastAddresses{k.eg.UID, list}
 }
 
-// releasedByName returns the released addresses whose last user had the same name as the given Egress, such as a
-// deleted object of that name. The most recently released comes first.
+// releasedByName returns the released addresses that last belonged to an Egress with the same name as the given one.
+// That may have been a deleted object. The most recently released address comes first.
 func (c *Controller) releasedByName(eg *v1beta1.Egress) (list []v1beta1.EgressAddress) {
 	for _, r := range slices.Backward(c.released) {
 		if r.egress == eg.Name {
@@ -140,12 +140,12 @@ func (c *Controller) releasedByName(eg *v1beta1.Egress) (list []v1beta1.EgressAd
 	return list
 }
 
-// reassign gives an Egress its former addresses back. It fills the addresses that the request lacks from the slice
-// earlier, using only those that are still free and usable.
-func (c *Controller) reassign(k *allocRequest, earlier []v1beta1.EgressAddress, pools map[string]*pool,
+// reassign gives an Egress its former addresses back. Where the request k still lacks an address from a pool, it takes
+// one of oldAddresses that is from that pool, and is still free and usable.
+func (c *Controller) reassign(k *allocRequest, oldAddresses []v1beta1.EgressAddress, pools map[string]*pool,
 	used map[netip.Addr]addressUser) {
 	for i := range k.want {
-		for _, last := range earlier {
+		for _, last := range oldAddresses {
 			ip, err := boundary.ParseAddr(last.IP)
 			_, taken := used[ip]
 			p := pools[last.Pool]
@@ -187,7 +187,8 @@ func (c *Controller) nextFree(name string, p *pool, families []bool, used map[ne
 	return free, own
 }
 
-// chosenAddresses returns the addresses in the spec of eg that the controller chose. The user wrote the others.
+// chosenAddresses returns the addresses of the Egress that the controller chose, as opposed to addresses that a user
+// requested. It reads them from an annotation.
 func chosenAddresses(eg *v1beta1.Egress) []string {
 	return strings.FieldsFunc(eg.Annotations[v1beta1.AnnotationAllocated], isSeparator)
 }
@@ -221,9 +222,9 @@ func (k *allocRequest) annotate(eg *v1beta1.Egress) {
 const maxAllocatedRanges = 32
 
 // addressesOf computes status.addresses for the named ExternalIPPool. The result lists the pool's released addresses,
-// and the addresses in use as ranges. The slice used must be sorted. If there are more than maxAllocatedRanges ranges,
-// some are merged, and then include free addresses too.
-func (c *Controller) addressesOf(name string, p *pool, used []netip.Addr) *v1beta1.ExternalIPPoolAddresses {
+// and the addresses in usedIPs as ranges. The caller must sort usedIPs. If there are more than maxAllocatedRanges
+// ranges, some are merged, and then include free addresses too.
+func (c *Controller) addressesOf(name string, p *pool, usedIPs []netip.Addr) *v1beta1.ExternalIPPoolAddresses {
 	status := &v1beta1.ExternalIPPoolAddresses{}
 	for _, r := range c.released {
 		if r.pool == name && p.contains(r.ip) {
@@ -231,7 +232,7 @@ func (c *Controller) addressesOf(name string, p *pool, used []netip.Addr) *v1bet
 		}
 	}
 	var spans []span
-	for _, ip := range used {
+	for _, ip := range usedIPs {
 		if last := len(spans) - 1; last >= 0 && spans[last].last.Next() == ip &&
 			p.spanOf(ip) == p.spanOf(spans[last].last) {
 			spans[last].last = ip

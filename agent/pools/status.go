@@ -114,9 +114,9 @@ func (c *Controller) reportOverlap(name string, p *pool) {
 	c.overlaps[name] = found
 }
 
-// updatePoolStatus writes the usage counts and the address lists of an ExternalIPPool if they have changed. The slice
-// used has the pool's allocated addresses, and must be sorted.
-func (c *Controller) updatePoolStatus(p *v1beta1.ExternalIPPool, pl *pool, used []netip.Addr) {
+// updatePoolStatus writes the usage counts and the address lists of an ExternalIPPool if they have changed. The caller
+// passes the pool's allocated addresses in usedIPs, sorted.
+func (c *Controller) updatePoolStatus(p *v1beta1.ExternalIPPool, pl *pool, usedIPs []netip.Addr) {
 	if w := c.writes["pool/"+p.Name]; w != nil {
 		if l, ok := w.latest.(*v1beta1.ExternalIPPool); ok && l.UID == p.UID &&
 			isNewerVersion(l.ResourceVersion, p.ResourceVersion) {
@@ -124,8 +124,8 @@ func (c *Controller) updatePoolStatus(p *v1beta1.ExternalIPPool, pl *pool, used 
 		}
 	}
 	total := int(pl.total())
-	n := len(used)
-	addresses := c.addressesOf(p.Name, pl, used)
+	n := len(usedIPs)
+	addresses := c.addressesOf(p.Name, pl, usedIPs)
 	if p.Status.Usage.Total == total && p.Status.Usage.Used == n &&
 		(reflect.DeepEqual(p.Status.Addresses, addresses) || c.dropsAddresses(p)) {
 		return

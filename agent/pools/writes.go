@@ -26,11 +26,13 @@ const (
 	conflictTries = 5
 )
 
-// send writes the object o to the API server with the function put, unless a write with the same key is pending. The
-// outcome triggers another reconcile. That happens at once after a success, after rereading the object if there was a
-// conflict, and otherwise after a backoff.
+// send writes the object o to the API server with writeFunc, unless a write with the same key is pending. The outcome
+// triggers another reconcile:
+//   - after a success, at once;
+//   - after a conflict, once the object has been read again;
+//   - after any other error or too many conflicts, after a backoff.
 func (c *Controller) send(key, kind, name string, o runtime.Object,
-	put func(runtime.Object, func(runtime.Object, error))) {
+	writeFunc func(runtime.Object, func(runtime.Object, error))) {
 
 	w := c.writes[key]
 	if w == nil {
@@ -41,7 +43,7 @@ func (c *Controller) send(key, kind, name string, o runtime.Object,
 		return
 	}
 	w.pending, w.sent = true, o.DeepCopyObject() // The client modifies the object that it sends.
-	put(o, func(o runtime.Object, err error) {
+	writeFunc(o, func(o runtime.Object, err error) {
 		w.pending = false
 		switch {
 		case err == nil:

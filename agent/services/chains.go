@@ -140,13 +140,13 @@ type chain struct {
 	differs bool
 }
 
-// follow recursively replaces each endpoint that points to another Service port with that port's endpoints. The
-// argument from is the port that has the given endpoints.
-//
-// An endpoint is not replaced if the other port has session affinity, source ranges or no endpoints, or if another node
-// or proxy serves it. Neither is it replaced if it points back to the starting port, or once maxChainLength addresses
-// have been followed.
-func (r *renderer) follow(from unit.Port, proto uint8, endpoints []Endpoint) (c chain) {
+// follow recursively replaces each endpoint that points to another Service port with that port's endpoints. The given
+// endpoints belong to startPort. An endpoint is not replaced in these cases:
+//   - the other port has session affinity, source ranges or no endpoints;
+//   - another node or proxy serves the other port;
+//   - the endpoint points back to startPort;
+//   - maxChainLength addresses have been followed already.
+func (r *renderer) follow(startPort unit.Port, proto uint8, endpoints []Endpoint) (c chain) {
 	followed := map[netip.AddrPort]bool{}
 	for queue := slices.Clone(endpoints); len(queue) > 0; queue = queue[1:] {
 		e := queue[0]
@@ -154,7 +154,7 @@ func (r *renderer) follow(from unit.Port, proto uint8, endpoints []Endpoint) (c 
 		case followed[e.AddrPort]:
 		case !found:
 			c.ends = append(c.ends, e)
-		case !h.plain || len(h.picks) == 0 || h.Port == from || len(followed) == maxChainLength:
+		case !h.plain || len(h.picks) == 0 || h.Port == startPort || len(followed) == maxChainLength:
 			c.ends = append(c.ends, e)
 			c.opaque = append(c.opaque, e)
 		default:
@@ -187,7 +187,7 @@ func (r *renderer) leadsOutside(proto uint8, endpoints ...Endpoint) bool {
 }
 
 // isOutside reports whether the endpoint is outside the cluster, so that Egresses apply to its traffic. It is false for
-// Pod, node, Service and link-local addresses, and for the configured ExceptCIDRs.
+// Pod, node and link-local addresses, and for addresses in the Service CIDRs or the configured ExceptCIDRs.
 func (r *renderer) isOutside(e Endpoint) bool {
 	ip := e.Addr()
 	if r.NodeOfPods(ip) != "" || r.NodeOfPooled(ip) != "" {

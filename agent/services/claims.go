@@ -162,14 +162,16 @@ func (r *renderer) winsClaim(l *pipeline.List, svc *corev1.Service, cl claim) bo
 	return checkWinner(l, svc, cl, winner, why)
 }
 
-// checkWinner reports whether a Service may use the address and port in the claim cl. That is so if the argument winner
-// is empty or is the Service's own key. Otherwise it adds an AddressInUse Event to the list l. The argument why is the
-// format of the Event's explanation, with one %s for the winner.
-func checkWinner(l *pipeline.List, svc *corev1.Service, cl claim, winner, why string) bool {
+// checkWinner reports whether a Service may use the address and port in the claim cl. The argument winner names the
+// Service, node or cluster component that has them. The result is true if winner is empty or is the Service's own key.
+//
+// If the result is false, checkWinner adds an AddressInUse Event to the list l. The Event's explanation is
+// messageFormat, with winner in place of its one %s.
+func checkWinner(l *pipeline.List, svc *corev1.Service, cl claim, winner, messageFormat string) bool {
 	if winner == "" || winner == svc.Namespace+"/"+svc.Name {
 		return true
 	}
-	l.Say(refOf(svc), "AddressInUse", "%s/%s "+why, cl.AddrPort, rule.ProtocolName(cl.proto), winner)
+	l.Say(refOf(svc), "AddressInUse", "%s/%s "+messageFormat, cl.AddrPort, rule.ProtocolName(cl.proto), winner)
 	return false
 }
 

@@ -59,24 +59,24 @@ func (r *renderer) renderConntrack(l *pipeline.List, sp *servicePort) {
 // addDestination adds an object that lists the valid backends for connections to the given destination. Conntrack
 // entries with other backends are flushed.
 //
-// The slice masquerading has the backends through which traffic would leave the cluster with a node's address. With
-// strictEgress, connections to those are flushed too if they come from a Pod that has an Egress.
+// Through masqueradingBackends, traffic would leave the cluster with a node's address. With strictEgress, connections
+// to those backends are flushed too if they come from a Pod that has an Egress.
 func (r *renderer) addDestination(l *pipeline.List, zone uint16, proto uint8, to netip.AddrPort,
-	backends, masquerading []netip.AddrPort) {
+	backends, masqueradingBackends []netip.AddrPort) {
 	d, err := conntrack.NewDestination(zone, proto, to, backends)
-	if err == nil && zone != 0 && len(masquerading) > 0 {
+	if err == nil && zone != 0 && len(masqueradingBackends) > 0 {
 		var strict []netip.Addr
 		for _, pod := range reads.Keys(r.StrictPods.Keyed, cmp.Compare) {
 			strict = append(strict, r.StrictPods.Get(pod)...)
 		}
 		strict = slices.DeleteFunc(strict, func(a netip.Addr) bool { return a.Is6() != to.Addr().Is6() })
-		d = d.Barring(strict, masquerading)
+		d = d.Barring(strict, masqueradingBackends)
 	}
 	pipeline.Add(l, d, err)
 }
 
-// renderRest adds the objects that flush the conntrack entries of Service ports that no longer exist. They match every
-// entry that was translated for a Service and that no other object allows.
+// renderRest adds the objects that flush the conntrack entries of Service ports that no longer exist. The objects match
+// the entries that were translated for a Service and that no other object covers. TCP entries are not flushed.
 func (r *renderer) renderRest(l *pipeline.List, _ string) (rank datapath.Precedence) {
 	ours := []netip.Prefix{virtualNet4, virtualNet6}
 	for _, v6 := range r.Cfg.Families() {

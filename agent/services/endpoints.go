@@ -100,8 +100,8 @@ func dedupEndpoints(all []Endpoint) []Endpoint {
 }
 
 // addEndpoint converts an entry of an EndpointSlice, and returns the given list with the entry appended. It skips an
-// entry without a valid address. The argument node is this node's name.
-func addEndpoint(node string, all []Endpoint, in *discoveryv1.Endpoint, port uint16) []Endpoint {
+// entry without a valid address. The argument localNode is this node's name.
+func addEndpoint(localNode string, all []Endpoint, in *discoveryv1.Endpoint, port uint16) []Endpoint {
 	if len(in.Addresses) == 0 {
 		return all
 	}
@@ -118,7 +118,7 @@ func addEndpoint(node string, all []Endpoint, in *discoveryv1.Endpoint, port uin
 	}
 	e.Serving = c.Serving == nil || *c.Serving // unset means true (Kubernetes, EndpointConditions)
 	e.Terminating = c.Terminating != nil && *c.Terminating
-	e.Local = e.Node == node
+	e.Local = e.Node == localNode
 	e.hints = in.Hints
 	return append(all, e)
 }

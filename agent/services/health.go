@@ -118,7 +118,7 @@ func (r *renderer) renderListener(l *pipeline.List, key string) (rank datapath.P
 }
 
 // healthCheckAddresses returns the load-balancer addresses of svc on which this node intercepts health checks. It omits
-// the addresses of nodes and Pods, which answer for themselves.
+// the addresses of nodes and the addresses in Pod CIDRs, because nodes and Pods answer for themselves.
 func (r *renderer) healthCheckAddresses(svc *corev1.Service) []netip.Addr {
 	var out []netip.Addr
 	for _, a := range servedAddresses(r.Cfg, svc) {
@@ -130,8 +130,8 @@ func (r *renderer) healthCheckAddresses(svc *corev1.Service) []netip.Addr {
 	return out
 }
 
-// countLocalReady counts the distinct addresses of the ready endpoints of svc on this node. Terminating endpoints do
-// not count, because a node that is only draining should get no new traffic.
+// countLocalReady counts the distinct addresses of the ready endpoints of svc on this node. An endpoint that is serving
+// but not ready does not count, because a node that is only draining should get no new traffic.
 func countLocalReady(v *state.View, svc *corev1.Service) int {
 	key := svc.Namespace + "/" + svc.Name
 	seen := map[netip.Addr]bool{}

@@ -156,14 +156,15 @@ func (r *renderer) awaitsOwners() bool {
 	return r.installed != nil && !r.Synced(boundary.KindEgress, boundary.KindNamespace, boundary.KindPod)
 }
 
-// mayUse reports whether a Service may use the external IP and port in the claim cl. It may not if they belong to
-// another namespace or to the cluster, and an Event is then added to the list l. Until the owners are known, the result
-// is true only if the switch already has the flow for the address and port. That flow must belong to the Service port
-// named by the argument unit.
-func (r *renderer) mayUse(l *pipeline.List, svc *corev1.Service, unit string, cl claim) bool {
+// mayUse reports whether a Service may use the external IP and port in the claim cl. If they belong to another
+// namespace or to the cluster, it returns false and adds an Event to the list l.
+//
+// Until the watches show who owns each address, the result is true only if the switch already has the flow for the
+// address and port. That flow must belong to the Service port that portUnit names.
+func (r *renderer) mayUse(l *pipeline.List, svc *corev1.Service, portUnit string, cl claim) bool {
 	if r.awaitsOwners() {
 		f, ok := r.installed(pipeline.EntryKey(cl.proto, cl.AddrPort)).(*openflow.Flow)
-		return ok && f.Cookie() == pipeline.CookieOf(unit)
+		return ok && f.Cookie() == pipeline.CookieOf(portUnit)
 	}
 	owner := r.otherOwner(svc.Namespace, cl)
 	if owner != "" {

@@ -55,25 +55,25 @@ func At(t *tables.Tables, dst netip.AddrPort, proto corev1.Protocol) (Port, bool
 }
 
 // Dialled implements state.Frontends. It returns the Service and the port that own an OpenFlow group, and the address
-// that the client connected to. The argument entered is the destination address that the bridge saw, which the host may
-// have translated. For a node port, the original address is lost, so Dialled returns this node's transport address. If
-// the group is unknown, it returns "", 0 and the entered address.
-func (s *Services) Dialled(group uint32, entered netip.Addr) (service string, port uint16, dialled netip.Addr) {
+// that the client connected to. The argument bridgeAddr is the destination address that the bridge saw, which the host
+// may have translated. For a node port, the original address is lost, so Dialled returns this node's transport address.
+// If the group is unknown, it returns "", 0 and bridgeAddr.
+func (s *Services) Dialled(group uint32, bridgeAddr netip.Addr) (service string, port uint16, dialled netip.Addr) {
 	name := s.env.Groups.Unit(group)
 	if name == "" {
-		return "", 0, entered
+		return "", 0, bridgeAddr
 	}
 	key := unit.ServicePort.Key(name)
 	svc, p := findPort(s.view, key)
 	if svc == nil {
-		return "", 0, entered
+		return "", 0, bridgeAddr
 	}
-	dialled = entered
-	if own, ok := s.view.Cfg.Transport(key.V6); ok && entered == pipeline.NodePortVIP(key.V6) {
+	dialled = bridgeAddr
+	if own, ok := s.view.Cfg.Transport(key.V6); ok && bridgeAddr == pipeline.NodePortVIP(key.V6) {
 		dialled = own
-	} else if pipeline.IsVirtual(entered) {
+	} else if pipeline.IsVirtual(bridgeAddr) {
 		for _, a := range servedAddresses(s.view.Cfg, svc) {
-			if s.virtualIPs.standIns.Peek(a.Addr) == entered {
+			if s.virtualIPs.standIns.Peek(a.Addr) == bridgeAddr {
 				dialled = a.Addr
 			}
 		}
@@ -93,12 +93,12 @@ type Choice struct {
 	Why string `json:"why,omitempty"`
 }
 
-// Choices returns the endpoints of the Service named in of.Service, and marks those that this node may pick for the
-// given client. Among the marked endpoints, a hash of the connection decides. If the argument one is true, only the
-// port named in of.Name is listed. The client may be inside or outside the cluster, and the zero address stands for a
-// Pod.
-func Choices(t *tables.Tables, of Port, one bool, client netip.Addr) []Choice {
-	svc := t.Services[of.Service]
+// Choices returns the endpoints of the Service named in port.Service, and marks those that this node may pick for the
+// given client. Among the marked endpoints, a hash of the connection decides. If singlePort is true, only the endpoints
+// of the port named in port.Name are listed. The client may be inside or outside the cluster, and the zero address
+// stands for a Pod.
+func Choices(t *tables.Tables, port Port, singlePort bool, client netip.Addr) []Choice {
+	svc := t.Services[port.Service]
 	if svc == nil {
 		return nil
 	}
@@ -112,7 +112,7 @@ func Choices(t *tables.Tables, of Port, one bool, client netip.Addr) []Choice {
 	var out []Choice
 	for i := range svc.Spec.Ports {
 		p := &svc.Spec.Ports[i]
-		if one && p.Name != of.Name {
+		if singlePort && p.Name != port.Name {
 			continue
 		}
 		for _, v6 := range []bool{false, true} {

@@ -68,8 +68,8 @@ func hasNodePort(cfg *config.Config, svc *corev1.Service, port *corev1.ServicePo
 	return cfg.ProxyAll && port.NodePort != 0 && svc.Spec.Type != corev1.ServiceTypeClusterIP
 }
 
-// servesNodePortsAt reports whether the given address belongs to some node, and that node's agent is configured to
-// accept node port traffic at the address.
+// servesNodePortsAt reports whether the given address belongs to some node, and this agent's nodePortAddresses setting
+// allows node port traffic at the address. An empty setting allows every address.
 func (r *renderer) servesNodePortsAt(a netip.Addr) bool {
 	nets := r.Cfg.NodePortAddresses
 	if len(nets) > 0 && slices.Contains(r.NodePortAddresses(), a) { // The Node object need not list it.

@@ -99,7 +99,7 @@ type servedAddress struct {
 }
 
 // servedAddresses returns the external IPs and load-balancer addresses of svc that the agent is configured to serve. It
-// omits IP families in which svc has no ClusterIP.
+// omits load-balancer addresses with ipMode Proxy, and IP families in which svc has no ClusterIP.
 func servedAddresses(cfg *config.Config, svc *corev1.Service) []servedAddress {
 	var out []servedAddress
 	index := map[netip.Addr]int{}
