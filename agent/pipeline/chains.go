@@ -32,9 +32,9 @@ func (g *PodGroup) clientMatch() (match of.Term, rank uint16) {
 	return regSource.Is(fromPod), 0
 }
 
-// addPodGroups adds the groups in s.PodGroups and the DNAT flows of their endpoints. A Pod may have a session affinity
-// from before its group existed. If that affinity names an endpoint that is not in the group, further flows pick
-// another endpoint.
+// addPodGroups adds the groups in s.PodGroups, from which local Pods pick a Service endpoint, and the DNAT flows of
+// these endpoints. A Pod may have a session affinity from before its group existed. So addPodGroups also adds flows
+// that pick again if the affinity names an endpoint that is not in the Pod's group.
 func (s *Service) addPodGroups(l *List, c uint64) {
 	for i, g := range s.PodGroups {
 		s.addGroupAndDNAT(l, c, g.ID, g.Backends)

@@ -47,12 +47,13 @@ func (n *Node) addClientRules(l *List, v6 bool) {
 	}
 }
 
-// ClientMarks adds the mangle rules that let policies tell the node's own connections from those of Pods that pass
-// through the host. The rules mark the node's own packets, and preserve the source addresses of Pods.
+// ClientMarks adds the mangle rules that let policies tell the node's own connections from the connections of Pods that
+// pass through the host. The rules mark the node's own packets, and preserve the source addresses of Pods. They slow
+// every packet through the host, so call ClientMarks only while policies select a local Pod or connections are being
+// recorded.
 //
-// It adds nothing unless the node has the kernel datapath, policies and the setting fastPath. The rules slow every
-// packet through the host, so it is called only while policies select a local Pod or connections are being recorded.
-// Without fastPath, Node.Netfilter adds the same rules permanently.
+// ClientMarks adds nothing unless the node has the kernel datapath, policies and the setting fastPath. Without
+// fastPath, Node.Netfilter adds the same rules permanently.
 func (n *Node) ClientMarks(l *List) {
 	if n.nodeMark() == 0 || !n.Cfg.FastPath {
 		return
@@ -82,8 +83,8 @@ func (n *Node) preserveClientIPs(l *List, v6 bool, match string) {
 }
 
 // addClientSNATFlows adds the flows that SNAT a connection from the host to the gateway's address, after policies have
-// checked it. This is needed if the source is an address to which a local Pod cannot reply: the Pod's own address, or
-// NodePortVIP. It adds nothing if policies are off.
+// checked the connection. The SNAT is needed if the source is an address to which a local Pod cannot reply: the Pod's
+// own address, or NodePortVIP. addClientSNATFlows adds nothing if policies are off.
 func (n *Node) addClientSNATFlows(l *List, c uint64, v6 bool) {
 	if !n.Cfg.HasPolicies() {
 		return

@@ -120,10 +120,10 @@ func saveResolverEndpoints(l *List, c uint64, r Resolver, priority uint16, more 
 	}
 }
 
-// DomainSubject adds the flows and meters for a sandbox to which a policy rule with domain names applies. They copy the
-// sandbox's DNS answers to the agent, and reserve source ports for the agent's own DNS queries. If policies are
-// enforced, they also send the sandbox's denied egress packets to the agent. The agent delays these packets in case a
-// pending DNS answer allows them.
+// DomainSubject adds the flows and meters for a sandbox to which a policy rule with domain names applies. The flows
+// copy the sandbox's DNS answers to the agent, and reserve source ports for the agent's own DNS queries. If policies
+// are enforced, the flows also send the sandbox's denied egress packets to the agent. The agent delays these packets in
+// case a pending DNS answer allows them.
 func (n *Node) DomainSubject(l *List, c uint64, ofport uint32, ips []netip.Prefix, resolvers []Resolver) {
 	// The limit includes empty answers. A DNS search path causes many, and flows cannot tell them from the others.
 	replies := uint32(n.Cfg.DomainReplies())
@@ -170,8 +170,8 @@ func (n *Node) AllAnswers(l *List, c uint64, resolvers []Resolver) {
 }
 
 // Release returns the packet-out actions that re-inject a denied packet which the agent has delayed, so that policies
-// check it again. The caller must pass a new generation whenever an address has been allowed. Otherwise the datapath
-// may use the cached denial of an earlier packet with the same registers.
+// check the packet again. The actions write the generation into a register. The caller must change the generation
+// whenever an address has been allowed, so that the datapath does not reuse the cached denial of an earlier packet.
 func Release(generation uint64) []of.Action {
 	return []of.Action{regReleased.Set(1 + generation%255), of.Resubmit(TableRoot)}
 }
@@ -218,10 +218,10 @@ func EndpointIn(o datapath.Object) (endpoint netip.Addr) {
 func IsHeld(userdata []byte) bool { return len(userdata) > 0 && userdata[0] == userdataHeld }
 
 // DomainClause adds the conjunctive match flow that makes the address way.Server a peer of some policy rules, for
-// packets from the Pod address way.Client only. The parameter rules has the conjunction actions of these rules. The
-// parameter p is their common position in the order of evaluation, which gives the table and the priority.
-func (n *Node) DomainClause(l *List, c uint64, p policy.Place, way unit.Way, rules []of.Action) {
-	n.addClauseFlows(l, c, p, append(matchNetwork(hostPrefix(way.Server), true), of.SrcAddr(way.Client)), rules)
+// packets from the Pod address way.Client only. The flow has the given conjunction actions, one for each rule. The
+// parameter p is the rules' common position in the order of evaluation, which gives the table and the priority.
+func (n *Node) DomainClause(l *List, c uint64, p policy.Place, way unit.Way, conjunctions []of.Action) {
+	n.addClauseFlows(l, c, p, append(matchNetwork(hostPrefix(way.Server), true), of.SrcAddr(way.Client)), conjunctions)
 }
 
 // Remembered is a DNS answer in the form that the agent stores in a flow, so that it survives a restart. It records

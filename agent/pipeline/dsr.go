@@ -31,6 +31,9 @@ import (
 //
 // Endpoints that are not behind a tunnel (on a node's host network, outside the cluster, or without encapsulation) get
 // the usual NAT.
+
+// dsrIdleSeconds is the idle timeout of the learned flow that records which node serves a direct server return
+// connection.
 const dsrIdleSeconds = 300
 
 // HasDSR reports whether the node needs the flows for direct server return. That is the case if it has a tunnel, and
@@ -43,10 +46,10 @@ func (n *Node) HasDSR() bool {
 }
 
 // addDSRLearning adds the flows that learn which node serves each direct server return connection to the Service
-// address and port f. The parameter base matches the packets for that address and port.
+// address and port f. The terms in base match the packets for that address and port.
 //
-// As with session affinity, the learned flows are deleted when the address, its traffic policy or its source ranges
-// change. For TCP, they are deleted only with the address.
+// The switch deletes the learned flows when the address is removed. For protocols other than TCP, it also deletes them
+// when the traffic policy or the source ranges change.
 func (s *Service) addDSRLearning(l *List, c uint64, base []of.Term, f *Frontend) {
 	eth := uint64(of.EthTypeIPv4)
 	src := of.IPSrc
@@ -130,15 +133,15 @@ func (s *Service) addDSREntryFlows(l *List, c uint64, match []of.Term, to func(g
 const firstDSRBucketID = 1 << 20
 
 // addDSRGroup adds the OpenFlow group that picks the endpoint's node for clients outside the cluster, with direct
-// server return. The parameter cluster has the endpoints of ClusterGroup.
+// server return. The caller passes the endpoints of ClusterGroup.
 //
 // The group hashes header fields, so OVS looks for a learned flow, picks and learns in one pass. With dp_hash, the pick
 // would be a separate cached flow. OVS would run that flow again when the group changes, and overwrite the learned
 // choice.
-func (s *Service) addDSRGroup(l *List, cluster []endpoint) {
-	buckets := make([]of.Bucket, len(cluster))
-	for i := range cluster {
-		buckets[i] = of.Bucket{ID: firstDSRBucketID + uint32(i), Weight: 100, Actions: s.pickNodeActions(i, cluster)}
+func (s *Service) addDSRGroup(l *List, endpoints []endpoint) {
+	buckets := make([]of.Bucket, len(endpoints))
+	for i := range endpoints {
+		buckets[i] = of.Bucket{ID: firstDSRBucketID + uint32(i), Weight: 100, Actions: s.pickNodeActions(i, endpoints)}
 	}
 	if len(buckets) == 0 {
 		buckets = refuseBucket()
@@ -150,11 +153,11 @@ func (s *Service) addDSRGroup(l *List, cluster []endpoint) {
 	s.addHashGroup(l, s.DSRGroup, buckets, fields)
 }
 
-// pickNodeActions returns the actions that select the node of the endpoint cluster[i], for direct server return. They
-// identify the node by loading an address into the endpoint register. That is the endpoint's address or, if the
+// pickNodeActions returns the actions that select the node of endpoints[i], for direct server return. The actions
+// identify the node by loading an address into the endpoint register. They load the endpoint's address or, if the
 // endpoint is outside its node's Pod CIDR, the first address of that CIDR.
-func (s *Service) pickNodeActions(i int, cluster []endpoint) []of.Action {
-	actions := cluster[i].actions
+func (s *Service) pickNodeActions(i int, endpoints []endpoint) []of.Action {
+	actions := endpoints[i].actions
 	if b := s.Cluster[i]; b.Via.IsValid() && !b.Via.Contains(b.Addr()) { // an IPPool address may move to another node
 		return append([]of.Action{s.regEndpoint().SetAddr(b.Via.Addr())}, actions[1:]...)
 	}
@@ -214,6 +217,7 @@ func (n *Node) addDSRStaticFlows(l *List, c uint64, v6 bool) {
 
 // addDSRPeerFlow adds the flow that tunnels direct server return packets to the node with the address peer, if their
 // endpoint is in the Pod network cidr. The flow does not decrement the TTL, because the host has done so already.
+// Nothing is added unless HasDSR is true.
 func (n *Node) addDSRPeerFlow(l *List, c uint64, cidr netip.Prefix, peer netip.Addr) {
 	if !n.HasDSR() {
 		return

@@ -12,11 +12,14 @@ const setDirect = "TOWTANK-DIRECT"
 
 // addDSRHostRules adds the iptables rules that exempt direct server return connections from the host's conntrack. The
 // host sees only one direction, so conntrack would treat all packets after the SYN as invalid, and many firewalls drop
-// invalid packets.
+// invalid packets. Nothing is added unless the setting proxyAll is on and HasDSR is true.
 //
-// UDP has no such problem, and stays tracked. So do clients on links other than the uplink, because the node may
-// masquerade them. The node's own connections also stay tracked. So do connections from a Pod or a virtual address that
-// a Service sends to a direct server return address.
+// The following traffic stays tracked:
+//
+//   - UDP, which has no such problem,
+//   - clients on links other than the uplink, because the node may masquerade them,
+//   - the node's own connections, and
+//   - connections from a Pod or a virtual address that a Service sends to a direct server return address.
 func (n *Node) addDSRHostRules(l *List, v6 bool) {
 	if !n.Cfg.ProxyAll || !n.HasDSR() {
 		return

@@ -43,8 +43,8 @@ func (n *Node) searchOriginMAC(source byte) of.MAC {
 var matchSearchMAC = of.EthSrc.IsMasked(of.Num(searchMACPrefix<<32), of.Num(0xffff<<32))
 
 // addSearchStaticFlows adds the Service-independent flows that pass a TCP packet from node to node, to find the node
-// that has its direct server return connection (see Search). Some flows tunnel the packet to the next node. The others
-// end the search when the packet returns to the node that began it.
+// that has its direct server return connection (see Search). The flows tunnel the packet to the next node, and end the
+// search when the packet returns to the node that began it.
 func (n *Node) addSearchStaticFlows(l *List, c uint64, v6 bool) {
 	tcp := of.L4(v6, of.ProtoTCP)
 	for source, output := range []of.Action{fromTunnel: of.OutputInPort(), fromGateway: of.Output(n.TUN)} {

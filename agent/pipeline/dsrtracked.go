@@ -69,39 +69,39 @@ func (s *Service) hasSlots() bool {
 }
 
 // addDSRSlotFlows adds the flows that pick the node for direct server return by some bits of the client's source port,
-// with one flow for each value of these bits. The parameter cluster has the endpoints of ClusterGroup. The flows ignore
-// the lowest bit of the port, because Linux gives even ports to clients.
-func (s *Service) addDSRSlotFlows(l *List, c uint64, cluster []endpoint) {
+// with one flow for each value of these bits. The caller passes the endpoints of ClusterGroup. The flows ignore the
+// lowest bit of the port, because Linux gives even ports to clients.
+func (s *Service) addDSRSlotFlows(l *List, c uint64, endpoints []endpoint) {
 	const minSlots = 64
-	count := max(slotCount(len(cluster)), minSlots)
-	if len(cluster) == 1 {
+	count := max(slotCount(len(endpoints)), minSlots)
+	if len(endpoints) == 1 {
 		count = 1
 	}
 	match := terms(of.L4(s.V6, s.Proto), regService.Is(uint64(s.ClusterGroup)), regDSR.Is(1))
 	for slot, i := range assignSlots(s.Cluster, count) {
 		port := of.TCPSrc.IsMasked(of.Num(uint64(slot)<<1), of.Num(uint64(count-1)<<1))
-		flow(l, c, tableServicePart, 210, append(slices.Clip(match), port), s.pickNodeActions(i, cluster)...)
+		flow(l, c, tableServicePart, 210, append(slices.Clip(match), port), s.pickNodeActions(i, endpoints)...)
 	}
 }
 
-// assignSlots builds a Maglev hash table with count slots, and returns the index of the backend for each slot. count
-// must be a power of two. The backends take turns, each with its own order of preference. So their shares differ by at
-// most one slot, and most slots keep their backend when another backend is added.
-func assignSlots(backends []Backend, count int) []int {
+// assignSlots builds a Maglev hash table with numSlots slots, and returns the index of the backend for each slot.
+// numSlots must be a power of two. The backends take turns, each with its own order of preference. So their shares
+// differ by at most one slot, and most slots keep their backend when another backend is added.
+func assignSlots(backends []Backend, numSlots int) []int {
 	type preference struct{ next, step int }
 	preferences := make([]preference, len(backends))
 	for i, b := range backends {
 		h := fnv.New64a()
 		_, _ = h.Write([]byte(b.String()))
 		sum := h.Sum64() * 0x9e3779b97f4a7c15 // spreads the last bytes, in which addresses differ, to the high bits
-		preferences[i] = preference{int(sum>>48) % count, int(sum>>32&0xffff) | 1}
+		preferences[i] = preference{int(sum>>48) % numSlots, int(sum>>32&0xffff) | 1}
 	}
-	owners := slices.Repeat([]int{-1}, count)
-	for turn := range count {
+	owners := slices.Repeat([]int{-1}, numSlots)
+	for turn := range numSlots {
 		i := turn % len(backends)
 		w := &preferences[i]
 		for owners[w.next] >= 0 {
-			w.next = (w.next + w.step) % count
+			w.next = (w.next + w.step) % numSlots
 		}
 		owners[w.next] = i
 	}

@@ -32,8 +32,9 @@ func (n *Node) EgressIP(l *List, unit string, ip netip.Addr, mark uint16) {
 // the tunnel in hybrid mode, although the host has a direct route to the Pod. Both are borrowed from encryption, which
 // hybrid mode does not support.
 //
-// Without them, the host of the Pod's node would see only the replies, and would track them as a new connection. That
-// conntrack entry would clash with the SNAT entry if the Pod's node holds the Egress IP earlier or later.
+// If the replies took the direct route, the host of the Pod's node would see only the replies, and would track them as
+// a new connection. That conntrack entry would clash with the SNAT entry if the Pod's node holds the Egress IP earlier
+// or later.
 const (
 	replyMark  = 1 << encryptedBit
 	replyTable = host.WireGuardTable
@@ -184,8 +185,9 @@ func (n *Node) PodEgressRemote(l *List, unit string, mac of.MAC, pod, ip netip.A
 	n.LeaveByHolder(l, Leaving{Unit: unit, MAC: mac, Pod: pod}, ip)
 }
 
-// PodEgressUnknown adds the flows that drop a Pod's traffic to the outside until its Egress is known. They have a lower
-// priority than the flows of the Egress, which therefore override them.
+// PodEgressUnknown adds the flow that drops a Pod's traffic to the outside until the Pod's Egress is known. With the
+// setting strictEgress, it also adds a flow like the one of StrictSource. Both flows have a lower priority than the
+// flows of the Egress, which therefore override them.
 func (n *Node) PodEgressUnknown(l *List, unit string, mac of.MAC, pod netip.Addr) {
 	flow(l, Cookie(CookieSandbox, unit), TableEgressMark, 195, matchPod(mac, pod))
 	n.addStrictSourceFlow(l, Cookie(CookieSandbox, unit), 200, mac, pod)

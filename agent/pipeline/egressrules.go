@@ -60,7 +60,7 @@ func (n *Node) EgressRules(l *List, ip netip.Addr, mark uint16) {
 // connection does not leave with the node's address. SNAT rules are missing if the host has rejected them, or if Antrea
 // set the mark.
 //
-// It is for the kernel datapath. Each unit whose flows set a mark adds these drop rules. As static rules of the node,
+// The drop rules are for the kernel datapath. Each unit whose flows set a mark adds them. As static rules of the node,
 // they would be installed before the Egresses are known, and would cut off Egress traffic during an upgrade.
 func (n *Node) dropUnknownMarks(l *List, v6 bool) {
 	n.saveMark(l, v6)
@@ -69,8 +69,9 @@ func (n *Node) dropUnknownMarks(l *List, v6 bool) {
 		"-i %s -m mark ! --mark 0x0/%#x -m connmark ! --mark 0x0/%#[2]x -j DROP", n.Cfg.ToHost.Name, MarkMask)
 }
 
-// DropsUnknownMarks reports whether the object o is one of the iptables rules that drop connections with an unknown
-// Egress mark, or their chain, or the jump to that chain. These objects must outlive every flow that sets a mark.
+// DropsUnknownMarks reports whether the object o is needed to drop connections with an unknown Egress mark. Such an
+// object is a mangle rule with one of the priorities that dropUnknownMarks uses, the chain of these rules, or the jump
+// to that chain. These objects must outlive every flow that sets a mark.
 func DropsUnknownMarks(o datapath.Object) bool {
 	t, ok := o.(host.IPTables)
 	if !ok || t.Table != "mangle" {
@@ -80,8 +81,9 @@ func DropsUnknownMarks(o datapath.Object) bool {
 	return (t.Chain == chainMark && needed) || t.Chain == "PREROUTING"
 }
 
-// EgressMarkOf returns the Egress IP and the mark in a SNAT rule that EgressRules has built, in this or an earlier
-// release. It returns false for any other rule.
+// EgressMarkOf returns the Egress IP and the packet mark in a SNAT rule that EgressRules has built, in this or an
+// earlier release. It recognises the SNAT rules with the priorities bandEgress and egressSource, and returns false for
+// any other rule.
 func EgressMarkOf(t host.IPTables) (netip.Addr, Mark, bool) {
 	hasSNATPriority := t.Priority == bandEgress || t.Priority == egressSource
 	if t.Table != "nat" || t.Chain != chainEgress || !hasSNATPriority {

@@ -43,17 +43,17 @@ func (e *endpoint) compare(o endpoint) int {
 }
 
 // begin prepares the cache for a new rendering of the Service port. The parameter n is the expected number of
-// endpoints, counted over all groups. The cached entries are discarded if the protocol has changed, or the table in
-// which packets continue after a group (next).
-func (e *Endpoints) begin(cookie uint64, proto, next uint8, n int) {
+// endpoints, counted over all groups. nextTable is the table in which packets continue after a group. The cached
+// entries are discarded if the protocol or nextTable has changed.
+func (e *Endpoints) begin(cookie uint64, proto, nextTable uint8, n int) {
 	e.previous = e.current
 	e.current = nil
-	if e.proto != proto || e.nextTable != next {
+	if e.proto != proto || e.nextTable != nextTable {
 		e.previous = nil
 	}
 	e.cookie = cookie
 	e.proto = proto
-	e.nextTable = next
+	e.nextTable = nextTable
 	e.current = make([]endpoint, 0, n)
 }
 

@@ -6,8 +6,9 @@ import "towtank/datapath/host"
 // only with the setting hostRulesFirst.
 const chainAccept = "TOWTANK-ACCEPT" // filter
 
-// addForwardRules adds the rules that let the host forward Pod traffic, whatever the policy of its FORWARD chain. Our
-// DROP rules always come first, because a rule of the host might accept their packets.
+// addForwardRules adds the iptables rules that let the host forward Pod traffic, whatever the policy of its FORWARD
+// chain. Towtank's DROP rules always come first, because a rule of the host might accept the packets that they drop.
+// The position of the ACCEPT rules depends on the setting hostRulesFirst:
 //
 //	default           TOWTANK-FORWARD (drop, accept) ──▶ the host's rules ──▶ its final REJECT or policy
 //	hostRulesFirst    TOWTANK-FORWARD (drop) ──▶ the host's rules ──▶ TOWTANK-ACCEPT ──▶ its final REJECT or policy

@@ -11,9 +11,9 @@ import (
 	of "towtank/datapath/openflow"
 )
 
-// EgressMoving adds the rules for an Egress IP whose conntrack entries are being copied between two nodes. They drop
-// the packets of connections that conntrack does not know yet, so that both ends retransmit. Otherwise the node would
-// send a reset to the server, or give the Pod's packet another source port.
+// EgressMoving adds the iptables rules for an Egress IP whose conntrack entries are being copied between two nodes. The
+// rules drop the packets of connections that conntrack does not know yet, so that both ends retransmit. Without the
+// rules, the node would send a reset to the server, or give the Pod's packet another source port.
 func (n *Node) EgressMoving(l *List, ip netip.Addr, mark uint16) {
 	for _, proto := range []string{"tcp", "udp"} {
 		rule(l, ip.Is6(), "filter", chainInput, bandOurs+10, "-d %s -p %s -m conntrack --ctstate INVALID,NEW -j DROP",
@@ -32,18 +32,18 @@ func (n *Node) EgressMoving(l *List, ip netip.Addr, mark uint16) {
 }
 
 // HolderEntries returns the two conntrack entries that the node with an Egress IP needs in order to forward the
-// connection c. The result ofHost is the host's SNAT entry. The result ofSwitch is the switch's entry, which is needed
-// only if the Pod is on another node.
-func HolderEntries(c boundary.EgressConnection, mark uint16) (ofHost, ofSwitch datapath.OpenConnection) {
-	ofHost = datapath.OpenConnection{Replied: c.Replied, Closing: c.Closing, Seconds: max(c.Seconds, 1)}
-	ofHost.ConntrackEntry = datapath.ConntrackEntry{
+// connection c. hostEntry is the host's SNAT entry. switchEntry is the switch's entry, which is needed only if the Pod
+// is on another node.
+func HolderEntries(c boundary.EgressConnection, mark uint16) (hostEntry, switchEntry datapath.OpenConnection) {
+	hostEntry = datapath.OpenConnection{Replied: c.Replied, Closing: c.Closing, Seconds: max(c.Seconds, 1)}
+	hostEntry.ConntrackEntry = datapath.ConntrackEntry{
 		Proto: c.Proto, OrigSrc: c.Pod, OrigDst: c.Server, ReplySrc: c.Server, ReplyDst: c.As, Mark: uint32(mark),
 	}
-	ofSwitch = ofHost
-	ofSwitch.Zone = zoneMain(c.Pod.Addr().Is6())
-	ofSwitch.ReplyDst = c.Pod
-	ofSwitch.Mark = fromTunnel
-	return ofHost, ofSwitch
+	switchEntry = hostEntry
+	switchEntry.Zone = zoneMain(c.Pod.Addr().Is6())
+	switchEntry.ReplyDst = c.Pod
+	switchEntry.Mark = fromTunnel
+	return hostEntry, switchEntry
 }
 
 // IsFromPod reports whether the conntrack entry e is in the switch's main zone, and belongs to a connection that a

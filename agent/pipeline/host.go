@@ -28,7 +28,7 @@ const (
 	setServices      = "TOWTANK-SERVICE"  // addresses that the bridge serves
 )
 
-// The base priorities of the rules in a chain. Lower numbers come first.
+// The base priorities of Towtank's iptables rules within a chain. Lower numbers come first.
 const (
 	bandUntracked  = 100 // raw: tunnels
 	bandTracked    = 150 // raw: exceptions to bandDirect
@@ -417,10 +417,10 @@ func (n *Node) masqueradePods(l *List, from netip.Prefix) {
 		notToPods)
 }
 
-// snatOnUplink adds the iptables rules that SNAT packets on the uplink to the node's transport address. The parameter
-// from is the source address or prefix to translate, and match is further iptables match text. The parameter order is
-// added to the rules' priorities. Packets whose source port is the tunnel or gossip port also get another source port.
-func (n *Node) snatOnUplink(l *List, v6 bool, order int, from any, match string) {
+// snatOnUplink adds the iptables rules that SNAT packets on the uplink to the node's transport address. The rules apply
+// to the given source, an address or a prefix. The string match is further iptables match text, and offset is added to
+// the rules' priorities. Packets whose source port is the tunnel or gossip port also get another source port.
+func (n *Node) snatOnUplink(l *List, v6 bool, offset int, src any, match string) {
 	own, ok := n.Cfg.Transport(v6)
 	if !ok {
 		return
@@ -433,10 +433,10 @@ func (n *Node) snatOnUplink(l *List, v6 bool, order int, from any, match string)
 		ports = append(ports, fromPort("tcp", port), fromPort("udp", port))
 	}
 	for _, port := range ports {
-		rule(l, v6, "nat", chainPostrouting, bandMasquerade-40+order, "-s %s -o %s %s %s-j SNAT --to-source %s", from,
+		rule(l, v6, "nat", chainPostrouting, bandMasquerade-40+offset, "-s %s -o %s %s %s-j SNAT --to-source %s", src,
 			n.Cfg.Uplink, port, match, withEphemeralPorts(own))
 	}
-	rule(l, v6, "nat", chainPostrouting, bandMasquerade-20+order, "-s %s -o %s %s-j SNAT --to-source %s", from,
+	rule(l, v6, "nat", chainPostrouting, bandMasquerade-20+offset, "-s %s -o %s %s-j SNAT --to-source %s", src,
 		n.Cfg.Uplink, match, own)
 }
 
@@ -525,10 +525,10 @@ func (n *Node) HealthPort(l *List, port uint16, balancers []netip.Addr) {
 	}
 }
 
-// NodePort adds the ipset entry that makes the host send traffic for a NodePort to the bridge. The parameter node is
-// the local address at which the port is served.
-func (n *Node) NodePort(l *List, node netip.Addr, proto uint8, port uint16) {
-	e, err := host.PortEntry(setName(setNodePorts, node.Is6()), node, proto, port)
+// NodePort adds the ipset entry that makes the host send traffic for a NodePort to the bridge. nodeAddr is the local
+// address at which the port is served.
+func (n *Node) NodePort(l *List, nodeAddr netip.Addr, proto uint8, port uint16) {
+	e, err := host.PortEntry(setName(setNodePorts, nodeAddr.Is6()), nodeAddr, proto, port)
 	Add(l, e, err)
 }
 

@@ -128,14 +128,14 @@ var (
 	regAllowedBy     = openflow.Reg(11).All()        // the rule that allowed the packet, see ObservedRule
 )
 
-// Values of regSource and of the same bits of ct_mark.
+// Values of the register regSource, and of ctSource in ct_mark. They record where a packet entered the bridge.
 const (
 	fromTunnel  = 1
 	fromGateway = 2
 	fromPod     = 3
 )
 
-// Values of regDest.
+// Values of the register regDest, which records where a packet leaves the bridge. The value 0 means a local Pod.
 const (
 	toTunnel  = 1
 	toGateway = 2
@@ -154,7 +154,7 @@ const (
 	lbLearn    = 3 // an endpoint has been picked, and must be stored in a learned flow
 )
 
-// Bits of ct_mark.
+// The bits of ct_mark in which flows keep the state of a connection.
 var (
 	ctSource  = openflow.CTMark.Range(0, 3)
 	ctService = openflow.CTMark.Range(4, 4) // destination was translated
@@ -203,8 +203,8 @@ const userdataDenied = 2
 // userdataObserved marks the packet-ins that copy the first packet of a forwarded connection.
 const userdataObserved = 3
 
-// Further values for the userdata of a controller action. They mark copies of DNS answers, denied packets that the
-// agent delays, and the flows that store DNS answers across a restart.
+// These values for the userdata of a controller action mark, in this order: copies of DNS answers, denied packets that
+// the agent delays, and the flows that store DNS answers across a restart.
 const (
 	userdataAnswer = 4 + iota
 	userdataHeld

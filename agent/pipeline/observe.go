@@ -123,8 +123,12 @@ func (n *Node) IsOwn(r *Report) bool {
 // Observe.
 func IsCopy(userdata []byte) bool { return len(userdata) > 0 && userdata[0] == userdataObserved }
 
-// Reported parses a packet-in about an allowed, denied or refused connection. It returns false if the packet-in is of
-// another kind or should not be recorded.
+// Reported parses a packet-in about an allowed, denied or refused connection. It returns false in these cases:
+//
+//   - The packet-in is of another kind.
+//   - The headers of a denied or refused packet cannot be parsed.
+//   - The packet was denied in audit mode, and the switch will send a copy of it too.
+//   - The packet to refuse is a fragment, which the agent re-injects instead.
 func Reported(in *of.PacketIn) (r Report, ok bool) {
 	if len(in.Userdata) == 0 {
 		return r, false

@@ -13,10 +13,10 @@ var linkLocal6 = netip.MustParsePrefix("fe80::/10")
 // Sandbox adds the spoof guard and forwarding flows for one interface of a Pod. For each of the Pod's addresses that is
 // outside the node's Pod CIDRs, it also adds the host objects of PodAddress.
 //
-// The flag routed means that the Pod sends everything to a next hop other than the gateway, and may still have cached
-// that next hop's MAC address (see StandIn). The flag known means that all nodes have a route to the Pod, even outside
-// the Pod CIDRs.
-func (n *Node) Sandbox(l *List, unit string, ofport uint32, mac of.MAC, ips []netip.Prefix, routed, known bool) {
+// isChained means that another CNI plugin created the Pod's routes. The Pod then sends everything to a next hop other
+// than the gateway, and may still have cached that next hop's MAC address (see StandIn). isPooled means that the
+// addresses come from IPPools, so all nodes have a route to them, even outside the Pod CIDRs.
+func (n *Node) Sandbox(l *List, unit string, ofport uint32, mac of.MAC, ips []netip.Prefix, isChained, isPooled bool) {
 	c := Cookie(CookieSandbox, unit)
 	flow(l, c, TableL2Forwarding, 200, terms(of.EthDst.IsMAC(mac)), regOut.Set(uint64(ofport)), regToPort.Set(1),
 		of.Goto(TableCommit))
@@ -33,10 +33,10 @@ func (n *Node) Sandbox(l *List, unit string, ofport uint32, mac of.MAC, ips []ne
 		}
 		n.addNeighbourFlows(l, c, ofport, mac, a)
 		enter := []of.Action{regSource.Set(fromPod), regFromLocal.Set(1)}
-		if routed {
+		if isChained {
 			enter = append(enter, of.EthDst.SetMAC(n.GWMAC))
 		}
-		if routed || n.Cfg.StandsAlone(p) {
+		if isChained || n.Cfg.StandsAlone(p) {
 			enter = append(enter, regRouted.Set(1)) // the Pod's packets are addressed to the gateway's MAC address
 		}
 		reached := terms(ip, regRouted.Is(1), of.DstAddr(a))
@@ -44,7 +44,7 @@ func (n *Node) Sandbox(l *List, unit string, ofport uint32, mac of.MAC, ips []ne
 			reached = terms(ip, of.DstAddr(a)) // packets for the Pod also have the gateway's MAC address
 			n.PodAddress(l, a)
 			n.noShortcutFor(l, c, ip, of.DstAddr(a))
-			if !known {
+			if !isPooled {
 				n.snatUnroutablePod(l, c, a)
 			}
 		} else {

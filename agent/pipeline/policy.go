@@ -177,9 +177,10 @@ func addPolicyEndFlows(l *List, c uint64, v6 bool) {
 }
 
 // PolicySubject adds the flows that send a Pod's new connections in direction d through the policy tables. The
-// parameter a is the Pod's address. If isolated is set, connections that no rule decides are denied. If closed is set,
-// all connections are denied, whatever the rules say. The Pod can always reach itself.
-func (n *Node) PolicySubject(l *List, c uint64, a netip.Addr, d policy.Direction, isolated, closed bool) {
+// parameter a is the Pod's address. If isIsolated is set, connections that no rule decides are denied. If failClosed is
+// set, connections are denied whatever the rules say. Neither flag denies a connection from the Pod to itself, or from
+// the node's own processes to the Pod.
+func (n *Node) PolicySubject(l *List, c uint64, a netip.Addr, d policy.Direction, isIsolated, failClosed bool) {
 	unchecked := terms(of.IPFamily(a.Is6()), of.CTStateText("+new+trk"), regPolicyChecked.Is(0), of.DstAddr(a))
 	if d == policy.Egress {
 		unchecked = append(unchecked[:3], regSource.Is(fromPod), of.SrcAddr(a))
@@ -192,9 +193,9 @@ func (n *Node) PolicySubject(l *List, c uint64, a netip.Addr, d policy.Direction
 			append(matchNetwork(hostPrefix(a), true), regSource.Is(source), of.SrcAddr(a)), allowAction(d))
 	}
 	switch subject := matchNetwork(hostPrefix(a), d == policy.Ingress); {
-	case closed:
+	case failClosed:
 		flow(l, c, tableOf(d, policy.Admin), priorityClosed, subject, denyActions(d, policy.Closed)...)
-	case isolated:
+	case isIsolated:
 		flow(l, c, tableOf(d, policy.Namespaced), priorityIsolated, subject, denyActions(d, policy.Isolated)...)
 	}
 }
@@ -238,15 +239,17 @@ func (n *Node) PolicyRule(l *List, c uint64, p policy.Place, id uint32) {
 	flow(l, c, table, priorityOf(p), terms(of.ConjID.Is(uint64(id))), actions...)
 }
 
-// PolicyClause adds the conjunctive match flows for one match that several policy rules may share. The parameter rules
-// has the conjunction actions of these rules, and p is their position in the order of evaluation.
+// PolicyClause adds the conjunctive match flows for one match that several policy rules may share. The flows have the
+// given conjunction actions, one for each rule. The parameter p is the rules' position in the order of evaluation. The
+// match consists of up to two conditions:
 //
-// If network is valid, it must contain the packet's source address, or the destination address if the flag destination
-// is set. If ports.Proto is not 0, the packet must also have that protocol and a destination port in the range. A value
-// and a mask must be able to express the range.
+//   - If network is valid, the packet's source address is in that network. If the flag destination is set, the
+//     destination address is tested instead.
+//   - If ports.Proto is not 0, the packet has that protocol and a destination port in the range. The caller must pass a
+//     range that one value and mask can express.
 func (n *Node) PolicyClause(l *List, c uint64, p policy.Place, network netip.Prefix, destination bool,
 	ports policy.Ports,
-	rules []of.Action,
+	conjunctions []of.Action,
 ) {
 	var match []of.Term
 	if network.IsValid() {
@@ -258,7 +261,7 @@ func (n *Node) PolicyClause(l *List, c uint64, p policy.Place, network netip.Pre
 			match = append(match, regPort.Field.IsMasked(of.Num(uint64(ports.First)), of.Num(uint64(mask))))
 		}
 	}
-	n.addClauseFlows(l, c, p, match, rules)
+	n.addClauseFlows(l, c, p, match, conjunctions)
 }
 
 func (n *Node) addClauseFlows(l *List, c uint64, p policy.Place, match []of.Term, rules []of.Action) {

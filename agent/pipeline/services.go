@@ -146,7 +146,8 @@ func (s *Service) dnatFlow(c, id uint64, b Backend) (*of.Flow, error) {
 			NAT: of.DNAT(b.Addr(), b.Port()), Exec: markService}).Build()
 }
 
-// These actions are built once and shared by all Services. They must not be modified.
+// These OpenFlow actions mark a connection as translated by a Service, mark a packet as routed, and record that its
+// endpoint has been picked. They are built once and shared by all Services, and must not be modified.
 var (
 	markService = []of.Action{ctService.Set(1)}
 	setRouted   = regRouted.Set(1)
@@ -289,10 +290,10 @@ func (s *Service) learnAffinity(f *Frontend) of.Action {
 	}
 }
 
-// learnCookie returns the cookie of the flows that the switch learns for the Service address and port f. The first
-// argument names their purpose: "affinity" or "dsr".
-func (s *Service) learnCookie(what string, f *Frontend) uint64 {
-	return Cookie(CookieService, fmt.Sprintf("%s %s %s:%d %t %v", what, s.Unit, f.Addr, f.Port, f.Local, f.Sources))
+// learnCookie returns the cookie of the flows that the switch learns for the Service address and port f. The purpose is
+// "affinity" or "dsr".
+func (s *Service) learnCookie(purpose string, f *Frontend) uint64 {
+	return Cookie(CookieService, fmt.Sprintf("%s %s %s:%d %t %v", purpose, s.Unit, f.Addr, f.Port, f.Local, f.Sources))
 }
 
 // ServiceAddress adds the flow that refuses connections to the unused ports of the Service address a. Services that

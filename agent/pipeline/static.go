@@ -15,14 +15,14 @@ func flow(l *List, cookie uint64, table uint8, priority uint16, match []of.Term,
 
 func terms(t ...of.Term) []of.Term { return t }
 
-// track returns the ct action that commits a connection in the main conntrack zone, and continues in the table next.
-// The commit runs the given actions, which set bits of ct_mark, and also records regSource in ct_mark.
+// track returns the ct action that commits a connection in the main conntrack zone, and continues in nextTable. The
+// commit runs the given actions, which set bits of ct_mark, and also records regSource in ct_mark.
 //
 // Unless n.KeepsPorts is set, the connection gets another source port if its reply tuple is already in use. That can
 // happen if a client connects to an endpoint both directly and through a Service.
-func (n *Node) track(v6 bool, next uint8, marks ...of.Action) of.CT {
+func (n *Node) track(v6 bool, nextTable uint8, marks ...of.Action) of.CT {
 	exec := append(marks, of.Move(regSource, ctSource))
-	ct := of.CT{Commit: true, Zone: zoneMain(v6), Table: of.ToTable(next), Exec: exec}
+	ct := of.CT{Commit: true, Zone: zoneMain(v6), Table: of.ToTable(nextTable), Exec: exec}
 	if !n.KeepsPorts {
 		ct.NAT = of.FreePort()
 	}
@@ -42,8 +42,8 @@ func (n *Node) asGateway(v6 bool) *of.NAT {
 }
 
 // fromHost returns the actions that classify a packet from the gateway port, followed by the given actions. On the
-// kernel datapath they clear the Egress mark, which replies still carry. Otherwise the host would route the tunnel
-// packets by that mark too, into the VLAN of the Egress IP.
+// kernel datapath, the classification clears the Egress mark, which replies still carry. If the mark stayed, the host
+// would route the tunnel packets by it too, into the VLAN of the Egress IP.
 func (n *Node) fromHost(then ...of.Action) []of.Action {
 	a := []of.Action{regSource.Set(fromGateway)}
 	if !n.MarkInMAC {

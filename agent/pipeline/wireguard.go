@@ -52,7 +52,7 @@ var wireGuardAddress = netip.MustParsePrefix("169.254.0.251/32")
 
 var encryptedMark = of.PktMark.Range(encryptedBit, encryptedBit)
 
-// withEncryptionMark returns the given actions. If the node encrypts, it first prepends an action that sets the
+// withEncryptionMark returns the given actions, preceded by one more action if the node encrypts. That action sets the
 // encryption bit of the packet mark to the given value. The host routes tunnel packets with that bit through WireGuard.
 func withEncryptionMark(cfg *config.Config, value uint64, then ...of.Action) []of.Action {
 	if !cfg.Encrypts() {
@@ -204,9 +204,10 @@ func (n *Node) wireGuardFilter(l *List, v6 bool) {
 		n.Cfg.ToHost.Name, tunnel)
 }
 
-// EncryptTo adds a WireGuard peer, and makes the address a one of its allowed IPs, so that the node accepts the peer's
-// packets from that address. It also adds the route that encrypts tunnel packets to the address. With required
-// encryption, the route always exists. With preferred encryption, it exists only while the peer has a live session.
+// EncryptTo adds a WireGuard peer, and makes the address a one of the peer's allowed IPs, so that the node accepts the
+// peer's packets from that address. It also adds the route that encrypts tunnel packets to the address. With required
+// encryption, the route always exists. With preferred encryption, the route exists only while the peer has a live
+// session. EncryptTo adds nothing if this node has no transport address in the IP family of the address.
 func (n *Node) EncryptTo(l *List, a netip.Addr, peer state.WireGuardPeer) {
 	own, ok := n.Cfg.Transport(a.Is6())
 	if !ok {

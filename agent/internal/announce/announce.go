@@ -11,13 +11,13 @@ import (
 	"towtank/datapath"
 )
 
-// Notice is a datapath object that is sent on a schedule instead of being installed: an Announcement or a
-// TunnelNeighbour.
+// Notice is a datapath object that stands for a gratuitous ARP (Announcement) or for a lookup of a tunnel peer's MAC
+// address (TunnelNeighbour). It is sent on a schedule instead of being installed.
 type Notice interface {
 	datapath.Object
-	// Plan returns the delays after which the notice should be sent when it replaces last, which is nil for a new
-	// notice. If last equals the notice, Open vSwitch may have lost its neighbour cache.
-	Plan(last Notice) []time.Duration
+	// Plan returns the delays after which the notice should be sent when it replaces oldNotice, which is nil for a new
+	// notice. If oldNotice equals the notice, Open vSwitch may have lost its neighbour cache.
+	Plan(oldNotice Notice) []time.Duration
 	// Every returns the interval at which the notice is also repeated, or 0 if it is not repeated.
 	Every() time.Duration
 }
@@ -64,11 +64,15 @@ func textIf(text string, is bool) string {
 	return ""
 }
 
-// Plan returns the delays after which the announcement should be sent when it replaces the notice last. A new address
-// is announced at once and again after repeatAfter, unless Found is set. The same happens when Link or Round changes,
-// or when Found is cleared. When Named becomes true, the address is announced once, after repeatAfter.
-func (a Announcement) Plan(last Notice) []time.Duration {
-	was, known := last.(Announcement)
+// Plan returns the delays after which the gratuitous ARP should be sent when the announcement replaces oldNotice. For a
+// new address, oldNotice is nil. The first case that applies decides:
+//
+//   - The address is new, and Found is set: no delays.
+//   - The address is new, Link or Round has changed, or Found has been cleared: 0 and repeatAfter.
+//   - Named has become true: repeatAfter.
+//   - In all other cases: no delays.
+func (a Announcement) Plan(oldNotice Notice) []time.Duration {
+	was, known := oldNotice.(Announcement)
 	switch {
 	case !known && a.Found:
 		return nil
@@ -81,8 +85,8 @@ func (a Announcement) Plan(last Notice) []time.Duration {
 }
 
 // Every returns the interval at which the announcement is repeated: a minute, or contestedEvery while Contested is set.
-// It is always repeated, because the node that held the address before may release it late, and send packets from it
-// until then.
+// The repetition never stops, because the node that held the address before may release the address late, and send
+// packets from it until then.
 func (a Announcement) Every() time.Duration {
 	if a.Contested {
 		return contestedEvery
@@ -90,8 +94,8 @@ func (a Announcement) Every() time.Duration {
 	return time.Minute
 }
 
-// TunnelNeighbour makes the userspace datapath resolve the MAC address of a tunnel peer in advance. Otherwise the
-// datapath would drop the packet that triggers the resolution.
+// TunnelNeighbour makes the userspace datapath resolve the MAC address of a tunnel peer in advance. That is needed
+// because the datapath drops a packet for a peer whose MAC address it does not know yet.
 type TunnelNeighbour struct {
 	IP netip.Addr
 	// Node is the node that has the address, or "" if that is unknown.
@@ -127,14 +131,16 @@ func (n TunnelNeighbour) String() string {
 		textIf(" contested", n.Contested)
 }
 
-// Plan returns the delays after which the tunnel peer's MAC address should be resolved when n replaces the notice last.
-// Usually it is resolved once, immediately. If the IP address has moved to another node, it is resolved again after
-// releaseDelay, because the switch may miss that node's gratuitous ARP.
+// Plan returns the delays after which the tunnel peer's MAC address should be resolved when n replaces oldNotice. For a
+// new peer, oldNotice is nil. The first case that applies decides:
 //
-// Nothing is planned if the node is unknown. If the node has just left the gossip, the address is resolved only if it
-// is Contested, after releaseDelay.
-func (n TunnelNeighbour) Plan(last Notice) []time.Duration {
-	was, known := last.(TunnelNeighbour)
+//   - The node that has the IP address is unknown: no delays.
+//   - The IP address has moved to another node, or may just have moved: 0 and releaseDelay. The second lookup is needed
+//     because the switch may miss the gratuitous ARP of the new node.
+//   - The node has just left the gossip: releaseDelay if Contested is set, and no delays if it is not.
+//   - In all other cases: 0.
+func (n TunnelNeighbour) Plan(oldNotice Notice) []time.Duration {
+	was, known := oldNotice.(TunnelNeighbour)
 	holderChanged := was.Node != n.Node || was.Successor != n.Successor || (was.Term != 0 && was.Term < n.Term)
 	switch {
 	case n.Node == "":

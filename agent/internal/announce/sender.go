@@ -11,8 +11,9 @@ import (
 	"towtank/datapath"
 )
 
-// Sender sends gratuitous ARPs and resolves tunnel neighbours. The Store has one Notice for each of these jobs, and the
-// Notice gives the schedule. Notices that are added together and are due at the same time share one timer.
+// Sender sends gratuitous ARPs, and resolves the MAC addresses of tunnel peers. Each of these jobs is described by a
+// value of the type Notice, which also gives the schedule. Jobs that are added together and are due at the same time
+// share one timer.
 type Sender struct {
 	env  *tables.Env
 	last map[datapath.Key]*Notice // Timers compare the pointers to detect that their notice was replaced.
@@ -21,8 +22,9 @@ type Sender struct {
 // NewSender returns a sender that has sent nothing.
 func NewSender(env *tables.Env) *Sender { return &Sender{env: env, last: map[datapath.Key]*Notice{}} }
 
-// Put applies operations that add, replace or delete notices, and schedules the sending of the new notices. The
-// operations count as complete when Put returns.
+// Put adds, replaces or deletes the Sender's jobs, as the given operations specify. A job (see the type Notice) is a
+// gratuitous ARP or a lookup of a tunnel peer's MAC address. For each added or replaced job, Put sends what is due now,
+// and starts timers for the later sends. It does not report whether a send has succeeded.
 func (s *Sender) Put(ops []datapath.Op) {
 	planned := map[time.Duration][]datapath.Key{}
 	regular := map[time.Duration][]*Notice{}
@@ -93,8 +95,8 @@ func (s *Sender) send(keys []datapath.Key) {
 	})
 }
 
-// resolveTries and resolveRetry are the number of attempts to resolve a tunnel neighbour that does not reply, and the
-// delay between them. Together the attempts last longer than the kernel's three ARP requests, one per second. So an
+// resolveTries is the number of attempts to resolve a tunnel peer that does not reply, and resolveRetry is the delay
+// between the attempts. Together the attempts last longer than the kernel's three ARP requests, one per second. So an
 // address that came up in the meantime gets a new request.
 const (
 	resolveTries = 9

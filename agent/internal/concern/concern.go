@@ -146,12 +146,11 @@ func Only(env *tables.Env) []reads.Keyed[string] {
 	return In(keys.Keyed)
 }
 
-// Settled reports whether the named unit needs no new rendering, and the node has all of that unit's objects. If
-// Settled is called while rendering or from a reads.Graph rule, the caller runs again when the node next acknowledges
-// or rejects the named unit.
-func Settled(env *tables.Env, name string) bool {
-	state.Of(env).Units.Read(name)
-	return env.IsClean(name) && env.Store.Realised(name)
+// Settled reports whether the unit unitName needs no new rendering, and the node has all of that unit's objects. A
+// rendering or a reads.Graph rule that calls Settled runs again when the node next acknowledges or rejects that unit.
+func Settled(env *tables.Env, unitName string) bool {
+	state.Of(env).Units.Read(unitName)
+	return env.IsClean(unitName) && env.Store.Realised(unitName)
 }
 
 // OnNode returns a function that reports whether the Store knows an object to be installed on the node. The lookup is
@@ -194,11 +193,11 @@ func Waits(c *Concern, kind string) string {
 	return ""
 }
 
-// Spares reports whether a unit may get its flows although the network policy units of the given kind are still waiting
-// for an input to sync. The parameter guarded is the name of that unit, such as a sandbox. See Units.Spares.
-func Spares(c *Concern, kind, guarded string) bool {
+// Spares reports whether the unit unitName, such as a sandbox, may get its flows early. Normally it would wait for the
+// network policy units of the given kind, which are themselves waiting for an input to sync. See Units.Spares.
+func Spares(c *Concern, kind, unitName string) bool {
 	b := c.binding(kind)
-	return b.spares != nil && b.spares(guarded)
+	return b.spares != nil && b.spares(unitName)
 }
 
 // Urgent reports whether the changed units of the given kind must be rendered now, although the rendering of that kind

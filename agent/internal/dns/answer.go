@@ -163,8 +163,8 @@ func isHostName(name string) bool {
 	return name != "" && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-_.") == ""
 }
 
-// Matches reports whether a name matches a pattern of a policy. Both are in lower case and have no final dot. A leading
-// * stands for one or more whole labels.
+// Matches reports whether a domain name matches a domain name pattern from a policy. The caller must pass both in lower
+// case and without a final dot. A leading * in the pattern stands for one or more whole labels.
 func Matches(pattern, name string) bool {
 	if suffix, wild := strings.CutPrefix(pattern, "*"); wild {
 		return strings.HasSuffix(name, suffix)

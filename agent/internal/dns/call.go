@@ -13,11 +13,11 @@ type Call struct {
 	reply *reassemblyBuffer
 }
 
-// NewCall returns a Call that will send query from the given client port, and the SYN segment that opens the
-// connection. start is the initial sequence number.
-func NewCall(port uint16, start uint32, query []byte) (*Call, Segment) {
-	c := &Call{port: port, initialSeq: start, query: withLengthPrefix(query)}
-	return c, Segment{From: port, To: Port, Seq: start, Flags: syn}
+// NewCall returns a Call that will send the DNS query from the given client port, and the SYN segment that opens the
+// connection. The SYN has the sequence number initialSeq.
+func NewCall(port uint16, initialSeq uint32, query []byte) (*Call, Segment) {
+	c := &Call{port: port, initialSeq: initialSeq, query: withLengthPrefix(query)}
+	return c, Segment{From: port, To: Port, Seq: initialSeq, Flags: syn}
 }
 
 // Port returns the client's port.

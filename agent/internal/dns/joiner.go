@@ -136,26 +136,26 @@ func (j *Joiner) addSegment(p Packet, now time.Time) [][]byte {
 	return x.messages()
 }
 
-// add stores the bytes in piece, which belong at the position at of the datagram or TCP stream. If last is set, these
-// bytes end the datagram or stream. Contiguous bytes that were already received are not overwritten.
-func (x *reassemblyBuffer) add(at uint32, piece []byte, last bool) {
-	if last {
-		x.end = at + uint32(len(piece))
+// add stores a piece of a datagram or TCP stream, which belongs at the given byte position. If isFinal is set, the
+// piece ends the datagram or stream. Contiguous bytes that were already received are not overwritten.
+func (x *reassemblyBuffer) add(position uint32, piece []byte, isFinal bool) {
+	if isFinal {
+		x.end = position + uint32(len(piece))
 		x.hasEnd = true
 	}
-	ahead := int(int32(at - x.next))
+	ahead := int(int32(position - x.next))
 	switch {
-	case ahead > 0 && len(piece) > len(x.outOfOrder[at]) && len(x.outOfOrder) < maxPieces:
+	case ahead > 0 && len(piece) > len(x.outOfOrder[position]) && len(x.outOfOrder) < maxPieces:
 		if x.outOfOrder == nil {
 			x.outOfOrder = map[uint32][]byte{}
 		}
-		x.bytes += len(piece) - len(x.outOfOrder[at])
-		x.outOfOrder[at] = append([]byte(nil), piece...)
+		x.bytes += len(piece) - len(x.outOfOrder[position])
+		x.outOfOrder[position] = append([]byte(nil), piece...)
 	case ahead <= 0 && -ahead < len(piece):
 		for _, b := range piece[-ahead:] {
 			x.appendByte(b)
 		}
-		x.mergeOutOfOrder(at)
+		x.mergeOutOfOrder(position)
 	}
 }
 
@@ -166,10 +166,10 @@ func (x *reassemblyBuffer) appendByte(b byte) {
 }
 
 // mergeOutOfOrder moves buffered out-of-order pieces to the end of x.data once the gap before them has closed. It looks
-// at the pieces that start between the position from and x.next. Each piece advances x.next, which may make further
-// pieces contiguous.
-func (x *reassemblyBuffer) mergeOutOfOrder(from uint32) {
-	for at := from; len(x.outOfOrder) > 0 && at != x.next+1; at++ {
+// at the pieces that start between startPosition and x.next. Each piece advances x.next, which may make further pieces
+// contiguous.
+func (x *reassemblyBuffer) mergeOutOfOrder(startPosition uint32) {
+	for at := startPosition; len(x.outOfOrder) > 0 && at != x.next+1; at++ {
 		piece := x.outOfOrder[at]
 		delete(x.outOfOrder, at)
 		x.bytes -= len(piece)
@@ -201,7 +201,7 @@ func (j *Joiner) drop(unwanted func(*reassemblyBuffer) bool) {
 	j.buffers = slices.DeleteFunc(j.buffers, unwanted)
 }
 
-// trim drops the oldest buffers until the rest fit within maxBuffers and maxBytes.
+// trim drops the oldest reassembly buffers until the remaining buffers fit within maxBuffers and maxBytes.
 func (j *Joiner) trim() {
 	bytes := 0
 	for i, x := range slices.Backward(j.buffers) {

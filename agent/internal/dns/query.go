@@ -10,7 +10,8 @@ import (
 	"towtank/internal/lib/checksum"
 )
 
-// maxReplyBytes is the EDNS0 UDP payload size of our queries. Replies up to this size are not fragmented.
+// maxReplyBytes is the EDNS0 UDP payload size in the queries that Query builds. Replies of up to this size fit into one
+// packet on any IPv6 link.
 const maxReplyBytes = 1232
 
 // Query returns a DNS query for the A records of name, or for its AAAA records if v6 is set.

@@ -8,7 +8,7 @@ import (
 	"towtank/internal/lib/checksum"
 )
 
-// The flags of TCP.
+// The bits in the flags byte of a TCP header.
 const (
 	fin = 1 << iota
 	syn

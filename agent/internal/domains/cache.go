@@ -17,9 +17,12 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// maxAddresses is the default size of one sandbox's DNS cache, in pairs of an address and a name. The limit applies to
-// the names that the Pod's policy rules match. All other names share a separate limit of a quarter of that. A single
-// name may also use at most a quarter of maxAddresses in each IP family. The oldest entries are evicted first.
+// maxAddresses is the default size of one sandbox's DNS cache, in pairs of an address and a name. The oldest entries
+// are evicted first. The size sets three limits:
+//
+//   - The names that the Pod's policy rules match share maxAddresses entries.
+//   - All other names share a further maxAddresses/4 entries.
+//   - A single name has at most maxAddresses/4 entries in each IP family.
 const maxAddresses = 1024
 
 const (
@@ -112,8 +115,8 @@ func matchesAny(patterns []string, name string) bool {
 
 func (d *Domains) capacity() int { return cmp.Or(d.env.Cfg.Thresholds.DomainAddresses, maxAddresses) }
 
-// preferred returns the first addresses of the DNS answer, up to the number that the cache keeps for one name. It keeps
-// the first ones because clients prefer them.
+// preferred returns the first addresses of the DNS answer, up to the number that the cache keeps for one name. Clients
+// try the first addresses first.
 func (d *Domains) preferred(answer dns.Answer) []dns.Address {
 	return answer.Addresses[:min(len(answer.Addresses), d.capacity()/4)]
 }
@@ -179,9 +182,9 @@ func (d *Domains) promote(pod string, patterns []string) {
 	}
 }
 
-// remember adds the address and name in r to the sandbox's cache x, or refreshes their existing entry. The entry
-// becomes the newest in the eviction list lru, and does not expire before the given lifetime has passed. remember
-// returns the entry.
+// remember adds the address and name in r to the sandbox's cache x, or refreshes the existing entry for that pair. It
+// returns the entry. The entry becomes the newest in the eviction list lru, and does not expire before the given
+// lifetime has passed.
 func (d *Domains) remember(x *podCache, lru *list.List, r pipeline.Remembered, lifetime time.Duration) *entry {
 	e := &entry{Remembered: r, learnedAt: d.env.Clock.Now()}
 	if i := slices.IndexFunc(x.byWay[r.Way], func(e *entry) bool { return e.Name == r.Name }); i >= 0 {
@@ -261,8 +264,8 @@ func (d *Domains) publish(x *podCache, way unit.Way) {
 	d.state.Answers.Put(way, row, len(row) > 0)
 }
 
-// restore fills the caches from the flows in which the previous agent stored them. Each entry gets its full lifetime
-// again, because the Pod may have received the address again while no agent was running.
+// restore fills the DNS caches at start-up, from the flows in dump in which the previous agent stored the entries. Each
+// entry gets its full lifetime again, because the Pod may have received the address again while no agent was running.
 func (d *Domains) restore(dump []datapath.Object) {
 	if d.lookupsEnabled() {
 		d.markRestoredForLookup()
@@ -279,7 +282,7 @@ func (d *Domains) restore(dump []datapath.Object) {
 }
 
 // NameOf returns the domain name for which the Pod address way.Client most recently received the address way.Server
-// from DNS. If no name is cached, it falls back to UnconfirmedName, which may return "".
+// from DNS. If no name is cached, it returns the result of UnconfirmedName, which may be "".
 func (d *Domains) NameOf(way unit.Way) string {
 	x := d.caches[way.Client]
 	if x == nil || len(x.byWay[way]) == 0 {

@@ -26,8 +26,8 @@ const (
 	maxTries    = 3
 )
 
-// Caller has the functions that the agent needs to open its own connections to resolvers. Without them, DNS replies
-// over TCP cannot be confirmed, and their addresses are not allowed.
+// Caller has the functions that the agent needs to open its own connections to resolvers. If either function is nil,
+// DNS replies over TCP cannot be confirmed, so policies do not allow the addresses in these replies.
 type Caller struct {
 	// PacketOut injects a frame into the switch with the given actions, as if it had arrived on port.
 	PacketOut func(port uint32, actions []openflow.Action, frame []byte)
@@ -159,16 +159,18 @@ func (d *Domains) handleCallSegment(x *podCache, s dns.Segment, route pipeline.R
 	}
 }
 
-// commonAddresses returns the addresses that two DNS replies for the same name have in common. The parameter claimed is
-// the reply that the Pod received, and own is the reply to the agent's repeated query. Each TTL is the Pod's, but at
-// most one second more than the agent's; the extra second allows for a cache that counts TTLs down.
-func commonAddresses(claimed, own dns.Answer) (list []dns.Address) {
+// commonAddresses returns the addresses that are both in the DNS reply that a Pod received (podReply), and in the reply
+// to the agent's repeated query (agentReply). It returns none if the replies are for different names.
+//
+// Each TTL comes from podReply, but is at most one second more than the TTL in agentReply. The extra second allows for
+// a cache that counts TTLs down.
+func commonAddresses(podReply, agentReply dns.Answer) (list []dns.Address) {
 	seconds := map[netip.Addr]uint32{}
-	for _, a := range own.Addresses {
+	for _, a := range agentReply.Addresses {
 		seconds[a.Addr] = max(seconds[a.Addr], a.TTLSeconds+1)
 	}
-	for _, a := range claimed.Addresses {
-		if maxTTL, has := seconds[a.Addr]; has && own.Name == claimed.Name {
+	for _, a := range podReply.Addresses {
+		if maxTTL, has := seconds[a.Addr]; has && agentReply.Name == podReply.Name {
 			list = append(list, dns.Address{Addr: a.Addr, TTLSeconds: min(a.TTLSeconds, maxTTL)})
 		}
 	}
@@ -176,17 +178,17 @@ func commonAddresses(claimed, own dns.Answer) (list []dns.Address) {
 }
 
 // finishConfirmation ends the check of the DNS reply c, which a Pod received over TCP. It removes the reply from the
-// queue, caches the addresses in confirmed, and starts to check the next queued replies.
-func (d *Domains) finishConfirmation(x *podCache, c *unconfirmedReply, confirmed []dns.Address) {
+// queue, caches the addresses in confirmedAddrs, and starts to check the next queued replies.
+func (d *Domains) finishConfirmation(x *podCache, c *unconfirmedReply, confirmedAddrs []dns.Address) {
 	x.endCall(c)
 	x.unconfirmed = slices.DeleteFunc(x.unconfirmed, func(other *unconfirmedReply) bool { return other == c })
 	for _, a := range c.Addresses {
 		remove(x.unconfirmedByAddress, a.Addr, c)
 	}
-	if len(confirmed) < len(c.Addresses) {
+	if len(confirmedAddrs) < len(c.Addresses) {
 		d.counts.Unconfirmed++
 	}
-	d.learn(x, dns.Answer{Name: c.Name, Addresses: confirmed})
+	d.learn(x, dns.Answer{Name: c.Name, Addresses: confirmedAddrs})
 	d.startPendingCalls(x)
 }
 
@@ -199,7 +201,7 @@ func (x *confirmationQueue) dropUnconfirmed() {
 }
 
 // cancelQueries drops all DNS queries that the agent has queued or started on behalf of a Pod. It is called when the
-// Pod no longer has policy rules with domain names, because the switch then stops hiding these queries from the Pod.
+// Pod no longer has policy rules with domain names, because the switch would then deliver the replies to the Pod.
 func (d *Domains) cancelQueries(pod string) {
 	for _, s := range d.state.View.SandboxesOf.Peek(pod) {
 		for _, ip := range s.IPs {

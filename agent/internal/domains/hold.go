@@ -37,10 +37,10 @@ type heldPacket struct {
 // Domains.Hold).
 type holdUsage struct{ packets, bytes int }
 
-// Hold delays a packet that policies have denied, because a DNS reply that is still being processed may allow it. The
-// packet waits until flows that allow it are installed, or until a timeout expires. Hold then calls p.Release exactly
-// once, which sends the packet through the policies again. If too many packets from the same client are waiting, the
-// packet is released immediately.
+// Hold delays a packet that policies have denied, because a DNS reply that is still being processed may allow the
+// packet. The delay ends when flows that allow the packet are installed, or when a timeout expires. Hold then calls
+// p.Release exactly once, which sends the packet through the policies again. If too many packets from the same client
+// are waiting, there is no delay.
 func (d *Domains) Hold(p packetin.Held) {
 	drop := p.Drop
 	send := p.Release

@@ -61,18 +61,18 @@ func (d *Domains) markRestoredForLookup() {
 	}
 }
 
-// markForLookup schedules DNS lookups for a Pod whose policy rules have new domain name patterns. The slice before has
-// the previous patterns, whose names need no lookup. A Pod that is not running yet is skipped, because it cannot have
-// cached any DNS replies.
-func (d *Domains) markForLookup(pod string, before []string) {
+// markForLookup schedules DNS lookups for a Pod whose policy rules have new domain name patterns. The slice oldList
+// has the previous patterns; names that match them need no new lookup. A Pod that is not running yet is skipped,
+// because it cannot have cached any DNS replies.
+func (d *Domains) markForLookup(pod string, oldList []string) {
 	isRunning := slices.ContainsFunc(d.state.View.SandboxesOf.Peek(pod), func(s *state.Sandbox) bool {
 		return d.restored[s.Unit()] || d.hasFlows(s)
 	})
 	if covered, noted := d.needsLookup[pod]; noted {
-		before = slices.DeleteFunc(slices.Clone(covered), func(p string) bool { return !slices.Contains(before, p) })
+		oldList = slices.DeleteFunc(slices.Clone(covered), func(p string) bool { return !slices.Contains(oldList, p) })
 	}
 	if isRunning {
-		d.needsLookup[pod] = before
+		d.needsLookup[pod] = oldList
 	}
 }
 
@@ -128,9 +128,9 @@ func (d *Domains) recordExpiry(x *podCache, e *entry) {
 	}
 }
 
-// Denied is called for a connection that policies have denied. If it is an egress connection to an address that has
-// expired from the Pod's DNS cache, the agent resolves the names of that address again. That happens only once for each
-// expiry.
+// Denied is called for a connection that policies have denied. If the connection is egress, and its destination has
+// expired from the Pod's DNS cache, Denied resolves the names that recordExpiry has remembered for that destination. It
+// does so only once for each expiry.
 func (d *Domains) Denied(drop rule.Drop) {
 	x := d.caches[drop.From]
 	if x == nil || len(x.expired) == 0 || drop.Direction != rule.Egress {

@@ -131,9 +131,9 @@ func (d *Domains) leadsToResolver(route pipeline.Route) bool {
 	})
 }
 
-// stillSendsTo reports whether the switch still has the DNAT flow for a removed endpoint of the resolver r. That
-// happens if the update of the resolver's Service is rate-limited or was rejected. It returns false while the update is
-// being written, because the state of the flow is then unknown.
+// stillSendsTo reports whether the switch still has the DNAT flow for a removed endpoint of the resolver r. The flow
+// remains if the update of the resolver's Service is rate-limited or was rejected. stillSendsTo returns false while the
+// update is being written, because the state of the flow is then unknown.
 func (d *Domains) stillSendsTo(r pipeline.Resolver, endpoint netip.Addr) bool {
 	name := cmp.Or(r.PortName, strings.ToLower(rule.ProtocolName(r.Proto)))
 	port := unit.ServicePort.Of(unit.Port{Service: r.Service, Name: name, V6: r.Address.Is6()})

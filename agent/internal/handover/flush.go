@@ -24,15 +24,16 @@ type flushRequest struct {
 	tries   int
 }
 
-// A flush request is retried for as long as a node can keep its Egress IPs while its agent is down.
+// flushRetryInterval and maxFlushTries control the retries of a request to delete conntrack entries (see RequestFlush).
+// The retries last as long as a node can keep its Egress IPs while its agent is down.
 const (
 	flushRetryInterval = 2 * time.Second
 	maxFlushTries      = 150
 )
 
 // RequestFlush asks the node that holds the Egress IP x.As to delete the conntrack entries of the Pod address x.Pod.
-// TCP entries are deleted only if podIsGone is set; otherwise those connections keep their source address. RequestFlush
-// does nothing if the node has no tunnel, or the agent has no HandoverSeams.
+// TCP entries are deleted only if podIsGone is set, so the TCP connections of a running Pod keep their source address.
+// RequestFlush does nothing if this node has no tunnel, or the agent has no HandoverSeams.
 func (h *Handovers) RequestFlush(x Exit, podIsGone bool) {
 	if h.seams != nil && h.view.Cfg.HasTunnel() {
 		h.flushRequests[x] = &flushRequest{withTCP: podIsGone}

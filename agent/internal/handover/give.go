@@ -78,12 +78,12 @@ func (h *Handovers) prepareReply(m boundary.Handover) *replyState {
 	return a
 }
 
-// expire makes the conntrack entries of handed-over TCP connections expire in one second, if their Egress IP has left
-// this node. The slice given has the connections that were handed over. This node does not see these connections close.
-// It would otherwise keep their entries for days, and hand them over again if the address returned.
-func (h *Handovers) expire(given []boundary.EgressConnection) {
+// expire makes this node's conntrack entries for handed-over TCP connections expire in one second. It does so for each
+// of sentConnections whose Egress IP has left this node. This node does not see these connections close. Without
+// expire, it would keep their entries for days, and hand them over again if the address returned.
+func (h *Handovers) expire(sentConnections []boundary.EgressConnection) {
 	var list []boundary.EgressConnection
-	for _, c := range given {
+	for _, c := range sentConnections {
 		if ip := c.As.Addr(); c.Proto == openflow.ProtoTCP && !h.addresses.IsOurs(ip) && !h.view.Addresses.Has(ip) {
 			list = append(list, aboutToExpire(c))
 		}
@@ -97,32 +97,31 @@ func aboutToExpire(c boundary.EgressConnection) boundary.EgressConnection {
 	return c
 }
 
-// connectionOf converts the conntrack entry e to its form in a handover message. The parameter pod is the connection's
-// source before SNAT, and as is the source afterwards.
+// connectionOf converts the conntrack entry e to its form in a handover message. podSrc is the connection's source
+// before SNAT, and snatSrc is the source after SNAT.
 //
 // An established TCP entry with at most five minutes left gets a timeout of one day, which is kube-proxy's setting. The
 // kernel shortens the timeout while data is unacknowledged, and the node that takes over the connection may see no
-// further packet that resets it.
-func connectionOf(e datapath.OpenConnection, pod, as netip.AddrPort) boundary.EgressConnection {
+// further packet that resets the timeout.
+func connectionOf(e datapath.OpenConnection, podSrc, snatSrc netip.AddrPort) boundary.EgressConnection {
 	const day, unacknowledged = 86400, 300
 	if e.Proto == openflow.ProtoTCP && e.Replied && !e.Closing && e.Seconds <= unacknowledged {
 		e.Seconds = day
 	}
-	return boundary.EgressConnection{Proto: e.Proto, Pod: pod, Server: e.ReplySrc, As: as, Replied: e.Replied,
+	return boundary.EgressConnection{Proto: e.Proto, Pod: podSrc, Server: e.ReplySrc, As: snatSrc, Replied: e.Replied,
 		Closing: e.Closing, Seconds: e.Seconds}
 }
 
 // filteredConnections is an optional extension of datapath.KernelConnections, which can list conntrack entries by their
 // SNAT address.
 type filteredConnections interface {
-	// OpenConnectionsAs lists the entries whose source is translated to one of the addresses in as. It may list other
-	// entries too.
-	OpenConnectionsAs(as []netip.Addr, done func([]datapath.OpenConnection, error))
+	// OpenConnectionsAs lists the entries whose source is translated to one of snatIPs. It may list other entries too.
+	OpenConnectionsAs(snatIPs []netip.Addr, done func([]datapath.OpenConnection, error))
 }
 
 // listConntrack lists the node's conntrack entries, and passes them to the callback together with a flag that is true
-// on success. An error is logged. If any SNAT addresses are given, entries that are not translated to one of them may
-// be left out.
+// on success. It logs any error. If the list of SNAT addresses is not empty, the callback may get only the entries that
+// are translated to one of these addresses.
 func (h *Handovers) listConntrack(as []netip.Addr, then func([]datapath.OpenConnection, bool)) {
 	done := func(all []datapath.OpenConnection, err error) {
 		if err != nil {
@@ -190,24 +189,24 @@ func translatedTo(ips []netip.Addr, all []datapath.OpenConnection) []boundary.Eg
 	return list
 }
 
-// connectionDelta compares two listings of Egress connections, and returns the conntrack updates that lead from the
-// earlier listing (before) to the later one (now). First come the TCP connections that have ended, marked to expire.
-// Then come the connections that are new, have changed state, or whose remaining timeout has more than doubled. No two
-// updates share a tuple, so they can be written in any order.
-func connectionDelta(before, now []boundary.EgressConnection) []boundary.EgressConnection {
-	if len(before) == 0 {
-		return now
+// connectionDelta compares two listings of Egress connections, and returns the conntrack updates that lead from oldList
+// to newList. First come the TCP connections that have ended, marked to expire. Then come the connections that are new,
+// have changed state, or whose remaining timeout has more than doubled. No two updates share a tuple, so they can be
+// written in any order.
+func connectionDelta(oldList, newList []boundary.EgressConnection) []boundary.EgressConnection {
+	if len(oldList) == 0 {
+		return newList
 	}
-	at := make(map[[37]byte]int, len(before))
-	stays := make([]bool, len(before))
-	for i := range before {
-		at[packedTuple(&before[i])] = i
+	at := make(map[[37]byte]int, len(oldList))
+	stays := make([]bool, len(oldList))
+	for i := range oldList {
+		at[packedTuple(&oldList[i])] = i
 	}
 	var gone, changed []boundary.EgressConnection
-	for _, c := range now {
+	for _, c := range newList {
 		if i, known := at[packedTuple(&c)]; known {
 			stays[i] = true
-			b := before[i]
+			b := oldList[i]
 			if b.Pod == c.Pod && b.Replied == c.Replied && b.Closing == c.Closing && b.Seconds >= c.Seconds/2 {
 				continue
 			}
@@ -218,7 +217,7 @@ func connectionDelta(before, now []boundary.EgressConnection) []boundary.EgressC
 	for _, c := range changed {
 		replaced[natTuple{c.Proto, c.Pod, c.Server}] = true
 	}
-	for i, c := range before {
+	for i, c := range oldList {
 		if !stays[i] && c.Proto == openflow.ProtoTCP && !replaced[natTuple{c.Proto, c.Pod, c.Server}] {
 			gone = append(gone, aboutToExpire(c))
 		}
@@ -257,9 +256,11 @@ func (h *Handovers) replyForPods(m boundary.Handover) {
 }
 
 // listPodConnections finds the connections of this node's Pods that use one of the Egress IPs in ips, according to the
-// Egresses that apply at the time of the call. The callback receives the connections in two forms, and a flag that is
-// true on success. The first form is the switch's conntrack entries. The second is for a handover message, and assumes
-// that SNAT has preserved the source ports.
+// Egresses that apply at the time of the call. The callback receives three arguments:
+//
+//   - the switch's conntrack entries for the connections,
+//   - the same connections for a handover message, assuming that SNAT has preserved the source ports, and
+//   - a flag that is true on success.
 func (h *Handovers) listPodConnections(ips []netip.Addr,
 	then func([]datapath.OpenConnection, []boundary.EgressConnection, bool)) {
 	moves := func(r conntrack.Route) bool { return slices.Contains(ips, r.As) }

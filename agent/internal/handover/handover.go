@@ -38,7 +38,8 @@ import (
 // the address's open connections.
 type Phase int
 
-// The phases. The package comment shows them.
+// The phases in which this node takes over the connections of an Egress IP. None means that no handover is in progress.
+// The package comment shows the messages of each phase.
 const (
 	None Phase = iota
 	Copying
@@ -46,7 +47,8 @@ const (
 	Recovering
 )
 
-// Addresses tells a Handovers which node has each Egress IP. The Egress concern implements it.
+// Addresses is the interface through which Handovers learns which node holds each Egress IP. The Egress concern
+// implements it.
 type Addresses interface {
 	// IsOurs reports whether this node holds an address or has been chosen to hold it.
 	IsOurs(netip.Addr) bool

@@ -52,8 +52,8 @@ type round struct {
 	lastPort map[natTuple]uint16
 }
 
-// natTuple identifies a connection by its protocol, its source and its server. The source, in the field as, is usually
-// the address and port after SNAT, as the server sees them.
+// natTuple identifies a connection by its protocol, its source and its server. The source is usually the address and
+// port after SNAT, as the server sees them.
 type natTuple struct {
 	proto      uint8
 	as, server netip.AddrPort
@@ -65,27 +65,31 @@ type recoveredConnection struct {
 	node string
 }
 
-// Take starts to copy the open connections of the Egress IP ip, which has just been assigned to this node. The
-// parameter from names the node that held the address before, or is "" if there was none. If that node is not alive,
-// the connections are recovered from the nodes of the Pods. Otherwise, onNode skips the phase Copying; it means that
-// this node already has the address.
+// Take starts to copy the open connections of the Egress IP ip, which has just been assigned to this node. oldHolder is
+// the node that held the address before, or "" if there was none. hasAddress means that this node has already
+// configured the address. The handover starts in one of three phases:
 //
-// Addresses that are taken in the same loop iteration share their messages and conntrack listings.
-func (h *Handovers) Take(ip netip.Addr, from string, onNode bool) {
+//   - Recovering, if oldHolder is not alive. The connections then come from the nodes of the Pods.
+//   - Completing, if oldHolder is alive and hasAddress is set.
+//   - Copying, in all other cases.
+//
+// Addresses that are taken in the same loop iteration can share their messages and conntrack listings.
+func (h *Handovers) Take(ip netip.Addr, oldHolder string, hasAddress bool) {
 	phase := Copying
 	switch {
-	case !h.view.IsAlive(from):
+	case !h.view.IsAlive(oldHolder):
 		phase = Recovering
-	case onNode:
+	case hasAddress:
 		phase = Completing
 	}
-	h.begin(ip, from, phase, false)
+	h.begin(ip, oldHolder, phase, false)
 }
 
-// TakeMissing fetches the connections of the Egress IP ip from the named node, which also forwarded traffic for that
-// address during a network partition. It adds only the connections that do not conflict with this node's conntrack
-// entries.
-func (h *Handovers) TakeMissing(ip netip.Addr, from string) { h.begin(ip, from, Completing, true) }
+// TakeMissing fetches the connections of the Egress IP ip from otherNode, which also forwarded traffic for that address
+// during a network partition. It adds only the connections that do not conflict with this node's conntrack entries.
+func (h *Handovers) TakeMissing(ip netip.Addr, otherNode string) {
+	h.begin(ip, otherNode, Completing, true)
+}
 
 func (h *Handovers) begin(ip netip.Addr, from string, phase Phase, onlyMissing bool) {
 	i := slices.IndexFunc(h.moves, func(m *move) bool {
@@ -152,8 +156,8 @@ func (h *Handovers) giveUp(m *move) {
 	}
 }
 
-// Advance sends the handover and flush requests that are due. It also gives up on any phase that waits for a node that
-// has died, if the Egress IP is moving from that node. It is called at the end of each loop iteration.
+// Advance sends the handover and flush requests that are due. It also stops waiting for the previous holder of an
+// Egress IP if that node has died. Advance is called at the end of each loop iteration.
 func (h *Handovers) Advance() {
 	h.sendFlushRequests()
 	for _, m := range slices.Clone(h.moves) {
@@ -304,14 +308,14 @@ func (h *Handovers) filterValid(m *move, list []boundary.EgressConnection) []bou
 	})
 }
 
-// memoize returns a version of the predicate test that caches its result for each address. That pays off because many
+// memoize returns a version of the predicate that caches its result for each address. The cache pays off because many
 // connections share their addresses.
-func memoize(test func(netip.Addr) bool) func(netip.Addr) bool {
+func memoize(predicate func(netip.Addr) bool) func(netip.Addr) bool {
 	results := map[netip.Addr]bool{}
 	return func(a netip.Addr) bool {
 		result, known := results[a]
 		if !known {
-			result = test(a)
+			result = predicate(a)
 			results[a] = result
 		}
 		return result
@@ -330,13 +334,14 @@ func (h *Handovers) entriesOf(list []boundary.EgressConnection) []datapath.OpenC
 	return entries
 }
 
-// resolvePortConflicts checks the connections that the named node has reported for its Pods, after the node that held
-// their Egress IP has failed. It returns the connections to write to conntrack, and the nodes that need a Wake message.
+// resolvePortConflicts gives each recovered Egress connection a unique SNAT source port. The given node has reported
+// the connections in the list for its Pods, after the holder of their Egress IP has failed. The results are the
+// connections to write to conntrack, and the nodes that need a Wake message.
 //
 // Two connections conflict if their Pods use the same source port towards the same server. The failed node's SNAT
 // preserved the port of only one of them, and no node knows which. A wrong guess would make a Pod hang, because the
 // server ignores its packets. So all conflicting TCP connections get ports that the server does not know, which makes
-// the server reset them. For UDP, the first connection wins.
+// the server reset them. Of conflicting UDP connections, only the first is kept.
 func (r *round) resolvePortConflicts(list []boundary.EgressConnection, node string) (out []boundary.EgressConnection,
 	wake []string) {
 	wake = []string{node}

@@ -18,9 +18,9 @@ type lossCounters struct {
 	last map[uint32]openflow.MeterCount
 }
 
-// Metered takes the current counters of all OpenFlow meters, and updates the counts of connection reports that did not
-// reach the agent. A report counts as lost if a meter dropped it. The report of an allowed connection also counts as
-// lost if it had entered the meter by the previous call, and has still not arrived.
+// Metered updates the counts of connection reports that did not reach the agent. The argument has the current counters
+// of all OpenFlow meters. A report counts as lost if a meter dropped it. The report of an allowed connection also
+// counts as lost if it had entered the meter by the previous call, and has still not arrived.
 func (o *Observer) Metered(meters []openflow.MeterCount) {
 	l := &o.losses
 	due := l.offered

@@ -85,8 +85,9 @@ func (o *Observer) verdict(r *pipeline.Report) flowrecord.Verdict {
 	return flowrecord.Dropped
 }
 
-// isDuplicate reports whether the switch's report r belongs to a connection that is already recorded. It remembers the
-// connection for later calls. The parameter x is the record that is being built for the report.
+// isDuplicate reports whether the switch's report r belongs to a connection that is already recorded. If the connection
+// may cause duplicates later, isDuplicate remembers it. The parameter x is the record that is being built for the
+// report.
 //
 // Duplicates have two causes. First, the switch reports every packet that it does not forward, including
 // retransmissions. Second, a UDP reply that arrives after the conntrack entry has expired looks like a new connection

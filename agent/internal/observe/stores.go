@@ -37,9 +37,9 @@ func (r *ring) add(x flowrecord.Record) {
 	r.total++
 }
 
-// after skips the first n records that were ever added, and returns the later ones that are still in the buffer. The
-// result overwritten is the number of later records that the buffer has already overwritten.
-func (r *ring) after(n uint64) (list []flowrecord.Record, overwritten uint64) {
+// after skips the first n records that were ever added, and returns the later records that are still in the buffer.
+// lostCount is the number of later records that the buffer has already overwritten.
+func (r *ring) after(n uint64) (list []flowrecord.Record, lostCount uint64) {
 	first := max(n, r.total-uint64(len(r.records)))
 	for i := first; i < r.total; i++ {
 		list = append(list, r.records[i%maxRecords])
@@ -105,8 +105,8 @@ type connectionKey struct {
 	verdict  flowrecord.Verdict
 }
 
-// recentConnections maps recent connections to the time at which the switch last reported them. To bound its size, the
-// map recent replaces the map older whenever recent is full.
+// recentConnections maps recent connections to the time at which the switch last reported them. It consists of two
+// maps, to bound its size. When the newer map is full, the older map is discarded and a new one is started.
 type recentConnections struct{ recent, older map[connectionKey]time.Time }
 
 func (m *recentConnections) has(c connectionKey, now time.Time) bool {

@@ -15,9 +15,9 @@ const (
 )
 
 // Fragment reports whether the Ethernet frame carries a fragment of an IP packet. For the first fragment of a UDP
-// datagram, it also returns opener, a frame with an empty datagram that has the same addresses and ports. The switch
-// cannot match the ports of a fragment, so the agent sends opener to create the conntrack entry.
-func Fragment(frame []byte) (opener []byte, is bool) {
+// datagram, it also returns emptyFrame, which carries an empty datagram with the same addresses and ports. The switch
+// cannot match the ports of a fragment, so the agent sends emptyFrame to create the conntrack entry.
+func Fragment(frame []byte) (emptyFrame []byte, is bool) {
 	if len(frame) < ethHeader {
 		return nil, false
 	}

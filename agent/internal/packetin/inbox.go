@@ -17,7 +17,8 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// An Inbox produces these events, as well as pipeline.Answer and *pipeline.Report.
+// These are three of the event types that an Inbox passes to its Handle function. The other two are pipeline.Answer and
+// *pipeline.Report.
 type (
 	// Held is a packet that policies have denied, but that a pending DNS reply may allow. The receiver must call
 	// Release exactly once, with the actions that send the packet through the switch again.
@@ -40,7 +41,7 @@ type (
 // is being processed.
 type Send func(actions []openflow.Action, frame []byte) error
 
-// eventKind is a class of events with its own queue limit, so that a flood of one kind leaves room for the others.
+// eventKind is a class of events with its own queue limit, so that a flood of one kind leaves room for the other kinds.
 type eventKind int
 
 const (
@@ -75,8 +76,7 @@ type Inbox struct {
 }
 
 // Take processes a packet-in from the switch, and queues the resulting events. If the pipeline has marked the packet
-// for refusal, Take responds at once through the function send (see Reply), and returns the error of that function.
-// Take keeps no reference to the packet-in.
+// for refusal, Take also calls Reply at once, and returns Reply's error. Take keeps no reference to the packet-in.
 func (b *Inbox) Take(in *openflow.PacketIn, send Send) error {
 	if pipeline.IsHeld(in.Userdata) {
 		frame := bytes.Clone(in.Packet)
@@ -111,15 +111,15 @@ func (b *Inbox) Note(in *openflow.PacketIn) {
 	}
 }
 
-// HeldIn builds the Held event for a packet-in that carries a denied packet. The function release sends that packet
-// through the switch again.
+// HeldIn builds the Held event for a packet-in that carries a denied packet. The callback becomes Held.Release, and
+// must send that packet through the switch again.
 func HeldIn(in *openflow.PacketIn, release func([]openflow.Action)) Held {
 	drop, _ := pipeline.Denied(in)
 	return Held{Drop: drop, Bytes: len(in.Packet), Release: release}
 }
 
-// Hold queues a Held event for a denied packet, which the agent delays in case a pending DNS reply allows it. If the
-// queue is full, Hold calls release immediately, which sends the packet through the switch again.
+// Hold queues a Held event for a denied packet, which the agent delays in case a pending DNS reply allows it. The
+// callback must send the packet through the switch again. If the queue is full, Hold runs the callback immediately.
 func (b *Inbox) Hold(in *openflow.PacketIn, release func([]openflow.Action)) {
 	if !b.add(held, HeldIn(in, release)) {
 		release(pipeline.Release(0))

@@ -7,7 +7,7 @@ import (
 	"towtank/internal/lib/checksum"
 )
 
-// Numbers of protocols and of ICMP, as IANA registers them.
+// IP protocol numbers, ICMP types and codes, the length of a UDP header, and TCP flags.
 const (
 	protoICMP, protoTCP, protoICMPv6        = 1, 6, 58
 	protoUDP, udpHeader                     = 17, 8
@@ -26,8 +26,13 @@ const refusalTTL = 128
 // Refuse builds the response that rejects the given Ethernet frame on behalf of its destination: a RST for TCP, and
 // ICMP port unreachable for other protocols. mac is the source MAC address of the response.
 //
-// It returns nil for frames that must not be answered: non-IP and truncated frames, RSTs, ICMP errors (RFC 1122,
-// section 3.2.2; RFC 9293, section 3.10.7.1), other ICMPv4 messages except echo requests, and fragments (see Fragment).
+// Refuse returns nil for the frames that must not be answered (RFC 1122, section 3.2.2; RFC 9293, section 3.10.7.1):
+//
+//   - non-IP and truncated frames,
+//   - IP fragments (see Fragment),
+//   - TCP RSTs,
+//   - ICMPv6 errors, and
+//   - all ICMPv4 messages that are not echo requests.
 func Refuse(frame []byte, mac [6]byte) []byte {
 	if len(frame) < ethHeader {
 		return nil

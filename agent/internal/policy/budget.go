@@ -106,10 +106,10 @@ func (u *budgetUsage) add(c *policyCost, selected, sign int) {
 type coverageBound struct{ pods, podChanges int }
 
 // currentBound returns an upper bound on the number of Pods that a namespace's peer selectors may match now, without
-// counting the Pods. It starts from the cached bound n. Each Pod change since then adds at most one Pod for each use of
-// a selector; the parameter uses is the number of such uses.
-func (e *enforcer) currentBound(n coverageBound, uses int) int {
-	return n.pods + (e.podChanges-n.podChanges)*uses
+// counting the Pods. selectorUses is how many times the namespace's policies use such a selector. The result is the
+// cached bound n, plus selectorUses for each Pod change since n was computed.
+func (e *enforcer) currentBound(n coverageBound, selectorUses int) int {
+	return n.pods + (e.podChanges-n.podChanges)*selectorUses
 }
 
 func namespaceOfPolicy(name string) string {
@@ -117,7 +117,7 @@ func namespaceOfPolicy(name string) string {
 }
 
 // deriveUsage returns a table with the total size of the NetworkPolicies of each namespace. The table is updated
-// incrementally when a policy changes, or the number of local Pods that it applies to.
+// incrementally when a policy changes, and when a policy starts or stops applying to a local Pod.
 func (e *enforcer) deriveUsage(costs *reads.Table[string, *policyCost]) *reads.Table[string, budgetUsage] {
 	used := reads.Over(e.Graph, map[string]budgetUsage{}, reads.Identical)
 	replace := func(name string, was, is *policyCost, wasSelected, isSelected int) {

@@ -108,12 +108,12 @@ var onLink = []netip.Prefix{
 }
 
 // extraNodeDestinations returns the destinations, besides the nodes' own addresses, at which a Pod can reach processes
-// on the given nodes. The node names must be sorted. The result has the Egress and Service IPs that these nodes hold.
-// If this node is among them, it also has broadcast, multicast and link-local addresses. Only Deny rules match these
-// destinations.
-func (e *enforcer) extraNodeDestinations(sorted []string) (list []netip.Prefix) {
+// on the given nodes. The caller must sort nodeNames. The result has the Egress and Service IPs that these nodes hold.
+// If nodeNames includes this node, the result also has broadcast, multicast and link-local addresses. Only Deny rules
+// match these destinations.
+func (e *enforcer) extraNodeDestinations(nodeNames []string) (list []netip.Prefix) {
 	selected := func(node string) bool {
-		_, found := slices.BinarySearch(sorted, node)
+		_, found := slices.BinarySearch(nodeNames, node)
 		return found
 	}
 	for _, a := range reads.Keys(e.View.EgressesAt.Keyed, netip.Addr.Compare) {

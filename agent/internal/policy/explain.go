@@ -50,24 +50,24 @@ func (e *enforcer) Explain(d rule.Drop) rule.Reason {
 	return r
 }
 
-// DecidingPolicies returns the names of the policies that recently allowed or denied a connection of a Pod in direction
-// d. The parameter subject is the Pod's address. The parameter by is the ID of the deciding rule, or rule.Isolated if
-// no rule matched. A rule ID may have been reassigned since the verdict, so a policy is returned only if it still
-// applies to the Pod in that direction.
-func (e *enforcer) DecidingPolicies(by uint32, d rule.Direction, subject netip.Addr) (policies []string) {
-	owners := e.ownersOf(subject)
+// DecidingPolicies returns the names of the policies that recently allowed or denied a connection in direction d of the
+// Pod with the address podAddr. ruleID is the ID of the deciding rule, or rule.Isolated if no rule matched. A rule ID
+// may have been reassigned since the verdict, so a policy is returned only if it still applies to the Pod in that
+// direction.
+func (e *enforcer) DecidingPolicies(ruleID uint32, d rule.Direction, podAddr netip.Addr) (policies []string) {
+	owners := e.ownersOf(podAddr)
 	if len(owners) == 0 {
 		return nil
 	}
 	picked := e.selectedBy.Get(owners[0].name)
-	if by == rule.Isolated {
+	if ruleID == rule.Isolated {
 		for _, name := range picked {
 			if e.scopes.Get(name).isolates[d] {
 				policies = append(policies, displayName(name))
 			}
 		}
 	}
-	for _, r := range e.byID.Get(by) {
+	for _, r := range e.byID.Get(ruleID) {
 		name := unit.PolicyRule.Of(r.policy + "/" + r.Name)
 		if r.Direction == d && slices.Contains(picked, r.policy) && e.env.IsClean(name) && e.env.Store.Realised(name) {
 			policies = append(policies, displayName(r.policy))

@@ -15,7 +15,7 @@ import (
 
 // peerFlusher flushes the conntrack entries of a peer Pod on another node when the Pod's address is released or passes
 // to a new Pod. Policies are not checked for established connections, so the next Pod with the address must not inherit
-// them.
+// the old Pod's connections.
 type peerFlusher struct {
 	*enforcer
 	generations reads.Mutable[netip.Addr, int] // changes whenever a new Pod gets the address

@@ -71,9 +71,9 @@ func namespaceOf(key string) string {
 }
 
 // addressOwner is a Pod that may currently have a particular address, named by its key in enforcer.members. If several
-// Pods have the address, the highest rank wins: first the newest local sandbox, then Pods on other nodes, and last
-// terminating Pods on other nodes. Remote Pods rank lower because their status may be stale, for example after a
-// reboot.
+// Pods have the address, the Pod with the highest rank counts as its owner. From high to low, the order is: local
+// sandboxes (newest first), Pods on other nodes, and terminating Pods on other nodes. Remote Pods rank lower because
+// their status may be stale, for example after a reboot.
 type addressOwner struct {
 	name string
 	rank int64
@@ -130,10 +130,10 @@ func (e *enforcer) ownersOf(a netip.Addr) []addressOwner {
 	return list[:n]
 }
 
-// newIndex returns a label selector index over the Pods in e.members whose keys the function include accepts. Whenever
-// a selector starts or stops matching a Pod, the index updates e.selectedBy. It then calls the function changed with
-// the selector's ID, and with whether the selector matches now.
-func (e *enforcer) newIndex(include func(name string) bool, changed func(id string, is bool)) *selection.Index[string] {
+// newIndex returns a label selector index over the Pods in e.members. It includes a Pod only if the function filter
+// returns true for the Pod's key. Whenever a selector starts or stops matching a Pod, the index updates e.selectedBy.
+// It then calls onMatch with the selector's ID, and with whether the selector matches now.
+func (e *enforcer) newIndex(filter func(name string) bool, onMatch func(id string, is bool)) *selection.Index[string] {
 	x := selection.New(func(id, name string, is bool) {
 		list := e.selectedBy.Peek(name)
 		if at, _ := slices.BinarySearch(list, id); is {
@@ -142,11 +142,11 @@ func (e *enforcer) newIndex(include func(name string) bool, changed func(id stri
 			list = slices.Delete(list, at, at+1)
 		}
 		e.selectedBy.Put(name, list, len(list) > 0)
-		changed(id, is)
+		onMatch(id, is)
 	})
 	e.members.Follow(func(name string, _, m *member, _, has bool) {
 		switch {
-		case !include(name):
+		case !filter(name):
 		case has && !m.unknown:
 			x.SetLabels(name, m.Labels, true)
 		default:

@@ -69,7 +69,7 @@ func (e *enforcer) watchPeers() {
 }
 
 // missingPeerSource returns boundary.KindPeerPod if policy rules need the watch on the Pods of all nodes, and that
-// watch has not synced. Otherwise it returns "".
+// watch has not synced. In all other cases it returns "".
 func (e *enforcer) missingPeerSource() string {
 	if e.withPodPeers.Len() == 0 {
 		return ""
@@ -101,8 +101,9 @@ func (e *enforcer) canStartWithoutPeers(name string) bool {
 	return !slices.ContainsFunc(s.IPs, func(ip netip.Prefix) bool { return e.isInFlows(ip.Addr()) })
 }
 
-// isInFlows reports whether the most recently rendered policy flows treat the address a as a Pod's address. In the
-// flows that an earlier agent left, an ipBlock of one address looks the same, and so counts too.
+// isInFlows reports whether the most recently rendered policy flows treat the address a as a Pod's address. For the
+// flows that an earlier agent left, it also returns true if an ipBlock consists of just this address, because the two
+// kinds of flows look the same.
 func (e *enforcer) isInFlows(a netip.Addr) bool {
 	if e.podMatched[hostPrefix(a)] {
 		return true

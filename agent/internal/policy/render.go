@@ -110,8 +110,8 @@ func (e *enforcer) renderAddress(l *pipeline.List, p netip.Prefix) (rank datapat
 }
 
 // clausesOfAddress returns the conjunction clauses of the policy rules that select the Pod with the address a. Several
-// Pods may appear to have the address. A Deny rule's clause is then included if it selects any of these Pods, and
-// another rule's clause only if it selects all of them.
+// Pods may appear to have the address. In that case, a Deny rule counts if it selects any of these Pods, and an Allow
+// or Pass rule counts only if it selects all of them.
 func (e *enforcer) clausesOfAddress(a netip.Addr) (result []ruleClause) {
 	owners := e.ownersOf(a)
 	if len(owners) == 1 {

@@ -10,9 +10,9 @@ import (
 	"towtank/agent/internal/rule"
 )
 
-// policyScope describes how a policy affects the Pods that it applies to. Both arrays are indexed by rule.Direction.
-// The field checks is set if the Pods' connections must go through the policy tables. The field isolates is set if
-// connections that no rule allows are denied.
+// policyScope describes how a policy affects the Pods that it applies to. It has two flags for each rule.Direction.
+// checks[d] is set if the Pods' connections in direction d must go through the policy tables. isolates[d] is set if
+// these connections are denied unless a rule allows them.
 type policyScope struct{ checks, isolates [2]bool }
 
 // numberedRule is a rule together with its policy's name and its OpenFlow conjunction ID.
@@ -38,7 +38,7 @@ type ruleClause struct {
 	policy string
 }
 
-// compareClauses orders clauses so that those which share a flow are adjacent.
+// compareClauses orders rule clauses so that clauses with the same match, which share a flow, are adjacent.
 func compareClauses(a, b ruleClause) int {
 	return cmp.Or(compareMatches(a, b), cmp.Compare(a.id, b.id), cmp.Compare(a.clause, b.clause))
 }
@@ -129,14 +129,14 @@ type peerSelector struct {
 	policy string // see ruleClause.policy
 }
 
-// index builds a secondary index over all rules of the given policies. The function entries adds the index entries of
-// one rule. See reads.Index.
+// index builds a secondary index over all rules of the given policies. It calls indexRule for each rule, to add the
+// index entries of that rule. See reads.Index.
 func index[I, E comparable](policies *reads.Table[string, []*numberedRule], order func(a, b E) int,
-	entries func(*numberedRule, func(I, E)),
+	indexRule func(*numberedRule, func(I, E)),
 ) *reads.Table[I, []E] {
 	return reads.Index(policies, order, func(_ string, rules []*numberedRule, add func(I, E)) {
 		for _, r := range rules {
-			entries(r, add)
+			indexRule(r, add)
 		}
 	})
 }

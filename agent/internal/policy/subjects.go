@@ -12,7 +12,8 @@ import (
 	"towtank/agent/internal/rule"
 )
 
-// The prefixes of policy names, by kind.
+// These prefixes start the name under which this package knows a NetworkPolicy or a ClusterNetworkPolicy. The object's
+// key follows the prefix.
 const (
 	namespacedPrefix = boundary.KindNetworkPolicy + "/"
 	clusterPrefix    = boundary.KindClusterNetworkPolicy + "/"

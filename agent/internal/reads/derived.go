@@ -2,15 +2,15 @@ package reads
 
 import "slices"
 
-// Project returns a derived table with the same keys as the source table. Each value is the result of the function part
-// for the source row, and is kept up to date. A row is left out if part returns false. Readers of the new table are
-// notified only when the derived value changes.
-func Project[K comparable, V, P any](from *Table[K, V], part func(K, V) (P, bool)) *Table[K, P] {
+// Project returns a table that is derived from the source table, row by row, and is kept up to date. Each source row
+// keeps its key, and the function convert computes its new value. The row is left out if convert returns false. Readers
+// of the new table are notified only when the derived value changes.
+func Project[K comparable, V, P any](from *Table[K, V], convert func(K, V) (P, bool)) *Table[K, P] {
 	t := NewTable[K, P](from.g)
 	from.Follow(func(k K, _, is V, _, has bool) {
 		var p P
 		if has {
-			p, has = part(k, is)
+			p, has = convert(k, is)
 		}
 		t.Put(k, p, has)
 	})
@@ -20,11 +20,11 @@ func Project[K comparable, V, P any](from *Table[K, V], part func(K, V) (P, bool
 // Index returns a secondary index of the source table, which is kept up to date. The index maps each index key to a
 // list of entries, sorted by the function order.
 //
-// The callback entries is called for each source row, and calls add once for each index key and entry of that row. The
-// callback must depend only on the row, and two rows must not add the same entry under the same key. A list read from
-// the index is valid only until the next write.
+// Index calls indexRow for each source row. That callback must call its add argument once for each index key and entry
+// of the row, and must depend only on the row. Two rows must not add the same entry under the same key. A list read
+// from the index is valid only until the next write.
 func Index[K, I, E comparable, V any](
-	from *Table[K, V], order func(a, b E) int, entries func(k K, v V, add func(I, E)),
+	from *Table[K, V], order func(a, b E) int, indexRow func(k K, v V, add func(I, E)),
 ) *Table[I, []E] {
 	type pair struct {
 		key   I
@@ -61,18 +61,18 @@ func Index[K, I, E comparable, V any](
 			stays = map[pair]bool{}
 		}
 		if has {
-			entries(k, is, add)
+			indexRow(k, is, add)
 		}
 		if had {
-			entries(k, was, remove)
+			indexRow(k, was, remove)
 		}
 		stays = nil
 	})
 	return t.Table
 }
 
-// Derive returns a getter for the cached result of the function compute. The function runs again when a table that it
-// read has changed. It must not read tables that are written by functions registered with Each or Graph.Rule. A Reader
+// Derive returns a getter for the cached result of the function compute. compute runs again when a table that it read
+// has changed. compute must not read tables that are written by functions registered with Each or Graph.Rule. A Reader
 // that has called the getter is notified only if the result changes.
 func Derive[V any](g *Graph, compute func() V) func() V {
 	value := NewValue(g, new(V))

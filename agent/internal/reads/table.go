@@ -29,8 +29,8 @@ type Table[K comparable, V any] struct {
 	// Peek is like Get, but records no dependency. It is for code that learns of changes through Follow.
 	Peek func(K) V
 	// Follow calls f for each existing row, in any order, and from then on synchronously during each write that changes
-	// a row. was and is are the old and new values; had and has report whether the row existed before and after.
-	Follow func(f func(k K, was, is V, had, has bool))
+	// a row. existedBefore and existsNow report whether the table had the row before the write, and has it afterwards.
+	Follow func(f func(k K, oldValue, newValue V, existedBefore, existsNow bool))
 
 	g    *Graph
 	rows map[K]V
@@ -64,8 +64,8 @@ type Mutable[K comparable, V any] struct {
 	Set func(K, V)
 	// Delete removes a row, if there is one.
 	Delete func(K)
-	// Put sets the row if there is true, and otherwise deletes it.
-	Put func(k K, v V, there bool)
+	// Put sets the row if shouldExist is true, and deletes the row if it is false.
+	Put func(k K, v V, shouldExist bool)
 }
 
 // Replace makes the contents of the table t equal to the given map: it sets every row in the map, and deletes all other
@@ -88,10 +88,10 @@ func NewTable[K comparable, V any](g *Graph) Mutable[K, V] {
 	return newMutable(&store[K, V]{rows: map[K]V{}, watch: NewWatch[K](g), same: equal[V], keepsEqualRows: true})
 }
 
-// Over returns a table that uses the given map as its storage. The function same compares a written row with the
-// existing row. If it returns true, the new value is stored, but no Reader or Follow callback is notified.
-func Over[K comparable, V any](g *Graph, rows map[K]V, same func(a, b V) bool) Mutable[K, V] {
-	return newMutable(&store[K, V]{rows: rows, watch: NewWatch[K](g), same: same})
+// Over returns a table that uses the given map as its storage. The function isEqual compares a written row with the
+// existing row. If isEqual returns true, the new value is stored, but no Reader or Follow callback is notified.
+func Over[K comparable, V any](g *Graph, rows map[K]V, isEqual func(a, b V) bool) Mutable[K, V] {
+	return newMutable(&store[K, V]{rows: rows, watch: NewWatch[K](g), same: isEqual})
 }
 
 func equal[V any](a, b V) bool { return reflect.DeepEqual(a, b) }
@@ -183,37 +183,37 @@ func keysOf[K comparable, V any](rows map[K]V) (keys []K) {
 	return keys
 }
 
-// write sets the row with the key k to the given value, or deletes the row if the flag has is false. If that changes
-// the table, it notifies the dependent readers and calls the Follow callbacks.
-func write[K comparable, V any](s *store[K, V], k K, is V, has bool) {
+// write sets the row with the key k to newValue, or deletes the row if shouldExist is false. If that changes the table,
+// write notifies the dependent readers and calls the Follow callbacks.
+func write[K comparable, V any](s *store[K, V], k K, newValue V, shouldExist bool) {
 	g := s.watch.g
 	g.checkWritable()
 	was, had := s.rows[k]
 	switch {
-	case !had && !has:
+	case !had && !shouldExist:
 		return
-	case !has:
-		is = *new(V)
+	case !shouldExist:
+		newValue = *new(V)
 		delete(s.rows, k)
-	case had && s.same(was, is):
+	case had && s.same(was, newValue):
 		if !s.keepsEqualRows {
-			s.rows[k] = is
+			s.rows[k] = newValue
 		}
 		return
 	default:
-		s.rows[k] = is
+		s.rows[k] = newValue
 	}
 	s.watch.Changed(k)
 	g.changed(&s.all)
-	if had != has {
+	if had != shouldExist {
 		g.changed(&s.keys)
 	}
 	for _, f := range s.followers {
-		f(k, was, is, had, has)
+		f(k, was, newValue, had, shouldExist)
 	}
 }
 
-// Value is a single variable whose reads are recorded like those of a Table.
+// Value is a single variable. Like a Table, it records each read as a dependency of the running Reader.
 type Value[V any] struct {
 	g    *Graph
 	cell cell

@@ -153,8 +153,8 @@ func (r *Rule) addDomains(names []api.DomainName) error {
 	return nil
 }
 
-// addProtocol adds the ports of the protocol entry p to the rule. It returns false if the entry has no known protocol
-// or an invalid port.
+// addProtocol adds the numbered or named ports of the protocol entry p to the rule. It returns false if a port number
+// is invalid, or if the entry has neither a known protocol nor a named port.
 func (r *Rule) addProtocol(p api.ClusterNetworkPolicyProtocol) bool {
 	add := func(proto uint8, port *api.Port) bool {
 		switch {

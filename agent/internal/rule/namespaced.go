@@ -70,7 +70,8 @@ func FromNetworkPolicy(np *networkingv1.NetworkPolicy) *Policy {
 	return p
 }
 
-// peersKey returns a text that is equal for rules with the same direction and the same peers.
+// peersKey returns a map key for the direction and the peers of a NetworkPolicy rule. The order of the peers does not
+// affect the key.
 func peersKey(d Direction, peers []networkingv1.NetworkPolicyPeer) string {
 	texts := []string{d.String()}
 	for i := range peers {
@@ -142,11 +143,12 @@ func (r *Rule) addPort(port networkingv1.NetworkPolicyPort) {
 	}
 }
 
-// addRange adds the ports from first to last to the rule. It returns false and adds nothing if the range is invalid.
-func (r *Rule) addRange(proto uint8, first, last int32) bool {
-	valid := 0 <= first && first <= last && last <= 0xffff
+// addRange adds the ports from firstPort to lastPort to the rule. It returns false and adds nothing if the range is
+// invalid.
+func (r *Rule) addRange(proto uint8, firstPort, lastPort int32) bool {
+	valid := 0 <= firstPort && firstPort <= lastPort && lastPort <= 0xffff
 	if valid {
-		r.Ports = append(r.Ports, Ports{proto, uint16(first), uint16(last)})
+		r.Ports = append(r.Ports, Ports{proto, uint16(firstPort), uint16(lastPort)})
 	}
 	return valid
 }

@@ -21,7 +21,7 @@ import (
 // first.
 type Direction uint8
 
-// The directions.
+// The directions of a connection: opened by the Pod (Egress), or opened to the Pod (Ingress).
 const (
 	Egress Direction = iota
 	Ingress
@@ -32,7 +32,8 @@ func (d Direction) String() string { return [...]string{"egress", "ingress"}[d] 
 // Tier is a stage of policy evaluation. The first tier that allows or denies a connection decides.
 type Tier uint8
 
-// The tiers, in their order.
+// The tiers of policies, in the order of evaluation. Admin and Baseline have ClusterNetworkPolicies, and Namespaced has
+// NetworkPolicies.
 const (
 	Admin Tier = iota
 	Namespaced
@@ -42,7 +43,7 @@ const (
 // Verdict is what a rule does with a connection that it matches.
 type Verdict uint8
 
-// The verdicts. Pass leaves the connection to the next tier.
+// The verdicts of a policy rule on a connection that it matches. Pass leaves the decision to the next tier.
 const (
 	Deny Verdict = iota
 	Pass
@@ -148,21 +149,21 @@ type Selector struct {
 // AllPods selects every Pod in the cluster.
 var AllPods = Selector{Text: "Pods", Labels: &metav1.LabelSelector{}}
 
-// podSelector returns a Selector for the Pods that match the given labels; nil matches all Pods. If the selector
-// namespaces is nil, only Pods in the named namespace are selected. Otherwise, Pods in all Namespaces that match that
-// selector are.
-func podSelector(namespace string, labels, namespaces *metav1.LabelSelector) (Selector, error) {
+// podSelector returns a Selector for the Pods that match the given labels; nil labels match all Pods. If
+// namespaceLabels is nil, the Pods must be in the given namespace. If it is not nil, they may be in any Namespace that
+// matches namespaceLabels.
+func podSelector(namespace string, labels, namespaceLabels *metav1.LabelSelector) (Selector, error) {
 	s, err := newSelector("Pods", labels)
 	if err != nil {
 		return s, err
 	}
-	in, err := newSelector("namespaces", namespaces)
+	in, err := newSelector("namespaces", namespaceLabels)
 	switch {
-	case namespaces == nil:
+	case namespaceLabels == nil:
 		s.Namespace = namespace
 		s.Text = s.Text + " in namespace " + namespace
 	case in.Text != "namespaces":
-		s.Namespaces = namespaces
+		s.Namespaces = namespaceLabels
 		s.Text = s.Text + " in " + in.Text
 	}
 	return s, err

@@ -49,12 +49,11 @@ type selector struct {
 	anchors          []anchor        // every matching Pod has at least one of these
 }
 
-// New returns an empty index. Whenever a selector starts or stops matching a Pod, the index synchronously calls the
-// function changed, with picked set if the selector matches now. The order of the calls within one update is
-// unspecified.
-func New[ID comparable](changed func(id ID, pod string, picked bool)) *Index[ID] {
+// New returns an empty index. Whenever a selector starts or stops matching a Pod, the index synchronously calls
+// onChange, with isMatch set if the selector matches now. The order of the calls within one update is unspecified.
+func New[ID comparable](onChange func(id ID, pod string, isMatch bool)) *Index[ID] {
 	return &Index[ID]{
-		changed: changed, pods: map[string]labels.Set{}, namespaces: map[string]labels.Set{},
+		changed: onChange, pods: map[string]labels.Set{}, namespaces: map[string]labels.Set{},
 		selectors: map[ID]*selector{}, podsWith: sets[label, string]{}, podsIn: sets[string, string]{},
 		selectorsByAnchor: sets[anchor, ID]{}, namespacesWith: sets[label, string]{},
 		podsOf: sets[ID, string]{}, selectorsOf: sets[string, ID]{},
@@ -76,19 +75,19 @@ func (x *Index[ID]) SetPod(key string, pod *corev1.Pod) {
 	}
 }
 
-// SetLabels adds or updates a Pod with the given labels. If the flag has is false, it removes the Pod instead. The key
+// SetLabels adds or updates a Pod with the given labels. If podExists is false, it removes the Pod instead. The key
 // must start with the Pod's namespace and a slash.
-func (x *Index[ID]) SetLabels(key string, set labels.Set, has bool) {
+func (x *Index[ID]) SetLabels(key string, set labels.Set, podExists bool) {
 	was, had := x.pods[key]
-	if had == has && maps.Equal(was, set) {
+	if had == podExists && maps.Equal(was, set) {
 		return
 	}
 	for _, l := range labelsOf(was) {
 		x.podsWith.put(l, key, false)
 	}
-	x.podsIn.put(namespaceOf(key), key, has)
+	x.podsIn.put(namespaceOf(key), key, podExists)
 	delete(x.pods, key)
-	if has {
+	if podExists {
 		x.pods[key] = set
 		for _, l := range labelsOf(set) {
 			x.podsWith.put(l, key, true)
@@ -254,9 +253,9 @@ func parse(in *metav1.LabelSelector) labels.Selector {
 	return s
 }
 
-// anchorsOf returns the keys under which the selector is indexed. These are the label values that it requires of Pods
-// or, failing that, of Namespaces. A selector that requires no label value is indexed under the empty label, which
-// every Pod has.
+// anchorsOf returns the keys under which the selector is indexed. The keys are the label values that the selector
+// requires of Pods or, if there are none, of Namespaces (see requiredLabels). A selector that requires no label value
+// is indexed under the empty label, which every Pod has.
 func (s *selector) anchorsOf() (list []anchor) {
 	for _, l := range requiredLabels(s.pods) {
 		list = append(list, anchor{label: l, namespace: s.namespace})

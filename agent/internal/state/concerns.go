@@ -14,9 +14,9 @@ import (
 type Judge interface {
 	// Explain returns the reason why a connection was dropped.
 	Explain(rule.Drop) rule.Reason
-	// DecidingPolicies returns the policies behind a verdict on the Pod with the address subject. by is the ID of a
+	// DecidingPolicies returns the policies behind a verdict on the Pod with the address podAddr. ruleID is the ID of a
 	// rule, or another value of rule.Drop.By.
-	DecidingPolicies(by uint32, d rule.Direction, subject netip.Addr) []string
+	DecidingPolicies(ruleID uint32, d rule.Direction, podAddr netip.Addr) []string
 	// AllowedByDomain reports whether a rule with domain names allows a denied connection.
 	AllowedByDomain(rule.Drop) bool
 	// IsPrematureDenial reports whether policies are in audit mode, and the packet was denied only because it arrived
@@ -40,7 +40,7 @@ type Names interface {
 
 // Frontends maps a load-balanced connection back to the Service address that the client connected to.
 type Frontends interface {
-	// Dialled returns the Service and Service port that own an OpenFlow group. It also translates entered, the
+	// Dialled returns the Service and Service port that own an OpenFlow group. It also translates bridgeDst, the
 	// destination with which the packet entered the bridge, back to the address that the client connected to.
-	Dialled(group uint32, entered netip.Addr) (service string, port uint16, dialled netip.Addr)
+	Dialled(group uint32, bridgeDst netip.Addr) (service string, port uint16, dialled netip.Addr)
 }

@@ -166,9 +166,9 @@ func (v *View) PodNetworkOf(a netip.Addr) (netip.Prefix, bool) {
 }
 
 // WayTo returns the InternalIP of the given Node to which this node sends the traffic for that Node's Pods. The
-// parameter v6 gives the Pods' IP family. WayTo prefers an address of that family, if both nodes have one. Otherwise it
-// uses the other family, because a tunnel carries both. The result is invalid if the nodes share no family, or if this
-// node has no Pod network in the Pods' family.
+// parameter v6 gives the Pods' IP family. WayTo prefers an address of that family, and falls back to the other family
+// if either node lacks one; a tunnel carries both. The result is invalid if the nodes share no family, or if this node
+// has no Pod network in the Pods' family.
 func (v *View) WayTo(node *Node, v6 bool) netip.Addr {
 	_, family := v.Cfg.Gateway(v6)
 	for _, f := range []bool{v6, !v6} {
@@ -183,11 +183,12 @@ func (v *View) WayTo(node *Node, v6 bool) netip.Addr {
 // CutOff reports whether tunnels do not work on this node, although some other node is reachable only by tunnel.
 func (v *View) CutOff() bool { return v.Features().NoTunnels != "" && v.tunnelled.Len() > 0 }
 
-// OwnAddress checks whether the named node may hold the address ip for an Egress or a load balancer, and returns "" if
-// so. Otherwise it describes how the cluster already uses the address, as in "the address of Node n2".
+// OwnAddress checks whether the given node may hold the address ip for an Egress or a load balancer, and returns "" if
+// it may. If it may not, the result describes how the cluster already uses the address, as in "the address of Node n2".
 //
-// An address is in use if it is the first InternalIP of another Node in its IP family, or lies in a Pod CIDR or a
-// Service CIDR. A Node's other addresses do not count, because some cloud providers list the node's Egress IPs there.
+// A node may always hold its own first InternalIP of an IP family. It may not hold the first InternalIP of another
+// Node, or an address in a Pod CIDR or a Service CIDR. The further addresses of a Node do not count as used, because
+// some cloud providers list the node's Egress IPs there.
 func (v *View) OwnAddress(ip netip.Addr, node string) string {
 	other := ""
 	for _, n := range v.NodesAt.Get(ip) {

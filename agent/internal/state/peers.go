@@ -27,8 +27,8 @@ type NamedPort struct {
 	Number uint16
 }
 
-// applyPeer updates State.Peers with an event from the watch on all Pods. It stores the Pod if the Pod is on another
-// node, has an address, and can be matched by selectors. Otherwise it removes the Pod from the table.
+// applyPeer updates State.Peers with an event from the watch on all Pods. It stores a Pod that is on another node, has
+// an address, and can be matched by selectors. It removes any other Pod from the table.
 func (s *State) applyPeer(e boundary.ObjectEvent) {
 	pod, _ := e.Object.(*corev1.Pod)
 	if !selection.Selectable(pod) || pod.Spec.NodeName == s.View.Cfg.NodeName {

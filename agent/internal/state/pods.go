@@ -67,13 +67,15 @@ type podIdentity struct {
 }
 
 // IsOfItsPod reports whether the sandbox s was created for the Pod that currently has its Pod name, and not for an
-// earlier Pod with that name. A container can outlive a Pod that was force-deleted.
+// earlier Pod with that name. A container can outlive a Pod that was force-deleted. The first case that applies
+// decides:
 //
-// Normally the Pod UIDs are compared. A sandbox without a UID belongs to the Pod if the Pod's status shows one of the
-// sandbox's addresses. While the status shows no address, the Pod must be older than the sandbox.
-//
-// The mirror Pod of a static Pod always matches. It stays stale while the API server is down, and the kubelet never
-// runs two static Pods with the same name.
+//   - No Pod with that name is known: false.
+//   - The Pod is the mirror of a static Pod: true. A mirror Pod stays stale while the API server is down, and the
+//     kubelet never runs two static Pods with the same name.
+//   - The sandbox has a Pod UID: true if the UIDs are equal.
+//   - The Pod's status has addresses: true if the sandbox has one of them.
+//   - In all other cases: true unless the Pod is newer than the sandbox.
 func (v *View) IsOfItsPod(s *Sandbox) bool {
 	switch pod := v.identities.Get(s.PodKey()); {
 	case pod == nil:

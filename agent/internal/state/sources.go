@@ -7,8 +7,8 @@ import (
 	"towtank/agent/boundary"
 )
 
-// A source is an input whose initial state the agent must receive after it starts. Each watched API kind is a source,
-// and so are these.
+// These constants name the inputs, other than watched API kinds, whose initial state the agent must receive after it
+// starts. View.Synced and View.Missing accept these names.
 const (
 	// Ports, Links and Addresses have synced when all that existed on the node at start-up have been reported.
 	Ports     = "ports"

@@ -21,8 +21,8 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// State has the writable tables, which store API objects and observations as they were received. All tables of View are
-// derived from them.
+// State has the agent's writable tables. They store API objects, observations of the node, and the data that one
+// concern passes to another. The tables of View are derived from them.
 type State struct {
 	Graph *reads.Graph
 	View  *View
@@ -170,8 +170,8 @@ func sameService(a, b *corev1.Service) bool {
 	return reflect.DeepEqual(&x, b)
 }
 
-// Apply updates the tables with an event. If the event is a watch event, it returns the previous version of the object,
-// or nil if none was stored.
+// Apply updates the tables with an event. For a watch event, it returns the version of the object that was stored
+// before, or nil if there was none. It returns nil for the watch on the Pods of all nodes, and for all other events.
 func (s *State) Apply(ev any) (old runtime.Object) {
 	switch e := ev.(type) {
 	case boundary.ObjectEvent:

@@ -102,8 +102,8 @@ func (v *View) WireGuardPeer(name string) (WireGuardPeer, bool) {
 }
 
 // NodeAtTransport returns the name of the Node whose first InternalIP in its IP family is the address a, or "" if there
-// is none. If several Nodes have the address, it returns a name only if exactly one of them is alive. Otherwise a node
-// that claims another's address could decrypt that node's traffic.
+// is none. If several Nodes have the address, it returns a name only if exactly one of them is alive. This restriction
+// keeps a node that claims another node's address from decrypting that node's traffic.
 func (v *View) NodeAtTransport(a netip.Addr) string {
 	names := slices.DeleteFunc(slices.Clone(v.NodesAt.Get(a)), func(name string) bool {
 		transport, _ := v.Nodes.Get(name).Transport(a.Is6())

@@ -27,9 +27,10 @@ type Object interface {
 type Statuses[T Object] struct {
 	Kind    string
 	Objects *reads.Table[string, T]
-	// Want returns a copy of newest with the desired status, or nil if no write is needed. newest is the latest known
-	// version of the object, which may be ahead of the watch. written, if not nil, is called after a successful write.
-	Want func(newest T) (next T, written func())
+	// Want returns a copy of the object with the desired status, or nil if no write is needed. The argument is the
+	// latest known version of the object, which may be ahead of the watch. onWritten, if not nil, is called after a
+	// successful write.
+	Want func(object T) (next T, onWritten func())
 	// Pause applies an increasing backoff even after successful writes, in case another writer keeps reverting them.
 	Pause bool
 }
@@ -55,8 +56,8 @@ type writeState[T Object] struct {
 // conflicts and other errors are retried with an increasing backoff.
 const maxConflicts = 5
 
-// NewWriter returns a Writer that reconciles the status of every object in s.Objects from now on. It need not be
-// started.
+// NewWriter returns a Writer that reconciles the status of every object in s.Objects from now on. The caller does not
+// have to start the Writer.
 func NewWriter[T Object](env *tables.Env, s Statuses[T]) *Writer[T] {
 	w := &Writer[T]{Statuses: s, env: env, writes: map[string]*writeState[T]{}}
 	w.rules = reads.Each(s.Objects, strings.Compare, w.reconcile)
