@@ -2,9 +2,12 @@ package agent
 
 import "towtank/agent/internal/concern"
 
-// About returns the Kubernetes objects that currently own the named unit, if the unit's name does not identify them.
-// The result is pod/NAMESPACE/NAME for a Pod sandbox, egress/NAME for an Egress IP or a Pod's Egress, and
-// service/NAMESPACE/NAME for a Service's address from a pool.
+// About returns the Kubernetes objects for which the agent currently configures the named unit. A unit is a piece of
+// the agent's work, such as one Pod sandbox. About covers only units whose names do not identify their objects. The
+// entries have these forms:
+//   - pod/NAMESPACE/NAME for a Pod sandbox
+//   - egress/NAME for an Egress IP or a Pod's Egress
+//   - service/NAMESPACE/NAME for a Service's address from an ExternalIPPool
 func (l *Loop) About(unit string) []string {
 	if q := l.queueOf(unit); q != nil {
 		return concern.About(q.concern, unit)

@@ -16,7 +16,8 @@ import (
 // the flows, routes and other objects on the node with the agent's record of them.
 const auditBatchSize = 2000
 
-// scheduleAudit starts the timer that calls Audit at the interval Config.AuditEvery, unless an audit is still running.
+// scheduleAudit starts the timer for the periodic comparison of the node with the desired state. The timer calls Audit
+// at the interval Config.AuditEvery, and skips a call if the previous audit is still running.
 func (l *Loop) scheduleAudit() {
 	l.auditTimer = l.seams.Clock.AfterFunc(l.env.Cfg.AuditEvery, boundary.Background, func() {
 		if l.turns.Stopped() {
@@ -55,9 +56,9 @@ func (l *Loop) Audit() {
 }
 
 // compareThen returns the callback that receives a dump of the switch or the host during the audit r. The callback
-// compares the dump with the Store in batches, and calls the function next after the last batch. If the dump failed or
-// contains Antrea's flows, the callback cancels the audit and schedules a call of readBack.
-func (l *Loop) compareThen(r *datapath.Reading, next func()) func([]datapath.Object, error) {
+// compares the dump in batches with the agent's record of the node, and calls onFinished after the last batch. If the
+// dump failed or contains Antrea's flows, the callback cancels the audit and schedules a call of readBack instead.
+func (l *Loop) compareThen(r *datapath.Reading, onFinished func()) func([]datapath.Object, error) {
 	var compare func([]datapath.Object, error)
 	compare = func(dump []datapath.Object, err error) {
 		if l.auditing != r || l.turns.Stopped() {
@@ -71,7 +72,7 @@ func (l *Loop) compareThen(r *datapath.Reading, next func()) func([]datapath.Obj
 		}
 		r.Compare(dump[:n])
 		if n == len(dump) {
-			next()
+			onFinished()
 			return
 		}
 		l.seams.Post(func() { compare(dump[n:], nil) })

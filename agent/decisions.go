@@ -27,8 +27,8 @@ func (l *Loop) traceEvent(ev any, old runtime.Object) {
 }
 
 // eventName returns a short name for the type of the event ev. For an ObjectEvent, the name is the object's kind
-// followed by "new", "changed" or "gone". The parameter old is the object's previous version, or nil.
-func eventName(ev any, old runtime.Object) string {
+// followed by "new", "changed" or "gone". oldObject is the object's previous version, or nil if there was none.
+func eventName(ev any, oldObject runtime.Object) string {
 	o, ok := ev.(boundary.ObjectEvent)
 	if !ok {
 		return strings.TrimPrefix(fmt.Sprintf("%T", ev), "datapath.")
@@ -36,7 +36,7 @@ func eventName(ev any, old runtime.Object) string {
 	switch {
 	case o.Object == nil:
 		return o.Kind + " gone"
-	case old == nil:
+	case oldObject == nil:
 		return o.Kind + " new"
 	}
 	return o.Kind + " changed"
@@ -59,16 +59,19 @@ func (l *Loop) phase() string {
 	return "idle"
 }
 
-// traceRender reports the result of rendering the named unit to the coverage hook Seams.Decision, if that is set. The
-// parameter objects is the number of rendered objects. There are four results: the unit has no objects, is quarantined,
-// waits because another unit wants a different object with the same key, or simply has objects.
-func (l *Loop) traceRender(name string, objects int) {
+// traceRender reports to the test coverage hook Seams.Decision, if that is set, that the named unit was rendered into
+// objectCount flows, routes and other objects. It reports the first of these results that applies:
+//   - The unit has no objects.
+//   - The unit is quarantined, because the node rejected one of its objects.
+//   - The unit waits, because another unit wants a different object with the same key.
+//   - The unit has objects.
+func (l *Loop) traceRender(name string, objectCount int) {
 	if l.seams.Decision == nil {
 		return
 	}
 	what := "wants"
 	switch {
-	case objects == 0:
+	case objectCount == 0:
 		what = "wants nothing"
 	case l.quarantined[name] != nil:
 		what = "wants, in quarantine"

@@ -10,9 +10,8 @@ import (
 	"towtank/datapath/conntrack"
 )
 
-// runEffects starts the given effects. An effect is a one-time action: a conntrack flush on the switch or the host, or
-// an announcement such as gratuitous ARP. Effects are the last stage of a Change, and the next Change does not wait for
-// them.
+// runEffects starts the one-time actions (effects) in ops. An effect is a conntrack flush on the switch or the host, or
+// an announcement such as gratuitous ARP. The agent's next batch of writes does not wait for effects to finish.
 //
 // If a desired flush changes while it is running, the Store requests a new conntrack dump, because entries may have
 // been created in between.
@@ -60,8 +59,9 @@ func objectOf(op datapath.Op) datapath.Object {
 	return op.Old
 }
 
-// flush deletes the conntrack entries that the given ops declare stale, with one call of the function flush. If an op
-// does not know which entries exist, the function dump is called first. The result is passed to flushDone.
+// flush deletes the conntrack entries that the given ops declare stale. It calls the driver function flush at most
+// once. If the stale entries of any op can be found only by reading conntrack, it first calls the driver function dump.
+// The outcome is passed to flushDone.
 func (l *Loop) flush(
 	ops []datapath.Op, flush func([]datapath.Tuple, func(error)), dump func(func([]datapath.ConntrackEntry, error)),
 ) {
@@ -119,8 +119,9 @@ func (l *Loop) flushDone(ops []datapath.Op, err error) {
 	l.turns.Wake()
 }
 
-// effectName returns the key in Loop.quarantined for op, which is a one-time action such as a conntrack flush. The key
-// differs from the name of the op's unit, so that a failed action does not block the unit.
+// effectName returns the key in Loop.quarantined under which the retry backoff of op is stored. The op is a one-time
+// action such as a conntrack flush. The action has a key of its own, so that its failure does not delay the flows and
+// routes of the Pod or Service that it belongs to.
 func effectName(op datapath.Op) string { return state.EffectName(op.Key()) }
 
 // canRunEffect reports whether op, a one-time action such as a conntrack flush, can be part of the next Change. It

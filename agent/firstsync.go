@@ -3,8 +3,9 @@ package agent
 import "maps"
 
 // firstSync tracks the initial programming of the node, after the agent starts or after Open vSwitch restarts without
-// its flows. It covers only the units that exist at the moment when all inputs, such as API watches, have synced.
-// Otherwise constant changes in a busy cluster would keep the agent unready.
+// its flows. The agent is unready until that programming is done. firstSync waits only for the units, such as Pods and
+// Service ports, that exist at the moment when all API watches and other inputs have synced. It ignores later units, so
+// that constant changes in a busy cluster cannot keep the agent unready.
 type firstSync struct {
 	done bool
 	// awaited has the units that the first sync still waits for. It is nil until all sources have synced. The value is
@@ -12,7 +13,8 @@ type firstSync struct {
 	awaited map[string]bool
 }
 
-// markRendered records that the named unit has been rendered, if the first sync is waiting for it.
+// markRendered records that the agent has computed the objects of the named unit, such as a Service port. It does
+// nothing unless the initial programming of the node is waiting for that unit.
 func (f *firstSync) markRendered(unit string) {
 	if f.awaited[unit] {
 		f.awaited[unit] = false

@@ -47,9 +47,9 @@ func (g *guards) holdIfNew(name string, store *datapath.Store) {
 	}
 }
 
-// releaseUnaffected removes from heldUnits the units that do not depend on network policies, so that their flows can be
-// installed. It is called while the rendering of policies waits for an input, such as an API watch, to sync. It does
-// nothing until the basic inputs of the policies have synced, because it cannot decide before then.
+// releaseUnaffected lets new Pod sandboxes that no network policy can affect get their flows, by removing them from
+// heldUnits. It is called while the policies cannot be rendered, because one of their API watches has not synced. It
+// does nothing until the policy queues report ready, because it cannot tell before then which sandboxes are affected.
 func (g *guards) releaseUnaffected() {
 	if len(g.heldUnits) == 0 || slices.ContainsFunc(g.queues, func(q *queue) bool { return !q.ready() }) {
 		return
@@ -59,8 +59,8 @@ func (g *guards) releaseUnaffected() {
 	})
 }
 
-// markRendered records that the network policies have just been rendered. It releases all units whose first flows were
-// waiting for the policies.
+// markRendered records that the flows for the network policies have just been computed. It empties heldUnits, so that
+// the new Pod sandboxes that were waiting for those flows can be installed.
 func (g *guards) markRendered() {
 	g.renderedOnce = true
 	clear(g.heldUnits)

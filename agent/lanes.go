@@ -12,8 +12,8 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// change is a Change in flight: a batch of operations that brings the switch and the host to the desired state. Its
-// stages run in order, and it is safe to stop after any of them.
+// change is a batch of operations in flight (a Change) that brings the switch and the host to the desired state. The
+// operations are grouped into stages, which run in order. The node is in a safe state after each stage.
 type change struct {
 	stages      [datapath.StageEffects][]datapath.Op // indexed by Stage-1
 	failedUnits map[string]bool                      // units with an op that did not succeed
@@ -116,8 +116,9 @@ func (l *Loop) heldByQuarantine(op datapath.Op) bool {
 	return false
 }
 
-// dispatchDatapath collects the pending ops that can run now into a Change and starts it, unless a Change or a dump is
-// in flight.
+// dispatchDatapath starts the next batch of writes to the switch and the host (a Change). The batch has the pending
+// operations that can run now, except those on the links of Pod sandboxes. It does nothing while another Change or a
+// dump of the node is in flight.
 func (l *Loop) dispatchDatapath() {
 	if l.change != nil || l.dumping {
 		return
@@ -261,11 +262,12 @@ func (c *change) takeEarlyEffects() []datapath.Op {
 	return now
 }
 
-// runnableOps filters out the ops of units that had a failure in an earlier stage of the Change c. If the Change was
-// aborted, it filters out all ops.
+// runnableOps returns the given operations that may still run in the batch of writes c. It drops the operations of each
+// unit, such as a Pod sandbox, that had a failure in an earlier stage of the batch. If the batch was aborted, it drops
+// all operations.
 //
-// It reports the removed ops to the Store as Skipped. Conntrack flushes and other effects are reported as Unknown
-// instead, because a partly applied Change leaves conntrack in an unknown state.
+// It reports the dropped operations to the Store as Skipped. Conntrack flushes and announcements are reported as
+// Unknown instead, because a partly applied batch leaves conntrack in an unknown state.
 func (l *Loop) runnableOps(c *change, ops []datapath.Op) []datapath.Op {
 	if !c.aborted && len(c.failedUnits) == 0 {
 		return ops
@@ -319,8 +321,8 @@ func (l *Loop) stageDone(stage datapath.Stage, ops []datapath.Op, r []datapath.O
 }
 
 // isOptional reports whether op is for a host object that Pod traffic does not need. Examples are the host's own routes
-// to remote Pods and to Services, and the host's rules for external clients. If such an op fails, the flows of its
-// units are still installed.
+// to remote Pods and to Services, and the host's rules for external clients. If such an op fails, the agent still
+// installs the flows for the same remote node or Service.
 func isOptional(op datapath.Op) bool {
 	needed := func(name string) bool { return unit.KindOf(name).Host != unit.HoldsNothing }
 	return datapath.OnHost(op.Kind()) && !slices.ContainsFunc(op.Units, needed)

@@ -7,9 +7,9 @@ import (
 	"towtank/agent/internal/state"
 )
 
-// liveReadCluster wraps a boundary.Cluster. When Get succeeds, the wrapper passes the object to the loop as an event
-// before the caller receives it. The callers therefore never have to write API objects into the agent's tables
-// themselves.
+// liveReadCluster wraps a boundary.Cluster. When Get succeeds, the wrapper passes the object to the loop as a
+// state.ReadEvent before the caller of Get receives it. The loop stores a Namespace or a local Pod from such an event
+// in the agent's tables, so the caller does not have to.
 type liveReadCluster struct {
 	boundary.Cluster
 	loop *Loop

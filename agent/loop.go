@@ -117,8 +117,8 @@ type Loop struct {
 	dirtySince     map[string]time.Time // when each unrealised unit became dirty
 }
 
-// New returns a Loop for the given configuration. It first fills in the defaults of cfg, and returns an error if cfg is
-// invalid. Call Start before passing any event to the Loop.
+// New returns a Loop for the given configuration. It fills in the defaults of cfg, and returns an error if cfg is
+// invalid, or if policies are on and seams.WatchPeers is nil. Call Start before passing any event to the Loop.
 func New(cfg *config.Config, seams Seams) (*Loop, error) {
 	cfg.Defaults()
 	if err := cfg.Validate(); err != nil {
@@ -211,8 +211,8 @@ func (l *Loop) Leaving() boundary.MembersEvent {
 		Claims: l.env.Claims, WithoutClaims: l.env.WithoutClaims}
 }
 
-// Left reports whether a leaving agent has finished handing its addresses over to other nodes. It also returns true if
-// the agent has not synced yet.
+// Left reports whether this node has removed the addresses that it gave up after the event from Leaving, such as Egress
+// IPs. It also returns true if the agent has not yet received the initial state of the cluster and the node.
 func (l *Loop) Left() bool {
 	return !l.hasSynced() || !slices.ContainsFunc(l.concerns, concern.Holds)
 }
@@ -281,8 +281,9 @@ func (l *Loop) apply(ev any) {
 	l.traceEvent(ev, old)
 }
 
-// turn runs one iteration of the loop. It renders the dirty units, notifies the concerns of the units that are now
-// fully installed, and sends the pending operations to the node.
+// turn runs one iteration of the loop. It recomputes the desired flows, routes and rules whose inputs have changed, and
+// sends the pending writes to the node. In between, it tells the agent's features, such as Pods and Services, which of
+// their units of work are now fully installed.
 func (l *Loop) turn() {
 	l.stats.Turns++
 	defer l.reportReadiness()

@@ -24,11 +24,12 @@ func (l *Loop) releaseOrphans() {
 	}
 }
 
-// reassignOrphans looks at the flows and groups that a previous agent process installed and that no unit wants. It
-// assigns each to the existing unit with the same OpenFlow cookie, and returns how many it assigned.
+// reassignOrphans looks at the flows and groups on the switch that the agent does not want, such as those of a previous
+// agent process. It assigns each to the existing unit, such as a Service port, that has the same OpenFlow cookie. It
+// returns how many it assigned.
 //
-// An assigned object is deleted in the same Change that installs the unit's new flows. If Open vSwitch rejects the new
-// flows, the old ones therefore stay and keep forwarding.
+// An assigned object is deleted in the same batch of writes that installs the unit's new flows. If Open vSwitch rejects
+// the new flows, the old flows therefore stay and keep forwarding.
 func (l *Loop) reassignOrphans() (given int) {
 	st := l.env.Store
 	orphans := st.Orphans()

@@ -6,9 +6,9 @@ import (
 	"towtank/agent/boundary"
 )
 
-// The size and refill interval of the token bucket that limits the rendering of Services. Services can be rendered
-// twice in quick succession, and then at most once a second, so that the endpoint churn of a large Deployment results
-// in few writes to the node. Pod sandboxes and Egresses are never delayed.
+// The size and refill interval of the token bucket that limits how often the flows of Services are recomputed. Normally
+// they can be recomputed twice in quick succession, and then once a second. The endpoint churn of a large Deployment
+// therefore results in few writes to the node. The limit does not apply to Pod sandboxes and Egresses.
 const (
 	pacingBurst          = 2
 	pacingRefillInterval = time.Second

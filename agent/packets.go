@@ -45,9 +45,9 @@ func (l *Loop) Hold(in *openflow.PacketIn, send func([]openflow.Action)) {
 // Record records a connection that the switch has reported. It changes nothing on the node.
 func (l *Loop) Record(r *pipeline.Report) { l.handlePacket(r) }
 
-// CountLosses updates the number of connection reports from the switch that the agent has lost. The parameter meters
-// has the counters of all OpenFlow meters. The parameter missed is how many reports of denied or refused packets the
-// caller has discarded since its last call.
-func (l *Loop) CountLosses(meters []openflow.MeterCount, missed uint64) {
-	l.handlePacket(packetin.Losses{Meters: meters, Missed: missed})
+// CountLosses updates the number of connection reports from the switch that the agent has lost. The slice meters has
+// the counters of all OpenFlow meters. discardedReports is how many reports of denied or refused packets the caller has
+// discarded since its last call.
+func (l *Loop) CountLosses(meters []openflow.MeterCount, discardedReports uint64) {
+	l.handlePacket(packetin.Losses{Meters: meters, Missed: discardedReports})
 }

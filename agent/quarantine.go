@@ -24,27 +24,27 @@ type quarantine struct {
 	logged  map[string]bool // the error messages that have been logged
 }
 
-// The bounds of a quarantined unit's exponential backoff.
+// The bounds of the exponential backoff before the agent retries a write that the node has rejected.
 const (
 	backoffMin = 5 * time.Second
 	backoffMax = 300 * time.Second
 )
 
-// quarantineRefused puts each unit into backoff (quarantine) if the node has rejected one of its ops, and notifies the
-// unit's concern. The slice r has the result of each op. An op with an unknown outcome causes no quarantine, because
-// its object is read back from the node instead.
-func (l *Loop) quarantineRefused(ops []datapath.Op, r []datapath.OpResult) {
+// quarantineRefused starts a retry backoff (quarantine) for each unit, such as a Service port, that has an operation
+// which the node rejected. It also notifies the feature that owns the unit. results[i] is the result of ops[i]. An
+// operation with an unknown outcome causes no quarantine, because its object is read back from the node instead.
+func (l *Loop) quarantineRefused(ops []datapath.Op, results []datapath.OpResult) {
 	notified := map[string]bool{}
-	for i := range r {
-		if r[i].Outcome != datapath.Refused {
-			if r[i].Outcome == datapath.Done && len(l.deleteBackoff) > 0 {
+	for i := range results {
+		if results[i].Outcome != datapath.Refused {
+			if results[i].Outcome == datapath.Done && len(l.deleteBackoff) > 0 {
 				delete(l.deleteBackoff, ops[i].Key())
 			}
 			continue
 		}
-		err := fmt.Errorf("%s: %w", ops[i].Key(), r[i].Err)
+		err := fmt.Errorf("%s: %w", ops[i].Key(), results[i].Err)
 		units := ops[i].Units
-		defer l.logRefused(ops[i], r[i].Err)
+		defer l.logRefused(ops[i], results[i].Err)
 		if len(units) == 0 {
 			l.retryDeleteLater(ops[i].Key())
 			l.env.Log.Error(err, "Failed to delete orphaned datapath object; will retry")
@@ -65,8 +65,9 @@ func (l *Loop) quarantineRefused(ops []datapath.Op, r []datapath.OpResult) {
 	}
 }
 
-// logRefused logs that the node rejected op with the error err. While the op's unit stays quarantined, each distinct
-// error is logged only once, with the first object that caused it.
+// logRefused logs that the node rejected op with the error err. While the op's unit stays in its retry backoff, each
+// distinct error is logged only once, with the first object that caused it. An op that belongs to no unit is not
+// logged.
 func (l *Loop) logRefused(op datapath.Op, err error) {
 	if len(op.Units) == 0 {
 		return
@@ -101,9 +102,10 @@ func (l *Loop) retryDeleteLater(k datapath.Key) {
 	})
 }
 
-// quarantine postpones all writes for the named unit or conntrack flush, after it has failed with err. The parameter
-// first is the initial delay. The delay doubles with each further failure, up to backoffMax.
-func (l *Loop) quarantine(name string, err error, first time.Duration) {
+// quarantine starts or extends the retry backoff of the named unit, such as a Service port, after a write has failed
+// with err. The name may also belong to a conntrack flush. The backoff starts at initialDelay, and doubles with each
+// further failure, up to backoffMax.
+func (l *Loop) quarantine(name string, err error, initialDelay time.Duration) {
 	kind := unit.KindOf(name).Name
 	l.env.Decide("quarantine/" + kind)
 	l.stats.Refusals[kind]++
@@ -120,7 +122,7 @@ func (l *Loop) quarantine(name string, err error, first time.Duration) {
 	}
 	q.err = err
 	q.released = false
-	q.delay = min(max(2*q.delay, first), backoffMax)
+	q.delay = min(max(2*q.delay, initialDelay), backoffMax)
 	q.until = l.seams.Clock.Now().Add(q.delay)
 	l.env.Log.V(2).Info("Unit refused", "unit", name, "retryIn", q.delay, "err", err)
 	q.timer = l.seams.Clock.AfterFunc(q.delay, boundary.Work, func() {
@@ -133,8 +135,8 @@ func (l *Loop) quarantine(name string, err error, first time.Duration) {
 	})
 }
 
-// release allows the named unit to be retried now, if it is waiting for its backoff. The length of the backoff is kept
-// for the next failure, until the unit has been installed successfully.
+// release ends the current retry delay of the named unit, such as a Service port, so that its rejected writes can be
+// retried now. The length of the delay is remembered, so a further failure still doubles it.
 func (l *Loop) release(unit string) {
 	if q := l.quarantined[unit]; q != nil && !q.released {
 		q.released = true
@@ -144,8 +146,8 @@ func (l *Loop) release(unit string) {
 	}
 }
 
-// endQuarantine deletes the backoff state of the named unit, so that its next failure starts with the shortest delay.
-// It is called when all objects of the unit are installed.
+// endQuarantine deletes the retry backoff of the named unit or conntrack flush, so that its next failure starts with
+// the shortest delay. It is called when all objects of the unit are installed, or when the flush has succeeded.
 func (l *Loop) endQuarantine(unit string) {
 	if q := l.quarantined[unit]; q != nil {
 		if q.timer != nil {

@@ -91,18 +91,19 @@ func (l *Loop) readBack() {
 	})
 }
 
-// loadDumps loads the dumps of the switch (sw) and the host (h) into the Store. The slice all has the objects of both
-// dumps. If this is the agent's first dump, each concern also restores its state from that slice.
-func (l *Loop) loadDumps(sw, h, all []datapath.Object) {
+// loadDumps stores switchDump and hostDump as the known state of the node. allObjects has the objects of both dumps. If
+// these are the agent's first dumps, each of its features, such as Pods and Egress, also restores its state from
+// allObjects.
+func (l *Loop) loadDumps(switchDump, hostDump, allObjects []datapath.Object) {
 	l.dumping = false
 	l.orphansReleased = false
-	l.hasAntreaFlows = slices.ContainsFunc(sw, isRound)
-	n := l.env.Store.Load(sw, datapath.OnSwitch) + l.env.Store.Load(h, datapath.OnHost)
+	l.hasAntreaFlows = slices.ContainsFunc(switchDump, isRound)
+	n := l.env.Store.Load(switchDump, datapath.OnSwitch) + l.env.Store.Load(hostDump, datapath.OnHost)
 	if !l.dumped {
 		l.dumped = true
-		l.initForwarding(sw, h)
+		l.initForwarding(switchDump, hostDump)
 		for _, c := range l.concerns {
-			c.Restore(all)
+			c.Restore(allObjects)
 		}
 		n = 0
 	}
@@ -120,10 +121,14 @@ func (l *Loop) countAudit(n int) {
 	}
 }
 
-// isExternalRemoval reports whether the event ev shows that another program has removed an object that the agent still
-// wants, or has taken one of the agent's links down. It also returns true when the uplink comes back up, because the
-// uplink's routes were lost while it was down. The agent's own deletions do not count, because those objects are no
-// longer wanted.
+// isExternalRemoval reports whether the event ev suggests that the node has lost an object that the agent still wants.
+// It returns true in these cases:
+//   - A wanted route, address, link, port or other object has disappeared.
+//   - A datapath.GoneEvent does not name the object that disappeared.
+//   - One of the agent's links has gone down while the switch is connected.
+//   - The uplink has come back up. Its routes were lost while it was down.
+//
+// The agent's own deletions do not count, because those objects are no longer wanted.
 func (l *Loop) isExternalRemoval(ev any) bool {
 	wanted := l.env.Store.Placed
 	switch t := ev.(type) {

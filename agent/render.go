@@ -46,8 +46,9 @@ func (l *Loop) markDirty(name string) {
 	l.turns.Wake()
 }
 
-// render renders the dirty units, except that it skips a kind whose inputs have not synced or whose rate limit is
-// reached. The skipped units stay dirty, so events before the sync cause no rendering.
+// render recomputes the desired flows, routes and other objects of the dirty units, such as Service ports whose
+// endpoints have changed. It skips each kind of unit whose inputs have not synced or whose rate limit is reached. The
+// skipped units stay dirty.
 //
 // After the agent starts, large numbers of units are rendered in batches. The result is true if another batch is left
 // for the next iteration of the loop.
@@ -91,7 +92,8 @@ func (l *Loop) render() (more bool) {
 // Change, so that an object that passes from one unit to another is never missing.
 const coldStartBatchSize = 200
 
-// renderUnit renders the unit u, records its Events, and passes its objects to the Store.
+// renderUnit calls the feature c to compute the desired flows, routes and other objects of the unit named u, such as a
+// Service port. It passes those objects to the Store, and records the unit's Kubernetes Events.
 func (l *Loop) renderUnit(c *concern.Concern, u string) {
 	delete(l.dirty, u)
 	l.firstSync.markRendered(u)
@@ -136,9 +138,9 @@ func (l *Loop) recordEvents(unit string, events []boundary.Event) {
 	}
 }
 
-// notifyRealised handles each unit that has newly become realised, which means that the node has acknowledged all its
-// objects. It ends the unit's quarantine and notifies the unit's concern. It repeats until no such unit is left,
-// because a concern's reaction may realise further units.
+// notifyRealised handles each unit, such as a Pod sandbox, whose objects the node has now all acknowledged (a realised
+// unit). It ends the unit's retry backoff, and notifies the feature that owns the unit. It repeats until no such unit
+// is left, because a feature's reaction may realise further units.
 func (l *Loop) notifyRealised() {
 	for {
 		units := l.env.Store.TakeRealised()

@@ -44,16 +44,18 @@ func addsOwnPort(op datapath.Op) bool {
 	return op.Kind() == datapath.KindPort && op.Old == nil && slices.Contains(op.Units, tables.HostUnit)
 }
 
-// mayTakeOver reports whether the loop may load the switch dump sw, and so start to manage the bridge. It returns false
-// only for a first dump that has Antrea's objects. Even then it returns true once awaitTakeover has found that no
-// policy or encryption would be lost, or if Config.DropAntreaProtection is set.
+// mayTakeOver reports whether the agent may start or continue to manage the bridge, given the switch dump sw. It
+// returns false only if all of these conditions hold:
+//   - This is the agent's first dump, and the dump shows that Antrea set up the bridge.
+//   - awaitTakeover has not yet confirmed that no network policy or encryption would be lost.
+//   - Config.DropAntreaProtection is not set.
 func (l *Loop) mayTakeOver(sw []datapath.Object) bool {
 	return l.dumped || l.takeoverAllowed || l.env.Cfg.DropAntreaProtection || !slices.ContainsFunc(sw, isAntreaObject)
 }
 
 // awaitTakeover checks whether replacing Antrea's flows would turn off a network policy or encryption. If nothing would
-// be lost, it allows the agent to take over the node, and lets the loop dump the node again. Otherwise it repeats the
-// check later.
+// be lost, it allows the agent to take over the node, and lets the loop dump the node again. If a protection would be
+// lost, or the check cannot be completed, it repeats the check later.
 func (l *Loop) awaitTakeover() {
 	if l.turns.Stopped() {
 		return
@@ -106,14 +108,14 @@ func (l *Loop) knownProtections() (found []string) {
 }
 
 // holdTakeover reports, in the log and in an Event, why the agent does not take over the node from Antrea. It then
-// schedules the next check. The slice found lists the security features that would be lost, and err is the error from
-// looking for them.
-func (l *Loop) holdTakeover(found []string, err error) {
-	if len(found) > maxNamedProtections {
-		found = append(found[:maxNamedProtections], "and more")
+// schedules the next check. The slice protections lists the security features that would be lost, and err is any error
+// from looking for them.
+func (l *Loop) holdTakeover(protections []string, err error) {
+	if len(protections) > maxNamedProtections {
+		protections = append(protections[:maxNamedProtections], "and more")
 	}
-	why := "replacing them would drop " + strings.Join(found, ", ")
-	if len(found) == 0 {
+	why := "replacing them would drop " + strings.Join(protections, ", ")
+	if len(protections) == 0 {
 		why = "the agent cannot tell what they protect: " + strings.ReplaceAll(err.Error(), "\n", "; ")
 	}
 	reason := errors.New("keeping Antrea's flows, because " + why + ". Set dropAntreaProtection: true to go on")

@@ -30,8 +30,8 @@ func ParsePrefix(text string) (netip.Prefix, error) {
 	return p, err
 }
 
-// trimLeadingZeros removes the leading zeros from each octet of an IPv4 address or CIDR. It returns other text
-// unchanged.
+// trimLeadingZeros removes the leading zeros from each octet of an IPv4 address or CIDR. If the text does not have four
+// non-empty parts separated by dots, it is returned unchanged.
 func trimLeadingZeros(text string) string {
 	parts := strings.Split(text, ".")
 	if len(parts) != 4 {

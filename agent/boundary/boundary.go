@@ -30,8 +30,8 @@ type Clock interface {
 // settle.
 type TimerClass int
 
-// The timer classes. Work timers, such as retries and rate limits, are waited for. Background timers, such as the
-// audit, resyncs and gossip, are not.
+// The values of TimerClass. Before the simulator considers a cluster settled, it waits for Work timers, such as retries
+// and rate limits. It does not wait for Background timers, such as audits, resyncs and gossip.
 const (
 	Work TimerClass = iota
 	Background
@@ -75,11 +75,11 @@ func AgentKinds(byGroup bool) []string {
 	return kinds
 }
 
-// ControllerKinds returns the kinds that the controller watches: those needed to allocate from ExternalIPPools and to
-// track the owners of IPPool addresses. If groups is true, it adds the kinds needed to compute EgressGroups.
-func ControllerKinds(groups bool) []string {
+// ControllerKinds returns the kinds of Kubernetes objects that the controller watches to allocate from ExternalIPPools
+// and to track the owners of IPPool addresses. If withGroups is true, it adds the kinds needed to compute EgressGroups.
+func ControllerKinds(withGroups bool) []string {
 	kinds := []string{KindEgress, KindExternalIPPool, KindService, KindIPPool, KindNode, KindStatefulSet}
-	if groups {
+	if withGroups {
 		kinds = append(kinds, KindEgressGroup, KindPod, KindNamespace)
 	}
 	return kinds
@@ -95,14 +95,16 @@ type ObjectEvent struct {
 	Version uint64
 }
 
-// Outdated reports whether the event is about a predecessor of the object known, that is, an earlier object with the
-// same name. This is so if the event has a lower, non-zero resource version, and is either a deletion or has another
-// UID. It happens when the object was read directly from the API server and the watch has not caught up.
+// Outdated reports whether the event is about an older object that had the same name as cachedObject and has since been
+// deleted. Such an event can arrive if cachedObject was read directly from the API server, ahead of the watch. The
+// result is true if both of these conditions hold:
+//   - The event's resource version is not 0, and is lower than the resource version of cachedObject.
+//   - The event is a deletion, or the event's object and cachedObject have different UIDs.
 //
 // Deprecated: compare versions with VersionOf. An earlier version of the same object is outdated, too.
-func (e ObjectEvent) Outdated(known metav1.Object) bool {
+func (e ObjectEvent) Outdated(cachedObject metav1.Object) bool {
 	now, ok := e.Object.(metav1.Object)
-	return e.Version < VersionOf(known) && e.Version != 0 && (!ok || now.GetUID() != known.GetUID())
+	return e.Version < VersionOf(cachedObject) && e.Version != 0 && (!ok || now.GetUID() != cachedObject.GetUID())
 }
 
 // VersionOf returns the resourceVersion of the object as a number, or 0 if it is not numeric. Kubernetes allows
@@ -121,8 +123,8 @@ type SyncedEvent struct{ Kind string }
 // ListedEvent signals that all changes to objects of Kind, up to the resource version Version, have been delivered. It
 // is sent after the initial list of a kind, and after each relist that follows a broken watch.
 //
-// The agent needs it for Pods and Namespaces. It reveals the deletion of an object that the agent read with
-// Cluster.Get, but that the watch never reported.
+// The agent also reads some Pods and Namespaces directly with Cluster.Get, and the watch may never report such an
+// object. A later ListedEvent lets the agent conclude that the object has been deleted.
 type ListedEvent struct {
 	Kind    string
 	Version uint64
@@ -144,8 +146,8 @@ type Event struct {
 }
 
 // Cluster is the agent's interface to the Kubernetes API, for writes, Events and uncached reads. The methods return
-// immediately, and call done exactly once, later, on the loop. A conflict is an error with the reason
-// metav1.StatusReasonConflict.
+// immediately. Each method that takes a callback done calls it exactly once, later, on the agent's loop. A write
+// conflict is reported as an error with the reason metav1.StatusReasonConflict.
 type Cluster interface {
 	UpdateStatus(obj runtime.Object, done func(runtime.Object, error))
 	Update(obj runtime.Object, done func(runtime.Object, error))
@@ -301,10 +303,10 @@ type Members interface {
 // MembersEvent reports which nodes are alive, according to the gossip between the agents. Joined is set once the agent
 // has tried to join the peers from Members.SetPeers.
 //
-// Alive lists the live nodes, sorted. This node is left out when it must not hold Egress IPs from pools, which happens
-// in two cases:
-//   - This node is leaving.
-//   - Agents with another gossip key consider this node dead. Alive then lists only the nodes of those agents.
+// Alive lists the live nodes, sorted. It omits the agent's own node in two cases, so that the node gives up its Egress
+// IPs from pools:
+//   - The node is leaving the gossip.
+//   - Agents with another gossip key consider the node dead. Alive then lists only the nodes of those agents.
 type MembersEvent struct {
 	Alive  []string
 	Joined bool

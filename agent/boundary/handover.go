@@ -5,8 +5,9 @@ import "net/netip"
 // HandoverStep is the type of a Handover message. The numbers are sent between agents and must not change.
 type HandoverStep uint8
 
-// The types of Handover messages. When Egress IPs move, the node that takes them over (the new holder) sends all types
-// except Answer and Forget.
+// The types of Handover messages, which agents exchange to keep connections alive when Egress IPs move to another node.
+// The new holder is the node that takes the addresses over, and the old holder is the node that had them. The new
+// holder sends AskAll, AskRest, AskPods and Wake.
 const (
 	// AskAll requests all connections of the addresses from the old holder.
 	AskAll HandoverStep = 1 + iota

@@ -8,9 +8,9 @@ type Turns struct {
 	posted, stopped bool
 }
 
-// NewTurns returns a Turns whose work function is turn. The function post must queue its argument behind the loop's
-// pending events.
-func NewTurns(post func(f func()), turn func()) *Turns { return &Turns{post: post, turn: turn} }
+// NewTurns returns a Turns that schedules calls of workFunc. The caller supplies the function post, which must queue
+// its argument behind the event loop's pending events.
+func NewTurns(post func(f func()), workFunc func()) *Turns { return &Turns{post: post, turn: workFunc} }
 
 // Wake schedules a call of the work function, unless one is already scheduled or Stop was called.
 func (t *Turns) Wake() {
@@ -26,7 +26,7 @@ func (t *Turns) Wake() {
 	})
 }
 
-// Due reports whether a call of the work function is scheduled and has not started yet.
+// Due reports whether Wake has queued a call of the work function that the event loop has not reached yet.
 func (t *Turns) Due() bool { return t.posted }
 
 // Stop prevents all further calls of the work function, including one that is already scheduled.

@@ -86,7 +86,7 @@ type Config struct {
 	Thresholds Thresholds `json:"thresholds,omitzero"`
 }
 
-// Defaults sets the unset fields of c to their default values.
+// Defaults fills in the default values of unset fields, such as Traffic, Tunnel and MTU.
 func (c *Config) Defaults() {
 	if c.Traffic == "" {
 		c.Traffic = Encap
@@ -262,8 +262,8 @@ func (c *Config) IsPodAddress(a netip.Addr) bool {
 	return slices.ContainsFunc(c.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// StandsAlone reports whether a Pod's address, given with its prefix length, has a subnet that is not one of the node's
-// Pod CIDRs. Such a Pod has no neighbours on its link, and sends all its packets to the gateway.
+// StandsAlone reports whether the subnet of a Pod's address, given with its prefix length, differs from each of the
+// node's Pod CIDRs. A Pod with such an address has no neighbours on its link, and sends all its packets to the gateway.
 func (c *Config) StandsAlone(a netip.Prefix) bool { return !slices.Contains(c.PodCIDRs, a.Masked()) }
 
 // Gateway returns the address of the node's gateway port, which is the first host address of the node's Pod CIDR. It

@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 )
 
-// The defaults of Resolvers and MinDomainTTL.
+// The default values of Config.Resolvers and Config.MinDomainTTL, which configure policy rules with domain names.
 const (
 	DefaultResolver     = "kube-system/kube-dns"
 	DefaultMinDomainTTL = time.Minute

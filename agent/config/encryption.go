@@ -72,16 +72,15 @@ func (c *Config) inClusterCIDRs(p netip.Prefix) bool {
 	})
 }
 
-// Exposes reports whether traffic to the given Pod address could leak unencrypted although encryption is on. That is so
-// if ClusterCIDRs is set but does not contain the address. A node that does not know the Pod yet would then send to the
-// Pod in clear text.
+// Exposes reports whether encryption is on, and ClusterCIDRs is set but does not contain the given Pod address. Traffic
+// to such a Pod can leak: a node that does not know the Pod yet sends to it in clear text.
 func (c *Config) Exposes(pod netip.Addr) bool {
 	return c.Encrypts() && len(c.ClusterCIDRs) > 0 && !c.inClusterCIDRs(netip.PrefixFrom(pod, pod.BitLen()))
 }
 
-// RouteMTU returns the MTU of a Pod's default routes in bytes, or 0 if the MTU of the Pod's interface applies. With
-// encryption, the result is the size of the largest packet that still fits the uplink after the tunnel and WireGuard
-// have added their headers. With IPv6 Pods, it is at least 1280.
+// RouteMTU returns the MTU for a Pod's default routes, in bytes. That MTU is the size of the largest packet that still
+// fits the uplink after the tunnel and WireGuard have added their headers. With IPv6 Pods, it is at least 1280.
+// RouteMTU returns 0 if the routes need no MTU of their own, because encryption is off or Config.MTU is small enough.
 //
 // Encryption lowers only the MTU of the routes, not of the interface. Pods created before and after encryption is
 // turned on or off therefore accept each other's largest packets.

@@ -18,9 +18,9 @@ var (
 	defaultTunnelPort  = BridgePort{Name: "tun0", OFPort: 32768}
 )
 
-// UsePorts takes the existing ports of the bridge, and sets ToHost from the gateway port and ToNodes from the tunnel
-// port among them. Towtank or Antrea may have created those ports. Reusing them keeps the names, numbers and MAC
-// addresses that Pods and flows rely on.
+// UsePorts looks for a gateway port and a tunnel port among the given existing ports of the bridge. If it finds them,
+// it copies them to c.ToHost and c.ToNodes respectively. Towtank or Antrea may have created those ports. Reusing them
+// keeps the names, numbers and MAC addresses that Pods and flows rely on.
 func (c *Config) UsePorts(ports []*ovsdb.Port) {
 	for _, p := range ports {
 		found := BridgePort{Name: p.Name(), OFPort: p.OFPortRequest(), MAC: p.MAC()}

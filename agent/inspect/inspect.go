@@ -78,7 +78,8 @@ func equalExceptCookie(a, b datapath.Object) bool {
 		f.HardTimeout() == g.HardTimeout() && openflow.ActionsText(f.Actions()) == openflow.ActionsText(g.Actions())
 }
 
-// Print writes u to w as readable text. If title is empty, the heading is the unit's name and its owners.
+// Print writes the unit and its objects to w as readable text, under the given title. If title is empty, the heading is
+// u.Name followed by the entries of u.About.
 func (u *Unit) Print(w io.Writer, title string) {
 	fmt.Fprintln(w, cmp.Or(title, strings.Join(append([]string{u.Name}, u.About...), " ")))
 	printObjects(w, u.Objects)
@@ -139,7 +140,8 @@ func ParseQuestion(text string) (Question, error) {
 }
 
 // Ask looks up the queried Service in the agent's loop. The result shows to which endpoints the agent can send
-// connections from the address client. If client is the zero Addr, a Pod on this node is assumed.
+// connections that come from the given client address. If that address is the zero Addr, the client is taken to be a
+// Pod on this node.
 func (q Question) Ask(loop *agent.Loop, client netip.Addr) Service {
 	env := loop.Env()
 	out := Service{Name: q.name, Objects: []Object{}}

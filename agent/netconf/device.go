@@ -76,10 +76,10 @@ func FindDevice(sysfs, address string) (*boundary.Device, error) {
 	return d, nil
 }
 
-// virtualFunctionIndex returns the index of the SR-IOV virtual function with the given PCI address. The parameter
-// physical is the sysfs directory of its physical function.
-func virtualFunctionIndex(physical, address string) (int, error) {
-	links, err := filepath.Glob(filepath.Join(physical, "virtfn*"))
+// virtualFunctionIndex returns the index of the SR-IOV virtual function with the given PCI address. physicalDir is the
+// sysfs directory of the physical function to which the virtual function belongs.
+func virtualFunctionIndex(physicalDir, address string) (int, error) {
+	links, err := filepath.Glob(filepath.Join(physicalDir, "virtfn*"))
 	if err != nil {
 		return 0, err
 	}

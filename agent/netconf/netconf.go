@@ -145,7 +145,8 @@ func (c *Config) Wire() boundary.Wire {
 	return boundary.Wire{VLAN: c.VLAN, Uplink: c.Uplink, MTU: c.MTU}
 }
 
-// Delegates reports whether an external IPAM plugin allocates and releases the addresses, instead of the agent.
+// Delegates reports whether the CNI plugin must call an external IPAM plugin to allocate and release the addresses. It
+// returns false if the agent allocates them, and for the unsupported IPAM plugin dhcp.
 func (c *Config) Delegates() bool { return !c.agentAllocates && c.IPAM.Type != dhcp }
 
 // Plugins splits a CNI configuration list, given as JSON text, into one JSON configuration per plugin. Each gets the

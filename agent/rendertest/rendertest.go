@@ -45,9 +45,9 @@ type Node struct {
 	dirty    map[string]bool
 }
 
-// New returns the test node. The function concerns creates the parts of the agent under test, such as the one for
-// Services. Those parts receive all initial events before New returns, so the node is ready to render.
-func New(tb testing.TB, concerns func(*tables.Env) []tables.Concern) *Node {
+// New returns the test node. The function newConcerns creates the parts of the agent under test, such as the part that
+// handles Services. Those parts receive all initial events before New returns, so the node is ready to render.
+func New(tb testing.TB, newConcerns func(*tables.Env) []tables.Concern) *Node {
 	tb.Helper()
 	cfg := &config.Config{
 		NodeName: "n1", ProxyAll: true, TransportV4: netip.MustParsePrefix("172.18.0.11/16"),
@@ -63,7 +63,7 @@ func New(tb testing.TB, concerns func(*tables.Env) []tables.Concern) *Node {
 		Wake: func() {}, Retry: func(string) {}, Restored: func() bool { return true },
 	}
 	n.Features.Datapath = "netdev"
-	n.concerns = concerns(n.Env)
+	n.concerns = newConcerns(n.Env)
 	for i, pod := range []string{"client", "server"} {
 		a := boundary.Attachment{ContainerID: pod, Ifname: "eth0"}
 		n.PutSandbox(&tables.Sandbox{

@@ -32,9 +32,10 @@ const PoolAnnotation = "service.antrea.io/external-ip-pool"
 // Reader selects whether a Service is converted for an agent or for the controller.
 type Reader int
 
-// The values of Reader, which determine the result of Egress. Agents see only the address that was allocated to the
-// Service. The controller sees the requested spec.loadBalancerIP instead, if there is one. The controller also sees a
-// Service that no longer names a pool, so that it can release the Service's address.
+// The values of Reader, which select how the function Egress converts a Service. For Agent, the resulting Egress has
+// only the address that was allocated to the Service. For Controller, it has the requested spec.loadBalancerIP instead,
+// if there is one. For Controller, a Service that has stopped using a pool is converted too, so that the controller can
+// release the Service's address.
 const (
 	Agent Reader = iota
 	Controller
@@ -43,12 +44,12 @@ const (
 // IsService reports whether eg was converted from a Service. Real Egresses are cluster-scoped and have no namespace.
 func IsService(eg *v1beta1.Egress) bool { return eg.Namespace != "" }
 
-// Egress converts a LoadBalancer Service to the equivalent Egress, named NAMESPACE/NAME. The Reader selects whether the
-// conversion is for an agent or for the controller.
+// Egress converts a LoadBalancer Service to the equivalent Egress, named NAMESPACE/NAME. The argument reader selects
+// whether the conversion is for an agent or for the controller.
 //
 // The result is nil if svc is nil or does not use an ExternalIPPool. As an exception, the controller still gets an
 // Egress while the Service has status conditions from its earlier use of a pool.
-func Egress(svc *corev1.Service, by Reader) *v1beta1.Egress {
+func Egress(svc *corev1.Service, reader Reader) *v1beta1.Egress {
 	if svc == nil {
 		return nil
 	}
@@ -65,7 +66,7 @@ func Egress(svc *corev1.Service, by Reader) *v1beta1.Egress {
 			})
 		}
 	}
-	if pool == "" && (by == Agent || len(eg.Status.Conditions) == 0) {
+	if pool == "" && (reader == Agent || len(eg.Status.Conditions) == 0) {
 		return nil
 	}
 	eg.Spec.ExternalIPPool = pool
@@ -76,7 +77,7 @@ func Egress(svc *corev1.Service, by Reader) *v1beta1.Egress {
 			eg.Status.EgressIP = in[0].IP
 		}
 	}
-	if want := svc.Spec.LoadBalancerIP; by == Controller && want != "" && want != eg.Spec.EgressIP {
+	if want := svc.Spec.LoadBalancerIP; reader == Controller && want != "" && want != eg.Spec.EgressIP {
 		// The status describes the current address, and does not apply to the requested one.
 		eg.Spec.EgressIP = want
 		eg.Status.EgressNode = ""
@@ -101,7 +102,8 @@ func generation(eg *v1beta1.Egress, policy corev1.ServiceExternalTrafficPolicy) 
 	return int64(h.Sum64()>>1) | 1
 }
 
-// isEgressCondition reports whether the Service condition c has one of the types that Towtank writes for Egresses.
+// isEgressCondition reports whether the Service condition c has the type IPAllocated, IPAssigned or Node/NAME. Towtank
+// writes these conditions for a Service that takes its address from an ExternalIPPool.
 func isEgressCondition(c metav1.Condition) bool {
 	return c.Type == string(v1beta1.IPAllocated) || c.Type == string(v1beta1.IPAssigned) ||
 		strings.HasPrefix(c.Type, v1beta1.NodeCondition)
@@ -179,9 +181,9 @@ func (c Cluster) UpdateStatus(o runtime.Object, done func(runtime.Object, error)
 	c.Cluster.UpdateStatus(o, done)
 }
 
-// updateServiceStatus writes the status of eg to the Service that it was converted from. It reads the Service first,
-// because a status update also replaces labels and annotations. It reports a conflict if the Service has changed since
-// the conversion.
+// updateServiceStatus writes the status of the Egress eg to the Service from which eg was converted. It reads the
+// Service first, because a status update also replaces labels and annotations. If the Service has changed since the
+// conversion, done receives a conflict error.
 func (c Cluster) updateServiceStatus(eg *v1beta1.Egress, done func(runtime.Object, error)) {
 	_, name, _ := strings.Cut(eg.Name, "/")
 	c.Cluster.Get(boundary.KindService, eg.Namespace, name, func(o runtime.Object, err error) {
@@ -210,8 +212,9 @@ func (c Cluster) Get(kind, namespace, name string, done func(runtime.Object, err
 	c.Cluster.Get(kind, namespace, name, done)
 }
 
-// convertReply returns a callback that converts a Service from the API server to an Egress and passes it to done. If
-// the Service no longer uses a pool, done gets a NotFound error.
+// convertReply returns a callback that converts a Service from the API server to an Egress, and passes the Egress to
+// done. If the function Egress returns nil, because the Service does not use an ExternalIPPool, done receives a
+// NotFound error.
 func (c Cluster) convertReply(done func(runtime.Object, error)) func(runtime.Object, error) {
 	return func(o runtime.Object, err error) {
 		svc, ok := o.(*corev1.Service)

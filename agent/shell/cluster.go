@@ -78,11 +78,12 @@ func (c *Cluster) WatchAgent(ctx context.Context, node string, byGroup bool) err
 	})
 }
 
-// WatchController starts the reflectors that the controller needs to allocate pool addresses and, if groups is set, to
-// compute EgressGroups. It lists with resourceVersion "" instead of "0". With "0" the API server may answer from its
-// cache, and a stale list could make the controller allocate an address twice.
-func (c *Cluster) WatchController(ctx context.Context, groups bool) error {
-	return c.startReflectors(ctx, boundary.ControllerKinds(groups), func(_ string, o *metav1.ListOptions) {
+// WatchController starts the reflectors that the controller needs to allocate pool addresses. If withGroups is set, it
+// also starts the reflectors needed to compute EgressGroups. The reflectors list with resourceVersion "" instead of
+// "0". With "0" the API server may answer from its cache, and a stale list could make the controller allocate an
+// address twice.
+func (c *Cluster) WatchController(ctx context.Context, withGroups bool) error {
+	return c.startReflectors(ctx, boundary.ControllerKinds(withGroups), func(_ string, o *metav1.ListOptions) {
 		if o.ResourceVersion == "0" {
 			o.ResourceVersion = ""
 		}
@@ -90,11 +91,11 @@ func (c *Cluster) WatchController(ctx context.Context, groups bool) error {
 }
 
 // listerWatcher returns a ListerWatcher for the given kind of object, which retries while the API server is down. The
-// function narrow adjusts the options of each request, for example by adding a selector.
-func (c *Cluster) listerWatcher(kind string, k apiKind, narrow func(string, *metav1.ListOptions)) cache.ListerWatcher {
+// function tweak adjusts the options of each request, for example by adding a selector.
+func (c *Cluster) listerWatcher(kind string, k apiKind, tweak func(string, *metav1.ListOptions)) cache.ListerWatcher {
 	lw := &cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
-			narrow(kind, &o)
+			tweak(kind, &o)
 			list := func() (runtime.Object, error) { return k.list(ctx, c, o) }
 			objects, err := retryUntilAnswered(ctx, c.outage, kind, list)
 			switch {
@@ -107,7 +108,7 @@ func (c *Cluster) listerWatcher(kind string, k apiKind, narrow func(string, *met
 			return objects, err
 		},
 		WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
-			narrow(kind, &o)
+			tweak(kind, &o)
 			startWatch := func() (watch.Interface, error) { return k.watch(ctx, c, o) }
 			return retryUntilAnswered(ctx, c.outage, kind, startWatch)
 		},
@@ -119,8 +120,8 @@ func (c *Cluster) listerWatcher(kind string, k apiKind, narrow func(string, *met
 	return cache.ToListWatcherWithWatchListSemantics(lw, c.kube)
 }
 
-// startReflectors starts one reflector for each kind. Each posts its initial objects to the loop, then a SyncedEvent,
-// and then all changes.
+// startReflectors starts one reflector for each of the given kinds of API objects. Each reflector posts the existing
+// objects to the loop, then a SyncedEvent, and then all later changes.
 func (c *Cluster) startReflectors(ctx context.Context, kinds []string, narrow func(string, *metav1.ListOptions)) error {
 	for _, kind := range kinds {
 		k, ok := apiKinds[kind]
@@ -220,10 +221,11 @@ func (t eventStore) Replace(list []any, resourceVersion string) error {
 }
 
 // slim returns a watched object without the large fields that the agent never reads, to save memory. It may modify its
-// argument.
+// argument. It also converts an unstructured ClusterNetworkPolicy to its Go type, and calls fixAllocatedAnnotation for
+// an Egress.
 //
-// Writing the result back to the API server loses nothing. An update without managedFields leaves them unchanged, and a
-// Node's status is written with a patch that has only the conditions.
+// The agent's writes of such objects do not erase the removed fields. An update without managedFields leaves them
+// unchanged, and a Node's status is written with a patch.
 func (t eventStore) slim(whole any) object {
 	o := whole.(object) // the reflector passes on nothing else
 	switch x := o.(type) {
@@ -336,8 +338,8 @@ func (c *Cluster) Known() map[string]Known {
 	return out
 }
 
-// runRequest runs the API request call on a new goroutine, with the timeout apiTimeout. It then passes the result to
-// done, on the queue's goroutine. At most maxConcurrentRequests requests run at once.
+// runRequest runs the function call, which makes one API request, on a new goroutine with the timeout apiTimeout. It
+// then passes the result to done, on the queue's goroutine. At most maxConcurrentRequests requests run at once.
 func (c *Cluster) runRequest(call func(ctx context.Context) (runtime.Object, error), done func(runtime.Object, error)) {
 	c.inFlight.Go(func() {
 		c.requestSlots <- struct{}{}

@@ -58,12 +58,12 @@ func (c *Connections) Hold(in *openflow.PacketIn, send func([]openflow.Action)) 
 	c.Inbox.Hold(in, send)
 }
 
-// CountLosses polls the switch's meters once a second until ctx ends, to count the packet-ins that the meters have
-// dropped. The function read fetches the meters' counters, and must call done on the queue's goroutine.
+// CountLosses polls the switch's OpenFlow meters once a second until ctx ends, to count the packet-ins that the meters
+// have dropped. The function readMeters fetches the meters' counters, and must call done on the queue's goroutine.
 //
 // After the first successful reading, a poll is skipped if allowed connections are not being recorded and no packet-in
-// has arrived.
-func (c *Connections) CountLosses(ctx context.Context, read func(done func([]openflow.MeterCount, error))) {
+// has produced an event since the last poll.
+func (c *Connections) CountLosses(ctx context.Context, readMeters func(done func([]openflow.MeterCount, error))) {
 	var reading, hasBaseline, observed bool // used only on the queue's goroutine
 	done := func(meters []openflow.MeterCount, err error) {
 		reading = false
@@ -79,7 +79,7 @@ func (c *Connections) CountLosses(ctx context.Context, read func(done func([]ope
 		needsReading := !hasBaseline || changed || observed
 		if !reading && needsReading {
 			reading = true
-			read(done)
+			readMeters(done)
 		}
 	}
 	for c.q.Do(ctx, start) && sleep(ctx, meterReadInterval) {
@@ -96,13 +96,13 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// Log writes the agent's records of network connections to w as JSON lines, until ctx ends. If the parameter all is
-// false, allowed connections are omitted. Log polls the loop's ring buffer of records, so a slow writer delays nothing
-// else. If records were missed, a line with a flowrecord.Loss reports how many.
-func (c *Connections) Log(ctx context.Context, w io.Writer, all bool) {
+// Log writes the agent's records of network connections to w as JSON lines, until ctx ends. Allowed connections are
+// written only if includeAllowed is true. Log polls the loop's ring buffer of records, so a slow writer does not delay
+// the agent. If records were missed, a line with a flowrecord.Loss reports how many.
+func (c *Connections) Log(ctx context.Context, w io.Writer, includeAllowed bool) {
 	// Without a handler, a closed standard output would stop the agent.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
-	writeLog(w, all, func(q flowrecord.Query) (flowrecord.Page, bool) {
+	writeLog(w, includeAllowed, func(q flowrecord.Query) (flowrecord.Page, bool) {
 		page := make(chan flowrecord.Page, 1)
 		if !sleep(ctx, flowLogInterval) || !c.q.Do(ctx, func() { page <- c.loop().Connections(q) }) {
 			return flowrecord.Page{}, false
@@ -111,20 +111,20 @@ func (c *Connections) Log(ctx context.Context, w io.Writer, all bool) {
 	})
 }
 
-// writeLog writes connection records to w as JSON lines. It fetches pages of records from the function next, until that
-// function returns false. If the parameter all is false, allowed connections are omitted. Records that could not be
+// writeLog writes records of network connections to w as JSON lines. It calls nextPage for more records until that
+// function returns false. Allowed connections are written only if includeAllowed is true. Records that could not be
 // written are counted in a later line with a flowrecord.Loss.
-func writeLog(w io.Writer, all bool, next func(flowrecord.Query) (flowrecord.Page, bool)) {
+func writeLog(w io.Writer, includeAllowed bool, nextPage func(flowrecord.Query) (flowrecord.Page, bool)) {
 	var last flowrecord.Page
 	var lost uint64
 	out := bufio.NewWriterSize(w, 64<<10)
 	lines := json.NewEncoder(out)
 	for {
-		p, ok := next(flowrecord.Query{}.Following(&last))
+		p, ok := nextPage(flowrecord.Query{}.Following(&last))
 		if !ok {
 			return
 		}
-		if !all {
+		if !includeAllowed {
 			p.Lost = 0
 		}
 		lost += p.LostSince(&last)
@@ -132,7 +132,7 @@ func writeLog(w io.Writer, all bool, next func(flowrecord.Query) (flowrecord.Pag
 			_ = lines.Encode(flowrecord.Loss{Time: p.Now, Node: p.Node, Lost: lost}) // Flush returns the error
 		}
 		for i := range p.Records {
-			if all || p.Records[i].Verdict != flowrecord.Allowed {
+			if includeAllowed || p.Records[i].Verdict != flowrecord.Allowed {
 				_ = lines.Encode(&p.Records[i])
 				lost++
 			}

@@ -73,8 +73,8 @@ func (m *Members) addressOf(name string) netip.Addr {
 	return m.peers[name]
 }
 
-// forget drops the state that is kept about the named node, after the node has left both the cluster and the gossip.
-// The caller holds mu.
+// forget deletes the named node's readiness, protocol level, last known address and address claims. It is called after
+// the node has left both the cluster and the gossip. The caller holds mu.
 func (m *Members) forget(name string) {
 	delete(m.levelless, name)
 	delete(m.readiness, name)
@@ -100,9 +100,9 @@ func (m *Members) probeWitnesses() membership.UpstreamResult {
 	return membership.NoWitness
 }
 
-// warnAll reports that the named node has stopped answering pings. The warning goes to all other agents that take turns
-// with this one to ping nodes. It is sent to each agent directly, because gossip is slower, and agents of earlier
-// releases would not pass it on.
+// warnAll tells other agents that the named node has stopped answering pings. The recipients are the agents that take
+// turns with this agent to ping nodes. The warning is sent to each of them directly, because gossip is slower, and
+// agents of earlier releases would not pass it on.
 func (m *Members) warnAll(name string) {
 	var to []memberlist.Address
 	m.mu.Lock()

@@ -18,8 +18,9 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Drop summarises packets that network policies have dropped, or would have dropped in audit mode. It covers the
-// packets with one source address, destination address and destination port. GET /drops returns a list of Drops.
+// Drop summarises packets that network policies have dropped, or would have dropped in audit mode. The packets of one
+// Drop have the same direction, protocol, source address, destination address and destination port. GET /drops returns
+// a list of Drops.
 type Drop struct {
 	Direction string     `json:"direction"`
 	From      netip.Addr `json:"from"`
@@ -60,7 +61,7 @@ func (d *Drop) Print(w io.Writer) {
 		d.Last.Format(time.TimeOnly), from, to, port, verdict, d.Packets, d.Direction, policies, d.Why)
 }
 
-// Limits of Drops.
+// The limits on the memory and CPU time that the type Drops uses to record denied packets.
 const (
 	maxDrops = 1000 // limits each generation of drops, the queued packets, and the counters by policy
 	// explainInterval is how long the explanation of a drop is reused before it is computed again.

@@ -25,10 +25,10 @@ type NATUsage struct {
 	readAt time.Time
 }
 
-// sample adds the conntrack metrics to the scrape s. The slice held has the Egress IPs of this node; if it is empty,
-// conntrack is not read. Reading conntrack can be slow, so sample must not run on the queue's goroutine.
-func (u *NATUsage) sample(s *sample, held []netip.Addr) {
-	if u == nil || len(held) == 0 {
+// sample adds the conntrack metrics for this node's egressIPs to the Prometheus scrape s. If egressIPs is empty, it
+// does nothing. Reading conntrack can be slow, so sample must not run on the queue's goroutine.
+func (u *NATUsage) sample(s *sample, egressIPs []netip.Addr) {
+	if u == nil || len(egressIPs) == 0 {
 		return
 	}
 	u.mu.Lock()
@@ -40,7 +40,7 @@ func (u *NATUsage) sample(s *sample, held []netip.Addr) {
 	if u.err != nil {
 		return
 	}
-	for _, ip := range held {
+	for _, ip := range egressIPs {
 		s.gauge("egress_connections", "Conntrack entries that use an Egress IP of this node.", u.last.Connections[ip],
 			"address", ip.String())
 	}

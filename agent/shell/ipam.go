@@ -88,13 +88,13 @@ type cachedLookupStore struct {
 
 func (s cachedLookupStore) GetByID(string, string) []net.IP { return s.addresses }
 
-// allocate returns an address in the Pod CIDR cidr for the given container interface. The slice have lists the
-// interface's existing addresses. If one of them is in the CIDR, that address is returned. Otherwise a new one is
-// allocated.
+// allocate returns an address in the Pod CIDR cidr for the given container interface. The slice ips lists the addresses
+// that the interface already has. If one of them is in the CIDR, allocate returns that address instead of allocating a
+// new one.
 func (i *IPAM) allocate(
-	s *disk.Store, a boundary.Attachment, cidr netip.Prefix, rangeIndex int, have []net.IP,
+	s *disk.Store, a boundary.Attachment, cidr netip.Prefix, rangeIndex int, ips []net.IP,
 ) (netip.Addr, error) {
-	for _, h := range have {
+	for _, h := range ips {
 		if ip, ok := netip.AddrFromSlice(h); ok && cidr.Contains(ip.Unmap()) {
 			return ip.Unmap(), nil
 		}
@@ -103,7 +103,7 @@ func (i *IPAM) allocate(
 	if err != nil {
 		return netip.Addr{}, err
 	}
-	got, err := allocator.NewIPAllocator(set, cachedLookupStore{s, have}, rangeIndex).Get(a.ContainerID, a.Ifname, nil)
+	got, err := allocator.NewIPAllocator(set, cachedLookupStore{s, ips}, rangeIndex).Get(a.ContainerID, a.Ifname, nil)
 	if err != nil {
 		return netip.Addr{}, err
 	}
@@ -129,13 +129,13 @@ func (i *IPAM) Del(a boundary.Attachment, done func(error)) {
 	}()
 }
 
-// GC releases the addresses of all container interfaces, with two exceptions: the interfaces listed in the slice keep,
-// and any interface that has an address in keepIPs. It runs in the background, and calls done on the queue's goroutine.
-func (i *IPAM) GC(keep []boundary.Attachment, keepIPs []netip.Addr, done func(error)) {
+// GC releases the addresses of all container interfaces, except for the interfaces that are in keepAttachments or have
+// an address in keepIPs. It runs in the background, and calls done on the queue's goroutine.
+func (i *IPAM) GC(keepAttachments []boundary.Attachment, keepIPs []netip.Addr, done func(error)) {
 	go func() {
 		err := i.withStore(func(s *disk.Store) error {
 			var list []cnitypes.GCAttachment
-			for _, a := range keep {
+			for _, a := range keepAttachments {
 				list = append(list, cnitypes.GCAttachment{ContainerID: a.ContainerID, IfName: a.Ifname})
 			}
 			for _, ip := range keepIPs {

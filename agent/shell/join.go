@@ -70,9 +70,9 @@ func (m *Members) SetPeers(peers map[string]netip.Addr) {
 	}
 }
 
-// contactNewPeer is called for a node that is new or has a new address. It schedules a check of that node's agent; see
-// checkPeer. It also joins that agent, if this agent is one of the few chosen at random to do so. If the other agent is
-// not running yet, it will join this agent when it starts.
+// contactNewPeer is called for a node that is new or has a new address. It schedules a call of checkPeer for that node.
+// It also joins the gossip of the node's agent, but only at random, so that few agents in the cluster do so. If the
+// node's agent is not running yet, it will join the other agents itself when it starts.
 func (m *Members) contactNewPeer(name string, addr netip.Addr) {
 	m.mu.Lock()
 	turn := m.detector.IsMyTurn()
@@ -108,9 +108,9 @@ func (m *Members) initialJoin() {
 // finishInitialJoin sends the loop a MembersEvent with Joined set, once this agent knows which nodes are alive. The
 // caller holds mu.
 //
-// Usually this agent has joined a ready agent, which has reported the nodes that are alive although their agents do not
-// respond. The event is then sent at once. If no joined agent is ready, or some agents cannot gossip with this one, the
-// failure detector first pings the missing nodes.
+// Usually this agent has joined a ready agent, and has learned from it which nodes are alive. The event is then sent at
+// once. If a starting agent has joined no ready agent, or has found agents that it cannot gossip with, the event waits
+// until the failure detector has pinged the missing nodes.
 func (m *Members) finishInitialJoin() {
 	done := func() {
 		m.joined = true

@@ -44,8 +44,8 @@ type Write struct {
 	About []string `json:"about,omitempty"`
 }
 
-// maxWrites is the number of recent writes that the Journal keeps when it trims its list. It trims the list when that
-// has grown to twice this length.
+// maxWrites is the number of recent writes that the Journal keeps when it trims its list of writes. The list is trimmed
+// when its length reaches 2*maxWrites.
 const maxWrites = 10_000
 
 // Journal counts the agent's writes to the switch, the host and the API server, as well as its API requests and CNI
@@ -86,11 +86,11 @@ type requestKey struct {
 	kind, verb, result string
 }
 
-// NewJournal returns an empty journal. The function about maps the name of a unit to the names of its Kubernetes
-// objects, as agent.Loop.About does.
-func NewJournal(about func(unit string) []string) *Journal {
+// NewJournal returns an empty journal. The function objectsOfUnit returns the Kubernetes objects that own a unit of the
+// agent's work, such as a Pod sandbox; see agent.Loop.About.
+func NewJournal(objectsOfUnit func(unit string) []string) *Journal {
 	return &Journal{
-		about:         about,
+		about:         objectsOfUnit,
 		writeCounts:   map[writeKey]uint64{},
 		opCounts:      map[opKey]uint64{},
 		callCounts:    map[callKey]uint64{},
@@ -99,8 +99,8 @@ func NewJournal(about func(unit string) []string) *Journal {
 	}
 }
 
-// After returns the retained writes whose sequence number is greater than the given number, oldest first. The second
-// result is false if some of the requested writes were already discarded.
+// After returns the retained writes with a sequence number (Write.Number) greater than the argument, oldest first. The
+// second result is false if some of the requested writes were already discarded.
 func (j *Journal) After(number uint64) (writes []Write, complete bool) {
 	first := j.lastNumber - uint64(len(j.writes)) // before the oldest
 	if number < first {
@@ -184,8 +184,8 @@ func (s journalSwitch) FlushConntrack(tuples []datapath.Tuple, done func(error))
 	s.Switch.FlushConntrack(tuples, done)
 }
 
-// ResolveTunnel implements datapath.Switch. It changes nothing permanent, so the journal counts the call separately
-// from the writes to the switch, and does not add it to the list of writes.
+// ResolveTunnel implements datapath.Switch. Resolving a tunnel neighbour changes nothing permanent, so the journal
+// counts the call separately from the writes to the switch, and does not add it to the list of writes.
 func (s journalSwitch) ResolveTunnel(peers []netip.Addr, done func(error)) {
 	s.j.writeCounts[writeKey{"", datapath.ClassResolve}]++
 	s.Switch.ResolveTunnel(peers, done)

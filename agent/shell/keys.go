@@ -37,9 +37,9 @@ const (
 	keyPropagationTime       = 3 * time.Minute // until every kubelet has updated the Secret
 )
 
-// newGossipKeys returns the gossip keyring, filled with the given fixed key and with the keys in the directory dir.
-// Either may be omitted. Until a key is available, the ring encrypts with a random key, so that no other agent can
-// gossip with this one.
+// newGossipKeys returns the gossip keyring, filled with the given fixed key and with the keys in the directory dir. The
+// fixed key may be nil, and dir may be empty. Until a key is available, the ring encrypts with a random key, so that no
+// other agent can gossip with this agent.
 func newGossipKeys(dir string, key []byte, log klog.Logger) (*gossipKeys, error) {
 	k := &gossipKeys{dir: dir, hasFixedKey: key != nil, log: log}
 	var err error

@@ -212,10 +212,10 @@ func (cfg *MembersConfig) timeout() time.Duration {
 	return cfg.Timeout
 }
 
-// configureFastDetection tunes memberlist to declare an unresponsive member dead within 0.6 s. In each probe interval
-// (150 ms), some agent probes the member. The member is suspected at the end of the next interval, and has a third
-// interval to refute the suspicion. With more than ten nodes, the time to refute grows with the logarithm of the number
-// of nodes.
+// configureFastDetection tunes memberlist to declare an unresponsive member dead within about 0.6 s. Some agent probes
+// the member in each probe interval of 150 ms. A member that does not reply is suspected at the end of the next
+// interval, and then has one more interval to refute the suspicion. With more than ten nodes, the time to refute grows
+// with the logarithm of the number of nodes.
 func configureFastDetection(c *memberlist.Config) {
 	const probe = 150 * time.Millisecond
 	c.ProbeInterval = probe
@@ -234,10 +234,10 @@ type eventDelegate struct {
 // record updates Members and the failure detector after a memberlist event. isMember is true if the node has joined or
 // changed, and false if it has left.
 //
-// It also adjusts how long memberlist lets a suspected member refute the suspicion. While any member runs a release so
-// old that it advertises no protocol level, that time is the whole of MembersConfig.Timeout. The reason is that agents
-// of the first release take over a member's addresses as soon as any agent declares the member dead, even if it is only
-// restarting. Agents of the second release declare deaths quickly themselves.
+// It also sets how long memberlist waits before it declares a suspected member dead. That wait is normally short. It is
+// the whole of MembersConfig.Timeout while any member's release is too old to advertise a protocol level. Such a member
+// may run the first release, which takes over the addresses of a node as soon as the node is declared dead, even if the
+// node's agent is only restarting.
 //
 // Writing SuspicionMult here is safe, because memberlist reads it under the lock that it holds during this call.
 func (n eventDelegate) record(node *memberlist.Node, isMember bool) {

@@ -61,9 +61,9 @@ func (m *Members) recordReadiness(name, meta string) {
 	}
 }
 
-// readinessOf computes the fields Readiness and HashOnly of a boundary.MembersEvent for the given live nodes. It
-// returns the readiness of each node that is not Ready, and false. If any of the nodes has advertised no readiness, as
-// old releases do not, it returns nil and true instead. The caller holds mu.
+// readinessOf computes the fields Readiness and HashOnly of a boundary.MembersEvent for the given live nodes. Normally,
+// notReady has the readiness of each node that is not Ready, and hashOnly is false. If the readiness of any node is
+// unknown, for example because it runs an old release, notReady is nil and hashOnly is true. The caller holds mu.
 func (m *Members) readinessOf(alive []string) (notReady map[string]boundary.Readiness, hashOnly bool) {
 	for _, name := range alive {
 		r, reported := m.readiness[name]
@@ -80,9 +80,9 @@ func (m *Members) readinessOf(alive []string) (notReady map[string]boundary.Read
 	return notReady, false
 }
 
-// incompatibleGrace is how long another agent's last advertised readiness is kept after that agent is found unable to
-// gossip with this one. During this time, the other agent is not taken for an old release. A stall or a slow join can
-// make an agent look incompatible for a moment, and that must not move any address.
+// incompatibleGrace is how long this agent remembers a peer's last advertised readiness after finding that it cannot
+// gossip with the peer. A stall or a slow join can cause that for a moment. Without a known readiness, the peer would
+// be taken for an old release, and addresses could move to other nodes.
 const incompatibleGrace = 3 * time.Second
 
 // forgetReadinessSoon deletes the stored readiness of the named node after the delay incompatibleGrace, if that node's

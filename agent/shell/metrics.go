@@ -52,8 +52,8 @@ func (i *Inspector) registry(prefix string) *prometheus.Registry {
 	return r
 }
 
-// collector is a prometheus.Collector that samples the metrics on the loop's goroutine for each scrape. It runs between
-// two events, so the values are consistent with each other.
+// collector is a prometheus.Collector that samples the metrics of the agent or controller for each scrape. It reads the
+// loop's state on the loop's goroutine, between two events, so that those values are consistent with each other.
 type collector struct {
 	prefix string
 	i      *Inspector
@@ -296,9 +296,9 @@ func sampleStats(s *sample, st agent.Stats) {
 	}
 }
 
-// Serve starts two servers: i.Handler on the given unix socket, and the metrics and probes on the given TCP address. An
-// empty socket path or address disables that server. The names of the metrics begin with the given prefix. The returned
-// function stops both servers.
+// Serve starts two HTTP servers. One serves i.Handler on the given unix socket. The other serves the metrics and probes
+// on the given TCP address. An empty socket path or address disables that server. The names of the metrics begin with
+// the given prefix. The returned function stops both servers.
 func (i *Inspector) Serve(socket, address, prefix string) (closeAll func() error, err error) {
 	var closers []func() error
 	closeAll = func() error {

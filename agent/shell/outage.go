@@ -84,16 +84,16 @@ var unreachableBackoff = wait.Backoff{
 	Duration: 200 * time.Millisecond, Factor: 2, Jitter: 0.5, Steps: 5, Cap: 3 * time.Second,
 }
 
-// serverErrorBackoff paces the retries of a list or watch while the API server returns server errors. It grows further
-// than unreachableBackoff, because each request adds load. When a request for one kind of object succeeds, the requests
-// for all other kinds are retried at once. An agent therefore recovers long before the longest delay has passed.
+// serverErrorBackoff paces the retries of a list or watch while the API server returns server errors. Its delays grow
+// longer than those of unreachableBackoff, because each request adds load to the server. The long delays do not slow
+// recovery: once a retry for one kind of object succeeds, all other kinds are retried at once.
 var serverErrorBackoff = wait.Backoff{
 	Duration: 200 * time.Millisecond, Factor: 2, Jitter: 1, Steps: 10, Cap: 30 * time.Second,
 }
 
-// retryUntilAnswered repeats the API request call with a backoff. It returns when the request succeeds, when a working
-// API server rejects it (see isDefinitiveError), or when ctx ends. While it retries, the tracker o records an outage
-// for the given kind of object.
+// retryUntilAnswered repeats the function call, which makes one API request, with a backoff. It returns when the
+// request succeeds, when a working API server rejects it (see isDefinitiveError), or when ctx ends. While it retries,
+// the tracker o records an outage for the given kind of object.
 func retryUntilAnswered[T any](ctx context.Context, o *outageTracker, kind string, call func() (T, error)) (T, error) {
 	unanswered := unreachableBackoff
 	failing := serverErrorBackoff

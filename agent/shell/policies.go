@@ -19,8 +19,9 @@ import (
 	"towtank/agent/boundary"
 )
 
-// WatchPolicies starts the reflector for ClusterNetworkPolicies. If client is nil, the list of policies is empty. The
-// returned function implements agent.Seams.WatchPeers: it starts or stops the watch of all Pods in the cluster.
+// WatchPolicies starts the reflector for ClusterNetworkPolicies. If client is nil, the loop is told that there are no
+// such policies. The returned function implements agent.Seams.WatchPeers: it starts or stops the watch of all Pods in
+// the cluster.
 func (c *Cluster) WatchPolicies(ctx context.Context, client dynamic.Interface) (watchPeers func(on bool)) {
 	c.startReflector(ctx, boundary.KindClusterNetworkPolicy, &clusterPolicySource{c: c, ctx: ctx, client: client},
 		&unstructured.Unstructured{})
@@ -44,11 +45,11 @@ func (c *Cluster) WatchPolicies(ctx context.Context, client dynamic.Interface) (
 // memory at once.
 const peersPerPage = 500
 
-// listPeers lists the Pods of all nodes, page by page, from an API server that does not stream lists. To save memory,
-// it strips the unused fields from the Pods of each page before it reads the next.
+// listPeers lists the Pods of all nodes, page by page. It is used if the API server cannot stream lists. To save
+// memory, it strips the unused fields from the Pods of each page before it reads the next page.
 //
-// It ignores the reflector's resource version, and lists the newest one, which satisfies every request. With the
-// version "0", the API server would ignore the page size.
+// It ignores the list options, and always requests the newest resource version. With the version "0", which the
+// reflector may request, the API server would ignore the page size.
 func listPeers(ctx context.Context, c *Cluster, _ metav1.ListOptions) (runtime.Object, error) {
 	all := &metainternalversion.List{}
 	for next := (metav1.ListOptions{Limit: peersPerPage}); ; {

@@ -26,9 +26,9 @@ const autoscalerRemovalTaint = "ToBeDeletedByClusterAutoscaler"
 // node serves Services, and otherwise 503. GET /healthz does the same, but also returns 503 when the cluster autoscaler
 // is about to remove the node.
 //
-// The address may be in use, for example by a kube-proxy that is still running. ServeProxyHealth then tries to listen
-// again at the interval given by retry.
-func (i *Inspector) ServeProxyHealth(ctx context.Context, address string, retry time.Duration, log klog.Logger) {
+// The address may be in use, for example by a kube-proxy that is still running. ServeProxyHealth then keeps trying to
+// listen, and waits for retryDelay between attempts.
+func (i *Inspector) ServeProxyHealth(ctx context.Context, address string, retryDelay time.Duration, log klog.Logger) {
 	handler := func(draining bool) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
 			why, err := i.notServing(r.Context(), draining)
@@ -55,14 +55,14 @@ func (i *Inspector) ServeProxyHealth(ctx context.Context, address string, retry 
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(retry):
+		case <-time.After(retryDelay):
 		}
 	}
 }
 
 // notServing returns the reason why this node should not receive new connections to Services, or "" if it can serve
-// them. If draining is set, the cluster autoscaler's removal taint also counts as a reason.
-func (i *Inspector) notServing(ctx context.Context, draining bool) (why string, err error) {
+// them. If checkTaint is set, the cluster autoscaler's removal taint on the Node also counts as a reason.
+func (i *Inspector) notServing(ctx context.Context, checkTaint bool) (why string, err error) {
 	err = i.runOnLoop(ctx, func() {
 		loop, ok := i.Subject.(*agent.Loop)
 		if !ok {
@@ -70,7 +70,7 @@ func (i *Inspector) notServing(ctx context.Context, draining bool) (why string, 
 			return
 		}
 		why = loop.NotServing()
-		if why != "" || !draining {
+		if why != "" || !checkTaint {
 			return
 		}
 		node := loop.Env().ThisNode()

@@ -10,4 +10,4 @@ func Refuse(frame []byte, mac [6]byte) []byte { return packetin.Refuse(frame, ma
 // Fragment reports, in its second result, whether the Ethernet frame carries a fragment of an IP packet. For the first
 // fragment of a UDP datagram, the first result is an empty datagram with the same addresses and ports. That datagram
 // can stand in for the fragmented one, to create its conntrack entry.
-func Fragment(frame []byte) (opener []byte, is bool) { return packetin.Fragment(frame) }
+func Fragment(frame []byte) (opener []byte, isFragment bool) { return packetin.Fragment(frame) }

@@ -271,8 +271,8 @@ func listenUnix(path string) (net.Listener, error) {
 }
 
 // Ask sends a GET request to the status socket of an agent or controller. The path is a route such as /status, /store
-// or /writes?after=NUMBER. The JSON response is decoded into the last argument, which must be a pointer.
-func Ask(ctx context.Context, socket, path string, into any) error {
+// or /writes?after=NUMBER. The JSON response is decoded into result, which must be a pointer.
+func Ask(ctx context.Context, socket, path string, result any) error {
 	u, err := url.Parse("http://agent" + path)
 	if err != nil {
 		return fmt.Errorf("ask %s: %w", path, err)
@@ -290,7 +290,7 @@ func Ask(ctx context.Context, socket, path string, into any) error {
 		text, _ := io.ReadAll(io.LimitReader(resp.Body, 1000)) // best effort
 		return fmt.Errorf("the agent at %s: %s: %s", socket, resp.Status, text)
 	}
-	if err := json.NewDecoder(resp.Body).Decode(into); err != nil {
+	if err := json.NewDecoder(resp.Body).Decode(result); err != nil {
 		return fmt.Errorf("the agent at %s: %s: %w", socket, path, err)
 	}
 	return nil

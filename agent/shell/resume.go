@@ -12,21 +12,21 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// resumeIfCurrent wraps the watch function start to detect an API server that was restored from a backup. Such a server
-// accepts a watch from a resource version that it has not reached, and then sends nothing.
+// resumeIfCurrent wraps watchFn to detect an API server that was restored from a backup. Such a server accepts a watch
+// from a resource version that it has not reached, and then sends nothing.
 //
-// After a failed attempt to watch, the wrapper therefore first reads the server's resource version with the function
-// list. If that version is older than the one from which the watch resumes, the wrapper returns a ResourceExpired
-// error. The error makes the reflector list again.
-func resumeIfCurrent(list cache.ListWithContextFunc, start cache.WatchFuncWithContext) cache.WatchFuncWithContext {
+// After a failed attempt to watch, the wrapper therefore first calls listFn to read the server's resource version. If
+// that version is older than the version from which the watch resumes, the wrapper returns a ResourceExpired error. The
+// error makes the reflector list again.
+func resumeIfCurrent(listFn cache.ListWithContextFunc, watchFn cache.WatchFuncWithContext) cache.WatchFuncWithContext {
 	lastFailed := false
 	return func(ctx context.Context, o metav1.ListOptions) (w watch.Interface, err error) {
 		defer func() { lastFailed = err != nil }()
 		from, _ := strconv.ParseUint(o.ResourceVersion, 10, 64) // 0 for a watch that does not resume
 		if !lastFailed || from == 0 || o.SendInitialEvents != nil {
-			return start(ctx, o)
+			return watchFn(ctx, o)
 		}
-		page, err := list(ctx, metav1.ListOptions{Limit: 1})
+		page, err := listFn(ctx, metav1.ListOptions{Limit: 1})
 		if err != nil {
 			return nil, err
 		}
@@ -35,6 +35,6 @@ func resumeIfCurrent(list cache.ListWithContextFunc, start cache.WatchFuncWithCo
 			return nil, apierrors.NewResourceExpired(fmt.Sprintf("the API server's resourceVersion %d is older than %d",
 				now, from))
 		}
-		return start(ctx, o)
+		return watchFn(ctx, o)
 	}
 }

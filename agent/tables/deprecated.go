@@ -49,11 +49,11 @@ func NodesOfIPPool(p *v1beta1.IPPool) map[netip.Addr]string {
 	return out
 }
 
-// Moved compares two versions of an IPPool, and returns the sorted addresses that were allocated, released or moved to
-// another node in between.
-func Moved(was, is *v1beta1.IPPool) []netip.Addr {
-	before := NodesOfIPPool(was)
-	now := NodesOfIPPool(is)
+// Moved compares two versions of an IPPool. It returns the sorted Pod addresses that were allocated, released or moved
+// to another node between oldPool and newPool.
+func Moved(oldPool, newPool *v1beta1.IPPool) []netip.Addr {
+	before := NodesOfIPPool(oldPool)
+	now := NodesOfIPPool(newPool)
 	var out []netip.Addr
 	for a, node := range before {
 		if now[a] != node {

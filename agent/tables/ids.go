@@ -8,10 +8,10 @@ import (
 	"slices"
 )
 
-// Groups allocates OpenFlow group IDs. Each group has an owner, which is the name of a unit, such as a Service port,
-// together with a role, such as "cluster" or "local". The ID is the hash of the owner, so it is the same after a
-// restart and in every run. Collisions are resolved by linear probing. An owner whose existing flows already use an ID
-// keeps that ID.
+// Groups allocates OpenFlow group IDs. Each group has an owner. An owner is the name of a unit, such as a Service port,
+// together with a role, such as "cluster" or "local". The ID is the hash of the owner, so it is the same in every run.
+// Collisions are resolved by linear probing. After a restart, the method Keep lets owners retain the IDs that their
+// flows already use.
 type Groups struct {
 	byOwner     map[groupOwner]uint32
 	byID        map[uint32]groupOwner
@@ -207,11 +207,11 @@ func (m *Marks) Free(ip netip.Addr) {
 	}
 }
 
-// Hold blocks the allocation of each packet mark that satisfies the given predicate. A mark stays blocked until the
+// Hold blocks the allocation of each packet mark for which shouldHold returns true. A mark stays blocked until the
 // method Settled finds that no flow or rule uses it.
-func (m *Marks) Hold(which func(mark uint16) bool) {
+func (m *Marks) Hold(shouldHold func(mark uint16) bool) {
 	for i := 1; i <= m.limit; i++ {
-		if which(uint16(i)) {
+		if shouldHold(uint16(i)) {
 			m.draining[uint16(i)] = true
 		}
 	}
@@ -221,12 +221,12 @@ func (m *Marks) Hold(which func(mark uint16) bool) {
 // the method Settled.
 func (m *Marks) Cooling() bool { return len(m.draining) > 0 }
 
-// Settled makes the packet marks that are blocked by Free or Hold available again. The given predicate reports whether
-// a flow or rule on the node still uses a mark, and such a mark stays blocked. If any mark becomes available, the next
-// TakeRetry returns the IPs whose allocation has failed.
-func (m *Marks) Settled(used func(mark uint16) bool) {
+// Settled makes the packet marks that are blocked by Free or Hold available again. A mark stays blocked if the function
+// isUsed reports that a flow or rule on the node still uses it. If any mark becomes available, the next TakeRetry
+// returns the IPs whose allocation has failed.
+func (m *Marks) Settled(isUsed func(mark uint16) bool) {
 	before := len(m.draining)
-	maps.DeleteFunc(m.draining, func(mark uint16, _ bool) bool { return !used(mark) })
+	maps.DeleteFunc(m.draining, func(mark uint16, _ bool) bool { return !isUsed(mark) })
 	if len(m.draining) == before {
 		return
 	}
@@ -240,7 +240,8 @@ func (m *Marks) Settled(used func(mark uint16) bool) {
 	clear(m.waiting)
 }
 
-// Retry reports whether a mark has become available for IPs whose allocation failed; see TakeRetry.
+// Retry reports whether any Egress IP that could not get a packet mark earlier may get one now. TakeRetry returns those
+// IPs.
 func (m *Marks) Retry() bool { return len(m.retry) > 0 }
 
 // TakeRetry returns the Egress IPs that could not get a packet mark earlier and may get one now, sorted. It clears that
@@ -254,7 +255,7 @@ func (m *Marks) TakeRetry() []netip.Addr {
 	return ips
 }
 
-// All returns the IPs that have a mark, sorted.
+// All returns the Egress IPs that have a packet mark, sorted.
 func (m *Marks) All() []netip.Addr {
 	var ips []netip.Addr
 	for ip := range m.byIP {

@@ -48,15 +48,15 @@ func (t *Tables) CutOff() bool { return t.View().CutOff() }
 func (t *Tables) OwnAddress(ip netip.Addr, node string) string { return t.view().OwnAddress(ip, node) }
 
 // Balancing returns those of the given nodes that may hold a load balancer address of the Service with the given
-// namespace/name. With externalTrafficPolicy Local, only the nodes that have an endpoint of the Service qualify.
-// Otherwise all nodes do.
+// namespace/name. With externalTrafficPolicy Cluster, all nodes qualify. With Local, only the nodes with a ready
+// endpoint do. If no given node has a ready endpoint, a terminating endpoint that is still serving counts too.
 func (t *Tables) Balancing(service string, nodes []string) []string {
 	return t.View().Balancing(service, nodes)
 }
 
-// Spokesman returns the live node that should record the Events about the named object, which belongs to no particular
-// node. It picks the node with the highest Weight for that name, so all agents that see the same live nodes pick the
-// same one.
+// Spokesman elects one live node to record the Kubernetes Events about the named object. Use it for objects that belong
+// to no particular node. It picks the node with the highest Weight for the object's name, so all agents that see the
+// same live nodes pick the same node.
 func (t *Tables) Spokesman(name string) string { return state.ElectReporter(name, t.Alive) }
 
 // Weight returns the rendezvous hash of the given key and node name. Among several nodes, the one with the highest

@@ -25,9 +25,9 @@ type resolveRequest struct {
 	tries  int
 }
 
-// The number of attempts to resolve the MAC address of a neighbour that does not reply, and the delay between them.
-// Together, the attempts outlast the kernel's three probes, which are a second apart. A neighbour that came up during a
-// failed round of probes is therefore probed again.
+// resolveTries is the number of attempts to resolve the MAC address of a neighbour that does not reply, and
+// resolveRetry is the delay between them. Together, the attempts outlast the kernel's three probes, which are a second
+// apart. A neighbour that came up during a failed round of probes is therefore probed again.
 const (
 	resolveTries = 9
 	resolveRetry = 500 * time.Millisecond

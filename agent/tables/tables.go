@@ -121,21 +121,21 @@ func (t *Tables) view() *state.View {
 	return t.viewOfFields()
 }
 
-// sliceChanged updates t.Slices when the EndpointSlice with the given key is added, changed or deleted. The two
-// EndpointSlice arguments are its old and its new version, and the two booleans report whether each version exists.
-func (t *Tables) sliceChanged(key string, was, is *discoveryv1.EndpointSlice, had, has bool) {
+// sliceChanged updates t.Slices when the EndpointSlice with the given key is added, changed or deleted. hasOld is false
+// for an addition, and hasNew is false for a deletion.
+func (t *Tables) sliceChanged(key string, oldSlice, newSlice *discoveryv1.EndpointSlice, hasOld, hasNew bool) {
 	svc := ""
-	if has {
-		svc = ServiceOfSlice(is)
+	if hasNew {
+		svc = ServiceOfSlice(newSlice)
 		if t.Slices[svc] == nil {
 			t.Slices[svc] = map[string]*discoveryv1.EndpointSlice{}
 		}
-		t.Slices[svc][key] = is
+		t.Slices[svc][key] = newSlice
 	}
-	if !had {
+	if !hasOld {
 		return
 	}
-	if before := ServiceOfSlice(was); before != svc {
+	if before := ServiceOfSlice(oldSlice); before != svc {
 		delete(t.Slices[before], key)
 		if len(t.Slices[before]) == 0 {
 			delete(t.Slices, before)

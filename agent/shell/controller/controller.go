@@ -136,15 +136,15 @@ func Run(ctx context.Context, o Options) error {
 	return errors.Join(err, closeInspector())
 }
 
-// elect takes part in the leader election until the context named election ends. Once this replica leads, it starts the
-// API watches, which run until the context named work ends. It calls stop if the Lease is lost. Without Options.Elect,
-// it starts the watches at once.
-func (c *controller) elect(election, work context.Context, stop context.CancelCauseFunc) {
+// elect takes part in the leader election until electionCtx ends. Once this replica leads, it starts the API watches,
+// which run until workCtx ends. It calls stop if the Lease is lost. If Options.Elect is not set, it starts the watches
+// at once and returns.
+func (c *controller) elect(electionCtx, workCtx context.Context, stop context.CancelCauseFunc) {
 	begin := func() {
 		c.o.Log.Info("Starting to allocate addresses from pools", "identity", c.o.Identity)
 		c.q.Post(func() { c.leading = true })
-		go c.ensureGossipKeyLoop(work)
-		if err := c.cluster.WatchController(work, c.o.Groups); err != nil {
+		go c.ensureGossipKeyLoop(workCtx)
+		if err := c.cluster.WatchController(workCtx, c.o.Groups); err != nil {
 			stop(err)
 		}
 	}
@@ -163,7 +163,7 @@ func (c *controller) elect(election, work context.Context, stop context.CancelCa
 		ReleaseOnCancel: true, Name: LeaseName,
 		Callbacks: leaderelection.LeaderCallbacks{
 			OnStartedLeading: func(context.Context) {
-				go c.stopWhenLeaseIsLost(le, work, stop)
+				go c.stopWhenLeaseIsLost(le, workCtx, stop)
 				begin()
 			},
 			OnStoppedLeading: func() {},
@@ -174,11 +174,11 @@ func (c *controller) elect(election, work context.Context, stop context.CancelCa
 		stop(fmt.Errorf("leader election: %w", err))
 		return
 	}
-	wait, cancel := context.WithCancel(election)
+	wait, cancel := context.WithCancel(electionCtx)
 	defer cancel()
 	go func() {
 		// A replica that does not lead has no Lease to hold during shutdown, so it leaves the election at once.
-		<-work.Done()
+		<-workCtx.Done()
 		if !le.IsLeader() {
 			cancel()
 		}

@@ -51,8 +51,8 @@ func reportCNIConfigProblems(ctx context.Context, o Options, lacks *shell.Lacks)
 }
 
 // runtimeFoundConfig infers from the Node's Ready condition whether the container runtime has found a CNI
-// configuration. If the condition reports a missing configuration, it returns false and the condition's message.
-// Otherwise it returns whether the Node is Ready, and an empty message.
+// configuration. It returns true if the Node is Ready. If the condition reports a missing CNI configuration, it returns
+// false and the condition's message. In all other cases the message is empty.
 func runtimeFoundConfig(node *corev1.Node) (found bool, message string) {
 	for _, c := range node.Status.Conditions {
 		if c.Type != corev1.NodeReady {
@@ -68,9 +68,9 @@ func runtimeFoundConfig(node *corev1.Node) (found bool, message string) {
 	return false, ""
 }
 
-// otherPluginConfig detects that the container runtime uses another CNI plugin. The runtime uses the first
-// configuration file in dir, sorted by name. If that file does not mention Towtank, otherPluginConfig returns the
-// file's path. Otherwise, or if the file cannot be read, it returns "".
+// otherPluginConfig returns the path of the CNI configuration file that the container runtime uses, if that file does
+// not mention Towtank. The runtime uses the first configuration file in dir, sorted by name. The result is "" if the
+// file mentions Towtank, does not exist or cannot be read.
 func otherPluginConfig(dir string) string {
 	files, err := libcni.ConfFiles(dir, []string{".conf", ".conflist", ".json"}) // sorted by name
 	if err != nil || len(files) == 0 {

@@ -88,11 +88,12 @@ type Options struct {
 // retryInterval is how long the agent waits before it checks a missing prerequisite again.
 const retryInterval = time.Second
 
-// Run runs the agent until ctx ends, and then returns nil. The node's network configuration stays in place. With
+// Run runs the agent until ctx ends, and then returns. The node's network configuration stays in place. With
 // Settings.LeaveOnStop, however, the agent first releases the addresses that other nodes can take over, such as Egress
 // IPs.
 //
-// If Run returns an error, for example because the node's address has changed, call Run again.
+// Run returns early with an error if the agent cannot start or must restart, for example because the node's address has
+// changed. The caller should then start the agent again.
 func Run(ctx context.Context, o Options) error {
 	lacks := shell.NewLacks(o.Recorder, o.Node)
 	if o.CNIConfDir != "" {
@@ -199,9 +200,11 @@ func (n *node) close() {
 // leaveTimeout bounds how long a leaving agent waits until it has released the addresses that other nodes take over.
 const leaveTimeout = 2 * time.Second
 
-// leave does nothing unless Settings.LeaveOnStop is set and the loop has started. It announces to the other agents that
-// this node leaves. It then waits, for at most leaveTimeout, until the node has released its addresses. Without that
-// wait, two nodes could answer for the same Egress IP.
+// leave hands this node's Egress IPs and other addresses from pools over to other nodes before the agent stops. It
+// announces to the other agents that this node leaves, and waits for at most leaveTimeout until the node has released
+// the addresses. Without that wait, two nodes could answer for the same Egress IP.
+//
+// leave does nothing unless Settings.LeaveOnStop is set and the loop has started.
 func (n *node) leave() {
 	select {
 	case <-n.running:

@@ -85,19 +85,18 @@ func (n *neighbourResolver) find(ip netip.Addr) (hop netip.Addr, mac openflow.MA
 	return ip, mac, found
 }
 
-// awaitNeighbour polls the kernel's neighbour entry for the given IP address and link index. When the entry's state is
-// in the bit mask states, it returns the entry's MAC address. It returns false if that does not happen within the
-// duration wait.
+// awaitNeighbour polls the kernel's neighbour entry for the given IP address and link index. As soon as the entry's
+// state is in stateMask, it returns the entry's MAC address. It returns false if the timeout passes first.
 func awaitNeighbour(
-	table *linux.NeighbourTable, link int, ip netip.Addr, states int, wait time.Duration,
+	table *linux.NeighbourTable, link int, ip netip.Addr, stateMask int, timeout time.Duration,
 ) (openflow.MAC, bool) {
 	// Poll, because no notification arrives here when the kernel has resolved this entry.
-	for end := time.Now().Add(wait); time.Now().Before(end); time.Sleep(neighbourPoll) {
-		if mac, ok := lookupNeighbour(table, link, ip, states); ok {
+	for end := time.Now().Add(timeout); time.Now().Before(end); time.Sleep(neighbourPoll) {
+		if mac, ok := lookupNeighbour(table, link, ip, stateMask); ok {
 			return mac, true
 		}
 	}
-	return lookupNeighbour(table, link, ip, states)
+	return lookupNeighbour(table, link, ip, stateMask)
 }
 
 // routerTo returns the router through which an address is reached, if there is one.
@@ -111,11 +110,11 @@ func routerTo(h *netlink.Handle, ip netip.Addr) (netip.Addr, bool) {
 }
 
 // lookupNeighbour returns the MAC address in the kernel's neighbour entry for the given IP address and link index. It
-// returns false unless the entry exists and its state is in the bit mask states. It reads the single entry instead of
-// dumping the table, because all neighbours of a large cluster may be looked up at once.
-func lookupNeighbour(table *linux.NeighbourTable, link int, ip netip.Addr, states int) (openflow.MAC, bool) {
+// returns false unless the entry exists and its state is in stateMask. It reads the single entry instead of dumping the
+// table, because all neighbours of a large cluster may be looked up at once.
+func lookupNeighbour(table *linux.NeighbourTable, link int, ip netip.Addr, stateMask int) (openflow.MAC, bool) {
 	mac, state, ok, err := table.Get(link, ip)
-	if err != nil || !ok || state&states == 0 {
+	if err != nil || !ok || state&stateMask == 0 {
 		return openflow.MAC{}, false
 	}
 	return openflow.MAC(mac), true

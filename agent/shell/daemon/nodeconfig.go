@@ -60,14 +60,14 @@ func nodeConfig(ctx context.Context, o Options, lacks *shell.Lacks) (*config.Con
 	}
 }
 
-// configOf builds and validates the agent's configuration from the given settings and Node. The function find locates
-// the Node's addresses on local links.
-func configOf(s *Settings, node *corev1.Node, find nodeconfig.Find) (*config.Config, error) {
+// configOf builds and validates the agent's configuration from the given settings and Node. The function findAddress
+// returns the local links that have one of the Node's addresses.
+func configOf(s *Settings, node *corev1.Node, findAddress nodeconfig.Find) (*config.Config, error) {
 	c, err := s.file().Config()
 	if err != nil {
 		return nil, err
 	}
-	if err := nodeconfig.Learn(c, node, find); err != nil {
+	if err := nodeconfig.Learn(c, node, findAddress); err != nil {
 		return nil, err
 	}
 	c.Defaults()

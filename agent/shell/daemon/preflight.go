@@ -17,8 +17,9 @@ import (
 // kernelDatapath is the value of datapath.Features.Datapath for the kernel datapath of Open vSwitch.
 const kernelDatapath = "system"
 
-// Preflight returns an error if the node lacks a prerequisite of the agent, such as a kernel module. It changes nothing
-// on the node. It waits for Open vSwitch until ctx ends.
+// Preflight returns an error if the node lacks a prerequisite of the agent, such as a kernel module. It does not change
+// the node's network configuration, but its checks may make the kernel load modules. It waits for Open vSwitch until
+// ctx ends.
 func Preflight(ctx context.Context, o Options) error {
 	if err := checkKernel(); err != nil {
 		return err

@@ -15,11 +15,11 @@ import (
 )
 
 // serviceCIDRs returns the Service CIDRs from Settings.ServiceCIDRs. If that field is an empty but non-nil list, it
-// reads the cluster's ServiceCIDR objects instead. It then skips any CIDR that contains one of nodeIPs, because the
-// machines in that range would become unreachable.
+// reads the cluster's ServiceCIDR objects instead. Of the CIDRs in those objects, it skips any that contains one of
+// nodeIPs, because the machines in that range would become unreachable.
 //
-// Kubernetes before 1.33 has no ServiceCIDR objects, and the RBAC role of an earlier Towtank release may not allow
-// listing them. Neither is an error, because Services work without the CIDRs.
+// It returns no CIDRs and no error if the API server lacks the kind ServiceCIDR (before Kubernetes 1.33), or forbids
+// listing it. Services work without the CIDRs.
 func serviceCIDRs(ctx context.Context, o Options, nodeIPs []netip.Addr) ([]netip.Prefix, error) {
 	if set := o.Settings.ServiceCIDRs; set == nil || len(set) > 0 {
 		return set, nil

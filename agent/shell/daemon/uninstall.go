@@ -15,8 +15,8 @@ import (
 	"towtank/datapath"
 )
 
-// uninstallRounds limits how often Uninstall reads and cleans the node. A deletion that another object blocks is
-// retried in the next round.
+// uninstallRounds is the maximum number of times that Uninstall reads the node and deletes the objects found. Several
+// rounds are needed because one object can block the deletion of another.
 const uninstallRounds = 5
 
 // uninstallConnectTimeout is how long Uninstall waits for Open vSwitch.

@@ -48,8 +48,9 @@ type EgressDestination struct {
 	Except []string `json:"except,omitempty"`
 }
 
-// AddressCondition is the prefix of the Egress condition type "Address/IP". Such a condition names the node that holds
-// the Egress IP in its type. An Egress has these conditions if no single node belongs to all of its ExternalIPPools.
+// AddressCondition is the prefix of the Egress condition type "Address/IP", where IP is one of the Egress's addresses.
+// The field Node of such a condition names the node that holds that address. An Egress has these conditions if its
+// addresses must be on different nodes, because no node belongs to all of its ExternalIPPools.
 const AddressCondition = "Address/"
 
 // EgressAddress is one address that the spec of an Egress requests, together with its pool.
@@ -60,8 +61,8 @@ type EgressAddress struct {
 	IPField, PoolField string
 }
 
-// Addresses returns the addresses that s requests, in order. It uses EgressIPs and ExternalIPPools if either is set,
-// and otherwise EgressIP and ExternalIPPool.
+// Addresses returns the Egress IPs that the spec requests, in order, each with its pool. It reads the lists EgressIPs
+// and ExternalIPPools. If both lists are empty, it reads the single fields EgressIP and ExternalIPPool instead.
 func (s *EgressSpec) Addresses() []EgressAddress {
 	n := max(len(s.EgressIPs), len(s.ExternalIPPools))
 	if n == 0 {
@@ -91,8 +92,8 @@ func fieldsAt(i int) EgressAddress {
 	return EgressAddress{IPField: fmt.Sprintf("egressIPs[%d]", i), PoolField: fmt.Sprintf("externalIPPools[%d]", i)}
 }
 
-// listFields caches the result of fieldsAt, the names of the spec fields for one address, for each index that the
-// schema allows. The cache exists because Addresses is called very often.
+// listFields caches the names of the spec fields, such as "egressIPs[1]" and "externalIPPools[1]", for each index that
+// the schema allows. It saves formatting them in EgressSpec.Addresses, which is called very often.
 var listFields = func() (all [16]EgressAddress) {
 	for i := range all {
 		all[i] = fieldsAt(i)
@@ -105,8 +106,9 @@ func (s *EgressSpec) FromPool(ip string) bool {
 	return slices.ContainsFunc(s.Addresses(), func(a EgressAddress) bool { return a.Pool != "" && a.IP == ip })
 }
 
-// SetIPs stores the given Egress IPs in the spec. They must be in the same order as the result of Addresses. If
-// EgressIPs or ExternalIPPools is already set, SetIPs replaces EgressIPs. Otherwise it sets EgressIP to ips[0].
+// SetIPs stores the given Egress IPs in the spec. The caller must pass them in the order of the result of Addresses. If
+// the spec uses the lists EgressIPs or ExternalIPPools, SetIPs replaces EgressIPs. If it uses neither list, SetIPs sets
+// EgressIP to ips[0].
 func (s *EgressSpec) SetIPs(ips []string) {
 	if len(s.EgressIPs) == 0 && len(s.ExternalIPPools) == 0 {
 		s.EgressIP = ips[0]
@@ -191,7 +193,7 @@ const (
 	NodeCondition = "Node/"
 )
 
-// The reasons of the conditions of an Egress.
+// The values of EgressCondition.Reason for the condition types IPAllocated and IPAssigned.
 const (
 	ReasonAllocated       = "Allocated"
 	ReasonAllocationError = "AllocationError"
@@ -206,8 +208,9 @@ type EgressCondition struct {
 	LastTransitionTime metav1.Time            `json:"lastTransitionTime,omitempty"`
 	Reason             string                 `json:"reason,omitempty"`
 	Message            string                 `json:"message,omitempty"`
-	// Node is set in IPAssigned, to the node that holds the address or fails to hold it. Address is set in a Node/NAME
-	// condition, to the address concerned. Older agents omit both, and put the same information only in Message.
+	// Node is set in IPAssigned and Address/IP conditions, to the node that holds the address or fails to hold it.
+	// Address is set in a Node/NAME condition, to the address concerned. Older agents omit both, and put the same
+	// information only in Message.
 	Node    string `json:"node,omitempty"`
 	Address string `json:"address,omitempty"`
 }

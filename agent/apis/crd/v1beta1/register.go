@@ -6,7 +6,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 )
 
-// GroupName is the API group of the types.
+// GroupName is the API group of Towtank's custom resources.
 const GroupName = "crd.antrea.io"
 
 var (
@@ -30,10 +30,10 @@ var (
 	EgressGroupKind = SchemeGroupVersion.WithKind("EgressGroup")
 )
 
-// SchemeBuilder collects the functions that add the types to a scheme.
+// SchemeBuilder collects the functions that register this package's custom resource types in a scheme.
 var SchemeBuilder = runtime.NewSchemeBuilder(addKnownTypes)
 
-// AddToScheme adds the types to a scheme.
+// AddToScheme registers this package's custom resource types in a scheme.
 var AddToScheme = SchemeBuilder.AddToScheme
 
 func addKnownTypes(scheme *runtime.Scheme) error {
