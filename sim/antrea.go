@@ -41,8 +41,8 @@ var (
 	groupID    = regexp.MustCompile(`(group_id=|group:)(\d+)`)
 )
 
-// antreaCookie is the cookie that all flows get when a node is converted to Antrea's layout. Antrea's agent gives this
-// cookie to Service flows after its fifth start.
+// antreaCookie is the cookie that all flows get when a node is converted to Antrea's layout. It is a realistic value:
+// Antrea's agent uses it for Service flows after the agent's fifth start.
 const antreaCookie = "cookie=0x5030000000000"
 
 // Antrea returns shell commands that convert a Towtank node into a node as Antrea's agent would have left it, to test a
@@ -76,8 +76,8 @@ func Antrea(objs []datapath.Object) ([]string, error) {
 	return a.commands, a.err
 }
 
-// AntreaInPod is the command to run in each Pod after the commands that the function Antrea returns. It makes the Pod
-// forget the gateway's old MAC address.
+// AntreaInPod is a shell command that makes a Pod forget the old MAC address of its gateway. Run it in each Pod of a
+// node that the commands from [Antrea] have converted.
 const AntreaInPod = "ip neigh flush dev eth0"
 
 // antreaConverter builds the result of the function Antrea: the commands that convert a Towtank node to the layout of

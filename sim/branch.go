@@ -27,7 +27,8 @@ type Branch struct {
 const maxChoices = 6
 
 // Branches opens the connection f once for each combination of OpenFlow group buckets that the switches can choose. It
-// thus reaches each endpoint of a Service. Combinations with the same actions are returned only once.
+// thus reaches each endpoint of a Service. Combinations with the same actions are returned only once. On one path, only
+// the first six groups with several buckets are varied.
 //
 // As in Peek, the effects of each connection are rolled back, so state such as session affinity does not carry over to
 // the next connection.

@@ -1,8 +1,7 @@
 package sim
 
-// Cause is the reason for the verdict of a Result, as far as the client can tell. The zero value means that the verdict
-// needs no explanation, or that the packet was lost for an unknown reason. Use World.Traced to find the step at which a
-// packet was dropped.
+// Cause is the reason for the verdict of a Result. The zero value means that the verdict needs no explanation, or that
+// the packet was lost for an unknown reason. Use World.Traced to find the step at which a packet was dropped.
 type Cause string
 
 // The values of Result.Cause.

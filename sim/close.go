@@ -3,10 +3,10 @@ package sim
 import "towtank/sim/packet"
 
 // finish closes an established TCP connection gracefully: FIN, FIN, ACK. If a FIN is lost, it sets the verdict of
-// c.last to Unclosed.
+// c.last to Unclosed. A FIN that an OpenFlow meter drops does not count as lost, because real TCP would retransmit it.
 //
-// The model of TCP does not retransmit. Therefore finish does nothing while any link loses frames, and accepts a FIN
-// that an OpenFlow meter drops. It also does nothing inside World.Peek, whose connections are rolled back.
+// The simulated TCP does not retransmit, so finish does nothing while packet loss is set on any link. It also does
+// nothing inside World.Peek, whose connections are rolled back.
 func (c *Conn) finish() {
 	w := c.t.w
 	if !c.open || !c.established || w.peek != nil || w.fabric.Lossy() {

@@ -148,8 +148,13 @@ func (c *Conn) dial() error {
 	return nil
 }
 
-// takePort records that a Flow has requested the given source port. It returns true only if no earlier connection can
-// have used that port. It also returns true for port 0, which lets the simulator choose a port.
+// takePort reports whether a new connection's source port is certainly unused by earlier connections. The argument is
+// Flow.SPort. The result is true in these cases:
+//   - The port is 0, so the simulator chooses a port.
+//   - Inside World.Peek, the port is in the range that is reserved for Peek.
+//   - Outside World.Peek, the port is below the ephemeral range, and is requested for the first time.
+//
+// Outside World.Peek, takePort also records a non-zero port in t.chosenPorts.
 func (t *traffic) takePort(port uint16) bool {
 	if port == 0 {
 		return true

@@ -22,7 +22,7 @@ const notReadyAfter = 40 * time.Second
 // "kill", "restart", "pause" or "resume". For an agent, op may also be "antrea", which kills the agent and converts the
 // node as the function Antrea does.
 //
-// If a Program runs instead of the agents, op applies to that program.
+// If a Program runs instead of the agents, an op for an ordinary node applies to that node's Program.
 func (w *World) AgentOp(n *Node, op string) error {
 	if w.programReplacesAgent() && n != w.controllerNode {
 		return w.programOp(n, op)
@@ -89,9 +89,10 @@ func (w *World) OVSOp(n *Node, op string) error {
 	return nil
 }
 
-// With the userspace datapath, a node is cut off while its ovs-vswitchd is down. These are the times that the agents'
-// gossip membership may need to react. After the loss, it needs uplinkLossDelay plus Options.MemberTimeout. After the
-// recovery, it needs only uplinkRecoveryDelay, because the node rejoins at once.
+// With the userspace datapath, a node is cut off while its ovs-vswitchd is down. These delays bound how long the
+// agents' gossip membership takes to react. After the switch stops, the membership needs uplinkLossDelay plus
+// Options.MemberTimeout. After the switch starts again, it needs only uplinkRecoveryDelay, because the node rejoins at
+// once.
 const (
 	uplinkLossDelay     = 5 * time.Second
 	uplinkRecoveryDelay = 2 * time.Second
@@ -122,9 +123,9 @@ func (w *World) stopOVS(n *Node) {
 	n.postEvent("disconnected", datapath.DisconnectEvent{})
 }
 
-// startOVS starts the node's switch, unless the switch is running or the node is off. If the list restored has any
-// flows, startOVS installs the list's flows, groups and meters before the agent reconnects.
-func (w *World) startOVS(n *Node, restored []datapath.Object) {
+// startOVS starts the node's switch, unless the switch is running or the node is off. If savedObjects contains any
+// flow, startOVS installs the flows, groups and meters from savedObjects before the agent reconnects.
+func (w *World) startOVS(n *Node, savedObjects []datapath.Object) {
 	if n.ovsUp || !n.up {
 		return
 	}
@@ -133,7 +134,7 @@ func (w *World) startOVS(n *Node, restored []datapath.Object) {
 	n.ByHand()
 	n.sw.Start()
 	n.syncInternalDevices()
-	hasFlows := n.restore(restored)
+	hasFlows := n.restore(savedObjects)
 	// A new connection reports all existing ports, because an agent that started in the meantime does not know them.
 	for _, st := range n.sw.Ports() {
 		if st.OFPort != 0 && st.Port != nil {
@@ -325,8 +326,8 @@ func (w *World) Watch(n *Node, op string, kinds []kube.Kind, count int) error {
 	return nil
 }
 
-// Mark sets the point from which Node.Writes counts and Node.MarkedJournal lists operations, for all nodes and the
-// controller.
+// Mark starts a new measurement on all nodes and the controller. Afterwards, Node.Writes and Node.MarkedJournal cover
+// only the operations since this call.
 func (w *World) Mark() {
 	for _, n := range append(slices.Clip(w.nodeOrder), w.Controller()) {
 		n.marked = len(n.journal)
@@ -357,19 +358,19 @@ func (n *Node) Effects() int { return n.effects }
 // oldest first.
 func (n *Node) Journal() []effects.Entry { return slices.Clone(n.journal) }
 
-// CNI makes the CNI call c on node n, bypassing the kubelet's own management of Pods, and passes the reply to done.
-// Only an ADD creates the Pod object, if that is missing. If c.ID is "-", the call is for the existing sandbox of
-// c.Pod, and creates no Pod.
+// CNI makes the CNI call c on node n, bypassing the kubelet's own management of Pods, and passes the reply to done. An
+// ADD also creates the Pod object if it is missing. If c.ID is "-", the call uses the existing sandbox of c.Pod, and
+// never creates a Pod object.
 func (w *World) CNI(n *Node, c kubelet.Bare, done func(boundary.CNIReply)) error {
 	return kubeletOf(w).Call(n.name, c, done)
 }
 
 // CNIGC makes a CNI GC call on a node, and passes the reply to done. conf is the network configuration, or "" for the
-// default network. keep lists the IDs of the containers to keep; the ID "-" stands for all containers that the kubelet
-// has started.
-func (w *World) CNIGC(n *Node, conf string, keep []string, done func(boundary.CNIReply)) {
+// default network. keepIDs lists the IDs of the containers to keep. The ID "-" stands for all containers that the
+// kubelet has started.
+func (w *World) CNIGC(n *Node, conf string, keepIDs []string, done func(boundary.CNIReply)) {
 	req := &boundary.CNIRequest{
-		Verb: boundary.CNIGC, Network: kubelet.DefaultNetwork, Valid: kubeletOf(w).Collect(n.name, conf, keep),
+		Verb: boundary.CNIGC, Network: kubelet.DefaultNetwork, Valid: kubeletOf(w).Collect(n.name, conf, keepIDs),
 	}
 	ipam, err := n.parseNetworkConfig(conf, boundary.CNIGC, req)
 	if err != nil {

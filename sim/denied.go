@@ -10,11 +10,11 @@ import (
 	"towtank/sim/packet"
 )
 
-// noteDenied records that a network policy has denied packet p. It decodes the packet-in wire as a real agent does, and
-// does nothing if that is not a denial. It adds a step to the packet trace. If policies are enforced and p belongs to
-// the current probe, it also sets the cause in the probe's Result.
-func (n *Node) noteDenied(p *packet.Packet, wire *openflow.PacketIn) {
-	d, ok := pipeline.Denied(wire)
+// noteDenied checks whether packetIn reports that a network policy has denied packet p. If so, it adds a step to the
+// packet trace. If policies are enforced and p belongs to the probe that is being sent, it also records the denial as
+// the cause in the probe's Result.
+func (n *Node) noteDenied(p *packet.Packet, packetIn *openflow.PacketIn) {
+	d, ok := pipeline.Denied(packetIn)
 	if !ok {
 		return
 	}
@@ -30,7 +30,7 @@ func (n *Node) noteDenied(p *packet.Packet, wire *openflow.PacketIn) {
 		f.result.Cause = CauseDenied
 		f.result.Note = drop.String()
 		f.result.Denied = &drop
-		f.result.report = wire
+		f.result.report = packetIn
 	}
 	n.world.trace(packet.StepOf(n.name, "policy", drop, true))
 }

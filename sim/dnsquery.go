@@ -52,11 +52,11 @@ func (w *World) Ask(f Flow, x dns.Exchange) (Result, error) {
 	return result, nil
 }
 
-// replyTo returns a server's response to the request packet in. The response has data as its payload.
-func replyTo(in *packet.Packet, data string) *packet.Packet {
+// replyTo returns a server's response to the request packet, with data as its payload.
+func replyTo(request *packet.Packet, data string) *packet.Packet {
 	out := &packet.Packet{Payload: data}
-	if in.Proto == packet.ProtoUDP { // so that it is fragmented if it is too long
-		empty := packet.Packet{EthType: in.EthType, Proto: in.Proto}
+	if request.Proto == packet.ProtoUDP { // so that it is fragmented if it is too long
+		empty := packet.Packet{EthType: request.EthType, Proto: request.Proto}
 		out.Size = empty.Length() + len(data)
 	}
 	return out
@@ -123,7 +123,8 @@ func (n *Node) shouldDelayCopy(copied *packet.Packet) bool {
 	return mayBeLate && w.chance.Order.IntN(2) > 0
 }
 
-// packetOut implements agent.Seams.PacketOut for TCP and UDP packets.
+// packetOut implements agent.Seams.PacketOut. It passes the agent's frame through the given actions on the node's
+// switch, as if the frame had arrived on the given port. The frame must be a TCP or UDP packet.
 func (p *proc) packetOut(port uint32, actions []openflow.Action, frame []byte) {
 	n := p.node
 	w := p.node.world
@@ -195,9 +196,9 @@ func (t *traffic) replyToAgent(server string, in *packet.Packet) *packet.Packet 
 		TCPFlags: packet.ACK | packet.PSH, Seq: in.Ack, Ack: in.Seq + uint32(len(in.Payload))}
 }
 
-// hold passes a denied packet to the agent, which keeps it until a pending DNS reply may have allowed it. When the
-// agent releases the packet, it passes through the switch again. hold does nothing inside World.Peek, or if the node
-// has no live agent.
+// hold passes a packet that a policy has denied to the agent. The agent delays the packet, because a DNS reply that it
+// has not processed yet may allow the destination. When the agent releases the packet, the packet passes through the
+// switch again. hold does nothing inside World.Peek, or if the node has no live agent.
 func (n *Node) hold(in ovs.PacketIn, wire *openflow.PacketIn) {
 	w := n.world
 	p := n.agent

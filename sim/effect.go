@@ -153,10 +153,10 @@ func (n *Node) record(e *effect, mode effects.Mode) {
 }
 
 // aboutUnits returns the Kubernetes objects, such as pod/NS/NAME, that the given units belong to. A unit is a named set
-// of datapath objects that the agent computes together. Only sandbox and Egress units are considered.
+// of datapath objects that the agent computes together. Only the units of Pod sandboxes and of Egresses are considered.
 //
-// The result also has the objects that each unit belonged to at its previous write, so aboutUnits saves the current
-// objects for the next call.
+// The result also includes the Kubernetes objects that each unit belonged to at its previous write. For that purpose,
+// aboutUnits saves the current ones in n.objectsByUnit.
 func (n *Node) aboutUnits(units []string) []string {
 	var out []string
 	for _, u := range units {

@@ -44,11 +44,12 @@ func (o *Options) checkEncryption(mode string) error {
 	return c.ValidateSettings()
 }
 
-// ClusterCIDRsWith returns the agent setting clusterCIDRs to use with an encryption mode. Normally that is the list
-// given. If the list is empty and encryption is "required", the result is ClusterCIDR for both IP families.
-func ClusterCIDRsWith(encryption string, given []netip.Prefix) []netip.Prefix {
-	if len(given) > 0 || encryption != config.EncryptionRequired {
-		return given
+// ClusterCIDRsWith returns the value of the agent setting clusterCIDRs to use with an encryption mode. Normally the
+// result is configuredCIDRs. If configuredCIDRs is empty and encryption is "required", the result is ClusterCIDR for
+// both IP families.
+func ClusterCIDRsWith(encryption string, configuredCIDRs []netip.Prefix) []netip.Prefix {
+	if len(configuredCIDRs) > 0 || encryption != config.EncryptionRequired {
+		return configuredCIDRs
 	}
 	return []netip.Prefix{ClusterCIDR(false), ClusterCIDR(true)}
 }
@@ -79,18 +80,19 @@ func (n *Node) SentBeforeEnforcing(p *packet.Packet) bool {
 	return p.Trace != 0 && !current && !n.encryption.enforced && n.world.Now()-n.encryption.readyAt <= 3*time.Second
 }
 
-// GuardsHost reports whether required encryption also covers traffic from the node itself to Pods. After a boot, Linux
-// sends that traffic by its default route until an agent has written its rules.
+// GuardsHost reports whether the node must also encrypt the traffic from its own processes to Pods. That is the case if
+// EnforcesEncryption is true, and an agent with encryption "required" has been ready since the node booted. Until an
+// agent has written its rules, Linux sends that traffic by the default route.
 func (n *Node) GuardsHost() bool { return n.EnforcesEncryption() && n.encryption.ready }
 
-// applyEncryptionSetting makes the pending encryption setting the current one. It is called before an agent starts, and
-// with boot set when the machine boots.
-func (n *Node) applyEncryptionSetting(boot bool) {
+// applyEncryptionSetting makes the pending encryption setting the current one. It is called when the machine boots,
+// with isBoot set, and before each start of an agent, with isBoot unset.
+func (n *Node) applyEncryptionSetting(isBoot bool) {
 	e := &n.encryption
 	e.running = e.next
 	e.ever = e.ever || n.Encryption() != config.EncryptionOff
-	e.enforced = e.running == config.EncryptionRequired && (e.enforced || boot)
-	e.ready = e.running == config.EncryptionRequired && e.ready && !boot
+	e.enforced = e.running == config.EncryptionRequired && (e.enforced || isBoot)
+	e.ready = e.running == config.EncryptionRequired && e.ready && !isBoot
 }
 
 // tickWireGuard runs the timers of the node's WireGuard link for as long as it has one.
@@ -106,8 +108,9 @@ func (n *Node) tickWireGuard() {
 	})
 }
 
-// leftSwitch is called for each packet that leaves the node's switch by any port. It reports a packet that is marked as
-// Unauthenticated to World.OnUnauthenticated, and clears that mark. It also updates the record of the current probe.
+// leftSwitch is called for each packet that leaves the node's switch by any port. It updates the record of the probe
+// that is being sent. If p.Unauthenticated is set, because the packet's sender may be forged, leftSwitch also calls
+// World.OnUnauthenticated and clears that field.
 func (n *Node) leftSwitch(p *packet.Packet) {
 	if p.Unauthenticated && n.world.OnUnauthenticated != nil {
 		n.world.OnUnauthenticated(n, p)
@@ -123,18 +126,18 @@ func (w *World) isPodSource(a netip.Addr) bool {
 	})
 }
 
-// betweenNodes reports whether frame p is a tunnel packet, or goes from a node to a node's MAC address. from names the
-// machine that sends the frame.
-func (w *World) betweenNodes(from string, p *packet.Packet) bool {
+// betweenNodes reports whether frame p is a tunnel packet, or goes from a node to a node's MAC address. sender is the
+// name of the machine that sends the frame.
+func (w *World) betweenNodes(sender string, p *packet.Packet) bool {
 	if p.Inner != nil && !p.IsICMPError() {
 		return true
 	}
-	return w.Node(from) != nil && slices.ContainsFunc(w.nodeOrder, func(n *Node) bool { return n.mac == p.EthDst })
+	return w.Node(sender) != nil && slices.ContainsFunc(w.nodeOrder, func(n *Node) bool { return n.mac == p.EthDst })
 }
 
 // portUnreachableReply returns the ICMP "port unreachable" error for a tunnel packet that arrives on a node without a
-// tunnel port. The error quotes the packet. The result is nil unless the packet was decrypted, because for an
-// unencrypted packet the error would change nothing.
+// tunnel port. The error quotes the packet. The result is nil unless the packet arrived through WireGuard, because the
+// error makes no difference for other packets.
 func portUnreachableReply(in *packet.Packet) *packet.Packet {
 	if !in.Decrypted {
 		return nil
@@ -164,20 +167,20 @@ func ForgedFrame(pod netip.Addr) *packet.Packet {
 	return p
 }
 
-// Forge makes the external host from send an unencrypted tunnel packet to the node of pod. The packet contains a
-// ForgedFrame for the Pod's address. Forge reports whether the Pod received that frame.
-func (w *World) Forge(from, pod *Source, v6 bool) (bool, error) {
-	if from.Ext == nil || pod.Node == nil || !pod.Addr(v6).IsValid() {
-		return false, fmt.Errorf("forge %s -> %s: want an external host, and a Pod that runs", from.Name, pod.Name)
+// Forge sends an unencrypted tunnel packet from sender, which must be an external host, to the node of the given Pod.
+// The packet contains a ForgedFrame for the Pod's address. Forge reports whether the Pod received that frame.
+func (w *World) Forge(sender, pod *Source, v6 bool) (bool, error) {
+	if sender.Ext == nil || pod.Node == nil || !pod.Addr(v6).IsValid() {
+		return false, fmt.Errorf("forge %s -> %s: want an external host, and a Pod that runs", sender.Name, pod.Name)
 	}
 	t, inner := w.traffic, ForgedFrame(pod.Addr(v6))
 	t.lastTraceID++
 	inner.Trace = t.lastTraceID
 	f := &flight{
-		id: inner.Trace, result: &Result{}, from: from, src: inner.Src, dialled: inner.Dst, sport: inner.SrcPort,
+		id: inner.Trace, result: &Result{}, from: sender, src: inner.Src, dialled: inner.Dst, sport: inner.SrcPort,
 	}
 	t.cur = f
-	err := from.NS.Send(pod.Node.tunnels.encapsulate(inner, pod.Node.transport(v6), netip.Addr{}, 0))
+	err := sender.NS.Send(pod.Node.tunnels.encapsulate(inner, pod.Node.transport(v6), netip.Addr{}, 0))
 	t.cur = nil
 	return f.delivered && f.seenDst == pod.Addr(v6), err
 }

@@ -82,19 +82,19 @@ func (n *Node) canonicalNames() *strings.Replacer {
 	return strings.NewReplacer(list...)
 }
 
-// Diff compares the sorted lists a and b. It returns each line that only the first list has with the prefix "- ", and
-// each line that only the second list has with the prefix "+ ".
-func Diff(a, b []string) []string {
+// Diff compares two sorted lists of lines. It returns each line that is only in oldLines with the prefix "- ", and each
+// line that is only in newLines with the prefix "+ ".
+func Diff(oldLines, newLines []string) []string {
 	var out []string
 	i := 0
 	j := 0
-	for i < len(a) || j < len(b) {
+	for i < len(oldLines) || j < len(newLines) {
 		switch {
-		case j == len(b) || (i < len(a) && a[i] < b[j]):
-			out = append(out, "- "+a[i])
+		case j == len(newLines) || (i < len(oldLines) && oldLines[i] < newLines[j]):
+			out = append(out, "- "+oldLines[i])
 			i++
-		case i == len(a) || b[j] < a[i]:
-			out = append(out, "+ "+b[j])
+		case i == len(oldLines) || newLines[j] < oldLines[i]:
+			out = append(out, "+ "+newLines[j])
 			j++
 		default:
 			i++

@@ -8,12 +8,13 @@ import (
 	"towtank/sim/packet"
 )
 
-// Refused tests that ICMP errors reach a server. Call it inside Peek.
+// Refused tests that ICMP errors reach a server. It must be called inside Peek.
 //
 // It first sends the datagram f in the ordinary way, and returns the result as r. If that succeeds, it closes the
-// client's socket and sends again, so that the client's kernel answers the server's reply with an ICMP error. The
-// result told is true if that error reached the server, and quoted the reply exactly as the server sent it.
-func (w *World) Refused(f Flow) (r Result, told bool, err error) {
+// client's socket and sends again, so that the client's kernel answers the server's reply with an ICMP error.
+// errorArrived is true if that error reached the server, and quoted the reply's addresses and source port as the server
+// sent them.
+func (w *World) Refused(f Flow) (r Result, errorArrived bool, err error) {
 	f.SPort = w.nextPeekPort()
 	c, err := w.traffic.dial(&f)
 	if err != nil {

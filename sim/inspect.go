@@ -93,11 +93,11 @@ func (w *World) ExecPod(key, command string) (string, error) {
 	return s.Net.Exec(command)
 }
 
-// DumpText returns a node's state in the syntax of ovs-ofctl, ip and similar tools. The argument what selects one part:
-// "switch", "host", or "store" for the objects that the agent wants installed. An empty string selects all three.
-func (w *World) DumpText(n *Node, what string) string {
+// DumpText returns a node's state in the syntax of ovs-ofctl, ip and similar tools. section is "switch", "host", or
+// "store" for the objects that the agent wants installed. An empty section selects all three.
+func (w *World) DumpText(n *Node, section string) string {
 	var b strings.Builder
-	if what == "switch" || what == "" {
+	if section == "switch" || section == "" {
 		fmt.Fprintf(&b, "# %s: switch\n%s", n.name, n.sw.DumpText())
 		for _, st := range n.sw.Ports() {
 			if st.Port != nil {
@@ -105,10 +105,10 @@ func (w *World) DumpText(n *Node, what string) string {
 			}
 		}
 	}
-	if what == "host" || what == "" {
+	if section == "host" || section == "" {
 		fmt.Fprintf(&b, "# %s: host\n%s", n.name, n.ns.DumpText())
 	}
-	if (what == "store" || what == "") && n.agent != nil && n.agent.loop != nil {
+	if (section == "store" || section == "") && n.agent != nil && n.agent.loop != nil {
 		fmt.Fprintf(&b, "# %s: store\n", n.name)
 		for _, u := range inspect.Units(loopOf(n.agent)) {
 			u.Print(&b, n.describe(u.Name))
@@ -117,24 +117,25 @@ func (w *World) DumpText(n *Node, what string) string {
 	return b.String()
 }
 
-// Service returns the agent's description of a Service, including where the agent would send a connection from the
-// address client. The argument of identifies the Service, as NAMESPACE/NAME or ADDRESS:PORT/PROTOCOL.
-func (n *Node) Service(of string, client netip.Addr) (inspect.Service, error) {
+// Service returns the agent's description of a Service, including where the agent would send a connection from
+// clientIP. serviceRef identifies the Service, as NAMESPACE/NAME or ADDRESS:PORT/PROTOCOL.
+func (n *Node) Service(serviceRef string, clientIP netip.Addr) (inspect.Service, error) {
 	if n.agent == nil || n.agent.loop == nil {
 		return inspect.Service{}, fmt.Errorf("the agent of %s does not run", n.name)
 	}
-	question, err := inspect.ParseQuestion(of)
+	question, err := inspect.ParseQuestion(serviceRef)
 	if err != nil {
 		return inspect.Service{}, err
 	}
-	return question.Ask(loopOf(n.agent), client), nil
+	return question.Ask(loopOf(n.agent), clientIP), nil
 }
 
 // UnitBelongs reports whether u belongs to the Kubernetes object with the given kind, namespace and name. kind is
 // "pod", "service", "egress" or "node". u is the name of a unit, which is a set of datapath objects that the agent
 // computes together. u may also be an entry of agent.Loop.About, such as pod/NS/NAME.
 //
-// The unit that bypasses a skipped Service does not count as belonging to that Service.
+// A Service in Options.SkipServices has a unit that lets its traffic bypass the agent's proxy. UnitBelongs returns
+// false for that unit.
 func UnitBelongs(u, kind, namespace, name string) bool {
 	k, rest := unit.Split(u)
 	switch kind {
@@ -184,7 +185,8 @@ func (n *Node) Dump() []datapath.Object {
 	return append(n.sw.Dump(), n.ns.Dump()...)
 }
 
-// SetPodReady sets the readiness of a Pod. The Pod keeps it if the kubelet starts it again.
+// SetPodReady sets the readiness of the Pod with the given namespace/name. The value stays in effect if the kubelet
+// starts the Pod again.
 func (w *World) SetPodReady(key string, ready bool) error {
 	kubeletOf(w).SetReady(key, ready)
 	ns, name, _ := strings.Cut(key, "/")
@@ -215,7 +217,7 @@ func Kinds() []kube.Kind {
 // The new agent gets its Kubernetes objects and gossip members from the simulator's own record (see Told), so the
 // operations reveal state that the running agent has lost or confused.
 //
-// It returns nothing if no agent has run, or while the agent is handing an address over to another node.
+// The result is empty if no agent has run, or while the agent is handing an IP address over to another node.
 func (n *Node) DryRestart() ([]datapath.Op, error) {
 	if n.agent == nil || n.agent.loop == nil {
 		return nil, nil

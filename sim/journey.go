@@ -7,8 +7,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// LastJourney returns the path that the packets of the last probe took, for the invariant checks. Inside Peek, the last
-// probe is the last one of that Peek. Outside, the probes of all Peeks are ignored.
+// LastJourney returns the path that the packets of the last probe took, for the invariant checks. Inside World.Peek, it
+// describes the last probe of that Peek. Otherwise it describes the last probe that was sent outside any Peek.
 func (w *World) LastJourney() journey.Journey {
 	if w.peek != nil {
 		return w.peek.journey
@@ -51,20 +51,20 @@ func (n *Node) lostInSwitch(p *packet.Packet, why packet.Event) {
 	}
 }
 
-// recordHop records that frame p passes between two machines, if p belongs to the probe that is being sent. lost is the
-// reason for dropping the frame, or nil if the frame arrives.
-func (t *traffic) recordHop(from, to string, p *packet.Packet, lost packet.Event) {
+// recordHop records that frame p passes between two machines, if p belongs to the probe that is being sent. dropReason
+// is nil if the frame arrives.
+func (t *traffic) recordHop(from, to string, p *packet.Packet, dropReason packet.Event) {
 	f := t.flightOf(p)
 	if f == nil {
 		return
 	}
-	hop := journey.Hop{From: from, To: to, Dst: p.Dst, Reply: f.delivered, Lost: lost != nil}
+	hop := journey.Hop{From: from, To: to, Dst: p.Dst, Reply: f.delivered, Lost: dropReason != nil}
 	hop.Tunnel = p.Sealed != nil || (p.Inner != nil && !p.IsICMPError())
 	if n := t.w.nodes[from]; n != nil && hop.Tunnel {
 		hop.CachedFor = n.tunnels.neighbours.age(p.Dst, p.EthDst)
 	}
 	f.journey.Hops = append(f.journey.Hops, hop)
-	f.journey.End = lost
+	f.journey.End = dropReason
 }
 
 // noteDestination records a destination NAT on the named node in f.journey, if packet p has a new destination. It

@@ -22,10 +22,10 @@ type sliceBatching struct {
 	timerRuns     bool
 }
 
-// postponeSlices may delay an update of EndpointSlices until the end of the current batch, and returns true if it does.
-// The function sync performs the update. Only a kubelet's write in a large cluster is delayed, so that a test sees the
-// effect of its own write at once.
-func (w *World) postponeSlices(sync func()) bool {
+// postponeSlices may delay an update of EndpointSlices by up to slicesBatch, and returns true if it does. It then calls
+// updateSlices at the end of the delay. Only an update that a kubelet causes in a large cluster is delayed, so that a
+// test sees the effect of its own write at once.
+func (w *World) postponeSlices(updateSlices func()) bool {
 	b := &w.batching
 	if !w.isLarge() || !b.kubeletWrites {
 		return false
@@ -34,7 +34,7 @@ func (w *World) postponeSlices(sync func()) bool {
 		b.timerRuns = true
 		w.queue.After(slicesBatch, boundary.Work, "controllers", "slices", func() {
 			b.timerRuns = false
-			sync()
+			updateSlices()
 		})
 	}
 	return true

@@ -15,8 +15,9 @@ import (
 
 // This file changes the machines of a running cluster: they join, are removed, or change their uplinks.
 
-// JoinNode boots a new machine, registers its Node and starts its agent. Addresses and Pod CIDRs that c lacks get the
-// next default values. If a Node of that name already exists, the machine takes over the Node's Pod CIDRs and Pods.
+// JoinNode boots a new machine, registers its Node and starts its agent. Addresses and Pod CIDRs that are missing from
+// the configuration c get the next default values. If a Node of that name already exists, the machine takes over the
+// Node's Pod CIDRs and Pods.
 func (w *World) JoinNode(c kube.NodeConfig) (*Node, error) {
 	var ips [2]netip.Addr
 	for _, ip := range c.IPs {
@@ -57,8 +58,8 @@ func (n *Node) announce() (err error) {
 }
 
 // RemoveNode powers a machine off for good, and removes it from World.Nodes. Its Node object and Pods are deleted after
-// the delay deleteAfter, or at once if that is 0. They stay if a machine of the same name joins before the delay has
-// passed.
+// the delay deleteAfter, or at once if the delay is 0. The deletion is cancelled if a machine of the same name joins
+// during the delay.
 func (w *World) RemoveNode(n *Node, deleteAfter time.Duration) error {
 	w.NodeDown(n, false)
 	w.unusedFaults = append(w.unusedFaults, n.unusedFaults()...)

@@ -63,17 +63,17 @@ func (w *World) addRouteTo(ns *host.Netns, nw *network, dev string) {
 	}
 }
 
-// address returns the network's address with the given host number. For IPv6, the decimal digits of number become the
-// last group, so 101 gives ::101.
-func (nw *network) address(number int) netip.Addr {
+// address returns the network's address with the given host number. For IPv6, the decimal digits of hostNumber become
+// the last group, so 101 gives ::101.
+func (nw *network) address(hostNumber int) netip.Addr {
 	if nw.cidr.Addr().Is6() {
 		b := nw.cidr.Addr().As16()
-		last := netip.MustParseAddr(fmt.Sprintf("::%d", number)).As16()
+		last := netip.MustParseAddr(fmt.Sprintf("::%d", hostNumber)).As16()
 		b[14], b[15] = b[14]|last[14], b[15]|last[15]
 		return netip.AddrFrom16(b)
 	}
 	a := nw.cidr.Addr()
-	for range number {
+	for range hostNumber {
 		a = a.Next()
 	}
 	return a
@@ -374,7 +374,8 @@ func (w *World) apiReachable(node string) bool { return w.reachable(node, apiSer
 // SetLoss drops the given percentage of the frames between two machines, in both directions.
 func (w *World) SetLoss(a, b string, percent int) error { return w.fabric.Loss(a, b, percent) }
 
-// onFrame is called for every frame that a machine sends on the fabric.
+// onFrame is called for every frame that a machine sends on the simulated Ethernet network. It updates the Result of
+// the probe that is being sent, and calls World.OnFrame.
 func (w *World) onFrame(from string, p *packet.Packet) {
 	if p.Trace != 0 && p.IsIP() {
 		w.traffic.onTransmit(from, p)
@@ -395,19 +396,19 @@ func (x *External) nextHop() *Node {
 
 // prepare sets up the host route that the external host needs to reach dst. If a machine on the link has dst, the host
 // sends to it directly. Other destinations, such as Pods and most load-balancer addresses, are routed through a node,
-// because nothing answers ARP for them. That node is the argument next, or x.nextHop() if next is nil.
+// because nothing answers ARP for them. That node is viaNode, or x.nextHop() if viaNode is nil.
 //
-// A host on a VLAN network needs no route, because it uses its router.
-func (x *External) prepare(dst netip.Addr, next *Node) error {
+// For a host on a VLAN network, prepare does nothing, because that host uses its router.
+func (x *External) prepare(dst netip.Addr, viaNode *Node) error {
 	if x.net != "" {
 		return nil // its router has the routes, and no node is on its link
 	}
-	if next == nil {
-		next = x.nextHop()
+	if viaNode == nil {
+		viaNode = x.nextHop()
 	}
 	var via netip.Addr
-	if next != nil {
-		via = next.transport(dst.Is6())
+	if viaNode != nil {
+		via = viaNode.transport(dst.Is6())
 	}
 	if !via.IsValid() && !x.noNextHop {
 		return nil
@@ -448,11 +449,11 @@ func (x *External) onLink(dst netip.Addr) bool {
 	return slices.ContainsFunc(x.ns.Addresses(), func(p netip.Prefix) bool { return p.Masked().Contains(dst) })
 }
 
-// route sets the external host's route to the single address dst, with via as the next hop. If via is invalid, the
-// route is removed. If via equals dst, the route is on-link.
-func (x *External) route(dst, via netip.Addr) error {
+// route sets the external host's route to the single address dst, through nextHopIP. If nextHopIP is invalid, the route
+// is removed. If nextHopIP equals dst, the route is on-link.
+func (x *External) route(dst, nextHopIP netip.Addr) error {
 	old := x.via[dst]
-	if old == via {
+	if old == nextHopIP {
 		return nil
 	}
 	route := ipCommand(dst) + " route %s " + netip.PrefixFrom(dst, dst.BitLen()).String()
@@ -461,13 +462,13 @@ func (x *External) route(dst, via netip.Addr) error {
 		_, _ = x.ns.Exec(fmt.Sprintf(route, "del"))
 		delete(x.via, dst)
 	}
-	if !via.IsValid() {
+	if !nextHopIP.IsValid() {
 		return nil
 	}
-	x.via[dst] = via
+	x.via[dst] = nextHopIP
 	text := fmt.Sprintf(route, "add")
-	if via != dst {
-		text += " via " + via.String()
+	if nextHopIP != dst {
+		text += " via " + nextHopIP.String()
 	}
 	_, err := x.ns.Exec(text + " dev " + Uplink)
 	return err

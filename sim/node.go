@@ -267,8 +267,8 @@ func (n *Node) build() {
 	n.listen()
 }
 
-// Function returns the PCI address of the i-th SR-IOV virtual function of a node's network card, and the names of its
-// device and its representor.
+// Function returns the PCI address of the i-th SR-IOV virtual function of a node's network card, counted from 0. It
+// also returns the names of the function's device and representor.
 func Function(i int) (address, device, representor string) {
 	return fmt.Sprintf("0000:03:00.%d", i+1), fmt.Sprintf("vf%d", i), fmt.Sprintf("rep%d", i)
 }

@@ -24,7 +24,8 @@ type learnedConfig struct {
 }
 
 // readNodeConfig reads the node-specific configuration from the Node object and the host's links, as a starting agent
-// does. It stores the result in n.nodeConfig. After an error, the agent has to wait for retryStart.
+// does. It stores the result in n.nodeConfig. It returns an error if the Node is missing or the configuration cannot be
+// determined yet.
 func (n *Node) readNodeConfig() error {
 	node := n.world.nodeObject(n.name)
 	if node == nil {

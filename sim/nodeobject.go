@@ -64,12 +64,12 @@ func requestedPortNumbers(node *corev1.Node) map[string]uint32 {
 	return numbers
 }
 
-// register creates the Node object of a new machine. The argument is the existing Node of that name, or nil. An
+// register creates the Node object of a new machine. existingNode is the API server's Node of that name, or nil. An
 // existing Node is recreated with the machine's addresses and Pod CIDRs. It keeps its labels, annotations, taints,
 // cordon, external IPs and readiness.
-func (n *Node) register(given *corev1.Node) error {
+func (n *Node) register(existingNode *corev1.Node) error {
 	k := n.world.Kube
-	if given == nil {
+	if existingNode == nil {
 		return k.CreateNode(n.registration())
 	}
 	if err := k.Delete(kube.KindNode, "", n.name); err != nil { // Pod CIDRs are immutable
@@ -79,19 +79,19 @@ func (n *Node) register(given *corev1.Node) error {
 		return err
 	}
 	node := n.world.nodeObject(n.name).DeepCopy()
-	maps.Copy(node.Labels, given.Labels)
-	node.Annotations = given.Annotations
+	maps.Copy(node.Labels, existingNode.Labels)
+	node.Annotations = existingNode.Annotations
 	node.ResourceVersion = ""
-	node.Spec.Taints = given.Spec.Taints
-	node.Spec.Unschedulable = given.Spec.Unschedulable
-	for _, a := range given.Status.Addresses {
+	node.Spec.Taints = existingNode.Spec.Taints
+	node.Spec.Unschedulable = existingNode.Spec.Unschedulable
+	for _, a := range existingNode.Status.Addresses {
 		if a.Type == corev1.NodeExternalIP {
 			node.Status.Addresses = append(node.Status.Addresses, a)
 		}
 	}
-	if slices.ContainsFunc(given.Status.Conditions,
+	if slices.ContainsFunc(existingNode.Status.Conditions,
 		func(c corev1.NodeCondition) bool { return c.Type == corev1.NodeReady }) {
-		node.Status.Conditions = given.Status.Conditions
+		node.Status.Conditions = existingNode.Status.Conditions
 	}
 	if _, err := k.Update(node); err != nil {
 		return err

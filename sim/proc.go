@@ -69,8 +69,9 @@ func (w *World) usesEgressGroups() bool { return w.opts.Membership == config.Mem
 // startAgent starts the node's agent and the world's Program, unless they are running or the node is off. It starts no
 // agent if the Program replaces the agents.
 //
-// A real agent waits until it reaches the API server, and until its Node object lists addresses that the machine has.
-// In these cases startAgent returns, and is called again when something changes.
+// Like a real agent, the new agent waits until it reaches the API server, and until its Node object lists addresses
+// that the machine has. While it has to wait, startAgent returns without starting it. The simulator calls startAgent
+// again when the network, the Node or the addresses change.
 func (w *World) startAgent(n *Node) {
 	w.startProgram(n)
 	if w.programReplacesAgent() {
@@ -177,8 +178,9 @@ func (p *proc) watch() {
 	p.pump()
 }
 
-// updatePortState records e as the latest state of its port. It reports whether that is news to the agent. The caller
-// drops other events, because a real agent also receives only changes after it reconnects to the switch.
+// updatePortState records event e as the latest state of a switch port. It returns false if the event tells the agent
+// nothing new. Such an event should not be delivered, because a real agent also receives only changes after it
+// reconnects to the switch.
 func (p *proc) updatePortState(e datapath.PortEvent) bool {
 	before, known := p.ports[e.Name]
 	if e == before || (e.OFPort == 0 && !known) {
@@ -225,33 +227,33 @@ func (p *proc) post(label string, fn func()) {
 	})
 }
 
-// read simulates a read from the node, which takes 1 to 2 ms. After that delay, it calls the given function to fetch
-// the data. The function returns a callback, which is posted to the agent to deliver the result. lane and label name
-// the event in the simulator's queue.
-func (p *proc) read(lane, label string, read func() func()) {
+// read simulates a read from the node, which takes 1 to 2 ms. After that delay, it calls fetchData, which returns a
+// callback that delivers the data. That callback is then posted to the agent. lane and label name the event in the
+// simulator's queue.
+func (p *proc) read(lane, label string, fetchData func() func()) {
 	w := p.node.world
 	cost := time.Millisecond + time.Duration(w.chance.Order.Int64N(int64(time.Millisecond)))
 	w.queue.After(cost, boundary.Work, p.node.name+"/"+lane, label, func() {
 		if !p.dead {
-			p.post(label, read())
+			p.post(label, fetchData())
 		}
 	})
 }
 
 // readConntrack simulates a conntrack dump in the same way as proc.read. Unlike other reads, a dump can be hit by an
-// injected fault. The fault either kills the agent, or makes readConntrack call fail instead of read.
-func (p *proc) readConntrack(lane string, read func() func(), fail func(error)) {
+// injected fault. Such a fault may kill the agent, or make readConntrack call onError instead of fetchData.
+func (p *proc) readConntrack(lane string, fetchData func() func(), onError func(error)) {
 	p.read(lane, "dump conntrack", func() func() {
 		n := p.node
 		switch mode := n.faults.Hit(effects.DumpConntrack); mode {
 		case "", effects.Late:
-			return read()
+			return fetchData()
 		case effects.Die, effects.DieAfter:
 			n.world.killAgent(n, "fault at "+effects.DumpConntrack)
 			n.world.scheduleRestart(n)
 			return func() {}
 		default:
-			return func() { fail(errFault) }
+			return func() { onError(errFault) }
 		}
 	})
 }
@@ -287,8 +289,8 @@ func (p *proc) pumpKind(k kube.Kind) {
 
 func (p *proc) watchLane(k kube.Kind) string { return p.node.name + "/watch/" + string(k) }
 
-// deliver passes the next pending watch event of kind k to the process. An agent does not get the ordinary Pod events
-// of other nodes' Pods.
+// deliver passes the next pending watch event of kind k to the process. For the kind Pod, an agent gets only the Pods
+// of its own node. It gets the Pods of all nodes under the separate kind boundary.KindPeerPod.
 func (p *proc) deliver(k kube.Kind) {
 	e, ok := p.next(k)
 	if !ok {
@@ -328,16 +330,16 @@ func (p *proc) receive(ev any) {
 	p.handle(ev)
 }
 
-// killAgent ends the agent of node n at once, as SIGKILL does. The agent's pending operations are never performed. why
-// is written to the event log.
-func (w *World) killAgent(n *Node, why string) {
+// killAgent ends the agent of node n at once, as SIGKILL does. The agent's pending operations are never performed. The
+// reason is written to the event log.
+func (w *World) killAgent(n *Node, reason string) {
 	n.awaitsAPI = false
 	n.pausedBeforeStart = false
 	p := n.agent
 	if p == nil || p.dead {
 		return
 	}
-	w.log.Add(w.queue.Now(), "agent", n.name, "killed: "+why)
+	w.log.Add(w.queue.Now(), "agent", n.name, "killed: "+reason)
 	w.endAgent(p)
 	w.members.Stop(n.name, false)
 }

@@ -19,8 +19,8 @@ type Program struct {
 	Kinds []kube.Kind
 	// Start is called whenever the program starts on a node. It returns the function that gets the watch events.
 	Start func(*Process) (func(kube.Event), error)
-	// Alone runs the program instead of the agent, on nodes with plain routes. The steps "agent" and "fail" then act on
-	// the program.
+	// Alone runs the program instead of the agent, on nodes with plain routes. The scenario commands "agent" and "fail"
+	// then act on the program.
 	Alone bool
 }
 

@@ -56,8 +56,8 @@ func (c containerRuntime) Node(name string) (there, up, online bool) {
 
 func (c containerRuntime) Addresses(node string) []netip.Addr { return c.w.nodes[node].addresses() }
 
-// serve starts servers for the named Pod on the given ports of namespace ns. If the name is "", it closes those ports
-// instead.
+// serve starts the servers of the named Pod on the given ports of namespace ns. If the Pod's name is empty, serve
+// closes those ports instead.
 func (c containerRuntime) serve(ns *host.Netns, pod string, ports []kube.PodPort) {
 	for _, p := range ports {
 		var server host.Handler

@@ -6,16 +6,16 @@ import (
 	"towtank/sim/internal/netfilter"
 )
 
-// checkSilentChange is called after a manual command on the node, with a dump of Towtank's objects from before the
+// checkSilentChange is called after a manual command on the node. oldObjects are Towtank's objects from before the
 // command. It looks for a change that triggers no event from the kernel or OVSDB. If there is one, it records that the
 // agent cannot notice the change before its next audit, the periodic comparison of the node with the desired state.
-func (n *Node) checkSilentChange(before []datapath.Object) {
+func (n *Node) checkSilentChange(oldObjects []datapath.Object) {
 	now := map[datapath.Key]datapath.Object{}
 	for _, o := range n.Dump() {
 		now[o.Key()] = o
 	}
 	silent := false
-	for _, o := range before {
+	for _, o := range oldObjects {
 		silent = silent || (!datapath.Equal(o, now[o.Key()]) && !triggersEvent(o, now[o.Key()]))
 		delete(now, o.Key())
 	}
@@ -24,19 +24,19 @@ func (n *Node) checkSilentChange(before []datapath.Object) {
 	}
 }
 
-// triggersEvent reports whether the kernel or OVSDB notifies the agent when a datapath object changes. The arguments
-// are the old and the new version of the object. The new version is nil if the object was removed.
-func triggersEvent(before, after datapath.Object) bool {
-	switch k := before.Key(); k.Kind {
+// triggersEvent reports whether the kernel or OVSDB notifies the agent when a datapath object changes from oldObject to
+// newObject. newObject is nil if the object was removed.
+func triggersEvent(oldObject, newObject datapath.Object) bool {
+	switch k := oldObject.Key(); k.Kind {
 	case datapath.KindRoute, datapath.KindRule, datapath.KindNeighbour, datapath.KindIPTables:
 		return true
 	case datapath.KindSysctl:
 		return netfilter.SendsNetconf(k.Name)
 	case datapath.KindAddress, datapath.KindPort:
-		return after == nil
+		return newObject == nil
 	case datapath.KindLink:
-		l, ok := after.(host.Link)
-		return ok && l.Down && !before.(host.Link).Down
+		l, ok := newObject.(host.Link)
+		return ok && l.Down && !oldObject.(host.Link).Down
 	}
 	return false
 }

@@ -96,8 +96,9 @@ func (n *Node) Idle() bool {
 	return n.agent != nil && !n.agent.dead && n.agent.loop != nil && loopOf(n.agent).Idle()
 }
 
-// Heard reports whether the node's agent is serving: its watches have synced, and it has written the flows and rules
-// that all Pods need. Until then, the node may still have the state of a previous agent.
+// Heard reports whether the node's agent is alive and able to serve Pods and Services; see agent.Loop.NotServing. In
+// particular, the agent's watches must have synced, and it must have written the flows and rules that all Pods need.
+// Until then, the node may still have the state of a previous agent.
 func (n *Node) Heard() bool {
 	return n.agent != nil && !n.agent.dead && n.agent.loop != nil && loopOf(n.agent).NotServing() == ""
 }
@@ -131,9 +132,11 @@ func (n *Node) Unquiet() string {
 	return ""
 }
 
-// UnquietHost is like Unquiet, for host state that does not depend on the switch, such as addresses. It ignores a full
-// conntrack table, and manual changes that the agent has not noticed yet. It also ignores a stopped switch, if the
-// agent has reached the switch before.
+// UnquietHost is like Unquiet, for host state that does not depend on the switch, such as addresses. Unlike Unquiet, it
+// does not report these reasons:
+//   - a full conntrack table;
+//   - a manual change that the agent has not noticed yet;
+//   - a stopped switch that the current agent has reached before.
 func (n *Node) UnquietHost() string {
 	w := n.world
 	switch {
@@ -263,17 +266,18 @@ func (w *World) SecondaryInterfaces() []*kubelet.Sandbox[*host.Netns] {
 	return kubeletOf(w).Secondary()
 }
 
-// HasContainerAt reports whether a node has a container with an address, whether or not its Pod still exists.
-func (n *Node) HasContainerAt(a netip.Addr) bool {
+// HasContainerAt reports whether a container on the node has the address addr, whether or not the container's Pod still
+// exists.
+func (n *Node) HasContainerAt(addr netip.Addr) bool {
 	return slices.ContainsFunc(kubeletOf(n.world).Sandboxes(), func(s *sandbox) bool {
-		return s.Node == n.name && !s.Lost() && s.Net.HasAddress(a)
+		return s.Node == n.name && !s.Lost() && s.Net.HasAddress(addr)
 	})
 }
 
-// Answers reports whether a process listens on the given address, port and protocol. machine names the node or external
-// host that has the address. For a Pod's address, it names the Pod's node. It is "" for an endpoint from SetEndpoints,
-// and for an unknown address.
-func (w *World) Answers(at netip.AddrPort, proto uint8) (machine string, ok bool) {
+// Answers reports whether a process listens on the given address, port and protocol. machineName is the node or
+// external host that has the address, or the Pod's node if a Pod has the address. machineName is "" for an endpoint
+// from SetEndpoints, and for an unknown address.
+func (w *World) Answers(at netip.AddrPort, proto uint8) (machineName string, ok bool) {
 	for _, n := range w.nodeOrder {
 		if n.ns.HasAddress(at.Addr()) {
 			return n.name, n.up && n.ns.Listens(at, proto)

@@ -60,9 +60,10 @@ func (s *Stream) branches() []Branch {
 	return branches
 }
 
-// addNew appends the result of each branch to s.Beats, but only if the result shows something new. That is the stream's
-// first loss, the first loss with its kind of Result.Gap, or the first arrival with its backend, port and source
-// address.
+// addNew appends the results of the given branches to s.Beats, but only the results that show the stream something new:
+//   - its first loss;
+//   - its first loss with a certain value of Result.Gap.Field;
+//   - its first arrival with a certain combination of backend, port and source address.
 func (s *Stream) addNew(branches []Branch) {
 	for _, b := range branches {
 		lost := b.Verdict != OK && (!s.lost || (b.Gap != nil && !s.gaps[b.Gap.Field()]))
@@ -83,15 +84,15 @@ func (w *World) checkStreamsForLoss() {
 	}
 }
 
-// StartStream starts a stream that sends the given flow now, and then repeatedly at the given interval. If the argument
-// one is true, all packets use a single connection. Otherwise each send opens a new connection. The function from
-// supplies the client of each new connection.
-func (w *World) StartStream(name string, flow Flow, from func() (*Source, error), every time.Duration,
-	one bool) *Stream {
-	s := &Stream{w: w, name: name, flow: flow, from: from, every: every, singleConn: one, began: w.Now()}
+// StartStream starts a stream that sends the given flow now, and then repeatedly at the given interval. If singleConn
+// is true, all packets use one connection. If it is false, each send opens a new connection. getClient supplies the
+// client of each new connection.
+func (w *World) StartStream(name string, flow Flow, getClient func() (*Source, error), interval time.Duration,
+	singleConn bool) *Stream {
+	s := &Stream{w: w, name: name, flow: flow, from: getClient, every: interval, singleConn: singleConn, began: w.Now()}
 	s.gaps = map[string]bool{}
 	s.arrived = map[arrival]bool{}
-	s.everyEndpoint = flow.EveryEndpoint && !one && flow.SPort == 0 && w.CanPeek()
+	s.everyEndpoint = flow.EveryEndpoint && !singleConn && flow.SPort == 0 && w.CanPeek()
 	w.streams = append(w.streams, s)
 	s.beat()
 	s.arm()

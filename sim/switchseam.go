@@ -19,8 +19,8 @@ func (s switchSeam) Features() datapath.Features {
 	return f
 }
 
-// KeepPorts sets Options.KeepsPorts. If that is true, the simulated switches report to the agents that they need the
-// NAT workaround for Open vSwitch before 3.3; see datapath.Features.KeepsPorts. Call KeepPorts before adding nodes.
+// KeepPorts sets Options.KeepsPorts, and must be called before nodes are added. With that option, the simulated
+// switches tell the agents to use the NAT workaround for Open vSwitch before 3.3; see datapath.Features.KeepsPorts.
 func (w *World) KeepPorts(keep bool) { w.opts.KeepsPorts = keep }
 
 // features returns the features of the node's switch, as the world's options set them. If the switch runs real Open

@@ -109,7 +109,7 @@ func (n *Node) Owner(cookie uint64) string {
 }
 
 // describe translates the unit name u into Kubernetes terms, such as "Pod default/a". A unit is a set of datapath
-// objects that the agent computes together. Names of other kinds of units are returned unchanged.
+// objects that the agent computes together. If describe has no translation for the unit's kind, it returns u unchanged.
 func (n *Node) describe(u string) string {
 	kind, rest := unit.Split(u)
 	switch kind {
@@ -149,12 +149,12 @@ func (n *Node) describe(u string) string {
 	return u
 }
 
-// namesOf filters a list of "kind/name" entries. It returns the names of the entries of the wanted kind, separated by
-// commas.
-func namesOf(want string, about []string) string {
+// namesOf takes entries of the form "kind/name". It returns the names of the entries whose kind is wantedKind,
+// separated by commas.
+func namesOf(wantedKind string, entries []string) string {
 	var names []string
-	for _, a := range about {
-		if kind, name, _ := strings.Cut(a, "/"); kind == want {
+	for _, a := range entries {
+		if kind, name, _ := strings.Cut(a, "/"); kind == wantedKind {
 			names = append(names, name)
 		}
 	}

@@ -22,7 +22,7 @@ import (
 // Verdict is the outcome of a connection or a packet, as the client sees it.
 type Verdict string
 
-// The verdicts.
+// The values of Result.Verdict.
 const (
 	OK     Verdict = "ok"     // answered end to end
 	Drop   Verdict = "drop"   // no valid reply
@@ -153,7 +153,7 @@ func (t *traffic) server(name string, proto uint8, port uint16) host.Handler {
 	return func(in *packet.Packet) *packet.Packet {
 		if f := t.cur; f != nil && in.Trace == f.id && !f.reached {
 			if proto == packet.ProtoUDP && f.size > 0 && in.Size == 0 {
-				return nil // it is the empty datagram of sendAgain, and the data has not arrived
+				return nil // the agent sent this empty datagram ahead of the fragments
 			}
 			f.reached = true
 			f.result.Arrived = true

@@ -270,9 +270,9 @@ func (w *World) Now() time.Duration { return w.queue.Now().Sub(epoch) }
 // LogHash returns the hash of the event log so far. Two runs with the same calls and the same seed have the same hash.
 func (w *World) LogHash() string { return w.log.Hash() }
 
-// Note adds a line to the event log, such as a scenario step and its verdict. The first argument names the line's
-// originator, and the second is its text.
-func (w *World) Note(who, what string) { w.log.Add(w.queue.Now(), "step", who, what) }
+// Note adds a line of text to the event log, such as a scenario step and its verdict. originator names the source of
+// the line.
+func (w *World) Note(originator, text string) { w.log.Add(w.queue.Now(), "step", originator, text) }
 
 // Events returns the number of events that ran so far.
 func (w *World) Events() uint64 { return w.queue.Ran() }
@@ -294,9 +294,10 @@ func (w *World) Step(n int) int {
 }
 
 // Settle runs events until the agents have no work left, for at most the given virtual time. It extends that limit
-// while Pods start or terminate, and by settleGrace if work remains at the end.
+// while Pods start or terminate, and by 5 s if work remains at the end.
 //
-// It returns an error that lists any unfinished work, except for agents that an injected failure hinders.
+// It returns an error that lists any unfinished work. The error omits agents that are stopped, or that an injected
+// failure may be hindering.
 func (w *World) Settle(within time.Duration) error {
 	for _, n := range w.nodeOrder {
 		if n.agent != nil {
@@ -317,9 +318,10 @@ func (w *World) Settle(within time.Duration) error {
 	return w.unsettled()
 }
 
-// These set how many events may run in one Settle before it counts as a livelock. The limit is the sum of two budgets.
-// One is eventsPerPod for each Pod. The other is eventsPerObjectAndNode for each pair of an agent and a Pod, Service or
-// node, because each agent receives the changes of all these objects.
+// These constants limit how many events may run in one Settle before it counts as a livelock. The limit is the sum of
+// two budgets, but at least schedule.Livelock. The first budget is eventsPerPod for each Pod. The second is
+// eventsPerObjectAndNode for each pair of an agent and a Pod, Service or node, because each agent receives the changes
+// of all these objects.
 const (
 	eventsPerPod           = 2000
 	eventsPerObjectAndNode = 100

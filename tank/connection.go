@@ -27,8 +27,8 @@ type Connection struct {
 // The target may end in :PORT or :PORT/PROTOCOL. For a svc/, lb/ or nodeport/ target, you can leave the port out only
 // if the Service has exactly one port. For other targets, you can leave it out if the target has only one port, if it
 // listens on 8080/tcp, or if policies deny all its ports.
-func (k *Tank) Connection(from, to string, options ...string) Connection {
-	return Connection{k, strings.Join(append([]string{from, "->", to}, options...), " ")}
+func (k *Tank) Connection(client, target string, options ...string) Connection {
+	return Connection{k, strings.Join(append([]string{client, "->", target}, options...), " ")}
 }
 
 // String returns the connection in the syntax of the scenario command probe: "FROM -> TO", followed by any options.
@@ -40,7 +40,8 @@ func (c Connection) GomegaString() string { return c.text }
 // A Result is the outcome of [Connection.Try]. If the option count opened several connections, Verdict, Source and Why
 // describe the last one.
 type Result struct {
-	// Verdict is "ok" if a reply arrived, "reject" if the connection was refused, and "drop" if nothing arrived.
+	// Verdict is "ok" if a reply arrived, "reject" if the connection was refused, and "drop" if no valid reply arrived.
+	// It is "unclosed" if a TCP connection was answered, but a FIN was lost.
 	Verdict string
 	// Backends is the sorted list of the endpoints that replied. A Pod appears as NAMESPACE/NAME:PORT.
 	Backends []string

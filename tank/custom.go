@@ -22,8 +22,8 @@ import (
 type foreignPolicy = plan.Foreign
 
 // adaptManifest prepares the manifest data for the simulated API server, which has no custom resource definitions. It
-// replaces unknown custom resources with built-in objects where towtank try does so, and removes the other unknown
-// ones. It returns nil if no object remains. If verb is "apply", it also creates missing Namespaces.
+// replaces the custom resources that the server does not know with the result of standIns, which may omit them. It
+// returns nil if no object remains. If verb is "apply", it also creates missing Namespaces.
 func (k *Tank) adaptManifest(verb string, data []byte) []byte {
 	k.t.Helper()
 	list, err := kube.ReadManifests(data, "")
@@ -56,9 +56,11 @@ func isCustom(o *unstructured.Unstructured) bool {
 	return known == "" || schema.FromAPIVersionAndKind(known, "").Group != o.GroupVersionKind().Group
 }
 
-// standIns returns objects that the simulator supports, as replacements for the custom resources of the given kinds in
-// the manifest data. It also records the manifest's policies of other network plugins in k.foreignPolicies. If verb is
-// "delete", it removes those policies instead.
+// standIns converts the custom resources of the given kinds in the manifest data to objects that the simulator
+// supports, as towtank try does. It omits the resources that have no such replacement.
+//
+// It also adds the manifest's policies of other network plugins to k.foreignPolicies. If verb is "delete", it removes
+// those policies from that map instead.
 func (k *Tank) standIns(verb string, data []byte, kinds map[string]bool) (objects []*unstructured.Unstructured) {
 	k.t.Helper()
 	p, err := plan.New("", lang.Manifest{Name: "manifest", Data: data})

@@ -47,7 +47,8 @@ func BeDenied() types.GomegaMatcher { return &matcher{expect: "drop", denied: tr
 // [BeDenied].
 func BeDropped() types.GomegaMatcher { return &matcher{expect: "drop"} }
 
-// BeRejected succeeds if a [Connection] is refused, for example by a closed port or a Service without endpoints.
+// BeRejected succeeds if a [Connection] or [Socket] is refused, for example by a closed port or a Service without
+// endpoints.
 func BeRejected() types.GomegaMatcher { return &matcher{expect: "reject"} }
 
 // Experience succeeds if a [Connection] meets an expectation of the scenario command probe, such as "ok via=n2 sticky".
@@ -141,9 +142,11 @@ func (m *matcher) send(line string) (bool, error) {
 	return met, nil
 }
 
-// checkConclusive returns an error if the last result proves nothing. That is the case if a policy of another network
-// plugin may apply. It is also the case if there was no reply, and either the port was ambiguous or nothing has ever
-// had the target address (see checkTarget). m.anyAddress turns the check of the address off.
+// checkConclusive returns an error if the matcher's last result proves nothing. That is so in these cases:
+//   - A policy of another network plugin may apply.
+//   - The connection failed, and the test did not say which of the target's several ports to use.
+//   - The connection failed, and checkTarget finds that nothing has ever had the target address. This check is skipped
+//     if m.anyAddress is set.
 func (m *matcher) checkConclusive() error {
 	if err := m.k.checkForeignPolicies(m.probe.Probe); err != nil || m.last.Got.Verdict == string(lang.OK) {
 		return err

@@ -118,13 +118,13 @@ func (k *Tank) UnlabelPod(pod string, keys ...string) *Tank {
 }
 
 // metadataPatch returns a JSON merge patch for an object's labels or annotations. field is "labels" or "annotations".
-// The patch adds or changes the entries of the given map, and deletes the keys in the given list.
-func metadataPatch(field string, set map[string]string, remove []string) string {
+// The patch adds or overwrites newEntries, and deletes removedKeys.
+func metadataPatch(field string, newEntries map[string]string, removedKeys []string) string {
 	values := map[string]*string{}
-	for key, value := range set {
+	for key, value := range newEntries {
 		values[key] = &value
 	}
-	for _, key := range remove {
+	for _, key := range removedKeys {
 		values[key] = nil
 	}
 	data, _ := json.Marshal(values) // a map of strings always has a JSON form

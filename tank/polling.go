@@ -11,13 +11,14 @@ import (
 // StrictPolling fails the test if Gomega's Eventually or Consistently polls a simulated cluster that stands still.
 // Without this option, the test only logs a hint. Use [Tank.Within] and [Tank.Throughout] instead of those functions.
 //
-// Polling through a client is treated more leniently, because a goroutine, such as your controller, may change the
-// cluster meanwhile. It fails the test only in two cases:
-//   - The cluster does not change for 100 attempts.
-//   - The polling ends after several attempts, and the cluster has not changed since the first.
+// An assertion that uses this package's matchers fails as soon as the cluster is unchanged between two attempts. An
+// assertion that reads through a client is treated more leniently, because a goroutine, such as your controller, may
+// change the cluster meanwhile. It gets two checks:
+//   - While the assertion runs, the test fails if the cluster does not change for more than 100 attempts.
+//   - When the test ends, it fails if the assertion made several attempts, and the cluster did not change during them.
 //
-// Once a client has opened a watch, only the second case fails the test, and only for reads of Towtank's own resources,
-// such as Egresses.
+// Once a client has opened a watch, only the check at the end of the test remains, for all later assertions. That check
+// then covers only reads of Towtank's custom resources, such as Egresses.
 func StrictPolling() Option { return func(s *startConfig) { s.strictPolling = true } }
 
 const pollingHint = "Eventually and Consistently wait in real time, while the simulated cluster stands still. " +
@@ -133,10 +134,11 @@ func (s *pollTracker) attempt(site pollingSite, generation int) *poll {
 	return p
 }
 
-// startOf returns the value that settleState.generation had when the assertion at site began. Normally that is the
-// current value, now. It can be lower if the polled function has already made another read during its first attempt.
-func (s *pollTracker) startOf(site pollingSite, now int) int {
-	start := now
+// startOf returns the value that settleState.generation had when the Eventually or Consistently assertion at site
+// began. Normally that is currentGeneration. It can be lower if the polled function has already made another read
+// during its first attempt.
+func (s *pollTracker) startOf(site pollingSite, currentGeneration int) int {
+	start := currentGeneration
 	for stack, p := range s.byStack {
 		if stack != site.stack && p.position == site.position && p.attempts == 1 {
 			start = min(start, p.firstGeneration)
@@ -145,9 +147,9 @@ func (s *pollTracker) startOf(site pollingSite, now int) int {
 	return start
 }
 
-// failVacuousPolls fails the test if StrictPolling is set, and an Eventually or Consistently polled through a client
-// without ever seeing the cluster change. It runs when the test ends, because only then is it certain that each
-// assertion has finished.
+// failVacuousPolls fails the test if StrictPolling is set, and a poll was vacuous: an Eventually or Consistently read
+// repeatedly through a client, and the cluster never changed. Once a client has a watch, only reads of Towtank's custom
+// resources count. failVacuousPolls runs when the test ends, because only then has each assertion certainly finished.
 func (k *Tank) failVacuousPolls() {
 	k.t.Helper()
 	k.lock.Lock()

@@ -115,10 +115,12 @@ func (m *streamMatcher) Match(actual any) (bool, error) {
 	return met, nil
 }
 
-// probeAfterLastChange makes sure that the stream sends again after the last change. If the cluster has changed and
-// settled since the stream started, it advances the clock by one stream interval. Otherwise the stream would miss a
-// change such as a power loss, which gives the agents no work and so settles in no time. It does nothing in a cluster
-// from Join.
+// probeAfterLastChange advances the clock by one stream interval, so that the stream sends at least once after the last
+// change to the cluster. It does so only if the cluster has changed since the stream started, and has settled since
+// that change. It does nothing in a cluster from Join.
+//
+// Settling alone is not enough. A change such as a power loss gives the agents no work, so it settles in no time, and
+// the stream would miss it.
 func (s Stream) probeAfterLastChange() {
 	s.k.t.Helper()
 	s.k.lock.Lock()
@@ -147,11 +149,12 @@ func (k *Tank) checkRollout() (err error) {
 	return err
 }
 
-// checkConclusive returns an error if the stream's result got proves nothing. That is the case if a policy of another
-// network plugin may apply. It is also the case if no connection got a reply, and either the port was ambiguous or
-// nothing has ever had the target address (see checkTarget).
-func (s Stream) checkConclusive(got scenarios.Got) error {
-	if err := s.k.checkForeignPolicies(s.probe.Probe); err != nil || got.Lost < got.Sent {
+// checkConclusive returns an error if the stream's totals prove nothing. That is so in these cases:
+//   - A policy of another network plugin may apply.
+//   - All connections were lost, and the test did not say which of the target's several ports to use.
+//   - All connections were lost, and checkTarget finds that nothing has ever had the target address.
+func (s Stream) checkConclusive(totals scenarios.Got) error {
+	if err := s.k.checkForeignPolicies(s.probe.Probe); err != nil || totals.Lost < totals.Sent {
 		return err
 	}
 	s.k.warnIfUnknownPort(s.probe.Probe)

@@ -129,7 +129,7 @@ func (k *Tank) portsOf(a lang.Address) []lang.PortProto {
 }
 
 // externalHostPorts returns the ports that the test has configured for the named external host. The caller must hold
-// the lock.
+// k.lock.
 func (k *Tank) externalHostPorts(name string) []lang.PortProto {
 	for _, line := range k.file.Lines {
 		if x, is := line.Step.(lang.External); is && x.Name == name {
@@ -147,8 +147,8 @@ func declaredPorts(pod *corev1.Pod) (ports []kube.PodPort) {
 	return ports
 }
 
-// mayListen reports whether the Pod may listen on the given port. That is the case if the Pod declares the port, or if
-// it declares no ports at all.
+// mayListen reports whether the Pod may listen on the given port. That is the case if a container declares the port or
+// uses it in a probe, such as a readiness probe. It is also the case if the Pod's application declares no ports at all.
 func mayListen(pod *corev1.Pod, port uint16) bool {
 	declared := slices.ContainsFunc(declaredPorts(pod), func(p kube.PodPort) bool { return p.Port == port })
 	return declared || !kube.DeclaresPorts(&pod.Spec)

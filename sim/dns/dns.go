@@ -52,10 +52,10 @@ type Exchange struct {
 // segments.
 const segmentBytes = 500
 
-// Ask builds an A query for name, or an AAAA query if v6 is set, together with the zone's reply. Over UDP, a reply that
-// is longer than buffer bytes is truncated. If tcp is set, the reply is split into segments instead. The first split is
-// inside the length prefix, because a client must handle that case.
-func (z Zone) Ask(name string, v6, tcp bool, buffer int) (Exchange, error) {
+// Ask builds an A query for the domain name, or an AAAA query if v6 is set, together with the zone's reply. Over UDP, a
+// reply that is longer than bufferSize bytes is truncated. If tcp is set, the reply is split into segments instead. The
+// first split is inside the length prefix, because a client must handle that case.
+func (z Zone) Ask(name string, v6, tcp bool, bufferSize int) (Exchange, error) {
 	x := Exchange{Name: Key(name)}
 	asked, err := dnsmessage.NewName(strings.TrimSuffix(name, ".") + ".")
 	if err != nil {
@@ -82,7 +82,7 @@ func (z Zone) Ask(name string, v6, tcp bool, buffer int) (Exchange, error) {
 		return x, fmt.Errorf("%s: %w", name, err)
 	}
 	reply, err := m.Pack()
-	if err == nil && !tcp && len(reply) > buffer {
+	if err == nil && !tcp && len(reply) > bufferSize {
 		m.Truncated = true
 		m.Answers = nil
 		x.Truncated = true

@@ -27,8 +27,8 @@ const (
 	Announce  = string(datapath.ClassAnnounce) // of an address to the neighbours
 )
 
-// Further classes of effects, which scenarios do not name. A Fault whose Effect is "any" hits them too. It hits Health
-// only if the fault kills the agent.
+// The classes of effects that scenarios do not name. A Fault whose Effect is "any" still applies to them. An effect of
+// the class Health is hit only by faults that kill the agent.
 const (
 	Sysctl  = string(datapath.ClassSysctl)
 	Health  = string(datapath.ClassHealth)
@@ -79,7 +79,7 @@ func init() {
 func ClassOf(k datapath.Kind) string { return string(datapath.ClassOf(k)) }
 
 // SeamOf returns the category under which effects of the given class are counted as writes: "switch", "host" or "api".
-// It returns "" for a class that is not counted, because it changes no lasting state.
+// It returns "" for a class that does not count as a write, such as APIGet or Announce.
 func SeamOf(class string) string { return classes[class].seam }
 
 // perMessage is the latency that each message adds to a write to the switch.

@@ -21,7 +21,8 @@ const (
 )
 
 // Fault is an injected failure of an agent's operations (effects). The first Skip operations of the class Effect
-// succeed. The next Count operations fail in the way that Mode selects.
+// succeed. The next Count operations fail in the way that Mode selects. With the mode Late, the fault keeps triggering
+// beyond Count, until it is removed.
 type Fault struct {
 	Effect string // a class, or any
 	Skip   int

@@ -21,8 +21,8 @@ type Config struct {
 	// OnFrame, if set, sees every frame that a port sends, before partitions and losses apply. It shows which machine
 	// sent a packet. The frame must not be kept or changed.
 	OnFrame func(from string, p *packet.Packet)
-	// OnUnicast, if set, sees every frame on its way to the port that has its destination MAC address. lost is nil if
-	// the frame arrives.
+	// OnUnicast, if set, sees each frame with a trace ID on its way to the port that has the frame's destination MAC
+	// address. Its last argument is the reason for dropping the frame, or nil if the frame arrives.
 	OnUnicast func(from, to string, p *packet.Packet, lost packet.Event)
 	// SwitchDown, if set, reports whether a port's device passes no frames because the machine's switch does not run.
 	SwitchDown func(port string) bool
@@ -384,11 +384,12 @@ const NativeLink = "native"
 const VLANPort = "-vlan"
 
 // Network creates the router of a VLAN network, and returns the router's namespace. The router has two ports:
-//   - The port called name is on the native (untagged) network, and has the addresses in native.
-//   - The port called name+VLANPort is on the VLAN, and has the first host address of each of the prefixes.
+//   - The first port has the given name. It is on the native (untagged) network, with the addresses nativeAddrs.
+//   - The second port has that name with the suffix VLANPort. It is on the VLAN, with the first host address of each of
+//     the prefixes.
 //
-// The router forwards between them. On the native network, it also does proxy ARP for the VLAN's addresses.
-func (f *Fabric) Network(name string, prefixes []netip.Prefix, vlan uint16, native []netip.Prefix,
+// The router forwards between the two ports. On the native network, it also does proxy ARP for the VLAN's addresses.
+func (f *Fabric) Network(name string, prefixes []netip.Prefix, vlan uint16, nativeAddrs []netip.Prefix,
 	cfg host.Config) (*host.Netns, error) {
 	if vlan < 1 || vlan > 4094 {
 		return nil, fmt.Errorf("network %s: VLAN %d: want 1 to 4094", name, vlan)
@@ -402,7 +403,7 @@ func (f *Fabric) Network(name string, prefixes []netip.Prefix, vlan uint16, nati
 	if err := f.Attach(name+VLANPort, vlan, ns, "vlan"); err != nil {
 		return nil, fmt.Errorf("network %s: %w", name, err)
 	}
-	for _, a := range native {
+	for _, a := range nativeAddrs {
 		if err := ns.AddAddress(NativeLink, a); err != nil {
 			return nil, fmt.Errorf("network %s: %w", name, err)
 		}

@@ -3,11 +3,11 @@
 // Start with Members.
 //
 //   - A starting agent at once joins every peer that it is given and can reach.
-//   - An agent that does not respond is reported to the detectors of the others after 600 ms. They drop it after
+//   - After 600 ms, an unresponsive agent is reported to its peers' failure detectors. The peers drop the agent after
 //     NodeTimeout if its node does not answer pings, and otherwise after Config.Timeout.
 //   - An agent that was dropped is found again when either side tries to join, at the latest after Config.Rejoin.
 //   - An agent that leaves announces it, and is dropped at once.
-//   - Readiness and claims spread to the connected agents. The others keep the last values that they received.
+//   - Readiness and claims spread to connected agents. A disconnected agent keeps the last values that it received.
 package gossip
 
 import (
@@ -103,8 +103,8 @@ func (m *Members) StartAs(node string, r boundary.Readiness) {
 	m.Changed()
 }
 
-// SetReadiness sets the readiness of the named node's agent. That agent learns the new value at once, and so does each
-// connected agent that has it as a member.
+// SetReadiness sets the readiness of the named node's agent. The new value at once enters that agent's own view, and
+// the view of each connected agent that counts the node as a member.
 func (m *Members) SetReadiness(node string, r boundary.Readiness) {
 	for _, v := range m.sortedViews() {
 		if v.node == node || (v.members[node] && m.connected(v.node, node)) {
@@ -180,9 +180,9 @@ func (m *Members) Retry(node string) {
 	}
 }
 
-// Stop removes the agent of the named node from the gossip. If leave is set, the agents that the node can reach drop
-// the member at once. Otherwise they have to detect the failure, as after a crash.
-func (m *Members) Stop(node string, leave bool) {
+// Stop removes the agent of the named node from the gossip. If isGraceful is set, the agents that the node can reach
+// drop the member at once. If it is not set, they have to detect the failure, as after a crash.
+func (m *Members) Stop(node string, isGraceful bool) {
 	v := m.views[node]
 	if v == nil {
 		return
@@ -190,7 +190,7 @@ func (m *Members) Stop(node string, leave bool) {
 	v.rejoin.Stop()
 	delete(m.views, node)
 	for _, o := range m.sortedViews() {
-		if leave && m.Reachable(node, o.node) {
+		if isGraceful && m.Reachable(node, o.node) {
 			o.removeMember(node)
 		}
 	}
@@ -275,7 +275,7 @@ func (m *Members) initialSync(v *view) {
 }
 
 // join makes the agent with view v try to join every peer that is not yet its member. A peer that responds adds the
-// agent in return, if the peer's own list of nodes has it.
+// agent in return, if the agent's node is in the peer's own list of nodes.
 func (m *Members) join(v *view) {
 	const exchanges = 3 // the further peers are learned by gossip
 	joined := 0

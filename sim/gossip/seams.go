@@ -64,14 +64,13 @@ func (m *Members) time() time.Time {
 	return m.now.Add(time.Hour) // the detector treats the zero time as unset
 }
 
-// ping simulates a ping by the agent with view v. The function replies reports whether the target answers now. If it
-// does, ping calls done(true) without any virtual delay. Otherwise ping calls replies again after pingTime, and passes
-// that result to done.
-func (m *Members) ping(v *view, replies func() bool, done func(bool)) {
-	if replies() {
+// ping simulates a ping by the agent with view v. If targetAnswers returns true now, ping calls done(true) without any
+// virtual delay. If it returns false, ping calls targetAnswers again after pingTime, and passes that result to done.
+func (m *Members) ping(v *view, targetAnswers func() bool, done func(bool)) {
+	if targetAnswers() {
 		m.soon(v, func() { done(true) })
 	} else {
-		m.after(v, pingTime, "no reply", func() { done(replies()) })
+		m.after(v, pingTime, "no reply", func() { done(targetAnswers()) })
 	}
 }
 

@@ -26,13 +26,14 @@ func New(cidrs []netip.Prefix) *Store {
 // SetNetworks replaces the networks from which addresses are allocated. Existing allocations are kept.
 func (s *Store) SetNetworks(cidrs []netip.Prefix) { s.cidrs = cidrs }
 
-// Add allocates one address from each network to the attachment. It keeps an address that the attachment already has in
-// a network. Otherwise it takes the address of that IP family in want, and fails if that address is not available.
-// Without such a request, it takes the next free address after the last one that it chose.
-func (s *Store) Add(a boundary.Attachment, want []netip.Addr) ([]netip.Prefix, error) {
+// Add allocates one address from each network to the attachment. For each network, the first rule that applies decides:
+//   - If the attachment already has an address in the network, it keeps that address.
+//   - If requestedIPs has an address of the network's IP family, Add takes that address, or fails if it is unavailable.
+//   - Add takes the next free address after the last one that it chose, and wraps around at the end of the network.
+func (s *Store) Add(a boundary.Attachment, requestedIPs []netip.Addr) ([]netip.Prefix, error) {
 	var out []netip.Prefix
 	for _, c := range s.cidrs {
-		ip, err := s.pick(a, c, want)
+		ip, err := s.pick(a, c, requestedIPs)
 		if err != nil {
 			return nil, err
 		}
@@ -106,13 +107,13 @@ func (s *Store) Del(a boundary.Attachment) {
 	}
 }
 
-// Unused returns the attachments that a CNI GC should free, sorted. An attachment qualifies if it is not in the list
-// keep, and has at least one address that is not in keepIPs.
-func (s *Store) Unused(keep []boundary.Attachment, keepIPs []netip.Addr) []boundary.Attachment {
+// Unused returns the attachments that a CNI GC should free, sorted. An attachment qualifies if it is not in
+// keepAttachments, and has at least one address that is not in keepIPs.
+func (s *Store) Unused(keepAttachments []boundary.Attachment, keepIPs []netip.Addr) []boundary.Attachment {
 	var out []boundary.Attachment
 	//determinism:ignore adds each attachment once, and the list is sorted
 	for ip, a := range s.ownerByIP {
-		if !slices.Contains(keep, a) && !slices.Contains(keepIPs, ip) && !slices.Contains(out, a) {
+		if !slices.Contains(keepAttachments, a) && !slices.Contains(keepIPs, ip) && !slices.Contains(out, a) {
 			out = append(out, a)
 		}
 	}

@@ -24,13 +24,13 @@ func NewLog(start time.Time, out io.Writer) *Log {
 	return &Log{start: start, h: sha256.New(), out: out}
 }
 
-// Add appends a line with the time, the kind of entry, its originator (who), and its text. The text is the remaining
-// arguments, concatenated without spaces.
-func (l *Log) Add(now time.Time, kind, who string, what ...string) {
+// Add appends a line with the time, the kind of entry, its originator, and its text. The text is textParts,
+// concatenated without spaces.
+func (l *Log) Add(now time.Time, kind, originator string, textParts ...string) {
 	l.lines++
 	l.buf = append(strconv.AppendInt(l.buf[:0], now.Sub(l.start).Nanoseconds(), 10), ' ')
-	l.buf = append(append(append(append(l.buf, kind...), ' '), who...), ' ')
-	for _, part := range what {
+	l.buf = append(append(append(append(l.buf, kind...), ' '), originator...), ' ')
+	for _, part := range textParts {
 		l.buf = append(l.buf, part...)
 	}
 	l.buf = append(l.buf, '\n')

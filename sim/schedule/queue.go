@@ -197,12 +197,12 @@ func (q *Queue) fire() {
 	}
 }
 
-// earliest returns the next timer to fire, or false if there is none. It ignores timers of the class
-// boundary.Background unless the argument is true.
-func (q *Queue) earliest(background bool) (*timer, bool) {
+// earliest returns the next timer to fire, or false if there is none. It considers timers of the class
+// boundary.Background only if includeBackground is true.
+func (q *Queue) earliest(includeBackground bool) (*timer, bool) {
 	var best *timer
 	for class := range q.timers {
-		if boundary.TimerClass(class) == boundary.Background && !background {
+		if boundary.TimerClass(class) == boundary.Background && !includeBackground {
 			continue
 		}
 		h := q.timers[class]
@@ -236,24 +236,24 @@ func (q *Queue) Step() bool {
 }
 
 // Livelock is the number of events after which a call such as Settle fails with ErrLivelock. Queue.Limit can raise this
-// limit. Advance allows as many events again for each full minute that it advances.
+// limit. Advance multiplies the limit by one plus the number of full minutes that it advances.
 const Livelock = 100_000
 
 // ErrLivelock means that events kept causing further events.
 var ErrLivelock = errors.New("livelock")
 
-// isLivelock reports whether the event count ran has reached the livelock limit, multiplied by factor. It can return
-// true only at multiples of Livelock, because calling Queue.Limit may be costly.
-func (q *Queue) isLivelock(ran, factor int) bool {
-	return ran%Livelock == 0 && ran >= Livelock*factor && (q.Limit == nil || ran >= q.Limit()*factor)
+// isLivelock reports whether the given count of events has reached the livelock limit, multiplied by factor. It can
+// return true only at multiples of Livelock, because calling Queue.Limit may be costly.
+func (q *Queue) isLivelock(count, factor int) bool {
+	return count%Livelock == 0 && count >= Livelock*factor && (q.Limit == nil || count >= q.Limit()*factor)
 }
 
-// drain runs all events that are due now, and adds their number to the counter *ran. It returns ErrLivelock if the
-// counter reaches the livelock limit, multiplied by factor.
-func (q *Queue) drain(ran *int, factor int) error {
+// drain runs all events that are due now, and adds their number to *eventCount. It returns ErrLivelock if that counter
+// reaches the livelock limit, multiplied by factor.
+func (q *Queue) drain(eventCount *int, factor int) error {
 	for q.Step() {
-		*ran++
-		if q.isLivelock(*ran, factor) {
+		*eventCount++
+		if q.isLivelock(*eventCount, factor) {
 			return fmt.Errorf("%w: too many events without an end", ErrLivelock)
 		}
 	}

@@ -45,8 +45,8 @@ func NewReplay(k *tank.Tank) *Replay {
 }
 
 // Play calls each of the functions in changes once per round, in random order, so that no seed omits a change. It runs
-// them in batches of up to four, and calls check after each batch. Between changes, at most 20 ms of the cluster's time
-// passes, so that each change overlaps the unfinished work of the others.
+// them in batches of up to four, and calls the function check after each batch. Within a batch, Play advances the
+// cluster by at most 20 ms after each change, so that the agents' work on the changes overlaps.
 //
 // Matchers settle the cluster, so do not use them inside the changes.
 func (r *Replay) Play(check func(), changes ...func()) {

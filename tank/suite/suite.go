@@ -62,14 +62,16 @@ func Fail(message string, callerSkip ...int) {
 	ginkgo.Fail(message, append(callerSkip, 0)[0]+1)
 }
 
-// specT wraps GinkgoT(), so that failures inside a Tank's methods go through Fail and include its report.
+// specT is the tank.T that Start gives to a cluster. It wraps GinkgoT(), and replaces Fatalf and Errorf with calls of
+// this package's function Fail. When a method of a Tank fails the spec, the message therefore includes the failure
+// reports of the spec's clusters.
 type specT struct{ ginkgo.FullGinkgoTInterface }
 
 func (specT) Fatalf(format string, args ...any) { Fail(fmt.Sprintf(format, args...), skipToSpec()) }
 func (specT) Errorf(format string, args ...any) { Fail(fmt.Sprintf(format, args...), skipToSpec()) }
 
 // skipToSpec returns the number of stack frames between its caller and the spec's code, so that a failure points at the
-// spec. Helper is not enough, because a Tank can also fail inside a Gomega assertion.
+// spec. Marking functions with GinkgoT().Helper is not enough, because a Tank can also fail inside a Gomega assertion.
 func skipToSpec() (skip int) {
 	var callers [64]uintptr
 	frames := runtime.CallersFrames(callers[:runtime.Callers(2, callers[:])])
