@@ -101,8 +101,8 @@ func broadcastOf(p netip.Prefix) netip.Addr {
 	return netip.AddrFrom4(b)
 }
 
-// addConnectedRoute adds the route to the subnet of the given address, unless that route exists. Secondary,
-// noprefixroute, loopback and IPv4 /32 addresses get no such route.
+// addConnectedRoute adds the route to the subnet of the given address, unless that route exists. It adds no route for a
+// secondary address, a noprefixroute address, an address on lo, or an IPv4 /32 address.
 func (n *Netns) addConnectedRoute(a *address) {
 	ip := a.Prefix.Addr()
 	isSlash32 := ip.Is4() && a.Prefix.IsSingleIP()

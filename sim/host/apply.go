@@ -10,15 +10,16 @@ import (
 )
 
 // Apply executes the operations in order, and returns one result for each. An operation creates, updates or deletes one
-// of the agent's objects, such as a link, an address or a route. Creating an object that exists, or deleting one that
-// does not, succeeds.
+// of the agent's objects, such as a link, an address or a route. It is no error to create an object that the agent has
+// already created, or to delete an object that does not exist.
 //
-// Objects that the agent does not own are not replaced or deleted, with two exceptions. A host.Leftover deletes state
-// that Antrea left behind. A route is replaced without a check of its owner, because the agent uses routing tables of
-// its own.
+// Links, addresses, routes, policy rules and neighbours are deleted only if they are marked as the agent's. Deleting a
+// host.Leftover removes state that Antrea left behind. A new route or neighbour replaces an existing entry, whoever
+// owns that entry.
 //
-// All iptables operations for one family and table are applied together, at the position of the first of them. If one
-// of them is invalid, the others still take effect.
+// All iptables operations for one family and table form one transaction, which runs at the position of its first
+// operation. An operation that names a missing chain or ipset is refused alone. If the resulting table is invalid, for
+// example because its jumps form a loop, the whole transaction is refused.
 func (n *Netns) Apply(ops []datapath.Op) []datapath.OpResult {
 	results := make([]datapath.OpResult, len(ops))
 	n.q.Run(func() {
@@ -190,7 +191,7 @@ func (n *Netns) putLink(o host.Link) error {
 // that the agent did not create.
 //
 // If o.Peer names a device, such as a virtual function, adaptPeer moves that device into the container and configures
-// it. Otherwise it only sets the interface's MTU and checksum offload, as Open vSwitch needs.
+// it. If o.Peer names no device, adaptPeer only sets the interface's MTU and checksum offload, as Open vSwitch needs.
 func (n *Netns) adaptPeer(o host.Link) error {
 	peer, err := host.ParsePeer(o.Peer)
 	if err != nil {
@@ -278,8 +279,8 @@ func (n *Netns) configure(l *Link, o host.Link) {
 }
 
 // configurePeer brings up the container interface l, and gives it the MTU, checksum offload, MAC address, IP addresses
-// and routes that p describes. If the interface already has all its IP addresses, existing routes are kept, because the
-// Pod may have changed them.
+// and routes that p describes. If the interface already has all its IP addresses, existing routes are not replaced,
+// because the Pod may have changed them.
 func (n *Netns) configurePeer(l *Link, p host.Peer) error {
 	resized := l.mtu != p.MTU
 	l.mtu = p.MTU

@@ -16,18 +16,18 @@ var (
 	anyV6 = netip.MustParsePrefix("::/0")
 )
 
-// applyTable applies a group of iptables operations in one transaction. The group consists of the operations in ops[i:]
-// that have the same family and table as the object first, which belongs to ops[i]. For each operation ops[j] of the
-// group, applyTable sets done[j], and stores any failure in results[j].
-func (n *Netns) applyTable(ops []datapath.Op, i int, first host.IPTables, results []datapath.OpResult, done []bool) {
+// applyTable applies a group of iptables operations in one transaction. obj is the object of ops[i]. The group consists
+// of the operations in ops[i:] that have the same family and table as obj. For each operation ops[j] of the group,
+// applyTable sets done[j], and stores any failure in results[j].
+func (n *Netns) applyTable(ops []datapath.Op, i int, obj host.IPTables, results []datapath.OpResult, done []bool) {
 	var opIndexes []int
 	for j := i; j < len(ops); j++ {
-		if o, ok := opObject(ops[j]).(host.IPTables); ok && o.Family == first.Family && o.Table == first.Table {
+		if o, ok := opObject(ops[j]).(host.IPTables); ok && o.Family == obj.Family && o.Table == obj.Table {
 			opIndexes = append(opIndexes, j)
 			done[j] = true
 		}
 	}
-	t, err := n.iptablesTable(first.Family, first.Table)
+	t, err := n.iptablesTable(obj.Family, obj.Table)
 	if err == nil {
 		err = n.tableTransaction(t, ops, opIndexes, results)
 	}
@@ -47,8 +47,8 @@ func (n *Netns) refusedResult(op datapath.Op, err error) datapath.OpResult {
 // tableTransaction applies the operations ops[j], for each j in opIndexes, to the iptables table t. It creates chains
 // first, then changes rules, and deletes chains last, whatever the order of the operations.
 //
-// An invalid operation is reported as refused in results[j], and the other operations still take effect. A returned
-// error means that the whole transaction failed.
+// If a single operation fails, for example because its chain is missing, the failure is stored in results[j], and the
+// transaction continues. A returned error means that the whole transaction failed.
 func (n *Netns) tableTransaction(t *nfTable, ops []datapath.Op, opIndexes []int, results []datapath.OpResult) error {
 	e := n.edit(t)
 	fail := func(j int, err error) { results[j] = n.refusedResult(ops[j], err) }
@@ -143,25 +143,25 @@ func (n *Netns) checkUnreferenced(e *chainEdit, chain string) error {
 	return nil
 }
 
-// rebuild returns the new rule list of an iptables chain whose current rules are in the slice old. It removes the
-// agent's rules whose key names are in the set del, and inserts the rules in the slice add. host.Arrange chooses the
-// order. The map bound must give the *rule for each inserted rule, by key name.
-func rebuild(t *nfTable, chain string, old []*rule, del map[string]bool, add []host.IPTables,
-	bound map[string]*rule) ([]*rule, error) {
-	out := host.Arrange(t.name, chain, old, func(r *rule) *host.RuleSpec { return r.spec }, del, add,
-		func(o host.IPTables) *rule { return bound[o.Key().Name] })
+// rebuild returns the updated rule list of an iptables chain. It starts from oldRules, removes the agent's rules whose
+// key names are in deleteKeys, and inserts newRules. host.Arrange chooses the order. The caller must supply the *rule
+// for each of newRules in the map rulesByKey.
+func rebuild(t *nfTable, chain string, oldRules []*rule, deleteKeys map[string]bool, newRules []host.IPTables,
+	rulesByKey map[string]*rule) ([]*rule, error) {
+	out := host.Arrange(t.name, chain, oldRules, func(r *rule) *host.RuleSpec { return r.spec }, deleteKeys, newRules,
+		func(o host.IPTables) *rule { return rulesByKey[o.Key().Name] })
 	if slices.Contains(out, nil) {
 		return nil, fmt.Errorf("chain %s: a rule was not bound", chain)
 	}
 	return out, nil
 }
 
-// dump appends the agent's chains and rules in this table to the slice out, and returns the result. A rule that is out
-// of order is dumped with its Behind field set, so that it differs from the desired rule.
-func (t *nfTable) dump(out []datapath.Object) []datapath.Object {
+// dump appends the agent's chains and rules in this iptables table to the given slice, and returns the result. A rule
+// that is out of order is dumped with its Behind field set, so that it differs from the desired rule.
+func (t *nfTable) dump(objects []datapath.Object) []datapath.Object {
 	for _, c := range t.ordered() {
 		if strings.HasPrefix(c.name, host.SetPrefix) {
-			out = append(out, host.IPTables{Family: t.fam, Table: t.name, Chain: c.name})
+			objects = append(objects, host.IPTables{Family: t.fam, Table: t.name, Chain: c.name})
 		}
 		if !slices.Equal(c.dumpedFrom, c.rules) {
 			specs := make([]*host.RuleSpec, len(c.rules))
@@ -173,7 +173,7 @@ func (t *nfTable) dump(out []datapath.Object) []datapath.Object {
 				c.dumped = append(c.dumped, o)
 			}
 		}
-		out = append(out, c.dumped...)
+		objects = append(objects, c.dumped...)
 	}
-	return out
+	return objects
 }

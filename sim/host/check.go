@@ -11,7 +11,8 @@ import (
 )
 
 // Check compares the desired object o with the state of the namespace. It returns an error that describes the
-// difference, or nil if they match. For a veth it also checks the container's end, as CNI CHECK requires.
+// difference, or nil if they match. If o is a link whose Peer field is set, Check also verifies the container's
+// interface, as CNI CHECK requires.
 func (n *Netns) Check(o datapath.Object) error {
 	if l, ok := o.(host.Link); ok {
 		return n.checkLink(l)
@@ -58,9 +59,9 @@ func (n *Netns) checkLink(o host.Link) error {
 	return p.check(want)
 }
 
-// check verifies the container's end of a veth against the desired configuration. The link must be up, and have the
-// desired MAC address, IP addresses and routes. Checksum offload must be off unless want.TxOffload is set. All
-// differences are returned as one joined error.
+// check compares the container's end of a veth with the desired configuration, and returns all differences as one
+// joined error. It tests that the link is up, and has the desired MAC address, IP addresses and routes. Unless
+// want.TxOffload is set, it also tests that checksum offload is off.
 func (l *Link) check(want host.Peer) error {
 	var errs []error
 	bad := func(format string, args ...any) {

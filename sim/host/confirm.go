@@ -15,11 +15,11 @@ func (n *Netns) Solicit(link string, ip netip.Addr) {
 }
 
 // Confirm probes the neighbour with the address ip on the named link. It returns the neighbour's MAC address, and
-// whether the neighbour replied. If a MAC address is cached, Confirm first sends a unicast request there. Without a
-// cached address or a reply, it sends a request to all hosts. A permanent entry is returned without a probe.
+// whether the neighbour replied. If a MAC address is cached, Confirm first sends a unicast request to that address.
+// Without a cached address or a reply, it sends a request to all hosts. A permanent entry counts as a reply, and is not
+// probed.
 //
-// The requests have the link's own address as their sender. Confirm must not be called while the packet queue is
-// running.
+// Confirm must not be called while the packet queue is running.
 func (n *Netns) Confirm(link string, ip netip.Addr) (packet.MAC, bool) {
 	l := n.links[link]
 	if l == nil {

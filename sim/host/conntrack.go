@@ -242,9 +242,9 @@ func (n *Netns) trackError(skb *skBuff) {
 	skb.state = ctRelated
 }
 
-// confirm inserts the packet's new conntrack entry into the table, once the packet has passed POSTROUTING or INPUT. If
-// another connection has taken one of the entry's tuples in the meantime, confirm returns false, and the packet must be
-// dropped. In all other cases it returns true.
+// confirm inserts the packet's new conntrack entry, if there is one, into the table. It is called once the packet has
+// passed POSTROUTING or INPUT, and reports whether the packet may continue. The result is false only if another
+// connection has taken one of the entry's tuples in the meantime.
 func (n *Netns) confirm(skb *skBuff) bool {
 	e := skb.ct
 	if e == nil || e.confirmed || skb.state == ctRelated || skb.reply {

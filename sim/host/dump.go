@@ -12,8 +12,8 @@ import (
 )
 
 // Dump returns the agent's links, addresses, routes and other objects in the namespace, sorted by key. It recognises
-// them by their protocol numbers, aliases and name prefixes. The result also includes the objects that Antrea left
-// behind, as host.Leftover.
+// most of them by their protocol numbers, aliases and name prefixes. The result also includes the objects that Antrea
+// left behind, as host.Leftover.
 func (n *Netns) Dump() []datapath.Object {
 	out := n.ownedObjects()
 	for _, l := range n.leftovers() {

@@ -25,23 +25,23 @@ func (n *Netns) Exec(command string) (out string, err error) {
 	return out, nil
 }
 
-// emitGoneEvents notifies the agent that a command has removed or changed some of the agent's objects. The slice before
-// holds those objects as they were before the command. A datapath.GoneEvent is sent for each affected route, policy
-// rule, neighbour, and iptables chain or rule.
+// emitGoneEvents notifies the agent that a command has removed or changed some of the agent's objects. oldObjects holds
+// the agent's objects from before the command. A datapath.GoneEvent is sent for each affected route, policy rule,
+// neighbour, and iptables chain or rule.
 //
 // As in Linux, there is no event for ipsets, for most sysctls, or for the IPv4 routes of a link that was set down.
 // Links and addresses have their own event types.
-func (n *Netns) emitGoneEvents(before []datapath.Object) {
+func (n *Netns) emitGoneEvents(oldObjects []datapath.Object) {
 	after := n.ownedObjects()
-	if slices.EqualFunc(before, after, func(a, b datapath.Object) bool { return a == b || datapath.Equal(a, b) }) {
+	if slices.EqualFunc(oldObjects, after, func(a, b datapath.Object) bool { return a == b || datapath.Equal(a, b) }) {
 		return
 	}
-	datapath.SortObjects(before)
+	datapath.SortObjects(oldObjects)
 	now := map[datapath.Key]datapath.Object{}
 	for _, o := range after {
 		now[o.Key()] = o
 	}
-	for _, o := range before {
+	for _, o := range oldObjects {
 		k := o.Key()
 		if n := now[k]; n != nil && datapath.Equal(n, o) {
 			continue

@@ -305,10 +305,10 @@ func (n *Netns) execLinkSet(l *Link, a *args) error {
 	return nil
 }
 
-// moveLink moves the link l into the namespace named by the argument to, as `ip link set DEV netns NAME` does. The link
-// arrives down and without addresses. Only a veth can be moved.
-func (n *Netns) moveLink(l *Link, to string) error {
-	ns, err := n.findNetns(to)
+// moveLink moves the link l into the namespace netnsName, as `ip link set DEV netns NAME` does. The link arrives down
+// and without addresses. moveLink returns an error if the link is not a veth.
+func (n *Netns) moveLink(l *Link, netnsName string) error {
+	ns, err := n.findNetns(netnsName)
 	if err != nil {
 		return err
 	}
@@ -322,8 +322,8 @@ func (n *Netns) moveLink(l *Link, to string) error {
 	return nil
 }
 
-// moveTo moves the link l into the namespace ns, and gives the link the specified name. The link must be one end of a
-// veth pair, and the name must be free in ns.
+// moveTo moves the link l into the namespace ns, and gives the link the specified name. The caller must ensure that the
+// link has a peer, as a veth does, and that the name is free in ns.
 func (n *Netns) moveTo(l *Link, ns *Netns, name string) {
 	peer := l.peer
 	l.peer, peer.peer = nil, nil // so that deleteLink does not delete the peer

@@ -9,8 +9,9 @@ import (
 )
 
 // Foreign lists the objects in the namespace that the agent does not own, such as links, routes and iptables rules.
-// Each object is one line of text, and the order is fixed. The list omits hardware links, lo, and the kernel's own
-// addresses and routes. An agent must never change a listed object.
+// Each object is one line of text, and the order is fixed. The list omits hardware links, lo, sysctls, learnt
+// neighbours, and the kernel's own addresses and routes. Comparing two such lists shows whether an agent has changed
+// the objects of other software.
 func (n *Netns) Foreign() []string {
 	var out []string
 	for _, l := range n.byIndex {

@@ -257,14 +257,15 @@ func (n *Netns) sendUnreachable(skb *skBuff, err error) {
 }
 
 // badSourceReason validates the source address of an incoming IPv4 packet, as fib_validate_source does. It returns the
-// reason for dropping the packet, or "" to accept it. The second argument is the route to the packet's destination.
+// reason for dropping the packet, or "" to accept it. dstRoute is the route to the packet's destination.
 //
 // A local source address is accepted only with accept_local. With rp_filter 1, the route back to the source must use
-// the incoming link. With rp_filter 2, any route back is enough, except on a WireGuard link without an IPv4 address.
+// the incoming link. With rp_filter 2, any route back is enough. A WireGuard link without an IPv4 address treats
+// rp_filter 2 as 1.
 //
 // In the reverse lookup, policy rules with iif see the packet's outgoing link, or lo if the packet is delivered
 // locally.
-func (n *Netns) badSourceReason(skb *skBuff, to *route) string {
+func (n *Netns) badSourceReason(skb *skBuff, dstRoute *route) string {
 	src := skb.p.Src
 	own := n.isLocal(src)
 	if own && n.confMax(skb.in, ipv4, "accept_local") == 0 {
@@ -275,8 +276,8 @@ func (n *Netns) badSourceReason(skb *skBuff, to *route) string {
 		return ""
 	}
 	f := flow{dst: src, src: skb.p.Dst, iif: "lo"}
-	if to.Type == host.RouteUnicast {
-		f.iif = to.link.name
+	if dstRoute.Type == host.RouteUnicast {
+		f.iif = dstRoute.link.name
 	}
 	if n.confMax(skb.in, ipv4, "src_valid_mark") > 0 {
 		f.mark = skb.p.Mark

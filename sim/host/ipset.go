@@ -145,7 +145,7 @@ func (n *Netns) sortedSets() []*ipset {
 	return out
 }
 
-// ipsetSave prints the sets as `ipset save` does, without the sizes that the kernel adjusts by itself.
+// ipsetSave returns the ipsets as `ipset save` prints them, without the sizes that the kernel adjusts by itself.
 func (n *Netns) ipsetSave() string {
 	var b strings.Builder
 	for _, s := range n.sortedSets() {

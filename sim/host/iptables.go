@@ -181,8 +181,9 @@ func (e *chainEdit) names() []string {
 	return out
 }
 
-// commit validates the transaction as the kernel does, and then applies it. Every jump target must exist, jumps must
-// not form a loop, and each rule must be allowed in the hooks from which it is reachable.
+// commit validates the transaction as the kernel does, and then applies it. It returns an error and changes nothing if
+// a jump target is missing, if jumps form a loop, or if a rule is reachable from a netfilter hook in which it is not
+// allowed.
 func (e *chainEdit) commit() error {
 	for _, name := range slices.Sorted(maps.Keys(e.rules)) {
 		for _, r := range e.rules[name] {
@@ -218,27 +219,27 @@ func (e *chainEdit) commit() error {
 }
 
 // walk validates the named chain and, depth first, all chains that it jumps to. It returns an error if the jumps form a
-// loop, or if a rule is not allowed in the given netfilter hook. The map seen holds 1 for chains on the current path,
+// loop, or if a rule is not allowed in the given netfilter hook. visitStates holds 1 for chains on the current path,
 // and 2 for finished chains.
-func (e *chainEdit) walk(name, hook string, seen map[string]int) error {
-	switch seen[name] {
+func (e *chainEdit) walk(name, hook string, visitStates map[string]int) error {
+	switch visitStates[name] {
 	case 1:
 		return fmt.Errorf("chain %s: %w", name, errLoop)
 	case 2:
 		return nil
 	}
-	seen[name] = 1
+	visitStates[name] = 1
 	for _, r := range e.rulesOf(name) {
 		if err := host.CheckPlace(r.spec, e.t.name, hook); err != nil {
 			return fmt.Errorf("chain %s: rule %q: %w", name, r.text, err)
 		}
 		if to := r.spec.JumpsTo(); to != "" {
-			if err := e.walk(to, hook, seen); err != nil {
+			if err := e.walk(to, hook, visitStates); err != nil {
 				return err
 			}
 		}
 	}
-	seen[name] = 2
+	visitStates[name] = 2
 	return nil
 }
 
@@ -290,7 +291,8 @@ func (t *nfTable) isPristine() bool {
 	return true
 }
 
-// iptablesSave prints the tables of a family as iptables-save does, without counters and without empty tables.
+// iptablesSave returns the tables of a family as iptables-save prints them. Empty tables are left out, and all counters
+// are zero.
 func (n *Netns) iptablesSave(f host.Family) string {
 	var b strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(n.state(f).iptables)) {

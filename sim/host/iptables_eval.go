@@ -138,10 +138,10 @@ func (n *Netns) runTarget(t *nfTable, ch *chain, r *rule, skb *skBuff, hook stri
 	return verdictContinue
 }
 
-// reject implements the iptables target REJECT: it answers the packet with a TCP reset or an ICMP error. The last
-// argument is the value of --reject-with.
-func (n *Netns) reject(skb *skBuff, with string) {
-	if with == "tcp-reset" {
+// reject implements the iptables target REJECT: it answers the packet with a TCP reset or an ICMP error. rejectWith is
+// the value of the option --reject-with.
+func (n *Netns) reject(skb *skBuff, rejectWith string) {
+	if rejectWith == "tcp-reset" {
 		if skb.p.TCPFlags&packet.RST == 0 {
 			if skb.local {
 				r := newReset(skb.p)
@@ -161,7 +161,7 @@ func (n *Netns) reject(skb *skBuff, with string) {
 	if skb.family == ipv6 {
 		typ = packet.ICMPv6Unreachable
 	}
-	n.icmpError(skb, typ, codes[with])
+	n.icmpError(skb, typ, codes[rejectWith])
 }
 
 // matches reports whether the packet satisfies every condition of the iptables rule r.

@@ -257,9 +257,9 @@ func (n *Netns) deleteLink(l *Link) {
 	}
 }
 
-// flushLink removes the state that a link loses when it goes down: its neighbours, its IPv6 addresses, and all its
-// routes except local ones. Set deleting if the link is being deleted. Its IPv4 addresses and local routes are then
-// removed too.
+// flushLink removes the state that a link loses when it goes down: its neighbours, its IPv6 addresses, and its routes.
+// The IPv4 addresses and their local routes stay, unless the flag deleting is set. Set that flag if the link is being
+// deleted.
 func (n *Netns) flushLink(l *Link, deleting bool) {
 	for i := range l.addrs {
 		if i == ipv6 || deleting {
@@ -326,9 +326,9 @@ func (n *Netns) SetCarrier(link string, carrier bool) error {
 	return nil
 }
 
-// SetUpper attaches the named link to a switch as a port: the function fn gets a copy of every frame that the link
-// receives. A nil fn detaches the link. As with AF_PACKET, the namespace's own IP stack also processes the frames,
-// unless Config.KernelSwitch or the link's host.Link.Guard is set.
+// SetUpper attaches the named link to a switch as a port. The function fn gets a copy of each frame that the link
+// receives and that Link.Take does not intercept. A nil fn detaches the link. As with AF_PACKET, the namespace's own IP
+// stack also processes the frames, unless Config.KernelSwitch or the link's host.Link.Guard is set.
 func (n *Netns) SetUpper(link string, fn func(*packet.Packet)) error {
 	l := n.links[link]
 	if l == nil {

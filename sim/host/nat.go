@@ -113,26 +113,26 @@ func (n *Netns) setupNAT(skb *skBuff, m manip, r natRange) {
 	}
 }
 
-// uniquePort chooses the port for translating the connection e, and returns the tuple want with that port. The argument
-// m selects the source or the destination port.
+// uniquePort chooses the port for translating the connection e, and returns the translated tuple tup with that port.
+// The argument m selects the source or the destination port. A destination port changes only if r has a port range.
 //
-// The current port is kept if the range r allows it and no other connection clashes with it. Otherwise the next free
-// port is taken. With r.random, the search starts at a random port. A destination port changes only if r has a port
-// range. If no port is free, the returned tuple still clashes.
-func (n *Netns) uniquePort(e *conn, want tuple, m manip, r natRange) tuple {
+// The search starts at the current port or, if r does not allow that port, at the first port of r. With r.random, it
+// starts at a random port instead. It ends at the first port with which the tuple clashes with no other connection. If
+// no port is free, the returned tuple still clashes.
+func (n *Netns) uniquePort(e *conn, tup tuple, m manip, r natRange) tuple {
 	now := n.now()
 	free := func(t tuple) bool {
 		o, _ := n.ct.find(t.invert(), now)
 		return o == nil || o == e
 	}
-	icmp := want.proto == packet.ProtoICMP || want.proto == packet.ProtoICMPv6
-	hasPorts := icmp || want.proto == packet.ProtoTCP || want.proto == packet.ProtoUDP || want.proto == packet.ProtoSCTP
+	icmp := tup.proto == packet.ProtoICMP || tup.proto == packet.ProtoICMPv6
+	hasPorts := icmp || tup.proto == packet.ProtoTCP || tup.proto == packet.ProtoUDP || tup.proto == packet.ProtoSCTP
 	if !hasPorts {
-		return want
+		return tup
 	}
-	port := &want.sport
+	port := &tup.sport
 	if m == manipDst && !icmp {
-		port = &want.dport
+		port = &tup.dport
 	}
 	first, last := portRange(*port, icmp)
 	if r.ports.Set && !icmp {
@@ -142,15 +142,15 @@ func (n *Netns) uniquePort(e *conn, want tuple, m manip, r natRange) tuple {
 			*port = first
 		}
 	} else if m == manipDst {
-		return want
+		return tup
 	}
 	count := int(last) - int(first) + 1
 	if r.random {
 		*port = first + uint16(n.packetRand().IntN(count))
 	}
 	for range count {
-		if free(want) {
-			return want
+		if free(tup) {
+			return tup
 		}
 		if *port >= last || *port < first {
 			*port = first
@@ -158,7 +158,7 @@ func (n *Netns) uniquePort(e *conn, want tuple, m manip, r natRange) tuple {
 			*port++
 		}
 	}
-	return want // no port is free: confirm drops the packet
+	return tup // no port is free: confirm drops the packet
 }
 
 // portRange returns the range in which the kernel's NAT searches for a replacement for the given source port

@@ -256,16 +256,16 @@ func (n *Netns) sendTo(skb *skBuff, mac packet.MAC) {
 	n.emit(skb.out, p)
 }
 
-// solicit sends an ARP request or neighbour solicitation for the neighbour k. The request goes to the given MAC
-// address, or to all hosts if that address is zero. If a packet is waiting for the neighbour, packetSrc is that
-// packet's source address, and is preferred as the sender address of the request.
-func (n *Netns) solicit(k neighKey, to packet.MAC, packetSrc netip.Addr) {
+// solicit sends an ARP request or neighbour solicitation for the neighbour k. The request goes to dstMAC, or to all
+// hosts if dstMAC is zero. packetSrc is the preferred sender address of the request, and may be invalid. It is usually
+// the source of a packet that is waiting for the neighbour.
+func (n *Netns) solicit(k neighKey, dstMAC packet.MAC, packetSrc netip.Addr) {
 	l := k.link
 	if k.ip.Is4() {
 		p := &packet.Packet{EthSrc: l.mac, EthDst: packet.Broadcast, EthType: packet.EthARP, ARPOp: 1, ARPSHA: l.mac,
 			ARPTPA: k.ip}
-		if to != (packet.MAC{}) {
-			p.EthDst = to
+		if dstMAC != (packet.MAC{}) {
+			p.EthDst = dstMAC
 		}
 		p.ARPSPA = n.arpSource(l, k.ip, packetSrc)
 		if !p.ARPSPA.IsValid() {
@@ -279,9 +279,9 @@ func (n *Netns) solicit(k neighKey, to packet.MAC, packetSrc netip.Addr) {
 		ICMPType: packet.ICMPv6NeighSolicit, NDTarget: k.ip, NDSLL: l.mac,
 	}
 	p.Dst, p.EthDst = solicitedNode(k.ip)
-	if to != (packet.MAC{}) {
+	if dstMAC != (packet.MAC{}) {
 		p.Dst = k.ip
-		p.EthDst = to
+		p.EthDst = dstMAC
 	}
 	p.Src = linkLocal(l.mac)
 	for _, a := range n.addrsByIP[packetSrc] {
@@ -366,11 +366,11 @@ func (n *Netns) receiveARP(l *Link, p *packet.Packet) {
 // shouldAnswerARP reports whether to reply to the ARP request p, which arrived on the link l. There is a reply if the
 // target is a local address and arp_ignore allows one, or if the namespace is an ARP proxy for the target.
 //
-// A request is ignored, and both results are false, if an IP packet from its sender would be dropped (see martianReason
-// and badSourceReason). A probe from 0.0.0.0, which tests whether an address is free (RFC 5227), skips that check.
+// The result localTarget is true if the target is a local address, or if the request is a probe from 0.0.0.0 (RFC
+// 5227). If such a request gets no reply, the caller must not learn the sender's MAC address from it.
 //
-// Otherwise localTarget is true if the target is local or the request is such a probe, even if there is no reply. The
-// caller must not learn the sender's MAC address from such an unanswered request.
+// A request other than a probe must first pass the address checks for IP packets in martianReason and badSourceReason.
+// If it fails them, both results are false.
 func (n *Netns) shouldAnswerARP(l *Link, p *packet.Packet) (answers, localTarget bool) {
 	if !p.ARPTPA.IsValid() || !p.ARPTPA.Is4() || !p.ARPSPA.IsValid() {
 		return false, false
@@ -454,8 +454,8 @@ func (n *Netns) receiveND(l *Link, p *packet.Packet) {
 // answerND replies to the neighbour solicitation p if its target address is assigned to, or proxied on, the link l. The
 // reply to a unicast solicitation omits the MAC address, which the sender already knows.
 //
-// A multicast solicitation from an unknown neighbour gets no reply if it lacks the sender's MAC address. Solicitations
-// for duplicate address detection are exempt from this.
+// A multicast solicitation from an unknown neighbour gets a reply only if it includes the sender's MAC address, or is
+// part of duplicate address detection.
 func (n *Netns) answerND(l *Link, p *packet.Packet) {
 	_, proxy := n.neigh.proxies[neighKey{l, p.NDTarget}]
 	proxy = proxy && n.confMax(l, ipv6, "proxy_ndp") > 0 && l.conf[ipv6]["forwarding"] > 0

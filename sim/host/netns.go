@@ -105,9 +105,9 @@ func New(cfg Config) *Netns {
 	return n
 }
 
-// boot resets the kernel state to that of a freshly booted machine. The slice keep lists the hardware links, which are
-// added again in their initial state.
-func (n *Netns) boot(keep []*Link) {
+// boot resets the kernel state to that of a freshly booted machine. It then adds the given hardware links again, up and
+// without addresses.
+func (n *Netns) boot(hardwareLinks []*Link) {
 	events := n.cfg.Events // nothing subscribes to events during a boot
 	n.cfg.Events = nil
 	defer func() { n.cfg.Events = events }()
@@ -132,7 +132,7 @@ func (n *Netns) boot(keep []*Link) {
 	}
 	n.lo = &Link{ns: n, name: "lo", kind: kindLoopback, mtu: 65536, up: true}
 	n.addLink(n.lo)
-	for _, l := range keep {
+	for _, l := range hardwareLinks {
 		*l = Link{ns: n, name: l.name, kind: l.kind, mac: l.mac, macSet: l.macSet, mtu: l.mtu, up: true,
 			transmit: l.transmit,
 			upper:    l.upper, KeepMark: l.KeepMark, peer: l.peer, home: l.home, homeName: l.homeName}
@@ -173,8 +173,8 @@ func (n *Netns) Reboot() {
 	})
 }
 
-// Close deletes the namespace's links, including the peers of its veths, and closes its sockets. Virtual functions
-// return to the namespace that they came from.
+// Close deletes the namespace's links other than lo, including the peers of its veths, and closes its sockets. SR-IOV
+// virtual functions are not deleted, but return to the namespace that they came from.
 func (n *Netns) Close() {
 	n.q.Run(func() {
 		for _, name := range slices.Sorted(maps.Keys(n.links)) {
@@ -201,19 +201,19 @@ func (n *Netns) SetTracer(t packet.Tracer, node string) {
 	}
 }
 
-// step adds a step to the packet trace, if tracing is on. The argument where names the part of the kernel, such as
-// "route", and text describes what happened there. Callers should check n.tracer first if the text is costly to build.
-func (n *Netns) step(where, text string) {
+// step adds a step to the packet trace, if tracing is on. component names the part of the kernel, such as "route", and
+// text describes what happened to the packet. Callers should check n.tracer first if the text is costly to build.
+func (n *Netns) step(component, text string) {
 	if n.tracer != nil {
-		n.tracer.Step(packet.TraceStep{Node: n.node, Where: where, Text: text})
+		n.tracer.Step(packet.TraceStep{Node: n.node, Where: component, Text: text})
 	}
 }
 
-// record adds a step for the event e to the packet trace, if tracing is on. The argument where names the part of the
-// kernel, such as "route". Set drop if the packet was dropped there.
-func (n *Netns) record(where string, e packet.Event, drop bool) {
+// record adds a step for the event e to the packet trace, if tracing is on. component names the part of the kernel,
+// such as "route". Set the flag drop if the packet was dropped in this step.
+func (n *Netns) record(component string, e packet.Event, drop bool) {
 	if n.tracer != nil {
-		n.tracer.Step(packet.StepOf(n.node, where, e, drop))
+		n.tracer.Step(packet.StepOf(n.node, component, e, drop))
 	}
 }
 
@@ -261,7 +261,7 @@ func (n *Netns) NextDeadline() (time.Time, bool) { return n.neigh.nextDeadline()
 // Tick runs the neighbour timers that have expired.
 func (n *Netns) Tick() { n.q.Run(func() { n.tickNeighbours() }) }
 
-// toolError is an error with the exact message of a Linux tool or system call.
+// toolError is an error whose text imitates the message of a Linux tool or system call.
 type toolError string
 
 // Error returns the message.

@@ -49,8 +49,7 @@ func (n *Netns) EndPeek() {
 }
 
 // saveNeighbourForPeek saves the neighbour entry with the key k, so that EndPeek can restore it. Call it before
-// changing the entry. It does nothing unless the namespace is between BeginPeek and EndPeek, or if the entry is already
-// saved.
+// changing the entry. It has an effect only between BeginPeek and EndPeek, and only on the first call for each key.
 func (n *Netns) saveNeighbourForPeek(k neighKey) {
 	p := n.peek
 	if p == nil {

@@ -271,7 +271,7 @@ func (n *Netns) lookup(f flow) (*route, error) {
 	return nil, errUnreachable
 }
 
-// routeText prints a route as `ip route` does.
+// routeText returns the route as `ip route` prints it, or "no route" for nil.
 func routeText(r *route) string {
 	if r == nil {
 		return "no route"

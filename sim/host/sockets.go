@@ -9,8 +9,8 @@ import (
 )
 
 // Handler is the server behind a listening port. It receives a request packet, and returns the reply, or nil for no
-// reply. If the handler leaves the reply's addresses, ports, protocol, TCP flags or Trace field zero, they are filled
-// in from the request.
+// reply. The handler may leave the reply's addresses, ports, protocol, TCP flags and Trace field zero. The namespace
+// then sets them to suit the request.
 type Handler func(in *packet.Packet) *packet.Packet
 
 type listenKey struct {

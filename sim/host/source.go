@@ -33,7 +33,7 @@ func (n *Netns) addressFor(l *Link, hop, dst netip.Addr) netip.Addr {
 //   - any address of that link;
 //   - an address of any other link.
 //
-// Addresses on lo are never used. The result is invalid if there is no other address.
+// Addresses on lo are never used. The result is invalid if no link except lo has an IPv4 address.
 func (n *Netns) source4(l *Link, hop netip.Addr) netip.Addr {
 	var first netip.Addr
 	try := func(l *Link) bool {
@@ -135,17 +135,17 @@ func commonBits(a, b netip.Addr) int {
 }
 
 // addrType returns the type of an address for the iptables match -m addrtype: LOCAL, UNICAST, BROADCAST or MULTICAST.
-// If the link argument is not nil, only the addresses of that link count as LOCAL.
-func (n *Netns) addrType(a netip.Addr, on *Link) string {
+// If onlyLink is not nil, only the addresses of that link count as LOCAL.
+func (n *Netns) addrType(a netip.Addr, onlyLink *Link) string {
 	switch {
 	case a.IsMulticast():
 		return "MULTICAST"
 	case a == netip.AddrFrom4([4]byte{255, 255, 255, 255}), a.Is4() && a.IsUnspecified():
 		return "BROADCAST"
 	}
-	if on != nil {
+	if onlyLink != nil {
 		for _, x := range n.addrsByIP[a] {
-			if x.link == on {
+			if x.link == onlyLink {
 				return "LOCAL"
 			}
 		}

@@ -59,8 +59,8 @@ func (w *wireGuard) peer(key string) *wireGuardPeer {
 	return nil
 }
 
-// peerFor returns the peer whose allowed IPs have the longest prefix that contains the given address, or nil if no
-// peer's do.
+// peerFor returns the WireGuard peer whose allowed IPs contain the given address, or nil if there is no such peer. If
+// several peers match, the longest prefix wins.
 func (w *wireGuard) peerFor(a netip.Addr) *wireGuardPeer {
 	if i := slices.IndexFunc(w.allowed, func(x host.AllowedIP) bool { return x.Prefix.Contains(a) }); i >= 0 {
 		return w.peer(w.allowed[i].PublicKey)
@@ -215,9 +215,9 @@ func (n *Netns) sendSealed(w *wireGuard, to netip.AddrPort, s *packet.Sealed) {
 	n.sendDeferred(n.newSKB(outer))
 }
 
-// unseal passes an incoming UDP packet to the WireGuard link that listens on the packet's destination port. It returns
-// false, and does nothing, if no such link is up. Otherwise it answers a handshake, passes a valid inner packet to IP
-// input, or drops the packet.
+// unseal passes an incoming UDP packet to the WireGuard link that listens on the packet's destination port. The link
+// processes a handshake message, passes a valid inner packet to IP input, or drops the packet. If no such link is up,
+// unseal does nothing and returns false.
 func (n *Netns) unseal(outer *packet.Packet) bool {
 	i := slices.IndexFunc(n.byIndex, func(l *Link) bool {
 		return l.wireGuard != nil && l.up && l.wireGuard.port == outer.DstPort

@@ -10,7 +10,7 @@ import (
 // GapKind is the reason why a Pod's port is closed: the container is still starting, was stopped, or has exited.
 type GapKind string
 
-// The kinds of gaps.
+// The reasons why a port on which a Pod normally listens can be closed.
 const (
 	Starting GapKind = "starting"
 	Stopped  GapKind = "stopped"

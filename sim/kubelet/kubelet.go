@@ -41,8 +41,8 @@ type Shell[N comparable] interface {
 	Serve(node, pod string, ports []kube.PodPort)
 	// Call makes a CNI call for s, and passes the reply to done.
 	Call(verb boundary.CNIVerb, s *Sandbox[N], done func(boundary.CNIReply))
-	// After calls f once d has passed. what is a descriptive name for the timer.
-	After(d time.Duration, what string, f func()) boundary.Timer
+	// After calls f once d has passed. timerName describes the timer.
+	After(d time.Duration, timerName string, f func()) boundary.Timer
 }
 
 // Kubelet simulates the kubelets of all nodes: it starts and stops their Pods. It reaches the API server, CNI and

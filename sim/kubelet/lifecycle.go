@@ -53,16 +53,17 @@ type processTimer struct {
 	awaited bool
 }
 
-// Busy reports whether any Pod is waiting to start listening, to become ready or available, or to terminate. Waits that
-// follow a container restart do not count, except for termination. Busy is always false if RealTime is set.
+// Busy reports whether the simulation should wait for a change in the lifecycle of any Pod. That is the case while a
+// Pod is terminating. It is also the case while a Pod that has never restarted is waiting to start listening, or to
+// become ready or available. Busy is always false if RealTime is set.
 func (k *Kubelet[N]) Busy() bool { return k.awaitedTimers > 0 }
 
-// after starts a timer for the Pod r that calls the function f once the duration d has passed. The string what names
-// the timer. The timer is cancelled if the Pod's processes stop first.
+// after starts a timer for the Pod r that calls the function f once the duration d has passed. timerName describes the
+// timer. The timer is cancelled if the Pod's processes stop first.
 //
 // If the flag awaited is set, Busy reports true while the timer is pending. The flag has no effect if k.RealTime is
 // set.
-func (k *Kubelet[N]) after(r *podState[N], d time.Duration, awaited bool, what string, f func()) {
+func (k *Kubelet[N]) after(r *podState[N], d time.Duration, awaited bool, timerName string, f func()) {
 	awaited = awaited && !k.RealTime
 	t := &processTimer{awaited: awaited}
 	start := k.later
@@ -71,7 +72,7 @@ func (k *Kubelet[N]) after(r *podState[N], d time.Duration, awaited bool, what s
 		k.awaitedTimers++
 	}
 	r.processes.timers = append(r.processes.timers, t)
-	t.Timer = start(d, what+" "+r.key, func() {
+	t.Timer = start(d, timerName+" "+r.key, func() {
 		if i := slices.Index(r.processes.timers, t); i >= 0 {
 			r.processes.timers = slices.Delete(r.processes.timers, i, i+1)
 			k.release(t)
@@ -141,9 +142,10 @@ func (k *Kubelet[N]) run(r *podState[N], ips []netip.Addr, mayBeReady func() boo
 	}
 }
 
-// exit handles the exit of a Pod's processes, and reports the exit to the API. If the Pod's restartPolicy requires a
-// restart, the callback in the last argument is called after a backoff. Otherwise the sandbox is torn down.
-func (k *Kubelet[N]) exit(r *podState[N], object *corev1.Pod, l kube.Life, again func()) {
+// exit handles the exit of a Pod's processes, and reports the exit to the API. If the Pod should restart, restartFunc
+// is called after a backoff. If not, the sandbox is torn down. The Pod's restartPolicy decides, but a Pod that has
+// exceeded its activeDeadlineSeconds never restarts.
+func (k *Kubelet[N]) exit(r *podState[N], object *corev1.Pod, l kube.Life, restartFunc func()) {
 	now := k.Pod(r.key)
 	if now == nil || now.Status.Phase == corev1.PodSucceeded || now.Status.Phase == corev1.PodFailed {
 		k.stop(r) // the Pod is gone or already has a final phase, which must stay
@@ -159,7 +161,7 @@ func (k *Kubelet[N]) exit(r *podState[N], object *corev1.Pod, l kube.Life, again
 		r.processes.restartBackoff = min(max(2*r.processes.restartBackoff, initialRestartBackoff), maxRestartBackoff)
 		k.after(r, r.processes.restartBackoff, false, "restart", func() {
 			k.shell.API(func(c *kube.Cluster) { _ = c.SetPodRestarted(object.Namespace, object.Name) })
-			again()
+			restartFunc()
 		})
 	} else {
 		k.stop(r)
@@ -169,7 +171,7 @@ func (k *Kubelet[N]) exit(r *podState[N], object *corev1.Pod, l kube.Life, again
 }
 
 // terminate gracefully stops a deleted Pod. It stops each container at the time that kube.StopsOf gives, and then
-// removes the Pod from the API.
+// removes the Pod from the API. A Pod whose processes are not running is removed at once.
 func (k *Kubelet[N]) terminate(r *podState[N], object *corev1.Pod) {
 	if r.processes.terminating {
 		return

@@ -25,21 +25,21 @@ func Served(object *corev1.Pod) []kube.PodPort {
 	return list
 }
 
-// union appends to the first slice each port of the second slice that is missing from it, and returns the result. The
-// names of the ports in the first slice are ignored in the comparison.
-func union(list, more []kube.PodPort) []kube.PodPort {
-	has := make(map[kube.PodPort]bool, len(list))
-	for _, p := range list {
+// union appends the missing elements of extraPorts to the slice ports, and returns the result. Ports are compared by
+// protocol and number. The caller must leave the names in extraPorts empty.
+func union(ports, extraPorts []kube.PodPort) []kube.PodPort {
+	has := make(map[kube.PodPort]bool, len(ports))
+	for _, p := range ports {
 		p.Name = ""
 		has[p] = true
 	}
-	for _, p := range more {
+	for _, p := range extraPorts {
 		if !has[p] {
-			list = append(list, p)
+			ports = append(ports, p)
 			has[p] = true
 		}
 	}
-	return list
+	return ports
 }
 
 // portState tracks which ports the processes of one Pod listen on.
@@ -126,11 +126,11 @@ func (k *Kubelet[N]) portsToOpen(p *portState, object *corev1.Pod) []kube.PodPor
 	return union(Served(object), k.serviceTargetPorts(p))
 }
 
-// Listens reports whether a process in the sandbox s is listening on the given port now. Set the flag served if the
-// function Served returns that port for the Pod. If the port is closed only because the Pod is starting, stopped or
-// exited, the returned Gap gives the reason. Otherwise the Gap is nil.
-func (k *Kubelet[N]) Listens(s *Sandbox[N], port kube.PodPort, served bool) (bool, *Gap) {
-	return k.listens(s.ports, port, served)
+// Listens reports whether a process in the sandbox s is listening on the given port now. Set isServedPort if the
+// function Served returns that port for the Pod. The returned Gap is nil unless the port is closed only because the Pod
+// is starting, stopped or exited. The Gap then gives that reason.
+func (k *Kubelet[N]) Listens(s *Sandbox[N], port kube.PodPort, isServedPort bool) (bool, *Gap) {
+	return k.listens(s.ports, port, isServedPort)
 }
 
 func (k *Kubelet[N]) listens(p *portState, port kube.PodPort, served bool) (bool, *Gap) {
@@ -142,8 +142,8 @@ func (k *Kubelet[N]) listens(p *portState, port kube.PodPort, served bool) (bool
 }
 
 // ListensOnHost returns the namespace/name of the hostNetwork Pod that listens on the given port of a node, or "" if
-// there is none. If the port is closed only because a Pod is starting, stopped or exited, the returned Gap gives the
-// reason. Otherwise the Gap is nil.
+// there is none. The returned Gap is nil unless the port is closed only because a Pod is starting, stopped or exited.
+// The Gap then gives that reason.
 func (k *Kubelet[N]) ListensOnHost(node string, port kube.PodPort) (pod string, gap *Gap) {
 	for _, r := range k.hostPodsByNode[node] {
 		served := slices.ContainsFunc(r.hostPorts, func(o kube.PodPort) bool {

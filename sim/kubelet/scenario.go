@@ -188,14 +188,14 @@ func (k *Kubelet[N]) Call(node string, c Bare, done func(boundary.CNIReply)) (er
 }
 
 // secondary returns the Sandbox value that represents the container's secondary interface with the given name. For an
-// unknown interface it returns a new value. Set the flag add for a CNI ADD: only then is a new value recorded among the
-// container's interfaces.
-func (s *Sandbox[N]) secondary(ifname string, add bool) *Sandbox[N] {
+// unknown interface it returns a new value. That value is recorded among the container's interfaces only if isCNIAdd is
+// set.
+func (s *Sandbox[N]) secondary(ifname string, isCNIAdd bool) *Sandbox[N] {
 	for i, o := range s.secondaries {
 		if o.Ifname != ifname {
 			continue
 		}
-		if add { // copy it, because a pending DEL still refers to the previous interface
+		if isCNIAdd { // copy it, because a pending DEL still refers to the previous interface
 			again := *o
 			o = &again
 			s.secondaries[i] = o
@@ -204,7 +204,7 @@ func (s *Sandbox[N]) secondary(ifname string, add bool) *Sandbox[N] {
 		return o
 	}
 	o := &Sandbox[N]{ID: s.ID, Pod: s.Pod, Node: s.Node, Ifname: ifname, Net: s.Net}
-	if add {
+	if isCNIAdd {
 		s.secondaries = append(s.secondaries, o)
 	}
 	return o
@@ -213,8 +213,8 @@ func (s *Sandbox[N]) secondary(ifname string, add bool) *Sandbox[N] {
 // Collect prepares a CNI GC call on a node. It returns the call's valid attachments, which are the interfaces of the
 // containers with the given IDs. The ID "-" stands for all containers that the kubelet has started.
 //
-// The argument conf is a CNI configuration in JSON, and names a network. Collect marks the interfaces that the node's
-// other containers have on that network as no longer in use.
+// The argument conf is a CNI configuration in JSON, and names a network. Collect marks each interface of that node and
+// network as no longer in use, unless it is a valid attachment.
 func (k *Kubelet[N]) Collect(node, conf string, ids []string) []boundary.Attachment {
 	valid := []boundary.Attachment{}
 	for _, id := range ids {
@@ -277,9 +277,9 @@ func (k *Kubelet[N]) NodeOf(key string) (node string, known, hostNet bool) {
 	return r.node, true, r.hostNet
 }
 
-// SandboxOf returns the sandbox that the kubelet has started for the Pod with the given key. If there is none, it
-// considers the Pod's other sandboxes, such as those from Kubelet.Call. It returns the newest one whose CNI ADD has
-// succeeded and that is not being removed, or nil.
+// SandboxOf returns the sandbox that the kubelet has started for the Pod with the given key. If the kubelet has started
+// none, SandboxOf returns the Pod's newest sandbox whose CNI ADD has succeeded and that is not being removed. Such a
+// sandbox can come from Kubelet.Call. The result is nil if neither exists.
 func (k *Kubelet[N]) SandboxOf(key string) *Sandbox[N] {
 	if r := k.pods[key]; r != nil && r.sandbox != nil {
 		return r.sandbox

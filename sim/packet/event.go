@@ -93,12 +93,13 @@ type NoVLANLink struct{ VLAN uint16 }
 
 func (e NoVLANLink) String() string { return fmt.Sprintf("no link for VLAN %d", e.VLAN) }
 
-// NoListener means that a host reset a TCP connection because no process listens on the port.
+// NoListener means that a host answered a TCP packet with a reset. Either no process listens on the port, or the packet
+// belongs to no known connection.
 type NoListener struct{ Port uint16 }
 
 func (e NoListener) String() string { return fmt.Sprintf("tcp port %d: refused with RST", e.Port) }
 
-// OverMTU means that a packet that must not be fragmented is too long for a link.
+// OverMTU means that a packet that must not be fragmented exceeds the MTU of its outgoing link or route.
 type OverMTU struct {
 	Bytes, MTU int
 	Link       string

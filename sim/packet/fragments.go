@@ -19,9 +19,9 @@ func FragmentsOf(frame []byte, id uint32, mtu int) [][]byte {
 	return cutFrame(frame, id, size, size)
 }
 
-// cutFrame fragments the IP packet in the given Ethernet frame, and returns the frames of the fragments. The parameters
-// first and later are the data sizes, in bytes, of the first fragment and of each later fragment.
-func cutFrame(frame []byte, id uint32, first, later int) (fragments [][]byte) {
+// cutFrame fragments the IP packet in the given Ethernet frame, and returns the frames of the fragments. The first
+// fragment has up to firstSize bytes of data, and each further fragment up to laterSize bytes.
+func cutFrame(frame []byte, id uint32, firstSize, laterSize int) (fragments [][]byte) {
 	head := ethHeader
 	if be.Uint16(frame[12:]) == 0x8100 {
 		head += vlanHeader
@@ -61,7 +61,7 @@ func cutFrame(frame []byte, id uint32, first, later int) (fragments [][]byte) {
 		be.PutUint16(h[4:], uint16(len(h)-ip6Header))
 		return b
 	}
-	for at, end := 0, first; at < len(data); at, end = end, end+later {
+	for at, end := 0, firstSize; at < len(data); at, end = end, end+laterSize {
 		fragments = append(fragments, cut(data[at:min(end, len(data))], at, end < len(data)))
 	}
 	return fragments

@@ -2,8 +2,8 @@ package packet
 
 import "fmt"
 
-// MaxDeliveries limits the deliveries that a Queue runs without becoming empty. Beyond the limit, the Queue reports a
-// packet loop. If 4 times the square of Queue.Hosts is larger, that number is the limit instead.
+// MaxDeliveries is the number of deliveries that a Queue may run without becoming empty. Beyond this limit, the Queue
+// reports a packet loop. In a large network, the limit rises to 4 times the square of Queue.Hosts.
 const MaxDeliveries = 10_000
 
 // Queue runs packet deliveries in FIFO order. A delivery is a function that hands a packet to a device, and may add
@@ -21,8 +21,8 @@ type Queue struct {
 	// Hosts is the number of hosts that receive a broadcast. Each of them may send a few broadcasts at one instant, so
 	// the limit for loop detection grows with the square of Hosts.
 	Hosts int
-	// OnStop, if set, is called for each packet that an iptables rule drops, that has the tag of a VLAN without a link,
-	// or that has to wait for the MAC address of its next hop.
+	// OnStop, if set, is called for each packet that an iptables rule drops or rejects, that has the tag of a VLAN
+	// without a link, or that has to wait for the MAC address of its next hop.
 	OnStop func(p *Packet, why Event)
 }
 
@@ -34,8 +34,8 @@ func (q *Queue) Add(deliver func()) {
 	}
 }
 
-// Run calls fn immediately, and delays the deliveries that fn adds until fn has returned. If the queue is already being
-// drained, those deliveries wait for their turn. Otherwise Run drains the queue before it returns.
+// Run calls fn immediately, and delays the deliveries that fn adds until fn has returned. Unless the queue is already
+// being drained, Run drains it before it returns.
 func (q *Queue) Run(fn func()) {
 	if q.running {
 		fn()

@@ -38,7 +38,7 @@ const streamAfter = 2 * time.Second
 // Verdict classifies a packet relative to the conntrack entry with the same addresses and ports.
 type Verdict uint8
 
-// The verdicts.
+// The verdicts of conntrack on a packet, as State.Update returns them.
 const (
 	Valid    Verdict = iota // the packet is part of the connection
 	Invalid                 // the packet is not valid in the connection's state
