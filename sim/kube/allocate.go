@@ -5,8 +5,8 @@ import (
 	"net/netip"
 )
 
-// addressPool allocates cluster IPs from a Service network in round-robin order, so a freed address is not reused until
-// the allocation wraps around.
+// addressPool allocates cluster IPs from a Service network in round-robin order, so that a freed address is not reused
+// right away.
 type addressPool struct {
 	network     netip.Prefix
 	used        map[netip.Addr]bool

@@ -52,8 +52,8 @@ func (r Result) String() string {
 // labels, annotations and spec of an existing object. The status and the allocated values (cluster IPs, node ports, an
 // Egress IP from a pool) are kept unless the manifest sets them.
 //
-// As with kubectl, an unreadable or rejected object does not stop the others. The returned error lists all failures,
-// and uses filename for their positions.
+// As with kubectl, an unreadable or rejected object does not stop the remaining objects from being applied. The
+// returned error lists all failures. Each failure names its position, with filename as the name of the file.
 func (c *Cluster) Apply(data []byte, filename string) ([]Result, error) {
 	defer c.finishWrite()
 	list, err := decode(data, filename)
@@ -133,8 +133,8 @@ func (c *Cluster) applyOne(m decodedObject) (Result, error) {
 }
 
 // keepAssignedFields copies values that the cluster has assigned from the stored object old to the applied object o, if
-// o omits them. These values are node ports, Egress IPs from a pool, and Pod CIDRs. A Service keeps further fields in
-// every update; see keepAllocated.
+// o omits them. These values are node ports, Egress IPs from a pool, and Pod CIDRs. The cluster IPs of a Service are
+// copied by keepAllocated instead.
 func (c *Cluster) keepAssignedFields(old, o object) {
 	switch o := o.(type) {
 	case *corev1.Service:
@@ -297,15 +297,15 @@ func (c *Cluster) PatchStatus(kind Kind, namespace, name string, patch []byte) (
 	})
 }
 
-// patchPart applies only some fields of a JSON merge patch to an object. The function part receives the decoded patch,
-// and returns the fields to apply.
+// patchPart applies only some fields of a JSON merge patch to an object. The callback selectFields receives the decoded
+// patch, and returns the fields to apply.
 func (c *Cluster) patchPart(kind Kind, namespace, name string, patch []byte,
-	part func(map[string]any) map[string]any) (runtime.Object, error) {
+	selectFields func(map[string]any) map[string]any) (runtime.Object, error) {
 	var p map[string]any
 	if err := json.Unmarshal(patch, &p); err != nil {
 		return nil, apierrors.NewBadRequest(err.Error())
 	}
-	data, err := json.Marshal(part(p))
+	data, err := json.Marshal(selectFields(p))
 	if err != nil {
 		return nil, fmt.Errorf("patch of %s %s: %w", kind, name, err)
 	}
@@ -350,23 +350,23 @@ func patched(info *kindInfo, old object, patch map[string]any) (object, error) {
 	return o, nil
 }
 
-// merge applies a JSON merge patch to the first map, in place. In the patch, a null removes a key, an object is merged
+// merge applies a JSON merge patch to the map target, in place. In the patch, a null removes a key, an object is merged
 // recursively, and any other value replaces the old value.
-func merge(to, patch map[string]any) {
+func merge(target, patch map[string]any) {
 	//determinism:ignore each key is merged by itself
 	for k, v := range patch {
 		switch v := v.(type) {
 		case nil:
-			delete(to, k)
+			delete(target, k)
 		case map[string]any:
-			sub, ok := to[k].(map[string]any)
+			sub, ok := target[k].(map[string]any)
 			if !ok {
 				sub = make(map[string]any)
 			}
 			merge(sub, v)
-			to[k] = sub
+			target[k] = sub
 		default:
-			to[k] = v
+			target[k] = v
 		}
 	}
 }

@@ -60,8 +60,9 @@ func (c *Cluster) syncServices() {
 	}
 }
 
-// postponeSlices reports whether the pending EndpointSlice updates should wait. The callback Config.PostponeSlices
-// decides, and receives a function that performs the updates later. Without that callback, the result is false.
+// postponeSlices asks the callback Config.PostponeSlices whether the pending EndpointSlice updates should wait, and
+// returns the answer. It passes the callback a function that performs the updates later. If the callback is not set,
+// the result is false.
 func (c *Cluster) postponeSlices() bool {
 	return c.cfg.PostponeSlices != nil && c.cfg.PostponeSlices(func() {
 		c.syncServices()

@@ -136,8 +136,9 @@ func decodeObject(doc manifest.Object, file string) ([]decodedObject, error) {
 	return []decodedObject{m}, nil
 }
 
-// isEmptyJSON reports whether data is absent, null, or consists only of empty objects. Code generators and kubectl's
-// dry run write such a status, and it must not replace the stored status.
+// isEmptyJSON reports whether data is absent, malformed or null, or consists only of nested empty objects and nulls.
+// Code generators and kubectl's dry run write such an empty status into manifests, and applying them must not erase the
+// stored status.
 func isEmptyJSON(data json.RawMessage) bool {
 	var v any
 	if len(data) == 0 || json.Unmarshal(data, &v) != nil {
@@ -182,31 +183,30 @@ func headerKind(h header) (*kindInfo, Problem) {
 		Text: fmt.Sprintf("found %q for kind %s, allowed: %s", h.APIVersion, h.Kind, info.apiVersions())}
 }
 
-// decodeProblems converts the errors from strictly decoding the JSON data into Problems. The parameter into is the
-// object that was decoded into. The slice strict has an error for each unknown field, and err reports a value of the
-// wrong type.
-func decodeProblems(into any, doc manifest.Object, data []byte, strict []error, err error) []Problem {
+// decodeProblems converts the errors from strictly decoding the JSON data into Problems. The object target was the
+// destination of the decoding. The slice strictErrs has an error for each unknown field. If err is not nil, it reports
+// a value of the wrong type.
+func decodeProblems(target any, doc manifest.Object, data []byte, strictErrs []error, err error) []Problem {
 	var out []Problem
-	for _, e := range strict {
+	for _, e := range strictErrs {
 		p := Problem{Text: e.Error()}
 		var f kjson.FieldError
 		if errors.As(e, &f) {
 			p.Field = f.FieldPath()
-			p.Text = "unknown field" + fieldHint(into, p.Field)
+			p.Text = "unknown field" + fieldHint(target, p.Field)
 			p.Line = lineOf(doc, p.Field)
 		}
 		out = append(out, p)
 	}
 	if err != nil {
-		out = append(out, typeProblems(into, doc, data, err)...)
+		out = append(out, typeProblems(target, doc, data, err)...)
 	}
 	return out
 }
 
-// typeProblems returns a Problem for every value in the JSON data that does not fit the Go type of its field. The
-// parameter into is the object that was decoded into. Call typeProblems after decoding has failed with err, which names
-// only one such value.
-func typeProblems(into any, doc manifest.Object, data []byte, err error) []Problem {
+// typeProblems returns a Problem for every value in the JSON data that does not fit the Go type of its field. Call it
+// after decoding the data into the object target has failed with err. That error names only one such value.
+func typeProblems(target any, doc manifest.Object, data []byte, err error) []Problem {
 	var out []Problem
 	// walk reports whether it found a mismatch in v or its children. key is the map key of v, or "" for a list item.
 	var walk func(path, key string, t reflect.Type, v any) bool
@@ -240,7 +240,7 @@ func typeProblems(into any, doc manifest.Object, data []byte, err error) []Probl
 		return false
 	}
 	var tree any
-	if json.Unmarshal(data, &tree) != nil || !walk("", "", reflect.TypeOf(into), tree) {
+	if json.Unmarshal(data, &tree) != nil || !walk("", "", reflect.TypeOf(target), tree) {
 		out = append(out, Problem{Text: strings.TrimPrefix(err.Error(), "json: ")})
 	}
 	return out
@@ -304,8 +304,8 @@ func typeName(t reflect.Type) string {
 	return "a string"
 }
 
-// requiredFields returns a Problem for each field that a custom resource's schema requires and that the manifest lacks.
-// It inspects the raw JSON data, because in a decoded object a missing field looks like an empty field.
+// requiredFields returns a Problem for each required spec field that the manifest of a custom resource, such as an
+// Egress, lacks. It inspects the raw JSON data, because in a decoded object a missing field looks like an empty field.
 func requiredFields(info *kindInfo, data []byte, doc manifest.Object) []Problem {
 	required := map[Kind][]string{KindEgress: {"appliedTo"},
 		KindExternalIPPool: {"ipRanges", "nodeSelector"}, KindIPPool: {"ipRanges"},

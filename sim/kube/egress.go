@@ -11,8 +11,9 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 )
 
-// admitEgress validates an Egress as Antrea's schema and webhook do. If the Egress specifies both an address and a
-// pool, the address must be in that pool. admitEgress does not allocate addresses; the controller does.
+// admitEgress validates the Egress e as Antrea's schema and webhook do. The parameter old is the stored version, or nil
+// for a new Egress. If a new or changed address is given together with a pool, the address must be in that pool.
+// admitEgress does not allocate addresses.
 func (c *Cluster) admitEgress(old, e *v1beta1.Egress) []Problem {
 	p := &problems{}
 	validateLabelSelector(p, "spec.appliedTo.podSelector", e.Spec.AppliedTo.PodSelector)
@@ -40,8 +41,9 @@ func (c *Cluster) admitEgress(old, e *v1beta1.Egress) []Problem {
 // maxEgressIPs is how many addresses one Egress may have.
 const maxEgressIPs = 16
 
-// validateEgressLists checks that egressIPs and externalIPPools are consistent with each other and within the limit,
-// and are not combined with egressIP or externalIPPool.
+// validateEgressLists validates the lists egressIPs and externalIPPools of an Egress, and adds any problem to p. The
+// lists must be consistent with each other, and have at most maxEgressIPs entries. They must not be combined with the
+// fields egressIP or externalIPPool.
 func validateEgressLists(p *problems, s *v1beta1.EgressSpec) {
 	ips := len(s.EgressIPs)
 	pools := len(s.ExternalIPPools)
@@ -89,9 +91,9 @@ func validateEgressDestinations(p *problems, to []v1beta1.EgressDestination) {
 	}
 }
 
-// validateEgressAddress validates one address of an Egress. If the address names an ExternalIPPool, the address must be
-// in that pool. The pool check is skipped if an update leaves the address unchanged, because the pool may have been
-// deleted since.
+// validateEgressAddress validates one IP address of an Egress. If the Egress pairs the IP with an ExternalIPPool, the
+// IP must be in that pool. The caller sets the flag unchanged if the stored Egress has the same IP and pool. The pool
+// check is then skipped, because the pool may have been deleted since.
 func (c *Cluster) validateEgressAddress(p *problems, a v1beta1.EgressAddress, unchanged bool) {
 	if a.IP == "" {
 		return
@@ -227,8 +229,8 @@ func (c *Cluster) admitExternalIPPool(old, pool *v1beta1.ExternalIPPool) []Probl
 }
 
 // sameLeadingGroups reports whether two textual IP addresses are identical up to their last colon. That is true for any
-// two IPv4 addresses, and for IPv6 addresses that differ only in their last group. The CRD schema can compare the order
-// of such addresses only.
+// two IPv4 addresses, and for IPv6 addresses that differ only in their last group. The validation rules in the CRD of
+// ExternalIPPool can tell which of two addresses is lower only for such pairs.
 func sameLeadingGroups(a, b string) bool {
 	return a[:strings.LastIndex(a, ":")+1] == b[:strings.LastIndex(b, ":")+1]
 }
@@ -244,22 +246,25 @@ func admitIPPool(old, pool *v1beta1.IPPool) []Problem {
 	return p.list
 }
 
-// validatePoolRanges validates the address ranges of a pool, and adds any problems to p. The slice now holds the new
-// ranges. They must be well-formed and disjoint, and must lie inside the subnet s if s is not nil. The slice before
-// holds earlier ranges, which must all still be present and unchanged.
+// validatePoolRanges validates newRanges, the address ranges of an ExternalIPPool or IPPool, and adds any problems to
+// p. There must be at least one range, and the ranges must:
 //
-// The callback each is called for every new range that can be parsed.
-func validatePoolRanges(p *problems, before, now []v1beta1.IPRange, s *v1beta1.SubnetInfo,
-	each func(field string, r v1beta1.IPRange, parsed ipRange)) {
-	if len(now) == 0 {
+//   - be well-formed and disjoint
+//   - lie inside the subnet that subnetInfo describes, if subnetInfo is not nil
+//   - include every entry of requiredRanges unchanged
+//
+// For additional checks, it calls checkRange for each of the newRanges that can be parsed.
+func validatePoolRanges(p *problems, requiredRanges, newRanges []v1beta1.IPRange, subnetInfo *v1beta1.SubnetInfo,
+	checkRange func(field string, r v1beta1.IPRange, parsed ipRange)) {
+	if len(newRanges) == 0 {
 		p.addf("spec.ipRanges", "is required: found no range")
 	}
 	var subnet netip.Prefix
-	if s != nil {
-		subnet = validateSubnet(p, s)
+	if subnetInfo != nil {
+		subnet = validateSubnet(p, subnetInfo)
 	}
 	var ranges []ipRange
-	for i, r := range now {
+	for i, r := range newRanges {
 		field := fmt.Sprintf("spec.ipRanges[%d]", i)
 		parsed, err := parseRange(r)
 		if err != nil {
@@ -275,10 +280,10 @@ func validatePoolRanges(p *problems, before, now []v1beta1.IPRange, s *v1beta1.S
 		if subnet.IsValid() && !(subnet.Contains(parsed.first) && subnet.Contains(parsed.last)) {
 			p.addf(field, "%s is not in the subnet %s of spec.subnetInfo", rangeText(r), subnet)
 		}
-		each(field, r, parsed)
+		checkRange(field, r, parsed)
 	}
-	for _, r := range before {
-		if !slices.Contains(now, r) {
+	for _, r := range requiredRanges {
+		if !slices.Contains(newRanges, r) {
 			p.addf("spec.ipRanges", "range %s cannot be changed or removed", rangeText(r))
 		}
 	}

@@ -10,7 +10,8 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// admitSlice defaults and validates an EndpointSlice that a client writes. old is nil for a new slice.
+// admitSlice defaults and validates the EndpointSlice s that a client writes, and adds any problems to p. The parameter
+// old is the stored version, or nil for a new EndpointSlice.
 func admitSlice(old, s *discoveryv1.EndpointSlice, p *problems) {
 	const maxEndpoints, maxPorts, maxAddresses = 1000, 20000, 100
 	oneOf(p, "addressType", s.AddressType, discoveryv1.AddressTypeIPv4, discoveryv1.AddressTypeIPv6,

@@ -12,7 +12,8 @@ import (
 
 // This file has what happens to Pods when their node or their Namespace goes away.
 
-// DrainNode cordons a node and deletes its Pods gracefully, as kubectl drain --force --ignore-daemonsets does.
+// DrainNode cordons a node and deletes its Pods gracefully, as kubectl drain --force --ignore-daemonsets does. Static
+// Pods and DaemonSet Pods stay.
 func (c *Cluster) DrainNode(name string) error {
 	defer c.finishWrite()
 	if err := mutate(c, KindNode, name, func(n *corev1.Node) { n.Spec.Unschedulable = true }); err != nil {
@@ -58,7 +59,8 @@ func (c *Cluster) RemoveNode(name string) {
 }
 
 // TerminateNamespace deletes a Namespace in the order that Kubernetes 1.34 uses (KEP-5080). The Namespace rejects new
-// objects, and its Pods terminate. Its other objects, such as policies, stay until the last Pod is gone.
+// objects, and its Pods terminate. The other objects in the Namespace, such as policies, stay until the last Pod is
+// gone.
 func (c *Cluster) TerminateNamespace(name string) error {
 	defer c.finishWrite()
 	if slices.Contains(protectedNamespaces, name) {
@@ -94,12 +96,12 @@ func (c *Cluster) podsIn(namespace string) (pods []object) {
 	return pods
 }
 
-// indexNamespace records in the index whether the Namespace ns is terminating. gone is set if the Namespace was
-// deleted. Nothing is recorded if the Cluster mirrors a real cluster, because the real control plane then finalizes
+// indexNamespace records in the index whether the Namespace ns is terminating. A deleted Namespace does not count as
+// terminating. Nothing is recorded if the Cluster mirrors a real cluster, because the real control plane then finalizes
 // Namespaces.
-func (c *Cluster) indexNamespace(ns *corev1.Namespace, gone bool) {
+func (c *Cluster) indexNamespace(ns *corev1.Namespace, deleted bool) {
 	delete(c.index.terminatingNamespaces, ns.Name)
-	if !gone && c.following == nil && ns.DeletionTimestamp != nil && ns.Status.Phase == corev1.NamespaceTerminating {
+	if !deleted && c.following == nil && ns.DeletionTimestamp != nil && ns.Status.Phase == corev1.NamespaceTerminating {
 		c.index.terminatingNamespaces[ns.Name] = struct{}{}
 	}
 }

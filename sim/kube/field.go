@@ -83,8 +83,9 @@ func CheckField(kind Kind, path string) error {
 	return err
 }
 
-// fullPath splits a field path into its parts, and checks that the Go type of object o has such a field. If the path
-// names a field of the status without the "status" prefix, fullPath adds that prefix. See Field for the syntax.
+// fullPath splits a field path into its parts, and checks that the Go type of object o has such a field. Kinds without
+// a Go type are not checked. If the path names a field of the status without the "status" prefix, fullPath adds that
+// prefix. See Field for the syntax.
 func fullPath(info *kindInfo, o object, path string) ([]string, error) {
 	parts := manifest.PathParts(path)
 	if len(parts) == 0 {
@@ -151,8 +152,8 @@ func checkPath(kind Kind, path string, t reflect.Type, parts []string) error {
 	return nil
 }
 
-// marshaler is the type of json.Marshaler. Structs that implement it, such as times and quantities, are treated as
-// scalars.
+// marshaler is the reflect.Type of the interface json.Marshaler. Field paths treat a struct that implements this
+// interface, such as a time or a quantity, as a single value without subfields.
 var marshaler = reflect.TypeFor[json.Marshaler]()
 
 // lookup follows the path in parts through the decoded JSON value v. It returns the value at the end of the path, or

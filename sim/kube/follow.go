@@ -21,8 +21,8 @@ type Following struct {
 	Holds func(*corev1.Pod) bool
 }
 
-// Holds reports whether the kubelet must delay the start of the given Pod. The callback Following.Holds decides. The
-// result is always false unless the Cluster mirrors a real cluster.
+// Holds reports whether the kubelet must delay the start of the given Pod. It returns the answer of the callback
+// Following.Holds. It returns false if that callback is nil, or if the Cluster does not mirror a real cluster.
 func (c *Cluster) Holds(pod *corev1.Pod) bool {
 	return c.following != nil && c.following.Holds != nil && c.following.Holds(pod)
 }
@@ -72,8 +72,9 @@ func (k Kind) New() runtime.Object {
 	return nil
 }
 
-// dropExternalWork discards the queued work of the simulated controllers and scheduler if Following has not enabled
-// them. It is used when the Cluster mirrors a real cluster, whose own control plane does that work.
+// dropExternalWork discards the queued work of the simulated controllers unless Following.Controllers is set, and the
+// queued work of the scheduler unless Following.Scheduler is set. Call it only if the Cluster mirrors a real cluster,
+// whose own control plane does the discarded work.
 func (c *Cluster) dropExternalWork() {
 	d := &c.dirty
 	if !c.following.Controllers {

@@ -32,8 +32,7 @@ func (s sets) remove(name, key string) {
 
 func (s set) sorted() []string { return slices.SortedFunc(maps.Keys(s), compareKeys) }
 
-// index holds secondary indexes and controller state, so that the cost of a write does not grow with the size of the
-// cluster.
+// index holds secondary indexes and controller state, so that most writes need not scan all objects of the cluster.
 type index struct {
 	// podsByLabel indexes Pods by namespace/label=value, and podsByNode by node name.
 	podsByLabel, podsByNode sets
@@ -106,17 +105,17 @@ func firstLabel(namespace string, selector map[string]string) string {
 }
 
 // updateIndexes updates the indexes after object o was written, and queues the objects that depend on o for their
-// controllers. old is the previous version of the object, and is nil for an addition. For a deletion, old and o are
-// both the deleted object.
-func (c *Cluster) updateIndexes(kind Kind, typ EventType, key string, old, o object) {
-	c.indexOwners(kind, typ, key, old, o)
+// controllers. prev is the previous version of o, or nil for an addition. For a deletion, prev and o are both the
+// deleted object.
+func (c *Cluster) updateIndexes(kind Kind, typ EventType, key string, prev, o object) {
+	c.indexOwners(kind, typ, key, prev, o)
 	gone := typ == Deleted
 	switch kind {
 	case KindPod:
-		oldPod, _ := old.(*corev1.Pod)
+		oldPod, _ := prev.(*corev1.Pod)
 		c.indexPod(key, oldPod, o.(*corev1.Pod), gone)
 	case KindService:
-		if s, ok := old.(*corev1.Service); ok && len(s.Spec.Selector) > 0 {
+		if s, ok := prev.(*corev1.Service); ok && len(s.Spec.Selector) > 0 {
 			c.index.servicesByLabel.remove(firstLabel(s.Namespace, s.Spec.Selector), key)
 		}
 		if s := o.(*corev1.Service); !gone && len(s.Spec.Selector) > 0 {
@@ -128,12 +127,12 @@ func (c *Cluster) updateIndexes(kind Kind, typ EventType, key string, old, o obj
 	case KindEndpoints:
 		c.dirty.endpoints[key] = struct{}{}
 	case KindEndpointSlice:
-		if old != nil && !gone &&
-			old.GetLabels()[discoveryv1.LabelServiceName] == o.GetLabels()[discoveryv1.LabelServiceName] {
+		if prev != nil && !gone &&
+			prev.GetLabels()[discoveryv1.LabelServiceName] == o.GetLabels()[discoveryv1.LabelServiceName] {
 			return
 		}
-		if old != nil {
-			c.index.slicesByService.remove(old.GetNamespace()+"/"+old.GetLabels()[discoveryv1.LabelServiceName], key)
+		if prev != nil {
+			c.index.slicesByService.remove(prev.GetNamespace()+"/"+prev.GetLabels()[discoveryv1.LabelServiceName], key)
 		}
 		if !gone {
 			c.index.slicesByService.add(o.GetNamespace()+"/"+o.GetLabels()[discoveryv1.LabelServiceName], key)
@@ -141,7 +140,7 @@ func (c *Cluster) updateIndexes(kind Kind, typ EventType, key string, old, o obj
 	case KindNamespace:
 		c.indexNamespace(o.(*corev1.Namespace), gone)
 	case KindNode:
-		oldNode, _ := old.(*corev1.Node)
+		oldNode, _ := prev.(*corev1.Node)
 		c.indexNode(oldNode, o.(*corev1.Node), gone)
 	case KindDeployment, KindReplicaSet, KindStatefulSet, KindDaemonSet, KindJob:
 		if !gone {
@@ -160,24 +159,24 @@ func (c *Cluster) updateIndexes(kind Kind, typ EventType, key string, old, o obj
 	}
 }
 
-// indexOwners updates the index of owner references after object o was written. old is the previous version of the
-// object, or nil. The workloads that owned the previous version are queued for reconciliation. If o was deleted, its
-// dependents are queued for garbage collection.
-func (c *Cluster) indexOwners(kind Kind, typ EventType, key string, old, o object) {
+// indexOwners updates the index of owner references after object o was written. prev is the previous version of o, or
+// nil. The workloads that owned prev are queued for reconciliation. If o was deleted, its dependents are queued for
+// garbage collection.
+func (c *Cluster) indexOwners(kind Kind, typ EventType, key string, prev, o object) {
 	k := objectKey{kind, key}
 	each := func(refs []metav1.OwnerReference, f func(uid types.UID)) {
 		for i := range refs {
 			f(refs[i].UID)
 		}
 	}
-	if old != nil {
-		each(old.GetOwnerReferences(), func(uid types.UID) {
+	if prev != nil {
+		each(prev.GetOwnerReferences(), func(uid types.UID) {
 			delete(c.index.owned[uid], k)
 			if len(c.index.owned[uid]) == 0 {
 				delete(c.index.owned, uid)
 			}
 			// The owning workload may have to replace the object.
-			if w, ok := c.workloadOf(old, uid); ok {
+			if w, ok := c.workloadOf(prev, uid); ok {
 				c.dirty.workloads[w] = struct{}{}
 			}
 		})
@@ -274,8 +273,9 @@ func (c *Cluster) countSibling(pod *corev1.Pod, n int) {
 	}
 }
 
-// endpointChanged reports whether a write of a Pod can change the endpoints of a Service. Most writes cannot, and
-// recomputing the endpoints is expensive because it visits all Pods of the Service.
+// endpointChanged reports whether a write of a Pod can change the endpoints of a Service. The parameter old is the
+// previous version of the Pod, or nil, and the flag gone marks a deletion. The check avoids needless recomputation of
+// endpoints, which may visit all Pods of the Service.
 func endpointChanged(old, pod *corev1.Pod, gone bool) bool {
 	if old == nil || gone {
 		return len(pod.Status.PodIPs) > 0

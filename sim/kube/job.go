@@ -74,8 +74,8 @@ func (s *workloadSync) syncJob(job *batchv1.Job) {
 	}
 }
 
-// addJobFields sets the fields that the Job controller adds to a new Pod: labels, deadline, restart policy and, for an
-// indexed Job, the completion index.
+// addJobFields fills in the Job-specific fields of a new Pod: labels, deadline and restart policy. For an indexed Job,
+// it also sets the completion index and the hostname.
 func (s *workloadSync) addJobFields(job *batchv1.Job, pod *corev1.Pod) {
 	pod.Labels["job-name"] = job.Name
 	pod.Labels[batchv1.JobNameLabel] = job.Name

@@ -18,7 +18,8 @@ import (
 // Kind is the kind of a Kubernetes object as written in manifests, such as Service, Pod or Egress.
 type Kind string
 
-// The kinds that have an effect in the simulated cluster. All others are only stored.
+// These constants name the kinds that the simulated cluster acts on. Objects of all other accepted kinds, such as
+// ConfigMap, are only stored.
 const (
 	KindService        Kind = "Service"
 	KindEndpointSlice  Kind = "EndpointSlice"

@@ -135,12 +135,12 @@ func familyName(v6 bool) string {
 func (c *Cluster) Version() uint64 { return c.version }
 
 // AddObserver registers the function f to be called for every write of an object, in order. The call happens before any
-// watch delivers the write. The function must not call the Cluster.
+// watch delivers the write. The function f must not call methods of the Cluster.
 func (c *Cluster) AddObserver(f func(Event)) { c.observers = append(c.observers, f) }
 
 // DeletedSince returns, in order, the deletions of objects of a kind that happened after the given resource version.
-// The result complete is false if some of these deletions are no longer in the history. A watch that starts at that
-// version has then expired.
+// The boolean result is false if the history of deletions does not reach back to that version. A watch that starts at
+// that version has then expired.
 func (c *Cluster) DeletedSince(kind Kind, version uint64) (deleted []Event, complete bool) {
 	t, err := c.table(kind)
 	if err != nil {
@@ -181,8 +181,8 @@ func (c *Cluster) List(kind Kind) []runtime.Object {
 	return out
 }
 
-// finishWrite runs the controllers, and then calls Config.Wake if a watch has new events. Every exported method that
-// writes objects must end with it. The exception is Put, whose caller calls Sync.
+// finishWrite runs the controllers, and then calls Config.Wake if a watch has new events. Exported methods that write
+// objects must call finishWrite before they return. Only Put does not, and relies on its caller to call Sync.
 func (c *Cluster) finishWrite() {
 	c.runControllers()
 	if c.needsWake && c.cfg.Wake != nil {

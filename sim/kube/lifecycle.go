@@ -27,7 +27,8 @@ const (
 )
 
 const (
-	// DefaultRunFor is how long the Pod of a Job or of a Helm hook runs.
+	// DefaultRunFor is the running time of a Pod that exits by itself but has no RunForAnnotation, such as the Pod of a
+	// Job or of a Helm hook.
 	DefaultRunFor = 5 * time.Second
 	// Forever is the value of RunForAnnotation for processes that never exit.
 	Forever = "forever"
@@ -89,7 +90,7 @@ func LifeOf(pod *corev1.Pod) Life {
 }
 
 // UnknownProbePort returns a message if a startup or readiness probe of container c uses a port name that the container
-// does not declare. Such a probe never succeeds. Otherwise, the result is "".
+// does not declare. Such a probe never succeeds. The result is "" if the container has no such probe.
 func UnknownProbePort(c *corev1.Container) string {
 	for _, p := range []struct {
 		field string
@@ -114,20 +115,20 @@ func UnknownProbePort(c *corev1.Container) string {
 	return ""
 }
 
-// firstSuccess returns the time at which probe p first reaches its success threshold. The parameter from is the
-// earliest time at which probing may begin, and is the result if p is nil. The parameter listens is the time at which
-// the container starts listening. All times count from the start of the container.
-func firstSuccess(p *corev1.Probe, from, listens time.Duration) time.Duration {
+// firstSuccess returns the time at which probe p first reaches its success threshold. Probing begins no earlier than
+// probingStart, and attempts fail until the container starts listening at listenTime. If p is nil, the result is
+// probingStart. All times count from the start of the container.
+func firstSuccess(p *corev1.Probe, probingStart, listenTime time.Duration) time.Duration {
 	if p == nil {
-		return from
+		return probingStart
 	}
 	period := defaultProbePeriod
 	if p.PeriodSeconds > 0 {
 		period = seconds(int64(p.PeriodSeconds))
 	}
-	at := max(from, seconds(int64(p.InitialDelaySeconds)))
-	if at < listens {
-		at += (listens - at + period - 1) / period * period
+	at := max(probingStart, seconds(int64(p.InitialDelaySeconds)))
+	if at < listenTime {
+		at += (listenTime - at + period - 1) / period * period
 	}
 	return min(maxDelay, at+time.Duration(min(max(p.SuccessThreshold, 1)-1, 100))*period)
 }

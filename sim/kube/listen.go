@@ -69,21 +69,21 @@ func ContainerPorts(c *corev1.Container) []PodPort {
 	return ports
 }
 
-// ContainerOf finds the container that listens on the given port, and returns its entry in the slice containers. It
-// prefers a container that declares the port to a container that only uses it, for example in a probe. The result known
-// is false if no container has the port.
-func ContainerOf(containers []Stop, port PodPort) (owner Stop, known bool) {
+// ContainerOf returns the entry of the slice containers whose container listens on the given port. It prefers a
+// container that declares the port to a container that only uses the port, for example in a probe. It returns false if
+// no container listens on the port.
+func ContainerOf(containers []Stop, port PodPort) (owner Stop, ok bool) {
 	for _, s := range containers {
 		declared := corev1.Container{Ports: s.Container.Ports}
 		if slices.Contains(ContainerPorts(&declared), port) {
 			return s, true
 		}
-		if !known && slices.Contains(ContainerPorts(s.Container), port) {
+		if !ok && slices.Contains(ContainerPorts(s.Container), port) {
 			owner = s
-			known = true
+			ok = true
 		}
 	}
-	return owner, known
+	return owner, ok
 }
 
 // DeclaresPorts reports whether any regular container or sidecar of a Pod declares a port. A container that runs

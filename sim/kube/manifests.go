@@ -8,8 +8,8 @@ import (
 	"towtank/internal/lib/manifest"
 )
 
-// Manifest is an object as written in a file, without defaults. Only its YAML syntax, its size and the types of its
-// values have been checked.
+// Manifest is an object as written in a file, without defaults. It has not been validated as the API server would do.
+// ReadManifests checks only the YAML syntax, the size of the object and the types of its values.
 type Manifest struct {
 	Fields map[string]any
 	File   string

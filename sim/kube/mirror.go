@@ -16,7 +16,8 @@ import (
 type legacyEndpoints = corev1.Endpoints
 
 // syncMirror copies the Endpoints object of a Service without a selector into EndpointSlices, like the mirroring
-// controller of kube-controller-manager. It deletes the mirrored slices if mirroring no longer applies.
+// controller of kube-controller-manager. It deletes the mirrored slices if the Service or the Endpoints object is gone,
+// if the Service has a selector, or if the Endpoints object has the skip-mirror label.
 func (c *Cluster) syncMirror(key string) {
 	svc, ok := get[*corev1.Service](c, KindService, key)
 	if !ok {

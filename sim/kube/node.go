@@ -53,8 +53,8 @@ func nodeAddresses(name string, ips []netip.Addr) []corev1.NodeAddress {
 
 func (c *Cluster) now() metav1.Time { return metav1.NewTime(c.cfg.Now().Truncate(time.Second)) }
 
-// RegisterNode registers a node as a kubelet does after a boot. It creates the Node if it is missing, and otherwise
-// updates its addresses and marks it as ready.
+// RegisterNode registers a node as a kubelet does after a boot. If the Node is missing, RegisterNode creates it. If the
+// Node exists, RegisterNode updates the Node's addresses and marks the Node as ready.
 func (c *Cluster) RegisterNode(n NodeConfig) error {
 	o, err := c.Get(KindNode, "", n.Name)
 	if apierrors.IsNotFound(err) {
@@ -73,8 +73,8 @@ func (c *Cluster) RegisterNode(n NodeConfig) error {
 	return c.SetNodeReady(n.Name, true)
 }
 
-// ReportNode updates a Node after its machine has started or stopped. If up is true, it calls RegisterNode. Otherwise
-// it marks the Node as not ready.
+// ReportNode updates a Node after its machine has started or stopped. If the flag up is true, the machine has started,
+// and ReportNode calls RegisterNode. If the flag is false, ReportNode marks the Node as not ready.
 func (c *Cluster) ReportNode(n NodeConfig, up bool) error {
 	if up {
 		return c.RegisterNode(n)

@@ -56,17 +56,17 @@ func hostPorts(spec *corev1.PodSpec) (out []corev1.ContainerPort) {
 	return out
 }
 
-// conflictingHostPort returns one of the wanted host ports that an unfinished Pod on the node already uses. It returns
-// 0 if all wanted ports are free.
-func (c *Cluster) conflictingHostPort(wanted []corev1.ContainerPort, node string) int32 {
-	if len(wanted) == 0 {
+// conflictingHostPort returns a host port from the given ports that an unfinished Pod on the node already uses. It
+// returns 0 if all of the given host ports are free.
+func (c *Cluster) conflictingHostPort(ports []corev1.ContainerPort, node string) int32 {
+	if len(ports) == 0 {
 		return 0
 	}
 	isWildcard := func(ip string) bool { return ip == "" || ip == "0.0.0.0" }
 	for _, key := range c.index.podsByNode[node].sorted() {
 		pod, _ := get[*corev1.Pod](c, KindPod, key)
 		for _, used := range hostPorts(&pod.Spec) {
-			if !hasFinished(pod) && slices.ContainsFunc(wanted, func(p corev1.ContainerPort) bool {
+			if !hasFinished(pod) && slices.ContainsFunc(ports, func(p corev1.ContainerPort) bool {
 				ipsOverlap := isWildcard(p.HostIP) || isWildcard(used.HostIP) || p.HostIP == used.HostIP
 				return p.HostPort == used.HostPort && p.Protocol == used.Protocol && ipsOverlap
 			}) {
@@ -168,10 +168,11 @@ func selectorOf(s *metav1.LabelSelector) labels.Selector {
 	return cmp.Or(out, labels.Nothing())
 }
 
-// place records that the given Pod runs on the named node. It adds the node's topology domain to each affinity term
-// that selects the Pod, and to the Pod's own anti-affinity terms. Finished Pods are ignored.
-func (a *affinityState) place(pod *corev1.Pod, name string) {
-	node, ok := get[*corev1.Node](a.c, KindNode, name)
+// place records in the affinity state that the given Pod runs on the node nodeName. For each term that selects the Pod,
+// it marks the node's topology domain as having a matching Pod. For each of the Pod's own anti-affinity terms, it marks
+// the domain as forbidden. Finished Pods are ignored.
+func (a *affinityState) place(pod *corev1.Pod, nodeName string) {
+	node, ok := get[*corev1.Node](a.c, KindNode, nodeName)
 	if !ok || hasFinished(pod) {
 		return
 	}
@@ -221,8 +222,8 @@ func (a *affinityState) filterFor(pod *corev1.Pod) func(*corev1.Node) string {
 	}
 }
 
-// Admits reports whether the labels, taints and cordon of a node allow a Pod with the given spec to run on the node.
-// Set daemon for a DaemonSet Pod, which gets additional tolerations.
+// Admits reports whether the labels, taints and cordon of a node allow a Pod with the given spec to be scheduled on the
+// node. Pass true as daemon for a DaemonSet Pod, which gets additional tolerations.
 func Admits(node *corev1.Node, spec *corev1.PodSpec, daemon bool) bool {
 	tolerations := spec.Tolerations
 	if daemon {

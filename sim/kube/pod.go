@@ -79,9 +79,9 @@ func (c *Cluster) BindPod(namespace, name, node string) error {
 	return nil
 }
 
-// changePodStatus calls the function f on a copy of the named Pod, and stores the copy if its status has changed. The
-// function must modify only the status. changePodStatus is faster than mutate, because the spec is neither deep-copied
-// nor compared.
+// changePodStatus calls the function f on a copy of a stored Pod, and stores the copy if its status has changed. The
+// function f must modify only the status. changePodStatus is faster than the general helper mutate, because it neither
+// deep-copies nor compares the spec.
 func (c *Cluster) changePodStatus(namespace, name string, f func(*corev1.Pod)) error {
 	old, ok := get[*corev1.Pod](c, KindPod, namespace+"/"+name)
 	if !ok {
@@ -96,8 +96,8 @@ func (c *Cluster) changePodStatus(namespace, name string, f func(*corev1.Pod)) e
 	return nil
 }
 
-// SetPodIPs sets the IP addresses of a Pod. If there are any, it also sets the start time and the host IPs, and the
-// phase becomes Running. Otherwise the phase becomes Pending.
+// SetPodIPs sets the IP addresses of a Pod. If ips is empty, the phase becomes Pending. If ips is not empty, the phase
+// becomes Running, and SetPodIPs also fills in the host IPs and a missing start time.
 func (c *Cluster) SetPodIPs(namespace, name string, ips []netip.Addr) error {
 	defer c.finishWrite()
 	return c.changePodStatus(namespace, name, func(p *corev1.Pod) {
@@ -132,7 +132,8 @@ func (c *Cluster) SetPodIPs(namespace, name string, ips []netip.Addr) error {
 	})
 }
 
-// SetPodReady sets the conditions Ready and ContainersReady of a Pod.
+// SetPodReady sets the conditions Ready and ContainersReady of a Pod. If the Cluster mirrors a real cluster, Ready
+// becomes true only if the Pod's readiness gates have passed.
 func (c *Cluster) SetPodReady(namespace, name string, ready bool) error {
 	defer c.finishWrite()
 	return c.changePodStatus(namespace, name, func(p *corev1.Pod) {
@@ -220,17 +221,17 @@ func ServedPorts(pod *corev1.Pod) []PodPort {
 	return out
 }
 
-// targetPort resolves the target port of the Service port sp to a number. For a target port that is given by name, it
-// calls the function named to get a Pod's port numbers by name and protocol. It returns false if the Pod has no such
-// port.
-func targetPort(sp *corev1.ServicePort, named func() map[PodPort]uint16) (int32, bool) {
+// targetPort resolves the target port of the Service port sp to a number. If the target port is a name, it is looked up
+// in the result of portsByName, which maps a Pod's port names and protocols to numbers. targetPort returns false if the
+// Pod has no such port.
+func targetPort(sp *corev1.ServicePort, portsByName func() map[PodPort]uint16) (int32, bool) {
 	if sp.TargetPort.Type == intstr.Int {
 		if sp.TargetPort.IntVal == 0 {
 			return sp.Port, true
 		}
 		return sp.TargetPort.IntVal, true
 	}
-	port, ok := named()[PodPort{Name: sp.TargetPort.StrVal, Protocol: sp.Protocol}]
+	port, ok := portsByName()[PodPort{Name: sp.TargetPort.StrVal, Protocol: sp.Protocol}]
 	return int32(port), ok
 }
 

@@ -122,7 +122,8 @@ func parseNetwork(p *problems, field, s string) (netip.Prefix, bool) {
 	return netip.Prefix{}, false
 }
 
-// Limits of the CustomResourceDefinition of ClusterNetworkPolicy.
+// These limits come from the CustomResourceDefinitions of the Network Policy API. maxAdminItems is a limit of
+// AdminNetworkPolicy. The other three are limits of ClusterNetworkPolicy.
 const (
 	maxPolicyPriority = 1000
 	maxPolicyItems    = 25  // per list
@@ -142,8 +143,8 @@ type clusterPolicyCheck struct {
 }
 
 // TranslatedAnnotation marks a ClusterNetworkPolicy that was translated from an AdminNetworkPolicy or a
-// BaselineAdminNetworkPolicy. Such a policy may have lists of up to 100 items, as its original API allows, instead of
-// 25.
+// BaselineAdminNetworkPolicy. The lists in such a policy may have up to 100 items, as in the original API. Other
+// ClusterNetworkPolicies are limited to 25 items per list.
 const TranslatedAnnotation = "towtank/translated-from"
 
 func checkClusterPolicy(o *policyv1beta1.ClusterNetworkPolicy) *clusterPolicyCheck {
@@ -185,14 +186,14 @@ func checkClusterPolicy(o *policyv1beta1.ClusterNetworkPolicy) *clusterPolicyChe
 	return c
 }
 
-// exactlyOne adds a problem to p unless exactly one of several alternative fields is set. The parameter at is the path
-// of their parent field. The string names lists the fields, separated by spaces, and the slice set has one boolean for
-// each field.
-func exactlyOne(p *problems, at, names string, set ...bool) {
-	all := strings.Fields(names)
+// exactlyOne adds a problem to p unless exactly one of several alternative fields is set. The string fieldNames lists
+// the fields, separated by spaces, and isSet has one boolean for each field. The problem is reported for parentPath,
+// the path of their parent field.
+func exactlyOne(p *problems, parentPath, fieldNames string, isSet ...bool) {
+	all := strings.Fields(fieldNames)
 	var found []string
 	for i, name := range all {
-		if set[i] {
+		if isSet[i] {
 			found = append(found, name)
 		}
 	}
@@ -202,7 +203,7 @@ func exactlyOne(p *problems, at, names string, set ...bool) {
 	if found == nil {
 		found = []string{"nothing"}
 	}
-	p.addf(at, "found %s, allowed: exactly one of %s", strings.Join(found, " and "), strings.Join(all, ", "))
+	p.addf(parentPath, "found %s, allowed: exactly one of %s", strings.Join(found, " and "), strings.Join(all, ", "))
 }
 
 func (c *clusterPolicyCheck) checkListLength(field string, n, least int) {

@@ -74,10 +74,10 @@ func (e *InvalidError) Status() metav1.Status {
 // problems collects the validation errors of one object.
 type problems struct{ list []Problem }
 
-// invalid adds a problem with the text "found X, allowed: Y" for the given field. X is the value found. Y is the format
-// string allowed, filled in with the remaining arguments.
-func (p *problems) invalid(field string, found any, allowed string, a ...any) {
-	p.addf(field, "found %s, allowed: %s", formatValue(found), fmt.Sprintf(allowed, a...))
+// invalid adds a problem with the text "found X, allowed: Y" for the given field. X is the rejected value. Y is
+// allowedFormat, formatted with the remaining arguments as in fmt.Sprintf.
+func (p *problems) invalid(field string, value any, allowedFormat string, a ...any) {
+	p.addf(field, "found %s, allowed: %s", formatValue(value), fmt.Sprintf(allowedFormat, a...))
 }
 
 // addf adds a problem with a free-form text.

@@ -16,15 +16,16 @@ type sliceCache struct {
 	changedPods set
 }
 
-// repackOnePod updates the Service's EndpointSlices if exactly one Pod has changed since the previous sync. The
-// parameter last is the cache from that sync, and may be nil. This is a fast path that gives the same result as pack
-// without visiting the other Pods. It returns false, and writes nothing, if the caller must use pack instead.
-func (p *packer) repackOnePod(last *sliceCache) bool {
+// repackOnePod updates the Service's EndpointSlices if exactly one Pod has changed since the previous sync. The cache
+// comes from that sync, and may be nil. repackOnePod is a fast path that gives the same result as the method pack,
+// without visiting the other Pods. If the fast path does not apply, it writes nothing and returns false, and the caller
+// must call pack.
+func (p *packer) repackOnePod(cache *sliceCache) bool {
 	hintsDependOnAll := p.svc.Annotations[corev1.AnnotationTopologyMode] != ""
-	if last == nil || len(last.changedPods) != 1 || hintsDependOnAll || !slices.Equal(last.slices, p.existing()) {
+	if cache == nil || len(cache.changedPods) != 1 || hintsDependOnAll || !slices.Equal(cache.slices, p.existing()) {
 		return false
 	}
-	name := last.changedPods.sorted()[0]
+	name := cache.changedPods.sorted()[0]
 	one := *p
 	if pod, ok := get[*corev1.Pod](p.c, KindPod, p.svc.Namespace+"/"+name); ok && isEndpointOf(p.svc, pod) {
 		one.addPods([]*corev1.Pod{pod})
@@ -35,7 +36,7 @@ func (p *packer) repackOnePod(last *sliceCache) bool {
 		if i := slices.IndexFunc(one.groups, func(g *sliceGroup) bool { return g.family == family }); i >= 0 {
 			wanted = one.groups[i]
 		}
-		edit, simple := editFor(last.slices, family, name, wanted)
+		edit, simple := editFor(cache.slices, family, name, wanted)
 		if !simple {
 			return false
 		}
@@ -55,39 +56,41 @@ type sliceEdit struct {
 	endpoints []discoveryv1.Endpoint
 }
 
-// editFor computes the change to a single EndpointSlice that brings the named Pod's endpoint up to date for one IP
-// family. The parameter all holds the Service's existing slices. The group wanted holds only the Pod's desired
-// endpoint, and is nil if the endpoint should be removed.
+// editFor computes the change to a single EndpointSlice that brings the endpoint of the Pod podName up to date for one
+// IP family. svcSlices are the Service's existing EndpointSlices. podGroup holds only the Pod's desired endpoint, and
+// is nil if the endpoint should be removed.
 //
-// The result simple is false if one such edit is not enough. That happens if a slice must be created or deleted, if an
-// empty slice must be filled, or if the endpoint's ports, address or Pod UID have changed.
-func editFor(all []*discoveryv1.EndpointSlice, family corev1.IPFamily, pod string, wanted *sliceGroup) (
-	_ sliceEdit, simple bool,
+// editFor returns false if one such edit is not enough. That happens if a slice must be created or deleted, if an empty
+// slice must be filled, or if the endpoint's ports, address or Pod UID have changed.
+func editFor(svcSlices []*discoveryv1.EndpointSlice, family corev1.IPFamily, podName string, podGroup *sliceGroup) (
+	_ sliceEdit, ok bool,
 ) {
 	var withRoom *discoveryv1.EndpointSlice
-	fits := func(s *discoveryv1.EndpointSlice) bool { return apiequality.Semantic.DeepEqual(s.Ports, wanted.ports) }
-	for _, s := range all {
+	fits := func(s *discoveryv1.EndpointSlice) bool {
+		return apiequality.Semantic.DeepEqual(s.Ports, podGroup.ports)
+	}
+	for _, s := range svcSlices {
 		if s.AddressType != discoveryv1.AddressType(family) {
 			continue
 		}
-		at := slices.IndexFunc(s.Endpoints, func(e discoveryv1.Endpoint) bool { return e.TargetRef.Name == pod })
+		at := slices.IndexFunc(s.Endpoints, func(e discoveryv1.Endpoint) bool { return e.TargetRef.Name == podName })
 		switch {
 		case at < 0:
-			if withRoom == nil && wanted != nil && len(s.Endpoints) < MaxEndpointsPerSlice && fits(s) {
+			if withRoom == nil && podGroup != nil && len(s.Endpoints) < MaxEndpointsPerSlice && fits(s) {
 				withRoom = s
 			}
-		case wanted == nil:
+		case podGroup == nil:
 			return sliceEdit{s, slices.Delete(slices.Clone(s.Endpoints), at, at+1)}, len(s.Endpoints) > 1
-		case !fits(s) || endpointID(s.Endpoints[at]) != endpointID(wanted.endpoints[0]):
+		case !fits(s) || endpointID(s.Endpoints[at]) != endpointID(podGroup.endpoints[0]):
 			return sliceEdit{}, false
-		case sameEndpoint(&s.Endpoints[at], &wanted.endpoints[0]):
+		case sameEndpoint(&s.Endpoints[at], &podGroup.endpoints[0]):
 			return sliceEdit{}, true
 		default:
-			return sliceEdit{s, slices.Concat(s.Endpoints[:at], wanted.endpoints, s.Endpoints[at+1:])}, true
+			return sliceEdit{s, slices.Concat(s.Endpoints[:at], podGroup.endpoints, s.Endpoints[at+1:])}, true
 		}
 	}
 	if withRoom == nil {
-		return sliceEdit{}, wanted == nil
+		return sliceEdit{}, podGroup == nil
 	}
-	return sliceEdit{withRoom, slices.Concat(withRoom.Endpoints, wanted.endpoints)}, len(withRoom.Endpoints) > 0
+	return sliceEdit{withRoom, slices.Concat(withRoom.Endpoints, podGroup.endpoints)}, len(withRoom.Endpoints) > 0
 }

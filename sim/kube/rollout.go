@@ -81,17 +81,17 @@ func (s *workloadSync) countAvailable(pods []*corev1.Pod) (n int) {
 	return n
 }
 
-// splitByTemplate divides the Pods that are neither terminating nor finished into two lists. The list fresh has the
-// Pods that were created from the current template, and the list old has the others.
-func (s *workloadSync) splitByTemplate() (fresh, old []*corev1.Pod) {
+// splitByTemplate divides the workload's Pods into those that were created from the current template, and those that
+// were created from a different template. It omits terminating and finished Pods.
+func (s *workloadSync) splitByTemplate() (upToDate, outdated []*corev1.Pod) {
 	for _, pod := range s.active() {
 		if s.isUpToDate(pod) {
-			fresh = append(fresh, pod)
+			upToDate = append(upToDate, pod)
 		} else {
-			old = append(old, pod)
+			outdated = append(outdated, pod)
 		}
 	}
-	return fresh, old
+	return upToDate, outdated
 }
 
 func countReady(pods []*corev1.Pod) (n int) {
@@ -101,17 +101,17 @@ func countReady(pods []*corev1.Pod) (n int) {
 	return n
 }
 
-// rollingUpdateLimits converts maxSurge and maxUnavailable to numbers of Pods. The parameter want is the desired number
-// of replicas. A percentage is rounded up for maxSurge, and down for maxUnavailable. If both results would be 0, one
-// unavailable Pod is allowed so that the rollout can progress.
-func rollingUpdateLimits(r *appsv1.RollingUpdateDeployment, want int) (surge, unavailable int) {
+// rollingUpdateLimits converts maxSurge and maxUnavailable to numbers of Pods, given the desired number of replicas. A
+// percentage is rounded up for maxSurge, and down for maxUnavailable. If both results would be 0, one unavailable Pod
+// is allowed so that the rollout can progress.
+func rollingUpdateLimits(r *appsv1.RollingUpdateDeployment, replicas int) (surge, unavailable int) {
 	// They cannot fail: the fields were defaulted and validated.
-	surge, _ = intstr.GetScaledValueFromIntOrPercent(r.MaxSurge, want, true)
-	unavailable, _ = intstr.GetScaledValueFromIntOrPercent(r.MaxUnavailable, want, false)
+	surge, _ = intstr.GetScaledValueFromIntOrPercent(r.MaxSurge, replicas, true)
+	unavailable, _ = intstr.GetScaledValueFromIntOrPercent(r.MaxUnavailable, replicas, false)
 	if surge == 0 && unavailable == 0 {
 		unavailable = 1
 	}
-	return surge, min(unavailable, want)
+	return surge, min(unavailable, replicas)
 }
 
 // firstOrdinal returns the number of a StatefulSet's first Pod.
@@ -122,9 +122,11 @@ func firstOrdinal(set *appsv1.StatefulSet) int {
 	return int(set.Spec.Ordinals.Start)
 }
 
-// syncStatefulSet creates the missing Pods of a StatefulSet, and deletes Pods whose ordinals are out of range. It then
-// replaces outdated Pods, from the highest ordinal down. With OrderedReady, each step waits until the other Pods are
-// available.
+// syncStatefulSet creates the missing Pods of a StatefulSet, and deletes Pods whose ordinals are out of range. Unless
+// the update strategy is OnDelete, it then replaces outdated Pods, from the highest ordinal down.
+//
+// With the OrderedReady policy, each step waits until the Pods of the earlier steps are available or gone. However,
+// Pods that have no startup delay and no minReadySeconds are created together.
 func (s *workloadSync) syncStatefulSet(set *appsv1.StatefulSet) {
 	ordered := set.Spec.PodManagementPolicy != appsv1.ParallelPodManagement
 	start := firstOrdinal(set)
@@ -177,12 +179,12 @@ func (s *workloadSync) syncStatefulSet(set *appsv1.StatefulSet) {
 }
 
 // rollStatefulSet replaces outdated Pods of a StatefulSet, from the highest ordinal down to the given partition. It
-// stops once maxUnavailable Pods are replaced or unavailable. The limit is 1 if maxUnavailable is unset, or if the
-// parameter ordered is true, which stands for the OrderedReady policy.
-func (s *workloadSync) rollStatefulSet(set *appsv1.StatefulSet, partition int, ordered bool) {
+// stops once it has replaced, or found unavailable, a total of maxUnavailable Pods. The limit is 1 if maxUnavailable is
+// unset, or if orderedReady is true.
+func (s *workloadSync) rollStatefulSet(set *appsv1.StatefulSet, partition int, orderedReady bool) {
 	start := firstOrdinal(set)
 	limit := 1
-	if maxUnavailable := set.Spec.UpdateStrategy.RollingUpdate.MaxUnavailable; maxUnavailable != nil && !ordered {
+	if maxUnavailable := set.Spec.UpdateStrategy.RollingUpdate.MaxUnavailable; maxUnavailable != nil && !orderedReady {
 		limit, _ = intstr.GetScaledValueFromIntOrPercent(maxUnavailable, len(s.names), false) // it was validated
 	}
 	byName := s.byName()
@@ -198,8 +200,9 @@ func (s *workloadSync) rollStatefulSet(set *appsv1.StatefulSet, partition int, o
 	}
 }
 
-// syncDaemonSet creates the missing Pods of a DaemonSet, and deletes its Pods on nodes that are no longer eligible. It
-// then replaces outdated Pods, leaving at most maxUnavailable nodes without an available Pod.
+// syncDaemonSet creates the missing Pods of a DaemonSet, and deletes its Pods on nodes that are no longer eligible.
+// Unless the update strategy is OnDelete, it then replaces outdated Pods. An available Pod is replaced only while fewer
+// than maxUnavailable nodes lack an available Pod.
 func (s *workloadSync) syncDaemonSet(set *appsv1.DaemonSet) {
 	s.syncDaemonPods()
 	if set.Spec.UpdateStrategy.Type == appsv1.OnDeleteDaemonSetStrategyType {

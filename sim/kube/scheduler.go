@@ -13,8 +13,9 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// schedulePods binds each unbound Pod without schedulingGates to the best feasible node; see nodeFilter and bestNode.
-// It marks Pods that fit on no node as unschedulable.
+// schedulePods binds each unbound Pod to the best feasible node; see nodeFilter and bestNode. It marks Pods that fit on
+// no node as unschedulable. It skips Pods that are terminating, that have schedulingGates, or that the callback
+// Following.Schedules rejects.
 func (c *Cluster) schedulePods() {
 	var waiting []*corev1.Pod
 	for _, key := range c.index.unboundPods.sorted() {
@@ -87,8 +88,8 @@ func (c *Cluster) bind(key, node string) {
 	})
 }
 
-// markUnschedulable sets PodScheduled to false and records a FailedScheduling Event. It does nothing if the Pod already
-// has that condition.
+// markUnschedulable sets the Pod's PodScheduled condition to false, and records a FailedScheduling Event. It does
+// nothing if the Pod already has a PodScheduled condition of any status.
 func (c *Cluster) markUnschedulable(pod *corev1.Pod, nodes []*corev1.Node, a *affinityState) {
 	for i := range pod.Status.Conditions {
 		if pod.Status.Conditions[i].Type == corev1.PodScheduled {
@@ -123,10 +124,10 @@ func (c *Cluster) markUnschedulable(pod *corev1.Pod, nodes []*corev1.Node, a *af
 	})
 }
 
-// bestNode returns the name of the best node for the given Pod, or "" if no node fits. A node fits if the function
-// obstacle returns "" for it. bestNode prefers the node with the fewest Pods of the same controller, then the node with
-// the fewest Pods, and then the oldest node.
-func (c *Cluster) bestNode(pod *corev1.Pod, nodes []*corev1.Node, obstacle func(*corev1.Node) string) string {
+// bestNode returns the name of the best node for the given Pod, or "" if no node fits. A node fits if the filter
+// function returns "" for that node. bestNode prefers the node with the fewest Pods of the same controller, then the
+// node with the fewest Pods, and then the oldest node.
+func (c *Cluster) bestNode(pod *corev1.Pod, nodes []*corev1.Node, filter func(*corev1.Node) string) string {
 	type candidate struct {
 		name         string
 		siblings     int
@@ -139,7 +140,7 @@ func (c *Cluster) bestNode(pod *corev1.Pod, nodes []*corev1.Node, obstacle func(
 	}
 	var best *candidate
 	for _, node := range nodes {
-		if obstacle(node) != "" {
+		if filter(node) != "" {
 			continue
 		}
 		n := &candidate{node.Name, siblings[node.Name], len(c.index.podsByNode[node.Name]), string(node.UID)}
@@ -179,10 +180,10 @@ var nodeOperators = map[corev1.NodeSelectorOperator]selection.Operator{
 }
 
 // matchTerm reports whether a node's labels meet all requirements. A malformed requirement is never met.
-func matchTerm(requirements []corev1.NodeSelectorRequirement, set map[string]string) bool {
+func matchTerm(requirements []corev1.NodeSelectorRequirement, nodeLabels map[string]string) bool {
 	for _, r := range requirements {
 		req, err := labels.NewRequirement(r.Key, nodeOperators[r.Operator], r.Values)
-		if err != nil || !req.Matches(labels.Set(set)) {
+		if err != nil || !req.Matches(labels.Set(nodeLabels)) {
 			return false
 		}
 	}
@@ -198,8 +199,8 @@ func nodeReady(node *corev1.Node) bool {
 	return false
 }
 
-// ignoredSchedulingFields returns the names of the fields in the Pod spec that are set, but that the simulated
-// scheduler ignores by default. A real scheduler would obey them.
+// ignoredSchedulingFields returns which of the fields topologySpreadConstraints and runtimeClassName the Pod spec sets.
+// The simulated scheduler ignores these fields by default, but they can restrict the choice of nodes in a real cluster.
 func ignoredSchedulingFields(spec *corev1.PodSpec) []string {
 	var out []string
 	if len(spec.TopologySpreadConstraints) > 0 {

@@ -9,24 +9,24 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// admitService prepares Service s for storage as the API server does. old is the stored version, or nil for a new
-// Service. admitService fills in defaults, keeps the addresses and ports allocated to the stored version, and clears
-// fields that no longer apply after a change of type. It then validates the Service, and allocates any missing cluster
-// IPs and node ports.
-func (c *Cluster) admitService(old, s *corev1.Service) []Problem {
+// admitService prepares Service s for storage as the API server does. oldSvc is the stored version, or nil for a new
+// Service. admitService fills in defaults, keeps the addresses and ports allocated to oldSvc, and clears fields that no
+// longer apply after a change of type. It then validates the Service, and allocates any missing cluster IPs and node
+// ports.
+func (c *Cluster) admitService(oldSvc, s *corev1.Service) []Problem {
 	defaultService(s)
-	if old != nil {
-		keepAllocated(old, s)
-		dropUnneeded(old, s)
+	if oldSvc != nil {
+		keepAllocated(oldSvc, s)
+		dropUnneeded(oldSvc, s)
 	}
 	if s.Spec.ClusterIP != "" && len(s.Spec.ClusterIPs) == 0 {
 		s.Spec.ClusterIPs = []string{s.Spec.ClusterIP}
 	}
 	p := &problems{}
-	c.defaultFamilies(old, s, p)
-	c.validateService(old, s, p)
+	c.defaultFamilies(oldSvc, s, p)
+	c.validateService(oldSvc, s, p)
 	if len(p.list) == 0 {
-		c.allocate(old, s, p)
+		c.allocate(oldSvc, s, p)
 	}
 	return p.list
 }
@@ -54,22 +54,22 @@ func externallyAccessible(s *corev1.Service) bool {
 	return hasNodePorts(s) || (s.Spec.Type == corev1.ServiceTypeClusterIP && len(s.Spec.ExternalIPs) > 0)
 }
 
-// keepAllocated copies allocated values from the stored Service old to its update s, if the update omits them. These
-// values are the cluster IPs, the node ports (matched by port name) and the health check node port.
-func keepAllocated(old, s *corev1.Service) {
-	if hasClusterIP(old) && hasClusterIP(s) {
+// keepAllocated copies allocated values from the stored Service oldSvc to its new version s, if s needs but omits them.
+// These values are the cluster IPs, the node ports (matched by port name) and the health check node port.
+func keepAllocated(oldSvc, s *corev1.Service) {
+	if hasClusterIP(oldSvc) && hasClusterIP(s) {
 		if s.Spec.ClusterIP == "" {
-			s.Spec.ClusterIP = old.Spec.ClusterIP
+			s.Spec.ClusterIP = oldSvc.Spec.ClusterIP
 		}
-		if len(s.Spec.ClusterIPs) == 0 && s.Spec.ClusterIP == old.Spec.ClusterIP {
-			s.Spec.ClusterIPs = slices.Clone(old.Spec.ClusterIPs)
+		if len(s.Spec.ClusterIPs) == 0 && s.Spec.ClusterIP == oldSvc.Spec.ClusterIP {
+			s.Spec.ClusterIPs = slices.Clone(oldSvc.Spec.ClusterIPs)
 		}
 	}
-	if allocatesNodePorts(old) && allocatesNodePorts(s) {
-		keepNodePorts(old, s)
+	if allocatesNodePorts(oldSvc) && allocatesNodePorts(s) {
+		keepNodePorts(oldSvc, s)
 	}
-	if hasHealthPort(old) && hasHealthPort(s) && s.Spec.HealthCheckNodePort == 0 {
-		s.Spec.HealthCheckNodePort = old.Spec.HealthCheckNodePort
+	if hasHealthPort(oldSvc) && hasHealthPort(s) && s.Spec.HealthCheckNodePort == 0 {
+		s.Spec.HealthCheckNodePort = oldSvc.Spec.HealthCheckNodePort
 	}
 }
 
@@ -96,26 +96,26 @@ func nodePortsOf(s *corev1.Service) map[int32]bool {
 	return out
 }
 
-// dropUnneeded clears the defaulted and allocated fields that no longer apply when the Service old is updated to s.
-// This lets a patch change spec.type alone. A field is kept if the update gives it a new value. Fields that only users
-// set, such as loadBalancerSourceRanges, are also kept, and may then fail validation.
-func dropUnneeded(old, s *corev1.Service) {
-	if hasClusterIP(old) && !hasClusterIP(s) {
-		ipUnchanged := s.Spec.ClusterIP == "" || s.Spec.ClusterIP == old.Spec.ClusterIP
-		ipsUnchanged := len(s.Spec.ClusterIPs) == 0 || slices.Equal(s.Spec.ClusterIPs, old.Spec.ClusterIPs)
+// dropUnneeded clears the defaulted and allocated fields of Service s that applied to its stored version oldSvc, but no
+// longer apply. A patch can therefore change spec.type alone. A field is kept if the update gives it a new value.
+// Fields that only users set, such as loadBalancerSourceRanges, are also kept, and may then fail validation.
+func dropUnneeded(oldSvc, s *corev1.Service) {
+	if hasClusterIP(oldSvc) && !hasClusterIP(s) {
+		ipUnchanged := s.Spec.ClusterIP == "" || s.Spec.ClusterIP == oldSvc.Spec.ClusterIP
+		ipsUnchanged := len(s.Spec.ClusterIPs) == 0 || slices.Equal(s.Spec.ClusterIPs, oldSvc.Spec.ClusterIPs)
 		if ipUnchanged && ipsUnchanged {
 			s.Spec.ClusterIP = ""
 			s.Spec.ClusterIPs = nil
 		}
-		if slices.Equal(s.Spec.IPFamilies, old.Spec.IPFamilies) {
+		if slices.Equal(s.Spec.IPFamilies, oldSvc.Spec.IPFamilies) {
 			s.Spec.IPFamilies = nil
 		}
-		if ptr.Equal(s.Spec.IPFamilyPolicy, old.Spec.IPFamilyPolicy) {
+		if ptr.Equal(s.Spec.IPFamilyPolicy, oldSvc.Spec.IPFamilyPolicy) {
 			s.Spec.IPFamilyPolicy = nil
 		}
 	}
-	if hasNodePorts(old) && !hasNodePorts(s) {
-		had := nodePortsOf(old)
+	if hasNodePorts(oldSvc) && !hasNodePorts(s) {
+		had := nodePortsOf(oldSvc)
 		isNew := func(p corev1.ServicePort) bool { return p.NodePort != 0 && !had[p.NodePort] }
 		if !slices.ContainsFunc(s.Spec.Ports, isNew) {
 			for i := range s.Spec.Ports {
@@ -123,22 +123,22 @@ func dropUnneeded(old, s *corev1.Service) {
 			}
 		}
 	}
-	if hasHealthPort(old) && !hasHealthPort(s) && s.Spec.HealthCheckNodePort == old.Spec.HealthCheckNodePort {
+	if hasHealthPort(oldSvc) && !hasHealthPort(s) && s.Spec.HealthCheckNodePort == oldSvc.Spec.HealthCheckNodePort {
 		s.Spec.HealthCheckNodePort = 0
 	}
-	if externallyAccessible(old) && !externallyAccessible(s) &&
-		s.Spec.ExternalTrafficPolicy == old.Spec.ExternalTrafficPolicy {
+	if externallyAccessible(oldSvc) && !externallyAccessible(s) &&
+		s.Spec.ExternalTrafficPolicy == oldSvc.Spec.ExternalTrafficPolicy {
 		s.Spec.ExternalTrafficPolicy = ""
 	}
 	if s.Spec.Type == corev1.ServiceTypeLoadBalancer {
 		return
 	}
 	s.Status.LoadBalancer = corev1.LoadBalancerStatus{}
-	if old.Spec.Type == corev1.ServiceTypeLoadBalancer {
-		if ptr.Equal(s.Spec.AllocateLoadBalancerNodePorts, old.Spec.AllocateLoadBalancerNodePorts) {
+	if oldSvc.Spec.Type == corev1.ServiceTypeLoadBalancer {
+		if ptr.Equal(s.Spec.AllocateLoadBalancerNodePorts, oldSvc.Spec.AllocateLoadBalancerNodePorts) {
 			s.Spec.AllocateLoadBalancerNodePorts = nil
 		}
-		if ptr.Equal(s.Spec.LoadBalancerClass, old.Spec.LoadBalancerClass) {
+		if ptr.Equal(s.Spec.LoadBalancerClass, oldSvc.Spec.LoadBalancerClass) {
 			s.Spec.LoadBalancerClass = nil
 		}
 	}
@@ -196,8 +196,9 @@ func (c *Cluster) clusterFamilies() []corev1.IPFamily {
 	return f
 }
 
-// defaultFamilies fills in ipFamilyPolicy and ipFamilies, and adds a problem if the policy cannot be met. It derives
-// the families from the cluster IPs if the user specifies any, and otherwise from the families of the cluster.
+// defaultFamilies fills in ipFamilyPolicy and ipFamilies of Service s, and adds a problem to p if the policy cannot be
+// met. Missing families are derived from the cluster IPs that the user has specified, or else from the families of the
+// cluster. The parameter old is the stored version, or nil.
 func (c *Cluster) defaultFamilies(old, s *corev1.Service, p *problems) {
 	if !hasClusterIP(s) {
 		return
@@ -270,10 +271,10 @@ func otherFamily(f corev1.IPFamily) corev1.IPFamily {
 }
 
 // allocate picks the cluster IPs and node ports that Service s leaves unspecified, and reserves all of the Service's
-// addresses and ports. old is the stored version, or nil; addresses and ports that only the stored version used are
-// freed. If a pool is exhausted, allocate adds a problem to p and changes no pool.
-func (c *Cluster) allocate(old, s *corev1.Service, p *problems) {
-	had, hadPorts := allocated(old)
+// addresses and ports. oldSvc is the stored version, or nil. Addresses and ports that only oldSvc used are freed. If a
+// pool is exhausted, allocate adds a problem to p and changes no pool.
+func (c *Cluster) allocate(oldSvc, s *corev1.Service, p *problems) {
+	had, hadPorts := allocated(oldSvc)
 	lastPicked := make(map[*addressPool]netip.Addr) // the last address picked from each pool
 	lastPickedPort := c.nodePorts.last
 	if hasClusterIP(s) && s.Spec.ClusterIP != corev1.ClusterIPNone {
@@ -296,7 +297,7 @@ func (c *Cluster) allocate(old, s *corev1.Service, p *problems) {
 		taken := nodePortsOf(s)
 		for i := range s.Spec.Ports {
 			port := &s.Spec.Ports[i]
-			if old == nil && port.NodePort == 0 {
+			if oldSvc == nil && port.NodePort == 0 {
 				// On creation, but not on update, ports with the same number share a node port across protocols.
 				same := func(o corev1.ServicePort) bool { return o.Port == port.Port && o.NodePort != 0 }
 				if i := slices.IndexFunc(s.Spec.Ports, same); i >= 0 {

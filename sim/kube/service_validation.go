@@ -13,13 +13,13 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// validateService validates Service s after its defaults were filled in, and adds any problems to p. old is the stored
-// version, or nil for a new Service.
-func (c *Cluster) validateService(old, s *corev1.Service, p *problems) {
+// validateService validates Service s after its defaults were filled in, and adds any problems to p. oldSvc is the
+// stored version, or nil for a new Service.
+func (c *Cluster) validateService(oldSvc, s *corev1.Service, p *problems) {
 	oneOf(p, "spec.type", s.Spec.Type, corev1.ServiceTypeClusterIP, corev1.ServiceTypeNodePort,
 		corev1.ServiceTypeLoadBalancer, corev1.ServiceTypeExternalName)
-	c.validateClusterIPs(old, s, p)
-	c.validatePorts(old, s, p)
+	c.validateClusterIPs(oldSvc, s, p)
+	c.validatePorts(oldSvc, s, p)
 	validateSelector(p, "spec.selector", s.Spec.Selector)
 	oneOf(p, "spec.sessionAffinity", s.Spec.SessionAffinity, corev1.ServiceAffinityNone, corev1.ServiceAffinityClientIP)
 	if a := s.Spec.SessionAffinityConfig; a != nil && a.ClientIP != nil && a.ClientIP.TimeoutSeconds != nil {
@@ -27,11 +27,11 @@ func (c *Cluster) validateService(old, s *corev1.Service, p *problems) {
 			p.invalid("spec.sessionAffinityConfig.clientIP.timeoutSeconds", n, "1 to 86400")
 		}
 	}
-	c.validateTrafficPolicies(old, s, p)
+	c.validateTrafficPolicies(oldSvc, s, p)
 	for i, ip := range s.Spec.ExternalIPs {
 		parseNonSpecialIP(p, fmt.Sprintf("spec.externalIPs[%d]", i), ip)
 	}
-	validateLoadBalancerFields(old, s, p)
+	validateLoadBalancerFields(oldSvc, s, p)
 	if d := s.Spec.TrafficDistribution; d != nil {
 		oneOf(p, "spec.trafficDistribution", *d,
 			corev1.ServiceTrafficDistributionPreferClose, corev1.ServiceTrafficDistributionPreferSameZone,
@@ -114,14 +114,14 @@ func (c *Cluster) validateTrafficPolicies(old, s *corev1.Service, p *problems) {
 	}
 }
 
-// validateNodePort adds a problem to p if port n is outside the node port range, or if another Service has it. old is
-// the stored version of the Service being validated, or nil.
-func (c *Cluster) validateNodePort(old *corev1.Service, field string, n int32, p *problems) {
+// validateNodePort adds a problem to p if port n is outside the node port range, or if another Service uses the port.
+// oldSvc is the stored version of the Service being validated, or nil.
+func (c *Cluster) validateNodePort(oldSvc *corev1.Service, field string, n int32, p *problems) {
 	if !c.nodePorts.contains(n) {
 		p.invalid(field, n, "%d to %d", c.nodePorts.from, c.nodePorts.to)
 		return
 	}
-	if _, own := allocated(old); c.nodePorts.used[n] && !own[n] {
+	if _, own := allocated(oldSvc); c.nodePorts.used[n] && !own[n] {
 		p.addf(field, "found %d, which another Service has", n)
 	}
 }
@@ -175,11 +175,11 @@ func (c *Cluster) validateClusterIPs(old, s *corev1.Service, p *problems) {
 	}
 }
 
-// validateRequestedIPs validates the cluster IPs that Service s specifies. Each IP must match its entry in
-// spec.ipFamilies. It must also be a free address of a Service network, or already belong to old, the stored version of
-// the Service.
-func (c *Cluster) validateRequestedIPs(old, s *corev1.Service, p *problems) {
-	hadIPs, _ := allocated(old)
+// validateRequestedIPs validates the cluster IPs that Service s specifies. Each IP must have the family of its entry in
+// spec.ipFamilies. Each IP must also be a free address of a Service network, or already belong to oldSvc, the stored
+// version of the Service.
+func (c *Cluster) validateRequestedIPs(oldSvc, s *corev1.Service, p *problems) {
+	hadIPs, _ := allocated(oldSvc)
 	for i, ip := range s.Spec.ClusterIPs {
 		field := fmt.Sprintf("spec.clusterIPs[%d]", i)
 		if i == 0 {
@@ -203,7 +203,8 @@ func (c *Cluster) validateRequestedIPs(old, s *corev1.Service, p *problems) {
 	}
 }
 
-// validateClusterIPUpdate rejects an update that changes a cluster IP or the primary IP family of a Service.
+// validateClusterIPUpdate rejects an update that changes an existing cluster IP of a Service. Unless the Service is
+// headless, it also rejects a change of the primary IP family.
 func validateClusterIPUpdate(old, s *corev1.Service, p *problems) {
 	headless := s.Spec.ClusterIP == corev1.ClusterIPNone
 	if old.Spec.ClusterIP != "" && s.Spec.ClusterIP != old.Spec.ClusterIP {
@@ -310,8 +311,8 @@ func validateLoadBalancerStatus(s *corev1.Service, p *problems) {
 	}
 }
 
-// parseIP parses s as an IP address. If s is invalid, or has a form that Kubernetes rejects, it adds a problem and
-// returns false.
+// parseIP parses s as an IP address. If s is invalid, or has a form that Kubernetes rejects, parseIP adds a problem to
+// p and returns false.
 func parseIP(p *problems, field, s string) (netip.Addr, bool) {
 	if !isIP(s) {
 		p.invalid(field, s, "an IP address")

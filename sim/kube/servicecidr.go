@@ -8,8 +8,9 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 )
 
-// admitServiceCIDR validates a ServiceCIDR. old is the stored version, or nil for a new object. The networks of a new
-// and valid ServiceCIDR become available for cluster IP allocation.
+// admitServiceCIDR validates the ServiceCIDR o, and adds any problems to p. The parameter old is the stored version, or
+// nil for a new object. If o is new and valid, admitServiceCIDR also makes its networks available for cluster IP
+// allocation.
 func (c *Cluster) admitServiceCIDR(old, o *networkingv1.ServiceCIDR, p *problems) {
 	if old != nil {
 		validateImmutable(p, "spec.cidrs", old.Spec.CIDRs, o.Spec.CIDRs)

@@ -7,16 +7,19 @@ import (
 	"strings"
 )
 
-// Limits of an object in a manifest. A real API server refuses most objects of this size too, because etcd stores at
-// most 1.5 MiB.
+// These constants limit the number of entries in the lists and maps of one object in a manifest. A real API server
+// refuses most objects of this size too, because etcd stores at most 1.5 MiB.
 const (
 	maxEntries    = 20_000  // of one list or map
 	maxAllEntries = 100_000 // of all lists together
 )
 
 // checkSize returns a Problem if the manifest has a list or map with too many entries, or too many list entries in
-// total. Otherwise it returns nil. It skips objects of unknown kinds, unless they look like network policies, routes or
-// workloads.
+// total. It returns nil if the manifest is within the limits. It checks only:
+//
+//   - kinds that the simulated API server accepts
+//   - Ingresses, and kinds whose names end in "NetworkPolicy" or "Route"
+//   - objects with a spec.template or a spec.jobTemplate
 func (m *Manifest) checkSize() *Problem {
 	kind, _ := m.Fields["kind"].(string)
 	spec, _ := m.Fields["spec"].(map[string]any)

@@ -87,8 +87,8 @@ func hasLabel(labels map[string]string, key, value string) bool {
 	return ok && v == value
 }
 
-// packer distributes the endpoints of one Service over EndpointSlices. An existing endpoint stays in its slice, so a
-// change to one endpoint rewrites only one slice.
+// packer distributes the endpoints of one Service over EndpointSlices. An existing endpoint stays in its slice as long
+// as its ports are unchanged, so that few slices need to be rewritten.
 type packer struct {
 	c         *Cluster
 	svc       *corev1.Service
@@ -160,7 +160,8 @@ func (p *packer) addPod(family corev1.IPFamily, pod *corev1.Pod) {
 	g.endpoints = append(g.endpoints, e)
 }
 
-// zoneOf returns the topology zone of the named node, or nil if the node has no zone label.
+// zoneOf returns the topology zone of the node with the given name. It returns nil if the node does not exist or has no
+// zone label.
 func (c *Cluster) zoneOf(node string) *string {
 	if n, ok := get[*corev1.Node](c, KindNode, node); ok && n.Labels[corev1.LabelTopologyZone] != "" {
 		return ptr.To(n.Labels[corev1.LabelTopologyZone])
@@ -184,8 +185,9 @@ func endpointPorts(svc *corev1.Service, pod *corev1.Pod) []discoveryv1.EndpointP
 }
 
 // setHints gives each ready endpoint a topology hint for its own zone, and with PreferSameNode also for its own node.
-// It does so only if the Service's spec.trafficDistribution or topology-mode annotation requests hints. As in
-// Kubernetes, the annotation only applies if every ready endpoint has a zone.
+// It does so only if the Service's spec.trafficDistribution or topology-mode annotation requests hints. If only the
+// annotation requests them, a ready endpoint without a zone disables the hints for all endpoints with the same IP
+// family and ports.
 func (p *packer) setHints() {
 	distribution := ptr.Deref(p.svc.Spec.TrafficDistribution, "")
 	mode := p.svc.Annotations[corev1.AnnotationTopologyMode]
@@ -279,11 +281,11 @@ func (p *packer) hasEndpoints(family corev1.IPFamily) bool {
 	return slices.ContainsFunc(p.groups, func(g *sliceGroup) bool { return g.family == family && len(g.endpoints) > 0 })
 }
 
-// packGroup writes the EndpointSlices for a group of endpoints with the same IP family and ports. Each existing slice
-// that it reuses is added to the set taken. Existing endpoints stay in their slices. New endpoints go first into slices
+// packGroup writes the EndpointSlices for a group of endpoints with the same IP family and ports. It adds each existing
+// slice that it reuses to reusedSlices. Existing endpoints stay in their slices. New endpoints go first into slices
 // that must be written anyway, then into other slices with room, and then into new slices.
 func (p *packer) packGroup(g *sliceGroup, existing []*discoveryv1.EndpointSlice,
-	taken map[*discoveryv1.EndpointSlice]bool) {
+	reusedSlices map[*discoveryv1.EndpointSlice]bool) {
 	wanted := make(map[string]discoveryv1.Endpoint, len(g.endpoints))
 	var order []string
 	for _, e := range g.endpoints {
@@ -301,7 +303,7 @@ func (p *packer) packGroup(g *sliceGroup, existing []*discoveryv1.EndpointSlice,
 	var plans []*plan
 	for _, s := range existing {
 		reusable := apiequality.Semantic.DeepEqual(s.Ports, g.ports) || len(s.Endpoints) == 0
-		if taken[s] || s.AddressType != discoveryv1.AddressType(g.family) || !reusable {
+		if reusedSlices[s] || s.AddressType != discoveryv1.AddressType(g.family) || !reusable {
 			continue
 		}
 		pl := &plan{slice: s}
@@ -346,7 +348,7 @@ func (p *packer) packGroup(g *sliceGroup, existing []*discoveryv1.EndpointSlice,
 			continue // the slice is deleted, unless packFamily needs an empty one
 		}
 		if pl.slice != nil {
-			taken[pl.slice] = true
+			reusedSlices[pl.slice] = true
 			if !pl.changed && maps.Equal(pl.slice.Labels, p.labels()) {
 				continue
 			}
@@ -377,7 +379,7 @@ func sameHints(a, b *discoveryv1.EndpointHints) bool {
 }
 
 // endpointID returns a key that identifies an endpoint regardless of its conditions. The key consists of the endpoint's
-// addresses and the UID of its Pod.
+// addresses and, if the endpoint refers to a Pod, the UID of that Pod.
 func endpointID(e discoveryv1.Endpoint) string {
 	id := strings.Join(e.Addresses, ",")
 	if e.TargetRef != nil {
@@ -416,8 +418,8 @@ func (p *packer) write(old *discoveryv1.EndpointSlice, g *sliceGroup, endpoints 
 	p.c.add(t, s)
 }
 
-// labels returns the labels for an EndpointSlice: the labels of the Service, plus the service-name, managed-by and
-// headless labels.
+// labels returns the labels for an EndpointSlice: the labels of the Service, plus the service-name and managed-by
+// labels. For a headless Service, it adds the headless label.
 func (p *packer) labels() map[string]string {
 	labels := make(map[string]string, len(p.svc.Labels)+3)
 	for k, v := range p.svc.Labels {

@@ -8,8 +8,8 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// RespectSpread makes the scheduler obey topologySpreadConstraints with DoNotSchedule. That is not the default, because
-// the nodes of a scenario rarely have the labels that such constraints need.
+// RespectSpread makes the scheduler obey topologySpreadConstraints with DoNotSchedule. By default, the scheduler
+// ignores these constraints, because simulated nodes rarely have the labels that the constraints need.
 func (c *Cluster) RespectSpread() { c.respectsSpread = true }
 
 // spreadFilter returns a function that checks a node against the Pod's topology spread constraints. That function
@@ -53,11 +53,11 @@ func (c *Cluster) spreadFilter(pod *corev1.Pod) func(*corev1.Node) string {
 	}
 }
 
-// podsByDomain counts Pods in each topology domain that is eligible under the spread constraint t. The parameter
-// incoming is the Pod being scheduled. A Pod counts if it is in the same namespace, matches the selector s, and is
-// neither terminating nor finished.
+// podsByDomain counts Pods in each topology domain that is eligible under the spread constraint t of newPod, the Pod
+// being scheduled. A Pod counts if it is in the namespace of newPod, matches the selector s, and is neither terminating
+// nor finished.
 func (c *Cluster) podsByDomain(
-	incoming *corev1.Pod, t *corev1.TopologySpreadConstraint, s labels.Selector,
+	newPod *corev1.Pod, t *corev1.TopologySpreadConstraint, s labels.Selector,
 ) map[string]int {
 	const honor = corev1.NodeInclusionPolicyHonor
 	honorsAffinity := ptr.Deref(t.NodeAffinityPolicy, honor) == honor
@@ -66,16 +66,16 @@ func (c *Cluster) podsByDomain(
 	for _, name := range c.tables[KindNode].keys() {
 		node, _ := get[*corev1.Node](c, KindNode, name)
 		domain, ok := node.Labels[t.TopologyKey]
-		if !ok || (honorsAffinity && !selectsNode(&incoming.Spec, node)) {
+		if !ok || (honorsAffinity && !selectsNode(&newPod.Spec, node)) {
 			continue
 		}
-		if honorsTaints && untoleratedTaint(incoming.Spec.Tolerations, node, false) != nil {
+		if honorsTaints && untoleratedTaint(newPod.Spec.Tolerations, node, false) != nil {
 			continue
 		}
 		counts[domain] += 0
 		for _, key := range c.index.podsByNode[name].sorted() {
 			pod, _ := get[*corev1.Pod](c, KindPod, key)
-			if pod.Namespace == incoming.Namespace && pod.DeletionTimestamp == nil && !hasFinished(pod) &&
+			if pod.Namespace == newPod.Namespace && pod.DeletionTimestamp == nil && !hasFinished(pod) &&
 				s.Matches(labels.Set(pod.Labels)) {
 				counts[domain]++
 			}

@@ -190,8 +190,8 @@ func kindName(o object) Kind {
 	return ""
 }
 
-// notify passes a write of object o on to the indexes, the observers and the watch streams. old is the previous
-// version, or nil for a new object.
+// notify passes a write of object o on to the indexes, the observers and the watch streams. The parameter old is the
+// previous version of o, or nil for a new object.
 func (c *Cluster) notify(t *table, typ EventType, key string, old, o object) {
 	c.updateIndexes(t.info.kind, typ, key, old, o)
 	e := Event{Type: typ, Kind: t.info.kind, Key: key, Object: o}
@@ -234,8 +234,8 @@ func (c *Cluster) storedForUpdate(o runtime.Object) (*table, object, error) {
 }
 
 // Create stores a copy of o with the defaults filled in, and returns the copy. It returns an *InvalidError if o is
-// invalid. Other errors are StatusErrors: AlreadyExists, NotFound if the Namespace does not exist, or Forbidden if the
-// Namespace is terminating.
+// invalid, and a plain error if the kind of o is unknown. It can also return these StatusErrors: AlreadyExists,
+// NotFound if the Namespace does not exist, and Forbidden if the Namespace is terminating.
 func (c *Cluster) Create(o runtime.Object) (runtime.Object, error) {
 	defer c.finishWrite()
 	info, err := kindOf(o)
@@ -322,9 +322,11 @@ func (c *Cluster) UpdateStatus(o runtime.Object) (runtime.Object, error) {
 	return c.replace(t, old, n), nil
 }
 
-// Delete deletes an object and the objects that it owns. Deleting a Namespace deletes all objects in it immediately. In
-// other cases a running Pod may terminate gracefully first; see Lingers. Delete returns a NotFound StatusError if the
-// object does not exist, and a Forbidden StatusError for the Namespaces default, kube-system and kube-public.
+// Delete deletes an object and the objects that it owns. A running Pod may first terminate gracefully; see Lingers.
+// However, deleting a Namespace immediately deletes all objects in the Namespace, including Pods.
+//
+// Delete returns a NotFound StatusError if the object does not exist, and a Forbidden StatusError for the Namespaces
+// default, kube-system and kube-public.
 func (c *Cluster) Delete(kind Kind, namespace, name string) error {
 	defer c.finishWrite()
 	t, err := c.table(kind)
@@ -341,8 +343,8 @@ func (c *Cluster) Delete(kind Kind, namespace, name string) error {
 // protectedNamespaces are the Namespaces that Kubernetes does not allow to be deleted.
 var protectedNamespaces = []string{"default", "kube-system", "kube-public"}
 
-// delete handles a user's request to delete object o. For a Namespace, it first removes all objects in the Namespace,
-// or returns an error if the Namespace is in protectedNamespaces.
+// delete deletes object o at a user's request; see Delete. If o is a Namespace, all objects in the Namespace are
+// removed first. For a Namespace in protectedNamespaces, delete changes nothing and returns an error.
 func (c *Cluster) delete(t *table, o object) error {
 	if t.info.kind == KindNamespace {
 		if slices.Contains(protectedNamespaces, o.GetName()) {

@@ -11,7 +11,7 @@ import (
 // EventType is the type of a watch event.
 type EventType string
 
-// The types of events.
+// These are the types of watch events.
 const (
 	Added    EventType = "Added"
 	Modified EventType = "Modified"
@@ -116,14 +116,14 @@ func (c *Cluster) watchFault(client string, k Kind) *watchFault {
 // Kinds returns the kinds that the stream watches, in the order given to Watch.
 func (s *Stream) Kinds() []Kind { return slices.Clone(s.kinds) }
 
-// Select filters the watch of kind k, like a field selector. It drops the queued and future events of the objects that
-// the predicate selects rejects. Later relists are not filtered. Once the predicate has accepted an object, it must
-// keep accepting that object.
-func (s *Stream) Select(k Kind, selects func(runtime.Object) bool) {
+// Select filters the watch of kind k, like a field selector. If the filter returns false for an object, the queued and
+// future events about that object are dropped. Later relists are not filtered. The caller must ensure that a filter
+// which has accepted an object also accepts all later versions of that object.
+func (s *Stream) Select(k Kind, filter func(runtime.Object) bool) {
 	q := s.queues[k]
-	q.selects = selects
+	q.selects = filter
 	q.events = slices.Clone(slices.DeleteFunc(q.events[q.head:],
-		func(e Event) bool { return e.Object != nil && !selects(e.Object) }))
+		func(e Event) bool { return e.Object != nil && !filter(e.Object) }))
 	q.head = 0
 }
 
@@ -216,7 +216,7 @@ func (s *Stream) Pending() []Kind {
 	return out
 }
 
-// Queued returns the number of undelivered events of kind k, including events that Hold delays.
+// Queued returns the number of undelivered events of kind k, including events that are delayed by a call of Hold.
 func (s *Stream) Queued(k Kind) int {
 	q := s.queues[k]
 	if q == nil {
@@ -225,8 +225,8 @@ func (s *Stream) Queued(k Kind) int {
 	return len(q.events) - q.head
 }
 
-// Next removes and returns the next event of kind k. It returns false if there is no event, if Hold or Close blocks the
-// watch, or if the stream is stopped or suspended.
+// Next removes and returns the next event of kind k. It returns false if there is no event, if a call of Hold or Close
+// has blocked the watch, or if the stream is stopped or suspended.
 func (s *Stream) Next(k Kind) (Event, bool) {
 	q := s.queues[k]
 	if q == nil || q.head == len(q.events) || !s.canDeliver(k) {
@@ -268,9 +268,9 @@ func (s *Stream) Hold(kinds ...Kind) { s.c.HoldWatch(s.client, s.kindsOrAll(kind
 // these kinds again. Without arguments, Close applies to all watched kinds.
 func (s *Stream) Close(kinds ...Kind) { s.c.CloseWatch(s.client, s.kindsOrAll(kinds)...) }
 
-// Release ends Hold and Close for the given kinds, or for all watched kinds if none are given. A closed watch is
-// relisted: missed deletions arrive as tombstones, and several changes of one object arrive as a single event. If count
-// is positive, only that many events of each kind are released, and later events stay delayed.
+// Release ends the effects of Hold and Close for the given kinds, or for all watched kinds if none are given. A closed
+// watch is relisted: missed deletions arrive as tombstones, and several changes of one object arrive as a single event.
+// If count is positive, only that many events of each blocked kind are released, and later events stay delayed.
 func (s *Stream) Release(count int, kinds ...Kind) {
 	s.c.ReleaseWatch(s.client, count, s.kindsOrAll(kinds)...)
 }
@@ -368,8 +368,8 @@ func (c *Cluster) streamsOf(client string, k Kind) []*Stream {
 // of Hold and Close.
 func (s *Stream) Suspend() { s.suspended = true }
 
-// Resume ends Suspend. The stream delivers the events that were queued in the meantime. If relist is set, it instead
-// relists every kind whose watch is not closed.
+// Resume ends the effect of Suspend. If relist is false, the stream delivers the events that were queued in the
+// meantime. If relist is true, the stream instead relists every kind whose watch is not closed.
 func (s *Stream) Resume(relist bool) {
 	s.suspended = false
 	for _, k := range s.kinds {

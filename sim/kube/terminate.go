@@ -9,8 +9,12 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// removeGracefully deletes object o and returns nil. The exception is a running Pod whose containers take time to stop.
-// Such a Pod is only marked as terminating, and is returned. Its kubelet removes it later.
+// removeGracefully deletes object o, and gives a Pod time to stop:
+//
+//   - A running Pod whose containers take time to stop is only marked as terminating, and is returned. Its kubelet
+//     removes it later.
+//   - A Pod that is already being deleted gracefully is returned unchanged; see Terminates.
+//   - Any other object is removed immediately, and the result is nil.
 func (c *Cluster) removeGracefully(t *table, o object) *corev1.Pod {
 	pod, isPod := o.(*corev1.Pod)
 	if isPod && c.Terminates(pod) {
@@ -30,8 +34,9 @@ func (c *Cluster) removeGracefully(t *table, o object) *corev1.Pod {
 }
 
 // Terminates reports whether the Pod is being deleted gracefully, in which case its kubelet must stop it and call
-// RemovePod. The result is false for a Pod marked by SetPodTerminating, because the caller of that method removes the
-// Pod.
+// RemovePod. If the Cluster mirrors a real cluster, that is true for every Pod with a deletion timestamp. In a
+// simulated cluster, a Pod that was only marked by SetPodTerminating does not count, because the caller of that method
+// removes the Pod.
 func (c *Cluster) Terminates(pod *corev1.Pod) bool {
 	return pod.DeletionTimestamp != nil && (c.following != nil || c.index.terminating[pod.UID])
 }
@@ -138,8 +143,8 @@ func (c *Cluster) isAvailable(pod *corev1.Pod, minReady time.Duration) bool {
 	return false
 }
 
-// AvailableAfter returns the minReadySeconds of the Pod's workload if the Pod is ready but not yet available. Otherwise
-// it returns 0. The Cluster has no timers, so the kubelet must call Recount after the returned time.
+// AvailableAfter returns the minReadySeconds of the Pod's workload if the Pod is ready but not yet available. It
+// returns 0 for any other Pod. The Cluster has no timers, so the kubelet must call Recount after the returned time.
 func (c *Cluster) AvailableAfter(pod *corev1.Pod) time.Duration {
 	ref := metav1.GetControllerOfNoCopy(pod)
 	if ref == nil || !isReady(pod) {
@@ -155,7 +160,8 @@ func (c *Cluster) AvailableAfter(pod *corev1.Pod) time.Duration {
 	return 0
 }
 
-// PodsOf returns the Pods of a workload, sorted by name.
+// PodsOf returns the Pods of a workload, sorted by the length of their names and then by name. For example, web-9 comes
+// before web-10.
 func (c *Cluster) PodsOf(kind Kind, namespace, name string) []*corev1.Pod {
 	t := c.tables[kind]
 	if t == nil || t.objects[namespace+"/"+name] == nil {

@@ -97,7 +97,8 @@ func spec(o object) any {
 	return nil
 }
 
-// copyStatus copies the status between two objects of the same type. It returns false if their kind has no status.
+// copyStatus copies the status from the second object to the first. Both must have the same type. It returns false if
+// their kind has no status subresource in the simulation.
 func copyStatus(to, from object) bool {
 	t := kindByType[reflect.TypeOf(to)]
 	if t == nil || t.copyStatus == nil {

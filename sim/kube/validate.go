@@ -58,8 +58,8 @@ func validateMeta(info *kindInfo, o object) []Problem {
 	return p.list
 }
 
-// admit defaults and validates object o before it is stored. old is the stored version, or nil for a new object. For a
-// Service, admit also allocates addresses and node ports.
+// admit defaults and validates object o before it is stored. The parameter old is the stored version, or nil for a new
+// object. For a Service, admit also allocates addresses and node ports.
 func (c *Cluster) admit(info *kindInfo, old, o object) []Problem {
 	p := &problems{}
 	switch o := o.(type) {
@@ -137,7 +137,8 @@ func (c *Cluster) admit(info *kindInfo, old, o object) []Problem {
 	return p.list
 }
 
-// validateStatus validates the status of object o. It checks only the fields that the agents or the simulation read.
+// validateStatus validates some status fields of a Service, Pod, Node or Egress, mainly IP addresses. It accepts any
+// status for other kinds.
 func validateStatus(o object) []Problem {
 	p := &problems{}
 	switch o := o.(type) {

@@ -147,11 +147,11 @@ func (s *workloadSync) withTemplate(template *corev1.PodTemplateSpec, f func()) 
 	s.hash = hash
 }
 
-// create creates the named Pod from s.template. The parameter index is the Pod's ordinal in a StatefulSet. If node is
-// not empty, the Pod is bound to that node.
+// create creates a Pod with the given name from s.template. The parameter index is the Pod's ordinal in a StatefulSet.
+// If node is not empty, the Pod is bound to that node.
 //
-// If a Pod with this name exists, nothing is created. If the workload does not control the existing Pod, a FailedCreate
-// Event is recorded.
+// If a Pod with this name exists, nothing is created. If that existing Pod does not belong to the workload, create
+// records a FailedCreate Event.
 func (s *workloadSync) create(name string, index int, node string) {
 	w, key := s.object, s.object.GetNamespace()+"/"+name
 	if old, exists := s.c.tables[KindPod].objects[key]; exists {
@@ -191,8 +191,9 @@ func (s *workloadSync) create(name string, index int, node string) {
 	s.pods = append(s.pods, pod)
 }
 
-// createNumbered creates the given number of Pods. Their names are the workload's name followed by the lowest free
-// numbers, such as web-0 and web-1.
+// createNumbered creates the given number of Pods. Each name is the workload's name followed by the lowest number that
+// none of the workload's Pods has, such as web-0 and web-1. If a Pod of another owner has that name, one Pod fewer is
+// created.
 func (s *workloadSync) createNumbered(count int) {
 	used := make(map[string]bool, len(s.pods))
 	for _, pod := range s.pods {
@@ -208,19 +209,20 @@ func (s *workloadSync) createNumbered(count int) {
 	}
 }
 
-// scaleTo creates or deletes Pods to reach the number of replicas in want. The slice have holds the current replicas.
-// Unscheduled Pods are deleted first, then unready Pods, and then the Pods with the highest numbers in their names.
-func (s *workloadSync) scaleTo(have []*corev1.Pod, want int) {
-	if len(have) <= want {
-		s.createNumbered(want - len(have))
+// scaleTo creates or deletes Pods so that the workload has the given number of replicas. The slice pods holds the
+// current replicas. Unscheduled Pods are deleted first, then unready Pods, and then the Pods with the highest numbers
+// in their names.
+func (s *workloadSync) scaleTo(pods []*corev1.Pod, replicas int) {
+	if len(pods) <= replicas {
+		s.createNumbered(replicas - len(pods))
 		return
 	}
-	have = slices.SortedFunc(slices.Values(have), func(a, b *corev1.Pod) int {
+	pods = slices.SortedFunc(slices.Values(pods), func(a, b *corev1.Pod) int {
 		byScheduled := boolToInt(a.Spec.NodeName != "") - boolToInt(b.Spec.NodeName != "")
 		byReady := boolToInt(isReady(a)) - boolToInt(isReady(b))
 		return cmp.Or(byScheduled, byReady, byNumber(b, a))
 	})
-	for _, pod := range have[:len(have)-want] {
+	for _, pod := range pods[:len(pods)-replicas] {
 		s.delete(pod)
 	}
 }
@@ -280,12 +282,12 @@ func templateHash(template *corev1.PodTemplateSpec) string {
 type replicaCounts struct{ want, pods, ready, available, updated int32 }
 
 // updateWorkloadStatus counts the Pods of workload w, and writes the counts to the workload's status. The parameter
-// want is the desired number of Pods, and hash identifies the current template. If no Pods need to be created or
+// replicas is the desired number of Pods, and hash identifies the current template. If no Pods need to be created or
 // deleted, the counts may also be cached for later syncs; see steadyState.
-func (c *Cluster) updateWorkloadStatus(t *table, w object, want int, hash string) {
-	n, wait := replicaCounts{want: int32(want)}, minReady(w)
+func (c *Cluster) updateWorkloadStatus(t *table, w object, replicas int, hash string) {
+	n, wait := replicaCounts{want: int32(replicas)}, minReady(w)
 	_, daemons := w.(*appsv1.DaemonSet) // its desired count changes with the nodes
-	steady := !daemons && wait == 0 && len(c.index.owned[w.GetUID()]) == want
+	steady := !daemons && wait == 0 && len(c.index.owned[w.GetUID()]) == replicas
 	//determinism:ignore it only counts
 	for k := range c.index.owned[w.GetUID()] {
 		pod, ok := get[*corev1.Pod](c, KindPod, k.key)
@@ -299,7 +301,7 @@ func (c *Cluster) updateWorkloadStatus(t *table, w object, want int, hash string
 		n.updated += int32(boolToInt(pod.Labels[labelTemplate] == hash))
 	}
 	delete(c.index.steady, w.GetUID())
-	if steady && int(n.updated) == want {
+	if steady && int(n.updated) == replicas {
 		c.index.steady[w.GetUID()] = &steadyState{w.GetGeneration(), n.pods, n.ready}
 	}
 	c.writeWorkloadStatus(t, w, n)

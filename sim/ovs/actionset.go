@@ -2,8 +2,9 @@ package ovs
 
 import "towtank/datapath/openflow"
 
-// These constants rank the actions that can end an action set. Only the highest-ranked action runs. If several have
-// that rank, the last of them runs (OVS, ofp-actions.c, ACTION_SET_FINAL_PRIORITY).
+// These constants rank the actions that can end an OpenFlow action set, from the lowest rank to the highest. If a set
+// has several of these actions, only the one with the highest rank runs. Among actions of equal rank, the last one runs
+// (OVS, ofp-actions.c, ACTION_SET_FINAL_PRIORITY).
 const (
 	finalNone = iota
 	finalCT
@@ -20,8 +21,8 @@ const (
 //   - all set_field and move actions, in their given order
 //   - one final action: group, output, resubmit, ct_clear or ct, in that order of preference
 //
-// All other actions (learn, output:reg, meter) are ignored. Without a final action, the result is nil. Nearly all
-// buckets already have this form, and their list is returned without a copy.
+// All other actions, such as learn, output:reg and meter, are omitted. Without a final action, the result is nil. The
+// result may be the given list itself.
 func actionSet(list []openflow.Action) []openflow.Action {
 	if isActionSet(list) {
 		return list

@@ -11,14 +11,15 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// learnKey identifies a set of learned flows by their table and cookie. If the learn actions that fill the set have
-// delete_learned, the set is deleted together with the last flow that has such an action.
+// learnKey identifies the learned flows that have a certain table and cookie. The delete_learned option works on such
+// sets: a set is deleted when no learn action with delete_learned refers to its table and cookie any more.
 type learnKey struct {
 	table  uint8
 	cookie uint64
 }
 
-// errTooLong reports an oversized OpenFlow message. OVS closes the connection instead of rejecting such a message.
+// errTooLong is the error for an oversized OpenFlow message. OVS answers such a message by closing the connection, not
+// with an error reply.
 var errTooLong = fmt.Errorf("message over %d bytes: the OpenFlow connection is lost", openflow.MaxMessage)
 
 // ApplyBundle applies group and flow operations atomically, and returns one result for each. It adds groups first, then
@@ -27,7 +28,7 @@ var errTooLong = fmt.Errorf("message over %d bytes: the OpenFlow connection is l
 // results are Unknown.
 //
 // If an op changes a flow and either op.Old or op.New has a learn action, the flow is deleted and added again. With
-// delete_learned, this also deletes the flows that the old version learned.
+// delete_learned, the flows that the old version has learned may then be deleted too.
 func (s *Switch) ApplyBundle(ops []datapath.Op) []datapath.OpResult {
 	if s.stopped {
 		return datapath.AllResults(len(ops), datapath.Unknown, errNotConnected)
@@ -108,8 +109,8 @@ func (s *Switch) applyOp(op datapath.Op) error {
 	return fmt.Errorf("not a flow or group but %T %T", op.Old, op.New)
 }
 
-// deleteRound deletes all flows that one run of Antrea's agent installed. The parameter round identifies that run by
-// the cookies of its flows.
+// deleteRound deletes all flows that one run of Antrea's agent has installed. Antrea calls such a run a round, and
+// stores the round's number in the cookies of its flows.
 func (s *Switch) deleteRound(round openflow.Round) {
 	var list []*rule
 	for r := range s.rules() {
@@ -310,8 +311,8 @@ func (s *Switch) putFlow(f *openflow.Flow, learned bool) error {
 	return nil
 }
 
-// removeRule deletes the installed flow r. If r has the last learn action with delete_learned for some table and
-// cookie, the flows learned with that table and cookie are deleted too.
+// removeRule deletes the installed flow r, and implements delete_learned for the learn actions of r; see
+// releaseLearner. It does nothing if r was already removed.
 func (s *Switch) removeRule(r *rule) {
 	if r.removed {
 		return
@@ -343,8 +344,8 @@ func (s *Switch) relink(r *rule) {
 	s.scheduleRuleExpiry(r)
 }
 
-// updateIndexes adds rule r to the switch's indexes, or removes it if add is false. The indexes list the rules that use
-// each group, the rules that use each meter, and the learned rules.
+// updateIndexes adds rule r to the switch's indexes if the flag add is true, and removes the rule from them if the flag
+// is false. The indexes list the rules that use each group, the rules that use each meter, and the learned rules.
 func (s *Switch) updateIndexes(r *rule, add bool) {
 	var ids [4]uint32
 	for _, id := range r.flow.Groups(ids[:0]) {
@@ -360,7 +361,8 @@ func (s *Switch) updateIndexes(r *rule, add bool) {
 	}
 }
 
-// setGroupUser records that rule r refers to the group with the given ID. If add is false, it removes that record.
+// setGroupUser records that rule r refers to the group with the given ID. If the flag add is false, it removes that
+// record instead.
 func (s *Switch) setGroupUser(id uint32, r *rule, add bool) {
 	users := s.groupUsers[id]
 	i := slices.Index(users, r)
@@ -374,7 +376,8 @@ func (s *Switch) setGroupUser(id uint32, r *rule, add bool) {
 	}
 }
 
-// setMember adds r to the set users[k], or removes it if add is false. Empty sets are deleted.
+// setMember adds rule r to the set users[k]. If the flag add is false, it removes the rule from that set instead, and
+// deletes the set if it becomes empty.
 func setMember[K comparable](users map[K]map[*rule]struct{}, k K, r *rule, add bool) {
 	set := users[k]
 	switch {
@@ -404,9 +407,9 @@ func (s *Switch) countLearner(r *rule, delta int) {
 	}
 }
 
-// releaseLearner implements delete_learned after rule r was deleted. It subtracts the rule's learn actions from
-// s.learnerCounts. If no such action remains for a table and cookie, it deletes the flows that were learned with that
-// table and cookie.
+// releaseLearner implements the learn option delete_learned after rule r was deleted. It subtracts the rule's learn
+// actions with that option from s.learnerCounts. If the count for a target table and cookie reaches zero, it deletes
+// the flows that were learned with that table and cookie.
 func (s *Switch) releaseLearner(r *rule) {
 	s.countLearner(r, -1)
 	s.onUndo(func() { s.countLearner(r, 1) })

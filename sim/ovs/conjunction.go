@@ -17,14 +17,17 @@ func isClause(f *openflow.Flow) bool {
 	return ok
 }
 
-// lookupConjunctive returns the rule that the packet fields k match in a table with conjunction clauses, or nil. It
-// follows the OVS classifier, which calls a matching ordinary flow a "hard" match, and a matching clause a "soft"
-// match.
+// lookupConjunctive returns the rule that the packet fields k match in a table with conjunction clauses, or nil. A
+// clause is a flow with conjunction actions, and any other flow is an ordinary flow. The lookup follows the OVS
+// classifier:
 //
-// Soft matches with a higher priority than the best hard match are tried one priority at a time. If the soft matches of
-// one priority complete a conjunction, the lookup is repeated with that conj_id. The best hard match of the repeated
-// lookup is the result, even if it has a low priority or ignores conj_id. Lower priorities are tried only if the
-// repeated lookup finds no hard match.
+//   - It finds the best matching ordinary flow (in OVS, the "hard" match), and the matching clauses with a higher
+//     priority (the "soft" matches).
+//   - It tries these clauses one priority at a time, from the highest. If the clauses of one priority complete a
+//     conjunction, it repeats the lookup with that conj_id.
+//   - The first repeated lookup that finds an ordinary flow gives the result, even if that flow has a low priority or
+//     ignores conj_id.
+//   - If no repeated lookup finds a flow, the result is the hard match.
 func (t *table) lookupConjunctive(k *key) *rule {
 	var softBuf [16]*rule
 	hard, soft := t.matches(k, softBuf[:0])
@@ -50,13 +53,15 @@ func (t *table) lookupConjunctive(k *key) *rule {
 	}
 }
 
-// matches looks up the packet fields k, and returns two results. The first is the best matching ordinary flow, or nil.
-// The second is the slice soft, extended by the matching conjunction clauses that may have a higher priority than that
-// flow.
+// matches returns the best ordinary flow that matches the packet fields k, or nil. An ordinary flow is a flow without
+// conjunction actions. A flow with conjunction actions is called a clause.
 //
-// Among flows with an identical match, only the flow with the highest priority is considered. A clause therefore hides
-// an ordinary flow with the same match and a lower priority.
-func (t *table) matches(k *key, soft []*rule) (*rule, []*rule) {
+// It also appends matching clauses to the slice clauses, and returns the extended slice. Clauses whose priority does
+// not exceed that of the returned flow may be left out.
+//
+// Of several flows with an identical match, only the flow with the highest priority is considered, whether it is a
+// clause or an ordinary flow.
+func (t *table) matches(k *key, clauses []*rule) (*rule, []*rule) {
 	var hard *rule
 	for _, s := range t.subtables {
 		if hard != nil && hard.flow.Priority() >= s.maxPriority {
@@ -65,26 +70,26 @@ func (t *table) matches(k *key, soft []*rule) (*rule, []*rule) {
 		switch r := s.lookup(k); {
 		case r == nil || !r.outranks(hard):
 		case r.clause:
-			soft = append(soft, r)
+			clauses = append(clauses, r)
 		default:
 			hard = r
 		}
 	}
-	return hard, soft
+	return hard, clauses
 }
 
-// lookupCompleted finds the conjunctions whose clauses are all matched, and looks up the packet fields k again with
-// each such conj_id. It returns the first ordinary flow found, or nil. The slice soft holds the clause flows that the
-// packet matches, which must all have the same priority.
-func (t *table) lookupCompleted(k *key, soft []*rule) *rule {
-	if len(soft) < 2 {
+// lookupCompleted finds the conjunctions that the given clause flows complete, and looks up the packet fields k again
+// with the conj_id of each. It returns the first flow without conjunction actions that such a lookup finds, or nil. The
+// caller must pass clause flows that match the packet and have the same priority.
+func (t *table) lookupCompleted(k *key, clauses []*rule) *rule {
+	if len(clauses) < 2 {
 		return nil
 	}
 	defer clear(t.matchedClauses)
-	for _, r := range soft {
+	for _, r := range clauses {
 		for _, a := range r.flow.Actions() {
 			c := a.(openflow.Conjunction)
-			if int(c.Clauses) > len(soft) { // OVS counts each flow as at most one clause
+			if int(c.Clauses) > len(clauses) { // OVS counts each flow as at most one clause
 				continue
 			}
 			seen := t.matchedClauses[c.ID] | 1<<(c.Clause-1)

@@ -66,7 +66,8 @@ const (
 	updateInvalid
 )
 
-// These are ICMP request types. The type of each reply is the next number.
+// These are the ICMP types of the timestamp, information and address mask requests. The type of each reply is the type
+// of its request plus one.
 const (
 	icmpTimestamp   = 13
 	icmpInformation = 15
@@ -110,8 +111,8 @@ func newConnState(proto uint8) connState {
 	return s
 }
 
-// update advances the state for a further packet p of the connection. reply is true if p travels in the reply
-// direction.
+// update advances the connection's state for a packet p that is not the first packet, and returns how conntrack should
+// classify p. The flag reply is true if p travels in the reply direction.
 func (s *connState) update(p *packet.Packet, proto uint8, reply bool) updateResult {
 	switch {
 	case proto == packet.ProtoTCP:

@@ -66,8 +66,8 @@ func (t tuple) String() string {
 	return fmt.Sprintf("%s %s -> %s", packet.ProtoName(t.proto), t.src, t.dst)
 }
 
-// conn is a committed conntrack entry. Its field reply is the tuple of reply packets as they arrive, before NAT is
-// reversed.
+// conn is a committed conntrack entry. The field orig is the tuple of the connection's first packet, before NAT. The
+// field reply is the tuple of reply packets as they arrive, before NAT is reversed.
 type conn struct {
 	orig, reply tuple
 	snat, dnat  bool
@@ -340,14 +340,14 @@ func (r *packetRun) trackInUserspace(meta *ctMeta, a openflow.CT, zone uint16) {
 }
 
 // updateConn advances the state and the expiry time of the connection meta.conn for the current packet, and sets the
-// packet's ct_state in meta.state. The parameter related is set for an ICMP error, which leaves the connection
-// unchanged.
+// packet's ct_state in meta.state. If isICMPError is set, the packet is an ICMP error about the connection, and the
+// connection stays unchanged.
 //
 // If the connection has ended and the packet starts a new connection with the same tuple, updateConn removes the old
 // entry and returns true.
-func (r *packetRun) updateConn(meta *ctMeta, related bool, now int64) (create bool) {
+func (r *packetRun) updateConn(meta *ctMeta, isICMPError bool, now int64) (create bool) {
 	c := meta.conn
-	if related {
+	if isICMPError {
 		meta.state |= openflow.CTRel
 		if meta.reply {
 			meta.state |= openflow.CTRpl
@@ -452,8 +452,8 @@ func (r *packetRun) evalCTExec(list []openflow.Action) (mark, label openflow.Fie
 	return mark, label
 }
 
-// exposeCT copies the packet's conntrack metadata from r.ct into the ct_* fields of r.k, where flows can match it. The
-// two parameters are not used.
+// exposeCT copies the packet's conntrack metadata from r.ct into the ct_* fields of r.k, so that flows can match the
+// metadata. The two parameters are not used.
 func (r *packetRun) exposeCT(setMark, setLabel openflow.FieldMatch) {
 	k := &r.k
 	m := &r.ct
@@ -488,9 +488,9 @@ func (r *packetRun) exposeCT(setMark, setLabel openflow.FieldMatch) {
 }
 
 // tuple returns the packet's conntrack tuple in the given zone. The result ok is false if the packet cannot be tracked.
-// For an ICMP error, the result related is true, and the tuple is the reversed tuple of the embedded packet. It is
-// reversed because the error travels in the opposite direction.
-func (r *packetRun) tuple(zone uint16) (t tuple, related, ok bool) {
+// If the packet is an ICMP error, the tuple is that of the embedded packet, but reversed, because the error travels in
+// the opposite direction.
+func (r *packetRun) tuple(zone uint16) (t tuple, isICMPError, ok bool) {
 	k := &r.k
 	if !k.isIP() {
 		return t, false, false
@@ -575,7 +575,8 @@ func (c *conn) entry() datapath.ConntrackEntry {
 	}
 }
 
-// FlushConntrack deletes the conntrack entries that match any of the tuples, and returns their number.
+// FlushConntrack deletes the conntrack entries that match any of the tuples, and returns the number of deleted entries.
+// It never deletes ICMP entries. Each tuple must specify a protocol.
 func (s *Switch) FlushConntrack(tuples []datapath.Tuple) int {
 	s.Tick()
 	n := 0
@@ -607,11 +608,11 @@ func (c *conn) matchesFlush(t datapath.Tuple) bool {
 	return serverMatches && sourceMatches && snatMatches
 }
 
-// addrPortMatches reports whether an address and port match a pattern. The parameter want is the pattern, and have is
-// the actual value. An unset address or a zero port in the pattern matches anything.
-func addrPortMatches(want, have netip.AddrPort) bool {
-	addrMatches := !want.Addr().IsValid() || want.Addr().Unmap() == have.Addr()
-	portMatches := want.Port() == 0 || want.Port() == have.Port()
+// addrPortMatches reports whether an actual address and port match a pattern. An unset address or a zero port in the
+// pattern matches anything.
+func addrPortMatches(pattern, actual netip.AddrPort) bool {
+	addrMatches := !pattern.Addr().IsValid() || pattern.Addr().Unmap() == actual.Addr()
+	portMatches := pattern.Port() == 0 || pattern.Port() == actual.Port()
 	return addrMatches && portMatches
 }
 

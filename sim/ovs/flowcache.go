@@ -38,10 +38,12 @@ type flowCache struct {
 	frozen *Switch
 }
 
-// checkFlowCache reports whether the packet may enter the datapath, or re-enter it after a ct action. Normally it
-// returns true, and on the kernel datapath it also records the packet's flow in the flow cache. While vswitchd is down
-// or has no flows yet, the kernel can only use cached flows. The result is then true only if the packet's flow is
-// already cached.
+// checkFlowCache reports whether the packet may enter the datapath, or re-enter it after a ct action:
+//
+//   - On the userspace datapath, the result is always true.
+//   - On the kernel datapath, the result is normally true, and the packet's flow is recorded in the flow cache.
+//   - While vswitchd is down, or has no flows yet after a restart, the kernel datapath accepts only flows that are
+//     already cached.
 func (r *packetRun) checkFlowCache() bool {
 	s := r.s
 	p := r.pkt
@@ -110,9 +112,9 @@ func (s *Switch) forwarder() *Switch {
 	return f
 }
 
-// isFrozen reports whether s is the copy of a switch that was taken when vswitchd stopped. On the kernel datapath, that
-// copy forwards cached traffic until vswitchd has flows again. The copy learns no flows, and sends nothing to the
-// controller.
+// isFrozen reports whether s is not the live switch, but the copy that was taken when vswitchd stopped. On the kernel
+// datapath, that copy forwards cached traffic until vswitchd has flows again. The copy learns no flows, and sends
+// nothing to the controller.
 func (s *Switch) isFrozen() bool { return s.cache != nil && s.cache.frozen == s }
 
 // thaw makes packets use the current flow tables again after a restart of vswitchd, like the end of flow-restore-wait.

@@ -100,9 +100,10 @@ func (r *packetRun) selectBucket(g *group, rl *rule, table uint8) {
 // maxSlots is the largest dp_hash table that OVS builds for a select group.
 const maxSlots = 256
 
-// hashSlots returns a table that maps the low bits of dp_hash to bucket indexes, as OVS 3.1 builds it. Its size is a
-// power of two, at least 16, and large enough to give the lightest bucket a slot. Slots are apportioned by weight with
-// Webster's method. The table is empty if the group uses selection_method=hash, or would need more than maxSlots.
+// hashSlots returns a table that maps the low bits of dp_hash to bucket indexes, as OVS 3.1 builds it. The table's size
+// is a power of two and at least 16, and is large enough to include the bucket with the lowest non-zero weight. The
+// entries are apportioned by weight with Webster's method. The table is empty if the group uses selection_method=hash,
+// or would need more than maxSlots entries.
 func (g *group) hashSlots() []uint32 {
 	buckets := g.g.Buckets()
 	total := 0
@@ -182,7 +183,7 @@ func (r *packetRun) bucket(g *group, i int, rl *rule, table uint8, countText str
 	r.ct = ct
 }
 
-// hashFlow hashes the packet's addresses, protocol and ports, the fields that the OVS datapath uses. UDP ports count
+// hashFlow hashes the packet's addresses, protocol and TCP or SCTP ports, to select a group bucket. UDP ports count
 // only if withUDPPorts is set, because OVS includes them only with selection_method=dp_hash.
 func (r *packetRun) hashFlow(withUDPPorts bool) uint32 {
 	k := &r.k

@@ -45,20 +45,20 @@ func (r *packetRun) trackInKernel(meta *ctMeta, a openflow.CT, zone uint16) bool
 	return true
 }
 
-// lookupInKernel finds and updates the conntrack entry for the tuple meta.orig, and stores the result in meta. The
-// parameter related is set if the packet is an ICMP error. The result is true if the caller should try to start a new
-// connection, because the packet has no usable entry and is not an ICMP error.
-func (r *packetRun) lookupInKernel(meta *ctMeta, a openflow.CT, related bool) (untracked bool) {
+// lookupInKernel finds the kernel conntrack entry for the tuple meta.orig, and stores the entry and the packet's
+// ct_state in meta. Unless isICMPError is set, it also advances the entry's state. It returns true if the caller should
+// try to start a new connection, because the packet has no usable entry and is not an ICMP error.
+func (r *packetRun) lookupInKernel(meta *ctMeta, a openflow.CT, isICMPError bool) (untracked bool) {
 	s := r.s
 	ref, found := s.ct.byTuple[meta.orig]
 	c := ref.c
 	switch {
 	case !found:
-		return !related
+		return !isICMPError
 	case a.Force && ref.reply:
 		s.ct.remove(c)
-		return !related
-	case related:
+		return !isICMPError
+	case isICMPError:
 		meta.state = openflow.CTRel
 	default:
 		switch s.updateInKernel(c, r, ref.reply) {
@@ -149,7 +149,8 @@ func (m *ctMeta) shouldTranslate(a openflow.CT) bool {
 // kernelStateNames maps Linux TCP state names to the names that dump-conntrack prints, where the two differ.
 var kernelStateNames = map[string]string{"SYN_SENT2": "SYN_SENT", "FIN_WAIT": "FIN_WAIT_1", "CLOSE": "CLOSING"}
 
-// KernelConnections returns how many entries the switch has in the kernel's conntrack table.
+// KernelConnections returns the approximate number of the switch's entries in the kernel's conntrack table. On the
+// userspace datapath, it returns 0.
 func (s *Switch) KernelConnections() int {
 	if !s.usesKernel() {
 		return 0

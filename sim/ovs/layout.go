@@ -150,18 +150,18 @@ func (k *key) setRange(r openflow.Range, v openflow.Value) {
 	k.set(r.Field, v.Shl(uint(r.Lo)), r.Mask())
 }
 
-// num returns a field of up to 64 bits.
+// num returns the value of the packet field f, which must have at most 64 bits.
 func (k *key) num(f openflow.Field) uint64 { return k.get(f.All()).Lo }
 
-// setNum sets a field of up to 64 bits.
+// setNum sets the packet field f to n. The field must have at most 64 bits.
 func (k *key) setNum(f openflow.Field, n uint64) {
 	k.set(f, openflow.Num(n), openflow.Ones(f.Bits()))
 }
 
-// val returns a field of up to 128 bits.
+// val returns the value of the packet field f, which may have up to 128 bits.
 func (k *key) val(f openflow.Field) openflow.Value { return k.get(f.All()) }
 
-// setVal sets a field of up to 128 bits.
+// setVal sets the packet field f to v. The field may have up to 128 bits.
 func (k *key) setVal(f openflow.Field, v openflow.Value) { k.set(f, v, openflow.Ones(f.Bits())) }
 
 func (k *key) ethType() uint16 { return uint16(k[wEthDst]) }

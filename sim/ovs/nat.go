@@ -26,8 +26,8 @@ func (s *Switch) tracksPorts(proto uint8) bool {
 
 // allocateNAT applies the nat action n to the new connection c. It marks the connection as SNAT or DNAT, and chooses an
 // unused reply tuple within the addresses and ports that the action allows. If the action has no port range, the
-// original ports are kept where possible, and otherwise the next free source port is taken. allocateNAT returns false
-// if no tuple is free.
+// original ports are kept where possible. If their tuple is in use, the next free source port is chosen. allocateNAT
+// returns false if no tuple is free.
 func (s *Switch) allocateNAT(c *conn, n *openflow.NAT) bool {
 	hasPorts := s.tracksPorts(c.orig.proto)
 	c.snat = n.Kind == openflow.NATSrc
@@ -95,13 +95,15 @@ func (s *Switch) isTupleFree(t tuple) bool {
 	return !taken
 }
 
-// findFreePort changes one port of the tuple t until no connection uses the tuple. The pointer end selects the port,
-// and must point to t.src or t.dst. The search goes upwards from the current port, and wraps around within that port's
-// range: 1 to 511, 600 to 1023, or 1024 to 65535. findFreePort returns false if no port is free.
-func (s *Switch) findFreePort(t *tuple, end *netip.AddrPort) bool {
+// findFreePort changes one port of the tuple t until no connection uses the tuple, and returns false if no port is
+// free. The pointer endpoint selects the port, and must point to t.src or t.dst.
+//
+// The search goes upwards from the current port, and wraps around within a range. The range is 1 to 511 for a port
+// below 512, 600 to 1023 for a port from 512 to 1023, and 1024 to 65535 for a higher port.
+func (s *Switch) findFreePort(t *tuple, endpoint *netip.AddrPort) bool {
 	lo := 1024
 	hi := 65535
-	switch p := end.Port(); {
+	switch p := endpoint.Port(); {
 	case p < 512:
 		lo = 1
 		hi = 511
@@ -109,13 +111,13 @@ func (s *Switch) findFreePort(t *tuple, end *netip.AddrPort) bool {
 		lo = 600
 		hi = 1023
 	}
-	start := int(end.Port())
+	start := int(endpoint.Port())
 	for i := 1; i <= hi-lo; i++ {
 		p := start + i
 		if p > hi {
 			p -= hi - lo + 1
 		}
-		*end = netip.AddrPortFrom(end.Addr(), uint16(p))
+		*endpoint = netip.AddrPortFrom(endpoint.Addr(), uint16(p))
 		if s.isTupleFree(*t) {
 			return true
 		}
@@ -124,8 +126,8 @@ func (s *Switch) findFreePort(t *tuple, end *netip.AddrPort) bool {
 }
 
 // translate applies the NAT of the connection meta.conn to the packet, and sets the snat and dnat bits in meta.state.
-// The parameter related is set if the packet is an ICMP error. The packet embedded in the error is then translated too.
-func (r *packetRun) translate(meta *ctMeta, related bool) {
+// If isICMPError is set, it also translates the packet that is embedded in the ICMP error.
+func (r *packetRun) translate(meta *ctMeta, isICMPError bool) {
 	c := meta.conn
 	if c == nil || (!c.snat && !c.dnat) {
 		return
@@ -159,7 +161,7 @@ func (r *packetRun) translate(meta *ctMeta, related bool) {
 		dst = to.dst.Addr()
 	}
 	r.k.setAddrs(src, dst)
-	if !related {
+	if !isICMPError {
 		if r.s.tracksPorts(c.orig.proto) {
 			r.k[wL4] = r.k[wL4]&0xffffffff | uint64(to.src.Port())<<48 | uint64(to.dst.Port())<<32
 		}

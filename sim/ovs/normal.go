@@ -17,8 +17,9 @@ type macEntry struct {
 	lastSeen int64
 }
 
-// normal runs the NORMAL action, in which the bridge acts as a learning switch with VLANs. A port with a tag is an
-// access port of that VLAN, and its frames are untagged. All other ports are trunks, whose frames carry their VLAN tag.
+// normal runs the NORMAL action, in which the bridge acts as a learning switch with VLANs. A port with a tag in OVSDB
+// is an access port of that VLAN, and its frames are untagged. All other ports are trunks, whose frames are tagged
+// unless they belong to VLAN 0.
 func (r *packetRun) normal(rl *rule, t uint8) {
 	s := r.s
 	in := r.k.inPort()

@@ -1,7 +1,7 @@
 package ovs
 
-// peekLog records the changes that packets have made to a switch since BeginPeek, so that EndPeek can undo them.
-// Per-flow and per-bucket packet counters are not restored.
+// peekLog records the changes that packets have made to a switch since BeginPeek, so that EndPeek can undo them. It
+// does not cover packet counters of flows and buckets, or changes to connections that already existed.
 type peekLog struct {
 	conns    []*conn
 	learned  []learnedRule
@@ -28,8 +28,9 @@ type oldMAC struct {
 	existed bool
 }
 
-// BeginPeek starts recording the state that packets change, so that EndPeek can restore it: connections, learned flows,
-// learned MAC addresses, meter tokens and Counters.
+// BeginPeek starts recording changes that packets make to the switch, so that EndPeek can undo them. It records new
+// connections, learned flows, learned MAC addresses, meter tokens and the values that Counters returns. Changes to
+// existing connections are not recorded.
 func (s *Switch) BeginPeek() { s.peek = &peekLog{counters: s.counters} }
 
 // EndPeek undoes the changes recorded since BeginPeek. Between the two calls, the clock must not advance, and only

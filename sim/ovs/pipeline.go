@@ -8,8 +8,9 @@ import (
 	"towtank/sim/packet"
 )
 
-// Limits of OVS for one pass through the tables (ofproto-dpif-xlate.c: MAX_DEPTH, MAX_RESUBMITS). Only resubmits to the
-// same or an earlier table add to the depth.
+// These are the limits of OVS for one pass of a packet through the tables: the nesting depth of resubmit actions, and
+// their total number (ofproto-dpif-xlate.c: MAX_DEPTH, MAX_RESUBMITS). Only resubmits to the same or an earlier table
+// add to the depth.
 const (
 	maxDepth     = 64
 	maxResubmits = maxDepth * maxDepth
@@ -193,9 +194,8 @@ func cookieOf(r *rule) uint64 {
 
 // match returns the rule that the packet matches in table t, or nil.
 //
-// For fragments, the transport ports match as zero, even in the first fragment and even if a flow has set them. The
-// conntrack ports (ct_tp_src, ct_tp_dst) are visible only in the first fragment, so a flow that matches them never
-// matches a whole fragmented datagram.
+// If the packet is a fragment, its transport ports are treated as zero, even in the first fragment. The conntrack ports
+// (ct_tp_src, ct_tp_dst) are also treated as zero, unless the packet is a first fragment on its own.
 func (r *packetRun) match(t uint8) *rule {
 	k := &r.k
 	if k.isFragment() {
@@ -335,8 +335,8 @@ func (r *packetRun) resubmit(a openflow.ResubmitAction, rl *rule, t uint8) {
 }
 
 // recirculate ends the packet's current pass through the tables, and reports whether the packet may re-enter the
-// datapath. The result is false if a meter has dropped the packet, or if the recirculation limit is reached. In that
-// case only the recirculated copy is dropped, and the remaining actions still run.
+// datapath. The result is false if a meter has dropped the packet, or if the recirculation limit is reached. A false
+// result drops only the recirculated copy, and does not abort the remaining actions.
 func (r *packetRun) recirculate(t uint8, rl *rule) bool {
 	if r.outcome.metered {
 		return false
@@ -368,9 +368,9 @@ func (r *packetRun) decTTL(rl *rule, t uint8) bool {
 	return true
 }
 
-// meter applies the meter with the given ID to the packet. If the packet exceeds the rate, all later outputs of the
-// packet are suppressed. Later learn actions still run, because OVS runs them while it translates the flow, before the
-// datapath applies the meter.
+// meter applies the meter with the given ID to the packet. If the packet exceeds the rate, all later outputs of this
+// copy of the packet are suppressed. Later learn actions still run, because OVS runs them while it translates the flow,
+// before the datapath applies the meter.
 func (r *packetRun) meter(id uint32, rl *rule, t uint8) {
 	m := r.s.meters[id]
 	if r.outcome.metered || m == nil || r.meterAllows(m) {
@@ -510,8 +510,8 @@ func (r *packetRun) output(port uint32, rl *rule, t uint8) {
 // byNormal is the prefix that marks an output in the packet trace as caused by the NORMAL action.
 const byNormal = "NORMAL "
 
-// emit sends the packet out of one port, which may be a tunnel. tracePrefix names the reserved port that caused the
-// output, such as "FLOOD ", and is otherwise empty.
+// emit sends the packet out of one port, which may be a tunnel. If an output to a reserved port led here, tracePrefix
+// is that port's name for the packet trace, such as "FLOOD ". For a direct output, tracePrefix is empty.
 func (r *packetRun) emit(port uint32, rl *rule, t uint8, tracePrefix string) {
 	s := r.s
 	if r.outcome.metered {

@@ -40,8 +40,8 @@ func (p *PortState) IsTunnel() bool {
 const maxAutoPort = 32767
 
 // ApplyPorts adds, updates and deletes ports in OVSDB, and returns a result for each op. A new port normally gets its
-// number immediately: the requested number if it is free, and otherwise the lowest free number. The number of a deleted
-// port is therefore soon reused.
+// OpenFlow port number immediately. It gets the number from its ofport_request or from Config.Numbers if that number is
+// free, or else the lowest free and unreserved number. The number of a deleted port is therefore soon reused.
 func (s *Switch) ApplyPorts(ops []datapath.Op) []datapath.OpResult {
 	s.Tick()
 	res := make([]datapath.OpResult, len(ops))
@@ -193,8 +193,8 @@ func (s *Switch) Ports() []*PortState {
 }
 
 // tunnelHeader returns the outer addresses and the tunnel ID for a frame that leaves through the tunnel port st. Fixed
-// values in the port's options take precedence over the frame's tunnel fields in k. Without the local_ip option, the
-// result src is the zero Addr, and the host picks the source address.
+// values in the port's options take precedence over the frame's tunnel fields in k. If the port has no local_ip option,
+// src is the zero Addr, and the host picks the source address.
 func (s *Switch) tunnelHeader(st *PortState, k *key) (dst, src netip.Addr, id uint64) {
 	id = k[wTunID]
 	if v := st.Port.Option("key"); v != "" && v != "flow" {
@@ -206,9 +206,13 @@ func (s *Switch) tunnelHeader(st *PortState, k *key) (dst, src netip.Addr, id ui
 	return optionAddr(st.Port.Option("remote_ip"), uint32(k[wTunIPv4]), k.val(openflow.TunIPv6Dst)), src, id
 }
 
-// optionAddr returns a tunnel endpoint address. If the tunnel port's option value is an IP address, that address is the
-// result. Otherwise the result comes from the packet's tunnel fields: v4 if it is not zero, or else v6. If both are
-// zero, the result is the zero Addr.
+// optionAddr returns the address of one end of a tunnel. It uses the first of these values that is available:
+//
+//   - option, the value of a tunnel port's option, if it is an IP address
+//   - v4, the packet's IPv4 tunnel field, if it is not zero
+//   - v6, the packet's IPv6 tunnel field, if it is not zero
+//
+// If none is available, it returns the zero Addr.
 func optionAddr(option string, v4 uint32, v6 openflow.Value) netip.Addr {
 	if a, err := netip.ParseAddr(option); err == nil {
 		return a

@@ -91,8 +91,7 @@ type PacketIn struct {
 	CTSrc, CTDst netip.AddrPort
 }
 
-// Counters counts unusual packet outcomes. The simulator's invariant checks use the counts to detect mistakes in the
-// installed flows.
+// Counters counts the unusual packet outcomes of a Switch, such as drops by a meter or outputs to a missing port.
 type Counters struct {
 	TooDeep          uint64 // packets that exceeded a limit on resubmits or group nesting
 	Recirculations   uint64 // recirculations over the limit

@@ -38,8 +38,8 @@ type subtable struct {
 //	table ── subtables, one for each mask, the highest priority first
 //	          └─ hash of the masked words ── chain of rules, the highest priority first
 //
-// A lookup visits the subtables until none of the rest can beat the best rule found. It therefore takes at most one
-// hash lookup per mask, regardless of the number of rules.
+// A lookup visits the subtables in order, and stops when no remaining subtable has a higher priority than the best rule
+// found. Without conjunctions, it therefore takes at most one hash lookup per mask, regardless of the number of rules.
 type table struct {
 	subtables []*subtable // sorted by descending maxPriority, then by id
 	byMask    map[string]*subtable

@@ -52,8 +52,8 @@ func (t *timers) run(now int64) {
 	}
 }
 
-// Tick removes expired flows and connections. Methods that process packets, or that dump or change the switch, call it
-// automatically.
+// Tick removes expired flows and connections. The methods that process packets, apply operations, or dump flows or
+// connections call Tick themselves.
 func (s *Switch) Tick() { s.timers.run(s.now()) }
 
 // NextDeadline returns the next time at which a flow or connection may expire. The result ok is false if no timer is

@@ -1,5 +1,6 @@
 // Package cli runs ovs-ofctl and ovs-vsctl command lines against a simulated switch, as a user would on a node. A
-// command or option that is not modelled returns an error that names it. The entry point is Bridge.Exec.
+// command or option that is not modelled fails with an error that names the command or option. The entry point is
+// Bridge.Exec.
 package cli
 
 import (

@@ -44,7 +44,8 @@ type transaction struct {
 	ports      map[string]*ovsdb.PortSpec // the new state of each changed port; nil if it is deleted
 }
 
-// port returns the named port, including the transaction's uncommitted changes, or nil if it does not exist.
+// port returns the port with the given name, including the transaction's uncommitted changes. It returns nil if there
+// is no such port, and for the bridge's local port.
 func (t *transaction) port(name string) *ovsdb.PortSpec {
 	if s, changed := t.ports[name]; changed {
 		return s
@@ -170,12 +171,12 @@ func (t *transaction) do(words []string) error {
 	return fmt.Errorf("%s is not modelled; there are show, list-ports, add-port, del-port, set, clear", name)
 }
 
-// checkBridgeArgs checks the arguments of an ovs-vsctl command. It returns an error unless their number equals want,
-// and the first argument is the bridge's name.
-func (t *transaction) checkBridgeArgs(args []string, want int) error {
+// checkBridgeArgs checks the arguments of an ovs-vsctl command. It returns an error unless there are exactly count
+// arguments, and the first argument is the bridge's name.
+func (t *transaction) checkBridgeArgs(args []string, count int) error {
 	switch {
-	case len(args) != want:
-		return fmt.Errorf("found %d arguments, want %d", len(args), want)
+	case len(args) != count:
+		return fmt.Errorf("found %d arguments, want %d", len(args), count)
 	case args[0] != t.bridge.Name:
 		return fmt.Errorf("no bridge named %s", args[0])
 	}
