@@ -32,8 +32,8 @@ var pending struct {
 }
 
 // Prefix returns the name prefix for the network namespaces and temporary directories that the process with the given
-// pid creates. When that process exits, a separate guard process deletes the leftovers with this prefix. It deletes
-// only those that Towtank's own packages have created and marked.
+// pid creates. If that process has called OnSignal, a separate guard process deletes its leftovers with this prefix
+// after it exits. The guard deletes only leftovers that Towtank's own packages have created and marked.
 func Prefix(pid int) string { return fmt.Sprintf("tt%d-", pid) }
 
 // ErrEnding means that the process has received a terminating signal, so no new resources may be created.
@@ -49,14 +49,14 @@ func Ending() error {
 	return nil
 }
 
-// OnSignal registers the cleanup function do. The function is called when a signal terminates this process, or when Run
-// is called. Cleanup functions are called in the reverse order of their registration. Calling the returned function
-// cancels the registration.
+// OnSignal registers the cleanup function fn. The function is called when this process receives SIGINT, SIGTERM or
+// SIGHUP, or when Run is called. Cleanup functions are called in the reverse order of their registration. Calling the
+// returned function cancels the registration.
 //
-// If a signal has already been received, OnSignal returns ErrEnding and registers nothing. The caller must then clean
-// up by itself. The caller must not block until the process exits, because a running cleanup function may be waiting
-// for the caller.
-func OnSignal(do func()) (done func(), err error) {
+// If such a signal has already been received, OnSignal returns ErrEnding and registers nothing. The caller must then
+// clean up by itself and return. It must not wait for the process to exit, because a running cleanup function may be
+// waiting for the caller.
+func OnSignal(fn func()) (done func(), err error) {
 	pending.begin.Do(func() {
 		// Signals that were ignored at startup stay ignored: SIGHUP under nohup, and SIGINT in a background job.
 		handled := slices.DeleteFunc([]os.Signal{os.Interrupt, syscall.SIGTERM, syscall.SIGHUP}, signal.Ignored)
@@ -67,7 +67,7 @@ func OnSignal(do func()) (done func(), err error) {
 		}
 		pending.guard = startGuard()
 	})
-	t := &task{do}
+	t := &task{fn}
 	pending.Lock()
 	defer pending.Unlock()
 	if pending.ending {
@@ -85,8 +85,9 @@ func OnSignal(do func()) (done func(), err error) {
 // behind. It runs in a separate guard process, and waits until its standard input ends, which happens when this process
 // exits. $0 is the Prefix of this process, and $1 is os.TempDir().
 //
-// The script deletes only namespaces and directories that package marker has marked, with the checks of
-// marker.IsMarkedDir. It tries three times, because programs that are still exiting may write more files.
+// The script deletes only namespaces and directories that are marked as Towtank's (see internal/e2e/marker). It checks
+// a directory in the same way as marker.IsMarkedDir. It tries three times, because programs that are still exiting may
+// write more files.
 const guardScript = `cat >/dev/null
 tmp=$1
 set --

@@ -49,8 +49,9 @@ type Fabric struct {
 	filtered bool
 }
 
-// Way names the machines through which a test request and its reply passed. Question is the last machine that sent the
-// request onto the fabric, and Answer is the last that sent the reply. A field is empty if no such frame was captured.
+// Way names the machines through which a test request and its reply passed. The field Question names the last machine
+// that sent the request onto the fabric. The field Answer names the last machine that sent the reply. A field is empty
+// if no such frame was captured.
 type Way struct{ Question, Answer string }
 
 const bridge = "br0"
@@ -123,9 +124,9 @@ func (f *Fabric) Plug(machine string, s *space.Space, device, mac string) error 
 	return nil
 }
 
-// PlugSpare connects an extra device in namespace s to the fabric, such as a node's second NIC. The number k names the
-// bridge port, and must be unique among such devices. The device starts down. Listen and Follow ignore the frames that
-// it sends.
+// PlugSpare connects an extra device in namespace s to the fabric, such as a node's second NIC. The number k becomes
+// part of the bridge port's name, so each extra device needs a different number. The device starts down. The methods
+// Listen and Follow ignore the frames that the device sends.
 func (f *Fabric) PlugSpare(k int, s *space.Space, device, mac string) error {
 	_, err := f.addPort(fmt.Sprintf("spare%d", k), s, device, mac)
 	return err
@@ -269,7 +270,8 @@ func (f *Fabric) writeFilter() error {
 // only a few hundred frames.
 const captureBuffer = 16 << 20
 
-// openCapture opens the packet socket that captures the frames sent by machines. It runs inside the fabric's namespace.
+// openCapture opens the packet socket that captures the frames sent by machines. It must run on the thread of the
+// fabric's namespace.
 func (f *Fabric) openCapture() (err error) {
 	all := binary.BigEndian.Uint16(binary.NativeEndian.AppendUint16(nil, unix.ETH_P_ALL))
 	f.captureFD, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, int(all))

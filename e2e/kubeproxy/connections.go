@@ -123,8 +123,8 @@ func (j *judge) clients() []*sim.Source {
 }
 
 // dial returns the result that the reference model expects for a new connection from client src to Service frontend f.
-// It sends no packets. If the client is an external host, the argument next is the node that the host uses as its next
-// hop.
+// It sends no packets. The last argument is the node that the client uses as its next hop, if the client is an external
+// host.
 func (j *judge) dial(src *sim.Source, f frontend, next *sim.Node) *connection.Dial {
 	v6 := f.at.Addr().Is6()
 	caller := connection.Caller{Addr: src.Addr(v6), Pod: src.Pod != ""}
@@ -138,8 +138,9 @@ func (j *judge) dial(src *sim.Source, f frontend, next *sim.Node) *connection.Di
 	return &connection.Dial{From: src.Name, At: f.at, Proto: f.proto, Client: client, View: v, Answer: &answer}
 }
 
-// isCheckable reports whether kube-proxy handles a connection from client src to Service frontend f, and Kubernetes
-// defines the result of that connection. The last argument lists the frontends of all Services.
+// isCheckable reports whether the test can check a connection from client src to Service frontend f. That requires that
+// kube-proxy handles the connection, and that its result is predictable. The last argument lists the frontends of all
+// Services.
 func (j *judge) isCheckable(src *sim.Source, f frontend, all []frontend) bool {
 	v6 := f.at.Addr().Is6()
 	switch {
@@ -199,9 +200,9 @@ func (j *judge) mayTraverse(src *sim.Source, d *connection.Dial, n *sim.Node) bo
 }
 
 // checkConnections tries the next batch of connections from clients to Service frontends, and reports results that
-// differ from the reference model. The slice unquiet lists the nodes that are disturbed or not up to date; connections
-// that may cross them are skipped. The simulator's state is rolled back afterwards, so the connections do not affect
-// the run.
+// differ from the reference model. The argument lists the nodes that are disturbed by a fault or not up to date.
+// Connections that may cross these nodes are skipped. The simulator's state is rolled back afterwards, so the
+// connections do not affect the run.
 func (j *judge) checkConnections(unquiet []*sim.Node) {
 	w := j.world
 	clients, all := j.clients(), j.frontends()
@@ -260,8 +261,8 @@ func hasKnownDifference(d *connection.Dial, f frontend) bool {
 	return !ofFamily || !slices.ContainsFunc(endpoints(d.View, f), isUsable)
 }
 
-// checkConnection opens connection f with the function probe, and compares the result with the reference model's
-// expectation d. It returns a description of the mismatch, or "" if the result is allowed.
+// checkConnection opens connection f by calling the function probe. It compares the result with the reference model's
+// prediction, which is in d. It returns a description of the mismatch, or "" if the result is allowed.
 func (j *judge) checkConnection(f sim.Flow, d *connection.Dial, probe func(sim.Flow) (sim.Result, error)) string {
 	r, err := probe(f)
 	o := trials.Observation{Flow: f, Result: r, Journey: j.world.LastJourney()}
@@ -305,9 +306,9 @@ func (j *judge) checkConnection(f sim.Flow, d *connection.Dial, probe func(sim.F
 	return ""
 }
 
-// droppedByHostFirewall reports whether the node's own firewall dropped connection d, which could otherwise have
-// succeeded. The drop must come from an administrator's address blocklist in the FORWARD chain; kube-proxy's rules are
-// in other chains. The result is false unless the option hostRulesFirst is set.
+// droppedByHostFirewall reports whether an administrator's address blocklist in a node's FORWARD chain dropped
+// connection d, which could otherwise have succeeded. The observation o records what happened to the connection. The
+// result is false unless the scenario option hostRulesFirst is set.
 func (j *judge) droppedByHostFirewall(d *connection.Dial, o *trials.Observation) bool {
 	chosen := o.Journey.Endpoint() // no switch sees an endpoint that is outside the cluster
 	if !d.Answer.Allows(reference.OK) || (chosen.IsValid() && !slices.Contains(d.Answer.Backends, chosen)) {
@@ -317,11 +318,11 @@ func (j *judge) droppedByHostFirewall(d *connection.Dial, o *trials.Observation)
 	return end.Blocklist && end.Chain == "FORWARD" && j.world.Options().HostRulesFirst
 }
 
-// closedEndpoint returns the Service endpoint that connection d was sent to, if nothing listens on that endpoint.
-// Otherwise it returns the zero value.
+// closedEndpoint returns the Service endpoint that connection d was sent to, if nothing listens on that endpoint. If
+// something listens, it returns the zero value.
 //
-// The observation o may not show the chosen endpoint, for example if no machine has its address. In that case, the
-// first eligible endpoint without a listener is returned.
+// The observation o, which records the connection's path, may not show the chosen endpoint. In that case,
+// closedEndpoint returns the first eligible endpoint without a listener, if there is one.
 func (j *judge) closedEndpoint(d *connection.Dial, o *trials.Observation) netip.AddrPort {
 	chosen := o.Journey.Endpoint()
 	for _, at := range d.Answer.Backends {
@@ -332,8 +333,8 @@ func (j *judge) closedEndpoint(d *connection.Dial, o *trials.Observation) netip.
 	return netip.AddrPort{}
 }
 
-// explain returns the known kube-proxy bug that accounts for a wrong result of connection d to Service frontend f. If
-// no known bug does, it returns the constant unknown.
+// explain returns the known kube-proxy bug that accounts for a wrong result of connection d to Service frontend f. It
+// returns the empty bug name (the constant unknown) if no known bug applies.
 func (j *judge) explain(d *connection.Dial, f frontend) bug {
 	for _, x := range j.proxies[j.world.Node(d.View.Node)].proxiers {
 		refused := d.Answer.Allows(reference.Reject) || d.Answer.Allows(reference.Drop)

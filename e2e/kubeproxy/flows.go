@@ -66,8 +66,8 @@ func (j *judge) udpFlows() []udpFlow {
 	return out
 }
 
-// owner returns the UID of the Service that has the flow's destination address and port. It returns "" if no Service or
-// several Services have them.
+// owner returns the UID of the Service that uses the flow's destination address and port. It returns "" unless exactly
+// one Service frontend matches that destination.
 func (u udpFlow) owner() types.UID {
 	if len(u.frontends) != 1 {
 		return ""
@@ -116,9 +116,11 @@ func (j *judge) updateFlowHistories() {
 	}
 }
 
-// checkFlows reports UDP flows that have a stale conntrack entry. A translated flow must go to a serving endpoint of
-// its Service. A flow may stay untranslated only if a new flow might not reach an endpoint either. Afterwards,
-// checkFlows resets the recorded history of Services and failed writes for the next check.
+// checkFlows reports UDP flows that have a stale conntrack entry. An entry is stale in two cases:
+//   - It translates the flow to an address that is not a serving endpoint of the Service.
+//   - It leaves the flow untranslated, although a new flow would certainly reach an endpoint.
+//
+// Afterwards, checkFlows resets the recorded history of Services and failed writes for the next check.
 func (j *judge) checkFlows() {
 	for _, u := range j.udpFlows() {
 		if len(u.frontends) > 1 {
@@ -154,9 +156,9 @@ func (j *judge) checkFlows() {
 	}
 }
 
-// stale checks the conntrack entry of UDP flow u, which sends packets to the given target. The second result reports
-// whether the entry is stale. If so, the first result is the known kube-proxy bug that explains the entry, or the
-// constant unknown.
+// stale checks the conntrack entry of UDP flow u. The target is the address to which that entry sends the flow's
+// packets. The second result reports whether the entry is stale. If so, the first result is the known kube-proxy bug
+// that explains the entry, or the empty name (the constant unknown) if none does.
 func (j *judge) stale(u udpFlow, target netip.AddrPort) (bug, bool) {
 	h, k := j.flows[u.stream], j.proxies[u.node]
 	translated := target != netip.AddrPortFrom(u.To, u.Port)

@@ -17,13 +17,13 @@ import (
 
 const flushNAT = "iptables -t nat -F"
 
-// externalIPs matches the externalIPs field in a manifest. The function generate empties this field in the fuzzer's
-// Services that try to hijack an address: those in the namespace "intruder", and the one that takes a DNS resolver's
-// address. kube-proxy lets a Service take over any address (CVE-2020-8554).
+// externalIPs matches the externalIPs field in a manifest. The fuzzer creates some Services that try to hijack an
+// address through this field. The function generate empties the field in those Services, because kube-proxy lets a
+// Service take over any address (CVE-2020-8554).
 var externalIPs = regexp.MustCompile(`externalIPs: \[[^\]]*\]`)
 
-// generate returns the fuzzer's scenario for a seed, adapted to kube-proxy. If alone is set, the scenario is for nodes
-// that run kube-proxy without Towtank's agent.
+// generate returns the fuzzer's scenario for a seed, adapted to kube-proxy. If the boolean argument is true, the
+// scenario is for nodes that run kube-proxy without Towtank's agent.
 func generate(seed uint64, alone bool) (*lang.File, error) {
 	cfg := fuzz.DefaultConfig()
 	if alone {
@@ -98,9 +98,11 @@ func (a *adapter) add(format string, args ...any) {
 
 func (a *adapter) pick(list ...string) string { return list[a.rand.IntN(len(list))] }
 
-// addWithoutAgent adds line l to a scenario whose nodes run only kube-proxy. A step that needs Towtank's agent is
-// dropped. A fault that was meant for the agent is changed to hit kube-proxy. A step that applies a Service is followed
-// by UDP clients for that Service.
+// addWithoutAgent adapts line l of a generated scenario to nodes that run only kube-proxy, and adds the result to the
+// new scenario:
+//   - A step that needs Towtank's agent is dropped.
+//   - A fault that was meant for the agent is changed to hit kube-proxy.
+//   - A step that applies a Service is followed by steps that start UDP clients for that Service.
 func (a *adapter) addWithoutAgent(l lang.Line) {
 	switch s := l.Step.(type) {
 	case lang.CNI:

@@ -64,9 +64,11 @@ func (k *kernel) filterJumpsToProxy() bool {
 	return err == nil && strings.Contains(rules, "-j KUBE-SERVICES")
 }
 
-// write performs an iptables write by calling the function do, and counts failed writes. The simulator may inject a
-// failure. The argument text describes the write. If the simulated Linux itself rejects the write, the run fails,
-// unless the nat table has been flushed since kube-proxy's first sync.
+// write performs an iptables write by calling the given function, and counts failed writes. The simulator may inject a
+// failure. The text describes the write in the event log.
+//
+// A write that the simulated Linux itself rejects normally fails the whole run. The exception is a rejection after a
+// flush of the nat table has removed kube-proxy's rules, because real Linux rejects such a write too.
 func (k *kernel) write(text string, do func() (string, error)) error {
 	err := k.process.Write(effects.IPTables, text, func() error {
 		_, err := do()

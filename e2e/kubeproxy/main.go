@@ -50,8 +50,8 @@ func main() {
 }
 
 // runAll runs the given scenario files. If there are none, it generates and runs a scenario for each seed in the given
-// range, written "A..B". It reports whether all runs passed. If the argument out names a directory, failing generated
-// scenarios are shrunk and saved there.
+// range, written "A..B". It reports whether all runs passed. The last argument is an output directory. Unless it is "",
+// failing generated scenarios are shrunk and saved in that directory.
 func (t *tank) runAll(seeds string, files []string, out string) (bool, error) {
 	if t.wanted != unknown && !slices.Contains(allBugs, t.wanted) {
 		return false, fmt.Errorf("-find: found %q, allowed: %v", t.wanted, allBugs)

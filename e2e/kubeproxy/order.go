@@ -90,8 +90,8 @@ func hash(text string) string {
 }
 
 // sliceMerger holds EndpointSlices by key. It merges the slices of a Service that have the same IP family and ports
-// into one slice, in name order. Without merging, Go's map order would decide which conditions kube-proxy uses for an
-// address that two slices list.
+// into one slice, in name order. Two slices may list the same address with different conditions. Without merging, Go's
+// map order would decide which of the two entries kube-proxy uses.
 type sliceMerger map[string]namedSlice
 
 type namedSlice struct {

@@ -52,10 +52,11 @@ func (d *denialChecker) checkDrop(dial *connection.Dial, o trials.Observation) s
 	return ""
 }
 
-// masqueraded reports whether a connection that a policy denied had been masqueraded by kube-proxy, in one of the cases
-// that docs/reference/policies.md documents. The observation o describes the connection. The argument entry is the node
-// whose kube-proxy served the connection. The result is false if that node both hosts the client and dropped the
-// connection.
+// masqueraded reports whether kube-proxy had masqueraded a connection before a network policy denied it. The first
+// argument is the node whose kube-proxy served the connection, and the observation o describes the denial.
+//
+// Only the cases in docs/reference/policies.md count. In particular, the result is false if the client, the serving
+// kube-proxy and the denial are all on the same node.
 func masqueraded(entry *sim.Node, o *trials.Observation) bool {
 	drop := o.Result.Denied
 	v6 := drop.From.Is6()

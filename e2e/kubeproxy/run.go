@@ -154,9 +154,13 @@ func (j *judge) quiet(n *sim.Node) bool {
 	return !slices.ContainsFunc(j.proxies[n].proxiers, func(x *proxier) bool { return x.syncScheduled || x.retrying })
 }
 
-// report handles a failed check on node n. The argument b is the known kube-proxy bug that explains the failure, or the
-// constant unknown. An unexplained failure fails the run as a violation of invariant 5. A known bug is only recorded,
-// unless the flag -find names it or fixedBugs lists it; then it fails the run too.
+// report handles a failed check on node n. The argument b is the known kube-proxy bug that explains the failure, or
+// empty if there is none. The failure fails the run, as a violation of invariant 5, in these cases:
+//   - No known bug explains it.
+//   - The flag -find names the bug.
+//   - fixedBugs lists the bug.
+//
+// Any other failure is only recorded as an occurrence of its bug.
 func (j *judge) report(b bug, n *sim.Node, detail string) {
 	if b != unknown {
 		j.seen[b] = true

@@ -63,9 +63,9 @@ func (m *machine) simulateAntrea() error {
 	return nil
 }
 
-// batchFlowCommands merges consecutive "ovs-ofctl add-flow" commands into one "add-flows" command. Adding the flows one
-// by one takes so long that the other agents would declare the node dead. The list of commands must not end with an
-// add-flow command, because such trailing flows are dropped.
+// batchFlowCommands merges each run of consecutive "ovs-ofctl add-flow" commands into one "add-flows" command. Adding
+// the flows one by one takes so long that the other agents would declare the node dead. The caller must not end the
+// list with an add-flow command, because batchFlowCommands drops a trailing run.
 func batchFlowCommands(commands []string) []string {
 	const one = "ovs-ofctl -O OpenFlow15 add-flow " + bridge + " "
 	var out []string

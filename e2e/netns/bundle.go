@@ -17,8 +17,8 @@ import (
 )
 
 // checkBundles compares each node with its expected state, as a diagnostic bundle does. It returns one violation of
-// invariant 1 for each node that differs. It checks nothing if the cluster is not stable (see isStable), or if the
-// kubelet is waiting to retry a Pod.
+// invariant 1 for each node that differs or cannot be compared. It checks nothing if the cluster is not stable (see
+// isStable), or if the kubelet is waiting to retry a Pod.
 func (i invariants) checkBundles() (out []check.Result) {
 	if _, retries := i.c.containers.idle(); retries || !i.c.isStable() {
 		return nil
@@ -31,9 +31,10 @@ func (i invariants) checkBundles() (out []check.Result) {
 	return out
 }
 
-// bundleDifferences compares the node with its expected state in the same way as a diagnostic bundle. It returns a
-// description of the differences or of an error, or "" if there are none. OpenFlow flows without Towtank's cookie are
-// ignored. The comparison detects an agent that depends on input which bundles do not record.
+// bundleDifferences compares the node's actual state with the state that the Kubernetes objects call for, as the
+// analysis of a diagnostic bundle does. It returns a description of the differences or of an error, or "" if there are
+// none. OpenFlow flows without Towtank's cookie are ignored. The comparison detects an agent that depends on input
+// which bundles do not record.
 func (m *machine) bundleDifferences() string {
 	var snapshot json.RawMessage
 	if err := m.getJSON("/node", &snapshot); err != nil {

@@ -253,8 +253,8 @@ func (c *cluster) families() []bool {
 	return out
 }
 
-// addNode boots a new machine, registers its Node object and starts its agent. The node gets default addresses and Pod
-// CIDRs unless the configuration n sets them.
+// addNode boots a new machine, registers its Node object and starts its agent. The node gets a default address and Pod
+// CIDR for each IP family for which the configuration n gives none.
 func (c *cluster) addNode(n kube.NodeConfig) error {
 	if c.machine(n.Name) != nil {
 		return fmt.Errorf("node %s exists", n.Name)
@@ -396,8 +396,8 @@ func (c *cluster) serveAPI(s *space.Space) (net.Listener, error) {
 	return l, nil
 }
 
-// killClient kills the controller, or the agent of the named node, in the background. The API server calls it when an
-// injected fault kills a client.
+// killClient kills the process of an API client in the background. The client name is a node's name, for that node's
+// agent, or sim.ControllerName. The API server calls killClient when an injected fault requires the client to die.
 func (c *cluster) killClient(client string) {
 	if client == sim.ControllerName {
 		go c.controller.kill()
@@ -420,8 +420,8 @@ func (c *cluster) get(kind kube.Kind, namespace, name string) (o runtime.Object)
 	return o
 }
 
-// Report returns the injected faults that were never triggered. The report has no hash of the event log, because runs
-// on real nodes are not deterministic.
+// Report returns a report that lists the injected faults that triggered fewer times than configured. The report has no
+// hash of the event log, because runs on real nodes are not deterministic.
 func (c *cluster) Report() scenarios.Report {
 	return scenarios.Report{FaultsUnused: c.api.UnusedFaults()}
 }

@@ -50,9 +50,9 @@ func (s clusterView) State() []check.NodeState {
 	return out
 }
 
-// MembersSettled reports whether the agents' gossip membership can be assumed to have converged. It is false after any
-// partition or packet loss, because the test cannot see when the nodes have found each other again. It becomes true
-// again when endFaults clears all faults.
+// MembersSettled reports whether the agents' gossip membership can be assumed to have converged. It is false from the
+// first partition or packet loss until endFaults is called, because the test cannot see when the nodes have found each
+// other again.
 func (s clusterView) MembersSettled() bool { return !s.c.hadNetworkFault() }
 
 func (s clusterView) GroupsKept() bool {

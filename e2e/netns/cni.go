@@ -111,9 +111,9 @@ func (k *containers) call(m *machine, verb boundary.CNIVerb, s *sandbox, ips []n
 	return boundary.CNIReply{Result: result}
 }
 
-// networkConfig parses the JSON text of a CNI network configuration from a scenario. It adds a default CNI version, and
-// gives a configured host-local IPAM a directory that belongs to this node. An empty text gives the default
-// configuration.
+// networkConfig parses the JSON text of a CNI network configuration from a scenario, and adds a default CNI version. If
+// the text has settings for host-local IPAM, the result gives host-local a data directory that belongs to this node.
+// For an empty text, the result contains only the CNI version.
 func (m *machine) networkConfig(text string) (map[string]any, error) {
 	conf := map[string]any{"cniVersion": cniVersion}
 	if text == "" {
@@ -260,8 +260,8 @@ func parseAddResult(out []byte, ifname string) (*boundary.CNIResult, error) {
 // reserveAddresses makes the node's host-local IPAM allocate the given addresses next, by changing its record of the
 // last allocation. It fails if an address is in use, is the gateway's, or is outside the node's Pod CIDRs.
 //
-// The returned function restores the record, and must be called even after an error. As in the simulator, a fixed
-// address then does not change which addresses other Pods get.
+// The caller must call the returned function, even after an error. That function restores the record, so that a Pod
+// with a fixed address does not change which addresses other Pods get.
 func (m *machine) reserveAddresses(ips []netip.Addr) (undo func(), err error) {
 	dir := filepath.Join(m.addressDir(), "towtank")
 	before := map[string][]byte{}

@@ -14,9 +14,8 @@ import (
 	"towtank/sim/dns"
 )
 
-// Ask simulates a DNS lookup. It sends a request from the client to the server of flow f, and makes the server respond
-// with the DNS reply of exchange x. It also records the addresses in that reply, for the checks of network policies
-// with domain names.
+// Ask simulates a DNS lookup. It sends the request that f describes, and makes the server respond with the DNS reply in
+// x. It also records the addresses in that reply, for the checks of network policies with domain names.
 func (c *cluster) Ask(f scenarios.Flow, x dns.Exchange) (sim.Result, error) {
 	k, err := c.dialFor(f, aborted, &peer.Reply{Pieces: x.Reply, Cached: x.Cached})
 	if err != nil {
@@ -48,13 +47,13 @@ func (c *cluster) Publish(z dns.Zone) error {
 
 func (c *cluster) zoneFile() string { return filepath.Join(c.dir, "zone") }
 
-// anyClient is the zero address. In cluster.answers, it is the client key of the DNS answers that an agent may have
-// looked up itself. Those answers apply to every Pod.
+// anyClient is the zero address. The table cluster.answers stores DNS answers by client address. Answers that an agent
+// may have looked up itself are stored under anyClient, and apply to every Pod.
 var anyClient netip.Addr
 
 // names returns the domain names that may have resolved to the server's address in the client's DNS lookups, or in an
-// agent's own lookups. It is the lookup function for netpol.State. The timing on real nodes is unknown, so all names
-// are returned as possible (in the field Maybe), and none as certain.
+// agent's own lookups. The checks of network policies use it to evaluate rules with domain names. The timing on real
+// nodes is unknown, so all names are returned as possible (in the field Maybe), and none as certain.
 func (c *cluster) names(client, server netip.Addr) netpol.Names {
 	c.mu.Lock()
 	defer c.mu.Unlock()

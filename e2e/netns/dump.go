@@ -15,9 +15,9 @@ import (
 	"towtank/sim"
 )
 
-// writes counts the controller's API writes since the scenario's last "mark" step. If the function match is not nil, a
-// write counts only if match accepts the names of the units of work that caused the write. The counts for the switch
-// and the host are always 0.
+// writes counts the controller's API writes since the scenario's last "mark" step. If the function match is not nil, it
+// filters the writes: it receives the names of the units of work that caused a write, and returns true to count that
+// write. The result's counts of switch writes, host writes and packet-ins are always 0.
 func (o *controller) writes(match func([]string) bool) scenarios.Writes {
 	n := 0
 	for _, e := range o.c.api.MarkedJournal(sim.ControllerName) {

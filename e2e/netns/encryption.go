@@ -38,8 +38,8 @@ func (m *machine) options() lang.Options {
 }
 
 // missingHandshake checks the encryption status e that the node's agent reports. It returns an error if the agent has
-// not published its key, or has had no WireGuard handshake with another node of the cluster. The cluster is not settled
-// until then, because the agent may write a route after a handshake.
+// not published its key, or if some other node has had no WireGuard handshake with this node. The cluster is not
+// settled while a handshake is missing, because the agent may write a route after the handshake.
 //
 // It returns nil if encryption is off, after a partition or packet loss, and while a fault disturbs any node.
 func (m *machine) missingHandshake(e *agent.Encryption) error {
@@ -61,21 +61,22 @@ func (m *machine) missingHandshake(e *agent.Encryption) error {
 // fields correspond to EnforcesEncryption and GuardsHost of sim.Node.
 type encryptionRequirement struct{ tunnels, toPods bool }
 
-// setRequirement sets which traffic a node must encrypt from now on.
+// setRequirement sets which traffic the wireChecker expects the named node to encrypt from now on. It does not
+// configure the node.
 func (w *wireChecker) setRequirement(node string, must encryptionRequirement) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.requirements[node] = must
 }
 
-// checkEncrypted records a violation of invariant 14 if packet p should have been encrypted but was not. The argument
-// from names the node that sent the packet. The caller holds w.mu.
-func (w *wireChecker) checkEncrypted(from string, p *packet.Packet) {
+// checkEncrypted records a violation of invariant 14 if packet p should have been encrypted but was not. The sender is
+// the name of the node that sent the packet. The caller must hold w.mu.
+func (w *wireChecker) checkEncrypted(sender string, p *packet.Packet) {
 	hasDst := func(pods netip.Prefix) bool { return pods.Contains(p.Dst) }
 	pods := slices.Concat(w.opts.pods, w.c.opts.ClusterCIDRs)
-	if w.requirements[from].toPods && p.IsIP() && slices.ContainsFunc(pods, hasDst) {
+	if w.requirements[sender].toPods && p.IsIP() && slices.ContainsFunc(pods, hasDst) {
 		const why = "a packet for a Pod leaves the node outside the tunnel"
-		w.violations = append(w.violations, w.reported.Unencrypted(from, why, p)...)
+		w.violations = append(w.violations, w.reported.Unencrypted(sender, why, p)...)
 	}
 	tunnel := p
 	if p.IsICMPError() && p.Inner != nil {
@@ -86,7 +87,7 @@ func (w *wireChecker) checkEncrypted(from string, p *packet.Packet) {
 	}
 	for node, must := range w.requirements {
 		if must.tunnels && w.hadAddress(node, tunnel.Src, time.Now()) {
-			why := from + " sends a tunnel packet of the node unencrypted"
+			why := sender + " sends a tunnel packet of the node unencrypted"
 			w.violations = append(w.violations, w.reported.Unencrypted(node, why, p)...)
 		}
 	}
@@ -95,11 +96,11 @@ func (w *wireChecker) checkEncrypted(from string, p *packet.Packet) {
 // forgedWait is how long Forge waits for its datagram before it concludes that the datagram was dropped.
 const forgedWait = time.Second
 
-// Forge tests whether an external host can inject traffic into the tunnel. The host given by the argument from sends a
-// hand-built Geneve or VXLAN packet to the Pod's node, through an ordinary UDP socket. Forge reports whether the inner
+// Forge tests whether an external host, the origin, can inject traffic into the tunnel. The host sends a hand-built
+// Geneve or VXLAN packet to the given Pod's node, through an ordinary UDP socket. Forge reports whether the inner
 // datagram reached the Pod.
-func (c *cluster) Forge(from, pod scenarios.Machine, v6 bool) (bool, error) {
-	sender, err := c.source(from)
+func (c *cluster) Forge(origin, pod scenarios.Machine, v6 bool) (bool, error) {
+	sender, err := c.source(origin)
 	if err != nil {
 		return false, err
 	}
@@ -108,7 +109,7 @@ func (c *cluster) Forge(from, pod scenarios.Machine, v6 bool) (bool, error) {
 		return false, err
 	}
 	if sender.x == nil || target.pod == "" || target.space == nil {
-		return false, fmt.Errorf("forge %s -> %s: want an external host, and a Pod that runs", from.Name, pod.Name)
+		return false, fmt.Errorf("forge %s -> %s: want an external host, and a Pod that runs", origin.Name, pod.Name)
 	}
 	inner := sim.ForgedFrame(target.addr(v6))
 	frame, err := packet.Marshal(inner)

@@ -113,26 +113,27 @@ func (x *external) start(serve []sim.Port) error {
 // prepareRoute sets up the external host's route to address dst. It returns the fwmark that the connection must use, or
 // 0 for none.
 //
-// An address that no machine on the Ethernet segment owns, such as a load balancer IP or a Pod IP, is routed through a
-// node. The argument next selects that node; nil selects the host's default next hop. Each next hop has its own fwmark
-// and routing table, so that connections through different nodes do not interfere.
-func (x *external) prepareRoute(dst netip.Addr, next *machine) (mark int, err error) {
+// If dst is neither on the host's Ethernet segment nor behind a VLAN's router, the route leads through the node
+// nextHop. That is the case for a Pod IP, for example. A nil nextHop selects the host's default next hop, if it has
+// one. Each next hop has its own fwmark and routing table, so that connections through different nodes do not
+// interfere.
+func (x *external) prepareRoute(dst netip.Addr, nextHop *machine) (mark int, err error) {
 	if x.network != nil || x.c.routed(dst) {
 		return 0, nil
 	}
 	if x.c.isOnSegment(x, dst) {
 		return 0, x.setOnLinkRoute(dst, !x.onLink(dst))
 	}
-	if next == nil {
-		next = x.next
+	if nextHop == nil {
+		nextHop = x.next
 	}
-	if next == nil && !x.noNextHop && len(x.c.nodes()) > 0 {
-		next = x.c.nodes()[0]
+	if nextHop == nil && !x.noNextHop && len(x.c.nodes()) > 0 {
+		nextHop = x.c.nodes()[0]
 	}
-	if next == nil || !next.transport(dst.Is6()).IsValid() {
+	if nextHop == nil || !nextHop.transport(dst.Is6()).IsValid() {
 		return 0, nil
 	}
-	return x.markForNextHop(next.transport(dst.Is6()))
+	return x.markForNextHop(nextHop.transport(dst.Is6()))
 }
 
 func (x *external) onLink(dst netip.Addr) bool {
@@ -170,25 +171,25 @@ func (x *external) setOnLinkRoute(dst netip.Addr, onLink bool) error {
 // table's number is firstTable plus the fwmark that selects the table.
 const firstTable = 1000
 
-// markForNextHop returns the fwmark that routes the host's packets through the next-hop address via. The first call for
-// an address creates a routing table and a policy rule for that fwmark.
-func (x *external) markForNextHop(via netip.Addr) (int, error) {
+// markForNextHop returns the fwmark that routes the host's packets through the given next hop. The first call for an
+// address creates a routing table and a policy rule for that fwmark.
+func (x *external) markForNextHop(hop netip.Addr) (int, error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if mark := x.markByNextHop[via]; mark != 0 {
+	if mark := x.markByNextHop[hop]; mark != 0 {
 		return mark, nil
 	}
 	mark := len(x.markByNextHop) + 1
 	table := fmt.Sprint(firstTable + mark)
-	addRoute := ipCommand(via, "route", "replace", "default", "via", via.String(), "dev", uplink, "table", table)
+	addRoute := ipCommand(hop, "route", "replace", "default", "via", hop.String(), "dev", uplink, "table", table)
 	if _, err := x.space.Run(addRoute...); err != nil {
 		return 0, err
 	}
-	addRule := ipCommand(via, "rule", "add", "fwmark", fmt.Sprint(mark), "lookup", table)
+	addRule := ipCommand(hop, "rule", "add", "fwmark", fmt.Sprint(mark), "lookup", table)
 	if _, err := x.space.Run(addRule...); err != nil {
 		return 0, err
 	}
-	x.markByNextHop[via] = mark
+	x.markByNextHop[hop] = mark
 	return mark, nil
 }
 

@@ -17,12 +17,12 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// onMachine calls f with the machine of the named node. It returns an error if there is no such node; the controller
-// does not count as a node. The argument what names the operation, and is the prefix of that error.
-func (c *cluster) onMachine(name, what string, f func(m *machine) error) error {
+// onMachine calls f with the machine of the named node, and returns the error from f. If no node has that name,
+// onMachine returns an error that begins with the name of the operation. The controller does not count as a node.
+func (c *cluster) onMachine(name, operation string, f func(m *machine) error) error {
 	m := c.machine(name)
 	if m == nil {
-		return fmt.Errorf("%s: %s is no node", what, name)
+		return fmt.Errorf("%s: %s is no node", operation, name)
 	}
 	return f(m)
 }
@@ -122,7 +122,7 @@ func (m *machine) waitsForFlows() bool {
 const disconnectTimeout = 5 * time.Second
 
 // awaitDisconnect waits up to disconnectTimeout until the agent reports that it has lost the connection to its switch.
-// Otherwise the cluster could look settled before the agent has noticed the loss.
+// Without this wait, the cluster could look settled before the agent has noticed the loss.
 func (m *machine) awaitDisconnect() {
 	for end := time.Now().Add(disconnectTimeout); m.agentRuns() && time.Now().Before(end); time.Sleep(pollEvery) {
 		var r shell.Report
@@ -182,7 +182,7 @@ func (c *cluster) nodeUp(t lang.NodeUp) error {
 const apiServer = "api"
 
 // setPartition partitions the network into the given groups, which list the names of nodes, external hosts and the API
-// server. The name "*" stands for every one of these that no group lists. An unknown name is an error.
+// server. The name "*" stands for all parties that are not named in any group. An unknown name is an error.
 func (c *cluster) setPartition(groups [][]string) error {
 	var named, rest []string
 	for _, g := range groups {
@@ -236,8 +236,8 @@ func (c *cluster) partition(groups [][]string) error {
 	return nil
 }
 
-// hadNetworkFault reports whether the scenario has used a network partition or packet loss. The result stays true after
-// the partition is healed, until endFaults is called.
+// hadNetworkFault reports whether the scenario has run a "partition", "heal" or "loss" step since it began, or since
+// the last call of endFaults. Healing a partition does not reset the result.
 func (c *cluster) hadNetworkFault() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

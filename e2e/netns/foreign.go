@@ -32,13 +32,14 @@ const (
 	ourMark       = "towtank"
 )
 
-// hostDump lists the network objects on a node, such as links, routes and iptables rules, that the agent does not want.
-// Each object is one line of text, and both lists are sorted. The field foreign lists the objects of other software.
-// The field unwanted lists leftovers that are marked as Towtank's.
+// hostDump lists the network objects on a node, such as links, routes and iptables rules, that are not part of the
+// agent's desired state. Each object is one line of text. The field foreign lists the objects of other software. The
+// field unwanted lists leftovers that are marked as Towtank's. Both lists are sorted.
 type hostDump struct{ foreign, unwanted []string }
 
 // dumpHost reads the node's network objects, such as links, routes and iptables rules. It returns the objects of other
-// software, and the objects of Towtank that none of the given agent units wants.
+// software, and Towtank's leftovers. A leftover is an object that is marked as Towtank's but is not in the given units,
+// which make up the agent's desired state.
 func (m *machine) dumpHost(units []inspect.Unit) (*hostDump, error) {
 	out, err := m.hostText()
 	if err != nil {
@@ -53,8 +54,8 @@ func (m *machine) dumpHost(units []inspect.Unit) (*hostDump, error) {
 	return d, nil
 }
 
-// indexWanted indexes the objects that the given agent units want to have installed. It returns the objects' texts by
-// kind, and the set of IP addresses that should be assigned to links.
+// indexWanted indexes the datapath objects of the given units, which make up an agent's desired state. It returns the
+// text form of each object, grouped by kind, and the set of IP addresses that should be assigned to links.
 func indexWanted(units []inspect.Unit) (wanted map[datapath.Kind][]string, addrs map[string]bool) {
 	wanted = map[datapath.Kind][]string{}
 	addrs = map[string]bool{}
@@ -70,9 +71,10 @@ func indexWanted(units []inspect.Unit) (wanted map[datapath.Kind][]string, addrs
 	return wanted, addrs
 }
 
-// classifyHost parses out, the listing of a node's network objects that hostText returns. It returns the objects of
-// other software, and the objects that are marked as Towtank's but that none of the given agent units wants.
-func classifyHost(out string, units []inspect.Unit) *hostDump {
+// classifyHost parses a listing of a node's network objects, in the format that hostText returns. It returns the
+// objects of other software, and Towtank's leftovers. A leftover is an object that is marked as Towtank's but is not in
+// the given units, which make up the agent's desired state.
+func classifyHost(listing string, units []inspect.Unit) *hostDump {
 	wanted, addrs := indexWanted(units)
 	has := func(kind datapath.Kind, match func(text string) bool) bool {
 		return slices.ContainsFunc(wanted[kind], match)
@@ -81,7 +83,7 @@ func classifyHost(out string, units []inspect.Unit) *hostDump {
 	ours := map[string]bool{} // whether a link belongs to Towtank, by name
 	kind := ""
 	table := ""
-	for rest := range strings.SplitSeq(out, "\n") {
+	for rest := range strings.SplitSeq(listing, "\n") {
 		words := strings.Fields(rest)
 		if k, ok := strings.CutPrefix(rest, "@"); ok {
 			kind = k

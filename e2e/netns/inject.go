@@ -20,8 +20,8 @@ import (
 )
 
 // Inject builds one raw packet from the given fields, and sends it from a Pod. The result tells whether the packet left
-// the switch, and which existing neighbour entries changed on any machine or Pod. Whether the packet left is determined
-// with ofproto/trace, because the packet cannot be distinguished from others on the output port.
+// the switch, and which existing neighbour entries changed on any node, external host or Pod. Inject asks ofproto/trace
+// whether the packet leaves, because a capture on the output port could not tell it from other packets.
 func (c *cluster) Inject(from scenarios.Machine, fields []sim.Field) (sim.Injected, error) {
 	var out sim.Injected
 	src, err := c.source(from)

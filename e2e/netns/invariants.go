@@ -119,9 +119,10 @@ func isDNSWrite(w shell.Write) bool {
 		!slices.ContainsFunc(w.Units, func(u string) bool { return unit.KindOf(u).Name != unit.PolicyDomain.Name })
 }
 
-// repairWrites describes those of the agent's writes that repair the node's state, one line for each. It leaves out:
+// repairWrites returns a one-line description of each write in list that repairs the node's switch or host. These
+// writes do not count as repairs:
 //   - writes to the API server
-//   - health check listeners, which each new agent process must open
+//   - opening health check listeners, which each new agent process must do
 //   - ARP and NDP announcements, which change nothing on the node, and continue while another node is down
 func repairWrites(list []shell.Write) (out []string) {
 	for _, w := range list {
@@ -137,8 +138,8 @@ func repairWrites(list []shell.Write) (out []string) {
 const auditTimeout = 20 * time.Second
 
 // audit makes the agent compare the node with the desired state, and repair any differences. It returns a description
-// of the repairs or of an error, or "" if there were none. If the scenario has changed the node by hand, an extra audit
-// runs first, and its repairs are not reported.
+// of the repairs or of an error, or "" if there were none. If the scenario has changed the node without the agent's
+// knowledge, an extra audit runs first. The repairs of that extra audit are not reported.
 func (m *machine) audit() string {
 	if m.swapManualChange(false) {
 		_ = m.auditOnce()
@@ -213,7 +214,8 @@ func (m *machine) post(path string) error {
 	return nil
 }
 
-// Probed returns nil, because judgeProbe has already compared the probe with the reference model.
+// Probed returns no violations. On real nodes, the method Probe already compares each test connection with the
+// reference model (see judgeProbe).
 func (i invariants) Probed(scenarios.Flow, sim.Result) []check.Result { return nil }
 
 func (i invariants) Clean(node string) []string {
@@ -236,8 +238,9 @@ func (i invariants) Clean(node string) []string {
 // includes the time that the agents need to find each other through gossip.
 const finalSettleTimeout = 2 * time.Minute
 
-// End runs the invariant checks at the end of a scenario, and returns the violations. If keep is set, it skips most
-// checks. It always returns the violations in the frames that were captured since the cluster last settled.
+// End runs the invariant checks at the end of a scenario, and returns the violations. These checks delete the
+// scenario's Kubernetes objects, so they are skipped if the flag keep is true. In either case, the result includes the
+// violations in captured frames that have not been reported yet.
 func (i invariants) End(keep bool) []check.Result {
 	return append(i.Common.End(i, keep), i.c.wire.takeViolations()...)
 }
@@ -275,9 +278,9 @@ func (i invariants) RemoveContainers() {
 	i.c.containers.do(func(k *kubelet.Kubelet[*podNetns]) { k.RemoveAll() })
 }
 
-// Empty checks invariant 6 and returns the violations. After the scenario's Kubernetes objects are deleted, each node
-// must have only its permanent datapath objects and those for reaching other nodes. No Pod address may remain
-// allocated.
+// Empty checks that the nodes are clean after the scenario's Kubernetes objects are deleted (invariant 6). Each node
+// must have only its permanent datapath objects and the objects for reaching other nodes. No Pod address may remain
+// allocated. Empty returns the violations, together with any of other invariants that have not been reported yet.
 func (i invariants) Empty() []check.Result {
 	var out []check.Result
 	for _, m := range i.c.nodes() {

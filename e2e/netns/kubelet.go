@@ -80,7 +80,7 @@ func newContainers(c *cluster) *containers {
 	return k
 }
 
-// do calls f with the Kubelet, under its lock.
+// do calls f with the Kubelet, while holding the Kubelet's lock. After close, it does nothing.
 func (k *containers) do(f func(k *kubelet.Kubelet[*podNetns])) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -155,12 +155,12 @@ func (k *containers) countCall(m *machine, delta int) {
 	k.calls[m] += delta
 }
 
-// idle returns two results. The first reports whether the kubelet has no queued Pod and no operation in progress. The
-// second reports whether a retry is waiting.
+// idle reports whether the kubelet has no queued Pod and no operation in progress. The result retryPending reports
+// whether the kubelet is waiting to retry an operation.
 //
 // A CNI call on a node that is unavailable or has an injected fault may hang until its timeout. Such a call counts as a
-// waiting retry, and not as an operation in progress.
-func (k *containers) idle() (idle, later bool) {
+// pending retry, and not as an operation in progress.
+func (k *containers) idle() (idle, retryPending bool) {
 	healthy := func(m *machine) bool { return !m.isUnavailable() && !k.c.api.Unspent(m.name) }
 	faulty := slices.DeleteFunc(slices.Clone(k.c.nodes()), healthy)
 	k.queueMu.Lock()
@@ -321,12 +321,11 @@ func (k *containers) Call(verb boundary.CNIVerb, s *sandbox, done func(boundary.
 	})
 }
 
-// orderAdd keeps later CNI ADDs on this node from taking an address that an earlier ADD has requested. This is needed
-// because host-local allocates the next free address. fixedAddress tells whether the caller's ADD requests a specific
+// orderAdd makes a CNI ADD wait for an earlier ADD on this node that requests a fixed address. Without the wait,
+// host-local could give that address to the wrong Pod. Set fixedAddress if the caller's own ADD requests a fixed
 // address. The caller must hold the kubelet's lock.
 //
-// Call the returned function wait before the ADD; it blocks until the latest earlier ADD with a fixed address has
-// finished. Call done when the ADD has finished.
+// The caller must call the returned function wait before its ADD, and the function done after its ADD has finished.
 func (m *machine) orderAdd(fixedAddress bool) (wait, done func()) {
 	before := m.lastFixedAdd
 	wait = func() {
@@ -352,7 +351,8 @@ func (k *containers) sandboxes() (out []sandbox) {
 	return out
 }
 
-// spaceOf returns the namespace of a Pod's newest sandbox, or nil if there is none.
+// spaceOf returns the network namespace of the Pod with the given key. It returns nil if the Pod has no sandbox, or if
+// the sandbox's namespace is not ready.
 func (k *containers) spaceOf(key string) (s *space.Space) {
 	k.do(func(l *kubelet.Kubelet[*podNetns]) {
 		if found := l.SandboxOf(key); found != nil {
@@ -362,13 +362,13 @@ func (k *containers) spaceOf(key string) (s *space.Space) {
 	return s
 }
 
-// exec runs the shell command text in the network namespace of the Pod with the given key.
-func (k *containers) exec(key, text string) (string, error) {
+// exec runs a shell command in the network namespace of the Pod with the given key, and returns the command's output.
+func (k *containers) exec(key, command string) (string, error) {
 	s := k.spaceOf(key)
 	if s == nil {
 		return "", fmt.Errorf("pod %s does not run", key)
 	}
-	return s.Run("sh", "-c", strings.TrimSpace(text))
+	return s.Run("sh", "-c", strings.TrimSpace(command))
 }
 
 // StopServers stops the servers on the given ports in sandbox s. The kubelet calls it when the containers of a deleted

@@ -81,7 +81,8 @@ func (c *cluster) removeNode(t lang.NodeRemove) error {
 	})
 }
 
-// deleteRemovedNodes deletes the Nodes and Pods of all removed machines now.
+// deleteRemovedNodes immediately deletes the Node and Pod objects of the machines that the scenario has removed. It
+// skips a node that has since rejoined under the same name.
 func (c *cluster) deleteRemovedNodes() {
 	for _, name := range c.removed {
 		if c.machine(name) == nil {
@@ -153,8 +154,8 @@ func (m *machine) replaceAddress(address netip.Addr) error {
 	return nil
 }
 
-// announce sends a gratuitous ARP or an unsolicited neighbour advertisement for each of the node's addresses, as
-// network managers do. Another machine may have had the address a moment ago.
+// announce sends a gratuitous ARP or an unsolicited neighbour advertisement for each of the node's primary addresses.
+// Neighbours need the announcement because another machine may have had the address a moment ago.
 func (m *machine) announce() error {
 	mac, err := packet.ParseMAC(m.mac)
 	for _, ip := range m.addresses() {

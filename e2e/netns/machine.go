@@ -26,10 +26,11 @@ import (
 	"towtank/sim/kube"
 )
 
-// These are the device names on a node. With the kernel datapath, the device named by uplink is the real network
-// device. The userspace datapath can terminate tunnels only at a bridge's local port. With that datapath, uplink
-// therefore names an OVS bridge that has the node's addresses, and physical names the real device, a port of that
-// bridge. bridge is always the integration bridge.
+// These are the device names on a node. The constant bridge names the OVS integration bridge. The meaning of the other
+// two depends on the datapath:
+//   - With the kernel datapath, uplink names the real network device, and a node has no device "phy0".
+//   - With the userspace datapath, uplink names an OVS bridge that has the node's addresses. The constant physical
+//     names the real device, a port of that bridge. This datapath can terminate tunnels only at a bridge's local port.
 const (
 	uplink   = sim.Uplink
 	physical = "phy0"

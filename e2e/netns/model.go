@@ -37,20 +37,20 @@ func referenceOptions(o lang.Options) *reference.Options {
 }
 
 // viewOf returns the reference model's input for the named node, built from the current API objects in k. The result
-// has no Services or EndpointSlices; withServices adds them. The slice alive names the nodes whose agents are alive,
-// and nil means all nodes. The caller must have exclusive access to k.
-func viewOf(k *kube.Cluster, node string, o lang.Options, alive []string) *reference.View {
+// has no Services or EndpointSlices; withServices adds them. aliveNodes names the nodes whose agents are alive, and nil
+// means all nodes. The caller must have exclusive access to k.
+func viewOf(k *kube.Cluster, node string, o lang.Options, aliveNodes []string) *reference.View {
 	v := &reference.View{
 		Node: node, Options: referenceOptions(o), Services: map[string]*corev1.Service{},
 		Slices: map[string]map[string]*discoveryv1.EndpointSlice{},
 		Nodes:  map[string]*corev1.Node{}, Pods: map[string]*corev1.Pod{}, Namespaces: map[string]*corev1.Namespace{},
 		Egresses: map[string]*v1beta1.Egress{},
-		Pools:    map[string]*v1beta1.ExternalIPPool{}, Alive: alive,
+		Pools:    map[string]*v1beta1.ExternalIPPool{}, Alive: aliveNodes,
 	}
 	for _, x := range k.List(kube.KindNode) {
 		n := x.(*corev1.Node)
 		v.Nodes[n.Name] = n
-		if alive == nil {
+		if aliveNodes == nil {
 			v.Alive = append(v.Alive, n.Name)
 		}
 	}
@@ -134,9 +134,9 @@ func newEgressSources(c *cluster) *egressSources {
 }
 
 // add computes each Pod's possible egress source addresses from the current API objects in k, and adds them to the
-// allowed addresses. The slice alive names the nodes whose agents are alive, and nil means all nodes. If reset is set,
-// the previously allowed addresses are dropped first.
-func (l *egressSources) add(k *kube.Cluster, alive []string, reset bool) {
+// allowed addresses. aliveNodes names the nodes whose agents are alive, and nil means all nodes. If the flag reset is
+// true, the previously allowed addresses are dropped first.
+func (l *egressSources) add(k *kube.Cluster, aliveNodes []string, reset bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if reset {
@@ -144,7 +144,7 @@ func (l *egressSources) add(k *kube.Cluster, alive []string, reset bool) {
 	}
 	for _, x := range k.List(kube.KindNode) {
 		name := x.(*corev1.Node).Name
-		v := withServices(k, viewOf(k, name, l.opts, alive))
+		v := withServices(k, viewOf(k, name, l.opts, aliveNodes))
 		for pod := range v.Pods {
 			for _, v6 := range []bool{false, true} {
 				l.addForPod(v, podFamily{pod, v6})
@@ -175,8 +175,9 @@ func (l *egressSources) addForPod(v *reference.View, f podFamily) {
 	}
 }
 
-// allows reports whether a connection of the Pod and IP family f may leave the cluster with source address src. If not,
-// it also returns the allowed addresses as text. An unknown Pod may use any address.
+// allows reports whether a connection may leave the cluster with source address src. The key f gives the connection's
+// Pod and IP family. If the address is not allowed, the second result lists the allowed addresses as text. An unknown
+// Pod may use any address.
 func (l *egressSources) allows(f podFamily, src netip.Addr) (bool, string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -203,9 +204,9 @@ func (c *cluster) aliveNodes() []string {
 	return out
 }
 
-// updateEgressSources adds the egress source addresses that follow from the current API objects to the addresses that
-// Pods may use. Set reset if all nodes have applied the current objects. The addresses that followed from earlier
-// objects are then no longer allowed.
+// updateEgressSources computes the egress source addresses that Pods may use under the current API objects, and adds
+// them to the allowed addresses in c.egressSources. If the flag reset is true, it first drops the addresses that were
+// allowed before. Pass true only if all nodes have applied the current objects.
 func (c *cluster) updateEgressSources(reset bool) {
 	alive := c.aliveNodes()
 	c.api.Do(func(k *kube.Cluster) {

@@ -13,9 +13,9 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// network is a VLAN on the nodes' Ethernet segment, with a router in its own namespace. The router has two addresses:
-// the first host address of the VLAN's CIDR, and one in the nodes' subnet. Machines in the nodes' subnet use the latter
-// as their next hop to the VLAN.
+// network is a VLAN on the nodes' Ethernet segment, with a router in its own network namespace. Inside the VLAN, the
+// router has the first host address of the VLAN's CIDR. It also has an address in the nodes' subnet, which the machines
+// in that subnet use as their next hop to the VLAN.
 type network struct {
 	lang.Network
 	router netip.Addr // in the nodes' subnet
@@ -115,19 +115,20 @@ func (n *network) routeFrom(s *space.Space) error {
 	return err
 }
 
-// routeToNetworks adds a route to each VLAN in namespace s. The namespace must be attached to the nodes' subnet. If s
-// belongs to a VLAN's router, pass that VLAN as the argument own to skip it; otherwise pass nil.
-func (c *cluster) routeToNetworks(s *space.Space, own *network) error {
+// routeToNetworks gives namespace s a route to each VLAN except skipNetwork, which may be nil. A VLAN's router passes
+// its own VLAN as skipNetwork. The namespace must be attached to the nodes' subnet.
+func (c *cluster) routeToNetworks(s *space.Space, skipNetwork *network) error {
 	var errs []error
 	for _, n := range c.networks {
-		if n != own {
+		if n != skipNetwork {
 			errs = append(errs, n.routeFrom(s))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// address returns the default address of the k-th external host in this network, as in the simulator.
+// address returns the default address in this VLAN for external host number k, counting from 1. The simulator assigns
+// the same address.
 func (n *network) address(k int) netip.Addr {
 	a := n.CIDR.Addr()
 	number := offsetExternals + k

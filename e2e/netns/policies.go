@@ -21,16 +21,16 @@ func (c *cluster) policies() (s *netpol.State) {
 }
 
 // wayOf describes the connection f from the given client in the form that network policy evaluation needs. The result
-// does not include the backend that the connection reaches. The argument entry is the node that load-balances the
-// connection, or nil if there is none.
-func (c *cluster) wayOf(f scenarios.Flow, from *source, entry *machine) netpol.Path {
+// does not include the backend that the connection reaches. entryNode is the node that load-balances the connection, or
+// nil if there is none.
+func (c *cluster) wayOf(f scenarios.Flow, from *source, entryNode *machine) netpol.Path {
 	w := netpol.Path{Client: netpol.End{Addr: from.addr(f.To.Is6()), Pod: from.pod},
 		Dialled: netip.AddrPortFrom(f.To, f.Port), Proto: netpol.Protocol(f.Proto), KeepsClientIP: true}
 	if from.m != nil {
 		w.ClientNode = from.m.name
 	}
-	if entry != nil {
-		w.Entry = entry.name
+	if entryNode != nil {
+		w.Entry = entryNode.name
 	}
 	return w
 }

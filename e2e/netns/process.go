@@ -142,8 +142,8 @@ func (m *machine) launchAgent() (started bool, err error) {
 	return true, nil
 }
 
-// stopAgent sends SIGTERM to the agent, and waits until it has exited. The agent can then tell the other agents that it
-// is leaving.
+// stopAgent sends SIGTERM to the agent, and waits until it has exited. Unlike SIGKILL, this signal gives the agent a
+// chance to tell the other agents that it is leaving.
 func (m *machine) stopAgent() {
 	m.endAgent(syscall.SIGTERM)
 }
@@ -193,7 +193,7 @@ func (m *machine) agentRuns() bool {
 	return m.up && !m.paused && m.agent != nil && m.agent.Running()
 }
 
-// controller manages the towtank-controller process, which allocates addresses from pools.
+// controller manages the towtank-controller process of a test cluster.
 type controller struct {
 	c      *cluster
 	dir    string

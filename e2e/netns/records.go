@@ -31,8 +31,8 @@ func (c *cluster) Connections(node string, q flowrecord.Query) (p flowrecord.Pag
 	return p, err
 }
 
-// isWatched reports whether the agent is logging allowed connections only because the scenario watches them with an
-// "observe" step. It is false if the option flowLog makes the agent log all connections anyway.
+// isWatched reports whether the agent is logging allowed connections only because an "observe" step of the scenario has
+// asked it to. It is false if the option flowLog makes the agent log all connections anyway.
 func (m *machine) isWatched() bool {
 	var p flowrecord.Page
 	return m.c.opts.FlowLog != config.FlowLogAll && m.getJSON("/connections?last=-1", &p) == nil && p.Recording

@@ -14,9 +14,12 @@ import (
 // the latest change to its OpenFlow tables. The caller must have waited at least settleEvery since that change.
 func (c *cluster) awaitRevalidation() error { return c.onSwitches((*machine).awaitRevalidation) }
 
-// awaitRevalidation waits until the node's OVS revalidators finish a round that began after the latest change to the
-// OpenFlow tables. That change must be at least settleEvery old. Open vSwitch can only wait for the end of the current
-// round. If that round took long enough to have begun before the change, awaitRevalidation waits for another.
+// awaitRevalidation waits until the datapath flows that the node's switch has cached reflect the latest change to its
+// OpenFlow tables. The caller must have waited at least settleEvery since that change.
+//
+// OVS revalidates cached flows in rounds, and only offers a command to wait for the end of the current round. A round
+// that took settleEvery or longer may have begun before the change. In that case, awaitRevalidation waits for a second
+// round.
 func (m *machine) awaitRevalidation() error {
 	if _, err := m.ovs.Call("revalidator/wait"); err != nil {
 		return err

@@ -46,8 +46,8 @@ func (m *machine) hasManualChange() bool {
 }
 
 // decidingNode returns the node that chooses the Service endpoint for connection f from the given source. It also
-// returns the client as that node sees it. The returned node is nil if the reference model cannot predict the
-// connection.
+// returns the reference model's description of the client, from that node's point of view. The returned node is nil if
+// the reference model cannot predict the connection.
 func (c *cluster) decidingNode(f scenarios.Flow, from *source) (*machine, reference.Client) {
 	v6 := f.To.Is6()
 	caller := check.Caller{Addr: from.addr(v6), Pod: from.pod != ""}
@@ -114,8 +114,8 @@ func (c *cluster) observe(f scenarios.Flow, r sim.Result) *connection.Remote {
 	return probe
 }
 
-// serves reports whether a Pod has the given address, and listens on the given port and protocol. It is false for nodes
-// and external hosts, because such endpoints are not required to reply.
+// serves reports whether a Pod has the given address, and declares a server on the given port and protocol. It is false
+// for the addresses of nodes and external hosts, because the checks do not require such endpoints to reply.
 func (c *cluster) serves(at netip.AddrPort, proto uint8) bool {
 	pod := c.owner(at.Addr())
 	if pod == "" || c.external(pod) != nil {
@@ -127,8 +127,9 @@ func (c *cluster) serves(at netip.AddrPort, proto uint8) bool {
 }
 
 // judgeProbe compares the result r of test connection f with the reference model's prediction, and records any
-// invariant violations. If the connection was dropped for no known reason, judgeProbe tries it again, because the first
-// packets on a path may be lost. It makes at most maxProbeAttempts attempts in all.
+// invariant violations. It does nothing if the model cannot predict the result. If the connection was dropped for no
+// known reason, judgeProbe tries it again, because the first packets on a path may be lost. It makes at most
+// maxProbeAttempts attempts in all.
 func (c *cluster) judgeProbe(f scenarios.Flow, r sim.Result) {
 	probe := c.observe(f, r)
 	unexplainedDrop := func() bool { return probe != nil && probe.Result.Verdict == sim.Drop && probe.Unexplained() }

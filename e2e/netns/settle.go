@@ -40,12 +40,14 @@ const (
 var errRetry = errors.New("a retry of the kubelet waits")
 
 // settle waits until the kubelet, the controller and all available agents have finished the work that follows from the
-// last API write. It also waits for retries that are due within the given duration. The same duration is the timeout,
-// but the timeout is at least lang.DefaultSettle. On a timeout, the error describes the pending work.
-func (c *cluster) settle(within time.Duration) error {
+// last API write. It also waits for scheduled retries that are due within the timeout.
+//
+// If work is still pending after the timeout and a grace period, settle returns an error that describes the work. It
+// never gives up before lang.DefaultSettle has passed, even with a shorter timeout.
+func (c *cluster) settle(timeout time.Duration) error {
 	// Real nodes need time for work that is instant in the simulator, so the timeout is at least the default.
-	deadline := time.Now().Add(max(within, lang.DefaultSettle))
-	retries := time.Now().Add(max(within, minRetries))
+	deadline := time.Now().Add(max(timeout, lang.DefaultSettle))
+	retries := time.Now().Add(max(timeout, minRetries))
 	good := 0
 	began := time.Now()
 	var last uint64
@@ -96,14 +98,14 @@ func (c *cluster) version() (v uint64) {
 }
 
 // pendingWork returns an error that describes unfinished work of the kubelet, the controller or an agent, or nil if
-// there is none. The argument retries is the deadline for waiting on scheduled retries; after it, they no longer count
-// as work.
-func (c *cluster) pendingWork(retries time.Time) error {
+// there is none. An agent's scheduled retry counts as work if it is due before retryDeadline. A retry of the kubelet
+// counts as work until retryDeadline has passed.
+func (c *cluster) pendingWork(retryDeadline time.Time) error {
 	idle, later := c.containers.idle()
 	if !idle {
 		return errors.New("the kubelet still works")
 	}
-	if later && time.Now().Before(retries) {
+	if later && time.Now().Before(retryDeadline) {
 		return errRetry
 	}
 	if err := c.controller.pendingWork(); err != nil {
@@ -118,7 +120,7 @@ func (c *cluster) pendingWork(retries time.Time) error {
 		if err := m.getJSON("/status", &r); err != nil {
 			return err
 		}
-		if err := m.pendingWork(r, retries); err != nil {
+		if err := m.pendingWork(r, retryDeadline); err != nil {
 			return err
 		}
 		if r.Isolated && m.reachesAnotherNode() {
@@ -155,8 +157,9 @@ func (m *machine) isUnavailable() bool {
 }
 
 // isBlockedByFault reports whether an injected fault explains why the agent, whose status is r, still has work left.
-// That is the case if the scenario is holding back a watch that the agent needs, or if an injected failure will hit the
-// agent's next retry.
+// That is true in two cases:
+//   - The scenario has held or closed a watch of the agent, and the agent is only waiting for watches to sync.
+//   - An injected failure is still active for the agent, and the agent is only waiting to retry.
 func (m *machine) isBlockedByFault(r shell.Report) bool {
 	if m.c.api.Faulted(m.name) && waitsForAPI(r) {
 		return true
@@ -196,17 +199,17 @@ func waitsForAPI(r shell.Report) bool {
 		})
 }
 
-// unknownMembers returns an error if this node's agent does not yet know that another available node is alive. The
-// slice alive names the nodes that the agent considers alive.
+// unknownMembers returns an error if this node's agent does not yet know that another available node is alive.
+// aliveNodes names the nodes that the agent considers alive.
 //
-// A starting agent finds the other agents at once. After a partition or packet loss it takes longer, so unknownMembers
-// then returns nil, and the scenario must wait explicitly.
-func (m *machine) unknownMembers(alive []string) error {
+// After a partition or packet loss, unknownMembers returns nil without checking. Agents may then need a long time to
+// find each other, so the scenario must wait explicitly.
+func (m *machine) unknownMembers(aliveNodes []string) error {
 	if m.c.hadNetworkFault() {
 		return nil
 	}
 	for _, o := range m.c.nodes() {
-		if !o.isUnavailable() && !slices.Contains(alive, o.name) {
+		if !o.isUnavailable() && !slices.Contains(aliveNodes, o.name) {
 			return fmt.Errorf("node %s: it does not know yet that %s is alive", m.name, o.name)
 		}
 	}

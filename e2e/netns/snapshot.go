@@ -48,9 +48,9 @@ func (m *machine) takeSnapshot(withHost bool) (p *nodeSnapshot, err error) {
 	return p, nil
 }
 
-// betweenWrites calls the function read at a time when the agent is not writing. It checks the agent with the function
-// status before and after the call, and repeats the call if a write overlapped it. It returns the last status, and the
-// error from read. It fails after idleTimeout.
+// betweenWrites calls the function read at a time when the agent is not writing. It fetches the agent's status with the
+// function status before and after each call, and repeats the call if a write overlapped it. It returns the last
+// status, and the error from the last call. It fails if the agent is still writing after idleTimeout.
 func betweenWrites(status func() (shell.Report, error), read func() error) (shell.Report, error) {
 	// The agent does not signal the end of a write, so poll.
 	for end := time.Now().Add(idleTimeout); ; time.Sleep(settleEvery) {
@@ -102,7 +102,7 @@ const recheckDelay = 500 * time.Millisecond
 
 // checkOwnership returns the node's violations of invariant 2, such as leftover Towtank objects and flows with dangling
 // references. It always checks the switch. If withHost is set, it also checks the host, and that the objects of other
-// software are unchanged. No fault may be disturbing the node.
+// software are unchanged. Call it only while no injected fault disturbs the node.
 func (m *machine) checkOwnership(withHost bool) []check.Result {
 	wrong := m.wrongObjects(withHost)
 	if len(wrong) > 0 {

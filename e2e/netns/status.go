@@ -23,12 +23,12 @@ const requestTimeout = 10 * time.Second
 // statusSocket returns the path of the Unix socket on which the agent serves its status API.
 func (m *machine) statusSocket() string { return filepath.Join(m.dir, "status.sock") }
 
-// getJSON requests the given path from the agent's status API, and decodes the JSON response. The argument into is a
-// pointer to the destination.
-func (m *machine) getJSON(path string, into any) error {
+// getJSON requests the given path from the agent's status API, and decodes the JSON response into result, which must be
+// a pointer.
+func (m *machine) getJSON(path string, result any) error {
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
-	if err := shell.Ask(ctx, m.statusSocket(), path, into); err != nil {
+	if err := shell.Ask(ctx, m.statusSocket(), path, result); err != nil {
 		return fmt.Errorf("node %s: %w", m.name, err)
 	}
 	return nil
@@ -43,8 +43,9 @@ type writeLog struct {
 	incomplete bool   // the agent discarded some writes before they were collected
 }
 
-// collectWrites fetches the writes that the agent has made since the previous call, and appends them to m.writeLog. It
-// is also called just before the agent is stopped. Writes between that call and the agent's exit are lost.
+// collectWrites fetches the writes that the agent has made since the previous call, and appends them to m.writeLog. The
+// list of writes disappears with the agent's process, so call collectWrites just before stopping the agent. Writes
+// between that call and the agent's exit are not recorded.
 func (m *machine) collectWrites() error {
 	m.mu.Lock()
 	l := m.writeLog
@@ -92,8 +93,11 @@ func (c *cluster) mark(lang.Mark) error {
 }
 
 // writesSinceMark returns the agent's writes since the scenario's last "mark" step, and the number of packets that the
-// agent has refused or denied since then. The function match filters the writes, unless it is nil. A write is kept if
-// match accepts the names of the agent units that caused it, or the names of their Kubernetes objects.
+// agent has refused or denied since then.
+//
+// If the function match is not nil, it filters the writes. It receives the names of the agent's units of work that
+// caused a write, and then the names of the Kubernetes objects behind those units. The write is kept if either call
+// returns true.
 func (m *machine) writesSinceMark(match func(units []string) bool) ([]shell.Write, uint64, error) {
 	if m.agentRuns() {
 		if err := m.collectWrites(); err != nil {

@@ -16,8 +16,8 @@ import (
 var ownName = regexp.MustCompile(`^tt([0-9]+)-`)
 
 // sweep deletes the network namespaces and temporary directories of earlier runs that were killed before they could
-// clean up. It deletes only those that package marker has marked as Towtank's. The child processes of such a run have
-// already ended with the run.
+// clean up. It deletes only those that are marked as Towtank's (see internal/e2e/marker). It kills no processes,
+// because the child processes of a run die with the run.
 func sweep() {
 	for _, name := range marker.Namespaces() {
 		if creatorHasEnded(name) {

@@ -93,19 +93,19 @@ func isLearned(f *openflow.Flow) bool { return f.Table() == pipeline.TableAffini
 // ours returns Towtank's objects on the switch: all groups and meters, and the flows with Towtank's cookie. Flows that
 // the switch has learned for session affinity are left out. The second result describes the flows and groups of Towtank
 // that could not be decoded.
-func (d *switchDump) ours() (objs []datapath.Object, unread []string) {
+func (d *switchDump) ours() (objs []datapath.Object, undecodable []string) {
 	for _, e := range d.flows {
 		switch {
 		case !openflow.OurCookie(e.Cookie):
 		case e.Err != nil:
-			unread = append(unread, fmt.Sprintf("flow with cookie %#x: %v", e.Cookie, e.Err))
+			undecodable = append(undecodable, fmt.Sprintf("flow with cookie %#x: %v", e.Cookie, e.Err))
 		case !isLearned(e.Flow):
 			objs = append(objs, e.Flow)
 		}
 	}
 	for _, e := range d.groups {
 		if e.Err != nil {
-			unread = append(unread, fmt.Sprintf("group %d: %v", e.ID, e.Err))
+			undecodable = append(undecodable, fmt.Sprintf("group %d: %v", e.ID, e.Err))
 		} else {
 			objs = append(objs, e.Group)
 		}
@@ -113,7 +113,7 @@ func (d *switchDump) ours() (objs []datapath.Object, unread []string) {
 	for _, m := range d.meters {
 		objs = append(objs, m)
 	}
-	return objs, unread
+	return objs, undecodable
 }
 
 // foreign returns the flows without Towtank's cookie as text. Flows that the switch has learned for session affinity
@@ -131,7 +131,8 @@ func (d *switchDump) foreign() (out []string) {
 	return out
 }
 
-// dangling describes the objects in objs that refer to a group, meter or port that does not exist.
+// dangling describes each flow and group in objs that has a dangling reference. Such a reference names a group or meter
+// that is not in objs, or a port that the dumped switch does not have.
 func (d *switchDump) dangling(objs []datapath.Object) []string {
 	ports := map[uint32]bool{}
 	for _, p := range d.ports {

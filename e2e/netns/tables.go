@@ -18,36 +18,38 @@ import (
 // maxHash is the number of dp_hash values that the agent's select groups can distinguish.
 const maxHash = 256
 
-// traceTables runs ofproto/trace for the captured frame s, the first packet of a connection. It returns one trace line
-// for each OpenFlow flow that the packet matches. It returns nothing unless the frame was captured where it enters this
+// traceTables runs ofproto/trace for the captured frame s, the first packet of a connection. It returns trace lines for
+// the OpenFlow flows that the packet matches. It returns nothing unless the frame was captured where it enters this
 // node's bridge.
 //
-// The slice later holds the subsequent captures of the same packet. The result ends reports that the packet did not
-// come out of the bridge again.
-func (m *machine) traceTables(s capturedFrame, later []capturedFrame) (lines []scenarios.TraceLine, ends bool) {
+// nextFrames holds the subsequent captures of the same packet. The result consumed is true if the packet entered the
+// bridge and was not captured again.
+func (m *machine) traceTables(
+	s capturedFrame, nextFrames []capturedFrame,
+) (lines []scenarios.TraceLine, consumed bool) {
 	port := m.entryFields(s)
 	if port == "" {
 		return nil, false
 	}
-	ends = len(later) == 0
+	consumed = len(nextFrames) == 0
 	// ofproto/trace cannot compute the datapath's hash. Find one that selects the real packet's endpoint.
 	var first bridgeTrace
 	for hash := 1; hash <= maxHash; hash++ {
 		flow := fmt.Sprintf("%s,dp_hash=%d,%s", port, hash, flowFields(s.inner))
 		text, err := m.ovs.Call("ofproto/trace", bridge, flow)
 		if err != nil {
-			return []scenarios.TraceLine{observedLine(m.name, "ofproto/trace", err.Error())}, ends
+			return []scenarios.TraceLine{observedLine(m.name, "ofproto/trace", err.Error())}, consumed
 		}
 		p := parseTrace(text)
 		if hash == 1 {
 			first = p
 		}
-		matchesCapture := (ends && !p.outputs) || (!ends && p.to == later[0].inner.Dst)
+		matchesCapture := (consumed && !p.outputs) || (!consumed && p.to == nextFrames[0].inner.Dst)
 		if !p.balanced || matchesCapture {
-			return m.traceLines(p), ends
+			return m.traceLines(p), consumed
 		}
 	}
-	return m.traceLines(first), ends
+	return m.traceLines(first), consumed
 }
 
 // entryFields returns the ofproto/trace fields (input port and tunnel addresses) with which frame s enters the bridge.
@@ -164,8 +166,8 @@ func parseTrace(text string) (p bridgeTrace) {
 	return p
 }
 
-// traceLines returns one trace line for each flow that was matched in trace p. A line names the Kubernetes object that
-// owns the flow, if known. Default flows that only go to another table are omitted.
+// traceLines returns one trace line for each OpenFlow flow that the packet of trace p matched. A line names the
+// Kubernetes object that owns the flow, if known. Table-miss flows that only go to another table are omitted.
 func (m *machine) traceLines(p bridgeTrace) (lines []scenarios.TraceLine) {
 	owners := map[uint64]string{}
 	units, _ := m.store() // without the agent, the flows have no owners

@@ -104,9 +104,9 @@ func timestampOf(control []byte) time.Time {
 	return time.Unix((*unix.Timespec)(unsafe.Pointer(&messages[0].Data[0])).Unix())
 }
 
-// capture calls the function do, and captures the IP packets on all nodes and external hosts during the call. It
-// returns the packets sorted by time.
-func (c *cluster) capture(do func()) (seen []capturedFrame) {
+// capture calls action, and captures the IP packets on all nodes and external hosts during the call. It returns the
+// packets sorted by time.
+func (c *cluster) capture(action func()) (seen []capturedFrame) {
 	var taps []*tap
 	open := func(machine string, s *space.Space) {
 		if s == nil {
@@ -127,7 +127,7 @@ func (c *cluster) capture(do func()) (seen []capturedFrame) {
 	if c.endpoints != nil {
 		open(c.endpoints.name, c.endpoints.space)
 	}
-	do()
+	action()
 	for _, t := range taps {
 		seen = append(seen, t.drain()...)
 	}

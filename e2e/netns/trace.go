@@ -12,7 +12,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// tracedRequest is a request that was sent during Traced, with its result.
+// tracedRequest is a test request and its result, recorded while the method cluster.Traced is running.
 type tracedRequest struct {
 	flow   peer.Flow
 	result sim.Result
@@ -27,10 +27,10 @@ func (c *cluster) recordForTrace(k *conn) {
 	}
 }
 
-// Traced calls the function do, and returns the path of each test request that do sends, and of its reply. The path
-// lists each device on which a packet was captured. For the first packet of a connection, it also lists the matching
-// OpenFlow flows in each switch.
-func (c *cluster) Traced(do func()) (lines []scenarios.TraceLine) {
+// Traced calls action, and returns the path of each test request that action sends, and of each reply. The path lists
+// each device on which a packet was captured. For the first packet of a connection, it also lists the matching OpenFlow
+// flows in each switch.
+func (c *cluster) Traced(action func()) (lines []scenarios.TraceLine) {
 	var list []tracedRequest
 	record := func(to *[]tracedRequest) {
 		c.mu.Lock()
@@ -38,7 +38,7 @@ func (c *cluster) Traced(do func()) (lines []scenarios.TraceLine) {
 		c.traces = to
 	}
 	record(&list)
-	seen := c.capture(do)
+	seen := c.capture(action)
 	record(nil)
 	for _, d := range list {
 		lines = append(lines, c.traceLines(d, d.packetPaths(seen))...)
@@ -99,12 +99,12 @@ func (l *packetPath) add(s capturedFrame) {
 	}
 }
 
-// traceLines returns the trace of request d. The slice legs holds the path of each packet of the request and its reply.
-// Only the captured frames decide where a packet ended. The lines from ofproto/trace are added to explain why it ended
-// there.
-func (c *cluster) traceLines(d tracedRequest, legs []packetPath) (lines []scenarios.TraceLine) {
+// traceLines returns the printable trace of test request d. The argument paths tells where each packet of the request
+// and its reply was captured. These captures alone decide where a packet ended. The trace also has lines from
+// ofproto/trace, which show the OpenFlow flows that the connection's first packet matched.
+func (c *cluster) traceLines(d tracedRequest, paths []packetPath) (lines []scenarios.TraceLine) {
 	lost := d.result.Verdict == sim.Drop
-	for i, l := range legs {
+	for i, l := range paths {
 		endsInSwitch := false
 		for j, s := range l.seen {
 			verb := "received"
@@ -121,7 +121,7 @@ func (c *cluster) traceLines(d tracedRequest, legs []packetPath) (lines []scenar
 		}
 		last := l.seen[len(l.seen)-1]
 		switch {
-		case i < len(legs)-1 || !lost:
+		case i < len(paths)-1 || !lost:
 			delivered := packet.Delivered{Packet: last.inner.String()}
 			if !endsInSwitch { // the agent refuses some packets itself
 				lines = append(lines, observedLine(last.machine, "end", delivered.String()))

@@ -21,7 +21,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// source is a client that sends traffic: the newest sandbox of a Pod, a node, or an external host.
+// source is a client that sends traffic: a Pod, a node, or an external host.
 type source struct {
 	c     *cluster
 	name  string // "node/NAME", a Pod's key, or the name of an external host
@@ -65,9 +65,9 @@ func (c *cluster) Pod(key string) (scenarios.Machine, error) {
 	return scenarios.Machine{Name: key, Addrs: s.addrs}, nil
 }
 
-// podSource returns the traffic source for the Pod with the given key (namespace/name). The source is the Pod's newest
-// sandbox, or the Pod's node if the Pod uses hostNetwork. If the Pod is not running, the source has no network
-// namespace.
+// podSource returns the traffic source for the Pod with the given key (namespace/name). The source is the Pod's
+// sandbox, or the Pod's node if the Pod uses hostNetwork. If the sandbox is not running, the source has no network
+// namespace. An unknown Pod is an error.
 func (c *cluster) podSource(key string) (src *source, err error) {
 	c.containers.do(func(k *kubelet.Kubelet[*podNetns]) {
 		node, known, hostNet := k.NodeOf(key)
@@ -118,7 +118,7 @@ func (c *cluster) newToken() string {
 	return fmt.Sprintf("%d", c.tokens)
 }
 
-// firstPort is the lowest source port that clients use, as in the simulator.
+// firstPort is the lowest source port that is assigned to a test connection whose step sets none, as in the simulator.
 const firstPort = 40000
 
 func (c *cluster) nextSourcePort(name string) uint16 {
@@ -142,13 +142,15 @@ const (
 	keptOpen
 )
 
-// dial opens the connection that f describes, and sends one request. The argument end selects whether and how the
-// connection is then closed. The result of the request is stored in the returned conn, in the field named last.
-func (c *cluster) dial(f scenarios.Flow, end closeMode) (*conn, error) { return c.dialFor(f, end, nil) }
+// dial opens the connection that f describes, and sends one request. The mode selects whether and how the connection is
+// then closed. The method Last of the returned conn gives the result of the request.
+func (c *cluster) dial(f scenarios.Flow, mode closeMode) (*conn, error) {
+	return c.dialFor(f, mode, nil)
+}
 
 // dialFor is like dial. If reply is not nil, the server responds with that reply instead of its usual one.
-func (c *cluster) dialFor(f scenarios.Flow, end closeMode, reply *peer.Reply) (*conn, error) {
-	keep := end == keptOpen
+func (c *cluster) dialFor(f scenarios.Flow, mode closeMode, reply *peer.Reply) (*conn, error) {
+	keep := mode == keptOpen
 	from, err := c.source(f.From)
 	if err != nil {
 		return nil, err
@@ -179,7 +181,7 @@ func (c *cluster) dialFor(f scenarios.Flow, end closeMode, reply *peer.Reply) (*
 	}
 	k.to = peer.Flow{
 		Proto: protocols[f.Proto], To: f.To, Port: f.Port, SPort: sport, Size: f.Size, DF: f.DF, HTTP: f.HTTP,
-		Token: c.newToken(), Mark: mark, Finish: end == finished, Reply: reply,
+		Token: c.newToken(), Mark: mark, Finish: mode == finished, Reply: reply,
 	}
 	if k.to.Proto == "" {
 		return nil, fmt.Errorf("protocol %s: the kernel has none", packet.ProtoName(f.Proto))
@@ -195,10 +197,10 @@ func (c *cluster) dialFor(f scenarios.Flow, end closeMode, reply *peer.Reply) (*
 	}, keep)
 }
 
-// exchange calls the function send to make one request, and stores the result in k.last. It watches the network
-// meanwhile, to learn which machines forwarded the request and the reply. The flag keep tells whether the connection
-// stays open.
-func (k *conn) exchange(send func() (peer.Result, error), keep bool) error {
+// exchange calls the function send to make one request, and stores the result in k.last. It captures frames during the
+// call, to learn which machines forwarded the request and the reply. keepOpen tells whether send leaves the connection
+// open.
+func (k *conn) exchange(send func() (peer.Result, error), keepOpen bool) error {
 	stopFollowing := k.c.fabric.Follow(k.to.Token)
 	r, err := send()
 	w := stopFollowing()
@@ -211,16 +213,17 @@ func (k *conn) exchange(send func() (peer.Result, error), keep bool) error {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.open = keep && (k.id != 0 || k.to.Proto == "icmp")
+	k.open = keepOpen && (k.id != 0 || k.to.Proto == "icmp")
 	refused := r.Verdict == peer.Reject && k.to.Proto == "tcp"
 	k.rst = k.rst || r.Reset || refused
 	k.last = k.c.completeResult(k.flow, k.from, r, w)
 	return nil
 }
 
-// completeResult converts r, the result that the client process reported for connection f, to a sim.Result. It adds
-// what the client cannot know. The machines that forwarded the request and the reply come from the capture w. If the
-// reply does not name its backend, the backend is the owner of the destination address.
+// completeResult converts r, the result that the client process reported for connection f, to a sim.Result. It adds two
+// facts that the client cannot know:
+//   - the machines that forwarded the request and the reply, taken from the capture w
+//   - the backend, if the reply does not name one: this is the machine or Pod that has the destination address
 func (c *cluster) completeResult(f scenarios.Flow, from *source, r peer.Result, w fabric.Way) sim.Result {
 	out := sim.Result{Verdict: sim.Verdict(r.Verdict), Note: r.Note, HTTP: r.HTTP, Via: w.Question, ReplyVia: w.Answer}
 	if out.Via == "" && from.m != nil {

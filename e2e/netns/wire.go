@@ -148,18 +148,18 @@ func (w *wireChecker) watchAddresses(node string, s *space.Space) error {
 	return nil
 }
 
-// updateAddress records a change of address a on a node's link with the given index. The address was added if the flag
-// has is true, and removed otherwise.
-func (w *wireChecker) updateAddress(node string, a netip.Addr, link int, has bool) {
+// updateAddress records that address a was added to a link of the named node, or removed if the flag added is false.
+// The argument link is the interface index.
+func (w *wireChecker) updateAddress(node string, a netip.Addr, link int, added bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	s := w.addressSpans[node][a]
-	if has && (s == nil || !s.to.IsZero()) {
+	if added && (s == nil || !s.to.IsZero()) {
 		s = &addressSpan{from: time.Now(), links: map[int]bool{}}
 		w.addressSpans[node][a] = s
 	}
 	switch {
-	case has:
+	case added:
 		s.links[link] = true
 	case s != nil:
 		delete(s.links, link)
@@ -189,17 +189,17 @@ func (w *wireChecker) hasAddress(node string, a netip.Addr) bool {
 	return s != nil && s.to.IsZero()
 }
 
-// recordDial records the destination of the new connection f, before its first packet is sent. The flag kept tells
-// whether the connection stays open.
+// recordDial records the destination of the new connection f. Call it before the first packet is sent.
 //
-// The token is the unique string in the request's payload. It is recorded for a Pod's single request to an external
-// host, so that the request's egress source address can be checked. Requests with a fixed source port are excepted.
-func (w *wireChecker) recordDial(from *source, f scenarios.Flow, token string, kept bool) {
+// If the connection goes from a Pod to an external host, recordDial also records the token, the unique string in the
+// request's payload. checkFrame uses the token to recognise the request and check its egress source address. The token
+// is not recorded if keepOpen is true, or if the connection has a fixed source port.
+func (w *wireChecker) recordDial(from *source, f scenarios.Flow, token string, keepOpen bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.dialled[f.To] = true
 	// With a fixed source port, the connection may match an old conntrack entry, and keep that entry's source address.
-	if from.pod == "" || from.m == nil || f.SPort != 0 || kept || !w.clients[f.To] {
+	if from.pod == "" || from.m == nil || f.SPort != 0 || keepOpen || !w.clients[f.To] {
 		return
 	}
 	w.egressProbes[token] = egressProbe{podFamily{from.pod, f.To.Is6()}, from.m.name, f.To}
@@ -218,49 +218,49 @@ func containsAddr(list []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(list, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// checkFrame checks the source address and encryption of a captured frame, and records any violations. The argument
-// from names the machine that sent the frame. Frames from external hosts are ignored.
-func (w *wireChecker) checkFrame(from string, frame []byte) {
+// checkFrame checks the source address and encryption of a captured frame, and records any violations. The sender is
+// the name of the machine that sent the frame. Frames from external hosts are ignored.
+func (w *wireChecker) checkFrame(sender string, frame []byte) {
 	p, _, err := packet.Unmarshal(frame)
 	if err != nil || (p.EthType != packet.EthARP && !p.IsIP()) {
 		return
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.addressSpans[from] == nil {
+	if w.addressSpans[sender] == nil {
 		return // an external host
 	}
 	fromLinkLocal6 := p.Src.Is6() && p.Src.IsLinkLocalUnicast()
 	if p.IsIP() && (fromLinkLocal6 || p.Src.IsUnspecified()) {
 		return
 	}
-	w.checkEncrypted(from, p)
+	w.checkEncrypted(sender, p)
 	p.Inner = decapsulate(p, frame)
-	has := func(a netip.Addr) bool { return w.hadAddress(from, a, time.Now()) }
+	has := func(a netip.Addr) bool { return w.hadAddress(sender, a, time.Now()) }
 	why := check.BadSource(p, has, w.isTransport)
-	w.recordViolation(from, why, p)
+	w.recordViolation(sender, why, p)
 	if why == "" && p.IsIP() && p.Inner == nil {
-		w.checkUntunnelled(from, p, frame)
+		w.checkUntunnelled(sender, p, frame)
 	}
 }
 
 // checkUntunnelled checks the source address of IP packet p, which a node has sent outside a tunnel, and records any
-// violations. The argument from names that node. The caller holds w.mu.
-func (w *wireChecker) checkUntunnelled(from string, p *packet.Packet, frame []byte) {
+// violations. The sender is the name of that node. The caller must hold w.mu.
+func (w *wireChecker) checkUntunnelled(sender string, p *packet.Packet, frame []byte) {
 	pod := containsAddr(w.opts.pods, p.Src)
 	first := p.Proto == packet.ProtoTCP && p.Frag < 2 && p.TCPFlags&(packet.SYN|packet.ACK) == packet.SYN
 	switch {
 	case w.dialled[p.Src]: // a reply from the dialled address
 	case pod && w.opts.tunnelled:
-		w.recordViolation(from, "an address of a Pod network leaves the node outside the tunnel", p)
+		w.recordViolation(sender, "an address of a Pod network leaves the node outside the tunnel", p)
 		return
 	case pod && first && !containsAddr(w.opts.pods, p.Dst) && !w.isTransport(p.Dst):
-		w.recordViolation(from, "an address of a Pod network leaves the cluster", p)
+		w.recordViolation(sender, "an address of a Pod network leaves the cluster", p)
 		return
-	case first && w.hadAddress(from, p.Src, time.Now()):
-		w.openerBySYN[synTupleOf(p)] = from
+	case first && w.hadAddress(sender, p.Src, time.Now()):
+		w.openerBySYN[synTupleOf(p)] = sender
 	case !pod && first && !w.isClient(p.Src):
-		w.suspects = append(w.suspects, suspectSYN{time.Now(), from, p})
+		w.suspects = append(w.suspects, suspectSYN{time.Now(), sender, p})
 	}
 	token, echoed := peer.Question(frame)
 	if echoed {
@@ -273,7 +273,7 @@ func (w *wireChecker) checkUntunnelled(from string, p *packet.Packet, frame []by
 	if ok, want := w.c.egressSources.allows(a.from, p.Src); !ok {
 		why := fmt.Sprintf("a new connection of Pod %s to %s has source %s; it may have %s",
 			a.from.pod, a.to, p.Src, want)
-		w.recordViolation(from, why, p)
+		w.recordViolation(sender, why, p)
 	}
 }
 
@@ -322,10 +322,10 @@ func decapsulate(p *packet.Packet, frame []byte) *packet.Packet {
 	return &packet.Packet{}
 }
 
-// recordViolation records that the named node has sent the forbidden packet p. The argument why gives the reason; if it
-// is empty, nothing is recorded.
-func (w *wireChecker) recordViolation(node, why string, p *packet.Packet) {
-	w.violations = append(w.violations, w.reported.Note(node, why, p)...)
+// recordViolation records that the named node has sent packet p with a forbidden source address. It records nothing if
+// the reason is empty, or if the same violation was reported before. The caller must hold w.mu.
+func (w *wireChecker) recordViolation(node, reason string, p *packet.Packet) {
+	w.violations = append(w.violations, w.reported.Note(node, reason, p)...)
 }
 
 // takeViolations waits until all frames sent so far are checked, and then returns and clears the violations. A frame

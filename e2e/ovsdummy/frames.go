@@ -120,8 +120,8 @@ func header(p *packet.Packet) [7]any {
 }
 
 // deliverOutput waits until OVS is idle, and passes all output frames and packet-ins to the simulator. OVS writes one
-// frame per port in each iteration of its main loop, so the output is complete when several iterations have produced
-// none.
+// frame per port in each iteration of its main loop. deliverOutput therefore keeps reading until several iterations in
+// a row have produced no frame.
 func (s *Switch) deliverOutput() {
 	for more, mayRetry := true, true; more; {
 		s.waitIdle()

@@ -25,8 +25,8 @@ type association struct {
 }
 
 // whySkipFlow returns the reason for skipping a scenario step that sends the traffic f, or "" if the step can run. Only
-// SCTP steps are skipped. If an SCTP step can run, its association is remembered, because older OVS versions would
-// confuse a later association with it.
+// SCTP steps are skipped. whySkipFlow remembers each SCTP association that it allows. OVS before version 3.2 would
+// mistake a later association between the same two addresses for the remembered one.
 func (l *sctpLimits) whySkipFlow(to lang.Address, f scenarios.Flow) string {
 	if f.Proto != packet.ProtoSCTP {
 		return ""

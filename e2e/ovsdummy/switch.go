@@ -127,18 +127,18 @@ func (s *Switch) Close() {
 	s.server.Close()
 }
 
-// reportError reports an unexpected failure to the simulator, which fails the run. The argument what names the failed
-// operation. A nil error is ignored.
-func (s *Switch) reportError(what string, err error) {
+// reportError reports to the simulator that the named operation has failed unexpectedly. The simulator then fails the
+// run. A nil error is ignored.
+func (s *Switch) reportError(operation string, err error) {
 	if err != nil && s.cfg.Disconnected != nil {
-		s.cfg.Disconnected(what + ": " + err.Error())
+		s.cfg.Disconnected(operation + ": " + err.Error())
 	}
 }
 
 // wait makes an asynchronous operation synchronous. It calls the function start, and then runs the OVS driver's
-// callbacks until the operation calls done. After ovsTimeout, it reports an error and returns. The argument what names
-// the operation in that error.
-func (s *Switch) wait(what string, start func(done func())) {
+// callbacks until the operation calls done. After ovsTimeout, it reports an error with the operation's name, and
+// returns.
+func (s *Switch) wait(operation string, start func(done func())) {
 	finished := false
 	start(func() { finished = true })
 	timer := time.NewTimer(ovsTimeout)
@@ -148,7 +148,7 @@ func (s *Switch) wait(what string, start func(done func())) {
 		case f := <-s.loop:
 			f()
 		case <-timer.C:
-			s.reportError(what, fmt.Errorf("no answer within %s", ovsTimeout))
+			s.reportError(operation, fmt.Errorf("no answer within %s", ovsTimeout))
 			return
 		}
 	}
@@ -239,9 +239,10 @@ func (s *Switch) tables() (t ovs.Tables) {
 	return t
 }
 
-// objects merges the OVS dump t and the given ports into one list, sorted by key. The list has all groups and meters,
-// and the flows that the function keep accepts. It leaves out learned session affinity flows, and any object in the
-// slice ports that is not a port.
+// objects returns one list of the switch's datapath objects, sorted by key. The list contains:
+//   - all groups and meters of the OVS dump t
+//   - the flows of t that the function keep accepts, except learned session affinity flows
+//   - the objects of kind KindPort in the slice ports
 func (s *Switch) objects(t ovs.Tables, ports []datapath.Object, keep func(*openflow.Flow) bool) []datapath.Object {
 	list := slices.DeleteFunc(ports, func(o datapath.Object) bool { return o.Kind() != datapath.KindPort })
 	for _, f := range t.Flows {

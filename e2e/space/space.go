@@ -39,8 +39,9 @@ type Space struct {
 	once sync.Once
 }
 
-// New creates a network namespace with the given name in /run/netns. The namespace's sysctls do not depend on the
-// host's.
+// New creates a network namespace with the given name in /run/netns, and brings up its loopback device. Inside the
+// namespace, it turns off IPv6 duplicate address detection and router advertisements, and sets the range of ephemeral
+// ports to 20000-29999.
 func New(name string) (*Space, error) {
 	if err := cleanup.Ending(); err != nil {
 		return nil, err

@@ -14,8 +14,9 @@ import (
 )
 
 // Use selects the backend for the tests of this process from the environment variable TOWTANK_BACKEND: sim (the
-// default), ovsdummy, netns or kernel. For kernel, the process must already run in a test virtual machine, as with
-// "make suites BACKEND=kernel". Use exits the process if the backend is unknown, or if that condition is not met.
+// default), ovsdummy, netns or kernel. The backend "kernel" needs a test virtual machine, such as the one that "make
+// suites BACKEND=kernel" starts. Use exits the process if the backend is unknown, or if "kernel" is requested outside
+// such a machine.
 func Use() {
 	switch b := backend.Requested(); b {
 	case "":

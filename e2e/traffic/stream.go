@@ -24,9 +24,9 @@ type Stream struct {
 
 // NewStream starts a stream that calls the function send at the given interval, until Stop is called. The first call is
 // made before NewStream returns. Calls may overlap unless inOrder is set, which is needed when all requests share one
-// connection. Stop calls the function end after the last call of send has returned.
-func NewStream(every time.Duration, inOrder bool, send func() sim.Result, end func()) *Stream {
-	s := &Stream{end: end, quit: make(chan struct{}), ended: make(chan struct{}), began: time.Now()}
+// connection. Stop calls onStop after the last call of send has returned.
+func NewStream(every time.Duration, inOrder bool, send func() sim.Result, onStop func()) *Stream {
+	s := &Stream{end: onStop, quit: make(chan struct{}), ended: make(chan struct{}), began: time.Now()}
 	s.sendOnce(send)
 	go s.run(every, inOrder, send)
 	return s

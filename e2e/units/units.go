@@ -10,9 +10,9 @@ import (
 	"towtank/agent/inspect"
 )
 
-// Known returns the datapath objects that the agent has installed for the selected units, as sorted "KIND TEXT" strings
-// without duplicates. A unit is selected if the function match accepts the unit's name, or the name of a Kubernetes
-// object that the unit belongs to.
+// Known returns the datapath objects that an agent has installed for some of the given units, as sorted "KIND TEXT"
+// strings without duplicates. A unit is a part of the agent's desired state, such as a Pod sandbox. The function match
+// selects the units: it must accept the unit's name, or the name of a Kubernetes object that the unit belongs to.
 func Known(units []inspect.Unit, match func(unit string) bool) []string {
 	seen := map[string]bool{}
 	for _, u := range units {
@@ -28,12 +28,12 @@ func Known(units []inspect.Unit, match func(unit string) bool) []string {
 	return slices.Sorted(maps.Keys(seen))
 }
 
-// Unclean describes the unfinished work and the leftovers in an agent's desired state. It returns one line for each
-// datapath object that is not installed yet. It also returns one line for each unit that still wants objects although
-// its Kubernetes object is gone.
+// Unclean describes the unfinished work and the leftovers in the given units, which make up an agent's desired state.
+// It returns one line for each datapath object that is not installed yet. It also returns one line for each unit that
+// still has datapath objects although its Kubernetes object is gone.
 //
-// The function orphaned decides the second case. It receives a unit's name and the key of the unit's Pod, if any. It
-// returns why the unit has no Kubernetes object, or "" if the unit has one.
+// The function orphaned tells whether a unit's Kubernetes object is gone. It receives the unit's name and the key of
+// the unit's Pod, if any. It returns an explanation if the object is gone, and "" otherwise.
 func Unclean(units []inspect.Unit, orphaned func(unit, pod string) string) (out []string) {
 	for _, u := range units {
 		for _, o := range u.Objects {

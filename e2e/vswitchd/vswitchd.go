@@ -159,8 +159,8 @@ func (s *Server) OpenFlow(bridge string) string { return s.path(bridge + ".mgmt"
 // Dir returns the directory that holds the database and the sockets of this Open vSwitch instance.
 func (s *Server) Dir() string { return s.dir }
 
-// Control returns the path of ovs-vswitchd's control socket. After StartReal this is the default path, which contains
-// the process ID and therefore changes with each restart.
+// Control returns the path of ovs-vswitchd's control socket. For a Server from StartReal, the path contains the process
+// ID of ovs-vswitchd, and therefore changes with each restart.
 func (s *Server) Control() string {
 	if s.realDevices {
 		return s.path(fmt.Sprintf("ovs-vswitchd.%d.ctl", s.PID()))
@@ -288,9 +288,11 @@ func (s *Server) Call(command string, args ...string) (string, error) {
 }
 
 // Round blocks until ovs-vswitchd's main loop has begun a new iteration. To detect that, it opens a new control
-// connection and waits for the reply to a command. Each iteration accepts connections before it runs commands, so a
-// connection that is opened after a reply is served in a later iteration. An existing connection would not work,
-// because one iteration could answer several of its commands.
+// connection and waits for the reply to a command.
+//
+// The connection must be new because one iteration can answer several commands on an existing connection. An iteration
+// accepts connections before it runs commands, so a new connection is served in a later iteration than any earlier
+// reply.
 func (s *Server) Round() error {
 	c, err := unixctl.Dial(s.Control())
 	if err != nil {
@@ -313,8 +315,8 @@ func (s *Server) KnowBridge(name string) error {
 
 // AddPlainBridge creates a bridge on the dummy datapath that acts as a learning switch. The given map becomes the
 // bridge's other_config column.
-func (s *Server) AddPlainBridge(name string, other map[string]string) error {
-	return s.addBridge(name, "standalone", other)
+func (s *Server) AddPlainBridge(name string, otherConfig map[string]string) error {
+	return s.addBridge(name, "standalone", otherConfig)
 }
 
 func (s *Server) addBridge(name, failMode string, other map[string]string) error {
