@@ -19,10 +19,12 @@ import (
 var errFault = errors.New("refused by a fault of the scenario")
 
 // withFaults executes the request r under the faults that are injected for its client, and returns the error for the
-// response. It calls perform with s.mu held to do the request's work, unless a fault rejects the request first.
+// response. The function perform does the request's work. withFaults calls perform with s.mu held, unless a fault
+// rejects the request first.
 //
-// Status writes, Event writes and some gets (see request.effectClass) are also added to the client's request journal.
-// If the client is unreachable or a fault kills the client, withFaults aborts the HTTP handler with a panic.
+// If faults can affect this kind of request (see request.effectClass), withFaults also logs the request for
+// Server.Journal. If the client is unreachable or a fault kills the client, withFaults aborts the HTTP handler with a
+// panic.
 func (s *Server) withFaults(r *request, perform func() error) error {
 	s.mu.Lock()
 	if r.client.unreachable {
@@ -130,11 +132,13 @@ func (s *Server) serveEffects(c *client, w http.ResponseWriter, hr *http.Request
 // format.
 func (r *request) unitName() string { return fmt.Sprintf("%s/%s/%s", r.kind, r.namespace, r.name) }
 
-// AddFault injects the fault f for the named client. The fault's class selects the operations that it affects:
+// AddFault injects the fault f for the named client. The field f.Effect selects the operations that the fault affects:
 //
-//   - api-status and api-get affect the client's API requests.
-//   - Datapath classes affect an agent's writes to its node. The agent must run with --faults (see package faults).
-//   - "any" affects both, in the order in which the operations arrive.
+//   - The API classes, such as api-status and api-get, affect the client's API requests.
+//   - The datapath classes affect an agent's operations on its node. The agent must run with --faults (see package
+//     faults).
+//   - "any" affects API requests and datapath operations, in the order in which they arrive. It does not affect
+//     conntrack dumps.
 func (s *Server) AddFault(client string, f effects.Fault) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -186,9 +190,13 @@ func (s *Server) Mark() {
 	}
 }
 
-// Journal returns a log of the named client's requests so far, in the format of the simulator's journal. It covers only
-// writes of Events, patches of Nodes, gets of Pods and Namespaces, and gets, creates, updates and patches of Towtank's
-// custom resources.
+// Journal returns a log of the named client's requests so far, in the format of the simulator's journal. The log has
+// only these requests:
+//
+//   - writes of Events
+//   - patches of Nodes
+//   - gets of Pods and Namespaces
+//   - gets, creates, updates and patches of Towtank's custom resources
 func (s *Server) Journal(client string) []effects.Entry {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -46,8 +46,8 @@ func (g *gate) allowed(n int) int {
 }
 
 // visibleHistory returns the objects and writes of the requested kind that the client of request r may see, and their
-// resourceVersion. Normally this is the live history. Under the watch fault "lag", it is a snapshot from the start of
-// that fault.
+// resourceVersion. Normally the client sees the current state. Under the watch fault "lag" (see Server.Watch), the
+// client sees a snapshot from the start of that fault.
 func (s *Server) visibleHistory(r *request) (*history, uint64) {
 	if g := r.client.gate(r.kind); g.snapshot != nil {
 		return g.snapshot, g.snapshot.version
@@ -55,23 +55,24 @@ func (s *Server) visibleHistory(r *request) (*history, uint64) {
 	return s.histories[r.kind], s.cluster.Version()
 }
 
-// consume records that n watch events were delivered. While events are held back, it subtracts n from the number of
-// events that may still pass. Otherwise it does nothing.
+// consume records that n watch events were delivered. It has an effect only while a fault holds events back: it then
+// subtracts n from the number of events that may still pass.
 func (g *gate) consume(n int) {
 	if g.held {
 		g.allowance -= n
 	}
 }
 
-// Watch injects or removes a fault in a client's watches of the given kinds, like sim.World.Watch. If kinds is empty,
-// it applies to all kinds that an agent or the controller watches. op is one of:
+// Watch injects or removes a fault in a client's watches of the given kinds, like sim.World.Watch. If no kinds are
+// given, the call applies to every kind that an agent may watch (sim.Kinds). op is one of:
 //
 //   - "hold": delay events, which are later delivered in order. New lists wait.
 //   - "close": end the watches. New lists and watches wait. Writes in the meantime are never delivered as events, so
 //     the client must list again.
-//   - "lag": like "close", but new lists and watches see the objects as they were when the lag began.
-//   - "release": remove the fault. If count is positive, only count more events of each kind are delivered, and the
-//     rest stay held.
+//   - "lag": like "close", but new lists and watches see the objects as they were when the lag began. For the
+//     controller, which never accepts a stale list, "lag" is the same as "close".
+//   - "release": remove the fault. A positive count releases only that many events of each kind, and later events stay
+//     held.
 func (s *Server) Watch(client, op string, kinds []kube.Kind, count int) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

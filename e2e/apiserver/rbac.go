@@ -106,12 +106,12 @@ func grantsOf(rules []rbacv1.PolicyRule, namespace string) ([]Grant, error) {
 	return out, nil
 }
 
-// Gives reports whether the grant permits a request. The Access a gives the request's verb, resource and namespace, and
-// name is the name of the requested object.
-func (g Grant) Gives(a Access, name string) bool {
-	sameAction := g.Verb == a.Verb && g.Group == a.Group && g.Resource == a.Resource
-	coversNamespace := g.Namespace == "" || g.Namespace == a.Namespace
-	coversName := g.Name == "" || g.Name == name
+// Gives reports whether the grant permits an API request. The parameter access holds the request's verb, resource and
+// namespace. objectName is the name of the requested object.
+func (g Grant) Gives(access Access, objectName string) bool {
+	sameAction := g.Verb == access.Verb && g.Group == access.Group && g.Resource == access.Resource
+	coversNamespace := g.Namespace == "" || g.Namespace == access.Namespace
+	coversName := g.Name == "" || g.Name == objectName
 	return sameAction && coversNamespace && coversName
 }
 

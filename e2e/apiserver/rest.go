@@ -207,8 +207,8 @@ func (s *Server) terminate(namespace, name string, grace time.Duration) error {
 }
 
 // effectClass returns the request's category for fault injection: effects.Record, effects.APIStatus or effects.APIGet.
-// Each injected fault names the category that it affects. effectClass returns "" for requests that no such fault
-// affects, such as an agent's start-up requests and requests for Leases.
+// A fault from Server.AddFault selects requests by this category. effectClass returns "" for requests that those faults
+// never affect, such as requests for Services or Leases.
 func (r *request) effectClass() string {
 	switch {
 	case r.kind == "" && r.verb != "get":

@@ -24,10 +24,11 @@ type view struct {
 	wantedValid bool
 }
 
-// view returns the record of the client's lists and watches of kind k, and creates the record if needed. Pods have two
-// records, because an agent watches them twice. The record for a selection with a field selector (the node's own Pods)
-// is stored under KindPod. The record for a selection without one (all Pods) is stored under KindPeerPod. The caller
+// view returns the record of the client's lists and watches of kind k, and creates the record if needed. The caller
 // must hold Server.mu.
+//
+// Pods can have two records, because an agent can watch them twice. A selection with a field selector (the node's own
+// Pods) uses the key KindPod. A selection without a field selector (all Pods) uses the key KindPeerPod.
 func (c *client) view(k kube.Kind, sel kube.Selection) *view {
 	if k == kube.KindPod && (sel.Fields == nil || sel.Fields.Empty()) {
 		k = boundary.KindPeerPod
@@ -40,9 +41,9 @@ func (c *client) view(k kube.Kind, sel kube.Selection) *view {
 	return v
 }
 
-// viewName converts a key of c.views to the kind name that Server.Wanted and Server.Delivered report. The two are the
-// same, with one exception. PeerPod, the key for a watch of all Pods, is reported as Pod if the client has never listed
-// or watched Pods with a field selector.
+// viewName converts a key of c.views to the kind name that Server.Wanted and Server.Delivered report. Only the key
+// PeerPod, which stands for a watch of all Pods, can change. It becomes Pod if the client has never listed or watched
+// Pods with a field selector.
 func (c *client) viewName(view kube.Kind) kube.Kind {
 	if c.views[kube.KindPod] == nil {
 		return kindOfView(view)
@@ -117,12 +118,13 @@ func (s *Server) Delivered(client string) map[kube.Kind]uint64 {
 }
 
 // Behind checks whether the named client has caught up with the server. It returns one message for each watched kind in
-// which the client lags, sorted by kind, or nil if the client is up to date. The map applied is the client's own report
+// which the client lags, sorted by kind, or nil if the client is up to date. appliedByKind is the client's own report
 // of its object count and highest resourceVersion per kind (for an agent, shell.Report.Kinds).
 //
 // Behind ignores writes that the client cannot receive. It skips kinds that are under a watch fault (see Watch), and
-// returns nil while the client is unreachable.
-func (s *Server) Behind(client string, applied map[string]shell.Known) []string {
+// returns nil while the client is unreachable. It also skips the watch of all Pods (PeerPod) if the client no longer
+// reports that watch.
+func (s *Server) Behind(client string, appliedByKind map[string]shell.Known) []string {
 	if !s.Reachable(client) {
 		return nil
 	}
@@ -130,7 +132,7 @@ func (s *Server) Behind(client string, applied map[string]shell.Known) []string 
 	delivered := s.Delivered(client)
 	var out []string
 	for _, k := range slices.Sorted(maps.Keys(wanted)) {
-		got, reported := applied[k]
+		got, reported := appliedByKind[k]
 		if k == boundary.KindPeerPod && !reported {
 			continue // the agent has stopped watching all Pods
 		}

@@ -168,13 +168,15 @@ func selects(sel kube.Selection, o runtime.Object) bool {
 	return err == nil && sel.Takes(m)
 }
 
-// await blocks until the function ready returns true, and then returns true. It calls ready with s.mu held: once at the
-// start, and again after each write or change of a watch fault or of reachability. It returns false if the request is
-// cancelled or the server closes first.
-func (s *Server) await(r *request, ready func() bool) bool {
+// await blocks until the given condition holds, and then returns true. It returns false if the request is cancelled or
+// the server closes first.
+//
+// The condition is called with s.mu held: once at the start, and again whenever an object, a watch fault or a client's
+// reachability changes.
+func (s *Server) await(r *request, condition func() bool) bool {
 	for {
 		s.mu.Lock()
-		ok := ready()
+		ok := condition()
 		changed := s.changed
 		s.mu.Unlock()
 		if ok {
@@ -271,8 +273,9 @@ func (s *Server) watch(r *request) {
 	}
 }
 
-// startWatch waits until the client's faults allow the watch to start, and reports whether it has started. If the
-// requested resourceVersion is too old or too new, it writes an error response.
+// startWatch waits while the client is unreachable or the watch fault "close" is active, and then reports whether the
+// watch can start. If the requested resourceVersion is too old or too new, startWatch writes an error response and
+// returns false.
 func (s *Server) startWatch(wt *watcher) bool {
 	r := wt.r
 	var err error

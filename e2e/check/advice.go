@@ -31,7 +31,8 @@ func (c *cluster) egressAdvice(ctx context.Context, f *clusterState) (out []Chec
 	return out
 }
 
-// withoutDestinations matches the images of the releases that ignore spec.to.
+// withoutDestinations matches the container images of Towtank 0.1 to 0.3. Those releases ignore the field spec.to of an
+// Egress.
 var withoutDestinations = regexp.MustCompile(`:v?0\.[123](\D|$)`)
 
 func (f *clusterState) egressAdvice(hasPools bool, definition *unstructured.Unstructured) (out []string) {

@@ -14,9 +14,11 @@ import (
 const rowAntrea = "Antrea"
 
 // antreaProtections looks for Antrea security features, such as its policies or encryption, that the cluster uses and
-// Towtank does not enforce. It returns a Check for each one. These Checks fail unless the agent setting
-// dropAntreaProtection is true. Without that setting, a failed lookup also yields a failed Check, but only while some
-// node or agent is unhealthy.
+// Towtank does not enforce. It returns a Check for each feature. These Checks pass only if the agent setting
+// dropAntreaProtection is true.
+//
+// An error during the search yields a failed Check if dropAntreaProtection is false and some node or agent is
+// unhealthy.
 func (c *cluster) antreaProtections(ctx context.Context, f *clusterState) (out []Check) {
 	found, err := antrea.Protections(ctx, c.Kube, antrea.Options{Namespace: c.antreaNamespace(ctx)})
 	accepted := f.settings.DropAntreaProtection

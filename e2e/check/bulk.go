@@ -10,9 +10,9 @@ import (
 	"towtank/e2e/peer"
 )
 
-// The size and timeout of the bulk TCP test. Only a TCP stream makes the kernel offload segmentation to the network
-// card. If the card gets that wrong for tunnels, single packets still arrive, but a stream stalls or progresses only by
-// retransmissions.
+// These are the size and the timeout of the test that sends a large amount of data over TCP. Only a TCP stream makes
+// the kernel offload segmentation to the network card. If the card segments tunnel packets wrongly, single packets
+// still arrive, but a stream stalls or progresses only by retransmissions.
 const (
 	bulkBytes   = 256_000
 	bulkTimeout = 5 * time.Second

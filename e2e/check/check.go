@@ -81,7 +81,7 @@ const (
 	DefaultNodes   = 20
 )
 
-// timeouts holds the time limits of the phases of a run, which are fractions of Options.Timeout.
+// timeouts holds the time limits for the phases of one call of Run. Each limit is a fraction of Options.Timeout.
 type timeouts struct {
 	api      time.Duration // for each phase that reads from the API server
 	podStart time.Duration // for the test Pods to start

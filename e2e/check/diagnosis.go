@@ -114,8 +114,8 @@ func (j diagnosis) why(t *probe) string {
 	return fmt.Sprintf("%s does not reach %s outside the cluster: %s", t.from.name, t.to, failure)
 }
 
-// whyPodsUnreachable returns the message for two nodes, a and b, that reach each other while their Pods do not. The
-// message has the node names in sorted order, so that both directions get the same text.
+// whyPodsUnreachable returns the message that the two named nodes reach each other, but their Pods do not. The message
+// has the node names in sorted order, so that both directions get the same text.
 func (j diagnosis) whyPodsUnreachable(a, b string) string {
 	const format = "%s and %s reach each other, but not each other's Pods: see whether something between them drops %s"
 	return fmt.Sprintf(format, min(a, b), max(a, b), j.describeTransport())
@@ -123,7 +123,7 @@ func (j diagnosis) whyPodsUnreachable(a, b string) string {
 
 // whyService checks whether the endpoints of the given Service (namespace/name) explain the failed probe t. It returns
 // a message if no endpoint is ready, or if an endpoint is on a node whose Pods are unreachable from the probe's source
-// node. Otherwise it returns "".
+// node. It returns "" if the endpoints explain nothing.
 func (j diagnosis) whyService(t *probe, service string) string {
 	nodes := j.nodesByService[service]
 	if len(nodes) == 0 {

@@ -28,7 +28,8 @@ func findDNS(services []corev1.Service) *corev1.Service {
 	return nil
 }
 
-// dnsName returns the cluster's DNS Service as namespace/name.
+// dnsName returns the cluster's DNS Service as namespace/name. It returns defaultDNSService if no DNS Service was
+// found.
 func (f *clusterState) dnsName() string {
 	if f.dns == nil {
 		return defaultDNSService
@@ -36,7 +37,8 @@ func (f *clusterState) dnsName() string {
 	return f.dns.Namespace + "/" + f.dns.Name
 }
 
-// dnsPods returns the label selector for the Pods of the cluster's DNS Service.
+// dnsPods returns the label selector for the Pods of the cluster's DNS Service. It returns "k8s-app=kube-dns" if no DNS
+// Service was found, or if the Service has no selector.
 func (f *clusterState) dnsPods() string {
 	if f.dns == nil || len(f.dns.Spec.Selector) == 0 {
 		return "k8s-app=kube-dns"

@@ -20,20 +20,21 @@ const rowEgress = "Egress "
 // maxEgresses limits the number of Egress IPs that are tested, because they are tested one after the other.
 const maxEgresses = 4
 
-// probeEgresses checks that Pods really leave the cluster with their Egress IPs, and returns the finished probes. It
-// tests up to maxEgresses IPs that are assigned to a node. For each IP, it creates a temporary Egress that selects the
-// test Pods, and connects to an external server from each test Pod on the Pod network.
+// probeEgresses checks that Pods really leave the cluster with their Egress IPs, and returns the finished probes. For
+// each IP, it creates a temporary Egress that selects the test Pods. It then connects to an external server from each
+// test Pod on the Pod network. It tests at most maxEgresses IPs, and only IPs that are assigned to a node and are in
+// the server's IP family.
 //
-// The parameter outside is an earlier probe of that server, and supplies the server's address. The server must reply
+// outsideProbe is an earlier probe of the external server, and supplies the server's address. The server must reply
 // with the source address that it sees.
 func (s *testNamespace) probeEgresses(
-	ctx context.Context, clients []*client, f *clusterState, outside *probe,
+	ctx context.Context, clients []*client, f *clusterState, outsideProbe *probe,
 ) ([]*probe, error) {
 	var out []*probe
 	var done []netip.Addr
 	for i := range f.egress {
 		e := &f.egress[i]
-		ip, ok := e.Status.IPOf(outside.flow.To.Is6())
+		ip, ok := e.Status.IPOf(outsideProbe.flow.To.Is6())
 		if !ok || len(e.Status.Holders()) == 0 || slices.Contains(done, ip) || len(done) == maxEgresses {
 			continue
 		}
@@ -42,8 +43,8 @@ func (s *testNamespace) probeEgresses(
 		for _, from := range clients {
 			if from.inPodNetwork {
 				list = append(list, &probe{
-					row: rowEgress + e.Name, from: from, to: outside.to, node: e.Status.Holders()[0], times: 1,
-					flow: outside.flow, wantSource: ip,
+					row: rowEgress + e.Name, from: from, to: outsideProbe.to, node: e.Status.Holders()[0], times: 1,
+					flow: outsideProbe.flow, wantSource: ip,
 				})
 			}
 		}
@@ -112,8 +113,8 @@ func egressCheck(e *v1beta1.Egress, probes []*probe) Check {
 	return c
 }
 
-// createEgress creates a temporary Egress that makes the test Pods leave the cluster with ip, which must already be
-// assigned to a node.
+// createEgress creates a temporary Egress that makes the test Pods leave the cluster with the given source IP. The
+// caller must choose an Egress IP that is already assigned to a node.
 func (s *testNamespace) createEgress(ctx context.Context, ip netip.Addr) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -129,14 +130,15 @@ func (s *testNamespace) createEgress(ctx context.Context, ip netip.Addr) error {
 	return err
 }
 
-// whyEgress returns the explanation for the failed Egress probe t. If the external server replied, the text reports the
-// wrong source address that the server saw. Otherwise the text quotes failure, a description of the connection error.
-func whyEgress(t *probe, failure string) string {
+// whyEgress returns the explanation for the failed Egress probe t. If the external server's reply had a body, the
+// explanation reports the wrong source address that the server saw. If not, the explanation quotes errorText, which
+// describes the connection error.
+func whyEgress(t *probe, errorText string) string {
 	name := strings.TrimPrefix(t.row, rowEgress)
 	if t.result.Body != "" {
 		return fmt.Sprintf("%s leaves the cluster as %s, not with the address %s of Egress %s",
 			t.from.name, t.observedSource(), t.wantSource, name)
 	}
 	return fmt.Sprintf("%s does not reach %s with the address %s of Egress %s: %s",
-		t.from.name, t.to, t.wantSource, name, failure)
+		t.from.name, t.to, t.wantSource, name, errorText)
 }

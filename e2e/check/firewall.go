@@ -42,11 +42,13 @@ func (c *cluster) firewallAdvice(ctx context.Context, f *clusterState, nodes []c
 	return out
 }
 
-// bypassAdvice returns a warning if Pod traffic bypasses a firewall rule of the named node. v4 and v6 are the node's
-// IPv4 and IPv6 filter tables, in iptables-save format.
+// bypassAdvice returns a warning about the firewall of the named node. v4 and v6 are the node's IPv4 and IPv6 filter
+// tables, in iptables-save format. The first case that applies gives the result:
 //
-// An agent has a chain for each IP family in use. So if neither table has a Towtank chain, the warning says that the
-// firewall could not be read. In all other cases the result is "".
+//   - If Pod traffic bypasses a DROP or REJECT rule, the warning quotes the first such rule.
+//   - If neither table has a Towtank chain, the warning says that the firewall could not be read. A running agent has a
+//     chain for each IP family in use.
+//   - In all other cases, the result is "".
 func bypassAdvice(node, v4, v6 string) string {
 	if rules := append(bypassedRules(v4), bypassedRules(v6)...); len(rules) > 0 {
 		return fmt.Sprintf("on %s, Pod traffic bypasses the rule %q (1 of %d); hostRulesFirst: true applies such "+
@@ -73,13 +75,13 @@ func (c *cluster) readFilterTable(agent *corev1.Pod, program string) string {
 	return string(text)
 }
 
-// bypassedRules returns the node's firewall rules that Pod traffic bypasses. The parameter saved is the output of
-// iptables-save. The result has the DROP and REJECT rules of the FORWARD chain, and of the chains that FORWARD jumps
-// to. It leaves out unconditional rules in FORWARD itself, rules for invalid packets, and the chains that Towtank,
-// Kubernetes and Docker manage.
-func bypassedRules(saved string) (out []string) {
+// bypassedRules returns the node's firewall rules that Pod traffic bypasses. filterTable is the output of
+// iptables-save. The result has the DROP and REJECT rules of the FORWARD chain, and of the chains that can be reached
+// from FORWARD. The result leaves out unconditional rules in FORWARD itself, rules for invalid packets, and the chains
+// that Towtank, Kubernetes and Docker manage.
+func bypassedRules(filterTable string) (out []string) {
 	chains := map[string][][]string{}
-	for line := range strings.Lines(saved) {
+	for line := range strings.Lines(filterTable) {
 		if words, err := host.SplitWords(strings.TrimSpace(line)); err == nil && len(words) > 3 && words[0] == "-A" {
 			chains[words[1]] = append(chains[words[1]], words)
 		}

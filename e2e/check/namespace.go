@@ -19,7 +19,7 @@ import (
 	"towtank/e2e/remote"
 )
 
-// The names and the port of the objects that a run creates.
+// These are the names, the label key and the port of the temporary Kubernetes objects that towtank check creates.
 const (
 	namespacePrefix = "towtank-check-" // of the test Namespace's name
 	// labels the test Pods, and the Namespace with the Unix time at which the run ends
@@ -50,13 +50,13 @@ type testNamespace struct {
 }
 
 // newTestNamespace creates the test Namespace and the Service for its Pods. It first deletes stale Namespaces that
-// killed runs left behind. end is the deadline of the run.
-func (c *cluster) newTestNamespace(ctx context.Context, limits timeouts, end time.Time) (*testNamespace, error) {
+// killed runs of towtank check left behind. The deadline is the time at which the current run must end.
+func (c *cluster) newTestNamespace(ctx context.Context, limits timeouts, deadline time.Time) (*testNamespace, error) {
 	c.removeStaleNamespaces(ctx)
 	name := fmt.Sprintf("%s%d-%d", namespacePrefix, os.Getpid(), time.Now().Unix()%100000)
 	s := &testNamespace{cluster: c, name: name}
 	s.timeouts = limits
-	s.end = end
+	s.end = deadline
 	var err error
 	if s.unregisterCleanup, err = cleanup.OnSignal(s.remove); err != nil {
 		return nil, err
@@ -95,7 +95,7 @@ func (s *testNamespace) create(ctx context.Context) error {
 	return err
 }
 
-// Time limits for cleaning up.
+// These are the time limits for deleting the temporary Namespaces of towtank check.
 const (
 	removeTimeout = 10 * time.Second
 	staleAfter    = 10 * time.Minute // how long after the end of its run a Namespace counts as abandoned

@@ -53,23 +53,23 @@ func unlessDone[T any](ctx context.Context, call func() T) (result T, ok bool) {
 	}
 }
 
-// podOn returns the manifest of a test Pod for node, on the host network if host is set. Only Pods on the Pod network
-// get the label that the test Service selects.
-func (s *testNamespace) podOn(node, image string, host bool) *corev1.Pod {
+// podOn returns the manifest of a test Pod for the named node. The Pod uses the host network if hostNetwork is true.
+// Only Pods on the Pod network get the label that the test Service selects.
+func (s *testNamespace) podOn(node, image string, hostNetwork bool) *corev1.Pod {
 	name := "pod-" + node
 	labels := map[string]string{labelKey: serviceName}
-	if host {
+	if hostNetwork {
 		name = "node-" + node
 		labels = map[string]string{labelKey: "node"}
 	}
 	pod := remote.PodOn(node, name, image, time.Until(s.end)+staleAfter)
 	pod.Labels = labels
-	pod.Spec.HostNetwork = host
+	pod.Spec.HostNetwork = hostNetwork
 	return pod
 }
 
-// startClients starts two test Pods on each of the sampled nodes, one on the Pod network and one on the host network.
-// It returns a client for each Pod that started. It also returns a failed Check for each node on which a Pod did not
+// startClients starts two test Pods on each of the given nodes, one on the Pod network and one on the host network. It
+// returns a client for each Pod that started. It also returns a failed Check for each node on which a Pod did not
 // start, or a single passed Check if all Pods started.
 func (s *testNamespace) startClients(ctx context.Context, f *clusterState, sample []corev1.Node, image string) (
 	clients []*client, checks []Check, err error,
@@ -198,8 +198,8 @@ func whyNotStarted(pod *corev1.Pod, events []corev1.Event) string {
 var pluginNotFound = regexp.MustCompile(`failed to find plugin "[^"]+" in path \[([^ \]]+)`)
 
 // pluginHint returns advice to set the chart value cni.binDir if the given Event message says that the container
-// runtime did not find a CNI plugin. Otherwise it returns "". Some runtimes, such as Debian's, do not search the
-// chart's default directory.
+// runtime did not find a CNI plugin. For any other message, it returns "". Some runtimes, such as Debian's, do not
+// search the chart's default directory.
 func pluginHint(message string) string {
 	if m := pluginNotFound.FindStringSubmatch(message); m != nil {
 		return "; set the chart value cni.binDir=" + m[1]

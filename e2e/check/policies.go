@@ -15,8 +15,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// objectsByKind holds Kubernetes objects, grouped by kind. It is the input for netpol.Read, which evaluates network
-// policies.
+// objectsByKind holds Kubernetes objects, grouped by kind. It implements netpol.Lister, so that netpol.Read can load
+// the objects.
 type objectsByKind map[kube.Kind][]runtime.Object
 
 func (o objectsByKind) List(kind kube.Kind) []runtime.Object { return o[kind] }
@@ -73,7 +73,7 @@ func (c *cluster) clusterPolicies(ctx context.Context) (out []runtime.Object) {
 	return out
 }
 
-// whyDenied names the network policy that denies the connection of probe t, or returns "" if none does.
+// whyDenied explains which network policy may deny the connection of probe t. It returns "" if it finds no such policy.
 func (f *clusterState) whyDenied(t *probe) string {
 	if f.policies == nil {
 		return ""

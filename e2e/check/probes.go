@@ -55,10 +55,10 @@ type probe struct {
 }
 
 // planProbes returns the connectivity probes that the given test Pods should run, sorted in the order of the result
-// table's rows. The targets are the given nodes, the other test Pods, the test Service, DNS and the API server. If the
-// address outside is valid, that external server is also a target.
+// table's rows. The targets are the given nodes, the test Pods on the Pod network, the test Service, DNS and the API
+// server. If outsideAddr is valid, the external server at that address is also a target.
 func (s *testNamespace) planProbes(
-	clients []*client, nodes []corev1.Node, f *clusterState, outside netip.AddrPort,
+	clients []*client, nodes []corev1.Node, f *clusterState, outsideAddr netip.AddrPort,
 ) []*probe {
 	var out []*probe
 	add := func(t probe) {
@@ -134,9 +134,9 @@ func (s *testNamespace) planProbes(
 			flow := peer.Flow{To: ip.Addr(), Port: ip.Port(), HTTP: true}
 			add(probe{row: rowAPI, from: from, to: ip.String(), flow: flow})
 		}
-		if outside.IsValid() {
-			flow := peer.Flow{To: outside.Addr(), Port: outside.Port(), HTTP: true, Path: "/clientip"}
-			add(probe{row: rowOutside, from: from, to: outside.String(), flow: flow})
+		if outsideAddr.IsValid() {
+			flow := peer.Flow{To: outsideAddr.Addr(), Port: outsideAddr.Port(), HTTP: true, Path: "/clientip"}
+			add(probe{row: rowOutside, from: from, to: outsideAddr.String(), flow: flow})
 		}
 	}
 	slices.SortStableFunc(out, func(a, b *probe) int { return slices.Index(rows, a.row) - slices.Index(rows, b.row) })

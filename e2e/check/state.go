@@ -158,14 +158,15 @@ func eventTime(e *corev1.Event) time.Time {
 	return e.CreationTimestamp.Time
 }
 
-// isResolved reports whether the problem that the warning Event e describes is known to be over. Call it only if the
-// Node and its agent are ready. The parameter ready is the time at which the agent became ready.
-func isResolved(e *corev1.Event, ready time.Time) bool {
+// isResolved reports whether the problem that the warning Event e describes is known to be over. The caller must first
+// check that the Event's Node and that Node's agent are ready. agentReadyAt is the time at which the agent became
+// ready.
+func isResolved(e *corev1.Event, agentReadyAt time.Time) bool {
 	switch e.Reason {
 	case "CNIConfigNotFound", "KernelUnfit", "NodeNotReady": // the Node or its agent would be unready
 		return true
 	case "KindNotInstalled", "OpenVSwitchMissing", "RightsMissing": // these can also begin after the start
-		return eventTime(e).Before(ready)
+		return eventTime(e).Before(agentReadyAt)
 	}
 	return false
 }

@@ -8,7 +8,8 @@ import (
 	"text/tabwriter"
 )
 
-// Limits on the size of the printed table. The JSON output is always complete.
+// These limit the output of Report.Print: the number of table columns for test Pods, and the number of failure reasons
+// listed below the table. The JSON output is always complete.
 const (
 	maxColumns = 6
 	maxReasons = 20

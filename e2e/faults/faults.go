@@ -69,12 +69,12 @@ func New(config *rest.Config, log klog.Logger) (*Injector, error) {
 		heldEventsByPort: map[string][]datapath.PortEvent{}}, nil
 }
 
-// Wrap adds fault injection to an agent. s holds the agent's interfaces to the outside, q is the queue of the agent's
-// loop, and handle is the agent's event handler.
+// Wrap adds fault injection to an agent. The parameters are the queue of the agent's loop, the agent's interfaces to
+// the outside (agent.Seams), and the agent's event handler. Fault injection runs until ctx ends.
 //
-// Wrap returns a copy of s whose Switch, Host and IPAM inject faults. It also returns a replacement for the event
-// handler. The replacement holds back the events of ports that a fault delays, and passes on all other events. Fault
-// injection runs until ctx ends.
+// Wrap returns a copy of the interfaces in which Switch, Host and IPAM inject faults. It also returns a replacement for
+// the event handler. The replacement holds back the events of ports that a fault delays, and passes on all other
+// events.
 func (i *Injector) Wrap(ctx context.Context, q *shell.Queue, s agent.Seams, handle func(any)) (agent.Seams, func(any)) {
 	i.loop = q
 	i.handle = handle
@@ -85,8 +85,8 @@ func (i *Injector) Wrap(ctx context.Context, q *shell.Queue, s agent.Seams, hand
 	return s, i.handleEvent
 }
 
-// request sends a request to the server, and decodes the JSON response into out. Errors are only logged, so an agent
-// that cannot reach the server runs its effects without faults.
+// request sends an HTTP request to the test API server, and decodes the JSON response into the last argument. Errors
+// are only logged. So an agent that cannot reach the server runs its operations without faults.
 func (i *Injector) request(method, path string, out any) {
 	req, err := http.NewRequest(method, i.url+path, nil)
 	if err != nil {
@@ -109,16 +109,16 @@ func (i *Injector) request(method, path string, out any) {
 }
 
 // runEffect runs one effect (an operation on the node) under fault injection. It asks the test API server which fault
-// applies to the effect's class. Depending on the answer, it runs the effect, fails it, or drops its reply. The
-// callbacks run on the agent's loop:
+// applies to the effect's class. Depending on the answer, the effect runs, fails or loses its reply, or the agent is
+// killed. Both callbacks run on the agent's loop:
 //
-//   - perform executes the effect. It must not deliver the result directly. Instead, it passes a function that delivers
-//     the result to its argument then, so that a fault can drop the reply. If late is true, perform should delay the
-//     events of the ports that it changes.
-//   - refuse delivers an error in place of the result. unknown is true for a timeout, where the agent cannot know
-//     whether the effect happened.
-func (i *Injector) runEffect(class datapath.Class, perform func(then func(answer func()), late bool),
-	refuse func(err error, unknown bool)) {
+//   - The callback perform must execute the effect, but must not deliver the result itself. It must pass onDone a
+//     function that delivers the result, so that a fault can drop the reply. If delayPorts is true, perform should
+//     delay the events of the ports that the effect changes.
+//   - The callback refuse must deliver the given error in place of the result. If timedOut is true, the agent cannot
+//     know whether the effect happened.
+func (i *Injector) runEffect(class datapath.Class, perform func(onDone func(answer func()), delayPorts bool),
+	refuse func(err error, timedOut bool)) {
 	lost := func() {
 		time.AfterFunc(replyTimeout, func() { i.loop.Post(func() { refuse(errTimeout, true) }) })
 	}
@@ -198,16 +198,16 @@ func failedOutcome(unknown bool) datapath.Outcome {
 	return datapath.Refused
 }
 
-// runErrorEffect runs an operation on the node under fault injection (see runEffect). The parameter call is a function
-// that starts the operation, whose only result is an error. The callback done receives that error, or the injected one.
-func (i *Injector) runErrorEffect(class datapath.Class, call func(done func(error)), done func(error)) {
+// runErrorEffect runs an operation on the node under fault injection (see runEffect). It is for operations whose only
+// result is an error. The last argument is a callback, which receives the operation's error or the injected error.
+func (i *Injector) runErrorEffect(class datapath.Class, operation func(done func(error)), done func(error)) {
 	i.runEffect(class, func(then func(func()), _ bool) {
-		call(func(err error) { then(func() { done(err) }) })
+		operation(func(err error) { then(func() { done(err) }) })
 	}, func(err error, _ bool) { done(err) })
 }
 
-// dumpConntrack runs the given conntrack dump function under fault injection (see runEffect). done receives the dump's
-// result, or the injected error.
+// dumpConntrack runs the given conntrack dump function under fault injection (see runEffect). The last argument is a
+// callback, which receives the dump's result or the injected error.
 func (i *Injector) dumpConntrack(dump func(done func([]datapath.ConntrackEntry, error)),
 	done func([]datapath.ConntrackEntry, error)) {
 	i.runEffect(datapath.ClassDumpConntrack, func(then func(func()), _ bool) {

@@ -33,8 +33,8 @@ func (t *Site) findPolicyVersion(ctx context.Context) error {
 	return nil
 }
 
-// lacksPolicies returns a reason for skipping a scenario file that needs ClusterNetworkPolicies, if the cluster does
-// not serve that kind. Otherwise it returns "". The parameter lines is the text of the file.
+// lacksPolicies checks whether the scenario file with the given lines needs ClusterNetworkPolicies, although the
+// cluster does not serve that kind. If so, it returns a reason for skipping the file. If not, it returns "".
 func (t *Site) lacksPolicies(lines []string) (why string) {
 	has := func(line string) bool { return strings.Contains(line, "kind: ClusterNetworkPolicy") }
 	if i := slices.IndexFunc(lines, has); i >= 0 && t.policyVersion == "" {

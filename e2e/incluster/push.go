@@ -178,12 +178,12 @@ func (t *tank) releaseLock(o *object) {
 	}
 }
 
-// write creates or updates the object o in the real cluster. The parameter old is the version that was written before,
-// or nil for a new object. An update patches only the fields that changed, because controllers may own other fields. If
-// o is a Pod that the scenario has just marked as terminating, write deletes the Pod with a long grace period.
-func (t *tank) write(ctx context.Context, old, o *object) error {
+// write creates or updates the object o in the real cluster. oldObject is the version that was written before, or nil
+// for a new object. An update patches only the fields that changed, because controllers may own other fields. If o is a
+// Pod that the scenario has just marked as terminating, write deletes the Pod with a long grace period.
+func (t *tank) write(ctx context.Context, oldObject, o *object) error {
 	client := t.client(o)
-	if old == nil {
+	if oldObject == nil {
 		tree := runtime.DeepCopyJSON(o.content)
 		tree["apiVersion"] = t.resourceOf(o.kind).GroupVersion().String()
 		tree["kind"] = string(o.kind)
@@ -204,19 +204,19 @@ func (t *tank) write(ctx context.Context, old, o *object) error {
 				return err
 			}
 		}
-		old = &object{content: o.content}
+		oldObject = &object{content: o.content}
 	}
-	if change := mergePatch(old.content, o.content); len(change) > 0 {
+	if change := mergePatch(oldObject.content, o.content); len(change) > 0 {
 		if err := patch(ctx, client, o.name, change); err != nil {
 			return err
 		}
 	}
-	if change := mergePatch(old.status, o.status); len(change) > 0 {
+	if change := mergePatch(oldObject.status, o.status); len(change) > 0 {
 		if err := patch(ctx, client, o.name, map[string]any{"status": change}, "status"); err != nil {
 			return err
 		}
 	}
-	if o.terminating && !old.terminating {
+	if o.terminating && !oldObject.terminating {
 		t.keepRunning(o)
 		return t.deleteObject(ctx, o, ptr.To[int64](terminatingGraceSeconds))
 	}
@@ -442,7 +442,7 @@ func (t *tank) usePeerContainer(x *corev1.Pod) {
 	x.Spec = p.Spec
 }
 
-// addressesOf returns the IPv4 addresses in list.
+// addressesOf returns the IPv4 addresses among the given Pod IPs.
 func addressesOf(list []corev1.PodIP) (out []netip.Addr) {
 	for _, p := range list {
 		if ip, err := netip.ParseAddr(p.IP); err == nil && ip.Is4() {

@@ -19,7 +19,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// backend is the name of this backend in scenario files and results.
+// backend is the name by which scenario files and results refer to this package's way of running scenarios: in a real
+// cluster.
 const backend = "cluster"
 
 // sharedSite holds the connection to the real cluster that all scenario runs of this process share, or the error from
@@ -31,7 +32,7 @@ var sharedSite struct {
 }
 
 // Available returns nil if scenarios can run in the cluster, and otherwise an error with the reason. The first call in
-// a process connects to the cluster and starts a test Pod on each usable node. Later calls return the same result.
+// a process connects to the cluster and prepares it (see Open). Later calls return the same result.
 func (s Settings) Available() error {
 	sharedSite.once.Do(func() {
 		c, err := remote.Connect(s.Kubeconfig)
@@ -161,11 +162,10 @@ func (t *Site) whySkipFile(f *lang.File) (string, error) {
 }
 
 // whySkipExternal returns the reason why this machine cannot act as the external host that the step st declares, or ""
-// if it can. The parameter hosts is the number of external hosts that the scenario has declared so far, including this
-// one.
-func (t *Site) whySkipExternal(st lang.External, hosts int) string {
+// if it can. hostCount is the number of external hosts that the scenario has declared up to and including that step.
+func (t *Site) whySkipExternal(st lang.External, hostCount int) string {
 	switch {
-	case hosts > 1:
+	case hostCount > 1:
 		return "there is one host outside the cluster, this machine"
 	case len(st.IPs) > 0 || st.Net != "" || !st.Next.IsZero():
 		return "the host outside is this machine, with the address and the routes that it has"
@@ -223,8 +223,9 @@ func namesIPv6(st lang.Step) bool {
 	return strings.Contains(text, "family=v6") || slices.ContainsFunc(hexAndColons.FindAllString(text, -1), isIPv6)
 }
 
-// onlyIPv6 reports whether a scenario step uses IPv6 and can be skipped without affecting the IPv4 steps. Probes are
-// such steps, for example. For any other step that names an IPv6 address, Site.whySkipFile skips the whole file.
+// onlyIPv6 reports whether a scenario step uses IPv6 and can be skipped without affecting the IPv4 steps, such as a
+// probe to an IPv6 address. It returns false for a step that creates an API object, even if the step names an IPv6
+// address.
 func onlyIPv6(st lang.Step) bool {
 	switch st.(type) {
 	case lang.Probe, lang.Trace, lang.Open, lang.Send, lang.Stream, lang.StreamStop, lang.HostAddress,
@@ -263,8 +264,8 @@ func whySkipStep(st lang.Step) string {
 }
 
 // whySkipFlow returns the reason why the test traffic f cannot be sent in a real cluster, or "" if it can be sent. The
-// parameter to is the destination as the scenario wrote it.
-func (t *tank) whySkipFlow(to lang.Address, f scenarios.Flow) string {
+// parameter destination is the traffic's target as the scenario file wrote it.
+func (t *tank) whySkipFlow(destination lang.Address, f scenarios.Flow) string {
 	if f.Proto == packet.ProtoSCTP {
 		return "the peers have no SCTP"
 	}
@@ -279,7 +280,7 @@ func (t *tank) whySkipFlow(to lang.Address, f scenarios.Flow) string {
 			return "the routes of this machine, the host outside, lead to the nodes' own addresses only"
 		}
 	}
-	if to.Kind == lang.AddrIP && podAddresses.Contains(to.IP) {
+	if destination.Kind == lang.AddrIP && podAddresses.Contains(destination.IP) {
 		return "it names a Pod's address, and the cluster gives others"
 	}
 	if n := t.nodeAt(f.To); n != nil && n.serveErr != nil && f.Port == servedPort {

@@ -89,14 +89,14 @@ func (t *tank) quietPeriod() time.Duration {
 }
 
 // pollOnce checks once whether the cluster has settled. It first copies the real cluster's state into the scenario's
-// simulated Kubernetes. It then checks that every agent is up to date and idle, and has no retry scheduled before the
-// time given in timers.
+// simulated Kubernetes. It then checks that the agent on each of the scenario's nodes is up to date and idle, and has
+// no retry scheduled before the time retryHorizon.
 //
-// The result busy describes the first unfinished work. If there is none, busy is "", and the result state is a
-// fingerprint that changes whenever a relevant object changes.
-func (t *tank) pollOnce(ctx context.Context, timers time.Time) (busy, state string, err error) {
-	if busy, err = t.syncFromCluster(ctx); busy != "" || err != nil {
-		return busy, "", err
+// The result pendingWork describes the first unfinished work. If there is no such work, pendingWork is "", and the
+// fingerprint is a string that changes whenever a relevant object changes.
+func (t *tank) pollOnce(ctx context.Context, retryHorizon time.Time) (pendingWork, fingerprint string, err error) {
+	if pendingWork, err = t.syncFromCluster(ctx); pendingWork != "" || err != nil {
+		return pendingWork, "", err
 	}
 	kinds, err := t.expectedKinds(ctx)
 	if err != nil {
@@ -122,7 +122,7 @@ func (t *tank) pollOnce(ctx context.Context, timers time.Time) (busy, state stri
 		if !r.Settled {
 			return fmt.Sprintf("the agent of %s has work: dirty %v, pending %v", name, r.Dirty, r.Pending), "", nil
 		}
-		if len(r.Due) > 0 && r.Due[0].Before(timers) {
+		if len(r.Due) > 0 && r.Due[0].Before(retryHorizon) {
 			return fmt.Sprintf("the agent of %s tries something again at %s", name,
 				r.Due[0].Format(time.TimeOnly)), "", nil
 		}
@@ -132,8 +132,9 @@ func (t *tank) pollOnce(ctx context.Context, timers time.Time) (busy, state stri
 	return "", fmt.Sprint(t.model.Version(), kinds), nil
 }
 
-// expectedKinds returns, for each watched kind, the object count and highest resourceVersion that an up-to-date agent
-// reports. Pods are left out: an agent watches only the Pods of its node, and syncPod already waits for the kubelet.
+// expectedKinds returns the object count and highest resourceVersion that an up-to-date agent reports, by kind. It
+// covers Services, EndpointSlices, Namespaces, Egresses, ExternalIPPools and network policies. Pods are left out: an
+// agent watches only the Pods of its node, and syncPod already waits for the kubelet.
 func (t *tank) expectedKinds(ctx context.Context) (map[string]shell.Known, error) {
 	out := map[string]shell.Known{}
 	for _, kind := range []string{

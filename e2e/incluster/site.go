@@ -49,7 +49,7 @@ type Settings struct {
 	Free string
 }
 
-// The label, port and time limits of a run.
+// These are the label, the server port and the time limits for running scenarios in a real cluster.
 const (
 	runLabel     = "towtank-run"   // labels a run's objects with the run's name
 	servedPort   = 8080            // of nodes, the external host, and Pods without declared ports
@@ -58,7 +58,8 @@ const (
 	staleAfter = 2 * time.Hour
 )
 
-// Reach starts processes in Pods and on the external host. *remote.Cluster implements it, and tests replace it.
+// Reach is the interface for starting processes in a real cluster's Pods, and on the host outside the cluster.
+// *remote.Cluster implements the interface, and tests supply a fake.
 type Reach interface {
 	Exec(namespace, pod string, command ...string) (io.WriteCloser, *bufio.Reader, error)
 	Peer(namespace, pod string) (p *peer.Client, mtu int, err error)
@@ -66,8 +67,9 @@ type Reach interface {
 	Here(node netip.Addr) (*peer.Client, netip.Addr, error)
 }
 
-// Site is a real cluster that is prepared for running scenarios. It holds the state that all runs share: the usable
-// nodes, the agents' settings, and a test traffic program (package peer) on each node and on this machine.
+// Site is a real cluster that is prepared for running scenarios. It holds the state that all runs share: the nodes that
+// scenarios can use, the agents' settings, and a test traffic program (package peer) on each of those nodes and on this
+// machine.
 type Site struct {
 	*remote.Cluster
 	reach             Reach
@@ -138,8 +140,9 @@ func (a *agentSession) query(command string, into any) error {
 // line.
 const agentCommandLoop = `while read -r command; do towtank-agent $command --json | tr -d '\n'; echo; done`
 
-// Open prepares a cluster for scenarios. It finds the usable nodes, and deletes objects that killed runs left behind.
-// It then starts the test traffic program (package peer) on each usable node and on this machine.
+// Open prepares a cluster for scenarios. It finds the ready IPv4 nodes that have a ready agent, and deletes objects
+// that killed scenario runs left behind. It then starts the test traffic program (package peer) on each of those nodes
+// and on this machine.
 func Open(s Settings, c *remote.Cluster, r Reach) (*Site, error) {
 	t := &Site{Cluster: c, reach: r, image: s.Image, run: fmt.Sprintf("tt%d-0", os.Getpid())}
 	var err error
@@ -294,8 +297,8 @@ func isReady(list []corev1.PodCondition) bool {
 // nodeRoot is the path at which a node's root file system is mounted in the host-network test Pod on that node.
 const nodeRoot = "/node"
 
-// startNodePeer creates a host-network Pod on node n, and starts the test traffic program (towtank-peer) in it. Before
-// starting the program, it waits until the node's agent considers all usable nodes alive.
+// startNodePeer creates a host-network Pod on node n, and starts the test traffic program (towtank-peer) in the Pod.
+// Before starting the program, it waits until the node's agent considers every node in t.nodes alive.
 func (t *Site) startNodePeer(ctx context.Context, n *node) error {
 	pod := remote.PodOn(n.name, n.name, t.image, staleAfter)
 	pod.Labels = map[string]string{runLabel: t.run}
@@ -344,9 +347,9 @@ func (t *Site) startNodePeer(ctx context.Context, n *node) error {
 	return err
 }
 
-// missingMember checks that the agent on node n considers every usable node alive, because the placement of Egress IPs
-// depends on that. r is the agent's status report. missingMember returns a message about the first node that is not
-// alive, or "" if all are alive.
+// missingMember checks that the agent on node n considers every node in t.nodes alive, because the placement of Egress
+// IPs depends on which nodes are alive. r is the agent's status report. missingMember returns a message about the first
+// node that the agent does not consider alive, or "" if there is no such node.
 func (t *Site) missingMember(n *node, r shell.Report) string {
 	for _, o := range t.nodes {
 		if !slices.Contains(r.Alive, o.name) {

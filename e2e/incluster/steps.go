@@ -11,7 +11,7 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// Skip reasons that several steps share.
+// These are messages that explain why a scenario step cannot run in a real cluster. Several steps share each message.
 const (
 	reasonNoDisruption = "the agents, switches and nodes of a real cluster are left alone"
 	reasonNoFaults     = "faults are not made in a real cluster"
@@ -84,7 +84,8 @@ var steps = scenarios.NewSteps(
 	}),
 )
 
-// maxAdvance limits the total duration of a file's advance steps, which take real time here.
+// maxAdvance limits the total duration of the "advance" steps in a scenario file. In a real cluster, each such step
+// sleeps for its whole duration. A file that exceeds the limit is skipped.
 const maxAdvance = 60 * time.Second
 
 func (t *tank) Do(st lang.Step) (string, error) { return steps.Do(t, st) }

@@ -24,7 +24,7 @@ import (
 
 // syncFromCluster copies Pod addresses, Pod readiness and Egress statuses from the real cluster to the scenario's
 // simulated Kubernetes. It starts the test traffic program in new Pods, and writes any resulting changes back to the
-// real cluster. The result busy describes work that the cluster has not finished yet, or is "" if there is none.
+// real cluster. It returns a description of work that the cluster has not finished yet, or "" if there is none.
 func (t *tank) syncFromCluster(ctx context.Context) (busy string, err error) {
 	pods, err := t.Kube.CoreV1().Pods("").List(ctx, t.runSelector())
 	if err != nil {
@@ -75,11 +75,11 @@ func (t *tank) runSelector() metav1.ListOptions {
 }
 
 // startPeers starts the test traffic program (towtank-peer) in each running Pod that does not have it yet, and makes
-// the program listen on the Pod's ports. A host-network Pod shares the program that already runs on its node. The map
-// real holds the real cluster's Pods, by their namespace/name in the scenario.
-func (t *tank) startPeers(real map[string]*corev1.Pod) {
+// the program listen on the Pod's ports. A host-network Pod shares the program that already runs on its node. realPods
+// holds the real cluster's Pods, by their namespace/name in the scenario.
+func (t *tank) startPeers(realPods map[string]*corev1.Pod) {
 	var all sync.WaitGroup
-	for key, p := range real {
+	for key, p := range realPods {
 		if p.Status.Phase != corev1.PodRunning || len(p.Status.PodIPs) == 0 || p.DeletionTimestamp != nil {
 			continue
 		}
@@ -126,9 +126,9 @@ func (t *tank) forgetPod(key string) {
 	}
 }
 
-// syncPod synchronises the scenario's simulated Pod x with its real counterpart p, which is nil if it does not exist
-// yet. It sets the real Pod's readiness gate as the scenario requires, and copies the real Pod's addresses and
-// readiness to the simulated Pod. The result describes what the Pod is still waiting for, or is "".
+// syncPod synchronises the scenario's simulated Pod x with the real Pod p. The real Pod is nil if the cluster does not
+// have it yet. syncPod sets the real Pod's readiness gate as the scenario requires, and copies the real Pod's addresses
+// and readiness to the simulated Pod. It returns a description of what the Pod is still waiting for, or "".
 func (t *tank) syncPod(ctx context.Context, x, p *corev1.Pod) (busy string) {
 	key := x.Namespace + "/" + x.Name
 	mine := t.podOf(key)
@@ -163,8 +163,8 @@ func hasCondition(p *corev1.Pod, typ corev1.PodConditionType) bool {
 	})
 }
 
-// setGate sets the readinessGate condition of the real Pod p: True if open is true, and otherwise False. It ignores an
-// update conflict, because the next poll retries.
+// setGate sets the readinessGate condition of the real Pod p to the given value. It ignores an update conflict, because
+// the next poll retries.
 func (t *tank) setGate(ctx context.Context, p *corev1.Pod, open bool) error {
 	p = p.DeepCopy()
 	list := slices.DeleteFunc(p.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == readinessGate })
@@ -182,7 +182,7 @@ func (t *tank) setGate(ctx context.Context, p *corev1.Pod, open bool) error {
 }
 
 // compareEndpointSlices compares the ready endpoints in the real cluster's EndpointSlices with those in the scenario's
-// simulated Kubernetes. The result busy describes one difference, or is "" if the endpoints match.
+// simulated Kubernetes. It returns a description of one difference, or "" if the endpoints match.
 func (t *tank) compareEndpointSlices(ctx context.Context) (busy string, err error) {
 	want := map[string]bool{}
 	have := map[string]bool{}
@@ -231,8 +231,8 @@ func addReadyEndpoints(s *discoveryv1.EndpointSlice, into map[string]bool) {
 }
 
 // syncEgresses copies the allocated IPs and statuses of Egresses, and the statuses of ExternalIPPools, from the real
-// cluster to the scenario's simulated Kubernetes. The result busy describes an Egress that the cluster has not yet
-// processed or deleted, or is "" if there is none.
+// cluster to the scenario's simulated Kubernetes. It returns a message about an Egress that the cluster has not yet
+// processed or deleted, or "" if there is no such Egress.
 func (t *tank) syncEgresses(ctx context.Context) (busy string, err error) {
 	if len(t.model.List(kube.KindEgress))+len(t.model.List(kube.KindExternalIPPool)) == 0 {
 		return "", nil

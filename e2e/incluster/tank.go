@@ -76,7 +76,8 @@ func newTank(s *Site) (*tank, error) {
 	return t, nil
 }
 
-// close stops the run's helper processes, and deletes its objects from the cluster.
+// close ends the scenario run. It stops the processes that hold temporary node addresses or keep terminating Pods
+// running, and deletes the run's objects from the cluster.
 func (t *tank) close() {
 	t.takeDown()
 	t.unregisterCleanup()
@@ -91,7 +92,8 @@ func (t *tank) takeDown() {
 	})
 }
 
-// API calls f with the scenario's simulated Kubernetes, and then writes the changes that f made to the real cluster.
+// API calls f, which may change the scenario's simulated Kubernetes. API then applies those changes to the real
+// cluster.
 func (t *tank) API(f func(k *kube.Cluster)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

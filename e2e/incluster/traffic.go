@@ -87,8 +87,8 @@ type conn struct {
 }
 
 // dial opens a connection from the source of flow f to its destination, and exchanges one message. The returned conn
-// holds the outcome. If keep is true, the connection stays open.
-func (t *tank) dial(f scenarios.Flow, keep bool) (*conn, error) {
+// holds the outcome. If keepOpen is true, a TCP or UDP connection stays open afterwards.
+func (t *tank) dial(f scenarios.Flow, keepOpen bool) (*conn, error) {
 	k := &conn{t: t, flow: f, peer: t.peerOf(f.From)}
 	switch {
 	case !f.To.IsValid():
@@ -106,7 +106,7 @@ func (t *tank) dial(f scenarios.Flow, keep bool) (*conn, error) {
 		return nil, fmt.Errorf("protocol %s: the peers have none", packet.ProtoName(f.Proto))
 	}
 	return k, k.exchange(func() (r peer.Result, err error) {
-		if !keep || k.to.Proto == "icmp" {
+		if !keepOpen || k.to.Proto == "icmp" {
 			return k.peer.Dial(k.to)
 		}
 		k.id, r, err = k.peer.Open(k.to)
@@ -149,7 +149,7 @@ func (k *conn) exchange(send func() (peer.Result, error)) error {
 }
 
 // owner returns the scenario's name for the node, external host or Pod that has the given address, or "" if there is
-// none.
+// none. A node is returned as node/NAME, for its InternalIP and for the gateway address of its Pods.
 func (t *tank) owner(a netip.Addr) string {
 	for i, name := range t.names {
 		if n := t.Site.nodes[i]; n.ip == a || n.podCIDR.Addr().Next() == a {

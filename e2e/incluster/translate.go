@@ -30,11 +30,13 @@ const (
 	serviceIPOffset = 128
 )
 
-// ipv6Pattern matches a use of IPv6 in a manifest, which prevents the file from running with IPv4 only.
+// ipv6Pattern matches a use of IPv6 in a scenario's manifest. A scenario file with such a manifest cannot be rewritten
+// for IPv4, and is skipped.
 var ipv6Pattern = regexp.MustCompile(`IPv6|fd00:`)
 
-// rewriteForIPv4 rewrites the lines of a dual-stack scenario file in place, so that it runs with IPv4 only. It returns
-// the reason if that is impossible, and otherwise "". whySkipStep later skips the steps for IPv6.
+// rewriteForIPv4 rewrites the lines of a dual-stack scenario file in place, so that the file runs with IPv4 only. It
+// returns "" on success, or the reason why the file cannot be rewritten. Steps that send or check IPv6 traffic can
+// remain in the file; whySkipStep skips them later.
 func rewriteForIPv4(lines []string) string {
 	steps := true
 	dual := false
@@ -61,8 +63,8 @@ func rewriteForIPv4(lines []string) string {
 }
 
 // dropSurplusNodes adapts a scenario that declares more nodes than the real cluster has. It edits the lines of the
-// scenario file in place, and removes the extra nodes from the "nodes" steps. If another line uses an extra node, it
-// returns a reason for skipping the file. Otherwise it returns "".
+// scenario file in place, and removes the extra nodes from the "nodes" steps. It returns "" on success. If another line
+// uses an extra node, it returns a reason for skipping the file.
 func (t *Site) dropSurplusNodes(lines []string) (why string) {
 	known := 0
 	for i, l := range lines {

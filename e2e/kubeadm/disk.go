@@ -23,8 +23,9 @@ var nodeFiles embed.FS
 const nodePackages = "systemd,systemd-sysv,containerd,crun,iptables,nftables,ipset,iproute2,conntrack,kmod,procps," +
 	"catatonit"
 
-// prepareScript runs in a chroot of the nodes' file system. It imports the container images, which takes seconds here
-// but minutes in a guest, and enables the node's services. The configuration of containerd stays as Debian ships it.
+// prepareScript runs on the host, in a chroot of the nodes' file system. It imports the container images, and enables
+// the node's services. The import takes seconds on the host, but would take minutes in a virtual machine. The
+// configuration of containerd stays as Debian ships it.
 const prepareScript = `mount -t proc proc /proc
 echo 'version = 2
 disabled_plugins = ["io.containerd.grpc.v1.cri"]' >/images/config

@@ -185,8 +185,8 @@ func (c *cluster) start(releaseDir string) error {
 	return errors.Join(errs...)
 }
 
-// startBackground starts the command args in the cluster's network namespace, with its output in the log file name.log.
-// The process runs until the cluster is removed.
+// startBackground starts the given command line in the cluster's network namespace. The command's output goes to the
+// file NAME.log in the log directory, where NAME is the given name. The process is killed when the cluster is removed.
 func (c *cluster) startBackground(name string, env []string, args ...string) error {
 	out, err := os.Create(filepath.Join(c.logs, name+".log"))
 	if err != nil {

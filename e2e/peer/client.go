@@ -23,11 +23,11 @@ type Client struct {
 // ErrGone is returned by the methods of a Client if the peer has exited.
 var ErrGone = errors.New("the peer has ended")
 
-// NewClient returns a Client that controls a running peer process. The writer in must lead to the peer's standard
-// input, and the reader out must come from its standard output.
-func NewClient(in io.Writer, out io.Reader) *Client {
-	c := &Client{in: in, pendingByID: map[uint64]chan reply{}}
-	go c.read(out)
+// NewClient returns a Client that controls a running peer, the process that sends and answers test traffic. The
+// parameters are that process's standard input and output.
+func NewClient(stdin io.Writer, stdout io.Reader) *Client {
+	c := &Client{in: stdin, pendingByID: map[uint64]chan reply{}}
+	go c.read(stdout)
 	return c
 }
 

@@ -169,8 +169,8 @@ const (
 	headerUDP = 8
 )
 
-// padded returns the given text as a payload, with dots appended so that the IP packet that carries it is f.Size bytes
-// long. It never shortens the text.
+// padded returns the given text as a payload, with dots appended so that the TCP, UDP or ICMP packet with this payload
+// is f.Size bytes long. That size includes the IP header. padded never shortens the text.
 func padded(f *Flow, text string) []byte {
 	header := header4
 	if f.To.Is6() {
@@ -281,8 +281,8 @@ const maxBody = 1 << 12
 
 func (c *conn) close() { _ = c.net.Close() }
 
-// finish sends a FIN and waits for the server's FIN. It returns "" on success, and otherwise describes which FIN was
-// lost.
+// finish closes the client's side of a TCP connection with a FIN, and waits for the server's FIN. It returns "" on
+// success, or a message that says which FIN was lost or refused.
 func (c *conn) finish() string {
 	tcp := c.net.(*net.TCPConn)
 	_ = tcp.SetDeadline(time.Now().Add(AnswerWithin))

@@ -3,9 +3,9 @@ package peer
 import "bytes"
 
 // Question looks for a client's test message in a captured frame. It returns the message's token (Flow.Token), which
-// follows the prefix QuestionMark, or "" if the frame has no such message. The result echoed is true if the frame is an
+// follows the prefix QuestionMark, or "" if the frame has no such message. inEchoReply is true if the message is in an
 // ICMP echo reply, which repeats the payload of the request.
-func Question(frame []byte) (token string, echoed bool) {
+func Question(frame []byte) (token string, inEchoReply bool) {
 	at := bytes.Index(frame, []byte(QuestionMark))
 	if at < 0 {
 		return "", false
@@ -31,22 +31,22 @@ func tokenAt(b []byte) string {
 	return string(b[:end])
 }
 
-// isEchoReply reports whether a captured frame holds an ICMP or ICMPv6 echo reply. The parameter payload is the offset
-// of the echo data in the frame. The function checks the IP and ICMP headers directly before that offset.
-func isEchoReply(frame []byte, payload int) bool {
+// isEchoReply reports whether a captured frame holds an ICMP or ICMPv6 echo reply. payloadOffset is the position of the
+// echo data in the frame. The function checks the IP and ICMP headers directly before that position.
+func isEchoReply(frame []byte, payloadOffset int) bool {
 	const icmp, ip4, ip6 = 8, 20, 40 // header lengths in bytes
 	const protoICMP, protoICMPv6 = 1, 58
-	if payload < icmp+ip4 {
+	if payloadOffset < icmp+ip4 {
 		return false
 	}
-	kind := frame[payload-icmp]
-	h4 := frame[payload-icmp-ip4:]
+	kind := frame[payloadOffset-icmp]
+	h4 := frame[payloadOffset-icmp-ip4:]
 	if h4[0] == 0x45 && h4[9] == protoICMP && kind == 0 {
 		return true
 	}
-	if payload < icmp+ip6 {
+	if payloadOffset < icmp+ip6 {
 		return false
 	}
-	h6 := frame[payload-icmp-ip6:]
+	h6 := frame[payloadOffset-icmp-ip6:]
 	return h6[0]>>4 == 6 && h6[6] == protoICMPv6 && kind == 129
 }

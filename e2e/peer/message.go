@@ -14,7 +14,8 @@ import (
 	"time"
 )
 
-// The prefixes of the payloads that clients and servers send.
+// These prefixes make test traffic recognisable in captured frames. QuestionMark starts a client's test message, and
+// AnswerMark starts the server's answer.
 const (
 	QuestionMark = "towtank?"
 	AnswerMark   = "towtank!"
@@ -84,7 +85,7 @@ type answerBody struct {
 	To     netip.Addr `json:"to"`
 }
 
-// The values of request.Op.
+// These are the commands that a Client can send to a peer, as the values of request.Op.
 const (
 	opServe     = "serve"
 	opStop      = "stop" // stop listening on a port

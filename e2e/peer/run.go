@@ -17,7 +17,7 @@ import (
 // resolveTimeout limits a DNS lookup, including the queries for the search domains.
 const resolveTimeout = 3 * time.Second
 
-// peer is the state of a running peer: its servers and its open client connections.
+// peer is the state of the process that sends and answers test traffic: its servers and its open client connections.
 type peer struct {
 	mu         sync.Mutex
 	out        *json.Encoder

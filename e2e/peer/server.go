@@ -86,24 +86,24 @@ func (s *server) closeSockets() {
 }
 
 // answer returns the server's default response to a client's test message (question). The response is one line:
-// AnswerMark, the token from the message, and an answerBody as JSON. The parameters source and to are the message's
-// source and destination addresses, which the response reports.
-func (s *server) answer(question string, source, to netip.Addr) []byte {
+// AnswerMark, the token from the message, and an answerBody as JSON. src and dst are the message's source and
+// destination addresses, which the response reports.
+func (s *server) answer(question string, src, dst netip.Addr) []byte {
 	token, _, _ := strings.Cut(strings.TrimPrefix(question, QuestionMark), " ")
-	what, err := json.Marshal(answerBody{Name: *s.name.Load(), Port: s.port, Source: source.Unmap(), To: to.Unmap()})
+	what, err := json.Marshal(answerBody{Name: *s.name.Load(), Port: s.port, Source: src.Unmap(), To: dst.Unmap()})
 	if err != nil {
 		what = []byte("{}")
 	}
 	return []byte(AnswerMark + token + " " + string(what) + "\n")
 }
 
-// listenStream listens on the server's TCP port, and serves connections in the background. convert, if not nil, is
-// applied to the socket before it is bound, for example makeSCTP.
-func (s *server) listenStream(network string, convert func(fd int) error) error {
+// listenStream opens a TCP socket on the server's port, and serves connections in the background. If convertSocket is
+// not nil, it is called with the socket before the socket is bound. Pass makeSCTP to listen for SCTP instead of TCP.
+func (s *server) listenStream(network string, convertSocket func(fd int) error) error {
 	var config net.ListenConfig
-	if convert != nil {
+	if convertSocket != nil {
 		config.Control = func(_, _ string, rc syscall.RawConn) (err error) {
-			outer := rc.Control(func(fd uintptr) { err = convert(int(fd)) })
+			outer := rc.Control(func(fd uintptr) { err = convertSocket(int(fd)) })
 			return errors.Join(outer, err)
 		}
 	}
@@ -164,10 +164,10 @@ func (s *server) serveConn(c *net.TCPConn) {
 // number of bytes that follow.
 const transferPrefix = "transfer "
 
-// receive reads the data of a bulk transfer from r. The string count is the number of bytes to read, in decimal.
-// receive returns the data's SHA-256 checksum in hex, or the text of an error.
-func receive(r io.Reader, count string) string {
-	n, err := strconv.ParseInt(count, 10, 64)
+// receive reads the data of a bulk transfer from r. byteCount is the number of bytes to read, in decimal. receive
+// returns the data's SHA-256 checksum in hex, or the text of an error.
+func receive(r io.Reader, byteCount string) string {
+	n, err := strconv.ParseInt(byteCount, 10, 64)
 	if err != nil {
 		return err.Error()
 	}

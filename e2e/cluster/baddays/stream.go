@@ -73,11 +73,11 @@ func udpSender(q *requestLog, d destination) (send func(i int)) {
 }
 
 // receiveReplies reads replies from the UDP socket c forever, and marks the matching requests in the log q as answered.
-// If the address source is valid, a reply counts only if the server saw the request come from that address.
-func receiveReplies(q *requestLog, c net.Conn, source netip.Addr) {
+// If wantSource is a valid address, a reply counts only if the server saw the request come from that address.
+func receiveReplies(q *requestLog, c net.Conn, wantSource netip.Addr) {
 	from := ""
-	if source.IsValid() {
-		from = fmt.Sprintf("%q:%q", "source", source) // the JSON field in the server's reply
+	if wantSource.IsValid() {
+		from = fmt.Sprintf("%q:%q", "source", wantSource) // the JSON field in the server's reply
 	}
 	b := make([]byte, 1500)
 	for {

@@ -138,9 +138,9 @@ var marginByUnit = map[string]float64{"s": 5, "MiB": 24, "files": 10}
 // one.
 var inBenchmarks = limit{"crowd", "until all are ready"}
 
-// previousRows extracts the Markdown rows of one failure test (day) from the text of the previous results page (old).
-// It returns the rows of the loss table, and the rows of the table of recovery times and resources.
-func previousRows(old, day string) (streams, measured string) {
+// previousRows extracts the Markdown rows of one failure test (day) from oldPage, the text of the previous results
+// page. It returns the rows of the loss table, and the rows of the table of recovery times and resources.
+func previousRows(oldPage, day string) (streams, measured string) {
 	rows := func(text string) (found string) {
 		for line := range strings.Lines(text) {
 			if strings.HasPrefix(line, "| "+day+" |") {
@@ -149,7 +149,7 @@ func previousRows(old, day string) (streams, measured string) {
 		}
 		return found
 	}
-	lost, more, _ := strings.Cut(old, measuresHeader)
+	lost, more, _ := strings.Cut(oldPage, measuresHeader)
 	return rows(lost), rows(more)
 }
 
@@ -194,22 +194,22 @@ func (n *networkResults) row(day, stream, title string) string {
 	return fmt.Sprintf("| %s | %.2f |\n", strings.Join(cells, " | "), gap.Seconds())
 }
 
-// renderPage returns the Markdown text of the results page, and the comparisons that Towtank failed. The array both
-// holds the results of kube-proxy and of Towtank. The string old is the previous page; failure tests without new
-// results keep their rows from it.
-func renderPage(both [2]networkResults, old string) (text string, worse []failure) {
+// renderPage returns the Markdown text of the results page, and the comparisons with kube-proxy that Towtank failed.
+// The given results are those of kube-proxy and of Towtank, in that order. oldPage is the text of the previous results
+// page. A failure test without new results keeps its rows from oldPage.
+func renderPage(results [2]networkResults, oldPage string) (text string, worse []failure) {
 	var b strings.Builder
 	b.WriteString(head)
 	for _, day := range days {
 		fmt.Fprintf(&b, "- `%s`: %s\n", day.name, day.description)
 	}
 	b.WriteString(lossHeader)
-	reference := both[0]
-	towtank := both[1]
+	reference := results[0]
+	towtank := results[1]
 	for _, day := range days {
 		began := b.Len()
-		for i := range both {
-			b.WriteString(both[i].row(day.name, both[i].worstStream(day.name), networkTitles[i]))
+		for i := range results {
+			b.WriteString(results[i].row(day.name, results[i].worstStream(day.name), networkTitles[i]))
 		}
 		for _, s := range streams {
 			for _, k := range kinds {
@@ -232,7 +232,7 @@ func renderPage(both [2]networkResults, old string) (text string, worse []failur
 			}
 		}
 		if b.Len() == began {
-			rows, _ := previousRows(old, day.name)
+			rows, _ := previousRows(oldPage, day.name)
 			b.WriteString(rows)
 		}
 	}
@@ -261,7 +261,7 @@ func renderPage(both [2]networkResults, old string) (text string, worse []failur
 			}
 		}
 		if b.Len() == began {
-			_, rows := previousRows(old, day.name)
+			_, rows := previousRows(oldPage, day.name)
 			b.WriteString(rows)
 		}
 	}
@@ -278,7 +278,7 @@ func (n *networkResults) maxLost(day, kind string) (lost int) {
 	return lost
 }
 
-// union returns the elements of slice a, followed by the elements of slice b that slice a lacks.
+// union returns the elements of the first slice, followed by the elements that only the second slice has.
 func union(a, b []string) []string {
 	return append(slices.Clone(a), slices.DeleteFunc(slices.Clone(b), func(x string) bool {
 		return slices.Contains(a, x)

@@ -35,7 +35,8 @@ const (
 
 var sections = []string{violates, conforms, fails, passes, notRun}
 
-// reasons maps patterns of spec names to the reason why those specs fail or are skipped. The first match wins.
+// reasons is an ordered list of patterns for Ginkgo spec names. Each pattern comes with the reason why the matching
+// specs fail or are skipped. The first match wins.
 type reasons []struct {
 	spec   *regexp.Regexp
 	reason string
@@ -51,14 +52,15 @@ func (list reasons) lookup(name string) string {
 	return ""
 }
 
-// knownFailures are the only specs that may fail.
+// knownFailures matches the only Ginkgo specs that may fail, and gives the reason why each fails.
 var knownFailures = reasons{
 	{regexp.MustCompile(`CLOSE_WAIT timeout|kube-proxy urls`), "tests kube-proxy itself"},
 	{regexp.MustCompile(`HealthCheckNodePort correctly when`), "when a node connects to a Pod on another node, " +
 		"the Pod sees the [gateway address](services.md#source-addresses)"},
 }
 
-// leftOut explains why specs are not run.
+// leftOut gives the reason that the summary page shows for a Ginkgo spec that was not run, by a pattern for the spec's
+// name.
 var leftOut = reasons{
 	{regexp.MustCompile(`SCTPConnectivity`), "the test machine's kernel has no SCTP"},
 	{regexp.MustCompile(`(?i)LoadBalancer|GCE|CloudProvider|Firewall`), "needs a cloud"},
@@ -131,9 +133,9 @@ func parseList(text string) (map[string]specResult, error) {
 	return list, nil
 }
 
-// merge adds the spec results from the given Ginkgo reports to the map list, and returns that map. The second result
-// describes the unexpected failures. A spec's failure is unexpected if the spec passed before, or if knownFailures does
-// not cover it. Failures of the suite itself, such as a timeout, are always unexpected.
+// merge adds the spec results from the given Ginkgo reports to the given map of earlier results, and returns that map.
+// It also returns descriptions of the unexpected failures. A spec's failure is unexpected if the spec passed before, or
+// if knownFailures does not cover the spec. Failures of the suite itself, such as a timeout, are always unexpected.
 func merge(list map[string]specResult, suites []types.Report) (_ map[string]specResult, worse []string) {
 	for i := range suites {
 		worse = append(worse, suites[i].SpecialSuiteFailureReasons...) // a timeout, an interrupt
@@ -174,8 +176,7 @@ func merge(list map[string]specResult, suites []types.Report) (_ map[string]spec
 	return list, worse
 }
 
-// namesIn returns the sorted names of the specs that have the given result, such as "passes". The parameter section is
-// that result.
+// namesIn returns the sorted names of the Ginkgo specs that have the given outcome (section), such as "passes".
 func namesIn(list map[string]specResult, section string) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(list)), func(name string) bool {
 		return list[name].section != section
