@@ -1,7 +1,7 @@
 package datapath
 
-// Class is a category of writes to a node. Writes are counted by class, and the simulator injects faults by class.
-// Writes of one class are sent together, in one bundle, transaction or restore command.
+// Class is a category of writes to a node, such as iptables writes or conntrack flushes. Writes are counted by class,
+// and the simulator injects faults by class. ClassOf returns the class of each kind of object.
 type Class string
 
 // The classes of writes to the Switch and the Host.
@@ -23,8 +23,8 @@ const (
 	ClassDumpConntrack Class = "dump-conntrack"
 )
 
-// Part splits ops into a leading run of ops that have the same Class, and the remaining ops. The leading run can be
-// sent to the node as one write.
+// Part splits the slice ops before the first op whose Class differs from the Class of ops[0]. The first result holds
+// the leading ops, which share one Class. The second result holds the remaining ops.
 func Part(ops []Op) (part, rest []Op) {
 	if len(ops) == 0 {
 		return nil, nil

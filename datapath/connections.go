@@ -5,11 +5,11 @@ import (
 	"net/netip"
 )
 
-// Connections is an Object that declares which conntrack entries are valid. It covers UDP, SCTP and ICMP, for which
-// conntrack cannot see the end of a connection.
+// Connections is an Object that declares which conntrack entries are valid. It mainly serves UDP, SCTP and ICMP, for
+// which conntrack cannot see the end of a connection. Some implementations also flush TCP entries.
 //
-// The object is not stored on the node (see IsEffect). It counts as installed while no conntrack entry contradicts it.
-// To install the object, the agent flushes the contradicting entries.
+// The object is not stored on the node (see IsEffect). To install the object, the agent flushes the conntrack entries
+// that the object makes invalid.
 type Connections interface {
 	Object
 	// Zone returns the conntrack zone that the object covers. Zone 0 is the host's.
@@ -17,9 +17,9 @@ type Connections interface {
 	// MadeByFlows reports whether OpenFlow flows alone decide which entries are created. If so, stale entries are
 	// flushed as soon as the flows are on the switch, without waiting for the removal of host objects.
 	MadeByFlows() bool
-	// Outdated returns the tuples to flush when this object replaces old, the previous version with the same key. If
-	// old is nil, there was no previous version.
-	Outdated(old Object) []Tuple
+	// Outdated returns the tuples to flush when this object replaces oldVersion, an object with the same key. If there
+	// was no previous version, oldVersion is nil.
+	Outdated(oldVersion Object) []Tuple
 	// Ended returns the tuples to flush when the object is deleted.
 	Ended() []Tuple
 	// Allows reports whether e, an entry that the object covers, may stay in conntrack.
@@ -37,12 +37,12 @@ func DestinationKey(zone uint16, e ConntrackEntry) Key {
 func RestKey(zone uint16) Key { return Key{KindConntrack, fmt.Sprintf("zone=%d", zone)} }
 
 // SourceKey returns the key of the Connections object for one Pod address. That object covers the host's conntrack
-// entries whose source is the given address.
-func SourceKey(from netip.Addr) Key { return Key{KindConntrack, "from=" + from.String()} }
+// entries whose original source is podAddr.
+func SourceKey(podAddr netip.Addr) Key { return Key{KindConntrack, "from=" + podAddr.String()} }
 
-// Outdated returns the tuples that select the conntrack entries to flush when the given ops are applied. Every op must
-// change a Connections object. Outdated only compares each op's old and new version. Use Contradicting for the stale
-// entries that only a conntrack dump can reveal.
+// Outdated returns the tuples that select the conntrack entries to flush when the given ops are applied. The caller
+// must pass only ops that change a Connections object. Outdated only compares each op's old and new version. Use
+// Contradicting for the stale entries that only a conntrack dump can reveal.
 func Outdated(ops []Op) (tuples []Tuple) {
 	for _, op := range ops {
 		switch {
@@ -57,12 +57,18 @@ func Outdated(ops []Op) (tuples []Tuple) {
 
 const protoTCP = 6
 
-// Contradicting finds the stale entries in a conntrack dump, and returns the tuples that flush them. An entry is stale
-// if the Connections object that covers it does not allow it. TCP entries are never stale.
+// Contradicting returns the tuples that flush the stale entries among the given conntrack entries. It checks the
+// entries against the Connections objects that the ops install, and ignores ops without Op.Unread. An entry is stale if
+// such an object covers the entry and does not allow it. TCP entries are never stale.
 //
-// Only the new objects of the ops with Op.Unread set are checked. The callback wanted returns the desired object for a
-// key, or nil. If a destination has no desired object, the zone's catch-all object (RestKey) covers it.
-func Contradicting(ops []Op, entries []ConntrackEntry, wanted func(Key) Object) (tuples []Tuple) {
+// Up to two objects cover an entry:
+//
+//   - The object for the entry's destination (DestinationKey). If desiredObject returns nil for that key, the zone's
+//     catch-all object (RestKey) is used instead.
+//   - In zone 0, the object for the entry's source address (SourceKey).
+//
+// The function desiredObject must return the object that the agent wants for a key, or nil if there is none.
+func Contradicting(ops []Op, entries []ConntrackEntry, desiredObject func(Key) Object) (tuples []Tuple) {
 	unread := map[Key]Connections{}
 	for _, op := range ops {
 		if op.Unread && !op.Delete() {
@@ -82,7 +88,7 @@ func Contradicting(ops []Op, entries []ConntrackEntry, wanted func(Key) Object) 
 		}
 		t := Tuple{Zone: e.Zone, Proto: e.Proto, Frontend: e.OrigDst, Backend: e.ReplySrc}
 		to := DestinationKey(e.Zone, e)
-		if wanted(to) == nil {
+		if desiredObject(to) == nil {
 			to = RestKey(e.Zone)
 		}
 		narrow := t

@@ -54,11 +54,11 @@ type kindInfo struct {
 
 var kinds = map[Kind]kindInfo{}
 
-// registerKind records the properties of a kind and returns its name. The stage put creates or updates objects of the
-// kind, and the stage del deletes them. The order of the calls determines Rank. Only the declarations of the Kind
+// registerKind records the properties of a kind and returns its name. Objects of the kind are created or updated in
+// putStage, and deleted in deleteStage. The order of the calls determines Rank. Only the declarations of the Kind
 // variables call registerKind.
-func registerKind(name Kind, put, del Stage, class Class) Kind {
-	kinds[name] = kindInfo{kind: name, put: put, delete: del, class: class, rank: len(kinds) + 1}
+func registerKind(name Kind, putStage, deleteStage Stage, class Class) Kind {
+	kinds[name] = kindInfo{kind: name, put: putStage, delete: deleteStage, class: class, rank: len(kinds) + 1}
 	return name
 }
 
@@ -76,17 +76,17 @@ func Kinds() []Kind {
 	return slices.SortedFunc(maps.Keys(kinds), func(a, b Kind) int { return Rank(a) - Rank(b) })
 }
 
-// StageOf returns the Stage in which objects of kind k are created or updated. If del is true, it returns the Stage in
-// which they are deleted.
-func StageOf(k Kind, del bool) Stage {
-	if del {
+// StageOf returns the Stage in which objects of kind k are created or updated. If isDelete is true, it returns the
+// Stage in which they are deleted.
+func StageOf(k Kind, isDelete bool) Stage {
+	if isDelete {
 		return k.info().delete
 	}
 	return k.info().put
 }
 
-// Rank returns the position of kind k in the order of writes within a Stage. An object is created or updated after the
-// objects of a lower rank, and deleted before them.
+// Rank returns the position of kind k in the order of writes. Within one Stage, objects are created or updated in
+// ascending order of rank, and deleted in descending order.
 func Rank(k Kind) int { return k.info().rank }
 
 // ClassOf returns the Class of the writes for objects of kind k.

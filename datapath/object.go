@@ -1,13 +1,13 @@
 // Package datapath describes the network state of a node as plain data, and tracks which parts of it are installed.
 //
-// An Object is one flow, route or rule, with one canonical text. The Store records which objects are wanted and which
-// are on the node. It returns the differences as Ops, which the agent sends in Stages through the interfaces Switch and
-// Host. Start reading at Store, in store.go.
+// An Object is one piece of that state, such as a flow or a route. The Store records which objects are wanted and which
+// are on the node. It returns the differences as operations (Op). The agent applies them in ordered steps (Stage)
+// through the interfaces Switch and Host. Start reading at Store, in store.go.
 package datapath
 
 import "strings"
 
-// Key identifies an object on its node. Two objects with one key and different texts are two
+// Key identifies an Object on its node. Two objects with the same Key but different results of Object.String are two
 // versions of the same object.
 type Key struct {
 	Kind Kind
@@ -26,18 +26,21 @@ func (k Key) Compare(o Key) int {
 }
 
 // Object is one piece of a node's network state, such as a flow, a port or a route. Objects are immutable, comparable
-// values. Each has one canonical text, which is the text that the switch or host prints after the object was written.
-// That text parses back to an equal object.
+// values.
+//
+// The method String returns an object's canonical text, which is used to compare versions. An object that is written to
+// the switch or host and then read back has the same text as before.
 type Object interface {
 	// Kind returns the same kind as Key().Kind.
 	Kind() Kind
 	// Key identifies the object.
 	Key() Key
-	// String returns the whole canonical text. Two objects are equal if their texts are.
+	// String returns the object's canonical text. Equal compares objects by their keys and these texts.
 	String() string
 }
 
-// Equal reports whether two objects have the same key and text; nil equals only nil.
+// Equal reports whether two objects have the same Key and the same result of String. A nil object equals only another
+// nil object.
 func Equal(a, b Object) bool {
 	if a == nil || b == nil {
 		return a == nil && b == nil

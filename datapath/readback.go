@@ -5,21 +5,22 @@ import (
 	"slices"
 )
 
-// Forget marks the node's state as unknown for every key whose kind passes the filter function group. These keys must
-// be read back from the node before they are written again.
-func (s *Store) Forget(group func(Kind) bool) {
-	for _, e := range s.sortedEntriesOfKinds(group) {
+// Forget marks the state on the node as unknown for every key whose kind passes kindFilter. Such a key must be read
+// back from the node (see Load) before it is written again. Effects, such as conntrack flushes, cannot be read back,
+// and are run again instead.
+func (s *Store) Forget(kindFilter func(Kind) bool) {
+	for _, e := range s.sortedEntriesOfKinds(kindFilter) {
 		e.state = notKnown
 		e.superseded = e.superseded || (e.effect && e.inFlight)
 		s.updatePending(e)
 	}
 }
 
-// sortedEntriesOfKinds returns the Store's entries whose kind passes the filter function group, sorted by key.
-func (s *Store) sortedEntriesOfKinds(group func(Kind) bool) []*entry {
+// sortedEntriesOfKinds returns the Store's entries whose kind passes kindFilter, sorted by key.
+func (s *Store) sortedEntriesOfKinds(kindFilter func(Kind) bool) []*entry {
 	var list []*entry
 	for e := range s.entries.all() {
-		if group(e.key.Kind) {
+		if kindFilter(e.key.Kind) {
 			list = append(list, e)
 		}
 	}
@@ -27,21 +28,21 @@ func (s *Store) sortedEntriesOfKinds(group func(Kind) bool) []*entry {
 	return list
 }
 
-// Load updates the Store's record of the node from a dump. It returns the number of keys whose record changed. The
-// filter function group selects the kinds for which the dump is complete.
+// Load updates the Store's record of the node from a dump, and returns the number of keys whose record changed. The
+// dump must contain all of the node's objects whose kind passes kindFilter.
 //
-// Dumped objects are recorded as present, and all other keys of the selected kinds as absent. A dumped object whose key
-// is new to the Store becomes an orphan (see Orphans). Load skips keys with an op in flight, because the op's result
-// will update them.
-func (s *Store) Load(dump []Object, group func(Kind) bool) int {
+// Keys of these kinds are recorded as present if they are in the dump, and as absent if they are not. A dumped object
+// whose key is new to the Store becomes an orphan (see Orphans). Load skips keys with an op in flight, because the op's
+// result will update them.
+func (s *Store) Load(dump []Object, kindFilter func(Kind) bool) int {
 	r := s.BeginReading()
 	r.Compare(dump)
-	return r.End(group)
+	return r.End(kindFilter)
 }
 
-// Withhold suspends the deletion of the object with key k until Reclaim is called. The agent uses it to back off after
-// the node has refused to delete an object that has no owner. Withhold does nothing if a unit (a named group of
-// objects, see Set) wants the object or waits for its deletion.
+// Withhold suspends the deletion of the object with key k until Reclaim is called. The agent uses Withhold to back off
+// after the node has refused to delete an unwanted object. Withhold does nothing if a unit (a named group of objects,
+// see Set) wants the object or waits for its deletion.
 func (s *Store) Withhold(k Key) {
 	e := s.entries.get(k)
 	if e == nil || e.known == nil || len(e.candidates) > 0 || len(e.leaving) > 0 {
@@ -69,7 +70,7 @@ func (s *Store) isOrphan(e *entry) bool {
 }
 
 // Orphans returns the orphans, sorted by key. An orphan is an object that a dump found on the node, but that the agent
-// does not want. It is not deleted until it is passed to ReleaseOrphans or GiveOrphan.
+// does not want. An orphan is not deleted until ReleaseOrphans or GiveOrphan schedules its deletion.
 func (s *Store) Orphans() []Object {
 	var objs []Object
 	for e := range s.orphans {
@@ -112,15 +113,16 @@ func (s *Store) GiveOrphan(k Key, unit string) bool {
 	return true
 }
 
-// ReleaseOrphans schedules the deletion of orphans, the unwanted objects that a dump found on the node. The filter
-// function take selects the orphans to delete; a nil filter selects all. It returns the number of selected orphans.
-func (s *Store) ReleaseOrphans(take func(Object) bool) int {
+// ReleaseOrphans schedules the deletion of orphans, the unwanted objects that a dump found on the node. It selects the
+// orphans for which the filter returns true, or all orphans if the filter is nil. It returns the number of selected
+// orphans.
+func (s *Store) ReleaseOrphans(filter func(Object) bool) int {
 	if len(s.orphans) == 0 {
 		return 0
 	}
 	n := 0
 	for _, e := range slices.SortedFunc(maps.Keys(s.orphans), compareEntries) {
-		if take != nil && !take(e.known) {
+		if filter != nil && !filter(e.known) {
 			continue
 		}
 		e.orphan = false

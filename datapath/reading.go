@@ -2,8 +2,9 @@ package datapath
 
 import "slices"
 
-// Reading compares the Store with a dump of the node while writes continue. If a key is written during the dump, the
-// dump may show any version of it. So the Reading ignores such keys, and the Store relies on the results of the writes.
+// Reading is a comparison of the Store with a dump of the node, during which writes may continue. If a key is written
+// during the dump, the dump may show any version of its object. So the comparison ignores such keys, and the Store
+// relies on the results of the writes.
 type Reading struct {
 	store *Store
 	// written holds the keys that were in flight at any time during the Reading. They may have left the Store since.
@@ -50,9 +51,9 @@ func (r *Reading) Compare(part []Object) {
 // End finishes the Reading, and updates the Store with the differences that Compare found. It returns the number of
 // changed keys. It does nothing if the Reading was cancelled.
 //
-// The filter function group selects the kinds for which the dump is complete. A key of such a kind is recorded as
-// absent if it was neither in the dump nor written during the Reading.
-func (r *Reading) End(group func(Kind) bool) (changed int) {
+// The dump must be complete for the kinds that pass kindFilter. A key of such a kind is recorded as absent if it was
+// neither in the dump nor written during the Reading.
+func (r *Reading) End(kindFilter func(Kind) bool) (changed int) {
 	s := r.store
 	if s.reading != r {
 		return 0
@@ -75,7 +76,7 @@ func (r *Reading) End(group func(Kind) bool) (changed int) {
 			s.orphans[e] = struct{}{}
 			s.unowned[e] = struct{}{}
 			changed++
-		case group(k.Kind):
+		case kindFilter(k.Kind):
 			if found[e] == nil {
 				outdated = append(outdated, e)
 			}
@@ -85,7 +86,7 @@ func (r *Reading) End(group func(Kind) bool) (changed int) {
 	}
 	for e := range s.entries.all() {
 		absent := e.lastReading != r.number && (e.known != nil || e.state != isKnown)
-		if absent && group(e.key.Kind) && !r.written[e.key] {
+		if absent && kindFilter(e.key.Kind) && !r.written[e.key] {
 			outdated = append(outdated, e)
 		}
 	}

@@ -51,7 +51,8 @@ type Switch interface {
 	// Apply runs one stage of a Change. The results are in the order of ops. A bundle is atomic: if
 	// one op is refused, the others are Skipped.
 	Apply(stage Stage, ops []Op, done func([]OpResult))
-	// Dump returns the objects that carry our mark (cookie, external_ids), except learned flows.
+	// Dump returns Towtank's flows and ports, all groups and meters, and the flows that Antrea left. It omits learned
+	// flows.
 	Dump(done func([]Object, error))
 	// FlushConntrack deletes the entries that a tuple selects.
 	FlushConntrack(tuples []Tuple, done func(error))
@@ -75,14 +76,14 @@ type Host interface {
 	// Dump returns the objects that carry our mark (route and address protocol, chain and set names,
 	// link aliases).
 	Dump(done func([]Object, error))
-	// Announce sends a gratuitous ARP or an unsolicited neighbour advertisement for each element of a.
-	Announce(a []Announcement, done func(error))
+	// Announce sends a gratuitous ARP or an unsolicited neighbour advertisement for each of the announcements.
+	Announce(announcements []Announcement, done func(error))
 	// FlushConntrack deletes the entries of the kernel's conntrack that a tuple selects (zone 0).
 	FlushConntrack(tuples []Tuple, done func(error))
 	// DumpConntrack returns the entries of the kernel's conntrack (zone 0).
 	DumpConntrack(done func([]ConntrackEntry, error))
-	// Check verifies the parts of o that Dump cannot see (the container side of a link). It passes done an error that
-	// describes any difference.
+	// Check verifies that the object o is on the node. For a link, it also verifies the container's side, which Dump
+	// cannot see. The callback receives an error that describes any difference.
 	Check(o Object, done func(error))
 }
 

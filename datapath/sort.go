@@ -28,11 +28,10 @@ func SortObjects(list []Object) {
 	}
 }
 
-// Arranged returns the elements of list, stably sorted by a small integer key. The function place returns an element's
-// key, which must be from 0 to 127. If list is already sorted, Arranged returns list itself. Otherwise it returns a
-// sorted copy.
-func Arranged[T any](list []T, place func(T) int) []T {
-	at := Arrange(len(list), func(i int) int { return place(list[i]) })
+// Arranged returns the elements of list, stably sorted by the integer that sortKey returns for each element. That
+// integer must be from 0 to 127. The result is list itself if it is already sorted, and a sorted copy if it is not.
+func Arranged[T any](list []T, sortKey func(T) int) []T {
+	at := Arrange(len(list), func(i int) int { return sortKey(list[i]) })
 	if at == nil {
 		return list
 	}
@@ -43,10 +42,10 @@ func Arranged[T any](list []T, place func(T) int) []T {
 	return out
 }
 
-// Arrange returns the indices 0 to n-1, stably sorted by the key place(i). Each key must be from 0 to 127, because
-// Arrange uses a counting sort. It returns nil if the indices are already sorted. It calls place once for each index,
+// Arrange returns the indices 0 to n-1, stably sorted by sortKey(i). Each sort key must be from 0 to 127, because
+// Arrange uses a counting sort. It returns nil if the indices are already sorted. It calls sortKey once for each index,
 // in order.
-func Arrange(n int, place func(i int) int) []int {
+func Arrange(n int, sortKey func(i int) int) []int {
 	var few [64]uint8
 	places := few[:0]
 	if n > len(few) {
@@ -55,7 +54,7 @@ func Arrange(n int, place func(i int) int) []int {
 	var starts [128 + 1]int
 	sorted := true
 	for i := range n {
-		p := place(i)
+		p := sortKey(i)
 		sorted = sorted && (i == 0 || int(places[i-1]) <= p)
 		places = append(places, uint8(p))
 		starts[p+1]++

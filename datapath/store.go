@@ -6,21 +6,23 @@ import (
 	"strings"
 )
 
-// Store records, for each key, the desired object and the object that is on the node. Desired objects come from units.
-// A unit is a named group of objects that the agent computes as a whole, such as the objects of one Pod sandbox.
+// Store records, for each key, the object that the agent wants and the object that is on the node.
 //
-//	unit A ──candidate──┐                     ┌── known: the acknowledged text, absent, or not known
-//	unit B ──candidate──┼──▶ entry (one key) ─┤
-//	unit C ──candidate──┘      first wins     └── pending: wanted differs from known
+// Wanted objects come from units. A unit is a named group of objects that the agent computes as a whole, such as the
+// objects of one Pod sandbox. Several units may each want an object for the same key. Precedence then decides which
+// unit's object is installed. When that unit stops wanting the key, the next unit's object takes its place. When no
+// unit wants the key any more, the object is deleted from the node.
 //
-// Units that share an object are all candidates for its key, so no reference counts are needed. A candidate whose text
-// differs from the winner's waits, and takes over when the winner is removed. An entry is deleted when no unit wants it
-// and it is known to be absent.
+// The agent brings the node up to date in three steps:
 //
-// An op changes a key from the known to the wanted version: Pending lists the ops, Sent marks them as in flight, and
-// Answered records their results. If an op gets no result, its key becomes unknown, and must be read back (Load) before
-// it is written again. Effects, such as conntrack flushes, follow the same steps, but no unit waits for them: see
-// IsEffect.
+//   - Pending lists the necessary operations (Op).
+//   - Sent marks these operations as in flight.
+//   - Answered records their results.
+//
+// If an operation's outcome is Unknown, the object must be read back from the node (Load) before it is written again.
+//
+// One-off actions, such as conntrack flushes, follow the same three steps (see IsEffect). They are not read back, and a
+// unit counts as applied without them.
 type Store struct {
 	entries index
 	units   map[string]*unit
@@ -42,9 +44,9 @@ type Store struct {
 	realised map[string]bool
 }
 
-// Precedence decides which object wins when several units (named groups of objects, see Store.Set) want the same key.
-// The lowest Age wins, and then the lowest unit name. Age is a creation time in seconds. Pod sandboxes use negative
-// ages, so that the newest sandbox wins.
+// Precedence decides whose object is installed when several units (named groups of objects, see Store.Set) want the
+// same key. The unit with the lowest Age is chosen, and ties go to the lowest unit name. For a Node or Service, Age is
+// the creation time, so the oldest is chosen. Pod sandboxes use negative values, so that the newest is chosen.
 type Precedence struct {
 	Age int64
 }
@@ -112,8 +114,9 @@ func NewStore() *Store {
 // Set replaces all desired objects of the named unit with objs, and reports whether the unit's objects changed. A unit
 // is a group of objects that the agent computes and retries as a whole, such as the objects of one Pod sandbox.
 //
-// The keys of objs must be distinct. If several units want the same key, rank decides which unit wins.
-func (s *Store) Set(name string, rank Precedence, objs []Object) bool {
+// The caller must not pass two objects with the same key. If several units want the same key, their precedence decides
+// whose object is installed.
+func (s *Store) Set(name string, precedence Precedence, objs []Object) bool {
 	u := s.units[name]
 	if u == nil {
 		if len(objs) == 0 {
@@ -123,8 +126,8 @@ func (s *Store) Set(name string, rank Precedence, objs []Object) bool {
 		u = &unit{name: name, nameSlice: []string{name}}
 		s.units[name] = u
 	}
-	reranked := u.rank != rank
-	u.rank = rank
+	reranked := u.rank != precedence
+	u.rank = precedence
 	u.removed = false
 	next := make([]*entry, len(objs))
 	for i, o := range objs {
@@ -162,10 +165,10 @@ func (s *Store) Set(name string, rank Precedence, objs []Object) bool {
 // unit wanted any object before.
 func (s *Store) Remove(name string) bool { return s.Set(name, Precedence{}, nil) }
 
-// addCandidate records that unit u wants object o for the key of entry e. It reports whether the unit is new to this
-// key, or wanted an object with a different text before. The flag reranked means that the unit's Precedence has
-// changed.
-func (s *Store) addCandidate(u *unit, e *entry, o Object, reranked bool) bool {
+// addCandidate records that unit u wants object o for the key of entry e. It returns true if the unit did not want this
+// key before, or wanted a different version of the object. The caller sets precedenceChanged if the unit's Precedence
+// has changed, so that the units that want the key are sorted again.
+func (s *Store) addCandidate(u *unit, e *entry, o Object, precedenceChanged bool) bool {
 	if e.orphan {
 		e.orphan = false
 		delete(s.orphans, e)
@@ -177,7 +180,7 @@ func (s *Store) addCandidate(u *unit, e *entry, o Object, reranked bool) bool {
 		// Store o even if the text is the same: an object can carry more than its text (the peer of a link).
 		e.candidates[i].obj = o
 		if !changed {
-			if reranked {
+			if precedenceChanged {
 				e.sortCandidates()
 				s.updatePending(e)
 			}
@@ -202,8 +205,8 @@ func (s *Store) addCandidate(u *unit, e *entry, o Object, reranked bool) bool {
 	return changed
 }
 
-// removeCandidate records that unit u no longer wants the key of entry e. If the unit's object had the highest
-// precedence, the unit stays in e.leaving until that object is deleted or replaced on the node.
+// removeCandidate records that unit u no longer wants the key of entry e. If the unit came first among the units that
+// want the key, it stays in e.leaving until its object is deleted or replaced on the node.
 func (s *Store) removeCandidate(e *entry, u *unit) {
 	i := e.candidateIndex(u)
 	if i < 0 {
@@ -277,12 +280,17 @@ func sameText(a, b Object) bool {
 	return a == b || (a != nil && b != nil && a.String() == b.String())
 }
 
-// updatePending recomputes whether entry e is pending. Call it whenever the entry's wanted object or its state on the
-// node may have changed. An entry is pending if the two differ, if its state is unknown, or if an op is in flight. An
-// orphan is never pending.
+// updatePending recomputes whether entry e is pending, that is, not yet applied to the node. Call it whenever the
+// entry's wanted object or its state on the node may have changed. An entry is pending if:
 //
-// It also updates the pending list, the pending counts of the entry's units, and Store.unowned. It deletes the entry if
-// the object is neither wanted nor on the node.
+//   - the wanted object differs from the object on the node;
+//   - the state on the node is unknown; or
+//   - an op for the entry is in flight.
+//
+// An entry with the flag orphan is never pending, because its deletion is on hold.
+//
+// updatePending also updates the list of pending entries, the pending counts of the entry's units, and Store.unowned.
+// It deletes the entry if the object is neither wanted nor on the node.
 func (s *Store) updatePending(e *entry) {
 	w := e.wanted()
 	if e.effect && e.inFlight && !sameText(w, e.sent) {
@@ -387,9 +395,9 @@ func (s *Store) noteRealised(u *unit) {
 // capacity, and each later clear takes time in proportion to that capacity.
 const largeMapSize = 4096
 
-// TakeRealised returns the sorted names of the units that have become realised since the last call. A unit is a named
-// group of objects (see Set), and it is realised when all its changes are applied to the node. A removed unit is
-// included once its objects are deleted.
+// TakeRealised returns the sorted names of the units that are realised, and that were set or had changes applied since
+// the last call. A unit is a named group of objects (see Set). It is realised when all its changes are applied to the
+// node. A removed unit is included once its objects are deleted.
 func (s *Store) TakeRealised() []string {
 	if len(s.realised) == 0 {
 		return nil
@@ -466,7 +474,7 @@ func (s *Store) OnNode(name string) []Object {
 }
 
 // Waiting returns the sorted keys for which the named unit (a group of objects, see Set) has lost a conflict. For each
-// of these keys, another unit with a higher Precedence wants a different object.
+// of these keys, another unit wants a different object, and comes first in the order of Precedence.
 func (s *Store) Waiting(name string) []Key {
 	u := s.units[name]
 	if u == nil {
@@ -534,11 +542,11 @@ func (s *Store) Count() map[Kind]int {
 // Desired returns all wanted objects, sorted by key.
 func (s *Store) Desired() []Object { return s.DesiredWhere(func(Key) bool { return true }) }
 
-// DesiredWhere returns the wanted objects whose keys pass the filter function take, sorted by key.
-func (s *Store) DesiredWhere(take func(Key) bool) []Object {
+// DesiredWhere returns the wanted objects for whose keys the filter returns true, sorted by key.
+func (s *Store) DesiredWhere(filter func(Key) bool) []Object {
 	var objs []Object
 	for e := range s.entries.all() {
-		if w := e.wanted(); w != nil && take(e.key) {
+		if w := e.wanted(); w != nil && filter(e.key) {
 			objs = append(objs, w)
 		}
 	}
@@ -546,10 +554,10 @@ func (s *Store) DesiredWhere(take func(Key) bool) []Object {
 	return objs
 }
 
-// Pending returns the ops that are needed to bring the node to the wanted state, with the longest-waiting key first.
-// The filter function take selects the ops to return; a nil filter selects all. Pending omits ops that are already in
-// flight, and keys that must first be read back from the node.
-func (s *Store) Pending(take func(Op) bool) []Op {
+// Pending returns the ops that are needed to bring the node to the wanted state, with the longest-waiting key first. It
+// returns only the ops for which the filter returns true; a nil filter accepts every op. Pending omits keys that
+// already have an op in flight, and keys that must first be read back from the node.
+func (s *Store) Pending(filter func(Op) bool) []Op {
 	var ops []Op
 	for e := s.pendingHead; e != nil; e = e.next {
 		needsReadBack := e.state == notKnown && !e.effect
@@ -557,7 +565,7 @@ func (s *Store) Pending(take func(Op) bool) []Op {
 		if e.inFlight || needsReadBack || nothingToWrite {
 			continue
 		}
-		if op := e.op(); take == nil || take(op) {
+		if op := e.op(); filter == nil || filter(op) {
 			if ops == nil {
 				ops = make([]Op, 0, min(s.pending, maxPreallocatedOps))
 			}
@@ -606,11 +614,11 @@ func (s *Store) UnitPending(name string, kinds ...Kind) bool {
 	return false
 }
 
-// Unknown reports whether any pending key has an unknown state on the node, and so must be read back. It considers only
-// the kinds that pass the filter function group.
-func (s *Store) Unknown(group func(Kind) bool) bool {
+// Unknown reports whether the state on the node is unknown for any key that is waiting to be applied. It considers only
+// the keys whose kind passes kindFilter.
+func (s *Store) Unknown(kindFilter func(Kind) bool) bool {
 	for e := s.pendingHead; e != nil; e = e.next {
-		if e.state == notKnown && group(e.key.Kind) {
+		if e.state == notKnown && kindFilter(e.key.Kind) {
 			return true
 		}
 	}
@@ -620,9 +628,9 @@ func (s *Store) Unknown(group func(Kind) bool) bool {
 // AllRendered marks the end of the agent's start-up. Call it when all informers have synced and all desired objects
 // have been passed to Set once.
 //
-// It affects new effects, such as Connections objects. Before the call, a new effect may cover connections that predate
-// the agent's start. So its op has Unread set, and needs a conntrack dump. After the call, a new effect is assumed to
-// cover no such connections.
+// The call changes how the Store treats a new Connections object, or any other effect (see IsEffect). Before the call,
+// such an object may cover connections that predate the agent's start. So its op has Unread set, which makes the agent
+// check a conntrack dump. After the call, the op of a new effect does not have Unread set.
 func (s *Store) AllRendered() { s.entries.newEffectState = isKnown }
 
 // Sent marks the given ops as in flight. The ops must come from Pending.

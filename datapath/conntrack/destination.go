@@ -25,16 +25,18 @@ type Destination struct {
 	barredBackends []netip.AddrPort
 }
 
-// NewDestination returns the Destination for one Service address and port, the argument to, in a conntrack zone. The
-// order of the backends does not matter. With no backends, no connection is valid. It returns an error if the address
-// or the protocol is not set.
-func NewDestination(zone uint16, proto uint8, to netip.AddrPort, backends []netip.AddrPort) (*Destination, error) {
-	if !to.IsValid() || proto == 0 {
-		return nil, fmt.Errorf("connections to %s, protocol %d: want an address, a port and a protocol", to, proto)
+// NewDestination returns the Destination for a frontend (a Service address and port) in a conntrack zone. The order of
+// the backends does not matter, and the list may be empty. It returns an error if the frontend or the protocol is not
+// set.
+func NewDestination(zone uint16, proto uint8, frontend netip.AddrPort,
+	backends []netip.AddrPort) (*Destination, error) {
+	if !frontend.IsValid() || proto == 0 {
+		return nil, fmt.Errorf("connections to %s, protocol %d: want an address, a port and a protocol",
+			frontend, proto)
 	}
-	d := &Destination{zone: zone, proto: proto, to: to}
+	d := &Destination{zone: zone, proto: proto, to: frontend}
 	d.backends = slices.SortedFunc(slices.Values(backends), netip.AddrPort.Compare)
-	d.key = datapath.DestinationKey(zone, datapath.ConntrackEntry{Proto: proto, OrigDst: to})
+	d.key = datapath.DestinationKey(zone, datapath.ConntrackEntry{Proto: proto, OrigDst: frontend})
 	var b strings.Builder
 	b.WriteString(d.key.Name + " backends=")
 	for i, a := range d.backends {
@@ -82,13 +84,13 @@ func (d *Destination) Zone() uint16 { return d.zone }
 // iptables rules also translate destinations.
 func (d *Destination) MadeByFlows() bool { return false }
 
-// BarsMore reports whether the Destination forbids a pair of source and backend (see Barring) that its previous version
-// did not forbid. The argument old is that previous version, or nil.
+// BarsMore reports whether the Destination forbids a pair of source and backend (see Barring) that oldVersion did not
+// forbid. Pass nil if the Destination has no previous version.
 //
-// The method Outdated does not select the connections of such pairs, because they are rare. Instead, the caller dumps
-// conntrack and checks each entry with Allows.
-func (d *Destination) BarsMore(old datapath.Object) bool {
-	was, _ := old.(*Destination)
+// The method Outdated does not select the connections of such pairs, because they are rare. To find them, the caller
+// must dump conntrack and check each entry with Allows.
+func (d *Destination) BarsMore(oldVersion datapath.Object) bool {
+	was, _ := oldVersion.(*Destination)
 	for _, b := range d.barredBackends {
 		if slices.ContainsFunc(d.barredSources, func(a netip.Addr) bool { return was == nil || !was.bars(a, b) }) {
 			return true
@@ -97,17 +99,17 @@ func (d *Destination) BarsMore(old datapath.Object) bool {
 	return false
 }
 
-// Outdated returns the conntrack tuples to flush when the Destination replaces its previous version, old. The tuples
-// select the connections to the backends that were removed.
+// Outdated returns the conntrack tuples to flush when the Destination replaces oldVersion. The tuples select the
+// connections to the backends that were removed.
 //
-// If there is no previous version, the tuples select the untranslated connections to the Service address. Clients
-// created these connections before the Service existed, so they would never reach a backend.
-func (d *Destination) Outdated(old datapath.Object) []datapath.Tuple {
-	if old == nil {
+// If oldVersion is nil, the tuples select the untranslated connections to the Service address. Clients created these
+// connections before the Service existed, so they would never reach a backend.
+func (d *Destination) Outdated(oldVersion datapath.Object) []datapath.Tuple {
+	if oldVersion == nil {
 		return []datapath.Tuple{d.leadingTo(d.to)}
 	}
 	var out []datapath.Tuple
-	for _, b := range old.(*Destination).backends {
+	for _, b := range oldVersion.(*Destination).backends {
 		if !d.has(b) {
 			out = append(out, d.leadingTo(b))
 		}
@@ -121,9 +123,11 @@ func (d *Destination) Ended() []datapath.Tuple {
 	return []datapath.Tuple{d.leadingTo(netip.AddrPort{})}
 }
 
-// Allows reports whether the conntrack entry e is valid. The entry must lead to one of the Destination's backends, and
-// must not be forbidden by Barring. In zone 0, every entry with a translated destination is valid, because other
-// software on the host may translate the same address.
+// Allows reports whether the conntrack entry e is valid. An entry is valid in either of two cases:
+//
+//   - The entry leads to one of the Destination's backends, and Barring has not forbidden that backend for its source.
+//   - The Destination is in zone 0, and the entry's destination is translated. Other software on the host may translate
+//     the same address.
 func (d *Destination) Allows(e datapath.ConntrackEntry) bool {
 	toValidBackend := d.has(e.ReplySrc) && !d.bars(e.OrigSrc.Addr(), e.ReplySrc)
 	translatedOnHost := d.zone == 0 && e.ReplySrc != d.to

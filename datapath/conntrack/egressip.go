@@ -7,9 +7,9 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// EgressIP declares that this node holds an Egress IP. Deleting the object flushes the connections that use the
-// address. Otherwise the kernel would keep translating them to the address after it is removed. These connections may
-// come from Pods of other nodes, which this node does not know.
+// EgressIP is a datapath.Connections object that declares that this node holds an Egress IP. Deleting the object
+// flushes connections that use the address (see Ended). Without that flush, the kernel would keep translating them to
+// the address after it is removed. These connections may come from Pods of other nodes, which this node does not know.
 type EgressIP struct {
 	IP netip.Addr
 	// EndsTCP makes Ended select TCP entries too. It is set if no handover replaces them when the address returns to

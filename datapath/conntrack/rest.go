@@ -19,11 +19,11 @@ type Rest struct {
 	backends []netip.Prefix
 }
 
-// NewRest returns the catch-all object for a conntrack zone. The arguments mark and backends identify the entries that
-// Towtank translated. Such an entry has a bit of mark in its ct_mark, or has its reply source in one of the backend
-// prefixes.
-func NewRest(zone uint16, mark uint32, backends ...netip.Prefix) *Rest {
-	return &Rest{zone: zone, mark: mark, backends: backends}
+// NewRest returns the catch-all object for a conntrack zone, which covers the connections that have no Destination. The
+// object treats an entry as translated by Towtank if its ct_mark has a bit of markMask, or if its reply source is in
+// one of backendPrefixes.
+func NewRest(zone uint16, markMask uint32, backendPrefixes ...netip.Prefix) *Rest {
+	return &Rest{zone: zone, mark: markMask, backends: backendPrefixes}
 }
 
 // Kind returns datapath.KindConntrack.
@@ -32,7 +32,7 @@ func (r *Rest) Kind() datapath.Kind { return datapath.KindConntrack }
 // Key identifies r by its zone.
 func (r *Rest) Key() datapath.Key { return datapath.RestKey(r.zone) }
 
-// String returns the canonical text, "zone=Z mark=M ours=PREFIX,…". The prefixes are the backends that were passed to
+// String returns the canonical text, "zone=Z mark=M ours=PREFIX,…". The mark and the prefixes are the arguments of
 // NewRest.
 func (r *Rest) String() string {
 	ours := make([]string, len(r.backends))

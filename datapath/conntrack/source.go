@@ -77,11 +77,11 @@ func (s *Source) Zone() uint16 { return 0 }
 // mark that selects the host's SNAT rule.
 func (s *Source) MadeByFlows() bool { return true }
 
-// Outdated returns the conntrack tuples to flush when the Source replaces its previous version, old. If the field As or
-// Routes has changed, the tuples select all UDP, SCTP and ICMP connections of the Pod. Without a previous version
-// nothing is flushed, because a new Pod has no connections.
-func (s *Source) Outdated(old datapath.Object) []datapath.Tuple {
-	if old == nil || (old.(*Source).As == s.As && slices.Equal(old.(*Source).Routes, s.Routes)) {
+// Outdated returns the conntrack tuples to flush when the Source replaces oldVersion. If the field As or the field
+// Routes has changed, the tuples select all UDP, SCTP and ICMP connections from the Pod. If oldVersion is nil, nothing
+// is flushed, because a new Pod has no connections.
+func (s *Source) Outdated(oldVersion datapath.Object) []datapath.Tuple {
+	if oldVersion == nil || (oldVersion.(*Source).As == s.As && slices.Equal(oldVersion.(*Source).Routes, s.Routes)) {
 		return nil
 	}
 	return s.allTuples()
@@ -97,10 +97,12 @@ func (s *Source) Ended() []datapath.Tuple {
 	return s.allTuples()
 }
 
-// Allows reports whether the conntrack entry e is valid for the Pod. If an Egress applies to the entry's destination,
-// the source must be translated to that Egress IP. Otherwise the entry must have no Egress mark.
+// Allows reports whether the conntrack entry e is valid for the Pod. The first case that applies decides:
 //
-// TCP entries are always valid. So are untranslated entries, because their traffic does not leave the cluster.
+//   - A TCP entry is valid.
+//   - An entry whose source is not translated is valid, because its traffic does not leave the cluster.
+//   - If an Egress applies to the entry's destination, the source must be translated to that Egress IP.
+//   - If no Egress applies, the entry's ct_mark must have no bit of the field Mark.
 func (s *Source) Allows(e datapath.ConntrackEntry) bool {
 	as := e.ReplyDst.Addr()
 	if e.Proto == openflow.ProtoTCP || as == s.From {

@@ -5,16 +5,17 @@ import (
 	"strings"
 )
 
-// Arrange returns the new contents of an iptables chain. It starts from the current rules in the slice old. It removes
-// Towtank's rules whose Key().Name is in the set del, and inserts the rules in the slice add.
+// Arrange returns the new contents of an iptables chain that currently holds oldRules. It removes Towtank's rules whose
+// Key().Name is in deletedKeys, inserts newRules, and drops duplicates of Towtank's rules.
 //
-// Towtank's rules come first, sorted, followed by the rules of other programs in their previous order. Rules with the
-// priority Last are the exception: see Last.
+// In the result, Towtank's rules come first, sorted. The rules of other programs follow in their previous order.
+// Towtank's rules with the priority Last are placed as the constant Last describes.
 //
-// T is the caller's type for a rule. The function bind converts a new rule to T. The function spec parses a rule, and
-// returns nil if it cannot. Such a rule is treated as another program's.
-func Arrange[T any](table, chain string, old []T, spec func(T) *RuleSpec, del map[string]bool, add []IPTables,
-	bind func(IPTables) T) []T {
+// T is the caller's type for a rule. The function convert must turn a new rule into a T. The function specOf must
+// return the parsed form of a T, or nil if the rule cannot be parsed. Arrange treats an unparsed rule as another
+// program's.
+func Arrange[T any](table, chain string, oldRules []T, specOf func(T) *RuleSpec, deletedKeys map[string]bool,
+	newRules []IPTables, convert func(IPTables) T) []T {
 	type ownRule struct {
 		o IPTables
 		r T
@@ -22,25 +23,25 @@ func Arrange[T any](table, chain string, old []T, spec func(T) *RuleSpec, del ma
 	var ours []ownRule
 	var foreign []T
 	seen := map[string]bool{}
-	for _, r := range old {
+	for _, r := range oldRules {
 		var o IPTables
 		ok := false
-		if s := spec(r); s != nil {
+		if s := specOf(r); s != nil {
 			o, ok = FromSpec(table, chain, s)
 		}
 		if !ok {
 			foreign = append(foreign, r)
 			continue
 		}
-		if k := o.Key().Name; !del[k] && !seen[k] {
+		if k := o.Key().Name; !deletedKeys[k] && !seen[k] {
 			seen[k] = true
 			ours = append(ours, ownRule{o, r})
 		}
 	}
-	for _, o := range add {
+	for _, o := range newRules {
 		if k := o.Key().Name; !seen[k] {
 			seen[k] = true
-			ours = append(ours, ownRule{o, bind(o)})
+			ours = append(ours, ownRule{o, convert(o)})
 		}
 	}
 	slices.SortStableFunc(ours, func(a, b ownRule) int { return a.o.Compare(b.o) })
@@ -53,7 +54,7 @@ func Arrange[T any](table, chain string, old []T, spec func(T) *RuleSpec, del ma
 			out = append(out, m.r)
 		}
 	}
-	end := slices.IndexFunc(foreign, func(r T) bool { return spec(r).blocksAll() })
+	end := slices.IndexFunc(foreign, func(r T) bool { return specOf(r).blocksAll() })
 	if end < 0 {
 		end = len(foreign)
 	}
@@ -99,9 +100,11 @@ func misplacedLast(table, chain string, rules []*RuleSpec, i int) string {
 	return ""
 }
 
-// DumpChain takes all rules of an iptables chain, and returns Towtank's rules among them, in chain order. It sets the
-// field Behind of each returned rule that is in the wrong position. A nil element of rules stands for a rule that could
-// not be parsed.
+// DumpChain takes all rules of an iptables chain, and returns Towtank's rules among them, in chain order. A nil element
+// of the input stands for a rule that could not be parsed.
+//
+// If a returned rule is in the wrong position, its field IPTables.Behind is set. Rules with the priority Unmarked have
+// no defined position, and are returned without duplicates.
 func DumpChain(table, chain string, rules []*RuleSpec) []IPTables {
 	var out []IPTables
 	behind := ""

@@ -22,7 +22,7 @@ const (
 	SetIPPort SetType = "hash:ip,port" // address, protocol and port
 )
 
-// IPSet is an ipset.
+// IPSet is one of Towtank's ipsets, without its members. Each member is a separate IPSetEntry object.
 type IPSet struct {
 	Name    string // SetPrefix…, at most 31 bytes
 	Type    SetType
@@ -116,9 +116,9 @@ type IPSetEntry struct {
 	Element string
 }
 
-// NewIPSetEntry validates the entry e, and returns it with its element in the form that `ipset save` prints. This
-// clears host bits, omits the length of a single address, and spells out the protocol name. It does not check that the
-// element fits the type of its set; that happens when the entry is applied.
+// NewIPSetEntry validates the entry e, and returns it with its element in the form that `ipset save` prints. That form
+// has no host bits, no length after a single address, and a protocol name before a port. NewIPSetEntry does not check
+// that the element fits the type of its set; that is checked when the entry is applied.
 func NewIPSetEntry(e IPSetEntry) (IPSetEntry, error) {
 	if err := checkSetName(e.Set); err != nil {
 		return IPSetEntry{}, err

@@ -14,8 +14,9 @@ import (
 // them.
 const Unmarked = -1
 
-// Last is the IPTables.Priority of a rule that must come after the rules of other programs in a built-in chain. If
-// another program's rule drops or rejects every packet, Towtank's rule comes directly before the first such rule.
+// Last is the IPTables.Priority of a rule that must come after the rules of other programs in a built-in chain. If one
+// of those programs has a rule that drops or rejects every packet, Towtank's rule goes before the first such rule
+// instead, so that packets still reach it.
 const Last = 65535
 
 // IPTables is one of Towtank's iptables rules. If Rule is empty, it declares one of Towtank's chains instead.
@@ -110,10 +111,9 @@ func NewChain(f Family, table, chain string) (IPTables, error) {
 	return NewIPTables(IPTables{Family: f, Table: table, Chain: chain})
 }
 
-// NewJump returns an iptables rule that jumps from a built-in chain to another chain. The argument builtin names the
-// chain that holds the rule, and the argument chain names the target.
-func NewJump(f Family, table, builtin, chain string, priority int) (IPTables, error) {
-	return NewIPTables(IPTables{Family: f, Table: table, Chain: builtin, Priority: priority, Rule: "-j " + chain})
+// NewJump returns an iptables rule in the built-in chain fromChain that jumps to toChain.
+func NewJump(f Family, table, fromChain, toChain string, priority int) (IPTables, error) {
+	return NewIPTables(IPTables{Family: f, Table: table, Chain: fromChain, Priority: priority, Rule: "-j " + toChain})
 }
 
 // CheckPlace returns an error if the kernel would reject the target or matches of rule r in the given table and chain.
@@ -226,7 +226,7 @@ func FromSpec(table, chain string, spec *RuleSpec) (t IPTables, ok bool) {
 	return t, t.Priority != Unmarked || strings.HasPrefix(chain, SetPrefix)
 }
 
-// Compare orders the rules of a chain by Priority, and then by text.
+// Compare orders the rules of a chain by the field Priority, and then by the field Rule.
 func (t IPTables) Compare(o IPTables) int {
 	if c := t.Priority - o.Priority; c != 0 {
 		return c

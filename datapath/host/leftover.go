@@ -10,7 +10,7 @@ import (
 )
 
 // Leftover is a piece of host state that Antrea's agent left behind, represented by the command that removes it.
-// Towtank's agent never creates a Leftover. It deletes Leftovers after it has installed all of its own objects.
+// Towtank's agent never installs such state, and only removes it.
 type Leftover struct {
 	Order   int // position in the order of removal, from 1
 	Command string
@@ -42,11 +42,12 @@ func isAntreaTable(name string) bool {
 	return err == nil && ((n >= 101 && n <= 120) || n == 141)
 }
 
-// Leftovers finds the state that Antrea's agent left on the host, and returns it in the order of removal. The argument
-// links lists the names of the host's links. The function run executes a command on the host and returns its output.
+// Leftovers finds the state that Antrea's agent left on the host, and returns it in the order of removal. The caller
+// passes the names of the host's links, and a function that runs a command on the host and returns the output.
 //
-// Leftovers detects Antrea by its links, chains and ipsets, so these are removed last.
-func Leftovers(links []string, families []Family, run func(command string) (string, error)) ([]Leftover, error) {
+// The result is empty unless the host has a link, chain or ipset of Antrea. These three come last in the order, so that
+// an interrupted removal is detected and resumed.
+func Leftovers(linkNames []string, families []Family, run func(command string) (string, error)) ([]Leftover, error) {
 	l := leftoverFinder{run: run}
 	var last []string
 	for _, f := range families {
@@ -58,13 +59,13 @@ func Leftovers(links []string, families []Family, run func(command string) (stri
 			last = append(last, "ipset destroy "+w[1])
 		}
 	})
-	if len(last) == 0 && !slices.ContainsFunc(links, IsAntreaLink) {
+	if len(last) == 0 && !slices.ContainsFunc(linkNames, IsAntreaLink) {
 		return nil, l.err
 	}
 	for _, f := range families {
 		l.addRouting(map[Family]string{V4: "ip", V6: "ip -6"}[f])
 	}
-	for _, link := range links {
+	for _, link := range linkNames {
 		if IsAntreaLink(link) {
 			l.add("ip link del " + link)
 		}
@@ -75,31 +76,31 @@ func Leftovers(links []string, families []Family, run func(command string) (stri
 	return l.list, l.err
 }
 
-// addRouting adds the commands that remove Antrea's policy rules, routes and neighbours. The argument ip is the command
-// to run: "ip" for IPv4, or "ip -6" for IPv6.
-func (l *leftoverFinder) addRouting(ip string) {
+// addRouting appends to l.list the commands that remove Antrea's policy rules, routes and neighbours. The argument
+// ipCommand is "ip" for IPv4, or "ip -6" for IPv6.
+func (l *leftoverFinder) addRouting(ipCommand string) {
 	after := func(w []string, word string) string {
 		if i := slices.Index(w, word); i >= 0 && i+1 < len(w) {
 			return w[i+1]
 		}
 		return ""
 	}
-	l.forEachLine(ip+" rule show", func(w []string) {
+	l.forEachLine(ipCommand+" rule show", func(w []string) {
 		if table := after(w, "lookup"); isAntreaTable(table) && after(w, "fwmark") != "" {
-			l.add(ip + " rule del pref " + strings.TrimSuffix(w[0], ":"))
-			l.add(ip + " route flush table " + table)
+			l.add(ipCommand + " rule del pref " + strings.TrimSuffix(w[0], ":"))
+			l.add(ipCommand + " route flush table " + table)
 		}
 	})
-	l.forEachLine(ip+" route show", func(w []string) {
+	l.forEachLine(ipCommand+" route show", func(w []string) {
 		if dev := after(w, "dev"); strings.HasPrefix(dev, "antrea-") && after(w, "proto") != "kernel" {
-			l.add(ip + " route del " + w[0] + " dev " + dev)
+			l.add(ipCommand + " route del " + w[0] + " dev " + dev)
 		}
 	})
-	l.forEachLine(ip+" neigh show", func(w []string) {
+	l.forEachLine(ipCommand+" neigh show", func(w []string) {
 		fromAntrea := after(w, "lladdr") == antreaMAC && slices.Contains(w, "PERMANENT")
 		// Keep the next hop of Services: our agent uses the same address, and gives it another MAC.
 		if fromAntrea && !slices.Contains(serviceNextHops, w[0]) {
-			l.add(ip + " neigh del " + w[0] + " dev " + after(w, "dev"))
+			l.add(ipCommand + " neigh del " + w[0] + " dev " + after(w, "dev"))
 		}
 	})
 }

@@ -8,8 +8,9 @@ import (
 	"strings"
 )
 
-// Peer describes the container's side of a veth pair. Host.Apply creates this interface in the container's network
-// namespace, and Host.Check verifies it. A Link stores its Peer as text, so that Link stays comparable.
+// Peer describes the container's side of a Link, which is usually a veth pair. Host.Apply configures this interface in
+// the container's network namespace, and Host.Check verifies it. A Link stores its Peer as a string, so that Link stays
+// comparable.
 type Peer struct {
 	// Device names a device of the node that is moved into the namespace, and moved back when the link is deleted. It
 	// is "" for a veth.
@@ -39,11 +40,11 @@ type PeerRoute struct {
 	Via netip.Addr
 }
 
-// Onlink reports whether a route with the next hop via needs the onlink flag. That is the case if the next hop is set,
-// and none of the Peer's addresses has a subnet route that covers it.
-func (p Peer) Onlink(via netip.Addr) bool {
-	return via.IsValid() && !slices.ContainsFunc(p.Addresses, func(a netip.Prefix) bool {
-		return a.Contains(via) && !slices.Contains(p.Alone, a)
+// Onlink reports whether a route through nextHop needs the onlink flag. That is the case if nextHop is set, and none of
+// the Peer's addresses has a subnet route that covers nextHop.
+func (p Peer) Onlink(nextHop netip.Addr) bool {
+	return nextHop.IsValid() && !slices.ContainsFunc(p.Addresses, func(a netip.Prefix) bool {
+		return a.Contains(nextHop) && !slices.Contains(p.Alone, a)
 	})
 }
 

@@ -159,7 +159,7 @@ func ParseRoute(text string) (Route, error) {
 // Kind returns datapath.KindRoute.
 func (Route) Kind() datapath.Kind { return datapath.KindRoute }
 
-// Key identifies the route by its destination, table and metric, as the kernel does.
+// Key identifies the route by its destination, table and metric.
 func (r Route) Key() datapath.Key {
 	return datapath.Key{
 		Kind: datapath.KindRoute,

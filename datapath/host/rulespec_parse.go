@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// SplitWords splits a command line into words at white space. It handles double quotes, single quotes and backslashes
-// as iptables-restore and the shell do.
+// SplitWords splits a command line into words at spaces, tabs and newlines. Text in single or double quotes stays in
+// one word, and the quotes are removed. Outside single quotes, a backslash escapes the next character.
 func SplitWords(s string) ([]string, error) {
 	if !strings.ContainsAny(s, `"'\`) {
 		return strings.FieldsFunc(s, func(r rune) bool { return r == ' ' || r == '\t' || r == '\n' }), nil

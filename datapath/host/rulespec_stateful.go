@@ -13,9 +13,11 @@ const Certain = 1 << 31
 // Probability/Certain, as in the kernel.
 type MatchStatistic struct{ Probability uint32 }
 
-// MatchRecent is the iptables match -m recent, which keeps a named list of source addresses. If Set is true, it adds
-// the packet's source to the list and always matches. Otherwise (--rcheck) it matches if the source was added within
-// the last Seconds. If Seconds is 0, there is no time limit.
+// MatchRecent is the iptables match -m recent, which keeps a named list of source addresses. It has two modes:
+//
+//   - If the field Set is true (--set), it adds the packet's source to the list, and always matches.
+//   - If Set is false (--rcheck), it matches if the source is in the list. A non-zero field Seconds limits how long ago
+//     the source may have been added.
 type MatchRecent struct {
 	Name      string
 	Set, Reap bool
@@ -57,19 +59,19 @@ func fullMask(f Family) string {
 	return "255.255.255.255"
 }
 
-// moduleOptions parses the options that follow an iptables -m, and returns their values by option name. The set flags
-// holds the options that take no value; these get the value "". The set withValue holds the options that take a value.
-// Parsing stops at the first word that is in neither set.
-func (p *specParser) moduleOptions(flags, withValue map[string]bool) (map[string]string, error) {
+// moduleOptions parses the options that follow an iptables -m, and returns their values by option name. The options in
+// valueOptions take a value. The options in flagOptions take none, and are returned with the value "". Parsing stops at
+// the first word that is in neither set.
+func (p *specParser) moduleOptions(flagOptions, valueOptions map[string]bool) (map[string]string, error) {
 	found := map[string]string{}
-	for len(p.w) > 0 && (flags[p.w[0]] || withValue[p.w[0]]) {
+	for len(p.w) > 0 && (flagOptions[p.w[0]] || valueOptions[p.w[0]]) {
 		opt := p.w[0]
 		p.w = p.w[1:]
 		if _, twice := found[opt]; twice {
 			return nil, fmt.Errorf("option %s can only be used once", opt)
 		}
 		found[opt] = ""
-		if withValue[opt] {
+		if valueOptions[opt] {
 			v, err := p.value(opt)
 			if err != nil {
 				return nil, err

@@ -98,12 +98,12 @@ func (c *Conn) CallWithin(limit time.Duration, method string, params any) (json.
 	return c.Call(method, params)
 }
 
-// KeepAlive starts a goroutine that detects a dead peer. The argument every is the interval between checks. After one
-// interval without any message from the peer, the goroutine sends an echo request. After more than three such
-// intervals, it closes the connection. The peer must reply to echo requests.
-func (c *Conn) KeepAlive(every time.Duration) {
+// KeepAlive starts a goroutine that checks, once per interval, how long the peer has been silent. After one interval of
+// silence, the goroutine sends an echo request. After more than three intervals of silence, it closes the connection.
+// Use KeepAlive only with a peer that replies to echo requests.
+func (c *Conn) KeepAlive(interval time.Duration) {
 	go func() {
-		t := time.NewTicker(every)
+		t := time.NewTicker(interval)
 		defer t.Stop()
 		for {
 			select {
@@ -114,11 +114,11 @@ func (c *Conn) KeepAlive(every time.Duration) {
 			c.mu.Lock()
 			idle := time.Since(c.lastReceived)
 			c.mu.Unlock()
-			if idle > 3*every {
+			if idle > 3*interval {
 				c.closeWithError(fmt.Errorf("no answer for %s", idle.Round(time.Millisecond)))
 				return
 			}
-			if idle >= every {
+			if idle >= interval {
 				c.Go("echo", []any{}, func(json.RawMessage, error) {})
 			}
 		}

@@ -117,11 +117,12 @@ type bundle struct {
 
 func (b *bundle) stepXID(i int) uint32 { return b.id + uint32(i) }
 
-// finish reports the bundle's results to b.done. Only the first call has an effect.
+// finish reports the bundle's results to b.done. Only the first call has an effect. The first case that applies decides
+// the results:
 //
-// Normally every op gets the same outcome (the argument all) and the error err. If the switch refused individual ops,
-// those ops are Refused and the other ops are Skipped instead. The outcome Unknown always applies to every op.
-func (b *bundle) finish(all datapath.Outcome, err error) {
+//   - If the given outcome is Unknown, or b.refused is empty, every op gets the given outcome and error.
+//   - If b.refused lists ops, those ops are Refused, and the remaining ops are Skipped.
+func (b *bundle) finish(outcome datapath.Outcome, err error) {
 	if b.done == nil {
 		return
 	}
@@ -131,8 +132,8 @@ func (b *bundle) finish(all datapath.Outcome, err error) {
 	}
 	done := b.done
 	b.done = nil
-	if len(b.refused) == 0 || all == datapath.Unknown {
-		done(datapath.AllResults(len(b.ops), all, err))
+	if len(b.refused) == 0 || outcome == datapath.Unknown {
+		done(datapath.AllResults(len(b.ops), outcome, err))
 		return
 	}
 	res := datapath.AllResults(len(b.ops), datapath.Skipped, nil)
@@ -166,11 +167,11 @@ func (b *bundle) registerHandlers() {
 	})
 }
 
-// onStepReply registers a callback for the reply to one of the bundle's control requests. The index i selects the
-// request: 0 is open, 1 is close and 2 is commit. The callback runs only if the request succeeds. If the request fails,
-// the bundle is finished with that failure.
-func (b *bundle) onStepReply(i int, then func()) {
-	b.ch.wait(b.stepXID(i), func(m openflow.Message, err error) {
+// onStepReply registers a handler for the reply to one of the bundle's control requests. Step 0 is the open request, 1
+// is close and 2 is commit. If the request fails, the handler finishes the bundle with that failure. If the request
+// succeeds and the bundle is not finished yet, the handler calls onSuccess.
+func (b *bundle) onStepReply(step int, onSuccess func()) {
+	b.ch.wait(b.stepXID(step), func(m openflow.Message, err error) {
 		e, refused := m.(*openflow.Error)
 		switch {
 		case err != nil:
@@ -180,7 +181,7 @@ func (b *bundle) onStepReply(i int, then func()) {
 		case refused:
 			b.finish(datapath.Refused, fmt.Errorf("bundle: %w", e))
 		case b.done != nil:
-			then()
+			onSuccess()
 		}
 	})
 }

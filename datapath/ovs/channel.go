@@ -204,7 +204,8 @@ func (ch *channel) collector(raw []byte) func([]byte) {
 	return ch.collectors[h.XID]
 }
 
-// waiter returns the callback for the reply m with the given xid, or nil if there is none. The caller holds mu.
+// waiter returns the callback for the reply m with the given transaction id, or nil if there is none. The caller must
+// hold ch.mu.
 func (ch *channel) waiter(xid uint32, m openflow.Message) func(openflow.Message, error) {
 	if e, ok := m.(*openflow.Error); ok {
 		for first, b := range ch.batches {
@@ -287,13 +288,13 @@ func (ch *channel) wait(xid uint32, f func(openflow.Message, error)) {
 }
 
 // newBatch reserves consecutive transaction ids for n messages, and returns the first id. For each of these messages
-// that the switch refuses, the callback refused receives the message's index and the error. Pass the first id to
-// unregister to stop the callbacks.
-func (ch *channel) newBatch(n int, refused func(i int, e *openflow.Error)) uint32 {
+// that the switch refuses, onRefused is called with the message's index and the error. Pass the first id to unregister
+// to stop these calls.
+func (ch *channel) newBatch(n int, onRefused func(i int, e *openflow.Error)) uint32 {
 	first := ch.newXIDs(max(n, 1))
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
-	ch.batches[first] = batch{uint32(n), refused}
+	ch.batches[first] = batch{uint32(n), onRefused}
 	return first
 }
 

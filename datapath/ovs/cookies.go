@@ -28,10 +28,12 @@ const hiddenTable = 254
 
 // readByCookies reads flows from the switch by requesting each cookie in ch.cookies, which avoids a scan of all flows.
 //
-// It returns no flows, and complete is false, if too many flows were written during the read. The same happens if a
-// table's flow count shows that flows were missed. The argument learned lists the tables of learned flows, whose counts
-// are not checked.
-func (ch *channel) readByCookies(learned []uint8) (flows []openflow.FlowEntry, complete bool, err error) {
+// It returns no flows and false in two cases:
+//
+//   - Too many flows were written during the read.
+//   - The switch's flow count for a table differs from the number of flows that were read. The counts of learnedTables
+//     are not checked.
+func (ch *channel) readByCookies(learnedTables []uint8) (flows []openflow.FlowEntry, complete bool, err error) {
 	found := map[uint64][]openflow.FlowEntry{}
 	var sizes [256]int // by table
 	read := func(cookies []uint64, more ...request) error {
@@ -76,7 +78,7 @@ func (ch *channel) readByCookies(learned []uint8) (flows []openflow.FlowEntry, c
 	total := 0
 	for table, size := range sizes {
 		total += size
-		if size != seen[table] && !slices.Contains(learned, uint8(table)) {
+		if size != seen[table] && !slices.Contains(learnedTables, uint8(table)) {
 			return nil, false, nil
 		}
 	}
@@ -84,15 +86,15 @@ func (ch *channel) readByCookies(learned []uint8) (flows []openflow.FlowEntry, c
 	return flows, true, nil
 }
 
-// cookieRounds splits the known flow cookies into batches of about flowsPerRound flows each. It includes only the
-// cookies that were last written when the counter ch.writes had at least the value since. It also returns the counter's
-// current value.
-func (ch *channel) cookieRounds(since uint64) (rounds [][]uint64, now uint64) {
+// cookieRounds splits the flow cookies in ch.cookies into batches of about flowsPerRound flows each. It leaves out the
+// cookies whose cookieStats.written is below minWrites, so a caller can select the recently written cookies. It also
+// returns the current value of the write counter ch.writes.
+func (ch *channel) cookieRounds(minWrites uint64) (rounds [][]uint64, currentWrites uint64) {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
 	size := flowsPerRound
 	for value, c := range ch.cookies {
-		if c.written < since {
+		if c.written < minWrites {
 			continue
 		}
 		size += 1 + c.flows
@@ -126,20 +128,20 @@ func (ch *channel) noteCookies(ops []datapath.Op, results []datapath.OpResult) {
 	}
 }
 
-// setCookies replaces ch.cookies with the cookies of the dumped flows. It ignores Towtank's flows in the tables of
-// learned flows, which the argument learned lists. Cookies that were written during the dump are kept. The argument
-// began is the value of the counter ch.writes at the start of the dump.
-func (ch *channel) setCookies(flows []openflow.FlowEntry, learned []uint8, began uint64) {
+// setCookies replaces ch.cookies with the cookies of the dumped flows. It ignores Towtank's flows in learnedTables,
+// which hold learned flows. It keeps the cookies that were written during the dump. To identify them, the caller passes
+// as writesAtStart the value that the counter ch.writes had when the dump started.
+func (ch *channel) setCookies(flows []openflow.FlowEntry, learnedTables []uint8, writesAtStart uint64) {
 	counts := map[uint64]int{}
 	for _, f := range flows {
-		if !openflow.OurCookie(f.Cookie) || !slices.Contains(learned, f.Table) {
+		if !openflow.OurCookie(f.Cookie) || !slices.Contains(learnedTables, f.Table) {
 			counts[f.Cookie]++
 		}
 	}
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
 	maps.DeleteFunc(ch.cookies, func(value uint64, c cookieStats) bool {
-		return counts[value] == 0 && c.written <= began
+		return counts[value] == 0 && c.written <= writesAtStart
 	})
 	for value, n := range counts {
 		ch.cookies[value] = cookieStats{n, ch.cookies[value].written}

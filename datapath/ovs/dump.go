@@ -28,22 +28,23 @@ const flowsPerRequest, maxSearchRequests = 2000, 64
 
 // These constants control how auditTables reads OpenFlow groups. A request can select one group or all groups, but no
 // other subset. If more than maxGroupsInOneDump groups are known, auditTables requests them by id, groupsPerRound at a
-// time. It then misses any group that another program has added and no flow uses.
+// time. Such a dump misses a new group of another program unless a flow uses that group.
 const maxGroupsInOneDump, groupsPerRound = 1000, 50
 
 // request is a function that encodes an OpenFlow multipart request with the transaction id xid, and appends it to the
 // buffer b.
 type request = func(b []byte, xid uint32) []byte
 
-// dumpTables reads all flows, groups and meters.
+// dumpTables reads all flows, groups and meters on a new goroutine, and passes them to the callback done.
 func (ch *channel) dumpTables(done func(Tables, error)) {
 	go func() { done(ch.readTables(false, nil)) }()
 }
 
-// auditTables reads the flows, groups and meters like dumpTables, but uses shorter requests, which delay other messages
-// less. The argument learned lists the tables of learned flows. The result may omit Towtank's flows in these tables.
-func (ch *channel) auditTables(learned []uint8, done func(Tables, error)) {
-	go func() { done(ch.readTables(true, learned)) }()
+// auditTables reads the flows, groups and meters like dumpTables. On a large switch it uses requests that the switch
+// can answer faster, so that other messages are delayed less. The result may omit Towtank's flows in learnedTables,
+// which hold learned flows.
+func (ch *channel) auditTables(learnedTables []uint8, done func(Tables, error)) {
+	go func() { done(ch.readTables(true, learnedTables)) }()
 }
 
 func (ch *channel) readTables(audit bool, learned []uint8) (t Tables, err error) {

@@ -13,11 +13,11 @@ import (
 // deletes most of the remaining selected entries.
 const maxFlushPasses = 8
 
-// FlushConntrack implements datapath.Switch. It uses the OpenFlow connection, so that the flush runs after all earlier
-// bundles.
+// FlushConntrack implements datapath.Switch. It deletes the conntrack entries that the tuples select, and then calls
+// done. The request goes over the OpenFlow connection, so the switch handles it after the messages already sent.
 //
 // The userspace datapath deletes entries while it walks their table, and misses some when the table shrinks meanwhile.
-// So the flush is repeated as long as the number of entries falls.
+// So the flush is repeated while the number of entries falls, for at most maxFlushPasses passes.
 func (s *Switch) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
 	answer := func(err error) { s.cfg.Post(func() { done(err) }) }
 	of, _, ctl, err := s.conns()

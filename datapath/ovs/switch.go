@@ -191,17 +191,17 @@ func (s *Switch) connect(ctx context.Context) (err error) {
 	return nil
 }
 
-// portChanged posts the port event e to Config.Port. The argument attempt identifies the database connection that
-// produced the event, and events from older connections are dropped.
+// portChanged posts the port event e to Config.Port. The attemptNumber identifies the database connection that produced
+// the event. Events from any connection but the latest are dropped.
 //
 // An event that repeats the port's last reported state is dropped too. A new database connection reports all ports
-// again, and each event causes work for the caller.
-func (s *Switch) portChanged(attempt int, e datapath.PortEvent) {
+// again, and each event would cause work for the agent.
+func (s *Switch) portChanged(attemptNumber int, e datapath.PortEvent) {
 	s.portMu.Lock()
 	defer s.portMu.Unlock()
 	before, known := s.reportedPorts[e.Name]
 	unchanged := e == before || (e.OFPort == 0 && !known)
-	if attempt != s.attempt || unchanged {
+	if attemptNumber != s.attempt || unchanged {
 		return
 	}
 	if e.OFPort == 0 {

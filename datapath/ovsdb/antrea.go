@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// The roles of the ports that every node has. A port's role is stored in its external id towtank-type, or in Antrea's
-// external id antrea-type.
+// The roles of a node's gateway port and tunnel port. A port's role is stored in its external id towtank-type, or in
+// Antrea's external id antrea-type.
 const (
 	RoleGateway = "gateway"
 	RoleTunnel  = "tunnel"
@@ -19,8 +19,9 @@ const (
 	antreaMAC       = "attached-mac"
 )
 
-// Role returns the port's role, such as RoleGateway, or "" if it has none. The role comes from Towtank's or Antrea's
-// external ids. Without these ids, Role recognises Antrea's default port names.
+// Role returns the port's role, such as RoleGateway, or "" if it has none. The role comes from the external id
+// towtank-type or antrea-type. If neither is set, Role recognises Antrea's default names for the gateway and tunnel
+// ports.
 func (p *Port) Role() string {
 	switch ids := p.spec.ExternalIDs; {
 	case ids[OurExternalID+"type"] != "":

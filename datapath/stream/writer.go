@@ -31,12 +31,12 @@ type Writer struct {
 }
 
 // NewWriter starts a Writer for the connection c. If a write fails or blocks for longer than the timeout, the Writer
-// calls the function failed once, and stops writing.
+// calls onError once, and stops writing.
 //
-// The function progress may be nil. Once a burst of writes has reached 64 KiB, the Writer calls progress after each
-// chunk that it writes.
-func NewWriter(c net.Conn, timeout time.Duration, progress func(), failed func(error)) *Writer {
-	w := &Writer{c: c, timeout: timeout, progress: progress, failed: failed, wake: make(chan struct{}, 1)}
+// The callback onProgress may be nil. It shows that the peer is still reading during a long burst of writes. Once a
+// burst has reached 64 KiB, the Writer calls onProgress after each write.
+func NewWriter(c net.Conn, timeout time.Duration, onProgress func(), onError func(error)) *Writer {
+	w := &Writer{c: c, timeout: timeout, progress: onProgress, failed: onError, wake: make(chan struct{}, 1)}
 	go w.run()
 	return w
 }

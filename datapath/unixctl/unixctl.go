@@ -19,7 +19,7 @@ const callTimeout = time.Minute
 // Client is a connection to a control socket.
 type Client struct{ conn *jsonrpc.Conn }
 
-// Dial connects to the socket, usually RUNDIR/ovs-vswitchd.PID.ctl.
+// Dial connects to the control socket at the given path, usually RUNDIR/ovs-vswitchd.PID.ctl.
 func Dial(path string) (*Client, error) {
 	c, err := net.Dial("unix", path)
 	if err != nil {

@@ -225,7 +225,7 @@ func (c *Client) ports() map[string]portRows {
 }
 
 // portEvents returns an event for each port that has changed since the last call, with the removed ports first. The
-// caller holds mu.
+// caller must hold c.mu.
 func (c *Client) portEvents() []datapath.PortEvent {
 	now := map[string]datapath.PortEvent{}
 	for name, p := range c.ports() {
