@@ -15,12 +15,12 @@ import (
 	"towtank/internal/lib/checksum"
 )
 
-// Announce implements datapath.Host. It sends a gratuitous ARP request or an unsolicited neighbour advertisement for
-// each address in list.
-func (h *Host) Announce(list []datapath.Announcement, done func(error)) {
+// Announce implements datapath.Host. For each announcement, it sends a gratuitous ARP request or an unsolicited
+// neighbour advertisement. It skips links that have no Ethernet address.
+func (h *Host) Announce(announcements []datapath.Announcement, done func(error)) {
 	h.enqueue(func() {
 		var errs []error
-		for _, a := range list {
+		for _, a := range announcements {
 			if err := h.announce(a); err != nil {
 				errs = append(errs, fmt.Errorf("announce %s on %s: %w", a.IP, a.Link, err))
 			}

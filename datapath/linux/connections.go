@@ -51,10 +51,10 @@ func (h *Host) OpenConnections(done func([]datapath.OpenConnection, error)) {
 // entries. The kernel scans its whole table once for each address.
 const maxKernelFilters = 4
 
-// OpenConnectionsAs lists the open TCP and UDP connections that use one of the given addresses for source NAT, and
-// passes them to the callback done. The list may contain other connections too. If no address is given, the list
-// contains all open connections.
-func (h *Host) OpenConnectionsAs(as []netip.Addr, done func([]datapath.OpenConnection, error)) {
+// OpenConnectionsAs lists the open TCP and UDP connections whose source address is translated to one of natAddrs, and
+// passes them to the callback done. The list may contain other connections too. If natAddrs is empty, the list contains
+// all open TCP and UDP connections.
+func (h *Host) OpenConnectionsAs(natAddrs []netip.Addr, done func([]datapath.OpenConnection, error)) {
 	var list []datapath.OpenConnection
 	add := func(e datapath.ConntrackEntry, attrs []byte) {
 		c, open := openConnectionOf(e, attrs)
@@ -68,10 +68,10 @@ func (h *Host) OpenConnectionsAs(as []netip.Addr, done func([]datapath.OpenConne
 	}
 	h.runInBackground(func() error {
 		// Some kernels invert the filter for IPv6 addresses.
-		if len(as) == 0 || len(as) > maxKernelFilters || slices.ContainsFunc(as, netip.Addr.Is6) {
+		if len(natAddrs) == 0 || len(natAddrs) > maxKernelFilters || slices.ContainsFunc(natAddrs, netip.Addr.Is6) {
 			return eachEntry(unix.AF_UNSPEC, add)
 		}
-		for _, ip := range as {
+		for _, ip := range natAddrs {
 			if err := eachEntryWithReplyDst(ip, add); err != nil {
 				return err
 			}
@@ -81,9 +81,8 @@ func (h *Host) OpenConnectionsAs(as []netip.Addr, done func([]datapath.OpenConne
 }
 
 // openConnectionOf converts a conntrack entry to an OpenConnection. It reads the connection's state and timeout from
-// attrs, the entry's raw netlink attributes. The result open is true for UDP, and for TCP in any state but TIME_WAIT
-// and CLOSE.
-func openConnectionOf(e datapath.ConntrackEntry, attrs []byte) (c datapath.OpenConnection, open bool) {
+// attrs, the entry's raw netlink attributes. isOpen is true for UDP, and for TCP in any state but TIME_WAIT and CLOSE.
+func openConnectionOf(e datapath.ConntrackEntry, attrs []byte) (c datapath.OpenConnection, isOpen bool) {
 	var state uint32
 	for kind, value := range eachAttribute(attrs) {
 		switch kind {
@@ -157,8 +156,8 @@ type conntrackBatch struct {
 }
 
 // send writes the collected requests to the kernel, and returns the sequence numbers of the requests that failed with
-// EEXIST. It ignores ENOENT, and records other errors in b.firstErr. The kernel replies only to requests that fail, and
-// does so before the write returns.
+// EEXIST. It ignores ENOENT, and keeps the first error of any other kind in b.firstErr. The kernel replies only to
+// requests that fail, and does so before the write returns.
 func (b *conntrackBatch) send() (existing []int) {
 	if len(b.data) == 0 {
 		return nil
@@ -183,10 +182,10 @@ func (b *conntrackBatch) send() (existing []int) {
 	return existing
 }
 
-// create adds a request to the batch that creates the conntrack entry for connection c. The parameter number becomes
-// the request's netlink sequence number.
-func (b *conntrackBatch) create(number int, c datapath.OpenConnection) {
-	b.request(nl.IPCTNL_MSG_CT_NEW, unix.NLM_F_CREATE|unix.NLM_F_EXCL, number, c, func() {
+// create adds a request to the batch that creates the conntrack entry for connection c. seq is the request's netlink
+// sequence number.
+func (b *conntrackBatch) create(seq int, c datapath.OpenConnection) {
+	b.request(nl.IPCTNL_MSG_CT_NEW, unix.NLM_F_CREATE|unix.NLM_F_EXCL, seq, c, func() {
 		b.tuple(nl.CTA_TUPLE_ORIG, c.Proto, c.OrigSrc, c.OrigDst)
 		b.tuple(nl.CTA_TUPLE_REPLY, c.Proto, c.OrigDst, c.OrigSrc) // the kernel applies the NAT to it
 		if c.Replied || c.Proto == unix.IPPROTO_TCP {
@@ -255,12 +254,12 @@ func (b *conntrackBatch) tuple(direction uint16, proto uint8, src, dst netip.Add
 	})
 }
 
-// nest appends a nested netlink attribute of the given type to the batch. It calls the function attributes to append
-// the inner attributes.
-func (b *conntrackBatch) nest(kind uint16, attributes func()) {
+// nest appends a nested netlink attribute of the given type to the batch. It calls appendInner to append the inner
+// attributes.
+func (b *conntrackBatch) nest(kind uint16, appendInner func()) {
 	start := len(b.data)
 	b.bytes(kind | unix.NLA_F_NESTED)
-	attributes()
+	appendInner()
 	binary.NativeEndian.PutUint16(b.data[start:], uint16(len(b.data)-start))
 }
 

@@ -47,8 +47,8 @@ type flushQueue struct {
 	running bool // flushAll is running or scheduled
 }
 
-// FlushConntrack implements datapath.Host. It deletes the conntrack entries that the given tuples select, and also
-// supports zones other than 0.
+// FlushConntrack implements datapath.Host. It deletes the conntrack entries that the given tuples select. A tuple may
+// specify any conntrack zone.
 //
 // A flush reads the kernel's whole conntrack table, so it runs on a separate thread and calls are batched. A batch
 // holds the calls made during one event of the caller's event loop, or while an earlier flush is running. The calls of
@@ -95,8 +95,8 @@ func (h *Host) flushAll() {
 	}
 }
 
-// flush deletes the conntrack entries that match any of the given tuples. It works in the network namespace of the
-// calling thread.
+// flush deletes the conntrack entries that match any of the given tuples. A tuple without any address is compared only
+// with IPv6 entries. flush works in the network namespace of the calling thread.
 func flush(tuples []datapath.Tuple) error {
 	var errs []error
 	byFamily := map[int]tupleMatcher{}
@@ -124,7 +124,7 @@ func flush(tuples []datapath.Tuple) error {
 	return errors.Join(errs...)
 }
 
-// DumpConntrack implements datapath.Host. It returns the IPv4 and IPv6 entries of zone 0.
+// DumpConntrack implements datapath.Host. It passes the IPv4 and IPv6 entries of conntrack zone 0 to the callback done.
 func (h *Host) DumpConntrack(done func([]datapath.ConntrackEntry, error)) {
 	h.enqueue(func() {
 		var out []datapath.ConntrackEntry

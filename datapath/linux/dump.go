@@ -65,9 +65,9 @@ func linkList() ([]netlink.Link, map[int]string, error) {
 	return links, names, nil
 }
 
-// dump returns all of Towtank's objects on the node, such as links, addresses and routes. The iptables rules and ipsets
-// come from the parameter filters, which the caller has already read. Only the Host's worker goroutine may call dump.
-func (h *Host) dump(filters netfilterDump) ([]datapath.Object, error) {
+// dump returns all of Towtank's objects on the node, such as links, addresses and routes. It takes the iptables rules
+// and ipsets from netfilterState, and does not read them again. Only the Host's worker goroutine may call dump.
+func (h *Host) dump(netfilterState netfilterDump) ([]datapath.Object, error) {
 	var out []datapath.Object
 	links, names, err := linkList()
 	if err != nil {
@@ -76,8 +76,8 @@ func (h *Host) dump(filters netfilterDump) ([]datapath.Object, error) {
 	for _, part := range []func(names map[int]string) ([]datapath.Object, error){
 		func(names map[int]string) ([]datapath.Object, error) { return h.dumpLinks(links, names) },
 		h.dumpAddresses, dumpNeighbours, dumpRoutes, dumpRules,
-		func(map[int]string) ([]datapath.Object, error) { return filters.rules, nil },
-		func(map[int]string) ([]datapath.Object, error) { return h.ownSets(filters.sets), nil },
+		func(map[int]string) ([]datapath.Object, error) { return netfilterState.rules, nil },
+		func(map[int]string) ([]datapath.Object, error) { return h.ownSets(netfilterState.sets), nil },
 		h.dumpSysctls, h.dumpHealth, h.dumpLeftovers,
 	} {
 		o, err := part(names)

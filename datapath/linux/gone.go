@@ -22,15 +22,15 @@ import (
 
 // watchGone subscribes to kernel notifications, to detect when Towtank's configuration is undone. Until Close, it
 // passes a GoneEvent to Config.Gone in these cases:
-//   - One of Towtank's routes, policy rules, neighbours or netfilter rules is removed.
+//   - One of Towtank's routes, policy rules or neighbours is removed, even by Towtank itself.
+//   - Another program removes Towtank's iptables rules from nftables. A removal during or shortly after Towtank's own
+//     iptables update is not reported, because the kernel's messages do not identify a rule well enough.
 //   - IP forwarding is turned off.
 //   - An rp_filter sysctl that Towtank has set changes.
 //
-// watchGone also passes the routes of type local to Config.LocalRoutes, now and after each change.
+// Reporting Towtank's own deletions is harmless, because the caller no longer wants those objects.
 //
-// Towtank's own deletions are reported too, which is harmless because the caller no longer wants those objects.
-// Netfilter rules are the exception. The kernel's messages do not identify a rule well enough, so they are ignored
-// during and shortly after Towtank's own iptables updates.
+// watchGone also passes the routes of type local to Config.LocalRoutes, at the start and after each change.
 func (h *Host) watchGone() error {
 	here := netns.None()
 	ns, err := h.dupNetns()
@@ -78,12 +78,12 @@ func (h *Host) watchGone() error {
 // default of 200 KB is too small for a transaction with the rules of several hundred Egress IPs.
 const watchBufferSize = 16 << 20
 
-// receiveLoop reads kernel notifications from the socket s until the socket is closed. It calls the function gone for
-// each message. If that function returns a key and true, receiveLoop passes a GoneEvent with the key to Config.Gone.
+// receiveLoop reads kernel notifications from the socket s until the socket is closed. It calls removedKey for each
+// message. If removedKey returns a key and true, receiveLoop passes a GoneEvent with that key to Config.Gone.
 //
 // If the receive buffer has overflowed, any object may have been removed. receiveLoop then sends a GoneEvent with an
 // empty key, and reads the routes of type local again.
-func (h *Host) receiveLoop(s *nl.NetlinkSocket, gone func(syscall.NetlinkMessage) (datapath.Key, bool)) {
+func (h *Host) receiveLoop(s *nl.NetlinkSocket, removedKey func(syscall.NetlinkMessage) (datapath.Key, bool)) {
 	for {
 		msgs, _, err := s.Receive()
 		switch {
@@ -100,7 +100,7 @@ func (h *Host) receiveLoop(s *nl.NetlinkSocket, gone func(syscall.NetlinkMessage
 			}
 		}
 		for _, m := range msgs {
-			if k, is := gone(m); is {
+			if k, is := removedKey(m); is {
 				h.postGone(k)
 			}
 		}
@@ -116,8 +116,9 @@ func (h *Host) postGone(k datapath.Key) {
 // rtnlHeaderLen is the length of struct rtmsg, struct fib_rule_hdr and struct ndmsg, in bytes.
 const rtnlHeaderLen = 12
 
-// goneFromRtnetlink reports whether the rtnetlink message m means that one of our routes, policy rules, neighbours or
-// sysctl values was removed or replaced. If so, it returns the key of that object.
+// goneFromRtnetlink reports whether the rtnetlink message m may mean that one of Towtank's routes, policy rules,
+// neighbours or sysctl values was removed or replaced. If so, it also returns the key of that object. Any route that
+// another program adds to one of Towtank's routing tables counts as a possible replacement.
 func (h *Host) goneFromRtnetlink(m syscall.NetlinkMessage) (datapath.Key, bool) {
 	none := datapath.Key{}
 	if m.Header.Type == unix.RTM_NEWNETCONF {
@@ -226,17 +227,17 @@ func (h *Host) goneFromNetconf(data []byte) (datapath.Key, bool) {
 // goneFromNftables reports whether the notification m ends an nftables transaction in which another program removed
 // Towtank's iptables rules or chains. The returned key stands for all iptables objects.
 //
-// The caller must pass the same flag touched with every message. The flag remembers a removal until the transaction
-// ends. A transaction is attributed to Towtank if it ends during Towtank's own iptables update, or within
-// ownRestoreGrace after that update.
-func (h *Host) goneFromNftables(m syscall.NetlinkMessage, touched *bool) (datapath.Key, bool) {
+// The flag *sawRemoval remembers a removal until the transaction ends, so pass the same pointer with every message. A
+// transaction counts as Towtank's own if it ends during Towtank's iptables update, or within ownRestoreGrace after that
+// update.
+func (h *Host) goneFromNftables(m syscall.NetlinkMessage, sawRemoval *bool) (datapath.Key, bool) {
 	has := func(text string) bool { return bytes.Contains(m.Data, []byte(text)) }
 	switch m.Header.Type & 0xff {
 	case unix.NFT_MSG_DELRULE, unix.NFT_MSG_DELCHAIN:
-		*touched = *touched || has(host.SetPrefix) || (has("towtank-") && !has(guardTablePrefix))
+		*sawRemoval = *sawRemoval || has(host.SetPrefix) || (has("towtank-") && !has(guardTablePrefix))
 	case unix.NFT_MSG_NEWGEN: // ends a transaction
-		was := *touched
-		*touched = false
+		was := *sawRemoval
+		*sawRemoval = false
 		byOtherProgram := was && sinceStart()-time.Duration(h.lastRestoreEnd.Load()) > ownRestoreGrace
 		return datapath.Key{Kind: datapath.KindIPTables}, byOtherProgram
 	}

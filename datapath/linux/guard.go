@@ -61,14 +61,14 @@ func guardedLinks() (map[string]bool, error) {
 const sweepBatchSize = 50
 
 // sweepGuards deletes the guards of links that no longer exist. A guard is an nftables table that drops every packet
-// that one link receives. The set guarded holds the link names that have a guard, and the slice links holds all
-// existing links.
+// that one link receives. guardedNames holds the link names that have a guard, and existingLinks holds all links of the
+// node.
 //
 // Nothing else would delete such a guard. A veth disappears with its Pod's namespace, and the agent does not request
 // the deletion of a link that is already gone.
-func sweepGuards(guarded map[string]bool, links []netlink.Link) {
-	left := maps.Clone(guarded)
-	for _, l := range links {
+func sweepGuards(guardedNames map[string]bool, existingLinks []netlink.Link) {
+	left := maps.Clone(guardedNames)
+	for _, l := range existingLinks {
 		delete(left, l.Attrs().Name)
 	}
 	var messages [][]byte
@@ -118,8 +118,8 @@ func hasTable(name *nl.RtAttr) (bool, error) {
 	return err == nil, err
 }
 
-// guardChain returns the netlink message that creates an nftables ingress chain in the named table. The chain drops
-// every packet that the named link receives.
+// guardChain returns the netlink message that creates an nftables ingress chain. The chain drops every packet that the
+// given link receives. The parameter table is the zero-terminated name of the chain's table.
 func guardChain(table []byte, link string) []byte {
 	hook := nl.NewRtAttr(unix.NFTA_CHAIN_HOOK|unix.NLA_F_NESTED, nil)
 	hook.AddRtAttr(unix.NFTA_HOOK_HOOKNUM, bigEndian32(unix.NF_NETDEV_INGRESS))

@@ -52,9 +52,9 @@ var freeBind = net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) er
 	return errors.Join(err, set)
 }}
 
-// putHealth starts the HTTP listeners for the Service health check o. If a different health check uses the same port,
-// putHealth stops that one first. It must run on the Host's worker goroutine, because a socket belongs to the network
-// namespace of the thread that creates it.
+// putHealth starts the HTTP listeners for the Service health check o, unless they are already running. If a different
+// health check uses the same port, putHealth stops the old listeners first. Call putHealth only on the Host's worker
+// goroutine, because a socket belongs to the network namespace of the thread that creates it.
 func (h *Host) putHealth(o host.Health) error {
 	if old := h.health[o.Port]; old != nil {
 		if old.Health == o {

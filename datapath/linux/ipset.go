@@ -21,8 +21,8 @@ func isSet(o datapath.Object) bool {
 }
 
 // setLine returns the line of "ipset restore" input that performs the given operation on an ipset or a member. Every
-// line except "destroy" has the flag -exist. So creating an existing set, adding an existing member and deleting a
-// missing member all succeed.
+// line except "destroy" has the flag -exist. So it is no error to create an identical set again, to add an existing
+// member, or to delete a missing member.
 func setLine(op datapath.Op) string {
 	switch o := objectOf(op).(type) {
 	case host.IPSet:
@@ -125,8 +125,8 @@ type liveSet struct {
 	foreignMembers []string // members that a host.IPSetEntry cannot express
 }
 
-// replace destroys this ipset and creates the set o in its place, then adds the members in s.members again. An ipset
-// that is in use cannot be destroyed. In that case, replace returns an error and changes nothing.
+// replace destroys the ipset s, creates the ipset o in its place, and adds the members in s.members again. If the old
+// ipset is in use, the kernel refuses to destroy it. replace then returns an error and changes nothing.
 func (s *liveSet) replace(o host.IPSet) error {
 	if _, err := runCommand("", "ipset", "destroy", o.Name); err != nil {
 		return err
@@ -202,8 +202,8 @@ func (h *Host) ownSets(live map[string]*liveSet) []datapath.Object {
 	return out
 }
 
-// reportForeign calls Config.Foreign with the text of an ipset or member that has a type or option that Towtank never
-// uses. Each text is reported only once.
+// reportForeign calls Config.Foreign for an ipset or member that has Towtank's name prefix, but a type or option that
+// Towtank never uses. The parameter text is its line from "ipset save". Each line is reported only once.
 func (h *Host) reportForeign(text string) {
 	if h.cfg.Foreign != nil && !h.reportedForeign[text] {
 		h.reportedForeign[text] = true

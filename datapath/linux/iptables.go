@@ -22,8 +22,8 @@ func iptablesProgram(f host.Family) string {
 }
 
 // liveRule is an iptables rule that was read from the kernel. The field text holds the rule as iptables-save prints it,
-// without "-A CHAIN". The field spec holds the parsed rule. It is nil if the rule is irrelevant to Towtank, or if
-// host.RuleSpec cannot express the rule.
+// without "-A CHAIN". The field spec holds the parsed rule. spec is nil if Towtank does not need to parse the rule (see
+// host.Concerns), or if host.RuleSpec cannot express the rule.
 type liveRule struct {
 	text string
 	spec *host.RuleSpec
@@ -35,9 +35,8 @@ type liveRule struct {
 // liveTable maps each chain of an iptables table to its rules in the kernel.
 type liveTable map[string][]liveRule
 
-// loadTables reads the iptables tables of one IP family, and returns them parsed, by table name. It runs the named
-// program with the suffix -save, such as iptables-save, and the given arguments. Without arguments, it reads all tables
-// of the family.
+// loadTables runs the command program+"-save", such as iptables-save, with the given arguments. It returns the parsed
+// iptables tables of the IP family f, by table name. Without arguments, the command prints all tables.
 func loadTables(f host.Family, program string, args ...string) (map[string]liveTable, error) {
 	text, handles, err := saveText(f, program, args...)
 	if err != nil {
@@ -131,17 +130,17 @@ type tableBatch struct {
 	ops    []int
 }
 
-// addToBatch records that the operation with index op changes the iptables rule or chain o. It adds the index to the
-// batch for that object's IP family and table, and creates the batch if necessary. It returns the updated list of
+// addToBatch records that the operation with the index opIndex changes the iptables rule or chain o. It adds opIndex to
+// the batch for that object's IP family and table, and creates the batch if necessary. It returns the updated list of
 // batches.
-func addToBatch(list []*tableBatch, o host.IPTables, op int) []*tableBatch {
+func addToBatch(list []*tableBatch, o host.IPTables, opIndex int) []*tableBatch {
 	for _, b := range list {
 		if b.family == o.Family && b.table == o.Table {
-			b.ops = append(b.ops, op)
+			b.ops = append(b.ops, opIndex)
 			return list
 		}
 	}
-	return append(list, &tableBatch{o.Family, o.Table, []int{op}})
+	return append(list, &tableBatch{o.Family, o.Table, []int{opIndex}})
 }
 
 // apply applies the batch's iptables operations in one transaction. If the transaction fails, it applies them one at a
@@ -179,15 +178,15 @@ func dependencyOrder(op datapath.Op) int {
 	return 1
 }
 
-// restore reads the batch's iptables table, and uses iptables-restore to apply ops[i] for each index i in the slice
-// list. If the table needs a copy in iptables-legacy, restore updates the copy too (see legacyTable). An invalid
-// operation is skipped, and its error is stored in errs[i].
-func (b *tableBatch) restore(ops []datapath.Op, errs []error, list []int) error {
+// restore reads the batch's iptables table, and uses iptables-restore to apply ops[i] for each i in opIndexes. An
+// invalid operation is skipped, and its error is stored in errs[i]. If Towtank keeps a copy of its rules in
+// iptables-legacy, restore updates the copy too (see legacyTable).
+func (b *tableBatch) restore(ops []datapath.Op, errs []error, opIndexes []int) error {
 	tables, err := loadTables(b.family, iptablesProgram(b.family), "-t", b.table)
 	if err != nil {
 		return err
 	}
-	if err := b.write(iptablesProgram(b.family), tables[b.table], ops, errs, list); err != nil {
+	if err := b.write(iptablesProgram(b.family), tables[b.table], ops, errs, opIndexes); err != nil {
 		return err
 	}
 	legacy, err := legacyTable(b.family, b.table)
@@ -198,11 +197,11 @@ func (b *tableBatch) restore(ops []datapath.Op, errs []error, list []int) error 
 	var legacyOps []datapath.Op
 	for _, o := range tables[b.table].objects(b.family, b.table) {
 		deletes := func(i int) bool { return ops[i].Delete() && ops[i].Key() == o.Key() }
-		if o.Rule == "" && !slices.ContainsFunc(list, deletes) {
+		if o.Rule == "" && !slices.ContainsFunc(opIndexes, deletes) {
 			legacyOps = append(legacyOps, datapath.Op{New: o})
 		}
 	}
-	for _, i := range list {
+	for _, i := range opIndexes {
 		if errs[i] == nil {
 			legacyOps = append(legacyOps, ops[i])
 		}
@@ -216,23 +215,23 @@ func (b *tableBatch) restore(ops []datapath.Op, errs []error, list []int) error 
 	return errors.Join(err, errors.Join(legacyErrs...))
 }
 
-// write applies ops[i] to the batch's iptables table, for each index i in the slice list. The parameter live holds the
-// table's current rules. An invalid operation is skipped, and its error is stored in errs[i].
+// write applies ops[i] to the batch's iptables table, for each i in opIndexes. oldTable holds the table's current
+// rules. An invalid operation is skipped, and its error is stored in errs[i].
 //
-// The changes are made in one run of the named program with the suffix -restore, such as iptables-restore. Rules in a
-// chain that iptables cannot read are deleted afterwards over netlink, by their nftables handles.
-func (b *tableBatch) write(program string, live liveTable, ops []datapath.Op, errs []error, list []int) error {
+// write makes the changes in one run of the command program+"-restore", such as iptables-restore. Rules in a chain that
+// iptables cannot read are deleted afterwards over netlink, by their nftables handles.
+func (b *tableBatch) write(program string, oldTable liveTable, ops []datapath.Op, errs []error, opIndexes []int) error {
 	exists := map[string]bool{}
 	for _, c := range host.BuiltinChains(b.table) {
 		exists[c] = true
 	}
-	for c := range live {
+	for c := range oldTable {
 		exists[c] = true
 	}
 	var lines []string
 	add := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
 	var chains, gone []string
-	for _, i := range list {
+	for _, i := range opIndexes {
 		if o := objectOf(ops[i]).(host.IPTables); o.Rule == "" {
 			switch {
 			case !ops[i].Delete() && !exists[o.Chain]:
@@ -248,7 +247,7 @@ func (b *tableBatch) write(program string, live liveTable, ops []datapath.Op, er
 		add []host.IPTables
 	}
 	changes := map[string]*change{}
-	for _, i := range list {
+	for _, i := range opIndexes {
 		for _, x := range []datapath.Object{ops[i].Old, ops[i].New} {
 			o, ok := x.(host.IPTables)
 			if !ok || o.Rule == "" {
@@ -279,10 +278,10 @@ func (b *tableBatch) write(program string, live liveTable, ops []datapath.Op, er
 	var removals [][]byte
 	for _, chain := range slices.Sorted(maps.Keys(changes)) {
 		c := changes[chain]
-		want := host.Arrange(b.table, chain, live[chain], func(r liveRule) *host.RuleSpec { return r.spec }, c.del,
+		want := host.Arrange(b.table, chain, oldTable[chain], func(r liveRule) *host.RuleSpec { return r.spec }, c.del,
 			c.add,
 			func(o host.IPTables) liveRule { return liveRule{text: o.Spec().String(), spec: o.Spec()} })
-		more, handles := diffChain(b.table, chain, live[chain], want)
+		more, handles := diffChain(b.table, chain, oldTable[chain], want)
 		lines = append(lines, more...)
 		for _, handle := range handles {
 			removals = append(removals, deleteByHandle(b.family, chainRef{b.table, chain}, handle))
@@ -311,18 +310,18 @@ func (b *tableBatch) write(program string, live liveTable, ops []datapath.Op, er
 	return nftCommit(removals...) // last, so that a jump that moves is never missing
 }
 
-// diffChain returns the iptables-restore lines that change a chain from the old rules to the wanted rules. Rules of
-// other programs must be the same in both lists, and in the same order.
+// diffChain returns the iptables-restore lines that change a chain from oldRules to newRules. It assumes that both
+// lists have the same rules of other programs, in the same order.
 //
-// Other programs may change the chain between Towtank's read and its write. So rules are deleted by their text, which
-// cannot hit another program's rule. Positions are used only to insert Towtank's rules.
+// Other programs may change the chain between Towtank's read and its write. So the lines delete a rule by its text,
+// which cannot hit another program's rule. Positions are used only to insert Towtank's rules.
 //
-// A rule that has an nftables handle cannot be deleted by its text, so diffChain returns the handle instead. The caller
-// deletes these rules after it has applied the lines.
-func diffChain(table, chain string, old, want []liveRule) (lines []string, handles []uint64) {
-	gone := rulesToDelete(table, chain, old, want)
+// In a chain that iptables cannot read, a rule cannot be deleted by its text. For such rules, diffChain returns the
+// nftables handles. The caller must delete these rules after it has applied the lines.
+func diffChain(table, chain string, oldRules, newRules []liveRule) (lines []string, handles []uint64) {
+	gone := rulesToDelete(table, chain, oldRules, newRules)
 	var left []liveRule // the rules that are in the chain while ours are inserted
-	for _, r := range old {
+	for _, r := range oldRules {
 		switch {
 		case !gone[r.text]:
 			left = append(left, r)
@@ -334,7 +333,7 @@ func diffChain(table, chain string, old, want []liveRule) (lines []string, handl
 		}
 	}
 	index := 0
-	for _, r := range want {
+	for _, r := range newRules {
 		for len(left) > 0 && gone[left[0].text] {
 			left = left[1:]
 			index++

@@ -25,8 +25,9 @@ var iptablesIsLegacy = sync.OnceValue(func() bool {
 	return err == nil && !strings.Contains(version, "nf_tables")
 })
 
-// legacyTable returns the named table of iptables-legacy if Towtank must keep a copy of its rules there, and nil
-// otherwise. A packet must pass the filters of both iptables backends, so a copy is needed if all of these hold:
+// legacyTable reads the given table from iptables-legacy, and returns it if Towtank must keep a copy of its rules in
+// that table. If no copy is needed, it returns nil. A packet must pass the filters of both iptables backends, so a copy
+// is needed if all of these hold:
 //   - The table is the filter table.
 //   - The iptables program itself uses nf_tables.
 //   - The legacy table has a rule, a DROP policy or one of Towtank's chains.
@@ -52,29 +53,29 @@ func legacyTable(f host.Family, table string) (liveTable, error) {
 	return parseTables(f, text)[table], nil
 }
 
-// mergeLegacyCopy merges Towtank's rules from two versions of an iptables table. The slice primary comes from
-// nf_tables, and the slice copied comes from iptables-legacy. The result holds all of the primary objects, and the
-// rules that exist only in the legacy copy.
+// mergeLegacyCopy merges Towtank's rules from two versions of an iptables table: nftObjects from nf_tables, and
+// legacyObjects from iptables-legacy. The result holds all of nftObjects, and the rules that exist only in
+// legacyObjects.
 //
-// If a rule is missing or different on one side, its Behind field is set in the result. That marks the rule as
-// misplaced, so that the agent writes the rule again or deletes it.
-func mergeLegacyCopy(primary, copied []host.IPTables) []host.IPTables {
+// If a rule is missing or different in one version, the result marks the rule as misplaced by setting its Behind field.
+// The agent then writes the rule again or deletes it.
+func mergeLegacyCopy(nftObjects, legacyObjects []host.IPTables) []host.IPTables {
 	const legacyMarker = "iptables-legacy"
 	left := map[datapath.Key]host.IPTables{}
-	for _, o := range copied {
+	for _, o := range legacyObjects {
 		left[o.Key()] = o
 	}
-	for i, o := range primary {
+	for i, o := range nftObjects {
 		if o.Rule != "" && o.Behind == "" && left[o.Key()] != o {
-			primary[i].Behind = legacyMarker
+			nftObjects[i].Behind = legacyMarker
 		}
 		delete(left, o.Key())
 	}
-	for _, o := range copied {
+	for _, o := range legacyObjects {
 		if _, only := left[o.Key()]; only && o.Rule != "" {
 			o.Behind = legacyMarker
-			primary = append(primary, o)
+			nftObjects = append(nftObjects, o)
 		}
 	}
-	return primary
+	return nftObjects
 }

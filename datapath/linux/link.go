@@ -83,9 +83,9 @@ func (h *Host) dumpLinks(links []netlink.Link, names map[int]string) ([]datapath
 	return out, nil
 }
 
-// putLink creates, replaces or updates a network link so that it matches the description o. It fails if the name
-// belongs to a link that Towtank did not create. The exception is the type host.LinkDevice, which describes such an
-// existing link; putLink only configures that link.
+// putLink creates, replaces or updates a network link so that it matches the description o.
+//   - If o.Type is host.LinkDevice, the link must already exist, and putLink only configures it.
+//   - For any other type, putLink fails if the name belongs to a link that Towtank did not create.
 func (h *Host) putLink(o host.Link) error {
 	l, err := netlink.LinkByName(o.Name)
 	var none netlink.LinkNotFoundError
@@ -168,9 +168,11 @@ func (h *Host) putDevice(l netlink.Link, o host.Link, peer host.Peer) error {
 	return h.inNetns(peer.Netns, func() error { return configurePeer(peer) })
 }
 
-// canReuseLink reports whether the existing link l can be updated in place to match the wanted link o. The link types
-// must be equal. A VLAN link must also have the wanted parent and VLAN ID. For a veth, the other end must be in the
-// namespace peer.Netns.
+// canReuseLink reports whether the existing link l can be updated in place to match the wanted link o. That is the case
+// if all of these hold:
+//   - The link types are equal.
+//   - A VLAN link has the wanted parent and VLAN ID.
+//   - If o.Peer is set, the other end of the veth is in the network namespace peer.Netns.
 func (h *Host) canReuseLink(l netlink.Link, o host.Link, peer host.Peer) (bool, error) {
 	if typeOf(l) != o.Type {
 		return false, nil
@@ -369,9 +371,11 @@ func bringUpPort(a *netlink.LinkAttrs, userspace bool) error {
 
 // deleteLink deletes a link that Towtank created. Links of other programs are left alone.
 //
-// A host.LinkDevice is a link that Towtank only configured, so it is kept. deleteLink clears its alias, removes the
-// nftables table that drops its incoming packets, and sets it down if Towtank brought it up. A device that was moved
-// into a container together with the link returns to the node.
+// A link of type host.LinkDevice is kept, because Towtank only configured it. For such a link, deleteLink does this:
+//   - It sets the link down if the link is an uplink that Towtank brought up.
+//   - It removes the nftables table that drops the link's incoming packets.
+//   - If a device was moved into a container for this link, it moves the device back to the node.
+//   - It clears the link's alias.
 func (h *Host) deleteLink(o host.Link) error {
 	l, err := netlink.LinkByName(o.Name)
 	var none netlink.LinkNotFoundError
@@ -406,7 +410,7 @@ func (h *Host) deleteLink(o host.Link) error {
 	return errors.Join(err, h.forgetLink(o.Name))
 }
 
-// forgetLink removes two records about the named link from the state file: the MAC address that Towtank set, and
+// forgetLink removes two records about the given link from the state file: the MAC address that Towtank set, and
 // whether Towtank brought the link up.
 func (h *Host) forgetLink(link string) error {
 	if _, ok := h.state.MACs[link]; !ok && !slices.Contains(h.state.Raised, link) {

@@ -38,22 +38,22 @@ func newLinkTracker(lookupName func(int) (string, bool), postAddress func(datapa
 	}
 }
 
-// onLink handles a netlink update for the link with attributes a. The link was added or changed if the flag present is
-// true, and removed otherwise. onLink updates the tracker, and sends the resulting link and address events.
-func (w *linkTracker) onLink(a *netlink.LinkAttrs, present bool) {
-	if !present {
-		w.removeLink(a)
+// onLink handles a netlink update for the given link. isPresent is true if the link was added or changed, and false if
+// it was removed. onLink updates the tracker, and sends the resulting link and address events.
+func (w *linkTracker) onLink(link *netlink.LinkAttrs, isPresent bool) {
+	if !isPresent {
+		w.removeLink(link)
 		return
 	}
-	l := w.links[a.Index]
+	l := w.links[link.Index]
 	switch {
 	case l == nil:
-		l = &trackedLink{name: a.Name, addresses: map[netip.Prefix]bool{}}
-		w.links[a.Index] = l
-	case l.name != a.Name:
-		w.rename(l, a.Name)
+		l = &trackedLink{name: link.Name, addresses: map[netip.Prefix]bool{}}
+		w.links[link.Index] = l
+	case l.name != link.Name:
+		w.rename(l, link.Name)
 	}
-	w.postLink(datapath.LinkEvent{Name: a.Name, Up: a.Flags&net.FlagUp != 0 && a.OperState != netlink.OperDown,
+	w.postLink(datapath.LinkEvent{Name: link.Name, Up: link.Flags&net.FlagUp != 0 && link.OperState != netlink.OperDown,
 		Present: true})
 }
 
@@ -85,15 +85,15 @@ func (w *linkTracker) removeLink(a *netlink.LinkAttrs) {
 }
 
 // postRemovedSince sends removal events for the links and addresses that disappeared while there was no netlink
-// subscription. It finds them by comparing this tracker with the given tracker of the previous subscription. Links are
-// compared by name, because a recreated link has a new index.
-func (w *linkTracker) postRemovedSince(before *linkTracker) {
+// subscription. It finds them by comparing the tracker w with oldTracker, the tracker of the previous subscription.
+// Links are compared by name, because a recreated link has a new index.
+func (w *linkTracker) postRemovedSince(oldTracker *linkTracker) {
 	linksByName := map[string]*trackedLink{}
 	for _, l := range w.links {
 		linksByName[l.name] = l
 	}
-	for _, index := range slices.Sorted(maps.Keys(before.links)) {
-		old := before.links[index]
+	for _, index := range slices.Sorted(maps.Keys(oldTracker.links)) {
+		old := oldTracker.links[index]
 		if old.name == "" {
 			continue
 		}
@@ -109,10 +109,10 @@ func (w *linkTracker) postRemovedSince(before *linkTracker) {
 	}
 }
 
-// has reports whether the link has the address a, with any prefix length.
-func (l *trackedLink) has(a netip.Addr) bool {
+// has reports whether the link has the IP address addr, with any prefix length.
+func (l *trackedLink) has(addr netip.Addr) bool {
 	for p := range l.addresses {
-		if p.Addr() == a {
+		if p.Addr() == addr {
 			return true
 		}
 	}
@@ -125,15 +125,16 @@ func (w *linkTracker) postAddresses(l *trackedLink, name string, present bool) {
 	}
 }
 
-// onAddress handles a netlink update for the address p on the link with the given index. The address was added if the
-// flag present is true, and removed otherwise. If a new address belongs to an unknown link, onAddress looks up the
+// onAddress handles a netlink update for the address p on the link with the given index. isPresent is true if the
+// address was added, and false if it was removed. If a new address belongs to an unknown link, onAddress looks up the
 // link's name.
 //
-// onAddress updates the tracker and sends an address event. It sends no event if the link or its name is unknown, or if
-// the link still has a removed address with another prefix length.
-func (w *linkTracker) onAddress(index int, p netip.Prefix, present bool) {
+// onAddress updates the tracker and sends an address event. It sends no event in these cases:
+//   - The link or its name is still unknown.
+//   - The address was removed, but the link still has the same IP with another prefix length.
+func (w *linkTracker) onAddress(index int, p netip.Prefix, isPresent bool) {
 	l := w.links[index]
-	if present && (l == nil || l.name == "") {
+	if isPresent && (l == nil || l.name == "") {
 		name, exists := w.lookupName(index)
 		switch {
 		case !exists:
@@ -148,7 +149,7 @@ func (w *linkTracker) onAddress(index int, p netip.Prefix, present bool) {
 	if l == nil {
 		return // the removal of its addresses was posted when the link was removed
 	}
-	if present {
+	if isPresent {
 		l.addresses[p] = true
 	} else {
 		delete(l.addresses, p)
@@ -156,8 +157,8 @@ func (w *linkTracker) onAddress(index int, p netip.Prefix, present bool) {
 	if l.name == "" {
 		return // the addresses are posted once the name is known
 	}
-	if !present && l.has(p.Addr()) {
+	if !isPresent && l.has(p.Addr()) {
 		return // the link still has the address with another prefix length
 	}
-	w.postAddress(datapath.AddressEvent{Addr: p.Addr(), Link: l.name, Present: present})
+	w.postAddress(datapath.AddressEvent{Addr: p.Addr(), Link: l.name, Present: isPresent})
 }

@@ -8,9 +8,9 @@
 //	      ▲                                       ├── rtnetlink, conntrack, AF_PACKET
 //	      └────────────── Post ◀──────────────────┴── iptables-restore, ipset
 //
-// The package deletes only objects that are marked as Towtank's (see package host). State that the kernel cannot mark,
-// such as the original values of sysctls and the MAC addresses that Towtank set, is kept in Config.StateFile until the
-// next boot.
+// The package deletes only configuration that is marked as Towtank's (see package host), or that Antrea's agent left
+// behind. State that the kernel cannot mark, such as the original values of sysctls and the MAC addresses that Towtank
+// set, is kept in Config.StateFile until the next boot.
 package linux
 
 import (
@@ -65,8 +65,9 @@ type Config struct {
 // commandTimeout limits how long an external program may run, and how long nftCommit waits for a reply.
 const commandTimeout = 30 * time.Second
 
-// Host implements datapath.Host for one network namespace. Writes run in order on a worker goroutine whose thread is
-// locked in that namespace. Results and events reach the caller through Config.Post.
+// Host implements datapath.Host for one network namespace. Changes to the node's configuration run in order on a worker
+// goroutine, whose thread is locked in that namespace. Conntrack entries are flushed and restored on separate threads.
+// Completion callbacks and kernel events reach the caller through Config.Post.
 type Host struct {
 	cfg             Config
 	ns              netns.NsHandle
@@ -184,19 +185,19 @@ func (h *Host) Close() {
 	_ = h.ns.Close()
 }
 
-// runWorker is the Host's worker goroutine. It enters the node's network namespace, and sends the error or nil on the
-// channel entered. After a success, it runs the queued functions in order until Close.
+// runWorker is the Host's worker goroutine. It enters the node's network namespace, and sends the resulting error or
+// nil to startResult. After a success, it runs the queued functions in order until Close.
 //
 // The goroutine never unlocks its OS thread. So the thread exits with the goroutine, and is not reused in the wrong
 // namespace.
-func (h *Host) runWorker(entered chan<- error) {
+func (h *Host) runWorker(startResult chan<- error) {
 	defer close(h.workerDone)
 	runtime.LockOSThread()
 	if err := netns.Set(h.ns); err != nil {
-		entered <- fmt.Errorf("enter network namespace %s: %w", h.cfg.Netns, err)
+		startResult <- fmt.Errorf("enter network namespace %s: %w", h.cfg.Netns, err)
 		return
 	}
-	entered <- nil
+	startResult <- nil
 	for {
 		h.mu.Lock()
 		for len(h.work) == 0 && !h.closed {
@@ -224,8 +225,9 @@ func (h *Host) enqueue(f func()) {
 	h.wake.Signal()
 }
 
-// inNetns switches the calling thread to the named network namespace, runs the function f, and switches back to the
-// node's namespace. It panics if it cannot switch back. If the name is empty, f runs without a switch.
+// inNetns switches the calling thread to the network namespace with the given name or path, runs the function f, and
+// switches back to the node's namespace. It panics if it cannot switch back. If the name is empty, f runs without a
+// switch.
 func (h *Host) inNetns(name string, f func() error) error {
 	if name == "" {
 		return f()
@@ -320,9 +322,9 @@ func (h *Host) apply(ops []datapath.Op) []error {
 	return errs
 }
 
-// retryInterruptedDump calls the function f, and calls it again as long as it returns netlink.ErrDumpInterrupted. It
-// uses exponential backoff, and gives up after about a second. That error means that the kernel's state changed while
-// netlink was listing it, so the list may be incomplete.
+// retryInterruptedDump calls the function f, and calls it again as long as it returns netlink.ErrDumpInterrupted. That
+// error means that the kernel's state changed while netlink was listing it, so the list may be incomplete. The retries
+// use exponential backoff, and stop after about a second.
 func retryInterruptedDump(f func() error) error {
 	err := f()
 	for wait := time.Millisecond; errors.Is(err, netlink.ErrDumpInterrupted) && wait < time.Second; wait *= 2 {

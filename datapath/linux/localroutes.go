@@ -14,8 +14,7 @@ import (
 )
 
 // isLocalRoute reports whether the netlink message m adds or deletes a route of type local in the routing table
-// "local". Routes that the kernel created itself do not count. datapath.LocalRoutesEvent lists the routes that do
-// count.
+// "local". It returns false for routes that the kernel created itself.
 func isLocalRoute(m syscall.NetlinkMessage) bool {
 	const table, protocol, kind = 4, 5, 7 // in struct rtmsg
 	isRoute := m.Header.Type == unix.RTM_NEWROUTE || m.Header.Type == unix.RTM_DELROUTE

@@ -21,17 +21,17 @@ import (
 // agent manages.
 const movedAliasPrefix = "towtank-device:"
 
-// moveIn moves the node's device p.Device into the container's network namespace p.Netns, unless the device is already
-// there. It then renames the device to p.Name. The move is recorded in the state file under the key link, which is the
-// name of the node's link to that container.
-func (h *Host) moveIn(link string, p host.Peer) error {
+// moveIn moves the node's device p.Device into the container's network namespace p.Netns, unless an earlier call has
+// done so. It then renames the device to p.Name. The move is recorded in the state file under nodeLink, the name of the
+// node's link to that container.
+func (h *Host) moveIn(nodeLink string, p host.Peer) error {
 	l, err := netlink.LinkByName(p.Device)
 	var none netlink.LinkNotFoundError
-	if err != nil && (!errors.As(err, &none) || h.state.Moved[link].Device != p.Device) {
+	if err != nil && (!errors.As(err, &none) || h.state.Moved[nodeLink].Device != p.Device) {
 		return fmt.Errorf("device %s: %w", p.Device, err)
 	}
 	if err == nil {
-		if err := h.move(l, link, p); err != nil {
+		if err := h.move(l, nodeLink, p); err != nil {
 			return fmt.Errorf("move %s to %s: %w", p.Device, p.Netns, err)
 		}
 	}
@@ -76,10 +76,10 @@ func checkMoved(p host.Peer) error {
 }
 
 // moveBack undoes moveIn: it returns a device from a container to the node, restores the device's name and MTU, and
-// clears its alias. The parameter link names the node's link to that container. moveBack does nothing if the state file
-// has no moved device for that link.
-func (h *Host) moveBack(link string) error {
-	m, ok := h.state.Moved[link]
+// clears its alias. nodeLink is the name of the node's link to that container. moveBack does nothing if the state file
+// has no moved device for nodeLink.
+func (h *Host) moveBack(nodeLink string) error {
+	m, ok := h.state.Moved[nodeLink]
 	if !ok {
 		return nil
 	}
@@ -108,7 +108,7 @@ func (h *Host) moveBack(link string) error {
 			return fmt.Errorf("device %s: %w", m.Device, err)
 		}
 	}
-	delete(h.state.Moved, link)
+	delete(h.state.Moved, nodeLink)
 	return h.state.save()
 }
 

@@ -25,11 +25,11 @@ var incompatibleTable = regexp.MustCompile("(?m)^# Table `(\\w+)' is incompatibl
 // chainRef identifies an iptables chain by its table and name.
 type chainRef struct{ table, chain string }
 
-// saveText runs the named program with the suffix -save, such as iptables-save, and returns the output.
+// saveText runs the command program+"-save", such as iptables-save, and returns the output.
 //
 // iptables-save omits a table that contains native nftables rules. If Towtank uses such a table, saveText reads the
 // table chain by chain, and appends it to the output (see saveChains). Some built-in chains may be readable only over
-// netlink. For each of these chains, the result handles lists the nftables handles of its rules.
+// netlink. The returned map gives the nftables handles of the rules in each of these chains.
 func saveText(f host.Family, program string, args ...string) (text string, handles map[chainRef][]uint64, err error) {
 	if text, err = runCommand("", program+"-save", args...); err != nil {
 		return "", nil, err
@@ -52,8 +52,8 @@ func saveText(f host.Family, program string, args ...string) (text string, handl
 // Towtank's chains and Antrea's chains in the format of iptables-save.
 //
 // If the given iptables program cannot read a built-in chain, saveChains reads that chain over netlink. It then stores
-// the nftables handles of the chain's rules in the map handles.
-func saveChains(f host.Family, program, table string, handles map[chainRef][]uint64) (string, error) {
+// the nftables handles of the chain's rules in handlesByChain.
+func saveChains(f host.Family, program, table string, handlesByChain map[chainRef][]uint64) (string, error) {
 	chains, err := nftList(f, unix.NFT_MSG_GETCHAIN)
 	if err != nil {
 		return "", err
@@ -68,7 +68,7 @@ func saveChains(f host.Family, program, table string, handles map[chainRef][]uin
 		}
 		text, err := runCommand("", program, "-t", table, "-S", at.chain)
 		if err != nil && builtin {
-			text, handles[at], err = saveJumps(f, at)
+			text, handlesByChain[at], err = saveJumps(f, at)
 		}
 		if err != nil {
 			return "", err
@@ -80,8 +80,9 @@ func saveChains(f host.Family, program, table string, handles map[chainRef][]uin
 }
 
 // saveJumps reads an iptables chain over netlink, for chains that iptables itself cannot read. For each rule, it
-// returns a line in the format of iptables-save, and the nftables handle. Towtank's rules must be plain jumps, and are
-// printed in full. Any other rule gets the placeholder text "handle N".
+// returns a line in the format of iptables-save, and the nftables handle. Towtank's rules are printed in full, and
+// other programs' rules get the placeholder text "handle N". saveJumps fails if one of Towtank's rules is not a plain
+// jump to a chain.
 func saveJumps(f host.Family, at chainRef) (text string, handles []uint64, err error) {
 	rules, err := nftList(f, unix.NFT_MSG_GETRULE, at.attributes()...)
 	if err != nil {
@@ -107,9 +108,9 @@ func saveJumps(f host.Family, at chainRef) (text string, handles []uint64, err e
 }
 
 // readJump parses the expressions of an nftables rule, and returns the rule's comment and the chain that the rule jumps
-// to. The result more is true if the rule is not a plain jump: it has an expression other than a comment, a counter or
-// an immediate verdict, or it cannot be parsed.
-func readJump(expressions []byte) (comment, to string, more bool) {
+// to. The flag unsupported is true if the expressions cannot be parsed, or if they include anything other than a
+// comment, a counter or an immediate verdict.
+func readJump(expressions []byte) (comment, target string, unsupported bool) {
 	inside := func(b []byte, path ...uint16) []byte {
 		for _, attr := range path {
 			all, _ := parseAttributes(b) // treat malformed attributes as missing
@@ -126,12 +127,12 @@ func readJump(expressions []byte) (comment, to string, more bool) {
 		case name == "match" && nftText(inside(data, unix.NFTA_MATCH_NAME)) == "comment":
 			comment = nftText(inside(data, unix.NFTA_MATCH_INFO))
 		case name == "immediate":
-			to = nftText(inside(data, unix.NFTA_IMMEDIATE_DATA, unix.NFTA_DATA_VERDICT, unix.NFTA_VERDICT_CHAIN))
+			target = nftText(inside(data, unix.NFTA_IMMEDIATE_DATA, unix.NFTA_DATA_VERDICT, unix.NFTA_VERDICT_CHAIN))
 		default:
-			more = true
+			unsupported = true
 		}
 	}
-	return comment, to, more || err != nil
+	return comment, target, unsupported || err != nil
 }
 
 // deleteByHandle returns the netlink message that deletes the nftables rule with the given handle from a chain.

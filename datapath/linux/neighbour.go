@@ -122,8 +122,8 @@ func (t *NeighbourTable) Get(link int, ip netip.Addr) (mac host.MAC, state int, 
 }
 
 // neighbours lists the kernel's permanent neighbour entries, including entries of other programs. If the flag proxy is
-// set, it lists the proxy entries instead. The map names gives the link name for each interface index.
-func neighbours(names map[int]string, proxy bool) ([]host.Neighbour, error) {
+// set, it lists the proxy entries instead. linkNames maps interface indexes to link names.
+func neighbours(linkNames map[int]string, proxy bool) ([]host.Neighbour, error) {
 	req := nl.NewNetlinkRequest(unix.RTM_GETNEIGH, unix.NLM_F_DUMP)
 	hdr := &netlink.Ndmsg{}
 	if proxy {
@@ -142,7 +142,7 @@ func neighbours(names map[int]string, proxy bool) ([]host.Neighbour, error) {
 		}
 		permanent := e.state&netlink.NUD_PERMANENT != 0
 		if e.ip.IsValid() && e.proxy == proxy && (proxy || permanent) {
-			out = append(out, e.object(names[e.link]))
+			out = append(out, e.object(linkNames[e.link]))
 		}
 	}
 	return out, nil

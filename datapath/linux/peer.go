@@ -34,11 +34,13 @@ func adaptPeer(p host.Peer) error {
 }
 
 // configurePeer brings up a container's interface, and gives it the MTU, MAC address, IP addresses and routes that p
-// describes. It must run in the container's network namespace.
+// describes. Call it in the container's network namespace.
 //
-// A repeated call keeps the addresses that the Pod or another plugin has added. If none of the wanted addresses is
-// missing, it also keeps existing routes, even changed ones. The exception is a default route through the wanted
-// gateway, which is written again if the MTU changes.
+// A repeated call keeps the addresses that the Pod or another plugin has added. It also keeps a route that the Pod has
+// changed. A wanted route is written only in these cases:
+//   - One of the wanted addresses was missing.
+//   - The main routing table has no route to the same destination.
+//   - The MTU has changed, and the route is a default route that still uses the wanted gateway.
 func configurePeer(p host.Peer) error {
 	l, err := netlink.LinkByName(p.Name)
 	if err != nil {
@@ -234,8 +236,8 @@ func (h *Host) check(o datapath.Object) error {
 }
 
 // checkPeer compares a container's interface with the wanted configuration, and returns the differences as one joined
-// error. The interface must be up, and must have the wanted MAC address, IP addresses and routes. Transmit checksum
-// offload must be off unless it is wanted. checkPeer must run in the container's network namespace.
+// error. It checks that the interface is up, and has the wanted MAC address, IP addresses and routes. It also checks
+// that transmit checksum offload is off, unless want.TxOffload is set. Call it in the container's network namespace.
 func checkPeer(want host.Peer) error {
 	var errs []error
 	bad := func(format string, args ...any) {

@@ -24,8 +24,8 @@ import (
 const attrNeighbourProto = 12
 
 // attrAddressProto is the netlink attribute IFA_PROTO (linux/if_addr.h), which identifies the creator of an address.
-// Linux before 5.18 ignores the attribute, so Towtank records its addresses in the state file there (state.Addresses).
-// attrAddressProto is a variable so that a test can simulate such a kernel.
+// Linux before 5.18 ignores the attribute. On such a kernel, Towtank records its addresses in the state file
+// (state.Addresses). attrAddressProto is a variable so that a test can simulate an old kernel.
 var attrAddressProto uint16 = 11
 
 func linkIndex(link string) (int, error) {
@@ -36,7 +36,8 @@ func linkIndex(link string) (int, error) {
 	return l.Attrs().Index, nil
 }
 
-// linkIndexOrZero returns the interface index of the named link, or 0 and no error if the link does not exist.
+// linkIndexOrZero returns the interface index of the link with the given name, or 0 and no error if the link does not
+// exist.
 func linkIndexOrZero(link string) (int, error) {
 	i, err := linkIndex(link)
 	var none netlink.LinkNotFoundError
@@ -84,18 +85,18 @@ func parseAttributes(b []byte) (map[uint16][]byte, error) {
 }
 
 // lifetimes returns the struct ifa_cacheinfo for an address that never expires. The preferred lifetime is 0 if
-// deprecated is set, and infinite otherwise.
-func lifetimes(deprecated bool) []byte {
+// isDeprecated is true, and infinite otherwise.
+func lifetimes(isDeprecated bool) []byte {
 	preferred := uint32(0xffffffff)
-	if deprecated {
+	if isDeprecated {
 		preferred = 0
 	}
 	return append(append(nativeEndian32(preferred), nativeEndian32(0xffffffff)...), make([]byte, 8)...)
 }
 
-// addresses lists all IP addresses of the node, including addresses that Towtank did not add. The map names gives the
-// link name for each interface index.
-func (h *Host) addresses(names map[int]string) ([]host.Address, error) {
+// addresses lists all IP addresses of the node, including addresses that Towtank did not add. linkNames maps interface
+// indexes to link names.
+func (h *Host) addresses(linkNames map[int]string) ([]host.Address, error) {
 	req := nl.NewNetlinkRequest(unix.RTM_GETADDR, unix.NLM_F_DUMP)
 	req.AddData(nl.NewIfAddrmsg(unix.AF_UNSPEC))
 	msgs, err := req.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWADDR)
@@ -117,7 +118,7 @@ func (h *Host) addresses(names map[int]string) ([]host.Address, error) {
 		if !ok {
 			continue
 		}
-		o := host.Address{Prefix: netip.PrefixFrom(a, int(hdr.Prefixlen)), Link: names[int(hdr.Index)]}
+		o := host.Address{Prefix: netip.PrefixFrom(a, int(hdr.Prefixlen)), Link: linkNames[int(hdr.Index)]}
 		if p := at[attrAddressProto]; len(p) > 0 {
 			o.Proto = p[0]
 			h.keepsAddressProto = h.keepsAddressProto || o.Proto == host.ProtoTowtank
@@ -188,8 +189,8 @@ func (h *Host) putAddress(o host.Address) error {
 }
 
 // deleteOtherLength prepares for adding the IPv6 address o to the link with the given index. If Towtank has already
-// added the same IP there with another prefix length, that old address is deleted. This is needed because a link can
-// have an IPv6 address only once, and replacing the address would keep the old length. For IPv4, deleteOtherLength does
+// added the same IP to that link with another prefix length, deleteOtherLength deletes the old address. A link can have
+// an IPv6 address only once, and replacing the address would keep the old length. For IPv4, deleteOtherLength does
 // nothing.
 func (h *Host) deleteOtherLength(o host.Address, index int) error {
 	if !o.Prefix.Addr().Is6() {
@@ -303,9 +304,9 @@ func kernelRoute(o host.Route) (*netlink.Route, error) {
 	return r, nil
 }
 
-// routes lists the routes of an address family in all routing tables, including routes that Towtank did not add. The
-// map names gives the link name for each interface index.
-func routes(fam int, names map[int]string) ([]host.Route, error) {
+// routes lists the routes of an address family in all routing tables, including routes that Towtank did not add.
+// linkNames maps interface indexes to link names.
+func routes(fam int, linkNames map[int]string) ([]host.Route, error) {
 	list, err := netlink.RouteListFiltered(fam, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
 	if err != nil {
 		return nil, fmt.Errorf("routes: %w", err)
@@ -313,7 +314,7 @@ func routes(fam int, names map[int]string) ([]host.Route, error) {
 	var out []host.Route
 	for _, r := range list {
 		o := host.Route{
-			Dev: names[r.LinkIndex], Table: uint32(r.Table), Metric: uint32(r.Priority), Proto: uint8(r.Protocol),
+			Dev: linkNames[r.LinkIndex], Table: uint32(r.Table), Metric: uint32(r.Priority), Proto: uint8(r.Protocol),
 			Onlink: r.Flags&int(netlink.FLAG_ONLINK) != 0,
 		}
 		switch {

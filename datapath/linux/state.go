@@ -27,7 +27,8 @@ type state struct {
 	Moved map[string]movedDevice `json:"moved,omitempty"`
 	// Raised lists the uplinks that were down until Towtank brought them up.
 	Raised []string `json:"raised,omitempty"`
-	// Addresses maps the key of each of our addresses to its protocol, for kernels that do not store IFA_PROTO.
+	// Addresses maps the key of an address that Towtank added to its IFA_PROTO value, in case the kernel does not store
+	// that value.
 	Addresses map[string]uint8 `json:"addresses,omitempty"`
 }
 

@@ -18,11 +18,11 @@ import (
 const resubscribeDelay = 100 * time.Millisecond
 
 // watch subscribes to the kernel's link and address updates, and passes them as events to Config.Link and
-// Config.Address until Close. Before it returns, it sends an event for each existing link and address.
+// Config.Address until Close. Before it returns, it posts an event for each existing link and address.
 //
-// The parameter before is the tracker of the previous subscription, or nil for the first subscription. watch sends
-// removal events for the links and addresses in that tracker that no longer exist.
-func (h *Host) watch(before *linkTracker) error {
+// oldTracker is the tracker of the previous subscription, or nil for the first subscription. watch sends removal events
+// for the links and addresses in oldTracker that no longer exist.
+func (h *Host) watch(oldTracker *linkTracker) error {
 	ns, err := h.dupNetns()
 	if err != nil {
 		return err
@@ -43,8 +43,8 @@ func (h *Host) watch(before *linkTracker) error {
 		close(end)
 		return err
 	}
-	if before != nil {
-		w.postRemovedSince(before)
+	if oldTracker != nil {
+		w.postRemovedSince(oldTracker)
 	}
 	go h.postUpdates(w, addrs, links, end)
 	return nil
@@ -83,9 +83,9 @@ func (h *Host) postInitialState() (*linkTracker, error) {
 	return w, nil
 }
 
-// linkName returns the name of the link with the given index. exists is false only if the kernel reports that there is
-// no such link. After any other error, name is empty and exists is true.
-func (h *Host) linkName(index int) (name string, exists bool) {
+// linkName returns the name of the link with the given index. mayExist is false only if the kernel reports that there
+// is no such link. After any other error, the name is empty and mayExist is true.
+func (h *Host) linkName(index int) (name string, mayExist bool) {
 	ns, err := h.dupNetns()
 	if err != nil {
 		return "", true
@@ -108,12 +108,12 @@ func (h *Host) linkName(index int) (name string, exists bool) {
 }
 
 // postUpdates passes the kernel's address and link updates to the tracker w, which turns them into events. It runs
-// until Close, or until either subscription fails. After a failure, it starts to subscribe again in the background. In
-// both cases it closes the channel end, which cancels the old subscriptions.
+// until Close, or until either subscription fails. After a failure, it starts to subscribe again in the background.
+// When it returns, it closes cancelCh, which cancels the old subscriptions.
 func (h *Host) postUpdates(
-	w *linkTracker, addrs chan netlink.AddrUpdate, links chan netlink.LinkUpdate, end chan struct{},
+	w *linkTracker, addrs chan netlink.AddrUpdate, links chan netlink.LinkUpdate, cancelCh chan struct{},
 ) {
-	defer close(end)
+	defer close(cancelCh)
 	for {
 		select {
 		case <-h.quit:
@@ -135,8 +135,8 @@ func (h *Host) postUpdates(
 }
 
 // resubscribe renews the subscription to link and address updates after a failure. It retries Host.watch in the
-// background, with the given tracker of the failed subscription, until that succeeds or the Host is closed.
-func (h *Host) resubscribe(before *linkTracker) {
+// background until that succeeds or the Host is closed. oldTracker is the tracker of the failed subscription.
+func (h *Host) resubscribe(oldTracker *linkTracker) {
 	go func() {
 		for {
 			select {
@@ -144,7 +144,7 @@ func (h *Host) resubscribe(before *linkTracker) {
 				return
 			case <-time.After(resubscribeDelay):
 			}
-			if h.watch(before) == nil {
+			if h.watch(oldTracker) == nil {
 				return
 			}
 		}

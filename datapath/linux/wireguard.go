@@ -28,9 +28,9 @@ const (
 	maxPollDelay = 5 * time.Second
 )
 
-// wireGuard configures the node's WireGuard link, and reports the link's public key and handshakes. Only the Host's
-// worker goroutine uses it. It generates the private key and passes that key to the kernel; the key is never stored,
-// returned or printed.
+// wireGuard configures the node's WireGuard link, and reports the link's public key and handshakes. It generates the
+// private key and passes that key only to the kernel: Towtank never saves or prints the private key. Until the Host is
+// closed, only the Host's worker goroutine uses a wireGuard.
 type wireGuard struct {
 	h         *Host
 	client    *wgctrl.Client // nil until it is needed
@@ -133,7 +133,7 @@ func (w *wireGuard) applyAllowedIP(o host.AllowedIP, del bool) error {
 	return w.write(o.Link, del, wgtypes.PeerConfig{PublicKey: key, AllowedIPs: addresses})
 }
 
-// write applies peer changes to the named WireGuard link. The flag del marks the changes as deletions. For deletions, a
+// write applies peer changes to the given WireGuard link. The flag del marks the changes as deletions. For deletions, a
 // missing link is not an error, because the peers were removed with the link.
 func (w *wireGuard) write(link string, del bool, peers ...wgtypes.PeerConfig) error {
 	err := w.configure(link, wgtypes.Config{Peers: peers})
@@ -143,8 +143,8 @@ func (w *wireGuard) write(link string, del bool, peers ...wgtypes.PeerConfig) er
 	return err
 }
 
-// dump returns the WireGuard link o with its listen port filled in, followed by its peers and their allowed IPs. It
-// returns nothing if the link no longer exists.
+// dump returns the WireGuard link o, followed by its peers and their allowed IPs. It fills in the link's listen port if
+// the link has a private key. It returns nothing if the link no longer exists.
 func (w *wireGuard) dump(o host.Link) ([]datapath.Object, error) {
 	d, err := w.device(o.Name)
 	if errors.Is(err, os.ErrNotExist) {

@@ -15,22 +15,24 @@ type Action interface {
 	check(c *matchContext) error
 	// appendWire appends the action's OpenFlow 1.5 encoding.
 	appendWire(b []byte) []byte
-	// wireLen returns the length of the action's OpenFlow 1.5 encoding, in bytes.
+	// wireLen returns the length of the action's OpenFlow 1.5 encoding, in bytes. For a Controller action with user
+	// data or a meter, the length is an estimate.
 	wireLen() int
 }
 
 // ActionText returns an action in the syntax of ovs-ofctl, in this package's canonical spelling.
 func ActionText(a Action) string { return string(a.appendText(nil)) }
 
-// invalidAction is the placeholder that an action constructor returns for invalid arguments. Building a flow or group
-// with this action fails with the stored error.
+// invalidAction is the placeholder that a constructor such as Field.SetAddr returns for invalid arguments. Building a
+// flow or group with this action fails with the stored error.
 type invalidAction struct{ err error }
 
 func (a invalidAction) appendText(b []byte) []byte { return append(b, "invalid"...) }
 func (a invalidAction) check(*matchContext) error  { return a.err }
 func (a invalidAction) wireLen() int               { return 0 }
 
-// OutputAction sends the packet out of a port, which may be a reserved port: IN_PORT, NORMAL, FLOOD, ALL or LOCAL.
+// OutputAction sends the packet out of a port. The port may be a reserved port other than CONTROLLER, such as IN_PORT,
+// NORMAL or LOCAL.
 type OutputAction struct{ Port uint32 }
 
 // Output returns an action that sends the packet out of a port. For PortController, it returns a Controller action. The
@@ -429,9 +431,12 @@ func (c *matchContext) checkSource(r Range) error {
 	return c.require(fields[r.Field].pre, r.String())
 }
 
-// canSet reports whether an action may set the field f in this context. The flow's match must meet the field's
-// prerequisites. In addition, ct_mark and ct_label may be set only inside ct(exec), and other fields only outside
-// ct(exec). canSet runs for every action, so it leaves building the error text to setError.
+// canSet reports whether an action may set the field f in the context c. That is the case if both of these hold:
+//   - The flow's match meets the field's prerequisites.
+//   - The action is inside ct(exec) if the field is ct_mark or ct_label, and outside ct(exec) for any other field.
+//
+// canSet does not check whether the field is read-only. It runs very often, so it leaves building the error text to
+// setError.
 func (c *matchContext) canSet(f Field) bool {
 	return fields[f].ctField == c.inCT && c.allows(fields[f].pre)
 }
@@ -482,5 +487,6 @@ func appendActions(b []byte, actions []Action) []byte {
 	return b
 }
 
-// ActionsText returns the canonical text of a list of actions: "drop" if it is empty.
+// ActionsText returns a list of actions in the syntax of ovs-ofctl, separated by commas. For an empty list, it returns
+// "drop".
 func ActionsText(actions []Action) string { return string(appendActions(nil, actions)) }

@@ -13,8 +13,9 @@ const maxClauses = 64
 // Conjunction is the action that makes its flow part of an OVS conjunctive match. The field Clauses is the number of
 // clauses, from 2 to 64. The field Clause is the clause that this flow belongs to, counted from 1.
 //
-// If a packet matches one flow of each clause, all with the same priority, OVS searches the table again with conj_id
-// set to the field ID. A flow may have many Conjunction actions, but cannot mix them with other actions.
+// If a packet matches one flow of each clause, all with the same priority, OVS searches the table again. In that
+// search, conj_id has the value of Conjunction.ID. A flow may have many Conjunction actions, but cannot mix them with
+// other actions.
 type Conjunction struct {
 	ID              uint32
 	Clause, Clauses uint8

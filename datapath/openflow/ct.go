@@ -7,7 +7,7 @@ import (
 	"strconv"
 )
 
-// Next is the optional table argument of a ct action: the table in which the packet continues after connection
+// A Next value is the optional table argument of a ct action: the table in which the packet continues after connection
 // tracking. The zero value means no table. Use ToTable to create other values.
 type Next uint16
 
@@ -153,8 +153,8 @@ func (a CT) check(c *matchContext) error {
 }
 
 // checkArguments returns an error if the arguments of the ct action are inconsistent, or if the flow's match does not
-// meet the action's prerequisites. The context c describes that match. For the nested actions in Exec, it checks only
-// that they are set_field or move.
+// meet the action's prerequisites. The context c describes that match. For the nested actions in Exec, checkArguments
+// checks only that they are set_field or move.
 func (a *CT) checkArguments(c *matchContext) error {
 	if !c.allows(preIP) {
 		return errors.New("needs a match on ip or ipv6 (OFPBAC_MATCH_INCONSISTENT)")

@@ -32,7 +32,8 @@ type Message any
 
 // These are messages that Decode returns. Their slices do not share memory with the decoded buffer.
 type (
-	// Hello is the first message of a connection; its header has the highest version of the switch.
+	// Hello is the first message of a connection. Its header holds the highest OpenFlow version that the sender
+	// supports.
 	Hello struct{}
 	// EchoRequest is a keepalive. The receiver must send Data back in an echo reply.
 	EchoRequest struct{ Data []byte }
@@ -82,8 +83,8 @@ type (
 	}
 )
 
-// FlowEntry is one flow in a dump. If the flow uses features that this package does not support, Flow is nil and Err is
-// set.
+// FlowEntry is one flow in a dump. If the flow cannot be decoded, for example because this package does not support one
+// of its actions, Flow is nil and Err is set.
 type FlowEntry struct {
 	Cookie uint64
 	Flow   *Flow
@@ -91,8 +92,8 @@ type FlowEntry struct {
 	Table  uint8
 }
 
-// GroupEntry is one group in a dump. If the group uses features that this package does not support, Group is nil and
-// Err is set.
+// GroupEntry is one group in a dump. If the group cannot be decoded, for example because this package does not support
+// one of its actions, Group is nil and Err is set.
 type GroupEntry struct {
 	ID    uint32
 	Group *Group
@@ -215,8 +216,8 @@ func (r *reader) multipartReply() Message {
 	return nil
 }
 
-// entry consumes one entry of a multipart reply, or one bucket of a group. The entry starts with its own 16-bit length,
-// which must be at least minLen. entry returns a reader for the entry's bytes after the length.
+// entry consumes one entry of a multipart reply, or one bucket of a group. The entry starts with its own 16-bit length.
+// The returned reader holds the entry's bytes after that length. A length below minLen is an error.
 func (r *reader) entry(minLen int) reader {
 	if len(r.b) < 2 {
 		r.fail("an entry of a dump has %d bytes", len(r.b))

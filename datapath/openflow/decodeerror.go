@@ -11,8 +11,7 @@ type Error struct {
 	Data       []byte // the first bytes of the rejected request
 }
 
-// errorNames maps an error's type and code to its name in OpenFlow 1.5, 7.5.4. It covers the errors that this package's
-// messages can cause.
+// errorNames maps the type and code of common OpenFlow errors to their names in OpenFlow 1.5, 7.5.4.
 var errorNames = map[[2]uint16]string{
 	{0, 0}: "OFPHFC_INCOMPATIBLE", {0, 1}: "OFPHFC_EPERM",
 	{1, 0}: "OFPBRC_BAD_VERSION", {1, 1}: "OFPBRC_BAD_TYPE", {1, 2}: "OFPBRC_BAD_MULTIPART",

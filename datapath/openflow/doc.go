@@ -15,9 +15,9 @@
 // VLANTagged and NoVLAN. Several terms on one register are merged.
 //
 // The actions are Output, OutputInPort, OutputReg, Normal, Controller{…}, ToGroup, Resubmit, Goto, ToMeter, Field.Set,
-// SetAddr, SetMAC, SetMasked, Range.Set, Range.SetValue, Move, CT{…} (with SNAT, DNAT, StoredNAT, ToTable), CTClear,
-// Learn{…} (with LearnMatch, LearnMatchFrom, LearnMatchValue, LearnLoad, LearnLoadFrom, LearnOutput), DecTTL, PushVLAN
-// and PopVLAN. A flow without actions drops the packet.
+// SetAddr, SetMAC, SetMasked, Range.Set, Range.SetValue, Move, CT{…} (with SNAT, DNAT, FreePort, StoredNAT, ToTable),
+// CTClear, Learn{…} (with LearnMatch, LearnMatchFrom, LearnMatchValue, LearnLoad, LearnLoadFrom, LearnOutput),
+// Conjunction{…}, DecTTL, PushVLAN and PopVLAN. A flow without actions drops the packet.
 //
 // Build, NewGroup and NewMeter reject objects that OVS would reject regardless of the switch's other contents. Examples
 // are a missing prerequisite, a conntrack field that is set outside ct(exec), a meter that is not the first action, and

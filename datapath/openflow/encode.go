@@ -55,8 +55,9 @@ const (
 // Command is the operation of a flow_mod, group_mod or meter_mod message.
 type Command uint16
 
-// The commands for a flow, group or meter. For a flow, Put adds the flow, or replaces an existing flow with the same
-// table, priority and match. For a group or meter, use Put to add a new one, and Change to modify an existing one.
+// These constants are the commands for a flow, group or meter. For a flow, Put adds the flow, or replaces an existing
+// flow with the same table, priority and match. For a group or meter, use Put to add it, and Change to modify it if it
+// already exists.
 const (
 	Put Command = iota
 	Change
@@ -120,7 +121,7 @@ func finishShort(b []byte, start int) []byte {
 	return b
 }
 
-// AppendHello appends a hello that offers OpenFlow 1.5 only.
+// AppendHello appends a hello message to b. The message offers only OpenFlow 1.5.
 func AppendHello(b []byte, xid uint32) []byte {
 	start := len(b)
 	return finishShort(append(appendHeader(b, TypeHello, xid), 0, 1, 0, 8, 0, 0, 0, 1<<Version), start)

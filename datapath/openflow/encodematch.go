@@ -16,11 +16,11 @@ func appendWireValue(b []byte, v Value, n int) []byte {
 	return b
 }
 
-// appendOXM appends an OXM entry with the header h and the value v. The entry also includes the mask, unless the flag
-// exact is set.
-func appendOXM(b []byte, h uint32, v, mask Value, exact bool) []byte {
+// appendOXM appends an OXM entry with the header h and the value v. The entry also includes the mask, unless omitMask
+// is true.
+func appendOXM(b []byte, h uint32, v, mask Value, omitMask bool) []byte {
 	n := int(h & 0xff)
-	if exact {
+	if omitMask {
 		return appendWireValue(be.AppendUint32(b, h), v, n)
 	}
 	b = be.AppendUint32(b, h|oxmMasked+uint32(n))

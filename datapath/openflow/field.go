@@ -5,13 +5,13 @@ import (
 	"strconv"
 )
 
-// Field is a header, metadata or register field, as OVS knows it. The order of the constants is the
+// Field is a header, metadata or register field, as OVS knows it. The constants from PktMark to TCPFlags are in the
 // order in which ovs-ofctl prints a match.
 type Field uint8
 
 // The fields that this package supports. The constants from VLANVID to XXReg3 are views: parts or combinations of other
-// fields. A Match stores a condition on a view as conditions on the underlying fields. The variable named fields holds
-// each field's name in ovs-ofctl's syntax.
+// fields. A Match stores a condition on a view as conditions on the underlying fields. Field.Name returns a field's
+// name in ovs-ofctl's syntax.
 const (
 	FieldNone Field = iota
 	PktMark
@@ -103,8 +103,8 @@ const (
 	// Actions can read it, but OVS rejects a match on it.
 	DPHash
 
-	// ConjID holds the ID of the Conjunction that the packet matched, during the second table lookup. Otherwise it is
-	// 0. In the text of a match, it follows PktMark.
+	// ConjID is 0, except when OVS searches a table again after a packet has matched all clauses of a Conjunction. It
+	// then holds the ID of that Conjunction. In the text of a match, ConjID follows PktMark.
 	ConjID
 
 	numFields

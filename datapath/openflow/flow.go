@@ -32,13 +32,13 @@ type Flow struct {
 	inlineFields  [6]FieldMatch
 }
 
-// Table returns the table, 0 to 253.
+// Table returns the number of the flow's table, from 0 to 253.
 func (f *Flow) Table() uint8 { return f.table }
 
-// Priority returns the priority.
+// Priority returns the flow's priority.
 func (f *Flow) Priority() uint16 { return f.priority }
 
-// Cookie returns the cookie.
+// Cookie returns the flow's cookie.
 func (f *Flow) Cookie() uint64 { return f.cookie }
 
 // IdleTimeout returns the number of seconds without a packet after which the flow expires, or 0 for no timeout.
@@ -47,10 +47,10 @@ func (f *Flow) IdleTimeout() uint16 { return f.idleTimeout }
 // HardTimeout returns the number of seconds after which the flow expires, or 0 for no timeout.
 func (f *Flow) HardTimeout() uint16 { return f.hardTimeout }
 
-// Match returns the match.
+// Match returns the conditions that a packet must meet to match the flow.
 func (f *Flow) Match() Match { return f.match }
 
-// Actions returns the actions; none means drop. The caller must not change them.
+// Actions returns the flow's actions. A flow without actions drops the packet. The caller must not change the slice.
 func (f *Flow) Actions() []Action { return f.actions }
 
 // Kind returns datapath.KindFlow.
@@ -59,7 +59,7 @@ func (*Flow) Kind() datapath.Kind { return datapath.KindFlow }
 // Key identifies the flow as "table=T,priority=P,match".
 func (f *Flow) Key() datapath.Key { return datapath.Key{Kind: datapath.KindFlow, Name: f.key} }
 
-// String returns the text as "cookie=0x…, table=T, priority=P,match actions=…".
+// String returns the flow in ovs-ofctl's syntax: "cookie=0x…, table=T, priority=P,match actions=…".
 func (f *Flow) String() string { return f.text }
 
 // Learns reports whether the flow has a learn action.
@@ -72,10 +72,10 @@ func (f *Flow) Learns() bool {
 	return false
 }
 
-// Groups appends the IDs of the groups that the flow's actions refer to, and returns the extended slice.
+// Groups appends the IDs of the groups that the flow's actions refer to. It returns the extended slice ids.
 func (f *Flow) Groups(ids []uint32) []uint32 { return usedGroups(ids, f.actions) }
 
-// Meters appends the IDs of the meters that the flow's actions refer to, and returns the extended slice.
+// Meters appends the IDs of the meters that the flow's actions refer to. It returns the extended slice ids.
 func (f *Flow) Meters(ids []uint32) []uint32 { return usedMeters(ids, f.actions) }
 
 func usedGroups(ids []uint32, actions []Action) []uint32 {
@@ -192,9 +192,9 @@ func (b *Builder) Must() *Flow {
 	return f
 }
 
-// appendText appends the flow in ovs-ofctl's syntax to b, and returns the extended slice as text. The result match is
-// the subslice that holds the flow's match conditions.
-func (f *Flow) appendText(b []byte) (text, match []byte) {
+// appendText appends the flow in ovs-ofctl's syntax to b. flowText is the extended slice, and matchText is the subslice
+// that holds the flow's match conditions.
+func (f *Flow) appendText(b []byte) (flowText, matchText []byte) {
 	b = appendHex(append(b, "cookie="...), Num(f.cookie))
 	b = strconv.AppendUint(append(b, ", table="...), uint64(f.table), 10)
 	b = append(b, ", "...)
@@ -213,9 +213,9 @@ func (f *Flow) appendText(b []byte) (text, match []byte) {
 		start++
 		b = f.match.appendText(b)
 	}
-	match = b[start:]
+	matchText = b[start:]
 	b = append(b, " actions="...)
-	return appendActions(b, f.actions), match
+	return appendActions(b, f.actions), matchText
 }
 
 func (f *Flow) check() error {

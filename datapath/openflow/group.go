@@ -30,8 +30,8 @@ func (t GroupType) String() string {
 	return fmt.Sprintf("type(%d)", uint8(t))
 }
 
-// Bucket is one action list of a group. Weight applies only to select groups. For these, ParseGroup sets Weight to 1 if
-// the text has no weight.
+// Bucket is one action list of a group. Weight applies only to select groups. ParseGroup gives the weight 1 to a select
+// group's bucket that specifies no weight.
 type Bucket struct {
 	ID      uint32
 	Weight  uint16
@@ -75,16 +75,16 @@ func NewGroup(s GroupSpec) (*Group, error) {
 // ID returns the group id.
 func (g *Group) ID() uint32 { return g.spec.ID }
 
-// Type returns the type.
+// Type returns the group's type: all, select or indirect.
 func (g *Group) Type() GroupType { return g.spec.Type }
 
-// SelectionMethod returns "", "dp_hash" or "hash".
+// SelectionMethod returns how a select group picks a bucket: "dp_hash", "hash", or "" for the default method of OVS.
 func (g *Group) SelectionMethod() string { return g.spec.SelectionMethod }
 
 // HashFields returns the fields that selection_method=hash hashes. The caller must not change them.
 func (g *Group) HashFields() []Field { return g.spec.HashFields }
 
-// Buckets returns the buckets. The caller must not change them.
+// Buckets returns the group's buckets. The caller must not change them.
 func (g *Group) Buckets() []Bucket { return g.spec.Buckets }
 
 // Kind returns datapath.KindGroup.
@@ -95,7 +95,7 @@ func (g *Group) Key() datapath.Key {
 	return datapath.Key{Kind: datapath.KindGroup, Name: g.key}
 }
 
-// String returns the text as ovs-ofctl dump-groups prints it.
+// String returns the group as ovs-ofctl dump-groups prints it.
 func (g *Group) String() string { return g.text }
 
 // Groups appends the IDs of the groups that the buckets refer to, and returns the extended slice.

@@ -49,15 +49,18 @@ func LearnMatch(f Field) LearnSpec { return LearnSpec{Dst: f.All(), Src: f.All()
 // the value that the bit range src has in the current packet.
 func LearnMatchFrom(dst, src Range) LearnSpec { return LearnSpec{Dst: dst, Src: src} }
 
-// LearnMatchValue makes the learned flow match dst against the constant n.
+// LearnMatchValue returns a match condition for a learn action. The learned flow matches packets whose bit range dst
+// equals the constant n.
 func LearnMatchValue(dst Range, n uint64) LearnSpec { return LearnSpec{Dst: dst, Value: Num(n)} }
 
-// LearnLoad makes the learned flow set dst to the constant n.
+// LearnLoad returns a load action for the flow that a learn action creates. The load action sets the bit range dst to
+// the constant n.
 func LearnLoad(dst Range, n uint64) LearnSpec {
 	return LearnSpec{Kind: LearnKindLoad, Dst: dst, Value: Num(n)}
 }
 
-// LearnLoadFrom makes the learned flow set dst to the value of src in the current packet.
+// LearnLoadFrom returns a load action for the flow that a learn action creates. The load action sets the bit range dst
+// to the value that the bit range src has in the current packet.
 func LearnLoadFrom(dst, src Range) LearnSpec {
 	return LearnSpec{Kind: LearnKindLoad, Dst: dst, Src: src}
 }
@@ -117,8 +120,9 @@ func (a Learn) appendText(b []byte) []byte {
 }
 
 // check validates the learn action as OVS does. The context c describes the match of the flow that contains the action.
-// That match must meet the prerequisites of each LearnSpec's source field. The prerequisites of a destination field
-// must be met by the learned flow's match, as far as the earlier specs define it.
+// For each LearnSpec, check verifies two things:
+//   - The containing flow's match meets the prerequisites of the source field.
+//   - The conditions that earlier LearnSpecs add to the learned flow meet the prerequisites of the destination field.
 func (a Learn) check(c *matchContext) error {
 	if a.Table >= 254 {
 		return fmt.Errorf("learn: table %d: want 0 to 253", a.Table)

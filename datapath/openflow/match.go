@@ -194,16 +194,16 @@ func SrcPort(proto uint8, port uint16) Term { return portField(proto, 0).Is(uint
 // the flow must also match that protocol.
 func DstPort(proto uint8, port uint16) Term { return portField(proto, 1).Is(uint64(port)) }
 
-// portField returns a port field of the IP protocol proto: the source port if dst is 0, and the destination port if dst
-// is 1. It returns FieldNone unless the protocol is TCP, UDP or SCTP.
-func portField(proto uint8, dst Field) Field {
+// portField returns a port field of the IP protocol proto: the source port if offset is 0, and the destination port if
+// offset is 1. It returns FieldNone unless the protocol is TCP, UDP or SCTP.
+func portField(proto uint8, offset Field) Field {
 	switch proto {
 	case ProtoTCP:
-		return TCPSrc + dst
+		return TCPSrc + offset
 	case ProtoUDP:
-		return UDPSrc + dst
+		return UDPSrc + offset
 	case ProtoSCTP:
-		return SCTPSrc + dst
+		return SCTPSrc + offset
 	}
 	return FieldNone
 }
@@ -214,13 +214,13 @@ func DstPortField(proto uint8) Field { return portField(proto, 1) }
 // SrcPortField returns the source port field of proto, or FieldNone unless proto is TCP, UDP or SCTP.
 func SrcPortField(proto uint8) Field { return portField(proto, 0) }
 
-// CTStateIs returns a match condition on ct_state. Its first argument holds the flags that must be set, such as CTNew,
-// and its second argument the flags that must be clear.
-func CTStateIs(set, clear uint32) Term {
-	if set&clear != 0 {
-		return Term{err: fmt.Errorf("match ct_state: a bit cannot be set and clear: %#x", set&clear)}
+// CTStateIs returns a match condition on ct_state. A packet matches if all of setFlags are set and all of clearFlags
+// are clear. The flags are constants such as CTNew.
+func CTStateIs(setFlags, clearFlags uint32) Term {
+	if setFlags&clearFlags != 0 {
+		return Term{err: fmt.Errorf("match ct_state: a bit cannot be set and clear: %#x", setFlags&clearFlags)}
 	}
-	return CTState.IsMasked(Num(uint64(set)), Num(uint64(set|clear)))
+	return CTState.IsMasked(Num(uint64(setFlags)), Num(uint64(setFlags|clearFlags)))
 }
 
 // CTStateText returns a match condition on ct_state, given as text in ovs-ofctl's notation, such as "+new+trk" or
@@ -248,11 +248,11 @@ func VLANTagged() Term { return VLANTCI.IsMasked(Num(0x1000), Num(0x1000)) }
 func NoVLAN() Term { return VLANTCI.IsMasked(Num(0), Num(0x1fff)) }
 
 // Match is the set of conditions that a packet must meet to match a flow. It is in canonical form: sorted by field,
-// with one condition for each field, and without conditions that are always true. A condition on a partial or combined
-// field is stored on the underlying fields; for example, VLANVID becomes VLANTCI.
+// with at most one condition for each field, and without conditions that are always true. A condition on a partial or
+// combined field is stored on the underlying fields; for example, VLANVID becomes VLANTCI.
 type Match struct{ fields []FieldMatch }
 
-// Fields returns the conditions in order. The caller must not change them.
+// Fields returns the match's conditions, sorted by field. The caller must not change them.
 func (m Match) Fields() []FieldMatch { return m.fields }
 
 // Get returns the condition on the field f. If there is none, the result has a zero Mask.

@@ -165,8 +165,8 @@ func appendTCI(b []byte, v, mask uint16) []byte {
 	return fmt.Appendf(b, "vlan_tci=0x%04x/0x%04x", v, mask)
 }
 
-// appendValue appends the value v of field f to b, in the notation of a set_field action. It adds "/mask" unless the
-// mask covers the whole field or the field is VLANVID.
+// appendValue appends the value v of field f to b, in the notation of a set_field action. If the mask covers only a
+// part of the field, appendValue also appends "/mask". The fields VLANVID and InPort never get a mask.
 func appendValue(b []byte, f Field, v, mask Value) []byte {
 	info := &fields[f]
 	full := mask == Ones(info.bits)

@@ -43,7 +43,7 @@ func (m *Meter) Key() datapath.Key {
 	return datapath.Key{Kind: datapath.KindMeter, Name: "meter=" + strconv.FormatUint(uint64(m.ID), 10)}
 }
 
-// String returns the text as ovs-ofctl dump-meters prints it, on one line.
+// String returns the meter as ovs-ofctl dump-meters prints it, but on one line.
 func (m *Meter) String() string {
 	b := strconv.AppendUint([]byte("meter="), uint64(m.ID), 10)
 	if m.PktPS {

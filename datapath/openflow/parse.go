@@ -91,9 +91,9 @@ func cutActions(s string) (head, actions string, err error) {
 	return "", "", errors.New(`no "actions="; for a flow that drops write actions=drop`)
 }
 
-// splitItems splits the text s at commas. If the flag spaces is set, it also splits at white space. It never splits
-// inside parentheses or brackets, and it leaves out empty items.
-func splitItems(s string, spaces bool) []string {
+// splitItems splits the text s at commas. If atSpaces is true, it also splits at white space. It never splits inside
+// parentheses or brackets, and it leaves out empty items.
+func splitItems(s string, atSpaces bool) []string {
 	var items []string
 	depth := 0
 	start := 0
@@ -111,7 +111,7 @@ func splitItems(s string, spaces bool) []string {
 			depth++
 		case c == ')' || c == ']':
 			depth--
-		case depth == 0 && (c == ',' || (spaces && isSpace)):
+		case depth == 0 && (c == ',' || (atSpaces && isSpace)):
 			flush(i)
 		}
 	}

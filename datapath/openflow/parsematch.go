@@ -149,9 +149,9 @@ func termOf(f Field, val string) (Term, error) {
 	return t, t.err
 }
 
-// parseValue parses the text s as a value of the field f, in the form "value" or "value/mask". If the text specifies no
-// mask, the mask covers the whole field. Flag fields such as ct_state and ip_frag also accept names, which imply a
-// mask.
+// parseValue parses the text s as a value of the field f, in the form "value" or "value/mask". Without "/mask", the
+// mask covers the whole field. Some fields have their own notation, which can imply a narrower mask: ct_state and
+// tcp_flags also accept flag names such as "+new-est", and ip_frag accepts only names such as "first".
 func parseValue(f Field, s string) (v, mask Value, err error) {
 	info := &fields[f]
 	full := Ones(info.bits)

@@ -6,12 +6,13 @@ import (
 	"towtank/datapath"
 )
 
-// Round represents all flows that one run of Antrea's agent left on the switch, identified by their cookies. Towtank
+// A Round represents all flows that one run of Antrea's agent left on the switch, identified by their cookies. Towtank
 // never installs a Round; it only deletes one when it takes over from Antrea. The deletion goes into the OpenFlow
 // bundle that adds Towtank's flows, so that a packet sees either Antrea's flows or Towtank's.
 //
 // In Antrea's cookies, the top 16 bits are the number of the run, counted from 1. The next 8 bits are the kind of flow,
-// and the upper 4 of them are 0. Then come 8 unused bits. From run 256 on, such a cookie looks like a Towtank cookie.
+// and the upper 4 of them are 0. Then come 8 unused bits. A Round covers only the runs 1 to 255, because the cookies of
+// later runs can look like Towtank's cookies.
 type Round struct{ number uint8 }
 
 // roundMask selects the cookie bits that are the same in all flows from one run of Antrea's agent (a Round).

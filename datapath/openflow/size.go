@@ -5,8 +5,8 @@ import "fmt"
 // MaxMessage is the largest OpenFlow message in bytes: its length field has 16 bits.
 const MaxMessage = 65535
 
-// WireLen returns the length of the flow's OpenFlow 1.5 flow_mod inside a bundle_add message, in
-// bytes.
+// WireLen estimates the length in bytes of the OpenFlow 1.5 bundle_add message that adds the flow. The result is exact
+// unless the flow has a controller or meter action.
 func (f *Flow) WireLen() int {
 	var match [512]byte
 	n := bundleHeaderLen + 48 + len(f.match.appendWire(match[:0]))
@@ -30,8 +30,8 @@ func (f *Flow) WireLen() int {
 // ofp_bundle_add_msg (16) and an ofp_flow_mod (48) instead.
 const dumpOverhead = 16 + 24 + 56 - bundleHeaderLen - 48
 
-// checkLen returns an error if the flow would not fit into one reply message of a flow dump. OVS accepts some flows of
-// that size, but dumping the switch's flows then fails.
+// checkLen returns an error if the flow would not fit into one reply message of a flow dump. OVS accepts some flows
+// that are too large for a reply, but dumping the switch's flows then fails.
 func (f *Flow) checkLen() error {
 	if n := f.WireLen() + dumpOverhead; n > MaxMessage {
 		return fmt.Errorf("with its %d actions a dump of it would have %d bytes, OpenFlow allows %d", len(f.actions), n,
@@ -40,7 +40,8 @@ func (f *Flow) checkLen() error {
 	return nil
 }
 
-// WireLen returns the length of the group's OpenFlow 1.5 group_mod inside a bundle_add message, in bytes.
+// WireLen estimates the length in bytes of the OpenFlow 1.5 bundle_add message that adds the group. The result is exact
+// unless a bucket has a controller action.
 func (g *Group) WireLen() int {
 	n := bundleHeaderLen + 24
 	for i := range g.spec.Buckets {

@@ -183,15 +183,15 @@ func parseNum(s string) (Value, error) {
 	return Num(n), nil
 }
 
-// parseUint parses the text s as a decimal or hexadecimal number that must fit into the given width in bits. The first
-// argument names the number in error messages.
-func parseUint(what, s string, width int) (uint64, error) {
+// parseUint parses the text s as a decimal or hexadecimal number. It fails if the number does not fit into the given
+// width in bits. Error messages refer to the number by the given label, such as "port".
+func parseUint(label, s string, width int) (uint64, error) {
 	v, err := parseNum(s)
 	if err != nil {
-		return 0, fmt.Errorf("%s: %w", what, err)
+		return 0, fmt.Errorf("%s: %w", label, err)
 	}
 	if v.Len() > width {
-		return 0, fmt.Errorf("%s %s does not fit into %d bits", what, s, width)
+		return 0, fmt.Errorf("%s %s does not fit into %d bits", label, s, width)
 	}
 	return v.Lo, nil
 }

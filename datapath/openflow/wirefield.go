@@ -81,7 +81,7 @@ var wireHeaders = [numFields]uint32{
 }
 
 // wireAliases maps fields to alternative headers that identify them on the wire, mostly from the older NXM format. The
-// decoder accepts these headers, and the encoder uses them in learn actions (see learnHeader).
+// decoder accepts all of these headers. The encoder uses the NXM headers in learn actions (see learnHeader).
 var wireAliases = map[Field][]uint32{
 	EthDst:     {oxm(classNXM0, 1, 6)},
 	EthSrc:     {oxm(classNXM0, 2, 6)},
