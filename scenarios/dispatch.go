@@ -225,15 +225,15 @@ func (r *Runner) runPodStep(st lang.Step, s *Step) error {
 	return nil
 }
 
-// changePod resolves the Pod reference ref. It then calls the function do with the Kubernetes API and the Pod's
+// changePod resolves the Pod reference ref. It then calls the function change with the Kubernetes API and the Pod's
 // namespace and name.
-func (r *Runner) changePod(ref lang.PodRef, do func(k *kube.Cluster, namespace, name string) error) error {
+func (r *Runner) changePod(ref lang.PodRef, change func(k *kube.Cluster, namespace, name string) error) error {
 	key, err := r.podKey(ref)
 	if err != nil {
 		return asInvalidStep(err)
 	}
 	ns, name, _ := strings.Cut(key, "/")
-	return asInvalidStep(r.withAPI(func(k *kube.Cluster) error { return do(k, ns, name) }))
+	return asInvalidStep(r.withAPI(func(k *kube.Cluster) error { return change(k, ns, name) }))
 }
 
 // runCNI runs a cni step, which calls the CNI plugin directly. If the step has an expect clause, the backend waits for
@@ -300,7 +300,7 @@ func (r *Runner) runTimeStep(st lang.Step, s *Step) error {
 	return nil
 }
 
-// netlinkNotFound is the error that ip prints when it deletes a route, rule or neighbour that does not exist.
+// netlinkNotFound is the error message of "ip route del" for a route that does not exist.
 const netlinkNotFound = "RTNETLINK answers: No such process"
 
 // runHostCommand runs a host step, which executes a command on a node or in a Pod. It also runs an address step, as the

@@ -22,7 +22,8 @@
 // A failed expectation is not an error of Run, so check the Outcome of the End. Run returns an error if the backend
 // fails, or one that wraps [ErrCall] if the file is invalid.
 //
-// After the last command, Run repairs all faults, deletes all objects, and checks that nothing is left on the nodes.
+// After the last command, Run repairs all faults, deletes the workloads and the network objects, and checks that
+// nothing is left on the nodes. A keep command or Options.NoEnd disables this cleanup.
 //
 // # Backends
 //

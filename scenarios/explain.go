@@ -87,11 +87,11 @@ func (r *Runner) connectionOf(from lang.Address, to lang.Target, f Flow, trace [
 	return x
 }
 
-// explainMissingAddress returns a sentence that says that the address expression a resolves to no IP address. For a Pod
-// without an IP, the sentence gives the reason.
-func (r *Runner) explainMissingAddress(a lang.Address) string {
+// explainMissingAddress returns a sentence that says that the address expression addr resolves to no IP address. For a
+// Pod without an IP, the sentence gives the reason.
+func (r *Runner) explainMissingAddress(addr lang.Address) string {
 	why := "has no address"
-	if ref, ok := a.Pod(); ok {
+	if ref, ok := addr.Pod(); ok {
 		key, _ := r.podKey(ref)
 		ns, name, _ := strings.Cut(key, "/")
 		r.tank.API(func(k *kube.Cluster) {
@@ -101,19 +101,19 @@ func (r *Runner) explainMissingAddress(a lang.Address) string {
 			}
 		})
 	}
-	return a.String() + " " + why
+	return addr.String() + " " + why
 }
 
-// addUnsettledNote appends a warning to the explanation why if API objects have changed since the last settle step.
-// Nodes may not have seen such a change yet.
-func (r *Runner) addUnsettledNote(why string) string {
+// addUnsettledNote returns the given explanation, with a warning appended if a step has changed API objects since the
+// last settle step. Nodes may not have seen such a change yet.
+func (r *Runner) addUnsettledNote(explanation string) string {
 	if r.unsettledLine == 0 {
-		return why
+		return explanation
 	}
-	if why != "" {
-		why += ". "
+	if explanation != "" {
+		explanation += ". "
 	}
-	return why + fmt.Sprintf("Nothing has settled since line %d: nodes may not know yet what changed there",
+	return explanation + fmt.Sprintf("Nothing has settled since line %d: nodes may not know yet what changed there",
 		r.unsettledLine)
 }
 
@@ -151,8 +151,8 @@ func (r *Runner) wantedPods(e *lang.Expect) []string {
 	return out
 }
 
-// changesAPIObjects reports whether the step is one of those that change Kubernetes API objects. After such a step,
-// nodes may be out of date until the next settle step.
+// changesAPIObjects reports whether the Runner counts the step as a change to Kubernetes API objects. Until the next
+// settle step, explanations of failures then warn that nodes may be out of date.
 func changesAPIObjects(st lang.Step) bool {
 	switch st.(type) {
 	case lang.Nodes, lang.Label, lang.Apply, lang.Delete, lang.Patch, lang.Namespace, lang.Endpoints, lang.Pod,

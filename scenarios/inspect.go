@@ -166,14 +166,14 @@ func (r *Runner) showService(t lang.Get, s *Step) error {
 	return nil
 }
 
-// showEvents stores a table of Kubernetes Events in s.Detail. If the given reference has a name, the table has only the
-// Events of objects with that name. Otherwise it has all Events.
-func (r *Runner) showEvents(about lang.ObjectRef, s *Step) error {
+// showEvents stores a table of Kubernetes Events in s.Detail. If ref names an object, the table has only the Events
+// about objects with that namespace and name. If ref has no name, the table has all Events.
+func (r *Runner) showEvents(ref lang.ObjectRef, s *Step) error {
 	var events []kube.RecordedEvent
 	r.tank.API(func(k *kube.Cluster) { events = k.AllEvents() })
-	if about.Name != "" {
+	if ref.Name != "" {
 		events = slices.DeleteFunc(events, func(e kube.RecordedEvent) bool {
-			return e.Name != about.Name || (e.Namespace != "" && e.Namespace != about.Namespace)
+			return e.Name != ref.Name || (e.Namespace != "" && e.Namespace != ref.Namespace)
 		})
 	}
 	s.Outcome = Info

@@ -22,8 +22,9 @@ func (l *Live) Do(line lang.Line, manifests ...lang.Manifest) error {
 // API calls f with exclusive access to the Kubernetes API.
 func (l *Live) API(f func(*kube.Cluster)) { l.r.tank.API(f) }
 
-// End does what a run does at the end of a scenario file: it deletes all objects, and checks that nothing is left on
-// the nodes. A keep step disables that cleanup. End reports violated invariants to the Observer.
+// End runs the cleanup at the end of a scenario file. It deletes the workloads and the network objects, such as
+// Services, and checks that nothing is left on the nodes. It reports violated invariants to the Observer. An earlier
+// keep step disables the cleanup.
 func (l *Live) End() error { return l.r.end() }
 
 // Machines returns the nodes and the external hosts.

@@ -39,9 +39,9 @@ func (r *Runner) pod(key string) *corev1.Pod {
 	return pod
 }
 
-// changeKeys sets and removes labels of the node that ref refers to. If the last argument is true, it changes the
-// node's annotations instead.
-func (r *Runner) changeKeys(ref lang.NodeRef, changes []lang.KeyChange, annotations bool) error {
+// changeKeys sets and removes labels of the node that ref refers to. If isAnnotation is true, it changes the node's
+// annotations instead.
+func (r *Runner) changeKeys(ref lang.NodeRef, changes []lang.KeyChange, isAnnotation bool) error {
 	n, err := r.node(ref)
 	if err != nil {
 		return err
@@ -56,7 +56,7 @@ func (r *Runner) changeKeys(ref lang.NodeRef, changes []lang.KeyChange, annotati
 		}
 	}
 	return asInvalidStep(r.withAPI(func(k *kube.Cluster) error {
-		if annotations {
+		if isAnnotation {
 			return k.ChangeAnnotations(kube.KindNode, "", n.Name, set, remove)
 		}
 		return k.ChangeLabels(kube.KindNode, "", n.Name, set, remove)

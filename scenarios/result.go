@@ -15,7 +15,7 @@ import (
 // Outcome classifies the result of a step or a file.
 type Outcome string
 
-// The outcomes.
+// The outcomes that a step or a scenario file can have.
 const (
 	Pass Outcome = "pass"
 	Fail Outcome = "fail"

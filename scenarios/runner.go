@@ -33,7 +33,7 @@ type Options struct {
 	// Datapath is lang.Kernel or lang.Userspace. It applies only if the file does not set option datapath. If it is
 	// empty, the backend uses its default, which is userspace in the simulator.
 	Datapath string
-	// NoEnd skips the cleanup and the checks at the end of the file. The trace and dump commands set it.
+	// NoEnd skips the cleanup and the checks at the end of the file.
 	NoEnd bool
 	// NoInvariants disables the invariants, which every run checks by default. They take a third of the run time, so
 	// disable them when a user is waiting for the result and a complete run follows.
@@ -56,7 +56,7 @@ type Options struct {
 	CheckProbes bool
 	// Judge, if set, counts the observations of the invariants. Package fuzz sets it.
 	Judge *invariant.Judge
-	// Hook, if set, is called with the world once it exists.
+	// Hook, if set, is called with the simulated world as soon as that world exists.
 	Hook func(*sim.World)
 	// Sent, if set, is called with the result and the trace of each new connection in the simulator. It does not affect
 	// the run.
@@ -65,9 +65,9 @@ type Options struct {
 	// steps and probes.
 	Live func(*Live)
 	// NewTank, if set, creates the backend to use instead of the simulator, for example real nodes. The fields that
-	// configure the simulator are then ignored. The tank calls found when it detects a violated invariant, which is
-	// then reported with the current step.
-	NewTank func(o lang.Options, found func([]check.Result)) (Tank, error)
+	// configure the simulator are then ignored. The backend must call onViolation when it detects a violated invariant.
+	// The Runner then reports the violation with the current step.
+	NewTank func(o lang.Options, onViolation func([]check.Result)) (Tank, error)
 }
 
 // Runner runs one scenario file, step by step, on the simulator or on real nodes. It reports each step to an Observer.

@@ -15,17 +15,17 @@ type Sent struct {
 	Way      []TraceLine
 }
 
-// connectAndReport opens a connection by calling the function do, and returns the result. If Options.Sent is set and
-// the backend is the simulator, it also traces the connection, and passes the result and the trace to Options.Sent.
+// connectAndReport opens a connection by calling the function connect, and returns the result. If Options.Sent is set
+// and the backend is the simulator, it also traces the connection, and passes the result and the trace to Options.Sent.
 func (r *Runner) connectAndReport(
-	from lang.Address, to lang.Target, f Flow, do func() (sim.Result, error),
+	from lang.Address, to lang.Target, f Flow, connect func() (sim.Result, error),
 ) (sim.Result, error) {
 	if _, simulated := r.tank.(simulator); r.opts.Sent == nil || !simulated {
-		return do()
+		return connect()
 	}
 	var res sim.Result
 	var err error
-	trace := r.tank.Traced(func() { res, err = do() })
+	trace := r.tank.Traced(func() { res, err = connect() })
 	if err == nil {
 		r.opts.Sent(r.newSent(from, to, f, res, trace))
 	}

@@ -20,8 +20,8 @@ import (
 )
 
 // newSimulator creates the default backend, which is a simulated world. Unless Options.NoInvariants is set, it also
-// creates an invariant checker. That checker passes the violations that occur during a step to the callback found.
-func (r *Runner) newSimulator(o lang.Options, found func([]check.Result)) (Tank, error) {
+// creates an invariant checker. That checker calls onViolation with the violations that occur during a step.
+func (r *Runner) newSimulator(o lang.Options, onViolation func([]check.Result)) (Tank, error) {
 	w, err := sim.New(worldOptions(o, r.opts))
 	if err != nil {
 		return nil, err
@@ -30,7 +30,7 @@ func (r *Runner) newSimulator(o lang.Options, found func([]check.Result)) (Tank,
 	if !r.opts.NoInvariants {
 		c = rules.New(w, cmp.Or(r.opts.Judge, &invariant.Judge{}))
 		c.Connections.Thorough = r.opts.CheckProbes
-		w.AfterEffect = func() { found(c.AtStep()) }
+		w.AfterEffect = func() { onViolation(c.AtStep()) }
 	}
 	if r.opts.Hook != nil {
 		r.opts.Hook(w)
@@ -251,8 +251,8 @@ func (s simulator) Traced(do func()) []TraceLine {
 	return out
 }
 
-// owner returns the Kubernetes object that owns the OpenFlow flow that the trace step t shows. It returns "" if the
-// trace step did not happen on a node.
+// owner describes what the OpenFlow flow in the trace step t is for, such as "Pod default/web". It returns "" if the
+// trace step did not happen on a node, or if the node's agent does not know the flow.
 func (s simulator) owner(t packet.TraceStep) string {
 	if n := s.World.Node(t.Node); n != nil {
 		return n.Owner(t.Cookie)

@@ -10,7 +10,8 @@ import (
 	"towtank/sim/effects"
 )
 
-// Sweep is the result of one run of KillSweep, in which one agent or the controller was killed at one of its writes.
+// Sweep is the result of one of the scenario runs that KillSweep makes. In that run, one agent or the controller was
+// killed at one of its writes.
 type Sweep struct {
 	Node     string
 	Position int // number of effects (writes) of the node's agent before the kill
@@ -19,13 +20,13 @@ type Sweep struct {
 }
 
 // KillSweep checks that the agents and the controller recover from a crash at any write. It first runs the file without
-// faults. It then repeats the run twice for each write of each process, and kills the process just before or just after
-// that write. The process restarts a second later. If the argument every is N > 1, only every N-th write is tried.
+// kills. It then repeats the run twice for each write of each process, and kills the process just before or just after
+// that write. The process restarts a second later. If stride is N > 1, only every N-th write is tried.
 //
-// In each run, all expectations must still pass. The nodes' final state must also equal their state in the first run,
-// apart from identifiers that are assigned by chance. KillSweep passes the result of each run to the function report,
-// and returns the number of runs with a kill.
-func KillSweep(file *lang.File, seed uint64, every int, report func(Sweep)) (runs int, err error) {
+// KillSweep passes the result of each run with a kill to the function report, and returns the number of these runs. A
+// result lists as problems the failed expectations and invariants, and the differences between the nodes' final state
+// and their state in the first run. Identifiers that are assigned by chance are not compared.
+func KillSweep(file *lang.File, seed uint64, stride int, report func(Sweep)) (runs int, err error) {
 	base, err := sweepRun(file, seed, "", 0, "")
 	if err != nil {
 		return 0, err
@@ -34,7 +35,7 @@ func KillSweep(file *lang.File, seed uint64, every int, report func(Sweep)) (run
 		return 0, fmt.Errorf("%s fails without a fault: %s", file.Name, strings.Join(base.failures, "; "))
 	}
 	for _, node := range base.nodes {
-		for pos := 0; pos < base.effectCounts[node]; pos += max(every, 1) {
+		for pos := 0; pos < base.effectCounts[node]; pos += max(stride, 1) {
 			for _, mode := range []effects.Mode{effects.Die, effects.DieAfter} {
 				run, err := sweepRun(file, seed, node, pos, mode)
 				if err != nil {

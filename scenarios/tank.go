@@ -12,14 +12,15 @@ import (
 	"towtank/sim/kube"
 )
 
-// Tank is a backend that runs the steps of a scenario: the simulator, or real nodes. The Runner treats an error from a
-// Tank as an invalid step (exit status 2), unless the error wraps ErrTank.
+// Tank is a backend that runs the steps of a scenario: the simulator, or real nodes. If the backend itself fails, it
+// must return an error that wraps ErrTank. The Runner treats most other errors as a mistake in the scenario (exit
+// status 2).
 type Tank interface {
 	// API calls f with exclusive access to the Kubernetes API.
 	API(f func(k *kube.Cluster))
-	// Do runs a step of one of the types in ForTank, and returns its output, such as the output of a host command. The
-	// Runner has already resolved references such as owner/IP and backend/NAME to plain names. If a CNI call fails, the
-	// error is a *boundary.CNIError.
+	// Do runs a step that the Runner does not implement itself (see ForTank), and returns the step's output, such as
+	// the output of a host command. The Runner has already resolved references such as owner/IP and backend/NAME to
+	// plain names. If a CNI call fails, the error is a *boundary.CNIError.
 	Do(st lang.Step) (text string, err error)
 
 	// Nodes and Externals return the nodes and the external hosts, in the order in which the file declares them.
@@ -33,24 +34,25 @@ type Tank interface {
 	// Probe opens a connection, and closes it again. Open leaves the connection open.
 	Probe(f Flow) (sim.Result, error)
 	Open(f Flow) (Conn, error)
-	// Stream starts to send a packet at each interval. If one is set, all packets use a single connection. Otherwise
-	// each packet opens a new connection, from the sender's location at that time.
-	Stream(name string, f Flow, every time.Duration, one bool) Stream
+	// Stream starts to send a packet at each interval. If singleConn is true, all packets use a single connection. If
+	// it is false, each packet opens a new connection, from the sender's location at that time.
+	Stream(name string, f Flow, every time.Duration, singleConn bool) Stream
 	// Inject sends one raw packet with the given header fields.
 	Inject(from Machine, fields []sim.Field) (sim.Injected, error)
-	// Traced calls do, and returns the trace of the packets that do sends.
-	Traced(do func()) []TraceLine
+	// Traced calls sendPackets, and returns the trace of the packets that this function sends.
+	Traced(sendPackets func()) []TraceLine
 
-	// Objects returns, as text, the datapath objects on node that belong to the units that match accepts.
-	Objects(node string, match func(unit string) bool) ([]string, error)
-	// Writes returns the writes of the node's agent since the last mark step. match filters them by their units; nil
-	// selects all writes.
-	Writes(node string, match func(units []string) bool) (Writes, error)
-	// Dump returns the state of node as text. what is "switch", "host" or "store", or "" for all three.
-	Dump(node, what string) (string, error)
-	// Service asks the agent of node to describe a Service, and the endpoints that client would reach. of is the name
-	// or an address of the Service. An invalid client stands for a Pod on that node.
-	Service(node, of string, client netip.Addr) (inspect.Service, error)
+	// Objects returns, as text, the node's datapath objects in the units for which matchUnit returns true. A unit is a
+	// group of flows, routes and rules that an agent installs together.
+	Objects(node string, matchUnit func(unit string) bool) ([]string, error)
+	// Writes returns the writes of the node's agent since the last mark step. matchUnits filters the writes by their
+	// units; nil selects all writes.
+	Writes(node string, matchUnits func(units []string) bool) (Writes, error)
+	// Dump returns the state of the node as text. The section is "switch", "host" or "store", or "" for all three.
+	Dump(node, section string) (string, error)
+	// Service asks the node's agent to describe the Service that nameOrAddr identifies, and the endpoints that the
+	// given client would reach. The zero client address stands for a Pod on that node.
+	Service(node, nameOrAddr string, client netip.Addr) (inspect.Service, error)
 	// Invariants returns the checks that the Runner calls after every settle, and at the end of the file.
 	Invariants() Invariants
 
@@ -78,8 +80,8 @@ type Report struct {
 // return only failures.
 type Invariants interface {
 	AfterSettle() []check.Result
-	// End runs the checks at the end of a file. It ends all faults. Unless keep is set, it also deletes all objects,
-	// and checks that nothing is left on the nodes.
+	// End runs the checks at the end of a file. It ends all faults, deletes the workloads and the network objects, and
+	// checks that nothing is left on the nodes. If keep is true, it skips this cleanup.
 	End(keep bool) []check.Result
 	// Clean returns the problems that make expect-clean fail on node.
 	Clean(node string) []string
@@ -144,6 +146,6 @@ type Stream interface {
 
 // Writes summarises the writes of a node's agent, for expect-writes.
 type Writes struct {
-	Count map[string]int      // keyed by seam (switch, host or api), or by packet-in
-	First map[string][]string // the first few writes of each seam, as text
+	Count map[string]int      // keyed by the destination (switch, host or api), or by packet-in
+	First map[string][]string // the first few writes to each destination, as text
 }

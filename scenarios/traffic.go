@@ -107,8 +107,10 @@ func (r *Runner) failOrAbort(s *Step, err error) error {
 const maxTraceAttempts = 16
 
 // traceFailure stores a packet trace of a failed connection in the step s. It opens up to maxTraceAttempts new
-// connections for the flow f, until one reproduces the failed result. If none does, it notes in s.Detail that the trace
-// may differ. It then also retries with the failed connection's source port, if that port is known.
+// connections for the flow f, until one reproduces the failed result.
+//
+// If none does, it tries once more with the failed connection's source port, and notes the result in s.Detail. If that
+// port is unknown, it only notes that the trace shows a different result.
 func (r *Runner) traceFailure(s *Step, f Flow, failed sim.Result) {
 	want := gotOf([]sim.Result{failed})
 	for range maxTraceAttempts {
@@ -242,16 +244,16 @@ func (r *Runner) checkResults(s *Step, e *lang.Expect, results []sim.Result) int
 	return last
 }
 
-// checkBackendSet fails the step s unless the servers that answered are exactly the set in want. It returns the index
-// of the first result from a server outside that set, or the last index if there is no such result.
-func (r *Runner) checkBackendSet(s *Step, want []lang.Endpoint, results []sim.Result) int {
+// checkBackendSet fails the step s unless the servers that answered are exactly the set wantBackends. It returns the
+// index of the first result from a server outside that set, or the last index if there is no such result.
+func (r *Runner) checkBackendSet(s *Step, wantBackends []lang.Endpoint, results []sim.Result) int {
 	for i, res := range results {
-		if !slices.ContainsFunc(want, func(w lang.Endpoint) bool { return r.isBackend(w, res) }) {
+		if !slices.ContainsFunc(wantBackends, func(w lang.Endpoint) bool { return r.isBackend(w, res) }) {
 			s.fail("%s:%d answered, which is not in the set", res.Backend, res.Port)
 			return i
 		}
 	}
-	for _, w := range want {
+	for _, w := range wantBackends {
 		if !slices.ContainsFunc(results, func(res sim.Result) bool { return r.isBackend(w, res) }) {
 			s.fail("%s never answered in %d connections", w, len(results))
 			break
@@ -334,9 +336,9 @@ func (r *Runner) compareSameAs(e *lang.SameAs, res sim.Result) string {
 // compareField checks one expectation m of the form KEY=A|B or KEY!=A|B. It returns a description of the mismatch, or
 // "" if there is none. If no packet arrived, the form with = fails, and the form with != passes.
 //
-// The argument "name" is the KEY. The function "is" reports whether a listed value equals the observed value, and "got"
-// is the observed value as text.
-func compareField[T fmt.Stringer](m *lang.Match[T], arrived bool, name string, is func(T) bool, got string) string {
+// isSame reports whether a listed value, such as A, equals the observed value. The description names the given key, and
+// shows the observed value as the given text.
+func compareField[T fmt.Stringer](m *lang.Match[T], arrived bool, key string, isSame func(T) bool, text string) string {
 	if m == nil {
 		return ""
 	}
@@ -344,14 +346,14 @@ func compareField[T fmt.Stringer](m *lang.Match[T], arrived bool, name string, i
 		if m.Not {
 			return ""
 		}
-		return fmt.Sprintf("want %s=%s, but nothing arrived", name, m)
+		return fmt.Sprintf("want %s=%s, but nothing arrived", key, m)
 	}
-	found := slices.ContainsFunc(m.Of, is)
+	found := slices.ContainsFunc(m.Of, isSame)
 	switch {
 	case !m.Not && !found:
-		return fmt.Sprintf("want %s=%s, got %s", name, m, got)
+		return fmt.Sprintf("want %s=%s, got %s", key, m, text)
 	case m.Not && found:
-		return fmt.Sprintf("want %s!=%s, got %s", name, m, got)
+		return fmt.Sprintf("want %s!=%s, got %s", key, m, text)
 	}
 	return ""
 }
@@ -531,9 +533,9 @@ func (r *Runner) startOrStopStream(st lang.Step, s *Step) error {
 	return nil
 }
 
-// trackedStream is a Stream with an explanation for its packet loss. When the stream first loses a packet, the Runner
-// tries another connection to the same target. If that connection fails too, its result and trace are stored in the
-// field loss.
+// trackedStream is a Stream with an explanation for its packet loss. When a stream in the simulator first loses a
+// packet, the Runner tries another connection to the same target. If that connection fails too, its result and trace
+// are stored in the field loss.
 type trackedStream struct {
 	Stream
 	loss Sent

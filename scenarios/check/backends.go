@@ -53,23 +53,27 @@ func (c *Common) AfterSettle() []Result {
 // injected faults. All nodes must then be up to date with the API objects.
 func (c *Common) Quiet() bool { return invariant.Quiet(c.Cluster) }
 
-// Orphaned checks that the unit named u belongs to an existing Kubernetes object. A unit is a group of flows, routes
-// and rules that an agent installs together. Orphaned returns "" if the object exists, and otherwise a description of
-// the problem.
+// Orphaned checks that the named unit belongs to an existing Kubernetes object. A unit is a group of flows, routes and
+// rules that an agent installs together. Orphaned returns "" if the object exists, or if the unit needs no object. In
+// all other cases, it describes the problem.
 //
-// If the unit is for a Pod sandbox, the second argument is the sandbox's Pod, or "" if the agent does not know the Pod.
-func (c *Common) Orphaned(u, pod string) string {
-	return node.Owners{Cluster: c.Cluster}.Orphaned(u, pod)
+// If the unit is for a Pod sandbox, podKey must be the Pod's namespace/name, or "" if the agent does not know the Pod.
+func (c *Common) Orphaned(unitName, podKey string) string {
+	return node.Owners{Cluster: c.Cluster}.Orphaned(unitName, podKey)
 }
 
-// Targets lists the destinations to probe: every port of every Service on each of its addresses, one unused port on
-// each of these addresses, and one unused address in each Service network in cidrs.
+// Targets lists the destinations to probe:
+//   - every port of every Service, on each address of the Service
+//   - one unused port on each of these addresses
+//   - every NodePort, on each address of the given nodes
+//   - one unused address in each of the given Service CIDRs
 func (c *Common) Targets(nodes []Host, cidrs []netip.Prefix) []Target {
 	return trials.Targets(c.Cluster, nodes, cidrs)
 }
 
 // End checks that nothing is left on the nodes at the end of a scenario file (invariant 6). It first clears all
-// injected faults and deletes all Kubernetes objects. It returns the violations. If keep is true, it does nothing.
+// injected faults, and deletes the workloads and the network objects, such as Services. It returns the violations. If
+// keep is true, it does nothing.
 func (c *Common) End(e Ender, keep bool) []Result { return node.End(c.Cluster, e, keep) }
 
 // Dial describes a new connection to a Service address, together with the outcomes that package reference predicts for
@@ -113,11 +117,11 @@ func Unroutable(a netip.Addr) bool { return invariant.Unroutable(a) }
 // BadSource checks the source addresses of a frame that a node sends onto the network (invariant 4), using only the
 // frame's contents. It returns a description of the problem, or "" if there is none.
 //
-// The function "has" reports whether the sending node may use an address as the source of tunnel packets. The function
-// isTransport reports whether any node may do so. It is needed because a node forwards tunnel packets that were sent to
-// one of its former addresses.
-func BadSource(p *packet.Packet, has, isTransport func(netip.Addr) bool) string {
-	return frames.BadSource(p, has, isTransport)
+// isOwnTransport reports whether the sending node may use an address as the source of tunnel packets. isTransport
+// reports whether any node may do so. The second function is needed because a node forwards tunnel packets that were
+// sent to one of its former addresses.
+func BadSource(p *packet.Packet, isOwnTransport, isTransport func(netip.Addr) bool) string {
+	return frames.BadSource(p, isOwnTransport, isTransport)
 }
 
 // BadFrames remembers which problems with the nodes' Ethernet frames were already reported, so that each is reported
@@ -129,18 +133,17 @@ type badFrame struct {
 	node, cause string
 }
 
-// Note returns a violation of invariant 4: the named node has sent frame p with a wrong source address. The argument
-// "why" describes the problem, as returned by BadSource. Note returns nil if that text is empty, or if the same node,
-// problem and source address were already reported.
-func (b BadFrames) Note(node, why string, p *packet.Packet) []Result {
-	return b.once(frames.SourceRule, frames.SourceFailure(node, why, p))
+// Note returns a violation of invariant 4: the named node has sent frame p with a wrong source address. The problem is
+// the text that BadSource has returned. Note returns nil if that text is empty, or if the same node, problem and source
+// address were already reported.
+func (b BadFrames) Note(node, problem string, p *packet.Packet) []Result {
+	return b.once(frames.SourceRule, frames.SourceFailure(node, problem, p))
 }
 
-// Unencrypted returns a violation of invariant 14: the named node has sent frame p in clear text. The argument "why"
-// says why the frame should have been encrypted. Unencrypted returns nil if the same node and reason were already
-// reported.
-func (b BadFrames) Unencrypted(node, why string, p *packet.Packet) []Result {
-	return b.once(frames.EncryptionRule, frames.ClearTextFailure(node, why, p))
+// Unencrypted returns a violation of invariant 14: the named node has sent frame p in clear text. The reason says why
+// the frame should have been encrypted. Unencrypted returns nil if the same node and reason were already reported.
+func (b BadFrames) Unencrypted(node, reason string, p *packet.Packet) []Result {
+	return b.once(frames.EncryptionRule, frames.ClearTextFailure(node, reason, p))
 }
 
 func (b BadFrames) once(r *invariant.Rule, f *invariant.Failure) []Result {
@@ -159,14 +162,14 @@ func Dangling(objs []datapath.Object, ports map[uint32]bool) []string {
 
 // Changes returns the difference between two lists of lines. Removed lines have the prefix "gone:", and added lines
 // "new:".
-func Changes(before, now []string) (out []string) { return node.Changes(before, now) }
+func Changes(oldLines, newLines []string) (out []string) { return node.Changes(oldLines, newLines) }
 
 // AgainstConntrack compares the connection records of a node's agent with the conntrack entries of the node's switch,
-// and returns the mismatches. The entries must be from the zones in which the switch translates Services.
+// and returns the mismatches. The caller must pass the entries of the zones in which the switch translates Services.
 //
-// Each entry needs exactly one record. Each record of a delivered connection needs an entry, if the record's time is
-// later than the parameter "newer". The dialled address is not compared if the host has translated it before the packet
+// Each entry needs exactly one record. Each record of a delivered connection needs an entry, unless the record is from
+// the cutoff time or earlier. The dialled address is not compared if the host has translated it before the packet
 // reached the switch.
-func AgainstConntrack(list []flowrecord.Record, entries []datapath.ConntrackEntry, newer time.Time) (wrong []string) {
-	return records.AgainstConntrack(list, entries, newer)
+func AgainstConntrack(list []flowrecord.Record, entries []datapath.ConntrackEntry, cutoff time.Time) (wrong []string) {
+	return records.AgainstConntrack(list, entries, cutoff)
 }

@@ -47,9 +47,11 @@ func (c *Checker) AfterSettle() []Result { return c.rules.AfterSettle() }
 // connection. Afterwards, call the returned function with the connection's result.
 func (c *Checker) Recording(f sim.Flow) func(sim.Result) { return c.rules.Recording(f) }
 
-// Awaited checks that a Pod can use an address as soon as it has received the address in a DNS answer. The arguments
-// are the world's last connection and its result. That connection must have waited for any packet that an agent delayed
-// to enforce a rule with domain names. A later check, such as AfterSettle, returns any violation.
+// Awaited checks that a Pod can use an address as soon as it has received the address in a DNS answer. A later check,
+// such as AfterSettle, returns any violation.
+//
+// Pass the simulated world's last connection and its result. Open that connection with sim.Flow.Patient set, so that it
+// waits for any packet that an agent delays to enforce a rule with domain names.
 func (c *Checker) Awaited(f sim.Flow, r sim.Result) { c.rules.Awaited(f, r) }
 
 // Probed checks the world's last connection f and its result r, and returns the violations. It compares the result with
@@ -60,9 +62,9 @@ func (c *Checker) Probed(f sim.Flow, r sim.Result) []Result { return c.rules.Pro
 // state, and every object on it belongs to an existing Service, Egress, Pod or Node, or to the node itself.
 func (c *Checker) Clean(n *sim.Node) []string { return node.Clean(c.Cluster, n) }
 
-// End clears all injected faults, deletes all Kubernetes objects, and checks that nothing is left on the nodes
-// (invariant 6). It returns the violations. If keep is true, it only returns earlier violations that were not returned
-// yet.
+// End clears all injected faults, and deletes the workloads and the network objects, such as Services. It then checks
+// that nothing is left on the nodes (invariant 6), and returns the violations. If keep is true, it only returns earlier
+// violations that were not returned yet.
 func (c *Checker) End(keep bool) []Result { return c.rules.End(keep) }
 
 // EndFaults implements Ender. It clears all injected faults, starts everything that is stopped, and lets gossip

@@ -13,7 +13,7 @@ import (
 // AddressKind identifies the form of an address expression, such as an IP literal, a Pod or a Service.
 type AddressKind int
 
-// The kinds of addresses.
+// The values of AddressKind. Each comment shows how a scenario writes that kind of address.
 const (
 	AddrIP       AddressKind = iota + 1 // an IP literal
 	AddrExternal                        // NAME: an external host
@@ -22,13 +22,12 @@ const (
 	AddrBackend                         // backend/NAME: the Pod that answered NAME
 	AddrGateway                         // gateway/N: the gateway of the node's Pod network
 	AddrService                         // svc/NS/NAME: the cluster IP
-	AddrLB                              // lb/NS/NAME: the first load-balancer ingress IP
+	AddrLB                              // lb/NS/NAME: the Service's load balancer ingress IPs
 	AddrNodePort                        // nodeport/N/NS/NAME: the node's transport address and the Service's node port
-	AddrEgress                          // egress/NAME: status.egressIP
+	AddrEgress                          // egress/NAME: the Egress IPs in the Egress's status
 )
 
-// Address is an address expression, such as svc/default/web. The runner resolves it to an IP address when the step
-// runs.
+// Address is an address expression, such as svc/default/web. The runner resolves it to IP addresses when the step runs.
 type Address struct {
 	Kind AddressKind
 	// IP is set for AddrIP.
@@ -60,11 +59,11 @@ func (a Address) IsService() bool {
 // String returns the address as a scenario writes it, without a port.
 func (a Address) String() string { return a.text(false) }
 
-// text formats the address in scenario syntax. If port is true, it puts an IPv6 address in brackets, so that :PORT can
-// follow.
-func (a Address) text(port bool) string {
+// text formats the address in scenario syntax. If beforePort is true, it puts an IPv6 address in brackets, so that
+// :PORT can follow.
+func (a Address) text(beforePort bool) string {
 	ip := func(ip netip.Addr) string {
-		if port && ip.Is6() {
+		if beforePort && ip.Is6() {
 			return "[" + ip.String() + "]"
 		}
 		return ip.String()

@@ -70,11 +70,11 @@ func (a *args) failf(format string, v ...any) {
 func (a *args) hasMore() bool { return a.pos < len(a.words) }
 
 // next consumes and returns the next word of the command. At the end of the line, it returns false and records the
-// error "<what> is missing". That error is omitted if there is already another one.
-func (a *args) next(what string) (string, bool) {
+// error "<argName> is missing". That error is omitted if the command already has an error.
+func (a *args) next(argName string) (string, bool) {
 	if !a.hasMore() {
 		if len(a.errs) == 0 { // otherwise the earlier error may be the cause
-			a.failf("%s is missing; usage: %s", what, a.command.usage)
+			a.failf("%s is missing; usage: %s", argName, a.command.usage)
 		}
 		return "", false
 	}
@@ -100,11 +100,11 @@ func (a *args) read(p *part, op, word string) {
 // usageError marks an error whose message should be followed by the command's usage.
 type usageError struct{ error }
 
-// require records the error "<what> is missing" if the condition is false. It records nothing after an earlier error,
+// require records the error "<argName> is missing" if isPresent is false. It records nothing after an earlier error,
 // which may be the cause.
-func (a *args) require(given bool, what string) {
-	if !given && len(a.errs) == 0 {
-		a.failf("%s is missing; usage: %s", what, a.command.usage)
+func (a *args) require(isPresent bool, argName string) {
+	if !isPresent && len(a.errs) == 0 {
+		a.failf("%s is missing; usage: %s", argName, a.command.usage)
 	}
 }
 

@@ -259,16 +259,16 @@ func (c *checker) declareNamespacesIn(manifest []byte) {
 	}
 }
 
-// failUnknown records the error that no earlier line declares the given name. The message lists up to 20 known names.
-// The first argument is the kind of name, such as "node".
-func (v *nameVisitor) failUnknown(what, name string, known map[string]bool) {
-	names := slices.Sorted(maps.Keys(known))
+// failUnknown records the error that no earlier line declares the given name. The kind says what the name is for, such
+// as "node". The message lists up to 20 of the knownNames.
+func (v *nameVisitor) failUnknown(kind, name string, knownNames map[string]bool) {
+	names := slices.Sorted(maps.Keys(knownNames))
 	if len(names) == 0 {
-		v.failf("unknown %s %q; none is declared before this line%s", what, name, variableHint(name))
+		v.failf("unknown %s %q; none is declared before this line%s", kind, name, variableHint(name))
 		return
 	}
 	allowed := strings.Join(names[:min(len(names), 20)], ", ")
-	v.failf("unknown %s %q%s allowed: %s%s", what, name, hint(name, names), allowed, variableHint(name))
+	v.failf("unknown %s %q%s allowed: %s%s", kind, name, hint(name, names), allowed, variableHint(name))
 }
 
 // node checks that the node n has been declared. It accepts keywords such as controller, because the parser permits

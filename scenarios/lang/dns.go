@@ -59,7 +59,7 @@ func (s DNS) syntax(x *syntax) Step {
 	return s
 }
 
-// Lookup sends a DNS query for Name from a client to a resolver.
+// Lookup is the step that sends a DNS query for Name from a client to a resolver.
 type Lookup struct {
 	From Address
 	Name string

@@ -2,7 +2,8 @@ package lang
 
 import "fmt"
 
-// Encryption changes a node's encryption setting. The change takes effect when the node's agent next starts.
+// Encryption is the step that changes a node's encryption setting. The change takes effect when the node's agent next
+// starts.
 type Encryption struct {
 	// Node may also be AllNodes.
 	Node NodeRef
@@ -18,8 +19,8 @@ func (s Encryption) syntax(x *syntax) Step {
 	return s
 }
 
-// Forge sends an unencrypted tunnel packet from an external host to a Pod's node. The packet contains a datagram for
-// the Pod.
+// Forge is the step that sends an unencrypted tunnel packet from an external host to a Pod's node. The packet contains
+// a datagram for the Pod.
 type Forge struct {
 	From Address // an external host
 	Pod  PodRef

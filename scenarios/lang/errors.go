@@ -21,8 +21,8 @@ func (e Error) Error() string {
 	return fmt.Sprintf("%s:%d: %s", e.File, e.Line, e.Text)
 }
 
-// Errors lists the mistakes in a scenario file, sorted by line. If there are more than MaxErrors, the list is cut
-// there, and a final entry says how many were omitted.
+// Errors lists the mistakes in a scenario file, sorted by line. It holds at most MaxErrors mistakes. If the file has
+// more, a final entry says how many were omitted.
 type Errors []Error
 
 // Error returns one line for each mistake.

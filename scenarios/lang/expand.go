@@ -141,19 +141,19 @@ func formatBindings(vars []Binding) string {
 	return s
 }
 
-// filterBackends narrows the list of backends in the first argument by a line's prefixes. It keeps the backends that
-// match the list "only" ([NAME]) and do not match the list "except" ([!NAME]). An empty "only" list matches every
-// backend. A nil list of backends, as argument or result, means all backends.
-func filterBackends(on, only, except []string) []string {
-	if len(only)+len(except) == 0 {
-		return on
+// filterBackends returns those of the given backends that a line's prefixes allow. It keeps the backends that match
+// onlyNames (the prefixes [NAME]) and do not match exceptNames (the prefixes [!NAME]). If onlyNames is empty, every
+// backend matches it. A nil list of backends, as argument or result, means all backends.
+func filterBackends(backends, onlyNames, exceptNames []string) []string {
+	if len(onlyNames)+len(exceptNames) == 0 {
+		return backends
 	}
-	if on == nil {
-		on = prefixBackends
+	if backends == nil {
+		backends = prefixBackends
 	}
 	out := []string{}
-	for _, b := range on {
-		if (len(only) == 0 || includes(only, b)) && !includes(except, b) {
+	for _, b := range backends {
+		if (len(onlyNames) == 0 || includes(onlyNames, b)) && !includes(exceptNames, b) {
 			out = append(out, b)
 		}
 	}

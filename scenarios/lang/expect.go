@@ -10,7 +10,7 @@ import (
 // Verdict is the result of sending a packet or opening a connection.
 type Verdict string
 
-// The verdicts.
+// The verdicts that a scenario can expect for a packet or connection.
 const (
 	OK     Verdict = "ok"     // answered end to end
 	Drop   Verdict = "drop"   // there was no answer
@@ -289,7 +289,7 @@ type StreamExpect struct {
 	Arrived *Bound
 }
 
-// maxCount is the upper limit for counts in a scenario, such as count=N.
+// maxCount is the upper limit for most counts in a scenario, such as the option count=N.
 const maxCount = 1_000_000
 
 // parseBound parses the value s of KEY=N or KEY<=N, where op is the operator. KEY=<=N means the same as KEY<=N.

@@ -25,7 +25,7 @@ func (s Agent) syntax(x *syntax) Step {
 	return s
 }
 
-// OVS stops and starts ovs-vswitchd.
+// OVS is the step that kills, starts or restarts ovs-vswitchd on a node.
 type OVS struct {
 	Node NodeRef
 	Op   string
@@ -40,7 +40,7 @@ func (s OVS) syntax(x *syntax) Step {
 	return s
 }
 
-// NodeDown powers off a node.
+// NodeDown is the step that powers off a node. With Silent, it only kills the node's agent.
 type NodeDown struct {
 	Node NodeRef
 	// Silent kills only the agent. The kernel keeps its addresses and flows, and answers ARP.
@@ -56,7 +56,7 @@ func (s NodeDown) syntax(x *syntax) Step {
 	return s
 }
 
-// NodeUp boots a node.
+// NodeUp is the step that boots a node.
 type NodeUp struct {
 	Node NodeRef
 	// IPs are the node's new transport addresses. If it is empty, the node keeps its addresses.
@@ -72,7 +72,7 @@ func (s NodeUp) syntax(x *syntax) Step {
 	return s
 }
 
-// Partition splits the network into groups that cannot reach each other.
+// Partition is the step that splits the network into groups of machines that cannot reach each other.
 type Partition struct {
 	// Groups cannot reach each other. Their members are nodes, external hosts and API; AllNodes stands for all others.
 	Groups [][]NodeRef
@@ -111,7 +111,7 @@ func (s Heal) syntax(x *syntax) Step {
 	return s
 }
 
-// Loss drops a percentage of the packets between two machines.
+// Loss is the step that makes the network drop a percentage of the packets between two machines.
 type Loss struct {
 	A, B NodeRef
 	// Percent of the packets, 0 to 100.
@@ -132,7 +132,7 @@ func (s Loss) syntax(x *syntax) Step {
 	return s
 }
 
-// Clock skews the wall clock of a node.
+// Clock is the step that skews the wall clock of a node.
 type Clock struct {
 	Node NodeRef
 	// Skew is added to the node's wall clock; it may be negative.
@@ -148,7 +148,8 @@ func (s Clock) syntax(x *syntax) Step {
 	return s
 }
 
-// Watch delays or loses the events that an agent gets from the API server.
+// Watch is the step that delays or loses the watch events that an agent gets from the API server. With the operation
+// "release", it resumes their delivery.
 type Watch struct {
 	// Node may also be Controller or AllNodes.
 	Node NodeRef
@@ -199,8 +200,8 @@ var effects = []string{
 	"api-get", "announce", "dump-conntrack", "any",
 }
 
-// Fail injects failures into an agent's operations on its node or on the API server. With Clear, it removes the
-// injected faults instead.
+// Fail is the step that injects failures into an agent's operations on its node or on the API server. With Clear, it
+// removes the injected faults instead.
 type Fail struct {
 	// Node may also be Controller or AllNodes.
 	Node  NodeRef
@@ -240,7 +241,8 @@ func (s Fail) syntax(x *syntax) Step {
 	return s
 }
 
-// Host runs a command, such as ip or iptables, on a node or in a Pod. Exactly one of Node and Pod is set.
+// Host is the step that runs a command, such as ip or iptables, on a node or in a Pod. Exactly one of Node and Pod is
+// set.
 type Host struct {
 	Node NodeRef
 	Pod  PodRef
@@ -280,7 +282,7 @@ func (s Host) syntax(x *syntax) Step {
 	return s
 }
 
-// HostAddress adds or deletes an address of a node's uplink.
+// HostAddress is the step that adds or deletes an IP address of a node's uplink interface.
 type HostAddress struct {
 	Node NodeRef
 	// Op is add or del.

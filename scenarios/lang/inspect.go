@@ -38,7 +38,7 @@ type FieldMatch struct {
 	Of []string
 }
 
-// ExpectStatus checks fields of Kubernetes objects.
+// ExpectStatus is the step that checks fields of Kubernetes objects.
 type ExpectStatus struct {
 	// Object names the object; the name * stands for all objects of the kind.
 	Object ObjectRef
@@ -79,7 +79,7 @@ func fieldMatches(v *[]FieldMatch) part {
 	}
 }
 
-// ExpectEvent checks that a Kubernetes Event was recorded.
+// ExpectEvent is the step that checks that a Kubernetes Event was recorded.
 type ExpectEvent struct {
 	Object ObjectRef
 	Reason string
@@ -157,7 +157,7 @@ func (s ExpectWrites) syntax(x *syntax) Step {
 	return s
 }
 
-// ExpectClean checks that a node has its agent's desired state, and no leftovers.
+// ExpectClean is the step that checks that a node has its agent's desired state, and no leftovers.
 type ExpectClean struct {
 	// Node may also be AllNodes.
 	Node NodeRef
@@ -171,7 +171,8 @@ func (s ExpectClean) syntax(x *syntax) Step {
 	return s
 }
 
-// ExpectObjects checks how many flows, routes and rules a node has for the Kubernetes object Unit.
+// ExpectObjects is the step that checks how many flows, routes and rules a node has for one Kubernetes object. The
+// field Unit names that object.
 type ExpectObjects struct {
 	Node  NodeRef
 	Unit  ObjectRef
@@ -206,7 +207,7 @@ func (s ExpectDump) syntax(x *syntax) Step {
 	return s
 }
 
-// Trace prints the path of a packet.
+// Trace is the step that sends a packet and prints its path.
 type Trace struct {
 	From Address
 	To   Target
@@ -222,7 +223,7 @@ func (s Trace) syntax(x *syntax) Step {
 	return s
 }
 
-// Dump prints the state of a node.
+// Dump is the step that prints the state of a node.
 type Dump struct {
 	Node NodeRef
 	// What is switch, host or store; empty: all.
@@ -238,7 +239,7 @@ func (s Dump) syntax(x *syntax) Step {
 	return s
 }
 
-// Get prints API objects, like kubectl get.
+// Get is the step that prints API objects, like kubectl get.
 type Get struct {
 	// Object selects the objects; an empty name selects all objects of the kind. With On, a Service can also be given
 	// as ADDRESS:PORT/PROTOCOL.
@@ -281,7 +282,8 @@ func serviceAddress(name part, v *ObjectRef) part {
 	return name
 }
 
-// Keep disables the cleanup at the end of the file, which otherwise deletes all objects.
+// Keep is the step that disables the cleanup at the end of the scenario file. That cleanup deletes the workloads and
+// the network objects, and checks that nothing is left on the nodes.
 type Keep struct{}
 
 func (s Keep) String() string { return text(s) }

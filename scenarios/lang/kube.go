@@ -79,7 +79,7 @@ func (s Namespace) syntax(x *syntax) Step {
 	return s
 }
 
-// Pod creates a Pod and starts it.
+// Pod is the step that creates a Kubernetes Pod and, by default, starts it.
 type Pod struct {
 	Namespace, Name string
 	Node            NodeRef
@@ -134,7 +134,7 @@ func (s PodStop) syntax(x *syntax) Step {
 	return s
 }
 
-// PodDelete stops a Pod and deletes it.
+// PodDelete is the step that stops a Pod and deletes the Pod object.
 type PodDelete struct{ Pod PodRef }
 
 func (s PodDelete) String() string { return text(s) }
@@ -145,7 +145,7 @@ func (s PodDelete) syntax(x *syntax) Step {
 	return s
 }
 
-// PodReady sets the readiness of a Pod.
+// PodReady is the step that sets the readiness of a Pod.
 type PodReady struct {
 	Pod   PodRef
 	Ready bool
@@ -159,7 +159,7 @@ func (s PodReady) syntax(x *syntax) Step {
 	return s
 }
 
-// PodTerminate begins the deletion of a Pod.
+// PodTerminate is the step that marks a Pod as terminating.
 type PodTerminate struct {
 	Pod PodRef
 	// NotServing stands for serving=false: the Pod does not serve any more while it terminates.
@@ -175,7 +175,7 @@ func (s PodTerminate) syntax(x *syntax) Step {
 	return s
 }
 
-// CNI is one call of the CNI plugin.
+// CNI is the step that makes one direct call to the CNI plugin of a node.
 type CNI struct {
 	// Op is add, del, check, gc or status.
 	Op string
@@ -268,7 +268,7 @@ func checkIfName(s string) error {
 	return nil
 }
 
-// Endpoints creates Count responding endpoints for a Service that has no selector.
+// Endpoints is the step that creates Count responding endpoints for a Service that has no selector.
 type Endpoints struct {
 	Namespace, Service string
 	Count              int
@@ -276,7 +276,7 @@ type Endpoints struct {
 	Nodes []NodeRef
 }
 
-// maxEndpoints bounds the endpoints of one Service.
+// maxEndpoints is the maximum number of endpoints that an endpoints step can create.
 const maxEndpoints = 10_000
 
 func (s Endpoints) String() string { return text(s) }

@@ -37,7 +37,7 @@ const maxTotalNodes = 1_000
 // Limits of a scenario file.
 //
 // MaxNodes follows from the default addresses: the k-th node has 172.18.0.(10+k), and the k-th external host has
-// 172.18.0.(100+k). It limits only backends other than the simulator. In the simulator, a file may have 1,000 nodes.
+// 172.18.0.(100+k). MaxNodes does not apply to the simulator, where a file may have 1,000 nodes.
 const (
 	MaxSteps     = 100_000 // after loops are unrolled
 	MaxLoopDepth = 2

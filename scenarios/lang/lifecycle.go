@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// NodeJoin adds a node to a running cluster.
+// NodeJoin is the step that adds a node to a running cluster.
 type NodeJoin struct {
 	Name string
-	// IPs and PodCIDRs are the node's addresses and Pod CIDRs. Missing values are the next ones in the address plan.
+	// IPs and PodCIDRs are the node's addresses and Pod CIDRs. The backend assigns defaults for missing values.
 	IPs      []netip.Addr
 	PodCIDRs []netip.Prefix
 	// Labels are the initial labels of the Node object.
@@ -38,7 +38,7 @@ func parsePodCIDRs(w string) ([]netip.Prefix, error) {
 	return list, err
 }
 
-// NodeDrain cordons a node and evicts its Pods.
+// NodeDrain is the step that cordons a node and evicts its Pods, except for those of DaemonSets.
 type NodeDrain struct{ Node NodeRef }
 
 func (s NodeDrain) String() string { return text(s) }
@@ -49,7 +49,7 @@ func (s NodeDrain) syntax(x *syntax) Step {
 	return s
 }
 
-// NodeShutdown shuts a node down gracefully.
+// NodeShutdown is the step that shuts a node down gracefully.
 type NodeShutdown struct{ Node NodeRef }
 
 func (s NodeShutdown) String() string { return text(s) }
@@ -60,7 +60,7 @@ func (s NodeShutdown) syntax(x *syntax) Step {
 	return s
 }
 
-// NodeRemove permanently removes a node's machine from the cluster.
+// NodeRemove is the step that permanently removes a node's machine from the cluster.
 type NodeRemove struct {
 	Node NodeRef
 	// DeleteAfter is how long its Node and Pods stay in the API.
@@ -95,7 +95,7 @@ func (s NodeChange) syntax(x *syntax) Step {
 	return s
 }
 
-// APIBackup takes a backup of the API server's data.
+// APIBackup is the step that takes a backup of the API server's data.
 type APIBackup struct{}
 
 func (s APIBackup) String() string { return text(s) }
@@ -105,7 +105,7 @@ func (s APIBackup) syntax(x *syntax) Step {
 	return s
 }
 
-// APIRestore restores the API server from the last backup.
+// APIRestore is the step that restores the API server from the last backup.
 type APIRestore struct{}
 
 func (s APIRestore) String() string { return text(s) }
@@ -115,7 +115,7 @@ func (s APIRestore) syntax(x *syntax) Step {
 	return s
 }
 
-// NamespaceTerminate begins the deletion of a Namespace.
+// NamespaceTerminate is the step that begins the deletion of a Namespace.
 type NamespaceTerminate struct{ Name string }
 
 func (s NamespaceTerminate) String() string { return text(s) }
@@ -126,7 +126,7 @@ func (s NamespaceTerminate) syntax(x *syntax) Step {
 	return s
 }
 
-// ConntrackFill fills a node's conntrack table with idle connections of other software.
+// ConntrackFill is the step that fills a node's conntrack table with idle connections of other software.
 type ConntrackFill struct {
 	Node NodeRef
 	// Count is the number of entries. It replaces the count of any earlier conntrack-fill on the node.

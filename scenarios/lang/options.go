@@ -212,10 +212,10 @@ func (o *Options) set(s Setting) error {
 	return parts[i].read("=", s.Value)
 }
 
-// Option sets options of the cluster and its agents.
+// Option is the step that sets options of the cluster and its agents.
 type Option struct{ Settings []Setting }
 
-// Setting is one KEY=VALUE; see Options for the keys.
+// Setting is one KEY=VALUE pair of an option step, such as ip=dual. The type Options describes what can be set.
 type Setting = KeyValue
 
 func (s Option) String() string { return text(s) }

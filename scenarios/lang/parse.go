@@ -75,9 +75,9 @@ func (p *parser) failf(number int, format string, v ...any) {
 	p.errors.add(p.name, number, format, v...)
 }
 
-// block parses the lines up to the closing brace of the given loop, or to the end of the file if the loop is nil. The
-// second argument is the line number at which the loop was opened. vars names the variables of all enclosing loops.
-func (p *parser) block(loop *Loop, opened int, vars ...string) []Line {
+// block parses the lines up to the closing brace of the given loop, or to the end of the file if the loop is nil.
+// loopLine is the number of the loop's opening line. vars names the variables of all enclosing loops.
+func (p *parser) block(loop *Loop, loopLine int, vars ...string) []Line {
 	var out []Line
 	for p.next < len(p.lines) {
 		text := strings.Trim(p.lines[p.next], " \t")
@@ -135,7 +135,7 @@ func (p *parser) block(loop *Loop, opened int, vars ...string) []Line {
 		out = append(out, line)
 	}
 	if loop != nil && !p.aborted {
-		p.failf(opened, "for %s: the closing } is missing", loop.Var)
+		p.failf(loopLine, "for %s: the closing } is missing", loop.Var)
 	}
 	return trimBlank(out)
 }

@@ -61,12 +61,11 @@ func (p part) withCheck(check func(v *nameVisitor)) part {
 	return p
 }
 
-// field describes an argument or option whose value is stored in *v. The function read parses the value, and the
-// function text formats it. A zero value counts as not set. The first two arguments are the name and the value's
-// placeholder in the usage text.
-func field[T comparable](name, value string, v *T, read func(string) (T, error), text func(T) string) part {
+// field describes a command's argument or option whose value is stored in *v. The function read parses the value, and
+// the function text formats it. A zero value counts as not set. The usage text shows an option as name=placeholder.
+func field[T comparable](name, placeholder string, v *T, read func(string) (T, error), text func(T) string) part {
 	return part{
-		name: name, value: value, ops: "=",
+		name: name, value: placeholder, ops: "=",
 		read:  func(_, word string) (err error) { *v, err = read(word); return err },
 		text:  func() string { return text(*v) },
 		isSet: func() bool { return *v != *new(T) },
@@ -128,12 +127,12 @@ func choice(name string, v *string, words ...string) part {
 }
 
 // boolChoice describes an argument or option that sets the bool *v, and is written as one of at most two words.
-// words[0] stores the value of the parameter "first" in *v, and words[1] stores the opposite value.
-func boolChoice(name string, v *bool, first bool, words ...string) part {
+// words[0] stores firstValue in *v, and words[1] stores the opposite value.
+func boolChoice(name string, v *bool, firstValue bool, words ...string) part {
 	p := field(name, strings.Join(words, "|"), v, func(w string) (bool, error) {
 		w, err := oneOf(w, words...)
-		return (w == words[0]) == first, err
-	}, func(set bool) string { return words[map[bool]int{first: 0, !first: 1}[set]] })
+		return (w == words[0]) == firstValue, err
+	}, func(set bool) string { return words[map[bool]int{firstValue: 0, !firstValue: 1}[set]] })
 	if name == "" {
 		p.name = p.value
 		p.omitNameInErrors = true
@@ -204,7 +203,7 @@ func equalOrNot(not bool) string {
 	return "="
 }
 
-// duration describes an argument or option whose value is a duration, stored in *v. The last argument is the shortest
+// duration describes an argument or option whose value is a duration, stored in *v. The parameter low is the shortest
 // duration allowed.
 func duration(name, value string, v *time.Duration, low time.Duration) part {
 	return field(name, value, v, func(w string) (time.Duration, error) { return parseDuration(w, low) }, formatDuration)
@@ -373,26 +372,26 @@ func looksMisspelled(key, option string) bool {
 }
 
 // settings wraps the given options so that parsing validates each one and appends it to *list as a key and value. The
-// list keeps the order in which the options are written. If the first argument is not empty, the command's usage shows
-// that text instead of the individual options.
-func settings(shown string, list *[]KeyValue, known []part) []part {
+// list keeps the order in which the options are written. If usageText is not empty, the command's usage shows that text
+// instead of the individual options.
+func settings(usageText string, list *[]KeyValue, options []part) []part {
 	canonical := func(kv KeyValue) string {
-		i := slices.IndexFunc(known, func(p part) bool { return p.name == kv.Key })
-		if i < 0 || known[i].read("=", kv.Value) != nil {
+		i := slices.IndexFunc(options, func(p part) bool { return p.name == kv.Key })
+		if i < 0 || options[i].read("=", kv.Value) != nil {
 			return kv.Value // invalid, which the checks report
 		}
-		return known[i].text()
+		return options[i].text()
 	}
-	parts := slices.Clone(known)
-	for i, p := range known {
-		parts[i].hidden = shown != ""
+	parts := slices.Clone(options)
+	for i, p := range options {
+		parts[i].hidden = usageText != ""
 		parts[i].read = func(_, value string) error {
 			*list = append(*list, KeyValue{p.name, canonical(KeyValue{p.name, value})})
 			return p.read("=", value)
 		}
 		parts[i].write = func(*printer, []part) {} // parts[0] prints the whole list
 	}
-	parts[0].usageText = shown
+	parts[0].usageText = usageText
 	parts[0].hidden = false
 	parts[0].write = func(out *printer, _ []part) {
 		for _, kv := range *list {

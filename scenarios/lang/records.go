@@ -1,6 +1,6 @@
 package lang
 
-// Observe makes a node record allowed connections for a minute, as towtank observe does.
+// Observe is the step that makes a node record allowed connections for a minute, as the command towtank observe does.
 type Observe struct {
 	// Node may also be AllNodes.
 	Node NodeRef
@@ -14,7 +14,7 @@ func (s Observe) syntax(x *syntax) Step {
 	return s
 }
 
-// ExpectRecords checks the connection records that agents have collected.
+// ExpectRecords is the step that checks the connection records that agents have collected.
 type ExpectRecords struct {
 	// Node may also be AllNodes, whose records are then added up.
 	Node NodeRef

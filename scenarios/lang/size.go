@@ -23,16 +23,16 @@ func (l *Loop) longestValue() (n int) {
 }
 
 // commandBytes returns an upper bound on the bytes of text that the loops in the given lines unroll to. It does not
-// unroll them. If the bound exceeds maxBytes, it records an error and returns 0. The second argument is the length of
-// the longest value of any enclosing loop's variable.
-func (e *expander) commandBytes(lines []Line, longest int, inLoop bool) (n int64) {
+// unroll the loops. If the bound exceeds maxBytes, it records an error and returns 0. maxValueLen is the length of the
+// longest value of any enclosing loop's variable.
+func (e *expander) commandBytes(lines []Line, maxValueLen int, inLoop bool) (n int64) {
 	for i := range lines {
 		l := &lines[i]
 		if l.Step != nil && inLoop {
 			text := l.Step.String()
-			n += int64(len(text)) + int64(strings.Count(text, "$"))*int64(longest)
+			n += int64(len(text)) + int64(strings.Count(text, "$"))*int64(maxValueLen)
 		} else if l.Loop != nil {
-			n += int64(l.Loop.size()) * e.commandBytes(l.Loop.Body, max(longest, l.Loop.longestValue()), true)
+			n += int64(l.Loop.size()) * e.commandBytes(l.Loop.Body, max(maxValueLen, l.Loop.longestValue()), true)
 		}
 		if n > maxBytes {
 			e.errors.add(e.file.Name, l.Number, "with this line the commands have %d MiB when loops are unrolled, "+
@@ -78,8 +78,7 @@ func (c *checker) appliesTooMuch(instances []Instance) bool {
 }
 
 // appliedBytes estimates the size of the named manifest when the given step applies it. The estimate includes
-// substituted loop variables and expanded YAML aliases, and errs on the large side. The map caches the measurements by
-// file name.
+// substituted loop variables and expanded YAML aliases. The map sizes caches the measurements by file name.
 func (c *checker) appliedBytes(in *Instance, name string, sizes map[string]*fileSize) int64 {
 	var data []byte
 	size := sizes[name]

@@ -60,12 +60,12 @@ func (x *syntax) arg(parts ...part) {
 	}
 }
 
-// optionalArg declares a positional argument that can be omitted. The remaining parameters list words that may come
-// next in the command. Such a word is never parsed as this argument.
-func (x *syntax) optionalArg(p part, next ...string) {
+// optionalArg declares a positional argument that can be omitted. laterWords lists the keywords that may follow in the
+// command, such as "yaml". Such a keyword is never parsed as this argument.
+func (x *syntax) optionalArg(p part, laterWords ...string) {
 	switch {
 	case x.in != nil:
-		if x.in.hasMore() && !slices.Contains(next, x.peek()) {
+		if x.in.hasMore() && !slices.Contains(laterWords, x.peek()) {
 			x.arg(p)
 		}
 	case x.out != nil:
@@ -123,9 +123,9 @@ func expect[E any](x *syntax, e **E, parts func(*E) []part) {
 	}
 }
 
-// rest declares a final argument that takes the rest of the line verbatim, and is stored in *text. The first parameter
-// is the argument's name in the usage text, and the function check validates the text.
-func (x *syntax) rest(what string, text *string, check func(string) error) {
+// rest declares a final argument that takes the rest of the line verbatim, and is stored in *text. argName stands for
+// the argument in the usage text, and the function check validates the argument.
+func (x *syntax) rest(argName string, text *string, check func(string) error) {
 	switch {
 	case x.in != nil:
 		*text = x.in.rest
@@ -136,7 +136,7 @@ func (x *syntax) rest(what string, text *string, check func(string) error) {
 		x.out.raw(*text)
 	case x.about != nil:
 		x.about.restAfter = len(strings.Fields(x.usage.String()))
-		x.usage.raw(what)
+		x.usage.raw(argName)
 	}
 }
 
@@ -150,9 +150,9 @@ func (x *syntax) peek() string {
 }
 
 // isSecondForm reports whether a command that can be written in two forms uses its second form. When parsing, it
-// returns the result of detect. When printing or checking an existing step, it returns the argument "current". When
-// collecting usage text, it selects each form in turn.
-func (x *syntax) isSecondForm(detect func() bool, current bool) bool {
+// returns the result of the function detect. When printing or checking an existing step, it returns stepUsesSecond.
+// When collecting usage text, it selects each form in turn.
+func (x *syntax) isSecondForm(detect func() bool, stepUsesSecond bool) bool {
 	switch {
 	case x.in != nil:
 		return detect()
@@ -160,7 +160,7 @@ func (x *syntax) isSecondForm(detect func() bool, current bool) bool {
 		x.forms = 2
 		return x.form == 1
 	}
-	return current
+	return stepUsesSecond
 }
 
 // verb declares an argument that selects an operation, which is stored in *v. Each string in forms lists operations
@@ -183,11 +183,11 @@ func (x *syntax) failIf(wrong bool, format string, v ...any) {
 	}
 }
 
-// require records the parse error "<what> is missing" if the condition is false. It does nothing after an earlier
-// error, or if x is not parsing.
-func (x *syntax) require(given bool, what string) {
+// require records the parse error "<argName> is missing" if isPresent is false. It does nothing after an earlier error,
+// or if x is not parsing.
+func (x *syntax) require(isPresent bool, argName string) {
 	if x.in != nil {
-		x.in.require(given, what)
+		x.in.require(isPresent, argName)
 	}
 }
 

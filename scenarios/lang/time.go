@@ -2,7 +2,7 @@ package lang
 
 import "time"
 
-// Settle runs the cluster until it has no work left, and fails if that takes too long.
+// Settle is the step that runs the cluster until it has no work left. The step fails if that takes too long.
 type Settle struct {
 	// Within is the time limit. 0 means DefaultSettle.
 	Within time.Duration
@@ -19,7 +19,7 @@ func (s Settle) syntax(x *syntax) Step {
 	return s
 }
 
-// Advance runs the cluster for a fixed duration.
+// Advance is the step that runs the cluster for a fixed duration.
 type Advance struct{ Duration time.Duration }
 
 func (s Advance) String() string { return text(s) }
@@ -30,7 +30,7 @@ func (s Advance) syntax(x *syntax) Step {
 	return s
 }
 
-// StepEvents runs the next N events of the simulator.
+// StepEvents is the step that runs the next N events of the simulator.
 type StepEvents struct {
 	// N is the number of events; 0 stands for 1.
 	N int

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// BackendList limits the file to some backends: `backends NAME…`.
+// BackendList is the step that limits a scenario file to the named backends. It is written as `backends NAME…`.
 type BackendList struct{ Names []string }
 
 func (s BackendList) String() string { return text(s) }
@@ -20,7 +20,7 @@ func (s BackendList) syntax(x *syntax) Step {
 	return s
 }
 
-// Nodes creates the nodes of the cluster: `nodes NAME…`.
+// Nodes is the step that creates the nodes of the cluster. It is written as `nodes NAME…`.
 type Nodes struct{ Names []string }
 
 func (s Nodes) String() string { return text(s) }
@@ -41,10 +41,10 @@ func (s Nodes) syntax(x *syntax) Step {
 	return s
 }
 
-// External adds a host outside the cluster.
+// External is the step that adds a host outside the cluster.
 type External struct {
 	Name string
-	// IPs are the host's addresses. By default, it gets the next addresses of the address plan.
+	// IPs are the host's addresses. If the list is empty, the backend assigns default addresses.
 	IPs []netip.Addr
 	// Net is the name of the host's network. The default is the subnet of the nodes.
 	Net string
@@ -74,7 +74,7 @@ func (s External) syntax(x *syntax) Step {
 	return s
 }
 
-// Network adds a VLAN to the nodes' uplinks.
+// Network is the step that adds a VLAN to the nodes' uplinks.
 type Network struct {
 	Name string
 	CIDR netip.Prefix
@@ -91,7 +91,7 @@ func (s Network) syntax(x *syntax) Step {
 	return s
 }
 
-// KeyChange sets a label or annotation, or removes it.
+// KeyChange describes one change to a node's labels or annotations: Key is set to Value, or removed if Remove is true.
 type KeyChange struct {
 	Key, Value string
 	Remove     bool
@@ -127,7 +127,7 @@ func keyChange(c *KeyChange, annotation bool) part {
 	}
 }
 
-// Label sets and removes labels of a node.
+// Label is the step that sets and removes labels of a node.
 type Label struct {
 	Node    NodeRef
 	Changes []KeyChange
@@ -142,7 +142,7 @@ func (s Label) syntax(x *syntax) Step {
 	return s
 }
 
-// Annotate sets and removes annotations of a node.
+// Annotate is the step that sets and removes annotations of a node.
 type Annotate struct {
 	Node    NodeRef
 	Changes []KeyChange

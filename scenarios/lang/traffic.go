@@ -20,9 +20,9 @@ type FlowOptions struct {
 	Next NodeRef
 }
 
-// parts describes the options sport, size, df, family and next, which are stored in f. It appends the given further
-// options. The first argument is the step's sender, which must be an external host or an IP address if next= is set.
-func (f *FlowOptions) parts(from *Address, more ...part) []part {
+// parts describes the options sport, size, df, family and next, which are stored in f. It appends extraOptions to them.
+// If a step sets next=, the name check reports an error unless *sender is an external host or an IP address.
+func (f *FlowOptions) parts(sender *Address, extraOptions ...part) []part {
 	return append([]part{
 		field("sport", "N", &f.SPort, parsePort, func(n uint16) string { return fmt.Sprint(n) }),
 		packetSize(&f.Size),
@@ -30,11 +30,11 @@ func (f *FlowOptions) parts(from *Address, more ...part) []part {
 		choice("family", &f.Family, "v4", "v6"),
 		node("next", &f.Next).withCheck(func(v *nameVisitor) {
 			v.node(f.Next)
-			if !f.Next.IsZero() && from.Kind != AddrExternal && from.Kind != AddrIP {
-				v.failf("next=%s is for external hosts, found FROM %s", f.Next, from)
+			if !f.Next.IsZero() && sender.Kind != AddrExternal && sender.Kind != AddrIP {
+				v.failf("next=%s is for external hosts, found FROM %s", f.Next, sender)
 			}
 		}),
-	}, more...)
+	}, extraOptions...)
 }
 
 func packetSize(v *int) part { return number("size", v, 28, 65535) }
@@ -58,7 +58,7 @@ func sourceAndTarget(from *Address, to *Target) []part {
 	return []part{sender, literal("->"), target.withCheck(func(v *nameVisitor) { v.address(to.Address) })}
 }
 
-// Probe opens one or more new connections, checks their results, and closes them.
+// Probe is the step that opens one or more new connections, checks their results, and closes them.
 type Probe struct {
 	From Address
 	To   Target
@@ -115,7 +115,7 @@ func connectionName(command string, v *string, action func(v *nameVisitor, comma
 	return p
 }
 
-// Close closes a connection.
+// Close is the step that closes a connection that an open step has opened.
 type Close struct{ Name string }
 
 func (s Close) String() string { return text(s) }
@@ -177,7 +177,7 @@ func (s Stream) syntax(x *syntax) Step {
 	return s
 }
 
-// StreamStop stops a stream, and checks its packets against Expect.
+// StreamStop is the step that stops a stream, and checks the stream's packets against Expect.
 type StreamStop struct {
 	Name   string
 	Expect *StreamExpect
@@ -199,7 +199,7 @@ func (s StreamStop) syntax(x *syntax) Step {
 	return s
 }
 
-// Inject sends one raw packet.
+// Inject is the step that sends one raw packet.
 type Inject struct {
 	// From is a Pod (AddrPod, AddrBackend) or an external host (AddrExternal).
 	From Address

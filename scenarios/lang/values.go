@@ -188,7 +188,8 @@ func parseKind(s string, allowed []string) (string, error) {
 	return "", fmt.Errorf("unknown kind %q%s allowed: %s", s, hint(s, allowed), strings.Join(allowed, ", "))
 }
 
-// parseObject reads the name of an object. As with kubectl, the namespace is default if the name has none.
+// parseObject parses s as the name of a Kubernetes object of the given kind. For a namespaced kind, s is
+// NAMESPACE/NAME, or a bare NAME in the namespace "default".
 func parseObject(kind, s string) (ObjectRef, error) {
 	o := ObjectRef{Kind: kind}
 	if !resources.Named(kind).Namespaced {

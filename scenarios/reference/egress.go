@@ -33,8 +33,9 @@ type Leaving struct {
 }
 
 // LeavesFor returns the source addresses with which a Pod's new connections to the given destination may leave the
-// cluster. The Pod is given as namespace/name. If several Egresses select the Pod, the one with the longest prefix that
-// matches the destination wins, and then the oldest. No Egress applies to ExceptCIDRs or to link-local destinations.
+// cluster. The Pod is given as namespace/name. Among the Egresses that select the Pod and have a usable address, the
+// one with the longest prefix that matches the destination applies. The oldest Egress wins a tie. No Egress applies to
+// ExceptCIDRs or to link-local destinations.
 func (v *View) LeavesFor(pod string, to netip.Addr) Leaving {
 	if inPrefixes(v.Options.ExceptCIDRs, to) || to.IsLinkLocalUnicast() {
 		return Leaving{Plain: true}
@@ -45,8 +46,8 @@ func (v *View) LeavesFor(pod string, to netip.Addr) Leaving {
 }
 
 // matchLength returns the prefix length of the most specific CIDR in the Egress's spec.to that matches the destination
-// address. It returns -1 if none matches. It returns 0 if the Egress has no spec.to, and so applies to all
-// destinations.
+// address. A CIDR does not match the addresses in its except list. The result is -1 if no CIDR matches. It is 0 if the
+// Egress has no spec.to, and so applies to all destinations.
 func matchLength(e *v1beta1.Egress, to netip.Addr) int {
 	if len(e.Spec.To) == 0 {
 		return 0
@@ -298,8 +299,8 @@ func (v *View) allPoolsSelect(pools []string, n *corev1.Node) bool {
 	})
 }
 
-// IsSplit reports whether the ExternalIPPools of Egress e select no common node. Each address of such an Egress is
-// assigned to a node separately.
+// IsSplit reports whether Egress e has addresses from several ExternalIPPools that select no common node. Each address
+// of such an Egress is assigned to a node separately.
 func (v *View) IsSplit(e *v1beta1.Egress) bool {
 	var pools []string
 	for _, w := range requestedIPs(e) {
@@ -376,10 +377,9 @@ func (v *View) nodesForSharedIP(c placementRequest, all []placementRequest, node
 	return nodes
 }
 
-// Schedule predicts, for every ExternalIPPool address of an Egress or Service, whether the address is assigned to a
-// node, and which nodes may have it. The oldest objects are placed first. An object may go to any live node that its
-// pools select and that has capacity for all of the object's addresses. An address that several objects share is
-// counted once.
+// Schedule predicts, for the ExternalIPPool addresses of Egresses and Services, whether each address is assigned to a
+// node, and which nodes may have it. The addresses of the oldest objects are placed first. An address can go only to a
+// live node that its pool selects and that has enough capacity. An address that several objects share is counted once.
 func (v *View) Schedule() map[netip.Addr]Place {
 	out := map[netip.Addr]Place{}
 	// A placement records the candidate nodes of an older address that was placed (certain), or may have been.

@@ -135,13 +135,13 @@ func readyElseDraining(in []endpoint) []endpoint {
 	return filterEndpoints(in, isDraining)
 }
 
-// usable returns those of the given endpoints to which this node may send a new connection. If local is true (the
-// traffic policy Local), only endpoints on this node qualify, and topology hints are ignored. Otherwise endpoints on
-// any node qualify, and hints apply. The second result reports whether any node has an endpoint that is ready, or is
-// terminating and still serves.
-func (v *View) usable(all []endpoint, local bool) (use []endpoint, exists bool) {
+// usable returns those of the given endpoints to which this node may send a new connection. If policyLocal is true (the
+// traffic policy Local), it considers only endpoints on this node, and ignores topology hints. If policyLocal is false,
+// it considers endpoints on any node, and hints apply. The second result reports whether any node has an endpoint that
+// is ready, or is terminating and still serves.
+func (v *View) usable(all []endpoint, policyLocal bool) (use []endpoint, exists bool) {
 	anywhere := readyElseDraining(all)
-	if local {
+	if policyLocal {
 		here := filterEndpoints(all, func(e endpoint) bool { return e.node == v.Node })
 		return readyElseDraining(here), len(anywhere) > 0
 	}
@@ -151,13 +151,13 @@ func (v *View) usable(all []endpoint, local bool) (use []endpoint, exists bool) 
 	return anywhere, len(anywhere) > 0
 }
 
-// onNodesOf returns the endpoints that may receive a connection under direct server return. The ingress node picks an
-// endpoint from the first list, but that endpoint's node then picks again among its own endpoints. So the result has
-// each endpoint of the second list that shares a node with an endpoint of the first. Only ready endpoints count, or the
-// terminating ones that still serve if none is ready.
-func onNodesOf(use, all []endpoint) []endpoint {
-	return filterEndpoints(readyElseDraining(all), func(e endpoint) bool {
-		return slices.ContainsFunc(use, func(u endpoint) bool { return u.node == e.node })
+// onNodesOf returns the endpoints that may receive a connection under direct server return. The ingress node picks one
+// of ingressChoices, but that endpoint's node then picks again among its own endpoints. So the result has each of
+// allEndpoints that shares a node with one of ingressChoices. Only ready endpoints count, or the terminating ones that
+// still serve if none is ready.
+func onNodesOf(ingressChoices, allEndpoints []endpoint) []endpoint {
+	return filterEndpoints(readyElseDraining(allEndpoints), func(e endpoint) bool {
+		return slices.ContainsFunc(ingressChoices, func(u endpoint) bool { return u.node == e.node })
 	})
 }
 

@@ -86,9 +86,9 @@ func isNodeComponentPort(port uint16) bool {
 
 const genevePort, vxlanPort = 6081, 4789
 
-// claimPriority ranks the Service svc among several Services that use address a with the same port. The Service with
-// the highest priority gets the traffic, and the oldest wins a tie. A ClusterIP or node port has priority 2, a load
-// balancer IP has 1, and an external IP has 0.
+// claimPriority ranks the Service svc among several Services that use address a with the same port. The role r says how
+// svc uses the address. A ClusterIP or node port has priority 2, a load balancer IP has 1, and an external IP has 0.
+// The Service with the highest priority gets the traffic, and the oldest wins a tie.
 func (v *View) claimPriority(svc *corev1.Service, r role, a netip.Addr) int {
 	switch {
 	case r == roleCluster, r == roleNode:

@@ -28,7 +28,7 @@ type Client struct {
 // ClientKind is the location of a client, relative to the node that handles its connection.
 type ClientKind int
 
-// The kinds of clients.
+// The locations that a client can have, relative to the node that handles its connection.
 const (
 	LocalPod ClientKind = iota // a Pod on this node that does not use the host network
 	ThisNode                   // a process in this node's host network
@@ -165,10 +165,11 @@ func (v *View) portConflict(svc *corev1.Service, key string, r role, port uint16
 }
 
 // hasAllPorts reports whether the Service svc owns address a on all ports. Connections to ports that no Service defines
-// are then rejected. Otherwise those ports belong to the machine that has the address.
+// are then rejected. The role r says how svc uses the address.
 //
-// It returns false for a node address, an external IP and an address of the API server. It also returns false for a
-// load balancer IP that is in Options.Machines and not from an ExternalIPPool.
+// In these cases the result is false, and the undefined ports belong to the machine that has the address:
+//   - The address is a node's address, an external IP, or an address of the API server.
+//   - The address is a load balancer IP that is in Options.Machines and not from an ExternalIPPool.
 func (v *View) hasAllPorts(svc *corev1.Service, r role, a netip.Addr) bool {
 	if r == roleNode || r == roleExternal || v.isAPIServer(a) {
 		return false
@@ -227,16 +228,17 @@ func (v *View) isAPIServer(a netip.Addr) bool {
 	return false
 }
 
-// oldest returns the answer of the winner among Services that share an address and port: the candidate with the highest
-// priority, and then the earliest creation time. Candidates that were created in the same second may each win, so their
-// answers are merged.
-func oldest(found []candidate) Answer {
-	highest := slices.MaxFunc(found, func(a, b candidate) int { return a.priority - b.priority }).priority
-	found = slices.DeleteFunc(found, func(f candidate) bool { return f.priority < highest })
-	first := slices.MinFunc(found, func(a, b candidate) int { return int(a.created - b.created) }).created
+// oldest predicts the outcome of a connection to an address and port that several Services may share. Each candidate
+// holds the prediction for one of these Services. The result is the prediction for the Service with the highest
+// priority, and among those for the oldest. If such Services were created in the same second, any of them may get the
+// traffic, so their predictions are merged.
+func oldest(candidates []candidate) Answer {
+	highest := slices.MaxFunc(candidates, func(a, b candidate) int { return a.priority - b.priority }).priority
+	candidates = slices.DeleteFunc(candidates, func(f candidate) bool { return f.priority < highest })
+	first := slices.MinFunc(candidates, func(a, b candidate) int { return int(a.created - b.created) }).created
 	var out Answer
 	n := 0
-	for _, f := range found {
+	for _, f := range candidates {
 		if f.created != first {
 			continue
 		}
@@ -261,7 +263,7 @@ func oldest(found []candidate) Answer {
 		out.Backends = append(slices.Clone(out.Backends), f.answer.Backends...)
 		out.Serving = slices.Concat(out.Serving, f.answer.Serving)
 	}
-	if len(found) > 1 {
+	if len(candidates) > 1 {
 		out.Model = "reference.oldest"
 	}
 	slices.SortFunc(out.Backends, netip.AddrPort.Compare)
@@ -401,22 +403,22 @@ func (v *View) IsDirect(svc *corev1.Service) bool {
 }
 
 // checkSourceRanges reports whether the Service's loadBalancerSourceRanges are certain to admit client c. If they are
-// not, it also returns the predicted outcome, which is either a drop or unknown. The last argument names the Service
-// port, for the explanation in Answer.Why.
-func (v *View) checkSourceRanges(svc *corev1.Service, c Client, what string) (answer Answer, admitted bool) {
+// not, it also returns the predicted outcome, which is either a drop or unknown. portLabel describes the Service port,
+// for the explanation in Answer.Why.
+func (v *View) checkSourceRanges(svc *corev1.Service, c Client, portLabel string) (answer Answer, admitted bool) {
 	ranges := svc.Spec.LoadBalancerSourceRanges
 	admitsNodeAddress := func(a netip.Addr) bool { return a.Is6() == c.Addr.Is6() && inRanges(ranges, a) }
 	switch {
 	case c.Kind == ThisNode && v.nestingDepth > 0:
-		return Answer{Why: what + " has source ranges, and another Service leads there"}, false
+		return Answer{Why: portLabel + " has source ranges, and another Service leads there"}, false
 	case c.Kind == ThisNode && slices.ContainsFunc(nodeAddresses(v.Nodes[v.Node]), admitsNodeAddress):
 		return Answer{}, true
 	case c.Kind == ThisNode:
 		// The model does not know which source address the node uses, and its gateway address may be in the ranges.
-		return Answer{Why: what + " has source ranges"}, false
+		return Answer{Why: portLabel + " has source ranges"}, false
 	case !inRanges(ranges, c.Addr):
 		return Answer{Known: true, Verdicts: []Verdict{Drop},
-			Why: what + ": the client is outside the source ranges", Model: "reference.inRanges"}, false
+			Why: portLabel + ": the client is outside the source ranges", Model: "reference.inRanges"}, false
 	}
 	return Answer{}, true
 }
@@ -446,11 +448,11 @@ func (a *Answer) addNested(next Answer) {
 	}
 }
 
-// dialServicePort predicts the outcome of a connection from client c to port p of the Service svc. key is the Service's
-// namespace/name. The last argument is the dialled address, and r says how the Service uses that address, for example
-// as a ClusterIP.
+// dialServicePort predicts the outcome of a connection from client c to port p of the Service svc, at the address
+// dialledIP. key is the Service's namespace/name. The role r says how the Service uses dialledIP, for example as a
+// ClusterIP.
 func (v *View) dialServicePort(
-	svc *corev1.Service, key string, p *corev1.ServicePort, r role, c Client, a netip.Addr,
+	svc *corev1.Service, key string, p *corev1.ServicePort, r role, c Client, dialledIP netip.Addr,
 ) Answer {
 	what := fmt.Sprintf("Service %s port %d/%s", key, p.Port, protocolOrTCP(p.Protocol))
 	if r == roleBalancer && len(svc.Spec.LoadBalancerSourceRanges) > 0 {
@@ -465,7 +467,7 @@ func (v *View) dialServicePort(
 		// Clients inside the cluster are not subject to the external policy.
 		local = svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
 	}
-	all := v.endpoints(key, p, a.Is6())
+	all := v.endpoints(key, p, dialledIP.Is6())
 	use, exists := v.usable(all, local)
 	model := "reference.View.usable"
 	if !local && len(use) < len(readyElseDraining(all)) {
@@ -570,9 +572,9 @@ func HasExternal(svc *corev1.Service, a netip.Addr) bool {
 // makes no prediction.
 const maxNestingDepth = 4
 
-// dialNested predicts the outcome of a connection that one Service has forwarded to another Service. The node handles
-// such a connection as if it came from the node's own host network. The exception is an outside client whose address
-// the first Service preserves (keepsSource).
+// dialNested predicts the outcome of a connection that one Service has forwarded to another Service. keepsSource is
+// true if the first Service preserves the client's address. In that case, an outside client still counts as outside. In
+// all other cases, the connection counts as coming from the node's own host network.
 func (v *View) dialNested(c Client, keepsSource bool, to netip.AddrPort, proto uint8) Answer {
 	if v.nestingDepth == maxNestingDepth {
 		return Answer{Why: "Services lead to each other"}
@@ -614,9 +616,9 @@ func inRanges(texts []string, a netip.Addr) bool {
 	return allowsAllOfOther && !hasSameFamily
 }
 
-// SourceAt reports whether the address "seen" is a correct source address for the given endpoint to observe, on a
-// connection from client c. For the last argument, pass the field Local of the connection's [Answer].
-func (v *View) SourceAt(c Client, endpoint netip.AddrPort, seen netip.Addr, local bool) bool {
+// SourceAt reports whether the given endpoint may correctly see sourceIP as the source address of a connection from
+// client c. For policyLocal, pass the field Local of the connection's [Answer].
+func (v *View) SourceAt(c Client, endpoint netip.AddrPort, sourceIP netip.Addr, policyLocal bool) bool {
 	e := endpoint.Addr()
 	v6 := e.Is6()
 	gw := gateway(v.Nodes[v.Node], v6)
@@ -629,21 +631,21 @@ func (v *View) SourceAt(c Client, endpoint netip.AddrPort, seen netip.Addr, loca
 		// a link-local address.
 		return true
 	case c.Kind == LocalPod && c.Addr == e:
-		return seen != c.Addr // a Pod must not see its own address as the client's
+		return sourceIP != c.Addr // a Pod must not see its own address as the client's
 	case c.Kind == LocalPod && endpointNode != "" && endpointNode != v.Node && !v.isPodAddress(c.Addr):
-		return seen == c.Addr || seen == gw // other nodes can route it if it is from an IPPool
+		return sourceIP == c.Addr || sourceIP == gw // other nodes can route it if it is from an IPPool
 	case c.Kind == LocalPod && endpointNode != "":
-		return seen == c.Addr
+		return sourceIP == c.Addr
 	case c.Kind == ThisNode && endpointNode != "":
-		return slices.Contains(own, seen)
+		return slices.Contains(own, sourceIP)
 	case endpointNode == "":
 		// The endpoint is outside the Pod networks. The source may be translated to any address that is not a Pod's,
 		// and an outside client may keep its own.
-		return (seen == c.Addr && c.Kind == Outside) || !v.isPodAddress(seen)
-	case local || endpointNode == v.Node:
-		return seen == c.Addr
+		return (sourceIP == c.Addr && c.Kind == Outside) || !v.isPodAddress(sourceIP)
+	case policyLocal || endpointNode == v.Node:
+		return sourceIP == c.Addr
 	}
-	return seen == c.Addr || slices.Contains(own, seen)
+	return sourceIP == c.Addr || slices.Contains(own, sourceIP)
 }
 
 func (v *View) isPodAddress(a netip.Addr) bool { return v.nodeOfPodAddress(a) != "" }

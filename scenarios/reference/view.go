@@ -20,7 +20,7 @@ import (
 // Verdict is the outcome of a new connection or packet: it is delivered, silently dropped, or rejected.
 type Verdict string
 
-// The verdicts.
+// The verdicts that the model can predict for a new connection.
 const (
 	OK     Verdict = "ok"
 	Drop   Verdict = "drop"
@@ -51,7 +51,8 @@ type Options struct {
 }
 
 // View holds the Kubernetes objects and the gossip membership that one node has received. Its methods compute how that
-// node should handle traffic. The maps are keyed by namespace/name, or by name for cluster-scoped objects.
+// node should handle traffic. The field Node names that node, which the comments of the methods call "this node". The
+// maps are keyed by namespace/name, or by name for cluster-scoped objects.
 type View struct {
 	Node       string
 	Options    *Options

@@ -15,11 +15,11 @@ type Runner func(*lang.File, scenarios.Options, scenarios.Observer) (scenarios.E
 var backendIsSimulated bool
 
 // On makes this process run its scenarios with the Runner r instead of the simulator. Each scenario then runs only
-// once, because runs on real nodes are not repeatable. Set the second argument if the Runner still uses a simulated
-// world (sim.World). Otherwise Scenario.Inspect skips its test.
-func On(r Runner, simulated bool) {
+// once, because runs on real nodes are not repeatable. Set usesSimWorld if the Runner still uses a simulated world
+// (sim.World). If usesSimWorld is false, Scenario.Inspect skips its test.
+func On(r Runner, usesSimWorld bool) {
 	backend.Run = r
-	backendIsSimulated = simulated
+	backendIsSimulated = usesSimWorld
 }
 
 // Elsewhere reports whether scenarios run on a backend other than the simulator, where they take real time.

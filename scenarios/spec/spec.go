@@ -71,7 +71,7 @@ func fileName(test string) string {
 	return name + ".scenario"
 }
 
-// Seeds sets the seeds to run with.
+// Seeds sets the random seeds with which Run runs the scenario, in place of DefaultSeeds.
 func (s *Scenario) Seeds(seeds ...uint64) *Scenario {
 	s.seeds = seeds
 	return s
@@ -141,22 +141,22 @@ func (s *Scenario) Comment(text string) *Scenario {
 	return s
 }
 
-// On calls the function body. The steps that body adds to the scenario run only on the named backend.
-func (s *Scenario) On(backend string, body func()) *Scenario {
+// On calls addSteps. The steps that this function adds to the scenario run only on the named backend.
+func (s *Scenario) On(backend string, addSteps func()) *Scenario {
 	old := s.only
 	s.only = []string{backend}
-	body()
+	addSteps()
 	s.only = old
 	return s
 }
 
-// For adds a loop over the given values. The loop contains the steps that the function body adds. In those steps, $name
-// is replaced by the current value.
-func (s *Scenario) For(name string, values []string, body func()) *Scenario {
+// For adds a loop over the given values. It calls addSteps once, and the steps that this function adds form the loop's
+// body. In those steps, $name is replaced by the current value.
+func (s *Scenario) For(name string, values []string, addSteps func()) *Scenario {
 	loop := &lang.Loop{Var: name, Values: values}
 	old := s.lines
 	s.lines = &loop.Body
-	body()
+	addSteps()
 	s.lines = old
 	*s.lines = append(*s.lines, lang.Line{Loop: loop, Only: s.only})
 	return s
@@ -196,15 +196,15 @@ func (s *Scenario) PodReady(pod string, ready bool) *Scenario {
 	return s.step("pod-ready", pod, fmt.Sprint(ready))
 }
 
-// PodTerminate sets a Pod's deletion timestamp. serving determines whether the Pod keeps serving while it terminates.
-func (s *Scenario) PodTerminate(pod string, serving bool) *Scenario {
-	if serving {
+// PodTerminate sets a Pod's deletion timestamp. If keepServing is true, the Pod still serves while it terminates.
+func (s *Scenario) PodTerminate(pod string, keepServing bool) *Scenario {
+	if keepServing {
 		return s.step("pod-terminate", pod)
 	}
 	return s.step("pod-terminate", pod, "serving=false")
 }
 
-// Namespace creates a Namespace with the given labels.
+// Namespace creates a Namespace with the given labels, or adds the labels to an existing Namespace.
 func (s *Scenario) Namespace(name string, labels ...string) *Scenario {
 	return s.step(append([]string{"namespace", name}, labels...)...)
 }
@@ -288,10 +288,10 @@ func (s *Scenario) ExpectOwner(ip, node string) *Scenario {
 	return s.step("expect-owner", ip, "node="+node)
 }
 
-// Agent applies op to the agent of a node: stop, kill, start, restart, pause or resume.
+// Agent applies an operation to the agent of a node, such as stop, kill, start, restart, pause or resume.
 func (s *Scenario) Agent(node, op string) *Scenario { return s.step("agent", node, op) }
 
-// OVS applies op to the Open vSwitch of a node: restart, kill or start.
+// OVS applies an operation to the Open vSwitch of a node, such as restart, kill or start.
 func (s *Scenario) OVS(node, op string) *Scenario { return s.step("ovs", node, op) }
 
 // Watch disturbs the Kubernetes watches of a node's agent, for the given kinds or else for all kinds. The operation

@@ -133,7 +133,7 @@ func (s *Scenario) Stream(name, from, to string, options ...Option) *Scenario {
 	return s.step(appendOptions([]string{"stream", name, from, "->", to}, options)...)
 }
 
-// StreamStop ends a stream. The expectations in options apply to every packet of the stream.
+// StreamStop ends the named stream, and checks its packets against the expectations in options, such as Lost or Source.
 func (s *Scenario) StreamStop(name string, options ...Option) *Scenario {
 	return s.step(appendOptions([]string{"stream-stop", name}, options)...)
 }
