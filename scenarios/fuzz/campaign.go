@@ -163,7 +163,7 @@ type seedResult struct {
 	reached []string
 }
 
-// variationsPerSeed is how many similar seeds (see Variation) a campaign queues when a seed reaches new coverage and
+// variationsPerSeed is how many related seeds (see Variation) a campaign queues when a seed reaches new coverage and
 // Campaign.Steer is set.
 const variationsPerSeed = 3
 
@@ -194,8 +194,8 @@ func (s *seedQueue) take() (uint64, bool) {
 	return seed, true
 }
 
-// addVariations queues variationsPerSeed seeds whose scenarios start with the same cluster as the given seed (see
-// Variation). They run before all other queued seeds.
+// addVariations queues variationsPerSeed seeds that are related to the given seed (see Variation). The queue hands out
+// the new seeds before all others.
 func (s *seedQueue) addVariations(seed uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

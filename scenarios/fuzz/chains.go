@@ -32,8 +32,7 @@ func (g *generator) tempChainedService(name, spec, endpoint string, port int) {
 			fmt.Sprintf("endpoints: [{addresses: [%q]}]", endpoint)}, "\n"))
 }
 
-// innerAddress returns the fixed ClusterIP for a Service that serves as the endpoint of another Service. No other
-// Service gets this address.
+// innerAddress returns the fixed ClusterIP for a Service that serves as the endpoint of another Service.
 func (g *generator) innerAddress() string { return g.inFamily("10.96.200.1", "fd00:96::c801") }
 
 // innerAffinity returns a YAML field that enables session affinity for every third seed, and "" for the other seeds.

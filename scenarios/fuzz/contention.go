@@ -17,9 +17,9 @@ func (g *generator) tempPool() {
 }
 
 // tempEgress creates an Egress that selects the Pods with the label app=victim, and gets its address from the pool that
-// tempPool creates. The argument holds additional YAML fields of the spec. endEpisode deletes the Egress.
-func (g *generator) tempEgress(more string) {
-	fields := joinNonEmpty(", ", "externalIPPool: stage", more)
+// tempPool creates. extraSpec holds additional YAML fields of the spec. endEpisode deletes the Egress.
+func (g *generator) tempEgress(extraSpec string) {
+	fields := joinNonEmpty(", ", "externalIPPool: stage", extraSpec)
 	g.tempObject("Egress", "stage", "", "spec: {appliedTo: {podSelector: {matchLabels: {app: victim}}}, "+fields+"}")
 }
 

@@ -11,8 +11,10 @@ import (
 	"towtank/sim"
 )
 
-// coverage collects what a run exercises: the named decisions that agents take, the forms of the flows and other
-// objects that they want (see shape), and the kinds of writes that injected faults hit.
+// coverage collects what a run exercises:
+//   - the named decisions that agents take;
+//   - the desired flows and other datapath objects, without names and numbers (see shape);
+//   - the kinds of writes that injected faults hit.
 type coverage struct {
 	reached           map[string]bool
 	journalReadByNode map[string]int  // how many entries of each node's journal were read
@@ -34,7 +36,7 @@ func (c *coverage) hook(w *sim.World) {
 }
 
 // step updates the coverage after a scenario step. It records the writes that faults have hit since the last step.
-// After a settle step, it also records the form (see shape) of the objects that the agents want on their nodes.
+// After a settle step, it also records each node's desired datapath objects, without names and numbers (see shape).
 func (c *coverage) step(w *sim.World, s scenarios.Step) {
 	if w == nil {
 		return
@@ -85,8 +87,9 @@ func unitKinds(units []string) string {
 	return strings.Join(out, "+")
 }
 
-// shape returns the kind and text of an object without its device name, numbers and addresses, so that similar objects
-// give the same string. For ports and links it returns only the kind, because their texts are full of names.
+// shape returns the kind and text of a datapath object, reduced so that similar objects give the same string. It
+// removes the device name, numbers, addresses and a group's buckets. For ports and links it returns only the kind,
+// because their texts are full of names.
 func shape(o datapath.Object) string {
 	k := o.Kind()
 	if k == datapath.KindPort || k == datapath.KindLink {

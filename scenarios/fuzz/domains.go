@@ -71,11 +71,11 @@ func (g *generator) addDomainSteps() {
 }
 
 // domainLifetime appends steps that probe one address repeatedly, from the DNS answer that allows the address until
-// after the answer has expired. The argument is the settle step to use between the probes.
+// after the answer has expired. settleLine is the settle step to use between the probes.
 //
-// Random steps rarely test expiry, because a second name or a long TTL nearly always keeps the address allowed. These
-// steps come after the random steps because they let minutes pass.
-func (g *generator) domainLifetime(settle lang.Line) {
+// Random steps rarely test expiry, because a second name or a long TTL nearly always keeps the address allowed. The
+// expiry test comes after the random steps, because it lets minutes pass.
+func (g *generator) domainLifetime(settleLine lang.Line) {
 	const client, name = "names/last", "last.example.com"
 	node := g.anyNode()
 	g.add("external last ip=%s", g.inFamilies("172.18.0.192", "fd00:18::192"))
@@ -86,41 +86,41 @@ func (g *generator) domainLifetime(settle lang.Line) {
 		g.add("dns %s %s ttl=0s add", name, g.inFamilies("203.0.113.250", "2001:db8:113::250"))
 	}
 	for i, wait := range []string{"70s", "70s", "4m"} {
-		g.lines = append(g.lines, settle)
+		g.lines = append(g.lines, settleLine)
 		if i == 0 || (i == 1 && g.chance(50)) {
 			g.add("lookup %s %s %s %s", client, name, pick(g, "", "server=resolver"), pick(g, "", "buffer=4096"))
 		} else if i == 1 {
 			g.add("agent %s restart", node)
-			g.lines = append(g.lines, settle)
+			g.lines = append(g.lines, settleLine)
 		}
 		g.add("probe %s -> last%s", client, g.familyOption())
 		g.add("advance %s", wait)
 		g.add("probe %s -> last%s", client, g.familyOption())
 	}
-	g.lines = append(g.lines, settle)
+	g.lines = append(g.lines, settleLine)
 }
 
-// domainsOverTCP appends, in half of the scenarios, steps in which a Pod forges a DNS answer and then queries a
-// resolver with two endpoints over TCP. It reuses the Pod and the policy that domainLifetime created. The argument is
+// domainsOverTCP may append steps in which a Pod forges a DNS answer, and then queries a resolver with two endpoints
+// over TCP. The probability is 50%. The steps reuse the Pod and the policy that domainLifetime created. settleLine is
 // the settle step to use.
-func (g *generator) domainsOverTCP(settle lang.Line) {
+func (g *generator) domainsOverTCP(settleLine lang.Line) {
 	const client, name = "names/last", "tcp.example.com"
 	if !g.chance(50) {
 		return
 	}
 	g.add("pod kube-system/dns2 node=%s k8s-app=kube-dns serve=53/udp,53/tcp", g.anyNode())
 	g.add("dns %s %s ttl=5s", name, pick(g, "site", "last"))
-	g.lines = append(g.lines, settle)
+	g.lines = append(g.lines, settleLine)
 	g.add("lookup %s %s forge=last %s", client, name, pick(g, "", "", "server=resolver"))
 	g.add("probe %s -> last%s", client, g.familyOption())
-	g.lines = append(g.lines, settle)
+	g.lines = append(g.lines, settleLine)
 	g.add("advance 2m")
 	g.add("probe %s -> last%s", client, g.familyOption())
 	g.add("dns %s last", name)
-	g.lines = append(g.lines, settle)
+	g.lines = append(g.lines, settleLine)
 	g.add("lookup %s %s tcp", client, name)
 	g.add("probe %s -> last%s", client, g.familyOption())
-	g.lines = append(g.lines, settle)
+	g.lines = append(g.lines, settleLine)
 }
 
 // followsSettle reports whether the last of the lines that is not a probe is a settle step. Only probes that directly
@@ -176,8 +176,8 @@ spec:
 	g.domainPolicy()
 }
 
-// domainClient creates the named Pod, with the label that the domain-name policy selects. Half of these Pods get fixed
-// addresses, which stay the same when the sandbox is recreated.
+// domainClient creates a client Pod with the given NAMESPACE/NAME, and with the label that the domain-name policy
+// selects. In half of the calls, the Pod gets fixed addresses, which stay the same when its sandbox is recreated.
 func (g *generator) domainClient(client string) {
 	node := g.anyNode()
 	if g.chance(50) {

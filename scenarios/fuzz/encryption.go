@@ -11,8 +11,8 @@ import (
 // the encryption mode changes.
 const encryptionStream randomStream = 100
 
-// healedMarker is a special value of lang.Line.Number. It marks each line at which all injected faults have ended, so
-// that addEncryption can insert steps there. Generate later overwrites it with the real line number.
+// healedMarker is a special value of lang.Line.Number. It marks the line that follows the end of a period of faults, so
+// that addEncryption can insert steps there. Generate later overwrites the marker with the real line number.
 const healedMarker = -1
 
 // The CIDRs that cover all Pod addresses, including those from IPPools.
@@ -114,8 +114,8 @@ func (g *generator) addSimOnly(format string, args ...any) {
 }
 
 // routeToExt adds routes on a node that send traffic for the cluster's Pod ranges to the external host. A real node
-// could leak such traffic through its default route. Simulated nodes have no default route, so these routes take its
-// place.
+// could leak such traffic through its default route. Simulated nodes have no default route, so the added routes make
+// such a leak possible.
 func (g *generator) routeToExt(node any) {
 	for cidr := range strings.SplitSeq(g.inFamily(clusterCIDRs, clusterCIDRs6), ",") {
 		g.addSimOnly("host %s : %s route replace %s via %s dev eth0 onlink", node, g.inFamily("ip", "ip -6"), cidr,

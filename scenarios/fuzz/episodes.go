@@ -7,9 +7,9 @@ import (
 )
 
 // An episode is a scripted sequence of steps that random steps would hardly ever form. It runs after all temporary
-// faults have ended, and finally deletes the objects that it created. Objects from earlier random steps still exist and
-// may change the result of its probes. The probes therefore state no expectation, and the reference model checks them
-// instead.
+// faults have ended, and finally deletes the objects that it created. Objects from earlier random steps still exist,
+// and may change the results of the episode's probes. The probes therefore state no expectation, and the reference
+// model checks them instead.
 type episode struct {
 	weight   int
 	possible func(*generator) bool // reports whether the episode can run; nil means always
@@ -39,7 +39,7 @@ var episodes = []episode{
 func (g *generator) mayFailWrites() bool { return g.weights[topicEffects] > 0 && g.brokenNode == "" }
 
 // episodeNS is the namespace in which scripted step sequences (episodes) create their objects. The random actions never
-// touch it.
+// create, change or delete objects in this namespace.
 const episodeNS = "stage"
 
 // addEpisode appends a randomly chosen scripted sequence of steps, and its cleanup, with a probability of 70%. It adds
@@ -72,7 +72,8 @@ func (g *generator) endEpisode() {
 	g.cleanupSteps = nil
 }
 
-// useNamespace adds a step that creates the named Kubernetes Namespace, unless the scenario already has it.
+// useNamespace adds a step that creates a Kubernetes Namespace with the given name, unless the scenario already has
+// that Namespace.
 func (g *generator) useNamespace(name string) {
 	if !slices.Contains(g.namespaces, name) {
 		g.namespaces = append(g.namespaces, name)
@@ -101,8 +102,8 @@ func (g *generator) tempPod(namespace, node, options string) string {
 }
 
 // tempObject creates a Kubernetes object, which endEpisode deletes. key is NAMESPACE/NAME or NAME. metadata holds
-// additional metadata fields, and the last argument is the YAML that follows the metadata.
-func (g *generator) tempObject(kind, key, metadata, rest string) {
+// additional metadata fields, and bodyYAML is the YAML that follows the metadata.
+func (g *generator) tempObject(kind, key, metadata, bodyYAML string) {
 	versions := map[string]string{
 		"Service": "v1", "Pod": "v1", "NetworkPolicy": "networking.k8s.io/v1", "Egress": "crd.antrea.io/v1beta1",
 		"Deployment": "apps/v1", "Job": "batch/v1", "EndpointSlice": "discovery.k8s.io/v1",
@@ -113,7 +114,7 @@ func (g *generator) tempObject(kind, key, metadata, rest string) {
 		names = fmt.Sprintf("name: %s, namespace: %s", name, namespace)
 	}
 	g.apply(strings.ReplaceAll(key, "/", "-"), fmt.Sprintf("apiVersion: %s\nkind: %s\nmetadata: {%s}\n%s\n",
-		versions[kind], kind, joinNonEmpty(", ", names, metadata), rest))
+		versions[kind], kind, joinNonEmpty(", ", names, metadata), bodyYAML))
 	g.addCleanup("delete %s %s", strings.ToLower(kind), key)
 }
 

@@ -30,8 +30,8 @@ func (g *generator) addFailovers() {
 	g.endEpisode()
 }
 
-// failoverEpisode generates the steps for Egress IP failovers (see addFailovers). Its field order lists the nodes in
-// random order. The first of these nodes is the one that loses the Egress IP.
+// failoverEpisode generates the steps for Egress IP failovers (see addFailovers). It keeps the nodes in a shuffled
+// list, and order[0] is the node that loses the Egress IP.
 type failoverEpisode struct {
 	*generator
 	order     []string
@@ -68,9 +68,9 @@ func (f failoverEpisode) agentDies() {
 	f.add("advance %s", gossipTime)
 }
 
-// holderIsCutOff moves the Egress IP to each node in turn. It then cuts the last of these nodes and the API server off
-// from all other machines. The node that takes over must announce the address again, although it did so recently and
-// the Egress status still names the unreachable node.
+// holderIsCutOff moves the Egress IP to each node in turn. It then partitions the network, with the last of these nodes
+// and the API server on one side, and all other machines on the other side. The node that takes over must announce the
+// address again, although it did so recently and the Egress status still names the unreachable node.
 func (f failoverEpisode) holderIsCutOff() {
 	for _, n := range slices.Backward(f.order) {
 		f.moveTo(n)

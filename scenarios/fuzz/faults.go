@@ -52,8 +52,8 @@ var faultActions = []action{
 	{topicManualChanges, 0.5, faultStream, nil, (*generator).manualChange},
 }
 
-// agentFault stops, kills, pauses, resumes, starts or restarts the agent of node n, depending on its current state. n
-// may also be "controller".
+// agentFault stops, kills, pauses, resumes, starts or restarts the agent of node n, depending on the agent's current
+// state. If n is "controller", the step applies to the controller instead.
 func (g *generator) agentFault(n string) {
 	op := ""
 	switch g.agentFaults[n] {
@@ -112,8 +112,8 @@ func (g *generator) ovsFault() {
 	g.add("ovs %s %s", n, op)
 }
 
-// powerFault boots a random node if it is down, sometimes with a new address. Otherwise it powers the node off or makes
-// it fail silently.
+// powerFault picks a random node. If the node is down, powerFault boots it, sometimes with a new address. If the node
+// is up, powerFault powers it off or makes it fail silently.
 func (g *generator) powerFault() {
 	n := g.anyNode()
 	switch {
@@ -194,7 +194,8 @@ func (g *generator) lossFault() {
 	g.lossyLinks[a+" "+b] = true
 }
 
-// watchedKinds are the kinds that agents and the controller watch, as the scenario language spells them.
+// watchedKinds lists the Kubernetes kinds whose watches watchFault may disturb individually, as the scenario language
+// spells them.
 var watchedKinds = []string{
 	"service", "endpointslice", "pod", "node", "namespace", "egress", "externalippool", "ippool",
 }
@@ -224,7 +225,8 @@ func (g *generator) watchFault() {
 var effectNames = []string{"switch", "switch", "switch", "ports", "meters", "flush", "iptables", "ipset", "route",
 	"address", "link", "ipam", "api-status", "api-get", "announce", "any"}
 
-// writeFault makes upcoming writes of a random agent, or of the controller, fail in a random way.
+// writeFault makes upcoming writes of a random agent, or of the controller, fail in a random way. It adds no step if
+// the chosen process has already reached the limit maxFailures.
 func (g *generator) writeFault() {
 	n := g.anyNode()
 	if g.chance(8) {
@@ -267,7 +269,8 @@ func (g *generator) clockFault() {
 	g.clockSkewed[n] = true
 }
 
-// manualChange runs a harmful OVS or iptables command on a random node, as an administrator might.
+// manualChange runs an OVS or iptables command on a random node, as a careless administrator might. It adds no step if
+// the node is powered off or its OVS is down.
 func (g *generator) manualChange() {
 	n := g.anyNode()
 	if g.poweredOff[n] || g.ovsDown[n] {

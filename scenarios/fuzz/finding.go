@@ -74,9 +74,9 @@ var (
 	numberPattern = regexp.MustCompile(`\d+`)
 )
 
-// normalizeDetail reduces a failure text to a form that is equal for failures of the same kind. It keeps the first line
-// and replaces names, addresses and numbers with placeholders. If later lines list objects, it appends the kind of the
-// first object.
+// normalizeDetail reduces a failure text to a short form that is equal for failures of the same kind. It keeps the
+// first line, or only the reason that follows ", though " in that line. It replaces names, addresses and numbers with
+// placeholders. If later lines list datapath objects, it appends the kind of the first object.
 func normalizeDetail(detail string) string {
 	lines := strings.Split(strings.TrimSpace(detail), "\n")
 	text := lines[0]

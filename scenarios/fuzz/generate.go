@@ -130,8 +130,8 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 }
 
 // reseed replaces g.rng with a source derived from the seed, the given stream and the number of lines generated so far.
-// A step that consumes more or fewer random numbers therefore does not change later steps. For setupStream it uses only
-// the lower 32 bits of the seed, so that all variations of a seed (see Variation) get the same cluster.
+// A step that consumes more or fewer random numbers therefore does not change later steps. For setupStream, reseed uses
+// only the lower 32 bits of the seed, so that related seeds (see Variation) share their basic setup.
 func (g *generator) reseed(s randomStream) {
 	seed := g.seed
 	if s == setupStream {
@@ -140,12 +140,13 @@ func (g *generator) reseed(s randomStream) {
 	g.rng = rand.New(rand.NewPCG(seed, uint64(s)<<32+uint64(len(g.lines))))
 }
 
-// variationShift is the bit position at which Variation stores its number in a seed. Seeds that differ only in these
-// upper 32 bits get the same cluster and the same mix of actions, but different random steps.
+// variationShift is the bit position at which Variation stores its number in a seed. Seeds that differ only in the
+// upper 32 bits get the same basic cluster options, but different random steps.
 const variationShift = 32
 
-// Variation returns the seed with its upper 32 bits replaced by n. All variations of a seed generate the same cluster
-// and the same mix of actions, but different random steps. For a seed below 2^32, variation 0 is the seed itself.
+// Variation returns a related seed: the given seed with its upper 32 bits replaced by n. All variations of a seed get
+// the same basic cluster options, such as the IP families, and a similar mix of actions. Their objects, policies and
+// random steps differ. For a seed below 2^32, variation 0 is the seed itself.
 func Variation(seed uint64, n uint32) uint64 {
 	return seed%(1<<variationShift) | uint64(n)<<variationShift
 }
@@ -176,8 +177,8 @@ func forRealNodes(s lang.Step) lang.Step {
 	return s
 }
 
-// apply adds yaml to the scenario as a manifest file, and appends a step that applies it. The file name is name plus a
-// unique number.
+// apply adds the given YAML to the scenario as a manifest file, and appends a step that applies the file. The file is
+// called NAME-N.yaml, where N is a unique number.
 func (g *generator) apply(name, yaml string) {
 	file := fmt.Sprintf("%s-%d.yaml", name, len(g.files)+1)
 	g.files = append(g.files, lang.Manifest{Name: file, Data: []byte(yaml)})
@@ -365,7 +366,8 @@ func (g *generator) addShopNamespace() {
 		"metadata: {name: shop, labels: {team: x}, annotations: {ipam.antrea.io/ippools: \""+pools+"\"}}\n")
 }
 
-// chooseOptions picks the options of the cluster and adds a step for each. Most stay at their defaults.
+// chooseOptions picks random options for the cluster, and adds an "option" step for each option that it changes. Most
+// options stay at their defaults.
 func (g *generator) chooseOptions() {
 	g.opts = lang.DefaultOptions()
 	set := func(key, value string) { g.add("option %s=%s", key, value) }

@@ -9,9 +9,9 @@ import (
 )
 
 // addCommonHostSetups may append a load-balancer test on nodes with common firewall and sysctl settings (see
-// balancerWithHostSetup). In scenarios with domain-name policies, it may also enable the resolveNames setting. Its
-// random numbers do not depend on the number of lines, so a seed makes the same choices for the kernel and the
-// userspace datapath.
+// balancerWithHostSetup). In scenarios with domain-name policies, it may also enable the resolveNames setting. The
+// random numbers for both choices do not depend on the number of lines, so a seed makes the same choices for the kernel
+// and the userspace datapath.
 func (g *generator) addCommonHostSetups() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(hostSetupStream)<<32))
 	if g.chance(50) && g.hasDomains {
@@ -70,11 +70,11 @@ func (g *generator) balancerWithHostSetup() {
 	}
 }
 
-// onAllNodes adds steps that run a shell command on each node. It also registers the command undo for each node, which
-// endEpisode adds as cleanup.
-func (g *generator) onAllNodes(command, undo string) {
+// onAllNodes adds steps that run a shell command on each node. It also registers a cleanup step that runs undoCommand
+// on each node; endEpisode adds the cleanup steps.
+func (g *generator) onAllNodes(command, undoCommand string) {
 	for _, n := range g.nodes {
 		g.add("host %s : %s", n, command)
-		g.addCleanup("host %s : %s", n, undo)
+		g.addCleanup("host %s : %s", n, undoCommand)
 	}
 }

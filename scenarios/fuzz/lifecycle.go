@@ -11,7 +11,8 @@ import (
 )
 
 // lifecycleProfile names the fuzzing profile that stresses cluster lifecycle events, such as the replacement of a node.
-// Every scenario that can have such events gets five of them. In other profiles, only some scenarios get two.
+// In this profile, every scenario that can have such events gets five. In other profiles, a scenario gets two events or
+// none.
 const lifecycleProfile = "lifecycle"
 
 // addLifecycleEvents ends some scenarios with cluster lifecycle events: nodes join, leave and change, the API server is
@@ -121,19 +122,19 @@ func (l *lifecycleEpisode) advanceBriefly() {
 	}
 }
 
-// withLaggingNode calls the function event, which adds the steps of a cluster change. Sometimes it stops the agent or
-// the watches of one random node around those steps, so that this node learns of the change late. The node named
-// subject is never chosen.
-func (l *lifecycleEpisode) withLaggingNode(subject string, event func()) {
-	other := pick(l.generator, remove(slices.Clone(l.nodes), subject)...)
+// withLaggingNode calls addChange, which adds the steps of a cluster change. Sometimes withLaggingNode stops the agent
+// or the watches of one random node during those steps, so that the node learns of the change late. It never chooses
+// excludedNode.
+func (l *lifecycleEpisode) withLaggingNode(excludedNode string, addChange func()) {
+	other := pick(l.generator, remove(slices.Clone(l.nodes), excludedNode)...)
 	steps := pick(l.generator, [2]string{}, [2]string{}, [2]string{"agent %s stop", "agent %s start"},
 		[2]string{"watch %s hold node", "watch %s release"}, [2]string{"watch %s close", "watch %s release"})
 	if steps[0] == "" {
-		event()
+		addChange()
 		return
 	}
 	l.add(steps[0], other)
-	event()
+	addChange()
 	l.advanceBriefly()
 	l.add(steps[1], other)
 }
@@ -193,8 +194,8 @@ func (l *lifecycleEpisode) readdress() {
 	l.withLaggingNode("", func() { l.add("node-change %s ip=%s", n, l.machines[n].ip) })
 }
 
-// changeMTU changes the MTU of all uplinks, one after the other. It then sends packets of nearly that size, which must
-// not be fragmented.
+// changeMTU changes the MTU of all uplinks, one after the other. It then sends UDP packets of nearly that size between
+// Pods, with the don't-fragment flag.
 func (l *lifecycleEpisode) changeMTU() {
 	const overhead = 200 // more than any tunnel with encryption needs
 	l.mtu = pick(l.generator, 1450, 2000, 9000)

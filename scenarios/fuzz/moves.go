@@ -8,12 +8,12 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// withMoveStream calls the function draw with a separate random source in g.rng (moveStream), and then restores g.rng.
-// The random numbers that draw consumes thus do not affect the caller.
-func (g *generator) withMoveStream(draw func()) {
+// withMoveStream calls fn with a separate random source in g.rng (moveStream), and then restores g.rng. The random
+// numbers that fn consumes thus do not affect the caller.
+func (g *generator) withMoveStream(fn func()) {
 	saved := g.rng
 	g.reseed(moveStream)
-	draw()
+	fn()
 	g.rng = saved
 }
 
@@ -77,8 +77,8 @@ func (g *generator) addEgressMoves() {
 	g.endEpisode()
 }
 
-// evictAddresses temporarily makes node n unable to hold Egress IPs, by cordoning it, powering it off or killing its
-// OVS.
+// evictAddresses adds steps that move Egress IPs off node n, by cordoning the node, powering it off or killing its OVS.
+// During a cordon, a random agent may also die at one of its writes. The last step restores the node.
 func (g *generator) evictAddresses(n string) {
 	cordon := [2]string{
 		`patch node %s {"spec":{"unschedulable":true}}`,

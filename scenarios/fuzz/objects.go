@@ -142,8 +142,9 @@ func (g *generator) externalIP() string {
 	).Replace(g.address("192.0.2.2%d", "2001:db8::2%d", 6))
 }
 
-// balancerAddress returns a random load-balancer IP. The address may collide with an Egress IP. It never collides with
-// an entry of an Egress's spec.egressIPs list (see docs/reference/services.md).
+// balancerAddress returns a random load-balancer IP. The address may collide with an Egress IP. However, it is never
+// one of the addresses that the generator itself writes into an Egress's spec.egressIPs list (see
+// docs/reference/services.md).
 func (g *generator) balancerAddress() string {
 	return strings.NewReplacer("192.0.2.14", "172.18.0.50", "192.0.2.15", "172.18.0.63",
 		"2001:db8::14", "fd00:18::50", "2001:db8::15", "fd00:18::63",
@@ -192,8 +193,8 @@ func (g *generator) servicePatch() {
 	g.add("patch service %s %s", s.name, pick(g, patches...))
 }
 
-// serviceEndpoints sets the endpoints of the first Service that has no selector. If there is none, it calls
-// servicePatch.
+// serviceEndpoints gives the first Service without a selector up to three endpoints. If there is no such Service, it
+// calls servicePatch instead.
 func (g *generator) serviceEndpoints() {
 	for _, s := range g.services {
 		if !s.hasSelector {
@@ -440,7 +441,8 @@ func (g *generator) egressDelete() {
 }
 
 // toggleStaticIP picks a random static Egress IP, which is an address that no pool manages. It adds the address to a
-// node's interface, as an operator would. If a node already has the address, it removes the address instead.
+// node's interface, as an operator would. If a node already has the address, it removes the address instead. It adds no
+// step for a node that is powered off or permanently broken.
 func (g *generator) toggleStaticIP() {
 	if g.nodeByStaticIP == nil {
 		g.nodeByStaticIP = map[string]string{}

@@ -47,15 +47,16 @@ func (g *generator) ownershipChance() int {
 	return 15
 }
 
-// ownershipEpisode generates incidents that must not needlessly move an Egress IP (see addOwnershipIncidents). The
-// first node in the field order has the Egress IP, and the last node runs the client Pod.
+// ownershipEpisode generates incidents that must not needlessly move an Egress IP (see addOwnershipIncidents). It keeps
+// the nodes in a shuffled list. Each incident starts by steering the Egress IP to the first node, and the client Pod
+// usually runs on the last node.
 type ownershipEpisode struct {
 	failoverEpisode
 	pod string
 }
 
-// placeOn moves the Egress IP to the given node by cordoning the others. It then uncordons all nodes, and waits for the
-// cluster to settle.
+// placeOn moves the Egress IP to the given node by cordoning all other nodes. It then uncordons all nodes, and waits
+// for the cluster to settle.
 func (o ownershipEpisode) placeOn(holder string) {
 	o.moveTo(holder)
 	for _, n := range o.nodes {
@@ -69,15 +70,15 @@ func (o ownershipEpisode) converge() {
 	o.add("settle")
 }
 
-// withConnection calls the function incident, and surrounds the steps that it adds with an open connection from the
-// client Pod to the external host.
-func (o ownershipEpisode) withConnection(incident func()) {
+// withConnection calls addIncident to add the steps of an incident. It keeps a connection open during those steps, from
+// the client Pod to the external host.
+func (o ownershipEpisode) withConnection(addIncident func()) {
 	o.counter++
 	name := fmt.Sprint("owned", o.counter)
 	o.add("stream %s %s -> ext every=5s flow=one", name, o.pod)
 	o.add("advance 6s")
 	o.add("settle")
-	incident()
+	addIncident()
 	o.converge()
 	o.add("stream-stop %s", name)
 }

@@ -2,9 +2,9 @@ package fuzz
 
 import "fmt"
 
-// addPermanentFault breaks one node for the rest of the scenario, in some seeds. Later steps avoid that node, apart
-// from the objects that are already on it. The invariants must still hold on the other nodes, and checkNewPodStarts
-// checks that they make progress.
+// addPermanentFault sometimes breaks one node for the rest of the scenario. Later steps avoid the broken node, but may
+// still use the objects that are already on it. The invariants must still hold on the healthy nodes, and
+// checkNewPodStarts checks that a healthy node can still start a Pod.
 func (g *generator) addPermanentFault() {
 	g.reseed(permanentFaultStream)
 	if g.brokenNode != "" || g.hasCanaries || g.harmlessFaultsOnly || len(g.nodes) < 3 || !g.chance(8) {

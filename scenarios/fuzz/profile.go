@@ -73,8 +73,8 @@ var calmWeights = map[topic]float64{
 func Profiles() []string { return slices.Sorted(maps.Keys(profiles)) }
 
 // profileAllows reports whether the fuzzing profile enables all the given categories of actions. It ignores whether the
-// current seed has disabled a category at random. Rare tests use it, because checking the seed's weights would make
-// them rarer still.
+// current seed has disabled a category at random. Scripted tests that are rarely generated use this check, because
+// checking the seed's weights would make those tests rarer still.
 func (g *generator) profileAllows(topics ...topic) bool {
 	for _, t := range topics {
 		if weight, listed := profiles[g.cfg.Profile][t]; listed && weight <= 0 {

@@ -53,13 +53,13 @@ func (g *generator) isolateVault(node string) (client string) {
 }
 
 // releaseSlowly resumes a node's paused watch on the given kind in two stages: first one event, and then all remaining
-// events. After each stage it adds a probe, whose source and destination are the last two arguments.
-func (g *generator) releaseSlowly(node, kind, from, to string) {
+// events. After each stage it adds a probe from source to destination.
+func (g *generator) releaseSlowly(node, kind, source, destination string) {
 	for _, count := range []string{" count=1", ""} {
 		g.add("settle")
 		g.add("watch %s release %s%s", node, kind, count)
 		g.add("settle")
-		g.add("probe %s -> %s", from, to)
+		g.add("probe %s -> %s", source, destination)
 	}
 }
 

@@ -72,9 +72,8 @@ func (g *generator) resolverIncident(port int) {
 }
 
 // lookupsWithFaults adds DNS lookups by the client Pod, with random faults before and after them. It returns how many
-// names were looked up. node is the client's node. The arguments endpoint and spare name two Pods of the resolver's
-// Service: endpoint is ready, and spare is not.
-func (g *generator) lookupsWithFaults(client, node, endpoint, spare string) (names int) {
+// names were looked up. node is the client's node. readyPod and unreadyPod are two Pods behind the resolver's Service.
+func (g *generator) lookupsWithFaults(client, node, readyPod, unreadyPod string) (names int) {
 	agentFault := pick(g, "", "pause", "restart", "restart")
 	if !g.profileAllows(topicAgents, topicWatches) {
 		agentFault = ""
@@ -93,13 +92,13 @@ func (g *generator) lookupsWithFaults(client, node, endpoint, spare string) (nam
 	default:
 		leaves = pick(g, "before", "before", "after")
 		for i := range pick(g, 0, 2, 2) { // after two Service updates, the agent rate-limits the next one
-			g.add("pod-ready %s %t", spare, i == 0)
+			g.add("pod-ready %s %t", unreadyPod, i == 0)
 			g.add("advance 100ms")
 		}
 	}
 	withdrawIf := func(moment string) {
 		if leaves == moment { // the Pod still answers
-			g.add(pick(g, "pod-ready %s false", `patch pod %s {"metadata":{"labels":{"app":null}}}`), endpoint)
+			g.add(pick(g, "pod-ready %s false", `patch pod %s {"metadata":{"labels":{"app":null}}}`), readyPod)
 			g.add("advance 100ms")
 		}
 	}
@@ -179,16 +178,16 @@ func (g *generator) isolate(node string) (end []string) {
 }
 
 // lookups makes the client Pod look up the domain names of the first few external hosts, and returns the number of
-// names. The argument early is true if the agent has not synced yet. Over UDP, the client may then repeat the last
+// names. beforeSync is true if the agent has not synced yet. In that case, a client that uses UDP may repeat the last
 // lookup until the agent has no room for more answers.
-func (g *generator) lookups(client string, overTCP, early bool) int {
+func (g *generator) lookups(client string, overTCP, beforeSync bool) int {
 	transport := ""
 	names := g.between(2, 3)
 	repeats := 0
 	switch {
 	case overTCP:
 		transport, names = "tcp", pick(g, 1, 2, namedHostCount, namedHostCount)
-	case early && g.chance(50):
+	case beforeSync && g.chance(50):
 		repeats = cmp.Or(g.domainAddresses, 1024) / 4
 	}
 	for i := range names + repeats {

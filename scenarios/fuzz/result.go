@@ -39,9 +39,9 @@ func NewSummary() *Summary {
 		Tally: invariant.Tally{}}
 }
 
-// add counts the result of one seed, unless the same seed and flags were already counted. The slice reached lists the
-// seed's coverage. Items that no earlier seed has covered are appended to r.Reached.
-func (s *Summary) add(r *Seed, reached []string) {
+// add counts the result r of one seed, unless the same seed and flags were already counted. coverageItems lists what
+// the seed covered. The items that no earlier seed has covered are appended to r.Reached.
+func (s *Summary) add(r *Seed, coverageItems []string) {
 	key := fmt.Sprint(r.Seed, r.Args)
 	if s.counted[key] {
 		return
@@ -52,7 +52,7 @@ func (s *Summary) add(r *Seed, reached []string) {
 	s.Steps += r.Steps
 	s.Virtual += time.Duration(r.Virtual)
 	s.Wall += time.Duration(r.Wall)
-	for _, what := range reached {
+	for _, what := range coverageItems {
 		if _, known := s.Reached[what]; !known {
 			s.Reached[what] = r.Seed
 			r.Reached = append(r.Reached, what)
@@ -87,31 +87,31 @@ func (s *Summary) add(r *Seed, reached []string) {
 	}
 }
 
-// Merge reads the output of `towtank fuzz --json` from r, and adds its results to the summary. It skips seeds that were
-// already counted with the same flags. name is the file name for error messages.
-func (s *Summary) Merge(name string, r io.Reader) error {
+// Merge reads the output of `towtank fuzz --json` from r, and adds the results to the summary. It skips seeds that were
+// already counted with the same flags. fileName is used only in error messages.
+func (s *Summary) Merge(fileName string, r io.Reader) error {
 	in := bufio.NewScanner(r)
 	in.Buffer(nil, maxLineBytes)
 	for n := 1; in.Scan(); n++ {
 		var seed Seed
 		if err := json.Unmarshal(in.Bytes(), &seed); err != nil {
-			return fmt.Errorf("%s:%d: want a JSON object, one a line: %w", name, n, err)
+			return fmt.Errorf("%s:%d: want a JSON object, one a line: %w", fileName, n, err)
 		}
 		if seed.Kind == "" {
-			return fmt.Errorf("%s:%d: kind: found none, allowed: what towtank fuzz --json writes", name, n)
+			return fmt.Errorf("%s:%d: kind: found none, allowed: what towtank fuzz --json writes", fileName, n)
 		}
 		if seed.Kind != "seed" {
 			continue // a later version may write other lines, too
 		}
 		if seed.Version != resultVersion {
-			return fmt.Errorf("%s:%d: found version %d, allowed %d", name, n, seed.Version, resultVersion)
+			return fmt.Errorf("%s:%d: found version %d, allowed %d", fileName, n, seed.Version, resultVersion)
 		}
 		reached := seed.Reached
 		seed.Reached = nil
 		s.add(&seed, reached)
 	}
 	if err := in.Err(); err != nil {
-		return fmt.Errorf("%s: %w", name, err)
+		return fmt.Errorf("%s: %w", fileName, err)
 	}
 	return nil
 }
@@ -129,8 +129,8 @@ func (s *Summary) Sorts() []*Sort {
 	return out
 }
 
-// Write prints the summary in human-readable form. wall is how long the campaign took, or 0 if that is unknown.
-func (s *Summary) Write(w io.Writer, wall time.Duration) {
+// Write prints the summary in human-readable form. wallTime is how long the campaign took, or 0 if that is unknown.
+func (s *Summary) Write(w io.Writer, wallTime time.Duration) {
 	if len(s.Tally) > 0 {
 		s.Tally.Write(w)
 	}
@@ -139,9 +139,9 @@ func (s *Summary) Write(w io.Writer, wall time.Duration) {
 			f.Seed, f.Args)
 	}
 	fmt.Fprintf(w, "%d seeds, %d failed; %d steps, %.1f simulated hours", s.Seeds, s.Failed, s.Steps, s.Virtual.Hours())
-	if wall > 0 && s.Seeds > 0 {
-		fmt.Fprintf(w, " in %s: %.1f seeds/s, %.0f simulated seconds a second", wall.Round(time.Second/10),
-			float64(s.Seeds)/wall.Seconds(), s.Virtual.Seconds()/wall.Seconds())
+	if wallTime > 0 && s.Seeds > 0 {
+		fmt.Fprintf(w, " in %s: %.1f seeds/s, %.0f simulated seconds a second", wallTime.Round(time.Second/10),
+			float64(s.Seeds)/wallTime.Seconds(), s.Virtual.Seconds()/wallTime.Seconds())
 	}
 	if len(s.Reached) > 0 {
 		fmt.Fprintf(w, "; reached %d", len(s.Reached))

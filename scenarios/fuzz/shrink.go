@@ -169,19 +169,19 @@ func renumberAndPrune(f *lang.File) *lang.File {
 	return f
 }
 
-// withLines returns a candidate scenario that consists of the given lines and the manifests that they use. The name and
-// the manifests come from the smallest failing scenario so far.
+// withLines returns a new scenario that consists of the given lines and the manifests that they use. The name and the
+// manifests come from the smallest failing scenario so far.
 func (s *shrinker) withLines(lines []lang.Line) *lang.File {
 	return renumberAndPrune(&lang.File{Name: s.best.Name, Lines: slices.Clone(lines), Files: s.best.Files})
 }
 
-// maxRepairs limits how many times shrinker.try runs one candidate scenario. After each run that reports invalid steps,
-// it removes those steps and runs the candidate again.
+// maxRepairs limits how many times shrinker.try runs one reduced scenario. After each run that reports invalid steps,
+// shrinker.try removes those steps and runs the scenario again.
 const maxRepairs = 30
 
-// try runs the candidate scenario f, and reports whether it still has the failure being shrunk. If so, the candidate
-// becomes s.best. Steps that have become invalid, such as the deletion of a Pod that is no longer created, are removed
-// from the candidate first.
+// try runs the reduced scenario f, and reports whether it still has the original failure. If so, the scenario becomes
+// s.best. A step may have become invalid, such as the deletion of a Pod that is no longer created. try then removes the
+// step and runs the scenario again. It returns false once the time limit has passed.
 func (s *shrinker) try(f *lang.File) bool {
 	for range maxRepairs {
 		if s.timedOut() {
@@ -210,8 +210,8 @@ func (s *shrinker) try(f *lang.File) bool {
 	return false
 }
 
-// accept reports whether the run of candidate f ended with the failure being shrunk. If so, it stores the candidate in
-// s.best, without the steps after the failure.
+// accept reports whether the given run of the reduced scenario f ended with the original failure. If so, it stores the
+// scenario in s.best, without the steps after the failure.
 func (s *shrinker) accept(f *lang.File, run *Run) bool {
 	if len(run.Findings) == 0 {
 		return false
@@ -233,8 +233,8 @@ func (s *shrinker) truncate() {
 	}
 }
 
-// tryTail tries to drop the middle of the scenario. Its candidates keep the steps up to the first settle, and the last
-// 4, 8, 16, … steps. These often suffice to reproduce the failure, and short candidates run fast.
+// tryTail tries to drop the middle of the failing scenario. Each attempt keeps the steps up to the first settle, and
+// the last 4, 8, 16, … steps. Such short scenarios run fast, and often still reproduce the failure.
 func (s *shrinker) tryTail() {
 	lines := s.best.Lines
 	setup := slices.IndexFunc(lines, func(l lang.Line) bool { _, ok := l.Step.(lang.Settle); return ok }) + 1

@@ -14,7 +14,7 @@ import (
 )
 
 // SweepProfile names the fuzzing profile that Sweep requires. Its scenarios have network policies but no random faults,
-// so that killing an agent is the only fault of a run.
+// so the only fault that hits an agent's write is the kill that Sweep chooses.
 const SweepProfile = "sweep"
 
 // killSteps parses a value of Config.Kill. It returns two steps: the first makes the agent die at the chosen write, and

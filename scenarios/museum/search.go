@@ -87,11 +87,11 @@ func (s *search) try(ctx context.Context, m *mutant.Mutant) (*result, error) {
 	return r, s.shrink(ctx, r)
 }
 
-// firstCatch runs the given scenarios or seeds against the planted bug r.m. It returns the first trial that catches the
-// bug, and the failure message. The message is "" if no trial catches the bug.
+// firstCatch runs the given trials (scenarios or seeds) against the planted bug r.m. It returns the first trial that
+// catches the bug, and the failure message. The message is "" if no trial catches the bug.
 //
-// If the worker process hangs or dies, the cause may be a busy machine. Such a trial is run again, and the second
-// result counts.
+// If the worker process hangs or dies during a trial, the cause may be a busy machine. That trial is run again, and the
+// second result counts.
 func (s *search) firstCatch(ctx context.Context, r *result, trials []trial) (trial, string, error) {
 	period := s.seedPeriod
 	if r.m.BySeeds {
@@ -139,8 +139,8 @@ func (f workerResult) catches(m *mutant.Mutant, t trial) bool {
 	return f.finding != ""
 }
 
-// runControl runs a scenario or seed without any planted bug, and returns an error if it fails. Such a test would
-// appear to catch every bug. A test that has passed once is not run again.
+// runControl runs a scenario or seed without any planted bug, and returns an error if the run fails. A test that fails
+// by itself would appear to catch every bug. A test that has passed once is not run again.
 func (s *search) runControl(ctx context.Context, t trial) error {
 	if _, known := s.passedControl.Load(t); known {
 		return nil
@@ -217,11 +217,11 @@ func (s *search) seedsFor(m *mutant.Mutant) (first, others []trial) {
 	return first, others
 }
 
-// firstFailure runs the given scenarios or seeds in a worker process, until one of them fails. The argument bug is the
-// number of the planted bug to switch on, or 0 for none. The argument period limits the total time for seeds: once it
-// has elapsed, the run stops after the current seed.
+// firstFailure runs the given scenarios or seeds in a worker process, until one of them fails. bugNumber is the planted
+// bug to switch on, or 0 for none. seedPeriod limits the total time for seeds: once it has elapsed, the run stops after
+// the current seed.
 func (s *search) firstFailure(
-	ctx context.Context, bug int, trials []trial, period time.Duration,
+	ctx context.Context, bugNumber int, trials []trial, seedPeriod time.Duration,
 ) (workerResult, error) {
 	list, err := json.Marshal(trials)
 	if err != nil {
@@ -234,7 +234,7 @@ func (s *search) firstFailure(
 	worker.Dir = s.root
 	worker.Stdin = bytes.NewReader(list)
 	worker.Stderr = &stderr
-	worker.Env = append(os.Environ(), "GOMAXPROCS=1", "GOGC=400", fmt.Sprintf("%s=%d", mutant.Variable, bug))
+	worker.Env = append(os.Environ(), "GOMAXPROCS=1", "GOGC=400", fmt.Sprintf("%s=%d", mutant.Variable, bugNumber))
 	out, err := worker.StdoutPipe()
 	if err != nil {
 		return workerResult{}, err
@@ -254,7 +254,7 @@ func (s *search) firstFailure(
 		err := findings.Decode(&found)
 		inTime := limit.Stop()
 		passed := err == nil && found == ""
-		if passed && (t.Seed == 0 || time.Since(began) < period) {
+		if passed && (t.Seed == 0 || time.Since(began) < seedPeriod) {
 			continue
 		}
 		end()

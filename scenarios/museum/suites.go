@@ -45,23 +45,24 @@ var suiteCases = []suiteCase{
 	{"services", 61, "moves a UDP flow off an endpoint"},
 }
 
-// runSuites checks that the Ginkgo suites catch the chosen planted bugs. It runs the spec that suiteCases lists for
-// each bug twice: first without the bug, which must pass, and then with the bug. It returns true if at least one spec
-// ran, and an assertion failed in every run with a bug. The slice all lists the bugs to compile into the suites.
-func (o *options) runSuites(ctx context.Context, all, chosen []*mutant.Mutant) (bool, error) {
+// runSuites checks that the Ginkgo suites catch the planted bugs in selectedMutants. It compiles allMutants into the
+// suites. For each selected bug that suiteCases lists, it runs the listed spec twice: first without the bug, which must
+// pass, and then with the bug. It returns true if at least one spec ran, and an assertion failed in every run with a
+// bug.
+func (o *options) runSuites(ctx context.Context, allMutants, selectedMutants []*mutant.Mutant) (bool, error) {
 	dir, err := os.MkdirTemp("", "towtank-suites-")
 	if err != nil {
 		return false, err
 	}
 	defer os.RemoveAll(dir)
-	if err := mutant.BuildTests(o.root, all, "./scenarios/suites/...", dir); err != nil {
+	if err := mutant.BuildTests(o.root, allMutants, "./scenarios/suites/...", dir); err != nil {
 		return false, err
 	}
 	fmt.Println("| suite | bug | cause | spec | failed assertion |\n|---|---|---|---|---|")
 	tried := 0
 	caught := 0
 	for _, c := range suiteCases {
-		i := slices.IndexFunc(chosen, func(m *mutant.Mutant) bool { return m.Bug == c.bug })
+		i := slices.IndexFunc(selectedMutants, func(m *mutant.Mutant) bool { return m.Bug == c.bug })
 		if i < 0 {
 			continue
 		}
@@ -84,7 +85,7 @@ func (o *options) runSuites(ctx context.Context, all, chosen []*mutant.Mutant) (
 		} else {
 			result = fmt.Sprintf("**none**: the spec %s %.200q", report.State, report.Failure.Message)
 		}
-		fmt.Printf("| %s | %d | %s | %s | %s |\n", c.suite, c.bug, chosen[i].Cause, report.FullText(), result)
+		fmt.Printf("| %s | %d | %s | %s | %s |\n", c.suite, c.bug, selectedMutants[i].Cause, report.FullText(), result)
 	}
 	fmt.Printf("\n%d bugs, %d caught by assertions\n", tried, caught)
 	return tried > 0 && caught == tried, nil
@@ -95,15 +96,14 @@ func failedByAssertion(r types.SpecReport) bool {
 		slices.ContainsFunc(r.ReportEntries, func(e types.ReportEntry) bool { return e.Name == mutant.Assertion })
 }
 
-// run runs the case's Ginkgo spec, and returns the spec's report. dir contains the compiled suites. The argument bug is
-// the number of the planted bug to switch on, or 0 for none. The variant of the spec with the label released-defaults
-// is skipped.
-func (c suiteCase) run(ctx context.Context, dir string, bug int) (types.SpecReport, error) {
-	file := filepath.Join(dir, fmt.Sprintf("%s-%d-%d.json", c.suite, c.bug, bug))
+// run runs the case's Ginkgo spec, and returns the spec's report. dir contains the compiled suites. bugNumber is the
+// planted bug to switch on, or 0 for none. The variant of the spec with the label released-defaults is skipped.
+func (c suiteCase) run(ctx context.Context, dir string, bugNumber int) (types.SpecReport, error) {
+	file := filepath.Join(dir, fmt.Sprintf("%s-%d-%d.json", c.suite, c.bug, bugNumber))
 	test := exec.CommandContext(ctx, filepath.Join(dir, c.suite+".test"),
 		"-ginkgo.focus", regexp.QuoteMeta(c.spec), "-ginkgo.label-filter", "!released-defaults",
 		"-ginkgo.seed", "1", "-ginkgo.json-report", file)
-	test.Env = append(os.Environ(), fmt.Sprint(mutant.Variable, "=", bug))
+	test.Env = append(os.Environ(), fmt.Sprint(mutant.Variable, "=", bugNumber))
 	output, failed := test.CombinedOutput() // the JSON report shows whether the spec failed
 	var reports []types.Report
 	data, err := os.ReadFile(file)

@@ -64,9 +64,9 @@ func (c *Cluster) explainUnassignedEgress(eg *v1beta1.Egress, pod *corev1.Pod) s
 	return fmt.Sprintf("%s leaves the cluster by Egress %s, and %s%s", objectKey(pod), eg.Name, missing, why)
 }
 
-// Egresses returns a sentence for each misconfigured Egress. withoutANode explains the Egresses that select a Pod but
-// are not assigned to a node. withoutAPod explains the Egresses that select no Pod, and names the selector that matches
-// nothing.
+// Egresses explains the Egresses that have no effect or no node, with one sentence for each. withoutANode covers the
+// Egresses that select a Pod but are not assigned to a node. withoutAPod covers the Egresses that select no Pod, and
+// names any selector that matches nothing.
 func (c *Cluster) Egresses() (withoutANode, withoutAPod []string) {
 	pods := list[corev1.Pod](c.Objects, kube.KindPod)
 	for _, eg := range list[v1beta1.Egress](c.Objects, kube.KindEgress) {
@@ -83,7 +83,8 @@ func (c *Cluster) Egresses() (withoutANode, withoutAPod []string) {
 }
 
 // explainUnmatchedSelector returns a sentence suffix that explains why an Egress selects no Pod. The suffix names the
-// selector that matches nothing, and a similar existing label if there is one.
+// selector that matches nothing, and a similar existing label if there is one. If the Egress has no selector, the
+// suffix says so.
 func (c *Cluster) explainUnmatchedSelector(eg *v1beta1.Egress) string {
 	to := eg.Spec.AppliedTo
 	if to.PodSelector == nil && to.NamespaceSelector == nil {

@@ -14,8 +14,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// drainAnnotation is the Node annotation that limits the node's Egress IPs. The value 0 excludes the node from all
-// ExternalIPPools.
+// drainAnnotation is the Node annotation that limits how many addresses from ExternalIPPools the node may hold. With
+// the value 0, the node holds none.
 const drainAnnotation = "node.antrea.io/max-egress-ips"
 
 // Held describes which nodes currently hold an Egress IP or a load-balancer IP. It is the input of WhyHeld.
@@ -85,8 +85,9 @@ func (c *Cluster) whyHeldFor(h Held, kind kube.Kind, owner metav1.Object, poolNa
 	return sentences
 }
 
-// describeCandidates returns sentences about the nodes that could hold an address from the pool. They list the healthy
-// nodes that the pool selects, and explain why its other nodes are excluded or come last.
+// describeCandidates returns sentences about the nodes that could hold an address from the pool. The sentences list the
+// healthy nodes that the pool selects. They also name each selected node that has no running agent, may hold no
+// addresses, or is cordoned, and each node in h.By that the pool does not select.
 func (c *Cluster) describeCandidates(h Held, pool *v1beta1.ExternalIPPool) (sentences []string) {
 	var healthy []string
 	for _, n := range list[corev1.Node](c.Objects, kube.KindNode) {

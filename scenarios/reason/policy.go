@@ -18,8 +18,8 @@ func (c *Cluster) enforces() bool {
 }
 
 // explainPolicyDrop explains a connection that network policies dropped, usually by naming the policy that denies it.
-// The policies in the API may allow the connection, however. The explanation is then that the namespace's policies may
-// exceed their size limit, or that the node has not caught up with the API.
+// If the policies in the API allow the connection, it gives one of two other causes: the namespace's policies may
+// exceed their size limit, or the node has not caught up with the API.
 func (c *Cluster) explainPolicyDrop(x Connection, d netpol.Drop) string {
 	s := netpol.Read(c.Objects).WithNames(c.names)
 	seen := s.Connection(d)
@@ -66,8 +66,8 @@ func (c *Cluster) clientPath(s *netpol.State, x Connection) netpol.Path {
 }
 
 // explainPossibleDenial explains a dropped connection whose trace names no policy. It evaluates the policies for each
-// endpoint that the connection could reach, and returns the reason for the first possible denial. It returns "" if
-// there is none.
+// endpoint that the connection could reach, and returns the reason for the first possible denial. It returns "" if no
+// policy could deny the connection.
 func (c *Cluster) explainPossibleDenial(x Connection) string {
 	s, paths := c.endpointPaths(x)
 	for _, w := range paths {
@@ -89,9 +89,10 @@ type Denial struct {
 }
 
 // Denial evaluates the network policies in the API for every endpoint that the connection could reach, and counts the
-// denials. The function names returns the domain names for which a client has received a server's address from DNS.
-func (c Cluster) Denial(x Connection, names func(client, server netip.Addr) netpol.Names) Denial {
-	c.names = names
+// denials. The caller supplies resolvedNames, which must return the domain names for which a client has received a
+// server's address from DNS.
+func (c Cluster) Denial(x Connection, resolvedNames func(client, server netip.Addr) netpol.Names) Denial {
+	c.names = resolvedNames
 	s, paths := c.endpointPaths(x)
 	d := Denial{Endpoints: len(paths)}
 	for _, w := range paths {
@@ -143,8 +144,8 @@ func (c *Cluster) endpoints(svc *corev1.Service, port *corev1.ServicePort, v6 bo
 	return out
 }
 
-// explainPermitted explains a connection that was answered although it was expected to be dropped. It names the rules
-// that allow the connection, or the rule that should have denied it.
+// explainPermitted explains a connection that was answered although it was expected to be dropped. It names the policy
+// rules that allow the connection, or the rule that should have denied it. It returns "" if it finds no such rule.
 func (c *Cluster) explainPermitted(x Connection) string {
 	s := netpol.Read(c.Objects).WithNames(c.names)
 	if s == nil || !x.At.IsValid() {

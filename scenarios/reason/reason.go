@@ -71,10 +71,10 @@ type Cluster struct {
 	names func(client, server netip.Addr) netpol.Names
 }
 
-// WhyWithNames is like Why, but also evaluates policy rules with domain names. The function argument must return the
-// domain names for which a client has received a server's address from DNS.
-func (c Cluster) WhyWithNames(x Connection, names func(client, server netip.Addr) netpol.Names) string {
-	c.names = names
+// WhyWithNames is like Why, but also evaluates policy rules with domain names. The caller supplies resolvedNames, which
+// must return the domain names for which a client has received a server's address from DNS.
+func (c Cluster) WhyWithNames(x Connection, resolvedNames func(client, server netip.Addr) netpol.Names) string {
+	c.names = resolvedNames
 	return c.Why(x)
 }
 
@@ -132,8 +132,9 @@ func mayHideDenial(end End) bool {
 	return end.Where == ""
 }
 
-// explainSwitchDrop explains a dropped packet using only the last step of its trace. It recognizes that OVS is down,
-// and the common drop flows. Otherwise it quotes the step. It returns "" if the step has no text.
+// explainSwitchDrop explains a dropped packet using only the last step of its trace. It has specific explanations for
+// an OVS that is down, and for the common drop flows. For any other step, it quotes the step's text. It returns "" if
+// the step has no text.
 func explainSwitchDrop(end End) string {
 	if end.Text == "" {
 		return ""

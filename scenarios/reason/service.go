@@ -56,7 +56,7 @@ func (c *Cluster) isNodeIP(ip netip.Addr) bool {
 	})
 }
 
-// isNodeReady reports whether the Ready condition of the named Node is True.
+// isNodeReady reports whether the Node with the given name has the condition Ready=True.
 func (c *Cluster) isNodeReady(node string) bool {
 	return slices.ContainsFunc(list[corev1.Node](c.Objects, kube.KindNode), func(n *corev1.Node) bool {
 		return n.Name == node && slices.ContainsFunc(n.Status.Conditions, func(k corev1.NodeCondition) bool {
@@ -81,7 +81,7 @@ func protocolOrTCP(p corev1.Protocol) corev1.Protocol {
 
 // explainService looks in a Service's configuration and endpoints for the cause of a connection's unexpected outcome.
 // port is the Service port to which the client connected, or nil if the Service has no such port. The result is "" if
-// the Service has no problem.
+// no cause is found, and always for ICMP.
 func (c *Cluster) explainService(svc *corev1.Service, port *corev1.ServicePort, x Connection) string {
 	what := "Service " + objectKey(svc)
 	if x.Proto == "" {
@@ -127,11 +127,11 @@ func (c *Cluster) explainService(svc *corev1.Service, port *corev1.ServicePort, 
 }
 
 // whyNotBackend explains why a Pod that was expected to answer is not a ready endpoint of the Service: the Pod is not
-// selected, or not ready. The slice wanted lists the expected Pods as NAMESPACE/NAME. The result is "" if none of them
-// has such a problem.
-func (c *Cluster) whyNotBackend(svc *corev1.Service, wanted []string) string {
+// selected, or not ready. expectedPods lists the Pods to check, as NAMESPACE/NAME. The result is "" if none of them has
+// such a problem.
+func (c *Cluster) whyNotBackend(svc *corev1.Service, expectedPods []string) string {
 	for _, pod := range list[corev1.Pod](c.Objects, kube.KindPod) {
-		if !slices.Contains(wanted, objectKey(pod)) {
+		if !slices.Contains(expectedPods, objectKey(pod)) {
 			continue
 		}
 		if !labels.SelectorFromSet(svc.Spec.Selector).Matches(labels.Set(pod.Labels)) ||
@@ -360,8 +360,8 @@ func (c *Cluster) lastWarning(kind kube.Kind, o metav1.Object) string {
 	return why
 }
 
-// NotStarted explains why pending Pods have no address. It returns one text for each distinct reason, which names the
-// first affected Pod and counts the others.
+// NotStarted explains why pending Pods have no address. It returns one message for each distinct reason. The message
+// names the first Pod with that reason, and counts the other such Pods.
 func (c *Cluster) NotStarted() []string {
 	var out []string
 	first := map[string]string{}

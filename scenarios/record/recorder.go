@@ -26,9 +26,9 @@ const (
 	maxEventTextBytes = 400 // longer event texts are truncated
 )
 
-// Recorder is a scenarios.Observer that builds the record of a run in its field Run. If the run uses the options from
-// the Watch method, the Recorder also captures the event log, API writes and connections. Recording does not affect the
-// run.
+// Recorder is a scenarios.Observer that records a run of a scenario, and stores the result in Recorder.Run. If the run
+// uses the options from Recorder.Watch, the Recorder also captures the event log, API writes and connections. Recording
+// does not affect the run.
 type Recorder struct {
 	Run     *Run
 	world   *sim.World
@@ -61,7 +61,8 @@ func New(f *lang.File, source string) *Recorder {
 }
 
 // Watch returns a copy of the run options with hooks that pass API writes, the event log and connections to the
-// Recorder. Without these hooks, the Recorder sees only the results of steps and invariants.
+// Recorder. Without these hooks, the Recorder sees only the results of steps and invariants. An existing o.Hook and
+// o.LogTo keep working, but o.Sent is replaced.
 func (r *Recorder) Watch(o scenarios.Options) scenarios.Options {
 	hook := o.Hook
 	log := o.LogTo
@@ -77,8 +78,8 @@ func (r *Recorder) Watch(o scenarios.Options) scenarios.Options {
 	return o
 }
 
-// logWriter passes each line of the simulator's event log to the Recorder, and then to the writer in its field next, if
-// there is one. Each call of Write must contain exactly one line.
+// logWriter passes each line of the simulator's event log to the Recorder, and then to an optional second writer.
+// Callers must pass exactly one line in each call of Write.
 type logWriter struct {
 	r    *Recorder
 	next interface{ Write([]byte) (int, error) }
@@ -172,7 +173,8 @@ func (r *Recorder) Step(s scenarios.Step) {
 	clear(r.packetIndexByKey)
 }
 
-// Stopped implements scenarios.Stopped. It records the step that could not be run like any other step.
+// Stopped implements scenarios.Stopped. It receives a step that could not be run, and records it in the same way as any
+// other step.
 func (r *Recorder) Stopped(s scenarios.Step) { r.Step(s) }
 
 // Invariant implements scenarios.Observer. It records only violations.
@@ -230,8 +232,8 @@ func Try(s scenarios.Sent) Packet {
 	return p
 }
 
-// displayVerdict returns the verdict that the web page shows for a connection. It changes only "unclosed", which means
-// that a FIN was lost. The page shows the path of that FIN, so the verdict becomes "drop".
+// displayVerdict returns the verdict that the web page shows for a connection. It replaces "unclosed", which means that
+// a FIN was lost, with "drop", because the page shows the path of that FIN. Other verdicts are returned unchanged.
 func displayVerdict(verdict string) string {
 	if verdict == "unclosed" {
 		return "drop"
@@ -239,12 +241,12 @@ func displayVerdict(verdict string) string {
 	return verdict
 }
 
-// describeOutcome returns a sentence about the outcome of a connection. It uses the explanation in the last argument
-// or, if that is empty, a generic sentence for the verdict.
-func describeOutcome(verdict, backend, why string) string {
+// describeOutcome returns a sentence about the outcome of a connection. It uses the given explanation or, if that is
+// empty, a generic sentence for the verdict.
+func describeOutcome(verdict, backend, explanation string) string {
 	switch {
-	case why != "":
-		return report.Sentence(why)
+	case explanation != "":
+		return report.Sentence(explanation)
 	case verdict == "ok" && backend != "":
 		return backend + " answered."
 	case verdict == "ok":
@@ -273,8 +275,9 @@ func hops(lines []scenarios.TraceLine) []Hop {
 	return out
 }
 
-// Errors splits an error from parsing or running the named scenario file into one Error for each problem at a line. If
-// err names no line, the result is a single Error with Line 0. If err is nil, the result is nil.
+// Errors splits an error from parsing or running a scenario file into one Error for each problem at a line. file is the
+// scenario's file name. If err names no line, the result is a single Error with Line 0. If err is nil, the result is
+// nil.
 func Errors(file string, err error) []Error {
 	if err == nil {
 		return nil

@@ -14,7 +14,8 @@ import (
 const JSONVersion = 1
 
 // JSON is a scenarios.Observer that writes one JSON object per line to W. The objects have the kinds "step",
-// "invariant" and "end". A file that cannot be run gets an object of kind "broken" instead of "end".
+// "invariant" and "end". If a file produces no "end" object, for example because it cannot be parsed, the caller can
+// use Broken to write an object of kind "broken".
 type JSON struct {
 	W io.Writer
 	// Err is the first error from writing to W.
@@ -142,11 +143,11 @@ func (j *JSON) Step(s scenarios.Step) {
 	j.write(v)
 }
 
-// Stopped implements scenarios.Stopped. It writes the step that could not be run like any other step, with the reason
-// in "detail".
+// Stopped implements scenarios.Stopped. It receives a step that could not be run, and writes an ordinary object of kind
+// "step", with the reason in "detail".
 func (j *JSON) Stopped(s scenarios.Step) { j.Step(s) }
 
-// Broken writes an object of kind "broken". The object reports that the named scenario file has no result, and gives
+// Broken writes an object of kind "broken". The object reports that the given scenario file has no result, and gives
 // err as the cause.
 func (j *JSON) Broken(file string, err error) {
 	j.write(jsonBroken{V: JSONVersion, Kind: "broken", File: file, Result: "broken", Errors: errorsOf(err)})

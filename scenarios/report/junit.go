@@ -34,8 +34,9 @@ type junitText struct {
 	Text    string `xml:",chardata"`
 }
 
-// Add adds a test case for the named scenario file, whose final result is e. err must be non-nil if the scenario could
-// not be run as it is written. output is the human-readable report of the scenario's failures.
+// Add adds a test case for a scenario file whose final result is e. The caller passes a non-nil err if the scenario
+// could not be run as it is written; the test case then counts as an error. output is the human-readable report of the
+// scenario's failures.
 func (j *JUnit) Add(file string, e scenarios.End, err error, output string) {
 	c := junitCase{Name: file, Class: e.Backend, Seconds: e.Wall.Seconds()}
 	first, _, _ := strings.Cut(output, "\n")

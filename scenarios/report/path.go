@@ -127,16 +127,16 @@ func Legs(lines []scenarios.TraceLine) [][]scenarios.TraceLine {
 	return out
 }
 
-// continuesAfterFlow reports whether the trace line l shows a flow without actions, and the following line shows
-// another table lookup on the same node. Open vSwitch prints such a flow with "actions=drop". The packet is not
-// dropped, however, because the flow's table was only consulted by a resubmit.
-func continuesAfterFlow(l, next scenarios.TraceLine) bool {
+// continuesAfterFlow reports whether the trace line l shows a flow without actions, and nextLine shows another table
+// lookup on the same node. Open vSwitch prints such a flow with "actions=drop". The packet is not dropped, however,
+// because the flow's table was only consulted by a resubmit.
+func continuesAfterFlow(l, nextLine scenarios.TraceLine) bool {
 	m, ok := l.Event.(packet.Matched)
-	if !ok || len(m.Flow.Actions()) > 0 || next.Node != l.Node {
+	if !ok || len(m.Flow.Actions()) > 0 || nextLine.Node != l.Node {
 		return false
 	}
-	_, matched := next.Event.(packet.Matched)
-	return matched || next.Event == packet.Missed{}
+	_, matched := nextLine.Event.(packet.Matched)
+	return matched || nextLine.Event == packet.Missed{}
 }
 
 func hasDrop(lines []scenarios.TraceLine) bool {

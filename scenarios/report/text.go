@@ -151,7 +151,7 @@ func (t *Text) printTrace(s scenarios.Step) {
 }
 
 // countFailure counts one failure. It returns true if more than t.Max failures have now occurred, so that the caller
-// should not print this one. The first time, it prints a notice. A Max of 0 means no limit.
+// should not print this one. When the limit is first exceeded, countFailure prints a notice. A Max of 0 means no limit.
 func (t *Text) countFailure() bool {
 	t.failed++
 	if t.Max > 0 && t.failed == t.Max+1 {

@@ -81,7 +81,8 @@ func (s *Session) JSON(request []byte) (response []byte) {
 	return s.JSONContext(context.Background(), request)
 }
 
-// JSONContext is like JSON, but once ctx is done, the run stops at its next event and the Response has an error.
+// JSONContext is like JSON, but can be cancelled. Once ctx is done, the simulation stops at its next event, and the
+// Response has an error. A table that compares two sets of manifests (Request.Against) cannot be cancelled.
 func (s *Session) JSONContext(ctx context.Context, request []byte) (response []byte) {
 	var r Response
 	s.canceler.ctx = ctx
@@ -133,23 +134,23 @@ func (s *Session) Do(q Request) Response {
 	return r
 }
 
-// run runs the scenario in the request, and returns the record of the run. If the argument end is false, it records all
-// details and caches the cluster as it is after the last step. If end is true, it also checks the invariants and
+// run runs the scenario in the request, and returns the record of the run. If runToEnd is false, it records all
+// details, and caches the cluster as it is after the last step. If runToEnd is true, it checks the invariants and
 // performs the final teardown, but records only the results.
-func (s *Session) run(q Request, end bool) (*record.Run, error) {
+func (s *Session) run(q Request, runToEnd bool) (*record.Run, error) {
 	f, err := lang.Parse(q.File, []byte(q.Source))
 	if err != nil {
 		return nil, err
 	}
-	o := scenarios.Options{Seed: q.Seed, NoEnd: !end, NoInvariants: !end, LogTo: &s.canceler}
-	if !end {
+	o := scenarios.Options{Seed: q.Seed, NoEnd: !runToEnd, NoInvariants: !runToEnd, LogTo: &s.canceler}
+	if !runToEnd {
 		o.Live = func(l *scenarios.Live) {
 			s.live = l
 			s.liveKey = runKey{q.Source, q.Seed, 0}
 		}
 	}
 	rec := record.New(f, q.Source)
-	if !end {
+	if !runToEnd {
 		o = rec.Watch(o)
 	}
 	_, err = scenarios.Run(f, o, rec)

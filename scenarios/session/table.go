@@ -24,8 +24,9 @@ func (s *Session) table(q Request) (scenario string, data json.RawMessage, err e
 	return t.Scenario(p.File), data, err
 }
 
-// buildTable simulates the cluster that p describes, and returns a table of which clients reach which targets. If the
-// request also has earlier manifests (q.Against), the table compares the connections of the two clusters.
+// buildTable simulates the cluster that was derived from the request's manifests (p), and returns a table of which
+// clients reach which targets. If the request also has earlier manifests (q.Against), the table compares the
+// connections of the two clusters.
 func (s *Session) buildTable(p *plan.Plan, q Request) (*format.Table, error) {
 	if q.Against == "" {
 		live, err := reach.BuildLogged(p, q.Seed, &s.canceler)

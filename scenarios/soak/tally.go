@@ -25,16 +25,16 @@ func ensureJSONFlag(args []string, tmp string) (all []string, file string) {
 	return append(args, "--json", file), file
 }
 
-// checkTally checks that fuzzing has exercised the invariants enough. The first argument is the path of the latest
-// output of `towtank fuzz --json`. The second is the directory that keeps the results of earlier runs, to which
-// checkTally appends that output. It returns an error if all runs together checked an invariant rule too rarely, or
-// never needed one of the rules' exemptions.
-func checkTally(results, counters string) error {
-	part, err := os.ReadFile(results)
+// checkTally checks that fuzzing has exercised the invariants enough. resultsFile holds the latest output of `towtank
+// fuzz --json`. checkTally appends that output to the results of earlier runs, which are kept in countersDir. It
+// returns an error if all runs together checked an invariant rule too rarely, or never needed one of the rules'
+// exemptions.
+func checkTally(resultsFile, countersDir string) error {
+	part, err := os.ReadFile(resultsFile)
 	if err != nil {
 		return err
 	}
-	name := filepath.Join(counters, "seeds.jsonl")
+	name := filepath.Join(countersDir, "seeds.jsonl")
 	earlier, err := os.ReadFile(name)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
