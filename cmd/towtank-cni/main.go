@@ -137,7 +137,7 @@ func send(
 // callWithRetry calls the agent through the given function, and returns the last answer. It retries a CNI ADD while the
 // agent cannot be reached, for up to addRetryTimeout. It retries a STATUS while the agent is reachable but unavailable,
 // for up to statusTimeout. Other verbs are not retried.
-func callWithRetry(verb boundary.CNIVerb, call func() *cnicall.Answer) *cnicall.Answer {
+func callWithRetry(verb boundary.CNIVerb, callOnce func() *cnicall.Answer) *cnicall.Answer {
 	began := time.Now()
 	shouldRetry := func(a *cnicall.Answer) bool {
 		switch verb {
@@ -148,10 +148,10 @@ func callWithRetry(verb boundary.CNIVerb, call func() *cnicall.Answer) *cnicall.
 		}
 		return false
 	}
-	a := call()
+	a := callOnce()
 	for shouldRetry(a) {
 		time.Sleep(retryInterval)
-		a = call()
+		a = callOnce()
 	}
 	return a
 }

@@ -30,9 +30,9 @@ type listedPackage struct {
 
 // goList runs go list with the given arguments, and returns the listed packages. The first parameter is the working
 // directory.
-func goList(tree string, args ...string) (packages []listedPackage, err error) {
+func goList(dir string, args ...string) (packages []listedPackage, err error) {
 	args = append([]string{"list", "-json=ImportPath,Dir,Export,GoFiles,Module"}, args...)
-	out, err := run(tree, "go", args...)
+	out, err := run(dir, "go", args...)
 	for d := json.NewDecoder(bytes.NewReader(out)); err == nil && d.More(); {
 		var p listedPackage
 		err = d.Decode(&p)

@@ -68,14 +68,14 @@ func (p builtTrees) compareCommandLines() (breaks []string, err error) {
 // commandLine lists a program's commands and flags by running it with --help. The words are the program's name and any
 // subcommands, and bin is the directory of the binaries. The result has one line for the command and one for each flag,
 // followed by the same lines for every subcommand.
-func commandLine(bin string, words ...string) ([]string, error) {
-	help, err := run(".", filepath.Join(bin, words[0]), slices.Concat(words[1:], []string{"--help"})...)
+func commandLine(binDir string, commandPath ...string) ([]string, error) {
+	help, err := run(".", filepath.Join(binDir, commandPath[0]), slices.Concat(commandPath[1:], []string{"--help"})...)
 	if err != nil {
 		return nil, err
 	}
-	lines, subcommands := parseHelp(strings.Join(words, " "), string(help))
+	lines, subcommands := parseHelp(strings.Join(commandPath, " "), string(help))
 	for _, name := range subcommands {
-		more, err := commandLine(bin, slices.Concat(words, []string{name})...)
+		more, err := commandLine(binDir, slices.Concat(commandPath, []string{name})...)
 		if err != nil {
 			return nil, err
 		}

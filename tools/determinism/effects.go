@@ -132,7 +132,7 @@ func (r *region) findFresh() {
 
 // isFresh reports whether expression e is nil, is newly allocated, or is derived only from the variable self, as in
 // append(self, x). The variable self is the target of the assignment whose right side is e.
-func (r *region) isFresh(e ast.Expr, self types.Object) bool {
+func (r *region) isFresh(e ast.Expr, target types.Object) bool {
 	info := r.c.pass.TypesInfo
 	switch e := ast.Unparen(e).(type) {
 	case *ast.CompositeLit:
@@ -141,15 +141,15 @@ func (r *region) isFresh(e ast.Expr, self types.Object) bool {
 		_, lit := ast.Unparen(e.X).(*ast.CompositeLit)
 		return e.Op == token.AND && lit
 	case *ast.Ident:
-		return info.Types[e].IsNil() || r.object(e) == self
+		return info.Types[e].IsNil() || r.object(e) == target
 	case *ast.SliceExpr:
-		return r.isFresh(e.X, self)
+		return r.isFresh(e.X, target)
 	case *ast.CallExpr:
 		if isBuiltin(info, e, "make", "new") {
 			return true
 		}
 		if isBuiltin(info, e, "append") {
-			return r.isFresh(e.Args[0], self)
+			return r.isFresh(e.Args[0], target)
 		}
 		if f := callee(info, e); f != nil && f.Pkg() != nil {
 			switch f.Pkg().Path() {
@@ -166,7 +166,7 @@ func (r *region) isFresh(e ast.Expr, self types.Object) bool {
 // outerPath returns the source text, such as "x.f", of the location that an assignment to expression e modifies. It
 // returns "" if the location is local to the analyzed loop or function. If e is an element of a map, slice or array,
 // the first result names the container and the second is the index.
-func (r *region) outerPath(e ast.Expr) (path string, keyed ast.Expr) {
+func (r *region) outerPath(e ast.Expr) (path string, index ast.Expr) {
 	info := r.c.pass.TypesInfo
 	e = ast.Unparen(e)
 	own := func(x ast.Expr) bool { o := r.object(x); return r.isLocal(o) && r.fresh[o] }

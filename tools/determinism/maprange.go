@@ -97,7 +97,7 @@ func (r *region) checkExits() *orderLeak {
 //
 // It returns an order leak if the analyzed code is a function, or if the same location is also changed by another class
 // of operation.
-func (r *region) recordChange(pos token.Pos, path, class string, constant bool) *orderLeak {
+func (r *region) recordChange(pos token.Pos, path, class string, isConstant bool) *orderLeak {
 	if r.loop == nil {
 		return &orderLeak{pos, "changes " + path}
 	}
@@ -105,7 +105,7 @@ func (r *region) recordChange(pos token.Pos, path, class string, constant bool) 
 		return &orderLeak{pos, fmt.Sprintf("changes %s in a second way", path)}
 	}
 	r.classByPath[path] = class
-	r.changes = append(r.changes, change{pos, r.block, constant})
+	r.changes = append(r.changes, change{pos, r.block, isConstant})
 	return nil
 }
 

@@ -299,9 +299,9 @@ func (b *Browser) Wait(expression string, within time.Duration) error {
 }
 
 // Screenshot returns a PNG image of the viewport. If whole is set, it also captures content beyond the viewport.
-func (b *Browser) Screenshot(whole bool) ([]byte, error) {
+func (b *Browser) Screenshot(fullPage bool) ([]byte, error) {
 	var r struct{ Data string }
-	if err := b.Call("Page.captureScreenshot", map[string]any{"format": "png", "captureBeyondViewport": whole},
+	if err := b.Call("Page.captureScreenshot", map[string]any{"format": "png", "captureBeyondViewport": fullPage},
 		&r); err != nil {
 		return nil, err
 	}

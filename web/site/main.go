@@ -40,7 +40,7 @@ func main() {
 
 // write writes the static site into dir. If the bugs parameter is true, it adds recorded runs of agents into which
 // known bugs were deliberately added.
-func write(dir string, bugs bool) error {
+func write(dir string, withBugs bool) error {
 	total := 0
 	put := func(name string, data []byte) error {
 		total += len(data)
@@ -70,7 +70,7 @@ func write(dir string, bugs bool) error {
 		return err
 	}
 	var museum []web.Group
-	if bugs {
+	if withBugs {
 		group, err := recordBugs(dir)
 		if err != nil {
 			return err

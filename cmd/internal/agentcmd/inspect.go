@@ -118,17 +118,17 @@ const requestTimeout = 10 * time.Second
 
 // queryAgent sends an HTTP request for the given path to the agent's status socket. It decodes the JSON response into
 // the last argument.
-func queryAgent(ctx context.Context, socket, path string, into any) error {
+func queryAgent(ctx context.Context, socket, path string, response any) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	return shell.Ask(ctx, socket, path, into)
+	return shell.Ask(ctx, socket, path, response)
 }
 
 // printResult writes the value v to w as indented JSON if asJSON is set. Otherwise it calls the given text function
 // with w.
-func printResult(w io.Writer, asJSON bool, v any, text func(io.Writer) error) error {
+func printResult(w io.Writer, asJSON bool, v any, printText func(io.Writer) error) error {
 	if !asJSON {
-		return text(w)
+		return printText(w)
 	}
 	e := json.NewEncoder(w)
 	e.SetIndent("", "  ")

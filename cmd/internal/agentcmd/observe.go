@@ -57,8 +57,8 @@ func observe(socket *string, asJSON *bool) *cobra.Command {
 
 // printPage prints one line for each connection record in page p. If records were lost between the earlier page and
 // page p, printPage first reports their number on standard error.
-func printPage(c *cobra.Command, p, earlier *flowrecord.Page) error {
-	if lost := p.LostSince(earlier); lost > 0 {
+func printPage(c *cobra.Command, p, previousPage *flowrecord.Page) error {
+	if lost := p.LostSince(previousPage); lost > 0 {
 		fmt.Fprintf(c.ErrOrStderr(), "%d records were lost\n", lost)
 	}
 	for i := range p.Records {

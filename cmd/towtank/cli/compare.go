@@ -191,29 +191,29 @@ type fieldDifference struct{ what, model, real string }
 // compareSteps returns the differences between two results of the same scenario step. Result a is from the simulator,
 // and result b is from the other backend. Set compareAddresses only if both backends allocate addresses in the same
 // order.
-func compareSteps(a, b *scenarios.Step, compareAddresses bool) (out []fieldDifference) {
+func compareSteps(simStep, otherStep *scenarios.Step, compareAddresses bool) (out []fieldDifference) {
 	add := func(what, x, y string) {
 		if x != y {
 			out = append(out, fieldDifference{what, x, y})
 		}
 	}
-	if strings.HasPrefix(a.Text, "dump ") {
-		x := onlyIn(a.Detail, b.Detail)
-		y := onlyIn(b.Detail, a.Detail)
+	if strings.HasPrefix(simStep.Text, "dump ") {
+		x := onlyIn(simStep.Detail, otherStep.Detail)
+		y := onlyIn(otherStep.Detail, simStep.Detail)
 		add("lines", strings.Join(x, "\n"), strings.Join(y, "\n"))
 		return out
 	}
-	add("result", string(a.Outcome), string(b.Outcome))
-	add("verdict", a.Got.Verdict, b.Got.Verdict)
-	add("http", fmt.Sprint(a.Got.HTTP), fmt.Sprint(b.Got.HTTP))
-	add("sent", fmt.Sprint(a.Got.Sent > 0), fmt.Sprint(b.Got.Sent > 0))
+	add("result", string(simStep.Outcome), string(otherStep.Outcome))
+	add("verdict", simStep.Got.Verdict, otherStep.Got.Verdict)
+	add("http", fmt.Sprint(simStep.Got.HTTP), fmt.Sprint(otherStep.Got.HTTP))
+	add("sent", fmt.Sprint(simStep.Got.Sent > 0), fmt.Sprint(otherStep.Got.Sent > 0))
 	// Addresses and paths are comparable only if the OpenFlow groups of both runs picked the same endpoint.
-	if compareAddresses && len(a.Got.Backends) <= 1 &&
-		maps.EqualFunc(a.Got.Backends, b.Got.Backends, func(int, int) bool { return true }) {
-		add("source", a.Got.Source, b.Got.Source)
-		add("to", a.Got.To, b.Got.To)
-		add("via", a.Got.Via, b.Got.Via)
-		add("reply-via", a.Got.ReplyVia, b.Got.ReplyVia)
+	if compareAddresses && len(simStep.Got.Backends) <= 1 &&
+		maps.EqualFunc(simStep.Got.Backends, otherStep.Got.Backends, func(int, int) bool { return true }) {
+		add("source", simStep.Got.Source, otherStep.Got.Source)
+		add("to", simStep.Got.To, otherStep.Got.To)
+		add("via", simStep.Got.Via, otherStep.Got.Via)
+		add("reply-via", simStep.Got.ReplyVia, otherStep.Got.ReplyVia)
 	}
 	return out
 }
@@ -227,12 +227,12 @@ var learnedLine = regexp.MustCompile(
 
 // onlyIn returns the lines that are in the first node dump but not in the second. It omits lines that are learned from
 // traffic; see learnedLine.
-func onlyIn(a, b string) (out []string) {
+func onlyIn(dump, otherDump string) (out []string) {
 	has := map[string]bool{}
-	for l := range strings.Lines(b) {
+	for l := range strings.Lines(otherDump) {
 		has[strings.TrimSpace(l)] = true
 	}
-	for l := range strings.Lines(a) {
+	for l := range strings.Lines(dump) {
 		l = strings.TrimSpace(l)
 		if !has[l] && !learnedLine.MatchString(l) {
 			out = append(out, l)

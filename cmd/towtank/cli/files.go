@@ -187,7 +187,7 @@ func notAScenario(name string) error {
 // withFinalCommand returns a copy of scenario f, with the given command appended as the last step. If upTo is positive,
 // it first drops the lines after that line number. Errors about the command have no file position, because the command
 // is not in the file.
-func withFinalCommand(f *lang.File, upTo int, command string) (*lang.File, error) {
+func withFinalCommand(f *lang.File, lastLine int, command string) (*lang.File, error) {
 	step, err := lang.ParseStep(command)
 	if err != nil {
 		return nil, invalidf("%s", strings.ReplaceAll(err.Error(), "step:1: ", ""))
@@ -196,14 +196,14 @@ func withFinalCommand(f *lang.File, upTo int, command string) (*lang.File, error
 	g.Lines = slices.Clone(f.Lines)
 	last := 0
 	for i := range g.Lines {
-		if upTo > 0 && g.Lines[i].Number > upTo {
+		if lastLine > 0 && g.Lines[i].Number > lastLine {
 			g.Lines = g.Lines[:i]
 			break
 		}
 		last = g.Lines[i].Number
 	}
-	if upTo > 0 && upTo > last && len(g.Lines) == len(f.Lines) {
-		return nil, invalidf("--line %d: %s has commands up to line %d only", upTo, f.Name, last)
+	if lastLine > 0 && lastLine > last && len(g.Lines) == len(f.Lines) {
+		return nil, invalidf("--line %d: %s has commands up to line %d only", lastLine, f.Name, last)
 	}
 	// Give the command an unused line number, so that its errors can be distinguished from errors in the file.
 	g.Lines = append(g.Lines, lang.Line{Number: maxLineNumber(f.Lines) + 1, Step: step})

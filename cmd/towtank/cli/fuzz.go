@@ -202,7 +202,7 @@ func (t *terminal) fuzz(o *fuzzOptions) error {
 
 // reportFailedSeed prints why the scenario of a fuzzing seed failed, and saves the scenario if --out is set. The map
 // shrunk holds the kinds of failure for which a minimal scenario was already written.
-func (t *terminal) reportFailedSeed(o *fuzzOptions, s *fuzz.Seed, shrunk map[string]bool) {
+func (t *terminal) reportFailedSeed(o *fuzzOptions, s *fuzz.Seed, shrunkKinds map[string]bool) {
 	fmt.Fprintf(t.out, "seed %d: FAIL\n", s.Seed)
 	if s.Wrong != "" {
 		fmt.Fprintf(t.out, "  the scenario is wrong: %s\n", s.Wrong)
@@ -220,7 +220,7 @@ func (t *terminal) reportFailedSeed(o *fuzzOptions, s *fuzz.Seed, shrunk map[str
 	if o.out == "" || len(s.Findings) == 0 {
 		return
 	}
-	if err := t.saveFailedSeed(o, s, shrunk); err != nil {
+	if err := t.saveFailedSeed(o, s, shrunkKinds); err != nil {
 		fmt.Fprintln(t.err, err)
 	}
 }
@@ -230,7 +230,7 @@ func (t *terminal) reportFailedSeed(o *fuzzOptions, s *fuzz.Seed, shrunk map[str
 //
 // With --shrink it also writes a minimal failing scenario, but only once for each kind of failure. It records those
 // kinds in the map shrunk.
-func (t *terminal) saveFailedSeed(o *fuzzOptions, s *fuzz.Seed, shrunk map[string]bool) error {
+func (t *terminal) saveFailedSeed(o *fuzzOptions, s *fuzz.Seed, shrunkKinds map[string]bool) error {
 	cfg := o.cfg
 	cfg.Kill = s.Kill
 	f, err := fuzz.Generate(s.Seed, cfg)
@@ -252,10 +252,10 @@ func (t *terminal) saveFailedSeed(o *fuzzOptions, s *fuzz.Seed, shrunk map[strin
 	if err := writeFindingPage(path, text, s.Seed); err != nil {
 		return err
 	}
-	if !o.shrink || shrunk[first.Key()] {
+	if !o.shrink || shrunkKinds[first.Key()] {
 		return nil
 	}
-	shrunk[first.Key()] = true
+	shrunkKinds[first.Key()] = true
 	small, err := fuzz.Shrink(f, fuzz.ShrinkOptions{Seed: s.Seed, Target: &first, Without: cfg.Without})
 	if err != nil {
 		return err

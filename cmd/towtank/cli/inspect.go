@@ -133,16 +133,16 @@ func (t *terminal) inspectFile(o *inspectOptions, path string, p *plan.Plan, f *
 // addLineHint returns the first error, extended with a hint to use --line if the run stopped at an invalid line of
 // scenario f. The second error is the run's original error, which has the line number. No hint is added for the
 // scenario's first line, or for its last line, which came from the command line.
-func addLineHint(reported, err error, f *lang.File) error {
+func addLineHint(displayErr, runErr error, f *lang.File) error {
 	var lineErr *scenarios.LineError
-	if !errors.As(err, &lineErr) {
-		return reported
+	if !errors.As(runErr, &lineErr) {
+		return displayErr
 	}
 	first, last := f.Lines[0].Number, f.Lines[len(f.Lines)-1].Number
 	if lineErr.Line <= first || lineErr.Line == last {
-		return reported
+		return displayErr
 	}
-	return invalidf("%w\nwith --line %d you see what is there before it", reported, lineErr.Line-1)
+	return invalidf("%w\nwith --line %d you see what is there before it", displayErr, lineErr.Line-1)
 }
 
 // stripFinalPosition returns err with the exit status exitInvalid. It removes the file name and line number from

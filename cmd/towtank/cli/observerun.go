@@ -41,7 +41,7 @@ type observation struct {
 // observe implements towtank observe for cluster c. Depending on the options, it prints the connections, shows them in
 // a browser, or saves them to a file. After it has finished following new connections, it calls the stop function. That
 // restores the default signal handling, so that a second Ctrl-C exits at once.
-func (t *terminal) observe(ctx context.Context, stop func(), o *observeOptions, c observe.Cluster) error {
+func (t *terminal) observe(ctx context.Context, stopSignals func(), o *observeOptions, c observe.Cluster) error {
 	x := &observation{terminal: t, o: o, reader: observe.Reader{Cluster: c}}
 	if o.save != "" { // fail now, and not after an hour of watching
 		f, err := os.CreateTemp(filepath.Dir(o.save), ".towtank-seen-")
@@ -62,7 +62,7 @@ func (t *terminal) observe(ctx context.Context, stop func(), o *observeOptions, 
 		if err := x.watch(ctx); err != nil {
 			return err
 		}
-		stop()
+		stopSignals()
 		ctx = context.WithoutCancel(ctx)
 	}
 	if o.save == "" {
@@ -220,8 +220,8 @@ func (x *observation) addAnswer(a observe.Answer, now time.Time) {
 // takeMatching removes from x.merger the connection records that arrived by the given time. It returns the removed
 // records that match the user's filter. Where a record lacks the name of its client or server, the method looks the
 // name up in the cluster's objects. It reads those objects again if necessary.
-func (x *observation) takeMatching(ctx context.Context, until time.Time) []flowrecord.Record {
-	records := x.merger.Take(until)
+func (x *observation) takeMatching(ctx context.Context, cutoff time.Time) []flowrecord.Record {
+	records := x.merger.Take(cutoff)
 	for i := range records {
 		needsPods := x.objects.NeedsPods(&records[i])
 		if needsPods && time.Since(x.objectsTriedAt) > objectRefreshInterval {

@@ -264,11 +264,11 @@ const agentLogUsage = "print the agents' log to standard error, with node and vi
 
 // agentLog returns a callback for scenarios.Options.AgentLog that prints each log entry to the given writer. It returns
 // nil if the log is not wanted.
-func agentLog(wanted bool, to io.Writer) func(sim.LogEntry) {
-	if !wanted {
+func agentLog(enabled bool, w io.Writer) func(sim.LogEntry) {
+	if !enabled {
 		return nil
 	}
-	return func(e sim.LogEntry) { fmt.Fprintln(to, e) }
+	return func(e sim.LogEntry) { fmt.Fprintln(w, e) }
 }
 
 // maxFailures is how many failures of a file are shown in full without -v.
@@ -276,9 +276,9 @@ const maxFailures = 10
 
 // runFile runs the scenario file at path on backend b, and stores the result in x. The last parameter is true if this
 // is the only file of the run. The output is then printed directly; otherwise it is buffered in x.text.
-func (t *terminal) runFile(b backend, o *runOptions, path string, x *fileResult, p *progress, only bool) {
+func (t *terminal) runFile(b backend, o *runOptions, path string, x *fileResult, p *progress, isOnlyFile bool) {
 	var w io.Writer = &x.text
-	if only {
+	if isOnlyFile {
 		w = p.clearBefore(t.out)
 	}
 	obs := &progressObserver{p: p}
@@ -297,7 +297,7 @@ func (t *terminal) runFile(b backend, o *runOptions, path string, x *fileResult,
 		x.invalidErr = err
 		return
 	}
-	text := &report.Text{W: w, Verbose: o.verbose, Color: t.color, OneOfMany: !only}
+	text := &report.Text{W: w, Verbose: o.verbose, Color: t.color, OneOfMany: !isOnlyFile}
 	if !o.verbose {
 		text.Max = maxFailures
 	}

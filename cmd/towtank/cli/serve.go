@@ -203,16 +203,16 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 // copyContext copies the named context of one kubeconfig file into a new kubeconfig file, and returns the context's
 // client configuration. An empty name selects the current context. towtank serve gives the user's commands only the
 // copy, so that they cannot reach the other clusters in the original file.
-func copyContext(from, name, to string) (*rest.Config, error) {
-	all, err := (&clientcmd.ClientConfigLoadingRules{ExplicitPath: from}).Load()
+func copyContext(srcFile, contextName, dstFile string) (*rest.Config, error) {
+	all, err := (&clientcmd.ClientConfigLoadingRules{ExplicitPath: srcFile}).Load()
 	if err != nil {
 		return nil, err
 	}
-	all.CurrentContext = cmp.Or(name, all.CurrentContext)
+	all.CurrentContext = cmp.Or(contextName, all.CurrentContext)
 	if err := clientcmdapi.MinifyConfig(all); err != nil {
 		return nil, err
 	}
-	if err := clientcmd.WriteToFile(*all, to); err != nil {
+	if err := clientcmd.WriteToFile(*all, dstFile); err != nil {
 		return nil, err
 	}
 	return clientcmd.NewDefaultClientConfig(*all, nil).ClientConfig()

@@ -143,20 +143,20 @@ const verdictUnknown = "unknown"
 // trace simulates one packet and prints its path. The slice words holds the arguments FILE, FROM and TO, followed by
 // any options. If the cluster parameter is not nil, the simulation is built from that real cluster. FILE is then only a
 // name for messages.
-func (t *terminal) trace(ctx context.Context, o *inspectOptions, cluster *bundle.Source, detail traceDetail,
+func (t *terminal) trace(ctx context.Context, o *inspectOptions, realCluster *bundle.Source, detail traceDetail,
 	words []string) error {
 	r := tracing.Request{From: words[1], To: words[2], Options: words[3:], Namespace: o.namespace}
 	var x *preparedTrace
 	var err error
-	if cluster != nil {
-		x, err = t.prepareCluster(ctx, o, cluster, r)
+	if realCluster != nil {
+		x, err = t.prepareCluster(ctx, o, realCluster, r)
 	} else {
 		x, err = t.prepareFile(o, words[0], r)
 	}
 	if err != nil {
 		return err
 	}
-	if t.input.mode.Enforce && (cluster != nil || x.plan == nil) {
+	if t.input.mode.Enforce && (realCluster != nil || x.plan == nil) {
 		return invalidf("--enforce: found a scenario or a real cluster, allowed: manifests or a bundle")
 	}
 	return t.inspectFile(o, words[0], x.plan, x.file, x.Command(), func(s scenarios.Step, live *scenarios.Live) error {

@@ -13,14 +13,14 @@ import (
 // describes the newer version.
 //
 // The plan has its own warning about enforcement, but a comparison hides the warnings that both versions have.
-func noteMode(now *plan.Plan) {
+func noteMode(newerPlan *plan.Plan) {
 	switch {
-	case now.NeedsBothModes():
-		addModeNote(now, "policies are not enforced, so the versions are compared twice: as they are, and with "+
+	case newerPlan.NeedsBothModes():
+		addModeNote(newerPlan, "policies are not enforced, so the versions are compared twice: as they are, and with "+
 			"enforced policies. Only the losses of the second comparison are listed. To see all its "+
 			"changes, add --enforce")
-	case now.Enforcement.State == plan.NotEnforced:
-		addModeNote(now, "policies are not enforced, so they cannot make this comparison fail. To compare what they "+
+	case newerPlan.Enforcement.State == plan.NotEnforced:
+		addModeNote(newerPlan, "policies are not enforced, so they cannot make this comparison fail. To compare what they "+
 			"would block, add --enforce")
 	}
 }
@@ -46,22 +46,22 @@ func (t *terminal) buildAgainst(o *tryOptions) (builtCluster, error) {
 //
 // There is one exception: if enforcement is uncertain in both versions for the same reason, both are simulated with
 // enforcement.
-func (t *terminal) buildEarlier(now *plan.Plan, o *tryOptions) (builtCluster, error) {
+func (t *terminal) buildEarlier(newerPlan *plan.Plan, o *tryOptions) (builtCluster, error) {
 	before, err := t.buildAgainst(o)
 	if err != nil || before.plan == nil || before.plan.Enforcement.State != plan.AssumedEnforced {
 		return before, err
 	}
 	why := before.plan.Enforcement.Reason
-	if now != nil && now.Enforcement.Reason == why {
-		addModeNote(now, "in both versions, "+why+". They are compared with enforced policies")
+	if newerPlan != nil && newerPlan.Enforcement.Reason == why {
+		addModeNote(newerPlan, "in both versions, "+why+". They are compared with enforced policies")
 		return before, nil
 	}
 	warning := "in the earlier version, " + why + ". A loss must not be missed, so that version is simulated " +
 		"without enforcement"
-	if now == nil {
+	if newerPlan == nil {
 		fmt.Fprintln(t.err, "warning:", warning)
 	} else {
-		addModeNote(now, warning+". If it did enforce policies, add --enforce")
+		addModeNote(newerPlan, warning+". If it did enforce policies, add --enforce")
 	}
 	t.input.mode.Simulate = plan.EnforceIfAllDo
 	defer func() { t.input.mode.Simulate = plan.EnforceIfAnyDoes }()
@@ -71,16 +71,16 @@ func (t *terminal) buildEarlier(now *plan.Plan, o *tryOptions) (builtCluster, er
 // buildEnforced simulates the earlier and the newer cluster again, this time with network policies enforced. It is for
 // an input that must be tested both with and without enforcement. Without --against, the earlier cluster is the zero
 // value, both as an argument and as a result.
-func (t *terminal) buildEnforced(before, now builtCluster, o *tryOptions) (was, is reach.Cluster, err error) {
+func (t *terminal) buildEnforced(older, newer builtCluster, o *tryOptions) (oldSim, newSim reach.Cluster, err error) {
 	t.input.mode.Simulate = plan.EnforceAlways
-	if now, err = o.buildPlan(now.planner); err != nil {
-		return was, is, err
+	if newer, err = o.buildPlan(newer.planner); err != nil {
+		return oldSim, newSim, err
 	}
 	// The first comparison has added neighbours to the earlier cluster, so even a scenario is built again.
-	if before.planner != nil {
-		before, err = o.buildPlan(before.planner)
-	} else if before.live != nil {
-		before, err = t.buildAgainst(o)
+	if older.planner != nil {
+		older, err = o.buildPlan(older.planner)
+	} else if older.live != nil {
+		older, err = t.buildAgainst(o)
 	}
-	return reach.Cluster{Live: before.live, Plan: before.plan}, reach.Cluster{Live: now.live, Plan: now.plan}, err
+	return reach.Cluster{Live: older.live, Plan: older.plan}, reach.Cluster{Live: newer.live, Plan: newer.plan}, err
 }

@@ -132,8 +132,8 @@ type layoutFunc func(plan.Real, string, ...lang.Manifest) (*plan.Plan, error)
 // plan reads the inputs that the arguments name, and returns a plan for building their cluster in the simulator. The
 // layout function creates that plan from the manifests. It is not used for an archive from towtank bundle, because such
 // an archive's Pods are all kept.
-func (t *terminal) plan(args []string, namespace string, layout layoutFunc) (*plan.Plan, error) {
-	planner, err := t.planner(args, namespace, layout)
+func (t *terminal) plan(args []string, namespace string, makePlan layoutFunc) (*plan.Plan, error) {
+	planner, err := t.planner(args, namespace, makePlan)
 	if err != nil {
 		return nil, err
 	}
@@ -274,10 +274,10 @@ func (t *terminal) readInputs(args []string, namespace string) (*inputs.Set, err
 
 // warnOfNewValues adds a warning for each of the given Helm values files, saying that the earlier version of the input
 // lacks the file. The first argument is the name of that version, such as a git revision.
-func (in *tryInput) warnOfNewValues(earlier string, files []string) {
+func (in *tryInput) warnOfNewValues(versionName string, files []string) {
 	for _, path := range files {
 		text := fmt.Sprintf("%s has no file %s, so both versions are rendered with its present values",
-			escape.Word(earlier), escape.Word(path))
+			escape.Word(versionName), escape.Word(path))
 		in.warnings = append(in.warnings, finding.Finding{Check: finding.EarlierIsEmpty, Key: path, Text: text})
 	}
 }

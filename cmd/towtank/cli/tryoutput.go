@@ -128,7 +128,7 @@ func isFile(path string) bool {
 // representativeFile returns a file to which findings about the whole input can be attributed. It uses the first
 // argument that is a file, or that is a directory with a kustomization file or Chart.yaml. For a directory, it returns
 // that file inside it. If no argument qualifies, it returns the given fallback name.
-func representativeFile(args []string, otherwise string) string {
+func representativeFile(args []string, fallback string) string {
 	for _, arg := range args {
 		for _, name := range []string{"", "kustomization.yaml", "kustomization.yml", "Kustomization", "Chart.yaml"} {
 			if path := filepath.Join(arg, name); isFile(path) {
@@ -136,7 +136,7 @@ func representativeFile(args []string, otherwise string) string {
 			}
 		}
 	}
-	return otherwise
+	return fallback
 }
 
 // writeTryReport writes the HTML report of try --report. For the report, it records a simulation that builds the

@@ -41,14 +41,14 @@ func incompleteNamespaces(found *inputs.Set) (namespaces []string) {
 // skipFailedPart adds a finding to the input set, saying that the part of the input in failure f was not read
 // completely. Unless f.Tolerated is set, the failure also counts as an input error. If the command may not continue
 // after such an error, skipFailedPart returns the error and adds no finding.
-func (in *tryInput) skipFailedPart(found *inputs.Set, f inputs.Failure) error {
-	if !f.Tolerated {
-		if err := in.reportInvalid(f.Err); err != nil {
+func (in *tryInput) skipFailedPart(inputSet *inputs.Set, failure inputs.Failure) error {
+	if !failure.Tolerated {
+		if err := in.reportInvalid(failure.Err); err != nil {
 			return err
 		}
 	}
-	why, _, _ := strings.Cut(f.Err.Error(), "\n")
-	found.Unread = append(found.Unread, finding.Finding{Check: finding.InputNotRead, Key: filepath.Base(f.Name),
+	why, _, _ := strings.Cut(failure.Err.Error(), "\n")
+	inputSet.Unread = append(inputSet.Unread, finding.Finding{Check: finding.InputNotRead, Key: filepath.Base(failure.Name),
 		Text: escape.Line("not read completely: " + why)})
 	return nil
 }

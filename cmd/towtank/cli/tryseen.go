@@ -51,9 +51,9 @@ func (t *terminal) trySeen(args []string, o *tryOptions) error {
 
 // rejectScenarios returns an error if any argument is a scenario file. The last parameter is for the error message: it
 // names the flag or command that does not accept scenarios.
-func rejectScenarios(args []string, with string) error {
+func rejectScenarios(args []string, feature string) error {
 	if i := slices.IndexFunc(args, func(arg string) bool { return strings.HasSuffix(arg, scenarioSuffix) }); i >= 0 {
-		return invalidf("%s: found a scenario, allowed with %s: manifests, a bundle or a cluster", args[i], with)
+		return invalidf("%s: found a scenario, allowed with %s: manifests, a bundle or a cluster", args[i], feature)
 	}
 	return nil
 }
@@ -61,12 +61,12 @@ func rejectScenarios(args []string, with string) error {
 // readRecording reads and merges the named files of recorded connections, which --seen lists. It returns nil if there
 // are no names. The slice args holds the command's other inputs. It is needed only to check that the standard input is
 // not used twice.
-func (t *terminal) readRecording(names, args []string) (*recording.Recording, error) {
-	if all := slices.Concat(names, args); slices.Contains(all[slices.Index(all, stdin)+1:], stdin) {
+func (t *terminal) readRecording(seenFiles, inputArgs []string) (*recording.Recording, error) {
+	if all := slices.Concat(seenFiles, inputArgs); slices.Contains(all[slices.Index(all, stdin)+1:], stdin) {
 		return nil, invalidf("found - twice, allowed: once, as there is one standard input")
 	}
 	var files []recording.File
-	for _, name := range names {
+	for _, name := range seenFiles {
 		f := recording.File{Name: name}
 		var err error
 		switch {

@@ -152,14 +152,14 @@ func (t *terminal) view(start *gallery.Example, port int, browser bool) error {
 // listenLocally serves the given page on a loopback port until closePage is called. The returned address is a URL with
 // a random access key, which keeps out other users of the machine. If the browser parameter is true, listenLocally also
 // opens the URL in a browser.
-func listenLocally(page http.Handler, port int, browser bool) (address string, closePage func(), err error) {
+func listenLocally(page http.Handler, port int, openBrowser bool) (address string, closePage func(), err error) {
 	l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 	if err != nil {
 		return "", nil, &exitError{exitUnavailable, err}
 	}
 	key := rand.Text()
 	address = "http://" + l.Addr().String() + "/?key=" + key
-	if browser {
+	if openBrowser {
 		open := map[string]string{"darwin": "open", "windows": "explorer"}[runtime.GOOS]
 		if open == "" {
 			open = "xdg-open"
