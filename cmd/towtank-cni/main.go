@@ -96,9 +96,10 @@ func parseRequest(command boundary.CNIVerb, args *skel.CmdArgs) (*netconf.Config
 	return c, call, nil
 }
 
-// send sends a CNI request to the agent. If the network configuration c names an IPAM plugin, send also runs that
-// plugin, with the raw configuration conf as input. An error code in the reply becomes a CNI error. The ipamResult is
-// nil unless an IPAM plugin has handled an ADD.
+// send executes a CNI request by calling the agent. If the network configuration c names an IPAM plugin, netconf.Call
+// decides when that plugin runs. The plugin's input is the raw configuration conf.
+//
+// An error code in the reply becomes a CNI error. ipamResult is nil unless an IPAM plugin has handled an ADD.
 func send(
 	c *netconf.Config, call *cnicall.Request, conf []byte,
 ) (result *boundary.CNIResult, ipamResult *current.Result, err error) {
@@ -134,9 +135,10 @@ func send(
 	return result, ipamResult, err
 }
 
-// callWithRetry calls the agent through the given function, and returns the last answer. It retries a CNI ADD while the
-// agent cannot be reached, for up to addRetryTimeout. It retries a STATUS while the agent is reachable but unavailable,
-// for up to statusTimeout. Other verbs are not retried.
+// callWithRetry calls callOnce, which sends one request to the agent, and returns the last answer. Only two CNI verbs
+// are retried:
+//   - ADD, for up to addRetryTimeout, while connecting to the agent fails.
+//   - STATUS, for up to statusTimeout, while the agent accepts connections but is not ready.
 func callWithRetry(verb boundary.CNIVerb, callOnce func() *cnicall.Answer) *cnicall.Answer {
 	began := time.Now()
 	shouldRetry := func(a *cnicall.Answer) bool {
@@ -167,7 +169,8 @@ func callAgent(socket string, r cnicall.Request) *cnicall.Answer {
 	return cnicall.Send(ctx, socket, r)
 }
 
-// isUnavailable reports whether the agent could not be reached, or answered that it is not ready.
+// isUnavailable reports whether the answer's code is "try again later" or "plugin not available". A call that fails to
+// reach the agent also has the code "try again later".
 func isUnavailable(a *cnicall.Answer) bool {
 	return a.Code == boundary.CNITryAgainLater || a.Code == boundary.CNIPluginNotAvailable
 }
@@ -354,9 +357,9 @@ func isDefaultRoute(to *net.IPNet) bool {
 	return ones == 0
 }
 
-// completeResult fills in two details if another plugin's result r lacks them: the MAC address of the container's
-// interface, and the host's end of the veth pair. The details then appear in the result of the plugin chain, and in the
-// prevResult of a later CHECK.
+// completeResult adds two details to another plugin's result r, if r lacks them: the MAC address of the container's
+// interface ifname, and the host's end of the veth pair. The details then appear in the result of the plugin chain, and
+// in the prevResult of a later CHECK.
 func completeResult(r *current.Result, ifname string, podEnd, hostEnd *netlink.LinkAttrs) {
 	for _, x := range r.Interfaces {
 		if x.Sandbox != "" && x.Name == ifname && x.Mac == "" {
@@ -368,11 +371,12 @@ func completeResult(r *current.Result, ifname string, podEnd, hostEnd *netlink.L
 	}
 }
 
-// inspectVeth returns both ends of the container's veth pair, and the next hops of its default routes, which some
-// plugins omit from their result.
+// inspectVeth returns both ends of the container's veth pair. It also returns the next hops of the default routes
+// through the container's interface, because some plugins omit them from their result.
 //
-// It rejects an interface that is not a veth, or whose peer is not on the node or is in a Linux bridge. For example,
-// the parent of a macvlan is the node's uplink, and using the uplink as a Pod's port would disconnect the node.
+// It returns an error if the interface is not a veth, if the peer is not on the node, or if the peer is in a Linux
+// bridge. For example, the parent of a macvlan is the node's uplink, and using the uplink as a Pod's port would
+// disconnect the node.
 func inspectVeth(args *skel.CmdArgs) (podEnd, hostEnd *netlink.LinkAttrs, hops []netip.Addr, err error) {
 	ns, err := netns.GetFromPath(args.Netns)
 	if err != nil {

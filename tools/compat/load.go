@@ -28,8 +28,7 @@ type listedPackage struct {
 	Module                  struct{ Main bool }
 }
 
-// goList runs go list with the given arguments, and returns the listed packages. The first parameter is the working
-// directory.
+// goList runs go list with the given arguments in the directory dir, and returns the listed packages.
 func goList(dir string, args ...string) (packages []listedPackage, err error) {
 	args = append([]string{"list", "-json=ImportPath,Dir,Export,GoFiles,Module"}, args...)
 	out, err := run(dir, "go", args...)

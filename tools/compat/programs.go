@@ -65,9 +65,9 @@ func (p builtTrees) compareCommandLines() (breaks []string, err error) {
 	return breaks, nil
 }
 
-// commandLine lists a program's commands and flags by running it with --help. The words are the program's name and any
-// subcommands, and bin is the directory of the binaries. The result has one line for the command and one for each flag,
-// followed by the same lines for every subcommand.
+// commandLine lists a program's commands and flags by running the program with --help. binDir is the directory of the
+// binaries. commandPath is the program's name, followed by any subcommands. The result has one line for the command and
+// one for each flag, followed by the same lines for every subcommand.
 func commandLine(binDir string, commandPath ...string) ([]string, error) {
 	help, err := run(".", filepath.Join(binDir, commandPath[0]), slices.Concat(commandPath[1:], []string{"--help"})...)
 	if err != nil {
@@ -122,8 +122,8 @@ func parseHelp(command, help string) (lines, subcommands []string) {
 	return lines, subcommands
 }
 
-// runReleasedScenarios runs the release's scenario files with the current binary, and reports the files that do not
-// pass. It skips files that are unchanged in the working tree.
+// runReleasedScenarios runs the release's scenario files with the current binary, and returns a message for each file
+// that does not pass. It skips testdata directories, and files that are unchanged in the working tree.
 func (p builtTrees) runReleasedScenarios() (breaks []string, err error) {
 	args := []string{"run", "--json"}
 	err = fs.WalkDir(os.DirFS(p.releasedTree), "scenarios", func(name string, _ fs.DirEntry, err error) error {

@@ -10,16 +10,19 @@ import (
 	"sync"
 )
 
-// compareTry returns the test inputs for which towtank try passes in the release r but fails in the working tree, or
-// the other way round.
+// compareTry returns a message for each test input that towtank try passes in release r but fails in the working tree,
+// or the other way round.
 func compareTry(r release) ([]string, error) {
 	differences, err := tryDifferences()
 	return differences[r.commit], err
 }
 
-// tryDifferences finds the test inputs for which towtank try behaves differently in a release and in the working tree.
-// On its first call, it runs the tests of cmd/towtank/cli against the binaries of all releases. It reads the
-// differences from the files that released_test.go writes there. The returned map's key is the release's commit.
+// tryDifferences returns, by release commit, a message for each test input that towtank try passes in only one of two
+// versions: the release and the working tree. The result is computed once.
+//
+// To find those inputs, it builds every release and runs the tests of cmd/towtank/cli. These tests repeat their calls
+// of towtank try with each released binary, and write the mismatches to a temporary directory; see
+// cmd/towtank/cli/released_test.go.
 var tryDifferences = sync.OnceValues(func() (map[string][]string, error) {
 	dir, err := os.MkdirTemp("", "compat-")
 	if err != nil {

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// banned lists, by package path, the functions whose result or timing differs between runs. In the field names, "*"
-// matches every package-level function, and "-Name" exempts one function.
+// banned lists, by package path, the functions whose result or timing differs between runs. In a package's list of
+// function names, "*" matches every package-level function, and "-Name" exempts one function.
 var banned = map[string]struct {
 	names []string
 	why   string
@@ -158,7 +158,7 @@ func isBuiltin(info *types.Info, call *ast.CallExpr, names ...string) bool {
 	return ok && slices.Contains(names, b.Name())
 }
 
-// purePackages are the packages whose functions and value-receiver methods have no side effects.
+// purePackages are the packages whose functions and value-receiver methods are assumed to have no side effects.
 var purePackages = []string{
 	"strings", "strconv", "unicode", "unicode/utf8", "math", "math/bits", "cmp", "errors", "net/netip", "path",
 	"k8s.io/apimachinery/pkg/types", "k8s.io/utils/ptr",

@@ -130,8 +130,9 @@ func (r *region) findFresh() {
 	})
 }
 
-// isFresh reports whether expression e is nil, is newly allocated, or is derived only from the variable self, as in
-// append(self, x). The variable self is the target of the assignment whose right side is e.
+// isFresh reports whether the right side e of an assignment shares no memory with other variables. The assignment is to
+// the variable target. The result is true if e is nil, is newly allocated, or is derived from target itself, as in
+// append(target, x).
 func (r *region) isFresh(e ast.Expr, target types.Object) bool {
 	info := r.c.pass.TypesInfo
 	switch e := ast.Unparen(e).(type) {
@@ -164,8 +165,8 @@ func (r *region) isFresh(e ast.Expr, target types.Object) bool {
 }
 
 // outerPath returns the source text, such as "x.f", of the location that an assignment to expression e modifies. It
-// returns "" if the location is local to the analyzed loop or function. If e is an element of a map, slice or array,
-// the first result names the container and the second is the index.
+// returns "" if the location is local to the analyzed loop or function. For an element such as m[k], it returns the
+// container's text "m", and the index expression k.
 func (r *region) outerPath(e ast.Expr) (path string, index ast.Expr) {
 	info := r.c.pass.TypesInfo
 	e = ast.Unparen(e)
@@ -364,8 +365,9 @@ func (r *region) matchMinMax(s *ast.IfStmt) (class, path string) {
 	return "min", path
 }
 
-// checkRangeTargets returns an order leak if range statement s assigns its key or value to a variable outside the
-// analyzed code. That variable would keep the value of the last iteration.
+// checkRangeTargets checks whether range statement s assigns its key or value to a variable outside the analyzed loop
+// or function. Such a variable would keep the value of the last iteration, and so could reveal a map's iteration order.
+// The result is the position of that assignment, or nil.
 func (r *region) checkRangeTargets(s *ast.RangeStmt) *orderLeak {
 	if s.Tok != token.ASSIGN {
 		return nil
@@ -380,8 +382,9 @@ func (r *region) checkRangeTargets(s *ast.RangeStmt) *orderLeak {
 	return nil
 }
 
-// checkRangeFunc returns an order leak if statement s ranges over a function value, because that function may have side
-// effects. An iterator that a call returns is accepted.
+// checkRangeFunc returns a non-nil result if statement s ranges over a function value. The analyzer cannot see whether
+// that function has side effects, which could reveal a map's iteration order. An iterator that comes directly from a
+// call is accepted.
 func (r *region) checkRangeFunc(s *ast.RangeStmt) *orderLeak {
 	if _, ok := r.c.pass.TypesInfo.TypeOf(s.X).Underlying().(*types.Signature); ok {
 		if _, call := ast.Unparen(s.X).(*ast.CallExpr); !call { // a pure call returns a pure iterator
@@ -405,8 +408,9 @@ func (r *region) checkBranch(s *ast.BranchStmt, breakIsLocal bool) *orderLeak {
 	return nil
 }
 
-// checkReturn checks the results of return statement s, and adds the statement to r.exits. In a loop over a map, the
-// results must not use a variable that the loop declares.
+// checkReturn checks whether return statement s could reveal a map's iteration order. It applies checkExpr to each
+// returned value. In a loop over a map, it also rejects a value that uses a variable declared by the loop. If it finds
+// nothing, it adds the statement to r.exits and returns nil.
 func (r *region) checkReturn(s *ast.ReturnStmt) *orderLeak {
 	var text []string
 	for _, e := range s.Results {

@@ -36,8 +36,8 @@ func (r *region) checkExprStmt(s *ast.ExprStmt) *orderLeak {
 	return r.checkExpr(call)
 }
 
-// checkExpr returns the first place in expression e where map iteration order could affect the program, or nil. An
-// expression may call only functions without side effects, and must not read anything that the loop changes.
+// checkExpr returns the first place in expression e where map iteration order could affect the program, or nil.
+// Examples are a call that may have side effects, and a read of something that the loop over the map changes.
 func (r *region) checkExpr(e ast.Expr) (found *orderLeak) {
 	if e == nil {
 		return nil
@@ -93,8 +93,8 @@ func pathOf(e ast.Expr) (string, bool) {
 	return "", false
 }
 
-// checkRead returns an order leak if reading expression e could observe a change that another iteration of the loop has
-// made. The path is the source text of e, such as "x.f".
+// checkRead returns a non-nil result if expression e may read something that another iteration of the loop over a map
+// has changed. Such a read could reveal the iteration order. The string path is the source text of e, such as "x.f".
 func (r *region) checkRead(e ast.Expr, path string) *orderLeak {
 	if v, ok := r.object(e).(*types.Var); ok && r.isLocal(v) && !isPointer(v.Type()) {
 		return nil
@@ -107,16 +107,18 @@ func (r *region) checkRead(e ast.Expr, path string) *orderLeak {
 	return nil
 }
 
-// checkFuncLit checks that a function literal has no side effects, and reads nothing that the loop changes. The check
-// is needed even if the literal is only passed on, because the receiving function may call it.
+// checkFuncLit returns the first place where function literal f has a side effect, or reads something that the loop
+// over a map changes. It returns nil if there is no such place. Even a literal that is only passed as an argument needs
+// this check, because the receiving function may call it.
 func (r *region) checkFuncLit(f *ast.FuncLit) *orderLeak {
 	in := r.c.newRegion(f)
 	in.changedPaths = r.changedPaths
 	return in.checkStmts(f.Body, f.Body.List, true)
 }
 
-// checkCall returns an order leak if a call or one of its arguments may have side effects, or reads something that the
-// loop changes. Functions that are passed as arguments must have no side effects either.
+// checkCall returns the first place where a call could reveal a map's iteration order, or nil. It checks the called
+// function with checkCallee, and each argument with checkExpr. It also rejects an argument that is a function with
+// possible side effects.
 func (r *region) checkCall(call *ast.CallExpr) *orderLeak {
 	info := r.c.pass.TypesInfo
 	if l := r.checkCallee(call); l != nil {
@@ -137,8 +139,9 @@ func (r *region) checkCall(call *ast.CallExpr) *orderLeak {
 	return nil
 }
 
-// checkCallee returns an order leak if the called function may have side effects outside the analyzed loop or function.
-// It also checks a method's receiver expression.
+// checkCallee returns a non-nil result if the called function may have side effects outside the analyzed loop or
+// function. Such effects could reveal a map's iteration order. For a method call, it also applies checkExpr to the
+// receiver.
 func (r *region) checkCallee(call *ast.CallExpr) *orderLeak {
 	info := r.c.pass.TypesInfo
 	if tv := info.Types[call.Fun]; tv.IsType() || tv.IsBuiltin() {

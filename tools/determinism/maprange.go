@@ -69,9 +69,11 @@ func (r *region) findChanged(body *ast.BlockStmt) {
 	})
 }
 
-// checkExits returns an order leak if leaving the loop early could reveal the map's iteration order. All statements
-// that leave the loop must be identical. If such a loop also changes outside state, it must have only one exit. Each
-// change must then be in the same block as that exit, and must not depend on the iteration.
+// checkExits checks whether leaving a loop over a map early, for example with break or return, could reveal the
+// iteration order. It returns nil if the loop has no early exit, or in either of these cases:
+//   - The loop changes nothing outside itself, and all its exit statements are identical.
+//   - The loop has a single exit statement. Each outside change is in that statement's block, and does not depend on
+//     the iteration.
 func (r *region) checkExits() *orderLeak {
 	if len(r.exits) == 0 {
 		return nil
@@ -91,12 +93,12 @@ func (r *region) checkExits() *orderLeak {
 	return nil
 }
 
-// recordChange records that the analyzed code modifies an outside location. The path is the location's source text,
-// such as "x.f". The class names the operation, such as "add" or "max". The last argument is true if the change does
-// not depend on the iteration.
+// recordChange records that the analyzed loop or function modifies a location outside itself. The string path is the
+// location's source text, such as "x.f". The string class names the operation, such as "add" or "max". isConstant is
+// true if the change does not depend on the iteration.
 //
-// It returns an order leak if the analyzed code is a function, or if the same location is also changed by another class
-// of operation.
+// It returns a non-nil result if the change could reveal a map's iteration order. That is always so in a function. In a
+// loop, it is so if an operation of another class changes the same location.
 func (r *region) recordChange(pos token.Pos, path, class string, isConstant bool) *orderLeak {
 	if r.loop == nil {
 		return &orderLeak{pos, "changes " + path}

@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// entry describes one file in a tar archive. If the field link is set, the file is a symlink to that target. Otherwise,
-// if the field from is set, the file is a copy of that local file. If neither is set, the field text has the contents.
+// entry describes one file in a tar archive. The file is a symlink if entry.link is set, and a copy of the local file
+// entry.from if that is set. If neither is set, entry.text has the file's contents.
 type entry struct {
 	name, from, text, link string
 	mode                   int64

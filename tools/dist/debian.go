@@ -102,8 +102,9 @@ func (r *release) debianLayer(target, arch string) (string, error) {
 	return layer, writeArchive(layer, func(w *tar.Writer) error { return r.slim(w, tar.NewReader(f)) })
 }
 
-// slim copies a tar archive, omitting unusedFiles and documentation, and making root the owner of every file. It then
-// appends postInstallFiles.
+// slim copies a tar archive of unpacked Debian packages, and makes root the owner of every file. It omits unusedFiles,
+// and all documentation except copyright files. It then appends postInstallFiles, except for symlinks whose target is
+// missing.
 func (r *release) slim(to *tar.Writer, from *tar.Reader) error {
 	has := map[string]bool{"": true}
 	for {

@@ -107,7 +107,8 @@ func parseList(flag, list string, allowed []string) ([]string, error) {
 	return names, nil
 }
 
-// prepare reads the version from Chart.yaml and the time from the last commit, and applies defaults to unset flags.
+// prepare reads the version from Chart.yaml, and applies defaults to unset flags. It sets r.time to the time of the
+// last commit, or to the current time if git cannot provide that.
 func (r *release) prepare() error {
 	chart, err := os.ReadFile(filepath.Join(r.root, "deploy/chart/Chart.yaml"))
 	if err != nil {

@@ -24,8 +24,8 @@ type execution struct {
 // stopTimeout is how long a program has to remove its namespaces after SIGTERM, before it is killed.
 const stopTimeout = 30 * time.Second
 
-// Dozens of idle agents and switches would spend a fifth of the CPU time on waking threads. GOMAXPROCS=1 and a larger
-// timer slack make them wake less often.
+// These settings reduce how often the threads of a test's processes wake up; executeShared applies them. Without them,
+// dozens of idle agents and switches would spend a fifth of the CPU time on waking threads.
 const (
 	singleThreadEnv = "GOMAXPROCS=1"
 	timerSlack      = 2 * time.Millisecond

@@ -53,7 +53,7 @@ type result struct {
 	firstRun *result
 }
 
-// queue runs tests in parallel. Its field jobs limits how many run at a time.
+// queue runs tests in parallel, up to a limit, and prints the result of each test when it finishes.
 type queue struct {
 	out    io.Writer
 	jobs   int
@@ -61,8 +61,9 @@ type queue struct {
 	stalls func(from, to time.Time) []pressure.Stall
 }
 
-// run runs the parallel tests, then the tests that must run alone, and returns all results. If a test failed while the
-// machine was overloaded, it is retried once, alone. Any other failure is final.
+// run runs the parallel tests, then the tests that must run alone, and returns all results. A failed test is retried
+// once, alone, if the machine was overloaded shortly before the test ended; see stallWindow. Any other failure is
+// final.
 func (q *queue) run(ctx context.Context, tests []test) []result {
 	shared := slices.DeleteFunc(slices.Clone(tests), func(t test) bool { return t.alone })
 	results := q.runTogether(ctx, shared, len(tests))

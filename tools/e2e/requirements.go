@@ -15,7 +15,8 @@ import (
 	"towtank/internal/e2e/prereq"
 )
 
-// checkRequirements returns an error that lists everything that the tests need and the machine lacks.
+// checkRequirements returns an error if this machine lacks something that the tests need. It first installs missing
+// software, if apt-get is available. Once all software is present, it checks the kernel's features.
 func checkRequirements(ctx context.Context, out io.Writer) error {
 	if err := ensureSoftware(ctx, out, prereq.CNIPath); err != nil {
 		return err
@@ -23,7 +24,8 @@ func checkRequirements(ctx context.Context, out io.Writer) error {
 	return missingError(prereq.MissingFeatures())
 }
 
-// ensureSoftware installs the missing software if the machine has apt-get, and reports what is still missing.
+// ensureSoftware installs the software that the tests need, if some is missing and the machine has apt-get. It returns
+// an error that lists the software that is still missing.
 func ensureSoftware(ctx context.Context, out io.Writer, cniPath string) error {
 	missing := prereq.MissingSoftware(cniPath)
 	packages := packagesOf(missing)

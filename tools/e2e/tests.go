@@ -24,7 +24,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// The packages whose tests run on real nodes.
+// These are the locations of the Go tests that run on real nodes: a glob for the files of the Ginkgo suites, and the
+// package of the whole-node tests.
 const (
 	suitePackages = "scenarios/suites/*/*_test.go"
 	nodePackage   = "e2e/netns"

@@ -113,8 +113,9 @@ func (r *runner) report(c check, latest *result, line string) error {
 	return r.results.save()
 }
 
-// runTargets runs the make targets of check c. If the check creates a cluster, runTargets deletes the cluster
-// afterwards, even after a failure or an interrupt.
+// runTargets runs the make targets of check c. If the check creates a test cluster, runTargets deletes that cluster
+// afterwards, even after a failure or an interrupt. Such a check fails without running if a test cluster already
+// exists.
 func (r *runner) runTargets(ctx context.Context, c check, log io.Writer) error {
 	if !c.cluster {
 		return r.make(ctx, c.lane, log, c.arguments()...)

@@ -37,7 +37,7 @@ type reply struct {
 	Error  *struct{ Message string }
 }
 
-// Path returns the path of the Chromium or Chrome executable, or "" if neither is installed.
+// Path returns the path of the Chromium or Chrome executable, or "" if neither is in the PATH.
 func Path() string {
 	for _, name := range []string{"chromium", "chromium-browser", "google-chrome"} {
 		if p, err := exec.LookPath(name); err == nil {
@@ -180,7 +180,8 @@ func (b *Browser) recordEvent(method string, params json.RawMessage) {
 	}
 }
 
-// Errors returns the page's console errors and uncaught exceptions so far.
+// Errors returns the errors that the page has caused so far: console errors, uncaught exceptions, and errors in the
+// browser's log.
 func (b *Browser) Errors() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -298,7 +299,7 @@ func (b *Browser) Wait(expression string, within time.Duration) error {
 	}
 }
 
-// Screenshot returns a PNG image of the viewport. If whole is set, it also captures content beyond the viewport.
+// Screenshot returns a PNG image of the viewport. If fullPage is set, it also captures content beyond the viewport.
 func (b *Browser) Screenshot(fullPage bool) ([]byte, error) {
 	var r struct{ Data string }
 	if err := b.Call("Page.captureScreenshot", map[string]any{"format": "png", "captureBeyondViewport": fullPage},

@@ -38,7 +38,7 @@ func main() {
 	}
 }
 
-// write writes the static site into dir. If the bugs parameter is true, it adds recorded runs of agents into which
+// write writes the static site into dir. If withBugs is true, the site includes recorded runs of agents into which
 // known bugs were deliberately added.
 func write(dir string, withBugs bool) error {
 	total := 0

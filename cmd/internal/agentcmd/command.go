@@ -40,8 +40,8 @@ type flags struct {
 	faults                     bool
 }
 
-// Main runs the agent's command line, and exits with status 1 on an error. The Injector may be nil. In that case the
-// flag --faults replaces the process with the program towtank-agent-faults, which has an Injector.
+// Main runs the agent's command line, and exits with status 1 on an error. A program without fault injection passes a
+// nil Injector. If such a program is started with --faults, it replaces itself with the program towtank-agent-faults.
 func Main(inject Injector) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -157,8 +157,9 @@ func preflight() *cobra.Command {
 	return c
 }
 
-// During startup the agent loads all its state and keeps most of it, so garbage collection frees little. With Go's
-// default GOGC, the collector would use a sixth of the CPU time.
+// For the first startupDuration, the agent runs with GOGC set to startupGCPercent. During startup the agent loads all
+// its state and keeps most of it, so garbage collection frees little. With Go's default GOGC, the collector would use a
+// sixth of the CPU time.
 const (
 	startupGCPercent = 400 // GOGC, in percent
 	startupDuration  = 10 * time.Second

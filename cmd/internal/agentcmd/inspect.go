@@ -116,16 +116,15 @@ func inspectCommands() []*cobra.Command {
 // requestTimeout limits each request to the agent's status socket.
 const requestTimeout = 10 * time.Second
 
-// queryAgent sends an HTTP request for the given path to the agent's status socket. It decodes the JSON response into
-// the last argument.
+// queryAgent sends an HTTP request for the given path to the agent's status socket, and decodes the JSON reply into
+// response.
 func queryAgent(ctx context.Context, socket, path string, response any) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	return shell.Ask(ctx, socket, path, response)
 }
 
-// printResult writes the value v to w as indented JSON if asJSON is set. Otherwise it calls the given text function
-// with w.
+// printResult writes the value v to w as indented JSON if asJSON is set. If not, it calls printText to write to w.
 func printResult(w io.Writer, asJSON bool, v any, printText func(io.Writer) error) error {
 	if !asJSON {
 		return printText(w)

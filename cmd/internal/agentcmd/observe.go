@@ -55,8 +55,8 @@ func observe(socket *string, asJSON *bool) *cobra.Command {
 	return c
 }
 
-// printPage prints one line for each connection record in page p. If records were lost between the earlier page and
-// page p, printPage first reports their number on standard error.
+// printPage prints one line for each connection record in p, which is the agent's reply to one poll. If the agent has
+// lost records since previousPage, printPage first prints their number to standard error.
 func printPage(c *cobra.Command, p, previousPage *flowrecord.Page) error {
 	if lost := p.LostSince(previousPage); lost > 0 {
 		fmt.Fprintf(c.ErrOrStderr(), "%d records were lost\n", lost)

@@ -10,7 +10,7 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// runFunc runs one scenario file, and reports each step to the observer.
+// runFunc runs one scenario file, and reports the result of each step to the given Observer.
 type runFunc = func(*lang.File, scenarios.Options, scenarios.Observer) (scenarios.End, error)
 
 // backend is an environment in which scenarios run, such as the simulator or network namespaces.

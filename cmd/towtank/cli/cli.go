@@ -23,16 +23,16 @@ import (
 	"towtank/scenarios"
 )
 
-// Exit statuses.
+// These are the exit statuses of towtank.
 const (
 	exitOK          = 0 // all expectations and invariants passed
 	exitFailed      = 1 // an expectation, invariant or check failed
-	exitInvalid     = 2 // a file or the command line is invalid
+	exitInvalid     = 2 // a file or the command line is invalid, or the output cannot be written
 	exitUnavailable = 3 // the backend or cluster is not available, or every file was skipped
 )
 
-// exitError is an error that carries the exit status of the process. Main prints the field err. That field is nil if
-// the command has already reported the failure.
+// exitError is an error that carries the exit status of the process. Main prints the wrapped error. A command that has
+// already printed its failure wraps nil.
 type exitError struct {
 	code int
 	err  error
@@ -107,8 +107,7 @@ func Main(args []string, in io.Reader, out, errw io.Writer) int {
 	return s.code
 }
 
-// errorTrackingWriter remembers the first write error, so that Main can fail if the output was lost. Otherwise a caller
-// that checks only the exit status would see a success.
+// errorTrackingWriter remembers the first write error, so that Main can exit with a failure status if output was lost.
 type errorTrackingWriter struct {
 	w   io.Writer
 	err error

@@ -184,13 +184,13 @@ func (d *dumpInserter) dropNode(ref lang.NodeRef) {
 	d.nodes = slices.DeleteFunc(slices.Clone(d.nodes), func(n string) bool { return ref.Name == "" || ref.Name == n })
 }
 
-// fieldDifference is one part of a step's result that differs between two runs. The field what names the part. The
-// field model has its value in the simulator, and the field real has its value on the other backend.
+// fieldDifference describes one part of a scenario step's result, such as the verdict, that differs between two runs.
+// It holds the part's name, its value in the simulator, and its value on the other backend.
 type fieldDifference struct{ what, model, real string }
 
-// compareSteps returns the differences between two results of the same scenario step. Result a is from the simulator,
-// and result b is from the other backend. Set compareAddresses only if both backends allocate addresses in the same
-// order.
+// compareSteps returns the differences between two results of the same scenario step: simStep from the simulator, and
+// otherStep from another backend. The caller should set compareAddresses only if both backends allocate IP addresses in
+// the same order.
 func compareSteps(simStep, otherStep *scenarios.Step, compareAddresses bool) (out []fieldDifference) {
 	add := func(what, x, y string) {
 		if x != y {
@@ -225,8 +225,8 @@ var learnedLine = regexp.MustCompile(
 	fmt.Sprintf(` table=%d, | dev \S+ (lladdr \S+ )?(router )?(REACHABLE|STALE|DELAY|PROBE|INCOMPLETE|FAILED)$`,
 		pipeline.TableAffinity))
 
-// onlyIn returns the lines that are in the first node dump but not in the second. It omits lines that are learned from
-// traffic; see learnedLine.
+// onlyIn compares two text dumps of a node's state, and returns the lines of dump that otherDump lacks. It omits the
+// flows and neighbour entries that a node learns from traffic; see learnedLine.
 func onlyIn(dump, otherDump string) (out []string) {
 	has := map[string]bool{}
 	for l := range strings.Lines(otherDump) {

@@ -27,9 +27,10 @@ const (
 	stdinName = inputs.StdinName
 )
 
-// findFiles expands command-line arguments to paths of scenario files. A directory expands to all scenarios below it.
-// An argument with the prefix "builtin:" expands to the matching scenarios that are embedded in this program. File
-// names and "-" are returned unchanged.
+// findFiles expands command-line arguments to paths of scenario files:
+//   - A directory expands to the scenario files that scenariosBelow finds in it.
+//   - An argument with the prefix "builtin:" expands to the matching scenarios that are embedded in this program.
+//   - The name of an existing file, and "-", are returned unchanged.
 func findFiles(args []string) ([]string, error) {
 	var out []string
 	for _, a := range args {
@@ -184,9 +185,9 @@ func notAScenario(name string) error {
 	return invalidf("%s: this is a manifest, not a scenario: towtank try %s", name, name)
 }
 
-// withFinalCommand returns a copy of scenario f, with the given command appended as the last step. If upTo is positive,
-// it first drops the lines after that line number. Errors about the command have no file position, because the command
-// is not in the file.
+// withFinalCommand returns a copy of scenario f, with the given command appended as the last step. If lastLine is
+// positive, the copy omits the lines after that line number. Errors about the command have no file position, because
+// the command is not in the file.
 func withFinalCommand(f *lang.File, lastLine int, command string) (*lang.File, error) {
 	step, err := lang.ParseStep(command)
 	if err != nil {

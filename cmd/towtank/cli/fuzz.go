@@ -200,8 +200,9 @@ func (t *terminal) fuzz(o *fuzzOptions) error {
 	return nil
 }
 
-// reportFailedSeed prints why the scenario of a fuzzing seed failed, and saves the scenario if --out is set. The map
-// shrunk holds the kinds of failure for which a minimal scenario was already written.
+// reportFailedSeed prints why the scenario of a fuzzing seed failed. If --out is set, it also saves the scenario,
+// provided that the run has findings, such as a violated invariant. shrunkKinds holds the kinds of failure for which a
+// minimal scenario was already written.
 func (t *terminal) reportFailedSeed(o *fuzzOptions, s *fuzz.Seed, shrunkKinds map[string]bool) {
 	fmt.Fprintf(t.out, "seed %d: FAIL\n", s.Seed)
 	if s.Wrong != "" {
@@ -228,8 +229,8 @@ func (t *terminal) reportFailedSeed(o *fuzzOptions, s *fuzz.Seed, shrunkKinds ma
 // saveFailedSeed writes the scenario of a failed fuzzing seed to the directory of --out. If the seed ran in the
 // simulator, it also writes an HTML report.
 //
-// With --shrink it also writes a minimal failing scenario, but only once for each kind of failure. It records those
-// kinds in the map shrunk.
+// With --shrink it also writes a minimal failing scenario, but only once for each kind of failure. It uses shrunkKinds
+// to remember the kinds that it has handled.
 func (t *terminal) saveFailedSeed(o *fuzzOptions, s *fuzz.Seed, shrunkKinds map[string]bool) error {
 	cfg := o.cfg
 	cfg.Kill = s.Kill

@@ -40,8 +40,8 @@ func sourceOf(path string) string {
 // outcomeOrder sorts the runs in a report: failed first, then passed, then skipped.
 var outcomeOrder = map[scenarios.Outcome]int{scenarios.Fail: 0, scenarios.Pass: 1, scenarios.Skip: 2}
 
-// writeReport writes the HTML report of --report, with failed runs first. If there are several files, only the failed
-// runs keep their full recording; the others keep only their results.
+// writeReport writes the HTML report of towtank run --report, with failed runs first. If the report covers several
+// scenario files, a passed or skipped run appears with only its results, and not with its full recording.
 func (o *runOptions) writeReport(paths []string, outcomes []*fileResult) error {
 	runs := make([]*record.Run, len(outcomes))
 	for i, x := range outcomes {

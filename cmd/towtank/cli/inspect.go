@@ -130,9 +130,11 @@ func (t *terminal) inspectFile(o *inspectOptions, path string, p *plan.Plan, f *
 	return nil
 }
 
-// addLineHint returns the first error, extended with a hint to use --line if the run stopped at an invalid line of
-// scenario f. The second error is the run's original error, which has the line number. No hint is added for the
-// scenario's first line, or for its last line, which came from the command line.
+// addLineHint returns displayErr, the error to show to the user, after a run of scenario f has failed with runErr. If
+// runErr names an invalid line, addLineHint appends a hint to stop before that line with --line.
+//
+// There is no hint for the first line of f. There is also none for the last line, which is the command that towtank
+// appended to the user's scenario.
 func addLineHint(displayErr, runErr error, f *lang.File) error {
 	var lineErr *scenarios.LineError
 	if !errors.As(runErr, &lineErr) {

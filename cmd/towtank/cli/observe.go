@@ -136,11 +136,13 @@ func (o *observeOptions) check(args []string) error {
 	return nil
 }
 
-// cluster opens the cluster to observe. If --url is set, that is the simulated cluster of towtank serve. Otherwise it
-// is the cluster of the kubeconfig.
+// cluster opens the cluster that towtank observe reads. It uses the first of these that applies:
+//   - The simulated cluster of towtank serve at --url, if that flag is set.
+//   - The cluster of the kubeconfig, if it has Towtank's agent Pods.
+//   - The simulated cluster at $TOWTANK_URL, if neither --kubeconfig nor --context is set.
 //
-// The method falls back to the URL in $TOWTANK_URL if the kubeconfig's cluster has no agent Pods, and neither
-// --kubeconfig nor --context is set. The cluster of towtank serve has no agent Pods.
+// The last case exists because the kubeconfig may point to towtank serve, whose cluster has no agent Pods. Any other
+// failure to open the kubeconfig's cluster is an error.
 func (o *observeOptions) cluster(ctx context.Context) (observe.Cluster, error) {
 	address := o.url
 	if address == "" {

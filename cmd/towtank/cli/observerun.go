@@ -39,8 +39,10 @@ type observation struct {
 }
 
 // observe implements towtank observe for cluster c. Depending on the options, it prints the connections, shows them in
-// a browser, or saves them to a file. After it has finished following new connections, it calls the stop function. That
-// restores the default signal handling, so that a second Ctrl-C exits at once.
+// a browser, or saves them to a file.
+//
+// When it has finished following new connections, observe calls stopSignals to restore the default signal handling. A
+// second Ctrl-C then exits at once.
 func (t *terminal) observe(ctx context.Context, stopSignals func(), o *observeOptions, c observe.Cluster) error {
 	x := &observation{terminal: t, o: o, reader: observe.Reader{Cluster: c}}
 	if o.save != "" { // fail now, and not after an hour of watching
@@ -217,9 +219,11 @@ func (x *observation) addAnswer(a observe.Answer, now time.Time) {
 	}
 }
 
-// takeMatching removes from x.merger the connection records that arrived by the given time. It returns the removed
-// records that match the user's filter. Where a record lacks the name of its client or server, the method looks the
-// name up in the cluster's objects. It reads those objects again if necessary.
+// takeMatching removes from x.merger the connection records that arrived no later than cutoff. Of these records, it
+// returns the ones that match the user's filter.
+//
+// If a record lacks the name of its client or server, takeMatching looks for the name in the cluster's Kubernetes
+// objects. It rereads those objects at most once per objectRefreshInterval.
 func (x *observation) takeMatching(ctx context.Context, cutoff time.Time) []flowrecord.Record {
 	records := x.merger.Take(cutoff)
 	for i := range records {

@@ -85,9 +85,8 @@ func checkGeneratorFlags(cmd *cobra.Command, args []string) error {
 // loadScenario parses the scenario file that the arguments name. Without an argument, it generates a scenario from
 // --seed.
 //
-// The first returned seed is the one to run the scenario with. For a file, that is the seed recorded in the file,
-// unless --seed is given or the file has none. The generatorSeed is the seed that generated the scenario, or 0 for a
-// file.
+// It also returns the seed to run the scenario with. An explicit --seed takes precedence over a seed that is recorded
+// in the file. generatorSeed is the seed that generated the scenario, or 0 for a file.
 func (t *terminal) loadScenario(o *replayOptions, args []string) (f *lang.File, seed, generatorSeed uint64, err error) {
 	if err := invariant.CheckExemptions(o.cfg.Without); err != nil {
 		return nil, 0, 0, invalidf("--without: %w", err)
@@ -240,7 +239,7 @@ func truncateAtStep(lines []lang.Line, n int) ([]lang.Line, error) {
 	return lines, nil
 }
 
-// tailObserver prints only the last steps of a run. The field from is the index of the first step to print.
+// tailObserver prints only the last steps of a scenario's run, starting at a given step index.
 type tailObserver struct {
 	text *report.Text
 	from int

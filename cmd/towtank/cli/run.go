@@ -218,8 +218,9 @@ func (t *terminal) run(o *runOptions, args []string) error {
 	return t.summary(o, outcomes, time.Since(started))
 }
 
-// checkSingleFileFlags validates the flags --events, --agent-log and --pcap. Each needs exactly one scenario file, and
-// the last two work only on some backends. For --events, it prints a warning if the backend has no event log.
+// checkSingleFileFlags validates the flags --events, --agent-log and --pcap, each of which needs exactly one scenario
+// file. It also rejects --agent-log and --pcap on a backend that does not support them. For --events on a backend
+// without an event log, it only prints a warning.
 func (t *terminal) checkSingleFileFlags(o *runOptions, paths []string) error {
 	if o.events != "" && len(paths) != 1 {
 		return invalidf("--events: want one scenario file, found %d", len(paths))
@@ -262,8 +263,8 @@ func sameFile(a, b string) bool {
 
 const agentLogUsage = "print the agents' log to standard error, with node and virtual time"
 
-// agentLog returns a callback for scenarios.Options.AgentLog that prints each log entry to the given writer. It returns
-// nil if the log is not wanted.
+// agentLog returns a callback for scenarios.Options.AgentLog that prints each log entry to w. It returns nil if enabled
+// is false.
 func agentLog(enabled bool, w io.Writer) func(sim.LogEntry) {
 	if !enabled {
 		return nil
@@ -274,8 +275,8 @@ func agentLog(enabled bool, w io.Writer) func(sim.LogEntry) {
 // maxFailures is how many failures of a file are shown in full without -v.
 const maxFailures = 10
 
-// runFile runs the scenario file at path on backend b, and stores the result in x. The last parameter is true if this
-// is the only file of the run. The output is then printed directly; otherwise it is buffered in x.text.
+// runFile runs the scenario file at path on backend b, and stores the result in x. If isOnlyFile is true, no other file
+// is being run, and the output is printed directly. If it is false, the output is buffered in x.text.
 func (t *terminal) runFile(b backend, o *runOptions, path string, x *fileResult, p *progress, isOnlyFile bool) {
 	var w io.Writer = &x.text
 	if isOnlyFile {

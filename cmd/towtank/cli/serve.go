@@ -200,9 +200,9 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 	return nil
 }
 
-// copyContext copies the named context of one kubeconfig file into a new kubeconfig file, and returns the context's
-// client configuration. An empty name selects the current context. towtank serve gives the user's commands only the
-// copy, so that they cannot reach the other clusters in the original file.
+// copyContext copies one context from the kubeconfig srcFile to the new kubeconfig dstFile, and returns that context's
+// client configuration. An empty contextName selects the current context. towtank serve gives the user's commands only
+// the copy, so that they cannot reach the other clusters in srcFile.
 func copyContext(srcFile, contextName, dstFile string) (*rest.Config, error) {
 	all, err := (&clientcmd.ClientConfigLoadingRules{ExplicitPath: srcFile}).Load()
 	if err != nil {
@@ -240,8 +240,8 @@ func describeBuiltinComponents(nodes *join.Nodes) string {
 	return ""
 }
 
-// runWithEnv runs a command with additional environment variables. If the command fails, it returns an exitError with
-// the command's exit status. Cancelling ctx sends the command SIGTERM.
+// runWithEnv runs a command with additional environment variables. If the command exits with a non-zero status, the
+// returned exitError carries that status. Cancelling ctx sends SIGTERM to the command.
 func (t *terminal) runWithEnv(ctx context.Context, command []string, variables ...string) error {
 	c := exec.CommandContext(ctx, command[0], command[1:]...)
 	c.Cancel = func() error { return c.Process.Signal(syscall.SIGTERM) }

@@ -140,9 +140,9 @@ type traceDetail struct{ all, brief bool }
 // one.
 const verdictUnknown = "unknown"
 
-// trace simulates one packet and prints its path. The slice words holds the arguments FILE, FROM and TO, followed by
-// any options. If the cluster parameter is not nil, the simulation is built from that real cluster. FILE is then only a
-// name for messages.
+// trace implements towtank trace: it simulates one packet and prints the packet's path. The slice words holds the
+// arguments FILE, FROM and TO, followed by any options. If realCluster is not nil, the simulation is built from that
+// cluster, and FILE is only a name for messages.
 func (t *terminal) trace(ctx context.Context, o *inspectOptions, realCluster *bundle.Source, detail traceDetail,
 	words []string) error {
 	r := tracing.Request{From: words[1], To: words[2], Options: words[3:], Namespace: o.namespace}
@@ -201,9 +201,9 @@ func (t *terminal) printTrace(s scenarios.Step, path report.Path, brief bool) {
 	fmt.Fprintln(t.out, report.Verdict(s))
 }
 
-// preparedTrace is a request to trace a packet, with its names resolved. The field file is the scenario that builds the
-// simulated cluster. The field plan is the cluster plan that generated the scenario, or nil if the user gave a
-// scenario.
+// preparedTrace is a request to trace a packet, with its source and destination names resolved. It also holds the
+// scenario that builds the simulated cluster, and the plan.Plan from which that scenario was generated. The Plan is nil
+// if the user gave a scenario instead of manifests.
 type preparedTrace struct {
 	tracing.Prepared
 	plan *plan.Plan
@@ -227,8 +227,9 @@ func (t *terminal) prepareFile(o *inspectOptions, path string, r tracing.Request
 	return prepareTrace(o, p, f, r)
 }
 
-// prepareTrace runs scenario f once, to resolve the source and destination names in trace request r. If the connection
-// needs extra setup steps, the result has copies of the scenario and of the cluster plan that include those steps.
+// prepareTrace resolves the source and destination names in trace request r, running scenario f once if that is
+// necessary. clusterPlan is the plan from which f was generated, or nil if the user wrote f. If the traced connection
+// needs extra setup steps, the result has copies of f and clusterPlan that include those steps.
 //
 // If the scenario cannot be run, the result has the request unchanged. The later run of the trace then reports the
 // error.

@@ -79,9 +79,11 @@ func addRealNodeNotes(p *plan.Plan, seed uint64, s *scenarios.Step, live *scenar
 	}
 }
 
-// decisiveDifferences explains whether unexpected state on real nodes has caused the verdict of a packet trace. Plan p
-// lists where the nodes differ from the state that their agents should have written. The result names the differences
-// without which the verdict would change. It is "" if there are none.
+// decisiveDifferences explains whether wrong flows or groups on real nodes have caused the verdict of a packet trace.
+// Plan p lists where the nodes differ from the state that their agents should have written.
+//
+// If repairing those differences in the simulator changes the verdict, the result is a message that describes them and
+// gives the changed verdict. In all other cases the result is "".
 func decisiveDifferences(p *plan.Plan, seed uint64, traced lang.Trace, verdict string) string {
 	if !slices.ContainsFunc(p.Real.Differences, func(d plan.Difference) bool { return d.Simulated }) {
 		return ""

@@ -136,9 +136,10 @@ func (o *tryOptions) check(args []string) error {
 // GOMEMLIMIT.
 const softMemoryLimit = 2400 << 20
 
-// limitMemory lowers Go's soft memory limit if the cluster plan p simulates only a few Pods from each class of
-// equivalent Pods. Such a simulation needs well under 800 KiB for each class. The limit is not changed if a second
-// simulation follows, or if GOMEMLIMIT is set.
+// limitMemory lowers Go's soft memory limit if plan p is folded. A folded plan groups equivalent Pods into classes, and
+// simulates only a few Pods of each class. Such a simulation needs well under 800 KiB per class.
+//
+// The limit is not changed if the command will run a second simulation, or if GOMEMLIMIT is set.
 func (o *tryOptions) limitMemory(p *plan.Plan) {
 	const perClass, minLimit = 800 << 10, 800 << 20
 	isAlone := len(o.against) == 0 && (o.expect == "" || !p.NeedsBothModes()) // no second simulation follows
@@ -244,9 +245,11 @@ func (t *terminal) tryConnections(args []string, o *tryOptions) error {
 	return buildErr
 }
 
-// expectations parses the file of --expect, which lists the connections that must be allowed or denied. It returns nil
-// if that flag is not set, except with --format expect. For that format it returns empty expectations. The connections
-// are then tested in the same way as in a later run that checks the generated file.
+// expectations returns the connections that the user requires to be allowed or denied. The result depends on the flags:
+//   - With --expect FILE, it is the parsed contents of FILE.
+//   - With --format expect, which prints such a file, it is empty but not nil. towtank try then tests connections in
+//     the same way as it will when the printed file is passed to --expect.
+//   - With neither flag, it is nil.
 func (o *tryOptions) expectations() (*expect.Expectations, error) {
 	if o.expect == "" && o.format != "expect" {
 		return nil, nil
@@ -277,8 +280,8 @@ func (o *tryOptions) expectations() (*expect.Expectations, error) {
 
 const maxExpectBytes = 4 << 20
 
-// builtCluster is a running simulated cluster, with the scenario that built it. Its field plan is nil if the user gave
-// a scenario instead of manifests.
+// builtCluster is a running simulated cluster, with the scenario that built it. If the scenario was generated from
+// manifests, builtCluster also holds the plan.Plan of those manifests. If the user gave a scenario, the Plan is nil.
 type builtCluster struct {
 	file *lang.File
 	plan *plan.Plan

@@ -8,19 +8,19 @@ import (
 	"towtank/internal/app/try/reach"
 )
 
-// noteMode adds a note for towtank try --against if the newer version of the input does not enforce network policies.
-// The note explains how the comparison treats those policies. It is added to the findings of the given plan, which
-// describes the newer version.
+// noteMode adds a note to the findings of plan p if network policies are not enforced in the plan's cluster. Plan p
+// describes the newer of the two inputs that towtank try --against compares. The note explains how the comparison
+// treats the policies.
 //
-// The plan has its own warning about enforcement, but a comparison hides the warnings that both versions have.
-func noteMode(newerPlan *plan.Plan) {
+// The plan has its own warning about enforcement, but a comparison hides the warnings that both inputs have.
+func noteMode(p *plan.Plan) {
 	switch {
-	case newerPlan.NeedsBothModes():
-		addModeNote(newerPlan, "policies are not enforced, so the versions are compared twice: as they are, and with "+
+	case p.NeedsBothModes():
+		addModeNote(p, "policies are not enforced, so the versions are compared twice: as they are, and with "+
 			"enforced policies. Only the losses of the second comparison are listed. To see all its "+
 			"changes, add --enforce")
-	case newerPlan.Enforcement.State == plan.NotEnforced:
-		addModeNote(newerPlan, "policies are not enforced, so they cannot make this comparison fail. To compare what they "+
+	case p.Enforcement.State == plan.NotEnforced:
+		addModeNote(p, "policies are not enforced, so they cannot make this comparison fail. To compare what they "+
 			"would block, add --enforce")
 	}
 }
@@ -37,15 +37,13 @@ func (t *terminal) buildAgainst(o *tryOptions) (builtCluster, error) {
 	return t.build(o.against, o)
 }
 
-// buildEarlier simulates the earlier version of the input, which --against names. The given plan describes the newer
+// buildEarlier simulates the earlier version of the input, which --against names. newerPlan describes the newer
 // version, and is nil if that version is a scenario.
 //
-// It may be uncertain whether the earlier version enforces network policies. That version is then simulated without
-// enforcement. Otherwise the simulation could block a connection that real nodes delivered, and the comparison would
-// miss the connection's loss.
-//
-// There is one exception: if enforcement is uncertain in both versions for the same reason, both are simulated with
-// enforcement.
+// The input may leave it uncertain whether the earlier version enforces network policies. There are then two cases:
+//   - If the newer version is uncertain for the same reason, both versions are simulated with enforcement.
+//   - If not, the earlier version is simulated without enforcement. With enforcement, the simulation could block a
+//     connection that real nodes delivered, and the comparison would miss the loss of that connection.
 func (t *terminal) buildEarlier(newerPlan *plan.Plan, o *tryOptions) (builtCluster, error) {
 	before, err := t.buildAgainst(o)
 	if err != nil || before.plan == nil || before.plan.Enforcement.State != plan.AssumedEnforced {
@@ -68,9 +66,11 @@ func (t *terminal) buildEarlier(newerPlan *plan.Plan, o *tryOptions) (builtClust
 	return o.buildPlan(before.planner)
 }
 
-// buildEnforced simulates the earlier and the newer cluster again, this time with network policies enforced. It is for
-// an input that must be tested both with and without enforcement. Without --against, the earlier cluster is the zero
-// value, both as an argument and as a result.
+// buildEnforced simulates the older and the newer cluster of towtank try again, this time with network policies
+// enforced. It returns the two simulations as oldSim and newSim. This second round is needed if the simulated agents
+// ignored policies, but real agents may still enforce them.
+//
+// Without --against there is no older cluster. The caller then passes the zero value, and oldSim is the zero value too.
 func (t *terminal) buildEnforced(older, newer builtCluster, o *tryOptions) (oldSim, newSim reach.Cluster, err error) {
 	t.input.mode.Simulate = plan.EnforceAlways
 	if newer, err = o.buildPlan(newer.planner); err != nil {

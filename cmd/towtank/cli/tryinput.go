@@ -129,9 +129,9 @@ func hasNoRevisions(arg string) bool {
 // objects that have none. The implementations are plan.NewForReal, plan.NewFolded and plan.ForRollout.
 type layoutFunc func(plan.Real, string, ...lang.Manifest) (*plan.Plan, error)
 
-// plan reads the inputs that the arguments name, and returns a plan for building their cluster in the simulator. The
-// layout function creates that plan from the manifests. It is not used for an archive from towtank bundle, because such
-// an archive's Pods are all kept.
+// plan reads the inputs that the arguments name, and returns a plan for building their cluster in the simulator. It
+// normally calls makePlan to turn the manifests into the plan. If one input is an archive from towtank bundle, the
+// archive's own Plan method is called instead, which keeps every Pod of the archived cluster.
 func (t *terminal) plan(args []string, namespace string, makePlan layoutFunc) (*plan.Plan, error) {
 	planner, err := t.planner(args, namespace, makePlan)
 	if err != nil {
@@ -141,8 +141,8 @@ func (t *terminal) plan(args []string, namespace string, makePlan layoutFunc) (*
 }
 
 // planner reads the inputs that the arguments name, and returns a function that creates a plan for simulating their
-// cluster. The function can be called repeatedly, with additional manifests, and does not read the inputs again. Each
-// call uses the policy enforcement mode that is in t.input.mode.Simulate at that time.
+// cluster. The returned function can be called repeatedly, with additional manifests, and does not read the inputs
+// again. On each call, it reads t.input.mode.Simulate to decide whether the simulated agents enforce policies.
 func (t *terminal) planner(args []string, namespace string, layout layoutFunc) (plan.Planner, error) {
 	for _, a := range args {
 		if strings.HasSuffix(a, scenarioSuffix) {
@@ -272,8 +272,9 @@ func (t *terminal) readInputs(args []string, namespace string) (*inputs.Set, err
 	return found, nil
 }
 
-// warnOfNewValues adds a warning for each of the given Helm values files, saying that the earlier version of the input
-// lacks the file. The first argument is the name of that version, such as a git revision.
+// warnOfNewValues adds a warning for each of the given Helm values files. The warning says that the file is missing
+// from the earlier version of the input, which --against names. versionName identifies that version in the message, for
+// example as a git revision.
 func (in *tryInput) warnOfNewValues(versionName string, files []string) {
 	for _, path := range files {
 		text := fmt.Sprintf("%s has no file %s, so both versions are rendered with its present values",

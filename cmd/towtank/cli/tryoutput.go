@@ -18,8 +18,8 @@ import (
 
 var tryFormats = []string{"text", "json", "markdown", "sarif", "mermaid", "dot", "expect"}
 
-// tryResult is the result of towtank try. The field file is the scenario that builds the simulated cluster, and the
-// field table shows who can reach whom. The field changes is nil without --against.
+// tryResult is the result of towtank try. It holds the scenario that builds the simulated cluster, and the table of who
+// can reach whom. With --against, it also holds the changes since the earlier version of the input.
 type tryResult struct {
 	file    *lang.File
 	table   *format.Table
@@ -125,9 +125,12 @@ func isFile(path string) bool {
 	return err == nil && info.Mode().IsRegular()
 }
 
-// representativeFile returns a file to which findings about the whole input can be attributed. It uses the first
-// argument that is a file, or that is a directory with a kustomization file or Chart.yaml. For a directory, it returns
-// that file inside it. If no argument qualifies, it returns the given fallback name.
+// representativeFile returns a file to which findings about the whole input can be attributed. It returns the first of
+// these that it finds among the arguments:
+//   - a regular file
+//   - the kustomization file or Chart.yaml of a directory
+//
+// If it finds neither, it returns fallback.
 func representativeFile(args []string, fallback string) string {
 	for _, arg := range args {
 		for _, name := range []string{"", "kustomization.yaml", "kustomization.yml", "Kustomization", "Chart.yaml"} {
@@ -139,9 +142,9 @@ func representativeFile(args []string, fallback string) string {
 	return fallback
 }
 
-// writeTryReport writes the HTML report of try --report. For the report, it records a simulation that builds the
-// cluster and tests the connections in the result. Connections that are known to fail are tested with the expectation
-// of success, so that the report shows them as failures.
+// writeTryReport writes the HTML report of try --report. For the report, it records a new simulation that builds the
+// cluster and repeats the connections of the given result. A connection that failed for a reason other than a policy is
+// repeated with the expectation of success, so that the report shows a failure.
 func writeTryReport(o *tryOptions, found tryResult) error {
 	text := found.table.WithProbes(found.file, true).Format()
 	written, err := lang.Parse(found.file.Name, text) // parse the formatted text to get its line numbers

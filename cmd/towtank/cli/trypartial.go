@@ -38,26 +38,29 @@ func incompleteNamespaces(found *inputs.Set) (namespaces []string) {
 	return namespaces
 }
 
-// skipFailedPart adds a finding to the input set, saying that the part of the input in failure f was not read
-// completely. Unless f.Tolerated is set, the failure also counts as an input error. If the command may not continue
-// after such an error, skipFailedPart returns the error and adds no finding.
-func (in *tryInput) skipFailedPart(inputSet *inputs.Set, failure inputs.Failure) error {
+// skipFailedPart handles a failure to read one part of the input, such as a Helm chart that cannot be rendered.
+// Normally it adds a "not read completely" finding to input.Unread, and returns nil.
+//
+// If failure.Tolerated is false, it first passes the failure's error to reportInvalid. If reportInvalid returns an
+// error, skipFailedPart returns that error and adds no finding.
+func (in *tryInput) skipFailedPart(input *inputs.Set, failure inputs.Failure) error {
 	if !failure.Tolerated {
 		if err := in.reportInvalid(failure.Err); err != nil {
 			return err
 		}
 	}
 	why, _, _ := strings.Cut(failure.Err.Error(), "\n")
-	inputSet.Unread = append(inputSet.Unread, finding.Finding{Check: finding.InputNotRead, Key: filepath.Base(failure.Name),
+	input.Unread = append(input.Unread, finding.Finding{Check: finding.InputNotRead, Key: filepath.Base(failure.Name),
 		Text: escape.Line("not read completely: " + why)})
 	return nil
 }
 
-// dropInvalid removes the rendered parts of the input, such as a Helm chart's output, that contain an invalid object.
-// The given error names the invalid objects. The method reports whether it removed a part; if so, the caller should
+// dropInvalid removes each rendered part of the input, such as a Helm chart's output, that contains an invalid object.
+// The given error names the invalid objects. dropInvalid reports whether it removed a part; if so, the caller should
 // build the cluster again.
 //
-// It never removes a plain file or the only remaining part. It does nothing unless in.allowPartial is set.
+// It never removes a manifest file that needed no rendering, or the only remaining part. It does nothing unless
+// in.allowPartial is set.
 func (in *tryInput) dropInvalid(err error) bool {
 	found := in.last
 	before := len(in.last.Files)

@@ -49,8 +49,8 @@ func (t *terminal) trySeen(args []string, o *tryOptions) error {
 	return t.printFindings(result, result.OK, result.Notes, representativeFile(args, now.file.Name), o)
 }
 
-// rejectScenarios returns an error if any argument is a scenario file. The last parameter is for the error message: it
-// names the flag or command that does not accept scenarios.
+// rejectScenarios returns an error if any argument is a scenario file. The error message names the given feature, which
+// is the flag or command that does not accept scenarios.
 func rejectScenarios(args []string, feature string) error {
 	if i := slices.IndexFunc(args, func(arg string) bool { return strings.HasSuffix(arg, scenarioSuffix) }); i >= 0 {
 		return invalidf("%s: found a scenario, allowed with %s: manifests, a bundle or a cluster", args[i], feature)
@@ -58,9 +58,9 @@ func rejectScenarios(args []string, feature string) error {
 	return nil
 }
 
-// readRecording reads and merges the named files of recorded connections, which --seen lists. It returns nil if there
-// are no names. The slice args holds the command's other inputs. It is needed only to check that the standard input is
-// not used twice.
+// readRecording reads and merges seenFiles, the files of recorded connections that --seen lists. It returns nil if
+// seenFiles is empty. inputArgs holds the command's other inputs, and is used only to check that the standard input is
+// not named twice.
 func (t *terminal) readRecording(seenFiles, inputArgs []string) (*recording.Recording, error) {
 	if all := slices.Concat(seenFiles, inputArgs); slices.Contains(all[slices.Index(all, stdin)+1:], stdin) {
 		return nil, invalidf("found - twice, allowed: once, as there is one standard input")

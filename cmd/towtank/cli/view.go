@@ -150,8 +150,8 @@ func (t *terminal) view(start *gallery.Example, port int, browser bool) error {
 }
 
 // listenLocally serves the given page on a loopback port until closePage is called. The returned address is a URL with
-// a random access key, which keeps out other users of the machine. If the browser parameter is true, listenLocally also
-// opens the URL in a browser.
+// a random access key, which keeps out other users of the machine. If openBrowser is true, listenLocally also opens the
+// URL in a browser.
 func listenLocally(page http.Handler, port int, openBrowser bool) (address string, closePage func(), err error) {
 	l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 	if err != nil {
