@@ -19,12 +19,13 @@ func TestNode(t *testing.T) {
 	rendertest.Check(t, "node.txt", strings.Join(objectsOf(rendertest.New(t, newConcerns)), ""))
 }
 
-// TestNodeWithKernelDatapath checks the objects that differ from TestNode's with the kernel datapath and hybrid traffic
-// mode, in which replies to a remote Pod can bypass the tunnel.
+// TestNodeWithKernelDatapath checks the objects that differ from TestNode's with the kernel datapath, fastPath and
+// hybrid traffic mode, in which replies to a remote Pod can bypass the tunnel.
 func TestNodeWithKernelDatapath(t *testing.T) {
 	n := rendertest.New(t, newConcerns)
 	n.Features.Datapath = "system"
 	n.Cfg.Traffic = config.Hybrid
+	n.Cfg.FastPath = true
 	usual := objectsOf(rendertest.New(t, newConcerns))
 	others := slices.DeleteFunc(objectsOf(n), func(o string) bool { return slices.Contains(usual, o) })
 	rendertest.Check(t, "kernel-hybrid.txt", strings.Join(others, ""))
