@@ -10,8 +10,8 @@ import (
 // Level is the severity of a finding.
 type Level string
 
-// These are the values of Level. An error makes the command fail. With --strict, so does a warning, unless Finding.Old
-// is set. A note never makes the command fail.
+// These are the values of Level. An error makes towtank try fail, and a note never does. A warning makes it fail only
+// with --strict, and only if the warning is not already in the earlier version of the input (see Finding.Old).
 const (
 	Error   Level = "error"
 	Warning Level = "warning"
@@ -57,7 +57,8 @@ func (f Finding) String() string {
 	return fmt.Sprintf("%s%s [%s]", place, f.Text, f.Check)
 }
 
-// These are values of Finding.Check. Only the check IDs that are used outside package checks have a constant here.
+// These are IDs of checks, for use in Finding.Check. Package checks has the complete list. An ID has a constant here
+// only if other packages use it.
 const (
 	ConnectionFails    = "connection-fails"
 	ConnectionLost     = "connection-lost"

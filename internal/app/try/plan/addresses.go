@@ -24,15 +24,16 @@ const (
 	v6
 )
 
-// The simulator's default first addresses for nodes, external hosts and Pod CIDRs, by IP family.
+// These are the default addresses, by IP family, of the simulator's first node, its first host outside the cluster, and
+// its first Pod CIDR.
 var (
 	firstNodeIP     = [2]netip.Addr{netip.MustParseAddr("172.18.0.11"), netip.MustParseAddr("fd00:18::11")}
 	firstExternalIP = [2]netip.Addr{netip.MustParseAddr("172.18.0.101"), netip.MustParseAddr("fd00:18::101")}
 	firstPodCIDR    = [2]netip.Prefix{netip.MustParsePrefix("10.10.1.0/24"), netip.MustParsePrefix("fd00:10:1::/64")}
 )
 
-// maxDefaultNodes is the largest node count, by IP family, for which the simulator's default node addresses are
-// consecutive. With more nodes, the generated scenario lists the addresses explicitly.
+// maxDefaultNodes is the largest number of nodes, by IP family, that the simulator numbers consecutively from
+// firstNodeIP by default. With more nodes, the generated scenario lists the nodes' addresses explicitly.
 var maxDefaultNodes = [2]int{89, 9}
 
 // addrRange is an inclusive range of IP addresses.
@@ -340,10 +341,12 @@ func (p *Plan) referencedAddresses() (out addrRanges) {
 	return out
 }
 
-// chooseServiceCIDRs chooses a Service CIDR for each IP family, and returns the address ranges of those CIDRs. It
-// prefers a CIDR that contains all ClusterIPs of the input and avoids usedRanges. If it finds no such CIDR, it removes
-// the ClusterIPs from the Services. A family that has no ClusterIPs to keep gets a CIDR that avoids both given lists of
-// ranges.
+// chooseServiceCIDRs chooses a Service CIDR for each IP family, and returns the address ranges of those CIDRs. A CIDR
+// never overlaps usedRanges. If possible, it contains all of the input's ClusterIPs of its family. If no such CIDR is
+// found, the ClusterIPs are removed from the Services.
+//
+// The list referenced has other addresses that the input mentions, such as load balancer IPs. A CIDR avoids them too if
+// it need not contain any ClusterIPs.
 func (p *Plan) chooseServiceCIDRs(families []int, usedRanges, referenced addrRanges) (out addrRanges) {
 	var given [2][]netip.Addr
 	for _, o := range p.kept {
@@ -400,9 +403,12 @@ func clusterIPs(o *object) []netip.Addr {
 	return parseAddrs(append(o.Texts("spec", "clusterIPs"), o.Text("spec", "clusterIP"))...)
 }
 
-// addPoolNetworks configures the simulated network so that all machines can reach the addresses of ExternalIPPools. A
-// pool without subnetInfo is put on the nodes' link. A pool with subnetInfo gets a VLAN with a router at the pool's
-// gateway, if the simulator supports that layout. externalHostIPs belong to the simulated host outside the cluster.
+// addPoolNetworks configures the simulated network so that the nodes and the host outside the cluster can reach the
+// addresses of ExternalIPPools. The argument externalHostIPs has the addresses of that host.
+//
+// The addresses of a pool without subnetInfo become directly reachable on the nodes' network. A pool with subnetInfo
+// gets a VLAN with a router at the pool's gateway, if the simulator supports the pool's subnet, gateway and VLAN ID in
+// this cluster.
 func (p *Plan) addPoolNetworks(externalHostIPs []netip.Addr) {
 	var onLink []string
 	for _, o := range p.kept {

@@ -16,18 +16,21 @@ const (
 	kindBaseline = "BaselineAdminNetworkPolicy"
 )
 
-// maxActionRuns is the maximum number of runs in the ingress rules, or in the egress rules, of one admin policy. A run
-// is a sequence of consecutive rules with the same action. An agent cannot keep more runs in order: package
-// agent/internal/rule has 63 sub-priorities (ranks) for each policy priority, and each run takes up to two.
+// maxActionRuns limits how often the action may change in the rules of one AdminNetworkPolicy or
+// BaselineAdminNetworkPolicy. A run is a sequence of consecutive rules with the same action. The ingress rules and the
+// egress rules may each have this many runs.
+//
+// An agent cannot keep more runs in order: package agent/internal/rule has 63 sub-priorities for each policy priority,
+// and each run takes up to two.
 const maxActionRuns = 31
 
 func (o *object) isAdminPolicy() bool {
 	return (o.kind == kindAdmin || o.kind == kindBaseline) && o.group() == policyAPI
 }
 
-// isTranslatable reports whether o is a v1alpha1 AdminNetworkPolicy or BaselineAdminNetworkPolicy that can be enforced
-// as a ClusterNetworkPolicy. It is false if the policy uses a peer from early releases of v1alpha1, such as sameLabels.
-// It is also false if one direction has more than maxActionRuns sequences of consecutive rules with the same action.
+// isTranslatable reports whether o is a v1alpha1 AdminNetworkPolicy or BaselineAdminNetworkPolicy that can be converted
+// into a ClusterNetworkPolicy. It is false if a peer uses a field from early releases of v1alpha1, such as sameLabels.
+// It is also false if the ingress rules or the egress rules change their action too often; see maxActionRuns.
 func (o *object) isTranslatable() bool {
 	if !o.isAdminPolicy() || o.Text("apiVersion") != policyAPI+"/v1alpha1" {
 		return false

@@ -53,7 +53,8 @@ type Route struct {
 	Refusal, Doubt string
 }
 
-// ofKind returns the input objects with the given kind and API group. The simulated API server need not know the kind.
+// ofKind returns the input objects with the given kind and API group. It works for any kind, including custom
+// resources.
 func (p *Plan) ofKind(kind, group string) []*object {
 	if p.byKind == nil {
 		p.byKind = map[string][]*object{}

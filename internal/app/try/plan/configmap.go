@@ -20,8 +20,11 @@ import (
 )
 
 // checkSettings validates the settings in the agents' ConfigMap o. It also applies the settings that do not concern
-// policies, such as the IP families and the Egress options. A setting that would keep an agent from starting is
-// recorded as an error, or only as a warning if Mode.Enforce or Mode.Earlier is set.
+// policies, such as the IP families and the Egress options.
+//
+// A setting that would keep an agent from starting is recorded as an error. It is only a warning if the user asked to
+// assume that policies are enforced (Mode.Enforce), or if the input is the earlier version in a comparison
+// (Mode.Earlier).
 func (p *Plan) checkSettings(o *object) {
 	s, err := parseSettings(o)
 	if err == nil {
@@ -47,9 +50,9 @@ func (p *Plan) checkSettings(o *object) {
 	}
 }
 
-// applyEgressSettings copies the agents' settings for Egresses into the scenario's options. It always copies
-// strictEgress and failback. It copies the remaining settings, such as exceptCIDRs, only if the input has an Egress and
-// isValid confirms that s passed validation.
+// applyEgressSettings copies the Egress options from the agents' settings s into the scenario's options. It always
+// copies strictEgress and failback. It copies exceptCIDRs, the traffic mode and maxEgressIPsPerNode only if the input
+// has an Egress and isValid is true. The flag isValid means that s passed validation.
 func (p *Plan) applyEgressSettings(s *settings.Settings, isValid bool) {
 	p.setOption("strictEgress", fmt.Sprint(s.StrictEgress), "false")
 	p.setOption("failback", fmt.Sprint(s.Failback == nil || *s.Failback), "true")
@@ -105,9 +108,9 @@ func parseSettings(o *object) (*settings.Settings, error) {
 	return s, err
 }
 
-// checkNodes validates clusterCIDRs in the agents' settings s, as the agent of each Node in the input would. These
-// CIDRs matter only with encryption. They must then contain each node's Pod CIDRs, and must not overlap node addresses
-// or the Service CIDRs.
+// checkNodes returns an error if an agent would reject the settings s on any Node of the input. For each Node that can
+// run an agent, it checks the setting clusterCIDRs, which matters only with encryption. Those CIDRs must then contain
+// the Node's Pod CIDRs, and must not overlap the Node's addresses or the Service CIDRs.
 func (p *Plan) checkNodes(s *settings.Settings) error {
 	c, err := s.Config()
 	if err != nil {

@@ -77,9 +77,9 @@ func (p *Plan) fold(maxPods int) {
 	}
 }
 
-// mapNodes chooses which nodes stay in the shrunken cluster. The result maps each removed node to the equivalent node
-// that takes over its Pods, and maps each remaining node to itself. If keepAll is set, no node is removed. It also sets
-// s.nodesByKind.
+// mapNodes chooses which nodes stay when the cluster is shrunk. The result maps each removed node to the equivalent
+// node that takes over its Pods, and maps each remaining node to itself. If keepAll is true, no node is removed. It
+// also stores the groups of equivalent nodes in s.nodesByKind.
 func (s *foldAnalysis) mapNodes(keepAll bool) map[*node]*node {
 	targets := map[*node]*node{}
 	kinds := map[string][]*node{}
@@ -96,11 +96,11 @@ func (s *foldAnalysis) mapNodes(keepAll bool) map[*node]*node {
 	return targets
 }
 
-// chooseAssignedPods chooses which of the Pods with a nodeName stay in the shrunken cluster. nodeTargets maps each node
-// to the node that takes over its Pods.
+// chooseAssignedPods chooses which of the Pods with a nodeName stay when the cluster is shrunk. The argument
+// nodeTargets maps each removed node to the node that takes over its Pods, and each remaining node to itself.
 //
-// keptPods maps each remaining Pod to its new node. omittedCounts has the number of Pods omitted from each group of
-// equivalent Pods, keyed by the ID of the group's first remaining Pod.
+// The result keptPods maps each remaining Pod to its new node. The result omittedCounts has the number of Pods omitted
+// from each group of equivalent Pods, keyed by the ID of the group's first remaining Pod.
 func (s *foldAnalysis) chooseAssignedPods(
 	nodeTargets map[*node]*node,
 ) (keptPods map[*object]*node, omittedCounts map[string]int) {
@@ -120,9 +120,9 @@ func (s *foldAnalysis) chooseAssignedPods(
 	return keptPods, omittedCounts
 }
 
-// choosePerNode chooses up to podsPerClass of the equivalent Pods in c on each node that stays in the cluster. It
-// returns the chosen Pods, and records their nodes in keptPods. Ignoring the removed nodes is safe, because
-// interchangeable nodes have the same number of these Pods.
+// choosePerNode returns the Pods of the group c that stay when the cluster is shrunk: up to podsPerClass Pods on each
+// remaining node. A node remains if the map targets maps it to itself. Each chosen Pod is added to keptPods, with its
+// node. Ignoring the removed nodes is safe, because interchangeable nodes have the same number of the group's Pods.
 func (s *foldAnalysis) choosePerNode(c *podClass, targets map[*node]*node, keptPods map[*object]*node) []*object {
 	var chosen []*object
 	count := map[*node]int{}
@@ -136,9 +136,9 @@ func (s *foldAnalysis) choosePerNode(c *podClass, targets map[*node]*node, keptP
 	return chosen
 }
 
-// choosePair chooses two of the equivalent Pods in c to stay in the cluster, or one if c has only one. It returns the
-// chosen Pods, and records their new nodes in keptPods. The two Pods get different nodes, unless all Pods of c were on
-// one node.
+// choosePair returns the two Pods of the group c that stay when the cluster is shrunk, or the group's only Pod. Each
+// chosen Pod is added to keptPods, with its new node. The two Pods get different nodes, unless the whole group was on
+// one node. The map targets gives, for each original node, the remaining node that takes its Pods.
 func (s *foldAnalysis) choosePair(c *podClass, targets map[*node]*node, keptPods map[*object]*node) []*object {
 	first := c.pods[0]
 	target := targets[s.nodeOf[first]]
@@ -167,9 +167,11 @@ func podCapacity(n *node) int {
 }
 
 // widenPodCIDRs returns larger IPv4 Pod CIDRs for the nodes that may run out of addresses after taking over the Pods of
-// removed nodes. If a node's old CIDR comes from the input, the new CIDR matches the same ipBlocks of policies. The
-// second result is false if a node needs a larger CIDR but cannot get one, for example because its Pods must keep their
-// addresses.
+// removed nodes. The map targets gives, for each original node, the remaining node that takes its Pods. The map staying
+// gives the new node of each remaining Pod that has a nodeName.
+//
+// If a node's old CIDR comes from the input, the new CIDR must lie in the same policy ipBlocks. The boolean result is
+// false if a node needs a larger CIDR but cannot get one, for example because its Pods must keep their addresses.
 func (s *foldAnalysis) widenPodCIDRs(
 	targets map[*node]*node, staying map[*object]*node,
 ) (map[*node]netip.Prefix, bool) {
@@ -228,7 +230,8 @@ func (o *object) copyFields() Fields {
 }
 
 // foldWorkloads lowers the replica count of each workload to the number that the shrunken cluster needs. It records in
-// foldedPods how many Pods each workload loses, including a DaemonSet's Pods on removed nodes.
+// the map foldedPods, by workload ID, how many Pods each workload loses. For a DaemonSet, those are its Pods on removed
+// nodes. A node is removed if the map targets maps it to another node.
 func (s *foldAnalysis) foldWorkloads(targets map[*node]*node, foldedPods map[string]int) {
 	for _, w := range s.scheduled {
 		more := w.replicas() - w.keptReplicas
@@ -266,7 +269,8 @@ func (s *foldAnalysis) foldAssignedPods(staying map[*object]*node) {
 	s.podStateSteps = slices.DeleteFunc(s.podStateSteps, func(step lang.Step) bool { return gone[podOfStep(step)] })
 }
 
-// podOfStep returns the Pod that a step of Plan.podStateSteps acts on.
+// podOfStep returns the Pod that a scenario step acts on. It panics unless the step is a PodStop, PodReady or
+// PodTerminate.
 func podOfStep(step lang.Step) lang.PodRef {
 	switch step := step.(type) {
 	case lang.PodStop:
@@ -307,16 +311,16 @@ func (s *foldAnalysis) foldNodes(targets map[*node]*node, networks map[*node]net
 	}
 }
 
-// maxEnforcedPolicies is the number of policies above which the simulated agents may ignore policies, so that the
-// cluster is faster to build. Plan.WithoutEnforcement has the other conditions.
+// maxEnforcedPolicies is the largest number of policies for which Plan.WithoutEnforcement always returns nil. With more
+// policies, that method may return a scenario whose agents ignore policies, because such a cluster is faster to build.
 const maxEnforcedPolicies = 100
 
 // WithoutEnforcement returns a variant of the scenario in which the agents ignore policies, which is faster to build.
 // It returns nil in these cases:
 //   - The cluster was not shrunk by omitting equivalent Pods (see NewFolded).
 //   - The cluster has at most 100 policies, or its agents ignore policies anyway.
-//   - The policies of a namespace clearly select more peers than BudgetPeers allows. Only enforcing agents can
-//     determine which rules they reject in that case.
+//   - The policy rules of a namespace certainly select more than BudgetPeers Pods in total. The agents then reject some
+//     rules, and only agents that enforce policies can show which ones.
 func (p *Plan) WithoutEnforcement() *lang.File {
 	count := 0
 	for _, o := range p.kept {
@@ -334,13 +338,13 @@ func (p *Plan) WithoutEnforcement() *lang.File {
 	return &f
 }
 
-// BudgetPeers is the maximum number of Pods that the policy rules of one namespace may select as peers, summed over all
-// those rules.
+// BudgetPeers limits how many Pods the policy rules of one namespace may select as sources or destinations (peers). The
+// limit applies to the sum over all those rules.
 const BudgetPeers = 1_000_000
 
-// isClearlyOverBudget reports whether the policies of some namespace certainly select more than BudgetPeers Pods as
-// peers. It counts only the peers that select every Pod in the cluster. An exact count would need a running cluster,
-// which would then have to be built a second time.
+// isClearlyOverBudget reports whether the policy rules of some namespace certainly select more than BudgetPeers Pods in
+// total. It counts only the "from" and "to" entries that select every Pod in the cluster, so it may miss such a
+// namespace. An exact count would need a running cluster, which would then have to be built a second time.
 func (p *Plan) isClearlyOverBudget() bool {
 	covered := map[string]int{}
 	for _, o := range p.kept {

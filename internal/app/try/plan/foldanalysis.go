@@ -44,8 +44,9 @@ type foldAnalysis struct {
 	podFacts map[string]string
 }
 
-// nodeTraits holds the facts that decide whether two nodes are interchangeable. It has three comparison keys of
-// increasing strictness: verdictKey, hostVerdictKey and kind. Each key contains the previous one.
+// nodeTraits holds the facts that decide whether two nodes are interchangeable. Nodes are compared by three string
+// fields, each stricter than the one before: verdictKey, hostVerdictKey and kind. Nodes that are equal in one of these
+// fields are also equal in the earlier ones.
 type nodeTraits struct {
 	// Two nodes have the same verdictKey if a Pod gets the same verdicts on both. hostVerdictKey is the equivalent for
 	// hostNetwork Pods.
@@ -66,7 +67,8 @@ type podClass struct {
 	placementMatters bool
 }
 
-// scheduledWorkload is a workload, or a Pod without a nodeName. The simulated cluster chooses the nodes for its Pods.
+// scheduledWorkload is an object whose Pods the simulated cluster places on nodes. It is either a workload, such as a
+// Deployment, or a single Pod that has no nodeName.
 type scheduledWorkload struct {
 	*object
 	fits         []*node
@@ -284,9 +286,9 @@ func (s *foldAnalysis) readServices() {
 	}
 }
 
-// findScheduled fills in s.scheduled with the workloads and Pods for which the simulated cluster chooses the nodes. For
-// each of them, it determines the eligible nodes and the number of replicas to simulate. Nodes that accept different
-// workloads are marked as not interchangeable.
+// findScheduled fills in s.scheduled with the workloads, and with the Pods that have no nodeName. It skips those with
+// schedulingGates. For each entry, it determines the nodes on which the Pods can run, and the number of replicas to
+// simulate. Nodes that accept different workloads are marked as not interchangeable.
 func (s *foldAnalysis) findScheduled() {
 	fitting := map[string][]*node{}
 	replicasByKey := map[string]int{}
@@ -329,9 +331,11 @@ func (s *foldAnalysis) findScheduled() {
 	s.checkPodCapacity(fitting, replicasByKey, total)
 }
 
-// fittingNodes returns the nodes on which a Pod with the given spec can run. constraintID identifies the spec's
-// scheduling constraints. fittingNodes appends that ID to nodeTraits.kind of each returned node. A node that meets the
-// constraints is then never considered interchangeable with a node that does not.
+// fittingNodes returns the nodes on which a Pod with the given spec can run. The flag daemon is true for a DaemonSet's
+// Pod, which can also run on a node that is not ready.
+//
+// The number constraintID identifies the spec's scheduling constraints. It is appended to nodeTraits.kind of each
+// returned node, so that these nodes are never considered interchangeable with the other nodes.
 func (s *foldAnalysis) fittingNodes(spec *corev1.PodSpec, daemon bool, constraintID int) (out []*node) {
 	for _, n := range s.nodes {
 		t := s.traits[n]
@@ -344,8 +348,11 @@ func (s *foldAnalysis) fittingNodes(spec *corev1.PodSpec, daemon bool, constrain
 	return out
 }
 
-// checkPodCapacity sets s.obstacle if nodes may run out of Pod addresses. The cluster is then simulated at full size,
-// because omitting Pods would hide that problem.
+// checkPodCapacity checks whether nodes may run out of Pod addresses. If so, it records that in s.obstacle, and the
+// cluster is simulated at full size, because omitting Pods would hide the problem.
+//
+// Both maps are keyed by a set of scheduling constraints. The map fitting has the nodes that meet the constraints, and
+// replicasByKey has the number of Pods that have the constraints. The argument total is the sum of those numbers.
 func (s *foldAnalysis) checkPodCapacity(fitting map[string][]*node, replicasByKey map[string]int, total int) {
 	room := func(nodes []*node) (free int) {
 		for _, n := range nodes {
@@ -367,8 +374,9 @@ func (s *foldAnalysis) checkPodCapacity(fitting map[string][]*node, replicasByKe
 	}
 }
 
-// computeNodeKeys builds the keys in nodeTraits by which nodes are compared. The keys cover the properties that affect
-// the connections of a node's Pods, such as readiness, local endpoints and matching ipBlocks. It also marks the nodes
+// computeNodeKeys builds the strings in each node's nodeTraits that decide which nodes are interchangeable. The strings
+// encode the properties that affect the connections of a node's Pods. Examples are the node's readiness, its local
+// Service endpoints, and the policy ipBlocks that contain its addresses. It also sets nodeTraits.pinned for the nodes
 // whose Pod addresses must not change.
 func (s *foldAnalysis) computeNodeKeys() {
 	near := map[*node][]string{}
@@ -482,11 +490,13 @@ func (s *foldAnalysis) findClasses() {
 	}
 }
 
-// checkScheduled sets s.obstacle, so that the cluster is simulated at full size, if scheduling could affect the result.
-// That is the case if a Pod can run on nodes that policies or Services treat differently. It is also the case with a
-// required podAffinity, or a required podAntiAffinity to other workloads.
+// checkScheduled checks whether the scheduler's choice of nodes could affect which connections succeed. If so, it
+// records the reason in s.obstacle, and the cluster is simulated at full size. The choice matters if a Pod can run on
+// nodes that policies or Services treat differently. It also matters with a required podAffinity, or a required
+// podAntiAffinity to other workloads.
 //
-// It also marks nodes in different anti-affinity topology domains as not interchangeable.
+// In addition, checkScheduled marks nodes as not interchangeable if they differ in a label that a required
+// podAntiAffinity uses as its topologyKey. Labels that hold the node's own name do not count.
 func (s *foldAnalysis) checkScheduled() {
 	if len(s.scheduled) == 0 {
 		return
@@ -533,8 +543,11 @@ func (s *foldAnalysis) checkScheduled() {
 }
 
 // selectsOnlyOwnWorkload reports whether an affinity term of the Pod or workload o can match only Pods of the same
-// workload. That is the case if the term stays in its own namespace, and requires a label that only this workload has.
-// ownerCache maps each label that was looked up to the only workload with that label, or to "several".
+// workload. That is the case if the term has no namespaces and no namespaceSelector, and requires a label that only
+// this workload has.
+//
+// The map ownerCache saves work between calls. It maps a label to the ID of the only workload that has the label, or to
+// "several" if there is more than one.
 func (s *foldAnalysis) selectsOnlyOwnWorkload(o *object, term Fields, ownerCache map[string]string) bool {
 	if term["namespaces"] != nil || term["namespaceSelector"] != nil {
 		return false

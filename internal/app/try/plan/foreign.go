@@ -68,8 +68,9 @@ func namespaceLabel(key string) labelReader {
 
 func namespaceName(s selectorSubject) (string, bool) { return s.namespace, true }
 
-// requirement returns the matcher for one entry of a label selector's matchExpressions. readLabel looks up the entry's
-// label. If readLabel is nil, the label's value is unknown, and the matcher matches every Pod.
+// requirement returns a matcher for one entry of a label selector's matchExpressions, which has the given operator and
+// values. The function readLabel looks up the label that the entry's key names. If readLabel is nil, the label's value
+// is unknown, and the matcher matches every Pod.
 func requirement(readLabel labelReader, operator string, values []string) matcher {
 	if readLabel == nil {
 		return matchAll

@@ -12,11 +12,12 @@ import (
 	"towtank/sim/kube"
 )
 
-// translateForeignPolicies translates Cilium and Calico policies so that package policy can evaluate them. It
-// translates nothing in these cases:
+// translateForeignPolicies converts Cilium and Calico policies into the form that package policy evaluates, and stores
+// each result in Foreign.Computed. It converts nothing in these cases:
 //   - The plan is for testing a rollout.
 //   - It is unclear which plugin enforces policies: the input also has Towtank, or has both Cilium and Calico.
-//   - The input has admin policies, whose precedence depends on the plugin's version.
+//   - The input has an AdminNetworkPolicy or another object of that API group. The precedence of such policies depends
+//     on the plugin's version.
 func (p *Plan) translateForeignPolicies() {
 	isCalico := func(o *object) bool { return o.group() == calicoAPI || o.group() == calicoCRDAPI }
 	isAdmin := func(o *object) bool { return o.group() == policyAPI }

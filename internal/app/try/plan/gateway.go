@@ -85,7 +85,8 @@ func (p *Plan) attachRoute(o *object, r *Route) (hosts []string) {
 	return hosts
 }
 
-// gatewayOf returns the Gateway that a parentRef names, or nil.
+// gatewayOf returns the Gateway that the argument parent names, or nil if the input has no such Gateway. The argument
+// is an entry in the route's parentRefs.
 func (p *Plan) gatewayOf(route *object, parent Fields) *object {
 	namespace := cmp.Or(parent.Text("namespace"), route.namespace)
 	for _, gateway := range p.ofKind("Gateway", gatewayAPI) {
@@ -100,9 +101,12 @@ func isGateway(parent Fields) bool {
 	return cmp.Or(parent.Text("kind"), "Gateway") == "Gateway" && cmp.Or(parent.Text("group"), gatewayAPI) == gatewayAPI
 }
 
-// lacksGateway reports whether a route's parentRef probably names a Gateway by mistake. The caller has not found that
-// Gateway in the input, which is normal if another team owns it. So the result is true only if the input has another
-// Gateway with the same namespace or name. It is false if manifests that were not rendered may create the Gateway.
+// lacksGateway reports whether a reference to a Gateway that is not in the input is probably a mistake. The argument
+// parent is that reference, an entry in the route's parentRefs.
+//
+// A missing Gateway is normal if another team owns it. So the result is true only if the input has another Gateway with
+// the same namespace or name. It is false if manifests that were not rendered, such as a Helm chart, may create the
+// Gateway.
 func (p *Plan) lacksGateway(route *object, parent Fields) bool {
 	namespace := cmp.Or(parent.Text("namespace"), route.namespace)
 	isNear := func(o *object) bool { return o.namespace == namespace || o.name == parent.Text("name") }
@@ -115,8 +119,9 @@ func (p *Plan) lacksGateway(route *object, parent Fields) bool {
 var kindsByProtocol = map[string][]string{"HTTP": {"HTTPRoute", "GRPCRoute"}, "HTTPS": {"HTTPRoute", "GRPCRoute"},
 	"TLS": {"TLSRoute", "TCPRoute"}, "TCP": {"TCPRoute"}, "UDP": {"UDPRoute"}}
 
-// listenerAdmits checks whether a Gateway listener accepts the route, judging by the listener's protocol and
-// allowedRoutes. If the result is policy.No or policy.Maybe, the returned string gives the reason.
+// listenerAdmits checks whether a listener of the gateway accepts the route, judging by the listener's protocol and
+// allowedRoutes. The answer is policy.Maybe if it depends on the labels of a Namespace that the input lacks. Unless the
+// answer is policy.Yes, the string "why" gives the reason.
 func (p *Plan) listenerAdmits(gateway *object, listener Fields, route *object) (why string, _ policy.Match) {
 	allowed := listener.Map("allowedRoutes")
 	listedKinds := fieldOfEach(allowed.Maps("kinds"), "kind")
@@ -155,7 +160,8 @@ func (p *Plan) listenerAdmits(gateway *object, listener Fields, route *object) (
 	return "", policy.Yes
 }
 
-// commonHosts returns the intersection of a route's host names with a listener's host name. Both may have wildcards.
+// commonHosts returns the host names that both a route and a Gateway listener accept. The list ofRoute has the route's
+// host names, and ofListener is the listener's host name. Any of these names may have a wildcard.
 func commonHosts(ofRoute []string, ofListener string) (out []string) {
 	for _, host := range ofRoute {
 		if hostMatches(ofListener, host) {

@@ -113,9 +113,10 @@ func isHostnameChar(r rune) bool {
 
 func isWordSeparator(r rune) bool { return strings.ContainsRune(wordSeparators, r) }
 
-// find returns the distinct Services and hosts that text mentions as likely destinations. The text is the value of an
-// environment variable, flag or ConfigMap key with the given name. It may contain key-value pairs of its own, as a file
-// or a command line does. Host names are resolved as for a Pod in the given namespace.
+// find returns the distinct Services and hosts in the string "text" that a program is likely to connect to. The string
+// is the value of an environment variable, flag or ConfigMap key, and the argument name is the name of that setting.
+// The value may contain key-value pairs of its own, as a file or a command line does. Host names are resolved as for a
+// Pod in the given namespace.
 func (h *hostFinder) find(namespace, name, text string) (out []dialTarget) {
 	seen := map[dialTarget]bool{}
 	outer := roleOf(name)
@@ -148,9 +149,10 @@ func (h *hostFinder) find(namespace, name, text string) (out []dialTarget) {
 // wordSeparators are the characters that separate a host or a URL from the surrounding text.
 const wordSeparators = " \t\r=\"'`;()[]{}<>|&"
 
-// parseTarget parses word as HOST, HOST:PORT or a URL, each with an optional user and path. It resolves the host as for
-// a Pod in the given namespace. The second result reports whether a program is likely to connect to the target. The
-// answer depends in part on the role of the variable or flag that contains the word.
+// parseTarget parses the string "word" as HOST, HOST:PORT or a URL, each with an optional user and path. It resolves
+// the host as for a Pod in the given namespace. The boolean result reports whether a program is likely to connect to
+// the returned target. That depends in part on the argument role, which says whether the name of the enclosing variable
+// or flag suggests a host, as DB_HOST does.
 func (h *hostFinder) parseTarget(namespace, word string, role settingRole) (dialTarget, bool) {
 	scheme, rest, isURL := strings.Cut(word, "://")
 	if role == notDialed || (isURL && slices.Contains(hostlessSchemes, scheme)) {

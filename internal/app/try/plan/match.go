@@ -24,7 +24,7 @@ func (m Match) String() string {
 	return strings.Join(strings.Fields(m.Host+cmp.Or(m.Path, "/")+" "+m.Type+" "+m.Conditions), " ")
 }
 
-// Covers reports whether m is certain to match every request that the given Match does.
+// Covers reports whether m certainly matches every request that the Match "other" matches.
 func (m Match) Covers(other Match) bool {
 	coversPrefix := m.Type == "" && strings.HasPrefix(other.Path+"/", m.Path+"/")
 	hasSamePath := m.Type == other.Type && m.Path == other.Path
@@ -45,8 +45,9 @@ func newMatch(host, path, pathType string) Match {
 	return m
 }
 
-// matchesOf returns the Matches of a Gateway API route rule: one for each pair of a given host and an entry of the
-// rule's "matches" field. A rule without that field gets one Match for each host, which accepts every path.
+// matchesOf converts a rule of a Gateway API route into Matches. It returns one Match for each combination of a name in
+// hosts and an entry in the rule's "matches" field. If the rule lacks that field, each host gets one Match that accepts
+// every path.
 func matchesOf(rule Fields, hosts []string) (out []Match) {
 	all := rule.Maps("matches")
 	if all == nil {

@@ -27,7 +27,8 @@ type Monitor struct {
 	namespaces []string
 }
 
-// Selects reports whether the monitor targets an object with the given kind, namespace and labels.
+// Selects reports whether the monitor targets an object with the given kind and namespace. The set "has" contains the
+// object's labels.
 func (m Monitor) Selects(kind kube.Kind, namespace string, has labels.Set) bool {
 	return kind == m.Kind && m.looksIn(namespace) && m.Selector.Matches(has)
 }

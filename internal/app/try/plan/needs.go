@@ -101,8 +101,8 @@ func (f *needFinder) configMap(name string) *object {
 	return f.byID["ConfigMap "+f.workload.namespace+"/"+name]
 }
 
-// scanConfigMap returns the distinct Services and hosts that are mentioned in the given part of a ConfigMap. It caches
-// the result.
+// scanConfigMap returns the distinct Services and hosts that a ConfigMap mentions. The argument part gives the
+// ConfigMap, and says whether to search one key or all keys. The result is cached.
 func (f *needFinder) scanConfigMap(part configPart) []configMapTarget {
 	found, done := f.scanned[part]
 	if done || part.configMap == nil {
@@ -205,7 +205,9 @@ func valueOfFlag(words []string, flag string) string {
 	return ""
 }
 
-// scanMounts records the Services and hosts that are mentioned in the ConfigMaps which the container mounts.
+// scanMounts records the Services and hosts that are mentioned in the ConfigMaps which the container mounts. The
+// argument field is the container's field path, such as "spec.containers[0]". The map volumes has the Pod's volumes, by
+// name.
 func (f *needFinder) scanMounts(field string, container Fields, volumes map[string]Fields) {
 	for i, mount := range container.Maps("volumeMounts") {
 		volume, subPath := volumes[mount.Text("name")], mount.Text("subPath")

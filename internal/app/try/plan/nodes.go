@@ -93,9 +93,11 @@ func (p *Plan) findNodes() {
 	}
 }
 
-// generateNodes creates enough nodes for the given Pods and workloads, which have no nodeName. The nodes get the labels
-// that requiredNodeLabels returns for those Pods. addNode returns the node with a given name, and creates the node if
-// necessary. Given an empty name, addNode creates a node with a new name.
+// generateNodes creates enough nodes for the Pods and workloads in the list unplaced, which have no nodeName. The nodes
+// get the labels that those Pods require, as far as requiredNodeLabels returns them.
+//
+// The callback addNode returns the node with a given name, and creates the node if necessary. If the name is empty, the
+// callback creates a node with a new name.
 func (p *Plan) generateNodes(unplaced []*object, addNode func(name string) *node) {
 	// need sums up the Pods that require one set of node labels. maxSpread and totalSpread are the largest and the
 	// total replica count of the workloads whose Pods must be on different nodes.
@@ -232,8 +234,9 @@ func requiredNodeLabels(spec Fields) labels.Set {
 	return required
 }
 
-// writeNodeObject writes the addresses and Pod CIDRs of node n into its Node object. If the node has no object, a new
-// one is added to p.kept. From the object's previous status, only the external IPs and the Ready condition are kept.
+// writeNodeObject writes the addresses and Pod CIDRs of node n into its Kubernetes Node object. If the input has no
+// such object, it creates one and adds it to the simulated cluster. From the object's previous status, only the
+// external IPs and the Ready condition are kept.
 func (p *Plan) writeNodeObject(n *node) {
 	o := n.object
 	if o == nil {

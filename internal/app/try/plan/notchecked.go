@@ -47,8 +47,9 @@ func (p *Plan) NotCheckedSince(earlier *Plan) (out []finding.Finding) {
 	return out
 }
 
-// hasUnapplied reports whether the input has objects from the directory dir, although no Flux or Argo CD object applies
-// that directory. Such objects are in the simulated cluster, but may be deleted from the real cluster.
+// hasUnapplied reports whether the input has objects from the directory dir, but no Flux or Argo CD object that applies
+// that directory. Such objects go into the simulated cluster, although Flux or Argo CD may delete them from the real
+// cluster.
 func (p *Plan) hasUnapplied(dir string) bool {
 	isInside := func(o *object) bool {
 		return strings.Contains("/"+strings.ReplaceAll(filepath.ToSlash(o.manifest.File), " (", "/")+"/", "/"+dir+"/")
@@ -57,9 +58,10 @@ func (p *Plan) hasUnapplied(dir string) bool {
 		!slices.ContainsFunc(p.Unchecked, func(u Unchecked) bool { return slices.Contains(u.appliedDirs, dir) })
 }
 
-// compareUnchecked compares two versions of a part of the input that the simulation does not evaluate. The earlier
-// version is oldList[0], and the current version is newList[0]. One of the lists is empty if the part was added or
-// removed. The caller should report the returned finding only if the second result is true.
+// compareUnchecked returns a finding about a change to a part of the input that the simulation does not evaluate. The
+// part's earlier version is oldList[0], and its current version is newList[0]. Further elements are ignored. One of the
+// lists is empty if the part was added or removed. The caller should report the finding only if the result "differs" is
+// true.
 func compareUnchecked(oldList, newList []Unchecked) (f finding.Finding, differs bool) {
 	u := slices.Concat(newList, oldList)[0]
 	how := "is new"
@@ -165,8 +167,9 @@ func withoutImages(parentKey string, v any) any {
 	return v
 }
 
-// nonImageEntries takes the value of a key named "images", and returns the map entries that do not describe a container
-// image, or nil if there are none. Such entries exist if the key configures an application that is called "images".
+// nonImageEntries returns the entries of the map v that do not describe a container image, or nil if there are none.
+// The map is the value of a key named "images". That key usually lists container images, but it may also configure an
+// application that is called "images".
 func nonImageEntries(v any) any {
 	images, _ := v.(map[string]any)
 	rest := map[string]any{}

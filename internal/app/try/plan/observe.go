@@ -105,9 +105,10 @@ func (p *Plan) observeWorkload(o *object, spec Fields) {
 	}
 }
 
-// podResolvers returns the DNS configuration of a Pod spec. The first result has the Pod's name servers if its
-// dnsPolicy is None, and is nil for any other policy. The second result reports whether the Pod bypasses the cluster's
-// DNS.
+// podResolvers returns the DNS configuration of a Pod spec. The list servers has the name servers in the spec's
+// dnsConfig if dnsPolicy is None, and is nil for any other policy. The flag bypassesClusterDNS is true if the Pod does
+// not use the cluster's DNS by default: with dnsPolicy None or Default, or with hostNetwork unless dnsPolicy is
+// ClusterFirstWithHostNet.
 func podResolvers(spec Fields) (servers []netip.Addr, bypassesClusterDNS bool) {
 	switch corev1.DNSPolicy(spec.Text("dnsPolicy")) {
 	case corev1.DNSNone:

@@ -151,15 +151,17 @@ func NewForReal(real Real, namespace string, files ...lang.Manifest) (*Plan, err
 	return buildPlan(real, math.MaxInt, false, namespace, files)
 }
 
-// NewFolded is like NewForReal, but tries to shrink a cluster of more than 100 Pods without changing which connections
-// succeed. It usually keeps two Pods from each group of equivalent Pods, on a few nodes. It keeps more Pods where their
-// placement matters. Workload.Folded counts the omitted Pods that each remaining Pod or workload represents.
+// NewFolded is like NewForReal, but tries to shrink ("fold") a cluster of more than 100 Pods without changing which
+// connections succeed. From each group of Pods that policies and Services treat alike, it usually keeps two, on a few
+// nodes. It keeps more Pods if it matters which nodes they run on. The field Workload.Folded counts the omitted Pods
+// that each remaining Pod or workload represents.
 func NewFolded(real Real, namespace string, files ...lang.Manifest) (*Plan, error) {
 	return buildPlan(real, smallInputLimit, false, namespace, files)
 }
 
-// buildPlan runs the stages of planning in order, and stops after the first stage that records an error. If the cluster
-// has more than podLimit Pods, buildPlan tries to shrink it by omitting equivalent Pods and nodes.
+// buildPlan returns the Plan for the manifests in files. It runs the stages of planning in order, and stops after the
+// first stage that records an error. If the cluster has more than podLimit Pods, buildPlan tries to shrink it by
+// omitting equivalent Pods and nodes. The flag rollout selects a plan for testing a rollout; see ForRollout.
 func buildPlan(real Real, podLimit int, rollout bool, namespace string, files []lang.Manifest) (*Plan, error) {
 	p := &Plan{
 		rollout: rollout,
@@ -323,8 +325,9 @@ func (p *Plan) Ignores(id, check string) bool {
 	return p != nil && slices.Contains(p.Ignored[id], check)
 }
 
-// warn adds a finding of the given check to p.Findings. The finding points to the given field of the object o. If o is
-// nil, the finding has no position.
+// warn adds a finding with a formatted message to p.Findings. The argument check is the ID of the check that reports
+// it, such as finding.DuplicateObject. The argument field is the path in the object o to which the finding points. If o
+// is nil, the finding has no position.
 func (p *Plan) warn(check string, o *object, field, format string, a ...any) {
 	f := finding.Finding{Check: check, Field: field, Text: escape.Line(fmt.Sprintf(format, a...))}
 	if o != nil {
@@ -335,9 +338,11 @@ func (p *Plan) warn(check string, o *object, field, format string, a ...any) {
 	p.Findings = append(p.Findings, f)
 }
 
-// applyOverLive imitates kubectl apply for an object that is in the input twice. It acts only if earlierCopy came from
-// a live cluster, and the later copy o is a manifest. A Service without a ClusterIP in o then keeps its earlier
-// ClusterIP. The object's entries in p.Real.Differences are dropped, because the agents would rewrite the object's
+// applyOverLive imitates applying the manifest o with kubectl to a cluster that already has the same object,
+// earlierCopy. It does nothing unless earlierCopy was exported from a live cluster and o was not.
+//
+// If o is a Service without a ClusterIP, and not of type ExternalName, it gets the ClusterIP of earlierCopy. Any wrong
+// flows that real nodes have for the object are dropped from p.Real.Differences, because the agents would rewrite those
 // flows.
 func (p *Plan) applyOverLive(o, earlierCopy *object) {
 	if o.live || !earlierCopy.live {
@@ -380,8 +385,8 @@ func typeFieldProblem(o *object, field string) string {
 	return ""
 }
 
-// IsAPIServer reports whether the given address refers to the Service default/kubernetes, by name or by ClusterIP. It
-// is false if the input lacks that Service. The simulated cluster always omits the Service.
+// IsAPIServer reports whether the address a refers to the Service default/kubernetes, by name or by ClusterIP. It is
+// false if the input lacks that Service. Even if the input has the Service, it is left out of the simulated cluster.
 func (p *Plan) IsAPIServer(a lang.Address) bool {
 	o := p.byID["Service default/kubernetes"]
 	return o != nil && (a.String() == "svc/default/kubernetes" || slices.Contains(clusterIPs(o), a.IP))
@@ -407,8 +412,9 @@ func (p *Plan) Place(id, field string) (file string, line int) {
 	return "", 0
 }
 
-// originalField translates a field path in a simulated object to the path in o, the input object from which the
-// simulated one was generated. The paths differ only for CronJobs and admin policies.
+// originalField converts a field path of a simulated object into the matching path of o, the input object from which
+// the simulated object was generated. The paths differ only if o is a CronJob, an AdminNetworkPolicy or a
+// BaselineAdminNetworkPolicy.
 func (o *object) originalField(field string) string {
 	if o.is(kindCronJob) && strings.HasPrefix(field, "spec.template") {
 		return "spec.jobTemplate." + field
@@ -420,7 +426,8 @@ func (o *object) originalField(field string) string {
 	return field
 }
 
-// refuse records a validation error for a field of o.
+// refuse records a validation error with a formatted message, which makes planning fail. The argument field is the path
+// of the invalid field in the object o.
 func (p *Plan) refuse(o *object, field, format string, a ...any) {
 	problem := kube.Problem{Field: field, Text: fmt.Sprintf(format, a...), Line: o.manifest.Line(field)}
 	err := &kube.InvalidError{File: o.manifest.File, Object: o.id(), Problems: []kube.Problem{problem}}

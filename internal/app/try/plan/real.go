@@ -44,7 +44,8 @@ type Real struct {
 	Mode
 }
 
-// Mode holds a command's options for how to treat the agents' settings.
+// Mode holds the options that decide whether the simulation enforces policies, and whether invalid settings of the
+// agents are an error.
 type Mode struct {
 	// Enforce is set if the user wants policies to be evaluated as if they were enforced, whatever the settings are.
 	Enforce  bool
@@ -74,7 +75,7 @@ type DNSAnswer struct {
 	Name           string
 }
 
-// IsSet reports whether r describes a real cluster, that is, whether it lists any nodes.
+// IsSet reports whether r has data from a real cluster. That is the case if r.Compared or r.Unread lists a node.
 func (r Real) IsSet() bool { return len(r.Compared)+len(r.Unread) > 0 }
 
 // Difference describes a datapath object, such as a flow, that is missing, changed or unexpected on a real node.
@@ -92,7 +93,8 @@ type Difference struct {
 	Simulated bool
 }
 
-// Object returns the actual object, or the desired one if the actual object is missing.
+// Object returns the datapath object that the node has (d.Actual). If the node lacks the object, it returns the one
+// that the node should have (d.Desired).
 func (d *Difference) Object() datapath.Object {
 	if d.Actual != nil {
 		return d.Actual
@@ -128,8 +130,8 @@ func (d *Difference) String() string {
 	return escape.Line(text)
 }
 
-// Command returns the ovs-ofctl command that reproduces the difference on a correct node. It returns "" if the object
-// is not a flow or a group.
+// Command returns an ovs-ofctl command that gives a healthy node the same missing, changed or unexpected object as d
+// describes. It returns "" if the object is not an OpenFlow flow or group.
 func (d *Difference) Command() string {
 	verb := ""
 	argument := d.Object().String()

@@ -93,8 +93,8 @@ func (p *Plan) scaleUpFromZero() {
 	}
 }
 
-// Minimum locates the setting for a workload's minimum number of replicas. Object is the ID of the autoscaler, and
-// Field is the path of the setting in that autoscaler.
+// Minimum identifies the autoscaler field that sets a workload's minimum number of replicas. Object is the autoscaler's
+// ID, such as "HorizontalPodAutoscaler shop/web". Field is the field's path, such as "spec.minReplicas".
 type Minimum struct{ Object, Field string }
 
 // scaleToMinimum scales the target workload of the autoscaler o to the autoscaler's minimum, but to at least one
@@ -159,8 +159,8 @@ func hardSpreadConstraints(pod Fields) []Fields {
 // zoneCount is the usual number of zones in a cloud region.
 const zoneCount = 3
 
-// assignZones assigns zones round-robin to the nodes that have none. It uses the zones that Pods require, and adds
-// generated names until there are at least zoneCount.
+// assignZones gives a zone label to each node that has none, in round-robin order. It uses the zones that other nodes
+// already have, and generates more zone names until there are at least zoneCount zones.
 func (p *Plan) assignZones() {
 	var names []string
 	for _, n := range p.nodes {
@@ -177,8 +177,9 @@ func (p *Plan) assignZones() {
 	p.assume("the input has no Nodes: the cluster has %d zones, each with several nodes", len(names))
 }
 
-// cleanPod removes the fields of a Pod spec that should not go into the simulated cluster, such as volumes and env.
-// isLive means that the Pod came from a real cluster; only a fixed list of fields is then kept.
+// cleanPod removes the fields that should not go into the simulated cluster, such as volumes and env, from a Pod spec
+// and its containers. The flag isLive is true if the Pod came from a real cluster. Only the fields in livePodFields and
+// liveContainerFields are then kept. When a rollout is tested, lifecycle fields such as probes are always kept.
 func (p *Plan) cleanPod(pod Fields, isLive bool) {
 	keep := func(f Fields, lifecycle, removed, keptIfLive []string) {
 		if p.rollout {

@@ -21,9 +21,9 @@ import (
 // starting Pod does not cause an update on every node.
 const smallInputLimit = 100
 
-// verbatimText lets the scenario reuse the user's original text, with its comments. It takes a snapshot of the objects,
-// and returns a function to call after planning. That function returns the original text if all of the following hold,
-// and nil otherwise:
+// verbatimText decides whether the scenario can contain the user's original YAML, with its comments, instead of
+// generated YAML. It takes a snapshot of the objects, and returns a function to call after planning. That function
+// returns the original YAML if all of the following hold, and nil otherwise:
 //   - The input is one small file, and reading it produced no finding.
 //   - Planning has changed no object.
 //   - The objects can be applied in the order of the file.
@@ -60,9 +60,9 @@ func (o *object) requestsFixedAddress() bool {
 		o.Text("spec", "egressIP")+o.Text("spec", "loadBalancerIP") != "" || len(o.List("spec", "egressIPs")) > 0
 }
 
-// writeScenario generates the scenario that builds the cluster, and stores it in p.File under the given name.
-// originalText is the text of the input, or nil. If the text is not nil and the scenario has only one manifest file,
-// the text replaces that file's generated content.
+// writeScenario generates the scenario, a script that builds the simulated cluster, and stores it in p.File. The
+// argument name is the scenario's file name. The argument originalText is the user's YAML, or nil. If it is not nil and
+// the scenario applies only one manifest file, that file contains originalText instead of generated YAML.
 func (p *Plan) writeScenario(name string, originalText []byte) {
 	f := &lang.File{Name: name}
 	p.File = f
@@ -158,12 +158,14 @@ func (p *Plan) writeScenario(name string, originalText []byte) {
 
 // stages splits the simulated cluster's objects into four groups, and returns them in the order in which they are
 // applied:
-//   - The Nodes.
-//   - The Namespaces, the IP pools, and the Pods with fixed IPs. These Pods must get their IPs before other Pods start.
-//   - The remaining Pods, and the workloads.
-//   - Everything else, such as Services and policies.
+//   - nodes: the Nodes.
+//   - addressed: the Namespaces, the IP pools, and the Pods with fixed IPs. These Pods must get their IPs before other
+//     Pods start.
+//   - workloads: the remaining Pods, and the workloads.
+//   - rest: everything else, such as Services and policies.
 //
-// The second or third group is merged into the next group if it need not be applied separately, as in a small cluster.
+// The group "addressed" is merged into "workloads" if no Pod has a fixed IP, or if "workloads" is empty. In a cluster
+// of at most smallInputLimit Pods, "workloads" is then merged into "rest".
 func (p *Plan) stages() (nodes, addressed, workloads, rest []*object) {
 	rank := map[*object]int{}
 	for _, o := range p.kept {
@@ -196,9 +198,9 @@ func (p *Plan) stages() (nodes, addressed, workloads, rest []*object) {
 	return nodes, addressed, workloads, rest
 }
 
-// waves splits the objects into batches that are started one after the other. There are several batches only in a
-// cluster that fold has shrunk, where a node may have hundreds of Pods. Starting all of them at once would be slow,
-// because an agent revisits every starting Pod whenever one of them makes progress.
+// waves splits a list of objects into batches that are started one after the other. There are several batches only in a
+// cluster that was shrunk to fewer nodes and Pods (see NewFolded), where a node may have hundreds of Pods. Starting all
+// of them at once would be slow, because an agent revisits every starting Pod whenever one of them makes progress.
 func (p *Plan) waves(list []*object) (out [][]*object) {
 	const podsPerNode = 16
 	room := 0

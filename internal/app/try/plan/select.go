@@ -27,8 +27,8 @@ var simulatedKinds = []kube.Kind{
 	kube.KindEndpointSlice, kube.KindEgress, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy,
 }
 
-// These constants are keys of Plan.omittedCounts. They describe omissions that a Kubernetes kind alone does not
-// describe.
+// These constants describe things that are left out of the simulated cluster, where a Kubernetes kind alone would not
+// describe them. They are used as keys of Plan.omittedCounts, and are shown to the user.
 const (
 	endedPod  = "Pod that has ended"
 	idleJob   = "Job or CronJob that runs no Pod"
@@ -141,9 +141,12 @@ func (p *Plan) keepPod(o *object) {
 	}
 }
 
-// isDerived reports whether the Endpoints or EndpointSlice o can be left out of the simulation, because controllers
-// derive it from other objects. The endpoints of a Service without a selector must stay, because nothing would recreate
-// them. As a side effect, isDerived removes the managed-by label from a controller's EndpointSlice that must stay.
+// isDerived reports whether the Endpoints or EndpointSlice o can be left out of the simulation, because Kubernetes
+// controllers derive it from other objects. The endpoints of a Service without a selector must stay, because nothing
+// would recreate them.
+//
+// It has a side effect: if a Kubernetes controller manages an EndpointSlice that must stay, isDerived removes the
+// slice's managed-by label.
 func (p *Plan) isDerived(o *object) bool {
 	labels := o.Map("metadata", "labels")
 	service := o.key()
@@ -165,9 +168,12 @@ func (p *Plan) isDerived(o *object) bool {
 	return false
 }
 
-// omit handles an object o that does not go into the simulated cluster. For a Flux or Argo CD object whose manifests
-// were rendered, it only adds a note to p.Assumptions. Any other object is counted in p.omittedCounts. It gets a
-// warning if it refers to manifests that were not read, and is added to p.Foreign if it is another plugin's policy.
+// omit records that the object o is left out of the simulated cluster, by counting it in p.omittedCounts. If o refers
+// to manifests that are not in the input, as a HelmRelease may, omit also adds a warning. If o is a policy of another
+// network plugin, omit adds it to p.Foreign.
+//
+// The exception is a Flux or Argo CD object whose manifests were rendered into the input. For such an object, omit only
+// adds a note to p.Assumptions.
 func (p *Plan) omit(o *object) {
 	failure, isReferred := p.Real.Referred[o.id()]
 	if isReferred && failure == nil {
@@ -206,8 +212,8 @@ func (o *object) omittedAs() string {
 	return escape.Line(what)
 }
 
-// omissionEffect returns a message about the consequence of leaving one kind of object out of the simulation. The
-// argument is a key of Plan.omittedCounts, such as "Ingress".
+// omissionEffect returns a message about the consequence of leaving something out of the simulation. The argument
+// "what" is a kind such as "Ingress", or another key of Plan.omittedCounts.
 func omissionEffect(what string) string {
 	switch {
 	case strings.Contains(what+" ", "NetworkPolicy "):
@@ -269,8 +275,8 @@ var (
 	liveContainerFields = []string{"name", "image", "ports", "restartPolicy"}
 )
 
-// clean strips the objects in p.kept of the fields that should not go into the simulated cluster. It then adds the
-// objects to p.Objects, and fills in p.Omitted.
+// clean removes unneeded fields, such as most of the status, from the objects that go into the simulated cluster
+// (p.kept). It then adds those objects to p.Objects, and writes the messages about omitted objects to p.Omitted.
 func (p *Plan) clean() {
 	for _, o := range p.kept {
 		meta := o.Map("metadata")
@@ -334,8 +340,9 @@ func maskNetworks(o *object) {
 const ipPoolsAnnotation = "ipam.antrea.io/ippools"
 
 // cleanMeta removes server-set fields and irrelevant annotations from meta, which is the metadata of the object o or of
-// its Pod template. It keeps all labels. If the object already got its address in a real cluster, cleanMeta also
-// removes annotations that name an IP pool which the input lacks.
+// its Pod template. It keeps all labels. It also removes an annotation that names an IP pool which the input lacks, if
+// o already has its address. That is the case for a Service with a load balancer status, and for a Pod or workload from
+// a live cluster.
 func (p *Plan) cleanMeta(o *object, meta Fields) {
 	meta.remove(removedMetaFields...)
 	annotations := meta.Map("annotations")

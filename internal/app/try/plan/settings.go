@@ -21,7 +21,8 @@ const (
 	resolversOption = "resolvers"
 )
 
-// Enforcement describes whether the real agents enforce policies.
+// Enforcement describes whether policies are enforced in the simulation, and why the agents of the user's real cluster
+// may not enforce them.
 type Enforcement struct {
 	State EnforcementState
 	// Reason explains why the real agents may deliver connections that the policies deny. It is "" with Mode.Enforce.
@@ -42,9 +43,11 @@ const (
 	NotEnforced
 )
 
-// readSettings validates and applies the agents' settings in the input. If the cluster has policies, it also decides
-// whether the simulated agents enforce them, and which DNS resolvers the agents trust. If the input has both a support
-// bundle and the agents' ConfigMap, the ConfigMap wins, as it would if it were applied to that cluster.
+// readSettings validates and applies the settings of Towtank's agents that it finds in the input. If the cluster has
+// policies, it also decides whether the simulated agents enforce them, and which DNS resolvers the agents trust.
+//
+// The settings can come from the agents' ConfigMap, or from a support bundle (diagnostic data collected from a real
+// cluster). If the input has both, the ConfigMap wins, as it would if it were applied to that cluster.
 func (p *Plan) readSettings() {
 	found := p.findSettings()
 	// selectObjects counted these ConfigMaps as omitted, but they have an effect.
@@ -110,12 +113,13 @@ func (p *Plan) readSettings() {
 	}
 }
 
-// chooseMode returns the value of the agents' networkPolicy setting to simulate. bundleMode is the value from a support
-// bundle, or "enforce" if there is no bundle. There are two cases:
-//   - Some real agent may enforce policies. The mode is then "enforce", and caveats has messages that explain why other
-//     agents may not enforce them.
-//   - No real agent enforces policies. The mode is then the real agents' value, and configMap is the ConfigMap that
-//     sets it, if any.
+// chooseMode returns the value of the agents' networkPolicy setting to simulate. The argument found lists where the
+// agents get their settings. The argument bundleMode is the value in the support bundle of a real cluster, or "enforce"
+// if there is no bundle. There are two cases:
+//   - Some real agent may enforce policies. The result mode is then "enforce", and the messages in caveats explain why
+//     other agents may not enforce policies.
+//   - No real agent enforces policies. The result mode is then the real agents' value, and configMap is the ConfigMap
+//     that sets that value, if any.
 func (p *Plan) chooseMode(found settingsSources, bundleMode string) (mode string, configMap *object, caveats []string) {
 	const notEnforced = "networkPolicy is %s in %s, so policies block nothing on the nodes with that setting"
 	enforces := len(found.missing) > 0
@@ -210,9 +214,10 @@ func isAgent(o *object) bool {
 }
 
 // NeedsBothModes reports whether the input should be simulated a second time, with policies enforced. That is needed if
-// the simulated agents ignore policies, but real agents may still enforce them for one of these reasons:
-//   - Only a ConfigMap in the input turns enforcement off, and the real agents may not have it yet.
-//   - The settings of some real nodes were not read.
+// the simulated agents ignore policies, but the agents of the user's real cluster may still enforce them. There are two
+// such cases:
+//   - Only a ConfigMap in the input turns enforcement off, and that ConfigMap may not have been applied yet.
+//   - The agents' settings could not be read from some nodes of the real cluster.
 func (p *Plan) NeedsBothModes() bool {
 	return p.Enforcement.disabledByConfigMap || (p.Enforcement.State == NotEnforced && len(p.Real.Unread) > 0)
 }

@@ -14,11 +14,11 @@ import (
 // is too long. The search is a heuristic that does not parse YAML. To confirm a candidate, the normal validation runs
 // on a copy of the file in which the list's entries are empty. That is cheap, and gives the same error.
 
-// maxListEntries is the length above which package kube rejects a list.
+// maxListEntries is the largest number of entries that a list in a manifest may have. Package kube enforces the limit.
 const maxListEntries = 20_000
 
-// refuseLongList searches the manifest file f for a list with too many entries, without decoding those entries. It
-// returns the validation error for that list, or nil if it finds none.
+// refuseLongList returns a validation error if it finds a list with more than maxListEntries entries in the manifest
+// file f, and nil otherwise. It does not decode the list's entries.
 func refuseLongList(f lang.Manifest) error {
 	if len(f.Data) < 2*maxListEntries {
 		return nil
@@ -40,9 +40,9 @@ func refuseLongList(f lang.Manifest) error {
 	return nil
 }
 
-// longBlockList finds a YAML block list (with dashes) that has more than maxListEntries entries. It returns the byte
-// range of the entries, and a replacement with the same number of empty entries. entries is nil if there is no such
-// list.
+// longBlockList searches text for a YAML block list (with dashes) that has more than maxListEntries entries. The list's
+// entries are at text[start:end]. The result "entries" is a replacement for those bytes, with the same number of empty
+// entries. It is nil if there is no such list. Lists that are not indented are ignored.
 func longBlockList(text []byte) (start, end int, entries []byte) {
 	type list struct{ start, indent, count int }
 	var open []list

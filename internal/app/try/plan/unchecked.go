@@ -21,8 +21,8 @@ import (
 // fields are unchecked, and notchecked.go compares them between two versions. A kind that is not listed here is
 // unchecked as a whole, and so is each unlisted field of a custom resource.
 
-// Unchecked is a part of the input, such as a file or some fields of an object, that may affect the network but is not
-// evaluated. A comparison of two versions reports changes to such parts.
+// Unchecked is a part of the input that may affect the network, but that towtank try does not evaluate. It may be a
+// file, or some fields of an object. When two versions of the input are compared, a change to such a part is reported.
 type Unchecked struct {
 	// Key identifies the part, and is the same in two versions of the input.
 	Key string
@@ -64,8 +64,9 @@ var (
 		ReferenceGrant ScheduledBackup SecretProviderClass`)
 )
 
-// These sets name fields that may affect the network but are not evaluated. All other fields of the same kinds are
-// either evaluated or have no effect.
+// These sets name the fields of Pods, Services, and Cilium and Calico rules that may affect the network but are not
+// evaluated. All other fields of those objects are either evaluated or have no effect. The last set, ruleLists, instead
+// names the fields of a Cilium or Calico policy that hold its rules.
 var (
 	uncheckedPodFields     = setOf("dnsPolicy dnsConfig hostAliases hostname subdomain runtimeClassName")
 	uncheckedServiceFields = setOf("loadBalancerClass appProtocol")
@@ -130,8 +131,8 @@ func (p *Plan) findUnchecked() {
 }
 
 // uncheckedFields returns the fields of the object o that may affect the network but are not evaluated. It returns nil
-// if changes to the object need no finding. Depending on the object's kind, it also updates the entry u, for example
-// its explanation.
+// if changes to the object need not be reported. The argument u is the entry that the caller is building for o.
+// Depending on the object's kind, uncheckedFields updates fields of u, such as Why and Check.
 func (p *Plan) uncheckedFields(o *object, u *Unchecked) Fields {
 	body := maps.Clone(o.Fields)
 	body.remove("apiVersion", "kind", "metadata", "status")
@@ -199,9 +200,10 @@ func (p *Plan) isTranslatedForeign(o *object) bool {
 		slices.ContainsFunc(p.Foreign, func(f Foreign) bool { return f.Computed != nil && p.customObjects[f.ID] == o })
 }
 
-// untranslatedRules returns the parts of a Cilium or Calico policy that package policy cannot evaluate. A rule with any
-// such field is returned whole. A Cilium rule that only turns on inspection of all DNS traffic is included only if the
-// policy also has toFQDNs rules.
+// untranslatedRules returns the parts of a Cilium or Calico policy that towtank try cannot evaluate. The argument body
+// has the policy's top-level fields, such as spec. If a rule has a field that cannot be evaluated, the whole rule is
+// returned. A Cilium DNS rule with only the matchPattern "*" counts as such a field only if the policy also uses
+// toFQDNs.
 func untranslatedRules(body Fields) Fields {
 	hasNames := len(pickNames(body, setOf("toFQDNs"))) > 0
 	isUntranslated := func(_, name string, v any) (keep, drop bool) {
@@ -250,8 +252,9 @@ func networkMetadata(o Fields) Fields {
 	return out
 }
 
-// withAnnotations adds metadata of the object o to the given fields, and returns them. It adds the labels that may
-// configure the network, and the annotations that a proxy or load balancer may read.
+// withAnnotations adds the network-related labels and annotations of the object o to the map fields, and returns that
+// map. It adds the labels and annotations that may configure the network, and the annotations that a proxy or load
+// balancer may read.
 func withAnnotations(o *object, fields Fields) Fields {
 	maps.Copy(fields, networkMetadata(o.Fields))
 	for key, value := range o.Map("metadata", "annotations") {
@@ -311,8 +314,9 @@ func uncheckedInRoute(body Fields, route Route) Fields {
 	return out
 }
 
-// uncheckedInReference returns the fields of the Flux or Argo CD object o that are not evaluated, although its
-// manifests were rendered. These fields decide whether, where and from which revision the manifests are applied.
+// uncheckedInReference returns the fields of the Flux or Argo CD object o that decide whether, where and from which
+// revision its manifests are applied. It is called if those manifests were rendered and are part of the input. The
+// manifests are then evaluated, but these fields are not.
 func (p *Plan) uncheckedInReference(o *object) Fields {
 	spec := maps.Clone(o.Map("spec"))
 	spec.remove("values", "template") // the Applications of a set are objects of their own
@@ -342,9 +346,9 @@ func directoriesOf(o *object) (out []string) {
 	return out
 }
 
-// withSources adds to the given fields the contents of the objects that the Flux object o refers to, such as its
-// repository and its values ConfigMaps. It returns the updated fields. A change to one of those objects then counts as
-// a change to o.
+// withSources adds the contents of the objects that the Flux object o refers to, such as its repository and its values
+// ConfigMaps, to the map fields. It returns that map. When two versions of the input are compared, a change to one of
+// those objects then counts as a change to o.
 func (p *Plan) withSources(o *object, fields Fields) Fields {
 	for i, source := range p.sourcesOf(o) {
 		fields[fmt.Sprintf("%s[%d]", source.kind, i)] = contentOf(source)
@@ -381,9 +385,9 @@ func contentOf(o *object) any {
 	return map[string]any(withoutPaths(Fields{"spec": o.Fields["spec"], "data": o.Fields["data"]}, knownReleaseFields))
 }
 
-// recordHiddenCopy handles two input objects with the same ID. The second argument replaces the first, so the first is
-// never simulated and is added to p.Unchecked. Nothing is added if either object is from a live cluster, or if the kind
-// cannot affect the network.
+// recordHiddenCopy adds the object "hidden" to p.Unchecked, because the later object "by" has the same ID and replaces
+// it in the simulation. It adds nothing if either object is from a live cluster, or if their kind cannot affect the
+// network.
 func (p *Plan) recordHiddenCopy(hidden, by *object) {
 	if hidden.live || by.live || (hidden.isInert() && hidden.template() == nil && !hidden.is("ConfigMap")) {
 		return
@@ -415,9 +419,10 @@ func pickNames(f Fields, names map[string]bool) Fields {
 	return filter(f, func(_, name string, _ any) (keep, drop bool) { return names[name], false })
 }
 
-// filter returns a copy of f with only the values that the callback selects. The callback can keep a value whole, or
-// drop it. If the callback does neither, filter descends into the value. A list that filter descends into becomes a map
-// with keys such as "[2]", so that the remaining entries keep their indexes.
+// filter returns a copy of f with only the values that the callback choose selects. The callback gets each value v,
+// with its field name and its dotted path, which has no list indexes. It returns drop to omit the value, or else keep
+// to include the whole value. If it returns neither, filter descends into the value. A list that filter descends into
+// becomes a map with keys such as "[2]", so that the remaining entries keep their indexes.
 func filter(f Fields, choose func(path, name string, v any) (keep, drop bool)) Fields {
 	var into func(out map[string]any, key, path, name string, v any)
 	into = func(out map[string]any, key, path, name string, v any) {

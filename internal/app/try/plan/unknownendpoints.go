@@ -76,9 +76,9 @@ func (p *Plan) findOperatorSelectors() {
 	}
 }
 
-// possibleCreator looks for something that may create an object which the input lacks. The object is described by its
-// kind, its namespace, and a selector that matches its labels. The result names the creator: an operator, Kubernetes
-// itself, or manifests that were not rendered. The result is "" if no creator is found.
+// possibleCreator returns a description of what may create an object that the input lacks, or "" if it finds nothing.
+// The creator may be an operator, Kubernetes itself, or manifests that were not rendered, such as a Helm chart. The
+// arguments give the missing object's kind, its namespace, and a selector that matches its labels.
 func (p *Plan) possibleCreator(kind kube.Kind, namespace string, selector Fields) string {
 	for _, o := range p.operatorResources {
 		// The Prometheus operator creates one Service for each of its kinds, with a label such as operated-prometheus.
@@ -100,9 +100,10 @@ func (p *Plan) possibleCreator(kind kube.Kind, namespace string, selector Fields
 	return p.UnreadIn(namespace, values...)
 }
 
-// UnreadIn looks for manifests that were not rendered, such as the chart of a HelmRelease, and that may create an
-// object in namespace. It returns a description of those manifests, or "" if there are none. The optional names are the
-// object's name or label values. A chart is ignored if it is unlikely to generate any of these names.
+// UnreadIn returns a description of manifests that are missing from the input and may create an object in the given
+// namespace, or "" if there are none. An example is the chart of a HelmRelease that was not rendered. The optional
+// argument "names" has the object's name or label values. If it is given, a chart is ignored if it is unlikely to
+// generate any of these strings.
 func (p *Plan) UnreadIn(namespace string, names ...string) string {
 	for _, o := range p.unreadReferences {
 		target := cmp.Or(o.Text("spec", "targetNamespace"), o.Text("spec", "destination", "namespace"))
@@ -119,9 +120,11 @@ func (p *Plan) UnreadIn(namespace string, names ...string) string {
 	return ""
 }
 
-// mayGenerateName reports whether the chart of a HelmRelease or Application may produce one of the given names, as an
-// object name or a label value. Charts build names from the chart name, the release name and the values. So the result
-// is true if a word of some name occurs in any of these three. It is also true if the chart is unknown.
+// mayGenerateName reports whether a Helm chart may produce any string in the list "names" as an object name or a label
+// value. The argument release is the Flux HelmRelease or Argo CD Application that installs the chart.
+//
+// Charts build names from the chart name, the release name and the Helm values. So the result is true if any of these
+// shares a word with a string in the list. It is also true if the chart is unknown.
 func mayGenerateName(release *object, names []string) bool {
 	spec := release.Map("spec")
 	chart := cmp.Or(spec.Text("chart", "spec", "chart"), spec.Text("chartRef", "name"), spec.Text("source", "chart"))
@@ -146,7 +149,8 @@ func selectsSystemComponent(selector Fields) bool {
 	return slices.Contains(systemComponents, cmp.Or(selector.Text("component"), selector.Text("k8s-app")))
 }
 
-// mentions reports whether a key or value of selector contains the name, kind or group of resource as a whole word.
+// mentions reports whether a label selector appears to refer to the object "resource". That is the case if a key or
+// value in the selector contains, as a whole word, the object's name, its kind in lower case, or its API group.
 func mentions(selector Fields, resource *object) bool {
 	for key := range selector {
 		for _, word := range []string{resource.name, strings.ToLower(resource.kind), resource.group()} {

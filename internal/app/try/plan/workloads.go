@@ -89,10 +89,11 @@ func (o *object) replicas() int {
 }
 
 // keepWorkload adds the workload o to the simulated cluster. If the simulator has no controller for the workload's
-// kind, a ReplicaSet is added instead. Jobs and CronJobs that run no Pod are omitted.
+// kind, a ReplicaSet is added instead.
 //
-// inputHasPods is true if the input has the Pods of other workloads. A Job or CronJob from a live cluster then counts
-// as running no Pod.
+// It omits a suspended Job or CronJob, and a Job from a live cluster that has no active Pods. The flag inputHasPods is
+// true if the input has Pods of other workloads. Every Job or CronJob from a live cluster is then omitted, because the
+// input would also have its Pods if it ran any.
 func (p *Plan) keepWorkload(o *object, inputHasPods bool) {
 	isInactiveJob := o.is(kindJob) && o.Number("status", "active") == 0
 	isIdle := o.Map("spec")["suspend"] == true || (o.live && (inputHasPods || isInactiveJob))
@@ -140,8 +141,9 @@ func (p *Plan) keepWorkload(o *object, inputHasPods bool) {
 	}
 }
 
-// nameTaken reports whether the simulated Pods of the workload o could have the same names as other Pods. inputID is
-// the workload's original ID in the input.
+// nameTaken reports whether the simulated Pods of the workload o, which are named NAME-0, NAME-1 and so on, could have
+// the same names as other Pods. The argument inputID is the ID that the workload had in the input, before any change of
+// its kind or name.
 func (p *Plan) nameTaken(o *object, inputID string) bool {
 	if o.name == "" {
 		return false
@@ -161,9 +163,10 @@ func (p *Plan) nameTaken(o *object, inputID string) bool {
 	return false
 }
 
-// declareListeningPorts adds containerPorts for the ports on which containers probably listen without declaring them.
-// It infers the ports from probes and Services, as sim/kube/listen.go describes. The simulated kubelet cannot infer
-// them later, because the method clean removes the probes.
+// declareListeningPorts adds a containerPort for each port on which a container probably listens, but which the
+// container does not declare. It infers the ports from probes and Services, as sim/kube/listen.go describes. The
+// simulated kubelet cannot infer them later, because Plan.clean removes the probes. When a rollout is tested, the
+// probes stay, and no ports are added.
 func (p *Plan) declareListeningPorts() {
 	label := func(o *object, key string, value any) string { return fmt.Sprint(o.namespace, "/", key, "=", value) }
 	services := map[string][]*object{} // by one label of their selectors
@@ -228,7 +231,8 @@ func (p *Plan) declareListeningPorts() {
 	}
 }
 
-// listeningSpec returns a PodSpec with only the fields of containers that determine their listening ports.
+// listeningSpec converts the given containers into a PodSpec. Each container keeps only its name and the fields that
+// show on which ports it listens: ports, command, args, env and the probes.
 func listeningSpec(containers []Fields) *corev1.PodSpec {
 	spec := &corev1.PodSpec{}
 	for _, c := range containers {
@@ -265,8 +269,9 @@ func (p *Plan) checkReadiness(o *object, c *corev1.Container) {
 	}
 }
 
-// checkProbes warns about probes that probably use the wrong port, because the Pod does not declare that port. It gives
-// no warning in these cases:
+// checkProbes warns about probes that probably use the wrong port. It checks the given containers of the Pod or
+// workload o, and reports each probe whose port number is not in the set "declared", which has the Pod's declared
+// ports. It gives no warning in these cases:
 //   - The port number occurs in the container's command, args or env, or in a ConfigMap of the namespace.
 //   - The container declares no ports.
 //   - The object o is from a live cluster.
