@@ -10,8 +10,9 @@ import (
 	"towtank/internal/app/try/policy"
 )
 
-// computedCause explains why a connection is blocked, or why its verdict is uncertain, when a Cilium or Calico policy
-// selects the subject Pod. The argument access is the result of evaluating that Pod's policies for direction d.
+// computedCause returns the reason why a connection is blocked or uncertain, for a Pod that a Cilium or Calico policy
+// selects. The argument subject is that Pod, and the argument access is the result of evaluating the Pod's policies in
+// direction d. The argument to is the connection's destination.
 func (c *Judge) computedCause(d policy.Direction, subject *model.Pod, access policy.Access,
 	to model.Destination) *facts.Cause {
 	var ids []string

@@ -123,9 +123,12 @@ func (c *Judge) Decide(link Link, endpointOf func(model.End) policy.Endpoint) (o
 	return out
 }
 
-// denialCause explains why the policies of the subject Pod deny a connection in direction d. The cause names the Deny
-// rule that matches the destination port. If there is no such rule, the cause says that the Pod is isolated and no rule
-// allows the connection.
+// denialCause returns the reason why a Pod's policies deny a connection. The argument subject is that Pod, and the
+// argument access is the result of evaluating the Pod's policies in direction d. The argument to is the connection's
+// destination.
+//
+// The reason names the Deny rule that matches the destination port. If there is no such rule, it says that no rule of
+// the Pod's policies allows the connection.
 func (c *Judge) denialCause(d policy.Direction, subject *model.Pod, access policy.Access,
 	to model.Destination) *facts.Cause {
 	direction := netpol.Direction(d.String())
@@ -148,9 +151,12 @@ var clusterNameDoubt = facts.Because(facts.Unknown,
 	"A rule with domainNames has a name of the cluster itself. It allows the Pods "+
 		"whose addresses the client receives for that name, and such answers are not simulated")
 
-// doubtCause explains why the input manifests are not enough to decide whether the subject Pod's policies allow a
-// connection in direction d. The arguments uncertainRule and decidingReason must be the results of policy.Access.Why
-// for the connection's port.
+// doubtCause returns the reason why the input manifests are not enough to decide whether a Pod's policies allow a
+// connection in direction d. The argument subject is that Pod, and the argument peer is the other end of the
+// connection.
+//
+// The argument uncertainRule is a rule that may or may not match the peer, and decidingReason tells what decides the
+// connection's port. Both come from policy.Access.Why, and may be nil.
 func (c *Judge) doubtCause(d policy.Direction, subject *model.Pod, peer model.End, uncertainRule *policy.Rule,
 	decidingReason *policy.Reason) *facts.Cause {
 	const madeUpText = "An egress rule names networks, and the simulation has made up the addresses of %s. " + AddNodes
@@ -179,8 +185,8 @@ func (c *Judge) doubtCause(d policy.Direction, subject *model.Pod, peer model.En
 	return c.CachedDoubt(madeUpText, "Pods")
 }
 
-// CachedDoubt returns a cause with the verdict Unknown and a text that is formatted as by fmt.Sprintf. Calls that
-// produce the same text return the same pointer.
+// CachedDoubt returns a Cause that explains why a verdict is uncertain. The Cause has the verdict Unknown, and its text
+// is formatted as by fmt.Sprintf. Calls that produce the same text return the same pointer.
 func (c *Judge) CachedDoubt(format string, a ...any) *facts.Cause {
 	why := facts.Because(facts.Unknown, format, a...)
 	c.doubts[why.Key] = cmp.Or(c.doubts[why.Key], why)
@@ -204,9 +210,9 @@ func (c *Judge) foreignDoubt(p *model.Pod, d policy.Direction) *facts.Cause {
 	return why
 }
 
-// BlockedBy converts a denial from package netpol, the reference model of network policies, into a Cause with the
-// verdict Blocked. The denial provides only the text and the policy IDs. Results are cached. BlockedBy returns nil if
-// block is nil.
+// BlockedBy returns a Cause with the verdict Blocked, and with the text and the policy IDs of the argument block. That
+// argument describes which policies deny a connection. If it is nil, the result is nil. Calls with the same argument
+// return the same pointer.
 func (c *Judge) BlockedBy(block *netpol.Block) *facts.Cause {
 	if block != nil && c.blocks[block] == nil {
 		why := facts.Because(facts.Blocked, "%s", block.Text)
@@ -218,8 +224,8 @@ func (c *Judge) BlockedBy(block *netpol.Block) *facts.Cause {
 	return c.blocks[block]
 }
 
-// LinkOf returns the Link for a connection from a Pod to a destination. A hostNetwork client is seen with the gateway
-// address of its node.
+// LinkOf returns a connection from a Pod to a destination as policies see it. If the Pod uses hostNetwork, the source
+// address is the one with which its node connects to Pods: the first host address of the node's Pod CIDR.
 func (c *Judge) LinkOf(from *model.Pod, to model.Destination) Link {
 	family := policy.Family(to.Addr)
 	if from.Network.HostNetwork {

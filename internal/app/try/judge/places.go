@@ -13,9 +13,9 @@ import (
 // A domain name is dialled at a made-up address, but rules with networks see its real address. The policies are
 // therefore evaluated for each network that may contain the real address.
 
-// AddAddressDoubt marks the outcome o as uncertain if its verdict may depend on the real address of domain d. The
-// outcome is for a connection from Pod p to an address that the simulation invented for the domain. Rules with CIDRs
-// may treat the real address differently.
+// AddAddressDoubt marks the outcome o as uncertain if policies may treat the real address of domain d differently from
+// the address that the simulation invented for the domain. That can happen with rules that have CIDRs. The outcome must
+// be that of a connection from Pod p to the given port of the invented address.
 //
 // The caller sets byName if the Pod has an egress rule for the domain name and may be able to resolve the name.
 // AddAddressDoubt then also records in o.Opens the networks that the Pod can reach only because of that rule.
@@ -61,7 +61,8 @@ func (c *Judge) AddAddressDoubt(o *facts.Outcome, p *model.Pod, d *names.Domain,
 }
 
 // explainAddress returns a text that names the policy or rule which decides a connection from Pod p to the given
-// outside address and port.
+// address and port outside the cluster. The argument names lists the domain names that the Pod has resolved to that
+// address.
 func (c *Judge) explainAddress(p *model.Pod, to netip.Addr, port policy.PortRange, names []string) string {
 	if why := c.decideAddress(p, to, port, names...).Blocked; why != nil && why.Of != nil {
 		return why.Of(p).Text()

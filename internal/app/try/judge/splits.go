@@ -10,9 +10,9 @@ import (
 	"towtank/internal/app/try/policy"
 )
 
-// Splits returns sets of client Pods, such that policy rules may treat the Pods in a set differently from the Pods
-// outside it, for connections to destination d. Callers use the sets to group equivalent Pods, so that not every Pod
-// needs to be tested.
+// Splits returns the sets of client Pods that policies single out for connections to destination d. For example, one
+// set may hold the Pods that an ingress rule selects. Policies treat two Pods alike if every set contains either both
+// or neither, so callers need to test only one of the two.
 func (c *Judge) Splits(d model.Destination) []bitset.Set {
 	if out, known := c.splitsAt[d]; known || len(c.Enforced) == 0 {
 		return out
@@ -65,9 +65,11 @@ func (c *Judge) Splits(d model.Destination) []bitset.Set {
 	return c.splitsAt[d]
 }
 
-// matchedPods holds the Pods that a group of policy rules matches, as three sets. The sets certain and possible have
-// the Pods that certainly match, and that may match, with their addresses in the real cluster. The set simulated has
-// the Pods that match with their addresses in the simulation.
+// matchedPods holds the Pods that a group of policy rules matches. A rule with CIDRs matches by address, and a Pod's
+// real address may be unknown, so there are three sets:
+//   - certain has the Pods that are sure to match in the real cluster;
+//   - possible has those Pods, and also the Pods that may match there;
+//   - simulated has the Pods that match with their addresses in the simulation.
 type matchedPods struct{ certain, possible, simulated bitset.Set }
 
 func (m *matchedPods) add(pods bitset.Set, real, simulated policy.Match) {
@@ -93,8 +95,8 @@ func (m *matchedPods) sets() []bitset.Set {
 	return []bitset.Set{m.certain, m.possible, m.simulated}
 }
 
-// matchNetworks returns the client Pods whose addresses lie, or may lie, in the CIDRs of the ingress rule r. The
-// argument serverAddr only selects the IP family.
+// matchNetworks returns the client Pods whose addresses lie, or may lie, in the CIDRs of the ingress rule r. It
+// considers only the addresses that are in the same IP family as serverAddr.
 func (c *Judge) matchNetworks(r *policy.Rule, serverAddr netip.Addr) (m matchedPods) {
 	if r.Networks.IsEmpty() {
 		return m

@@ -36,9 +36,9 @@ type AbsentClass struct {
 	Unbounded bool
 }
 
-// MaxClasses limits the work for Pods that the input manifests do not contain. Such Pods are grouped into classes (see
-// AbsentClass), and Deny rules, Pass rules and cluster-wide policies split these classes further. For one set of rules,
-// the splitting stops once it has added more than MaxClasses classes.
+// MaxClasses limits how many classes of Pods are tested, among the Pods that the input manifests do not contain (see
+// AbsentClass). Deny rules, Pass rules and cluster-wide policies split such classes into smaller ones. The splitting
+// stops once it has added more than MaxClasses classes for one set of rules, such as the ingress rules of one workload.
 const MaxClasses = 512
 
 // anyNamespace is a placeholder for the name of an arbitrary namespace that the input manifests do not contain. It is
@@ -81,9 +81,9 @@ type AbsentPods struct {
 	AnyPorts []policy.PortRange
 }
 
-// FindAbsent considers the Pods that the input manifests do not contain, and groups them into classes that the policy
-// rules of the given clusters distinguish. It always finds the classes of clients. It finds the classes of servers
-// (AbsentPods.Servers) only if withServers is true.
+// FindAbsent returns the classes of Pods that the policies of the given clusters could match, although the input
+// manifests do not contain such Pods (see AbsentClass). It always finds the classes to test as clients. It finds the
+// classes to test as servers only if withServers is true.
 func FindAbsent(clusters []*Cluster, withServers bool) (out AbsentPods) {
 	f := &classFinder{namespaces: map[string]labels.Set{}, assumed: map[string]bool{},
 		bySelector: map[string]*AbsentClass{}, byExample: map[string]*AbsentClass{}, ids: map[string]bool{}}
@@ -174,9 +174,9 @@ func (f *classFinder) addCluster(c *Cluster) {
 	}
 }
 
-// requiredNamespaceLabels returns the labels that the namespace of the example Pod p must have, apart from the label
-// with the namespace's name. It returns nil if the Pod is in a specific namespace, rather than in the placeholder
-// anyNamespace.
+// requiredNamespaceLabels returns the labels of the namespace of Pod p, without the label that holds the namespace's
+// name. Pod p is the example of an AbsentClass, so these are the labels that the class requires of a namespace. The
+// result is nil if the class is limited to one named namespace.
 func requiredNamespaceLabels(p *policy.Pod) labels.Set {
 	if p.Namespace != anyNamespace {
 		return nil
@@ -190,9 +190,9 @@ func exampleKey(p *policy.Pod) string {
 	return fmt.Sprint(p.Namespace, " ", requiredNamespaceLabels(p), " ", p.Labels)
 }
 
-// classOf returns the class of the Pods that selector s matches in namespaces which the input manifests do not contain.
-// It returns nil if the selector cannot match in such a namespace. If classOf creates a new class, it stores
-// parentClass as the enclosing class (AbsentClass.Wider).
+// classOf returns the class of the Pods that selector s would match in namespaces which the input manifests do not
+// contain. It returns nil if the selector cannot match in such a namespace. The argument parentClass must be nil or a
+// class that includes all those Pods; a newly created class stores it in the field Wider.
 func (f *classFinder) classOf(s *policy.Selector, parentClass *AbsentClass) *AbsentClass {
 	a, known := f.bySelector[s.Key]
 	if !known && s.Namespaces != nil {
@@ -205,8 +205,9 @@ func (f *classFinder) classOf(s *policy.Selector, parentClass *AbsentClass) *Abs
 	return a
 }
 
-// add returns the class that the given example Pod represents. If there is no such class yet, add creates one with a
-// unique ID, the selector s, and parentClass as its enclosing class (AbsentClass.Wider).
+// add returns the class of Pods that have the labels and the namespace of the argument example, and creates the class
+// on first use. A new class gets a unique ID and the selector s. Its field Wider is set to parentClass, a class that
+// includes all Pods of the new class.
 func (f *classFinder) add(example *policy.Pod, s *policy.Selector, parentClass *AbsentClass) *AbsentClass {
 	key := exampleKey(example)
 	if f.byExample[key] != nil {
@@ -235,9 +236,11 @@ func (f *classFinder) add(example *policy.Pod, s *policy.Selector, parentClass *
 	return a
 }
 
-// classesOfRules considers the Pods that the input manifests do not contain, and returns the classes of such Pods that
-// the given rules may allow as peers. All the rules must have direction d. The first result is always the class of all
-// Pods in other namespaces, and each class comes after its enclosing class (AbsentClass.Wider).
+// classesOfRules returns the classes of Pods that the given rules may allow as peers, although the input manifests do
+// not contain such Pods. All the rules must have direction d.
+//
+// The first element is always the class of all Pods in namespaces that the input lacks. Each further class comes after
+// the wider class that includes it (AbsentClass.Wider).
 func (f *classFinder) classesOfRules(d policy.Direction, rules []*policy.Rule) []*AbsentClass {
 	out := []*AbsentClass{f.root}
 	has := map[*AbsentClass]bool{nil: true, f.root: true}

@@ -47,8 +47,9 @@ type AssumedPod struct {
 // Key returns "namespace/name" of the Pod.
 func (n *AssumedPod) Key() string { return n.Namespace + "/" + n.Name }
 
-// IsPlaceholder reports whether the workload is a Pod that was invented for a policy selector, although the selector
-// matches real Pods in the other cluster of a comparison. The comparison uses those real Pods instead. w may be nil.
+// IsPlaceholder reports whether the workload is an invented Pod that must be ignored when two clusters are compared.
+// Such a Pod was invented because a policy's selector matches nothing in one cluster. The selector matches real Pods in
+// the other cluster, and the comparison uses those Pods instead. w may be nil.
 func (w *Workload) IsPlaceholder() bool {
 	return w != nil && w.Assumed != nil && w.Assumed.isPlaceholder
 }
@@ -57,7 +58,8 @@ func (w *Workload) IsPlaceholder() bool {
 // simulation as the second replica of another workload. w may be nil.
 func (w *Workload) IsReplica() bool { return w != nil && w.Assumed != nil && w.Assumed.IsReplica }
 
-// ID returns the name by which a file of expectations refers to the Pod, such as "dns" or "assumed/shop/web".
+// ID returns the name by which users refer to the Pod when they write down expected results, such as "dns" or
+// "assumed/shop/web".
 func (n *AssumedPod) ID() string {
 	if n.StandsFor != "" {
 		return n.StandsFor
@@ -111,12 +113,13 @@ type assumedPodFinder struct {
 	skipped int // the number of Pods that were left out because of maxAssumedPods
 }
 
-// FindAssumedPods returns the Pods that must be added to the simulations of the given clusters in order to test their
-// policies. These are a Pod in another namespace, a DNS Pod if one is needed, and Pods for the policy selectors that
-// match nothing. The second result counts the Pods that were left out because of maxAssumedPods.
+// FindAssumedPods returns the Pods that the input manifests lack, but that must be added to the simulations of the
+// given clusters in order to test their policies. These are a Pod in another namespace, Pods for the policy selectors
+// that match nothing, and possibly a DNS Pod. The result beyond counts the Pods that were left out because of the limit
+// maxAssumedPods.
 //
-// The DNS Pod and the Pod in another namespace are tested as targets if a policy restricts egress, or if forceTargets
-// is true.
+// If a policy restricts egress, or if forceTargets is true, connections to the Pod in another namespace are tested as
+// well as connections from it. Only then is the DNS Pod added, and only if a cluster has no DNS Pods.
 func FindAssumedPods(clusters []*Cluster, forceTargets bool) (list []*AssumedPod, beyond int) {
 	h := &assumedPodFinder{clusters: clusters, byLabels: map[string]*AssumedPod{}, usedKeys: map[string]bool{},
 		created: map[string]labels.Set{}}
@@ -158,9 +161,9 @@ func (c *Cluster) RestrictsEgress() bool {
 		!c.UnderForeign.Empty()
 }
 
-// assumeEach adds Pods to the finder's list so that selector s matches something in cluster c. It calls the method
-// assume once for the whole selector. If an "In" expression of the selector lists several values, it also calls that
-// method once for each value.
+// assumeEach adds invented Pods to h.list so that selector s has Pods to match in cluster c. It calls h.assume, with
+// the same arguments, once for the whole selector. If an "In" expression of the selector lists several values, it also
+// calls h.assume once for each value.
 func (h *assumedPodFinder) assumeEach(c *Cluster, s *policy.Selector, isTarget bool, rules []*policy.Rule) {
 	h.assume(c, s, isTarget, rules)
 	for _, narrower := range s.ByValue() {
@@ -168,13 +171,13 @@ func (h *assumedPodFinder) assumeEach(c *Cluster, s *policy.Selector, isTarget b
 	}
 }
 
-// assume makes sure that the finder's list has a Pod that matches selector s. That Pod declares the named ports of the
-// given rules. If isTarget is true, the Pod is tested as a target as well as a client.
+// assume makes sure that h.list has an invented Pod that matches selector s. That Pod gets a container port for each
+// named port in the given rules. If isTarget is true, connections to the Pod are tested as well as connections from it.
 //
 // No Pod is added in these cases:
 //   - The selector already matches a Pod of cluster c, or can match no Pod at all.
 //   - The selector is meant for the cluster's DNS or for hostNetwork Pods.
-//   - The list already has maxAssumedPods entries.
+//   - h.list already has maxAssumedPods entries.
 func (h *assumedPodFinder) assume(c *Cluster, s *policy.Selector, isTarget bool, rules []*policy.Rule) {
 	matches := func(namespace string, has labels.Set) bool {
 		return s.InNamespace(namespace, c.Namespaces[namespace]) && s.Pods.Matches(has)
@@ -229,8 +232,8 @@ func onlyDNS(rules []*policy.Rule) bool {
 		})
 }
 
-// add creates a Pod with the given namespace, labels and name, and appends it to the finder's list. If the name is
-// already in use, the Pod gets that name with a number appended.
+// add invents a Pod with the given namespace and name, appends the Pod to h.list, and returns it. The argument has
+// gives the Pod's labels. If the name is already in use, a number is appended to the name.
 func (h *assumedPodFinder) add(namespace string, has labels.Set, name string) *AssumedPod {
 	n := &AssumedPod{Namespace: namespace, Name: name, Labels: has, NamespaceLabels: h.created[namespace]}
 	for i := 2; h.usedKeys[n.Key()] ||
@@ -255,9 +258,11 @@ func (h *assumedPodFinder) add(namespace string, has labels.Set, name string) *A
 	return n
 }
 
-// namespaceFor chooses the namespace for a new Pod that must match selector s. It reports false if no namespace can
-// match. It prefers a namespace of the input manifests that has the required labels, so that a change of those labels
-// shows when two clusters are compared.
+// namespaceFor returns the namespace in which to create a Pod that must match selector s. It reports false if no
+// namespace can match.
+//
+// If the selector requires namespace labels, namespaceFor prefers a namespace of cluster c with those labels to an
+// invented namespace. That way, a comparison of two clusters shows the effect of changing that namespace's labels.
 func (h *assumedPodFinder) namespaceFor(c *Cluster, s *policy.Selector) (string, bool) {
 	if s.Namespace != "" {
 		return s.Namespace, true
@@ -379,11 +384,12 @@ func (w *Workload) IsOtherNamespacePod() bool {
 	return w != nil && w.Assumed != nil && w.Assumed.Name == OtherNamespacePodName
 }
 
-// WildcardNamespace returns the namespace of a workload that represents Pods which the input manifests do not contain.
-// A wildcard for that namespace in a file of expectations, such as "shop/*", also matches the workload.
+// WildcardNamespace returns the namespace whose wildcard also matches this invented workload. For example, if the
+// result is "shop", the workload counts as part of "shop/*" in the user's expected results. An invented workload
+// represents Pods that the input manifests do not contain.
 //
-// The result is "" for a workload that has a name of its own, such as a real workload or the cluster's DNS. The result
-// is also "" if the namespace is invented.
+// The result is "" for a workload that users refer to by a name of its own, such as a real workload or the cluster's
+// DNS. The result is also "" if the workload's namespace is invented too.
 func (w *Workload) WildcardNamespace() string {
 	n := w.Assumed
 	if n == nil || n.StandsFor != "" || n.Name == DNSName || n.IsReplica || n.NamespaceLabels != nil ||

@@ -71,8 +71,9 @@ func (c *Cluster) findOverBudget() {
 	}
 }
 
-// chargedPods returns an upper bound for the number of Pods that the peer selector s counts toward an agent's limit on
-// the size of a namespace's NetworkPolicies.
+// chargedPods returns an upper bound for the number of Pods that a node charges for the peer selector s. Each node
+// limits the total number of peer Pods in the NetworkPolicies of one namespace, and this number counts toward that
+// limit.
 func (c *Cluster) chargedPods(s *policy.Selector) int {
 	n := c.selectedPods(policy.NewSelector(s.Namespace, s.Namespaces, labels.Everything())).Len()
 	needs, _ := s.Pods.Requirements() // sorted by key

@@ -3,7 +3,8 @@ package model
 // clientKind classifies the source of a connection.
 type clientKind int
 
-// These are the kinds of clients. FromWorkload is a tested workload of the input manifests.
+// These are the kinds of clients. FromWorkload is the ordinary kind: a workload of the input manifests, in a namespace
+// that is being tested.
 const (
 	FromWorkload  clientKind = iota
 	FromAssumed              // a Pod that is not in the input
@@ -26,7 +27,7 @@ type Client struct {
 	Related   []string // the objects that affect what the client can reach
 }
 
-// These are the names and name prefixes by which a file of expectations refers to clients and targets other than the
+// These are the names and name prefixes that users write in their expected results for clients and targets that are not
 // workloads of the input manifests.
 const (
 	OutsideID     = "outside"
@@ -39,9 +40,11 @@ const (
 	Anything      = "*"
 )
 
-// IsElsewhere reports whether the client represents a class of Pods in namespaces that the input manifests do not
-// contain (see AbsentClass). The output shows such classes as clients. It does not show a class in a namespace of the
-// input, and lists the workloads of that namespace instead.
+// IsElsewhere reports whether the client represents Pods in namespaces that the input manifests do not contain, such as
+// "any Pod with app=web in another namespace" (see AbsentClass). The output lists such a client by itself.
+//
+// It is false for a client that represents unknown Pods in a namespace of the input. The output lists the workloads of
+// that namespace instead of such a client.
 func (c *Client) IsElsewhere() bool {
 	return c.Kind == FromAbsent && c.Workload.Assumed.Class.Selector != nil
 }

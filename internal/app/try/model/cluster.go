@@ -214,7 +214,9 @@ func (c *Cluster) findNodes() {
 }
 
 // findSenders finds the Pods that can open connections, and creates a Client for each of their workloads. It skips the
-// DNS Pod that was added only to test policies. If no tested workload can open connections, the first node becomes a
+// invented Pod that stands in for the cluster's DNS.
+//
+// If no workload of the input manifests in a tested namespace can open connections, the first usable node becomes a
 // client too.
 func (c *Cluster) findSenders() {
 	for _, w := range c.Workloads {
@@ -254,8 +256,10 @@ func (c *Cluster) findSenders() {
 	}
 }
 
-// newClient creates the Client for workload w, with the given index, and stores it in w.Client. It also adds the index
-// to the cluster's sets of clients by kind and by namespace.
+// newClient creates the Client for workload w, and stores it in w.Client. The argument index is the workload's position
+// in c.Dialling, and becomes Client.Index. newClient adds the index to one of the sets c.Given, c.OfAssumed and
+// c.OfElsewhere. If it chooses c.Given, it also adds the index to c.InNamespace for the namespace of the workload's
+// Pods.
 func (c *Cluster) newClient(w *Workload, index int) {
 	w.Client = &Client{Index: index, ID: w.Name, Title: w.ID, Workload: w, Related: w.Objects()}
 	switch {

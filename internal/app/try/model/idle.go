@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// IdlePods returns one Pod to add to the simulation for each tested workload that has no Pods, such as a Deployment
-// with zero replicas or a CronJob between runs. Policies apply to such a workload as soon as it starts a Pod, so the
-// user's expectations must be checked for that workload too.
+// IdlePods returns one Pod to add to the simulation for each workload that has no Pods, such as a Deployment with zero
+// replicas or a CronJob between runs. It considers only the namespaces that are being tested. Policies apply to such a
+// workload as soon as it starts a Pod, so its connections must be tested too.
 func (c *Cluster) IdlePods() (out []*AssumedPod) {
 	running := map[string]bool{}
 	named := map[string]bool{}

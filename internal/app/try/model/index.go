@@ -143,9 +143,11 @@ func (c *Cluster) indexPolicies() {
 	c.findOverBudget()
 }
 
-// translatePolicies converts the cluster's policies into policy.Policy values. It stores the policies that can be
-// evaluated in c.Enforced, in the order of evaluation. c.ForeignPolicies gets one entry without rules for each policy
-// of another network plugin.
+// translatePolicies converts the cluster's policy objects into policy.Policy values. It stores all policies that
+// Towtank can evaluate in c.Enforced, in the order of evaluation.
+//
+// Each policy of another network plugin, such as Cilium or Calico, also gets an entry in c.ForeignPolicies, whether or
+// not it can be evaluated. Those entries have no rules.
 func (c *Cluster) translatePolicies() {
 	if c.Policies != nil {
 		for _, o := range List[*networkingv1.NetworkPolicy](c, kube.KindNetworkPolicy) {
@@ -165,8 +167,8 @@ func (c *Cluster) translatePolicies() {
 	slices.SortStableFunc(c.Enforced, policy.Compare)
 }
 
-// addForeign records in the given Pod which policies of other network plugins may select that Pod. It covers only the
-// policies that Towtank cannot evaluate.
+// addForeign finds the policies of other network plugins that Towtank cannot evaluate, and that may select the Pod in
+// the argument view. It adds those policies to view.Policies.
 func (c *Cluster) addForeign(view *policy.Pod) {
 	for i, p := range c.ForeignPolicies {
 		if f := c.Plan.Foreign[i]; f.Computed == nil && f.MaySelect(view.Namespace, view.NamespaceLabels, view.Labels) {
@@ -187,8 +189,9 @@ func ruleKey(r *policy.Rule) string {
 	return key
 }
 
-// addEgressRule adds the egress rule r to the cluster's indexes, according to the kinds of its peers: addresses, domain
-// names or Pods. The set subjects has the Pods to which the rule applies. The result pairs the rule with those Pods.
+// addEgressRule adds the egress rule r to c.ToAddresses, c.ToDomains and c.ToPods, depending on which kinds of peers
+// the rule has. It also adds the rule to the field PeerOf of each Pod that the rule selects as a peer. The argument
+// subjects has the Pods whose egress the rule controls. The result is the entry that was added.
 func (c *Cluster) addEgressRule(r *policy.Rule, subjects bitset.Set) *EgressRule {
 	x := &EgressRule{r, subjects}
 	if r.Everybody || r.MayMatch > policy.Nobody || len(r.Nodes) > 0 || !r.Networks.IsEmpty() {

@@ -60,8 +60,9 @@ type Pod struct {
 	PeerOf []*EgressRule
 }
 
-// Network has the properties of a Pod, other than its node, that affect the path of the Pod's packets. Pooled is set if
-// the Pod has an address outside the Pod CIDRs of its node.
+// Network holds the properties of a Pod that affect the path of its packets, apart from which node the Pod runs on. The
+// field Pooled is set if the Pod has an address outside the Pod CIDRs of its node. The fields V4 and v6 tell which IP
+// families the Pod has.
 type Network struct{ HostNetwork, Pooled, V4, v6 bool }
 
 // Plain reports whether the Pod gets its addresses from the Pod CIDRs of its node.
@@ -118,10 +119,11 @@ func (c *Cluster) findPods() {
 	}
 }
 
-// newWorkload returns a Workload, still without Pods, for an object ID such as "Deployment shop/web". For a Pod that
-// the input manifests do not contain, assumedPod is not nil, and provides the ID and the name instead.
+// newWorkload returns a Workload that has no Pods yet. The argument id names the workload's object, as in "Deployment
+// shop/web". The argument assumedPod is nil, unless the workload is an invented Pod that the input manifests do not
+// contain. In that case the workload's ID and name come from assumedPod instead of id.
 //
-// newWorkload adds the new workload's name to the set usedNames. If the object's name is already in that set, the
+// newWorkload adds the workload's name to the set usedNames. If the object's name is already in that set, the
 // workload's name gets the object's kind as a suffix, as in "shop/web.deployment".
 func newWorkload(id string, assumedPod *AssumedPod, usedNames map[string]bool) *Workload {
 	kind, name, _ := strings.Cut(id, " ")
@@ -135,9 +137,9 @@ func newWorkload(id string, assumedPod *AssumedPod, usedNames map[string]bool) *
 	return &Workload{ID: id, Name: name, Assumed: assumedPod}
 }
 
-// Rank returns a sort key that puts the tested workloads of the input manifests first. It is 0 for those workloads. It
-// is 1 for a workload outside the tested namespace, and for a Pod that was added to the simulation only to test
-// policies.
+// Rank returns a key for sorting workloads. It is 0 for a workload that is in the input manifests and in a namespace
+// that is being tested. It is 1 for a workload of any other namespace, and for a Pod that was added to the simulation
+// although the input lacks it.
 func (w *Workload) Rank() int {
 	if w.Assumed != nil || w.Elsewhere {
 		return 1
@@ -145,8 +147,8 @@ func (w *Workload) Rank() int {
 	return 0
 }
 
-// copyInputToPods sets the fields of each Pod that come from the input manifests rather than from the simulation:
-// Placement, InputAddresses and Weight.
+// copyInputToPods sets three fields of each Pod from the input manifests: what determines the Pod's node (Placement),
+// the Pod's real addresses (InputAddresses), and how many real Pods it represents (Weight).
 func (c *Cluster) copyInputToPods() {
 	last := map[*plan.Workload]*Pod{}
 	for _, p := range c.EveryPod {

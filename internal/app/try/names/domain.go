@@ -57,15 +57,17 @@ func (c *Zones) NewDomain(entry string) *Domain {
 	return d
 }
 
-// MayMatch reports whether rule r may match the domain by its IP address rather than by its name. It considers both the
-// addresses that the simulation invented for the domain and the possible real addresses.
+// MayMatch reports whether rule r may match a connection to the domain because of the destination IP, regardless of the
+// rule's domain names. It considers the addresses that the simulation invented for the domain, and the addresses that
+// the domain may really have.
 func (d *Domain) MayMatch(r *policy.Rule) bool {
 	return r.Everybody || r.MayMatch >= policy.NonPods || slices.ContainsFunc(d.Addrs, r.Networks.Contains) ||
 		slices.ContainsFunc(d.Places, func(at Place) bool { return r.Networks.Contains(at.Addr) })
 }
 
-// FindPorts determines which ports of the domain must be tested, from those of the given egress rules that may match
-// the domain. It stores the result in d.Named, d.AnyPort and the ports of d.Region.
+// FindPorts determines which ports of the domain must be tested, and stores them in d.Named, d.AnyPort and d.Region. It
+// takes the ports from the given egress rules, but only from rules that may match the domain by its name or its
+// address.
 func (d *Domain) FindPorts(rules []*policy.Rule) {
 	var all, elsewhere []policy.PortRange
 	everyPort := false
@@ -100,9 +102,10 @@ type addressPool struct {
 	free, named policy.AddrSet
 }
 
-// NewAddressPool returns a pool of addresses for the outside hosts that the simulation invents. The pool excludes the
-// addresses that the given clusters use, and the address that represents each given region. Where possible, the pool
-// also avoids the networks that the given rules name.
+// NewAddressPool returns a pool of unused addresses, from which the simulation invents the addresses of hosts outside
+// the cluster. The pool excludes the addresses that the given clusters use. It also excludes the one address that is
+// tested for each of the given regions (ranges of outside addresses). Where possible, the pool avoids the CIDRs in the
+// given rules.
 func NewAddressPool(clusters []*model.Cluster, rules []*policy.Rule, regions []*model.Region) *addressPool {
 	s := &addressPool{}
 	var taken, named []netip.Prefix
@@ -174,13 +177,15 @@ var (
 	localTLDs        = []string{"internal", "local", "corp", "lan"}
 )
 
-// FindPlaces determines where the real addresses of domain d may be, and stores the result in d.Places. If recorded
-// traffic or a diagnostic bundle shows addresses for the name, only those addresses count in their IP family. For an IP
-// family without known addresses, FindPlaces picks the given regions (outside networks that rules name) that may
-// contain a host with a domain name.
+// FindPlaces determines which addresses domain d may have in reality, and stores them in d.Places. It handles each IP
+// family separately:
+//   - If addresses of the name are known, it stores only those. They come from the argument recorded, which lists the
+//     names seen in real traffic, or from a diagnostic bundle of the real cluster.
+//   - Otherwise it stores each of the given regions (ranges of outside addresses) that may contain a host with a domain
+//     name.
 //
-// For a public name, private networks are included only if isDenied is true, which means that the user expects
-// connections to the name to be denied. Such a name may still have a private address, as a cloud database often does.
+// For a public name, it stores private ranges only if isDenied is true, which means that the user expects connections
+// to the name to be denied. A public name may have a private address, as a cloud database often does.
 func (c *Zones) FindPlaces(d *Domain, regions []*model.Region, recorded []SeenName, isDenied bool) {
 	var known []netip.Addr
 	for _, s := range recorded {
@@ -230,8 +235,9 @@ type hostNeed struct {
 	From *model.Workload
 }
 
-// HostNeeds returns the outside hosts that workloads are configured to dial, but only for workloads that have egress
-// rules with domain names. For other workloads no verdict is possible, because the addresses of the hosts are unknown.
+// HostNeeds returns the hosts outside the cluster that containers are configured to connect to, each with its workload.
+// It considers only workloads that have egress rules with domain names. The policies of other workloads match only
+// addresses, and the addresses of these hosts are unknown.
 func (c *Zones) HostNeeds() (out []hostNeed) {
 	of := map[string]*model.Workload{}
 	for _, x := range c.ToDomains {

@@ -184,8 +184,9 @@ func (c *Zones) FullName(svc *corev1.Service) string { return c.FullNames(svc)[0
 // domain need not be cluster.local. The cluster domain is inferred from the domain names in egress rules, and those
 // rules may disagree.
 //
-// A name in a domain that is only guessed to be the cluster domain comes last, and never replaces the name in
-// cluster.local. That way, none of the user's expectations passes because of a guess.
+// An entry such as *.svc.example.com may name either the cluster domain or a public domain. A name that is derived from
+// such an entry comes last, and never replaces the name in cluster.local. That way, no check of the user's expected
+// results passes because of a guess.
 func (c *Zones) FullNames(svc *corev1.Service) []string {
 	prefix := svc.Name + "." + svc.Namespace + ".svc."
 	allowedIn := func(zones []string) (names []string) {

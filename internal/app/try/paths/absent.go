@@ -19,9 +19,11 @@ func (c *Dialler) absentPod(a *model.AbsentClass) *model.Pod {
 	return c.examples[a]
 }
 
-// absentOutcome evaluates the policies for the given connections, without sending packets. One end of each connection
-// is the given class of Pods, which the input manifests do not contain. The verdict is Unknown if the class stands for
-// all classes beyond model.MaxClasses.
+// absentOutcome returns the combined policy verdict for the connections in links, without sending packets. One end of
+// each connection is a Pod of class a, a set of Pods that the input manifests do not contain.
+//
+// If class a is the placeholder for all classes beyond the limit model.MaxClasses, nothing is evaluated and the verdict
+// is Unknown.
 func (c *Dialler) absentOutcome(a *model.AbsentClass, links []judge.Link) *facts.Outcome {
 	if a.Unbounded {
 		return facts.Only(c.Judge.CachedDoubt("ClusterNetworkPolicies tell more than %d kinds of Pods apart, "+
@@ -35,11 +37,12 @@ func (c *Dialler) absentOutcome(a *model.AbsentClass, links []judge.Link) *facts
 	return o
 }
 
-// addAbsentClients computes whether Pods that the input manifests do not contain can reach the target of Line l, a port
-// of a workload. It adds their outcomes to l.
+// addAbsentClients computes whether Pods that the input manifests do not contain could reach one port of a workload.
+// The argument l names the workload and the port, and receives the outcomes.
 //
-// These clients are the classes of Pods that the workload's ingress rules distinguish. They also include a Pod without
-// labels for each namespace from which the user expects connections to be denied.
+// Such Pods are grouped into classes by the workload's ingress rules, and each class is one client. If the workload has
+// an ingress policy, a Pod without labels is also tested for each namespace from which the user expects connections to
+// be denied.
 func (c *Dialler) addAbsentClients(l *facts.Line) {
 	add := func(a *model.AbsentClass) *facts.Outcome {
 		p := c.absentPod(a)
@@ -67,8 +70,8 @@ func (c *Dialler) addAbsentClients(l *facts.Line) {
 	}
 }
 
-// absentClient returns the Client for the given class of Pods that the input manifests do not contain, and creates the
-// Client on first use. It returns nil if the simulation already runs a Pod that represents the class.
+// absentClient returns the Client that represents class a, a set of Pods that the input manifests do not contain. It
+// creates the Client on first use. It returns nil if the simulation already runs a Pod that represents the class.
 func (c *Dialler) absentClient(a *model.AbsentClass) *model.Client {
 	if a.IsAssumed {
 		return nil
@@ -80,9 +83,11 @@ func (c *Dialler) absentClient(a *model.AbsentClass) *model.Client {
 	return w.Client
 }
 
-// addAbsentServers computes which clients can reach Pods that the input manifests do not contain. It adds Lines (the
-// results for one target port) to c.Facts for each class of such Pods that egress rules distinguish. The Lines cover
-// all ports, because such Pods may listen on any port.
+// addAbsentServers computes which clients could reach Pods that the input manifests do not contain, and adds the
+// results to c.Facts. Such Pods are grouped into classes by the egress rules, and each class is one target. All ports
+// are tested, because such Pods may listen on any port.
+//
+// A class is skipped if the simulation already runs a Pod for it, or if it has exactly the labels of the cluster's DNS.
 func (c *Dialler) addAbsentServers() {
 	for _, a := range c.scope.absent.Servers {
 		p := c.absentPod(a)
@@ -114,9 +119,10 @@ func (c *Dialler) addAbsentServers() {
 	}
 }
 
-// addAbsentLine computes the outcome of each client for Line l, and adds l to c.Facts. The Line's target must be a port
-// of a class of Pods that the input manifests do not contain. A client gets no outcome if it may already reach a wider
-// class that includes those Pods.
+// addAbsentLine computes which clients could reach one port of a class of Pods that the input manifests do not contain.
+// The argument l names the class and the port. addAbsentLine stores the outcomes in l, and adds l to c.Facts.
+//
+// A client gets no outcome if it may already reach a wider class that includes this class.
 func (c *Dialler) addAbsentLine(l *facts.Line) {
 	w := l.Workload
 	a := w.Assumed.Class

@@ -39,8 +39,9 @@ type attempt struct {
 	proxyNode string
 }
 
-// arrival returns the destination that a simulated connection reached on the path b. If a policy dropped the
-// connection, arrival returns the destination that the packet had at that moment.
+// arrival returns the destination that a simulated connection reached. The argument b is the result of one path that
+// the connection can take. If a policy dropped the packet, arrival returns the destination that the packet had at that
+// moment.
 func (c *Dialler) arrival(b sim.Branch, protocol corev1.Protocol) model.Destination {
 	if b.Denied != nil {
 		return c.Cluster.DestinationAt(b.Denied.To, protocol)
@@ -48,8 +49,9 @@ func (c *Dialler) arrival(b sim.Branch, protocol corev1.Protocol) model.Destinat
 	return c.Cluster.DestinationAt(b.At, protocol)
 }
 
-// Record adds the given simulated connection to the outcome o. It first corrects a result that is an accident of the
-// simulation: one that depends on invented addresses, or on where the simulated scheduler has placed Pods.
+// Record adds the result of the simulated connection a to the outcome o. It first corrects the result if a real cluster
+// would give a different one. That happens if the result depends on addresses that the simulation invented, or on the
+// nodes that the simulated scheduler chose for the Pods.
 func (c *Dialler) Record(o *facts.Outcome, a attempt) {
 	doubt := c.retryFromOtherNode(&a)
 	if a.to.Addr.IsValid() && c.Plan != nil && len(c.Cluster.Enforced)+len(c.Cluster.ForeignPolicies) > 0 {
@@ -63,9 +65,13 @@ func (c *Dialler) Compute(o *facts.Outcome, k judge.Link) {
 	c.tally(o, k.Client, k.To, c.Judge.Decide(k, c.Cluster.Real), lang.Probe{}, "")
 }
 
-// tally counts a connection in the outcome o, and records the destination port in o.Open or o.Shut. If the server Pod
-// represents several real Pods, the connection counts once for each real Pod. A Pod's successful connection to itself
-// counts once, and sets o.Itself instead of recording the port.
+// tally adds the result of one connection to the outcome o. The connection goes from the Pod from, which may be nil, to
+// the destination to. The argument probe is the scenario step that repeats the connection, and the argument got is the
+// simulator's verdict. Both are empty if the result was computed from the policies.
+//
+// The destination port is listed in o.Open if the connection works or may work, and otherwise in o.Shut. If the server
+// Pod represents several real Pods, the connection counts once for each real Pod. A Pod's successful connection to
+// itself counts once, and sets o.Itself instead of listing the port.
 func (c *Dialler) tally(o *facts.Outcome, from *model.Pod, to model.Destination, result judge.Decision,
 	probe lang.Probe, got sim.Verdict) {
 	why := result.Blocked
@@ -100,8 +106,8 @@ func (c *Dialler) tally(o *facts.Outcome, from *model.Pod, to model.Destination,
 	}
 }
 
-// observedLink converts a simulated connection into a judge.Link, the form in which policies are evaluated. The Link
-// has the source address that the policies in the simulation saw.
+// observedLink returns the simulated connection a in the form that is needed to evaluate policies. The source address
+// in the result is the one that the simulated policies saw, which may be a masqueraded address.
 func (c *Dialler) observedLink(a *attempt) judge.Link {
 	f, family := a.flow, policy.Family(a.to.Addr)
 	own := cmp.Or(f.Bind, f.From.Addr(f.To.Is6()))
@@ -133,9 +139,11 @@ func (c *Dialler) observedLink(a *attempt) judge.Link {
 	return k
 }
 
-// reconcile checks the result of a simulated connection against the verdict that is computed from the policies. If an
-// address that the simulation invented decided the result, reconcile overwrites the result with the verdict for the
-// real addresses. It returns a reason why the verdict is uncertain, or nil.
+// reconcile compares the result of the simulated connection a with the verdict that is computed from the policies. It
+// returns a reason why the verdict is uncertain, or nil.
+//
+// The simulation invents addresses for Pods and nodes. If such an address decided the result, reconcile overwrites the
+// result in attempt a with the verdict for the real addresses.
 func (c *Dialler) reconcile(a *attempt) *facts.Cause {
 	k := c.observedLink(a)
 	real := c.Judge.Decide(k, c.Cluster.Real)
@@ -176,9 +184,12 @@ func (c *Dialler) reconcile(a *attempt) *facts.Cause {
 	return cmp.Or(real.Doubt, c.kubeProxyDoubt(a, k))
 }
 
-// reconcileComputed handles a simulated connection to which a Cilium or Calico policy applies. The simulated switches
-// do not enforce such policies, so the given Decision, computed for the real addresses, replaces the switches' verdict
-// in the attempt. The result is a reason why the verdict is uncertain, or nil.
+// reconcileComputed overwrites the policy verdict in attempt a with the computed verdict in the argument real. It is
+// used when a Cilium or Calico policy applies to the connection, because the simulated switches do not enforce such
+// policies. It returns a reason why the verdict is uncertain, or nil.
+//
+// Link k is the same connection as policies see it. The caller must have computed the verdict from k, with the
+// addresses of the real cluster.
 func (c *Dialler) reconcileComputed(a *attempt, k judge.Link, real judge.Decision) *facts.Cause {
 	if dropped := a.cause != nil && a.cause.Verdict == facts.Blocked; dropped {
 		a.cause = a.causeIfAllowed
@@ -196,9 +207,9 @@ func (c *Dialler) reconcileComputed(a *attempt, k judge.Link, real judge.Decisio
 	return cmp.Or(real.Doubt, c.kubeProxyDoubt(a, k))
 }
 
-// switchesMayDiffer reports whether the simulated switches may legitimately disagree with the verdict that is computed
-// from the policies for the connection k. In that case the caller trusts the simulated packet instead of reporting a
-// bug.
+// switchesMayDiffer reports whether the simulated switches and the computed policies may disagree about the connection
+// k without that being a bug in Towtank. For example, the client may be masqueraded, or a node may have refused
+// NetworkPolicies that are too large. The caller then trusts the switches.
 func (c *Dialler) switchesMayDiffer(k judge.Link) bool {
 	// A trace has looked up its name earlier, and the answers are not known here.
 	if c.tracing && len(c.Cluster.ToDomains) > 0 {
@@ -212,9 +223,10 @@ func (c *Dialler) switchesMayDiffer(k judge.Link) bool {
 	return c.Cluster.MayBeOverBudget(k.Client) || c.Cluster.MayBeOverBudget(k.To.Pod)
 }
 
-// kubeProxyDoubt checks whether the verdict for a client outside the cluster depends on which Service proxy runs. The
-// simulated agent lets policies see the client's address, but kube-proxy would masquerade the client to a node's
-// address. If that may change the verdict, kubeProxyDoubt returns a cause that says so. Otherwise it returns nil.
+// kubeProxyDoubt returns a reason why the verdict for a client outside the cluster may differ under kube-proxy, or nil.
+// Towtank lets policies see the client's own address, whereas kube-proxy replaces that address with a node's address.
+//
+// Attempt a is the simulated connection to a Service, and Link k is the same connection as policies see it.
 func (c *Dialler) kubeProxyDoubt(a *attempt, k judge.Link) *facts.Cause {
 	if a.proxyNode == "" || c.Cluster.GatewayOf[k.From.Addr] != "" || !judge.AdmitsByAddress(k.To) {
 		return nil
@@ -228,13 +240,13 @@ func (c *Dialler) kubeProxyDoubt(a *attempt, k judge.Link) *facts.Cause {
 		"To keep it, set externalTrafficPolicy: Local on the Service", k.To.Pod.Of.ID)
 }
 
-// retryFromOtherNode corrects a connection from a hostNetwork client that succeeded by chance. A node can always reach
-// its own Pods, and the simulated scheduler may have put the client and the server on one node although no manifest
-// requires that. In this case retryFromOtherNode repeats the connection from another node. If policies block or may
-// block the repeated connection, it replaces the given attempt.
+// retryFromOtherNode repeats the connection a from another node if the connection succeeded only by chance. That is the
+// case if the client is a hostNetwork Pod, and the simulated scheduler put it on the server's node although no manifest
+// requires that. Policies never keep a node from reaching its own Pods.
 //
-// The result is normally nil. If the attempt was replaced, but podAffinity might really put both Pods on one node, the
-// result explains that uncertainty.
+// If policies block or may block the repeated connection, retryFromOtherNode overwrites attempt a with the repeated
+// connection. If either Pod then has podAffinity, which might really put both Pods on one node, the result explains
+// that uncertainty. In all other cases the result is nil.
 func (c *Dialler) retryFromOtherNode(a *attempt) (doubt *facts.Cause) {
 	from := a.from
 	server := a.to.Pod
@@ -270,8 +282,9 @@ func (c *Dialler) fromAnotherNode(d model.Destination) (a attempt, ok bool) {
 	return c.dialPod(sim.Flow{From: c.World.NodeSource(c.Nodes[i])}, from, d), true
 }
 
-// policyDropCause returns the cause if a policy dropped the simulated connection b, and package netpol, the reference
-// model of policies, agrees with the drop. Otherwise it returns nil.
+// policyDropCause returns a description of the policy that dropped the simulated connection b. It returns nil if no
+// policy dropped the connection. It also returns nil if the drop is not confirmed by package netpol, which evaluates
+// policies independently of the switches.
 func (c *Dialler) policyDropCause(b sim.Branch) *facts.Cause {
 	if b.Denied == nil || b.Verdict != sim.Drop {
 		return nil

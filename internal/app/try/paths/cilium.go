@@ -47,8 +47,9 @@ func (c *Dialler) fromCiliumProxy(route plan.Route, sp *facts.ServicePort) *fact
 	return facts.Merge(outcomes)
 }
 
-// toCiliumProxy decides whether the policies that select Cilium's ingress proxy admit an outside client on at least one
-// of the given TCP ports. If the list is nil, ports 80 and 443 are checked.
+// toCiliumProxy returns the policy verdict for a client outside the cluster that connects to Cilium's ingress proxy.
+// The argument proxy is a stand-in Pod with the policies that select the proxy. It is enough that one of the given TCP
+// ports is open. If ports is nil, ports 80 and 443 are checked.
 func (c *Dialler) toCiliumProxy(proxy *model.Pod, ports []uint16) (out judge.Decision) {
 	if ports == nil {
 		ports = []uint16{80, 443}

@@ -54,8 +54,8 @@ func productsIn(names ...string) (out []string) {
 	return out
 }
 
-// isController guesses from the labels of Pod p whether it is the ingress or gateway controller that serves the given
-// route.
+// isController guesses whether Pod p is the ingress or gateway controller that serves the given Ingress or Gateway API
+// route. It looks at the Pod's labels, and returns Yes, No or Maybe.
 func isController(p *model.Pod, route plan.Route) policy.Match {
 	for _, key := range gatewayLabels {
 		if name := p.Labels[key]; slices.Contains(route.Gateways, name) {
@@ -115,12 +115,12 @@ func (c *Dialler) isExposed(p *model.Pod) bool {
 	return p.Network.HostNetwork || len(portmap.Ports(p.Pod)) > 0
 }
 
-// looksLikeController guesses whether Pod n is meant to be the ingress or gateway controller of the given route. Pod n
-// is not in the input manifests; it was added to the simulation to test policies. The result is always Yes for the Pod
-// without labels that represents other namespaces.
-//
-// For any other Pod, the result is at most Maybe if the Pod shares a namespace with workloads of the input. A
-// controller rarely runs in such a namespace, so the policy rule has probably lost its namespaceSelector.
+// looksLikeController guesses whether Pod n is meant to be the ingress or gateway controller of the given route, and
+// returns Yes, No or Maybe. Pod n is not in the input manifests: the simulation added it to test policies. The guess is
+// based on the Pod's labels and namespace, with two special cases:
+//   - The Pod without labels that represents all other namespaces always gets Yes.
+//   - A Pod that shares a namespace with workloads of the input gets at most Maybe. A controller rarely runs in such a
+//     namespace, so the policy rule that selects the Pod probably lacks a namespaceSelector by mistake.
 func (c *Dialler) looksLikeController(n *model.AssumedPod, route plan.Route) policy.Match {
 	if n.Name == model.OtherNamespacePodName {
 		return policy.Yes
@@ -154,9 +154,9 @@ func (c *Dialler) looksLikeController(n *model.AssumedPod, route plan.Route) pol
 	return policy.No
 }
 
-// fromControllers returns the outcome of the connections from the route's ingress or gateway controller to the
-// endpoints of Service port sp. The outcome is marked as uncertain if it depends on which Pod or proxy is the
-// controller, or on the controller's address.
+// fromControllers tests whether the controller of an Ingress or Gateway API route can reach the endpoints of Service
+// port sp, and returns the outcome. The controller has to be guessed. The outcome is therefore marked as uncertain if
+// it depends on which Pod or proxy is the controller, or on the controller's address.
 func (c *Dialler) fromControllers(route plan.Route, sp *facts.ServicePort) *facts.Outcome {
 	if o := c.fromCiliumProxy(route, sp); o != nil {
 		return o

@@ -27,15 +27,16 @@ type dialSpec struct {
 	dial func(from *model.Pod) *facts.Outcome
 }
 
-// maxIndividualPods limits how many client Pods are tested one by one, rather than by testing one Pod on each node.
-// Dialler.dialsIndividually compares it with two numbers:
-//   - the number of all Pods, in a cluster whose nodes may behave differently;
-//   - the size of a class of equivalent client Pods that belong to the target itself.
+// maxIndividualPods is the largest number of client Pods that are tested one by one. Beyond that number, Pods that
+// policies treat alike and that run on the same node share one test. The limit applies to two counts (see
+// Dialler.dialsIndividually):
+//   - all Pods of the cluster, if its nodes may behave differently from each other;
+//   - the Pods that policies treat alike and that are both clients and servers of the tested target.
 const maxIndividualPods = 50
 
-// clientClasses partitions the client Pods into classes for the target that spec describes. Pods of one class that run
-// on the same node are expected to get the same outcome. The second result has the indexes of the target's own Pods
-// (spec.targetPods).
+// clientClasses groups the client Pods so that few of them need to be tested against the target that spec describes.
+// Pods of one class that run on the same node are expected to get the same outcome. The result near has the Pods that
+// serve the target (spec.targetPods). All sets hold Pod indexes.
 func (c *Dialler) clientClasses(spec *dialSpec) (classes []bitset.Set, near bitset.Set) {
 	classes = bitset.Refine(bitset.Refine(slices.Clone(c.Cluster.Kinds), c.Cluster.UnderForeign),
 		c.Zones.UnderClusterNames)
@@ -67,10 +68,12 @@ func (c *Dialler) clientClasses(spec *dialSpec) (classes []bitset.Set, near bits
 	return classes, near
 }
 
-// representatives picks two Pods to test for a class of equivalent client Pods. Both results may be the same Pod.
+// representatives picks two Pods to test from the set class, which holds client Pods that policies treat alike. Both
+// results may be the same Pod.
 //
-// The caller sets isTarget if the class consists of the target's own Pods. The results are then the first and the last
-// Pod of the class. For any other class, representatives tries to return a Pod on targetNode and a Pod on another node.
+// It tries to return one Pod on targetNode, a node on which the target runs, and one Pod on another node. The caller
+// sets isTarget if the Pods in the set also serve the target. The results are then simply the first and the last Pod of
+// the set.
 func (c *Dialler) representatives(class bitset.Set, targetNode string, isTarget bool) (one, two *model.Pod) {
 	one = c.Cluster.SenderAt[class.First()]
 	for i := range class.All() {
@@ -87,12 +90,12 @@ func (c *Dialler) representatives(class bitset.Set, targetNode string, isTarget 
 	return one, cmp.Or(two, one)
 }
 
-// dialFromPods tests the connections from every client workload to the target that spec describes, and adds the
-// outcomes to Line l.
+// dialFromPods tests the connections from every client workload to the target that spec describes. It adds the outcomes
+// to l, which holds the results for that target.
 //
-// To save time, it groups the client Pods into classes that policies treat alike, and normally tests one Pod of each
-// class. If the client's node may matter, it tests two Pods. If their outcomes differ, or if the node is known to
-// matter, it tests one Pod on each node.
+// To save time, it groups the client Pods that policies treat alike, and normally tests one Pod of each group. If the
+// client's node may affect the outcome, it tests two Pods of the group. If these two outcomes differ, or if the node is
+// known to matter, it tests at least one Pod on each node.
 func (c *Dialler) dialFromPods(l *facts.Line, spec dialSpec) {
 	l.To = spec.to
 	classes, near := c.clientClasses(&spec)
@@ -166,9 +169,9 @@ func (c *Dialler) dialFromPods(l *facts.Line, spec dialSpec) {
 	c.addOutcomes(l, visited, usual)
 }
 
-// dialsIndividually reports whether the client Pod p needs a test of its own. If not, it shares the outcome of an
-// equivalent Pod on its node. The set class has the Pods that are equivalent to p, and isTarget is true if they are the
-// target's own Pods.
+// dialsIndividually reports whether the client Pod p needs a test of its own, instead of sharing the outcome of a
+// similar Pod on its node. The set class has the Pods that policies treat like p. The argument isTarget is true if
+// those Pods also serve the tested target.
 func (c *Dialler) dialsIndividually(p *model.Pod, class bitset.Set, isTarget bool) bool {
 	if !c.nodesAreUniform() && len(c.Cluster.Pods) <= maxIndividualPods {
 		return true
@@ -179,8 +182,11 @@ func (c *Dialler) dialsIndividually(p *model.Pod, class bitset.Set, isTarget boo
 	return isTarget && len(c.Cluster.Enforced) > 0 && class.Len() <= maxIndividualPods
 }
 
-// addOutcomes adds one outcome for each client workload to Line l, by merging the outcomes of the workload's Pods. For
-// a Pod whose index is in the set visitedPods, the outcome is read from c.scratch. Every other Pod has defaultOutcome.
+// addOutcomes merges the outcomes of client Pods into one outcome for each workload. It adds the merged outcomes to l,
+// which holds the results for one target.
+//
+// For a Pod whose index is in the set visitedPods, the caller must have stored the outcome in c.scratch at that index.
+// All other Pods get the outcome defaultOutcome.
 func (c *Dialler) addOutcomes(l *facts.Line, visitedPods bitset.Set, defaultOutcome *facts.Outcome) {
 	clients := c.Cluster.Given
 	if !l.IsElsewhere() {
@@ -224,9 +230,9 @@ type sharedFlow struct {
 	proto uint8
 }
 
-// dial simulates the flow f, and returns one branch for each path that the flow can take, such as each endpoint of a
-// Service. While the cache c.shared is not nil, dial reuses the branches of an earlier client with the same
-// destination.
+// dial simulates the connection f, and returns one result for each path that the connection can take, such as one for
+// each endpoint of a Service. If the cache c.shared is not nil, dial reuses the results of an earlier connection with
+// the same destination address, port and protocol.
 func (c *Dialler) dial(f sim.Flow) []sim.Branch {
 	key := sharedFlow{netip.AddrPortFrom(f.To, f.Port), f.Proto}
 	if branches, known := c.shared[key]; known {

@@ -27,12 +27,14 @@ import (
 // cluster.
 const maxTraced = 100
 
-// tracedCause returns the cause for the failed connection b when the API objects do not explain the failure. The
-// cause's text is computed on first use, by tracing the given probe through the simulation. After maxTraced traces, the
-// text only states the verdict. Failures with the same key and verdict are reported together.
+// tracedCause returns an explanation for the failed connection b, for use when the API objects do not explain the
+// failure. Failures with the same key argument and the same verdict share one explanation in the output.
 //
-// If a policy denied the connection, and the namespace's NetworkPolicies may exceed an agent's size limits, the cause
-// blames those limits, and nothing is traced.
+// The explanation's text is computed on first use, by tracing a packet through the simulation. The argument probe is
+// the scenario step that sends this packet. After maxTraced traces, the text only names the connection and its verdict.
+//
+// Nothing is traced if a policy denied the connection, and the NetworkPolicies of the Pod's namespace may be too large
+// for a node to accept. The text then names the size limit as the likely cause.
 func (c *Dialler) tracedCause(key string, probe lang.Probe, b sim.Branch) *facts.Cause {
 	got := b.Verdict
 	if d := b.Denied; d != nil {
@@ -182,8 +184,8 @@ type Listener struct {
 }
 
 // NeedsSwitches reports whether the simulated switches must enforce the policies, because computing the verdicts from
-// the rules is not enough. That is the case if an agent may refuse NetworkPolicies that exceed its size limits, or if
-// verdicts depend on DNS lookups.
+// the rules is not enough. That is the case if the NetworkPolicies of a namespace may be too large for a node to
+// accept, if an egress rule has domain names, or if a Pod uses TCP for DNS.
 func (c *Dialler) NeedsSwitches() bool {
 	return len(c.Cluster.OverBudget)+len(c.Cluster.ToDomains) > 0 || c.Plan.UsesTCPForDNS
 }

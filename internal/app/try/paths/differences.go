@@ -25,9 +25,9 @@ func simulatedDifferences(p *plan.Plan) (out []*plan.Difference) {
 	return out
 }
 
-// applyDifferences writes OpenFlow flows and groups to the simulated switches. Each Difference describes a flow or
-// group in which a real node differs from what its agent should have written. For a Difference in repairedSet, the
-// switch gets the correct version. For any other Difference, the switch gets the real node's version.
+// applyDifferences sets OpenFlow flows and groups in the simulated switches to either their wrong or their correct
+// version. Each entry of differences describes a flow or group that is wrong on a real node. The entries in repairedSet
+// get the correct version. All other entries get the wrong version, as the real node has it.
 func applyDifferences(w *sim.World, differences []*plan.Difference, repairedSet map[*plan.Difference]bool) {
 	// Groups come first, because a flow needs its group, and is deleted with it.
 	for _, kind := range []datapath.Kind{datapath.KindGroup, datapath.KindFlow} {
@@ -43,13 +43,13 @@ func applyDifferences(w *sim.World, differences []*plan.Difference, repairedSet 
 	}
 }
 
-// Decisive finds out whether wrong OpenFlow flows or groups on real nodes explain the result of a connection. The plan
-// p lists how the real switches differ from what their agents should have written. Decisive returns "" if repairing all
-// those differences leaves the result unchanged. If the result changes, Decisive describes the differences that are
-// responsible. If there are more than maxTestedDifferences, it states only their total number.
+// Decisive returns a description of the wrong OpenFlow flows and groups that are responsible for the result of a
+// connection. Plan p lists the flows and groups that are wrong on real nodes, and the simulation w reproduces them.
+// Decisive returns "" if correcting all of them leaves the result unchanged. If there are more than
+// maxTestedDifferences, the description states only their total number.
 //
-// Decisive temporarily repairs differences in the simulated switches, and calls sameResult after each change. That
-// function must retry the connection, and report whether the result is still the original one.
+// Decisive temporarily corrects flows and groups in the simulated switches, and calls the function sameResult after
+// each change. That function must retry the connection, and report whether the result is still the original one.
 func Decisive(w *sim.World, p *plan.Plan, sameResult func() bool) string {
 	all := simulatedDifferences(p)
 	repaired := map[*plan.Difference]bool{}
@@ -81,8 +81,9 @@ func Decisive(w *sim.World, p *plan.Plan, sameResult func() bool) string {
 	return strings.Join(names, "; and ")
 }
 
-// dropCause explains why the simulated flow f was stopped on its path b. It considers two reasons: a wrong OpenFlow
-// flow or group that was copied from a real node, and a policy. It returns nil if neither applies.
+// dropCause returns the reason why the simulated connection f failed. The argument b is the result of one path that the
+// connection can take. dropCause considers only two reasons: a wrong OpenFlow flow or group that was copied from a real
+// node, and a policy. It returns nil if neither applies.
 func (c *Dialler) dropCause(f sim.Flow, b sim.Branch) *facts.Cause {
 	if b.Verdict == sim.OK || len(c.differences) == 0 {
 		return c.policyDropCause(b)

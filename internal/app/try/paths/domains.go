@@ -20,8 +20,11 @@ import (
 // judge considers the real address of the name.
 
 // findDomains collects the domain names outside the cluster that must be tested, and appends them to scope.domains. The
-// names come from the given rules, from the configuration of containers, and from ExternalName Services. Each name gets
-// invented addresses that nothing else uses.
+// names come from the given egress rules, from the configuration of containers, and from ExternalName Services. Each
+// name gets invented addresses that nothing else uses.
+//
+// The argument regions lists the address ranges outside the cluster that policy rules distinguish. findDomains records
+// which of these ranges may contain the real addresses of each name.
 func findDomains(scope *surveyScope, clusters []*Dialler, rules []*policy.Rule, regions []*model.Region) {
 	rules = slices.Clone(rules)
 	for _, c := range clusters {
@@ -61,11 +64,12 @@ func findDomains(scope *surveyScope, clusters []*Dialler, rules []*policy.Rule, 
 	}
 }
 
-// aliasRules returns rules that list the fully qualified names and the ports of ExternalName Services for outside
-// hosts. The rules enforce nothing; they only cause those names to be tested.
+// aliasRules returns dummy egress rules for the ExternalName Services that point to hosts outside the cluster. Each
+// rule lists the fully qualified names of one Service, and ports. The rules enforce nothing; they only cause those
+// names to be tested.
 //
-// If no policy has domain names, such a host is like any other outside address. The rules then cover only the Services
-// that the file of expectations names.
+// If no policy has domain names, policies treat such a host like any other outside address. A Service then gets a rule
+// only if the user's expectations (c.Expect) refer to that Service.
 func (c *Dialler) aliasRules() (out []*policy.Rule) {
 	hasRules := len(c.Cluster.ToDomains) > 0
 	for _, svc := range c.Zones.Aliases() {
@@ -107,8 +111,9 @@ func (c *Dialler) dialDomains() {
 	}
 }
 
-// addDomainLine tests the DNS lookup and the connection from every client Pod to one port of a domain name. It stores
-// the outcomes in Line l, and adds l to c.Facts. The caller must set the Line's Domain and ports.
+// addDomainLine tests the DNS lookup and the connection from every client Pod to one port of a domain name. The caller
+// sets the name in l.Domain, and the port in l.Port and l.Dialled. addDomainLine stores the outcomes in l, and adds l
+// to c.Facts.
 func (c *Dialler) addDomainLine(l *facts.Line) {
 	d := l.Domain
 	l.Kind = facts.ToOutside

@@ -23,8 +23,10 @@ import (
 )
 
 // addOutsideLines tests the connections from Pods to addresses outside the cluster, and adds the results to c.Facts.
-// Each region (an address range that rules treat alike) gets one Line for each port range that rules name, and one for
-// all other ports. If egress is not tested by region, a single Line covers the simulated external host.
+//
+// If c.scope.testsEgress is set, it tests each range of outside addresses that policy rules treat alike. Each such
+// range gets one result for each port range that rules name, and one result for all other ports. Otherwise it tests
+// only the simulated external host c.Outside.
 func (c *Dialler) addOutsideLines() {
 	if c.Outside == nil {
 		return
@@ -50,16 +52,16 @@ func (c *Dialler) addOutsideLines() {
 	}
 }
 
-// namesOutsideHost reports whether a network in some rule may, by chance, contain the address that the simulation
-// invented for the external host c.Outside.
+// namesOutsideHost reports whether a CIDR in some rule, other than a /0, may contain the address of the simulated
+// external host c.Outside. The simulation invented that address, so such a match would be an accident.
 func (c *Dialler) namesOutsideHost() bool {
 	return slices.ContainsFunc(c.Facts.Regions, func(r *model.Region) bool {
 		return r.Network.Bits() > 0 && (len(r.Alike) > 0 || r.Network.Contains(c.Outside.Addr(r.Addr.Is6())))
 	})
 }
 
-// addOutsideLine sets the Kind, Target and ID of Line l for a target outside the cluster, and adds l to c.Facts. It
-// tests no connections.
+// addOutsideLine adds l, the results for one target outside the cluster, to c.Facts. It first sets l.Kind, l.Target and
+// l.ID. It tests no connections, so the caller must fill in the outcomes.
 func (c *Dialler) addOutsideLine(l *facts.Line) {
 	l.Kind = facts.ToOutside
 	l.Target = facts.OutsideTarget
@@ -70,9 +72,9 @@ func (c *Dialler) addOutsideLine(l *facts.Line) {
 	c.Facts.AddLine(l)
 }
 
-// dialOutsideHost connects from the client Pods to the external host c.Outside, to learn the source address with which
-// each Pod leaves the cluster. It skips workloads outside the tested namespace. It stores the outcomes in Line l, and
-// adds l to c.Facts.
+// dialOutsideHost finds out with which source address each client Pod leaves the cluster. To do so, it connects from
+// each Pod to the simulated external host c.Outside. It stores the outcomes in l, and adds l to c.Facts. If only one
+// namespace is tested, it skips the workloads of other namespaces.
 func (c *Dialler) dialOutsideHost(l *facts.Line) {
 	c.addOutsideLine(l)
 	if l.Region != nil {
@@ -108,8 +110,9 @@ func (c *Dialler) dialOutsideHost(l *facts.Line) {
 	}
 }
 
-// dialRegion tests the connections from all client Pods to one port of l.Region, an address range outside the cluster.
-// One address is tested for the whole range. dialRegion stores the outcomes in Line l, and adds l to c.Facts.
+// dialRegion tests the connections from all client Pods to an address range outside the cluster. The caller sets the
+// range in l.Region, and the port in l.Dialled. One address is tested for the whole range. dialRegion stores the
+// outcomes in l, and adds l to c.Facts.
 func (c *Dialler) dialRegion(l *facts.Line) {
 	c.addOutsideLine(l)
 	at := netip.AddrPortFrom(l.Region.Addr, l.Dialled.First)
@@ -118,8 +121,8 @@ func (c *Dialler) dialRegion(l *facts.Line) {
 	c.dialOut(l, model.Destination{End: c.StandIn(l.Region.Addr), Port: l.Dialled.First, Protocol: l.Dialled.Protocol})
 }
 
-// dialOut tests the connections from all client Pods to the given destinations, and adds the outcomes to Line l. The
-// destinations must not be Pods.
+// dialOut tests the connections from all client Pods to the given destinations, which must not be Pods. The
+// destinations together form one target, and the outcomes for that target are added to l.
 func (c *Dialler) dialOut(l *facts.Line, to ...model.Destination) {
 	spec := dialSpec{to: to, dial: func(p *model.Pod) *facts.Outcome {
 		o := &facts.Outcome{}
@@ -148,9 +151,11 @@ func (c *Dialler) dialOut(l *facts.Line, to ...model.Destination) {
 	c.dialFromPods(l, spec)
 }
 
-// DialOutside simulates a connection from Pod p to the destination d outside the cluster. It adds the result, and the
-// source address that the destination sees, to the outcome o. A source IP that belongs to a node is added to o.As only
-// if listNodeIP is true.
+// DialOutside simulates a connection from Pod p to the destination d outside the cluster, and adds the result to the
+// outcome o. If the connection works, it also records in o the source address that the destination sees.
+//
+// If that source address belongs to a node, it is described as a node's address. The IP itself is then added to o.As,
+// the list of source IPs, only if listNodeIP is true.
 func (c *Dialler) DialOutside(o *facts.Outcome, p *model.Pod, d model.Destination, listNodeIP bool) {
 	to, applied := d.Addr, c.Cluster.EgressesOf(p, d.Addr)
 	isSame := func(a, b model.AppliedEgress) bool { return a.Egress == b.Egress }
@@ -199,9 +204,12 @@ func (c *Dialler) DialOutside(o *facts.Outcome, p *model.Pod, d model.Destinatio
 	}
 }
 
-// possibleSources returns the source addresses with which Pod p may leave a real cluster, given its source address in
-// the simulation and the Egresses that apply to it. Normally that is just the simulated address. For an Egress with one
-// pool for each zone, it is the addresses of all zones, unless the manifests fix the Pod's node or zone.
+// possibleSources returns the source addresses that Pod p may have when it leaves a real cluster. The argument
+// simulated is the source address that the Pod had in the simulation, and the argument applied lists the Egress objects
+// that apply to the Pod.
+//
+// Normally the result is just the simulated address. An Egress may, however, have one address for each zone. The result
+// then has all those addresses, unless the manifests fix the Pod's node or zone.
 func possibleSources(p *model.Pod, simulated netip.Addr, applied []model.AppliedEgress) []netip.Addr {
 	for _, e := range applied {
 		all := e.ZoneAddresses(policy.Family(simulated))
@@ -214,8 +222,10 @@ func possibleSources(p *model.Pod, simulated netip.Addr, applied []model.Applied
 }
 
 // addAPIServerLine tests the connections from Pods to the endpoints of the API server, and adds the results to c.Facts
-// as one Line. If the input manifests lack those endpoints, it tests an outside address that no rule names, on the
-// usual ports 6443 and 443. It does nothing unless egress is tested and there are policies or expectations.
+// as one target. If the input manifests lack those endpoints, it instead tests an outside address that no rule names,
+// on the usual ports 6443 and 443.
+//
+// It does nothing unless c.scope.testsEgress is set, and there are policies or the user has stated expected results.
 func (c *Dialler) addAPIServerLine() {
 	if !c.scope.testsEgress || (!c.scope.hasPolicies && c.Expect == nil) {
 		return
@@ -274,9 +284,12 @@ func (t testedPods) List(kind kube.Kind) []runtime.Object {
 		func(o runtime.Object) bool { return !t.TestsNamespace(o.(*corev1.Pod).Namespace) })
 }
 
-// describeSource takes the source address with which a Pod left the cluster, and the Egresses that apply to the Pod. It
-// returns a description of the address, and the Egress or node that provided the address. An address that a pool
-// allocated is described by its pool, because the address itself would differ in another cluster.
+// describeSource returns a description of the source address with which a Pod left the cluster. The second result names
+// the Egress object or the node that provided the address. The argument applied lists the Egress objects that apply to
+// the Pod.
+//
+// If the address was allocated from an ExternalIPPool, the description names the pool instead of the address, because
+// the address would differ in another cluster.
 func (c *Dialler) describeSource(source netip.Addr, applied []model.AppliedEgress) (string, facts.Source) {
 	for _, e := range applied {
 		for i, a := range e.Spec.Addresses() {
@@ -305,9 +318,9 @@ func (c *Dialler) describeSource(source netip.Addr, applied []model.AppliedEgres
 	return source.String(), facts.Source{Name: facts.NodeSource}
 }
 
-// gatewayCause checks whether one of the given Egresses sends its traffic through the gateway of its ExternalIPPool.
-// The simulation has no such gateway, so gatewayCause then returns a cause with the verdict Unknown. Otherwise it
-// returns nil.
+// gatewayCause returns a Cause with the verdict Unknown if one of the given Egress objects sends its traffic through
+// the gateway that its ExternalIPPool configures. The simulation has no such gateway, so that traffic cannot be tested.
+// Otherwise gatewayCause returns nil.
 func (c *Dialler) gatewayCause(applied []model.AppliedEgress) *facts.Cause {
 	for _, e := range applied {
 		for _, a := range e.Spec.Addresses() {

@@ -14,9 +14,11 @@ import (
 	"towtank/sim"
 )
 
-// connectInternet adds a host that plays the internet to the simulation, and stores that host in c.internet. The host
-// gets the addresses of the given outside regions, of the tested domain names and of the API server, except for
-// addresses that the simulation already uses. If no address remains, no host is added.
+// connectInternet adds one host to the simulation that stands in for the whole internet, and stores that host in
+// c.internet. The argument regions lists the ranges of outside addresses that policy rules distinguish.
+//
+// The host gets one address from each range, the addresses of the tested domain names, and the addresses of the API
+// server. Addresses that the simulation already uses are left out. If no address remains, no host is added.
 func (c *Dialler) connectInternet(regions []*model.Region) {
 	c.Facts.Regions = regions
 	var own []netip.Addr
@@ -98,11 +100,14 @@ func (o outsideClient) source(to netip.Addr) netip.Addr {
 	return cmp.Or(o.real[policy.Family(to)], o.host.Addr(to.Is6()))
 }
 
-// StandIn returns the end of a connection that represents the given real outside address in the simulation. The result
-// uses the first of these addresses that is available:
-//   - the given address itself, if the host c.internet has it, or if it is the real address of a simulated node;
-//   - an address of c.internet that no rule names;
-//   - the address of the external host c.Outside.
+// StandIn returns the simulated address to use in place of a real address outside the cluster, the argument a. It picks
+// the first of these addresses that is available:
+//   - the real address itself, if the simulated internet host c.internet has it, or if it is the real address of a
+//     simulated node;
+//   - an address of c.internet that no policy rule names;
+//   - the address of the simulated external host c.Outside.
+//
+// Except for a node's address, the result keeps the real address in its field StandsFor.
 func (c *Dialler) StandIn(a netip.Addr) model.End {
 	has := func(a netip.Addr) bool { return c.internet != nil && c.internet.Netns().HasAddress(a) }
 	if c.Cluster.NodeNameAt[a] != "" && slices.Contains(c.Plan.NodeAddresses[c.Cluster.NodeNameAt[a]], a) {
@@ -116,8 +121,9 @@ func (c *Dialler) StandIn(a netip.Addr) model.End {
 	return model.End{Addr: cmp.Or(c.Outside.Addr(a.Is6()), c.Outside.Addr(!a.Is6())), StandsFor: a}
 }
 
-// unnamedAddress returns an address outside the cluster that no rule names, in the given family (0 for IPv4, 1 for
-// IPv6). It returns the zero Addr if there is no such address, or if c.Facts.Regions is empty.
+// unnamedAddress returns an address outside the cluster that represents the hosts which no policy rule singles out with
+// a CIDR. The argument family is 0 for IPv4 and 1 for IPv6. The result is the zero Addr if there is no such address, or
+// if the outside addresses have not been divided into ranges (c.Facts.Regions is empty).
 func (c *Dialler) unnamedAddress(family int) netip.Addr {
 	for _, r := range c.Facts.Regions[:min(len(c.Facts.Regions), len(model.DocumentationAddrs))] {
 		if r.Network == policy.Everywhere[family] {
@@ -151,9 +157,11 @@ func (o outsideClient) flow(c *Dialler, to netip.Addr) (f sim.Flow, from lang.Ad
 			(o.Client == c.Facts.OutsideClient || o.real[policy.Family(to)].IsValid())
 }
 
-// outsideClients returns the clients outside the cluster from which to test a target. The caller passes the networks
-// that the target's rules name. The first client represents all hosts that no rule names. Each further client
-// represents one of the given networks, or a part of one. The result is nil if the simulation has no external host.
+// outsideClients returns the clients outside the cluster from which to test a target. The argument networks lists the
+// CIDRs that matter for the target, such as those in its ingress rules.
+//
+// The first client represents all hosts that no rule singles out. Each further client represents one of the CIDRs, or a
+// part of one. The result is nil if the simulation has no external host.
 func (c *Dialler) outsideClients(networks []netip.Prefix) []outsideClient {
 	if c.Outside == nil {
 		return nil

@@ -57,8 +57,8 @@ func (c *Dialler) queryOf(p *model.Pod) (sim.Flow, bool) {
 	return sim.Flow{}, false
 }
 
-// query returns the outcome of DNS queries from Pod p to all endpoints of the cluster's DNS, and caches it. If the
-// queries cannot be simulated, the outcome counts no connection, and its Doubts field gives the reason.
+// query simulates DNS queries from Pod p to all endpoints of the cluster's DNS, and returns their outcome. The outcome
+// is cached. If the queries cannot be simulated, the outcome has Tried == 0, and its Doubts field gives the reason.
 func (c *Dialler) query(p *model.Pod) *facts.Outcome {
 	r := c.resolver()
 	if r.queries[p] != nil {
@@ -147,9 +147,12 @@ func (c *Dialler) dialDomain(p *model.Pod, d *names.Domain, port policy.PortRang
 	})
 }
 
-// WithLookup returns the outcome of a connection from Pod p to the domain d, adjusted for whether the Pod's DNS lookup
-// works. It calls the function connect, which must add the connection itself to the outcome o. WithLookup passes true
-// for hasTrustedAnswer if the Pod gets an answer from a DNS server that the agent trusts.
+// WithLookup returns the outcome of a connection from Pod p to the given port of domain d, taking into account whether
+// the Pod can look up the name in DNS.
+//
+// The function connect must test the connection itself, and add the result to its argument o. Its argument
+// hasTrustedAnswer is true if the Pod gets a DNS answer from a server that Towtank trusts. Egress rules with domain
+// names allow only the addresses in such answers.
 func (c *Dialler) WithLookup(p *model.Pod, d *names.Domain, port policy.PortRange,
 	connect func(o *facts.Outcome, hasTrustedAnswer bool)) *facts.Outcome {
 	r := c.resolver()
@@ -211,8 +214,9 @@ func (c *Dialler) mayUseName(p *model.Pod, d *names.Domain, port policy.PortRang
 	return c.hasRuleFor(p, d, port) && (c.query(p).Passed || len(c.query(p).Doubts) > 0)
 }
 
-// withoutAnswer returns the cause for a connection from Pod p that fails because the Pod gets no DNS answer, although a
-// rule for the domain name would allow the connection. The argument query is the outcome of the Pod's failed DNS query.
+// withoutAnswer returns the explanation for a connection from Pod p that fails because the Pod gets no DNS answer. The
+// Pod has an egress rule for the domain name, but such a rule allows only addresses that the Pod has received from DNS.
+// The argument query is the outcome of the Pod's failed DNS query.
 func (c *Dialler) withoutAnswer(p *model.Pod, query *facts.Outcome) *facts.Cause {
 	first := query.Causes[0]
 	if first.Of != nil {
@@ -245,8 +249,9 @@ type Lookup struct {
 	doubtAddress func(*facts.Outcome, policy.PortRange)
 }
 
-// Doubt returns the reason why the flow f may get a different verdict with the real address of the looked-up name. It
-// returns "" if there is no such reason, or if the simulation did not invent the name's address.
+// Doubt returns the reason why a real cluster may give the connection f a different verdict than the simulation. The
+// simulation may have invented an address for the looked-up name, and policies may treat the name's real address
+// differently. Doubt returns "" if there is no such reason, or if the address was not invented.
 func (l Lookup) Doubt(f sim.Flow) string {
 	o := &facts.Outcome{}
 	if l.doubtAddress != nil {
@@ -258,8 +263,9 @@ func (l Lookup) Doubt(f sim.Flow) string {
 	return o.Doubts[0].Text()
 }
 
-// LookUp simulates a DNS lookup of the given name by the client, which is given as "namespace/name". A query is sent
-// only if the client is a Pod with its own network namespace.
+// LookUp simulates a Pod looking up the given domain name in DNS. The argument client is the Pod's "namespace/name".
+// The simulation live must have been built from plan p. No query is sent if the client is not a Pod, or uses
+// hostNetwork.
 //
 // If fixedAddr is valid, the name resolves to fixedAddr. If not, the name resolves to an entry of the Pod's
 // hostAliases, or else to an invented address. The argument v6 selects the IP family of that entry or invented address.
@@ -329,13 +335,15 @@ func LookUp(live *scenarios.Live, p *plan.Plan, client, name string, fixedAddr n
 }
 
 // IsOutsideName reports whether the given name refers to a host outside the cluster, rather than to a Service or Pod
-// (see names.Zones.IsOutsideName). It is false for a name that starts with a wildcard.
+// (see names.Zones.IsOutsideName). It is false for a name that starts with a wildcard. The cluster is the simulation
+// live, which must have been built from plan p.
 func IsOutsideName(live *scenarios.Live, p *plan.Plan, name string) bool {
 	return !strings.HasPrefix(name, "*") && New(live, Options{Plan: p}).Zones.IsOutsideName(name)
 }
 
 // AliasName returns the fully qualified name that clients look up for the ExternalName Service svc. It returns ""
-// unless svc leads to a host outside the cluster.
+// unless svc leads to a host outside the cluster. The cluster is the simulation live, which must have been built from
+// plan p.
 func AliasName(live *scenarios.Live, p *plan.Plan, svc *corev1.Service) string {
 	if c := New(live, Options{Plan: p}); c.Zones.IsAlias(svc) {
 		return c.Zones.FullName(svc)
@@ -343,7 +351,11 @@ func AliasName(live *scenarios.Live, p *plan.Plan, svc *corev1.Service) string {
 	return ""
 }
 
-// findLookups fills in c.Facts.Lookups with the DNS problems of the workloads whose egress rules have domain names.
+// findLookups records in c.Facts.Lookups the DNS problems that can break egress rules with domain names. There are
+// three such problems:
+//   - A workload with such rules may use a DNS server whose answers Towtank does not trust.
+//   - A workload with such rules can query DNS over UDP, but not over TCP.
+//   - Policies may keep the cluster's DNS from reaching its upstream servers.
 func (c *Dialler) findLookups() {
 	if c.dns == nil {
 		return

@@ -41,9 +41,9 @@ type serviceEntry struct {
 	outsideClient
 }
 
-// fromOutside tests the connections from an outside client to a Service port; e holds both. It tries the Service's load
-// balancer IPs, external IPs and node port, and returns the merged outcome. It also records in l.Exposures how the
-// manifests expose the port.
+// fromOutside tests the connections from a client outside the cluster to a Service port, and returns the merged
+// outcome. The argument e holds the client and the port. fromOutside tries the Service's load balancer IPs, external
+// IPs and node port. It also lists in l.Exposures the ways in which the manifests expose the port.
 //
 // If the Service requests an address from an ExternalIPPool, but has no address or no node holds the address,
 // fromOutside reports the port as unreachable without testing it.
@@ -198,12 +198,14 @@ func (e serviceEntry) isSimulatedSourceAdmitted(serviceIP netip.Addr) bool {
 	return ranges.IsEmpty() || ranges.Contains(cmp.Or(e.bind[policy.Family(serviceIP)], e.host.Addr(serviceIP.Is6())))
 }
 
-// enterEach calls the function enter for the nodes through which an outside client may reach Service port sp, and
-// merges the outcomes.
+// enterEach tests Service port sp through the nodes at which a client outside the cluster may arrive, and returns the
+// merged outcome. It calls the function enter to test one node.
 //
-// The caller sets hasHealthChecks if a load balancer with health checks picks the node. With externalTrafficPolicy
-// Local, only nodes with an endpoint are then used, if there are any. Where the choice of node should not matter,
-// enterEach tries one node with an endpoint and one without. It skips the other nodes if these two agree.
+// The caller sets hasHealthChecks if a load balancer with health checks picks the node. If the Service then has
+// externalTrafficPolicy Local, only the nodes with an endpoint are tested, provided that there are any.
+//
+// If the choice of node should not affect the outcome, enterEach first tests one node with an endpoint and one without.
+// It skips the other nodes if both outcomes are the same.
 func (c *Dialler) enterEach(sp *facts.ServicePort, hasHealthChecks bool,
 	enter func(*sim.Node) *facts.Outcome) *facts.Outcome {
 	var with, without []*sim.Node
@@ -233,9 +235,10 @@ func (c *Dialler) enterEach(sp *facts.ServicePort, hasHealthChecks bool,
 	return facts.Merge(all(c.Nodes))
 }
 
-// enter simulates a connection from the outside client of e to the given IP of the Service, entering the cluster
-// through node n. The argument probeTarget names the same target in the scenario language, so that a probe can repeat
-// the connection.
+// enter simulates a connection from a client outside the cluster to a Service port, and returns the outcome. The
+// argument e holds the client and the port. The connection is addressed to ip, and enters the cluster at node n. The
+// argument probeTarget is the same destination as a scenario file writes it, so that a scenario can repeat the
+// connection.
 func (c *Dialler) enter(e serviceEntry, n *sim.Node, ip netip.Addr, probeTarget lang.Target) *facts.Outcome {
 	sp := e.ServicePort
 	f, from, ok := e.flow(c, ip)

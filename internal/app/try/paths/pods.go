@@ -37,9 +37,12 @@ func (c *Dialler) listeners(p *model.Pod) (out []policy.PortRange) {
 
 const gossipPort = 10351
 
-// addWorkloadLines tests the connections to the Pods of workload w, and adds the results to c.Facts. It adds one Line
-// for each declared port. It also adds Lines for undeclared port ranges that rules or expectations name. The remaining
-// ports get Lines if the workload's real ports are unknown, or if every port must be covered (surveyScope.everyPort).
+// addWorkloadLines tests the connections to the Pods of workload w, and adds the results to c.Facts. These ports get
+// results:
+//   - each port that the Pods declare;
+//   - each other port range that a policy rule or the user's expectations name for the workload, unless servesWithin
+//     excludes the range or the workload uses hostNetwork;
+//   - all remaining ports, if the ports on which the workload listens are unknown, or if c.scope.everyPort is set.
 func (c *Dialler) addWorkloadLines(w *model.Workload) {
 	var declared []policy.PortRange
 	having := map[policy.PortRange][]*model.Pod{}
@@ -107,11 +110,12 @@ func (c *Dialler) addWorkloadLines(w *model.Workload) {
 	}
 }
 
-// servesWithin reports whether the given port range can be left out of the reports on undeclared ports of workload w.
+// servesWithin reports whether the port range piece can be left out when undeclared ports of workload w are reported.
 // That is true in two cases:
-//   - The workload declares exactly that range.
-//   - Each enclosing range that a rule or an expectation names contains a declared port. The unused remainder of such a
-//     range is not worth reporting.
+//   - The workload declares piece as a container port.
+//   - Every range that contains piece, and that a policy rule or the user's expectations name, also contains a declared
+//     port. For example, if a rule allows 8000-9000 and the workload declares 8080, the rest of that range is not worth
+//     reporting.
 func (c *Dialler) servesWithin(w *model.Workload, piece policy.PortRange) bool {
 	declared := c.scope.declaredPorts[w.Name]
 	if slices.Contains(declared, piece) {
@@ -123,9 +127,11 @@ func (c *Dialler) servesWithin(w *model.Workload, piece policy.PortRange) bool {
 	})
 }
 
-// addPodLine tests the connections from all clients to one port of the given Pods. Line l names the workload and the
-// port. addPodLine stores the outcomes in l, and adds l to c.Facts. The Line is not added if there is no Pod to connect
-// to, and no reason to report for that, such as a Pod that failed to start.
+// addPodLine tests the connections from all clients to one port of the given Pods. The caller sets the Pods' workload
+// in l.Workload, and the port in l.Port and l.Dialled. addPodLine stores the outcomes in l, and adds l to c.Facts.
+//
+// It adds nothing if no Pod can be tested and there is no reason to report for that, such as a Pod that failed to
+// start.
 func (c *Dialler) addPodLine(l *facts.Line, pods []*model.Pod) {
 	w := l.Workload
 	l.Kind = facts.ToPods
@@ -197,9 +203,10 @@ func (c *Dialler) addPodLine(l *facts.Line, pods []*model.Pod) {
 	c.fromNetworks(l)
 }
 
-// fromNetworks tests the connections from outside clients that have a route to Pod IPs. The target is the workload port
-// of Line l, and the outcomes are added to l. For a hostNetwork workload, it only copies the Line's existing outcome
-// for arbitrary outside hosts.
+// fromNetworks tests whether clients outside the cluster could reach a workload's Pod IPs directly, if they had a route
+// to those IPs. The argument l names the workload and the port, and receives the outcomes.
+//
+// A hostNetwork workload treats all outside clients alike, so no connection is tested for it (see copyOutsideOutcome).
 func (c *Dialler) fromNetworks(l *facts.Line) {
 	if l.Workload.Pods[0].Network.HostNetwork {
 		c.copyOutsideOutcome(l)
@@ -214,9 +221,9 @@ func (c *Dialler) fromNetworks(l *facts.Line) {
 	}
 }
 
-// copyOutsideOutcome copies the outcome that Line l has for arbitrary outside hosts to each network that the file of
-// expectations names as a client of the Line's target. Callers use it for targets that treat all clients outside the
-// cluster alike.
+// copyOutsideOutcome gives specific outside networks the same outcome as an arbitrary host outside the cluster. It is
+// meant for targets that treat all outside clients alike. The argument l holds the results for such a target, and
+// receives the copies. The networks are those that the user's expectations name as clients of the target.
 func (c *Dialler) copyOutsideOutcome(l *facts.Line) {
 	for _, x := range c.outsideClients(c.Expect.NetworksTo(l)) {
 		if x.Client != c.Facts.OutsideClient {
@@ -225,15 +232,18 @@ func (c *Dialler) copyOutsideOutcome(l *facts.Line) {
 	}
 }
 
-// isComputed reports whether the outcomes of Line l are computed from the policies instead of simulated with packets.
-// They are computed for protocols without ports. They are also computed for undeclared ports, where a packet would show
-// nothing more, unless the switches may differ from what their agents wrote.
+// isComputed reports whether connections to the target that l describes are evaluated from the policies, without
+// sending packets. That is true in two cases:
+//   - The protocol has no ports.
+//   - No container declares the port, so a packet would show nothing more. This case does not apply if the simulated
+//     nodes may behave differently from each other (see nodesAreUniform).
 func (c *Dialler) isComputed(l *facts.Line) bool {
 	return (l.Undeclared && c.nodesAreUniform()) || !slices.Contains(policy.Protocols, l.Dialled.Protocol)
 }
 
-// Connect tests the connections from clientPod to the port l.Dialled of serverPod, and adds them to the outcome o. It
-// tests each IP family that both Pods have. If the Pods have no family in common, it adds a failure.
+// Connect tests the connections from clientPod to serverPod, and adds the results to the outcome o. The argument l
+// describes the target, and l.Dialled is the port to test. Connect tests each IP family that both Pods have. If the
+// Pods have no family in common, it adds a failure.
 func (c *Dialler) Connect(o *facts.Outcome, clientPod, serverPod *model.Pod, l *facts.Line) {
 	before := o.Tried
 	for _, ip := range serverPod.Addresses {

@@ -41,7 +41,8 @@ type resolver struct {
 }
 
 // resolver returns the description of the cluster's DNS, and builds it on the first call. If the simulation has DNS
-// Pods but no DNS Service, that call also adds a Service, provided that all nodes behave alike (see nodesAreUniform).
+// Pods but no DNS Service, the first call also adds such a Service. It does so only if the cluster was built from
+// manifests, and no switch reproduces wrong flows or groups of a real node.
 func (c *Dialler) resolver() *resolver {
 	if c.dns != nil {
 		return c.dns
@@ -143,8 +144,8 @@ func (r *resolver) trusts(svc *corev1.Service) bool {
 	return slices.ContainsFunc(r.trusted, func(text string) bool { return hasResolverName(svc, text) })
 }
 
-// trustsOtherServers reports whether the agents trust the DNS answers of a server other than the cluster's DNS Service.
-// Pods may use that server instead.
+// trustsOtherServers reports whether Towtank is configured to trust the DNS answers of a server other than the
+// cluster's DNS Service. If so, Pods may be using that other server.
 func (r *resolver) trustsOtherServers() bool {
 	return slices.ContainsFunc(r.trusted, func(text string) bool { return !hasResolverName(r.service, text) })
 }
@@ -155,7 +156,9 @@ func otherResolverDoubt() *facts.Cause {
 			"simulated. Rules with domainNames count only the answers of the agents' resolvers")
 }
 
-// untrustedDoubt returns the reason why the agents may ignore the DNS answers that p receives, or nil.
+// untrustedDoubt returns a reason why egress rules with domain names may not work for Pod p, or nil. Such rules allow
+// only the addresses in answers from trusted DNS servers. The Pod may use a server that Towtank does not trust, or
+// policies may keep the Pod from reaching NodeLocal DNSCache.
 func (c *Dialler) untrustedDoubt(p *model.Pod) *facts.Cause {
 	const advice = "which is not in the agents' setting resolvers, so its answers allow nothing. Add it there, and " +
 		"add Towtank's ConfigMap to the input"
@@ -176,9 +179,8 @@ func (c *Dialler) untrustedDoubt(p *model.Pod) *facts.Cause {
 	return nil
 }
 
-// blockedCacheDoubt checks whether the input manifests have NodeLocal DNSCache, and policies keep Pod p from reaching
-// that cache. If so, the Pod's lookups may fail, and the result is a cause with the verdict Unknown. Otherwise the
-// result is nil.
+// blockedCacheDoubt returns a Cause with the verdict Unknown if the input manifests have NodeLocal DNSCache, and
+// policies keep Pod p from reaching that cache. The Pod's DNS lookups may then fail. Otherwise it returns nil.
 func (c *Dialler) blockedCacheDoubt(p *model.Pod) *facts.Cause {
 	cache := c.Plan.DNSCache
 	if !cache.IsValid() || c.Cluster.IsServiceAddress(cache) || p.Allows(cache, model.DNSPorts[0]) {

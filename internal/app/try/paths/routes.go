@@ -49,8 +49,8 @@ func (c *Dialler) addRouteLines() {
 	})
 }
 
-// notGranted returns a cause if the route backend b refers to a Service in another namespace without a known
-// ReferenceGrant. Otherwise it returns nil.
+// notGranted returns an explanation if the route backend b refers to a Service in another namespace, and no
+// ReferenceGrant is known to allow that. Otherwise it returns nil.
 func notGranted(b plan.Backend) *facts.Cause {
 	const text = "%s leads to Service %s/%s in another namespace (%s), and %s ReferenceGrant in %[2]s that allows it"
 	switch b.Grant {
@@ -118,9 +118,12 @@ func (c *Dialler) addWebhookLines() {
 	})
 }
 
-// addBackendLines groups the given backends by the route or webhook that refers to them, and adds one Line of results
-// for each such object to c.Facts. It skips routes of untested namespaces. It calls the function dial for each backend.
-// The merged results of an object's backends become the outcome of the given client.
+// addBackendLines tests routes or webhooks, as kind selects, and adds one result for each route or webhook to c.Facts.
+// The argument backends lists the Service ports to which these objects send requests. Routes are skipped if their
+// namespace is not tested.
+//
+// The function dial must test one backend. The outcomes of all backends of an object are merged, and recorded for the
+// client in the argument from.
 func (c *Dialler) addBackendLines(kind facts.TargetKind, backends []plan.Backend, from *model.Client,
 	dial func(plan.Backend) *facts.Outcome) {
 	var order []*facts.Line
@@ -163,9 +166,9 @@ func (c *Dialler) addBackendLines(kind facts.TargetKind, backends []plan.Backend
 	}
 }
 
-// addRouting records in l.Routings that a route or a webhook sends certain requests to the given destinations. The
-// argument requestMatches describes those requests, for example by host and path. A nil list means all requests, as for
-// a webhook.
+// addRouting records where a route or a webhook sends certain requests. It adds the backends in the argument to, as
+// entries of l.Routings; l holds the results for the route or webhook. The argument requestMatches describes the
+// requests, for example by host and path. If requestMatches is nil, the backends get all requests.
 func addRouting(l *facts.Line, requestMatches []plan.Match, to facts.Routing) {
 	if requestMatches == nil {
 		requestMatches = []plan.Match{{}}
@@ -181,10 +184,12 @@ func addRouting(l *facts.Line, requestMatches []plan.Match, to facts.Routing) {
 	}
 }
 
-// portOf returns the Service port that the backend b of a route or webhook refers to. An empty protocol matches any
-// protocol. If the input manifests lack the Service or the port, portOf returns a cause that says so. Both results are
-// nil if the reference is valid but there is no port to test, as for an ExternalName Service or the Service of the API
-// server.
+// portOf returns the Service port that the backend b of a route or webhook refers to. If the argument protocol is
+// empty, any protocol matches.
+//
+// If the input manifests lack the Service or the port, the first result is nil and the second explains the problem.
+// Both results are nil if the reference is valid but there is no port to test, as for an ExternalName Service or the
+// Service of the API server.
 func (c *Dialler) portOf(b plan.Backend, protocol corev1.Protocol) (*facts.ServicePort, *facts.Cause) {
 	id := "Service " + b.Namespace + "/" + b.Service
 	svc := c.Facts.ServiceAt[b.Namespace+"/"+b.Service]

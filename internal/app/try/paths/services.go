@@ -74,8 +74,9 @@ func (c *Dialler) dialServices() {
 	}
 }
 
-// addServiceLines tests each port of Service svc, and adds one Line of results for each port to c.Facts. If the Service
-// has no ClusterIP that the agents serve, as when it is headless, a single Line explains that instead.
+// addServiceLines tests each port of Service svc, and adds the results for each port to c.Facts. If the Service has no
+// ClusterIP that Towtank handles, as when it is headless, nothing is tested. The Service then gets a single result that
+// says why.
 func (c *Dialler) addServiceLines(svc *facts.Service) {
 	related := c.relatedObjects(svc)
 	why := c.withoutAddress(svc)
@@ -146,9 +147,9 @@ func (c *Dialler) withoutAddress(svc *facts.Service) *facts.Cause {
 	return c.withoutEndpoint(svc, &corev1.ServicePort{}, 0, "is headless, and has no endpoints")
 }
 
-// withoutEndpoint returns the cause for a port of Service svc that has no usable endpoint. The argument index is the
-// port's position in spec.ports. The argument problem is the phrase that follows the Service's name in the cause's
-// text, such as "has no ready endpoint".
+// withoutEndpoint returns the explanation for a port of Service svc that has no usable endpoint. The argument index is
+// the port's position in spec.ports. The argument problem, such as "has no ready endpoint", follows the Service's name
+// in the explanation's text.
 func (c *Dialler) withoutEndpoint(svc *facts.Service, port *corev1.ServicePort, index int,
 	problem string) *facts.Cause {
 	if c.Plan != nil && c.Plan.UnknownEndpoints[model.Key(svc)] != "" && !c.selectsAny(svc) {
@@ -173,8 +174,9 @@ func (c *Dialler) selectsAny(svc *facts.Service) bool {
 		func(s *discoveryv1.EndpointSlice) bool { return len(s.Endpoints) > 0 })
 }
 
-// mismatch explains why a port of svc has no endpoints although suitable Pods or endpoints exist: a port name or
-// protocol differs, or a workload has zero replicas. It returns "" if it finds no such reason.
+// mismatch looks for a mistake in the manifests that leaves the given port of Service svc without endpoints, and
+// returns a description of the mistake, or "". It recognises a port name or protocol that differs from that of the
+// endpoints, and a selected workload with zero replicas. The argument index is the port's position in spec.ports.
 func (c *Dialler) mismatch(svc *facts.Service, port *corev1.ServicePort, index int) string {
 	for _, s := range svc.Slices {
 		i := slices.IndexFunc(s.Endpoints, facts.IsUsable)
@@ -281,8 +283,8 @@ func familyOption(ip netip.Addr, targetAddrs []netip.Addr) string {
 	return map[bool]string{false: "v4", true: "v6"}[ip.Is6()]
 }
 
-// servicePortLine tests Service port sp from all clients inside and outside the cluster, and returns a Line with their
-// outcomes. It stores relatedIDs, the IDs of the objects that affect the Service, in Line.Related.
+// servicePortLine tests Service port sp from all clients inside and outside the cluster, and returns the results. The
+// argument relatedIDs lists the objects that affect the Service, and is stored in the result's field Related.
 func (c *Dialler) servicePortLine(sp *facts.ServicePort, relatedIDs []string) *facts.Line {
 	to := sp.Target(lang.AddrService)
 	port := policy.Port(uint16(sp.Port.Port), sp.Port.Protocol)
@@ -328,9 +330,9 @@ func (c *Dialler) servicePortLine(sp *facts.ServicePort, relatedIDs []string) *f
 	return l
 }
 
-// dialService simulates a connection to Service port sp that the given node load-balances. The outcome covers all
-// endpoints that the node can choose. The given attempt is a template: it has the client, the flow and the probe, but
-// no result yet.
+// dialService simulates a connection to Service port sp, and returns the merged outcome for all endpoints that the
+// connection can reach. The argument node names the node that picks the endpoint. Attempt a describes the connection to
+// make, and must not have a result yet.
 func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *facts.Outcome {
 	if sp.Foreign != nil && sp.Within == 0 && !c.Facts.HasPolicies {
 		return facts.Only(sp.Foreign)
@@ -373,9 +375,10 @@ func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *fa
 	return o
 }
 
-// isAnswered reports whether a process behind Service port sp has answered the simulated connection b. Simulated nodes
-// listen on a port of their own for use in scenarios. In a cluster that was built from manifests, an answer from a node
-// therefore counts only if a hostNetwork Pod declares the port.
+// isAnswered reports whether a process behind Service port sp has answered the simulated connection b.
+//
+// Simulated nodes listen on a test port that real nodes do not have. In a cluster that was built from manifests, an
+// answer from a node's address therefore counts only if a hostNetwork Pod declares the port.
 func (c *Dialler) isAnswered(sp *facts.ServicePort, b sim.Branch) bool {
 	if b.Verdict != sim.OK {
 		return false
@@ -384,12 +387,12 @@ func (c *Dialler) isAnswered(sp *facts.ServicePort, b sim.Branch) bool {
 		c.Cluster.OnHost[model.HostPort{At: b.At, Protocol: sp.Port.Protocol}]
 }
 
-// branchCause explains the result of a simulated connection to Service port sp through the given node. The caller must
-// have ruled out that a policy dropped the connection. The cause is nil if the connection works. The second result is
-// the scenario probe that best repeats the result.
+// branchCause returns the reason why the simulated connection a to Service port sp failed or is uncertain. The reason
+// is nil if the connection works. The caller must have ruled out that a policy dropped the connection. The result probe
+// is the scenario step that best reproduces what happened.
 //
-// The argument hasOtherBranches is true if the same connection can also take other paths, for example to other
-// endpoints.
+// The argument node names the node that picked the endpoint. The argument hasOtherBranches is true if the same
+// connection can also take other paths, for example to other endpoints.
 func (c *Dialler) branchCause(sp *facts.ServicePort, a attempt, node string,
 	hasOtherBranches bool) (why *facts.Cause, probe lang.Probe) {
 	f := a.flow
@@ -442,8 +445,9 @@ func (c *Dialler) branchCause(sp *facts.ServicePort, a attempt, node string,
 	return why, probe
 }
 
-// closedPortCause returns the cause for a connection that Service port sp forwards to a port of Pod p on which no
-// process listens. The cause's text tells the user which field to change.
+// closedPortCause returns the explanation for a connection that Service port sp forwards to the given port of Pod p, on
+// which no process listens. The text tells the user which field to change. The argument isEndpoint is true if the Pod's
+// address and port are an endpoint of sp itself.
 func (c *Dialler) closedPortCause(sp *facts.ServicePort, p *model.Pod, port uint16, isEndpoint bool) *facts.Cause {
 	return &facts.Cause{Verdict: facts.Unreached, Key: fmt.Sprint(sp.ID, sp.Index, " closed at ", p.Of.ID),
 		Subject: p.Key,
@@ -481,8 +485,8 @@ func (c *Dialler) closedPortCause(sp *facts.ServicePort, p *model.Pod, port uint
 		}}
 }
 
-// causeIfAllowed returns the reason why the endpoint d would not answer even if policies allowed the connection, or
-// nil.
+// causeIfAllowed returns the reason why a connection to the endpoint d of Service port sp would not succeed even if
+// policies allowed it. For example, no process may listen on the port. It returns nil if there is no such reason.
 func (c *Dialler) causeIfAllowed(sp *facts.ServicePort, d model.Destination) *facts.Cause {
 	switch p := d.Pod; {
 	case p == nil:

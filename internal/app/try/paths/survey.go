@@ -78,8 +78,10 @@ func Survey(clusters ...*Dialler) error {
 	return nil
 }
 
-// startAssumedPods adds the Pods that are needed to test the policies, but that the input manifests do not contain.
-// Every cluster gets the same Pods. A cluster with a file of expectations also gets one Pod for each workload without
+// startAssumedPods adds Pods to the simulations that are needed to test the policies, but that the input manifests do
+// not contain. Every cluster gets the same Pods.
+//
+// If the user has stated expected results for a cluster, that cluster also gets one Pod for each workload that has no
 // Pods, such as a Deployment with zero replicas.
 func startAssumedPods(clusters []*Dialler, scope *surveyScope) {
 	pods, skipped := model.FindAssumedPods(modelsOf(clusters), clusters[0].Expect != nil)
@@ -94,10 +96,11 @@ func startAssumedPods(clusters []*Dialler, scope *surveyScope) {
 	}
 }
 
-// collectRules returns the rules that determine which networks, names and ports must be tested, indexed by
-// policy.Direction. Besides the policy rules of all clusters, it returns rules that stand for the file of expectations,
-// the destinations of Egresses, and loadBalancerSourceRanges. It also records in the given scope the ports and networks
-// to test for each target.
+// collectRules returns the ingress and egress rules whose networks, domain names and ports must be tested. The result
+// is indexed by policy.Direction. It has the policy rules of all clusters. It also has dummy rules for the user's
+// expectations, for the destinations of Egress objects, and for loadBalancerSourceRanges.
+//
+// collectRules also records in the argument scope which ports and client networks to test for each target.
 func collectRules(clusters []*Dialler, scope *surveyScope) [2][]*policy.Rule {
 	rules := clusters[0].Expect.Rules()
 	for _, c := range clusters {
@@ -139,8 +142,9 @@ type surveyScope struct {
 	absent    model.AbsentPods
 }
 
-// extendScope records in the given scope which ports and client networks must be tested for each workload of the
-// Dialler's cluster. They come from policy rules, from the Pods' declared ports, and from the file of expectations.
+// extendScope records in the argument scope which ports and client CIDRs must be tested for each workload of c.Cluster.
+// The CIDRs come from ingress rules. The ports come from policy rules, from the Pods' container ports, and from the
+// user's expectations.
 func (c *Dialler) extendScope(scope *surveyScope) {
 	scope.singlePods = scope.singlePods || c.Cluster.SinglePods
 	for _, w := range c.Cluster.Workloads {
@@ -246,8 +250,9 @@ func (c *Dialler) findFacts() {
 	c.noteOnlyIPv4()
 }
 
-// pairBarePods makes two compared clusters group their Pods without an owner into the same workloads. Such Pods are
-// grouped by their labels, so each cluster is given the labels that these Pods have in the other cluster.
+// pairBarePods makes the clusters a and b, which are being compared, group their Pods without an owner into the same
+// workloads. Such Pods are normally grouped by their labels, which may differ between the clusters. After this call,
+// Pods form one workload only if their labels are equal in cluster a, and also equal in cluster b.
 func pairBarePods(a, b *Dialler) {
 	labelsOf := func(c *Dialler) map[string]labels.Set {
 		out := map[string]labels.Set{}
@@ -265,8 +270,9 @@ func pairBarePods(a, b *Dialler) {
 	}
 }
 
-// findNeeds fills in c.Facts.Needs with the Services and hosts that containers are configured to connect to. Where the
-// port is unambiguous, it also adds the client to Line.Needing in the results for that port.
+// findNeeds fills in c.Facts.Needs with the Services and hosts that containers are configured to connect to. If the
+// configuration gives a port, or only one port of the Service is possible, findNeeds also marks the workload as needing
+// that port (see facts.Line.Needing).
 func (c *Dialler) findNeeds() {
 	if c.Plan == nil {
 		return
