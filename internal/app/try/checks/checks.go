@@ -59,9 +59,11 @@ var checksByID = sync.OnceValue(func() map[string]*Check {
 // Of returns the check that a finding belongs to.
 func Of(f finding.Finding) *Check { return checksByID()[f.Check] }
 
-// IsListed reports whether the finding f is printed in the Warnings or Notes section of a result. This is true if its
-// check has no SARIF rule of its own, or if f is an error that a towtank/ignore annotation has turned into a note.
-// Other findings, such as lost connections, have their own place in the output.
+// IsListed reports whether the finding f belongs in the general Warnings or Notes section of the output. Findings such
+// as lost connections do not, because they have a section of their own.
+//
+// The result is true in two cases: the check of f has an empty Check.Rule (its rule ID in SARIF output), or f is an
+// error that the user has accepted with a towtank/ignore annotation.
 func IsListed(f finding.Finding) bool {
 	return Of(f).Rule == "" || (Of(f).Acceptable && f.Level == finding.Note)
 }
@@ -156,11 +158,15 @@ func Run(newInput, oldInput Input, o Options) []finding.Finding {
 	return out
 }
 
-// findings runs the checks on this version of the manifests. It returns their findings and those of other packages,
-// with the level, file and line filled in. oldPlan describes the previous version, and may be nil.
+// findings runs the checks on the manifests in the receiver. It returns the findings of the checks and the findings
+// that other packages have reported, with the level, file and line filled in. oldPlan describes the previous version of
+// the manifests, and may be nil.
 //
-// If the user has turned off a check, its warnings and notes are dropped. Two kinds of findings become notes instead,
-// so that they stay visible: an error that its object accepts, and a finding about a change that was not checked.
+// The user can turn off a check with o.Disabled or with a towtank/ignore annotation. Its warnings and notes are then
+// dropped. Two kinds of findings become notes instead, so that they stay visible:
+//
+//   - an error of a check with Check.Acceptable set, other than a lost connection;
+//   - a finding which says that Towtank could not evaluate a change (Finding.NotChecked).
 func (in Input) findings(o Options, oldPlan *plan.Plan) (out []finding.Finding) {
 	p := &Pass{Facts: in.Facts, earlier: oldPlan}
 	var ignored map[string][]string

@@ -52,9 +52,9 @@ var configuredBlocked = &Check{
 	},
 }
 
-// reportBlockedHosts reports each outside host that a workload is configured to dial, if policies block the host's port
-// for every outside address. It skips the hosts in p.Needs: these were tested by their domain names, and the caller
-// checks the results.
+// reportBlockedHosts adds a finding for each host outside the cluster that a workload is configured to connect to, if
+// egress policies block the host's port for every outside address. It skips the hosts in p.Needs, because connections
+// to their domain names were tested, and the caller checks those results.
 func reportBlockedHosts(p *Pass) {
 	if p.Plan == nil || len(p.Plan.Hosts) == 0 || len(p.Regions) == 0 {
 		return
@@ -86,9 +86,9 @@ func reportBlockedHosts(p *Pass) {
 	}
 }
 
-// policiesBlockingAbsentPods returns the IDs of the ingress policies that would block the given client Pod from the
-// Pods behind svc. It is for a Service whose Pods are not in the manifests. It assumes that these Pods have the labels
-// of the Service's selector, and possibly any others. It returns nil if some policy may admit the client.
+// policiesBlockingAbsentPods returns the IDs of the ingress policies that would block connections from the Pod "from"
+// to the Service svc, whose Pods are not in the manifests. It assumes that the missing Pods have the labels of the
+// Service's selector, and possibly other labels. It returns nil if some policy may allow the connections.
 func policiesBlockingAbsentPods(p *Pass, from *model.Pod, svc *facts.Service) (ids []string) {
 	if from.View == nil || len(p.Plan.Foreign) > 0 || len(svc.Spec.Selector) == 0 {
 		return nil

@@ -55,8 +55,9 @@ func reportFailures(p *Pass, lines []*facts.Line, generalCauses []*facts.Cause) 
 	}
 }
 
-// hasRequiredClient reports whether the group g has a client whose connections to the target port l must work. Such a
-// client is a tested workload of the manifests, or a client outside the cluster that needs no route to Pod IPs.
+// hasRequiredClient reports whether g.Clients includes a client whose connections to the target port l must work. Two
+// kinds of client qualify: a tested workload of the manifests, and a client that is not a Pod and needs no route to Pod
+// IPs to use l (see facts.Line.IsEntryFor).
 func hasRequiredClient(p *Pass, l *facts.Line, g facts.Group) bool {
 	for i := range g.Clients.All() {
 		if from := p.Clients[i]; from.Kind == model.FromWorkload || l.IsEntryFor(from) {

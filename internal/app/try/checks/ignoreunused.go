@@ -14,12 +14,12 @@ var ignoreUnused = &Check{
 	Remedy: "Correct the ID, or remove it from the annotation.",
 }
 
-// reportUnusedIgnores reports the entries of towtank/ignore annotations that are invalid or match no finding. The
-// caller must have run all checks first. A check whose findings come from another package is never reported as unused,
-// because those findings depend on the command's options.
+// reportUnusedIgnores adds a finding for each check ID in a towtank/ignore annotation that is invalid or suppresses no
+// finding. The caller must have run all checks first. An ID never counts as unused if its findings come from another
+// package, because those findings depend on the command's options.
 //
-// idsByObject has the check IDs in the annotation of each object. withoutErrors is set if the checks with the level
-// Error did not run.
+// idsByObject maps the ID of each object to the check IDs in its annotation. withoutErrors is true if the checks with
+// the level Error did not run.
 func (p *Pass) reportUnusedIgnores(idsByObject map[string][]string, withoutErrors bool) {
 	used := map[[2]string]bool{}
 	for _, f := range p.findings {

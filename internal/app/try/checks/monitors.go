@@ -73,9 +73,9 @@ func (p *Pass) monitors() []plan.Monitor {
 	})
 }
 
-// monitorTargets returns the IDs of the Services or workloads that the ServiceMonitor or PodMonitor m selects. The
-// second result has an entry for each port of these targets that the monitor names. The entry lists the endpoints of
-// that port.
+// monitorTargets finds what the Prometheus ServiceMonitor or PodMonitor m scrapes. The result "targets" has the IDs of
+// the selected Services or workloads. The result "ports" has one list of endpoints for each Service port or Pod port
+// that m names.
 func (p *Pass) monitorTargets(m plan.Monitor) (targets []string, ports [][]model.Destination) {
 	for _, name := range lists.SortedKeys(p.ServiceAt) {
 		if svc := p.ServiceAt[name]; m.Selects(kube.KindService, svc.Namespace, svc.Labels) {

@@ -24,8 +24,9 @@ type Pass struct {
 	policyMistakes *[]netpol.Mistake
 }
 
-// Report adds a finding of the current check about a field of an object. The text is formatted as by fmt.Sprintf. The
-// key distinguishes findings about the same field.
+// Report adds a finding for the check that is running. The parameter "object" is the ID of the Kubernetes object that
+// has the problem, and "field" is the path of the field in that object. The parameter "key" distinguishes findings
+// about the same field. The message is formatted as by fmt.Sprintf.
 func (p *Pass) Report(object, field, key, format string, a ...any) {
 	p.findings = append(p.findings, finding.Finding{
 		Check:  p.check.ID,
@@ -36,9 +37,11 @@ func (p *Pass) Report(object, field, key, format string, a ...any) {
 	})
 }
 
-// ReportFor adds a finding of the current check about a problem that affects the workload w. objectID identifies the
-// object that causes the problem, and may be "". Run later merges the findings that differ only in their workload. The
-// merged text is the prefix, the list of workloads, and the suffix.
+// ReportFor adds a finding, for the check that is running, about a problem that affects the workload w. objectID
+// identifies the object that causes the problem, and may be "".
+//
+// The function Run later merges findings that differ only in their workload. The final message is the argument prefix,
+// then the list of affected workloads, then the argument suffix.
 func (p *Pass) ReportFor(w *model.Workload, objectID, prefix, suffix string) {
 	p.findings = append(p.findings, finding.Finding{
 		Check:   p.check.ID,
@@ -60,7 +63,8 @@ func (p *Pass) Tested() (out []*model.Workload) {
 }
 
 // reportMistakes adds a finding for each mistake of the given kind that package netpol finds in the network policies.
-// It skips selectors that match nothing only because an operator creates their Pods.
+// It does not report a selector that matches no Pod if the selector appears to be for Pods that a Kubernetes operator
+// will create.
 func (p *Pass) reportMistakes(kind netpol.MistakeKind) {
 	if p.Policies == nil {
 		return

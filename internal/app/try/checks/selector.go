@@ -23,9 +23,10 @@ var selectorMatchesNothing = &Check{
 	Run: func(p *Pass) { p.reportMistakes(netpol.MatchesNothing) },
 }
 
-// selectsAbsentNamespace reports whether a policy peer that matches no Pod probably refers to a namespace that is
-// deployed separately. The mistake m describes the peer. The result is false if the peer's selectors seem meant for a
-// namespace or a Pod in the manifests, for example through a misspelled name.
+// selectsAbsentNamespace reports whether a policy probably refers to a namespace that is deployed separately from the
+// manifests. m describes a peer (an entry of "from" or "to") of that policy which matches no Pod. The result is false
+// if the peer's selectors seem meant for a namespace or a Pod in the manifests, for example because a name is
+// misspelled.
 func (p *Pass) selectsAbsentNamespace(m netpol.Mistake) bool {
 	if m.Namespaces == nil || p.Plan == nil {
 		return false

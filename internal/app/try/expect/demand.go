@@ -13,13 +13,14 @@ import (
 // decides which connections are required.
 
 // CanFailAt reports whether the connections to the target port l can violate the expectation e. The caller must have
-// checked that e matches l. The result is always true unless e is an "allow", which does not require every port that it
-// matches:
+// checked that e matches l. The result is true for every verb but "allow". An "allow" need not hold at every port that
+// it matches:
 //
-//   - An "allow" without a port does not require ports that are marked as optional (l.Optional). The exception is an
-//     "allow" with the exact name of a workload that declares no ports.
-//   - An "allow" with a port range requires the whole range, but only at the workloads that use some port in the range.
-//   - An "allow" does not require the workloads and outside networks that requiresWorkload and requiresRegion exclude.
+//   - An "allow" without a port skips the ports that have l.Optional set, unless it has the exact name of a workload
+//     that declares no ports.
+//   - An "allow" with a port range applies to the whole range, but only at workloads that use some port in the range.
+//   - An "allow" skips a workload if requiresWorkload returns false for it, and an outside network if requiresRegion
+//     does.
 func (e *Expectation) CanFailAt(f *facts.Facts, l *facts.Line) bool {
 	w := l.Workload
 	if e.Verb != Allow {
@@ -63,25 +64,26 @@ func (e *Expectation) Requires(f *facts.Facts, from *model.Client, l *facts.Line
 	return e.From.requiresWorkload(from.Workload)
 }
 
-// requiresWorkload reports whether an "allow" expectation demands that the connections of workload w work. The pattern
-// p is the client or target of that expectation. The caller must have checked that p matches w.
+// requiresWorkload reports whether an "allow" expectation fails if the connections of workload w do not work. The
+// pattern p is the client or target of that expectation. The caller must have checked that p matches w.
 //
-// The result is true if the manifests contain Pods of w, or if p is the exact name of w. If p matches the name of w
-// with a wildcard, the result is true except in these cases:
+// The result is true if the manifests contain Pods of w, or if p is the exact name of w. It is also true if p matches
+// the name of w with a wildcard, except in these cases:
 //
-//   - w only represents a class of Pods that the manifests lack (IsAbsent).
+//   - w is only a placeholder for Pods that the manifests lack, and is not simulated (IsAbsent).
 //   - w has no replicas (IsIdle), and Towtank 0.3.0 or earlier wrote the expectations file.
 func (p Pattern) requiresWorkload(w *model.Workload) bool {
 	return w.Assumed == nil || p.Name == w.Name ||
 		(p.MatchesWorkloadName(w) && !w.IsAbsent() && !(w.IsIdle() && p.sampled))
 }
 
-// requiresRegion reports whether an "allow" expectation with the client or target p demands that the connections of the
-// outside network r work. r may be nil. The result is false only if all of these conditions hold:
+// requiresRegion reports whether an "allow" expectation fails if connections to or from the outside network r do not
+// work. The pattern p is the client or target of that expectation. r may be nil. The result is true unless all of these
+// conditions hold:
 //
 //   - Towtank 0.3.0 or earlier wrote the expectations file.
-//   - The simulator uses the address of r for something else, so those versions could not test r.
-//   - p is not exactly the network of r.
+//   - The simulator uses r.Addr for something else, so those versions could not test r.
+//   - p does not name exactly the CIDR of r.
 func (p Pattern) requiresRegion(r *model.Region) bool {
 	return r == nil || !r.IsTaken || !p.sampled || p.Network == r.Network
 }

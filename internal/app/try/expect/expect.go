@@ -23,11 +23,13 @@ import (
 	"towtank/sim/dns"
 )
 
-// Expectations say which connections must work and which must not. Each line of their file is
+// Expectations is a parsed expectations file, in which the user states which connections must work and which must not.
+// Each line of the file has this form:
 //
 //	allow|deny|partial|keep|ignore CLIENT, … -> TARGET[:PORT], … [as SOURCE, …]
 //
-// and the first line that matches a connection decides. docs/reference/gate.md describes the names.
+// Only the first line that matches a connection applies to it. docs/reference/gate.md describes the verbs, and how to
+// name clients, targets and sources.
 type Expectations struct {
 	File  string
 	Lines []*Expectation

@@ -24,16 +24,19 @@ func (p Pattern) MatchesName(name string) bool {
 	return matches
 }
 
-// MatchesWorkload reports whether the pattern p matches the workload w, by its name or by its namespace. A pattern such
-// as "shop/*" also matches Pods that the manifests do not contain, but that are assumed to exist in that namespace. If
-// Towtank 0.3.0 or earlier wrote the expectations file, the match by namespace also requires w.IsAbsent.
+// MatchesWorkload reports whether the pattern p matches the workload w, by its name or by its namespace. The match by
+// namespace is for Pods that the manifests do not contain: "shop/*" matches them if Towtank assumes that they exist in
+// the namespace shop.
+//
+// If Towtank 0.3.0 or earlier wrote the expectations file, the match by namespace applies only to placeholders that are
+// not simulated (w.IsAbsent).
 func (p Pattern) MatchesWorkload(w *model.Workload) bool {
 	return p.MatchesWorkloadName(w) || ((w.IsAbsent() || !p.sampled) && p.coversNamespace(w.WildcardNamespace()))
 }
 
 // MatchesWorkloadName reports whether the pattern p matches the name of the workload w. The pattern "*" matches every
-// workload, and "dns" matches the cluster's DNS server. Unlike MatchesWorkload, it does not look at the namespace in
-// which a Pod is assumed to exist.
+// workload, and "dns" matches the cluster's DNS server. Unlike MatchesWorkload, it never matches w by its namespace
+// alone.
 func (p Pattern) MatchesWorkloadName(w *model.Workload) bool {
 	if p.Name == model.DNSID {
 		return w.IsDNS() && !w.IsAbsent() && !w.IsIdle()
@@ -66,8 +69,8 @@ func (p Pattern) MatchesService(svc *corev1.Service) bool {
 	return strings.HasPrefix(p.Name, model.ServicePrefix) && p.MatchesName(model.ServicePrefix+model.Key(svc))
 }
 
-// HasPort reports whether the port range of the pattern p contains the first port of the given range, with the same
-// protocol. A pattern without a port matches every range.
+// HasPort reports whether the pattern p covers port.First, the lowest port of the given range, with port.Protocol. The
+// rest of the range is not checked. The result is always true if p has no port.
 func (p Pattern) HasPort(port policy.PortRange) bool {
 	return p.Port.Protocol == "" || (port.Protocol != "" && p.Port.Has(port.First, port.Protocol))
 }
@@ -119,9 +122,11 @@ func (e *Expectation) MatchesLine(l *facts.Line) bool {
 	return slices.ContainsFunc(l.Parts(), e.MatchesPart)
 }
 
-// Rules converts the outside networks, domain names and ports in the expectations to policy rules, so that these
-// addresses and ports get tested. The result is indexed by policy.Direction: networks that are clients become ingress
-// rules, and outside targets become egress rules. The receiver may be nil.
+// Rules returns policy rules that mention the outside networks, domain names and ports in the expectations. Towtank
+// chooses the addresses and ports to test from policy rules, so these rules get them tested.
+//
+// The result is indexed by policy.Direction. A network that is the client of an expectation becomes an ingress rule,
+// and a target outside the cluster becomes an egress rule. x may be nil.
 func (x *Expectations) Rules() (out [2][]*policy.Rule) {
 	if x == nil {
 		return out
@@ -159,8 +164,8 @@ func (x *Expectations) PortsTo(w *model.Workload) (out []policy.PortRange) {
 	return out
 }
 
-// NetworksTo returns the networks that are the client in an expectation for the target port l. It omits 0.0.0.0/0 and
-// ::/0. x may be nil.
+// NetworksTo returns the client CIDRs of the expectations whose target matches the port l. For example, it returns
+// 10.0.0.0/8 for "allow 10.0.0.0/8 -> shop/web". It omits 0.0.0.0/0 and ::/0. x may be nil.
 func (x *Expectations) NetworksTo(l *facts.Line) (out []netip.Prefix) {
 	if x != nil {
 		for _, e := range x.Lines {
@@ -183,12 +188,12 @@ func Matching(all []*Expectation, l facts.Part) (out []*Expectation) {
 	return out
 }
 
-// Shadows reports whether the expectation e is an "allow" that completely overrides laterLine, a later "deny" for a
-// domain name. It returns false if e is only a narrower exception to the "deny". It compares only the targets, and not
-// the clients.
+// Shadows reports whether e is an "allow" that makes laterLine useless, where laterLine is a "deny" for a domain name
+// further down in the file. The result is false if e allows only a part of what laterLine denies. Shadows compares only
+// the targets, and not the clients.
 //
-// The caller must have checked that both expectations match the same tested domain name. An "allow" for a network then
-// always shadows the "deny", because the network contains the name's simulated address.
+// The caller must have checked that both expectations match the same tested domain name. An "allow" for a CIDR then
+// always counts as shadowing, because the CIDR contains the address that the name has in the simulation.
 func (e *Expectation) Shadows(laterLine *Expectation) bool {
 	if e.Verb != Allow || laterLine.Verb != Deny || laterLine.To.Domain == "" {
 		return false
@@ -199,13 +204,14 @@ func (e *Expectation) Shadows(laterLine *Expectation) bool {
 	return e.To.coversDomain(laterLine.To.Domain) || e.To.Network.IsValid()
 }
 
-// LossAcceptor returns a function that reports whether the expectations accept that a client loses access to one port
-// of a target. The function takes the client and its outcome after the change.
+// LossAcceptor returns a function that reports whether the expectations permit a client to lose access to one port of a
+// target. The function takes the client, and the outcome of its connections after a change to the manifests.
 //
-// oldLine and newLine hold the results for the port before and after the change. Expectations that match either of them
-// count, because the name of a workload no longer matches a Service that has lost the workload's Pods.
+// oldLine and newLine hold the results for that port before and after the change. An expectation counts if it matches
+// either one. Both are needed because a workload's name matches a Service only while the workload's Pods are behind
+// that Service.
 //
-// newLine may be nil. LossAcceptor returns nil if the receiver or oldLine is nil.
+// newLine may be nil. LossAcceptor returns nil if x or oldLine is nil.
 func (x *Expectations) LossAcceptor(oldLine, newLine *facts.Line) func(*model.Client, *facts.Outcome) bool {
 	if x == nil || oldLine == nil {
 		return nil
@@ -233,11 +239,12 @@ func (x *Expectations) LossAcceptor(oldLine, newLine *facts.Line) func(*model.Cl
 	}
 }
 
-// IsMetBy reports whether the outcome o satisfies the verb of the expectation e, and its "as" clause if it has one.
+// IsMetBy reports whether connections with the outcome o satisfy the expectation e. They must satisfy its verb, such as
+// "allow". If e has an "as" clause, they must also use only the source addresses that the clause lists.
 //
 // The outcome for a domain name may be uncertain because the name's real address is unknown. IsMetBy ignores this
-// uncertainty if the target of e is a network, "outside" or "*". Package gate checks separately whether a domain name
-// opens a denied network.
+// uncertainty if the target of e is a CIDR, "outside" or "*". Package gate checks separately whether clients can reach
+// a denied CIDR through an allowed domain name.
 func (e *Expectation) IsMetBy(o *facts.Outcome) bool {
 	if e.To.OutsideNetworks() != nil {
 		o = o.AsSimulated()
@@ -245,9 +252,11 @@ func (e *Expectation) IsMetBy(o *facts.Outcome) bool {
 	return e.Verb.IsMetBy(o) && e.HasSources(o)
 }
 
-// IsMetAt is like IsMetBy, but considers only the connections of the outcome o that arrive at backend b. If b is nil,
-// it considers all connections. A "partial" expectation is also met if the whole outcome meets it, because a load
-// balancer can block a connection before a backend is chosen.
+// IsMetAt reports whether the expectation e is satisfied by those connections in the outcome o that arrive at the
+// backend b of a Service or route. If b is nil, it considers all connections, as IsMetBy does.
+//
+// An expectation with the verb "partial" is also satisfied if o as a whole satisfies it, because a load balancer can
+// block a connection before a backend is chosen.
 func (e *Expectation) IsMetAt(o *facts.Outcome, b *facts.Backend) bool {
 	return e.IsMetBy(o.At(b)) || (e.Verb == Partial && e.IsMetBy(o))
 }
@@ -260,9 +269,9 @@ func (e *Expectation) HasSources(o *facts.Outcome) bool {
 	})
 }
 
-// IsBehind reports whether the pattern p matches a domain name or a Service to which an ExternalName Service points,
-// directly or indirectly. The chain lists that ExternalName Service, followed by the further ExternalName Services
-// through which it resolves.
+// IsBehind reports whether the pattern p matches a domain name or a Service that the ExternalName Service chain[0]
+// resolves to, directly or indirectly. Each further entry of chain is the ExternalName Service that the previous entry
+// points to.
 func (p Pattern) IsBehind(chain names.AliasChain) bool {
 	if p.Domain != "" {
 		return slices.ContainsFunc(chain,
@@ -289,8 +298,8 @@ func (p Pattern) OutsideNetworks() []netip.Prefix {
 	return nil
 }
 
-// IsWithin reports whether the given pattern covers both the domain name and the whole port range of the pattern p. The
-// caller must ensure that p is a pattern for a domain name.
+// IsWithin reports whether the pattern "other" covers both the domain name and the whole port range of p. The pattern p
+// must have a domain name.
 func (p Pattern) IsWithin(other Pattern) bool {
 	return other.coversDomain(p.Domain) && other.HasPort(p.Port) &&
 		other.HasPort(policy.Port(p.Port.Last, p.Port.Protocol))
@@ -303,8 +312,9 @@ func (p Pattern) coversDomain(entry string) bool {
 		(p.Domain != "" && policy.DomainMatches(p.Domain, names.HostFor(entry)))
 }
 
-// DeniesName reports whether the target of some "deny" expectation is a domain name that matches d. If d is the name of
-// an ExternalName Service, a "deny" for that Service also counts. The receiver may be nil.
+// DeniesName reports whether some "deny" expectation names the domain d as its target. The target must be a domain name
+// that matches d.Host or, if d is the name of an ExternalName Service, a pattern that matches that Service. x may be
+// nil.
 func (x *Expectations) DeniesName(d *names.Domain) bool {
 	return slices.ContainsFunc(cmp.Or(x, &Expectations{}).Lines, func(e *Expectation) bool {
 		isName := e.To.Domain != "" && policy.DomainMatches(e.To.Domain, d.Host)
@@ -312,9 +322,9 @@ func (x *Expectations) DeniesName(d *names.Domain) bool {
 	})
 }
 
-// DeniedTo filters the given namespaces. It keeps a namespace if an expectation such as "deny shop/* -> …" forbids all
-// its Pods to reach the target port l. A namespace appears once for each such expectation. The result is nil if the
-// receiver is nil, or if Towtank 0.3.0 or earlier wrote the expectations file.
+// DeniedTo returns those of the given namespaces for which an expectation such as "deny shop/* -> …" matches the target
+// port l. A namespace appears once for each such expectation. The result is nil if x is nil, or if Towtank 0.3.0 or
+// earlier wrote the expectations file.
 func (x *Expectations) DeniedTo(l *facts.Line, namespaces []string) (out []string) {
 	for _, e := range cmp.Or(x, &Expectations{}).Lines {
 		if e.Verb == Deny && !x.Sampled && strings.HasSuffix(e.From.Name, "/"+model.Anything) && e.MatchesLine(l) {

@@ -62,7 +62,7 @@ type Need struct {
 	Lines []*Line
 }
 
-// Lookups describes DNS problems of the workloads whose egress rules have domain names.
+// Lookups lists the DNS problems that can affect workloads whose egress rules have domain names.
 type Lookups struct {
 	// Untrusted has, for each workload, the reason why the agents may ignore the DNS answers that it receives, or nil.
 	Untrusted map[*model.Workload]*Cause
@@ -173,8 +173,8 @@ type Group struct {
 	*Outcome
 }
 
-// Add records the outcome o for the connections from client c to the Line's target. It does nothing if o is nil or
-// counts no connections.
+// Add records o as the outcome of the connections from client c to the target port that l describes. It does nothing if
+// o is nil or if o.Tried is 0.
 func (l *Line) Add(c *model.Client, o *Outcome) {
 	if o == nil || o.Tried == 0 {
 		return
@@ -231,27 +231,29 @@ func (f *Facts) OutcomesByClient(l *Line, buffer []*Outcome) []*Outcome {
 	return buffer
 }
 
-// IsTested reports whether the Line's target is a Service, or a workload of the input manifests in a tested namespace.
-// It is false for all other targets, such as routes, outside addresses, and Pods that are only assumed to exist.
+// IsTested reports whether the target of l is one of the main subjects of the test: a Service, or a workload that is in
+// the manifests and in a tested namespace. It is false for all other targets, such as routes, outside addresses, and
+// Pods that Towtank has added to the simulation itself.
 func (l *Line) IsTested() bool {
 	return l.Kind == ToService || (l.Kind == ToPods && l.Workload.Rank() == 0)
 }
 
-// IsElsewhere reports whether the Line's target is a workload outside the namespace to which the test is limited.
+// IsElsewhere reports whether the test is limited to one namespace, and the target of l is a workload in another
+// namespace.
 func (l *Line) IsElsewhere() bool { return l.Workload != nil && l.Workload.Elsewhere }
 
-// IsEntryFor reports whether client c is a non-Pod client that can use the Line's target without a route to Pod IPs. It
-// is true for these clients:
+// IsEntryFor reports whether the target of l counts as a way into the cluster for client c. Such a client is not a Pod,
+// and needs no route to Pod IPs. The result is true if c is one of these:
 //   - the API server;
-//   - the client that represents arbitrary outside hosts;
-//   - an outside network that a rule names, if the target is a Service.
+//   - the client that represents arbitrary hosts outside the cluster;
+//   - an outside network that a policy rule names, but only if the target is a Service.
 func (l *Line) IsEntryFor(c *model.Client) bool {
 	return c.Kind == model.FromOutside || c.Kind == model.FromAPIServer ||
 		(c.Kind == model.FromNetwork && l.Kind == ToService)
 }
 
-// Self returns the Line's target workload in its role as a client. It returns nil if the target is not a workload, or
-// if that workload is not a client.
+// Self returns the Client that represents the target workload of l, so that callers can recognise connections from a
+// workload to itself. It returns nil if the target is not a workload, or if none of its Pods can open connections.
 func (l *Line) Self() *model.Client {
 	if l.Workload == nil {
 		return nil
@@ -273,8 +275,8 @@ type Part struct {
 	Backend *Backend
 }
 
-// Parts splits the Line into one Part for each backend of its Service, route or webhook. If the Line has no backends,
-// Parts returns a single Part for the whole Line.
+// Parts returns one Part for each backend (a port of a workload) of the Service, route or webhook that is the target of
+// l. If the target has no backends, Parts returns a single Part with a nil Backend.
 func (l *Line) Parts() (out []Part) {
 	for i := range l.Backends {
 		out = append(out, Part{l, &l.Backends[i]})

@@ -42,11 +42,12 @@ type ClientGroup struct {
 // whole namespace or cluster. A larger set is shortened to a phrase such as "every workload in shop".
 const maxListedWorkloads = 2
 
-// GroupOf summarises a set of client indexes for output. Where the set covers all workloads, or all workloads of a
-// namespace, the result says so instead of listing more than maxListedWorkloads of them.
+// GroupOf returns a compact description of the given clients, which are indexes into c.Clients. If they include all
+// workloads of the manifests or of a namespace, the result says so instead of listing them. It does that only if there
+// are more than maxListedWorkloads of them.
 //
-// The argument target is the workload that the clients connect to, and may be nil. The set counts as complete even if
-// it lacks that workload.
+// The argument "target" is the workload that the clients connect to, and may be nil. "All workloads" applies even if
+// that one workload is missing from the clients.
 func (c *Facts) GroupOf(clients bitset.Set, target *model.Client) (out ClientGroup) {
 	with := clients
 	if target != nil {
@@ -68,8 +69,9 @@ func (c *Facts) GroupOf(clients bitset.Set, target *model.Client) (out ClientGro
 	return out
 }
 
-// ShortName shortens a name of the form "namespace/name" for output, by removing the given namespace from its start. If
-// all tested client workloads are in one namespace, ShortName removes that namespace instead of the given one.
+// ShortName returns "namespace/name" without its namespace, if the reader can infer the namespace. Otherwise it returns
+// the name unchanged. If all tested client workloads are in one namespace, only that namespace is removed. If they are
+// not, only the given namespace is removed.
 func (c *Facts) ShortName(name, namespace string) string {
 	if len(c.NamespaceOrder) == 1 {
 		namespace = c.NamespaceOrder[0]
@@ -77,9 +79,11 @@ func (c *Facts) ShortName(name, namespace string) string {
 	return strings.TrimPrefix(name, namespace+"/")
 }
 
-// Names returns display names for the given clients, which connect to the target of Line l. A whole namespace, or the
-// set of all workloads, is shortened to one phrase, such as "every workload in shop". Pods that are only assumed to
-// exist are omitted if such phrases already cover every workload and the Pods of other namespaces.
+// Names returns display names for the given clients, which connect to the target of l. The workloads of a whole
+// namespace, or all workloads, are shortened to one phrase, such as "every workload in shop".
+//
+// If the result has both "every workload" and "Pods of other namespaces", it omits the Pods that Towtank has added to
+// the simulation, because naming them would tell nothing new.
 func (c *Facts) Names(clients bitset.Set, l *Line) (out []string) {
 	if clients.Empty() {
 		return nil
@@ -128,7 +132,7 @@ func (c *Facts) Names(clients bitset.Set, l *Line) (out []string) {
 	return out
 }
 
-// Heading returns the name of the target in the result table.
+// Heading returns the label of the target's row in the result table.
 func (l *Line) Heading() string {
 	switch w := l.Workload; {
 	case l.Domain != nil:
@@ -142,10 +146,10 @@ func (l *Line) Heading() string {
 	}
 }
 
-// DomainHeading returns the heading in the result table for a Line whose target is a domain name:
-//   - the name alone, if Domain.AnyPort is set;
-//   - the name and the port, as in "example.com:443/tcp", if the port is in Domain.Named;
-//   - "" in all other cases, so that the Line gets no row.
+// DomainHeading returns the row label in the result table for l, whose target must be a domain name. The label is:
+//   - the name alone, if the name gets one row for all ports (l.Domain.AnyPort);
+//   - the name and the port, as in "example.com:443/tcp", if the input mentions them together (l.Domain.Named);
+//   - "" in all other cases, so that l gets no row.
 func (l *Line) DomainHeading() string {
 	isNamed := func(p policy.PortRange) bool { return p.Has(l.Port.First, l.Port.Protocol) }
 	switch d := l.Domain; {

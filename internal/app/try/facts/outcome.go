@@ -41,15 +41,15 @@ type Outcome struct {
 	Dead int
 }
 
-// Source identifies the source address of a connection that leaves the cluster: either an Egress or the client's node
-// provides that address. Source uses the names that a file of expectations uses.
+// Source tells where a connection that leaves the cluster gets its source address: from an Egress object, or from the
+// client's node. Its values are spelled as in the "as" clause of an expectations file.
 type Source struct {
 	// Name is NodeSource, or EgressPrefix followed by the name of an Egress. Address is "" unless the input has it.
 	Name, Address string
 }
 
-// These constants make up Source.Name, which tells whether the node or an Egress provides the source address of a
-// connection that leaves the cluster.
+// NodeSource is the value of Source.Name if a connection leaves the cluster with the address of the client's node. If
+// an Egress provides the address, Source.Name is EgressPrefix followed by the name of that Egress.
 const (
 	NodeSource   = "node"
 	EgressPrefix = "egress/"
@@ -67,8 +67,8 @@ type ReachedPort struct {
 	Server, client string
 }
 
-// containsPort reports whether the list has an entry with the same workload, port and IP family as d. The names of the
-// server Pod and the client Pod must also agree, but an empty name matches any Pod.
+// containsPort reports whether list has an entry with the same workload, port and IP family as d. The fields Server and
+// client, which name StatefulSet Pods, must also be equal, unless one side is empty.
 func containsPort(list []ReachedPort, d ReachedPort) bool {
 	same := func(a, b string) bool { return a == b || a == "" || b == "" }
 	return slices.ContainsFunc(list, func(e ReachedPort) bool {
@@ -85,13 +85,16 @@ func Only(why *Cause) *Outcome {
 	return o
 }
 
-// Add counts one connection in the outcome. The cause explains the result, and is nil for a plain success. The probe
-// describes how a scenario can repeat the connection, and simVerdict is the simulator's verdict for that probe.
+// Add records the result of one connection in o. The parameter "cause" explains that result, and is nil for a success
+// that needs no remark. The parameter "probe" is the scenario step that repeats the connection, and simVerdict is the
+// simulator's result for that step.
 func (o *Outcome) Add(cause *Cause, probe lang.Probe, simVerdict sim.Verdict) {
 	o.Count(cause, probe, simVerdict, 1)
 }
 
-// Count is like Add, but counts the connection n times.
+// Count records n connections with the same result in o. The parameter "why" explains that result, and is nil for a
+// success that needs no remark. The parameter "probe" is a scenario step that repeats one of the connections, and
+// simVerdict is the simulator's result for that step.
 func (o *Outcome) Count(why *Cause, probe lang.Probe, simVerdict sim.Verdict, n int) {
 	broken := why != nil && why.Verdict == Unreached
 	failed := broken || (why != nil && why.Verdict == Blocked)
@@ -112,9 +115,10 @@ func (o *Outcome) Count(why *Cause, probe lang.Probe, simVerdict sim.Verdict, n 
 	}
 }
 
-// From returns a copy of the outcome for another client Pod that gets the same result. If o.Anyone is set, the copy's
-// probe (the scenario step that repeats a connection) starts at clientAddr. If podName is not empty, the copy records
-// podName as the name of the client's StatefulSet Pod.
+// From returns a copy of o for another client Pod that gets the same result. clientAddr is the address of that Pod. It
+// becomes the source of the copy's example connection (Probe), but only if any Pod can be that source (o.Anyone).
+// podName is the name of the Pod if it belongs to a StatefulSet, and may be "". The copy records it in the entries of
+// Open and Shut.
 func (o *Outcome) From(clientAddr lang.Address, podName string) *Outcome {
 	same := *o
 	if o.Anyone {
@@ -131,9 +135,9 @@ func (o *Outcome) From(clientAddr lang.Address, podName string) *Outcome {
 	return &same
 }
 
-// At narrows the outcome to the connections that arrived at backend b of a Service or a route. The result is a copy
-// that tells whether those connections passed or were stopped; it keeps the total o.Tried. At returns o itself if o or
-// b is nil, or if no connection arrived at the backend.
+// At returns a copy of o that describes only the connections which arrived at the backend b of a Service or a route. In
+// the copy, Passed and Stopped refer to those connections, but Tried still counts all connections. At returns o itself
+// if o or b is nil, or if no connection arrived at b.
 func (o *Outcome) At(b *Backend) *Outcome {
 	if o == nil || b == nil {
 		return o
@@ -206,9 +210,13 @@ func Sum(list []*Outcome) *Outcome {
 	return all
 }
 
-// Merge combines the outcomes of several clients, or of several paths to a target. If all outcomes have the same Tried
-// and Failed counts, the result keeps those counts. Otherwise Tried becomes the number of outcomes, and Failed the
-// number of outcomes with a failure. Outcomes without connections are skipped.
+// Merge returns one outcome that summarises the outcomes of several clients, or of several paths to a target. It
+// differs from Sum mainly in the counts Tried and Failed:
+//
+//   - If all outcomes in list have the same counts, the result has those counts.
+//   - Otherwise Tried is the number of outcomes, and Failed is the number of outcomes with a failure.
+//
+// Outcomes without connections are skipped.
 func Merge(list []*Outcome) *Outcome {
 	list = slices.DeleteFunc(slices.Clone(list), func(o *Outcome) bool { return o.Tried == 0 })
 	all := *Sum(list)

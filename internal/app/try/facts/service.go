@@ -17,7 +17,7 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// Service is a Service with its EndpointSlices.
+// Service wraps a Kubernetes Service together with its EndpointSlices and the results of the connections to it.
 type Service struct {
 	*corev1.Service
 	ID     string
@@ -85,14 +85,14 @@ func IsUsable(e discoveryv1.Endpoint) bool {
 		(ptr.Deref(e.Conditions.Serving, true) && ptr.Deref(e.Conditions.Terminating, false))
 }
 
-// IsNameOnly reports whether the Service has no ClusterIP that the simulated agents serve. That is the case for a
-// headless Service, an ExternalName Service, and a Service that another proxy implements. IsNameOnly is always false
-// for a Service that was not tested.
+// IsNameOnly reports whether the Service is only a DNS name as far as Towtank is concerned, because it has no ClusterIP
+// that Towtank implements. That is the case for a headless Service, an ExternalName Service, and a Service that another
+// proxy implements. The result is always false for a Service that was not tested.
 func (svc *Service) IsNameOnly() bool { return len(svc.Lines) == 1 && svc.Lines[0].Port.Protocol == "" }
 
-// Needed returns the results (Lines) that matter to a client which connects to the given port of Service svc. Port 0
-// means all declared ports. If the agents serve no ClusterIP for the Service, as when it is headless, Needed returns
-// the Lines of the Pods behind the Service.
+// Needed returns the connection results that apply to a client which uses the given port of the Service svc. Port 0
+// means all declared ports. If Towtank implements no ClusterIP for the Service, as when it is headless, Needed returns
+// the results for the Pods behind the Service instead.
 func (f *Facts) Needed(svc *Service, port int) (out []*Line) {
 	lines := svc.Lines
 	if len(lines) == 1 && lines[0].Port.Protocol == "" {

@@ -41,8 +41,8 @@ func (o *Outcome) Sign() string {
 // IsBroken reports whether a connection failed for a reason other than a policy. o may be nil.
 func (o *Outcome) IsBroken() bool { return o != nil && o.Broken }
 
-// IsEmpty reports whether the target has no endpoints in the input but may have some in a real cluster, such as Pods
-// that an operator creates.
+// IsEmpty reports whether the connections go to a target that has no endpoints in the manifests, but may have some in a
+// real cluster. An example is a Service for Pods that a Kubernetes operator creates. o may be nil.
 func (o *Outcome) IsEmpty() bool {
 	return o != nil && slices.ContainsFunc(o.Causes, func(why *Cause) bool { return why.Empty })
 }
@@ -50,9 +50,11 @@ func (o *Outcome) IsEmpty() bool {
 // OnlyItself reports whether the outcome consists only of successful connections from a Pod to itself.
 func (o *Outcome) OnlyItself() bool { return o.Itself && !o.Passed && !o.Stopped }
 
-// Closes reports whether access gets worse when the outcome changes from o to newOutcome. Access gets worse if more
-// backends are unreachable. It also gets worse if a workload's port goes from open to partly or fully closed, or from
-// partly open to fully closed.
+// Closes reports whether the client has less access with newOutcome than with o. That is true in these cases:
+//
+//   - More backends of a route or a webhook are unreachable.
+//   - All connections to some port of a workload worked, and now at least one fails.
+//   - Some connections to a port of a workload worked, and now all of them fail.
 func (o *Outcome) Closes(newOutcome *Outcome) bool {
 	return newOutcome.Dead > o.Dead || slices.ContainsFunc(newOutcome.Shut, func(d ReachedPort) bool {
 		return containsPort(o.Open, d) && (!containsPort(o.Shut, d) || !containsPort(newOutcome.Open, d))
@@ -79,12 +81,13 @@ func (o *Outcome) AsSimulated() *Outcome {
 // verdict than the simulation.
 func (o *Outcome) MayPass() bool { return o.Level() >= SomePass || o.Doubtful() }
 
-// SeenAs describes the source addresses that the target sees for the client. It returns the entries of o.Seen, sorted
-// and joined by "or".
+// SeenAs returns a description of the client's source address, as the target sees it. If o.Seen has several
+// descriptions, they are sorted and joined by "or".
 func (o *Outcome) SeenAs() string { return strings.Join(slices.Sorted(slices.Values(o.Seen)), " or ") }
 
-// Address describes the source address that the target sees for the client, like SeenAs. For an Egress IP that a pool
-// allocated, the text also includes the IP that was allocated in the simulation.
+// Address returns a description of the client's source address, as the target sees it. The text is that of SeenAs,
+// unless the address is an Egress IP from a pool. In that case the text starts with the IP that was allocated in the
+// simulation, followed by the text of SeenAs in parentheses.
 func (o *Outcome) Address() string {
 	if seen := o.SeenAs(); !strings.Contains(seen, " from pool ") {
 		return seen
@@ -92,8 +95,8 @@ func (o *Outcome) Address() string {
 	return fmt.Sprintf("%s (%s)", lists.Summarize(o.As), o.SeenAs())
 }
 
-// isKnown reports whether the input manifests are enough to decide the outcome. A connection to an endpoint outside the
-// simulation counts as decided, although that endpoint's answer is unknown.
+// isKnown reports whether the manifests alone determine if the connections get through. A connection that is forwarded
+// to an endpoint outside the simulation counts as known, although it is unknown whether that endpoint answers.
 func (o *Outcome) isKnown() bool {
 	return !o.Doubtful() && !slices.ContainsFunc(o.Causes, func(why *Cause) bool {
 		return why.Verdict == Unknown && !why.Leaves

@@ -24,8 +24,10 @@ type Changes struct {
 }
 
 // NewChanges returns the printable result of comparing two clusters. The table t describes the newer cluster, and
-// oldFacts describes the older one. The parameter ok becomes Changes.OK. NewChanges also replaces t.Map with a map that
-// marks the changes.
+// oldFacts describes the older one. The parameter "changes" lists the changed connections, "found" has the findings of
+// the checks, and "ok" is true if the comparison passes.
+//
+// NewChanges also replaces t.Map with a graph that marks the changes.
 func NewChanges(t *Table, oldFacts *facts.Facts, changes []gate.Change, found []finding.Finding, ok bool) *Changes {
 	asTested := slices.DeleteFunc(slices.Clone(changes), func(c gate.Change) bool { return c.IfEnforced })
 	t.Map = t.view.graph(t.view.arrows(), asTested)
@@ -40,8 +42,8 @@ func NewChanges(t *Table, oldFacts *facts.Facts, changes []gate.Change, found []
 const maxUngrouped = 5
 
 // Grouped returns the changes in groups for printing. Changes that differ only in their targets form one group if there
-// are more than maxUngrouped of them. Every other change is a group of one. Grouped omits the changes with IsDuplicate
-// set, which repeat a change at a Service.
+// are more than maxUngrouped of them. Every other change is a group of one. A change at a workload's Pods is omitted if
+// the same change is reported for their Service (Change.IsDuplicate).
 func (c *Changes) Grouped() (out [][]*gate.Change) {
 	key := func(change *gate.Change) string {
 		return fmt.Sprint(change.Label(), change.Who, change.Before, change.Result(), change.Reasons,

@@ -97,8 +97,9 @@ const (
 	numReachabilities
 )
 
-// reachabilityOf classifies how well the connections of the outcome o reach their target. The second result is false if
-// policies block all the connections, or if none was tested. The output then does not list the client for that target.
+// reachabilityOf returns whether the connections with the outcome o reach their target fully, partly, possibly or not
+// at all. The boolean result tells whether the output should list the client for that target. It is false if policies
+// block all the connections, or if none was tested.
 func reachabilityOf(o *facts.Outcome) (reachability, bool) {
 	switch verdict := o.Verdict(); verdict {
 	case facts.Unreached:
@@ -141,12 +142,12 @@ func (a *arrow) empty() bool {
 	return !slices.ContainsFunc(a.clients[:], func(s bitset.Set) bool { return !s.Empty() })
 }
 
-// arrows returns an arrow, which is a target with its clients, for each target that the output shows. Connections from
-// Pods to a Service with backends are listed at the backend workloads. They are listed at the Service only if they fail
-// there.
+// arrows returns the targets that the output shows, each with its clients. Connections from Pods to a Service with
+// backends are listed under the backend workloads. They are listed under the Service itself only if they fail for a
+// reason other than a policy.
 //
-// A Pod that is only assumed to exist is listed as a client of two kinds of targets: workloads of the manifests, and
-// other assumed Pods that have an ingress policy.
+// Towtank adds Pods that the manifests lack to the simulation, in order to test policies. Such a Pod is listed as a
+// client of only two kinds of targets: workloads of the manifests, and other added Pods that have an ingress policy.
 func (c *view) arrows() (out []arrow) {
 	var pods, everybody bitset.Set
 	for _, from := range c.Clients {
@@ -191,9 +192,10 @@ func (c *view) arrows() (out []arrow) {
 	return slices.Concat(out, c.arrowsToDomains(), c.outsideArrows(outside))
 }
 
-// outsideArrows summarises the results for the given target ports, which are all outside the cluster. Each client is
-// listed under the most general target that applies: the whole outside, one port of every address, all ports of a
-// network, or one port of a network.
+// outsideArrows returns a short list of targets outside the cluster, each with its clients. The parameter "lines" has
+// the results for each outside network and port. Each client is listed under the most general target for which its
+// result is uniform. From general to specific, the targets are: everything outside, one port of every address, all
+// ports of a network, and one port of a network.
 func (c *view) outsideArrows(lines []*facts.Line) (out []arrow) {
 	if len(lines) == 0 {
 		return nil
@@ -278,11 +280,11 @@ func (c *view) remainderName(r *model.Region) string {
 	return "other than " + strings.Join(named, " and ")
 }
 
-// connections converts the arrows, each a target with its clients, to the list for Table.Connections. The entries from
-// sourceAddresses come last.
+// connections returns the value for Table.Connections: one entry for each of the given arrows (a target with its
+// clients), followed by the entries that show which workloads use which Egress IP.
 //
-// A target that no client reaches is still listed, except in two cases: it is a Service or a route, or its connections
-// fail for a reason other than a policy.
+// A target that no client reaches is omitted if it is a Service or a route, or if its connections fail for a reason
+// other than a policy. Any other such target is listed without clients.
 func (c *view) connections(arrows []arrow) []Connection {
 	out := []Connection{}
 	for _, a := range arrows {
@@ -357,8 +359,8 @@ func (c *view) sourceAddresses() (out []Connection) {
 	return out
 }
 
-// arrowsToDomains returns the arrows, each a target with its clients, for the domain names that were tested.
-// outsideArrows summarises the ports of each name.
+// arrowsToDomains returns the tested domain names as targets, each with its clients. The ports of a name are combined
+// where a client has the same result on all of them.
 func (c *view) arrowsToDomains() (out []arrow) {
 	of := map[*names.Domain][]*facts.Line{}
 	for _, l := range c.Lines {

@@ -79,9 +79,9 @@ type arrowKey struct {
 	routed bool
 }
 
-// graph builds the Map of connections from the arrows, each of which is a target with its clients. The list of changes
-// comes from a comparison of two clusters, and is nil if there is no comparison. Connections that are lost, gained or
-// now unknown get edges of their own.
+// graph builds the Map, which shows the connections as a graph. Each entry of the parameter "arrows" is a target with
+// its clients. The parameter "changes" lists the differences from an older cluster, and is nil if there is no
+// comparison. Connections that are lost, gained or now unknown get separate edges.
 func (c *view) graph(arrows []arrow, changes []gate.Change) *Map {
 	m := &mapBuilder{view: c, Map: Map{Nodes: []Node{}, Edges: []Edge{}}, hasNode: map[string]bool{},
 		arrowsByKey: map[arrowKey][]arrow{}}
@@ -171,12 +171,12 @@ func (m *mapBuilder) apiNode() string {
 	return m.addNode(Node{ID: model.APIServerID, Name: facts.APITarget, Kind: model.APIServerID})
 }
 
-// addArrow adds the target of the given arrow to the map as a Node, and stores a copy of the arrow in m.arrowsByKey for
-// addEdges. If the target is a Service or a route with backends, each backend workload gets a Node and a copy instead.
-// An arrow without clients is ignored.
+// addArrow adds the target of a (a target with its clients) to the graph as a Node. It stores a copy of a in
+// m.arrowsByKey, from which addEdges later draws the edges. If the target is a Service or a route with backends, each
+// backend workload gets a Node and a copy instead. addArrow does nothing if a has no clients.
 //
-// The string parameter is the kind of change, such as gate.Lost, or "". The callback may modify each copy before it is
-// stored.
+// The parameter "change" tells how these connections differ from an older cluster, such as gate.Lost, or is "". The
+// function "adjust" may modify each copy before it is stored.
 func (m *mapBuilder) addArrow(a arrow, change string, adjust func(arrowKey, *arrow)) {
 	l := a.line
 	file := func(to, label string) {
@@ -210,8 +210,9 @@ func (m *mapBuilder) addArrow(a arrow, change string, adjust func(arrowKey, *arr
 	}
 }
 
-// addEdges adds the edges that lead to one Node of the map, from the clients in m.arrowsByKey[key]. Clients that reach
-// the same ports equally well are handled as one group.
+// addEdges adds the edges that lead to the Node key.to of the graph. Their clients and ports come from
+// m.arrowsByKey[key]. Clients that have the same result on the same ports are added together, so that they can share an
+// edge.
 func (m *mapBuilder) addEdges(key arrowKey) {
 	arrows := m.arrowsByKey[key]
 	verdicts := [numReachabilities]facts.Verdict{
@@ -252,9 +253,11 @@ func (m *mapBuilder) addEdges(key arrowKey) {
 // It returns nil if the newer cluster has no such port.
 func (m *mapBuilder) currentLine(l *facts.Line) *facts.Line { return m.ByID[l.ID] }
 
-// addClientEdges adds a copy of the edge e for each of the given clients. If the clients include all workloads of a
-// namespace or of the cluster, a single edge stands for these workloads. The target port l provides each edge's example
-// connection and reasons. isRoute is set if the target is a route, whose outside clients are drawn as the ingress
+// addClientEdges adds an edge to the graph from each of the given clients, using e as the template. If the clients
+// include all workloads of a namespace or of the cluster, these workloads share one edge.
+//
+// l has the results for the target port, from which each edge gets its example connection and its reasons. isRoute is
+// true if the target is an Ingress or a Gateway API route. Clients outside the cluster are then drawn as the ingress
 // controller.
 func (m *mapBuilder) addClientEdges(e Edge, clients bitset.Set, l *facts.Line, isRoute bool) {
 	self := m.ClientByID[e.To]

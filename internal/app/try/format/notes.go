@@ -28,9 +28,9 @@ type Notes struct {
 	Findings []finding.Finding `json:"checks,omitempty"`
 }
 
-// NewNotes returns a Notes value that holds the given findings. It sorts their texts into the fields Unmet, NotChecked,
-// Warnings and Remarks. A finding that the output shows elsewhere, such as a lost connection, goes into none of these
-// four.
+// NewNotes returns the sections of the output that list the given findings. The text of each finding goes into one of
+// the fields Unmet, NotChecked, Warnings and Remarks. A finding that the output shows elsewhere, such as a lost
+// connection, is kept only in the field Findings.
 func NewNotes(findings []finding.Finding) Notes {
 	n := Notes{Findings: findings}
 	for _, f := range findings {
@@ -48,8 +48,9 @@ func NewNotes(findings []finding.Finding) Notes {
 	return n
 }
 
-// NotesOf is like NewNotes, but also fills the sections Assumed and LeftOut from the facts f. These list what the test
-// has assumed about the cluster, and which parts of the manifests it has not tested.
+// NotesOf returns the sections of the output that list the given findings, as NewNotes does. It fills two more sections
+// from the connection results f: Assumed lists what the test has assumed about the cluster, and LeftOut lists the parts
+// of the manifests that were not tested.
 func NotesOf(f *facts.Facts, findings []finding.Finding) Notes {
 	n := NewNotes(findings)
 	if f.Plan != nil {
@@ -81,12 +82,13 @@ func (n Notes) Write(out *Text, realNodes []string) {
 	out.Section("Left out", n.LeftOut)
 }
 
-// Conclusion returns a sentence to put before the summary of a result, followed by a space. The parameter ok is set if
-// the run passes. The result is the first of these that applies:
+// Conclusion returns the sentence that starts the summary of a run, with a trailing space. The parameter "ok" is true
+// if the run passes, and hasExpectations is true if an expectations file was checked. The result is the first of these
+// that applies:
 //
-//   - The reason for a failure that the list of connections does not show.
+//   - Why the run fails, if the list of connections does not show that.
 //   - A warning that no target is known to be reached.
-//   - "All expectations are met. ", if hasExpectations is set.
+//   - "All expectations are met. ", if hasExpectations is true.
 //   - The empty string.
 func (n Notes) Conclusion(ok, hasExpectations bool) string {
 	switch {

@@ -24,13 +24,13 @@ func (t *Table) withSetup(f *lang.File) *lang.File {
 	return &g
 }
 
-// WithProbes returns a scenario that repeats the table's connections. It is a copy of the scenario f, which built the
-// cluster, followed by the steps in t.Setup and by a probe step for each cell that has an example connection. A table
-// that is too large for a matrix gets only one probe for each distinct result in a row. Each probe expects the
-// simulated result.
+// WithProbes returns a scenario (a script for the simulator) that repeats the connections of the table. It consists of
+// the scenario f, which built the cluster, the steps in t.Setup, and one "probe" step for each cell that has an example
+// connection. A probe step sends that connection and expects the simulated result. A table that is too large to print
+// as a matrix gets only one probe for each distinct result in a row.
 //
-// If forReport is set, the probes of connections that fail for a reason other than a policy expect success instead. The
-// edges of t.Map then get probes too.
+// If forReport is true, a connection that fails for a reason other than a policy is expected to succeed instead, and
+// the edges of the graph t.Map get probes too.
 func (t *Table) WithProbes(f *lang.File, forReport bool) *lang.File {
 	g := t.withSetup(f)
 	g.Lines = append(g.Lines, t.probes(forReport)...)
@@ -44,8 +44,9 @@ func (t *Table) WithProbes(f *lang.File, forReport bool) *lang.File {
 // to the steps for the table's cells.
 const maxArrowProbes = 200
 
-// probes returns scenario steps that probe the example connection of each edge, at most maxArrowProbes of them. It
-// skips the probes that the given scenario lines already have. The edges that a comparison marks as changed come first.
+// probes returns a "probe" step of a scenario for each edge of the graph that has an example connection. The step
+// repeats that connection. The parameter "lines" is the scenario so far, and probes that it already has are skipped.
+// The result has at most maxArrowProbes steps, and starts with the edges that differ from an older cluster.
 func (m *Map) probes(lines []lang.Line) (out []lang.Line) {
 	has := map[string]bool{}
 	for _, line := range lines {

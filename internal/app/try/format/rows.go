@@ -120,8 +120,8 @@ func sumOf(lines []*facts.Line, c *model.Client) *facts.Outcome {
 	return facts.Sum(each)
 }
 
-// row builds the table row for one target from the results for the target's ports. Clients with equal cells share a
-// cellGroup.
+// row returns the table row for one target. The parameter "lines" has the results for each port of that target. Clients
+// with equal cells share one entry of Row.cells.
 func (c *view) row(lines []*facts.Line) Row {
 	r := Row{To: lines[0].Heading(), Object: lines[0].Object, Inside: emptyCell, table: c.table, line: lines[0],
 		title: lines[0].Target}
@@ -190,9 +190,11 @@ func (c *view) row(lines []*facts.Line) Row {
 	return r
 }
 
-// cell converts the outcome o to a table cell. If a client is given, the reasons name that client's own policies. The
-// cell's text refers to its reasons by number. It omits the numbers in alreadyCited, unless the cell has no other
-// reasons.
+// cell returns the table cell that shows the outcome o. If the parameter "client" is not nil, the cell's reasons name
+// the policies of that client.
+//
+// The cell's text cites its reasons by footnote number. alreadyCited has the numbers that another cell of the row
+// cites. The text omits these numbers, unless it would then cite none.
 func (c *view) cell(o *facts.Outcome, client *model.Client, alreadyCited []int) Cell {
 	if o.Tried == 0 {
 		return emptyCell
@@ -231,9 +233,10 @@ func probeOf(o *facts.Outcome) *Probe {
 	return &Probe{From: from, To: strings.TrimPrefix(o.Probe.String(), "probe "+from+" -> "), Verdict: string(o.Got)}
 }
 
-// describeNeighbours describes the clients that have no column in the table: Pods that the manifests do not contain,
-// and outside networks that rules name. For each such client, it appends a sentence to Table.neighbours. The sentence
-// lists the workloads that the client reaches, may reach, or is blocked from.
+// describeNeighbours fills Table.neighbours with one sentence for each client that has no column in the table. These
+// clients are Pods that the manifests do not contain, and outside networks that policy rules name. The sentence lists
+// the workloads that the client reaches, may reach, or is blocked from. The parameter "targets" has the results for
+// each target, port by port.
 func (c *view) describeNeighbours(targets [][]*facts.Line) {
 	for _, from := range c.Clients {
 		if from.Kind != model.FromAssumed && from.Kind != model.FromNetwork && !from.IsElsewhere() {
@@ -277,8 +280,9 @@ func (c *view) describeNeighbours(targets [][]*facts.Line) {
 	}
 }
 
-// openPorts returns a phrase such as " only on 80/tcp". The phrase lists the given target ports on which all
-// connections of the client get through. If there is no such port, the phrase is " in part".
+// openPorts returns a phrase such as " only on 80/tcp", which lists the ports on which all connections of the client
+// "from" get through. The parameter "lines" has the results for each port of one target. If no port qualifies, the
+// phrase is " in part".
 func openPorts(lines []*facts.Line, from *model.Client) string {
 	var open []string
 	for _, l := range lines {

@@ -15,7 +15,8 @@ import (
 // warningRule is the SARIF rule ID of all checks that have no rule of their own. Each result also names its check.
 const warningRule = "warning"
 
-// rules returns the SARIF rule definitions: warningRule, and the rule of each check whose Rule is its own ID.
+// rules returns the rule definitions for SARIF output. The first is the general rule warningRule, which many checks
+// share. It is followed by one rule for each check that uses its own ID as its SARIF rule ID.
 func rules() []object {
 	out := []object{{"id": warningRule, "defaultConfiguration": object{"level": finding.Warning},
 		"shortDescription": object{"text": "The manifests probably do not mean what they say"}}}

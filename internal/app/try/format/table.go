@@ -78,7 +78,8 @@ type cellGroup struct {
 	Cell
 }
 
-// From returns the cell of the client with the given name, or Inside if there is no such client.
+// From returns the row's cell for the client with the given name. If the table has no such client, it returns r.Inside,
+// the most common cell of the row.
 func (r *Row) From(client string) Cell {
 	return r.at(slices.IndexFunc(r.table.Clients, func(c Client) bool { return c.Name == client }))
 }
@@ -92,7 +93,7 @@ func (r *Row) at(index int) Cell {
 	return r.Inside
 }
 
-// exceptions returns the cells that differ from r.Inside, by client name.
+// exceptions returns the cells that differ from r.Inside, the most common cell of the row. The keys are client names.
 func (r *Row) exceptions() map[string]Cell {
 	out := map[string]Cell{}
 	usual := r.Inside.key()
@@ -182,6 +183,7 @@ func (c *Cell) setText(cited []int) {
 	}
 }
 
-// Expectations returns the text of an expectations file that describes the table's results. The results must have been
-// collected with expectations, even if empty ones; see gate.Write.
+// Expectations returns the text of an expectations file that describes the table's results. The table must have been
+// built with a non-nil reach.Options.Expect, even an empty one. Otherwise it lacks some of the Pods and ports that the
+// file must cover.
 func (t *Table) Expectations() string { return gate.Write(t.view.Facts) }

@@ -16,7 +16,8 @@ const maxColumns = 120
 // Text builds text output whose lines are wrapped at maxColumns.
 type Text struct{ strings.Builder }
 
-// Paragraph writes the given text and a newline, wrapped at maxColumns. Each line after the first starts with indent.
+// Paragraph writes the string "words" and a newline, wrapped at maxColumns. Each line after the first starts with the
+// string "indent".
 func (t *Text) Paragraph(indent, words string) {
 	line := []rune(escape.Line(words))
 	for len(line) > maxColumns {

@@ -84,7 +84,7 @@ func (c *Change) Result() string {
 	return c.After
 }
 
-// sentences returns the change as text: the result of String, followed by all of c.Reasons.
+// sentences returns the change as text: the summary from Change.String, followed by all the sentences in c.Reasons.
 func (c *Change) sentences() string {
 	return strings.Join(append([]string{c.String() + "."}, c.Reasons...), " ")
 }

@@ -143,8 +143,8 @@ func (c *checker) checkPart(p facts.Part) (warnings []finding.Finding) {
 	return warnings
 }
 
-// describe returns the message for a violation of the expectation e at the target p. The set of violators has the
-// clients that violate e, and the group g has their outcome.
+// describe returns the message for a violation of the expectation e. p is the target port, or one backend behind it.
+// The set "violators" has the clients that violate e there, and g.Outcome is the outcome that they share.
 func (c *checker) describe(e *expect.Expectation, p facts.Part, g facts.Group, violators bitset.Set) string {
 	text := fmt.Sprintf("%s -> %s%s is %s.", strings.Join(c.Names(violators, p.Line), ", "), p.Target, p.Detail(),
 		g.Sign())
@@ -169,12 +169,13 @@ func (c *checker) undeclaredIsOpen(e *expect.Expectation, from *model.Client, l 
 		}}
 }
 
-// checkNames records a violation if the expectation e matches nothing: its client or its target does not exist, or e
-// needs a connection between them and none was tested. If e does match something, checkNames records a violation for
-// each ExternalName Service that e denies but cannot check (see untestedAliases).
+// checkNames records a violation if the expectation e matches nothing, as after a misspelling. That is the case if its
+// client or its target does not exist, or if e needs a connection between them and none was tested. Otherwise
+// checkNames records a violation for each ExternalName Service that e denies but that Towtank cannot test (see
+// untestedAliases).
 //
-// oldFacts holds the results before a change, and may be nil. Unless e is an "allow", a client or target also counts as
-// existing if it is in oldFacts.
+// oldFacts holds the connection results before a change to the manifests, and may be nil. Unless e is an "allow", a
+// client or target also counts as existing if it is in oldFacts.
 func (c *checker) checkNames(e *expect.Expectation, oldFacts *facts.Facts) {
 	clients := c.clientsOf(e.From)
 	hasTarget := c.hasTarget[e]
@@ -213,12 +214,12 @@ func ViolationFindings(x *expect.Expectations, list []Violation) (out []finding.
 }
 
 // checkedClients returns the clients whose connections to the target port l must be checked against the expectation e.
-// The caller passes the clients that e matches. The result is usually the same set, with these exceptions:
+// The parameter "clients" has the clients that e matches. It is returned unchanged, except in these cases:
 //
-//   - It is empty if no connection to l can violate e.
-//   - For an "allow", it has only the clients that e requires to connect.
-//   - For a "deny" that names Pods which the manifests lack and which have no result at l, it is
-//     foreignNamespaceClients.
+//   - If no connection to l can violate e, the result is empty.
+//   - If e is an "allow", the result has only the clients that must be able to connect (see Expectation.Requires).
+//   - If e is a "deny" whose client is a placeholder for Pods that the manifests lack, and l has no outcome for that
+//     placeholder, the result has the clients that represent an arbitrary Pod of another namespace.
 func (c *checker) checkedClients(e *expect.Expectation, l *facts.Line, clients bitset.Set) bitset.Set {
 	switch named := c.ClientByID[e.From.Name]; {
 	case !e.CanFailAt(c.Facts, l):
@@ -249,12 +250,13 @@ func (c *checker) foreignNamespaceClients() (out bitset.Set) {
 	return out
 }
 
-// BlockedDNS returns the outcome of the given client's queries to the cluster's DNS, if policies block these queries.
-// It returns nil in these cases:
+// BlockedDNS returns the outcome of the queries from the client "from" to the cluster's DNS, if policies block these
+// queries. c holds the connection results. BlockedDNS returns nil in these cases:
 //
 //   - The queries are not blocked.
-//   - The first expectation that matches the queries has one of the verbs in skipVerbs.
-//   - The client has its own name servers, or is not a workload of the manifests or of a recording.
+//   - The first expectation in x that matches the queries has one of the verbs in skipVerbs.
+//   - The client has its own name servers.
+//   - The client is neither a workload of the manifests nor one from a recording of real traffic.
 func BlockedDNS(x *expect.Expectations, c *facts.Facts, from *model.Client, skipVerbs ...expect.Verb) *facts.Outcome {
 	if from == nil || from.Workload == nil || from.Kind == model.FromAbsent ||
 		(from.Kind == model.FromAssumed && from.Workload.Assumed.StandsFor == "") {
@@ -281,8 +283,9 @@ func BlockedDNS(x *expect.Expectations, c *facts.Facts, from *model.Client, skip
 	return blocked
 }
 
-// cannotLookUp returns an error message for each given client that cannot look up a Service, because policies block its
-// DNS queries. It skips a client if any expectation matches its DNS queries.
+// cannotLookUp returns an error message for each of the given clients that cannot resolve Service names, because
+// policies block its DNS queries. It skips a client if a line of the expectations file matches the client's connections
+// to DNS, whatever the verb of that line.
 func (c *checker) cannotLookUp(clients bitset.Set) (out []string) {
 	for i := range clients.All() {
 		if BlockedDNS(c.Expect, c.Facts, c.Clients[i], expect.Allow, expect.Deny, expect.Partial, expect.Keep,

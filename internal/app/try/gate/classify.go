@@ -8,9 +8,11 @@ import (
 
 // This file classifies how connections have changed, from their outcomes in two clusters.
 
-// classify returns how a client's connections to the target port l have changed, such as Lost or Gained. The pair p
-// holds the outcomes before and after the change. The result is "" if there is nothing to report. A loss is downgraded
-// to Unsure if the connection may be unused, for example because the client is only assumed to exist.
+// classify returns how a client's connections to the target port l have changed, such as Lost or Gained. p.was and p.is
+// are their outcomes in the older and the newer cluster. The result is "" if there is nothing to report.
+//
+// The result is Unsure instead of Lost if perhaps nobody uses the connection. Examples are a client that the manifests
+// do not contain, and a port that the target does not declare.
 func (c *comparison) classify(p outcomePair, l *facts.Line) string {
 	what := c.difference(p)
 	if what == Unsure && l.Domain != nil {
@@ -95,9 +97,9 @@ func oneSidedDifference(p outcomePair) string {
 	return ""
 }
 
-// doubtfulDifference returns the kind of change if at least one outcome in the pair p is uncertain, which means that a
-// real cluster may give another verdict. isWorse is set if fewer connections get through in the newer simulation, and
-// isBetter if more do. The result is Lost, Unsure, or "" for no change.
+// doubtfulDifference returns Lost, Unsure or "" (no change) for connections whose old outcome p.was or new outcome p.is
+// is uncertain. An outcome is uncertain if a real cluster may behave differently from the simulation. isWorse is true
+// if fewer connections get through in the newer simulation than in the older one, and isBetter is true if more do.
 func (c *comparison) doubtfulDifference(p outcomePair, isWorse, isBetter bool) string {
 	hasChangedPolicy := func(why *facts.Cause) bool {
 		return (why.Of != nil && p.foreignChanged) || len(c.changedAmong(why.Policies)) > 0

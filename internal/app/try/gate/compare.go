@@ -70,7 +70,8 @@ func Compare(before, after *facts.Facts, x *expect.Expectations) []Change {
 }
 
 // pairClients finds the counterpart in the older cluster for each client of the newer cluster, and stores it in
-// c.earlier. It also fills c.inBoth and c.foreignChanged.
+// c.earlier. It also records which workloads both clusters have (c.inBoth), and which clients have an edited egress
+// policy that Towtank cannot evaluate (c.foreignChanged).
 func (c *comparison) pairClients() {
 	for _, from := range c.after.Clients {
 		old := runningClient(c.before, from.ID)
@@ -183,12 +184,13 @@ func (c *comparison) compareLine(oldLine, newLine *facts.Line) {
 	}
 }
 
-// commonService finds the Service in front of a workload port that only one of the two compared clusters has. oldLine
-// and newLine hold the results for that port in the older and the newer cluster, so one of them is nil. If both are
-// set, commonService returns nil twice.
+// commonService handles a workload port that only one of the two compared clusters has. It finds a Service that leads
+// to the port, and the port to which the same Service leads in the other cluster. oldLine and newLine hold the results
+// for the workload port in the older and the newer cluster, so one of them is nil. If both are set, both results are
+// nil.
 //
-// The first result is a Service port that leads to the workload and exists in both clusters. The second result is the
-// workload port to which that Service port leads in the cluster that lacks the given port. Either result may be nil.
+// The result "service" is the Service port, which must exist in both clusters. The result "successor" is the workload
+// port behind it in the other cluster. Either result may be nil.
 func (c *comparison) commonService(oldLine, newLine *facts.Line) (service, successor *facts.Line) {
 	if oldLine != nil && newLine != nil {
 		return nil, nil
@@ -226,9 +228,9 @@ func (c *comparison) comparePair(p outcomePair, clients bitset.Set, oldLine, new
 	c.recordChange(what, p, clients, oldLine, newLine)
 }
 
-// newPair returns the outcomes of one client at one target port, in the older and the newer cluster. oldLine and
-// newLine hold the port's results in these clusters. The caller must have loaded the outcomes of all clients into c.was
-// and c.is.
+// newPair returns the old and the new outcome of the connections from the client "from" to one target port. The client
+// belongs to the newer cluster. oldLine and newLine hold the port's results in the older and the newer cluster. The
+// caller must have stored the old outcomes of all clients in c.was, and their new outcomes in c.is.
 func (c *comparison) newPair(from *model.Client, oldLine, newLine *facts.Line) outcomePair {
 	l := cmp.Or(newLine, oldLine)
 	old := c.earlier[from.Index]
@@ -300,13 +302,13 @@ func (c *comparison) wasBroken(l *facts.Line) bool {
 		l.Where(func(o *facts.Outcome) bool { return !o.Broken }).And(c.before.Given).Empty()
 }
 
-// agreesWithoutFamily reports whether a connection to an outside network is missing from one compared cluster only
-// because that cluster lacks the network's IP family. A simulation gets IPv6 as soon as a policy names an IPv6 network,
-// and this must not show as a change.
+// agreesWithoutFamily reports whether two compared clusters agree on a connection to an outside network, although one
+// of them could not test it because it lacks the network's IP family. A simulation gets IPv6 as soon as a policy names
+// an IPv6 network, and this must not show as a change.
 //
-// The facts c and the client belong to the cluster that lacks the connection. The target port l and the outcome o
-// belong to the other cluster. The result is true only if all connections of o get through, and the policies in c would
-// allow them too.
+// The results c and the client "from" belong to the cluster that lacks the IP family. The target port l and the outcome
+// o belong to the other cluster. The result is true only if all connections of o get through, and the policies in c
+// would allow them too.
 func agreesWithoutFamily(c *facts.Facts, from *model.Client, l *facts.Line, o *facts.Outcome) bool {
 	if l.Region == nil || l.Domain != nil || from == nil || from.Workload == nil || o.Level() != facts.AllPass ||
 		c.HasFamily(l.Region.Addr) {
@@ -329,9 +331,9 @@ func podsLine(f *facts.Facts, l *facts.Line) *facts.Line {
 	return nil
 }
 
-// changesKind reports whether a Service has gained or lost its ClusterIP, and still works in the newer cluster. oldLine
-// holds the results for one port of the Service in the older cluster. After such a change, clients that use the
-// Service's name dial another address, and perhaps another port.
+// changesKind reports whether a Service has gained or lost its ClusterIP between the two compared clusters, and some
+// client still reaches it in the newer one. oldLine holds the results for one port of the Service in the older cluster.
+// After such a change, the Service's name resolves to other addresses, and clients may need another port.
 func (c *comparison) changesKind(oldLine *facts.Line) bool {
 	now := c.after.ServiceAt[oldLine.Name]
 	return oldLine.Kind == facts.ToService && now != nil && len(now.Lines) > 0 &&
@@ -407,9 +409,11 @@ func (c *comparison) recordChange(kind string, p outcomePair, clients bitset.Set
 	c.add(change, p.outside || p.absent)
 }
 
-// unsureReasons returns extra sentences that explain why a change is classified as Unsure, for example that the port
-// may be unused. The result may be nil. The caller appends the sentences to the reasons from the newer outcome of the
-// pair p.
+// unsureReasons returns sentences that explain why a change is reported as Unsure, for example because the port may be
+// unused. The result may be nil. The caller appends it to the reasons for the newer outcome, p.is.
+//
+// p holds the old and the new outcome that the given clients share. The parameters "was" and "is" hold the target
+// port's results in the older and the newer cluster.
 func (c *comparison) unsureReasons(p outcomePair, clients bitset.Set, was, is *facts.Line) []string {
 	switch {
 	case !p.is.Doubtful() && p.was.Doubtful():
@@ -425,12 +429,12 @@ func (c *comparison) unsureReasons(p outcomePair, clients bitset.Set, was, is *f
 	return nil
 }
 
-// add appends the change to c.out. If c.out already has the same change for other clients, add merges the two sets of
-// clients instead. Changes are merged only if they were added with the same value of keepApart, which separates outside
-// hosts from workloads.
+// add appends the given Change to c.out. If c.out already has an equal Change for other clients, add merges the clients
+// into that entry instead. Two Changes are merged only if they were added with the same value of keepApart. Callers use
+// it to keep workloads separate from other clients, such as hosts outside the cluster.
 //
-// add also fills in Causes. It marks the change as expected if the target's towtank/ignore annotation names the check
-// for this kind of change.
+// add also fills in change.Causes. It sets change.Expected if the target object accepts this kind of change with a
+// towtank/ignore annotation.
 func (c *comparison) add(change Change, keepApart bool) {
 	accepts := map[string]string{Lost: finding.ConnectionLost, Broken: finding.ConnectionFails,
 		Rerouted: finding.ConnectionRerouted}
@@ -448,9 +452,10 @@ func (c *comparison) add(change Change, keepApart bool) {
 	c.merged[key], c.out = len(c.out), append(c.out, change)
 }
 
-// compareExposures records a change for each outside address and port at which the manifests newly expose a target, or
-// no longer expose it. oldLine and newLine hold the target's results in the older and the newer cluster. Only clients
-// that are not Pods, and that reach the target in both clusters, are considered.
+// compareExposures records a Change for each external address and port of a target that the newer manifests add or
+// remove (see facts.Line.Exposures). oldLine and newLine hold the target's results in the older and the newer cluster.
+// The Change lists the clients that are not Pods and that reach the target in both clusters. If there are no such
+// clients, nothing is recorded.
 func (c *comparison) compareExposures(oldLine, newLine *facts.Line) {
 	if len(oldLine.Exposures)+len(newLine.Exposures) == 0 {
 		return

@@ -82,14 +82,16 @@ func (e *edits) changedAmong(ids []string) []string {
 	return lists.SortedKeys(found)
 }
 
-// causes returns the IDs of the edited objects that most likely caused a connection to change. ofTarget and ofClient
-// are the IDs of the objects related to the connection's target and client. The result is the edited objects in the
-// first of these groups that has any:
+// causes returns the IDs of the edited objects that most likely caused a connection to change. byPolicy is true if
+// network policies account for the change, and the parameter "policies" has the IDs of the policies involved. ofTarget
+// and ofClient have the IDs of the objects related to the connection's target and client.
+//
+// causes tries groups of objects in order, and returns the edited objects of the first group that has any:
 //
 //   - If byPolicy is true: the given policies; then ofTarget and ofClient together with their Namespaces; then all
 //     network policies.
 //   - If byPolicy is false: ofTarget; then ofClient.
-//   - In both cases, as a fallback: all Nodes; then all objects.
+//   - Last, in both cases: all Nodes; then all objects.
 func (e *edits) causes(byPolicy bool, policies, ofTarget, ofClient []string) []string {
 	candidates := [][]string{ofTarget, ofClient}
 	if byPolicy {

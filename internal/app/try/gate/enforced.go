@@ -9,10 +9,13 @@ import (
 // In a cluster that does not enforce policies, no policy can break a connection, so a gate would accept any policy.
 // Such a cluster is therefore tested a second time with enforced policies, and with the same Expectations.
 
-// WithEnforced merges the violations of two runs. The first list comes from the cluster as it is, and the second from
-// the same cluster with its policies enforced. The result is the first list, followed by the violations of "allow"
-// expectations that only the second list has. Their messages get the prefix IfEnforced. Expectations with other verbs,
-// such as "deny", are judged only in the cluster as it is.
+// WithEnforced adds the violations that would appear if a cluster started to enforce its network policies. The
+// parameter "violations" comes from the cluster as it is, and "enforced" from the same cluster with its policies
+// enforced.
+//
+// The result is "violations", followed by the violations of "allow" expectations that only "enforced" has. Their
+// messages get the prefix IfEnforced. Expectations with other verbs, such as "deny", are judged only in the cluster as
+// it is.
 func WithEnforced(violations, enforced []Violation) []Violation {
 	for _, v := range enforced {
 		if v.Verb == expect.Allow && !slices.Contains(violations, v) {
@@ -22,9 +25,12 @@ func WithEnforced(violations, enforced []Violation) []Violation {
 	return violations
 }
 
-// WithEnforcedLosses merges the changes of two comparisons. The first list comes from the clusters as they are, and the
-// second from the same clusters with their policies enforced. An unexpected loss that only the second list has is
-// inserted after the other losses, with Change.IfEnforced set.
+// WithEnforcedLosses adds the lost connections that would appear if the compared clusters enforced their network
+// policies. The parameter "changes" comes from comparing the clusters as they are, and "enforced" from comparing them
+// with their policies enforced.
+//
+// Each unexpected loss that only "enforced" has is inserted into "changes" after the other unexpected losses, with
+// Change.IfEnforced set.
 func WithEnforcedLosses(changes, enforced []Change) []Change {
 	type connection struct{ from, line, to string }
 	known := map[connection]bool{}

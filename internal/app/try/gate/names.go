@@ -19,14 +19,16 @@ import (
 // A rule for a domain name can open a target that an expectation denies under another name: a network that may have
 // the name's address, or the host behind an ExternalName Service. This file finds such openings.
 
-// untestedAliases returns error messages for the ExternalName Services that the "deny" expectation e matches but cannot
-// check. Such a Service does not lead to an outside host, so it is not tested.
+// untestedAliases returns an error message for each ExternalName Service that the "deny" expectation e matches but that
+// Towtank does not test. Towtank tests such a Service only if it leads to a host outside the cluster. clientsOf returns
+// the clients that a pattern matches.
 //
-// hasFact is set if e also matches some tested connection. An ExternalName Service then gets no message in these cases:
+// hasFact is true if e also matches some tested connection. If it is true, an ExternalName Service gets no message in
+// any of these cases:
 //
 //   - The target of e has no wildcard.
 //   - e also matches the Service to which the ExternalName points.
-//   - Earlier expectations match the ExternalName Service for all client workloads of e.
+//   - For every client workload of e, an earlier expectation already matches the ExternalName Service.
 func (c *checker) untestedAliases(e *expect.Expectation, hasFact bool,
 	clientsOf func(expect.Pattern) bitset.Set) (out []string) {
 	if e.Verb != expect.Deny || !strings.HasPrefix(e.To.Name, model.ServicePrefix) ||
@@ -50,8 +52,9 @@ func (c *checker) untestedAliases(e *expect.Expectation, hasFact bool,
 	return out
 }
 
-// decidesForPods reports whether, for at least one client workload, e is the first expectation that matches the
-// connections to the Service svc. The caller must have checked that e matches svc.
+// decidesForPods reports whether the expectation e applies to the connections from at least one workload to the Service
+// svc. It applies if no earlier expectation matches them. The caller must have checked that e matches svc. clientsOf
+// returns the clients that a pattern matches.
 func (c *checker) decidesForPods(e *expect.Expectation, svc *corev1.Service,
 	clientsOf func(expect.Pattern) bitset.Set) bool {
 	left := clientsOf(e.From)
@@ -73,8 +76,8 @@ type nameBypass struct {
 	at names.Place
 }
 
-// describeBypass returns the error message for a "deny" expectation that clients can get around with a domain name. The
-// bypass o has the expectation and the clients. The target l is the domain name that they can use.
+// describeBypass returns the error message for a "deny" expectation that clients can get around by connecting to a
+// domain name. o holds the expectation and those clients, and l holds the results for the domain name.
 func (c *checker) describeBypass(o nameBypass, l *facts.Line) string {
 	clients := strings.Join(c.Names(o.clients, l), ", ")
 	if !o.at.Addr.IsValid() {
@@ -85,19 +88,23 @@ func (c *checker) describeBypass(o nameBypass, l *facts.Line) string {
 		"above this line.", clients, l.Target, o.at)
 }
 
-// openedByName returns the "deny" expectations that clients can get around by connecting to the domain name that is the
-// target of l. The name may resolve into a denied network, or may be an ExternalName Service for a denied host. A
-// client is skipped if an earlier expectation matches the name for that client.
+// openedByName returns the "deny" expectations that clients can get around by connecting to a domain name. The name may
+// resolve into a denied network, or may belong to an ExternalName Service for a denied host. A client is skipped if an
+// earlier expectation matches its connections to the name.
+//
+// The parameter "lines" has all expectations, in the order of the file. l holds the results for the domain name, and
+// clientsOf returns the clients that a pattern matches.
 func openedByName(lines []*expect.Expectation, l *facts.Line, clientsOf func(expect.Pattern) bitset.Set) []nameBypass {
 	return append(openedNetworks(lines, l, clientsOf), openedHosts(lines, l, clientsOf)...)
 }
 
-// openedHosts returns the "deny" expectations that clients can get around through an ExternalName Service. The target
-// of l is the name of that Service, and the expectations deny the host that the Service points to. The result is nil
-// for other targets.
+// openedHosts returns the "deny" expectations for a host that clients can get around through an ExternalName Service
+// which points to that host. l holds the results for the name of the Service; for any other target, the result is nil.
+// The parameter "lines" has all expectations, in the order of the file, and clientsOf returns the clients that a
+// pattern matches.
 //
-// An earlier "allow" with a wildcard for Services is no exception to a "deny" for a domain name. Otherwise anyone who
-// can create a Service could reach the denied host.
+// An earlier "allow" with a wildcard for Services, such as "svc/shop/*", does not override a "deny" for a domain name.
+// Otherwise anyone who can create a Service could reach the denied host.
 func openedHosts(lines []*expect.Expectation, l *facts.Line,
 	clientsOf func(expect.Pattern) bitset.Set) (out []nameBypass) {
 	if l.Domain == nil || l.Domain.Alias == nil {
@@ -131,8 +138,10 @@ func openedHosts(lines []*expect.Expectation, l *facts.Line,
 }
 
 // openedNetworks returns the "deny" expectations for outside networks that clients can get around with a domain name.
-// The target of l is that name. A policy rule allows the name, and the name may resolve to an address in the denied
-// network.
+// That happens if a policy rule allows the name, and the name may resolve to an address in the denied network.
+//
+// The parameter "lines" has all expectations, in the order of the file. l holds the results for the domain name, and
+// clientsOf returns the clients that a pattern matches.
 func openedNetworks(lines []*expect.Expectation, l *facts.Line,
 	clientsOf func(expect.Pattern) bitset.Set) (out []nameBypass) {
 	left := l.Where(func(o *facts.Outcome) bool { return len(o.Opens) > 0 })

@@ -11,9 +11,12 @@ import (
 // A Pod is assumed for each selector that matches nothing. If a change makes the rule select a real workload instead,
 // the selector was wrong, and the assumed Pod's loss of access is not a real loss.
 
-// replacement identifies a policy rule whose selector a change has corrected. Before the change, the selector matched
-// no Pod of the manifests, so a matching Pod was assumed to exist. After the change, the rule selects a real workload.
-// The fields hold the name of the assumed Pod, the ID of the policy, and the direction of the rule.
+// replacement identifies a policy rule whose selector was corrected between two versions of the manifests. The old
+// selector matched no Pod of the manifests, so Towtank invented a matching Pod to test the rule. The new selector
+// matches a real workload.
+//
+// The field "assumed" is the name of the invented Pod, "policy" is the ID of the policy, and "direction" is the
+// direction of the rule.
 type replacement struct {
 	assumed, policy string
 	direction       policy.Direction
@@ -86,9 +89,9 @@ func selectsNewRealPod(after *facts.Facts, oldRules []*policy.Rule, oldRule, new
 	return false
 }
 
-// isReplaced reports whether one end of a connection was assumed to exist only because of a selector that the change
-// has corrected. The connection goes from the given client to the target port l. The corrected selector must be in a
-// policy of the other end.
+// isReplaced reports whether the client "from", or the target of l, is a Pod that Towtank invented for a selector which
+// has since been corrected. The old selector matched no Pod of the manifests, and the new one matches a real workload.
+// The selector must be in a policy that applies to the other end of the connection.
 func (c *comparison) isReplaced(from *model.Client, l *facts.Line) bool {
 	has := func(assumed, subject *model.Workload, d policy.Direction) bool {
 		return assumed != nil && subject != nil && len(subject.Pods) > 0 &&

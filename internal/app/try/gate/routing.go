@@ -58,12 +58,12 @@ func (c *comparison) compareRouting(oldLine, newLine *facts.Line) {
 	}
 }
 
-// routingFor finds the routing rule of the newer cluster that handles the requests described by m. It prefers an exact
-// match in the Service or route l. Otherwise it returns the most specific rule that covers the requests, or nil if
-// there is none.
+// routingFor returns the routing rule of the newer cluster that handles the requests m, such as a host and a path. l is
+// a Service or a route. If l has a rule for exactly m, that rule is the result. Otherwise the result is the most
+// specific rule that covers m, in l or in another route, or nil if there is none.
 //
-// A rule of another route counts only if it names the same host, because a route for any host may belong to another
-// controller.
+// A rule of another route counts only if it names the same host as m, because a route for any host may belong to
+// another ingress controller.
 func (c *comparison) routingFor(m plan.Match, l *facts.Line) (best *facts.Routing) {
 	if i := slices.IndexFunc(l.Routings, func(lead facts.Routing) bool { return lead.Match == m }); i >= 0 {
 		return &l.Routings[i]
@@ -79,10 +79,11 @@ func (c *comparison) routingFor(m plan.Match, l *facts.Line) (best *facts.Routin
 	return best
 }
 
-// isRerouted reports whether a change sends the same requests to a different program. oldRouting and newRouting
-// describe where the requests go before and after the change. A workload that is only renamed, or whose port changes,
-// still counts as the same program. isRerouted recognises this by the old backend being gone and the new backend not
-// having existed before.
+// isRerouted reports whether the same requests go to a different application in the newer cluster. oldRouting and
+// newRouting describe where they go in the older and the newer cluster.
+//
+// A workload that is only renamed, or whose port number changes, is still the same application. isRerouted assumes such
+// a case if the old backend no longer exists, and the new backend did not exist before.
 func (c *comparison) isRerouted(oldRouting, newRouting facts.Routing) bool {
 	// movesTo reports whether lead has a backend that other lacks, although the backend exists in the cluster of other.
 	movesTo := func(lead, other facts.Routing, of *facts.Facts) bool {

@@ -9,12 +9,12 @@ import (
 	"towtank/internal/app/try/model"
 )
 
-// toleratedClients filters the given clients, whose connections to the target port l violate the expectation e with the
-// outcome o. It returns the clients that get only a warning instead of an error. That happens only for a "deny", in two
-// cases:
+// toleratedClients returns those of the given clients whose violation of the expectation e is only a warning, and not
+// an error. o is the outcome of their connections to the target port l. A violation is only a warning if e is a "deny",
+// and one of these applies:
 //
-//   - e has no port, the target does not declare the port l, and an expectation lets the client use a declared port of
-//     the target.
+//   - e names no port, the target's Pods do not declare the port l, and another expectation lets the client use a port
+//     that they do declare.
 //   - Towtank 0.3.0 or earlier wrote the expectations file, and those versions did not test such a connection.
 func (c *checker) toleratedClients(e *expect.Expectation, l *facts.Line, o *facts.Outcome,
 	clients bitset.Set) bitset.Set {
@@ -41,9 +41,12 @@ func (c *checker) toleratedClients(e *expect.Expectation, l *facts.Line, o *fact
 	return out
 }
 
-// isUnsampledTarget reports whether Towtank 0.3.0 and earlier did not test the target port l, so that the expectations
-// files of those versions cannot mention it. Examples are a workload without replicas, and an undeclared port of a
-// workload that has no ingress policy. Some targets were untested only if their outcome o is uncertain.
+// isUnsampledTarget reports whether the target port l is of a kind that Towtank 0.3.0 and earlier did not test. The
+// expectations files that those versions wrote cannot mention such a port. Examples are a workload without replicas,
+// and an undeclared port of a workload that has no ingress policy.
+//
+// o is the outcome of the connections to l. It matters because those versions skipped some targets, such as the API
+// server, only if the outcome was uncertain.
 func isUnsampledTarget(l *facts.Line, o *facts.Outcome) bool {
 	if l.Undeclared && (!l.Workload.HasIngressPolicy() || l.Workload.IsAbsent() || o.Doubtful()) {
 		return true

@@ -15,13 +15,13 @@ import (
 	"towtank/internal/app/try/policy"
 )
 
-// Write returns the text of an expectations file that describes the given connection results. The file allows the
-// connections that work, marks uncertain and partly working connections as "partial", and denies the remaining ones. A
-// connection that none of these verbs can describe gets a "keep" line. There are no "ignore" lines, because they would
-// accept a later loss.
+// Write returns the text of an expectations file that describes the connection results c. The file has "allow" lines
+// for the connections that work, "partial" lines for those that are uncertain or work in part, and "deny" lines for the
+// others. A connection that none of these verbs can describe gets a "keep" line, which checks nothing. Write never uses
+// "ignore", because a later comparison would then accept the loss of the connection.
 //
-// The caller must have collected the results with expectations, even if empty ones. Only then do the results cover all
-// the Pods and ports that a later check of the file uses.
+// The results must have been collected with a non-nil reach.Options.Expect, even an empty one. Only then do they cover
+// all the Pods and ports that a later check of the file tests.
 func Write(c *facts.Facts) string {
 	w := &fileWriter{Facts: c, clientsOf: expect.ClientsOf(c), sets: judge.New(c.Zones),
 		newPods: map[string]*model.Pod{}}
@@ -90,9 +90,11 @@ type fileWriter struct {
 	newPods map[string]*model.Pod
 }
 
-// cover adds lines for the target port l to the expectations file that Write is generating. It adds them only for the
-// clients whose outcome the file does not yet describe correctly. If giveUp is true, it adds only "keep" lines, which
-// check nothing, for the clients that still violate the file.
+// cover adds lines to the generated expectations file, so that the file describes the connections to the target port l.
+// It adds lines only for the clients that the file does not yet describe correctly.
+//
+// giveUp is true in the last round. cover then adds only "keep" lines, which check nothing, for the clients whose
+// connections still violate the file.
 func (w *fileWriter) cover(l *facts.Line, giveUp bool) {
 	all := l.Where((*facts.Outcome).HasVerdict)
 	var wrong bitset.Set
@@ -147,8 +149,9 @@ func understates(e *expect.Expectation, l *facts.Line, o *facts.Outcome) bool {
 	return e.Verb == expect.Allow && (isIndirect || (e.As == nil && egressSources(o) != nil))
 }
 
-// egressSources returns the sorted sources (Egresses or "node") with which the connections of the outcome o leave the
-// cluster. It returns nil if none of the sources is an Egress.
+// egressSources returns the source addresses with which the connections of the outcome o leave the cluster, sorted and
+// spelled as in an expectations file. An entry is an IP address, "egress/NAME" or "node". The result is nil if no
+// Egress object provides any of the addresses.
 func egressSources(o *facts.Outcome) []string {
 	if !slices.ContainsFunc(o.Sources, func(s facts.Source) bool { return s.Name != facts.NodeSource }) {
 		return nil
@@ -164,9 +167,9 @@ func sourcesOf(o *facts.Outcome) (out []string) {
 	return out
 }
 
-// add inserts lines at the top of the expectations file that Write is generating. The lines are for the connections
-// from the given clients to the target port l, and have the verb and the "as" clause of e. add does nothing if there
-// are no clients.
+// add inserts lines at the top of the generated expectations file, for the connections from the given clients to the
+// target port l. The lines take their verb from e.Verb, and their list of source addresses from e.As. add does nothing
+// if there are no clients.
 func (w *fileWriter) add(e expect.Expectation, clients bitset.Set, l *facts.Line) {
 	if clients.Empty() {
 		return
@@ -182,8 +185,8 @@ func (w *fileWriter) add(e expect.Expectation, clients bitset.Set, l *facts.Line
 	w.put(e, from...)
 }
 
-// put inserts one line at the top of the expectations file that Write is generating. The line has the given clients,
-// and the verb, the target and the "as" clause of e.
+// put inserts one line at the top of the generated expectations file. The line lists the given clients. It takes its
+// verb from e.Verb, its target from e.To, and its list of source addresses from e.As.
 func (w *fileWriter) put(e expect.Expectation, clients ...expect.Pattern) {
 	w.written++
 	var added []*expect.Expectation

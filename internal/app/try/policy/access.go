@@ -22,9 +22,9 @@ type Reason struct {
 	Match Match
 }
 
-// Why explains the verdict for one port. The result decidingReason is the first Reason that certainly allows or denies
-// the port. The result uncertainRule is the first rule, before that Reason, which may or may not match the peer. Either
-// result is nil if there is no such Reason or rule.
+// Why explains why the port with the given number and protocol is allowed or denied. The result decidingReason is the
+// first entry of a.Reasons that certainly allows or denies the port. The result uncertainRule is the first earlier rule
+// that covers the port, but may or may not match the other end of the connection. Each result is nil if there is none.
 func (a Access) Why(number uint16, protocol corev1.Protocol) (uncertainRule *Rule, decidingReason *Reason) {
 	for i, r := range a.Reasons {
 		switch {

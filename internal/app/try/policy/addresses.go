@@ -81,7 +81,7 @@ func Prefixes(texts ...string) (out []netip.Prefix) {
 // Host returns the /32 or /128 prefix that contains only the given address.
 func Host(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 
-// Within reports whether the first prefix lies entirely within the second prefix.
+// Within reports whether the prefix "inner" lies entirely within the prefix "outer".
 func Within(inner, outer netip.Prefix) bool {
 	return outer.Bits() <= inner.Bits() && outer.Contains(inner.Addr())
 }
@@ -179,9 +179,14 @@ const (
 	Yes
 )
 
-// Match tells whether the networks contain an address that may be known only roughly. It returns Yes if they contain
-// every address in a.In, Maybe if they contain only some of the possible addresses, and otherwise No. If a.Coarse is
-// set, prefixes that name only a few machines are ignored for a.In.
+// Match tells whether n contains the address a, which is known only as a set of possible IPs. The result is:
+//
+//   - Yes if n contains all the likely IPs (a.In);
+//   - otherwise Maybe if n contains some of them, or some of the less likely IPs (a.Beyond);
+//   - otherwise No.
+//
+// If a.In is only a guess at a whole network (a.Coarse), it is compared without the prefixes of n that are so small
+// that they name individual machines.
 func (n Networks) Match(a Address) Match {
 	have := n.exact
 	if a.Coarse {

@@ -17,9 +17,11 @@ import (
 // policies.
 const orderOfNetworkPolicies = 1000
 
-// OfCalico translates the JSON spec of a Calico policy. The array directions is indexed by Direction, and selects the
-// directions whose rules are translated. The result has one Policy for each "||" alternative of the policy's selectors.
-// The result is nil if the policy cannot be translated, for example because it is not in the default tier.
+// OfCalico translates a Calico policy, whose spec is the JSON in data. The parameter "directions" tells, for Ingress
+// and for Egress, whether the policy applies in that direction; rules of another direction are skipped.
+//
+// The result is usually one Policy. If the policy's selectors use "||", it has one Policy for each alternative. It is
+// nil if the policy cannot be translated, for example because it is not in Calico's default tier.
 func OfCalico(o Origin, data []byte, directions [2]bool) (out []*Policy) {
 	var spec struct {
 		Selector, NamespaceSelector, Tier string
@@ -59,8 +61,8 @@ func OfCalico(o Origin, data []byte, directions [2]bool) (out []*Policy) {
 	return out
 }
 
-// calicoRule translates the JSON of one Calico rule into a Rule and its networks. It returns nil if the rule cannot be
-// translated.
+// calicoRule translates one Calico rule of direction d, given as JSON in data. It returns the Rule and, separately, the
+// CIDRs that the rule names as peers. Both results are nil if the rule cannot be translated.
 func (o Origin) calicoRule(d Direction, data []byte) (r *Rule, blocks []Block) {
 	type service struct{ Namespace, Name string }
 	var given struct {
@@ -135,8 +137,9 @@ func (o Origin) calicoSelectors(namespace, podExpr, namespaceExpr string) (out [
 	return out
 }
 
-// CalicoMaySelect takes two Calico selector expressions, one for Pods and one for their namespaces. It returns a
-// function that reports whether a Pod may match both. An expression that cannot be translated is treated as matching.
+// CalicoMaySelect returns a function that reports whether a Calico policy may select a Pod. The parameter "pods" is the
+// policy's selector expression for Pods, and "namespaces" is its expression for their namespaces. The Pod must match
+// both. An expression that cannot be translated counts as matching.
 func CalicoMaySelect(o Origin, pods, namespaces string) func(*Pod) bool {
 	each := [][]*Selector{o.calicoSelectors("", pods, ""), o.calicoSelectors("", "", namespaces)}
 	return func(p *Pod) bool {

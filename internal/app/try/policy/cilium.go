@@ -119,8 +119,8 @@ func (o Origin) ciliumSelector(s metav1.LabelSelector) *Selector {
 var ciliumLabel = regexp.MustCompile(
 	`^(io\.cilium|io\.kubernetes|k8s|any|reserved|annotation)\.|^(\w*beta\.|topology\.)?kubernetes\.io`)
 
-// ciliumRule translates the JSON of one Cilium rule into a Rule and its networks. It returns nil if the rule cannot be
-// translated.
+// ciliumRule translates one Cilium rule of direction d, given as JSON in data. It returns the Rule and, separately, the
+// CIDRs that the rule names as peers. Both results are nil if the rule cannot be translated.
 func (o Origin) ciliumRule(d Direction, data []byte) (r *Rule, blocks []Block) {
 	var fields map[string]json.RawMessage
 	r = &Rule{skipsPods: true}
@@ -177,8 +177,8 @@ func (o Origin) ciliumRule(d Direction, data []byte) (r *Rule, blocks []Block) {
 	return r, blocks
 }
 
-// addEntity adds a Cilium entity, such as "cluster" or "host", to the peers of r. For "world" it returns the networks
-// to add instead.
+// addEntity adds a Cilium entity, such as "cluster" or "host", to the peers of the rule r, and returns nil. The entity
+// "world" is an exception: addEntity then leaves r unchanged, and returns 0.0.0.0/0 and ::/0 for the caller to add.
 func (o Origin) addEntity(r *Rule, entity string) []netip.Prefix {
 	r.matchesProxy = r.matchesProxy || entity == "ingress" || entity == "cluster"
 	switch entity {

@@ -75,7 +75,8 @@ type Policy struct {
 // rules.
 func (p *Policy) IsNetworkPolicy() bool { return p.Tier == Namespaced && !p.Computed }
 
-// Isolates reports whether p denies by default in direction d, so that a connection needs an allow rule of its tier.
+// Isolates reports whether p isolates the Pods that it selects in direction d, as a NetworkPolicy does: their
+// connections are denied unless a rule allows them. Only policies of the tier Namespaced can isolate.
 func (p *Policy) Isolates(d Direction) bool {
 	return p.Tier == Namespaced && p.Restricts[d] && !p.noDefaultDeny[d]
 }
@@ -131,8 +132,10 @@ const (
 	Anybody
 )
 
-// kind returns the narrowest category of peers that includes the endpoint. That is Machines for a node or the API
-// server, Anybody for a Pod or Cilium's ingress proxy, and otherwise NonPods.
+// kind returns the narrowest category of rule peers (a Peers value) that includes the endpoint e:
+//   - Machines for a node or the API server;
+//   - Anybody for a Pod or Cilium's ingress proxy, because no narrower category includes them;
+//   - NonPods for any other endpoint.
 func (e Endpoint) kind() Peers {
 	switch {
 	case e.Pod != nil, e.IsProxy: // only a peer that is not understood may match these

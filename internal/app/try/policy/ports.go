@@ -25,7 +25,7 @@ func Port(number uint16, protocol corev1.Protocol) PortRange {
 	return PortRange{Protocol: protocol, First: number, Last: number}
 }
 
-// Has reports whether a port is in the range.
+// Has reports whether p contains the port with the given number and protocol. It is always false if p is a named port.
 func (p PortRange) Has(number uint16, protocol corev1.Protocol) bool {
 	return p.Name == "" && p.Protocol == protocol && p.First <= number && number <= p.Last
 }
@@ -79,7 +79,8 @@ func PortsOf(ranges ...PortRange) PortSet {
 	return PortSet{unionOf(list)}
 }
 
-// Has reports whether the set has a port. For a protocol without ports, the number is ignored.
+// Has reports whether s contains the port with the given number and protocol. For a protocol without ports, such as
+// ICMP, the number is ignored.
 func (s PortSet) Has(number uint16, protocol corev1.Protocol) bool {
 	return s.spans.contains(portOf(number, protocol))
 }

@@ -49,12 +49,13 @@ func parseSelector(s *metav1.LabelSelector) labels.Selector {
 	return parsed
 }
 
-// Matches reports whether a Pod is selected.
+// Matches reports whether the Pod p satisfies both the namespace condition and the Pod label selector of s.
 func (s *Selector) Matches(p *Pod) bool {
 	return s.InNamespace(p.Namespace, p.NamespaceLabels) && s.Pods.Matches(p.Labels)
 }
 
-// InNamespace reports whether s applies to the namespace with the given name and labels.
+// InNamespace reports whether s can select Pods in the namespace with the given name. The parameter "has" holds the
+// labels of that namespace.
 func (s *Selector) InNamespace(name string, has labels.Set) bool {
 	if s.Namespace != "" {
 		return s.Namespace == name

@@ -68,11 +68,12 @@ func (*failureCollector) Invariant(scenarios.Invariant) {}
 
 func (*failureCollector) End(scenarios.End) {}
 
-// SimulateRealDifferences reproduces in the simulation how the real switches differ from their expected state
-// (p.Real.Differences). For each difference, it appends a command to the scenario p.File, and marks the difference as
-// Simulated. No time passes after these commands, so no agent repairs anything.
+// SimulateRealDifferences changes the scenario p.File so that the simulated Open vSwitch instances have the same faults
+// as those of a real cluster. p.Real.Differences lists how the real switches differ from what Towtank's node agents
+// should have written. For each difference, the function appends a command to the scenario, and sets
+// Difference.Simulated. No simulated time passes after these commands, so the agents do not repair the faults.
 //
-// It skips a difference that has no command, or whose command the simulator rejects. It reproduces at most
+// It skips a difference that no command can reproduce, or whose command the simulator rejects. It reproduces at most
 // maxSimulatedDifferences differences.
 func SimulateRealDifferences(p *plan.Plan) error {
 	if !slices.ContainsFunc(p.Real.Differences, func(d plan.Difference) bool { return d.Command() != "" }) {
@@ -104,6 +105,6 @@ func SimulateRealDifferences(p *plan.Plan) error {
 	return nil
 }
 
-// maxSimulatedDifferences limits how many differences of real switches SimulateRealDifferences reproduces in the
-// simulation.
+// maxSimulatedDifferences limits how many faults of a real cluster's switches, such as unexpected flows,
+// SimulateRealDifferences reproduces in the simulation.
 const maxSimulatedDifferences = 200

@@ -48,12 +48,12 @@ func Find(live *scenarios.Live, o Options) (*format.Table, error) {
 	return table, err
 }
 
-// Compare tests the simulations of a cluster before and after a change. Both are tested with the same addresses and
-// ports, and with the same stand-ins for Pods that the manifests lack. The older simulation was built from oldPlan, and
-// the newer one from o.Plan.
+// Compare tests the connections of a cluster before and after a change to its manifests. The simulation "before" was
+// built from oldPlan, and the simulation "after" from o.Plan. Both are tested with the same addresses and ports, and
+// get the same extra Pods in place of Pods that the manifests lack.
 //
-// Compare returns the table of the newer cluster and the changed connections. The table's map also shows the changes.
-// If the older simulation is nil, Compare tests only the newer one, and the changes are nil.
+// Compare returns the result table of "after", and the changed connections. The graph in Table.Map also shows the
+// changes. If "before" is nil, Compare tests only "after", and the changes are nil.
 func Compare(before, after *scenarios.Live, oldPlan *plan.Plan, o Options) (*format.Table, *format.Changes, error) {
 	r, err := survey(Cluster{before, oldPlan}, Cluster{after, o.Plan}, o)
 	if err != nil {
@@ -131,8 +131,9 @@ func (r *surveyResult) format(o Options) (*format.Table, *format.Changes) {
 	return table, format.NewChanges(table, r.before, r.changes, changeFindings, o.Checks.Passes(changeFindings))
 }
 
-// surveyResult holds the connection results of one or two clusters, and the changes between them. Packages checks and
-// format work on these results. The field "before" is nil unless two clusters are compared.
+// surveyResult holds the connection results of a cluster, as the input for the checks and for the output. The field
+// "after" has the results of the current manifests. The fields "before" and "changes" are set only if these are
+// compared with an older version.
 type surveyResult struct {
 	before, after *facts.Facts
 	changes       []gate.Change
@@ -140,8 +141,8 @@ type surveyResult struct {
 	findings, findingsBefore []finding.Finding
 }
 
-// survey tests the connections of the second cluster, which is the newer one. If the first cluster has a simulation
-// (before.Live), survey tests that cluster too, and lists the changes between the two.
+// survey tests the connections of the cluster "after". If before.Live is not nil, survey also tests the older cluster
+// "before", and lists the changes between the two.
 func survey(before, after Cluster, o Options) (*surveyResult, error) {
 	var diallers []*paths.Dialler
 	for _, c := range []Cluster{after, before} {
