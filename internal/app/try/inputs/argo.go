@@ -68,9 +68,9 @@ func (f *follower) applicationSources(r reference) (out []source, err error) {
 	return out, nil
 }
 
-// addArgoValues copies the Helm values, parameters and flags of the Argo CD source s into the given Release. The source
-// belongs to the Application r. The last argument lists every source of that Application, because a values file may
-// come from another source.
+// addArgoValues adds the Helm values, parameters and flags of an Argo CD source to the Release *to. s is that source,
+// and r is its Application. The slice sources has all sources of the Application, because a values file may come from
+// another source.
 func (f *follower) addArgoValues(to *Release, r reference, s plan.Fields, sources []plan.Fields) error {
 	helm := s.Map("helm")
 	for _, file := range helm.Texts("valueFiles") {
@@ -190,8 +190,9 @@ var (
 		"render its Applications with argocd appset generate")
 )
 
-// applicationSetSources generates the Applications of the ApplicationSet r. It returns a single source value that holds
-// the manifests of all these Applications. Only list and git directory generators are supported.
+// applicationSetSources generates the Applications of the Argo CD ApplicationSet r. The returned slice has one element,
+// whose field generated holds the manifests of all these Applications. Only list generators and git directory
+// generators are supported.
 func (f *follower) applicationSetSources(r reference) ([]source, error) {
 	from := source{namespace: r.namespace}
 	template, _ := json.Marshal(plan.Fields{"apiVersion": r.Text("apiVersion"), "kind": "Application",

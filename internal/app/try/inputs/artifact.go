@@ -39,8 +39,12 @@ func (f *follower) artifactOf(r reference) (generator, artifact plan.Fields) {
 // directory. An example is @repo/apps/**.
 var copyOfDirectory = regexp.MustCompile(`^@([^/]+)/((?:[^*?[{]+/)?)\*\*$`)
 
-// resolveArtifactPath maps artifactPath, a path in the artifact of a Flux ArtifactGenerator, back to the repository. It
-// returns a reference to the Flux source, the path inside that source, and the directories that the artifact copies.
+// resolveArtifactPath finds where artifactPath, a path inside a Flux artifact, is in the repository. generator is a
+// Flux ArtifactGenerator, and artifact is the entry of its spec.artifacts that describes the artifact. The results are:
+//
+//   - ref: the entry of the generator's spec.sources from which the artifact copies its files.
+//   - inside: the path in that source that corresponds to artifactPath.
+//   - dirs: the directories on disk that the artifact copies.
 //
 // The artifact is never built; its files are read in the repository. So the function fails unless the artifact only
 // copies whole directories of one source, and keeps their relative positions.
@@ -96,8 +100,8 @@ func (f *follower) sourceIgnore(repository plan.Fields) func(file string) bool {
 	}
 }
 
-// matchesPathOrParent reports whether a .gitignore pattern matches a path or one of its parent directories. Both
-// arguments are split at slashes.
+// matchesPathOrParent reports whether a .gitignore pattern matches a path or one of its parent directories. The slices
+// pattern and names hold the slash-separated elements of the pattern and of the path.
 func matchesPathOrParent(pattern, names []string) bool {
 	if len(pattern) == 0 || len(names) == 0 {
 		return len(pattern) == 0

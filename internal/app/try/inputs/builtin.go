@@ -17,8 +17,8 @@ const Builtin = "builtin:"
 
 const builtinRoot = "scenarios/"
 
-// builtinPath converts a name such as builtin:tour to a path in the embedded file system towtank.Scenarios. ok is false
-// if the name lacks the prefix "builtin:".
+// builtinPath returns the path in the embedded file system towtank.Scenarios for a name such as "builtin:tour". ok is
+// false if the name lacks the prefix "builtin:".
 func builtinPath(name string) (at string, ok bool) {
 	rest, ok := strings.CutPrefix(name, Builtin)
 	return path.Clean(builtinRoot + rest), ok

@@ -56,8 +56,9 @@ func inGroup(group, without string, names ...string) (out []resource) {
 	return out
 }
 
-// onlyWith sets the field dependsOn of each given resource to nameSuffix, and returns the modified slice. These
-// resources are then listed only if the cluster had objects of an earlier resource whose name ends with that suffix.
+// onlyWith makes the API resources in list conditional, by setting their field dependsOn, and returns list. They are
+// then read from a cluster only if objects were already found for a resource whose name ends with nameSuffix. For
+// example, IngressClasses are read only if there are Ingresses.
 func onlyWith(nameSuffix string, list []resource) []resource {
 	for i := range list {
 		list[i].dependsOn = nameSuffix
@@ -225,8 +226,11 @@ func (l *clusterReader) version(ctx context.Context, group, name string) (string
 	return "", nil
 }
 
-// read lists the objects of resource r. It uses the first API group in r.groups that the cluster serves and that the
-// user may list. qualifiedName has the form RESOURCE.GROUP, and is meant for error messages.
+// read fetches the cluster's objects of the API resource r, and adds them to l. It tries the API groups in r.groups in
+// order, and skips a group that does not serve the resource or that the user may not list.
+//
+// qualifiedName has the form RESOURCE.GROUP, and is meant for error messages. The error is Forbidden only if no group
+// could be listed. Any other error is returned at once.
 func (l *clusterReader) read(ctx context.Context, r resource) (qualifiedName string, refused error) {
 	for _, group := range r.groups {
 		at := schema.GroupVersionResource{Group: group, Resource: r.name}

@@ -24,12 +24,12 @@ func destination(o plan.Fields) string {
 	return name
 }
 
-// keepOneCluster reduces the input to one cluster if Flux and Argo CD objects deploy to several. It prefers the first
-// cluster that gets a Deployment, StatefulSet, DaemonSet or Service. It drops the rendered manifests for the other
-// clusters, and marks the objects that produced those manifests as not read. A manifest that contains only further Flux
-// or Argo CD objects is never dropped.
+// keepOneCluster drops rendered manifests so that only one destination cluster remains, if Flux and Argo CD objects
+// deploy to several clusters. It prefers the first cluster that gets a Deployment, StatefulSet, DaemonSet or Service.
+// For each dropped manifest, it records in f.Referred why the Flux or Argo CD object was not read. A manifest that
+// contains only further Flux or Argo CD objects is never dropped.
 //
-// keepOneCluster also records the labels that Argo CD adds to Namespaces in the chosen cluster.
+// keepOneCluster also records in f.NamespaceLabels the labels that Argo CD adds to Namespaces in the remaining cluster.
 func (f *follower) keepOneCluster() {
 	chosen := ""
 	if slices.ContainsFunc(f.followed, func(r reference) bool { return r.cluster != "" }) {

@@ -175,8 +175,11 @@ func objectsIn(data []byte) (out []plan.Fields) {
 	return out
 }
 
-// index adds the objects in manifest m to f.objects. Flux and Argo CD objects that refer to further manifests are also
-// queued in f.pending.
+// index adds the objects in the manifest m to f.objects. It also appends to f.pending the Flux and Argo CD objects that
+// refer to further manifests, so that those manifests get rendered.
+//
+// origin is the real path of the file, chart or kustomization that m comes from. It is "" if m was rendered for another
+// Flux or Argo CD object. cluster is the destination cluster for the objects that name none.
 func (f *follower) index(m lang.Manifest, origin, cluster string) {
 	for _, o := range objectsIn(m.Data) {
 		namespace := cmp.Or(o.Text("metadata", "namespace"), f.options.Release.Namespace, "default")
@@ -191,11 +194,13 @@ func (f *follower) index(m lang.Manifest, origin, cluster string) {
 	}
 }
 
-// next returns the Flux or Argo CD object in f.pending that should be rendered next. One pending object may still patch
-// another. So next picks the first object that is not a HelmRelease, and whose file is outside the paths that the other
-// pending objects apply. If no object qualifies, it returns the first pending object.
+// next returns the Flux or Argo CD object in f.pending that should be rendered next. The order matters because one
+// pending object may still patch another. So next returns the first object that meets both of these conditions:
 //
-// HelmReleases wait because a kustomization at any path may patch them.
+//   - It is not a HelmRelease. A kustomization at any path may patch a HelmRelease.
+//   - Its file is not in a directory that another pending object deploys (spec.path or spec.source.path).
+//
+// If no object meets both, next returns the first pending object.
 func (f *follower) next() reference {
 	i := slices.IndexFunc(f.pending, func(r reference) bool {
 		return r.Text("kind") != "HelmRelease" && !slices.ContainsFunc(f.pending, func(other reference) bool {
@@ -232,9 +237,9 @@ func (f *follower) renderReference(r reference) (parts []*renderedSource, err er
 	return parts, nil
 }
 
-// addPart records p, the output of one directory or chart that the Flux or Argo CD object r refers to. It appends the
-// rendered manifests to f.applied, and records any rendering problems. Flux and Argo CD objects in the output are
-// queued for rendering.
+// addPart appends the rendered manifests in p to f.applied, and records any problems with their rendering. p is the
+// output of one directory or chart that the Flux or Argo CD object r refers to. If the manifests contain further Flux
+// or Argo CD objects, addPart queues those for rendering.
 func (f *follower) addPart(r reference, p *renderedSource) error {
 	name := f.shortPath(cmp.Or(p.dir, r.id))
 	for file := range p.Read {
@@ -300,8 +305,9 @@ func (f *follower) claimObjects(r reference, parts []*renderedSource) error {
 	return nil
 }
 
-// isReferred reports whether file was read while rendering a Flux or Argo CD object, and lies inside a directory that
-// such an object names. It is false for the files of kustomize bases outside those directories.
+// isReferred reports whether the given file belongs to a directory that a Flux or Argo CD object deploys. The file must
+// be inside such a directory, and must have been read while such an object was rendered. So the result is false for the
+// files of a kustomize base outside those directories.
 func (f *follower) isReferred(file string) bool {
 	return f.covered[file] && slices.ContainsFunc(f.dirs, func(dir string) bool {
 		_, isInside := relativeInside(dir, file)
@@ -318,9 +324,14 @@ func (s *Set) shortPath(path string) string {
 	return path
 }
 
-// merge adds the manifests that were rendered for Flux and Argo CD objects to f.Files. They replace the entries that
-// were read directly from the same files. merge also removes duplicates of the rendered objects from the output of an
-// enclosing kustomization, such as one that lists all applications.
+// merge adds to f.Files the manifests that were rendered for Flux and Argo CD objects, and removes duplicates:
+//
+//   - It drops the entries of f.Files that were read directly from the same files.
+//   - It drops the rendered objects from the output of any other kustomization that includes their files, such as one
+//     that lists all applications.
+//
+// args are the command-line arguments. The manifests that they name directly are put last in f.Files, because the last
+// definition of an object counts.
 func (f *follower) merge(args []string) {
 	applied := map[[4]string]bool{}
 	var manifests []lang.Manifest
@@ -361,9 +372,11 @@ func (f *follower) merge(args []string) {
 	f.Files = slices.Concat(stray, manifests, named)
 }
 
-// locate takes a path relative to the repository's root, and returns the absolute path without symbolic links. url is
-// the repository URL from a Flux or Argo CD object, or "" if unknown. locate fails if the URL does not match the
-// repository's known git remotes, or if the file is missing or outside the root.
+// locate returns the absolute path, without symbolic links, of a file or directory in the repository. name is its path
+// from the repository's root. url is the repository URL that a Flux or Argo CD object gives, or "" if there is none.
+//
+// locate fails if the file is missing or outside the root. It also fails if the git remotes are known, and url has
+// another repository name than all of them.
 func (f *follower) locate(url, name string) (string, error) {
 	if url != "" && f.remotes != nil && !slices.Contains(f.remotes, repositoryName(url)) {
 		return "", fmt.Errorf("its source is another repository, %s", repositoryName(url))

@@ -152,12 +152,13 @@ func dependenciesOf(chart string, files ...string) (all []dependency) {
 	return all
 }
 
-// findUnbuiltDependencies locates the dependencies that are missing from the chart's charts/ directory. It looks for
-// file:// dependencies and for remote charts. For a chart from a git revision, it also looks for an archive of the same
-// version in the work tree.
+// findUnbuiltDependencies finds on disk the dependencies of a Helm chart that are missing from its charts/ directory,
+// as they are before helm dependency build. chart is the chart's directory. A file:// dependency is taken from its
+// path. A remote dependency is taken from charts/ in the work tree if that has the archive of the same version, which
+// helps when the chart comes from a git revision. Otherwise findChart looks for it.
 //
-// pathsByName maps the name that each dependency needs in charts/ to the dependency's path. firstErr is the error for
-// the first remote chart that was not found.
+// The keys of pathsByName are the names that the dependencies must have in charts/, and the values are their current
+// paths. firstErr is the error for the first remote dependency that was not found.
 func (s *Set) findUnbuiltDependencies(chart string) (pathsByName map[string]string, firstErr error) {
 	pathsByName = map[string]string{}
 	built, _ := os.ReadDir(filepath.Join(chart, "charts")) // it is optional

@@ -73,8 +73,9 @@ func (r *renderer) newChartRequest(dir string, k, entry plan.Fields) (*chartRequ
 	return request, refuseFields(entry, "nameTemplate")
 }
 
-// inflate returns the rendered objects for one entry of helmCharts in the kustomization k. It delegates the rendering
-// to the parent process, because the process that runs kustomize cannot run helm.
+// inflate renders one Helm chart of the kustomization k, and returns the objects as YAML. entry is the chart's element
+// in the kustomization's helmCharts, and dir is the kustomization's directory. inflate runs in the child process for
+// kustomize, which cannot run helm, so it asks the parent process to render the chart.
 func (r *renderer) inflate(dir string, k, entry plan.Fields) ([]byte, error) {
 	request, err := r.newChartRequest(dir, k, entry)
 	if err != nil {

@@ -166,8 +166,9 @@ func (s *Set) BrokenSince(earlier *Set) (errs []error) {
 	return errs
 }
 
-// fail handles the error err from rendering the chart or kustomization at path. If Options.Repository is set, it adds
-// the error to s.Failed and returns nil, so that reading continues. Otherwise it returns err.
+// fail decides whether reading continues after the chart or kustomization at path failed to render with the error err.
+// Normally it returns err. If the input is read as a GitOps repository (Options.Repository), it adds the error to
+// s.Failed and returns nil, so that reading continues.
 func (s *Set) fail(path string, err error) error {
 	if !s.options.Repository {
 		return err
@@ -207,8 +208,9 @@ func (s *Set) describeSkippedPaths() {
 	}
 }
 
-// unreadFinding returns a finding with the text "<what> was not read: <why>". The last path element of key identifies
-// the finding across versions of the input.
+// unreadFinding returns a finding that reports an unread part of the input, with the text "<what> was not read: <why>".
+// key is a path or a name. Its last path element becomes Finding.Key, which identifies the finding when two versions of
+// the input are compared.
 func unreadFinding(what, key, why string) finding.Finding {
 	return finding.Finding{Check: finding.InputNotRead, Key: filepath.Base(key),
 		Text: escape.Line(fmt.Sprintf("%s was not read: %s", filepath.ToSlash(what), why))}

@@ -147,8 +147,8 @@ func (c *includeCounter) count(path string) (int, error) {
 	return n, nil
 }
 
-// recordUnlisted finds the manifest files that are in or below a kustomization's directory but that kustomize did not
-// read. It records them as skipped. The parameter is the set of files that kustomize did read.
+// recordUnlisted records as skipped the manifest files that no kustomization lists. It searches the directory of each
+// kustomization that was rendered, including subdirectories. The map read is the set of paths that kustomize has read.
 func (s *Set) recordUnlisted(read map[string]bool) {
 	here, _ := os.Getwd()
 	for _, file := range slices.Sorted(maps.Keys(read)) {

@@ -88,9 +88,11 @@ func (s *Set) helmArguments(chart string, r Release, tempDir *os.Root) ([]string
 	return args, nil
 }
 
-// ForCheckout adapts the options o to another version of the input. o has the options for the version at inputPath, and
-// the other version is at checkoutPath. Each values file is replaced by the file at the same relative position in the
-// other version. If the other version lacks a values file, the original file is kept and is listed in missingFiles.
+// ForCheckout returns a copy of o for reading another checkout of the input. o has the options for the input at
+// inputPath, and checkoutPath is the corresponding path in the other checkout.
+//
+// Each Helm values file in o.ValueFiles is replaced by the file at the same relative position in the other checkout. If
+// that file does not exist, the original file is kept and is listed in missingFiles.
 func (o Options) ForCheckout(checkoutPath, inputPath string) (_ Options, missingFiles []string) {
 	checkoutPath, inputPath = realPath(checkoutPath), realPath(inputPath)
 	o.ValueFiles = slices.Clone(o.ValueFiles)

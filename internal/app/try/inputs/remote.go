@@ -83,8 +83,8 @@ func (s *Set) findChart(c remoteChart, parentDirs ...string) (string, error) {
 	return realPath(to), err
 }
 
-// pull downloads the archive of chart c, and stores it at the given file path. It runs helm pull with the user's
-// credentials and proxy settings.
+// pull downloads the archive of the Helm chart c. The parameter to is the path of the file to create. pull runs helm
+// pull with the user's credentials and proxy settings.
 func pull(c remoteChart, to string) error {
 	helm, err := exec.LookPath("helm")
 	if err != nil {

@@ -71,9 +71,9 @@ func AtRevision(revision string, paths []string, o Options) (s *Set, absentPaths
 	return s, absentPaths, nil
 }
 
-// addValuesAtRevision adds a Helm values file to Options.Release, with the content that the file had at a git revision.
-// The revision is looked up in the repository that contains inputPath. The current content is used if the file is
-// outside that repository, or did not exist at the revision.
+// addValuesAtRevision adds an earlier version of a Helm values file to s.options.Release. name is the file's path, and
+// revision is a git revision of the repository that contains inputPath. If the file is outside that repository, or did
+// not exist at the revision, its current content is used.
 func (s *Set) addValuesAtRevision(revision, name, inputPath string) error {
 	c, _, err := s.copyFor(revision, inputPath)
 	if err != nil {
@@ -97,8 +97,8 @@ func realPath(name string) string {
 	return cmp.Or(real, name)
 }
 
-// relativeInside takes a directory and a path, and returns the path relative to the directory. The second result is
-// true if the path is the directory itself or lies below it.
+// relativeInside returns the path name relative to the directory dir. The boolean result reports whether that path is
+// dir itself or lies below dir.
 func relativeInside(dir, name string) (string, bool) {
 	inside, err := filepath.Rel(dir, name)
 	return inside, err == nil && filepath.IsLocal(inside)
@@ -116,8 +116,9 @@ type revisionCopy struct {
 	size      int
 }
 
-// copyFor finds the git repository that contains the given path, and returns that repository's revisionCopy. The copy
-// is created on first use. repoPath is the given path relative to the repository's root.
+// copyFor returns the temporary copy of a git revision, for the repository that contains the file or directory at the
+// path name. It creates the copy on the first call for that repository. repoPath is the same path, relative to the
+// repository's root.
 func (s *Set) copyFor(revision, name string) (c *revisionCopy, repoPath string, err error) {
 	dir, err := filepath.Abs(name)
 	if err == nil {
@@ -223,12 +224,12 @@ func (s *Set) pathAtRevision(name string) string {
 	return ""
 }
 
-// copyArgument copies the files that a command-line argument needs out of the git revision. It returns the argument's
-// path in the copy, or "" if the revision lacks that path. For a Chart.yaml or a kustomization file, it returns the
-// directory.
+// copyArgument copies the file or directory that a command-line argument names from the git revision to the temporary
+// directory, with the files that it includes. It returns the path of the copy, or "" if the revision lacks that path.
+// For a Chart.yaml or a kustomization file, it copies and returns the file's directory.
 //
-// resolvedPath is the argument's path relative to the repository, with symbolic links resolved. The argument as the
-// user wrote it is tried first, because a link may have had another target at the revision.
+// argument is the path as the user wrote it. resolvedPath is the same path from the repository's root, with symbolic
+// links resolved. The user's path is tried first, because a link may have had another target at the revision.
 func (c *revisionCopy) copyArgument(argument, resolvedPath string) (string, error) {
 	candidates := []string{resolvedPath}
 	here, _ := os.Getwd()
@@ -265,14 +266,17 @@ func isBelow(name, dir string) bool {
 	return dir == "." || (ok && (rest == "" || rest[0] == '/'))
 }
 
-// ensure copies a file or directory out of the git revision into the temporary directory. It also copies the targets of
-// symbolic links, the resources of kustomizations, and the local dependencies of charts. Files whose content is not
-// needed are created empty.
+// ensure copies a file or directory from the git revision to the temporary directory, unless that was already done.
+// name is its path from the repository's root. ensure also copies the targets of symbolic links, the resources of
+// kustomizations, and the local dependencies of charts. It calls copy with copyAll unset, so other files than manifests
+// and configuration may be created empty.
 func (c *revisionCopy) ensure(name string) error { return c.copy(name, false) }
 
-// copy copies a file or directory out of the git revision, together with the files that its symbolic links,
-// kustomizations and charts include. If copyAll is false, hidden files are skipped, and files whose content is not
-// needed are created empty.
+// copy copies a file or directory from the git revision to the temporary directory. name is its path from the
+// repository's root. copy also copies the files that symbolic links, kustomizations and charts refer to.
+//
+// If copyAll is set, every file in a directory is copied with its content. Otherwise hidden files are skipped, and only
+// manifests and configuration files get their content; the other files are created empty.
 func (c *revisionCopy) copy(name string, copyAll bool) error {
 	if was, done := c.requested[name]; done && (was || !copyAll) {
 		return nil
@@ -316,8 +320,9 @@ func (c *revisionCopy) addSubmodule(e treeEntry) error {
 	return err
 }
 
-// copyLink recreates the symbolic link e in the temporary directory, and copies the link's target. If subpath is not
-// empty, only that part of the target is copied.
+// copyLink recreates the symbolic link e in the temporary directory, and copies the link's target. subpath is "", or a
+// path such as "/base" that limits the copy to that part of the target. If the flag whole is set, all files of the
+// target are copied with their content, as with the parameter copyAll of copy.
 func (c *revisionCopy) copyLink(e treeEntry, subpath string, whole bool) error {
 	data, err := c.read(e)
 	if err != nil {
@@ -341,8 +346,9 @@ func (c *revisionCopy) copyLink(e treeEntry, subpath string, whole bool) error {
 	return c.copy(path.Clean(target+subpath), whole || isManifestName(e.path))
 }
 
-// resolve converts relativePath, which the given file refers to, into a path from the repository's root. It fails if
-// the path is absolute or leads out of the repository.
+// resolve returns the path from the repository's root for relativePath, which is relative to the directory of file. The
+// path file also starts at the repository's root. resolve fails if relativePath is absolute or leads out of the
+// repository.
 func (c *revisionCopy) resolve(file, relativePath string) (string, error) {
 	target := path.Join(path.Dir(file), relativePath)
 	if path.IsAbs(relativePath) || !filepath.IsLocal(target) {

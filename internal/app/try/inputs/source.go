@@ -138,8 +138,9 @@ func (f *follower) addKustomization(p *renderedSource, dir string, extraFields p
 	return nil
 }
 
-// addDirectory adds the objects in a plain directory of manifests to p. The directory is from.dir, and is neither a
-// chart nor a kustomization.
+// addDirectory reads the manifest files in the directory from.dir, and adds their objects to the result p. The
+// directory itself must be neither a chart nor a kustomization. Unless from.flat is set, subdirectories are read too,
+// and those with a kustomization are rendered.
 func (f *follower) addDirectory(p *renderedSource, from source) error {
 	return filepath.WalkDir(from.dir, func(path string, e fs.DirEntry, err error) error {
 		switch {
@@ -180,8 +181,9 @@ func (p *renderedSource) add(more *renderResult) {
 	maps.Copy(p.Read, more.Read)
 }
 
-// applyOverlay runs the kustomization k with the objects of p as its resources, and replaces those objects with the
-// output. The paths in the kustomization's components are relative to p.dir.
+// applyOverlay transforms the rendered objects in p with the kustomization k. It runs kustomize with those objects as
+// the only resources of k, and replaces them with the output. The paths in the field components of k are relative to
+// p.dir.
 func (f *follower) applyOverlay(p *renderedSource, k plan.Fields) error {
 	scratch, err := newTempDir()
 	if err != nil {
@@ -216,8 +218,9 @@ func (f *follower) applyOverlay(p *renderedSource, k plan.Fields) error {
 	return nil
 }
 
-// overlayOf builds a kustomization from the spec of a Flux or Argo CD object. It copies the fields that mean the same
-// in a kustomization and may affect connections, such as namespace and patches.
+// overlayOf returns a kustomization with the kustomize settings of a Flux or Argo CD object. The parameter from is the
+// part of the object's spec that holds these settings. Only the fields that mean the same in a kustomization and may
+// affect connections are copied, such as namespace and patches.
 func overlayOf(from plan.Fields) plan.Fields {
 	out := plan.Fields{}
 	for _, name := range []string{"namespace", "namePrefix", "nameSuffix", "commonLabels", "commonAnnotations",
@@ -241,8 +244,9 @@ func refuseFields(o plan.Fields, paths ...string) error {
 	return nil
 }
 
-// addValuesFile adds a Helm values file to the given Release. name is the file's path in the repository, and url is the
-// repository's URL. If isOptional is set, a file that cannot be located is skipped without an error.
+// addValuesFile reads a Helm values file, and adds its values to the Release *to. name is the file's path in the
+// repository, and url is the repository's URL. If isOptional is set, a file that cannot be located is skipped without
+// an error.
 func (f *follower) addValuesFile(to *Release, url, name string, isOptional bool) error {
 	path, err := f.locate(url, name)
 	if err == nil {

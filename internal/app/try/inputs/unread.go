@@ -48,8 +48,10 @@ func walkConfiguration(root string, visit func(path string, isDir bool) error) {
 	})
 }
 
-// findUnchecked adds to s.Unchecked the files that may produce manifests but were not read. A comparison of two
-// versions can then report changes to those files. root is the repository's top directory, or "" if it is unknown.
+// findUnchecked adds to s.Unchecked the files that may produce manifests but were not read completely. When two
+// versions of the input are compared, a change to such a file can then be reported. findUnchecked takes the files in
+// s.unreadFiles, and searches for more in the directories that the command-line arguments args name. root is the
+// repository's top directory, or "" if it is unknown.
 func (s *Set) findUnchecked(args []string, root string) {
 	var dirs []string
 	for _, arg := range args {
@@ -95,9 +97,9 @@ var (
 	standardChartFiles = regexp.MustCompile(`^(values|Chart|requirements)\.yaml$`)
 )
 
-// recordIfUnused is a callback for walkConfiguration. It adds the file at path to s.unreadFiles if nothing has read the
-// file. In a rendered chart, it considers only additional values files such as values-prod.yaml, and only if the user
-// has passed no values file.
+// recordIfUnused adds the file at path to s.unreadFiles if the file was not read as part of the input. It is a callback
+// for walkConfiguration. If path is the directory of a Helm chart that was rendered, it looks there only for additional
+// values files, such as values-prod.yaml. It ignores those too if the user has passed a values file.
 func (s *Set) recordIfUnused(path string, isDir bool) error {
 	switch _, known := s.unreadFiles[path]; {
 	case isDir && s.used[path] && isChart(path):
@@ -115,8 +117,9 @@ func (s *Set) recordIfUnused(path string, isDir bool) error {
 	return nil
 }
 
-// recordUnreadFiles adds to f.unreadFiles the repository files that the Flux or Argo CD object r may use. It is called
-// if the object's manifests were not rendered, or were rendered only in part.
+// recordUnreadFiles marks as unread the configuration files at the paths that the Flux or Argo CD object r names, and
+// the files that these include. It adds them to f.unreadFiles. It is called if the manifests that r refers to were not
+// rendered, or were rendered only in part.
 func (f *follower) recordUnreadFiles(r reference) {
 	seen := map[string]bool{f.root: true} // every repository has a root, so that path says nothing
 	var note func(name string)

@@ -78,8 +78,9 @@ func (e *endpoint) rank() int {
 	return rankNothing
 }
 
-// rememberPod merges the endpoint e into h.pods, which keeps the most complete description of each Pod. It ignores an
-// endpoint without a namespace. It returns an error if the namespace or the name of the Pod's workload is invalid.
+// rememberPod stores in h.pods what Hubble's endpoint e shows about a Pod. If e lacks the Pod's labels or workload,
+// those from earlier flows are kept. An endpoint without a namespace is ignored. rememberPod returns an error if the
+// Pod's workload has an invalid namespace or name.
 func (h *hubbleState) rememberPod(e endpoint) error {
 	key := [2]string{e.namespace(), e.Pod}
 	old, known := h.pods[key]
@@ -155,9 +156,9 @@ func ownerByName(pod string) (kind, name string) {
 	return "Pod", pod
 }
 
-// end converts one end of a connection that Hubble has seen to a flowrecord.End. If the end is a Pod with known labels,
-// it also adds the Pod's workload to the recording. Hubble does not report which node has an address, so a node's
-// address is also used as its name.
+// end converts s, the client or the server of a connection in Hubble's flows, to a flowrecord.End. If s is a Pod with
+// known labels, the Pod's workload is also added to the recording. If s is a node, its address is used as the node's
+// name, because Hubble does not report which node has an address.
 func (r *parser) end(s *side) flowrecord.End {
 	e, address := s.endpoint, s.at.Addr()
 	switch {

@@ -108,8 +108,8 @@ type servicePort struct {
 	port    uint16
 }
 
-// translation identifies one decision of Cilium's socket-level load balancing: the client's address, and the Service
-// endpoint that was chosen for the client.
+// translation is the key for looking up which Service a client dialled, when Cilium's socket-level load balancing has
+// replaced the Service's address. It consists of the client's address and the Service endpoint that Cilium chose.
 type translation struct {
 	client   netip.Addr
 	endpoint socket
@@ -220,8 +220,9 @@ func (r *parser) addFlow(f *flow) error {
 	return nil
 }
 
-// transport returns the protocol and the ports of the flow. The last result is false if the flow belongs to no
-// connection. For ICMP, only echo messages count: a request is given the TCP flag SYN, and a reply SYN and ACK.
+// transport returns the protocol of the flow, and its ports and TCP flags. known is false if the flow belongs to no
+// connection: its protocol is unknown, its destination port is 0, or it is an ICMP message other than an echo request
+// or reply. An echo request is returned with the TCP flag SYN, and an echo reply with SYN and ACK.
 func (f *flow) transport() (protocol string, ports transport, known bool) {
 	echo := func(protocol string, kind, request, reply int) (string, transport, bool) {
 		ports.Flags.SYN = true
@@ -333,8 +334,9 @@ func (c *conversation) verdict() flowrecord.Verdict {
 	return flowrecord.Allowed
 }
 
-// joinFlows converts the Hubble flows that have been read into connections, and appends these to r.Connections. If a
-// server has several domain names, the further names go to r.OtherNames. Cilium's health checks are skipped.
+// joinFlows converts the Hubble flows that have been read into connections, and appends these to r.Connections. It
+// skips Cilium's health checks. If an outside server has several domain names, the connection gets the first name, and
+// a copy for each other name is appended to r.OtherNames.
 func (r *parser) joinFlows() {
 	h := &r.hubble
 	if h.skipped > 0 {
@@ -384,9 +386,9 @@ func (r *parser) joinFlows() {
 	}
 }
 
-// dropReplyOnly removes each conversation (the flows between two sockets) that has only the replies of another
-// conversation. Hubble shows a reply through a Service with the address of the backend and the port of the Service, so
-// the replies look like a separate connection.
+// dropReplyOnly removes from h.order the apparent connections that consist only of the replies of another connection.
+// They arise because Hubble shows a reply through a Service with the backend's address but the Service's port. No
+// request went to that address and port, so the replies look like a separate connection.
 func (h *hubbleState) dropReplyOnly() {
 	type request struct {
 		client socket
@@ -411,13 +413,16 @@ func (c *conversation) isToService() bool {
 	return server.service != "" && server.namespace() == ""
 }
 
-// pairWithServices finds the connections that Hubble shows as two conversations: one with the address of a Service, and
-// one with the address of the Service's endpoint. This happens without socket-level load balancing. Two conversations
-// form a pair if they have the same client socket and start within a second. The result has these entries:
+// pairWithServices matches the two halves of each connection through a Service. Without socket-level load balancing,
+// Hubble shows such a connection as two conversations (sets of flows between two sockets). One goes to the Service's
+// address, and the other to the endpoint's address. They are paired if they have the same client socket and start
+// within a second of each other.
 //
-//   - In a pair, the conversation with the endpoint maps to the conversation with the Service.
-//   - In a pair, the conversation with the Service maps to nil.
-//   - A conversation with a Service maps to itself if it has no partner.
+// In the returned map:
+//
+//   - The endpoint's half of a pair maps to the Service's half.
+//   - The Service's half of a pair maps to nil.
+//   - A conversation with a Service's address that has no other half maps to itself.
 func (h *hubbleState) pairWithServices() map[*conversation]*conversation {
 	serviceConversation := map[*conversation]*conversation{}
 	open := map[socket][]*conversation{}

@@ -107,8 +107,9 @@ type offsetError struct {
 	error
 }
 
-// withPosition prefixes a parse error with the file name and the line number of the error. The error comes from parsing
-// the given JSON object, which starts on the given line of the file.
+// withPosition returns the parse error err with the prefix "FILE:LINE: ". name is the file's name. object is the JSON
+// text that failed to parse, and line is the number of its first line in the file. If err has an offset within that
+// text, the prefix names the line at the offset.
 func withPosition(name string, line int, object []byte, err error) error {
 	offset := 0
 	if part, ok := errors.AsType[offsetError](err); ok {
@@ -171,8 +172,8 @@ func (r *parser) node(name string) *flowrecord.Node {
 	return r.nodes[name]
 }
 
-// markRecording notes that the node with the given name was recording at the given time. It extends the node's
-// recording period (the fields Since and Until) to include that time.
+// markRecording extends the recording period of a node (its fields Since and Until), so that the period includes the
+// time at. name is the node's name.
 func (r *parser) markRecording(name string, at time.Time) {
 	n := r.node(cmp.Or(name, "unknown"))
 	if n.Since.IsZero() || at.Before(n.Since) {

@@ -12,16 +12,17 @@ import (
 	"towtank/internal/lib/escape"
 )
 
-// recordKey identifies the records of the agents' flow log that are added up in one flowrecord.Count. These records
-// have the same Edge and come from the same node.
+// recordKey is the key by which flow log records are grouped and counted, in one flowrecord.Count for each key. Records
+// have the same key if they come from the same node, and agree in client, server, port and the other fields of
+// flowrecord.Edge.
 type recordKey struct {
 	flowrecord.Edge
 	node string
 }
 
-// readRecord reads one JSON line that describes a connection, from an agent's flow log or from towtank observe --json.
-// It counts the connection in r.records. It skips the record of a node that only forwards the connection for an Egress,
-// because the client's node has its own record.
+// readRecord parses one JSON line that describes a connection, and counts the connection in r.records. The line comes
+// from the flow log of a node's agent, or from towtank observe --json. The line is not counted if its node is only the
+// gateway for an egress IP, because the client's node has its own record of the connection.
 func (r *parser) readRecord(data []byte) error {
 	var line flowrecord.Record
 	if err := json.Unmarshal(data, &line); err != nil {

@@ -55,9 +55,9 @@ func (r *parser) readSaved(data []byte) error {
 	})
 }
 
-// decodeEach decodes each entry of a JSON list, and passes the value to the callback. The document is the JSON object
-// that contains the list, and listName is used in error messages. decodeEach stops at the first error, which it returns
-// with the entry's offset in the document.
+// decodeEach decodes each element of the JSON list entries into a T, and calls handle with the value. It stops at the
+// first error, and returns it as an offsetError with the element's position in document, the JSON text that contains
+// the list. listName is the name of the list in error messages.
 func decodeEach[T any](document []byte, listName string, entries []json.RawMessage, handle func(T) error) error {
 	offset := 0
 	for i, entry := range entries {
@@ -73,9 +73,11 @@ func decodeEach[T any](document []byte, listName string, entries []json.RawMessa
 	return nil
 }
 
-// addSavedNode adds the node n from a file of towtank observe --save. If another file has the same node, the longer
-// recording counts. The node is marked as unreadable (Node.Unread) only if every file marks it so. A pause in the
-// node's recording is added to r.Gaps.
+// addSavedNode adds to r.nodes the node n, which comes from a file that towtank observe --save wrote. If the node has
+// paused its recording, it also reports that in r.Gaps.
+//
+// If several files have the same node, the entry with the longest recording is kept. An entry for a node whose records
+// could not be read (Node.Unread) is kept only if all entries are like that.
 func (r *parser) addSavedNode(n flowrecord.Node) error {
 	if n.Name == "" {
 		return errors.New("name: is required")

@@ -18,8 +18,8 @@ import (
 // chunkBytes is how many bytes of a file are read at once. More are read if a single JSON object is larger.
 const chunkBytes = 1 << 20
 
-// fileProgress tracks the reading of one file. It holds the file's name, the current line number, the number of
-// recognised JSON objects ("known"), and the number of skipped lines and objects ("other").
+// fileProgress tracks the reading of one file. The field line is the current line number. The field known counts the
+// recognised JSON objects, and the field other counts the skipped lines and objects.
 type fileProgress struct {
 	name               string
 	line, known, other int

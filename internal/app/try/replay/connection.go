@@ -33,8 +33,8 @@ type recordedConnection struct {
 	reportByName bool
 }
 
-// shownName returns the domain name by which the output names the server of the connection. It returns "" if the output
-// does not use a domain name for this server.
+// shownName returns the server's domain name, for use in the output. It returns "" if the server has no domain name, or
+// if servers are reported by address (u.reportByName is false).
 func (u *recordedConnection) shownName() string {
 	if !u.reportByName {
 		return ""
@@ -77,8 +77,9 @@ func (u *recordedConnection) targetName() string {
 	return service + " (" + server + ")"
 }
 
-// verbFor returns expect.Deny or expect.Ignore if the first expectation that matches the recorded connection u has that
-// verb. In all other cases it returns expect.Allow, which means that the connection must keep working.
+// verbFor returns what the user's expectations file demands for the recorded connection u. The result is expect.Deny or
+// expect.Ignore if the first matching expectation is a "deny" or an "ignore". Otherwise, even if no expectation
+// matches, it is expect.Allow: the connection must keep working.
 func (r *replayer) verbFor(u *recordedConnection) expect.Verb {
 	if e := r.expectationFor(u); e != nil && e.Verb.AcceptsLoss() {
 		return e.Verb
@@ -86,9 +87,10 @@ func (r *replayer) verbFor(u *recordedConnection) expect.Verb {
 	return expect.Allow
 }
 
-// checkExpectations checks the expectations against the simulated cluster, and returns the violations and warnings. It
-// also replays each recorded connection to a domain name that a "deny" expectation covers, because gate.Check does not
-// know the recorded addresses of such names. It is a violation if such a connection may still work.
+// checkExpectations checks the simulated cluster against the user's expectations file, and returns the violations and
+// warnings. gate.Check does most of this, but does not know the recorded addresses of domain names. So
+// checkExpectations first replays each recorded connection to a domain name that matches a "deny" expectation. If such
+// a connection may still work, that is a violation too.
 func (r *replayer) checkExpectations() ([]gate.Violation, []finding.Finding) {
 	for _, u := range r.connections {
 		if u.domainName() == "" || r.verbFor(u) != expect.Deny {
@@ -104,8 +106,9 @@ func (r *replayer) checkExpectations() ([]gate.Violation, []finding.Finding) {
 	return gate.Check(r.Expect, r.Facts, nil, r.recorded)
 }
 
-// expectationFor returns the first expectation that matches the recorded connection u, or nil. It notes in
-// r.recorded.Matched whether that expectation accepts the loss of the connection.
+// expectationFor returns the first entry of the user's expectations file that matches the recorded connection u, or
+// nil. As a side effect, it sets r.recorded.Matched for that entry: to true for a "deny" or an "ignore", and otherwise
+// to false.
 func (r *replayer) expectationFor(u *recordedConnection) *expect.Expectation {
 	isEnd := func(p expect.Pattern, e flowrecord.End, m *workloadMatch) bool {
 		switch {

@@ -82,8 +82,8 @@ func (r *replayer) unknownPodOutcome(e flowrecord.End) *facts.Outcome {
 }
 
 // dialService replays the recorded connection u through the Service svc, and returns its outcome. It tests every
-// endpoint of the Service port, because the next connection may go to any of them. The caller passes a nil client if
-// the recorded client is not a Pod.
+// endpoint of the Service port, because the next connection may go to any of them. The parameter from is the simulated
+// client, or nil if the recorded client is not a Pod.
 func (r *replayer) dialService(u *recordedConnection, from *model.Client, svc *facts.Service) *facts.Outcome {
 	sp := u.portOf(svc)
 	switch {
@@ -158,7 +158,7 @@ func (r *replayer) checkEntryPoint(u *recordedConnection, sp *facts.ServicePort)
 }
 
 // dialDirect replays the recorded connection u straight to its recorded server, without a Service, and returns its
-// outcome. The caller passes a nil client if the recorded client is not a Pod.
+// outcome. The parameter from is the simulated client, or nil if the recorded client is not a Pod.
 func (r *replayer) dialDirect(u *recordedConnection, from *model.Client) *facts.Outcome {
 	if u.to == nil {
 		switch {
@@ -198,9 +198,9 @@ func (r *replayer) runningPods(w *model.Workload) []*model.Pod {
 		func(p *model.Pod) bool { return len(p.Addresses) == 0 || r.Cluster.Unknown[p.Node] != "" })
 }
 
-// checkListening checks whether the workload w still listens on the given port. It returns an outcome with the verdict
-// Unknown if the workload declares only other ports, and nothing else shows that it listens on this one. Otherwise it
-// returns nil.
+// checkListening returns an outcome with the verdict Unknown if the workload w may no longer listen on the given
+// recorded port, and otherwise nil. The port is in doubt only if the manifests are a proposed change, and declare ports
+// for w but not this one. A port that r.Listening marks as open is not in doubt.
 func (r *replayer) checkListening(w *model.Workload, port policy.PortRange) *facts.Outcome {
 	p := w.Pods[0]
 	if r.inputIsCurrent || !recording.HasPorts(string(port.Protocol)) || len(p.Ports) == 0 || p.Input.HasAssumedPorts ||
@@ -211,9 +211,11 @@ func (r *replayer) checkListening(w *model.Workload, port policy.PortRange) *fac
 		w.ID, port)
 }
 
-// checkHiddenService is for recordings that may omit the Service through which a connection went, such as Hubble's. If
-// the recorded connection u probably used a Service that fails in the simulation, it returns an outcome with the
-// verdict Unknown. Otherwise it returns nil.
+// checkHiddenService returns an outcome with the verdict Unknown if the recorded connection u may have gone through a
+// Service that fails in the simulation. Otherwise it returns nil. The parameter from is the simulated client.
+//
+// The check applies only to a proposed change, and only to recordings that may omit a connection's Service, such as
+// Hubble's. The Service is guessed from its target port, its name and its Pods.
 func (r *replayer) checkHiddenService(u *recordedConnection, from *model.Client) *facts.Outcome {
 	if !r.rec.HidesServices || u.Service != "" || r.inputIsCurrent {
 		return nil
@@ -235,8 +237,8 @@ func (r *replayer) checkHiddenService(u *recordedConnection, from *model.Client)
 	return nil
 }
 
-// dialWorkload returns the outcome of the connections from the given client to one port of the workload w. If that port
-// has already been tested, it reuses the result in r.Facts.
+// dialWorkload returns the outcome of connections from a simulated client (the parameter from) to one port of each
+// running Pod of the workload w. It reuses the result in r.Facts if that already covers the port on those Pods.
 func (r *replayer) dialWorkload(from *model.Client, w *model.Workload, port policy.PortRange) *facts.Outcome {
 	pods := r.runningPods(w)
 	o := &facts.Outcome{}
@@ -255,8 +257,9 @@ func (r *replayer) dialWorkload(from *model.Client, w *model.Workload, port poli
 	return o
 }
 
-// fromAddress returns the outcome of the connections from a node or an outside host to one port of each running Pod of
-// the workload w. It computes the outcome from the policies, and sends no packet.
+// fromAddress returns the outcome of connections from a client that is not a Pod, but a node or an outside host. The
+// connections go to the given port of each running Pod of the workload w. fromAddress evaluates the policies, and sends
+// no simulated packet.
 func (r *replayer) fromAddress(client flowrecord.End, w *model.Workload, port policy.PortRange) *facts.Outcome {
 	o := &facts.Outcome{}
 	for _, p := range r.runningPods(w) {

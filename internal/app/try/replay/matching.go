@@ -67,12 +67,13 @@ type replayer struct {
 	serverAddresses map[flowrecord.Edge]map[netip.Addr]bool
 }
 
-// newReplayer prepares the given simulation for replaying the recording rec, which may be nil. It matches the recorded
-// workloads to the simulated ones, and starts stand-in Pods for workloads that the manifests lack. It then tests the
-// cluster's connections, which fills the replayer's Facts.
+// newReplayer returns a replayer for the recording rec in the simulated cluster live. rec may be nil. newReplayer
+// matches the recorded workloads to the simulated ones, and starts substitute Pods for recorded workloads that the
+// manifests lack. It then tests who can reach whom in the cluster, and stores the results in the replayer's field
+// Facts.
 //
-// inputIsCurrent is set if the manifests describe the cluster as it is, and not a proposed change. suggestsNames is set
-// if policies with domain names are being suggested.
+// inputIsCurrent is true if the manifests describe the cluster as it is, and false if they are a proposed change.
+// suggestsNames is true if the caller is going to suggest policies with domain names.
 func newReplayer(
 	live *scenarios.Live, o paths.Options, rec *recording.Recording, inputIsCurrent, suggestsNames bool,
 ) (*replayer, error) {
@@ -191,9 +192,11 @@ func (r *replayer) matchOf(e flowrecord.End) *workloadMatch {
 	return r.matches[e]
 }
 
-// matchAll finds the counterpart of each recorded workload in the manifests: by name, by labels, or as the backend of
-// the same Service. If the manifests are a proposed change, a workload without a counterpart gets a list of the
-// workloads to which it may have been renamed.
+// matchAll finds, for each workload of the recording, the same workload in the manifests, and stores its name in
+// workloadMatch.name. It matches by name first, and then by labels or by being behind the same Service.
+//
+// If a recorded workload has no match and the manifests are a proposed change, the workload may have been renamed.
+// matchAll then lists the unmatched workloads of its namespace in workloadMatch.renameCandidates.
 func (r *replayer) matchAll() {
 	for i, w := range r.rec.Workloads {
 		if m := r.matches[flowrecord.End{Namespace: w.Namespace, Kind: w.Kind, Workload: w.Name}]; m != nil {
@@ -252,11 +255,11 @@ func (r *replayer) isFromCluster(w *model.Workload) bool {
 	return len(w.Pods[0].InputAddresses) > 0 || r.Plan.IsFromCluster(w.ID) || r.Plan.IsFromCluster("Pod "+w.Pods[0].Key)
 }
 
-// successor looks among the given workloads of the manifests for the one that is probably the recorded workload m under
-// a new name. It judges by labels and Services, and returns nil if no workload fits or if the choice is ambiguous.
+// successor guesses which workload of the manifests is the recorded workload m under a new name. It picks one of
+// candidates, judging by labels and Services. It returns nil if no candidate fits, or if the choice is ambiguous.
 //
-// matchedNames has the workloads that already correspond to another recorded workload. Such a workload is chosen only
-// if it has the same labels as m, apart from the labels that stableLabels removes.
+// matchedNames has the names of the candidates that are already matched to another recorded workload. Such a candidate
+// is picked only if it has the same labels as m, ignoring labels that vary between Pods or releases.
 func (r *replayer) successor(
 	m *workloadMatch, candidates []*model.Workload, matchedNames map[string]bool,
 ) *model.Workload {
@@ -295,8 +298,8 @@ func (r *replayer) successor(
 	return likely[0]
 }
 
-// stableLabels returns a copy of the given labels without the ones that differ between the Pods of a workload or change
-// with each release, such as pod-template-hash.
+// stableLabels returns a copy of a Pod's labels with only those that stay the same for the whole workload. It drops the
+// labels that differ between Pods or change with each release, such as pod-template-hash.
 func stableLabels(all map[string]string) labels.Set {
 	out := labels.Merge(all, nil)
 	maps.DeleteFunc(out, func(key, _ string) bool {
@@ -334,9 +337,9 @@ func (r *replayer) labelNamespaces() {
 	}
 }
 
-// startStandIns starts a Pod for each recorded workload that the manifests lack. The Pod has the workload's recorded
-// labels, and stands in for the workload. A workload without recorded labels gets no Pod, unless it is the cluster's
-// DNS.
+// startStandIns starts one simulated Pod as a substitute for each recorded workload that the manifests lack. The Pod
+// has the workload's recorded labels. If the recording does not describe the workload's labels, no Pod is started,
+// unless the workload is the cluster's DNS.
 func (r *replayer) startStandIns() {
 	var pods []*model.AssumedPod
 	for i, m := range r.matchOrder {
@@ -364,9 +367,12 @@ func (r *replayer) startStandIns() {
 	}
 }
 
-// addReplicas starts a second Pod for each workload that connects to itself in the recording and has only one Pod in
-// the simulation. Policies never block a Pod from itself, so one Pod would hide a block between replicas. No Pod is
-// added for a connection through a Service if the workload is known to have just one Pod.
+// addReplicas starts a second simulated Pod for each single-Pod workload that has a recorded connection to itself. That
+// connection may have been between two replicas. One Pod could not show that a policy blocks it, because policies never
+// block a Pod's connection to itself.
+//
+// A connection through a Service gets no second Pod if the workload is known to have just one: it is a bare Pod, was
+// read from a real cluster, or sets spec.replicas.
 func (r *replayer) addReplicas() {
 	var pods []*model.AssumedPod
 	for _, u := range r.connections {
@@ -396,9 +402,11 @@ func (r *replayer) addReplicas() {
 	}
 }
 
-// findListeners marks in r.Listening the recorded server ports that are assumed to be open even if the manifests do not
-// declare them. It marks a port in two cases: the workload did not declare the port during the recording either, or the
-// manifests propose no new version of the workload.
+// findListeners fills r.Listening with the recorded server ports that are assumed to be open, even if the manifests do
+// not declare them. A port is assumed to be open in either of these cases:
+//
+//   - The workload did not declare the port during the recording either.
+//   - The manifests propose no new version of the workload.
 func (r *replayer) findListeners() {
 	running := map[string]bool{}
 	for _, w := range r.Cluster.Workloads {
@@ -415,9 +423,11 @@ func (r *replayer) findListeners() {
 	}
 }
 
-// findProbes sets isKubeletProbe on the recorded connections that go from a node straight to one of its own Pods. It
-// does not set the flag if the Pod declares the port and no probe uses that port. The client may then be a hostNetwork
-// Pod that shares the node only by chance.
+// findProbes marks the recorded connections that are probably kubelet probes, by setting their field isKubeletProbe.
+// These are the connections from a node to one of its own Pods that use no Service.
+//
+// A connection is not marked if the Pod declares the port but has no probe on it. Its client may be a hostNetwork Pod
+// that ran on the same node by chance.
 func (r *replayer) findProbes() {
 	for _, u := range r.connections {
 		u.isKubeletProbe = u.Local && u.Service == ""

@@ -57,8 +57,9 @@ func (n *Needs) requiredConnections(r *replayer) []requiredConnection {
 	return out
 }
 
-// isRejected reports whether the first expectation in x that matches the connection is a "deny" or an "ignore". If the
-// target has several backends, the result is true if this holds for any of them.
+// isRejected reports whether the user's expectations x say that the connection p need not work. That is the case if the
+// first matching expectation is a "deny" or an "ignore". If the target has several backends, it is enough that this
+// holds for one of them.
 func (p requiredConnection) isRejected(x *expect.Expectations) bool {
 	return slices.ContainsFunc(p.Parts(), func(part facts.Part) bool {
 		rules := expect.Matching(x.Lines, part)
@@ -67,8 +68,9 @@ func (p requiredConnection) isRejected(x *expect.Expectations) bool {
 	})
 }
 
-// leadsToCovered reports whether policies are suggested for the target of l: for the workload itself, for the namespace
-// of a Service, or for one of the target's backends.
+// leadsToCovered reports whether policies are suggested for the target whose test results l holds. That is the case if
+// they are suggested for the target's workload, for one of its backends, or, if the target is a Service, for its
+// namespace.
 func (n *Needs) leadsToCovered(l *facts.Line) bool {
 	namespace, _, _ := strings.Cut(l.Name, "/")
 	return n.isCovered(l.Workload) || (l.Kind == facts.ToService && n.covers(namespace)) ||
@@ -120,9 +122,9 @@ func (n *Needs) configured(r *replayer) (out []requiredConnection) {
 	return out
 }
 
-// servedLines filters the given target ports, which belong to the Service svc or to its Pods. It drops the ports that
-// the Pods do not declare, and the Service ports that no client can reach. If that leaves no port, it returns all the
-// given ports.
+// servedLines returns the elements of lines whose port can serve a client. Each element holds the test results for one
+// port of the Service svc or of its Pods. servedLines drops the ports that the Pods do not declare, and the Service
+// ports that no client can reach. If nothing is left, it returns lines unchanged.
 func (r *replayer) servedLines(svc *facts.Service, lines []*facts.Line) []*facts.Line {
 	out := slices.DeleteFunc(slices.Clone(lines), func(l *facts.Line) bool {
 		i := slices.Index(svc.Lines, l)
@@ -147,8 +149,9 @@ func (n *Needs) exposed(r *replayer) (out []requiredConnection) {
 	return out
 }
 
-// addRequired adds to n.List the Needs that allow the required connection p. Connections to the outside and to the API
-// server are left to addExpectedEgress and addAPIServer.
+// addRequired adds to n.List the Needs that allow p, a connection that the user's expectations or the manifests
+// require. It does not handle connections to hosts outside the cluster or to the API server; addExpectedEgress and
+// addAPIServer add those.
 func (n *Needs) addRequired(p requiredConnection) {
 	r := n.before
 	switch from := p.from; {
@@ -200,9 +203,9 @@ func (n *Needs) addToPart(from Peer, p facts.Part, why string) {
 	}
 }
 
-// addExpectedEgress adds a Need for each domain name, ExternalName Service and outside network that an "allow"
-// expectation lets a workload reach. It omits a target if an earlier expectation for the same workload covers the
-// target and is not an "allow".
+// addExpectedEgress adds the Needs for the connections out of the cluster that the user's expectations allow. Their
+// targets are domain names, ExternalName Services and outside networks. The first matching expectation counts, so a
+// target is omitted if an earlier "deny" or "ignore" for the same workload includes it.
 func (n *Needs) addExpectedEgress() {
 	r := n.before
 	aliases := r.Zones.Aliases()
@@ -242,9 +245,9 @@ func (n *Needs) addExpectedEgress() {
 	}
 }
 
-// networkExcept returns a policy peer for the given network, with an exception for each smaller network that one of the
-// given patterns matches. A pattern counts only if it covers the whole given port range. The second result is false if
-// a pattern covers the whole network.
+// networkExcept returns a policy peer for network, minus the networks that the patterns in targets match. These become
+// the peer's exceptions (Peer.Except). A pattern is ignored unless it matches the whole port range port. The boolean
+// result is false if one pattern matches the whole network, so that nothing is left.
 func networkExcept(network netip.Prefix, port policy.PortRange, targets []expect.Pattern) (Peer, bool) {
 	out := Peer{Network: network}
 	for _, t := range targets {

@@ -104,16 +104,17 @@ func Replay(live *scenarios.Live, o paths.Options, rec *recording.Recording, all
 	return out, r.Err
 }
 
-// notes returns the format.Notes for the given findings. The fields Assumed and LeftOut of the result describe both the
-// recording and the simulated cluster.
+// notes returns the notes to print with a result: the findings in found, the assumptions that were made, and the parts
+// of the input that were left out. The last two cover both the recording and the simulated cluster.
 func (r *replayer) notes(found []finding.Finding) format.Notes {
 	n := format.NotesOf(r.Facts, found)
 	n.Assumed, n.LeftOut = slices.Concat(r.recordingAssumptions(), n.Assumed), slices.Concat(r.leftOut(), n.LeftOut)
 	return n
 }
 
-// checkOverlap returns an error if the manifests can affect none of the recorded connections, apart from kubelet
-// probes. Any manifests would pass such a test.
+// checkOverlap returns an error if the recording has no connection to replay, other than kubelet probes. That happens
+// if the recording and the manifests are about different namespaces. The replay would then pass without testing
+// anything.
 func (r *replayer) checkOverlap() error {
 	if slices.ContainsFunc(r.connections, func(u *recordedConnection) bool { return !u.isKubeletProbe }) {
 		return nil
@@ -125,8 +126,8 @@ func (r *replayer) checkOverlap() error {
 		"%s. If your manifests name no namespace, give it with -n", lists.SummarizeN(lists.SortedKeys(r.skipped), 8))
 }
 
-// dialAll replays the given recorded connections, and returns their results with failures first. Results with the same
-// verdict, client and target are merged.
+// dialAll replays the recorded connections in the slice uses, and returns their results with failures first.
+// Connections with the same verdict, client and target share one result.
 func (r *replayer) dialAll(uses []*recordedConnection) []ConnectionResult {
 	out := []ConnectionResult{}
 	at := map[[3]string]int{}
@@ -157,9 +158,9 @@ func sortUsed(list []ConnectionResult) {
 	})
 }
 
-// newResult converts the outcome o of a connection that must work to a result with the verdict Kept, Lost or Unsure.
-// The two strings are the printed names of the client and the target. The client c is used to name its policies in the
-// reasons, and may be nil.
+// newResult converts o, the simulated outcome of a connection that must work, to a ConnectionResult. The verdict is
+// Kept if the connection works, Lost if it fails, and otherwise Unsure. The parameters from and to are the names to
+// print for the client and the target. c is the simulated client, whose policies the reasons may name; it may be nil.
 func (r *replayer) newResult(from, to string, o *facts.Outcome, c *model.Client) ConnectionResult {
 	result := ConnectionResult{Verdict: Kept, From: from, To: to}
 	switch {
@@ -182,11 +183,11 @@ func (r *replayer) newResult(from, to string, o *facts.Outcome, c *model.Client)
 	return result
 }
 
-// gaps returns the reasons why the recording may be incomplete, or nil if there is no recording. The result has
-// Recording.Gaps, and a further reason for each of these problems:
+// gaps returns the reasons why the recording may be incomplete, or nil if there is no recording. It returns the reasons
+// in Recording.Gaps, and adds one in each of these cases:
 //
-//   - A node runs Pods of the input, but has no records.
-//   - One of the given namespaces has no recorded connection.
+//   - The recording has no records from a node on which Pods of the input run.
+//   - The recording has no connection, other than kubelet probes, in one of the namespaces that the caller passes.
 func (r *replayer) gaps(namespaces []string) []string {
 	if len(r.rec.Connections) == 0 {
 		return nil
@@ -217,8 +218,9 @@ func (r *replayer) gaps(namespaces []string) []string {
 	return out
 }
 
-// unseen returns the names of the tested workloads that have no connection in the recording. A workload's own DNS
-// lookups and the kubelet's probes do not count as connections. The result is nil if no connection is replayed at all.
+// unseen returns the names of the workloads that have no connection in the recording. A workload's own DNS lookups and
+// the kubelet's probes do not count as connections. unseen ignores hostNetwork workloads, Pods that only the simulation
+// adds, and namespaces that the -n flag excludes. It returns nil if no connection is replayed at all.
 func (r *replayer) unseen() (out []string) {
 	active := map[string]bool{}
 	for _, u := range r.connections {
@@ -290,8 +292,9 @@ func (r *replayer) blockedDNSClients() (out []ConnectionResult) {
 	return out
 }
 
-// changedNamespaces returns the namespaces that the manifest files may change: those with a workload or a NetworkPolicy
-// that was read from a file, and not from a real cluster. If the -n flag is set, it returns only that namespace.
+// changedNamespaces returns the sorted namespaces that the user's manifest files may change. A namespace qualifies if
+// it has a workload (other than a hostNetwork one) or a NetworkPolicy that comes from a file, rather than from a real
+// cluster. If the -n flag is set, the result is only the flag's namespace.
 func (r *replayer) changedNamespaces() (out []string) {
 	if r.onlyNamespace != "" {
 		return []string{r.onlyNamespace}
@@ -396,8 +399,8 @@ func (r *Result) Summary() string {
 	return text
 }
 
-// writeUsed writes to t the results whose verdict is not Kept, with their reasons. The caller must have sorted the list
-// with sortUsed.
+// writeUsed writes the results in list to t, with their reasons. It omits the connections that still work (verdict
+// Kept). It stops at the first of those, so the caller must have sorted list with sortUsed.
 func writeUsed(t *format.Text, list []ConnectionResult) {
 	const indent = "          "
 	for i, u := range list {

@@ -43,17 +43,18 @@ type Trial struct {
 	bypassed []string
 }
 
-// OK reports whether the suggested policies have passed the trial: there is no Refusal, each needed connection is
-// certain to work, and each expectation is met.
+// OK reports whether the suggested policies passed the test in the simulation. They pass if there is no reason to
+// refuse them (t.Refusal is ""), each needed connection is certain to work, and all of the user's expectations are met.
 func (t *Trial) OK() bool {
 	return t.Refusal == "" && len(t.Unmet) == 0 && !slices.ContainsFunc(t.Connections, ConnectionResult.fails)
 }
 
-// Try tests whether the needed connections work with the suggested policies. The caller must have built the given
-// simulation from the plan p, with these policies included. If allowGaps is set, an incomplete recording is accepted.
+// Try tests whether the needed connections work with the suggested policies. live is a simulated cluster that includes
+// those policies, and p is the plan from which it was built. Unless allowGaps is set, an incomplete recording is a
+// reason to refuse the policies (Trial.Refusal).
 //
-// Try does not use n.List for the test. It derives the connections again from the recording, the expectations and the
-// manifests, so it also detects a connection that FindNeeds has missed.
+// Try does not take the connections to test from n.List. It derives them again from the recording, the user's
+// expectations and the manifests, so it also detects a connection that FindNeeds has missed.
 func (n *Needs) Try(live *scenarios.Live, p *plan.Plan, allowGaps bool) (*Trial, error) {
 	before := n.before
 	o := paths.Options{Plan: p, Namespace: before.onlyNamespace, Expect: n.sources.Expect}
@@ -149,9 +150,10 @@ func (p requiredConnection) outcome() *facts.Outcome {
 	return o
 }
 
-// infrastructureConnections returns the connections to the cluster's DNS and to the API server that must work with the
-// suggested policies. Their clients are the workloads that get policies. If the simulation lacks DNS or the API server,
-// it adds a result with the verdict Unsure to t.Connections.
+// infrastructureConnections returns the connections to the cluster's DNS and to the API server that the suggested
+// policies must allow. The clients are the workloads for which policies are suggested. If the cluster that r simulates
+// has no DNS or no API server, those connections cannot be tested. The function then appends a result with the verdict
+// Unsure to t.Connections.
 func (n *Needs) infrastructureConnections(r *replayer, t *Trial) (out []requiredConnection) {
 	var dns []*facts.Line
 	for _, l := range r.Facts.Lines {
@@ -182,8 +184,9 @@ func (n *Needs) infrastructureConnections(r *replayer, t *Trial) (out []required
 	return out
 }
 
-// describeWidened returns sentences about the entries of n.List that allow more than the recorded or expected
-// connections. Each sentence gives the reason (Need.Why). Similar entries share a sentence.
+// describeWidened returns sentences that tell the user where the suggested policies allow more than was recorded or
+// expected, and why. It describes each Need in n.List whose field Why is set. Needs with the same reason share a
+// sentence if they differ only in their ports, targets or clients.
 func (n *Needs) describeWidened() (out []string) {
 	type statement struct{ from, to, ports, why string }
 	var list []statement
@@ -269,9 +272,9 @@ type closedCounts struct {
 	closedPorts []string
 }
 
-// countClosed updates the counts c for one target port. oldLine holds the port's results in the cluster without the
-// suggested policies. For each connection that worked there, countClosed checks whether it is blocked in the cluster of
-// withPolicies, which has the suggested policies.
+// countClosed adds to the counts c the connections to one port of a target that worked without the suggested policies,
+// and notes which of them the policies block. oldLine holds the test results for that port without the policies.
+// withPolicies is the replayer for the cluster that has the policies.
 func (n *Needs) countClosed(c *closedCounts, oldLine *facts.Line, withPolicies *replayer) {
 	is := withPolicies.Facts.ByID[oldLine.ID]
 	stillUsed := false
@@ -292,9 +295,9 @@ func (n *Needs) countClosed(c *closedCounts, oldLine *facts.Line, withPolicies *
 	}
 }
 
-// countConnection updates the counts c for one connection that worked without the suggested policies. The connection
-// goes from the workload w to the given target port. w is nil if the client is not a workload. isBlocked is set if the
-// policies block the connection.
+// countConnection adds to the counts c one connection that worked without the suggested policies. w is the client's
+// workload, or nil if the client is not a workload. The parameter was identifies the target and its port. isBlocked is
+// true if the suggested policies block the connection.
 func (n *Needs) countConnection(c *closedCounts, was *facts.Line, w *model.Workload, isBlocked bool) {
 	switch {
 	case was.Kind == facts.ToOutside:
@@ -324,8 +327,8 @@ func (n *Needs) countConnection(c *closedCounts, was *facts.Line, w *model.Workl
 	}
 }
 
-// describeClosed returns sentences that summarise which connections the suggested policies block, among those that
-// worked without them. The given replayer has the cluster with the policies.
+// describeClosed returns sentences that summarise the connections that the suggested policies newly block. The
+// parameter after is the replayer for the cluster that has the policies.
 func (n *Needs) describeClosed(after *replayer) (out []string) {
 	var c closedCounts
 	for _, was := range n.before.Facts.Lines {
@@ -362,9 +365,9 @@ func (n *Needs) describeClosed(after *replayer) (out []string) {
 	return out
 }
 
-// openToAnyAddress returns the ports on which the suggested policies let some workload reach any outside address. The
-// given replayer has the cluster with the policies. The function considers only the workloads that get policies and are
-// not in skipNames.
+// openToAnyAddress returns the ports on which some workload can still reach any outside address under the suggested
+// policies. The parameter after is the replayer for the cluster that has the policies. Only the workloads for which
+// policies are suggested count, except those named in skipNames.
 func (n *Needs) openToAnyAddress(after *replayer, skipNames []string) (out []string) {
 	for _, l := range after.Facts.Lines {
 		if l.Region == nil || l.Domain != nil || l.Region.Network.Bits() > 0 || l.Port.Protocol == "" {

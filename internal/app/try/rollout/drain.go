@@ -16,7 +16,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// budget is a PodDisruptionBudget.
+// budget is a PodDisruptionBudget together with its parsed label selector.
 type budget struct {
 	*policyv1.PodDisruptionBudget
 	selector labels.Selector
@@ -165,9 +165,10 @@ func (r *runner) cordon(shouldCordon func(node string) bool) error {
 	return nil
 }
 
-// drain evicts the Pods of the given workloads from one node while traffic runs. Like kubectl drain, it evicts them all
-// at once, as far as their PodDisruptionBudgets allow. otherNodes lists the nodes that may take the replacements, in
-// order of preference. drain adds findings for lost connections, lost endpoints and blocked evictions.
+// drain evicts from one node the Pods of the workloads in group, while sending connections to their Services. It adds
+// findings for lost connections, for Services left without endpoints, and for blocked evictions. Like kubectl drain, it
+// evicts all the Pods at once, as far as their PodDisruptionBudgets allow. otherNodes lists the nodes that may take the
+// replacement Pods, in order of preference.
 func (r *runner) drain(group []*workload, node string, otherNodes []string) error {
 	var pods []*corev1.Pod
 	var services []*service
@@ -230,8 +231,9 @@ func (r *runner) evict(pod *corev1.Pod) bool {
 	return r.world.Kube.Delete(kube.KindPod, pod.Namespace, pod.Name) == nil
 }
 
-// reportEvictionBlocked adds findings that explain why PodDisruptionBudgets prevent the eviction of the Pod, one for
-// each Service of the Pod's workload. The group has the workloads that are being evicted.
+// reportEvictionBlocked adds findings that explain why PodDisruptionBudgets prevent the eviction of pod. It adds one
+// for each Service of the Pod's workload. The slice group has the workloads that are being evicted; nothing is added if
+// the Pod belongs to none of them.
 func (r *runner) reportEvictionBlocked(pod *corev1.Pod, group []*workload) {
 	budgets := r.budgetsOf(pod)
 	i := slices.IndexFunc(group, func(w *workload) bool { return w.id() == ownerOf(pod).id() })

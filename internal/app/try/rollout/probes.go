@@ -53,8 +53,9 @@ func (r *runner) checkProbes(w *workload, template *corev1.PodTemplateSpec) {
 // can stop sending connections to it.
 const minStopDelay = 5 * time.Second
 
-// warnOfShortStops adds a warning for each container that keeps running after its Pod is deleted, but for less than
-// minStopDelay. Such a delay may be enough for simulated nodes, and too short for real ones.
+// warnOfShortStops warns about each container of the workload w that stops too soon after its Pod is deleted: with some
+// delay, but with less than minStopDelay. Simulated nodes may stop sending connections to the Pod within that time, but
+// real nodes may not. template is the Pod template of w.
 func (r *runner) warnOfShortStops(w *workload, template *corev1.PodTemplateSpec) {
 	for _, s := range kube.StopsOf(&corev1.Pod{ObjectMeta: template.ObjectMeta, Spec: template.Spec}) {
 		if s.After > 0 && s.After < minStopDelay {

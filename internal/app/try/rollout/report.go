@@ -94,8 +94,9 @@ func (f Finding) hasSameCause(o Finding) bool {
 	return o.Service == f.Service && o.Kind == f.Kind && (sameField || sameReplicas)
 }
 
-// cause merges the findings that have the same kind, object and field, and lists the Services that they affect. The
-// field Old of the embedded Finding is set only if it is set in all the merged findings.
+// cause is one problem together with all the Services that it affects. It represents the findings that have the same
+// Kind, Object and Field. Its field Old is set only if all those findings also occur in the previous version of the
+// manifests.
 type cause struct {
 	Finding
 	services []string // as in "Service shop/web"
@@ -115,8 +116,9 @@ func causesOf(findings []Finding) (out []*cause) {
 	return out
 }
 
-// Compare sets Finding.Old on each finding of r that the given report also has. That report is for the previous version
-// of the manifests. Compare then recomputes r.OK and r.Checks, so that only new findings fail the run.
+// Compare marks the findings of r that are not new, so that only new findings fail the run. The parameter earlier is
+// the report for the previous version of the manifests. Compare sets Finding.Old on each finding that both reports
+// have, and then recomputes r.OK and r.Checks.
 func (r *Report) Compare(earlier *Report, checkOptions checks.Options) {
 	for i, f := range r.Findings {
 		r.Findings[i].Old = slices.ContainsFunc(earlier.Findings,
@@ -137,9 +139,10 @@ func (r *Report) finish(in checks.Input, checkOptions checks.Options) {
 	r.runChecks(checks.Input{}, checkOptions)
 }
 
-// runChecks passes the report's findings to checks.Run, which drops or downgrades those that the user has turned off.
-// It omits the findings that are marked as Old. It sets r.Checks, r.OK, r.Warnings and r.Remarks from the result.
-// oldInput is the previous version of the manifests, or the zero value.
+// runChecks decides whether the run passes, and sets r.Checks, r.OK, r.Warnings and r.Remarks. It passes the report's
+// findings to checks.Run, which drops or downgrades those that checkOptions turns off. Findings that the previous
+// version of the manifests also has (Finding.Old) are left out. oldInput describes that previous version, and is the
+// zero value if there is none.
 func (r *Report) runChecks(oldInput checks.Input, checkOptions checks.Options) {
 	in := r.input
 	for _, c := range causesOf(r.Findings) {

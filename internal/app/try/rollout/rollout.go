@@ -217,8 +217,9 @@ func (r *runner) restart(w *workload) error {
 	return nil
 }
 
-// checkClaim adds a finding if the workload w runs two Pods at once, and uses a PersistentVolumeClaim that only one
-// node or Pod can mount. The second Pod may then never start.
+// checkClaim adds a finding if two Pods of the workload w would need a PersistentVolumeClaim that only one node or Pod
+// can mount. The second Pod may then never start. Two Pods run at once if w has several replicas, or is a Deployment
+// whose maxSurge is above 0.
 func (r *runner) checkClaim(w *workload) {
 	d, isDeployment := r.object(w).(*appsv1.Deployment)
 	surges := isDeployment && d.Spec.Strategy.RollingUpdate != nil &&
@@ -231,8 +232,9 @@ func (r *runner) checkClaim(w *workload) {
 	}
 }
 
-// restartTemplate returns the Pod template of w. It also returns a NotTested finding if a change of the template would
-// not replace all Pods, or if the simulator cannot model the replacement.
+// restartTemplate returns the Pod template of the workload w, which a restart changes in order to replace the Pods. The
+// Finding is nil if the restart can be tested. Otherwise it has the kind NotTested and gives the reason: the change
+// would not replace all Pods, or the simulator cannot model the replacement.
 func (r *runner) restartTemplate(w *workload) (*corev1.PodTemplateSpec, *Finding) {
 	skip := func(field, why string) *Finding {
 		return &Finding{Kind: NotTested, During: Restart, Field: field, Reason: why}
@@ -285,8 +287,9 @@ func (r *runner) restartAdvice(w *workload) Finding {
 	return f
 }
 
-// scaled converts v to a number of Pods. The value v is a number, or a percentage of the given total. The caller must
-// have validated v.
+// scaled returns the number of Pods that v stands for. As with maxSurge, v is either a number or a percentage. A
+// percentage is taken of total, and is rounded up if roundUp is set, and otherwise down. The caller must have validated
+// v.
 func scaled(v *intstr.IntOrString, total int, roundUp bool) int {
 	n, _ := intstr.GetScaledValueFromIntOrPercent(v, total, roundUp)
 	return n

@@ -49,9 +49,12 @@ type traffic struct {
 	owners map[string]*workload
 }
 
-// startTraffic starts streams of connections from up to maxClientNodes nodes to every port of the given Services, and
-// starts watching their endpoints. It skips a Service that has no ready endpoint, and sends no connections to a
-// headless Service. drainedNode is the node that is being drained, or "". That node is not used as a client.
+// startTraffic starts sending connections to every port of the given Services, and starts watching their endpoints. The
+// clients are on up to maxClientNodes nodes. A Service without a ready endpoint is skipped, and a headless Service is
+// only watched.
+//
+// The parameter during is the test phase that the findings will name. drainedNode is the node that is being drained, or
+// "". No connections are sent from that node.
 func (r *runner) startTraffic(services []*service, during Phase, drainedNode string) *traffic {
 	t := &traffic{
 		r: r, during: during, streams: map[*service][]*sim.Stream{}, lostEndpoints: map[*service]bool{},
@@ -137,8 +140,9 @@ func (t *traffic) settle() error {
 	return err
 }
 
-// stop ends the traffic, and adds findings for lost connections and for Services that had no ready endpoint. If no
-// single Pod explains a loss, the given callback supplies the finding's object, field and reason.
+// stop stops sending connections. It then adds findings for lost connections, and for Services that had no ready
+// endpoint at some time. If a problem is not traced to one Pod or to the Service's traffic policy, stop calls the
+// function advice, which returns the Object, Field and Reason for the finding.
 func (t *traffic) stop(advice func(*service) Finding) {
 	t.r.world.AfterEffect = nil
 	for _, svc := range t.services {
@@ -183,9 +187,9 @@ func (t *traffic) stop(advice func(*service) Finding) {
 	}
 }
 
-// explain describes why a connection through the Service svc reached a Pod whose port was closed. The gap identifies
-// the Pod, and says whether its container was starting or had stopped. In the returned Finding, Object and Field name
-// the setting to change, and Reason has the explanation. No other field is set.
+// explain returns a Finding that says why a connection through the Service svc reached a Pod whose port was closed. The
+// parameter gap identifies the Pod, and says whether its container was starting or had stopped. Only three fields of
+// the Finding are set: Object and Field name the setting to change, and Reason has the explanation.
 func (t *traffic) explain(gap *kubelet.Gap, svc *service) Finding {
 	w := t.owners[gap.Pod]
 	if w == nil {

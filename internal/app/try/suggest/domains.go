@@ -57,8 +57,9 @@ func formatDomains(needs *replay.Needs, s *selectorChooser) (out []byte) {
 	return out
 }
 
-// domainRules returns the YAML of the Accept rules that allow the given connections to domain names. Each port gets one
-// rule, which lists the names for that port. A port with more than maxClusterPolicyItems names gets several rules.
+// domainRules returns the YAML of the ClusterNetworkPolicy Accept rules that allow the connections in needs. The target
+// of each connection must be a domain name. There is one rule for each port range, which lists the domain names for
+// that range. A list of more than maxClusterPolicyItems names is split over several rules.
 func domainRules(needs []replay.Need) (out []string) {
 	var ports []replay.Port
 	names := map[replay.Port][]string{}

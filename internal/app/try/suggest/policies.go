@@ -79,9 +79,10 @@ func policiesFor(needs *replay.Needs, s *selectorChooser) (out []policy) {
 	return out
 }
 
-// policies returns the policies of one namespace: the given base policy, followed by a policy for each of the given
-// workloads. The map has the ingress and egress rules of each workload. Workloads with the same rules and the same
-// selector share a policy. A workload without rules gets no policy.
+// policies returns the policies of one namespace. The first is base, the namespace's default-deny policy. It is
+// followed by a policy for each workload in subjects, with the ingress and egress rules that the map rules has for the
+// workload. Workloads with the same rules and the same selector share a policy. A workload without rules gets no
+// policy.
 func (s *selectorChooser) policies(
 	base policy, subjects []*replay.Workload, rules map[*replay.Workload][2][]rule,
 ) []policy {
@@ -114,8 +115,9 @@ func (s *selectorChooser) policies(
 	return out
 }
 
-// covers reports whether the entry e allows every connection that the given entry allows. The test is conservative: for
-// example, it does not recognise that a namespace covers a workload in that namespace.
+// covers reports whether e allows every connection that the parameter other allows. Each of the two is a peer with a
+// port range. covers may return false although the answer is yes: for example, it does not recognise that a namespace
+// includes the workloads in it.
 func (e entry) covers(other entry) bool {
 	a := e.peer
 	b := other.peer
@@ -130,9 +132,9 @@ func (e entry) covers(other entry) bool {
 	return coversPeer && (p.Protocol == "" || coversRange)
 }
 
-// rules combines the given entries, each a peer and a port range, into a short list of policy rules. It drops an entry
-// that is covered by another entry, or by an entry in alreadyAllowed. Peers share a rule only if they have the same
-// ports, so the rules allow no extra pair of a peer and a port.
+// rules combines entries, each a peer with a port range, into a short list of policy rules. It drops an entry if
+// another one in entries or in alreadyAllowed allows all its connections. Peers share a rule only if they have the same
+// ports, so that no peer gains a port.
 func (s *selectorChooser) rules(entries, alreadyAllowed []entry) (out []rule) {
 	var kept []entry
 	for _, e := range entries {
@@ -171,8 +173,9 @@ func (s *selectorChooser) rules(entries, alreadyAllowed []entry) (out []rule) {
 	return out
 }
 
-// rule returns one policy rule that allows the given peers on the given ports. A peer that matches anyone gives a rule
-// without peers. The caller must not pass such a peer together with other peers.
+// rule returns one policy rule that allows the given peers on the given ports. If a peer stands for every Pod and
+// address (Peer.IsAnyone), the rule lists no peers, which means the same in a NetworkPolicy. Such a peer must be the
+// only element of peers.
 func (s *selectorChooser) rule(peers []replay.Peer, ports []replay.Port) (out rule) {
 	if ports[0].Protocol != "" {
 		out.ports = ports

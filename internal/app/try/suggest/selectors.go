@@ -57,9 +57,9 @@ func newSelectorChooser(needs *replay.Needs) *selectorChooser {
 	return s
 }
 
-// selectorFor returns a short label selector for the workload w. The selector is allowed to match the workloads in the
-// given group too, such as other versions of the same application. The second result lists the workloads outside the
-// group that the selector also matches, because no label distinguishes them from w.
+// selectorFor returns a short label selector for the Pods of the workload w. The slice group lists further workloads
+// that the selector may match, such as other versions of the same application. The result others lists the workloads
+// outside that group that the selector matches anyway, because no label distinguishes them from w.
 func (s *selectorChooser) selectorFor(
 	w *replay.Workload, group []*replay.Workload,
 ) (out selector, others []*replay.Workload) {
@@ -84,8 +84,9 @@ func (s *selectorChooser) selectorFor(
 	return out, slices.DeleteFunc(others, func(other *replay.Workload) bool { return !out.matches(other) })
 }
 
-// exclude narrows the selector s, which selects the workload w, so that it no longer matches the unwanted workload. It
-// adds one requirement to the maps of s. It returns false if no label distinguishes the two workloads.
+// exclude adds one label requirement to the selector s, so that s still matches the workload w but no longer matches
+// the workload passed as unwanted. It modifies the maps of s in place. If no label distinguishes the two workloads, it
+// changes nothing and returns false.
 func (s selector) exclude(unwanted, w *replay.Workload) bool {
 	someHave := func(of *replay.Workload, key, value string) bool {
 		return slices.ContainsFunc(of.Pods, func(pod labels.Set) bool { return pod.Has(key) && pod[key] == value })
@@ -131,8 +132,9 @@ func (o Overlap) String() string {
 		strings.Join(names, ", "))
 }
 
-// review checks the selector of each workload that the suggested policies name. It returns the cases in which a
-// selector also matches other Pods. It also returns warnings about selector labels that a new release may change.
+// review looks for problems with the label selectors of the workloads that are a client or a server in needs.List. The
+// result overlaps has the workloads whose selector also matches other Pods, or that have no labels. The result warnings
+// has a message for each selector label whose value may change with a new release.
 func (s *selectorChooser) review(needs *replay.Needs) (overlaps []Overlap, warnings []string) {
 	named := map[*replay.Workload]bool{}
 	for _, need := range needs.List {
