@@ -176,9 +176,9 @@ func readProblem(item string, err error) string {
 	return escape.Line(item + " was not read: " + err.Error())
 }
 
-// list reads all objects of the given resources from the API server, and removes the fields that may hold secrets. It
-// returns a JSON List with one object per line. If filter is not nil, the List has only the objects for which filter
-// returns true. Resources that the API server does not serve are skipped.
+// list returns a JSON List, with one object per line, of the API server's objects of the resources in kinds. It passes
+// the options o to each request, and removes the fields that may hold secrets. If the function filter is not nil, the
+// List has only the objects for which filter returns true. Resources that the API server does not serve are skipped.
 func (s *Source) list(ctx context.Context, kinds []resource, o metav1.ListOptions,
 	filter func(*unstructured.Unstructured) bool) ([]byte, error) {
 	var items [][]byte

@@ -78,7 +78,9 @@ func decodeInto[T any, P interface {
 	return err
 }
 
-// parsedNode is the snapshot of a node, with its datapath objects parsed and classified.
+// parsedNode is the state that a node's agent reported, with the node's datapath objects (OpenFlow flows, OVS ports,
+// routes and so on) parsed from text. The objects are grouped by whether they are on the switch or on the host, and by
+// whether they belong to the agent.
 type parsedNode struct {
 	snapshot.Node
 	onSwitch, onHost []datapath.Object // the objects that an agent treats as its own
@@ -126,7 +128,8 @@ func parseNode(data []byte) (*parsedNode, error) {
 	return n, n.Config.Validate()
 }
 
-// isLearnedFlow reports whether f is a session affinity flow that the switch has learned from traffic.
+// isLearnedFlow reports whether the switch itself added the OpenFlow flow f, to remember a client's endpoint for
+// session affinity. Such a flow is in the affinity table and has a timeout.
 func isLearnedFlow(f *openflow.Flow) bool {
 	return f.Table() == pipeline.TableAffinity && f.IdleTimeout()|f.HardTimeout() != 0
 }
@@ -150,9 +153,11 @@ func Compare(objects []*unstructured.Unstructured, snapshot []byte) ([]plan.Diff
 	return n.compare(cluster)
 }
 
-// compare returns the differences between the datapath objects that the node has and those that its agent should
-// install. To find the desired objects, it does a dry run of an agent restart with the given API objects. A restarted
-// agent reads port numbers, addresses and marks from the node, so these values do not cause differences.
+// compare returns the differences between what is installed on the node (flows, ports, routes and so on) and what its
+// agent should install for the API objects a.
+//
+// To find the desired state, compare simulates a restart of the agent without changing anything. A restarted agent
+// reads port numbers, addresses and marks from the node, so these values do not cause differences.
 func (n *parsedNode) compare(a *apiObjects) ([]plan.Difference, error) {
 	name := n.Config.NodeName
 	cfg := n.Config
@@ -207,12 +212,12 @@ func (n *parsedNode) otherRelease() string {
 	return ""
 }
 
-// owner describes what a datapath object was installed for, such as "Service default/web", "Egress IP 192.0.2.1" or
-// "the policies". It takes the names of the agent's units (sets of datapath objects) that contain the object, and uses
-// only the first name.
+// owner describes what a flow or another datapath object was installed for, such as "Service default/web", "Egress IP
+// 192.0.2.1" or "the policies".
 //
-// The result is "" if there is no name, or if the unit is the node's basic setup (unit.Host). For a unit without a
-// better description, the result is the unit's name.
+// The parameter units names the units that contain the object. A unit is a set of objects that the agent installs for
+// one purpose, such as one Service port. Only units[0] is used. The result is "" if units is empty, or if the unit is
+// the node's basic setup (unit.Host). For a unit without a better description, the result is the unit's name.
 func (n *parsedNode) owner(units []string) string {
 	if len(units) == 0 {
 		return ""

@@ -23,11 +23,12 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// Plan returns a plan.Plan, which describes how to rebuild the bundle's cluster in the simulator. Any given manifests
-// are applied on top of the bundle's objects.
+// Plan returns a description of how to rebuild the bundle's cluster in the simulator. The manifests in more are applied
+// on top of the bundle's objects. Objects without a namespace are put into the given namespace, or into "default" if
+// the argument is empty.
 //
-// The simulated Pods get the container IDs and OVS port numbers of the real Pods, so a flow from a real switch has the
-// same meaning in the simulated switch.
+// The simulated Pods get the container IDs and OVS port numbers of the real Pods, so an OpenFlow flow from a real
+// switch has the same meaning in the simulated switch.
 func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, error) {
 	objects, cluster, err := b.parse()
 	if err != nil {
@@ -138,8 +139,9 @@ func idOf(o *unstructured.Unstructured) string {
 	return o.GetKind() + " " + strings.TrimPrefix(o.GetNamespace()+"/"+o.GetName(), "/")
 }
 
-// addIdentityAnnotations adds annotations for the real node n and its Pods to the given map. The annotations make the
-// simulator use the same container IDs and OVS port numbers as the real node.
+// addIdentityAnnotations adds entries for the real node n and its Pods to the map annotationsByObject, whose keys are
+// "Node NAME" and "Pod NAMESPACE/NAME". The annotations in these entries make the simulator use the same container IDs
+// and OVS port numbers as the real node.
 func (n *parsedNode) addIdentityAnnotations(annotationsByObject map[string]map[string]string) {
 	var numbers []string
 	for _, p := range n.sandboxes {
@@ -154,11 +156,13 @@ func (n *parsedNode) addIdentityAnnotations(annotationsByObject map[string]map[s
 	annotationsByObject["Node "+n.Config.NodeName] = map[string]string{sim.PortsAnnotation: strings.Join(numbers, ",")}
 }
 
-// simulationManifest returns the given objects as a JSON List for the simulator. It adds the annotations in
-// annotationsByObject, and omits EgressGroups.
+// simulationManifest returns the given objects as a JSON List for the simulator. It adds annotations from the map
+// annotationsByObject, whose keys are results of idOf. It omits EgressGroups, because the simulated Towtank controller
+// creates them again.
 //
-// The keys of staleServices name the Services whose EndpointSlices are out of date. simulationManifest removes the
-// selector of these Services, so that the simulator keeps their real EndpointSlices.
+// The map staleServices has an entry, by "namespace/name", for each Service whose EndpointSlices are out of date.
+// simulationManifest removes the selector of these Services, so that the simulator keeps their real EndpointSlices. The
+// given objects are changed in place.
 func simulationManifest(objects []unstructured.Unstructured, annotationsByObject map[string]map[string]string,
 	staleServices map[string]string) []byte {
 	var items [][]byte

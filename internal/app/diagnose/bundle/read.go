@@ -23,8 +23,8 @@ import (
 // maxBytes limits the total size of the files that Read loads, which are mostly the API objects and node snapshots.
 const maxBytes = 1 << 30
 
-// An archive may unpack to at most baseUnpacked bytes plus maxRatio times its compressed size. The ratio is high
-// because logs and flows compress to a few percent of their size.
+// These constants limit the unpacked size of an archive. The limit, in bytes, is baseUnpacked + maxRatio * the
+// compressed size. maxRatio is high because logs and dumps of OpenFlow flows compress to a few percent of their size.
 const (
 	baseUnpacked = 64 << 20
 	maxRatio     = 200

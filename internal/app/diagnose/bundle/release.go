@@ -8,15 +8,16 @@ import (
 	"towtank/agent/tables"
 )
 
-// These patterns match the versions of old agents whose snapshots lack a flag of boundary.MembersEvent. hashOnlyRelease
-// implies the flag HashOnly, and releaseWithoutClaims implies the flag WithoutClaims.
+// These patterns match the versions of old agents, which assign IP addresses to nodes by older rules. A flag in
+// boundary.MembersEvent selects each set of older rules, but the old agents do not report these flags. An agent that
+// matches hashOnlyRelease needs the flag HashOnly, and one that matches releaseWithoutClaims needs WithoutClaims.
 var (
 	hashOnlyRelease      = regexp.MustCompile(`^0\.[0-3]\.`)
 	releaseWithoutClaims = regexp.MustCompile(`^0\.[0-4]\.`)
 )
 
-// applyReleaseDefaults turns on FastPath and UntrackedGossip in the node's configuration if its agent is of release
-// 0.5. That release used both features without having settings for them.
+// applyReleaseDefaults adds to n.Config the settings that the agent's release used but did not report. Only release 0.5
+// needs this: it always behaved as if the settings FastPath and UntrackedGossip were true.
 func (n *parsedNode) applyReleaseDefaults() {
 	if strings.HasPrefix(n.Version, "0.5.") {
 		n.Config.FastPath = true
@@ -24,8 +25,9 @@ func (n *parsedNode) applyReleaseDefaults() {
 	}
 }
 
-// members returns the cluster membership that the node's agent saw. Older agents do not report the flags HashOnly and
-// WithoutClaims, so these are derived from the agent's version.
+// members returns the agent's view of the other agents, such as which nodes are alive. If the agent is of an old
+// release, members also sets the flags that select that release's rules for assigning IP addresses to nodes (HashOnly
+// and WithoutClaims). Old agents do not report these flags themselves.
 func (n *parsedNode) members() boundary.MembersEvent {
 	e := n.Members
 	e.HashOnly = e.HashOnly || hashOnlyRelease.MatchString(n.Version)
@@ -33,7 +35,8 @@ func (n *parsedNode) members() boundary.MembersEvent {
 	return e
 }
 
-// setMembers stores the cluster membership from the event e in the agent's tables t. It is the inverse of t.Members.
+// setMembers copies an agent's view of the other agents, such as which nodes are alive, from the event e into t. The
+// tables t are the input from which an agent computes its node's state. setMembers is the inverse of t.Members.
 func setMembers(t *tables.Tables, e boundary.MembersEvent) {
 	t.Alive = e.Alive
 	t.MembersKnown = e.Joined

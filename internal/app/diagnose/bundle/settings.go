@@ -82,8 +82,9 @@ func joinPrefixes(list []netip.Prefix) string {
 	return strings.Join(texts, ",")
 }
 
-// hiddenNodeWarnings returns a warning for the first Node that has an address inside the agents' serviceCIDRs, or nil
-// if there is none. Real Pods cannot reach such a Node, but the simulation does not reproduce this problem.
+// hiddenNodeWarnings returns a warning if a Node has an address inside the Service CIDRs of the agent configuration c,
+// and nil otherwise. It reports only the first such Node by name. Real Pods cannot reach such a Node, but the
+// simulation does not reproduce this problem.
 func hiddenNodeWarnings(cluster *apiObjects, c *config.Config) (out []string) {
 	for _, name := range slices.Sorted(maps.Keys(cluster.Nodes)) {
 		for _, a := range cluster.Nodes[name].Status.Addresses {

@@ -61,10 +61,10 @@ type archive struct {
 
 // add writes data to the archive, as a file with the given name.
 //
-// The parameter err is the caller's error from reading the data. If err is not nil, add writes no file. Instead it
-// records the problem "DESCRIPTION was not read", using the given description.
+// The parameter err is the error that the caller got when it read the data. If err is context.Canceled, add returns it.
+// For any other non-nil err, add writes no file, records the problem "<description> was not read", and returns nil.
 //
-// add itself returns an error only on cancellation or if the write fails. Such an error aborts the bundle.
+// An error from add, which means cancellation or a failed write, aborts the bundle.
 func (a *archive) add(name, description string, data []byte, err error) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -134,8 +134,8 @@ func (s *Source) Write(ctx context.Context, w io.Writer, nodes []string, now tim
 		a.tar.Close(), packed.Close())
 }
 
-// runStage calls the given function for each node, concurrently. It reports the number of finished nodes to s.Progress,
-// under the given stage name.
+// runStage calls the function do for each of the given nodes, concurrently, and returns the first error. It reports the
+// number of finished nodes to s.Progress, with the parameter name as the label of this stage of the work.
 func (s *Source) runStage(name string, nodes []string, do func(node string) error) error {
 	var mu sync.Mutex
 	done := 0
@@ -252,7 +252,8 @@ func (s *Source) writeLogs(ctx context.Context, a *archive, pods []*corev1.Pod) 
 	return runConcurrently(requests)
 }
 
-// log returns the last maxLogLines lines of a container's log. On an error, it also returns the data received so far.
+// log returns the last maxLogLines lines of the log of a container in the Pod p. If previous is true, it reads the log
+// of the container's previous run, like kubectl logs --previous. On an error, it also returns the data received so far.
 func (s *Source) log(ctx context.Context, p *corev1.Pod, container string, previous bool) (data []byte, err error) {
 	ctx, cancel := context.WithTimeout(ctx, s.NodeTimeout)
 	defer cancel()

@@ -9,8 +9,9 @@ import (
 	"towtank/internal/lib/escape"
 )
 
-// File merges the connection counts that the nodes returned into a flowrecord.File. It keeps only the connections that
-// match the filter f. The file lists every node of the cluster, and gives the reason for each node that was not read.
+// File returns one flowrecord.File with the connection counts from all the nodes' answers. It keeps only the
+// connections that match the filter f. The cluster's API objects o supply the nodes, the workloads, and names for IP
+// addresses. The file lists every node of the cluster, and gives the reason for each node that was not read.
 func File(o *Objects, answers []Answer, f *Filter) flowrecord.File {
 	file := flowrecord.File{Filter: f.String(), APIServer: o.apiServer}
 	for _, n := range o.nodes {
@@ -45,12 +46,12 @@ func File(o *Objects, answers []Answer, f *Filter) flowrecord.File {
 	return file
 }
 
-// During returns each node's connection counts for one period of observation, whose duration is the given length.
-// atStart and atEnd hold the nodes' results at the start and at the end of the period. During subtracts the start
-// counters from the end counters. It keeps the end counters where they may have been reset, as after a restart of the
-// agent.
+// During returns the connections that each node counted during one period, whose duration is the parameter length. The
+// parameters atStart and atEnd are the nodes' answers at the start and at the end of the period.
 //
-// If an agent restarted or paused during the period, its result has a recording time shorter than the period.
+// During subtracts the counters in atStart from those in atEnd. It keeps a counter from atEnd unchanged if the counter
+// may have been reset, as after a restart of the agent. If an agent restarted or paused recording during the period,
+// Page.Seconds in its result is less than the length of the period.
 func During(atStart, atEnd []Answer, length time.Duration) []Answer {
 	atEnd = slices.Clone(atEnd)
 	for i, a := range atEnd {

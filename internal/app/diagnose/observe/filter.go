@@ -18,7 +18,8 @@ type Filter struct {
 	Verdicts     []flowrecord.Verdict
 }
 
-// Selects reports whether the connections that e describes match the filter.
+// Selects reports whether the filter matches the edge e, which stands for the connections that have the same client,
+// server, port and verdict.
 func (f *Filter) Selects(e *flowrecord.Edge) bool {
 	if len(f.Verdicts) > 0 && !slices.Contains(f.Verdicts, e.Verdict) {
 		return false

@@ -64,9 +64,11 @@ func (g *Graph) AddRecord(r *flowrecord.Record) {
 	g.Add(flowrecord.Count{Edge: r.Edge, Count: 1}, why)
 }
 
-// Add adds c.Count connections to the graph's edge for their client, server and verdict. If that edge is new and the
-// graph already has maxEdges edges, the connections count as lost. The parameter policy describes the policy that
-// decided the verdict, and may be empty.
+// Add adds the c.Count connections that c describes to the graph. The graph has one edge for each combination of
+// client, server and verdict (such as allowed or denied). If a new edge is needed and the graph already has maxEdges
+// edges, Add only adds c.Count to the graph's total of lost connections.
+//
+// The parameter policy describes the network policy that decided the verdict, and may be empty.
 func (g *Graph) Add(c flowrecord.Count, policy string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -134,8 +136,8 @@ func vertexOf(e flowrecord.End) vertex {
 	return vertex{ID: "outside", Name: "outside", Kind: "outside"}
 }
 
-// AddNodeStatus updates the graph from the result of reading one node. It records whether the node could be read, and
-// adds the node's lost connection records to the graph's total.
+// AddNodeStatus records in the graph whether the node a.Node could be read. It also adds a.Lost, the number of that
+// node's connection records that were missed, to the graph's total of lost connections.
 func (g *Graph) AddNodeStatus(a Answer) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

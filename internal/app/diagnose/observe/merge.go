@@ -43,9 +43,10 @@ type halfRecord struct {
 	taken   bool
 }
 
-// Add queues one node's record of a connection, with the time at which the record arrived. If the other node's record
-// of the same connection is already known, Add merges the two instead. If Take has already returned that other record,
-// the merged record is queued only if the merge changed the verdict.
+// Add queues the connection record r for Take. The parameter arrivalTime is when the caller received r.
+//
+// If another node's record of the same connection was added earlier, Add merges r into that earlier record instead. If
+// Take has already returned the earlier record, the merged record is queued only if its verdict differs.
 func (m *Merger) Add(r flowrecord.Record, arrivalTime time.Time) {
 	key := tuple{r.Protocol, cmp.Or(r.Masqueraded, netip.AddrPortFrom(r.Client.Address, r.ClientPort)),
 		netip.AddrPortFrom(r.Server.Address, r.Port)}
@@ -83,8 +84,11 @@ func (m *Merger) removeUnmatched(h *halfRecord) {
 	}
 }
 
-// Take returns the queued connection records that arrived no later than the given time, sorted by their timestamps.
-// Each record is returned only once. Take also forgets old records that were kept for merging.
+// Take returns the queued connection records that arrived at or before the time until, sorted by their timestamps. Each
+// record is returned only once.
+//
+// The Merger remembers a returned record in case the other node's record of the same connection arrives late. Take
+// forgets such records once they are older than maxClockSkew, or exceed maxRemembered in number.
 func (m *Merger) Take(until time.Time) (list []flowrecord.Record) {
 	for ; m.taken < len(m.queue) && !m.queue[m.taken].arrived.After(until); m.taken++ {
 		m.queue[m.taken].taken = true
@@ -100,8 +104,8 @@ func (m *Merger) Take(until time.Time) (list []flowrecord.Record) {
 	return list
 }
 
-// inPathOrder orders two nodes' records of one connection. The first result is from the node that the connection's
-// first packet passed first.
+// inPathOrder returns the records a and b, which two nodes made of one connection, in the order in which the connection
+// passes these nodes on its way from the client to the server.
 func inPathOrder(a, b *flowrecord.Record) (first, second *flowrecord.Record) {
 	begins := func(r *flowrecord.Record) bool { return r.Client.Node == r.Node || r.Masqueraded.IsValid() }
 	if (begins(b) && !begins(a)) || (begins(a) == begins(b) && a.Server.Node == a.Node) {
@@ -110,9 +114,12 @@ func inPathOrder(a, b *flowrecord.Record) (first, second *flowrecord.Record) {
 	return a, b
 }
 
-// mergeRecords combines two nodes' records of one connection, given in the order in which the packet passed the nodes.
-// The result is the first record, completed with the server and Egress IP from the second record. The second verdict
-// wins if it is not Allowed. If both verdicts are Allowed, a policy named by the second record wins.
+// mergeRecords combines two nodes' records of one connection. The record first must come from the node nearer the
+// client, and the record second from the node nearer the server.
+//
+// The result is a copy of the record first, with second.Server if that names a node, and with second.EgressIP if that
+// is set. The verdict, policy and direction come from the record second in two cases: second.Verdict is not Allowed, or
+// both verdicts are Allowed and second.Policy is set.
 func mergeRecords(first, second *flowrecord.Record) flowrecord.Record {
 	r := *first
 	if second.Server.Node != "" {

@@ -192,8 +192,9 @@ func (o *Objects) inPodNetwork(a netip.Addr) bool {
 	})
 }
 
-// workloads returns each workload that appears as a client or server in the given connection counts, and that still has
-// Pods. Each result has the workload's container ports, and the labels that all its Pods share.
+// workloads returns the workloads, such as Deployments, that appear as a client or server in the given connection
+// counts. It omits workloads that no longer have Pods. Each result has the workload's container ports, and the labels
+// that all its Pods share.
 func (o *Objects) workloads(counts []flowrecord.Count) (list []flowrecord.Workload) {
 	named := map[flowrecord.End]bool{}
 	for i := range counts {

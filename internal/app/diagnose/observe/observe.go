@@ -65,8 +65,8 @@ type Reader struct {
 	nodes          []string
 }
 
-// Nodes returns the nodes that had an agent at this call or an earlier one, in the order of their appearance. A node
-// that has gone stays in the list, so that its missing records are reported.
+// Nodes returns the names of the nodes that have an agent now, or had one at an earlier call of Nodes. They are in the
+// order in which they were first seen. A removed node stays in the list, so that its records are reported as missing.
 func (r *Reader) Nodes() []string {
 	known := sets.New(r.nodes...)
 	for _, node := range r.Cluster.Nodes() {
@@ -77,9 +77,10 @@ func (r *Reader) Nodes() []string {
 	return slices.Clone(r.nodes)
 }
 
-// read sends the query q to a node's agent, and calls the given function for every page of the response. If length is
-// positive, pages keep streaming for that long. Unless q.Last is set, the query continues after the last page read from
-// that node.
+// read sends the query q to the agent on the given node, and passes every page of the response to the function each. If
+// the duration length is positive, further pages keep arriving for that long.
+//
+// If q.Last is 0, read requests only the records that follow the last page that it has read from this node.
 func (r *Reader) read(
 	ctx context.Context, node string, q flowrecord.Query, length time.Duration, each func(Answer),
 ) error {

@@ -14,8 +14,8 @@ import (
 	"towtank/sim/dns"
 )
 
-// isDomain reports whether name is the DNS name of a host outside the cluster. If the cluster comes from a scenario
-// file, only names that the file defines with a dns step count.
+// isDomain reports whether name is the DNS name of a host outside the cluster. If the simulated cluster was built from
+// a scenario file (a script for the simulator), isDomain accepts only the names that the file's "dns" steps define.
 func (x *preparation) isDomain(name string) bool {
 	if x.plan != nil {
 		return paths.IsOutsideName(x.live, x.plan, name)
@@ -35,16 +35,19 @@ func (x *preparation) client() *sim.Source {
 	return nil
 }
 
-// storedDNSAnswers returns the DNS answers that the real cluster's agent has stored for the given client Pod.
+// storedDNSAnswers returns the DNS answers that the given client Pod received in the real cluster, as far as the agent
+// on its node remembers them. Agents remember answers in order to enforce policy rules with domainNames.
 func (x *preparation) storedDNSAnswers(client *sim.Source) []plan.DNSAnswer {
 	own := x.plan.Workload("Pod " + client.Pod).Addresses
 	return slices.DeleteFunc(slices.Clone(x.plan.Real.Answers),
 		func(a plan.DNSAnswer) bool { return !slices.Contains(own, a.Client) })
 }
 
-// lookUpTarget simulates the DNS lookups that precede the traced connection. If the target is a domain name, the client
-// looks that name up. If the target is an address, the simulated client repeats each lookup that returned this address
-// to the real Pod.
+// lookUpTarget simulates the DNS lookups that the client makes before it opens the traced connection.
+//
+// If the target is a domain name, the client looks that name up. If the target is an address that the real client Pod
+// received from DNS, the simulated Pod repeats those lookups, so that policy rules with domainNames match as they do in
+// the real cluster.
 func (x *preparation) lookUpTarget() error {
 	client := x.client()
 	switch {
@@ -94,8 +97,9 @@ func (x *preparation) lookUpDomain(client *sim.Source, name string, answer netip
 	return l, err
 }
 
-// targetDomain simulates the client's DNS lookup of x.domain, and makes the resulting address the target of the trace.
-// If the lookup fails, the target becomes the DNS Service, so that the trace shows the query.
+// targetDomain makes the simulated client look up the domain name x.domain, and sets the target of the trace to the
+// resulting address. If the lookup fails, it sets the target to the DNS Service instead, so that the trace shows what
+// happens to the query. The parameter client is nil if the client is not a Pod.
 func (x *preparation) targetDomain(client *sim.Source) error {
 	if client == nil {
 		client = &sim.Source{}

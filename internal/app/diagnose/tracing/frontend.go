@@ -22,8 +22,8 @@ const (
 	loadBalancerIP
 )
 
-// frontend is the Service port that a connection targets, with the type of address that was dialled. The field service
-// is nil if the target is not a Service.
+// frontend is the destination of a connection to a Service: the Service, its port, and the kind of address that the
+// client dialled, such as a ClusterIP or a node port. The field service is nil if the destination is not a Service.
 type frontend struct {
 	service *corev1.Service
 	port    corev1.ServicePort
@@ -77,9 +77,11 @@ func nodeAt(w *sim.World, f sim.Flow) *sim.Node {
 	return nil
 }
 
-// endpoints returns the sorted, ready endpoints of the Service port, for IPv6 if v6 is true and otherwise for IPv4. If
-// none is ready, it returns the terminating endpoints that are still serving. If a node name is given, only endpoints
-// on that node count.
+// endpoints returns the sorted addresses of the Service port's ready endpoints. If no endpoint is ready, it returns
+// those of the terminating endpoints that are still serving.
+//
+// It considers only IPv6 endpoints if v6 is true, and only IPv4 endpoints otherwise. If the parameter node is not "",
+// it considers only the endpoints on that node.
 func (at frontend) endpoints(w *sim.World, v6 bool, node string) []netip.AddrPort {
 	var ready, serving []netip.AddrPort
 	for _, s := range slicesOf(w, at.service) {

@@ -32,7 +32,8 @@ const (
 	masqueradeMark   = "0x4000/0x4000"
 )
 
-// masquerading is the part of kube-proxy's configuration that decides which clients keep their source address.
+// masquerading is a combination of kube-proxy's settings clusterCIDR and masqueradeAll. These settings decide for which
+// clients kube-proxy replaces the source address.
 type masquerading int
 
 const (
@@ -45,8 +46,9 @@ func (m masquerading) String() string {
 	return [...]string{"has clusterCIDR set", "has no clusterCIDR", "has masqueradeAll set"}[m]
 }
 
-// proxyConfig is one guess at how a real cluster's kube-proxy handles a connection. It covers the settings that towtank
-// trace cannot read, and the endpoint that kube-proxy picks. The zero value is the configuration of kubeadm and k3s.
+// proxyConfig is an assumption about how a real cluster's kube-proxy handles a connection: which settings it has, and
+// which endpoint it picks. The command "towtank trace" cannot read these facts, so it tries several values. The zero
+// value has the settings of kubeadm and k3s, and picks the first endpoint.
 type proxyConfig struct {
 	masquerading masquerading
 	// chainsFirst is set if kube-proxy's chains come before Towtank's. In nftables mode they take effect in any case.
@@ -55,7 +57,8 @@ type proxyConfig struct {
 	endpoint int
 }
 
-// ruleset generates the iptables rules that kube-proxy would have on one node for one connection.
+// ruleset generates the iptables rules that kube-proxy would install on one node for a Service. It generates only the
+// rules that matter for the traced connection.
 type ruleset struct {
 	node     *sim.Node
 	flow     sim.Flow
@@ -144,8 +147,9 @@ func (s *ruleset) clientSubnet() string {
 	return ""
 }
 
-// inSourceRanges reports whether loadBalancerSourceRanges allow the client. kube-proxy ignores the ranges of the other
-// IP family.
+// inSourceRanges reports whether the Service's loadBalancerSourceRanges allow the client of the connection. Like
+// kube-proxy, it ignores ranges that are not in the connection's IP family. It returns true if no range remains, or if
+// the connection does not go to a load balancer IP.
 func (s *ruleset) inSourceRanges() bool {
 	var ranges []netip.Prefix
 	for _, text := range s.frontend.service.Spec.LoadBalancerSourceRanges {
@@ -161,8 +165,8 @@ func (s *ruleset) inSourceRanges() bool {
 		slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Contains(client) })
 }
 
-// steps returns the iptables commands that install kube-proxy's rules for the configuration p on the node, and the
-// commands that remove the rules again.
+// steps returns two lists of iptables commands to run on the node s.node. The first list installs the rules that
+// kube-proxy would have with the configuration p, and the second list removes them.
 func (s *ruleset) steps(p proxyConfig) (install, remove []lang.Host) {
 	tool := "iptables"
 	if s.flow.To.Is6() {

@@ -20,9 +20,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// resolve rewrites the user's client and target (x.From and x.To) in the address syntax of scenario files, such as
-// shop/web-0 or svc/shop/db. It adds namespaces, and resolves the names of workloads and Services. IP addresses, and
-// addresses that are already complete, are left unchanged.
+// resolve rewrites the client and the target that the user typed (x.From and x.To) as full simulator addresses, such as
+// shop/web-0 for a Pod or svc/shop/db for a Service. It adds missing namespaces, replaces a workload with one of its
+// Pods, and resolves the DNS names of Services. IP addresses and full addresses are left unchanged.
 func (x *preparation) resolve() error {
 	x.From = x.inNamespace(x.From, cmp.Or(x.Namespace, "default"))
 	namespace := x.Namespace
@@ -86,10 +86,11 @@ func (x *preparation) isMachine(name string) bool {
 	return x.world.External(name) != nil || x.world.Node(name) != nil
 }
 
-// inNamespace completes the name of a client or target, as the user wrote it, with the given namespace. It handles:
+// inNamespace returns the full form of a client or target name, such as "shop/web-0" for "web-0". The parameter word is
+// the name as the user typed it, and namespace is the namespace to add. The name may refer to:
 //   - a Pod (NAME or pod/NAME);
 //   - a Service (svc/NAME, lb/NAME or nodeport/NODE/NAME);
-//   - a workload, whose name is replaced by the workload's first Pod.
+//   - a workload, such as a Deployment, in which case the result names the workload's first Pod.
 //
 // Any other name is returned unchanged. A name that matches no object in the namespace may also stay unchanged.
 func (x *preparation) inNamespace(word, namespace string) string {
@@ -117,8 +118,9 @@ func (x *preparation) inNamespace(word, namespace string) string {
 	return word
 }
 
-// podOfWorkload returns "namespace/name" of a workload's first Pod, or "" if there is none. name is the workload's name
-// as towtank try prints it.
+// podOfWorkload returns the "namespace/name" of the first simulated Pod of a workload, such as a Deployment. The
+// parameters namespace and name identify the workload, as the command "towtank try" prints it. The result is "" if
+// there is no such Pod, or if x.plan is nil.
 func (x *preparation) podOfWorkload(namespace, name string) string {
 	if x.plan == nil {
 		return ""
@@ -180,9 +182,12 @@ func (x *preparation) targetExternalName(svc *corev1.Service, port string) bool 
 	return true
 }
 
-// targetService sets the target of the trace to the address that cluster DNS returns for the Service svc. That is the
-// ClusterIP or, for a headless Service, one ready endpoint. If host is not "", the endpoint must have that hostname. An
-// ExternalName Service is an error, unless targetExternalName can handle it.
+// targetService sets the target of the trace, x.To, to the address that cluster DNS returns for the Service svc. That
+// is the ClusterIP or, for a headless Service, one ready endpoint. If the parameter host is not "", that endpoint must
+// have this hostname. The parameter port is the suffix of the user's target, such as ":80", or "".
+//
+// For an ExternalName Service, targetService returns an error unless the external name is outside the cluster and
+// targetExternalName accepts it.
 func (x *preparation) targetService(svc *corev1.Service, host, port string) error {
 	id := svc.Namespace + "/" + svc.Name
 	if x.targetExternalName(svc, port) {
@@ -230,7 +235,8 @@ func (x *preparation) targetService(svc *corev1.Service, host, port string) erro
 	return nil
 }
 
-// slicesOf returns the EndpointSlices of a Service that have IP addresses.
+// slicesOf returns the IPv4 and IPv6 EndpointSlices of the Service svc in the simulated cluster w. It omits slices of
+// the address type FQDN.
 func slicesOf(w *sim.World, svc *corev1.Service) []*discoveryv1.EndpointSlice {
 	all := list[*discoveryv1.EndpointSlice](w, kube.KindEndpointSlice)
 	return slices.DeleteFunc(all, func(s *discoveryv1.EndpointSlice) bool {

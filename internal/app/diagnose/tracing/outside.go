@@ -47,8 +47,8 @@ func (x *preparation) addHost(host lang.External) error {
 	return x.runSetup(paths.RemoteHostSteps(x.live, host)...)
 }
 
-// addRoutesTo gives the simulated nodes a route to the address ip, without adding a host that has this address. This
-// stands in for the default route of real nodes.
+// addRoutesTo gives the simulated nodes a route to the address ip, which real nodes would reach by their default route.
+// It adds no simulated host at that address.
 func (x *preparation) addRoutesTo(ip netip.Addr) error {
 	steps := paths.RemoteHostSteps(x.live, lang.External{IPs: []netip.Addr{ip}})
 	return x.runSetup(steps[1:]...) // the first step would add the host

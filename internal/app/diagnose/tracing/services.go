@@ -11,10 +11,11 @@ import (
 	"towtank/sim"
 )
 
-// AsInstalled returns a copy of the simulation plan p in which the agents have the real cluster's proxyAll and
-// skipServices settings. These agents leave the same traffic to kube-proxy as the real agents do. In the original plan,
-// the agents also do the work of kube-proxy. If the real cluster leaves no traffic to kube-proxy, AsInstalled returns p
-// itself.
+// AsInstalled returns a copy of the simulation plan p in which Towtank's agents leave the same Service traffic to
+// kube-proxy as they do in the real cluster. For this, it adds the real values of the agent settings proxyAll and
+// skipServices. Without them, the simulated agents handle all Service traffic themselves.
+//
+// If the real cluster leaves no traffic to kube-proxy, AsInstalled returns p itself.
 func AsInstalled(p *plan.Plan) *plan.Plan {
 	var settings []lang.Setting
 	if p.Real.KubeProxy {
@@ -42,10 +43,12 @@ func AsInstalled(p *plan.Plan) *plan.Plan {
 // only if the connection may arrive at several nodes. Above the limit, the verdict is reported as unknown.
 const maxPaths = 500
 
-// checkService checks whether the simulation can predict the verdict of the connection f to a Service of a real
-// cluster. It tries each receiving node, endpoint and kube-proxy configuration that may apply, and sets x.Unknown if
-// the verdicts differ. If kube-proxy handles the connection, checkService also installs kube-proxy's rules in the
-// simulation.
+// checkService checks whether the simulation can predict what happens to the connection f in the real cluster. If not,
+// it stores the reason in x.Unknown. It does nothing unless a real cluster is simulated and f goes to a Service.
+//
+// It tries each node at which the connection may arrive, each endpoint, and each likely kube-proxy configuration. A
+// prediction is possible only if all attempts get the same verdict. If kube-proxy handles the connection, checkService
+// also leaves kube-proxy's rules installed in the simulation, for the trace.
 func (x *preparation) checkService(f sim.Flow) error {
 	target := frontendAt(x.world, f)
 	if !x.plan.Real.IsSet() || target.service == nil {
@@ -81,7 +84,9 @@ func (x *preparation) checkService(f sim.Flow) error {
 	return nil
 }
 
-// entryNodes returns the nodes at which the connection may first arrive with the Service's address as its destination.
+// entryNodes returns the nodes that may be the first to handle the connection f to the Service port target. There are
+// several candidates if the client is outside the cluster, no node has the destination address, and f names no next
+// hop.
 func (x *preparation) entryNodes(f sim.Flow, target frontend) []*sim.Node {
 	holder := nodeAt(x.world, f)
 	switch {
@@ -103,8 +108,9 @@ func (x *preparation) entryNodes(f sim.Flow, target frontend) []*sim.Node {
 	return x.world.Nodes()
 }
 
-// whyUnpredictable returns the reason why the simulation cannot predict the verdict of a connection to a Service, or ""
-// if it finds none.
+// whyUnpredictable returns the reason why the simulation cannot predict what happens to the connection f, or "" if it
+// finds no reason. The parameter target is the Service port that f goes to, and entries lists the nodes at which f may
+// arrive.
 func (x *preparation) whyUnpredictable(f sim.Flow, target frontend, entries []*sim.Node) string {
 	const nameIt = "name the node that receives it with next=NODE"
 	id := target.service.Namespace + "/" + target.service.Name
@@ -127,8 +133,9 @@ func (x *preparation) ruleset(f sim.Flow, target frontend, n *sim.Node) *ruleset
 		all: target.endpoints(x.world, f.To.Is6(), ""), local: target.endpoints(x.world, f.To.Is6(), n.Name())}
 }
 
-// tryWithRules installs the kube-proxy rules that s generates for the configuration p. It then attempts the connection
-// in the simulation, removes the rules again, and returns the result of the attempt.
+// tryWithRules attempts the traced connection in the simulation with kube-proxy's rules in place, and returns the
+// result. It installs the rules that the ruleset s generates for the kube-proxy configuration p, and removes them after
+// the attempt.
 func (x *preparation) tryWithRules(s *ruleset, p proxyConfig) (sent scenarios.Sent, err error) {
 	install, remove := s.steps(p)
 	run := func(steps []lang.Host) error {
@@ -152,7 +159,11 @@ func (x *preparation) tryWithRules(s *ruleset, p proxyConfig) (sent scenarios.Se
 	return sent, run(remove)
 }
 
-// isHandledByKubeProxy reports whether the connection reaches kube-proxy's rules before an agent translates it.
+// isHandledByKubeProxy reports whether kube-proxy, rather than Towtank's agent, handles the connection f to the Service
+// port target. The parameter entry is the node at which f arrives.
+//
+// If the real cluster leaves any traffic of this Service to kube-proxy, the function simulates the connection, and
+// checks whether it matches one of kube-proxy's Service rules.
 func (x *preparation) isHandledByKubeProxy(f sim.Flow, target frontend, entry *sim.Node) (bool, error) {
 	skipped := slices.ContainsFunc(x.plan.Real.SkipServices, func(s string) bool {
 		svc := target.service
@@ -173,8 +184,10 @@ func (x *preparation) isHandledByKubeProxy(f sim.Flow, target frontend, entry *s
 	}), err
 }
 
-// tryAgents simulates a connection to a Service that Towtank's agents load-balance. It tries every endpoint at each of
-// the given receiving nodes, and sets x.Unknown if the verdicts differ. All endpoints matter, because a real switch
+// tryAgents sets x.Unknown if the verdict of the connection f depends on the Service endpoint that is picked, or on the
+// node at which f arrives. It is for Services that Towtank's agents load-balance.
+//
+// It simulates f with every endpoint, at each of the nodes in entries. All endpoints matter, because a real switch
 // picks one with a different hash than the simulator.
 func (x *preparation) tryAgents(f sim.Flow, entries []*sim.Node) error {
 	var first sim.Result
@@ -203,9 +216,11 @@ func (x *preparation) tryAgents(f sim.Flow, entries []*sim.Node) error {
 	return nil
 }
 
-// tryKubeProxy simulates a connection to a Service that kube-proxy handles. It tries every kube-proxy configuration and
-// endpoint at each of the given receiving nodes. It sets x.Unknown if the verdicts differ, or if the case is not
-// simulated, as with IPVS mode.
+// tryKubeProxy sets x.Unknown if the verdict of the connection f depends on kube-proxy's configuration, on the endpoint
+// that kube-proxy picks, or on the node at which f arrives. It simulates f with every configuration in proxyConfigs and
+// every endpoint of the Service port target, at each of the nodes in entries.
+//
+// It also sets x.Unknown for cases that are not simulated, such as kube-proxy's IPVS mode.
 func (x *preparation) tryKubeProxy(f sim.Flow, target frontend, entries []*sim.Node) error {
 	entry := entries[0]
 	switch {
@@ -251,9 +266,9 @@ var proxyConfigs = []proxyConfig{
 	{masquerading: masqueradeAll}, {masquerading: masqueradeAll, chainsFirst: true},
 }
 
-// dependsOnProxy returns the message for a verdict that depends on kube-proxy's configuration or choice of endpoint.
-// usualResult is the connection's result with the most common configuration, and otherResult is its differing result
-// with the configuration p.
+// dependsOnProxy returns a message that tells the user how a connection's verdict depends on kube-proxy's configuration
+// or choice of endpoint. The connection has the result usualResult with the most common configuration, and the result
+// otherResult with the configuration p.
 func dependsOnProxy(usualResult, otherResult sim.Result, p proxyConfig) string {
 	switch {
 	case p.masquerading != withClusterCIDR:
@@ -275,7 +290,8 @@ func dependsOnEntryNode(a sim.Result, atA *sim.Node, b sim.Result, atB *sim.Node
 		"name one with next=NODE", outcome(a), atA.Name(), outcome(b), atB.Name())
 }
 
-// outcome formats the verdict of r, with the backend that answered or the reason for the denial.
+// outcome returns the verdict of the simulated connection's result r as text. In parentheses, it adds the backend that
+// answered a successful connection, or the reason why the connection was denied.
 func outcome(r sim.Result) string {
 	switch {
 	case r.Verdict == sim.OK:

@@ -23,8 +23,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// FirstPort is the default source port of a traced connection, provided that the simulated cluster has had no earlier
-// connection.
+// FirstPort is the source port that the simulator gives to the first connection in a simulated cluster. Prepare assumes
+// this port for the traced connection, unless the user names another.
 const FirstPort = 40000
 
 // Request is the connection to trace, as the user wrote it.
@@ -36,13 +36,14 @@ type Request struct {
 	Namespace string
 }
 
-// Command returns the step of a scenario that traces the connection.
+// Command returns the simulator command that traces the connection, in the form "trace FROM -> TO OPTIONS".
 func (r Request) Command() string {
 	return fmt.Sprintf("trace %s -> %s", r.From, strings.Join(append([]string{r.To}, r.Options...), " "))
 }
 
-// IsPlain reports whether the request goes from a Pod to a Pod or a ClusterIP, and both names include their namespace.
-// If the cluster comes from a scenario file, such a request can be traced without calling Prepare.
+// IsPlain reports whether the request goes from a Pod to a Pod or to a Service's ClusterIP, with full names such as
+// shop/web-0 and with r.Namespace empty. If the simulated cluster was built from a scenario file (a script for the
+// simulator), such a request can be traced without calling Prepare.
 func (r Request) IsPlain() bool {
 	from, _ := lang.ParseAddress(r.From)
 	to, _ := lang.ParseTarget(r.To)
@@ -50,7 +51,8 @@ func (r Request) IsPlain() bool {
 	return r.Namespace == "" && from.Kind == lang.AddrPod && toPodOrService
 }
 
-// Prepared is a connection that is ready to be traced.
+// Prepared is the result of Prepare: a request with its names resolved, the changes that the simulation needs before
+// the trace, and the assumptions and doubts to show to the user.
 type Prepared struct {
 	// Request has From and To resolved to addresses of the scenario language.
 	Request
@@ -80,12 +82,13 @@ type preparation struct {
 	lookup paths.Lookup
 }
 
-// Prepare resolves the names in the request r, and changes the running simulation so that the connection can be traced.
-// For example, it may add an outside host or the rules of kube-proxy.
+// Prepare gets the running simulation, live, ready to trace the connection that the request r describes. It resolves
+// the names in r, and may change the simulation, for example by adding an outside host or the rules of kube-proxy.
 //
-// The plan p describes the manifests or the real cluster that the simulation was built from. The plan is nil if the
-// cluster comes from a scenario file, and then Prepare only resolves names. A name that cannot be resolved may cause an
-// error. Syntax errors are left for the trace itself to report.
+// The plan p describes the manifests or the real cluster that the simulation was built from. It is nil if the
+// simulation was built from a scenario file (a script for the simulator), and then Prepare only resolves names.
+//
+// A name that cannot be resolved may cause an error. Syntax errors are left for the trace itself to report.
 func Prepare(live *scenarios.Live, p *plan.Plan, r Request) (Prepared, error) {
 	x := &preparation{Prepared: Prepared{Request: r}, live: live, world: live.World(), plan: p}
 	if err := x.resolve(); err != nil {
@@ -124,7 +127,8 @@ func Prepare(live *scenarios.Live, p *plan.Plan, r Request) (Prepared, error) {
 	return x.Prepared, nil
 }
 
-// runSetup runs steps in the simulation, and appends them to Setup.
+// runSetup runs the given simulator commands, and appends each to x.Setup, the list of commands that precede the trace.
+// It stops at the first error.
 func (x *preparation) runSetup(steps ...lang.Step) error {
 	for _, step := range steps {
 		x.Setup = append(x.Setup, step)
@@ -139,8 +143,8 @@ func (x *preparation) note(format string, a ...any) {
 	x.Notes = append(x.Notes, fmt.Sprintf(format, a...))
 }
 
-// checkLoopbackHostPort sets x.Unknown if the connection f goes from a node to a Pod's hostPort on the node's loopback
-// address. The simulator does not support such connections.
+// checkLoopbackHostPort marks the result of the trace as uncertain, by setting x.Unknown, if the connection f goes from
+// a node to a Pod's hostPort on that node's loopback address. The simulator does not support such connections.
 func (x *preparation) checkLoopbackHostPort(f sim.Flow) {
 	dialled := func(p corev1.ContainerPort) bool { return uint16(p.HostPort) == f.Port }
 	for _, pod := range list[*corev1.Pod](x.world, kube.KindPod) {
@@ -154,12 +158,12 @@ func (x *preparation) checkLoopbackHostPort(f sim.Flow) {
 	}
 }
 
-// maxUnreadyNodes is the maximum number of nodes that the function Nodes adds to its result because they run a Pod that
-// is not ready.
+// maxUnreadyNodes limits the extra nodes that the function Nodes returns for a connection that got no reply. These are
+// the nodes that run a client or target Pod that is not ready.
 const maxUnreadyNodes = 8
 
-// Nodes returns the sorted names of the nodes whose switches processed a packet of the connection p, according to the
-// lines of its trace.
+// Nodes returns the sorted names of the nodes whose switches processed a packet of the connection p. It reads them from
+// traceLines, the trace of that connection in the running simulation, live.
 //
 // If gotReply is false, the result also includes up to maxUnreadyNodes nodes that run a client or target Pod that is
 // not ready. The switches of these nodes may be the reason why the connection got no reply.

@@ -61,7 +61,8 @@ type object = *unstructured.Unstructured
 // fieldManager is the field manager name under which this package creates and updates objects.
 const fieldManager = "towtank-serve"
 
-// New returns add-ons that do nothing until Start.
+// New returns the controllers that stand in for cluster add-ons, configured by the options o. They use the given client
+// to reach the API server, and do nothing until Start is called.
 func New(client dynamic.Interface, o Options) *Addons { return &Addons{client: client, options: o} }
 
 // Start starts the add-on controllers, which run until the context lifetime is done. The context ctx applies only to
@@ -83,8 +84,8 @@ func (a *Addons) Start(ctx, lifetime context.Context) error {
 
 var jobs = schema.GroupVersionResource{Group: "batch", Version: "v1", Resource: "jobs"}
 
-// warnIfTestNotSimulated warns about a Helm test Job whose command is not simulated, so that its Pod succeeds without
-// testing anything. It checks the Job because the Pod does not have the helm.sh/hook annotation.
+// warnIfTestNotSimulated warns if job is a Helm test Job whose command the simulator cannot run. The Pod of such a Job
+// succeeds without testing anything. The check looks at the Job, because its Pod lacks the helm.sh/hook annotation.
 func (a *Addons) warnIfTestNotSimulated(_ context.Context, job object) error {
 	if !strings.Contains(job.GetAnnotations()["helm.sh/hook"], "test") {
 		return nil

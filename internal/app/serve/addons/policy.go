@@ -21,8 +21,9 @@ const disableWebhooksCEL = `object.webhooks.transformList(i, w,
 		? JSONPatch{op: "add", path: "/webhooks/" + string(i) + "/matchConditions/-", value: ` + falseConditionCEL + `}
 		: JSONPatch{op: "add", path: "/webhooks/" + string(i) + "/matchConditions", value: [` + falseConditionCEL + `]})`
 
-// notFromControllerCEL is a CEL expression that exempts this package's own writes from the MutatingAdmissionPolicy that
-// disables webhooks. Without it, this package could not enable a webhook again.
+// notFromControllerCEL is a CEL expression that is true for a request whose object has webhooks, unless this package
+// sent the request. It limits the MutatingAdmissionPolicy that disables webhooks to the writes of other clients.
+// Otherwise, this package could never enable a webhook again.
 const notFromControllerCEL = `has(object.webhooks) && request.?options.?fieldManager.orValue("") != "` +
 	fieldManager + `"`
 

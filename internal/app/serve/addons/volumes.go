@@ -91,8 +91,9 @@ func (a *Addons) provision(ctx context.Context, claim object) error {
 	return a.bind(ctx, claim, name, capacity)
 }
 
-// bind binds a PersistentVolumeClaim to the PersistentVolume with the given name immediately. The controller manager,
-// if it runs, would bind them only at its next resync.
+// bind binds the PersistentVolumeClaim claim to the PersistentVolume with the given name. It does not leave the binding
+// to kube-controller-manager, which would act only at its next resync. If no controller manager runs, bind also writes
+// the claim's status, with the given capacity.
 func (a *Addons) bind(ctx context.Context, claim object, name string, capacity fields) error {
 	volume, err := a.client.Resource(volumes).Get(ctx, name, metav1.GetOptions{})
 	if err != nil {

@@ -97,9 +97,12 @@ func adjustWebhooks(o object, skip func(service fields) bool) {
 	}
 }
 
-// withoutFields returns a function for serviceCaller.adjust. To keep the API server from calling an object's Service,
-// that function moves the named fields of the object's spec into an annotation. If the Service should be called, the
-// function moves the fields back. servicePath is the path of the Service reference within the spec.
+// withoutFields returns a function that keeps the API server from calling the Service that an object refers to. The
+// parameter servicePath is the path of the Service reference within the object's spec, and names lists the spec fields
+// to remove.
+//
+// The returned function is a value for serviceCaller.adjust. If its callback returns true for the Service, it moves
+// these fields into an annotation. Otherwise, it moves them back.
 func withoutFields(servicePath []string, names ...string) func(object, func(fields) bool) {
 	return func(o object, skip func(service fields) bool) {
 		spec := nestedMap(o.Object, "spec")
@@ -163,8 +166,9 @@ func (a *Addons) startWebhooks(ctx, lifetime context.Context) error {
 	return a.createPolicy(ctx)
 }
 
-// watchExternalNames calls each function in resyncs whenever an ExternalName Service appears or disappears, including
-// by a change of type.
+// watchExternalNames calls each function in resyncs whenever an ExternalName Service is created or deleted, or a
+// Service changes its type to or from ExternalName. The watch runs in the background until the context lifetime is
+// done.
 func (a *Addons) watchExternalNames(lifetime context.Context, resyncs []func()) {
 	external := map[string]bool{}
 	set := func(key string, isExternal bool) error {
@@ -201,8 +205,9 @@ func (a *Addons) isSimulatedService(ctx context.Context, service fields) (bool, 
 	return nestedString(o.Object, "spec", "type") != "ExternalName", nil
 }
 
-// bypass updates a webhook configuration, CustomResourceDefinition or APIService o, so that the API server does not
-// call a Service whose Pods are simulated. The serviceCaller c describes the object's resource.
+// bypass updates the object o so that the API server does not call a Service whose Pods are simulated, because no
+// server runs in such Pods. The object is a webhook configuration, a CustomResourceDefinition or an APIService. The
+// parameter c gives its API resource, and the function that changes such objects.
 func (a *Addons) bypass(ctx context.Context, c serviceCaller, o object) (err error) {
 	if a.preexistingConversions[o.GetUID()] {
 		return nil
@@ -239,9 +244,12 @@ func (a *Addons) bypass(ctx context.Context, c serviceCaller, o object) (err err
 	return nil
 }
 
-// save writes the adjusted version of the object o to the API server, if the two differ. It then removes this package's
-// entry from the object's managedFields, unless that is the only entry. If the entry stayed, the next server-side
-// apply, such as a helm upgrade, would fail with a conflict.
+// save updates the object o in the API server to the version adjusted, if the two differ. The parameter c gives the
+// object's API resource.
+//
+// save then removes this package's entry from the object's managedFields. If the entry stayed, the next server-side
+// apply, such as a helm upgrade, would fail with a conflict. The entry is kept if it is the only one, or if the object
+// is a dummy CustomResourceDefinition that addPlaceholder created.
 func (a *Addons) save(ctx context.Context, c serviceCaller, o, adjusted object) (err error) {
 	if !reflect.DeepEqual(o.Object, adjusted.Object) {
 		if o, err = a.update(ctx, c.resource, adjusted); err != nil {
@@ -281,8 +289,11 @@ func (a *Addons) restoreCallers(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// restore undoes this package's changes to o. It retries on conflicts, which are common: the API server writes the
-// status of an APIService as soon as its Service is restored.
+// restore undoes this package's changes to the object o, so that the API server calls the object's Services again. The
+// parameter c gives the object's API resource, and the function that changes such objects.
+//
+// restore retries on conflicts. They are common, because the API server writes the status of an APIService as soon as
+// its Service reference is restored.
 func (a *Addons) restore(ctx context.Context, c serviceCaller, o object) error {
 	return retry.RetryOnConflict(retry.DefaultBackoff, func() error {
 		restored := o.DeepCopy()

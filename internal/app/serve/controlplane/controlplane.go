@@ -59,8 +59,10 @@ func findProgram(program string) (string, error) {
 }
 
 // Start starts etcd and the API server, and returns when the API server is ready and has Towtank's
-// CustomResourceDefinitions. If withControllers is true and kube-controller-manager is installed, Start runs that
-// program too. ctx applies only to the startup; call Stop to stop the programs.
+// CustomResourceDefinitions. The parameter serviceCIDRs is the value for --service-cluster-ip-range. If withControllers
+// is true and kube-controller-manager is installed, Start runs that program too.
+//
+// The context ctx applies only to the startup; call Stop to stop the programs.
 func Start(ctx context.Context, serviceCIDRs string, withControllers bool) (_ *Plane, err error) {
 	etcd, err := findProgram("etcd")
 	if err != nil {

@@ -18,7 +18,8 @@ import (
 	"k8s.io/client-go/util/keyutil"
 )
 
-// writeCredentials writes the keys and certificates of the programs, and the kubeconfig.
+// writeCredentials creates the control plane's keys and certificates and an administrator's kubeconfig, as files in
+// p.dir. The parameter server is the API server's URL, for the kubeconfig. It sets p.Kubeconfig to that file's path.
 func (p *Plane) writeCredentials(server string) error {
 	files := map[string][]byte{}
 	var errs [3]error

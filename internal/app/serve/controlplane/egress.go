@@ -16,9 +16,9 @@ import (
 	"time"
 )
 
-// egressConfig is the EgressSelectorConfiguration that sends all the API server's connections into the cluster through
-// a proxy. These are the connections to kubelets, to webhooks and APIServices behind Services, and for proxy
-// subresources. A webhook with a URL is dialled directly.
+// egressConfig is an EgressSelectorConfiguration that makes the API server use a proxy whenever it connects to
+// something inside the cluster. That applies to kubelets, to webhooks and APIServices behind Services, and to the
+// targets of proxy subresources. A webhook with a URL is dialled directly.
 const egressConfig = `apiVersion: apiserver.k8s.io/v1beta1
 kind: EgressSelectorConfiguration
 egressSelections:

@@ -25,14 +25,14 @@ const (
 	maxMarks = 4096
 )
 
-// project converts a virtual time to wall-clock time, in Unix nanoseconds. It assumes that both clocks have run at the
-// same speed since the reading m.
+// project converts virtual, a time on the simulator's clock, to wall-clock time in Unix nanoseconds. It assumes that
+// both clocks have run at the same speed since the moment that m records.
 func (m clockMark) project(virtual time.Duration) int64 {
 	return m.unixNanos + int64(virtual-m.virtual)
 }
 
-// record stores the current readings of the virtual clock and the wall clock. It stores nothing if the last stored
-// readings predict them to within maxDrift.
+// record notes that the simulator's clock shows the time virtual at the wall-clock time now. It stores nothing if the
+// previously stored pair of times already gives this conversion, with an error below maxDrift.
 func (c *clockMapper) record(virtual time.Duration, now time.Time) {
 	if n := len(c.marks); n > 0 && time.Duration(c.marks[n-1].project(virtual)-now.UnixNano()).Abs() < maxDrift {
 		return
@@ -46,8 +46,8 @@ func (c *clockMapper) record(virtual time.Duration, now time.Time) {
 	c.marks = append(c.marks, clockMark{virtual, now.UnixNano()})
 }
 
-// wallTime returns the wall-clock time at which the virtual clock reached the given time. record must have been called
-// before.
+// wallTime converts virtual, a time on the simulator's clock, to the wall-clock time at which the simulator reached it.
+// The method record must have been called at least once.
 func (c *clockMapper) wallTime(virtual time.Duration) time.Time {
 	next := sort.Search(len(c.marks), func(i int) bool { return c.marks[i].virtual >= virtual })
 	switch next {

@@ -24,8 +24,11 @@ const simulatedLabel = "towtank.io/simulated"
 // ErrRealNodes is wrapped by the error of Start if the cluster has real nodes and Options.Beside is not set.
 var ErrRealNodes = errors.New("it has real nodes, and their workloads would be scheduled to simulated ones")
 
-// inspectCluster detects whether the cluster has real nodes, a scheduler and a controller manager, and sets n.StandsIn
-// and n.cluster. It returns the cluster's IP families and Service CIDRs as scenario options.
+// inspectCluster reads from the real API server what the simulator must know about the cluster. It returns the
+// cluster's IP families and Service CIDRs as simulator settings, such as "ip=dual".
+//
+// It also records in n.StandsIn whether the simulator must provide the scheduler and the controllers, and in n.cluster
+// whether the cluster may have real nodes. It returns an error if real nodes conflict with n.options.
 func (n *Nodes) inspectCluster(ctx context.Context) ([]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -120,8 +123,9 @@ func (n *Nodes) Stop() {
 	n.addons.Wait()
 }
 
-// Leave stops the simulator and deletes the objects that it created: its Nodes and Leases, and the objects of its
-// controllers, such as Pods and EndpointSlices. It then undoes the changes of the add-ons.
+// Leave stops the simulator, and deletes the objects that the simulator created in the real API server. These are its
+// Nodes and Leases, and the objects of its built-in controllers, such as Pods and EndpointSlices. Leave then undoes the
+// changes of package addons, such as disabled webhooks.
 func (n *Nodes) Leave() error {
 	n.Stop()
 	ctx, cancel := context.WithTimeout(context.Background(), 3*requestTimeout)

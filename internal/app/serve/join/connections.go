@@ -17,9 +17,9 @@ func (n *Nodes) Names() (names []string) {
 	return names
 }
 
-// Connections queries the connection records of the agent on the named node. It converts the times in the result from
-// virtual time to wall-clock time. Page.Started is not converted, because callers use it to detect a restart of the
-// agent.
+// Connections sends the query q to the agent on the named simulated node, and returns a page of the connections that
+// the agent has recorded. It converts the times in the page from the simulator's clock to wall-clock time. Page.Started
+// is not converted, because callers use it to detect a restart of the agent.
 func (n *Nodes) Connections(name string, q flowrecord.Query) (flowrecord.Page, error) {
 	n.Lock()
 	defer n.Unlock()

@@ -61,7 +61,8 @@ func isJobPod(pod *corev1.Pod) bool {
 	return owner != nil && owner.Kind == string(kube.KindJob)
 }
 
-// runCommands runs the commands of the Pods in pendingCommands, and discards the output of deleted Pods.
+// runCommands simulates the container command of each Pod that is queued in n.pendingCommands, such as the newly
+// started Pod of a Job, and empties that queue. It also discards the stored output of Pods that have been deleted.
 func (n *Nodes) runCommands() {
 	for key := range n.pendingCommands {
 		delete(n.pendingCommands, key)
@@ -133,8 +134,11 @@ func (n *Nodes) serveExecOrAttach(w http.ResponseWriter, r *http.Request) {
 
 type executor struct{ n *Nodes }
 
-// run simulates command in a Pod, and writes its output to stdout and stderr. If command is a shell with stdin and no
-// terminal, each line of stdin is run as a command.
+// run simulates a command line in a Pod, writes the output to stdout and stderr, and returns the result. The parameter
+// pod is the Pod's "namespace/name", and tty is true if the client has a terminal.
+//
+// If the command is a shell, stdin is not nil and tty is false, run simulates each line of stdin as a command, and
+// returns the last result.
 func (e executor) run(pod string, command []string, stdin io.Reader, stdout, stderr io.Writer,
 	tty bool,
 ) podexec.Result {
@@ -172,8 +176,8 @@ func (e executor) ExecInContainer(_ context.Context, pod, _, _ string, command [
 	return nil
 }
 
-// AttachContainer runs the Pod's own command, and sends the output to the attached client. It supports only Pods
-// without an owner.
+// AttachContainer simulates the command in the spec of a Pod, and sends the output to the attached client. The
+// parameter key is the Pod's "namespace/name". It returns an error if the Pod does not exist or has an owner reference.
 func (e executor) AttachContainer(_ context.Context, key, _, _ string, stdin io.Reader, stdout, stderr io.WriteCloser,
 	tty bool, _ <-chan remotecommand.TerminalSize,
 ) error {

@@ -54,9 +54,14 @@ func (n *Nodes) Do(text string) (output string, err error) {
 	return output, nil
 }
 
-// Faults returns scenario steps that reproduce the current faults in a copy of the simulated cluster. It covers nodes
-// that are down, killed or paused agents, killed switches, held watches, partitions and packet loss. Other faults, such
-// as a changed clock, are not included.
+// Faults returns simulator commands, such as "node-down n1", that reproduce the current faults in a copy of the
+// simulated cluster. It covers:
+//   - nodes that are down;
+//   - killed or paused agents, and killed switches;
+//   - agents whose API watches are delayed or broken;
+//   - network partitions and packet loss.
+//
+// Other faults, such as a changed clock, are not included.
 func (n *Nodes) Faults() (lines []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

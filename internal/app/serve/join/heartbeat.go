@@ -14,7 +14,7 @@ import (
 // notReadyAfterSeconds is how long a node may be down, or cut off from the API server, before it becomes NotReady.
 const notReadyAfterSeconds = 2
 
-// every calls f at an interval until the context ends.
+// every calls the function f once per interval, and returns when ctx is done. The first call is after one interval.
 func every(ctx context.Context, interval time.Duration, f func()) {
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
@@ -28,8 +28,9 @@ func every(ctx context.Context, interval time.Duration, f func()) {
 	}
 }
 
-// monitorNodes acts as the node lifecycle controller: it marks offline nodes NotReady, and recovered nodes Ready. It is
-// called once a second, with the lock held.
+// monitorNodes updates the Ready condition of the simulated Nodes, as the node lifecycle controller would. A node
+// becomes NotReady once it has been down or cut off from the API server for notReadyAfterSeconds, and Ready when it
+// recovers. monitorNodes must be called once a second, with n.mu held.
 func (n *Nodes) monitorNodes() {
 	var recovered []string
 	for _, node := range n.world.Nodes() {

@@ -158,8 +158,9 @@ func Start(ctx context.Context, config *rest.Config, o Options) (_ *Nodes, err e
 	return n, nil
 }
 
-// start starts the background goroutines, which run until the context lifetime is done. It then waits until the Nodes
-// are registered and the add-ons are ready. The context ctx limits this wait.
+// start starts the goroutines that connect the simulator to the real API server. It then waits until the Nodes are
+// registered and package addons is ready. The context ctx limits the startup, and the context lifetime limits how long
+// the goroutines run.
 func (n *Nodes) start(ctx, lifetime context.Context) (err error) {
 	n.running.Go(func() { every(lifetime, leaseRenewSeconds*time.Second, func() { n.heartbeat(lifetime) }) })
 	if err := n.serveKubelet(lifetime); err != nil {
@@ -188,8 +189,9 @@ func (n *Nodes) start(ctx, lifetime context.Context) (err error) {
 	return n.addons.Ready(ctx)
 }
 
-// createWorld creates the simulator and its nodes. The given settings are the scenario options (key=value) that were
-// detected in the real cluster. Options.Settings override them.
+// createWorld creates the simulator and its nodes. The parameter settings holds the simulator settings that were
+// detected in the real cluster, as key=value. An entry in Options.Settings overrides a detected setting with the same
+// key.
 func (n *Nodes) createWorld(settings []string) error {
 	settings = slices.DeleteFunc(settings, func(found string) bool {
 		key, _, _ := strings.Cut(found, "=")
@@ -230,13 +232,15 @@ func (n *Nodes) Lock() {
 	n.settle()
 }
 
-// Unlock releases the simulator.
+// Unlock ends the exclusive access to the simulator that Lock took.
 func (n *Nodes) Unlock() {
 	n.clock.record(n.world.Now(), time.Now())
 	n.mu.Unlock()
 }
 
-// settle runs the simulator until it is idle, and reports its problems as warnings. The caller must hold the lock.
+// settle runs the simulator until it has no pending work. This includes assigning load balancer addresses and running
+// the commands of newly started Pods. Each problem that the simulator has detected is reported as a warning. The caller
+// must hold n.mu.
 func (n *Nodes) settle() {
 	n.world.Kube.Sync()
 	if n.unassigned > 0 {
@@ -250,8 +254,8 @@ func (n *Nodes) settle() {
 	}
 }
 
-// run drives the simulator until ctx is done. After each change of an object, it runs the simulator until it is idle.
-// Once a second, it also updates the readiness of the Nodes and advances virtual time.
+// run keeps the simulator running until ctx is done. After an API object changes, it lets the simulator process the
+// change. Once a second, it also updates the readiness of the Nodes, and advances the simulator's clock by a second.
 func (n *Nodes) run(ctx context.Context) {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()

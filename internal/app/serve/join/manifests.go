@@ -10,10 +10,10 @@ import (
 	"towtank/sim/kube"
 )
 
-// Manifests returns the simulator's copies of the API objects that affect networking, except StatefulSets and
-// EgressGroups. The result is a JSON List in the format of kubectl get -o json. The objects passed as arguments are
-// added to the List. The returned channel is closed at the next change of an object in the simulator, or of an injected
-// fault.
+// Manifests returns the simulated cluster's network-related API objects as a JSON List, in the format of kubectl get -o
+// json. The List starts with the objects in others, and omits the cluster's StatefulSets and EgressGroups.
+//
+// The channel changed is closed when an object in the simulator next changes, or when a fault is injected or repaired.
 func (n *Nodes) Manifests(others ...runtime.Object) (list []byte, changed <-chan struct{}, err error) {
 	n.Lock()
 	all := slices.Clone(others)

@@ -11,9 +11,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// createPatch returns the patch that turns the first object into the second, ignoring the metadata that the API server
-// sets. For a Pod, the result is a strategic merge patch, which preserves the conditions of other writers. For other
-// kinds, the result is a JSON merge patch.
+// createPatch returns the patch that turns the object "from" into the object "to". It ignores the metadata that the API
+// server sets. For a Pod, the result is a strategic merge patch, which preserves the status conditions that other
+// clients have written. For other kinds, the result is a JSON merge patch.
 func createPatch(from, to object) ([]byte, error) {
 	to = to.DeepCopyObject().(object)
 	to.SetUID(from.GetUID())
@@ -57,7 +57,8 @@ func rebase(kind kube.Kind, baseVersion, localVersion, latestVersion object) (ob
 	return merged, json.Unmarshal(data, merged)
 }
 
-// withStatusOf returns a copy of the first object that has the status of the second object.
+// withStatusOf returns a copy of the object o, with its status replaced by other's status. Both objects must be of the
+// given kind.
 func withStatusOf(kind kube.Kind, o, other object) (object, error) {
 	fields, err := runtime.DefaultUnstructuredConverter.ToUnstructured(o)
 	if err != nil {

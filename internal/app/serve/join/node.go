@@ -77,8 +77,9 @@ func (n *Nodes) kubeletEndpoint() corev1.NodeDaemonEndpoints {
 	return corev1.NodeDaemonEndpoints{KubeletEndpoint: corev1.DaemonEndpoint{Port: int32(port)}}
 }
 
-// requiresToleration reports whether the cluster may run real workloads, because it may have real nodes and has a real
-// controller manager. The simulated Nodes are then tainted, and receive only Pods that tolerate the taint.
+// requiresToleration reports whether the simulated Nodes must be tainted, so that they receive only Pods that tolerate
+// the taint. The taint keeps real workloads away. It is needed if the cluster may have real nodes and also runs a real
+// controller manager.
 func (n *Nodes) requiresToleration() bool {
 	return n.cluster == sharedCluster && !n.StandsIn.Controllers
 }

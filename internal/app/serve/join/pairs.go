@@ -118,7 +118,8 @@ func (n *Nodes) observeSimulator() {
 	}
 }
 
-// notifyChanged wakes the callers of Manifests that wait for a change.
+// notifyChanged closes the channel that Manifests has returned, if any, to tell its receivers that the cluster has
+// changed.
 func (n *Nodes) notifyChanged() {
 	if n.changed != nil {
 		close(n.changed)
@@ -126,7 +127,8 @@ func (n *Nodes) notifyChanged() {
 	}
 }
 
-// enqueuePush records that the simulator has changed its copy of id, and queues a write to the real API server.
+// enqueuePush records that the simulator has changed its copy of the API object with the given id. It queues the object
+// to be written to the real API server.
 func (n *Nodes) enqueuePush(id objectID) {
 	p := n.pair(id)
 	p.state = p.state.afterChange()
@@ -159,8 +161,8 @@ func (n *Nodes) shouldSchedule(pod *corev1.Pod) bool {
 	})
 }
 
-// handleWatchEvent applies an event from the real API server to the simulator's copy of id. It ignores stale events,
-// and queues the event if a write of the object is in flight.
+// handleWatchEvent applies a watch event from the real API server to the simulator's copy of the object with the given
+// id. It ignores outdated events. While that object is being written to the API server, it queues the event instead.
 func (n *Nodes) handleWatchEvent(id objectID, event watchEvent) {
 	p := n.pair(id)
 	defer n.dropIfUnused(id)
@@ -249,16 +251,17 @@ func (n *Nodes) mergeFromServer(id objectID, baseVersion, serverVersion object) 
 
 func isNotReadyTaint(t corev1.Taint) bool { return t.Key == corev1.TaintNodeNotReady }
 
-// storeLocal stores o as the simulator's copy of the object id, or deletes the copy if o is nil. The change is not
-// written back to the real API server.
+// storeLocal stores the object o in the simulator under the given id. If o is nil, it deletes the simulator's object
+// with that id. The change is not written back to the real API server.
 func (n *Nodes) storeLocal(id objectID, o object) {
 	n.writer = apiServer
 	defer func() { n.writer = simulator }()
 	n.world.Kube.Put(id.kind, id.key, o)
 }
 
-// dropIfUnused removes the entry for an object from n.pairs once the object no longer exists in the real API server. It
-// keeps the entry while a write is pending, or while the watch event for the deletion has not arrived.
+// dropIfUnused deletes n.pairs[id] if the object with that id no longer exists in the real API server. It keeps the
+// entry while a write is pending, or while the watch event for the simulator's own deletion of the object has not
+// arrived.
 func (n *Nodes) dropIfUnused(id objectID) {
 	if p := n.pairs[id]; p.real == nil && p.state == inSync && p.deletedUID == "" {
 		delete(n.pairs, id)

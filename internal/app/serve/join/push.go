@@ -58,9 +58,10 @@ type pushOp struct {
 	createdUID, deletedUID types.UID
 }
 
-// pushOne writes the simulator's pending changes of one object to the real API server. It then merges the response into
-// the simulator's copy, and handles the watch events that arrived meanwhile. It takes the lock itself, and releases it
-// during the requests.
+// pushOne writes the simulator's pending changes of the object with the given id to the real API server. It then merges
+// the response into the simulator's copy, and handles the watch events that arrived meanwhile.
+//
+// The caller must not hold n.mu. pushOne locks it, but not during the API requests.
 func (n *Nodes) pushOne(ctx context.Context, id objectID) error {
 	n.mu.Lock()
 	p := n.pairs[id]
@@ -111,8 +112,8 @@ func (n *Nodes) pushOne(ctx context.Context, id objectID) error {
 	return err
 }
 
-// do makes the object in the real API server match the simulator's copy, w.local. As needed, it deletes or creates the
-// object, binds a Pod to its node, and patches the object and its status.
+// do sends the API requests that make the object in the real API server match the simulator's copy, w.local. As needed,
+// it deletes or creates the object, binds a Pod to its node, and patches the object and its status.
 func (w *pushOp) do(ctx context.Context) error {
 	if w.real != nil && (w.local == nil || w.local.GetUID() != w.copyUID) {
 		if err := forceDelete(ctx, w.client, w.real); err != nil {
@@ -190,7 +191,8 @@ func (w *pushOp) create(ctx context.Context, client dynamic.ResourceInterface, o
 	return nil
 }
 
-// terminate begins the graceful deletion of a Pod that the simulator has deleted.
+// terminate asks the real API server to delete the object o gracefully, with o's grace period. It is called when the
+// simulator's copy of a Pod has begun to terminate.
 func (w *pushOp) terminate(ctx context.Context, client dynamic.ResourceInterface, o object) error {
 	return client.Delete(ctx, o.GetName(), metav1.DeleteOptions{GracePeriodSeconds: o.GetDeletionGracePeriodSeconds(),
 		Preconditions: metav1.NewUIDPreconditions(string(w.real.GetUID()))})
@@ -203,9 +205,12 @@ func (w *pushOp) bind(ctx context.Context, pod *corev1.Pod) error {
 	}, metav1.CreateOptions{})
 }
 
-// patch applies a patch to the object in the real API server, or to the given subresource. It adds a precondition to
-// the patch. For a Pod, the precondition is the UID, so that a later Pod with the same name is not changed. For other
-// kinds it is the resourceVersion, because a JSON merge patch replaces whole lists.
+// patch sends the given patch to the real API server, for the object w.real or for its subresource sub, such as
+// "status".
+//
+// It first adds a precondition to the patch. For a Pod, the precondition is the UID, so that a later Pod with the same
+// name is not changed. For other kinds it is the resourceVersion, because a JSON merge patch replaces whole lists and
+// could overwrite another client's change.
 func (w *pushOp) patch(ctx context.Context, client dynamic.ResourceInterface, patch map[string]any,
 	sub ...string) error {
 	patchType := types.MergePatchType

@@ -99,8 +99,8 @@ func (n *Nodes) trackReferences(e kube.Event, pod *corev1.Pod) {
 	}
 }
 
-// shouldHoldPod reports whether the simulated kubelet must delay starting a Pod. With Options.Strict, a Pod waits until
-// checkReferences has found all the Secrets and ConfigMaps that the Pod needs.
+// shouldHoldPod reports whether the simulated kubelet must delay starting the given Pod. That is the case only if
+// Options.Strict is set, and checkReferences has not yet found all the Secrets and ConfigMaps that the Pod needs.
 func (n *Nodes) shouldHoldPod(pod *corev1.Pod) bool {
 	return n.options.Strict && n.uncheckedRefs[idOf(kube.KindPod, pod).key] != nil
 }

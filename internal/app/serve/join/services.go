@@ -31,7 +31,8 @@ func (n *Nodes) setAPIServerEndpoint(slice *discoveryv1.EndpointSlice) {
 }
 
 // ensureAPIServerSlice creates an EndpointSlice for the Service default/kubernetes in the simulator, if the real API
-// server has published none. The slice is also written to the real API server if package controlplane runs that server.
+// server has published none. If Towtank started that API server itself (Options.OwnsControlPlane), the slice is written
+// to the API server too.
 func (n *Nodes) ensureAPIServerSlice() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -56,8 +57,9 @@ var loadBalancerNetworks = map[corev1.IPFamily]netip.Prefix{
 	corev1.IPv6Protocol: netip.MustParsePrefix("2001:2::/48"),
 }
 
-// needsAddress reports whether s is a LoadBalancer Service that waits for a cloud provider to assign its address.
-// Services with a loadBalancerClass, or with an annotation for one of Towtank's pools, get their address elsewhere.
+// needsAddress reports whether s is a LoadBalancer Service that waits for a cloud provider to assign its address. It
+// returns false for a Service that gets its address elsewhere: one with a loadBalancerClass, or with the annotation
+// that requests an address from one of Towtank's IP pools.
 func needsAddress(s *corev1.Service) bool {
 	return s.Spec.Type == corev1.ServiceTypeLoadBalancer && len(s.Status.LoadBalancer.Ingress) == 0 &&
 		s.Spec.LoadBalancerClass == nil && s.Annotations[serviceip.PoolAnnotation] == "" && s.DeletionTimestamp == nil

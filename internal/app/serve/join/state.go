@@ -47,7 +47,8 @@ const (
 	simulator
 )
 
-// ownership classifies the joined cluster by who runs its API server, and by whether it has real nodes.
+// ownership is the kind of cluster that the simulated nodes have joined: one that Towtank started itself, an existing
+// cluster without real nodes, or an existing cluster that may have real nodes.
 type ownership uint8
 
 const (

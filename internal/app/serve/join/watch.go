@@ -44,9 +44,9 @@ func (n *Nodes) kinds() []kube.Kind {
 	return networkKinds
 }
 
-// watch starts a client-go reflector for each kind of object that the simulator copies from the real API server. The
-// reflectors run until the context lifetime is done. watch returns once every kind has been listed or has turned out
-// not to be installed.
+// watch starts copying objects from the real API server into the simulator, with one client-go reflector for each kind.
+// It returns once every kind has been listed or has turned out not to be installed. The context ctx limits this wait,
+// and the context lifetime limits how long the reflectors run.
 func (n *Nodes) watch(ctx, lifetime context.Context) error {
 	first := make(chan error, len(n.kinds()))
 	for _, kind := range n.kinds() {
@@ -91,8 +91,8 @@ type kindWatcher struct {
 	reportFirstList func(error)
 }
 
-// list lists the objects of one kind from the real API server, trying each API version in turn. It also returns the
-// client for the version that is served.
+// list returns the real API server's objects of the given kind, with the list options o. It tries the kind's API
+// versions in turn, and also returns a client for the first version that the API server serves.
 func (n *Nodes) list(ctx context.Context, kind kube.Kind, o metav1.ListOptions) (
 	list *unstructured.UnstructuredList, client dynamic.NamespaceableResourceInterface, err error,
 ) {

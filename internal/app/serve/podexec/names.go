@@ -36,11 +36,11 @@ func (p *process) resolve(host string) (netip.Addr, error) {
 	return netip.Addr{}, errNoSuchHost
 }
 
-// matchesDomainRule reports whether an enforced policy rule with domainNames applies to this Pod and matches the given
-// host name. It returns false for a name that does not resolve, or that resolves to a ClusterIP.
+// matchesDomainRule reports whether the host name matches the domainNames of an enforced network policy rule for this
+// Pod. It returns false for a name that does not resolve, or that resolves to a ClusterIP.
 //
-// This package cannot simulate such a rule. It resolves names without sending DNS replies, so the agent never learns
-// the address.
+// This package cannot simulate such a rule. The agent on a node learns a name's addresses from DNS replies, but this
+// package resolves names without sending any.
 func (p *process) matchesDomainRule(host string) bool {
 	policies := netpol.Read(p.w.Kube)
 	name, a, found := p.search(host)

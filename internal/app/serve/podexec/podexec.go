@@ -233,8 +233,9 @@ func (p *process) connect(args []string) Result {
 	return failed(1, "OTHER: %v", err)
 }
 
-// fetch simulates an HTTP request to the URL in operands, which must have exactly one element. The response body is the
-// name of the Pod or host that answered.
+// fetch simulates an HTTP request to a URL, and returns the URL's host and port and the response body. The parameter
+// operands holds the command-line arguments that are not flags, and the URL must be the only one. The body is the name
+// of the Pod or host that answered.
 func (p *process) fetch(operands []string) (host, port, body string, err error) {
 	if len(operands) != 1 {
 		return "", "", "", errors.New("want one URL")
