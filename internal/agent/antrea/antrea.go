@@ -18,8 +18,8 @@ import (
 	"towtank/agent/apis/kubernetes"
 )
 
-// policyKind identifies an API resource for policies. To list the policies, the API versions in the field versions are
-// tried first, and then the versions that API discovery reports.
+// policyKind identifies the API resource of one kind of network policy, such as AdminNetworkPolicy. Its field versions
+// lists the API versions to try first, before any others that API discovery reports.
 type policyKind struct {
 	title, group, resource string
 	versions               []string
@@ -37,7 +37,8 @@ var (
 	clusterPolicies = policyKind{"ClusterNetworkPolicy", upstream, "clusternetworkpolicies", nil}
 )
 
-// Options configures Protections.
+// Options holds the parameters of the function Protections, which lists the policies and the encryption that a cluster
+// would lose by replacing Antrea.
 type Options struct {
 	// Namespace is where Antrea is installed.
 	Namespace string

@@ -17,7 +17,8 @@ type Key struct {
 	Backend          netip.AddrPort
 }
 
-// Endpoint holds the DNAT flow for a Service endpoint, and the actions of its bucket in the Service's group.
+// Endpoint holds the OpenFlow objects for one Service endpoint: its DNAT flow, and the actions of its bucket in the
+// OpenFlow group that balances the Service's load.
 type Endpoint struct {
 	Flow    *openflow.Flow
 	Actions []openflow.Action
@@ -29,8 +30,8 @@ const (
 	maxGroupBytes = 32 << 20
 )
 
-// Cache deduplicates endpoint flows and groups. It is not safe for concurrent use. The zero value is ready to use, and
-// a nil Cache stores nothing.
+// Cache lets simulated agents share one copy of the OpenFlow flows and groups for Service endpoints. It is not safe for
+// concurrent use. The zero value is ready to use, and a nil Cache stores nothing.
 type Cache struct {
 	entries    map[Key]Endpoint
 	groups     map[string]*openflow.Group // keyed by canonical text

@@ -52,7 +52,8 @@ type Node struct {
 	PodCIDRs  []netip.Prefix `json:"podCIDRs,omitempty"`
 }
 
-// Workload has the labels of a workload, so that policies can be tested and written without its manifest.
+// Workload describes a group of Pods, such as a Deployment, by its name, labels and ports. With this information,
+// policies for these Pods can be tested and written without their manifest.
 type Workload struct {
 	Namespace string `json:"namespace"`
 	Kind      string `json:"kind"`

@@ -70,11 +70,11 @@ func Join(counts []Count, namer Namer) []Count {
 	return sum.list
 }
 
-// mergeCounts combines the counts that the client's node and the server's node have for the same connections.
+// mergeCounts combines two counts of the same connections into one. The parameter client is the count from the client's
+// node, and the parameter server is the count from the server's node.
 //
-// isSoleClient is true if no other client-side count matches the server-side count. The result then has the server's
-// number of connections. If isSoleClient is false, this client's share is unknown, and the result has the smaller of
-// the two numbers.
+// isSoleClient is true if the server's count matches no other client's count. The result then has the server's number
+// of connections. Otherwise this client's share is unknown, and the result has the smaller of the two numbers.
 func mergeCounts(client, server *Count, isSoleClient bool) Count {
 	both := *server
 	if client.Client.Node != "" || client.Client.IsPod() {

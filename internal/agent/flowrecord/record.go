@@ -84,8 +84,9 @@ func WorkloadOf(pod metav1.Object) (kind, name string) {
 	return Owner(owner.Kind, owner.Name, pod.GetLabels()["pod-template-hash"])
 }
 
-// Owner is like WorkloadOf, but takes the kind and name of the Pod's controller, and the Pod's label pod-template-hash.
-// It maps a Deployment's ReplicaSet to the Deployment, and a CronJob's Job to the CronJob.
+// Owner returns the kind and name of a Pod's workload. The parameters kind and name identify the Pod's controller, and
+// templateHash is the Pod's label pod-template-hash. A Deployment's ReplicaSet is mapped to the Deployment, and a
+// CronJob's Job to the CronJob. Any other controller is returned unchanged.
 func Owner(kind, name, templateHash string) (workloadKind, workload string) {
 	i := strings.LastIndexByte(name, '-')
 	switch suffix := name[i+1:]; {
@@ -116,8 +117,8 @@ type Edge struct {
 	Entry netip.AddrPort `json:"entry,omitzero"`
 }
 
-// Record describes one new connection. The setting flowLog and towtank observe --json write each Record as a line of
-// JSON.
+// Record describes one new connection. Records are written as JSON lines by "towtank observe --json", and by agents
+// that have the setting flowLog.
 type Record struct {
 	Time time.Time `json:"time"`
 	// Node is the node that recorded the connection.
@@ -135,10 +136,11 @@ type Record struct {
 	Masqueraded netip.AddrPort `json:"masqueraded,omitzero"`
 }
 
-// Counted returns the key under which the connection r is counted. The key is r.Edge, with two changes:
-//   - If the client is neither a Pod nor a node and has dialled a Service, Entry is set to the dialled address.
-//   - If the recording node masqueraded the client to its gateway address, that node becomes the client, because the
-//     server's policies see that source. This does not apply to a connection with an Egress IP.
+// Counted returns the key under which the connection r is counted. The key is a copy of r.Edge, with up to two changes:
+//   - If a client that is neither a Pod nor a node has connected to a Service, the field Entry is set to the address
+//     that the client used.
+//   - If the node r.Node has replaced the client's source address with its own gateway address, that node becomes the
+//     client, because the server's policies see that address. This does not apply to a connection with an Egress IP.
 func (r *Record) Counted() Edge {
 	e := r.Edge
 	if e.Service != "" && !e.Client.IsPod() && !e.Client.IsNode() {
@@ -150,8 +152,8 @@ func (r *Record) Counted() Edge {
 	return e
 }
 
-// Loss is an entry in a stream of connection Records that reports missing records. It has either the number of records
-// that a node has lost since its previous Loss, or the reason why an unknown number is missing.
+// Loss reports that connection Records are missing from the stream in which it appears. Either Lost is the number of
+// records that a node has lost since its previous report, or Partial explains why an unknown number is missing.
 type Loss struct {
 	Time time.Time `json:"time"`
 	Node string    `json:"node"`

@@ -30,9 +30,12 @@ type release struct {
 // takes to spread. If the claim reappears later still, the node that held it releases it again.
 const releaseTTL = 10 * time.Minute
 
-// Own is like Merge, but for the address claims that this node makes itself. Before merging, it makes sure that each
-// new claim has a higher Term than the last released claim for the same address. The agent's loop cannot choose such a
-// Term itself, because the loop does not see released claims.
+// Own records the address claims and releases that this node makes itself, and returns the entries to pass on by
+// gossip, as Merge does.
+//
+// A claim's Term is a counter that increases with each takeover of the address. If necessary, Own raises a new claim's
+// Term above the Term of the last released claim for that address. Callers cannot do this themselves, because they do
+// not see released claims.
 func (c *Claims) Own(list []boundary.Claim, now time.Time) []boundary.Claim {
 	list = slices.Clone(list)
 	for i, claim := range list {
@@ -43,11 +46,11 @@ func (c *Claims) Own(list []boundary.Claim, now time.Time) []boundary.Claim {
 	return c.Merge(list, now)
 }
 
-// Merge records the given address claims and releases. It ignores duplicates, and any entry that loses to a known entry
-// for the same address (see boundary.Claim.Compare).
+// Merge records the given address claims and releases. It ignores duplicates, and any entry that is outranked by a
+// known entry for the same address (see boundary.Claim.Compare).
 //
-// It returns the entries that the caller must pass on by gossip. These are the newly recorded entries and, for each
-// given claim that is known to be released, the release.
+// It returns the entries that the caller must pass on by gossip. These are the entries that it has just recorded. If a
+// given claim has already been released, the result also includes that release.
 func (c *Claims) Merge(list []boundary.Claim, now time.Time) (toGossip []boundary.Claim) {
 	if c.byIP == nil {
 		c.byIP = map[netip.Addr]boundary.Claim{}

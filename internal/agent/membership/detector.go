@@ -150,8 +150,8 @@ func (d *Detector) checkPingable(m *member, retryAfter time.Duration) {
 	})
 }
 
-// Left removes the named node from the members. Call it when the node's agent has announced that it is leaving, or when
-// the Node object was deleted.
+// Left makes the Detector forget the named node. Call it when the node's agent has announced that it is leaving, or
+// when the Node object was deleted.
 func (d *Detector) Left(name string) {
 	if d.members[name] != nil {
 		delete(d.members, name)
@@ -170,9 +170,12 @@ func (d *Detector) Lost(name string) {
 	}
 }
 
-// Adopt adds the named node as a member whose agent does not respond, as reported by another agent. A starting agent
-// uses Adopt to learn about nodes that are not gossiping. The new member's state is unattended if isUnattended is true,
-// and otherwise suspected. Adopt does nothing if the member is already known.
+// Adopt adds the named node to the Detector, after another agent has reported that the node's agent does not respond.
+// This is how a starting agent learns about nodes that are not gossiping. Adopt does nothing if the node is already
+// known.
+//
+// If isUnattended is false, the node is suspected of having failed, but still counts as alive. If isUnattended is true,
+// the node no longer counts as alive: it replies to pings, but its agent has been silent for longer than the timeout.
 func (d *Detector) Adopt(name string, isUnattended bool) {
 	if d.members[name] != nil || name == d.self {
 		return
@@ -185,9 +188,11 @@ func (d *Detector) Adopt(name string, isUnattended bool) {
 	d.checkPingable(m, time.Minute)
 }
 
-// Await initialises the members when a starting agent finds no other agent to learn them from. A lack of gossip does
-// not prove that a node is down, so Await adds the unknown Nodes as suspected members, and pings them. It skips a Node
-// that has the same address as this node or as a live member.
+// Await finds out by ping which Nodes are alive. A starting agent calls it if there is no other agent to ask.
+//
+// A lack of gossip does not prove that a node is down. Await therefore adds each unknown Node as suspected, a state
+// that still counts as alive, and pings it. It skips a Node that has the same address as this node, or as a node whose
+// agent responds.
 //
 // Await calls the function done once the first ping of each added node has been evaluated. That call may happen before
 // Await returns.
@@ -244,8 +249,9 @@ func (d *Detector) Warned(name string) {
 	}
 }
 
-// IsWatched reports whether the Detector is trying to regain contact with the agent on the named node. That is the case
-// if the node is suspected, unattended or recently declared dead.
+// IsWatched reports whether the Detector is trying to regain contact with the agent on the named node. The Detector
+// tries from the moment that the agent stops responding to gossip, and continues for a while after it has declared the
+// node dead.
 func (d *Detector) IsWatched(name string) bool { return d.watched[name] != nil }
 
 // IsIsolated reports whether this node has lost its network and has not resynchronised with another agent since.
@@ -268,34 +274,38 @@ func (d *Detector) namesIn(s memberState) (names []string) {
 	return names
 }
 
-// Describe sets the fields Isolated, Unattended and Missed of the event e from the Detector's state. Missed means that
-// this node may have been cut off, so that other nodes may have considered it dead. Describe reports each such
-// occurrence only once.
+// Describe copies the Detector's state into three fields of the event e:
+//   - Isolated: this node has lost its network, and has not resynchronised since.
+//   - Unattended: the nodes that reply to pings, but whose agents have been silent for longer than the timeout.
+//   - Missed: this node may have been cut off, so other nodes may have considered it dead. Only one call reports each
+//     such incident.
 func (d *Detector) Describe(e *boundary.MembersEvent) {
 	e.Isolated, e.Unattended = d.network.needsResync, d.Unattended()
 	e.Missed = d.missed
 	d.missed = false
 }
 
-// IsMyTurn randomly decides whether this agent performs a task that only a few agents need to do, such as a ping. It
-// returns true for about targetPingers of the members, and always in a smaller cluster.
+// IsMyTurn randomly decides whether this agent performs a task that only a few agents need to do, such as a ping. If
+// all agents call it, about targetPingers (10) of them get true. In a cluster with no more agents than that, it always
+// returns true.
 func (d *Detector) IsMyTurn() bool { return d.seams.Random(max(d.seams.Sharing(), 1)) < targetPingers }
 
-// MaybeJoin randomly decides whether to join, by gossip, the agent on the named node. The probability is 3/(N+1) for N
-// Nodes, so that few agents try at once. The other agents learn the result by gossip. MaybeJoin does nothing for a node
-// that was not passed to SetPeers.
+// MaybeJoin randomly decides whether to contact the agent on the named node and, if so, tries to exchange the gossip
+// state with it. The probability is 3/(N+1) for N Nodes, so that few agents try at once. The other agents learn the
+// result by gossip. MaybeJoin does nothing for a node that was not passed to SetPeers.
 func (d *Detector) MaybeJoin(name string) {
 	if _, known := d.peers[name]; known && d.seams.Random(len(d.peers)+1) <= targetJoiners {
 		d.seams.Join(name)
 	}
 }
 
-// watches reports whether the member record m is still the entry for its node in d.watched. Callbacks use this check to
-// ignore replies that arrive after the record was replaced or removed.
+// watches reports whether m is still the current record of its node in d.watched, the map of nodes whose agents do not
+// respond. Callbacks use this check to ignore replies that arrive after the record was replaced or removed.
 func (d *Detector) watches(m *member) bool { return d.watched[m.name] == m }
 
-// watch puts the member m into the state s, and adds it to the members that each tick checks. It also sets the deadline
-// for that state, and schedules a tick. The state must be suspected, unattended or dead.
+// watch starts to monitor the member m, a node whose agent does not respond. It sets the member's state to s, which
+// must not be alive, and sets the time at which that state expires. It also schedules a run of Detector.tick, which
+// checks such members.
 func (d *Detector) watch(m *member, s memberState) {
 	length := map[memberState]time.Duration{suspected: d.timeout, unattended: maxUnattendedTime, dead: rejoinPeriod}[s]
 	m.state, m.deadline = s, d.seams.Now().Add(length)
@@ -327,9 +337,9 @@ func (d *Detector) tickIn(wait time.Duration) {
 	})
 }
 
-// tick is the Detector's periodic step. It probes the members whose agents do not respond, and may try to rejoin them.
-// It removes each unattended or dead member whose deadline has passed or whose Node is gone. While this node has lost
-// its own network, tick only tries to reconnect.
+// tick is the Detector's periodic step. It probes the nodes whose agents do not respond, and may try to contact these
+// agents again. It forgets a node that no longer counts as alive, once the node's deadline has passed or its Node
+// object is gone. While this node has lost its own network, tick only tries to reconnect.
 func (d *Detector) tick() {
 	if d.network.needsResync {
 		d.reconnect()
@@ -359,12 +369,12 @@ func (d *Detector) forget(m *member) {
 	}
 }
 
-// probe pings the node of m, a member whose agent does not respond, and updates the member's state from the result. It
+// probe pings the member m, a node whose agent does not respond, and updates the member's state from the result. It
 // does nothing if no ping is due.
 //
-// All agents ping a suspected node when the suspicion begins and when it expires. In between, only a random few agents
-// ping the node, and an agent that gets no reply warns the other agents. A node that has never replied to a ping is
-// probed only when the suspicion expires.
+// A node is suspected from the moment that its agent stops responding until the timeout expires. All agents ping the
+// node at the start and at the end of that period. In between, only a random few agents ping it, and an agent that gets
+// no reply warns the others. A node that has never replied to a ping is probed only at the end of the period.
 func (d *Detector) probe(m *member) {
 	if m.busy || m.state == dead || d.network.isolated {
 		return
@@ -392,11 +402,12 @@ func (d *Detector) probe(m *member) {
 	})
 }
 
-// handleNoReply is called after the member m failed to reply to a ping. It tests this node's own connectivity, and
-// declares the member dead unless the test points to a local network problem.
+// handleNoReply is called after the member m, another node, has failed to reply to a ping. It tests this node's own
+// connectivity, and declares m dead unless the test points to a local network problem.
 //
-// pastDeadline is true if the member's deadline has passed. If warnOthers is true, handleNoReply warns the other agents
-// before it declares a suspected member dead.
+// pastDeadline is true if the timeout of the member's state has expired. In that case, only a complete loss of this
+// node's network prevents the declaration. If warnOthers is true and m still counted as alive, the other agents are
+// told about the missing reply first.
 func (d *Detector) handleNoReply(m *member, pastDeadline, warnOthers bool) {
 	m.busy = true
 	d.survey(m.name, pastDeadline, func(r reachability) {
@@ -416,8 +427,8 @@ func (d *Detector) handleNoReply(m *member, pastDeadline, warnOthers bool) {
 	})
 }
 
-// declare moves the member m to the state s, which is dead or unattended. It then calls Seams.Dead and Seams.Changed,
-// because the member no longer counts as alive.
+// declare records that the member m no longer counts as alive, and calls the callbacks Seams.Dead and Seams.Changed.
+// The new state s is either dead, or unattended (the node replies to pings, but its agent has timed out).
 func (d *Detector) declare(m *member, s memberState) {
 	d.watch(m, s)
 	d.seams.Dead(m.name)

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// UpstreamResult is the result of Seams.Witness, which probes this node's router and external API servers.
+// UpstreamResult says whether this node can reach its router, or an API server that does not run on a node. The
+// function Seams.Witness runs that test.
 type UpstreamResult int
 
 // The results of probing the router and the API servers.
@@ -58,11 +59,13 @@ const recoveryPeriod = 3 * time.Second
 // sampleSize is the maximum number of other nodes that Detector.survey pings to test this node's connectivity.
 const sampleSize = 4
 
-// survey tests this node's own connectivity. It pings a random sample of the members other than suspectNode, and probes
-// the router and the API servers. It calls the function done once, with the result.
+// survey tests this node's own connectivity, and calls the function done once with the result. It probes the router and
+// the API servers, and pings a random sample of the nodes that count as alive. The sample excludes suspectNode, the
+// node whose silence prompted the test, if there is one.
 //
-// Members that have never replied to a ping are sampled only if includeUnpingable is true. Such a member counts as
-// reachable if gossip reports it as alive, although gossip is slow to notice that this node is cut off.
+// Nodes that have never replied to a ping are sampled only if includeUnpingable is true. If the agent of such a node
+// responds to gossip, the node counts as reachable without a ping. That is weak evidence, because gossip is slow to
+// notice that this node is cut off.
 func (d *Detector) survey(suspectNode string, includeUnpingable bool, done func(reachability)) {
 	sample := slices.DeleteFunc(slices.Sorted(maps.Keys(d.members)), func(name string) bool {
 		m := d.members[name]
@@ -138,11 +141,11 @@ func (d *Detector) isolate() {
 	d.seams.Changed()
 }
 
-// reconnect makes one attempt to regain contact with the cluster after this node has lost its network. It runs on each
-// tick while needsResync is set.
+// reconnect makes one attempt to regain contact with the cluster after this node has lost its network. Detector.tick
+// calls it periodically until this node has resynchronised.
 //
-// While the network is still down, it tests the connectivity again. Once the network is back, it tries to join a random
-// member, until the gossip state has been exchanged or resyncDeadline has passed.
+// While the network is still down, reconnect tests the connectivity again. Once the network is back, it tries to
+// exchange the gossip state with the agent on a random node. It gives up when d.network.resyncDeadline has passed.
 func (d *Detector) reconnect() {
 	n := &d.network
 	switch {
@@ -161,8 +164,9 @@ func (d *Detector) reconnect() {
 	}
 }
 
-// endIsolation records that this node's network is back, and tries to join a member. It restarts the timeout of all
-// suspected members, because their silence during the isolation proves nothing.
+// endIsolation records that this node's network is back, and tries to exchange the gossip state with another agent. It
+// restarts the timeout of every node that is suspected of having failed, because silence proves nothing while this node
+// is cut off.
 func (d *Detector) endIsolation() {
 	d.network.isolated, d.network.resyncDeadline = false, d.seams.Now().Add(d.timeout)
 	d.network.recoveredAt = d.seams.Now().Add(recoveryPeriod)
@@ -175,15 +179,15 @@ func (d *Detector) endIsolation() {
 	d.joinAny()
 }
 
-// joinAny tries to join a randomly chosen member.
+// joinAny tries to exchange the gossip state with the agent on a randomly chosen known node.
 func (d *Detector) joinAny() {
 	if names := slices.Sorted(maps.Keys(d.members)); len(names) > 0 {
 		d.seams.Join(names[d.seams.Random(len(names))])
 	}
 }
 
-// Exchanged records that this node has received the full gossip state of another agent, including the address claims.
-// If this node had lost its network and has regained it, the node now counts as resynchronised.
+// Exchanged records that this node has received the full gossip state of another agent, including which node holds
+// which IP address. If this node had lost its network and has regained it, IsIsolated returns false from now on.
 func (d *Detector) Exchanged() {
 	if n := &d.network; n.needsResync && !n.isolated {
 		n.needsResync = false

@@ -19,11 +19,12 @@ import (
 // renews a lease may briefly remove the address or reset the MTU.
 const uplinkDebounce = 10 * time.Second
 
-// Watcher restarts the agent when the node's Pod CIDRs, addresses or uplink no longer match the configuration that
-// Learn filled in. A restart is needed because Pods, routes, rules and the membership all depend on these values.
+// Watcher restarts the agent when the node's Pod CIDRs, addresses or uplink differ from the values that the function
+// Learn read at startup. A restart is needed because Pods, routes, rules and the gossip between agents all depend on
+// these values.
 //
-// Watcher checks the node's links as well as the Node object, because the agent's connection to the API server does not
-// survive the loss of its source address.
+// Watcher checks the node's links as well as the Node object. If the node loses its address, the agent's connection to
+// the API server breaks, so the Node object cannot report that change.
 type Watcher struct {
 	Config *config.Config
 	// Version is the resource version of the Node that Learn has read. The first list of a watch may be older.
@@ -36,9 +37,11 @@ type Watcher struct {
 	waiting bool // the uplinkDebounce timer is running
 }
 
-// Handle checks whether the event ev changes the node's configuration. Call it before the agent handles the event.
-// Handle returns false if it has called w.Restart. After a change of the uplink it returns true, because the restart
-// happens only if the change lasts for uplinkDebounce.
+// Handle restarts the agent, by calling w.Restart, if the event ev changes the node's configuration. It returns false
+// if it has done so, and true otherwise. Call it before the agent handles the event.
+//
+// A change of the uplink causes a restart only after it has lasted for uplinkDebounce, so Handle returns true for such
+// an event.
 func (w *Watcher) Handle(ev any) bool {
 	switch e := ev.(type) {
 	case boundary.ObjectEvent:
@@ -59,8 +62,8 @@ func (w *Watcher) Handle(ev any) bool {
 	return true
 }
 
-// restartIfChanged restarts the agent for the given reason, which describes a change of the node's configuration. An
-// empty reason means that nothing has changed, and causes no restart. The result is true if there is no restart.
+// restartIfChanged restarts the agent if the string reason is not empty. That string describes how the node's
+// configuration has changed. The result is true if there is no restart.
 func (w *Watcher) restartIfChanged(reason string) bool {
 	if reason != "" {
 		w.Restart(fmt.Errorf("node %s: %s: %w", w.Config.NodeName, reason, restart.ErrNeeded))

@@ -46,8 +46,9 @@ func (r Rule) Add() string { return r.tool + " -t nat " + r.place + " " + r.text
 // Delete returns the command that deletes the rule.
 func (r Rule) Delete() string { return r.tool + " -t nat -D " + r.text }
 
-// Rules returns the rules that map host ports to one address of a Pod. Clients in the subnet of that address are
-// masqueraded. Connections from the node's loopback address are not mapped.
+// Rules returns the iptables rules that forward the given host ports to a Pod. The parameter ip is one of the Pod's
+// addresses, with the prefix length of its subnet. Clients in that subnet are masqueraded. Connections from the node's
+// loopback address are not forwarded.
 func Rules(ports []corev1.ContainerPort, ip netip.Prefix) (out []Rule) {
 	tool := "iptables"
 	if ip.Addr().Is6() {

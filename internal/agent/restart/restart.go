@@ -29,8 +29,8 @@ type kindVersions struct {
 	byKey   map[string]uint64
 }
 
-// Check must be called with every event that the process receives. It returns an error that wraps ErrNeeded if ev shows
-// that resource versions have decreased.
+// Check returns an error that wraps ErrNeeded if the event ev shows that resource versions have decreased. Call it with
+// every event that the process receives.
 func (v *Versions) Check(ev any) error {
 	switch e := ev.(type) {
 	case boundary.SyncedEvent:
@@ -48,9 +48,10 @@ func (v *Versions) Check(ev any) error {
 	return nil
 }
 
-// checkObject returns an error if the object in the event e has a lower resource version than in its previous event.
-// This detects a restore from a backup even if the cluster's overall version has already passed its former value.
-// EndpointSlices and objects of KindPeerPod are not checked.
+// checkObject returns an error if the resource version of the object in the event e has decreased since that object's
+// previous event. This detects a restore from a backup, even if later writes have already raised the cluster's resource
+// version above its value before the restore. EndpointSlices are not checked, nor are events from the watch for the
+// Pods of all nodes (KindPeerPod).
 func (k *kindVersions) checkObject(e boundary.ObjectEvent) error {
 	k.highest = max(k.highest, e.Version)
 	if e.Kind == boundary.KindPeerPod || e.Kind == boundary.KindEndpointSlice {

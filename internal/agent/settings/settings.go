@@ -196,8 +196,9 @@ func parseDuration(name, text string) (time.Duration, error) {
 	return d, nil
 }
 
-// Members returns the parsed values of MemberTimeout and MemberRejoin. An omitted setting gives 0, which selects the
-// default.
+// Members parses and returns two durations for detecting failed nodes. timeout is the setting memberTimeout: how long
+// an agent may be unresponsive before its node counts as dead. rejoin is the setting memberRejoin: the interval between
+// attempts to contact missing nodes. An omitted setting gives 0, which selects the default.
 func (s *File[M]) Members() (timeout, rejoin time.Duration, err error) {
 	if timeout, err = parseDuration("memberTimeout", s.MemberTimeout); err != nil {
 		return 0, 0, err

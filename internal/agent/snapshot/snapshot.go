@@ -48,9 +48,9 @@ type Object struct {
 	Text string        `json:"text"`
 }
 
-// Of builds a snapshot of a node from the agent's in-memory state t and from the datapath objects read from the node.
-// Among these objects, it omits OVS ports that are not Towtank's or that have an IPsec key. It leaves the fields
-// LocalRoutes, WireGuard and Unreadable for the caller to set.
+// Of builds a snapshot of a node. The parameter t is the agent's in-memory state, and the parameter objects lists the
+// flows, ports and other datapath objects that were read from the node. OVS ports are left out of that list if they are
+// not Towtank's, or if they have an IPsec key. The caller must set the fields LocalRoutes, WireGuard and Unreadable.
 func Of(t *tables.Tables, objects []datapath.Object) *Node {
 	n := &Node{Version: version.Source(), Config: *t.Cfg, Features: t.Features, Members: t.Members()}
 	for _, name := range slices.Sorted(maps.Keys(t.Ports)) {
@@ -73,8 +73,9 @@ func Of(t *tables.Tables, objects []datapath.Object) *Node {
 	return n
 }
 
-// Facts replays the snapshot as events, and calls the function handle for each event. The events describe the ports,
-// links, addresses, local routes and WireGuard state. A SyncedEvent each for ports, links and addresses comes last.
+// Facts replays the node's saved network state as events, and calls the function handle for each event. The events
+// describe the ports, links, addresses, local routes and WireGuard state. The last three are SyncedEvents, which mark
+// the lists of ports, links and addresses as complete.
 func (n *Node) Facts(handle func(any)) {
 	for _, e := range n.Ports {
 		handle(e)

@@ -41,19 +41,21 @@ type Kind struct {
 	V6 func(key string) bool
 }
 
-// Refusal determines what the agent holds back when the kernel rejects a host object, such as a route. The agent holds
-// back the whole unit (the objects that it applies together), the unit's flows, or only the rejected object.
+// Refusal says which objects the agent postpones when the kernel rejects a route or another host object. The choices
+// are all objects of the same unit (a set that the agent applies together), the flows of that unit, or only the
+// rejected object.
 type Refusal int
 
-// The values of Kind.Host.
+// The values of Refusal. Each names the objects that the agent postpones when the kernel rejects one host object of a
+// unit.
 const (
 	HoldsAll     Refusal = iota // all objects of the unit
 	HoldsFlows                  // its flows, but not its other host objects
 	HoldsNothing                // only the rejected object
 )
 
-// The cookie kinds. The high bits of an OpenFlow cookie hold one of these values, to show which kind of unit the flow
-// belongs to; see Cookie.
+// The cookie kinds. One of these values is stored in the high bits of each flow's OpenFlow cookie, to show what the
+// flow is for, such as a Service or another node. See Cookie for the layout.
 const (
 	CookieHost = 1 + iota
 	CookieSandbox
@@ -137,7 +139,8 @@ func ofFirstInterface(a boundary.Attachment, pod string) string {
 	return ""
 }
 
-// Only is the key in the name (KIND/KEY) of a unit whose kind has just one unit per node.
+// Only is a fixed key for unit names, which have the form KIND/KEY. It is used if a node has just one unit of a kind,
+// as in "host/node".
 const Only = "node"
 
 // Port identifies one port of a Service in one IP family. It is the key for units of the kind ServicePort.
@@ -147,10 +150,11 @@ type Port struct {
 	V6      bool
 }
 
-// Way is the key of a PolicyDomain unit: the address of a client Pod, and a server address that it connects to.
+// Way is a pair of addresses: a client Pod, and a server that the Pod connects to. It identifies a unit of the kind
+// PolicyDomain, whose flows allow such connections after a DNS reply.
 type Way struct{ Client, Server netip.Addr }
 
-// Compare orders two keys by client address, and then by server address.
+// Compare orders w and o by client address, and then by server address.
 func (w Way) Compare(o Way) int {
 	return cmp.Or(w.Client.Compare(o.Client), w.Server.Compare(o.Server))
 }

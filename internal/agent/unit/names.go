@@ -9,8 +9,8 @@ import (
 	"towtank/agent/boundary"
 )
 
-// Keyed is a kind of unit whose units are identified by keys of type K. It converts between keys and unit names, which
-// have the form KIND/KEY.
+// Keyed is a Kind that can build and parse the names of its units. A unit's name has the form KIND/KEY, and K is the Go
+// type of the key, such as netip.Addr.
 type Keyed[K comparable] struct {
 	*Kind
 	syntax keySyntax[K]
@@ -24,8 +24,8 @@ type keySyntax[K any] struct {
 
 var kinds = map[string]*Kind{}
 
-// keyed registers k as a kind of unit. It returns the kind together with s, which formats and parses the keys in the
-// kind's unit names.
+// keyed registers the Kind k under its name, and returns it as a Keyed. The syntax s formats and parses the KEY part of
+// the kind's unit names (KIND/KEY).
 func keyed[K comparable](s keySyntax[K], k Kind) Keyed[K] {
 	kinds[k.Name] = &k
 	return Keyed[K]{&k, s}
@@ -61,7 +61,8 @@ func Kinds() []*Kind {
 }
 
 // Awaited returns the names of the units (sets of datapath objects) that must be installed before the agent answers a
-// CNI ADD. The attachment a is the container interface that is being added, and pod is the Pod's namespace/name.
+// CNI ADD. The parameter a is the container interface that is being added, and the parameter pod is the Pod's
+// namespace/name.
 func Awaited(a boundary.Attachment, pod string) (names []string) {
 	for _, k := range Kinds() {
 		if k.Awaited != nil && k.Awaited(a, pod) != "" {
@@ -71,19 +72,19 @@ func Awaited(a boundary.Attachment, pod string) (names []string) {
 	return names
 }
 
-// LastCookie is the highest value that may be passed to Cookie as the kind. The next value would give cookies with the
-// same high 16 bits as the cookie of the Host unit.
+// LastCookie is the highest allowed value for the kind parameter of Cookie. With a kind of 0x77, cookies would start
+// with the same 16 bits as the cookie of the flows for the node's basic setup (Host).
 const LastCookie = 0x76
 
-// Cookie returns the OpenFlow cookie for a cookie kind, such as CookieService, and a name, which is usually a unit's
-// name. The layout is:
+// Cookie returns the OpenFlow cookie that marks a set of flows. The parameter kind is a constant such as CookieService.
+// The parameter name identifies the set, and is usually a unit's name (KIND/KEY). The layout is:
 //
-//	kinds 1 to 7:   kind (8 bits) │ hash of the name (56)
-//	further kinds:     1 (8 bits) │ kind (8) │ hash of the name (48)
+//	kinds 1 to 7:     kind (8 bits) │ hash of the name (56)
+//	kinds 8 and up:      1 (8 bits) │ kind (8) │ hash of the name (48)
 //
-// Further kinds start with 1 because released agents recognise a flow as Towtank's only if its first 8 bits are 1 to 7.
-// After a rollback, an older agent therefore deletes the leftover flows of kinds that it does not know, provided that
-// it can decode them. It cannot decode conjunctive flows, for example.
+// The second form starts with 1 because released agents recognise a flow as Towtank's only if its first 8 bits are 1 to
+// 7. After a rollback, an older agent can therefore delete the leftover flows of kinds that it does not know. The
+// exception is flows that it cannot decode, such as conjunctive flows.
 func Cookie(kind uint64, name string) uint64 {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(name))
@@ -93,11 +94,12 @@ func Cookie(kind uint64, name string) uint64 {
 	return kind<<56 | h.Sum64()&(1<<56-1)
 }
 
-// IsGuardCookie reports whether an OpenFlow cookie belongs to a kind of unit that has Guard set. These are the units
-// that enforce network policies.
+// IsGuardCookie reports whether cookie is the OpenFlow cookie of a flow that helps to enforce network policies. The
+// units of these flows have Kind.Guard set.
 func IsGuardCookie(cookie uint64) bool { return cookie>>48 == CookieHost<<8|cookiePolicy }
 
-// IsDomainsCookie reports whether cookie belongs to a PodDomains or Answers unit, which copy DNS replies to the agent.
+// IsDomainsCookie reports whether cookie is the OpenFlow cookie of a unit that copies DNS replies to the agent. These
+// are the units of the kinds PodDomains and Answers.
 func IsDomainsCookie(cookie uint64) bool { return cookie>>48 == CookieHost<<8|cookieDomains }
 
 // CookieOf returns the OpenFlow cookie for the flows of the unit with the given name (KIND/KEY). It returns 0 if the

@@ -143,9 +143,9 @@ func (b *Backend) replayFlags() (out string) {
 	return out
 }
 
-// run sends the scenario request r to the guest VM, and forwards the guest's progress messages to the observer obs. It
-// passes the scenarios.End through the function amendEnd before the observer receives it. run returns the guest's final
-// message, which has the return values of the scenario run.
+// run makes the guest VM run the scenario in the request r, and returns the guest's final message, which has the
+// result. Meanwhile it forwards the guest's progress messages to the observer obs. The function amendEnd can modify the
+// run's summary (a scenarios.End) before the observer receives it.
 func (s *server) run(r request, obs scenarios.Observer, amendEnd func(scenarios.End) scenarios.End) (message, error) {
 	_ = s.Port.SetDeadline(time.Now().Add(replyTimeout))
 	if err := s.requests.Encode(r); err != nil {

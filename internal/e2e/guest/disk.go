@@ -14,8 +14,8 @@ import (
 // DiskSuite is the Debian release of guests that boot from a disk.
 const DiskSuite = "trixie"
 
-// DiskLinux has the host paths of a kernel, its initrd and its modules. They are for a guest that has a network card,
-// and an ext4 root file system on a virtio disk.
+// DiskLinux holds the paths, on the host, of the Linux kernel files for a virtual machine that boots from a disk. These
+// files support a network card, and an ext4 root file system on a virtio disk.
 type DiskLinux struct {
 	Kernel, Initrd string
 	// Modules is the directory of kernel modules, which must be copied to /usr/lib/modules on the disk.

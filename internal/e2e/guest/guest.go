@@ -202,7 +202,7 @@ func (im *Image) Boot() (*Guest, error) {
 	return g, nil
 }
 
-// Close kills the guest and closes Port.
+// Close kills the virtual machine, and closes g.Port, the connection to its job.
 func (g *Guest) Close() {
 	g.qemu.kill()
 	_ = g.Port.Close()

@@ -47,7 +47,8 @@ func eachLine(lines []lang.Line, visit func(*lang.Line)) {
 // RunFunc is a function that runs a scenario file, such as scenarios.Run.
 type RunFunc func(*lang.File, scenarios.Options, scenarios.Observer) (scenarios.End, error)
 
-// run parses the request's scenario, restores the original line numbers, and runs the scenario with the given RunFunc.
+// run runs the scenario file in the request r, using the given RunFunc, and reports progress to the observer obs. It
+// first restores the file's original line numbers, which were lost when the host formatted the file.
 func (r request) run(run RunFunc, obs scenarios.Observer) (scenarios.End, error) {
 	f, err := lang.Parse(r.Name, r.Text)
 	if err != nil {
@@ -80,16 +81,17 @@ const (
 	kindReturn
 )
 
-// newEndMessage returns a message to the host that carries the scenario result e and the error err. Both err and e.Err
-// are converted to wireErrors, because gob cannot encode arbitrary errors. The converted e.Err is stored in the field
-// EndErr.
+// newEndMessage returns a message for the host that carries the scenario result e and the error err. The parameter kind
+// is kindEnd or kindReturn. Because gob cannot encode arbitrary errors, err and e.Err are converted to wireErrors, and
+// stored in the message's fields Err and EndErr.
 func newEndMessage(kind int, e scenarios.End, err error) message {
 	r := message{Kind: kind, End: e, EndErr: newWireError(e.Err), Err: newWireError(err)}
 	r.End.Err = nil
 	return r
 }
 
-// end returns the message's End with its Err field restored.
+// end returns the scenario result that the message carries. It restores the result's error, which is sent separately in
+// r.EndErr.
 func (r message) end() scenarios.End {
 	r.End.Err = r.EndErr.asError()
 	return r.End
@@ -196,7 +198,7 @@ func (s *sender) Stopped(x scenarios.Step)        { s.send(message{Kind: kindSto
 func (s *sender) Invariant(x scenarios.Invariant) { s.send(message{Kind: kindInvariant, Invariant: x}) }
 func (s *sender) End(e scenarios.End)             { s.send(newEndMessage(kindEnd, e, nil)) }
 
-// Reports need the Delivered event to split a trace into request and reply.
+// init lets gob encode packet.Delivered events. Reports need them to split a packet trace into request and reply.
 func init() { gob.Register(packet.Delivered{}) }
 
 // withoutEvents returns a copy of a packet trace in which the Event field of each line is cleared, because gob cannot

@@ -221,8 +221,9 @@ func findProgram(name, debianPackage string) (string, error) {
 // /usr/lib, so packRoot adds one for /lib/modules.
 const moduleDir = "/usr/lib/modules"
 
-// packRoot is the packFunc that writes the cpio archive of a guest's root file system. The archive has the files of the
-// extracted Debian packages, except the files that match p.drop.
+// packRoot writes a guest VM's root file system as a cpio archive into the directory named by the parameter to. The
+// archive has the files of the Debian packages p, except the files that match p.drop. The parameter unpacked is the
+// directory into which these packages were extracted.
 func packRoot(p packageSet, unpacked, to string) error {
 	drop := regexp.MustCompile(p.drop)
 	return writeArchive(to, func(a *archive) {
@@ -237,9 +238,9 @@ func packRoot(p packageSet, unpacked, to string) error {
 	})
 }
 
-// packLinux is the packFunc for a guest's kernel. It writes the kernel, and a cpio archive of the modules that match
-// p.keep, into the destination directory. It decompresses the kernel and the modules, which is cheaper to do once on
-// the host than in each guest.
+// packLinux writes a guest VM's kernel, and a cpio archive of the modules that match p.keep, into the directory named
+// by the parameter to. The parameter unpacked is the directory into which the Debian packages p were extracted. The
+// kernel and the modules are decompressed, which is cheaper to do once on the host than in each guest.
 func packLinux(p packageSet, unpacked, to string) error {
 	kernels, _ := filepath.Glob(filepath.Join(unpacked, "boot", "vmlinuz-*"))
 	if len(kernels) != 1 {
@@ -281,7 +282,8 @@ func packLinux(p packageSet, unpacked, to string) error {
 	}))
 }
 
-// writeArchive creates archiveFile in dir, with the entries that fill adds.
+// writeArchive creates a cpio archive in the directory dir, under the fixed file name archiveFile. It calls the
+// function fill to add the entries.
 func writeArchive(dir string, fill func(*archive)) error {
 	f, err := os.Create(filepath.Join(dir, archiveFile))
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 )
 
 // Changes records the times at which the links or routes of nodes change, so that tests can explain packet drops. After
-// such a change, ovs-vswitchd clears and reloads its copy of the routing table. If a revalidator runs in between, the
-// userspace datapath briefly drops tunnel packets.
+// such a change, ovs-vswitchd clears and reloads its copy of the routing table. If it revalidates its cached flows
+// while that table is incomplete, the userspace datapath briefly drops tunnel packets.
 type Changes struct {
 	mu    sync.Mutex
 	times []time.Time

@@ -24,9 +24,9 @@ import (
 // mountDir is where named namespaces are mounted, as in ip-netns(8).
 const mountDir = "/run/netns"
 
-// prepareMountDir makes mountDir a mount point, by running ip netns add once if necessary. This must happen before this
-// package creates a namespace. The first ip netns add on a machine duplicates the mounts below mountDir, so an older
-// namespace could never be deleted completely.
+// prepareMountDir makes /run/netns a mount point, if it is not one yet, by adding and deleting a namespace with ip
+// netns. Call it before creating a namespace. The first "ip netns add" on a machine duplicates the mounts below
+// /run/netns, so a namespace that existed before then could never be deleted completely.
 var prepareMountDir = sync.OnceValue(func() error {
 	if mounts, _ := os.ReadFile("/proc/self/mountinfo"); bytes.Contains(mounts, []byte(" "+mountDir+" ")) {
 		return nil

@@ -9,10 +9,12 @@ import (
 	"time"
 )
 
-// These constants control when a Gate lets a test start. A test starts at once if fewer than ungatedPerProcessor tests
-// per processor are running. With more tests running, the CPU utilization must be below maxBusy. Because tests use the
-// CPU in bursts, the limit applies both to the latest measurement, which lasts gateWindow, and to the average of the
-// last gateWindows measurements.
+// These constants control when a Gate lets a test start. A test starts at once if few tests are running: fewer than
+// ungatedPerProcessor for each processor. Otherwise it waits until the CPU utilization is below maxBusy.
+//
+// One measurement of the utilization lasts for the duration gateWindow. Tests use the CPU in bursts, so both the latest
+// measurement and the recent average must be below the limit. The number of measurements in that average is
+// gateWindows.
 const (
 	ungatedPerProcessor = 2
 	gateWindow          = 400 * time.Millisecond

@@ -17,10 +17,12 @@ import (
 // the bug's number.
 const Variable = "TOWTANK_BUG"
 
-// Assertion is the name of the Ginkgo report entry which marks that a spec failed in one of its own assertions.
+// Assertion is the name of a Ginkgo report entry that is added to a spec when one of its Gomega assertions fails. The
+// entry distinguishes such a failure from others, such as a panic.
 const Assertion = "failed assertion"
 
-// switchFile is the template of the Go file that reads Variable. It is added to each package that has a mutant.
+// switchFile is the template of a Go file that reads the environment variable TOWTANK_BUG, which selects the deliberate
+// bug to enable. The file is added to each package that contains such a bug.
 const switchFile = `package %s
 
 import "os"
@@ -68,11 +70,12 @@ func Plant(root string, all []*Mutant) (map[string]string, error) {
 	return files, nil
 }
 
-// insertions returns the package name of a source file, and the edits that add the mutant m to that file. The parameter
-// text is the file's content.
+// insertions returns the edits that add the deliberate bug m to its source file, and that file's package name. The
+// parameter text is the file's content.
 //
-// In a function, the edits prepend a mutated copy of the body, which runs instead of the original if the bug is
-// enabled. In a variable declaration, both the mutated and the original value are computed, and one is selected.
+// For a bug in a function, the edits prepend a mutated copy of the body, which runs instead of the original if the bug
+// is enabled. For a bug in a variable's initial value, both the mutated and the original value are computed, and one is
+// selected.
 func (m *Mutant) insertions(text string) (pkg string, list []insertion, err error) {
 	if n := strings.Count(text, m.Old); n != 1 {
 		return "", nil, fmt.Errorf("the old text is in %s %d times, not once: adapt the mutant", m.File, n)

@@ -106,7 +106,7 @@ func untyped(r Resource) Resource {
 	return r
 }
 
-// Word returns the kind in lower case, as scenarios write it.
+// Word returns the resource's kind in lower case, such as "pod". Scenario files name kinds in this form.
 func (r *Resource) Word() string { return strings.ToLower(r.Kind) }
 
 // Named returns the Resource whose kind, plural or short name equals the given word. Like kubectl, it ignores case. It
@@ -121,7 +121,8 @@ func Named(word string) *Resource {
 	return &All[i]
 }
 
-// Words returns the sorted, lower-case kinds of the resources in All that the given function accepts.
+// Words returns a sorted list of lower-case kind names, such as "pod". It includes each Resource in the list All for
+// which the function take returns true.
 func Words(take func(*Resource) bool) []string {
 	var words []string
 	for i := range All {

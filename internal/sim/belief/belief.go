@@ -20,8 +20,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// moment is a point in the API server's history. The value 2*v stands for resource version v, and 2*v+1 for the time
-// just after that version.
+// moment is a point in the API server's history. It is twice the resource version, so that odd values can stand for the
+// times between versions: 2*v is version v, and 2*v+1 is just after it.
 type moment uint64
 
 func momentOf(o metav1.Object) moment {
@@ -67,8 +67,8 @@ func (r *Record) Watched(e kube.Event) bool {
 	return true
 }
 
-// Read records the object o, which a direct GET has returned for the given key. It returns false if the object is no
-// newer than an earlier observation of the key, or no newer than the latest list.
+// Read records the object o, which a direct GET has returned for the given key. It returns true if o is newer than both
+// the last observation of that key and the latest list. Otherwise it ignores o, and returns false.
 func (r *Record) Read(key string, o metav1.Object) bool {
 	s := observation{at: momentOf(o), exists: true}
 	if s.at <= max(r.latest[key].at, r.listed) {
@@ -78,8 +78,9 @@ func (r *Record) Read(key string, o metav1.Object) bool {
 	return true
 }
 
-// Listed records that a list at the given resource version has ended. It returns the sorted keys of the objects that
-// must have been deleted, because an earlier direct GET returned them but the list lacks them.
+// Listed records that the process has received a complete list of the objects, at the given resource version. It
+// returns the sorted keys of the objects that must have been deleted: an earlier direct GET returned them, but the list
+// does not contain them.
 func (r *Record) Listed(version uint64) (gone []string) {
 	r.listed = max(r.listed, moment(2*version))
 	maps.DeleteFunc(r.latest, func(key string, s observation) bool {
@@ -95,13 +96,15 @@ func (r *Record) Listed(version uint64) (gone []string) {
 	return gone
 }
 
-// ForgetDeleted frees the observations of deleted objects. Afterwards, Record.Read accepts a stale version of such an
-// object. Call ForgetDeleted only in a simulation that checks no invariants.
+// ForgetDeleted saves memory by discarding the observations of deleted objects. Afterwards, Record.Read no longer
+// rejects a stale version of such an object. Call ForgetDeleted only if the simulation's correctness checks (its
+// invariants) are off.
 func (r *Record) ForgetDeleted() {
 	maps.DeleteFunc(r.latest, func(_ string, s observation) bool { return !s.exists })
 }
 
-// InWatch reports whether the watch has reported an object, and not its deletion.
+// InWatch reports whether the object with the given key exists according to the latest watch event for that key. Direct
+// GETs do not count.
 func (r *Record) InWatch(key string) bool { return r.watched[key] }
 
 func (r *Record) store(key string, s observation) {

@@ -62,7 +62,8 @@ func (j *Journey) Endpoint() netip.AddrPort {
 	return j.Translations[len(j.Translations)-1].To
 }
 
-// EndedInSwitch reports whether a switch dropped the last packet because its flows sent the packet to no port.
+// EndedInSwitch reports whether the journey's last packet ended inside Open vSwitch. That is the case if the switch
+// output the packet to no port, or if a rate limit kept the packet from reaching the agent.
 func (j *Journey) EndedInSwitch() bool {
 	switch j.End.(type) {
 	case packet.NoOutput, packet.Unreported:

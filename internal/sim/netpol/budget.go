@@ -14,9 +14,9 @@ const (
 	masksOfRange = 30 // a range of ports needs at most this many flows
 )
 
-// MayExceedBudget reports whether a node may refuse to install the NetworkPolicies that apply to the connection c,
-// because they exceed the size limits of their namespace. That is the client's namespace for egress, and the server's
-// for ingress. The size is overestimated, so false means that the node must enforce the policies.
+// MayExceedBudget reports whether the NetworkPolicies of a namespace may be too large for a node to install. It checks
+// the namespace of the client of the connection c if d is Egress, and the namespace of the server if d is Ingress. The
+// size is overestimated, so false means that the node must enforce the policies.
 func (s *State) MayExceedBudget(d Direction, c Connection) bool {
 	subject, _ := c.ends(d)
 	if s == nil || s.Pods[subject.Pod] == nil {
@@ -49,8 +49,9 @@ func (s *State) MayExceedBudget(d Direction, c Connection) bool {
 	return tooManyRules || tooManyFlows || tooManyPeers
 }
 
-// size returns upper bounds for the number of flows that the rule's networks and ports need, and for how often it uses
-// peer selectors. subjects is the number of Pods that the rule may apply to.
+// size estimates the cost of the rule r, as two upper bounds. The result flows is the number of OpenFlow flows for the
+// rule's networks and ports. The result selectors is the number of Pod selectors that must be evaluated, including
+// extra evaluations for named ports. The parameter subjects is the number of Pods that the rule may apply to.
 func (r *rule) size(subjects int) (flows, selectors int) {
 	names := 0
 	for _, p := range r.ports {

@@ -1,6 +1,8 @@
 package netpol
 
-// Cause identifies the policies or the rule that may deny a connection.
+// Cause identifies one source of a possible denial: either one Deny rule of a ClusterNetworkPolicy, or the
+// NetworkPolicies that isolate a Pod. The zero value means that the Pod is denied because it has terminated, or because
+// it or its Namespace is unknown.
 type Cause struct {
 	// Policies has the sorted policies with their kind, as in "NetworkPolicy shop/db". It is empty if the subject fails
 	// closed because its labels are unknown.
@@ -31,8 +33,8 @@ func (s *State) Causes(d Direction, c Connection) (causes []Cause) {
 	return causes
 }
 
-// denyCausesFrom returns a Cause for the Deny rule g, and for each later Deny rule of the same policy that could deny
-// the connection if g were removed.
+// denyCausesFrom returns a Cause for the rule g, which is a Deny rule of a ClusterNetworkPolicy. It also returns a
+// Cause for each later Deny rule of that policy that could deny the connection if the earlier Deny rules were removed.
 func (j *evaluation) denyCausesFrom(g decidingRule) (causes []Cause) {
 	rules := clusterRulesOf(j.s.ClusterPolicies[g.policy], j.d)
 	for i := g.rule; i < len(rules); i++ {

@@ -28,14 +28,14 @@ func (a *Answers) Add(client, serverAddr netip.Addr, name string) {
 	}
 }
 
-// Maybe returns the domain names that the client has resolved to serverAddr, in the field Names.Maybe. Assign this
-// method to State.Names if some of the DNS replies may no longer be valid.
+// Maybe returns the domain names that the client has resolved to serverAddr, marked as possibly expired (Names.Maybe).
+// Use this method as the lookup function State.Names if some of the DNS replies may no longer be valid.
 func (a *Answers) Maybe(client, serverAddr netip.Addr) Names {
 	return Names{Maybe: a.names[[2]netip.Addr{client, serverAddr}]}
 }
 
-// Sure returns the domain names that the client has resolved to serverAddr, in the field Names.Sure. Assign this method
-// to State.Names if all DNS replies are known to be valid.
+// Sure returns the domain names that the client has resolved to serverAddr, marked as certainly valid (Names.Sure). Use
+// this method as the lookup function State.Names if all DNS replies are known to be valid.
 func (a *Answers) Sure(client, serverAddr netip.Addr) Names {
 	return Names{Sure: a.names[[2]netip.Addr{client, serverAddr}]}
 }
@@ -85,7 +85,8 @@ func (j *evaluation) domainMatches(p *peer) match {
 	return no
 }
 
-// Domains returns the entries of domainNames in the Accept rules that apply to a client.
+// Domains returns the domain names and wildcard patterns that ClusterNetworkPolicies list for the given client Pod.
+// They come from the field domainNames of the egress Accept rules, in all policies that select the Pod.
 func (s *State) Domains(client End) (entries []string) {
 	pod := s.pod(client)
 	if pod == nil || hasEnded(pod) || pod.Spec.HostNetwork || s.Namespaces[pod.Namespace] == nil {

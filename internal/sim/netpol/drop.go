@@ -8,8 +8,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// Drop is a connection that the policies on a simulated node have denied, with the addresses that the policies saw. Its
-// String form appears in packet traces and in the Note of the connection's result.
+// Drop describes a connection that the policies on a simulated node have denied, with the addresses that the policies
+// saw. The text from its String method appears in packet traces, and in the note that explains why the connection
+// failed.
 type Drop struct {
 	Node      string
 	Direction Direction
@@ -24,8 +25,9 @@ func (d Drop) String() string {
 	return strings.TrimSuffix(fmt.Sprintf(dropFormat, d.Node, d.Direction, d.From, d.To)+"/"+string(d.Proto), "/")
 }
 
-// Connection converts the Drop d to a Connection. It fills in the name of the Pod whose policies applied: the client
-// for egress, and the server for ingress. The name stays empty if no Pod on d.Node has that address.
+// Connection returns the denied connection that d describes. In the result, it fills in the name of the Pod whose
+// policies were applied: the client for egress, and the server for ingress. The name stays empty if no Pod on the node
+// d.Node has that end's address.
 func (s *State) Connection(d Drop) Connection {
 	c := Connection{From: End{Addr: d.From}, To: End{Addr: d.To.Addr()}, Proto: d.Proto, Port: d.To.Port()}
 	if s == nil {

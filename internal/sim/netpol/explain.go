@@ -51,9 +51,9 @@ func denyPhrase(keys []string) string {
 	return "NetworkPolicies " + joinFirst(keys, ", ") + " deny"
 }
 
-// Block is the explanation for a denial, in words that name no particular connection. A State that the function Read
-// has created returns the same *Block for all connections that the same rules deny, so callers can group connections by
-// that pointer.
+// Block explains a denial by describing the responsible policies, without naming a particular connection. Connections
+// that the same rules deny get the same *Block, so callers can group connections by that pointer. Only a State that was
+// created by netpol.Read can return Blocks.
 type Block struct {
 	Number   int      // from 1
 	Policies []string // with their kind: "NetworkPolicy shop/db"
@@ -62,8 +62,9 @@ type Block struct {
 	Isolated bool
 }
 
-// Isolation explains the default denial that NetworkPolicies impose on the given Pod in direction d. The Block covers
-// all connections that no rule allows. It is nil if no NetworkPolicy isolates the Pod in that direction.
+// Isolation explains why NetworkPolicies deny the given Pod's traffic in direction d by default. The explanation
+// applies to every connection that none of their rules allows. The result is nil if no NetworkPolicy selects the Pod
+// for that direction.
 func (s *State) Isolation(d Direction, pod *corev1.Pod) *Block {
 	if s == nil || pod == nil {
 		return nil
@@ -83,8 +84,8 @@ func (s *State) DenyRule(d Direction, policy string, rule int) *Block {
 	return s.block(j)
 }
 
-// Block explains why the connection c may be denied in direction d, in words that fit all connections that the same
-// rules deny. It returns nil if the connection cannot be denied.
+// Block explains why policies may deny the connection c in direction d, or returns nil if it is certainly allowed. The
+// explanation names the policies but not the connection, so it also fits other connections that the same rules deny.
 func (s *State) Block(d Direction, c Connection) *Block { return s.block(s.judge(d, &c)) }
 
 func (s *State) block(j *evaluation) *Block {
@@ -240,8 +241,9 @@ func (j *evaluation) describeMismatches(keys []string) string {
 	return joinFirst(all, "; ")
 }
 
-// text describes the rule's peers if withPeers is set, and its ports if withPorts is set. A rule without ports is
-// always described by its peers.
+// text describes the rule r for a message, as in "Pods with app=web in namespace shop on 80/TCP". The parameters
+// withPeers and withPorts select the parts to include. If the rule has no ports, the text describes its peers
+// regardless.
 func (r rule) text(withPeers, withPorts bool) string {
 	if r.failsClosed {
 		return "everybody, as it has domainNames, which only an Accept may have"

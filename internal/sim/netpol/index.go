@@ -9,8 +9,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// indexes holds the indexes by label of a State that the function Read has created. They keep queries fast when there
-// are many policies and Pods. Each index is built when it is first needed.
+// indexes lets a State find policies and Pods by label, which keeps queries fast when there are many of them. It is for
+// a State that was created by netpol.Read. Each index is built when it is first needed.
 type indexes struct {
 	policiesByLabel map[label][]string // by namespace and requiredLabel of the podSelector
 	podsByLabel     map[label][]*corev1.Pod
@@ -18,8 +18,8 @@ type indexes struct {
 
 type label struct{ namespace, key, value string }
 
-// requiredLabel returns a label that every object matched by the selector s must have: the entry of matchLabels with
-// the alphabetically first key. It returns the zero label if matchLabels is empty.
+// requiredLabel returns one label that an object must have in order to match the selector s. It picks the entry of
+// matchLabels whose key sorts first. It returns the zero label if s is nil or has no matchLabels.
 func requiredLabel(s *metav1.LabelSelector) (one label) {
 	if s != nil {
 		for key, value := range s.MatchLabels {

@@ -131,8 +131,8 @@ func (s *State) Mistakes(namespace string, services []ServicePort) (out []Mistak
 	return out
 }
 
-// describeEmptyPeer returns a message if the peer p is a selector that matches no Pod or Node, and "" otherwise. The
-// message includes a hint if a Pod almost matches.
+// describeEmptyPeer returns a message if p, a Pod or Node selector from a policy, matches nothing. Otherwise it returns
+// "". The message includes a hint if a Pod has the right labels, but is in another namespace or uses hostNetwork.
 func (s *State) describeEmptyPeer(p *peer) string {
 	switch {
 	case p.nodes != nil:
@@ -166,9 +166,12 @@ func (s *State) describeEmptyPeer(p *peer) string {
 	return "matches nothing: there are no " + strings.TrimPrefix(p.String(), "all ") + hint
 }
 
-// describeServicePortMistake detects a policy rule that names a Service's port instead of the target port. p is a port
-// of the rule r, and services lists the Service ports with the same number or name. The result is a message if the rule
-// covers the Pods of such a Service but not their target port. It is "" if there is no such mistake.
+// describeServicePortMistake returns a message if a policy rule lists a Service's port where it needs the target port,
+// and "" otherwise. That is the case if the rule applies to traffic to the Service's Pods, but does not match their
+// target port.
+//
+// The rule r is for the direction d, and belongs to a policy whose Pod selector is subject. The port p is one of the
+// rule's ports, and services lists the Service ports with the same number or name.
 func (s *State) describeServicePortMistake(subject *peer, d Direction, r *rule, p port, services []ServicePort) string {
 	for _, sp := range services {
 		if p.proto != "" && p.proto != sp.Port.Protocol {
@@ -205,9 +208,9 @@ func assumedDNS() *corev1.Pod {
 	}
 }
 
-// WithoutDNS returns a function that checks whether policies cut a Pod off from DNS. That function returns an
-// explanation if policies may deny the Pod's UDP queries to every DNS Pod of the cluster. It returns nil if they allow
-// one of them. If the State has no DNS Pod, the function assumes a typical one in kube-system.
+// WithoutDNS returns a function that checks whether policies cut a given Pod off from DNS. If policies may deny the
+// Pod's UDP queries to every DNS Pod of the cluster, that function returns an explanation. If at least one DNS Pod is
+// certainly reachable, it returns nil. If s has no DNS Pod, the check uses a typical one in kube-system.
 func (s *State) WithoutDNS() func(pod *corev1.Pod) *Block {
 	var servers []*corev1.Pod
 	for _, p := range s.Pods {

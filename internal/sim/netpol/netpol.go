@@ -97,8 +97,8 @@ type End struct {
 
 func (e End) isHeldBy(node string) bool { return e.Holder != "" && e.Holder == node }
 
-// pod returns the Pod that e.Pod names, or nil if that Pod is unknown. It also returns nil if e.UID is set and differs
-// from the Pod's UID, unless the Pod is a mirror Pod.
+// pod returns the Pod that the connection end e names in e.Pod, or nil if that Pod is unknown. It also returns nil if
+// e.UID is set and differs from the Pod's UID. The UID is not compared for the mirror Pod of a static Pod.
 func (s *State) pod(e End) *corev1.Pod {
 	p := s.Pods[e.Pod]
 	if p == nil {
@@ -137,8 +137,8 @@ func (c *Connection) ends(d Direction) (subject, peer End) {
 	return c.To, c.From
 }
 
-// Verdict holds the permitted outcomes for a connection in one direction. At least one of Allow and Deny is set. If
-// both are set, either outcome is correct.
+// Verdict says whether policies allow or deny a connection in one direction. At least one of Allow and Deny is set.
+// Both are set if the outcome is uncertain, for example because the API leaves it undefined. A node may then do either.
 type Verdict struct {
 	Allow, Deny bool
 	// NeedsPeers is set if the verdict depends on Pods of other nodes, and State.Peers is nil.
@@ -149,7 +149,8 @@ type Verdict struct {
 	allowed, denied decidingRule // the first reason found for each outcome
 }
 
-// decidingRule is the reason for a verdict: a rule of a policy, or one of the special cases in decisionKind.
+// decidingRule records why a connection is allowed or denied. The reason is either a rule of a policy, or a special
+// case such as a Pod that connects to itself.
 type decidingRule struct {
 	kind   decisionKind
 	policy string
@@ -231,8 +232,8 @@ func (s *State) judgeWith(d Direction, c *Connection, peerPods []*corev1.Pod) *e
 	return j
 }
 
-// policiesOf returns the keys of the NetworkPolicies in the given namespace. The keys are sorted only if the function
-// Read has created the State.
+// policiesOf returns the namespace/name keys of the NetworkPolicies in the given namespace. Their order is fixed if s
+// was created by netpol.Read, and random otherwise.
 func (s *State) policiesOf(namespace string) []string {
 	if s.byNamespace != nil {
 		return s.byNamespace[namespace]
@@ -246,8 +247,8 @@ func (s *State) policiesOf(namespace string) []string {
 	return keys
 }
 
-// isolatingPolicies returns the sorted keys of the NetworkPolicies that select the evaluated Pod, j.subject, and apply
-// to the evaluated direction.
+// isolatingPolicies returns the sorted namespace/name keys of the NetworkPolicies that isolate the Pod j.subject. A
+// policy isolates the Pod if it selects the Pod, and its policyTypes include the direction j.d.
 func (j *evaluation) isolatingPolicies() (keys []string) {
 	for _, key := range j.s.candidatePolicies(j.subject) {
 		if j.isolates(j.s.Policies[key]) {
@@ -262,8 +263,9 @@ func (j *evaluation) isolates(p *networkingv1.NetworkPolicy) bool {
 	return hasPolicyType(p, j.d) && selects(&p.Spec.PodSelector, j.subject.Labels) == yes
 }
 
-// evalNetworkPolicies evaluates the NetworkPolicies that isolate the Pod j.subject, and updates the verdict. It returns
-// true if no policy isolates the Pod, which means that the next tier decides.
+// evalNetworkPolicies updates the verdict from the NetworkPolicies that select the Pod j.subject for the direction j.d.
+// It returns true if there is no such policy. In that case, the caller must go on to the ClusterNetworkPolicies of the
+// Baseline tier.
 func (j *evaluation) evalNetworkPolicies() (next bool) {
 	keys := j.isolatingPolicies()
 	blindBefore := j.NeedsPeers
@@ -280,8 +282,8 @@ func (j *evaluation) evalNetworkPolicies() (next bool) {
 	return len(keys) == 0
 }
 
-// evalNetworkPolicy sets the verdict's Allow field if a rule of the policy p may match the connection. It reports
-// whether a rule certainly matches.
+// evalNetworkPolicy evaluates the NetworkPolicy p, whose namespace/name is key. If one of its rules matches the
+// connection, or might match, the verdict's Allow field is set. The result is true only if a rule matches for certain.
 func (j *evaluation) evalNetworkPolicy(key string, p *networkingv1.NetworkPolicy) bool {
 	for i, r := range rulesOf(p, j.d) {
 		m := j.matches(&r)
@@ -305,8 +307,9 @@ func (s *State) clusterNames() []string {
 	return names
 }
 
-// evalTier evaluates the ClusterNetworkPolicies of tier t in order of priority, and updates the verdict. It reports
-// whether the connection may reach the next tier. Among policies with the same priority, any one may decide.
+// evalTier updates the verdict from the ClusterNetworkPolicies of the tier t (Admin or Baseline), in order of priority.
+// It returns true if evaluation must continue after this tier, because a Pass rule may match or because no rule matches
+// for certain. The API does not order policies of equal priority, so the verdict permits the outcome of each of them.
 func (j *evaluation) evalTier(t policyv1beta1.Tier) (next bool) {
 	var order []string // priority in two bytes, then name
 	for name, p := range j.s.ClusterPolicies {
@@ -331,8 +334,9 @@ func (j *evaluation) evalTier(t policyv1beta1.Tier) (next bool) {
 	return next || decided == ""
 }
 
-// evalClusterPolicy evaluates the rules of the policy p in order, and updates the verdict. mayPass is true if a Pass
-// rule may match. hasMatch is true if some rule certainly matches.
+// evalClusterPolicy updates the verdict from the rules of the ClusterNetworkPolicy p, which has the given name. It
+// evaluates the rules in order, and stops at the first that matches the connection for certain. The result hasMatch is
+// true if there is such a rule. The result mayPass is true if a rule with the action Pass matches or might match.
 func (j *evaluation) evalClusterPolicy(name string, p *policyv1beta1.ClusterNetworkPolicy) (mayPass, hasMatch bool) {
 	applies := j.s.selectsPod(subjectOf(p), j.subject)
 	if applies == no {
@@ -358,8 +362,9 @@ func (j *evaluation) evalClusterPolicy(name string, p *policyv1beta1.ClusterNetw
 	return mayPass, false
 }
 
-// peerPods returns the Pods that have the address of the connection's remote end. The first call looks them up. It sets
-// NeedsPeers in the verdict if the lookup needs the Pods of other nodes, and the State lacks them.
+// peerPods returns the Pods at the connection's remote end: the server for egress, and the client for ingress. Several
+// Pods can have that end's address. The first call looks them up, and later calls reuse the result. If the lookup needs
+// the Pods of other nodes and the State lacks them, peerPods sets NeedsPeers in the verdict.
 func (j *evaluation) peerPods() []*corev1.Pod {
 	if !j.peersFound {
 		j.peersFound = true
@@ -369,12 +374,12 @@ func (j *evaluation) peerPods() []*corev1.Pod {
 	return j.peers
 }
 
-// podsAt returns the Pods at the connection end e. If e.Pod is set, it looks the Pod up by that name. If e.Pod is
-// empty, it returns the Pods whose status has e.Addr, with these exceptions:
-//   - In the State of a node, the node's own Pods are not found by address.
-//   - Terminating Pods count only if no other Pod has the address.
+// podsAt returns the Pods at the connection end e. If e.Pod is set, it looks the Pod up by that name. Otherwise it
+// returns the Pods whose status has the address e.Addr, with these exceptions:
+//   - If s holds the objects of one node (s.Node is set), the Pods on that node are left out.
+//   - Pods that are being deleted count only if no other Pod has the address.
 //
-// Pods that have terminated or use hostNetwork are never returned.
+// Pods that have succeeded or failed, or that use hostNetwork, are never returned.
 func (s *State) podsAt(e End) []*corev1.Pod {
 	if e.Pod != "" {
 		if p := s.pod(e); p != nil && !hasEnded(p) && !p.Spec.HostNetwork {

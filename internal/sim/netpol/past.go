@@ -10,12 +10,12 @@ import (
 	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 )
 
-// Past is an incremental evaluator for the policy verdict on one connection, while the objects of a State change one at
-// a time. The cost of a change does not grow with the number of policies, unless the change affects one of the
-// connection's ends.
+// Past keeps the policy verdict for one connection up to date while policies, Pods and other objects change one at a
+// time. The cost of a change does not grow with the number of policies, unless the change affects the connection's
+// client or server.
 //
-// Policies with the same outcome for the connection are interchangeable, and there are few possible outcomes. The
-// evaluator therefore groups the policies by outcome, and evaluates a State that has one policy from each group.
+// Policies with the same effect on the connection are interchangeable, and there are few possible effects. A Past
+// therefore groups the policies by their effect, and evaluates only one policy from each group.
 type Past struct {
 	d Direction
 	c Connection
@@ -30,15 +30,16 @@ type Past struct {
 	verdict          Verdict
 }
 
-// policyOutcome is everything that one policy contributes to the verdict on a connection.
+// policyOutcome summarises the effect of one policy on one connection, such as whether the policy may allow or deny it.
+// Policies with equal outcomes are interchangeable for the verdict.
 type policyOutcome struct {
 	tier                                policyv1beta1.Tier // empty for a NetworkPolicy
 	priority                            int32
 	allow, deny, blind, passes, decided bool
 }
 
-// key encodes the outcome as a string. The evaluator Past uses the string as a map key, under which it stores one of
-// the policies with this outcome.
+// key encodes the outcome y as a string. That string is the map key under which updateGroup stores one policy with this
+// outcome.
 func (y policyOutcome) key() string {
 	key := []byte{byte(y.priority >> 8), byte(y.priority), 0}
 	for i, set := range [...]bool{y.allow, y.deny, y.blind, y.passes, y.decided} {
@@ -49,9 +50,9 @@ func (y policyOutcome) key() string {
 	return string(y.tier) + string(key)
 }
 
-// Past returns an evaluator for the connection c in direction d, which updates its verdict as objects change one at a
-// time. The caller must use a State that holds one node's objects, not the API server's. The evaluator starts with the
-// objects of s, and never modifies s.
+// Past returns an evaluator that keeps the verdict for the connection c in direction d up to date as objects change.
+// The evaluator starts with the objects of s, and never modifies s. The State s must hold the objects that one node has
+// received, not all objects in the API server.
 func (s *State) Past(d Direction, c Connection) *Past {
 	p := &Past{d: d, c: c, regroup: true, groups: map[policyOutcome]int{},
 		policies:        map[string]*networkingv1.NetworkPolicy{},
@@ -87,7 +88,8 @@ func put[T any](m map[string]*T, key string, o *T) bool {
 	return true
 }
 
-// SetPolicy replaces the NetworkPolicy with the given namespace/name key, or deletes it if policy is nil.
+// SetPolicy replaces the NetworkPolicy with the given namespace/name key, or deletes it if policy is nil. It ignores
+// policies outside the namespace of the Pod whose policies are evaluated.
 func (p *Past) SetPolicy(key string, policy *networkingv1.NetworkPolicy) {
 	if subject, _ := p.c.ends(p.d); namespaceOf(key) != namespaceOf(subject.Pod) {
 		return
@@ -108,14 +110,16 @@ func (p *Past) SetClusterPolicy(name string, policy *policyv1beta1.ClusterNetwor
 	put(p.clusterPolicies, name, policy)
 }
 
-// SetPod replaces one of the node's own Pods, or deletes it if pod is nil.
+// SetPod replaces the Pod with the given namespace/name key among the Pods that run on this node, or deletes it if pod
+// is nil. It ignores the call unless the connection names that Pod as its client or server.
 func (p *Past) SetPod(key string, pod *corev1.Pod) {
 	if key == p.c.From.Pod || key == p.c.To.Pod {
 		p.regroup = put(p.ends.Pods, key, pod) || p.regroup
 	}
 }
 
-// SetPeers replaces the Pods of all nodes (State.Peers). A nil map means that these Pods are not known.
+// SetPeers replaces the whole set of Pods in which the address of the connection's remote end is looked up. The map
+// peers has the Pods of all nodes, by namespace/name. A nil map means that these Pods are not known.
 func (p *Past) SetPeers(peers map[string]*corev1.Pod) {
 	p.ends.Peers = nil
 	p.regroup = true
@@ -127,8 +131,9 @@ func (p *Past) SetPeers(peers map[string]*corev1.Pod) {
 	}
 }
 
-// SetPeer replaces one entry among the Pods of all nodes (State.Peers), or deletes it if pod is nil. Call it only while
-// these Pods are known, that is, after SetPeers has received a map that is not nil.
+// SetPeer updates one Pod, given by its namespace/name key, in the set in which the address of the connection's remote
+// end is looked up. It stores pod only if pod has that address. If pod is nil or lacks the address, SetPeer deletes the
+// key. Call it only if the set is known, that is, if the last map from SetPeers or State.Peers was not nil.
 func (p *Past) SetPeer(key string, pod *corev1.Pod) {
 	_, peer := p.c.ends(p.d)
 	has := func(ip corev1.PodIP) bool {
@@ -141,7 +146,8 @@ func (p *Past) SetPeer(key string, pod *corev1.Pod) {
 	p.regroup = put(p.ends.Peers, key, pod) || p.regroup
 }
 
-// SetNode replaces the Node with the given name, or deletes it if node is nil.
+// SetNode updates the Node with the given name. It stores node only if the address of the connection's remote end
+// belongs to that Node, or is held by it (End.Holder). Otherwise, or if node is nil, SetNode deletes the entry.
 func (p *Past) SetNode(name string, node *corev1.Node) {
 	if _, peer := p.c.ends(p.d); node != nil && !isAddressOf(node, peer.Addr) && !peer.isHeldBy(name) {
 		node = nil
@@ -180,8 +186,8 @@ func (p *Past) Verdict() Verdict {
 	return p.verdict
 }
 
-// newEvaluation returns an evaluation of the connection to which no policy has been applied yet. It returns nil if the
-// Pod whose policies apply is unknown.
+// newEvaluation returns a fresh evaluation of the connection, with an empty verdict. It returns nil if the Pod whose
+// policies are evaluated (the client for egress, the server for ingress) is unknown.
 func (p *Past) newEvaluation() *evaluation {
 	subject, peer := p.c.ends(p.d)
 	pod := p.ends.pod(subject)
@@ -191,8 +197,8 @@ func (p *Past) newEvaluation() *evaluation {
 	return &evaluation{s: &p.ends, c: &p.c, d: p.d, subject: pod, peer: peer}
 }
 
-// count adds a NetworkPolicy to the group of policies that have the same outcome for the connection, if delta is 1. If
-// delta is -1, it removes the policy from that group.
+// count adds a NetworkPolicy to its group if delta is 1, or removes it if delta is -1. A group consists of the policies
+// that have the same effect on the connection. count does nothing if policy is nil.
 func (p *Past) count(policy *networkingv1.NetworkPolicy, delta int) {
 	if policy == nil {
 		return
@@ -207,8 +213,8 @@ func (p *Past) count(policy *networkingv1.NetworkPolicy, delta int) {
 	updateGroup(p, p.ends.Policies, y, policy, delta)
 }
 
-// countCluster adds a ClusterNetworkPolicy to the group of policies that have the same outcome for the connection, if
-// delta is 1. If delta is -1, it removes the policy from that group.
+// countCluster adds a ClusterNetworkPolicy to its group if delta is 1, or removes it if delta is -1. A group consists
+// of the policies that have the same effect on the connection. countCluster does nothing if policy is nil.
 func (p *Past) countCluster(policy *policyv1beta1.ClusterNetworkPolicy, delta int) {
 	if policy == nil {
 		return
@@ -226,9 +232,9 @@ func (p *Past) countCluster(policy *policyv1beta1.ClusterNetworkPolicy, delta in
 	updateGroup(p, p.ends.ClusterPolicies, y, policy, delta)
 }
 
-// updateGroup adds delta to the number of policies that have the outcome y. It also maintains the map of
-// representatives, which holds one policy for each outcome. The first policy with an outcome is stored in that map, and
-// stays until the number drops to zero.
+// updateGroup adds delta (1 or -1) to the number of policies whose effect on the connection is y. The map
+// representatives holds one policy for each effect. The given policy is stored there if it is the first with the effect
+// y. That entry is deleted when the number drops to zero.
 func updateGroup[T any](p *Past, representatives map[string]*T, y policyOutcome, policy *T, delta int) {
 	p.groups[y] += delta
 	switch {

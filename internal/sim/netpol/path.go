@@ -23,8 +23,9 @@ type Path struct {
 	Port          uint16 // of the endpoint
 }
 
-// Egress returns the connection that the client's node checks against egress policies. If another node chooses the
-// endpoint, the destination is the dialled address instead of the endpoint.
+// Egress returns the connection that the client's node checks against egress policies. Its destination is normally the
+// Service endpoint. If a node other than the client's chooses the endpoint, the destination is the address that the
+// client connected to, w.Dialled.
 func (w Path) Egress() Connection {
 	c := Connection{From: w.Client, To: w.Server, Proto: w.Proto, Port: w.Port}
 	if w.Entry != "" && w.Entry != w.ClientNode {
@@ -33,9 +34,9 @@ func (w Path) Egress() Connection {
 	return c
 }
 
-// Ingress returns the connection as the ingress policies of the server's node may see it. The list has one entry for
-// each possible source address, the most likely first. There can be several, because traffic from a node may have the
-// node's gateway address or its own address as the source.
+// Ingress returns the connections that the server's node might check against ingress policies. They differ only in
+// their source, and the most likely comes first. There can be several, because traffic from a node may have either the
+// node's gateway address or its own address as the source. The map nodes has the cluster's Nodes by name.
 func (w Path) Ingress(nodes map[string]*corev1.Node) []Connection {
 	v6 := w.Server.Addr.Is6()
 	entry := w.Entry
@@ -72,8 +73,9 @@ func (w Path) Ingress(nodes map[string]*corev1.Node) []Connection {
 	return out
 }
 
-// Denials explains why policies may deny the connection w, checking egress first and then each possible ingress source.
-// It returns nil if they cannot deny it.
+// Denials explains why policies may deny the connection that takes the path w. It returns nil if the connection is
+// certainly allowed. It checks egress, then ingress for each source address that the server might see, and returns the
+// first denial.
 func (s *State) Denials(w Path) *Reason {
 	if s == nil {
 		return nil
@@ -91,9 +93,9 @@ func (s *State) Denials(w Path) *Reason {
 	return nil
 }
 
-// Blocks explains why policies may deny the connection w, in words that fit all connections that the same rules deny.
-// It returns nil if they cannot deny it. It checks egress first, and then ingress for the most likely source address
-// only.
+// Blocks explains why policies may deny the connection that takes the path w, or returns nil if it finds no denial. The
+// explanation names the policies but not the connection, so it also fits other connections that the same rules deny.
+// Blocks checks egress first, and then ingress for the most likely source address only.
 func (s *State) Blocks(w Path) *Block {
 	if b := s.Block(Egress, w.Egress()); b != nil {
 		return b
@@ -104,7 +106,8 @@ func (s *State) Blocks(w Path) *Block {
 	return nil
 }
 
-// Forbids explains why policies certainly deny the connection w. It returns nil if they may allow it.
+// Forbids explains why policies certainly deny the connection that takes the path w. It returns nil if there is any
+// chance that they allow it.
 func (s *State) Forbids(w Path) *Reason {
 	if s == nil {
 		return nil
@@ -124,8 +127,8 @@ func (s *State) Forbids(w Path) *Reason {
 	return s.Denial(Ingress, all[0])
 }
 
-// To returns a copy of the path w with the given endpoint as its server. It looks up the endpoint's Pod and node in the
-// State s. The function Read must have created s.
+// To returns a copy of the path w whose server is the given endpoint. It looks up the endpoint's Pod and node in s,
+// which must have been created by netpol.Read.
 func (s *State) To(w Path, endpoint netip.AddrPort) Path {
 	w.Server = s.EndAt(endpoint.Addr())
 	w.Port = endpoint.Port()

@@ -192,8 +192,8 @@ func matchIf(b bool) match {
 	return no
 }
 
-// matches returns whether the rule r matches the connection. Several Pods may have the address of the remote end. In
-// that case, a Deny rule needs to match only one of these Pods, and any other rule must match all of them.
+// matches returns whether the rule r matches the connection: yes, no or maybe. If several Pods have the address of the
+// remote end, a Deny rule needs to match only one of them. Any other rule must match all of them.
 func (j *evaluation) matches(r *rule) match {
 	if j.d == Ingress && j.portMatches(r, j.subject) == no {
 		return no
@@ -237,13 +237,14 @@ func (r *rule) needsPods(d Direction) bool {
 	return false
 }
 
-// matchesAs returns whether the rule r matches the connection, assuming that the given Pod is the remote end. pod is
-// nil if the remote end is not a Pod.
+// matchesAs returns whether the rule r matches the connection (yes, no or maybe), assuming that the remote end is the
+// given Pod. A nil pod means that the remote end is not a Pod.
 func (j *evaluation) matchesAs(r *rule, pod *corev1.Pod) match {
 	return min(j.peerMatches(r, pod), j.portMatches(r, j.server(pod)))
 }
 
-// server returns the destination Pod of the connection. That is j.subject for ingress, and the given peer for egress.
+// server returns the destination Pod of the connection. For ingress, that is the Pod whose policies are evaluated. For
+// egress, it is the parameter peer, which is the Pod at the remote end.
 func (j *evaluation) server(peer *corev1.Pod) *corev1.Pod {
 	if j.d == Ingress {
 		return j.subject
@@ -332,7 +333,8 @@ func containerPorts(pod *corev1.Pod) (out []corev1.ContainerPort) {
 	return out
 }
 
-// selectsPod returns whether the peer p selects pod. It returns no if pod is nil or p is not a Pod selector.
+// selectsPod returns whether p, an entry in a rule's from or to list, selects the given Pod: yes, no or maybe. The
+// result is no if pod is nil, or if p selects something other than Pods.
 func (s *State) selectsPod(p *peer, pod *corev1.Pod) match {
 	if pod == nil || !p.isPods() {
 		return no
