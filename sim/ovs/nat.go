@@ -95,11 +95,12 @@ func (s *Switch) isTupleFree(t tuple) bool {
 	return !taken
 }
 
-// findFreePort changes one port of the tuple t until no connection uses the tuple, and returns false if no port is
-// free. The pointer endpoint selects the port, and must point to t.src or t.dst.
+// findFreePort changes one port of the tuple t until no connection uses the tuple, and returns false if every port that
+// it tries is in use. The pointer endpoint selects the port, and must point to t.src or t.dst.
 //
 // The search goes upwards from the current port, and wraps around within a range. The range is 1 to 511 for a port
-// below 512, 600 to 1023 for a port from 512 to 1023, and 1024 to 65535 for a higher port.
+// below 512, 600 to 1023 for a port from 600 to 1023, and 1024 to 65535 for a higher port. For a port from 512 to 599,
+// it tries the next 423 ports.
 func (s *Switch) findFreePort(t *tuple, endpoint *netip.AddrPort) bool {
 	lo := 1024
 	hi := 65535

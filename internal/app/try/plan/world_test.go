@@ -25,28 +25,28 @@ func expect(t *testing.T, what string, got any, want string) {
 	}
 }
 
-func manifest(apiVersion, kind, metadata, rest string) string {
+func objectYAML(apiVersion, kind, metadata, rest string) string {
 	return fmt.Sprintf("{apiVersion: %s, kind: %s, metadata: {%s}, %s}", apiVersion, kind, metadata, rest)
 }
 
 func podWith(name, spec, container string) string {
-	return manifest("v1", "Pod", "name: "+name, "spec: {"+spec+" containers: [{name: c, image: x, "+container+"}]}")
+	return objectYAML("v1", "Pod", "name: "+name, "spec: {"+spec+" containers: [{name: c, image: x, "+container+"}]}")
 }
 
 func TestWorldHasTheAddressesOfTheInput(t *testing.T) {
-	node := manifest("v1", "Node", "name: a",
+	node := objectYAML("v1", "Node", "name: a",
 		"spec: {podCIDR: 10.1.0.0/24}, status: {addresses: [{type: InternalIP, address: 192.168.0.1}]}")
 	p := mustPlan(t, node,
-		manifest("v1", "Pod", "name: dumped",
+		objectYAML("v1", "Pod", "name: dumped",
 			"spec: {nodeName: a, containers: [{name: c, image: x}]}, status: {podIP: 10.9.0.7}"),
 		podWith("own", "dnsPolicy: None, dnsConfig: {nameservers: [192.0.2.53]},", ""),
 		podWith("default", "dnsPolicy: Default,", ""),
 		podWith("host", "hostNetwork: true,", ""),
 		podWith("both", "hostNetwork: true, dnsPolicy: ClusterFirstWithHostNet,", ""),
-		manifest("v1", "Service", "name: kubernetes", "spec: {clusterIP: 10.96.0.1, clusterIPs: [10.96.0.1]}"),
-		manifest("v1", "Endpoints", "name: kubernetes",
+		objectYAML("v1", "Service", "name: kubernetes", "spec: {clusterIP: 10.96.0.1, clusterIPs: [10.96.0.1]}"),
+		objectYAML("v1", "Endpoints", "name: kubernetes",
 			"subsets: [{addresses: [{ip: 192.168.0.1}], ports: [{port: 6443}]}]"),
-		manifest("discovery.k8s.io/v1", "EndpointSlice", "name: k, labels: {kubernetes.io/service-name: kubernetes}",
+		objectYAML("discovery.k8s.io/v1", "EndpointSlice", "name: k, labels: {kubernetes.io/service-name: kubernetes}",
 			"ports: [{port: 6443}], endpoints: [{addresses: [192.168.0.1]}, {addresses: [192.168.0.2]}]"))
 	for name, want := range map[string]string{"dumped": "false [] true [10.9.0.7]", "own": "true [192.0.2.53] false []",
 		"default": "true [] false []", "host": "true [] false []", "both": "false [] false []"} {
@@ -64,13 +64,13 @@ func TestWorldHasTheAddressesOfTheInput(t *testing.T) {
 
 func TestAPIServerBackends(t *testing.T) {
 	p := mustPlan(t,
-		manifest("admissionregistration.k8s.io/v1", "MutatingWebhookConfiguration", "name: m", `webhooks: [
+		objectYAML("admissionregistration.k8s.io/v1", "MutatingWebhookConfiguration", "name: m", `webhooks: [
   {name: a, clientConfig: {url: "https://example.org"}},
   {name: b, clientConfig: {service: {name: hook, namespace: ops}}}]`),
-		manifest("apiregistration.k8s.io/v1", "APIService", "name: s",
+		objectYAML("apiregistration.k8s.io/v1", "APIService", "name: s",
 			"spec: {service: {name: metrics, namespace: ops, port: 4443}}"),
-		manifest("apiregistration.k8s.io/v1", "APIService", "name: local", "spec: {}"),
-		manifest("apiextensions.k8s.io/v1", "CustomResourceDefinition", "name: c",
+		objectYAML("apiregistration.k8s.io/v1", "APIService", "name: local", "spec: {}"),
+		objectYAML("apiextensions.k8s.io/v1", "CustomResourceDefinition", "name: c",
 			"spec: {conversion: {strategy: Webhook, webhook: {clientConfig: {service: {name: c, namespace: ops}}}}}"))
 	expect(t, "Called", p.APIServerBackends,
 		"[{MutatingWebhookConfiguration m webhooks[1].clientConfig.service ops hook 443  0 []} "+
@@ -119,8 +119,8 @@ func TestForeign(t *testing.T) {
 		{"projectcalico.org/v3 StagedNetworkPolicy", "spec: {}", ""},
 	} {
 		apiVersion, kind, _ := strings.Cut(c.kind, " ")
-		p := mustPlan(t, manifest("networking.k8s.io/v1", "NetworkPolicy", "name: p, namespace: shop", "spec: {}"),
-			manifest(apiVersion, kind, "name: p, namespace: shop", c.body))
+		p := mustPlan(t, objectYAML("networking.k8s.io/v1", "NetworkPolicy", "name: p, namespace: shop", "spec: {}"),
+			objectYAML(apiVersion, kind, "name: p, namespace: shop", c.body))
 		var got []string
 		for _, f := range p.Foreign {
 			if f.Ingress {
@@ -143,12 +143,12 @@ func TestForeign(t *testing.T) {
 
 func TestNeeds(t *testing.T) {
 	around := []string{
-		manifest("v1", "Service", "name: web", "spec: {ports: [{port: 80}]}"),
-		manifest("v1", "Service", "name: redis", "spec: {ports: [{port: 6379}]}"),
-		manifest("v1", "Service", "name: db, namespace: data", "spec: {clusterIP: None, ports: [{port: 5432}]}"),
-		manifest("v1", "Secret", "name: s", "stringData: {URL: 'http://web'}"),
-		manifest("v1", "ConfigMap", "name: vars", "data: {NAME: redis, WEB_HOST: web}"),
-		manifest("v1", "ConfigMap", "name: files",
+		objectYAML("v1", "Service", "name: web", "spec: {ports: [{port: 80}]}"),
+		objectYAML("v1", "Service", "name: redis", "spec: {ports: [{port: 6379}]}"),
+		objectYAML("v1", "Service", "name: db, namespace: data", "spec: {clusterIP: None, ports: [{port: 5432}]}"),
+		objectYAML("v1", "Secret", "name: s", "stringData: {URL: 'http://web'}"),
+		objectYAML("v1", "ConfigMap", "name: vars", "data: {NAME: redis, WEB_HOST: web}"),
+		objectYAML("v1", "ConfigMap", "name: files",
 			`data: {a.yaml: "# url: http://web\nname: web\nweb:\n  host: redis\n", b.json: '{"u": "db.data:5432"}'}`),
 	}
 	const fromKey = "valueFrom: {configMapKeyRef: {name: vars, key: NAME}}"
@@ -189,7 +189,7 @@ func TestNeeds(t *testing.T) {
 		}
 		expect(t, container, strings.Join(got, ", "), want)
 	}
-	p := mustPlan(t, around[0], manifest("batch/v1", "CronJob", "name: j",
+	p := mustPlan(t, around[0], objectYAML("batch/v1", "CronJob", "name: j",
 		`spec: {jobTemplate: {spec: {template: {spec: {
   containers: [{name: c, image: x}],
   initContainers: [{name: i, image: x, args: ["web:80"]}]}}}}}`))
@@ -199,10 +199,10 @@ func TestNeeds(t *testing.T) {
 func TestAdminPoliciesBecomeClusterPolicies(t *testing.T) {
 	const api = "policy.networking.k8s.io/v1alpha1"
 	p := mustPlan(t,
-		manifest(api, "AdminNetworkPolicy", "name: default", `spec: {priority: 7, subject: {namespaces: {}},
+		objectYAML(api, "AdminNetworkPolicy", "name: default", `spec: {priority: 7, subject: {namespaces: {}},
   ingress: [{action: Allow, from: [{namespaces: {}}],
     ports: [{portNumber: {port: 80}}, {namedPort: a}, {portRange: {protocol: UDP, start: 1, end: 2}}]}]}`),
-		manifest(api, "BaselineAdminNetworkPolicy", "name: default", "spec: {subject: {namespaces: {}}}"))
+		objectYAML(api, "BaselineAdminNetworkPolicy", "name: default", "spec: {subject: {namespaces: {}}}"))
 	expect(t, "GivenAs", p.InputIDs, "map[ClusterNetworkPolicy default:AdminNetworkPolicy default "+
 		"ClusterNetworkPolicy default-2:BaselineAdminNetworkPolicy default]")
 	expect(t, "rules", p.Objects["ClusterNetworkPolicy default"].List("spec", "ingress"),
@@ -212,16 +212,16 @@ func TestAdminPoliciesBecomeClusterPolicies(t *testing.T) {
 	expect(t, "Where", p.Where("ClusterNetworkPolicy default", "spec.ingress[0].protocols[2].udp"), "in:3: ")
 	expect(t, "Assumed and Left", fmt.Sprint(len(p.Assumptions), p.Omitted), "2 []")
 
-	wrong := manifest(api, "BaselineAdminNetworkPolicy", "name: default", "spec: {egress: [{action: Pass}]}")
+	wrong := objectYAML(api, "BaselineAdminNetworkPolicy", "name: default", "spec: {egress: [{action: Pass}]}")
 	_, err := New("", lang.Manifest{Name: "in", Data: []byte(wrong)})
 	expect(t, "error", err,
 		`in:1: BaselineAdminNetworkPolicy default: spec.egress[0].action: found "Pass", allowed: Allow, Deny`)
 }
 
 func TestRolloutUsesTheTemplateOfItsDeployment(t *testing.T) {
-	p := mustPlan(t, manifest("argoproj.io/v1alpha1", "Rollout", "name: web",
+	p := mustPlan(t, objectYAML("argoproj.io/v1alpha1", "Rollout", "name: web",
 		"spec: {replicas: 2, workloadRef: {kind: Deployment, name: web}}"),
-		manifest("apps/v1", "Deployment", "name: web",
+		objectYAML("apps/v1", "Deployment", "name: web",
 			"spec: {replicas: 0, template: {metadata: {labels: {a: b}}, spec: {containers: [{name: c, image: x}]}}}"))
 	expect(t, "GivenAs", p.InputIDs, "map[ReplicaSet default/web-rollout:Rollout default/web]")
 	expect(t, "Pods", p.podCount, "2")
@@ -229,7 +229,7 @@ func TestRolloutUsesTheTemplateOfItsDeployment(t *testing.T) {
 }
 
 func TestErrorExplainsWhatToRender(t *testing.T) {
-	p := mustPlan(t, manifest("helm.toolkit.fluxcd.io/v2", "HelmRelease", "name: shop", "spec: {}"))
+	p := mustPlan(t, objectYAML("helm.toolkit.fluxcd.io/v2", "HelmRelease", "name: shop", "spec: {}"))
 	expect(t, "error", p.CheckTestable(),
 		`in: nothing to try: no Pod and no Service come of the input, which has 1 HelmRelease
 in:1: HelmRelease default/shop: render its chart with helm template
