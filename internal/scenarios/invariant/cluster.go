@@ -10,9 +10,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// Cluster is the view of a cluster that every backend provides to the invariants. It shows the objects that each node
-// has received, the nodes that hold an address, and the nodes that have a fault. If a backend cannot observe something,
-// its methods report that, and the invariants that depend on it are not checked.
+// Cluster gives the checks access to the cluster under test, whether it is simulated or consists of real nodes. It
+// shows the objects that each node has received, the nodes that hold an address, and the nodes that have a fault. If an
+// implementation cannot observe something, its methods report that, and the checks that depend on it are skipped.
 type Cluster interface {
 	// API calls f with exclusive access to the model of the API server.
 	API(f func(k *kube.Cluster))

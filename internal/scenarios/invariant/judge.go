@@ -29,7 +29,9 @@ func (r Result) String() string {
 	return fmt.Sprintf("invariant %d%s: %s", r.ID, where, r.Detail)
 }
 
-// Failure describes how an observation violates a rule. Node, Detail, Want and Flow have the same meaning as in Result.
+// Failure describes how an observation, such as a connection or a frame, violates a rule. Detail is the message, and
+// Node names the affected node, if any. For a connection, Flow identifies the connection, and Want may hold the
+// expected result in the syntax of a scenario.
 type Failure struct {
 	Node, Detail, Want string
 	Flow               *sim.Flow
@@ -54,7 +56,7 @@ func (f *Failure) Result(r *Rule) Result {
 	return Result{ID: r.Number, Node: f.Node, Detail: detail, Want: f.Want, Flow: f.Flow}
 }
 
-// Reason explains why an observation could not be judged.
+// Reason names the cause for which a check was skipped, so that it neither passed nor failed.
 type Reason string
 
 // The values of Reason that the rules of several packages use.
@@ -96,7 +98,8 @@ func (j *Judge) Pass(r *Rule) {
 	j.countFor(r).Passed++
 }
 
-// Skip counts an observation that a rule cannot judge.
+// Skip records that one check of the rule r was skipped, so that it neither passed nor failed. The parameter why names
+// the cause.
 func (j *Judge) Skip(r *Rule, why Reason) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -109,8 +112,9 @@ func (j *Judge) countExempt(r *Rule, e *Exemption) {
 	j.countFor(r).Exempt.add(e.Name, 1)
 }
 
-// Decide counts one check of the rule r, without considering exemptions. The check has passed if the failure f is nil.
-// Otherwise Decide queues the failure for Take, unless it is a duplicate (see Failure.Cause).
+// Decide records the outcome of one check of the rule r: passed if the failure f is nil, and failed otherwise. It
+// considers no exemptions. It stores a failure for the method Take to return, unless the failure duplicates an earlier
+// one (see Failure.Cause).
 func (j *Judge) Decide(r *Rule, f *Failure) {
 	if f == nil {
 		j.Pass(r)

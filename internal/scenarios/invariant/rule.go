@@ -27,7 +27,8 @@ type Rule struct {
 	Says string
 }
 
-// Kind classifies an exemption by the reason why it exists.
+// Kind is the category of an Exemption: an injected fault, a known limit of the plugin, or a gap in what the checks can
+// decide.
 type Kind string
 
 // The kinds of exemptions. An exemption of the kind Limit or Gap marks a shortcoming that should be fixed eventually.
@@ -68,20 +69,23 @@ var (
 	exemptions []*Exemption
 )
 
-// NewRule registers a rule.
+// NewRule creates a Rule and adds it to the list that Rules returns. number is the invariant number that the rule's
+// failures show, and guarantee states the rule as a sentence. NewRule must be called only during package
+// initialisation.
 func NewRule(number int, name, guarantee string) *Rule {
 	r := &Rule{number, name, guarantee}
 	rules = append(rules, r)
 	return r
 }
 
-// NewExemption registers an exemption.
+// NewExemption adds a copy of e to the list that Exemptions returns, and returns that copy. It must be called only
+// during package initialisation.
 func NewExemption(e Exemption) *Exemption {
 	exemptions = append(exemptions, &e)
 	return &e
 }
 
-// Rules returns all rules, by number and name.
+// Rules returns all registered rules, sorted by number and then by name.
 func Rules() []*Rule { return sortedRules(rules) }
 
 func sortedRules(list []*Rule) []*Rule {
@@ -90,7 +94,7 @@ func sortedRules(list []*Rule) []*Rule {
 	})
 }
 
-// Exemptions returns all exemptions, by kind and name.
+// Exemptions returns all registered exemptions, sorted by kind and then by name.
 func Exemptions() []*Exemption {
 	return slices.SortedFunc(slices.Values(exemptions), func(a, b *Exemption) int {
 		return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name))
@@ -117,7 +121,8 @@ func SplitNames(list string) []string {
 	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' })
 }
 
-// Excuse pairs an exemption with the predicate that detects its cause in an observation of type O.
+// Excuse pairs an Exemption with a predicate that reports whether the exemption applies to a failure. O is the type of
+// the observation that the predicate examines, such as a connection or a frame.
 type Excuse[O any] struct {
 	exemption *Exemption
 	applies   func(O) bool
@@ -126,14 +131,16 @@ type Excuse[O any] struct {
 // When returns an Excuse that accepts a failure under the exemption e if hasCause returns true for the observation.
 func When[O any](e *Exemption, hasCause func(O) bool) Excuse[O] { return Excuse[O]{e, hasCause} }
 
-// Check is a rule together with the exemptions that may accept its failures.
+// Check is a rule together with the exemptions that can make a violation of the rule acceptable. O is the type of the
+// observations that are checked, such as connections or frames.
 type Check[O any] struct {
 	Rule    *Rule
 	excuses []Excuse[O]
 }
 
-// Allow returns a Check of the rule r. On a failure, the Check tries the given excuses in order. Allow also registers r
-// with the exemption of each excuse, so that Exemption.Rules lists it.
+// Allow returns a Check that enforces the rule r, but accepts a violation if one of the given excuses applies. The
+// Check tries the excuses in order. Allow also records r in the Exemption of each excuse, so that Exemption.Rules lists
+// r.
 func Allow[O any](r *Rule, excuses ...Excuse[O]) Check[O] {
 	for _, x := range excuses {
 		if !slices.Contains(x.exemption.rules, r) {
@@ -143,11 +150,13 @@ func Allow[O any](r *Rule, excuses ...Excuse[O]) Check[O] {
 	return Check[O]{r, excuses}
 }
 
-// Decide counts the outcome of one observation in the Judge j, and reports whether the failure f is nil. There are
-// three outcomes:
+// Decide records the outcome of one check in the Judge j. The failure f describes how the given observation violates
+// the rule, and is nil if it does not. The outcome is one of these:
 //   - passed, if f is nil
-//   - exempt, if an exemption of the Check applies and j has not disabled it
+//   - exempt, if one of the Check's exemptions applies to the observation and is not listed in j.Without
 //   - failed, in all other cases
+//
+// Decide returns true only if the outcome is passed.
 func (c Check[O]) Decide(j *Judge, observation O, f *Failure) bool {
 	if f == nil {
 		j.Pass(c.Rule)

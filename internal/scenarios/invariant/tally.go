@@ -22,7 +22,8 @@ type Count struct {
 	Unjudged Counts `json:"unjudged,omitempty"`
 }
 
-// Counts maps the name of an exemption or a Reason to a number of observations.
+// Counts records how often each exemption was applied, or how often checks were skipped for each Reason. The key is the
+// name of the exemption or the Reason.
 type Counts map[string]int
 
 func (c *Counts) add(name string, n int) {
@@ -124,7 +125,7 @@ func (t Tally) Write(w io.Writer) {
 	}
 }
 
-// The thresholds below which a long fuzzing campaign has not exercised a rule enough.
+// The minimum coverage that each rule must reach in a long fuzzing campaign. Shortfalls reports the rules that miss it.
 const (
 	// seedsPerObservation sets the minimum rate: a rule must strictly judge one observation per this many seeds.
 	seedsPerObservation = 20

@@ -66,9 +66,11 @@ type owner struct {
 	open     []datapath.OpenConnection
 }
 
-// These constants limit how long an agent may be down while its node keeps an Egress IP (owner.maxDowntime). In
-// general, the limit is the gossip member timeout minus agentMargin. With strictEgress, it is soleCandidateDowntime if
-// no other node can take the address. Both limits are slightly shorter than the documented times.
+// These constants set how long an agent may be down while its node must still keep an Egress IP (owner.maxDowntime).
+// Both limits are slightly shorter than the documented times:
+//   - Normally, the limit is sim.Options.MemberTimeout, after which other agents consider the agent dead, minus
+//     agentMargin.
+//   - If the setting strictEgress is on and no other node can take the address, the limit is soleCandidateDowntime.
 const (
 	agentMargin           = 2 * time.Second
 	soleCandidateDowntime = 4 * time.Minute
@@ -80,8 +82,9 @@ func NewOwners(c *history.Cluster, j *invariant.Judge) *Owners {
 		configuredAt: map[netip.Addr]time.Duration{}, lastActive: map[netip.AddrPort]time.Duration{}}
 }
 
-// AfterSettle must be called after the cluster has settled. It counts a passed check for each Egress IP that has stayed
-// on its node. If the cluster is stable, it then records which node holds each Egress IP.
+// AfterSettle counts a passed check for each tracked Egress IP, because the IP has stayed on its node. It then records
+// which node holds each Egress IP from a pool, unless a fault or a recent change could still move an address. It must
+// be called after the cluster has settled.
 func (c *Owners) AfterSettle() {
 	c.forgetUnhealthy()
 	if !c.world.GossipSettled() || len(c.world.Nodes()) == 0 {
@@ -116,9 +119,9 @@ func (c *Owners) AfterSettle() {
 	}
 }
 
-// allArePreferred reports whether every address from a pool must now be on its preferred node, the node that placement
-// ranks first for the address. This requires that gossip has converged and no node has a fault. Each node must also
-// have room for all addresses, so that no address can displace another.
+// allArePreferred reports whether every address from a pool can be expected to be on the node that is the first choice
+// for that address. This requires that gossip has converged and no node has a fault. The limit on Egress IPs of each
+// node must also be high enough for all addresses, so that no address can displace another.
 func (c *Owners) allArePreferred() bool {
 	view := c.cluster.View(c.world.Nodes()[0])
 	addresses := len(view.Schedule())
@@ -126,11 +129,11 @@ func (c *Owners) allArePreferred() bool {
 	return invariant.Quiet(c.cluster) && !slices.ContainsFunc(c.world.Nodes(), small)
 }
 
-// ownerOf returns a record of the node that holds ip, an address of the Egress eg. It ignores nodes that are cut off
-// from the network or whose agent is down. It returns nil unless all of the following are true:
-//   - Exactly one of the remaining nodes has the address.
-//   - That node is healthy, idle and not cordoned.
-//   - The agent of that node has configured the address.
+// ownerOf returns a record of the node that holds the address ip of the Egress eg. It returns nil unless all of the
+// following are true:
+//   - Exactly one node has the address, not counting nodes that are cut off from the network or whose agent is down.
+//   - That node has no fault and no unfinished work, and is not cordoned.
+//   - The node's own agent, rather than other software, has configured the address.
 func (c *Owners) ownerOf(eg *v1beta1.Egress, ip netip.Addr) *owner {
 	holders := slices.DeleteFunc(c.world.Holders(ip), func(name string) bool {
 		n := c.world.Node(name)
@@ -164,8 +167,8 @@ func (c *Owners) ownerOf(eg *v1beta1.Egress, ip netip.Addr) *owner {
 	return t
 }
 
-// wouldLeaveAs reports whether the connection e goes from a Pod to an external host, and a new connection between the
-// two could have ip as its source address.
+// wouldLeaveAs reports whether a new connection with the same client and server as the connection e could leave the
+// cluster with the source address ip. It returns false unless the client is a Pod and the server is an external host.
 func (c *Owners) wouldLeaveAs(e datapath.OpenConnection, ip netip.Addr) bool {
 	pod := c.cluster.SourceAt(e.OrigSrc.Addr())
 	return pod != nil && c.cluster.ExternalAt(e.ReplySrc.Addr()) != nil &&
@@ -180,8 +183,8 @@ func (c *Owners) isIsolated(n *sim.Node) bool {
 		!slices.ContainsFunc(w.Externals(), func(x *sim.External) bool { return w.Reachable(n.Name(), x.Name()) })
 }
 
-// isSplit reports whether the network is partitioned between two nodes, each of which still reaches some other machine.
-// Both nodes may then configure the same Egress IP.
+// isSplit reports whether there are two nodes that cannot reach each other, although neither is completely cut off from
+// the network. Both nodes may then configure the same Egress IP.
 func (c *Owners) isSplit() bool {
 	nodes := c.world.Nodes()
 	for i, a := range nodes {
@@ -222,9 +225,10 @@ func (c *Owners) forgetUnhealthy() {
 	})
 }
 
-// ObjectChanged must be called for each event e in the API server. It suspends all checks of Owners if the event can
-// move an Egress IP to another node. If the event can only affect which Egress applies to a Pod, it suspends only the
-// check for TCP resets.
+// ObjectChanged suspends the checks that the API event e makes unreliable, until the cluster settles again. If the
+// event can move an Egress IP to another node, all checks of c are suspended. If the event can only change which Egress
+// applies to a Pod, only the check for TCP resets is suspended. ObjectChanged must be called for each event in the API
+// server.
 func (c *Owners) ObjectChanged(e kube.Event) {
 	var inputs any
 	switch o := e.Object.(type) {
@@ -262,9 +266,9 @@ func (c *Owners) ObjectChanged(e kube.Event) {
 	}
 }
 
-// servicesChanged handles the API event e for a Service that has an address from a pool. It suspends the checks of
-// Owners if the Service is new, or if the Service's address, pool or spec has changed. The reason is that the Service
-// may share its address with an Egress. key is the Service's kind and name.
+// servicesChanged suspends all checks of c if the API event e adds a Service, or changes its address, pool or spec.
+// Such a change matters because the Service may share its address with an Egress. The caller passes only events for
+// Services that have an address from a pool. key is the Service's kind and name.
 func (c *Owners) servicesChanged(e kube.Event, key string) {
 	svc := e.Object.(*corev1.Service)
 	ip, pool := reference.BalancerOf(svc)
@@ -308,9 +312,9 @@ func (c *Owners) BeforeTold(n *sim.Node, ev any) {
 	}
 }
 
-// Frame inspects the packet p, which the machine named sender sends. It watches for TCP resets on the tracked
-// connections, whose Egress IP is still on a healthy node. It reports a failure if a reset shows that such a connection
-// has moved to another node or source address.
+// Frame checks that the packet p does not reset a TCP connection whose Egress IP is still on a healthy node. sender is
+// the name of the machine that sends the packet. A reset is a failure only if it shows that the connection has moved to
+// another node or source address. Frame considers only the connections that AfterSettle has recorded.
 func (c *Owners) Frame(sender string, p *packet.Packet) {
 	if p.Proto != packet.ProtoTCP || p.Inner != nil {
 		return

@@ -45,9 +45,9 @@ var Removed = invariant.NewExemption(invariant.Exemption{
 	Accepts:      "The source address was removed from the node, and the agent has not finished following that.",
 })
 
-// oneHolderCheck checks that at most one node has an address. The value passed to its Decide method is the number of
-// nodes that have the address and have no fault or partition. A conflict is accepted if that number is 0 or 1, because
-// only nodes without a fault or partition can know of each other.
+// oneHolderCheck checks that no address is on several nodes at once. It accepts a duplicate if at most one of these
+// nodes is free of faults and partitions, because the other nodes cannot know of the conflict. The caller passes the
+// number of such healthy nodes to Decide.
 var oneHolderCheck = invariant.Allow(holderRule, invariant.When(TwoHolders, func(quiet int) bool { return quiet <= 1 }))
 
 // Holders maps each Egress IP, and each load-balancer IP from a pool, to the nodes that hold it. It omits a node that
@@ -158,10 +158,10 @@ func placementFailure(format string, args ...any) *invariant.Failure {
 	return failure
 }
 
-// misplaced checks the placement of the address ip, and returns nil if it finds no problem. It returns a failure in two
-// cases:
+// misplaced returns a failure if the address ip is not where the reference model expects it, and nil otherwise. It
+// detects two cases:
 //   - Exactly one node has the address, and that node is not eligible for it.
-//   - No node has the address, although the reference model expects a node to have it.
+//   - No node has the address, although some node should.
 func (s *snapshot) misplaced(ip netip.Addr) *invariant.Failure {
 	p := s.places[ip]
 	held := s.holders[ip]
@@ -174,8 +174,8 @@ func (s *snapshot) misplaced(ip netip.Addr) *invariant.Failure {
 	return nil
 }
 
-// checkCordoned checks that no cordoned node holds an Egress IP while an eligible node that is not cordoned has room
-// for the IP. It skips each Egress whose status has a per-node condition (see isNodeCondition).
+// checkCordoned checks that no cordoned node holds an Egress IP that an uncordoned node is eligible for and has room
+// for. It skips an Egress if a node has reported in the Egress's status conditions whether it can hold the IP.
 func (s *snapshot) checkCordoned() {
 	held := map[string]int{}
 	for _, names := range s.holders {

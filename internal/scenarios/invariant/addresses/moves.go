@@ -132,8 +132,9 @@ func (c *Moves) anyFault() bool {
 	})
 }
 
-// forgetUncertain stops tracking the Egress IPs whose connections need no longer survive a move to another node. The
-// causes are a fault, a restart of the agent, and a manual change of the node.
+// forgetUncertain stops tracking each Egress IP whose connections may legitimately break when the IP moves to another
+// node. That is the case if any running agent has a fault. It is also the case if the node that holds the IP has a
+// fault, has restarted its agent, or was changed manually.
 func (c *Moves) forgetUncertain() {
 	if len(c.holdings) == 0 {
 		return
@@ -165,9 +166,9 @@ func (c *Moves) ObjectChanged(e kube.Event) {
 	})
 }
 
-// BeforeTold must be called before the agent of node n receives the event ev. It tracks switch disconnections and
-// changes of gossip membership. If the node has lost a tracked Egress IP, BeforeTold checks that the IP's connections
-// have moved to the node that has the IP now.
+// BeforeTold tracks switch disconnections and changes of gossip membership. It must be called before the agent of node
+// n receives the event ev. If the event reports that the node has lost a tracked Egress IP, BeforeTold checks that the
+// IP's connections have moved to the node that has the IP now.
 func (c *Moves) BeforeTold(n *sim.Node, ev any) {
 	c.forgetUncertain()
 	switch e := ev.(type) {

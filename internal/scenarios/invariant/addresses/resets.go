@@ -32,7 +32,7 @@ var (
 		invariant.When(addressReturns, reset.podChangedToReturnedAddress))
 )
 
-// reset describes a TCP connection that was reset, and the holder of its Egress IP.
+// reset describes a TCP connection that was reset, and the node that held the connection's Egress IP.
 type reset struct {
 	cluster *history.Cluster
 	datapath.OpenConnection
@@ -46,7 +46,8 @@ type reset struct {
 const maxFollowDelay = 2 * time.Second
 
 // movedSince reports whether some node has configured the address ip since the connection from the given client last
-// worked. The comparison has a tolerance: a configuration up to maxFollowDelay earlier counts too.
+// worked. It also returns true if the address was configured up to maxFollowDelay before that time, because Pods may
+// need that long to start using the address.
 func (c *Owners) movedSince(ip netip.Addr, client netip.AddrPort) bool {
 	configured, known := c.configuredAt[ip]
 	active, seen := c.lastActive[client]
@@ -56,8 +57,8 @@ func (c *Owners) movedSince(ip netip.Addr, client netip.AddrPort) bool {
 // addressChange records whether a Pod's old and new Egress IP are each held by a node in the Pod's zone.
 type addressChange struct{ fromOwnZone, toOwnZone bool }
 
-// change reports whether the Pod of the reset connection now uses another address of its Egress, and a node holds that
-// address. If so, the addressChange describes the zones of the old and the new address.
+// change returns true if the reset connection r has switched to another IP of its Pod's Egress, and some node holds
+// that IP. The addressChange then states whether the old IP and the new IP are held in the Pod's own topology zone.
 func (r reset) change() (addressChange, bool) {
 	pod := r.cluster.SourceAt(r.OrigSrc.Addr())
 	if pod == nil {

@@ -55,9 +55,10 @@ func (s *snapshot) wrongStatus(eg *v1beta1.Egress, ips []netip.Addr) *invariant.
 	return nil
 }
 
-// wrongConditions checks the status of the Egress eg, whose pools have no node in common. For each address in ips, a
-// condition must name the node that holds the address, if any node does. wrongConditions returns the first failure, or
-// nil.
+// wrongConditions returns a failure if the status conditions of the Egress eg do not name the node that holds each
+// address in ips. For an address that no node holds, no node may be named. The result is nil if all addresses are
+// reported correctly. The function is meant for an Egress whose pools select no common node, so that each address is
+// placed separately.
 func (s *snapshot) wrongConditions(eg *v1beta1.Egress, ips []netip.Addr) *invariant.Failure {
 	for _, ip := range ips {
 		named := ""

@@ -119,11 +119,12 @@ func (c *Tenants) ObjectChanged(e kube.Event) {
 	}
 }
 
-// endLease stops tracking the allocation of the address ip. t is the Egress or Service that has changed.
+// endLease stops tracking the allocation of the address ip. t is the Egress or Service whose change has ended the
+// allocation.
 //
-// An Egress can request several addresses. If it drops the request that held ip, or moves that request to another pool,
-// it may reuse ip for a remaining request. endLease therefore allows ip in each remaining request that has the same
-// pool and specifies no IP.
+// The spec of an Egress can request several addresses. If the request that got ip is removed or changes its pool, ip
+// may pass to another request of the same Egress. endLease therefore records ip as an acceptable address for each
+// remaining request that uses the same pool and names no specific IP.
 func (c *Tenants) endLease(ip netip.Addr, t tenant) {
 	ended := c.leases[ip]
 	delete(c.leases, ip)

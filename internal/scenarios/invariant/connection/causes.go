@@ -43,10 +43,11 @@ func (a *Attempt) endedOnLossyLink() bool {
 }
 
 // endedBeforeUnreachable reports whether the connection's last packet was lost because the next machine on its path is
-// powered off or partitioned. It also returns true if the network lacks a router (see lackedRouter).
+// powered off or partitioned. It also returns true if the scenario's network has no route for an Egress IP (see
+// lackedRouter).
 //
-// A frame that was sent to the wrong machine for a node's transport address does not count, even if that machine is
-// unreachable.
+// The result is false if the packet was addressed to a node's transport address, but was sent to a machine without that
+// address. Such a packet was misdirected, even if that machine is unreachable.
 func (a *Attempt) endedBeforeUnreachable() bool {
 	w := a.cluster.World
 	switch a.Journey.End.(type) {
@@ -95,9 +96,11 @@ func (a *Attempt) leaving() (l reference.Leaving) {
 // stayedOnNode reports whether the connection failed before any packet left the client's machine.
 func (a *Attempt) stayedOnNode() bool { return a.failed() && len(a.Journey.Hops) == 0 }
 
-// nodes returns the nodes to which the connection's packets were sent, or whose MAC address a packet waited for. If the
-// request was lost before it entered a tunnel, the result also includes the nodes that have the destination address or
-// the client's Egress IPs. The client's own node is never included.
+// nodes returns the nodes that the connection depends on, other than the client's own node. These are:
+//   - the nodes to which its packets were sent
+//   - the nodes whose MAC address a lost packet was waiting for
+//   - if the request was lost before it entered a tunnel, the nodes that have its destination address or an Egress IP
+//     of the client
 func (a *Attempt) nodes() (list []*sim.Node) {
 	names := a.neighbours()
 	for _, h := range a.Journey.Hops {
@@ -170,16 +173,16 @@ type tunnelHop struct {
 	journey.Hop
 }
 
-// maxRelearnDelay is how long a userspace switch may keep sending to the previous holder of an address after that node
-// has left the gossip cluster. The new holder announces the address every 5 s, and the agent confirms the cached MAC
-// address every 5 s.
+// maxRelearnDelay is how long a userspace switch may keep sending an address's packets to the node that had the address
+// before, once that node has left the gossip cluster. The node that has the address now announces it every 5 s, and the
+// agent confirms the cached MAC address every 5 s.
 const maxRelearnDelay = 10 * time.Second
 
 // wentToSecondHolder reports whether the frame's destination address is on several nodes at once, and the frame went to
-// one of them. It returns true only if the following also holds:
-//   - One of these nodes has a fault or is partitioned, so that it cannot know of the conflict.
-//   - The sender can reach the receiver.
-//   - The sender has cached the receiver's MAC address for at most maxRelearnDelay.
+// one of these nodes. It returns true only if all of the following also hold:
+//   - One of these nodes has a fault or is partitioned, so that it cannot know that the address is duplicated.
+//   - The frame's sender can reach the node to which it sent the frame.
+//   - The sender has had that node's MAC address in its cache for at most maxRelearnDelay.
 func (h tunnelHop) wentToSecondHolder() bool {
 	holders := h.cluster.World.Holders(h.Dst)
 	cannotKnow := func(name string) bool { return h.cluster.World.Node(name).UnquietHost() != "" }
@@ -194,9 +197,9 @@ func (a *Attempt) metSecondHolder() bool {
 	})
 }
 
-// missedUnannounced reports whether the frame failed to reach the only node that has its destination address, and that
-// node never announced the address by ARP or NDP. A node does not announce an address that other software has
-// configured on a link other than the uplink.
+// missedUnannounced reports whether the frame went to the wrong machine because its destination address was never
+// announced by ARP or NDP. This is so if exactly one node has the address, the frame went elsewhere, and other software
+// has configured the address on a link other than that node's uplink.
 func (h tunnelHop) missedUnannounced() bool {
 	holders := h.cluster.World.Holders(h.Dst)
 	if len(holders) != 1 || holders[0] == h.To {
@@ -212,9 +215,9 @@ func (a *Attempt) missedUnannounced() bool {
 	return slices.ContainsFunc(a.Journey.Hops, missed) || (awaited.IsValid() && missed(journey.Hop{Dst: awaited}))
 }
 
-// wasNotReported reports whether an OpenFlow meter dropped the packet on its way to the agent, and the packet may have
-// been sent to the agent for a valid reason. The valid reasons are a Service that rejects the connection, and a network
-// policy that denies it.
+// wasNotReported reports whether the packet was lost to the rate limit on packets that the switch sends to the agent.
+// It returns true only if the switch may have had a valid reason to send the packet there: a Service rejects the
+// connection, or a network policy denies it.
 func (a *Attempt) wasNotReported() bool {
 	if _, unreported := a.Journey.End.(packet.Unreported); !unreported {
 		return false
@@ -247,9 +250,9 @@ func (a *Attempt) lackedTunnel() bool {
 	return slices.ContainsFunc(a.leaving().IPs, func(ip netip.Addr) bool { return !a.Flow.From.Node.Netns().Holds(ip) })
 }
 
-// lackedPeer reports whether the connection failed because there is no WireGuard peer for its Egress with static
-// addresses. This happens if some node requires encryption, but no single node has all addresses of the Egress. The
-// status of the Egress then cannot name a node to encrypt for.
+// lackedPeer reports whether the connection failed because WireGuard has no peer to which it could send the traffic of
+// the client's Egress. This happens if the Egress has static addresses, no single node has all of them, and some node
+// requires encryption. The status of the Egress then names no node that could be the peer.
 func (a *Attempt) lackedPeer() bool {
 	eg, _ := invariant.Get(a.cluster, kube.KindEgress, "", a.leaving().Egress).(*v1beta1.Egress)
 	if eg == nil || len(eg.Spec.ExternalIPPools) > 0 {
@@ -269,8 +272,8 @@ func (a *Attempt) lackedPeer() bool {
 	return slices.ContainsFunc(nodes, requires) && !slices.ContainsFunc(nodes, hasAll)
 }
 
-// metCapturedHost reports whether the client or the server has an address that is also the address of a Service. The
-// nodes intercept packets for such an address, so the packets do not reach the client or server.
+// metCapturedHost reports whether the connection's client or server has an IP address that a Service also uses. The
+// nodes intercept packets to that address for the Service, so the packets do not reach the client or server.
 func (a *Attempt) metCapturedHost() bool {
 	captured := func(x *sim.External) bool { return x != nil && a.cluster.IsBalancer(x) }
 	return captured(a.Flow.From.Ext) || captured(a.cluster.ExternalAt(a.destination().Addr())) ||
@@ -278,9 +281,9 @@ func (a *Attempt) metCapturedHost() bool {
 		a.repliedToCapturedNode()
 }
 
-// repliedToCapturedNode reports whether the client is a node, and another node's switch dropped the reply because the
-// reply was addressed to a Service. This happens if other software has added the Service's address to the client node,
-// and the request used that address as its source. In IPv6, the kernel may choose such a source.
+// repliedToCapturedNode reports whether the reply to a node's own connection was lost because it was addressed to a
+// Service's IP. Another node's switch then intercepts the reply and drops it. This happens if other software has added
+// that IP to the client node, and the request used the IP as its source. In IPv6, the kernel may choose such a source.
 func (a *Attempt) repliedToCapturedNode() bool {
 	client, last := a.Flow.From.Node, a.cluster.World.Node(a.Journey.At())
 	fromNode := client != nil && a.Flow.From.Pod == ""
@@ -292,8 +295,8 @@ func (a *Attempt) repliedToCapturedNode() bool {
 	return !history.AgentConfigured(client, source) && a.mayCapture(last, source)
 }
 
-// mayCapture reports whether node n may intercept all ports of the address ip for a Service. A node does not do so for
-// an address in its own subnet, unless a Service uses direct server return.
+// mayCapture reports whether node n may intercept packets to every port of the address ip, because a Service uses that
+// address. For an address in the subnet of its uplink, the node does so only if some Service uses direct server return.
 func (a *Attempt) mayCapture(n *sim.Node, ip netip.Addr) bool {
 	view := a.cluster.View(n)
 	inSubnet := slices.ContainsFunc(n.Netns().Link(sim.Uplink).Addresses(), func(p netip.Prefix) bool {
@@ -306,8 +309,9 @@ func (a *Attempt) mayCapture(n *sim.Node, ip netip.Addr) bool {
 	return view.Serves(ip) && (usesDSR || !inSubnet)
 }
 
-// wasChainedAtHolder reports whether a Pod dialled a Service whose endpoint is the address of a second Service, and the
-// Pod has an Egress for that address. The Egress then treats the second Service as a destination outside the cluster.
+// wasChainedAtHolder reports whether a Pod's Egress applies to a connection that is meant to pass through two Services.
+// This is so if the Pod dialled a Service whose endpoint is the address of a second Service, and the Egress covers
+// traffic to that address. The Egress then treats the second Service as a destination outside the cluster.
 func (a *Attempt) wasChainedAtHolder() bool {
 	from := a.Flow.From
 	if a.dial == nil || !a.dial.Answer.Nested || from.Pod == "" || len(a.Journey.Translations) == 0 {
@@ -317,10 +321,10 @@ func (a *Attempt) wasChainedAtHolder() bool {
 	return l.Awaited || len(l.IPs) > 0
 }
 
-// wasMasqueradedBehindServices reports whether the connection went through Services and was then masqueraded. It
-// returns true if all of the following hold:
-//   - The destination was translated by more than one Service, or by a node other than the client's.
-//   - The server saw the address of the last node on the path as the source.
+// wasMasqueradedBehindServices reports whether the connection passed through a Service and then had its source replaced
+// by a node's address. It returns true if all of the following hold:
+//   - The connection passed through more than one Service, or a node other than the client's chose its endpoint.
+//   - The source that the server saw is the address of the last node on the path.
 //   - The setting strictEgress is off, or a node on the path has a fault or unfinished work.
 func (a *Attempt) wasMasqueradedBehindServices() bool {
 	path := &a.Journey
@@ -353,9 +357,9 @@ func (a *Attempt) leftWithFormerAddress() bool {
 		!n.Netns().HasAddress(ip) && a.cluster.MayUseRemovedAddress(n, ip)
 }
 
-// wasUnrefusedFragment reports whether a Service should have rejected a fragmented datagram, but the datagram was
-// dropped instead. This can happen because only the first fragment has a port number. The later fragments may be
-// dropped in a switch, or be routed towards the dialled address and get lost on the way.
+// wasUnrefusedFragment reports whether a fragmented datagram that a Service should have rejected was silently dropped
+// instead. This can happen because only the first fragment has a port number, so the later fragments do not match the
+// Service. A switch may drop them, or they may be routed towards the dialled address and get lost on the way.
 func (a *Attempt) wasUnrefusedFragment() bool {
 	from, awaited := a.Flow.From, a.Journey.AwaitedNeighbour()
 	_, inTunnel := a.Journey.End.(packet.NoTunnelNeighbour)

@@ -117,10 +117,12 @@ func (a *Attempt) String() string {
 	return fmt.Sprintf("%s -> %s/%s", a.Flow.From.Name, a.way.Dialled, packet.ProtoName(a.Flow.Proto))
 }
 
-// decide records the outcome of the attempt a under the given check. The caller passes a nil failure if the attempt had
-// the expected result. decide returns true if failure is nil. There are two special cases:
-//   - If a network policy has dropped the connection, decide treats failure as nil. The policy checker judges the drop.
-//   - If only a retransmission had the expected result, decide also looks for an exemption for the lost first packet.
+// decide records whether the connection attempt a has passed the given check. failure describes what went wrong, and is
+// nil if the attempt had the expected result. decide returns true if failure is nil. There are two special cases:
+//   - If a network policy has dropped the connection, decide ignores failure and returns true. The policy checker
+//     judges the drop instead.
+//   - If only a retransmission had the expected result, decide returns true. It records the lost first packet as a
+//     failure, unless an exemption accepts the loss.
 func (c *Checker) decide(check invariant.Check[*Attempt], a *Attempt, failure *invariant.Failure) bool {
 	if a.Result.Verdict == sim.Drop && a.Result.Denied != nil {
 		c.policies.Denied(&a.Observation, &a.way)
@@ -137,8 +139,8 @@ func (c *Checker) decide(check invariant.Check[*Attempt], a *Attempt, failure *i
 	return check.Decide(c.judge, a, failure)
 }
 
-// judgeTunnelHops checks that each tunnel packet of the attempt a went to the node that has the packet's destination
-// address. See judgeHop for the cases that are skipped.
+// judgeTunnelHops checks that each tunnel packet of the connection attempt a was sent to the node that has the packet's
+// outer destination address. See judgeHop for the cases that are skipped.
 func (c *Checker) judgeTunnelHops(a *Attempt) {
 	for _, hop := range a.Journey.Hops {
 		if hop.Tunnel {

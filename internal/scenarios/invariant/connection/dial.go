@@ -21,9 +21,11 @@ type Caller struct {
 	NodeAddr netip.Addr // the address of that node as other nodes see it
 }
 
-// Decider returns the node that chooses the Service endpoint for the connection of the client c. It also returns the
-// client as that node sees it. dialledNode names the node whose own address is dialled. nextHop names the node through
-// which an external host routes. Either name may be "".
+// Decider returns the name of the node that chooses the Service endpoint for a connection from c. It also returns the
+// client's address and kind as that node sees them.
+//
+// dialledNode is the name of the node whose own address c dials, or "" if the address is no node's. nextHop is the name
+// of the node through which an external client routes, or "".
 func (c Caller) Decider(dialledNode, nextHop string) (node string, client reference.Client) {
 	switch {
 	case c.Node == "":
@@ -52,10 +54,12 @@ type Dial struct {
 	alternative *Dial // a second expectation that is also acceptable, see ForPod
 }
 
-// Judge compares the actual result r of the connection with the expected result. It returns nil if r is correct.
+// Judge returns a failure if the connection's actual result r differs from the result that d expects, and nil
+// otherwise.
 //
-// closedEndpoint is the chosen endpoint if it is known not to answer, and the zero value if not. If closedEndpoint is
-// one of the expected endpoints, a rejection or a drop is correct too.
+// If the caller knows that the chosen endpoint does not answer, it passes that endpoint as closedEndpoint. A rejection
+// or a drop is then correct too, provided that the endpoint is one that d expects. In all other cases, the caller
+// passes the zero value.
 func (d *Dial) Judge(r sim.Result, closedEndpoint netip.AddrPort) *invariant.Failure {
 	a := d.Answer
 	why := ""
@@ -97,8 +101,9 @@ func (d *Dial) Judge(r sim.Result, closedEndpoint netip.AddrPort) *invariant.Fai
 	return failure
 }
 
-// isSourceKnown reports whether the reference model predicts the source address that the endpoint sees. If the endpoint
-// of one Service is another Service, the model predicts the source only for a local Pod that keeps its address.
+// isSourceKnown reports whether the reference model can predict the source address that the endpoint sees. It always
+// can, unless an endpoint of the Service is the address of another Service. In that case, the client must be a Pod on
+// the node that chooses the endpoint, and the second Service must preserve the Pod's address.
 func (d *Dial) isSourceKnown() bool {
 	return !d.Answer.Nested || (d.Client.Kind == reference.LocalPod && !d.Answer.HidesClient)
 }
@@ -111,7 +116,8 @@ func noteSuffix(r sim.Result) string {
 	return " (" + r.Note + ")"
 }
 
-// expectation returns the expected result in the syntax of a scenario, or "" if several verdicts are allowed.
+// expectation returns the expected result as a scenario file would state it, such as "expect ok backend=10.0.0.1:80".
+// It returns "" unless exactly one verdict is allowed.
 func (d *Dial) expectation() string {
 	if len(d.Answer.Verdicts) != 1 {
 		return ""

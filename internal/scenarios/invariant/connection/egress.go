@@ -16,9 +16,9 @@ import (
 	"towtank/sim/packet"
 )
 
-// egressPerSettle is the maximum number of test connections from Pods to external hosts after the cluster has settled.
-// egressPerStep is the maximum number of such connections after an agent has made a write that could change source
-// addresses.
+// These constants limit the number of test connections from Pods to external hosts. egressPerSettle applies each time
+// that the cluster settles. egressPerStep applies each time that an agent changes its node in a way that could affect
+// source addresses.
 const (
 	egressPerSettle = 12
 	egressPerStep   = 2
@@ -80,7 +80,7 @@ func (c *Checker) AtEffect(e effects.Entry) {
 	})
 }
 
-// servedPort returns a TCP port that an external host serves, 0 if there is none.
+// servedPort returns a TCP port on which the external host x listens, or 0 if there is none.
 func servedPort(x *sim.External) uint16 {
 	for _, l := range x.Netns().Listening() {
 		var port uint16
@@ -91,9 +91,9 @@ func servedPort(x *sim.External) uint16 {
 	return 0
 }
 
-// takeTrialCredit reports whether to send a test connection now, after an agent's write that concerns no Pod's Egress.
-// It acts as a rate limiter, because a test connection costs more in a larger cluster. With at most 100 nodes and Pods
-// in total, it always returns true. In a larger cluster, it returns true for only a share of the calls.
+// takeTrialCredit reports whether a rate limit allows another test connection from an arbitrary Pod. The limit exists
+// because a test connection costs more in a larger cluster. With at most 100 nodes and Pods in total, every call
+// returns true. With up to 200, every second call does, and so on.
 func (c *Checker) takeTrialCredit() bool {
 	const spacesPerTrial = 100
 	c.trialCredit += spacesPerTrial
@@ -104,7 +104,8 @@ func (c *Checker) takeTrialCredit() bool {
 	return true
 }
 
-// listedPerEffect bounds the average cost of nextPod, as the number of Pods listed per call.
+// listedPerEffect sets how often nextPod refreshes its cached list of Pods. A list of n Pods is reused for about
+// n/listedPerEffect calls, so the average cost of a call does not grow with the cluster.
 const listedPerEffect = 64
 
 // nextPod returns a list with the namespace/name of one running Pod, or nil if it finds none. Successive calls rotate
@@ -125,7 +126,8 @@ func (c *Checker) nextPod() []string {
 	return nil
 }
 
-// sample returns at most k flows from list. The selection rotates between calls.
+// sample returns k flows from list, or the whole list if it has no more than k. Successive calls rotate through the
+// list.
 func (c *Checker) sample(list []sim.Flow, k int) []sim.Flow {
 	if len(list) <= k {
 		return list
@@ -228,9 +230,9 @@ func (c *Checker) judgeDelivery(a *Attempt) {
 	c.decide(egressCheck, a, failure)
 }
 
-// awaitsHolder reports whether a Pod's connection was rightly dropped because its Egress is not usable yet. The Egress
-// may lack an address or an EgressGroup, or no node may hold the address. If the Pod has several Egress IPs and the
-// packet's path shows which was chosen, only that address counts.
+// awaitsHolder reports whether the connection attempt a was rightly dropped because the client Pod's Egress is not
+// usable yet. An Egress is not usable while it lacks an address or an EgressGroup, or while no node holds its address.
+// If the packet's path shows which of several Egress IPs it was sent to, awaitsHolder considers only that IP.
 func (c *Checker) awaitsHolder(a *Attempt) bool {
 	l := a.leaving()
 	if a.Result.Arrived || (!l.Awaited && len(l.IPs) == 0) {

@@ -89,8 +89,8 @@ type lastReply struct {
 	at       time.Duration
 }
 
-// maxFlowIdle is the longest time for which a node remembers the endpoint of an idle flow. It is the timeout of direct
-// server return.
+// maxFlowIdle is the longest time for which a node remembers the Service endpoint of an idle flow. It equals the idle
+// timeout of flows that use direct server return.
 const maxFlowIdle = 300 * time.Second
 
 // allowFormerEndpoint widens the expected result d for the observed connection o, which the scenario has sent. If o
@@ -122,9 +122,12 @@ func (c *Checker) shortestAffinity() time.Duration {
 	return time.Duration(seconds) * time.Second
 }
 
-// endpointFingerprint returns a string that changes whenever a client may legitimately be moved to another endpoint.
-// backend is the namespace/name of the Pod that is the client's current endpoint. The result is "" if that Pod is not
-// ready or is terminating. It is also "" if gossip has not converged, because an address may then be moving.
+// endpointFingerprint returns a summary of the cluster state that may affect the choice of an endpoint for the
+// connection p. While the summary stays the same, the client must keep its endpoint. backend is the namespace/name of
+// the Pod that is the current endpoint.
+//
+// The result is "" if the client need not keep that endpoint: the Pod is gone, not ready or terminating, or gossip has
+// not converged, so that an address may be moving.
 func (c *Checker) endpointFingerprint(p *plan, backend string) string {
 	namespace, name, _ := strings.Cut(backend, "/")
 	pod, _ := invariant.Get(c.cluster, kube.KindPod, namespace, name).(*corev1.Pod)
@@ -212,11 +215,13 @@ func (c *Checker) checkICMPError(p *plan, probe *Attempt) {
 	})
 }
 
-// checkDSRSource checks that the endpoint sees the external client's own address if a Service uses direct server
-// return. The reference model is less strict and also allows NAT, because some Service addresses need NAT. The check
-// therefore covers only these dialled addresses:
-//   - load-balancer IPs that no machine can have
-//   - addresses from a pool in the nodes' subnet
+// checkDSRSource checks that the endpoint sees an external client's own address if the Service uses direct server
+// return (DSR). p describes the connection, and the attempt a holds its result.
+//
+// The reference model also allows source NAT, because some Service addresses need NAT even with DSR. This stricter
+// check therefore applies only if the client dials one of these addresses:
+//   - a load-balancer IP that no machine can have as its own address
+//   - an address from a pool in the nodes' subnet
 func (c *Checker) checkDSRSource(p *plan, a *Attempt) {
 	direct := a.dial.Answer.Direct && c.cluster.Options.Tunnelled && p.src.Ext != nil && p.Node == "" && !p.Each
 	if !direct || c.cluster.PodAt(a.Result.To) == "" || c.needsNAT(p) {

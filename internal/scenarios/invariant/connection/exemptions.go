@@ -110,8 +110,8 @@ var (
 )
 
 // excuse returns an Excuse that accepts a failure under the exemption e if hasCause returns true for the Attempt.
-// Unlike invariant.When, it never accepts an Attempt whose field retried is set, because all other fields of such an
-// Attempt are empty.
+// Unlike invariant.When, it never calls hasCause for an Attempt with the field retried set, and never accepts such an
+// Attempt. That field marks a placeholder for a lost first packet, in which all other fields are empty.
 func excuse(e *invariant.Exemption, hasCause func(*Attempt) bool) invariant.Excuse[*Attempt] {
 	return invariant.When(e, func(a *Attempt) bool { return !a.retried && hasCause(a) })
 }

@@ -11,8 +11,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// Probed compares the result of a probe, a connection that the scenario has sent, with the reference model. Call it
-// only if nothing has happened since the cluster last settled; call ProbedTooEarly in all other cases.
+// Probed checks that the connection o, which the scenario has sent, had the result that the reference model expects.
+// Call it only if nothing has happened since the cluster last settled. Otherwise call ProbedTooEarly.
 func (c *Checker) Probed(o trials.Observation) {
 	f := o.Flow
 	rule, judge := c.ruleFor(o)

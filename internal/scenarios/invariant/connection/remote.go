@@ -10,8 +10,9 @@ import (
 	"towtank/sim"
 )
 
-// Remote is the result of a probe that a scenario has sent on real nodes, after all nodes have settled. On real nodes,
-// unlike in the simulator, the endpoint of a lost connection and the place of the loss are unknown.
+// Remote is the result of a probe, a connection that a scenario has sent, on real nodes that have all settled. It holds
+// less than the simulator can observe: if the connection was lost, neither the chosen endpoint nor the place of the
+// loss is known.
 type Remote struct {
 	Result sim.Result
 	// Retried is set if an earlier packet of the probe was lost.
@@ -55,8 +56,9 @@ func (r *Remote) hasFailingEndpoint() bool {
 	return false
 }
 
-// Unexplained reports whether the probe went to a Service and had a wrong result that no endpoint accounts for. An
-// endpoint can account for a failed connection if nothing listens on it, or if a network policy may deny it.
+// Unexplained reports whether the connection r went to a Service and had a wrong result that cannot be blamed on an
+// endpoint. A failed connection can be blamed on an endpoint if nothing listens there, or if a network policy may deny
+// access to that endpoint.
 func (r *Remote) Unexplained() bool {
 	return r.Dial != nil && r.failure() != nil && !r.hasFailingEndpoint()
 }

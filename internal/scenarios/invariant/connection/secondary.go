@@ -15,7 +15,7 @@ import (
 // secondaryInterface is a secondary interface of a Pod.
 type secondaryInterface = kubelet.Sandbox[*host.Netns]
 
-// secondaryAt returns the secondary interface that has an address, or nil.
+// secondaryAt returns the secondary Pod interface that has the address a, or nil if there is none.
 func (c *Checker) secondaryAt(a netip.Addr) *secondaryInterface {
 	for _, s := range c.world.SecondaryInterfaces() {
 		if slices.Contains(s.Addresses(), a) {

@@ -31,8 +31,9 @@ func (p *plan) flow() sim.Flow {
 	return sim.Flow{From: p.src, To: p.At.Addr(), Port: p.At.Port(), Proto: p.Proto, Next: p.next}
 }
 
-// canDial reports whether the client src can connect to the target t, and the rules for Services apply to that
-// connection.
+// canDial reports whether a connection from the client src to the Service target t is possible and can be checked. It
+// returns false, for example, if the client has no address in the target's IP family, or if an external host would dial
+// a ClusterIP.
 func (c *Checker) canDial(src *sim.Source, t trials.Target) bool {
 	proxyAll := c.cluster.Options.ProxyAll
 	switch {
@@ -46,9 +47,11 @@ func (c *Checker) canDial(src *sim.Source, t trials.Target) bool {
 	return proxyAll || src.Node.Process() == nil // otherwise e2e/kubeproxy judges it by kube-proxy's rules
 }
 
-// planOf determines which node chooses the endpoint for a connection from the client src to the target t. It returns a
-// non-empty Reason if that node is unknown. nextHop is the node through which an external client routes to an address
-// that no node holds.
+// planOf determines which node chooses the Service endpoint for a connection from the client src to the target t. If
+// that node cannot be predicted, planOf returns a non-empty Reason for skipping the connection.
+//
+// nextHop is the node that an external client uses as its gateway to the target, or nil. It matters only if no node has
+// the target's address.
 func (c *Checker) planOf(src *sim.Source, t trials.Target, nextHop *sim.Node) (plan, invariant.Reason) {
 	to := t.At.Addr()
 	p := plan{Target: t, src: src}
@@ -108,8 +111,8 @@ func (c *Checker) anyServiceUsesDSR(n *sim.Node) bool {
 	return false
 }
 
-// dialOf returns the result that the reference model expects for the planned connection p. The view v holds the objects
-// that the node which chooses the endpoint has received.
+// dialOf returns the result that the reference model expects for the connection that p describes. v holds the
+// Kubernetes objects to base the prediction on, normally those received by the node that chooses the endpoint.
 func (c *Checker) dialOf(p *plan, v *reference.View) *Dial {
 	a := v.Dial(p.client, p.At, p.Proto)
 	d := &Dial{From: p.src.Name, At: p.At, Proto: p.Proto, Client: p.client, View: v, Answer: &a,
@@ -120,9 +123,12 @@ func (c *Checker) dialOf(p *plan, v *reference.View) *Dial {
 	return d
 }
 
-// expect determines which node chooses the endpoint for a connection from the client src to the target t, and which
-// result the connection should have. It returns a non-empty Reason if the connection cannot be judged. nextHop is the
-// node through which an external client routes to an address that no node holds.
+// expect predicts the outcome of a connection from the client src to the Service target t. The returned plan names the
+// node that chooses the endpoint, and the Dial holds the expected result. If no prediction is possible, expect returns
+// a non-empty Reason for skipping the connection.
+//
+// nextHop is the node that an external client uses as its gateway to the target, or nil. It matters only if no node has
+// the target's address.
 func (c *Checker) expect(src *sim.Source, t trials.Target, nextHop *sim.Node) (plan, *Dial, invariant.Reason) {
 	p, why := c.planOf(src, t, nextHop)
 	if why != "" {
@@ -131,9 +137,9 @@ func (c *Checker) expect(src *sim.Source, t trials.Target, nextHop *sim.Node) (p
 	return c.expectAtDecider(p)
 }
 
-// expectAtDecider returns the plan p unchanged, together with the expected result of the planned connection. The caller
-// must have set p.decider to the node that chooses the endpoint. The Reason is not empty if that node has not settled,
-// or if the reference model predicts no result.
+// expectAtDecider returns p unchanged, and the expected result of the connection that p describes. The caller must have
+// set p.decider to the node that chooses the endpoint. If that node has a fault or unfinished work, or the reference
+// model predicts no result, expectAtDecider returns a non-empty Reason for skipping the connection.
 func (c *Checker) expectAtDecider(p plan) (plan, *Dial, invariant.Reason) {
 	if !c.cluster.Settled(p.decider) {
 		return p, nil, invariant.Unsettled
@@ -145,12 +151,12 @@ func (c *Checker) expectAtDecider(p plan) (plan, *Dial, invariant.Reason) {
 	return p, d, ""
 }
 
-// followClient handles an external client that has sent its request to a node other than the expected one, p.decider.
-// This is acceptable if other software has put the dialled address on p.decider. Agents do not announce such an
-// address, so the client's neighbour cache may be stale.
+// followClient corrects the plan p and the expected result d if an external client has legitimately sent its request to
+// an unexpected node. o is the observed connection. followClient returns a plan and an expected result for the node
+// that received the request, or p and d unchanged if no correction applies.
 //
-// In that case, followClient returns a plan and an expected result for the node that received the request. In all other
-// cases, it returns p and d unchanged.
+// An unexpected node is legitimate if other software has put the dialled address on the expected node, p.decider.
+// Agents do not announce such an address, so the client's neighbour cache may be stale.
 func (c *Checker) followClient(p plan, d *Dial, o trials.Observation) (plan, *Dial, invariant.Reason) {
 	if p.src.Ext == nil || p.next != nil || len(o.Journey.Hops) == 0 {
 		return p, d, ""
@@ -252,9 +258,11 @@ func (c *Checker) judgeDial(check invariant.Check[*Attempt], a *Attempt, prefix 
 	return c.decide(check, a, failure)
 }
 
-// choseIneligible reports whether the node that chose the connection's endpoint picked an address that is not an
-// eligible endpoint of the Service. It returns false if that node has a fault or unfinished work, or if Services are
-// chained or direct server return is in use.
+// choseIneligible reports whether the connection was sent to an endpoint that the reference model does not allow for
+// the Service. It always returns false in these cases:
+//   - The node that should choose the endpoint has a fault or unfinished work, or did not make the choice.
+//   - An endpoint of the Service is the address of another Service.
+//   - Direct server return is in use.
 func (a *Attempt) choseIneligible() bool {
 	chosen := a.Journey.Translations
 	decider := a.dial.View.Node
@@ -286,9 +294,9 @@ func (a *Attempt) failf(format string, args ...any) *invariant.Failure {
 	return failure
 }
 
-// TryClusterIP opens a test connection from the given Pod to the ClusterIP t, and records the outcome under the given
-// check. The Pod's node need not have settled: it may have a fault or unfinished work. The message of a failure begins
-// with prefix.
+// TryClusterIP sends a test connection from the given Pod to the ClusterIP target t, and compares the result with the
+// reference model. prober sends the connection, check counts the outcome, and prefix starts the message of a failure.
+// The Pod's node need not have settled: it may have a fault or unfinished work.
 func (c *Checker) TryClusterIP(check invariant.Check[*Attempt], prober trials.Prober, pod *sim.Source, t trials.Target,
 	prefix string,
 ) {

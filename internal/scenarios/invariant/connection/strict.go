@@ -7,11 +7,12 @@ import (
 	"towtank/scenarios/reference"
 )
 
-// ForPod widens the expected result d for a client Pod that has an Egress. It does nothing unless strictEgress is set.
-// addr is the Pod's address, and podView holds the objects that the Pod's node has received. Two more results become
-// acceptable:
-//   - If a Service leads outside the cluster, the Pod's node may serve another node's NodePort itself.
-//   - A connection may be dropped if it could only leave the cluster masqueraded.
+// ForPod makes d accept two more results if the setting strictEgress is on and the client Pod has an Egress:
+//   - The connection may be dropped if it could only leave the cluster masqueraded.
+//   - If the Pod dials another node's NodePort of a Service with an endpoint outside the cluster, the Pod's own node
+//     may choose the endpoint.
+//
+// pod is the Pod's namespace/name, and addr is its address. podView holds the objects that the Pod's node has received.
 func (d *Dial) ForPod(pod string, addr netip.Addr, podView *reference.View) {
 	l := podView.Leaves(pod, addr.Is6())
 	if !podView.Options.StrictEgress || (len(l.IPs) == 0 && !l.Awaited) {

@@ -36,9 +36,9 @@ func (a *Attempt) endedAtWrongVLAN() bool {
 	})
 }
 
-// configuredVLAN returns the VLAN that the scenario has chosen for the address ip of node n. The scenario chooses the
-// VLAN through the address's pool, or by adding the address to the uplink. ok is false if the scenario has done
-// neither. The result ignores where the agent has actually put the address.
+// configuredVLAN returns the VLAN on which the scenario intends node n to have the address ip, regardless of where the
+// agent has put the address. For an address from a pool, this is the VLAN in the pool's subnetInfo, or 0 if there is
+// none. For an address that the scenario has added to the uplink, it is 0. For any other address, ok is false.
 func (a *Attempt) configuredVLAN(n *sim.Node, ip netip.Addr) (vlan int, ok bool) {
 	pool := a.cluster.View(n).PoolOf(ip)
 	switch {
@@ -57,9 +57,10 @@ func isOnUplink(n *sim.Node, ip netip.Addr) bool {
 }
 
 // endedOnPoolLink reports whether the packet was lost because the subnetInfo of an ExternalIPPool does not match the
-// network. The node that holds an address of the pool has done one of two things:
-//   - It has tried to resolve an address of another VLAN on the pool's VLAN.
-//   - It has sent the packet to a gateway that is not a router.
+// actual network. It detects two cases on a node that has an address from the pool:
+//   - The node waited for ARP or NDP to resolve an address in the pool's subnet, but that address is not on the pool's
+//     VLAN.
+//   - The node sent the packet to the pool's gateway, which did not forward it.
 func (a *Attempt) endedOnPoolLink() bool {
 	w := a.cluster.World
 	path := &a.Journey
@@ -81,7 +82,8 @@ func (a *Attempt) endedOnPoolLink() bool {
 	})
 }
 
-// subnetsHeldBy returns the subnetInfo of the pools from which a machine has an address.
+// subnetsHeldBy returns the subnetInfo of each ExternalIPPool from which the node named machine has an address. It
+// returns nil if machine is not the name of a node.
 func (a *Attempt) subnetsHeldBy(machine string) (subnets []*v1beta1.SubnetInfo) {
 	n := a.cluster.World.Node(machine)
 	if n == nil {

@@ -140,8 +140,9 @@ func listenedPort(pod *sim.Source) uint16 {
 	return 0
 }
 
-// tryTenant opens a test connection from a Pod to a target, and compares its result with the reference model. The model
-// sees only the Services in the given namespaces, which are the client's and the target's.
+// tryTenant sends a test connection, and checks that Services in unrelated namespaces do not affect its result. The
+// parameter from is the client Pod, and the parameter to is the destination. namespaces lists the namespaces of these
+// two. The expected result is computed as if no Services existed in any other namespace.
 func (c *Checker) tryTenant(prober trials.Prober, from *sim.Source, to tenantTarget, namespaces []string) {
 	p, why := c.planOf(from, to.Target, nil)
 	if !c.canDial(from, to.Target) || why != "" || from == to.pod || from.AddrTo(to.At.Addr()) != p.client.Addr {
@@ -176,8 +177,10 @@ func (c *Checker) tryTenant(prober trials.Prober, from *sim.Source, to tenantTar
 }
 
 // leadsToOtherNamespace reports whether one of the endpoints is an external IP or load-balancer IP of a Service outside
-// ownNamespaces. It searches the Services in the given view. Answer.Nested does not cover this case, because the
-// reference model leaves that field unset if kube-proxy serves the address.
+// ownNamespaces. It searches the Services in the given view.
+//
+// The reference model's own flag for an endpoint that is a Service, Answer.Nested, is not enough here. The flag stays
+// unset if kube-proxy serves the address.
 func leadsToOtherNamespace(view *reference.View, endpoints []netip.AddrPort, ownNamespaces []string) bool {
 	for _, key := range slices.Sorted(maps.Keys(view.Services)) {
 		svc := view.Services[key]

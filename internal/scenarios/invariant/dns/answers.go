@@ -59,12 +59,13 @@ func (a *answer) doubtIf(condition bool, d policy.Doubt) {
 	}
 }
 
-// epochs counts the restarts and pauses of a node's agent, and the manual changes that may have emptied its switch.
+// epochs counts the events that may make a node lose DNS answers: starts of its agent (lives), pauses of the agent
+// (pauses), and changes that no agent has made, which may have emptied the switch (handVersion).
 type epochs struct{ lives, pauses, handVersion int }
 
 func epochsOf(n *sim.Node) epochs { return epochs{n.Life(), n.Pauses(), n.HandVersion()} }
 
-// answerSummary accumulates the answers that one sandbox has received.
+// answerSummary holds the domain names, addresses and longest TTL in the DNS answers that one Pod sandbox has received.
 type answerSummary struct {
 	pairs  map[string]bool // keyed by name and address, separated by a space
 	names  map[string]bool
@@ -133,8 +134,9 @@ func (c *Checker) Queried(n *sim.Node, podAddr, resolver netip.Addr, x simdns.Ex
 	c.recordAnswer(f, x, sim.Result{To: resolver}, false)
 }
 
-// Answered records the DNS exchange x, whose reply has reached the client. f is the flow of the query, and r is its
-// result. If the switch has copied the reply to the agent, Answered also checks that the server is a trusted resolver.
+// Answered records the DNS query and reply x, after the reply has reached the client. f is the connection that carried
+// the query, and r is that connection's result. If the switch has sent the agent a copy of the reply, Answered also
+// checks that the server is a trusted resolver.
 func (c *Checker) Answered(f sim.Flow, x simdns.Exchange, r sim.Result) {
 	if r.Copied && c.policies.Enforced() && f.From.Node != nil {
 		var failure *invariant.Failure
@@ -210,8 +212,9 @@ func (c *Checker) recordAnswer(f sim.Flow, x simdns.Exchange, r sim.Result, arri
 	}
 }
 
-// Follow implements policy.Answers. It updates the recorded DNS answers of the Pods on node n to reflect restarts and
-// pauses of the agent, and policy changes. It also removes expired answers.
+// Follow brings the recorded DNS answers of the Pods on node n up to date. It notes which answers the agent may have
+// lost or ignored because of a restart or a policy change. It also adjusts their expiry for pauses and restarts of the
+// agent, and removes expired answers. It implements policy.Answers.
 func (c *Checker) Follow(n *sim.Node) {
 	if len(c.answers) == 0 {
 		return
@@ -281,7 +284,9 @@ func (c *Checker) doubtOf(a *answer) policy.Doubt {
 	return a.doubt
 }
 
-// NamesOn implements policy.Answers.
+// NamesOn returns a function that lists the domain names that a Pod on node n has resolved to an address. client is the
+// Pod's address, and server is the resolved address. Names.Sure has the names that the node must honour in policy
+// rules, and Names.Maybe has the rest. NamesOn implements policy.Answers.
 func (c *Checker) NamesOn(n *sim.Node) func(client, server netip.Addr) netpol.Names {
 	return func(client, server netip.Addr) (names netpol.Names) {
 		for _, a := range c.answers {
@@ -317,7 +322,8 @@ func (c *Checker) Doubt(n *sim.Node, clientAddr, serverAddr netip.Addr) policy.D
 	return policy.NoDoubt
 }
 
-// WithoutDoubt implements policy.Answers.
+// WithoutDoubt calls the function f. During the call, the checker assumes that no node has missed an answer from a
+// trusted DNS resolver. WithoutDoubt implements policy.Answers.
 func (c *Checker) WithoutDoubt(f func()) {
 	c.ignoreDoubts = true
 	f()
@@ -325,8 +331,8 @@ func (c *Checker) WithoutDoubt(f func()) {
 }
 
 // Awaited checks that a Pod can use an address as soon as it has received the address in a DNS answer. The first packet
-// of the observed connection o must be neither wrongly denied nor lost. If an agent has held that packet back, the
-// caller must have waited until the agent released it.
+// of the observed connection o must be neither wrongly denied nor lost. An agent may delay that packet, so the caller
+// must wait until the agent has released the packet before it calls Awaited.
 func (c *Checker) Awaited(o trials.Observation) {
 	f := o.Flow
 	r := o.Result
@@ -354,9 +360,11 @@ func (c *Checker) Awaited(o trials.Observation) {
 	c.judge.Decide(firstPacketRule, failure)
 }
 
-// mustDeliverFirstPacket reports whether the first packet of the flow f must arrive. This is so if the destination is
-// an external host whose address the client Pod has just received from DNS, and nothing but the agent could lose the
-// packet. The result is false for a Pod with an Egress, because the tunnel to the Egress node can also lose the packet.
+// mustDeliverFirstPacket reports whether the first packet of the flow f must arrive. This is so if both of the
+// following hold:
+//   - The destination is an external host whose address the client Pod has received from DNS within the last second.
+//   - Only the agent could be to blame for a loss. This rules out faults and lossy links. It also rules out a Pod with
+//     an Egress, because the tunnel to the Egress node can lose the packet.
 func (c *Checker) mustDeliverFirstPacket(f sim.Flow) bool {
 	n, x := f.From.Node, c.cluster.ExternalAt(f.To)
 	if n == nil || x == nil || !c.world.CanPeek() {

@@ -73,8 +73,8 @@ func New(c *history.Cluster, s *trials.Sender, j *invariant.Judge, p *policy.Che
 	return checker
 }
 
-// BeforeTold must be called before the agent of node n receives the event ev. It records when each agent starts, and
-// the ClusterIPs of trusted resolvers.
+// BeforeTold records the start time of each agent, and the ClusterIPs of the DNS resolvers that agents trust. It must
+// be called before the agent of node n receives the event ev.
 func (c *Checker) BeforeTold(n *sim.Node, ev any) {
 	if !c.policies.Enforced() || n == c.world.Controller() {
 		return
@@ -108,7 +108,8 @@ func (c *Checker) AfterSettle() {
 	}
 }
 
-// handVersionSum returns a number that grows whenever any node is changed by hand.
+// handVersionSum returns a counter that grows whenever any node is changed by something other than its agent, such as a
+// manual command or a reboot.
 func (c *Checker) handVersionSum() (sum int) {
 	for _, n := range c.world.Nodes() {
 		sum += n.HandVersion()

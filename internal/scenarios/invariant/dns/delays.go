@@ -41,13 +41,13 @@ const (
 	maxEarlyAnswers = 256
 )
 
-// baseline is a snapshot of counters, by which later disturbances of a node are detected. It counts API changes, starts
-// of the agent, writes by the agent, and manual changes. The snapshot is taken whenever the cluster settles and the
-// node has no fault, partition or pending work.
+// baseline is a snapshot of a node's counters, taken when the cluster has settled and the node has no fault, partition
+// or pending work. A later comparison shows what has happened since. The fields count, in order: API changes, starts of
+// the agent, writes by the agent, and manual changes to any node.
 type baseline struct{ edits, life, effects, handVersions int }
 
-// agentStart records the time at which the first watch of an agent synced. It also records the node's numbers of agent
-// starts and pauses at that time.
+// agentStart describes the start of one run of an agent. The field at is the time when the run's first watch synced.
+// life and pauses count how often the node's agent had been started and paused by then.
 type agentStart struct {
 	life, pauses int
 	at           time.Duration
@@ -90,18 +90,21 @@ func (c *Checker) ObjectChanged(e kube.Event) {
 	}
 }
 
-// undisturbed reports whether nothing has happened since the baseline b that could make the agent of node n miss DNS
-// answers to the given Pod. Examples of such disturbances are a relevant API change, a manual change and a failed
-// write.
+// undisturbed reports whether the agent of node n has had no reason to miss DNS answers to the given Pod since the
+// snapshot b was taken. Examples of such reasons are a relevant API change, a manual change to a node, and a failed
+// write by the agent.
 func (c *Checker) undisturbed(n *sim.Node, pod string, b baseline) bool {
 	failed := func(e effects.Entry) bool { return e.Fault != "" }
 	unchanged := max(c.lastEdit, c.podEdits[pod]) <= b.edits && c.handVersionSum() == b.handVersions
 	return unchanged && n.Up() && !n.TakenOver() && !slices.ContainsFunc(n.JournalSince(b.effects), failed)
 }
 
-// beginDelay handles the DNS answer a, which has reached a node that has not settled. If the node's agent will read the
-// answer eventually, beginDelay marks the answer as delayed instead of possibly missed. The node must then allow the
-// answer's addresses once it has settled. f, x and r are the flow, the DNS exchange and the result of the query.
+// beginDelay marks the DNS answer a as delayed if the agent of the client's node can be expected to read the answer
+// eventually. It is called for an answer that the agent may not read at once, for example because the node has
+// unfinished work. The node must allow the addresses of a delayed answer once it has settled. If the answer is not
+// marked, the checks accept that the agent may have missed it.
+//
+// f is the connection that carried the query, x holds the query and the reply, and r is the connection's result.
 func (c *Checker) beginDelay(a *answer, f sim.Flow, x simdns.Exchange, r sim.Result) {
 	n := a.node
 	b, known := c.baselines[n]
@@ -118,9 +121,12 @@ func (c *Checker) beginDelay(a *answer, f sim.Flow, x simdns.Exchange, r sim.Res
 	c.updateDelay(a, false)
 }
 
-// recordReplacedReply must be called for each DNS exchange x over TCP. An agent confirms such an answer by repeating
-// the query, which fails if the server's reply has changed meanwhile. recordReplacedReply therefore marks an earlier,
-// unconfirmed answer as possibly missed if x is a different reply from the same server to the same question.
+// recordReplacedReply marks earlier DNS answers as possibly missed by the agent, if their server has now given a
+// different reply to the same question. x holds the new query and reply, and r is the result of their connection.
+// recordReplacedReply must be called for each DNS reply over TCP.
+//
+// An agent confirms an answer over TCP by repeating the query. If the server's reply changes before the agent has done
+// so, the confirmation fails.
 func (c *Checker) recordReplacedReply(x simdns.Exchange, r sim.Result) {
 	if len(x.Addresses) == 0 { // the reply may be forged, and may evict other answers
 		c.edits++
@@ -135,9 +141,10 @@ func (c *Checker) recordReplacedReply(x simdns.Exchange, r sim.Result) {
 	}
 }
 
-// evictEarly models the limited buffer in which a restarted agent keeps DNS answers until it has read the policies. If
-// the sandbox of newAnswer has received more answers than fit, evictEarly marks answers as possibly evicted. It spares
-// the latest answer to each question, unless even these answers exceed the buffer.
+// evictEarly marks the DNS answers that a restarted agent may have discarded for lack of space. Until it has read the
+// policies, such an agent keeps answers in a limited buffer. evictEarly does nothing unless the Pod sandbox that
+// received newAnswer has more answers than fit. It does not mark the latest answer to each question, unless these
+// latest answers alone exceed the buffer.
 func (c *Checker) evictEarly(newAnswer *answer) {
 	type question struct {
 		name               string
@@ -216,8 +223,9 @@ func (c *Checker) updateDelay(a *answer, settled bool) {
 	c.Follow(n)
 }
 
-// updateConfirmation handles a DNS answer over TCP, which the agent must confirm by repeating the query. It marks the
-// answer as possibly missed if all of the agent's attempts may have failed.
+// updateConfirmation marks the DNS answer a as possibly missed by the agent, if the agent may have failed to confirm
+// it. The answer must have come over TCP. The agent confirms such an answer by repeating the query. That can fail if
+// packet loss lasts for all retries, or if the resolver's Pod is gone or on another node that has a fault.
 func (c *Checker) updateConfirmation(a *answer) {
 	d, now := a.delay, c.world.Now()
 	losing := c.world.Lossy()
@@ -235,9 +243,12 @@ func (c *Checker) cutOff(a, b *sim.Node) bool {
 	return b != nil && c.cluster.Loss(a.Name(), b.Name()) == 100
 }
 
-// updateEndpoint updates the DNS answer a after the resolver's Pod has changed, while the agent may not have processed
-// the answer yet. The agent trusts a resolver's endpoint only until it removes the endpoint from the switch.
-// updateEndpoint may therefore mark the answer as possibly missed, or record that the agent must discard it.
+// updateEndpoint revises what is expected of the agent for the DNS answer a, which the agent may not have read yet. It
+// is called after the resolver Pod that sent the answer has changed.
+//
+// The agent trusts that Pod only while the Pod is a Service endpoint in the switch. If the agent may have removed the
+// endpoint before reading the answer, updateEndpoint marks the answer as possibly missed. If the agent has certainly
+// removed the endpoint first, updateEndpoint records that the agent must discard the answer.
 func (c *Checker) updateEndpoint(a *answer) {
 	d := a.delay
 	readAtOnce := d.lastStalledAt < 0 && d.cached == nil
@@ -254,7 +265,8 @@ func (c *Checker) updateEndpoint(a *answer) {
 	d.endpointRemoved = !c.sendsTo(overUDP, d.endpoint) && !c.sendsTo(overTCP, d.endpoint)
 }
 
-// sendsTo reports whether the switch may choose the given Service endpoint for the new connection f.
+// sendsTo reports whether the given endpoint is among the Service endpoints to which a switch could now send the new
+// connection f.
 func (c *Checker) sendsTo(f sim.Flow, endpoint netip.Addr) bool {
 	f.Patient = false
 	branches, err := c.world.Branches(f)

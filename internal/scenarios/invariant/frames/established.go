@@ -90,16 +90,17 @@ func (c *Checker) checkEstablished(f frame) bool {
 	return true
 }
 
-// isLosingEgressIP reports whether the Pod f.Pod has just lost the Egress IP ip, through a change that the agent of
-// node n is still processing. After a restart of the agent, it may also return true until the agent's watches have
+// isLosingEgressIP reports whether the Egress IP ip has ceased to apply to the Pod in f, but the agent of node n is
+// still processing that change. After a restart of the agent, it may also return true until the agent's watches have
 // synced.
 func (c *Checker) isLosingEgressIP(n *sim.Node, f history.PodFamily, ip netip.Addr) bool {
 	uses := func(v *reference.View) bool { return slices.Contains(v.Leaves(f.Pod, f.V6).IPs, ip) }
 	return !uses(c.cluster.View(n)) && c.cluster.Ever(n, uses)
 }
 
-// egressKey returns a string that changes whenever new connections of a Pod on node n may get a different source
-// address. f identifies the Pod and the IP family.
+// egressKey returns a summary of the state that determines the source address of a Pod's connections to external hosts.
+// The summary changes whenever new connections may get a different source. n is the Pod's node, and f identifies the
+// Pod and the IP family.
 func (c *Checker) egressKey(n *sim.Node, f history.PodFamily) string {
 	l := c.cluster.Leaving(n, f)
 	if v := c.cluster.View(n); l.Undecided || (len(l.IPs) > 1 && v.IsSplit(v.Egresses[l.Egress])) {
@@ -109,8 +110,8 @@ func (c *Checker) egressKey(n *sim.Node, f history.PodFamily) string {
 	return fmt.Sprint(l)
 }
 
-// markEgressChanged stops checking the connections in d if their Pod's Egress has changed, or if the agent of the Pod's
-// node has restarted. f identifies the Pod and the IP family.
+// markEgressChanged exempts the tracked connections in d from further checks of their source address, if their Pod's
+// Egress has changed or the agent of the Pod's node has restarted. f identifies the Pod and the IP family.
 func (c *Checker) markEgressChanged(f history.PodFamily, d *podConnections) {
 	if len(d.firstSource) == 0 {
 		d.egress, d.life = c.egressKey(d.node, f), d.node.Life()
@@ -129,9 +130,9 @@ func (c *Checker) markEgressChanged(f history.PodFamily, d *podConnections) {
 	d.egress, d.life = now, d.node.Life()
 }
 
-// markEgressChangedOnNode stops checking the tracked connections of each Pod on node n whose Egress has changed. If the
-// node's agent has restarted, this affects all Pods on the node. The method runs before the agent receives an event
-// that can affect an Egress.
+// markEgressChangedOnNode calls markEgressChanged for each Pod on node n that has tracked connections. The source
+// address of these connections is then no longer checked if the Pod's Egress has changed or the node's agent has
+// restarted. The method runs before the agent receives an event that can affect an Egress.
 func (c *Checker) markEgressChangedOnNode(n *sim.Node) {
 	for _, f := range slices.SortedFunc(maps.Keys(c.connectionsByPod), compareFamilies) {
 		if d := c.connectionsByPod[f]; d.node == n && len(d.firstSource) > 0 {

@@ -84,8 +84,9 @@ func (f frame) hasRemovedSource() bool {
 	return (f.hasMachineSource() || forwardedTunnel) && f.cluster.MayUseRemovedAddress(f.node, f.Src)
 }
 
-// goesToDeletedPod reports whether the packet continues a Pod's connection to an IPPool address whose Pod is gone. The
-// host did not masquerade the connection, because the destination was a Pod when the connection began.
+// goesToDeletedPod reports whether the packet may belong to an existing connection from a Pod to a Pod that is now
+// deleted. It considers only destination addresses that an IPPool has allocated. Such a packet leaves the node without
+// masquerading, because its destination was a Pod when the connection began.
 func (f frame) goesToDeletedPod() bool {
 	n := f.node
 	return f.isFromPod() && f.mayBeEstablished() && f.cluster.EverPooled(f.Dst) &&

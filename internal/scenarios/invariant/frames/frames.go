@@ -39,7 +39,8 @@ type Checker struct {
 	connectionsByPod map[history.PodFamily]*podConnections
 }
 
-// New returns a Checker that reports to j. It sets h.BeforeEgressChange.
+// New returns a Checker that reports to j. It sets the callback h.BeforeEgressChange, so that the Checker learns when a
+// Pod's Egress may change.
 func New(h *history.Cluster, j *invariant.Judge) *Checker {
 	c := &Checker{world: h.World, cluster: h, judge: j, connectionsByPod: map[history.PodFamily]*podConnections{}}
 	h.BeforeEgressChange = c.markEgressChangedOnNode

@@ -11,12 +11,12 @@ import (
 // sentTTL is the initial TTL of tunnel packets. A node that sends a tunnel packet with a lower TTL is forwarding it.
 const sentTTL = 64
 
-// BadSource describes what is wrong with the source address of the frame p that a node sends (invariant 4). It returns
-// "" if nothing is wrong. It needs no knowledge of the connection.
+// BadSource returns a message if the frame p has a source address that the sending node must not use (invariant 4). It
+// returns "" if the source is acceptable. It looks only at the frame, not at the frame's connection.
 //
-// isOwnSource reports whether an address is a valid tunnel source for the sending node. isTransport reports whether an
-// address is a valid tunnel source for any node. BadSource uses isTransport for forwarded tunnel packets, which keep
-// the source of the node that created them.
+// The two callbacks validate the outer source of a tunnel packet. isOwnSource must report whether the sending node may
+// use an address as such a source. isTransport must report whether any node may. BadSource needs isTransport for
+// forwarded tunnel packets, which keep the source of the node that created them.
 func BadSource(p *packet.Packet, isOwnSource, isTransport func(netip.Addr) bool) string {
 	switch {
 	case p.EthType == packet.EthARP:

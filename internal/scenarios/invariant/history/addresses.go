@@ -92,8 +92,8 @@ func (c *Cluster) Intact(pod *sim.Source) bool {
 	return c.World.PodRuns(pod.Pod) && !c.World.Tampered(pod.Pod) && pod.Node.Told().Pods[pod.Pod] != nil
 }
 
-// InTransit reports whether the address a belongs to a sandbox on node n, but to no running Pod. This happens while a
-// sandbox is being created or removed, and after a Pod has got a new sandbox in its place.
+// InTransit reports whether the address a belongs to a Pod sandbox on node n that no running Pod uses. Such a sandbox
+// is being created or removed, or has been replaced by a new sandbox of the same Pod.
 func (c *Cluster) InTransit(n *sim.Node, a netip.Addr) bool {
 	if c.PodAt(a) != "" || n.Netns().HasAddress(a) {
 		return false
@@ -122,7 +122,7 @@ func (c *Cluster) MachinesWith(a netip.Addr) (out []string) {
 	return out
 }
 
-// Listens reports whether a process listens on an address and port.
+// Listens reports whether a process listens on the given address and port, for the IP protocol number proto.
 func (c *Cluster) Listens(at netip.AddrPort, proto uint8) bool {
 	_, ok := c.World.Answers(at, proto)
 	return ok
@@ -165,7 +165,7 @@ func (c *Cluster) IsEgressIP(ip netip.Addr) bool {
 	return false
 }
 
-// ExternalAt returns the external host that has an address, or nil.
+// ExternalAt returns the external host that has the address a, or nil if there is none.
 func (c *Cluster) ExternalAt(a netip.Addr) *sim.External {
 	for _, x := range c.World.Externals() {
 		if x.Addr(a.Is6()) == a {

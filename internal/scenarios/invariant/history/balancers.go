@@ -15,9 +15,11 @@ import (
 // balancer. The nodes serve that address themselves, so their packets to it reach an endpoint instead of the host. This
 // includes their replies to the host.
 
-// IsBalancer reports whether the external host x has an address that some node serves for a Service. An address of a
-// former Service counts too, because switches may still have flows for it. Such an address is forgotten when the
-// cluster settles while no node has a fault or is partitioned.
+// IsBalancer reports whether the address of the external host x is also an external IP or load-balancer IP of a
+// Service. The nodes may intercept packets to such an address.
+//
+// The result stays true after the Service has given up the address, because switches may still have flows for it. That
+// lasts until the cluster settles while no node has a fault or is partitioned.
 func (c *Cluster) IsBalancer(x *sim.External) bool {
 	return c.balancers[x.Name()] || c.isBalancerNow(x)
 }
@@ -48,8 +50,9 @@ func (c *Cluster) ObjectChanged(e kube.Event) {
 	}
 }
 
-// recordBalancers records the external hosts that have an address of a Service in the API server. If no node has a
-// fault or is partitioned, it first forgets the earlier records.
+// recordBalancers records, for IsBalancer, each external host whose address is an external IP or load-balancer IP of a
+// Service in the API server. It ignores load-balancer IPs with the ipMode Proxy. If no node has a fault or is
+// partitioned, it first forgets the hosts that it recorded earlier.
 func (c *Cluster) recordBalancers() {
 	if !slices.ContainsFunc(c.World.Nodes(), func(n *sim.Node) bool { return n.Unquiet() != "" }) {
 		clear(c.balancers)

@@ -39,7 +39,8 @@ type Cluster struct {
 	lossy      bool
 }
 
-// New returns a Cluster for w. The caller must pass the world's events to it.
+// New returns a Cluster that tracks the simulated cluster w. The caller must keep it up to date by calling its methods
+// BeforeTold, ObjectChanged, AfterStep and AfterSettle.
 func New(w *sim.World) *Cluster {
 	return &Cluster{World: w, Options: optionsOf(w), logs: map[string]*eventLog{}, balancers: map[string]bool{},
 		everPooled: map[string]bool{}, trustedCommandCount: map[*sim.Node]int{}}
@@ -87,10 +88,12 @@ func (c *Cluster) usesEgressGroups() bool {
 	return c.World.Options().Membership == config.MembershipGroups
 }
 
-// State describes how far a node can be expected to have applied the objects that it has received.
+// State indicates whether a node should have applied all Kubernetes objects that it has received (Settled), and if not,
+// why.
 type State int
 
-// The values of State, from worst to best. A partition from other nodes does not affect a node's State.
+// The values of State, from the least healthy node to the most healthy. A partition from other nodes does not affect a
+// node's State.
 const (
 	Faulty   State = iota // the agent or the switch is down, or another fault is active
 	Detached              // the node cannot reach the API server
@@ -98,7 +101,8 @@ const (
 	Settled
 )
 
-// StateOf returns how far node n can be expected to have applied the objects that it has received.
+// StateOf returns Settled if node n should have applied all Kubernetes objects that it has received. Otherwise it
+// returns the reason why the node may be behind: Faulty, Detached or Working.
 func (c *Cluster) StateOf(n *sim.Node) State {
 	switch {
 	case n.Faulty():
@@ -123,8 +127,8 @@ func (c *Cluster) SettledAndConnected(n *sim.Node) bool { return c.Settled(n) &&
 // called for the node after the last command.
 func (c *Cluster) Trusted(n *sim.Node) bool { return c.trustedCommandCount[n] == n.Commands() }
 
-// Trust records that node n has been seen to forward packets. Trusted then returns true until the scenario runs another
-// command on the node.
+// Trust records that node n still forwards packets, despite the shell commands that the scenario has run on it so far.
+// The method Trusted then returns true for the node until the scenario runs another command there.
 func (c *Cluster) Trust(n *sim.Node) { c.trustedCommandCount[n] = n.Commands() }
 
 // announcementInterval is the interval at which a node repeats the ARP or NDP announcement of an address that it holds,
@@ -144,16 +148,17 @@ func (c *Cluster) AnnouncementsArrived() bool {
 	return c.World.GossipSettled() && c.World.NetworkSettled() && !c.World.Lossy() && c.World.Now() >= c.lossyUntil
 }
 
-// API implements invariant.Cluster.
+// API calls the function f with the simulated API server. It implements invariant.Cluster.
 func (c *Cluster) API(f func(k *kube.Cluster)) { f(c.World.Kube) }
 
-// Told implements invariant.Cluster.
+// Told returns the Kubernetes objects that the agent of the named node has received. It implements invariant.Cluster.
 func (c *Cluster) Told(node string) *reference.View { return c.View(c.World.Node(node)) }
 
-// Holders implements invariant.Cluster.
+// Holders returns the names of the nodes that are up and have the address ip. It implements invariant.Cluster.
 func (c *Cluster) Holders(ip netip.Addr) []string { return c.World.Holders(ip) }
 
-// State implements invariant.Cluster.
+// State returns, for each node, whether it is powered off, has a fault or is partitioned. It implements
+// invariant.Cluster.
 func (c *Cluster) State() []invariant.NodeState {
 	var out []invariant.NodeState
 	for _, n := range c.World.Nodes() {
@@ -163,10 +168,12 @@ func (c *Cluster) State() []invariant.NodeState {
 	return out
 }
 
-// MembersSettled implements invariant.Cluster.
+// MembersSettled reports whether gossip has had enough time to agree on which nodes are alive. It implements
+// invariant.Cluster.
 func (c *Cluster) MembersSettled() bool { return c.World.GossipSettled() }
 
-// GroupsKept implements invariant.Cluster.
+// GroupsKept reports whether agents read the Pods of an Egress from EgressGroups, and the controller that maintains
+// these groups is running and has no fault. It implements invariant.Cluster.
 func (c *Cluster) GroupsKept() bool {
 	return c.usesEgressGroups() && c.World.Controller().Unquiet() == ""
 }

@@ -38,7 +38,8 @@ type eventLog struct {
 	leavingCache map[PodFamily]reference.Leaving
 }
 
-// undoRecord holds the value that one event has replaced.
+// undoRecord holds a Kubernetes object, or the list of gossip members, as a node knew it before an event changed it.
+// The record is used to restore the node's earlier view of the cluster.
 type undoRecord struct {
 	kind, key string
 	service   string         // for an EndpointSlice, the namespace/name of its Service
@@ -100,9 +101,11 @@ type PodFamily struct {
 	V6  bool
 }
 
-// Leaving returns the source addresses with which the connections of a Pod on node n may leave the cluster now. f
-// identifies the Pod and the IP family. The computation is linear in the number of Egress IPs and is needed for every
-// frame. The result is therefore cached until the node receives an event that can change it.
+// Leaving returns the source addresses that a Pod on node n may now use for connections that leave the cluster. f
+// identifies the Pod and the IP family.
+//
+// The result is cached until the node receives an event that can change it, because it is needed for every frame and
+// its cost grows with the number of Egress IPs.
 func (c *Cluster) Leaving(n *sim.Node, f PodFamily) reference.Leaving {
 	h := c.logOf(n)
 	l, ok := h.leavingCache[f]
@@ -116,12 +119,12 @@ func (c *Cluster) Leaving(n *sim.Node, f PodFamily) reference.Leaving {
 	return l
 }
 
-// PlacementChanges returns how many events the node's agent has received that can move an address or change the
-// destinations of an Egress.
+// PlacementChanges returns a counter that grows whenever the agent of node n receives an event that can move an Egress
+// IP to another node, or change the destinations to which an Egress applies. A restart of the agent resets the counter.
 func (c *Cluster) PlacementChanges(n *sim.Node) int { return c.logOf(n).placementChanges }
 
-// logOf returns the up-to-date log of the events that node n has received. If the agent has restarted, it starts a new
-// log and keeps the old one in earlierLives.
+// logOf updates and returns the log of the events that the agent of node n has received. If the agent has restarted,
+// logOf starts a new log, and keeps the log of the previous run in the new log's field earlierLives.
 func (c *Cluster) logOf(n *sim.Node) *eventLog {
 	h := c.logs[n.Name()]
 	switch {
@@ -144,11 +147,11 @@ func (c *Cluster) logOf(n *sim.Node) *eventLog {
 	return h
 }
 
-// MayUseRemovedAddress reports whether the agent of node n may still use the address a, although the address was
-// removed from the node by hand. The agent may not have noticed the removal yet, or may still be processing it.
+// MayUseRemovedAddress reports whether the agent of node n may still use the address a after the address was manually
+// removed from the node. The agent may not have noticed the removal yet, or may still be processing it.
 //
-// For an Egress IP from a pool, the result is false unless the node was recently changed by hand, because the agent
-// normally removes such addresses itself.
+// If the address is an Egress IP from a pool, the agent normally removes it itself. For such an address, the result is
+// therefore false unless the node was recently changed manually.
 func (c *Cluster) MayUseRemovedAddress(n *sim.Node, a netip.Addr) bool {
 	h := c.logOf(n)
 	if h.handVersion == n.HandVersion() {
@@ -162,9 +165,9 @@ func (c *Cluster) MayUseRemovedAddress(n *sim.Node, a netip.Addr) bool {
 	return len(h.received.Addresses[a]) > 0 || slices.Contains(h.lostAddresses, a) || c.Ever(n, wasOwn)
 }
 
-// ReplacedObject returns the previous version of the object in the event e, or nil if there is none. t holds the
-// objects that the node has received before the event. affectsEgress reports whether the object can affect an Egress.
-// If the object's kind can never affect an Egress, the returned object is always nil.
+// ReplacedObject returns the version of an object that the event e replaces, and whether the event can affect an
+// Egress. t holds the objects that the node had received before the event. The returned object is nil if t has no
+// earlier version, or if objects of that kind can never affect an Egress.
 func ReplacedObject(t sim.Told, e boundary.ObjectEvent) (o runtime.Object, affectsEgress bool) {
 	key := e.Key
 	switch e.Kind {
@@ -193,8 +196,9 @@ func ReplacedObject(t sim.Told, e boundary.ObjectEvent) (o runtime.Object, affec
 	return nil, false
 }
 
-// serviceOf returns the namespace/name of the Service that owns the EndpointSlice in the event e. It returns "" for
-// events of other kinds.
+// serviceOf returns the namespace/name of the Service that owns the EndpointSlice in the event e. If the event carries
+// no object, serviceOf looks the slice up in t, the objects that the node has received. It returns "" for events of
+// other kinds.
 func serviceOf(t sim.Told, e boundary.ObjectEvent) string {
 	if e.Kind != boundary.KindEndpointSlice {
 		return ""
@@ -254,8 +258,9 @@ func (c *Cluster) Ever(n *sim.Node, condition func(*reference.View) bool) bool {
 	return false
 }
 
-// anyEarlierState reports whether condition is true for any earlier state of the node. It starts with a copy of the
-// received objects t, and restores each earlier state by applying the undo records, the newest first.
+// anyEarlierState reports whether the function condition returns true for any earlier version of the objects that the
+// named node has received. t holds the latest version, and is not modified. The earlier versions are restored one by
+// one from the records in undo, starting with the last record.
 func (c *Cluster) anyEarlierState(
 	node string, t sim.Told, undo []undoRecord, condition func(*reference.View) bool,
 ) bool {

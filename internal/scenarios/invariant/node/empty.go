@@ -106,11 +106,13 @@ var freshDumps = struct {
 	byConfig map[string][][]keyedObject
 }{byConfig: map[string][][]keyedObject{}}
 
-// maxFreshDumps is the maximum number of entries in freshDumps.
+// maxFreshDumps is the maximum number of cluster configurations in the cache freshDumps. A full cache is emptied before
+// the next entry is added.
 const maxFreshDumps = 64
 
-// freshWorldDumps simulates a new cluster with the same options and nodes as c.world, but without workloads. It returns
-// the objects that are installed on each node once that cluster has settled. The result does not depend on the seed.
+// freshWorldDumps returns the datapath objects, such as flows and routes, that each node would have without any
+// workloads. It simulates a new cluster with the same options and nodes as c.world until that cluster has settled. The
+// result has one list for each node, in the order of c.world.Nodes, and does not depend on the random seed.
 func (c *Checker) freshWorldDumps() ([][]keyedObject, error) {
 	o := c.world.Options()
 	o.LogTo = nil

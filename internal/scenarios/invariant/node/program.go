@@ -45,9 +45,9 @@ func (c *Checker) ProgramWrites(n *sim.Node, doWrite func() error) error {
 	return err
 }
 
-// checkProgramObjects reports a failure if an object that another program, such as kube-proxy, has written on node n is
-// gone. foreignObjects holds the node's current objects that are not Towtank's. No failure is reported if the node was
-// changed by hand. Missing objects are dropped from the tracking, with or without a failure.
+// checkProgramObjects checks that node n still has the objects that another program, such as kube-proxy, has written
+// there. foreignObjects holds all objects now on the node that are not Towtank's. A missing object is a failure, unless
+// the node was changed manually since the last call. In both cases, the object is no longer tracked afterwards.
 func (c *Checker) checkProgramObjects(n *sim.Node, foreignObjects map[string]bool) {
 	p := &c.recordOf(n).program
 	var gone []string

@@ -85,9 +85,9 @@ func (c *Checker) BeforeEffect(n *sim.Node) {
 	}
 }
 
-// CheckHealth checks the readiness and the CNI STATUS of node n. If justSettled is true, it checks both. If justSettled
-// is false, it checks readiness only if the node has just become ready, and CNI STATUS only if that has changed between
-// success and failure.
+// CheckHealth checks that the agent of node n reports its readiness and its CNI STATUS correctly. justSettled must be
+// true if the cluster has just settled; both are then checked. At other times, readiness is checked only if the agent
+// has just become ready, and CNI STATUS only if it has changed from success to failure or back.
 func (c *Checker) CheckHealth(n *sim.Node, justSettled bool) {
 	if n.Life() == 0 || !n.Up() {
 		return
@@ -109,8 +109,8 @@ func (c *Checker) CheckHealth(n *sim.Node, justSettled bool) {
 	}
 }
 
-// healthFailure returns a failure on node n with problem as its description, or nil if problem is empty. A Judge
-// reports the failure only once until the agent restarts.
+// healthFailure returns a failure on node n with problem as its description, or nil if problem is empty. To avoid
+// duplicates, only the first such failure for each rule and node is reported in each run of the agent.
 func (c *Checker) healthFailure(n *sim.Node, problem string) *invariant.Failure {
 	if problem == "" {
 		return nil
@@ -222,9 +222,10 @@ func (c *Checker) tryForwarding(n *sim.Node) {
 	})
 }
 
-// serves reports whether node n must already serve the ClusterIP of the target t. The node must have received a Service
-// with that ClusterIP. The result is false while the switch still has old flows that leave the Service to another
-// proxy, because a restarted agent may be ready before it has removed old flows.
+// serves reports whether node n must already handle connections to the ClusterIP of the target t. The node must have
+// received a Service with that ClusterIP. The result is false while the switch still has outdated flows that pass the
+// Service's traffic to another proxy, such as kube-proxy. A restarted agent may be ready before it has removed these
+// flows.
 func serves(n *sim.Node, t trials.Target) bool {
 	for key, svc := range n.Told().Services { //determinism:ignore it is an or
 		if slices.Contains(svc.Spec.ClusterIPs, t.At.Addr().String()) && !stillSkips(n, key) {
@@ -234,8 +235,8 @@ func serves(n *sim.Node, t trials.Target) bool {
 	return false
 }
 
-// stillSkips reports whether the agent of node n is busy, and its switch still has the flows that leave the given
-// Service to another proxy.
+// stillSkips reports whether the switch of node n still passes a Service's traffic to another proxy, such as
+// kube-proxy, while the agent has unfinished work. service is the Service's namespace/name.
 func stillSkips(n *sim.Node, service string) bool {
 	cookie := unit.CookieOf(unit.ServiceSkip.Of(service))
 	return !n.Idle() &&

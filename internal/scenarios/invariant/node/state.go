@@ -58,10 +58,11 @@ func (c *Checker) checkState(n *sim.Node) bool {
 	return len(differences)+len(unowned) == 0
 }
 
-// compare compares the given objects, which are installed on a node, with the agent's Store s. It compares them both
-// with the objects that the agent wants and with the objects that the agent believes to be installed. It returns
-// messages for the differences, and separately for the installed objects that the agent does not want. If both lists
-// are empty, the agent's periodic audit would write nothing.
+// compare returns the mismatches between the objects that are installed on a node and the agent's Store s. The Store
+// holds both the objects that the agent wants and the objects that it believes to be installed.
+//
+// The result unowned describes the installed objects that the agent does not want. The result differences describes all
+// other mismatches. If both are empty, the agent's periodic comparison with the node would find nothing to repair.
 func compare(s *datapath.Store, objects []keyedObject) (differences, unowned []string) {
 	for _, h := range objects {
 		want := s.Wanted(h.key)

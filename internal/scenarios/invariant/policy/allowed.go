@@ -91,9 +91,9 @@ func (c *Checker) egressCandidates(
 	return []netpol.Connection{endpoint, asDialled} // another node may have served the address
 }
 
-// mayServe reports whether node n may itself serve the target t, a port on another node's address. This is so if a
-// Service has that address as an external IP or load-balancer IP, and has that port. If node n has a fault or
-// unfinished work, former Services count too.
+// mayServe reports whether node n may treat the target t as a Service port, although t is on another node's address.
+// This is so if a Service has the target's port, and has its address as an external IP or load-balancer IP. If node n
+// has a fault or unfinished work, a Service that had them earlier counts too.
 func (c *Checker) mayServe(n *sim.Node, t trials.Target) bool {
 	for _, svc := range n.Told().Services { //determinism:ignore it is any of them
 		if slices.Contains(externalPorts(svc), t) {
@@ -140,9 +140,10 @@ func (c *Checker) ingressCandidates(
 	return out
 }
 
-// judgePassage checks that node n was right to let the connection f pass in direction d. NAT can change a connection's
-// addresses, so candidates lists the connection with each set of addresses that the node may have seen. The policies
-// that the node may be enforcing must allow at least one entry of the list.
+// judgePassage checks that the network policies of node n allow the connection f, which the node has let pass in
+// direction d. Because of NAT, the node may have seen other addresses than those in f. candidates has one entry for
+// each possible set of addresses. The check passes if some version of the policies that the node may be enforcing
+// allows one of the entries.
 func (c *Checker) judgePassage(f sim.Flow, n *sim.Node, d netpol.Direction, candidates []netpol.Connection) {
 	var first supportResult
 	best := unsupported
@@ -170,9 +171,11 @@ func (c *Checker) judgePassage(f sim.Flow, n *sim.Node, d netpol.Direction, cand
 	allowCheck.Decide(c.judge, verdict{support: best}, failure)
 }
 
-// ArrivedRemotely checks that network policies allow a connection that has arrived on real nodes, and reports the
-// outcome to j. The nodes must have settled. w is the connection's path, and r is its result. s holds the policies in
-// the API server, or is nil if none are enforced.
+// ArrivedRemotely checks that network policies allow a connection that has reached its server on real nodes, rather
+// than in the simulator. It reports the outcome to j. The nodes must have settled.
+//
+// s holds the policies in the API server, or is nil if none are enforced. w is the connection's path, and r is its
+// result. client is the client's name, for messages.
 func ArrivedRemotely(j *invariant.Judge, s *netpol.State, w netpol.Path, client string, r sim.Result) {
 	if s == nil || !r.Arrived || !r.To.IsValid() || r.To == w.Client.Addr {
 		return

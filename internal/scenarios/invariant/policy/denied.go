@@ -26,11 +26,12 @@ func PathOf(f sim.Flow) netpol.Path {
 	return w
 }
 
-// Denied checks that a node's policies were right to drop the observed connection o. A version of the policies that the
-// node may be enforcing must deny the connection, with the addresses that the node saw.
+// Denied checks that a node was right to drop the observed connection o because of a network policy. Some version of
+// the policies that the node may be enforcing must deny the connection, with the addresses that the node saw.
 //
-// path is the connection's expected path, or nil. If a path is given, Denied also guards against wrong source NAT: an
-// ingress denial must be correct for a source address that the client can have on that path.
+// path is the connection's expected path, or nil. If path is set, an ingress denial must also be correct for a source
+// address that the client can legitimately have on that path. This detects a denial that was caused by wrong source
+// NAT.
 func (c *Checker) Denied(o *trials.Observation, path *netpol.Path) {
 	f := o.Flow
 	d := o.Result.Denied
@@ -85,8 +86,9 @@ func (c *Checker) Denied(o *trials.Observation, path *netpol.Path) {
 	}
 }
 
-// mayHideClient reports whether the source address of the flow f may be replaced when one Service leads to another. A
-// Pod keeps its address if its node has settled and can resolve the whole chain of Services itself.
+// mayHideClient reports whether the flow f may lose its source address when it goes to a Service whose endpoint is
+// another Service. It returns false only if the client is a Pod, the Pod's node has no fault or unfinished work, and
+// the reference model predicts that the Pod keeps its address.
 func (c *Checker) mayHideClient(f sim.Flow) bool {
 	if f.From.Pod == "" || !c.cluster.Settled(f.From.Node) {
 		return true
@@ -96,7 +98,8 @@ func (c *Checker) mayHideClient(f sim.Flow) bool {
 	return !a.Known || a.HidesClient
 }
 
-// CountServices returns how many Services have chosen an endpoint for a request.
+// CountServices returns how many Services a request has passed through on the given path. The count can exceed 1 if the
+// endpoint of one Service is the address of another.
 func CountServices(path *journey.Journey) (count int) {
 	for _, t := range path.Translations {
 		if !invariant.Unroutable(t.To.Addr()) {
@@ -106,9 +109,9 @@ func CountServices(path *journey.Journey) (count int) {
 	return count
 }
 
-// deniesClient checks whether the policies of node n justify denying ingress to the given endpoint, which is on that
-// node. It tries every source address that the client of the path w may have on that node, and returns the strongest
-// justification that it finds.
+// deniesClient returns the strongest justification for node n to deny ingress to the given endpoint, which is on that
+// node. The result is the constant unsupported if the node's policies give no justification. w is the connection's
+// path. Because of source NAT, deniesClient tries every source address that the client may have on that path.
 func (c *Checker) deniesClient(n *sim.Node, w netpol.Path, endpoint netip.AddrPort) (best support) {
 	w.Server.Addr = endpoint.Addr()
 	w.Port = endpoint.Port()
@@ -123,7 +126,8 @@ func (c *Checker) deniesClient(n *sim.Node, w netpol.Path, endpoint netip.AddrPo
 	return best
 }
 
-// MayDeny reports whether the policies of node n may drop a connection on the path w to the given endpoint.
+// MayDeny reports whether the network policies that node n may be enforcing can drop a connection to the given
+// endpoint. w describes the connection's client and path.
 func (c *Checker) MayDeny(n *sim.Node, w netpol.Path, endpoint netip.AddrPort) bool {
 	if w.Client.Pod != "" && w.ClientNode == n.Name() {
 		x := netpol.Connection{From: w.Client, To: netpol.End{Addr: endpoint.Addr()}, Port: endpoint.Port(),
@@ -135,8 +139,9 @@ func (c *Checker) MayDeny(n *sim.Node, w netpol.Path, endpoint netip.AddrPort) b
 	return c.cluster.NodeOfPodAt(endpoint.Addr()) == n && c.deniesClient(n, w, endpoint) != unsupported
 }
 
-// mayDenyHolder reports whether q.node may deny the connection in q because of a policy rule that selects nodes. Such a
-// rule also matches an Egress IP or a load-balancer IP that a selected node holds.
+// mayDenyHolder reports whether q.node may deny the connection in the query q because of the node that holds its
+// destination address. A policy rule that selects nodes also matches the Egress IPs and load-balancer IPs that these
+// nodes hold.
 func (c *Checker) mayDenyHolder(q supportQuery) bool {
 	to := q.To.Addr
 	return c.cluster.PodAt(to) == "" && slices.ContainsFunc(c.world.Nodes(), func(holder *sim.Node) bool {

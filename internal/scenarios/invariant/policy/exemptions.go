@@ -4,8 +4,8 @@ import (
 	"towtank/internal/scenarios/invariant"
 )
 
-// verdict describes a node's decision to allow or deny a connection, where the node's policies do not justify that
-// decision. The exemptions for policies examine it to find an acceptable cause.
+// verdict describes a case in which a node has allowed or denied a connection contrary to its network policies. The
+// exemptions of this package read its fields to decide whether the mistake has an acceptable cause.
 type verdict struct {
 	support support
 	doubt   Doubt

@@ -14,10 +14,14 @@ import (
 	"towtank/sim"
 )
 
-// stateHistory holds the versions of the policies that a node may be enforcing. Each version, called a state, is a set
-// of objects that the node has had since its agent was last idle. States are numbered in the order in which they end.
-// The partial data of an agent whose watches have not synced is not a state. If it were, a restart would be allowed to
-// open everything.
+// stateHistory holds all versions of the network policies that a node may be enforcing. There can be several, because a
+// busy agent may not have applied the latest changes yet. Each version is called a state. It consists of the
+// policy-related objects that the node had at some moment since its agent was last idle. States are numbered in the
+// order in which they are superseded.
+//
+// The incomplete objects of an agent whose watches have not synced do not form a state. Otherwise the checks would
+// accept an agent that allows all traffic during a restart. The diagram shows the states S1 to S5 across two runs
+// (lives) of an agent:
 //
 //	life 1: ── S1 ── S2 ── S3 ─┤killed     life 2: ├─ (listing) ─ S4 ── S5 now
 //	                     ▲ ADD of a Pod: for that Pod, S1 does not count
@@ -33,8 +37,8 @@ type stateHistory struct {
 	mayHaveOtherFlows bool
 }
 
-// sandbox records the Pod UID from a CNI ADD, and the position of that ADD in the node's stateHistory. The position is
-// the number of versions of the policies that had been superseded before the ADD.
+// sandbox describes the CNI ADD of one Pod sandbox. uid is the Pod's UID. The field named after counts the versions of
+// the node's policies that had been superseded before the ADD.
 type sandbox struct {
 	uid   string
 	after int
@@ -59,7 +63,8 @@ type agentLife struct {
 	end           int                    // the number of the run's last state, or 0 for the current run
 }
 
-// undoRecord holds the value that an event has replaced, so that the state before the event can be restored.
+// undoRecord holds a policy-related object, or the set of all Pods, as a node knew it before an event changed it. The
+// record is used to restore an earlier version of the node's policies.
 type undoRecord struct {
 	kind, key string         // an empty kind means that the watch of peers has synced or ended
 	before    runtime.Object // nil if the object did not exist
@@ -109,13 +114,14 @@ func (c *Checker) statesOf(n *sim.Node) *stateHistory {
 	return h
 }
 
-// awaitsPeers reports whether the agent has started to watch the Pods of all nodes, and that watch has not synced yet.
+// awaitsPeers reports whether an agent has started to watch the Pods of all nodes, and that watch has not synced yet. l
+// is the record of one run of the agent.
 func awaitsPeers(l *agentLife) bool { return l.peers == nil && l.readReceived().Peers != nil }
 
-// endState must be called when the agent receives a change of a policy-related object. It saves the undo record u,
-// which restores the objects as they were before the change. It saves nothing in two cases:
+// endState adds the undo record u to the history, so that the current version of the node's policies can be restored
+// later. It must be called when the agent receives a change of a policy-related object. It adds nothing in two cases:
 //   - The agent's watches have not synced yet.
-//   - The change concerns no policy, and the node has neither policies nor undo records, so no verdict can change.
+//   - The changed object is not a policy, and the node has neither policies nor undo records, so no verdict can change.
 func (h *stateHistory) endState(u undoRecord) {
 	l := h.lives[len(h.lives)-1]
 	if len(l.unsyncedKinds) > 0 {
@@ -207,9 +213,8 @@ func (l *agentLife) state(node string) *netpol.State {
 		Nodes: t.Nodes, Pods: t.Pods, Peers: l.peers, Names: l.names}
 }
 
-// changesSince returns the undo records of the most recent states, the newest last. A state is a version of the node's
-// policy-related objects, and states are numbered in order. The result covers the states whose number is greater than
-// stateNumber.
+// changesSince returns the undo records that restore the versions of the node's policies after version number
+// stateNumber. Versions are numbered in the order in which they were superseded. The newest record comes last.
 func (l *agentLife) changesSince(stateNumber int) []undoRecord {
 	first, _ := slices.BinarySearchFunc(l.undo, stateNumber+1, func(u undoRecord, end int) int { return u.end - end })
 	return l.undo[first:]

@@ -14,8 +14,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// rewind steps the evaluator back through earlier versions of the policies by applying the undo records, the newest
-// first. It reports whether the predicate returns true for the verdict of any restored version.
+// rewind reports whether an earlier version of a node's policies gives a verdict for which the predicate returns true.
+// evaluator computes the verdict for one connection. rewind modifies evaluator: it restores the earlier versions one by
+// one from the records in undo, starting with the last record.
 func rewind(evaluator *netpol.Past, undo []undoRecord, predicate func(netpol.Verdict) bool) bool {
 	for _, u := range slices.Backward(undo) {
 		switch u.kind {
@@ -46,9 +47,9 @@ func undoWith[T any](set func(key string, o T), u undoRecord) {
 	set(u.key, before)
 }
 
-// unionState returns a State with the NetworkPolicies and Pods of s, plus the earlier versions in the undo records. The
-// result is an upper bound for checking the size limits on a namespace's policies: its policies are at least as large
-// as in any earlier version.
+// unionState returns the NetworkPolicies and Pods of s, merged with their earlier versions from the records in undo.
+// The merged policies are at least as large as any single version. They therefore show whether any version may have
+// exceeded the size limits on a namespace's policies.
 func unionState(s *netpol.State, undo []undoRecord) *netpol.State {
 	if len(undo) == 0 {
 		return s
@@ -93,17 +94,19 @@ type supportQuery struct {
 	netpol.Connection
 }
 
-// supportResult is the answer to a supportQuery. It holds the strongest justification that was found for the node's
-// decision. It also holds the node's latest policies with synced watches, and the queried connection with the names of
-// the node's own Pods filled in.
+// supportResult states whether a node's policies justify its decision to allow or deny a connection. Its fields are:
+//   - support, the strongest justification that was found
+//   - newest, the latest policies that the node has had while its watches were synced
+//   - Connection, the connection from the query, with the names of the node's own Pods filled in
 type supportResult struct {
 	support support
 	newest  *netpol.State
 	netpol.Connection
 }
 
-// findSupport returns the strongest justification for the decision in the query q, to allow or to deny a connection. It
-// searches all versions of the policies that q.node may be enforcing for one with the same verdict.
+// findSupport returns the strongest justification for a node's decision to allow or deny a connection. The query q
+// holds the node, the connection and the decision. The best justification is a version of the policies that the node
+// may be enforcing and that leads to the same decision.
 func (c *Checker) findSupport(q supportQuery) supportResult {
 	if !c.inUse {
 		if q.allow {
@@ -149,9 +152,9 @@ func (c *Checker) MayAllow(n *sim.Node, d netpol.Direction, x netpol.Connection)
 	return c.findSupport(supportQuery{true, n, d, x}).support == byState
 }
 
-// searchStates searches the versions of the policies that q.node may be enforcing for one that justifies the decision
-// in the query q. The versions, called states, are numbered in order. Superseded states count only if their number is
-// greater than stateNumber. The caller must have filled in the names of the node's own Pods in q.Connection.
+// searchStates looks for a version of the policies of q.node that justifies the decision in the query q, to allow or
+// deny a connection. Versions are numbered in the order in which they were superseded, and the search ignores those up
+// to and including number stateNumber. The caller must have filled in the names of the node's own Pods in q.Connection.
 func (c *Checker) searchStates(q supportQuery, stateNumber int) supportResult {
 	n := q.node
 	d := q.direction

@@ -56,8 +56,9 @@ type clientPort struct {
 	at    netip.AddrPort
 }
 
-// Recording must be called before the scenario sends the connection f. The caller passes the connection's result to the
-// returned function. That function checks the flow log records that the nodes have created in between.
+// Recording starts a check of the flow log records for the connection f, and returns a function that completes the
+// check. Call Recording before sending the connection. Afterwards, call the returned function with the connection's
+// result. That function checks the records that the nodes have created between the two calls.
 func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
 	events := c.world.Events()
 	before := map[string]flowrecord.Page{}
@@ -124,8 +125,8 @@ func (x *probeRecords) shouldBeRecorded() bool {
 	return x.result.Denied != nil || (x.result.Arrived && withPod && logsAll)
 }
 
-// usePort records a use of the client address and port p. It reports whether the port is fresh, which means that no
-// node can still remember an earlier connection from it.
+// usePort records that a connection has used the client address and port p. It returns true if no node can still
+// remember an earlier connection from that address and port.
 func (c *Checker) usePort(p clientPort) bool {
 	const longerThanAnyEntry = 25 * time.Hour
 	if c.portLastUsed == nil {
@@ -358,8 +359,8 @@ func (x *probeRecords) checkDenyingNode(n *sim.Node) string {
 	return why
 }
 
-// isFirstAddress reports whether pod is running, has the address a on its first interface, and has not been changed by
-// a command.
+// isFirstAddress reports whether the address a is on the first interface of a running Pod. pod is that Pod's
+// namespace/name. The result is false if the scenario has run a command in the Pod.
 func (x *probeRecords) isFirstAddress(pod string, a netip.Addr) bool {
 	if !slices.Contains(x.checker.world.RunningPods(), pod) {
 		return false

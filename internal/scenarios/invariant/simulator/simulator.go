@@ -50,7 +50,9 @@ type worldVersion struct {
 	valid   bool
 }
 
-// New returns a Checker, and registers it for the frames and events of w. The caller must set World.AfterEffect.
+// New returns a Checker for the simulated cluster w that reports to j. It installs the callbacks through which w passes
+// frames and events to the Checker. The exception is w.AfterEffect, which the caller must set to a function that calls
+// AtStep.
 func New(w *sim.World, j *invariant.Judge) *Checker {
 	h := history.New(w)
 	sender := trials.NewSender(h, j)
@@ -117,8 +119,9 @@ func (c *Checker) AtStep() []invariant.Result {
 	return c.takeWithoutWant()
 }
 
-// takeWithoutWant returns the collected failures with their Want field cleared. Want suggests the expected result for a
-// connection that the scenario has sent, and these failures are not about such a connection.
+// takeWithoutWant returns the failures collected so far, and removes them from the Judge. It clears their field Want,
+// which suggests the result that a scenario should expect of a connection. The suggestion would mislead, because these
+// failures are not about a connection that the scenario has sent.
 func (c *Checker) takeWithoutWant() []invariant.Result {
 	results := c.Judge.Take()
 	for i := range results {
@@ -168,7 +171,8 @@ func (c *Checker) worldVersion() worldVersion {
 // returned function, which checks the nodes' flow log records (invariant 13).
 func (c *Checker) Recording(f sim.Flow) func(sim.Result) { return c.records.Recording(f) }
 
-// lastProbe combines the flow f and its result r with the path of the connection that the simulator has sent last.
+// lastProbe returns an Observation of the connection that the simulator has sent last. f and r must be that connection
+// and its result. lastProbe adds the path that the packets took.
 func (c *Checker) lastProbe(f sim.Flow, r sim.Result) trials.Observation {
 	return trials.Observation{Flow: f, Result: r, Journey: c.world.LastJourney()}
 }
@@ -205,7 +209,9 @@ func (c *Checker) End(keepObjects bool) []invariant.Result {
 	return append(node.End(c.Cluster, c, keepObjects), c.takeWithoutWant()...)
 }
 
-// EndFaults implements node.Ender.
+// EndFaults clears all injected faults, and advances the clock until the nodes have recovered. It also makes the next
+// call of AfterSettle run even if nothing has changed, with no limit on the number of nodes that get a dry run of a
+// restart. It implements node.Ender.
 func (c *Checker) EndFaults() error {
 	c.maxDryRestarts = len(c.world.Nodes())
 	c.lastChecked = worldVersion{}
@@ -214,16 +220,18 @@ func (c *Checker) EndFaults() error {
 	return c.Nodes.EndFaults()
 }
 
-// Settle implements node.Ender.
+// Settle waits, up to a timeout, for the simulated cluster to finish its pending work. It implements node.Ender.
 func (c *Checker) Settle() error { return c.Nodes.Settle() }
 
-// Last implements node.Ender.
+// Last runs the checks of AfterSettle a final time, before the scenario's objects are deleted, and returns the
+// failures. It implements node.Ender.
 func (c *Checker) Last() []invariant.Result { return c.AfterSettle() }
 
-// RemoveContainers implements node.Ender.
+// RemoveContainers removes the containers that belong to no Pod. It implements node.Ender.
 func (c *Checker) RemoveContainers() { c.world.RemoveContainers() }
 
-// Empty implements node.Ender.
+// Empty checks that nothing is left on the nodes after the scenario's objects were deleted, and returns the failures.
+// It implements node.Ender.
 func (c *Checker) Empty() []invariant.Result {
 	c.Nodes.CheckEmpty()
 	return c.takeWithoutWant()

@@ -112,11 +112,11 @@ func (p Prober) SendWithRetry(f sim.Flow) (Observation, bool) {
 	return o, ok
 }
 
-// SendAndRejectReply sends the datagram f, and makes the client answer the reply with an ICMP error. It retries if a
-// switch has dropped a packet in order to resolve the MAC address of a tunnel's next hop. The results are:
-//   - o, the observation, whose Journey is the path of the ICMP error
-//   - delivered, which is true if the ICMP error reached the server
-//   - ok, which is false if the datagram could not be sent
+// SendAndRejectReply sends the datagram f, and makes the client respond to the server's reply with an ICMP error. It
+// retries if a switch has dropped a packet in order to resolve the MAC address of a tunnel's next hop.
+//
+// o describes the last attempt, and o.Journey is the path of the ICMP error. delivered is true if the ICMP error
+// reached the server. ok is false if the datagram could not be sent at all.
 func (p Prober) SendAndRejectReply(f sim.Flow) (o Observation, delivered, ok bool) {
 	const maxAttempts = 4 // the request, the reply and the error may each lack a tunnel neighbour
 	for retries := range maxAttempts {
