@@ -61,7 +61,8 @@ func findTests(ctx context.Context, o options, dir string) ([]test, error) {
 	if !o.core {
 		packages = append(packages, nodePackage)
 	}
-	build := []string{"go", "test", "-c", "-vet=off", "-tags", "towtank_real", "-o", bin + "/tests/"}
+	const tags = "towtank_real,kustomize_disable_go_plugin_support" // the second halves the time to link
+	build := []string{"go", "test", "-c", "-vet=off", "-tags", tags, "-o", bin + "/tests/"}
 	for _, p := range packages {
 		build = append(build, "./"+p)
 	}
