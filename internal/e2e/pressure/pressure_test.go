@@ -38,6 +38,6 @@ func TestOnlyStallsAreRecorded(t *testing.T) {
 	g.Expect(c.During(calm, now)).To(ConsistOf(Stall{From: calm.Add(sampleInterval), To: now}))
 	resumed := now
 	beats(runQueueSamples, sampleInterval, 30)
-	g.Expect(c.During(resumed, now)).To(ConsistOf(HaveField("Queue", 30)))
+	g.Expect(c.During(resumed, now)).To(ConsistOf(HaveField("RunQueue", 30)))
 	g.Expect(c.During(start, calm)).To(BeEmpty(), "a stall after a test says nothing about it")
 }
