@@ -65,7 +65,7 @@ func TestTwoNodes(t *testing.T) {
 	if err != nil || len(left) > 0 {
 		t.Errorf("namespaces that are left: %v, %v", left, err)
 	}
-	out, err := exec.Command("ps", "-o", "args=", "--ppid", strconv.Itoa(os.Getpid())).Output()
+	out, err := exec.Command("ps", "-o", "comm=", "--ppid", strconv.Itoa(os.Getpid())).Output()
 	if err == nil && strings.Contains(string(out), "towtank-") {
 		t.Errorf("processes that are left:\n%s", out)
 	}
