@@ -61,8 +61,9 @@ func (t *tunnels) resolve(peer netip.Addr) bool {
 // tunnelPeer returns the name of the only node that should receive an ARP request or neighbour solicitation for the
 // given address. It returns "" if the request should be flooded as usual.
 //
-// It names a node only in a large cluster, and only while a node resolves that address as a tunnel peer. Every node
-// resolves every other node, so flooding all those requests would be slow.
+// It names a node only in a large cluster, and only for the address w.resolving: the tunnel neighbour that a node is
+// resolving, or last tried to send to. Every node resolves every other node, so flooding all those requests would be
+// slow.
 func (w *World) tunnelPeer(asked netip.Addr) string {
 	if asked != w.resolving || !w.isLarge() {
 		return ""

@@ -194,7 +194,7 @@ type World struct {
 	peekPort        int                      // the last source port in a Peek, minus peekPortFirst
 	tampered        []string                 // see Tampered
 	unusedFaults    []string                 // see UnusedFaults; these have already been removed
-	// resolving is the address of the tunnel neighbour that a node is resolving, see tunnelPeer.
+	// resolving is the tunnel neighbour that a node is resolving, or last tried to send to. See tunnelPeer.
 	resolving netip.Addr
 }
 
