@@ -97,6 +97,13 @@ func TestChartKeepsThePinnedOVS(t *testing.T) {
 	g.Expect(template(t, "--show-only=templates/ovs.yaml", "--set=ovs.tag=v1,image.tag=v2")).To(Equal(before))
 }
 
+func TestChartAcceptsDefaultsAndAgentGrace(t *testing.T) {
+	for _, value := range []string{"defaults=0.5", "defaults=0.6", "agentGrace=5m", "agentGrace=0s"} {
+		text, err := template(t, "--set=settings."+value)
+		NewWithT(t).Expect(err).NotTo(HaveOccurred(), text)
+	}
+}
+
 func TestChartRefuses(t *testing.T) {
 	for value, want := range map[string]string{
 		"settings.trafficmode=encap":               "trafficmode",
@@ -105,6 +112,8 @@ func TestChartRefuses(t *testing.T) {
 		"settings.exceptCIDRs={::/0,10.96.0.0/99}": `settings.exceptCIDRs[1]: found "10.96.0.0/99", allowed: a network`,
 		"settings.auditEvery=1.2.3s":               `settings.auditEvery: found "1.2.3s"`,
 		"settings.memberTimeout=500ms":             "allowed: 1s and more",
+		"settings.agentGrace=500ms":                "allowed: 0s, or 1s and more",
+		"settings.defaults=0.7":                    "defaults",
 		"settings.proxyAll=true":                   "apiServer.host: is required",
 		"apiServer.host=https://api:6443":          "without a port",
 		"ovs.datapath=kernel":                      "datapath",

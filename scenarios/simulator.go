@@ -52,7 +52,7 @@ func worldOptions(o lang.Options, run Options) sim.Options {
 		NoProxyLoadBalancers: !o.ProxyLoadBalancerIPs, MaxEgressIPsPerNode: maxEgressIPs, SkipServices: o.SkipServices,
 		LoadBalancerMode: o.LoadBalancerMode, NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs,
 		PodCIDRSize: o.PodCIDRSize, SecondNIC: o.NICs > 1, Functions: o.Functions, ServiceCIDRs: o.ServiceCIDRs,
-		Membership: o.Membership, MemberTimeout: o.MemberTimeout, MemberRejoin: o.MemberRejoin,
+		Membership: o.Membership, MemberTimeout: o.MemberTimeout, MemberRejoin: o.MemberRejoin, AgentGrace: o.AgentGrace,
 		AuditEvery: o.AuditEvery, Dirty: o.Dirty, NodePorts: o.NodePorts, OnLink: o.OnLink, Datapath: datapath,
 		LogTo: run.LogTo, RestartAfterDeath: run.RestartAfterDeath, NewSwitch: run.NewSwitch,
 		NetworkPolicy: o.NetworkPolicy, Thresholds: o.Thresholds, FlowLog: o.FlowLog, Encryption: o.Encryption,

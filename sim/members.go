@@ -12,7 +12,7 @@ import (
 // newMembers creates the gossip model, and connects it to the world's clock, network and agents.
 func newMembers(w *World) *gossip.Members {
 	return gossip.New(gossip.Config{
-		Timeout: w.opts.MemberTimeout, Rejoin: w.opts.MemberRejoin, Reachable: w.connected,
+		Timeout: w.opts.MemberTimeout, Grace: w.opts.AgentGrace, Rejoin: w.opts.MemberRejoin, Reachable: w.connected,
 		After: func(d time.Duration, label string, f func()) boundary.Timer {
 			return w.queue.After(d, boundary.Background, "gossip", label, f)
 		},

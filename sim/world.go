@@ -66,6 +66,9 @@ type Options struct {
 	MemberRejoin         time.Duration
 	AuditEvery           time.Duration
 	Thresholds           config.Thresholds
+	// AgentGrace is how long a node keeps its addresses from pools while its agent is silent but its switch still
+	// forwards. It has no effect unless it is longer than MemberTimeout.
+	AgentGrace time.Duration
 	// Dirty makes every node boot with state that other software has left, see Dirt.
 	Dirty bool
 	// LogTo, if set, gets every line of the event log.

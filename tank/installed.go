@@ -4,7 +4,6 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/agent/defaults"
 	"towtank/internal/scenarios/backend"
 )
 
@@ -13,13 +12,15 @@ import (
 const kernelDatapath = "datapath=kernel"
 
 // installedOptions lists the cluster options in which the documented installation differs from the scenario defaults.
-// TestInstalledIsAsDocumented compares them with the README and the chart.
+// TestInstalledIsAsDocumented compares them with the README and the chart. The version of the defaults is part of the
+// API of Installed, so it does not follow the README.
 var installedOptions = []string{
-	kernelDatapath, "proxyAll=false", "leaveOnStop=false", "defaults=" + defaults.Latest,
+	kernelDatapath, "proxyAll=false", "leaveOnStop=false", "defaults=0.5",
 }
 
 // Installed configures the cluster like the documented installation: it uses the kernel datapath, the chart's settings,
-// and the recommended settings of defaults=0.5. [With] overrides individual options.
+// and the recommended settings of defaults=0.5. [With] overrides individual options. Add
+// With("defaults=0.6") for the settings that are recommended for a new installation.
 //
 // That installation leaves node ports, and connections from nodes to Services, to kube-proxy, which does not run here.
 // A test that needs them adds With("proxyAll=true").

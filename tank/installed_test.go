@@ -6,10 +6,12 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	. "github.com/onsi/gomega"
 	"sigs.k8s.io/yaml"
 
+	recommended "towtank/internal/agent/defaults"
 	"towtank/internal/agent/settings"
 	"towtank/scenarios/lang"
 	"towtank/tank"
@@ -55,7 +57,27 @@ func TestInstalledIsAsDocumented(t *testing.T) {
 	for key, value := range documented {
 		line += fmt.Sprintf(" %s=%v", key, value)
 	}
-	g.Expect(optionsOf(g, tank.Start(t, tank.Installed()).Scenario())).To(Equal(optionsOf(g, line+"\nnodes n1\n")))
+	k := tank.Start(t, tank.Installed(), tank.With("defaults="+recommended.Latest))
+	g.Expect(optionsOf(g, k.Scenario())).To(Equal(optionsOf(g, line+"\nnodes n1\n")))
+}
+
+func TestInstalledKeepsItsDefaults(t *testing.T) {
+	g := NewWithT(t)
+	o := optionsOf(g, tank.Start(t, tank.Installed()).Scenario())
+	g.Expect(o.Defaults).To(Equal("0.5"))
+	g.Expect(o.AgentGrace).To(BeZero())
+}
+
+func TestAgentGraceOption(t *testing.T) {
+	g := NewWithT(t)
+	for options, want := range map[string]time.Duration{
+		"option agentGrace=90s":             90 * time.Second,
+		"option defaults=0.5":               0,
+		"option defaults=0.6":               5 * time.Minute,
+		"option agentGrace=0s defaults=0.6": 0,
+	} {
+		g.Expect(optionsOf(g, options+"\nnodes n1\n").AgentGrace).To(Equal(want), options)
+	}
 }
 
 func TestWithOverridesInstalled(t *testing.T) {

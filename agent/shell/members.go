@@ -32,6 +32,9 @@ type MembersConfig struct {
 	// Timeout is how long a node stays alive while its agent is down but the node answers pings (default 15 s). A node
 	// that stops answering pings too is declared dead within a second.
 	Timeout time.Duration
+	// Grace is how long a node keeps its addresses from pools while its agent is silent but its switch still
+	// forwards. It has no effect unless it is longer than Timeout.
+	Grace time.Duration
 	// Ping reports whether a node answers pings; the default is the function Ping. Transport carries the gossip; the
 	// default is TCP and UDP sockets at Bind.
 	Ping      func(netip.Addr) bool

@@ -17,7 +17,7 @@ settings:
   proxyAll: false
   membership: local
   networkPolicy: enforce
-  # Add defaults: "0.5" to select the recommended settings; see docs/reference/settings.md.
+  # Add defaults: "0.6" to select the recommended settings; see docs/reference/settings.md.
   # Add flowLog: dropped or flowLog: all to have the agents log connections as JSON lines.
   # Add resolvers or minDomainTTL to tune rules with domainNames; see docs/plugin/policies.md.
   # Add encryption (preferred or required) and clusterCIDRs for WireGuard between nodes; see docs/plugin/encryption.md.

@@ -12,6 +12,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/config"
 )
 
 // egressAdvice returns recommendations about settings and upgrades for a cluster that uses Egresses or ExternalIPPools.
@@ -42,6 +43,11 @@ func (f *clusterState) egressAdvice(hasPools bool, definition *unstructured.Unst
 	if hasPools && len(f.egress) > 0 && !f.settings.StrictEgress {
 		const advice = "set strictEgress: true, so that Pods never use their node's address in place of an Egress IP"
 		out = append(out, advice)
+	}
+	hasTunnels := f.settings.TrafficMode != string(config.NoEncap)
+	if hasPools && hasTunnels && f.settings.AgentGrace == "" {
+		out = append(out, "set agentGrace: 5m once all agents run 0.6.0 or later, "+
+			"so that addresses stay on a node that forwards without its agent")
 	}
 	if definition != nil && !definesDestinations(definition) {
 		out = append(out, "the installed definition of Egress lacks spec.to, so the API server drops that field; "+

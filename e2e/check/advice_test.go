@@ -31,11 +31,16 @@ func TestEgressAdvice(t *testing.T) {
 
 	f.egress = []v1beta1.Egress{{Spec: v1beta1.EgressSpec{To: []v1beta1.EgressDestination{{CIDR: "192.0.2.0/24"}}}}}
 	g.Expect(f.egressAdvice(true, definition(strings.Replace(ours, "  to:\n", "  other:\n", 1)))).To(ConsistOf(
-		ContainSubstring("failback: false"), ContainSubstring("strictEgress: true"),
+		ContainSubstring("failback: false"), ContainSubstring("strictEgress: true"), ContainSubstring("agentGrace: 5m"),
 		ContainSubstring("lacks spec.to"), ContainSubstring("1 of 2 agents")))
 
 	f.settings.Failback = new(bool)
 	f.settings.StrictEgress = true
 	f.agents["n1"] = agent("towtank:0.4.0")
+	f.settings.AgentGrace = "0s"
+	g.Expect(f.egressAdvice(true, definition(ours))).To(BeEmpty())
+
+	f.settings.AgentGrace = ""
+	f.settings.TrafficMode = "noEncap"
 	g.Expect(f.egressAdvice(true, definition(ours))).To(BeEmpty())
 }

@@ -31,6 +31,7 @@ func settings(o lang.Options) ([]byte, error) {
 		LoadBalancerMode:    o.LoadBalancerMode,
 		MaxEgressIPsPerNode: &maxIPs, AuditEvery: o.AuditEvery.String(), Membership: o.Membership,
 		MemberTimeout: o.MemberTimeout.String(), MemberRejoin: o.MemberRejoin.String(),
+		AgentGrace:    unlessZero(o.AgentGrace),
 		NetworkPolicy: policyMode(o.NetworkPolicy),
 		FlowLog:       policyMode(o.FlowLog),
 		Encryption:    policyMode(o.Encryption),

@@ -115,7 +115,7 @@ func (f *File) Options(backend string) Options {
 func presets(list []Setting) (out []Setting) {
 	if i := slices.IndexFunc(list, func(s Setting) bool { return s.Key == "defaults" }); i >= 0 {
 		for _, s := range defaults.Of(list[i].Value) {
-			out = append(out, Setting{Key: s.Name, Value: strconv.FormatBool(s.On)})
+			out = append(out, Setting{Key: s.Name, Value: fmt.Sprint(s.Value)})
 		}
 	}
 	return out

@@ -73,6 +73,9 @@ type Options struct {
 	// MemberTimeout is how long an agent may be unreachable before its node is treated as dead. MemberRejoin is how
 	// often agents retry dead peers. AuditEvery is how often agents compare the whole node with the desired state.
 	MemberTimeout, MemberRejoin, AuditEvery time.Duration
+	// AgentGrace is how long a node keeps its addresses from pools while its agent is silent but its switch still
+	// forwards. It has no effect unless it is longer than MemberTimeout.
+	AgentGrace time.Duration
 	// OpenVSwitch is the oldest OVS version that the file runs on, such as 3.3, or "" for any. The simulator has the
 	// features of the newest version.
 	OpenVSwitch string
@@ -120,7 +123,7 @@ func (o *Options) parts() []part {
 		return err
 	}
 	return []part{
-		choice("defaults", &o.Defaults, defaults.Latest),
+		choice("defaults", &o.Defaults, defaults.Versions()...),
 		choice("ip", &o.IP, "v4", "v6", "dual"),
 		choice("traffic", &o.Traffic, "encap", "noEncap", "hybrid"),
 		choice("tunnel", &o.Tunnel, "geneve", "vxlan"),
@@ -155,12 +158,22 @@ func (o *Options) parts() []part {
 		boolChoice("resolveNames", &o.ResolveNames, true, "true", "false"),
 		duration("memberTimeout", "15s", &o.MemberTimeout, time.Second),
 		duration("memberRejoin", "60s", &o.MemberRejoin, time.Second),
+		field("agentGrace", "5m", &o.AgentGrace, parseAgentGrace, formatDuration),
 		duration("auditEvery", "60s", &o.AuditEvery, time.Second),
 		boolChoice("dirty", &o.Dirty, true, "true", "false"),
 		choice("datapath", &o.Datapath, Kernel, Userspace),
 		thresholds(&o.Thresholds),
 		field("openvswitch", "3.3", &o.OpenVSwitch, parseVersion, identity),
 	}
+}
+
+// parseAgentGrace parses a duration of at least a second, or 0s, which turns the grace off.
+func parseAgentGrace(w string) (time.Duration, error) {
+	grace, err := parseDuration(w, 0)
+	if err == nil && grace != 0 && grace < time.Second {
+		return 0, fmt.Errorf("found %q, allowed: 0s, or 1s and more", w)
+	}
+	return grace, err
 }
 
 // parsePortRange parses a range of ports written as FIRST-LAST, such as 30000-32767.

@@ -25,6 +25,9 @@ type Config struct {
 	// Timeout is how long an unresponsive agent stays a member while its node answers pings. Rejoin is the interval at
 	// which an agent tries to join its missing peers.
 	Timeout, Rejoin time.Duration
+	// Grace is how long a node keeps its addresses from pools while its agent is silent but its switch still
+	// forwards. It has no effect unless it is longer than Timeout.
+	Grace time.Duration
 	// After runs f when d has passed.
 	After func(d time.Duration, label string, f func()) boundary.Timer
 	// Runs reports whether the agent of a node runs.

@@ -465,9 +465,13 @@ func (n *node) newMembers(cfg *config.Config) (m boundary.Members, end func(), e
 	if err != nil {
 		return nil, nil, err
 	}
+	grace, err := o.Settings.file().Grace()
+	if err != nil {
+		return nil, nil, err
+	}
 	list, err := shell.NewMembers(q, shell.MembersConfig{
 		Node: o.Node, Bind: netip.AddrPortFrom(addr, o.GossipPort), Key: o.GossipKey, Keys: o.GossipKeys,
-		Timeout: timeout, Rejoin: rejoin, Readiness: boundary.Recovering, Witness: n.witnesses.probe,
+		Timeout: timeout, Grace: grace, Rejoin: rejoin, Readiness: boundary.Recovering, Witness: n.witnesses.probe,
 	}, handle, o.Log)
 	if err != nil {
 		return nil, nil, err

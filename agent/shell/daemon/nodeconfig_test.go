@@ -162,6 +162,7 @@ func TestSettingsAreCheckedFirst(t *testing.T) {
 		{Settings{TunnelType: "gre"}, `tunnelType "gre": allowed are geneve, vxlan`},
 		{Settings{MTU: 500}, "mtu 500: allowed are 1280 to 65535"},
 		{Settings{MemberTimeout: "5"}, `memberTimeout "5"`},
+		{Settings{AgentGrace: "5"}, `agentGrace "5"`},
 		{Settings{AuditEvery: "1ms"}, "auditEvery"},
 	} {
 		_, _, err := nodeConfig(t.Context(), Options{Node: "n1", Settings: &c.s}, nil)

@@ -35,11 +35,17 @@
     {{- fail (printf "settings.resolvers[%d]: found %q, allowed: an IP address, or NAMESPACE/SERVICE" $i $r) -}}
   {{- end -}}
 {{- end -}}
+{{- $duration := `^([1-9]\d*(\.\d+)?[hms]|[1-9]\d{3,}ms)(\d+(\.\d+)?(ms|m|s))*$` -}}
 {{- range $key := list "auditEvery" "memberTimeout" "memberRejoin" "minDomainTTL" -}}
   {{- with get $.Values.settings $key -}}
-    {{- if not (regexMatch `^([1-9]\d*(\.\d+)?[hms]|[1-9]\d{3,}ms)(\d+(\.\d+)?(ms|m|s))*$` .) -}}
+    {{- if not (regexMatch $duration .) -}}
       {{- fail (printf "settings.%s: found %q, allowed: 1s and more, such as 90s or 1m30s" $key .) -}}
     {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- with .Values.settings.agentGrace -}}
+  {{- if not (or (eq . "0s") (regexMatch $duration .)) -}}
+    {{- fail (printf "settings.agentGrace: found %q, allowed: 0s, or 1s and more, such as 5m" .) -}}
   {{- end -}}
 {{- end -}}
 {{- with .Values.settings.minDomainTTL -}}

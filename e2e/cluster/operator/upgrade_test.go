@@ -71,7 +71,7 @@ func TestUpgrade(t *testing.T) {
 	defer end()
 
 	upgrade := "helm upgrade towtank " + cache + "/dist/towtank-" + version.Release + ".tgz -f ../values.yaml"
-	recommended := upgrade + " --set settings.defaults=0.5"
+	recommended := upgrade + " --set settings.defaults=0.6"
 	for _, step := range []struct{ command, image string }{
 		{upgrade, version.Image},
 		{recommended, version.Image},

@@ -19,7 +19,9 @@ var changedSettings = map[string]string{
 }
 
 // daemonSettings are read by the agent's daemon, and are not part of a node's configuration.
-var daemonSettings = []string{"memberTimeout", "memberRejoin", "hardwareOffload", "leaveOnStop", "tuneConntrack"}
+var daemonSettings = []string{
+	"memberTimeout", "memberRejoin", "agentGrace", "hardwareOffload", "leaveOnStop", "tuneConntrack",
+}
 
 func TestConfigKeepsEverySetting(t *testing.T) {
 	g := NewWithT(t)

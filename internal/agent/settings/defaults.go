@@ -18,9 +18,9 @@ func Preset(data []byte, target any) {
 		Defaults string `json:"defaults"`
 	}
 	_ = yaml.Unmarshal(data, &file)
-	values := map[string]bool{}
+	values := map[string]any{}
 	for _, s := range defaults.Of(file.Defaults) {
-		values[s.Name] = s.On
+		values[s.Name] = s.Value
 	}
 	text, _ := json.Marshal(values)
 	_ = json.Unmarshal(text, target)

@@ -26,7 +26,7 @@ type Settings = File[Mode]
 // config.Config. M is the string type of the settings that can be "off". It is a type parameter because the daemon's
 // public API has its own type for them.
 type File[M ~string] struct {
-	// Defaults selects the recommended settings of a version, such as "0.5". They are filled in when the file is read.
+	// Defaults selects the recommended settings of a version, such as "0.6". They are filled in when the file is read.
 	Defaults string `json:"defaults,omitempty"`
 
 	ServiceCIDRs         []netip.Prefix `json:"serviceCIDRs,omitempty"`
@@ -66,6 +66,9 @@ type File[M ~string] struct {
 	// to pings. MemberRejoin is the interval between attempts to join missing nodes.
 	MemberTimeout string `json:"memberTimeout,omitempty"`
 	MemberRejoin  string `json:"memberRejoin,omitempty"`
+	// AgentGrace is how long a node keeps its addresses from pools while its agent is silent but its switch still
+	// forwards. It has no effect without tunnels, or unless it is longer than MemberTimeout. "0s" turns it off.
+	AgentGrace string `json:"agentGrace,omitempty"`
 	// HardwareOffload makes Open vSwitch offload flows to network cards that support it.
 	HardwareOffload bool `json:"hardwareOffload,omitempty"`
 	// LeaveOnStop makes the agent leave the membership on SIGTERM, so that its Egress IPs move at once. Without it, an
@@ -117,7 +120,8 @@ func Parse[M ~string](data []byte) (*File[M], error) {
 		return nil, err
 	}
 	if s.Defaults != "" && defaults.Of(s.Defaults) == nil {
-		return nil, fmt.Errorf("setting defaults: found %q, allowed is %q", s.Defaults, defaults.Latest)
+		allowed := strings.Join(defaults.Versions(), ", ")
+		return nil, fmt.Errorf("setting defaults: found %q, allowed are %s", s.Defaults, allowed)
 	}
 	return s, nil
 }
@@ -144,7 +148,10 @@ func (s *File[M]) Validate() error {
 	if err := c.ValidateSettings(); err != nil {
 		return err
 	}
-	_, _, err = s.Members()
+	if _, _, err := s.Members(); err != nil {
+		return err
+	}
+	_, err = s.Grace()
 	return err
 }
 
@@ -205,4 +212,19 @@ func (s *File[M]) Members() (timeout, rejoin time.Duration, err error) {
 	}
 	rejoin, err = parseDuration("memberRejoin", s.MemberRejoin)
 	return timeout, rejoin, err
+}
+
+// Grace parses and returns the setting agentGrace. It returns 0 if the setting is omitted or turned off.
+func (s *File[M]) Grace() (time.Duration, error) {
+	if s.AgentGrace == "" {
+		return 0, nil
+	}
+	grace, err := time.ParseDuration(s.AgentGrace)
+	if err == nil && grace != 0 && grace < time.Second {
+		err = errors.New("allowed are 0s, and 1s and more")
+	}
+	if err != nil {
+		return 0, fmt.Errorf("settings: agentGrace %q: %w", s.AgentGrace, err)
+	}
+	return grace, nil
 }

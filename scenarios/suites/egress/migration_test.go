@@ -88,7 +88,7 @@ var quickTimers = []string{"memberTimeout=4s", "memberRejoin=1s"}
 //	web-n1,other  web-n2         web-n3
 func cluster(settings ...string) *tank.Tank {
 	GinkgoHelper()
-	k := suite.Start(tank.Nodes(nodes...), tank.With(settings...)).Do(external)
+	k := harness.Start(tank.Nodes(nodes...), tank.With(settings...)).Do(external)
 	for _, node := range nodes {
 		k.CreatePod("default/web-"+node, node, selected)
 	}

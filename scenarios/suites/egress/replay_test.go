@@ -111,7 +111,7 @@ func (m *migration) check() {
 // connection may leave with another address, and established connections must continue.
 var _ = suite.Describe("Replay:", harness.Core, Label("replay"), SpecPriority(1), func() {
 	It("Pods keep their Egress IP while it moves", func() {
-		k := suite.Start(tank.Nodes(suite.Nodes()...), tank.With(quickTimers...)).Do(external)
+		k := harness.Start(tank.Nodes(suite.Nodes()...), tank.With(quickTimers...)).Do(external)
 		m := &migration{k: k, replay: suite.NewReplay(k), outageByNode: map[string]outage{}}
 		for _, node := range suite.Nodes() {
 			k.CreatePod("default/web-"+node, node, selected).LabelNode(node, egressNodeLabels)

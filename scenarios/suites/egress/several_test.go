@@ -7,6 +7,7 @@ import (
 	. "github.com/onsi/ginkgo/v2"
 	. "github.com/onsi/gomega"
 
+	"towtank/scenarios/suites/internal/harness"
 	"towtank/tank"
 	"towtank/tank/suite"
 )
@@ -27,7 +28,7 @@ spec: {appliedTo: {podSelector: {matchLabels: {team: %[1]s}}}, externalIPPool: p
 // on n2.
 func teams() *tank.Tank {
 	GinkgoHelper()
-	k := suite.Start().Do(external).LabelNode("n2", egressNodeLabels).Apply(pool)
+	k := harness.Start().Do(external).LabelNode("n2", egressNodeLabels).Apply(pool)
 	for _, name := range []string{"red", "blue"} {
 		k.CreatePod("default/"+name+"-n1", "n1", tank.Labels{"team": name})
 		k.CreatePod("default/"+name+"-n2", "n2", tank.Labels{"team": name})

@@ -17,7 +17,7 @@ import (
 // cluster starts two nodes, an external host, and one permanent Pod on each node: s1 and s2.
 func cluster(settings ...string) *tank.Tank {
 	GinkgoHelper()
-	k := suite.Start(tank.With(settings...)).AddExternal("ext")
+	k := harness.Start(tank.With(settings...)).AddExternal("ext")
 	return k.CreatePod("default/s1", "n1").CreatePod("default/s2", "n2").Settle()
 }
 

@@ -145,7 +145,7 @@ func (c *churn) check() {
 
 var _ = suite.Describe("Replay:", harness.Core, Label("replay"), SpecPriority(1), func() {
 	It("a policy holds while Pods and nodes come and go", func() {
-		k := suite.Start(tank.Nodes(suite.Nodes()...)).Apply(onlyClients).CreatePod("default/db", "n1", dbRole)
+		k := harness.Start(tank.Nodes(suite.Nodes()...)).Apply(onlyClients).CreatePod("default/db", "n1", dbRole)
 		k.CreatePod("default/client", "n2", clientRole).CreatePod("default/stranger", "n2")
 		allowed := k.Connection("default/client", "default/db").Stream("every=200ms")
 		flow := k.Connection("default/client", "default/db:8080/udp").Stream("every=200ms", "flow=one")

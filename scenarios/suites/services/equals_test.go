@@ -9,6 +9,7 @@ import (
 	. "github.com/onsi/ginkgo/v2"
 	. "github.com/onsi/gomega"
 
+	"towtank/scenarios/suites/internal/harness"
 	"towtank/tank"
 	"towtank/tank/suite"
 )
@@ -83,7 +84,7 @@ func testsUpdate(from, to int) bool {
 // The variants are split among specs, so that real nodes can run them in parallel.
 var _ = DescribeTable("Updating a Service gives what creating it gives", SpecPriority(1),
 	func(first, last int) {
-		k := suite.Start(tank.With(proxyAll, "ip=dual", "loadBalancerMode=dsr")).AddExternal("ext")
+		k := harness.Start(tank.With(proxyAll, "ip=dual", "loadBalancerMode=dsr")).AddExternal("ext")
 		k.CreatePod("default/a", "n1", server...).CreatePod("default/b", "n2", server...)
 		for to := first; to <= last; to++ {
 			created := desiredState(k.Apply(manifest(to)))

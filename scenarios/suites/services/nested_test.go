@@ -7,8 +7,8 @@ import (
 	. "github.com/onsi/gomega"
 	"github.com/onsi/gomega/types"
 
+	"towtank/scenarios/suites/internal/harness"
 	"towtank/tank"
-	"towtank/tank/suite"
 )
 
 const nestedServices = `
@@ -51,7 +51,8 @@ endpoints: [{addresses: [%s], nodeName: n1}]
 // usual. For inner, it treats every client as a client inside the cluster.
 var _ = DescribeTable("A Service whose endpoint is another Service follows the policies of both", SpecPriority(1),
 	func(internal, external string) {
-		k := suite.Start(tank.With(proxyAll)).AddExternal("ext").CreatePod("default/a", "n1", tank.Labels{"app": "web"})
+		k := harness.Start(tank.With(proxyAll)).AddExternal("ext").
+			CreatePod("default/a", "n1", tank.Labels{"app": "web"})
 		k.CreatePod("default/p1", "n1").CreatePod("default/p2", "n2")
 		for _, innerInternal := range []string{"Cluster", "Local"} {
 			for _, innerExternal := range []string{"Cluster", "Local"} {

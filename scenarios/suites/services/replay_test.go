@@ -120,7 +120,7 @@ func (s *changingService) check() {
 
 var _ = suite.Describe("Replay:", harness.Core, Label("replay"), SpecPriority(1), func() {
 	It("a Service loses no connection while its ports, type and endpoints change", func() {
-		k := populate(suite.Start(tank.Nodes(suite.Nodes()...), tank.With(proxyAll)))
+		k := populate(harness.Start(tank.Nodes(suite.Nodes()...), tank.With(proxyAll)))
 		s := &changingService{k: k, replay: suite.NewReplay(k), kind: "ClusterIP", oldPort: 81, port: 82, target: 8080,
 			endpoints: []string{"default/a", "default/b"}}
 		s.addEndpoint()

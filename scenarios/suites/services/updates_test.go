@@ -37,7 +37,7 @@ var server = []tank.PodOption{tank.Labels{"app": "web"}, tank.TCP(8080), tank.UD
 //	a,c1   b,c2   c3
 func cluster(settings ...string) *tank.Tank {
 	GinkgoHelper()
-	return populate(suite.Start(tank.Nodes("n1", "n2", "n3"), tank.With(settings...)))
+	return populate(harness.Start(tank.Nodes("n1", "n2", "n3"), tank.With(settings...)))
 }
 
 func populate(k *tank.Tank) *tank.Tank {

@@ -1,5 +1,6 @@
-// Package harness adds to package [towtank/tank/suite] what Towtank's own Ginkgo suites need: the real backends, and a
-// mode for runs with planted bugs. Each suite's test function calls [Run].
+// Package harness adds to package [towtank/tank/suite] what Towtank's own Ginkgo suites need: the real backends, the
+// latest recommended settings, and a mode for runs with planted bugs. Each suite's test function calls [Run], and each
+// spec calls [Start].
 package harness
 
 import (
@@ -10,10 +11,12 @@ import (
 	"github.com/onsi/ginkgo/v2"
 	"github.com/onsi/gomega"
 
+	"towtank/internal/agent/defaults"
 	"towtank/internal/lib/mutant"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/spec"
+	"towtank/tank"
 	"towtank/tank/suite"
 )
 
@@ -32,6 +35,16 @@ func Run(t *testing.T, name string) {
 		ginkgo.BeforeEach(skipReleasedDefaults)
 	}
 	suite.Run(t, name)
+}
+
+// Start is like [suite.Start], but selects the latest recommended settings, unless the spec has the label
+// [suite.ReleasedDefaults].
+func Start(options ...tank.Option) *tank.Tank {
+	ginkgo.GinkgoHelper()
+	if !suite.HasReleasedDefaults() {
+		options = append([]tank.Option{tank.With("defaults=" + defaults.Latest)}, options...)
+	}
+	return suite.Start(options...)
 }
 
 // skipReleasedDefaults skips the current spec if it is the second variant, which uses the default settings of the first
