@@ -27,8 +27,8 @@ const (
 	antreaEgress  = "antrea-egress0"
 )
 
-// antreaTables maps the number of each Towtank flow table to the number of Antrea's equivalent table. Some of Antrea's
-// numbers belong to a different table in Towtank.
+// antreaTables maps the numbers of Towtank's flow tables to those of Antrea's equivalent tables. The tables for
+// policies and secondary interfaces have no entry. Some of Antrea's numbers belong to a different table in Towtank.
 var antreaTables = map[int]int{
 	0: 0, 1: 1, 2: 2, 3: 4, 10: 3, 20: 5, 21: 6, 22: 7, 30: 8, 31: 9, 32: 10, 33: 11, 35: 12, 36: 13, 40: 17, 41: 18,
 	42: 19, 43: 20, 50: 21, 51: 22, 60: 23, 61: 28, 70: 29,
@@ -297,6 +297,7 @@ func (a *antreaConverter) convertNetfilter(list []string) {
 func (n *Node) TakenOver() bool { return n.antrea }
 
 // leaveToAntrea kills the node's agent, and converts the node to the state in which Antrea's agent would have left it.
+// If the node was converted before and cannot be converted again, it only kills the agent.
 func (w *World) leaveToAntrea(n *Node) error {
 	if !n.up || !n.ovsUp {
 		return fmt.Errorf("node %s: it is off, or Open vSwitch is", n.name)

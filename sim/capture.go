@@ -26,9 +26,10 @@ type capture struct {
 	notes []string
 }
 
-// Capture starts a packet capture. It calls f with every frame on the links of nodes, Pods and external hosts, but only
-// of those that are created after this call. It also calls f for packet drops; see Frame. Packets that are sent inside
-// World.Peek are omitted. The function f must neither keep nor change a packet.
+// Capture starts a packet capture. It calls f with the frames of the nodes, Pods and external hosts that are created
+// after this call. On a node, it captures only the uplink and the switch's internal ports. It also calls f for packet
+// drops; see Frame. Packets that are sent inside World.Peek are omitted. The function f must neither keep nor change a
+// packet.
 func (w *World) Capture(f func(Frame)) {
 	w.capture = &capture{w: w, frame: f}
 	w.setTracers(w.activeTracer())

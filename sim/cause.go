@@ -13,7 +13,7 @@ const (
 	CauseDenied      Cause = "denied"       // policies dropped it; see Result.Denied
 	CauseTooBig      Cause = "too-big"      // the client received an ICMP "packet too big" error
 	CauseWrongSource Cause = "wrong-source" // the reply came from an address or a port that was not dialled
-	CauseNoResponse  Cause = "no-response"  // the connection was accepted, but its HTTP request got no response
+	CauseNoResponse  Cause = "no-response"  // the connection was accepted, but its HTTP or DNS request got no response
 	CausePortClosed  Cause = "port-closed"  // the Pod is starting or has stopped; see Result.Gap
 	CauseLostFIN     Cause = "lost-fin"     // the verdict is Unclosed
 )

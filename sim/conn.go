@@ -46,7 +46,7 @@ type Conn struct {
 	Reset bool
 }
 
-// Last returns the result of the connection's most recent packet.
+// Last returns the result of the latest Send, or of the connection's first packet if there was no Send.
 func (c *Conn) Last() Result { return c.last }
 
 // Open opens a connection, which stays open until Conn.Close. Conn.Last returns the result of its first packet.
@@ -167,7 +167,7 @@ func (t *traffic) takePort(port uint16) bool {
 	return fresh
 }
 
-// firstEphemeralPort is the lowest source port that a host or the simulator assigns automatically.
+// firstEphemeralPort is the lowest source port that a host or the simulator assigns automatically outside World.Peek.
 const firstEphemeralPort = 32768
 
 func (c *Conn) packet() *packet.Packet {

@@ -270,7 +270,7 @@ func (w *World) ClearFaults(n *Node) {
 }
 
 // UnusedFaults describes each injected fault that has triggered fewer times than its Count. It covers all nodes and the
-// controller.
+// controller, but not the faults that a call of ClearFaults has discarded.
 func (w *World) UnusedFaults() []string {
 	out := slices.Clone(w.unusedFaults)
 	nodes := w.nodeOrder
@@ -298,7 +298,8 @@ func (w *World) SetSkew(n *Node, skew time.Duration) { n.skew = int64(skew) }
 //   - "hold" delays the events.
 //   - "close" breaks the watches.
 //   - "lag" breaks the watches, and gives new watches a stale list. For the controller, it is the same as "close".
-//   - "release" ends these faults. Only this operation uses count; see kube.Cluster.ReleaseWatch.
+//   - "release" ends these faults if count is 0. With a positive count, it releases only that many events of each kind;
+//     see kube.Cluster.ReleaseWatch. The other operations ignore count.
 func (w *World) Watch(n *Node, op string, kinds []kube.Kind, count int) error {
 	if len(kinds) == 0 {
 		kinds = w.agentKinds()

@@ -30,7 +30,8 @@ type effect struct {
 	units []string
 	text  string
 	cost  time.Duration // 0: the declared latency of the class
-	// lane orders the effects: those of one lane follow each other, those of different lanes may overtake each other.
+	// lane names the event queue in which the effect runs once its latency has passed. Latencies vary, so an effect may
+	// overtake an earlier one even in the same lane.
 	lane string
 	// do performs the operation.
 	do func()

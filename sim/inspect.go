@@ -25,7 +25,8 @@ import (
 func (n *Node) MarkedJournal() []effects.Entry { return n.journal[n.marked:] }
 
 // Holders returns the names of the powered-on nodes that have the address ip on a link, or have a proxy neighbour entry
-// for it. The names are in the order in which the nodes were added.
+// for it. An address on kube-proxy's link kube-ipvs0 does not count. The names are in the order in which the nodes were
+// added.
 func (w *World) Holders(ip netip.Addr) []string {
 	var out []string
 	for _, n := range w.nodeOrder {

@@ -277,7 +277,7 @@ type partition struct{ groups [][]string }
 const apiServer = "api"
 
 // SetPartition replaces the current network partition. Machines in different groups cannot reach each other. In a
-// group, "api" stands for the API server, and "*" for all machines that are not named, including the API server.
+// group, "api" stands for the API server, and "*" for the nodes, external hosts and API server that no group names.
 func (w *World) SetPartition(groups [][]string) error {
 	p := &partition{}
 	named := map[string]bool{}
@@ -525,8 +525,8 @@ func (w *World) addOnLinkRoutes(ns *host.Netns) {
 	w.addSubnetRoutes(ns)
 }
 
-// updateSubnetRoutes gives all machines on the nodes' link a route to every node subnet. It is called when a node may
-// have moved to a new subnet.
+// updateSubnetRoutes gives the powered-on nodes, and the external hosts on their link, a route to every node subnet. It
+// is called when a node may have moved to a new subnet.
 func (w *World) updateSubnetRoutes() {
 	for _, n := range w.nodeOrder {
 		if n.up && w.addSubnetRoutes(n.ns) {

@@ -75,8 +75,8 @@ func (c containerRuntime) Later(d time.Duration, what string, f func()) boundary
 	return c.w.queue.After(d, boundary.Background, "kubelet", what, f)
 }
 
-// PortsClosed implements kubelet.Watcher. It makes the running traffic streams check at once whether the closed ports
-// cause a loss.
+// PortsClosed implements kubelet.Watcher. It makes the traffic streams with Flow.EveryEndpoint check at once whether
+// the closed ports cause a loss.
 func (c containerRuntime) PortsClosed() { c.w.checkStreamsForLoss() }
 
 // maxPodWait bounds how long Settle waits for Pods to start and to terminate.

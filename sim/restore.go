@@ -8,7 +8,8 @@ import (
 
 // EndFaults ends all injected failures. It stops the traffic streams, and removes faults, packet loss, the partition
 // and clock skew. It releases held watches, resets the encryption setting, and starts all nodes, switches and agents.
-// UnusedFaults still lists the removed faults that triggered fewer times than their Count.
+// It does not resume a paused Program. UnusedFaults still lists the removed faults that triggered fewer times than
+// their Count.
 func (w *World) EndFaults() error {
 	w.StopStreams()
 	w.unusedFaults = w.UnusedFaults()

@@ -108,7 +108,8 @@ func (c containerRuntime) After(d time.Duration, what string, f func()) boundary
 }
 
 // Call implements kubelet.Shell. It runs the CNI verb through all plugins of the network of sandbox s, in reverse order
-// for a DEL. The reply is passed to done in a later event.
+// for a DEL. The reply is passed to done in a later event, or at once if the IPAM plugin of Towtank's plugin fails an
+// ADD.
 func (c containerRuntime) Call(verb boundary.CNIVerb, s *sandbox, done func(boundary.CNIReply)) {
 	conf := s.Conf
 	if conf == "" && c.w.programReplacesAgent() {

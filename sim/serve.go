@@ -26,7 +26,8 @@ func (w *World) AddAPIServer(port uint16) (*External, error) {
 // with Advance.
 func (w *World) PodsInRealTime() { kubeletOf(w).RealTime = true }
 
-// ExitPod makes the processes of the Pod with the given namespace/name exit with the exit code. They are not restarted.
+// ExitPod makes the processes of the Pod with the given namespace/name exit with the exit code. They are not restarted,
+// and the kubelet tears down the Pod's sandbox.
 func (w *World) ExitPod(key string, code int32) error { return kubeletOf(w).Exit(key, code) }
 
 // Online reports whether the node is powered on and reaches the API server.

@@ -24,8 +24,8 @@ func (n *Node) checkSilentChange(oldObjects []datapath.Object) {
 	}
 }
 
-// triggersEvent reports whether the kernel or OVSDB notifies the agent when a datapath object changes from oldObject to
-// newObject. newObject is nil if the object was removed.
+// triggersEvent reports whether an event from the kernel or OVSDB is certain to alert the agent when a datapath object
+// changes from oldObject to newObject. newObject is nil if the object was removed.
 func triggersEvent(oldObject, newObject datapath.Object) bool {
 	switch k := oldObject.Key(); k.Kind {
 	case datapath.KindRoute, datapath.KindRule, datapath.KindNeighbour, datapath.KindIPTables:

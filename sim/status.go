@@ -177,7 +177,8 @@ func (n *Node) HasFault() bool { return !n.ovsUp || n.hasActiveFault() || n.awai
 // kernel's delay_first_probe_time of 5 s, three probes of 1 s each, and one more second.
 const neighbourSettleTime = 9 * time.Second
 
-// NetworkSettled reports whether connectivity has been unchanged for long enough that all neighbour tables reflect it.
+// NetworkSettled reports whether connectivity has been unchanged for 9 s, the time that a kernel needs to notice that a
+// neighbour is gone. Setting packet loss does not count as a change.
 func (w *World) NetworkSettled() bool {
 	return w.queue.Now().Sub(w.lastNetworkChange) >= neighbourSettleTime
 }

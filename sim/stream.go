@@ -20,7 +20,7 @@ type Stream struct {
 	conn       *Conn
 	timer      boundary.Timer
 	ended      bool
-	// Beats are the results of all sends so far, in order.
+	// Beats are the results of all sends so far, in order. Flow.EveryEndpoint may add results for other endpoints.
 	Beats []Result
 
 	began  time.Duration

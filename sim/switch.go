@@ -10,7 +10,7 @@ import (
 )
 
 // Switch is the interface to a node's switch. The model *ovs.Switch implements it, and Options.NewSwitch can supply an
-// implementation that runs real Open vSwitch code. Each call returns after all its consequences have happened.
+// implementation that runs real Open vSwitch code. Its methods are synchronous.
 type Switch interface {
 	// ApplyPorts, ApplyMeters and ApplyBundle put and delete objects; see the methods of the model.
 	ApplyPorts(ops []datapath.Op) []datapath.OpResult

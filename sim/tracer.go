@@ -58,7 +58,7 @@ func (w *World) activeTracer() packet.Tracer {
 }
 
 // Traced calls fn with packet tracing on. It returns the steps that packets took during the call, up to a limit of
-// 10,000.
+// 10,000. The closing of a TCP probe is omitted unless it fails, in which case its steps replace all earlier ones.
 func (w *World) Traced(fn func()) []packet.TraceStep {
 	w.tracer = &tracer{w: w, on: true}
 	w.setTracers(w.tracer)

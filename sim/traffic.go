@@ -38,7 +38,7 @@ type Flow struct {
 	To    netip.Addr
 	Port  uint16
 	Proto uint8
-	SPort uint16 // 0: the next unused from 40000 up
+	SPort uint16 // 0: the client's next port from 40000 up
 	Size  int    // bytes of the IP packet; 0: as small as possible
 	DF    bool
 	Next  *Node // next hop of an external
@@ -276,8 +276,8 @@ func (t *traffic) recordKernelReply(r *Result, f *flight) {
 	r.Backend = t.owner(f.seenDst)
 }
 
-// owner returns the name of the machine or Pod that has the given address, in the form of Result.Backend. It returns ""
-// if there is none.
+// owner returns the name of the node, external host or Pod that has the given address, in the form of Result.Backend.
+// It returns "" if there is none.
 func (t *traffic) owner(a netip.Addr) string {
 	for _, n := range t.w.nodeOrder {
 		if n.ns.HasAddress(a) {

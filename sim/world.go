@@ -158,8 +158,8 @@ type World struct {
 	// OwnPodsOnly, if set before nodes are added, filters the Pods of other nodes out of the agents' watches. The
 	// agents ignore those Pods anyway. The run is faster, but its events have a different order.
 	OwnPodsOnly bool
-	// AfterEffect, if set, is called after every effect of any agent and every reply to a CNI ADD, to check invariants
-	// that must always hold.
+	// AfterEffect, if set, is called after every effect that an agent has performed and every reply to a CNI ADD, to
+	// check invariants that must always hold.
 	AfterEffect func()
 	// OnFrame, if set, sees every frame that a machine sends on the fabric. It must neither keep nor
 	// change it.
@@ -172,7 +172,7 @@ type World struct {
 	// not it is answered. It gets the source and destination as seen there. Connections whose Flow.SPort may have been
 	// used before are skipped.
 	OnArrival func(f Flow, source netip.Addr, at netip.AddrPort)
-	// OnAnswer, if set, is called for each DNS reply that reaches its client, see Ask.
+	// OnAnswer, if set, is called for each DNS reply that reaches its client outside Peek, see Ask.
 	OnAnswer func(f Flow, x dns.Exchange, r Result)
 	// Zone holds the records with which all servers answer an agent's DNS queries over UDP. OnQuery, if set, is called
 	// for each such query.
@@ -182,8 +182,8 @@ type World struct {
 	BeforeEffect func(n *Node)
 	// OnProgramWrite, if set, gets each write of a Program to a node, and has to call it.
 	OnProgramWrite func(n *Node, write func() error) error
-	// BeforeTold, if set, is called before the agent of a node receives an event, a CNI request, or the result of an
-	// API Get.
+	// BeforeTold, if set, is called before the agent of a node receives a CNI request, an object from an API Get, or an
+	// event that updates its Told. It is not called for the ports, links and addresses that a starting agent finds.
 	BeforeTold      func(n *Node, ev any)
 	problems        []string                 // see Problems
 	changedPods     []string                 // Pods for the kubelet to sync, in order of change
@@ -293,8 +293,8 @@ func (w *World) Step(n int) int {
 	return n
 }
 
-// Settle runs events until the agents have no work left, for at most the given virtual time. It extends that limit
-// while Pods start or terminate, and by 5 s if work remains at the end.
+// Settle runs events until the agents have no work left, for at most the given virtual time. It extends that limit by
+// 5 s if work remains at the end. A limit of at least 5 s is also extended while Pods start or terminate.
 //
 // It returns an error that lists any unfinished work. The error omits agents that are stopped, or that an injected
 // failure may be hindering.

@@ -253,8 +253,8 @@ func (f *Fabric) traceDrop(from, to *port, why string) {
 // switchDown reports whether port p passes no frames, because the Open vSwitch of its machine is not running.
 func (f *Fabric) switchDown(p *port) bool { return f.cfg.SwitchDown != nil && f.cfg.SwitchDown(p.name) }
 
-// dropReason returns why a frame from one port to another is dropped, or nil if it arrives. On a lossy link, it draws a
-// random number.
+// dropReason returns why a frame from one port to another is dropped, or nil if it arrives. On a lossy link, it may
+// draw a random number.
 func (f *Fabric) dropReason(from, to *port) packet.Event {
 	switch percent := f.loss[[2]string{from.name, to.name}]; {
 	case to.down:

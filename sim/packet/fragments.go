@@ -13,7 +13,7 @@ func Fragments(frame []byte, id uint32) [][]byte {
 	return cutFrame(frame, id, firstFragmentSize, len(frame))
 }
 
-// FragmentsOf is like Fragments, but returns as many fragments as are needed to keep each IP packet within mtu bytes.
+// FragmentsOf is like Fragments, but may return any number of fragments. Each is an IP packet of at most mtu bytes.
 func FragmentsOf(frame []byte, id uint32, mtu int) [][]byte {
 	size := (mtu - ip6Header - fragHeader) &^ 7
 	return cutFrame(frame, id, size, size)

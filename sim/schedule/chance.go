@@ -5,8 +5,8 @@ import (
 	"math/rand/v2"
 )
 
-// Chance holds the two random number streams of a simulation. The streams are separate, so that sending an extra packet
-// does not change the order of events.
+// Chance holds the two random number streams of a simulation. The streams are separate, so that deciding whether a
+// frame is lost does not use up the numbers that order the events.
 type Chance struct {
 	// Order decides which of several events comes first, and how long each takes.
 	Order *rand.Rand
@@ -36,7 +36,7 @@ func NewChance(seed uint64) *Chance {
 
 // BeginStep reseeds both streams from the world's seed, the text of a scenario step, and the number of earlier steps
 // with that text. A step therefore does not depend on how many random numbers earlier steps used. If one step is
-// removed from a scenario, the others still get the same event order, latencies and losses.
+// removed from a scenario, the steps with a different text still get the same random numbers.
 func (c *Chance) BeginStep(text string) {
 	c.stepCounts[text]++
 	h := fnv.New64a()
