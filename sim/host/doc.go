@@ -27,14 +27,14 @@
 // The model makes these deliberate simplifications:
 //   - A packet without DF that is larger than the MTU is not split. It stays one packet, which records the length of
 //     its longest fragment.
-//   - A link has no IPv6 link-local address unless one is assigned explicitly; only neighbour solicitations are sent
-//     from the EUI-64 address. Duplicate address detection takes no time and finds nothing. Neighbour discovery
-//     bypasses ip6tables.
+//   - A link has no IPv6 link-local address unless one is assigned explicitly; only neighbour discovery uses the EUI-64
+//     address. Duplicate address detection takes no time and finds nothing. Neighbour discovery bypasses ip6tables.
 //   - A closed SCTP port replies with ICMP port unreachable instead of ABORT.
 //   - TCP has only SYN, SYN+ACK, ACK, data (PSH or a payload), FIN and RST. There is no retransmission.
 //   - A health check listener sends its response in the SYN+ACK, so that a single-packet probe sees the status.
 //
-// A match, target, option, command or sysctl that is not modelled causes an error that names it.
+// A match, target, option, command or sysctl that is not modelled causes an error that names it. A few common options
+// and sysctls, such as valid_lft of `ip address add`, are accepted but have no effect.
 //
 // apply.go, apply_iptables.go, dump.go and check.go provide the operations of datapath.Host, which the agent uses.
 // exec*.go implement the commands that a user would run, such as ip and iptables. The other files each model one part

@@ -12,7 +12,8 @@ import (
 
 // Exec runs a command line as if a user had typed it on the node, and returns its output. It supports ip, iptables,
 // ip6tables, their -save and -restore variants, ipset, sysctl and conntrack. The input of a -restore command follows
-// the first line. Exec returns an error that names any command, option or value that is not modelled.
+// the first line. Exec returns an error for a command, option or value that it does not know. It ignores a few common
+// options, such as valid_lft.
 func (n *Netns) Exec(command string) (out string, err error) {
 	n.q.Run(func() {
 		before := n.ownedObjects()

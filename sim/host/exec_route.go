@@ -371,7 +371,8 @@ func (n *Netns) execRule(cmd string, fam host.Family, a *args) error {
 }
 
 // execRuleDel runs `ip rule del`. It deletes the first policy rule that has all the selectors of the pattern r. The
-// priority is compared only if prioSet is true, and the table only if tableSet is true.
+// priority is compared only if prioSet is true, and the table only if tableSet is true. The protocol is not compared,
+// and a rule with priority 0 is never deleted.
 func (n *Netns) execRuleDel(r policyRule, prioSet, tableSet bool) error {
 	st := n.state(r.Family)
 	i := slices.IndexFunc(st.rules, func(o policyRule) bool {

@@ -78,7 +78,7 @@ func (l *Link) Up() bool { return l.up }
 // from such a link as invalid, because their checksums are not filled in.
 func (l *Link) TxOffload() bool { return !l.txOffloadOff }
 
-// Peer returns the other side of a veth pair, nil for other links.
+// Peer returns the other side of a veth pair, or of a pair that AddFunction created. It returns nil for other links.
 func (l *Link) Peer() *Link { return l.peer }
 
 // Netns returns the namespace that the link is in.
@@ -258,8 +258,8 @@ func (n *Netns) deleteLink(l *Link) {
 }
 
 // flushLink removes the state that a link loses when it goes down: its neighbours, its IPv6 addresses, and its routes.
-// The IPv4 addresses and their local routes stay, unless the flag deleting is set. Set that flag if the link is being
-// deleted.
+// The IPv4 addresses and their routes of type local stay, unless the flag deleting is set. Set that flag if the link is
+// being deleted.
 func (n *Netns) flushLink(l *Link, deleting bool) {
 	for i := range l.addrs {
 		if i == ipv6 || deleting {

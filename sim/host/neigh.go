@@ -493,8 +493,9 @@ func (n *Netns) answerND(l *Link, p *packet.Packet) {
 }
 
 // learn stores the given MAC address and state in the entry of the neighbour k, and sends the packets that were waiting
-// for that address. A permanent entry is never changed. A missing entry is created only if the flag create is set. A
-// different MAC address that was learnt less than lockTime ago is replaced only if the flag override is set.
+// for that address. A permanent entry is never changed, and an entry whose MAC address stays the same is not made
+// STALE. A missing entry is created only if the flag create is set. A different MAC address that was learnt less than
+// lockTime ago is replaced only if the flag override is set.
 func (n *Netns) learn(k neighKey, mac packet.MAC, state nudState, override, create bool) {
 	n.saveNeighbourForPeek(k)
 	now := n.now()

@@ -11,7 +11,7 @@ type peekLog struct {
 
 // BeginPeek starts a peek, a period in which packets can be sent without lasting effects. The namespace records new
 // conntrack entries, new TCP connections, and changes to neighbours and to the address lists of the iptables match -m
-// recent. EndPeek undoes these changes.
+// recent. EndPeek undoes these changes. Changes to existing conntrack entries are not undone.
 func (n *Netns) BeginPeek() { n.peek = &peekLog{} }
 
 // Peeking reports whether the namespace is between BeginPeek and EndPeek, and is therefore recording the effects of

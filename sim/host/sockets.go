@@ -335,8 +335,8 @@ func (n *Netns) Listens(at netip.AddrPort, proto uint8) bool {
 	return n.socks.listener(proto, at.Port(), at.Addr()) != nil
 }
 
-// Listening returns a sorted list of the open listening ports, for debugging output. An element looks like "tcp 8080",
-// or like "tcp 8080 on 10.0.0.1" if the listener is bound to one address.
+// Listening returns a sorted list of the open ports that Listen or ListenOn has registered, for debugging output. An
+// element looks like "tcp 8080", or like "tcp 8080 on 10.0.0.1" if the listener is bound to one address.
 func (n *Netns) Listening() []string {
 	var out []string
 	//determinism:ignore the text depends on the listener alone, and the list is sorted

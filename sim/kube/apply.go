@@ -133,8 +133,8 @@ func (c *Cluster) applyOne(m decodedObject) (Result, error) {
 }
 
 // keepAssignedFields copies values that the cluster has assigned from the stored object old to the applied object o, if
-// o omits them. These values are node ports, Egress IPs from a pool, and Pod CIDRs. The cluster IPs of a Service are
-// copied by keepAllocated instead.
+// o omits them. These values are node ports, Egress IPs from a pool (if the Egress keeps its pools), and Pod CIDRs. The
+// cluster IPs of a Service are copied by keepAllocated instead.
 func (c *Cluster) keepAssignedFields(old, o object) {
 	switch o := o.(type) {
 	case *corev1.Service:

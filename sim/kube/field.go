@@ -69,7 +69,8 @@ func Field(o runtime.Object, path string) (string, error) {
 	return fieldText(lookup(tree, parts)), nil
 }
 
-// CheckField returns an error if path does not exist in the schema of the kind. See Field for the syntax of path.
+// CheckField returns an error if path does not exist in the schema of the kind. See Field for the syntax of path. The
+// fields of a kind without a schema are not checked.
 func CheckField(kind Kind, path string) error {
 	info := kindByName[kind]
 	if info == nil {

@@ -28,7 +28,7 @@ func (c *Cluster) Holds(pod *corev1.Pod) bool {
 }
 
 // Follow turns the Cluster into a mirror of a real cluster, whose objects the caller copies in with Put. From then on,
-// updates are stored without validation or allocation, because the real API server does both.
+// updates of metadata and spec are stored without validation or allocation, because the real API server does both.
 func (c *Cluster) Follow(f Following) {
 	c.following = &f
 	c.cfg.Now = f.Now

@@ -17,8 +17,8 @@ import (
 const defaultBackoffLimit = 6
 
 // syncJob reconciles a Job once: it creates or deletes Pods, and updates the Job's status. The Job finishes when enough
-// Pods have succeeded, too many have failed, or its deadline has passed. Unlike in Kubernetes, a failed Pod is replaced
-// without a delay.
+// Pods have succeeded, too many have failed, or a Pod has exceeded its activeDeadlineSeconds, which defaults to that of
+// the Job. Unlike in Kubernetes, a failed Pod is replaced without a delay.
 func (s *workloadSync) syncJob(job *batchv1.Job) {
 	status := job.Status.DeepCopy()
 	finished := slices.ContainsFunc(status.Conditions, func(c batchv1.JobCondition) bool {

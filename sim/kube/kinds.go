@@ -199,7 +199,7 @@ func (k Kind) APIVersion() string {
 	return ""
 }
 
-// HasStatus reports whether objects of the kind have a status subresource.
+// HasStatus reports whether objects of the kind have a status subresource in the simulation.
 func (k Kind) HasStatus() bool {
 	info := kindByName[k]
 	return info != nil && info.copyStatus != nil

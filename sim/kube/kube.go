@@ -11,9 +11,9 @@
 //	                                  │ dirty                                        for each client and kind
 //	             controllers: workload.go, scheduler.go, slices.go, mirror.go
 //
-// Every call that writes runs the controllers to completion before it returns, unless Config.PostponeSlices defers
-// EndpointSlice updates. Stored objects are shared by all readers and must not be modified. A Cluster is not safe for
-// concurrent use.
+// Every call that writes, except Put, runs the controllers to completion before it returns, unless
+// Config.PostponeSlices defers EndpointSlice updates. Stored objects are shared by all readers and must not be
+// modified. A Cluster is not safe for concurrent use.
 package kube
 
 import (

@@ -44,7 +44,7 @@ var daemonSetTolerations = func() (out []corev1.Toleration) {
 	return out
 }()
 
-// hostPorts returns the container ports in spec that have a hostPort.
+// hostPorts returns the ports of the regular containers in spec that have a hostPort.
 func hostPorts(spec *corev1.PodSpec) (out []corev1.ContainerPort) {
 	for i := range spec.Containers {
 		for _, p := range spec.Containers[i].Ports {

@@ -18,7 +18,7 @@ const (
 	Deleted  EventType = "Deleted"
 	// Synced marks the end of the initial list of a kind. It carries no object.
 	Synced EventType = "Synced"
-	// Listed marks the end of each list, if the client has called ReportLists or ReportRestores. It carries no object.
+	// Listed marks the end of a list; see ReportLists and ReportRestores for when it is sent. It carries no object.
 	Listed EventType = "Listed"
 )
 

@@ -26,8 +26,8 @@ func (k *Kubelet[N]) Prepare(key string, o Options) {
 // comma-separated list of addresses.
 const AddressesAnnotation = "towtank/addresses"
 
-// ContainerAnnotation is the Pod annotation that sets the ID of the first container that the kubelet starts for the
-// Pod. The OVS port, MAC address and cookie are derived from this ID.
+// ContainerAnnotation is the Pod annotation that sets the ID of a container that the kubelet starts for the Pod, unless
+// a sandbox with that ID still exists. The OVS port, MAC address and cookie are derived from this ID.
 const ContainerAnnotation = "towtank/container"
 
 // Requested returns the IP addresses that the container with the given ID should get, or nil if none were requested.

@@ -16,10 +16,10 @@
 // pipeline.go, which runs them. Connection tracking is in conntrack.go, connstate.go and nat.go. The differences of the
 // kernel datapath are in kernelct.go and flowcache.go.
 //
-// The switch rejects a flow, group or port that uses a feature which is not modelled, and the error names the feature.
-// Input that OVS rejects is rejected with the OVS error code. Other input that OVS accepts is accepted, even a flow
-// that outputs to a missing port. Where OpenFlow leaves a choice, such as between two matching flows of equal priority,
-// the model chooses deterministically.
+// The switch rejects a flow or group that uses a feature which is not modelled, and the error names the feature. Like
+// OVS, it rejects a flow that refers to a missing group or meter, but accepts a flow that outputs to a missing port.
+// Where OpenFlow leaves a choice, such as between two matching flows of equal priority, the model chooses
+// deterministically.
 //
 // To inspect a switch, use SetTracer, DumpText, ConntrackText, BucketPackets and Counters. To benchmark it, run:
 //

@@ -127,7 +127,8 @@ func (s *Switch) findFreePort(t *tuple, endpoint *netip.AddrPort) bool {
 }
 
 // translate applies the NAT of the connection meta.conn to the packet, and sets the snat and dnat bits in meta.state.
-// If isICMPError is set, it also translates the packet that is embedded in the ICMP error.
+// If isICMPError is set, it also translates the packet that is embedded in the ICMP error. It does nothing if the
+// packet was already translated in this zone.
 func (r *packetRun) translate(meta *ctMeta, isICMPError bool) {
 	c := meta.conn
 	if c == nil || (!c.snat && !c.dnat) {

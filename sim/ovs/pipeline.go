@@ -238,7 +238,7 @@ func (r *packetRun) lookup(t uint8) {
 }
 
 // actions runs a list of actions on the packet. The list belongs to rule rl in table t, and the rule is nil for a
-// packet-out. The result is the target table if the list ends with goto_table, and otherwise -1.
+// packet-out. The result is the target table if a goto_table action is reached, and otherwise -1.
 func (r *packetRun) actions(list []openflow.Action, rl *rule, t uint8) (next int) {
 	for _, a := range list {
 		if r.aborted {
@@ -334,8 +334,8 @@ func (r *packetRun) resubmit(a openflow.ResubmitAction, rl *rule, t uint8) {
 	}
 }
 
-// recirculate ends the packet's current pass through the tables, and reports whether the packet may re-enter the
-// datapath. The result is false if a meter has dropped the packet, or if the recirculation limit is reached. A false
+// recirculate reports whether the packet may re-enter the datapath. The result is false if a meter has dropped the
+// packet. Otherwise recirculate ends the current pass through the tables, and checks the recirculation limit. A false
 // result drops only the recirculated copy, and does not abort the remaining actions.
 func (r *packetRun) recirculate(t uint8, rl *rule) bool {
 	if r.outcome.metered {

@@ -201,7 +201,8 @@ func (s *Switch) Start() {
 // Stopped reports whether vswitchd is not running.
 func (s *Switch) Stopped() bool { return s.stopped }
 
-// Counters returns the counts of unusual packet outcomes since the switch was created.
+// Counters returns the counts of unusual packet outcomes since the switch was created. It does not cover the packets
+// that the kernel datapath handles by its cached flows after Stop.
 func (s *Switch) Counters() Counters { return s.counters }
 
 // SetTracer makes the switch report every step of every packet to t, labelled with the given node name. A nil t turns

@@ -51,7 +51,7 @@ type table struct {
 }
 
 // lookup returns the highest-priority rule that matches the packet fields k, or nil. OpenFlow leaves ties undefined;
-// lookup breaks them deterministically.
+// lookup breaks them deterministically. A table with conjunctions follows other rules; see lookupConjunctive.
 func (t *table) lookup(k *key) *rule {
 	if t.clauses > 0 {
 		return t.lookupConjunctive(k)
