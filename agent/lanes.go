@@ -21,8 +21,10 @@ type change struct {
 	aborted bool
 	// deletedLeftover is set if the Change deleted an object that a previous agent process left behind.
 	deletedLeftover bool
-	restoredLinks   []string // links that came up during the Change; see linkChanged
-	began           time.Time
+	// skippedRelease is set if a failure kept the Change from removing an Egress IP.
+	skippedRelease bool
+	restoredLinks  []string // links that came up during the Change; see linkChanged
+	began          time.Time
 }
 
 // maxWiringOps is the maximum number of sandbox links that are created or deleted concurrently.
@@ -144,6 +146,7 @@ func (l *Loop) dispatchDatapath() {
 		}
 		return true
 	})
+	ops = l.releasesFirst(ops)
 	if len(ops) == 0 {
 		return
 	}
@@ -171,6 +174,30 @@ func (l *Loop) dispatchDatapath() {
 	l.stats.Ops += uint64(len(ops))
 	l.change = c
 	l.runStages(datapath.StageHostAdd)
+}
+
+// maxSkippedReleases is how many Changes may fail before they reach the removal of an Egress IP.
+const maxSkippedReleases = 2
+
+// releasesFirst returns the operations for the next Change, which are normally all of ops. A Change removes addresses
+// last, and so never gets that far while an earlier write keeps failing. Two nodes would then answer for an Egress IP
+// that has moved. After maxSkippedReleases such Changes, releasesFirst therefore returns only those removals.
+func (l *Loop) releasesFirst(ops []datapath.Op) []datapath.Op {
+	if !slices.ContainsFunc(ops, releasesAddress) {
+		l.skippedReleases = 0
+		return ops
+	}
+	if l.skippedReleases < maxSkippedReleases {
+		return ops
+	}
+	l.skippedReleases = 0
+	return slices.DeleteFunc(ops, func(op datapath.Op) bool { return !releasesAddress(op) })
+}
+
+// releasesAddress reports whether op removes an Egress IP or a load-balancer IP, or the proxy entry for one.
+func releasesAddress(op datapath.Op) bool {
+	isAddress := op.Kind() == datapath.KindAddress || op.Kind() == datapath.KindNeighbour
+	return isAddress && op.Delete() && len(op.Units) > 0 && unit.KindOf(op.Units[0]) == unit.EgressIP.Kind
 }
 
 // sortOps returns the given operations in dependency order. Additions come first, and an object precedes the objects
@@ -224,6 +251,9 @@ func (l *Loop) runStages(stage datapath.Stage) {
 	}
 	l.stats.ChangeTime.Observe(l.seams.Clock.Now().Sub(c.began))
 	l.change = nil
+	if c.skippedRelease {
+		l.skippedReleases++
+	}
 	if c.deletedLeftover {
 		l.env.Store.Forget(datapath.IsEffect) // the leftover created conntrack entries until now
 	}
@@ -285,6 +315,7 @@ func (l *Loop) runnableOps(c *change, ops []datapath.Op) []datapath.Op {
 		outcome = datapath.Unknown
 	}
 	l.env.Store.Answered(skipped, datapath.AllResults(len(skipped), outcome, nil))
+	c.skippedRelease = c.skippedRelease || slices.ContainsFunc(skipped, releasesAddress)
 	return runnable
 }
 
@@ -306,6 +337,9 @@ func (l *Loop) stageDone(stage datapath.Stage, ops []datapath.Op, r []datapath.O
 		if r[i].Outcome == datapath.Done {
 			c.deletedLeftover = c.deletedLeftover || (ops[i].Leftover && ops[i].Delete())
 			continue
+		}
+		if r[i].Outcome == datapath.Skipped && releasesAddress(ops[i]) {
+			c.skippedRelease = true
 		}
 		if stage == datapath.StageBundle {
 			c.aborted = true

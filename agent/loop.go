@@ -58,8 +58,8 @@ type Seams struct {
 	Connections  datapath.KernelConnections
 	// Rejoin, if set, makes the membership try to join its missing peers now instead of at its next interval.
 	Rejoin func()
-	// Claim, if set, sends claims and releases to all members, including this one. Without it, agents learn the holder
-	// of an address only from the status in the API.
+	// Claim, if set, sends claims and releases to all members, including this one. Without it, the agent places
+	// addresses as it does among agents of earlier releases, and learns their holders from the statuses in the API.
 	Claim func([]boundary.Claim)
 	// Flows, if set, is shared by the agents of a simulated cluster, to save memory.
 	Flows *flowcache.Cache
@@ -108,13 +108,15 @@ type Loop struct {
 	quarantined    map[string]*quarantine
 	deleteBackoff  map[datapath.Key]time.Duration // the backoff of orphans whose deletion was rejected
 	pacing         pacing
-	auditTimer     boundary.Timer
-	auditing       *datapath.Reading // the running periodic audit, or nil
-	auditDue       bool              // a read-back must start as soon as no Change is in flight
-	auditPosted    bool              // an extra audit is scheduled; see auditSoon
-	extraAudits    int               // the number since the last periodic audit
-	stats          Stats
-	dirtySince     map[string]time.Time // when each unrealised unit became dirty
+	// skippedReleases counts the consecutive Changes that were cut short before they could remove an Egress IP.
+	skippedReleases int
+	auditTimer      boundary.Timer
+	auditing        *datapath.Reading // the running periodic audit, or nil
+	auditDue        bool              // a read-back must start as soon as no Change is in flight
+	auditPosted     bool              // an extra audit is scheduled; see auditSoon
+	extraAudits     int               // the number since the last periodic audit
+	stats           Stats
+	dirtySince      map[string]time.Time // when each unrealised unit became dirty
 }
 
 // New returns a Loop for the given configuration. It fills in the defaults of cfg, and returns an error if cfg is
@@ -206,9 +208,10 @@ func (l *Loop) Stop() {
 // Leaving returns a MembersEvent that lists the live nodes without this node. Passing the event to Handle makes this
 // node give up the addresses that other nodes can take over, such as Egress IPs. Use Left to check for completion.
 func (l *Loop) Leaving() boundary.MembersEvent {
-	return boundary.MembersEvent{Alive: slices.DeleteFunc(slices.Clone(l.env.Alive),
-		func(n string) bool { return n == l.env.Cfg.NodeName }), HashOnly: l.env.HashOnly, Readiness: l.env.Readiness,
-		Claims: l.env.Claims, WithoutClaims: l.env.WithoutClaims}
+	e := l.env.Tables.Members()
+	e.Alive = slices.DeleteFunc(e.Alive, func(n string) bool { return n == l.env.Cfg.NodeName })
+	e.Joined = false // With Joined, the event would mean that this node lacks the gossip key.
+	return e
 }
 
 // Left reports whether this node has removed the addresses that it gave up after the event from Leaving, such as Egress

@@ -79,6 +79,8 @@ func (l *Loop) reportReadiness() {
 		now = boundary.Unable
 	case !l.connected || !l.firstSync.done || l.env.CutOff():
 		now = boundary.Recovering
+	case l.state.View.IsStale():
+		now = boundary.Stale
 	}
 	if now != r.reported && l.seams.SetReadiness != nil {
 		l.seams.SetReadiness(now)

@@ -20,8 +20,9 @@ func newMembers(w *World) *gossip.Members {
 			return w.queue.After(d, boundary.Work, "gossip", label, f)
 		},
 		Now: w.queue.Now, Witness: w.reachesWitness, HasRouter: func() bool { return len(w.extOrder) > 0 },
-		Up:   func(node string) bool { n := w.nodes[node]; return n != nil && n.up },
-		Runs: func(node string) bool { n := w.nodes[node]; return n != nil && n.AgentRuns() },
+		PingThroughSwitch: w.pingThroughSwitch,
+		Up:                func(node string) bool { n := w.nodes[node]; return n != nil && n.up },
+		Runs:              func(node string) bool { n := w.nodes[node]; return n != nil && n.AgentRuns() },
 		Tell: func(node string, e boundary.MembersEvent) {
 			if n := w.nodes[node]; n != nil && n.agent != nil {
 				p := n.agent
@@ -57,6 +58,18 @@ func (w *World) uplinkDown(machine string) bool {
 // the API server.
 func (w *World) connected(a, b string) bool {
 	return w.reachable(a, b) && !w.uplinkDown(a) && !w.uplinkDown(b)
+}
+
+// pingThroughSwitch models a ping from the node named from to the gateway address of the node named to. Such a ping is
+// sent only if it would go through a tunnel. It gets a reply if both nodes are connected, their switches run, and
+// the target's switch has flows.
+func (w *World) pingThroughSwitch(from, to string) (replied, isSent bool) {
+	a := w.nodes[from]
+	b := w.nodes[to]
+	if a == nil || b == nil || !slices.ContainsFunc(b.addresses(), a.config().NeedsTunnel) {
+		return false, false
+	}
+	return w.connected(from, to) && a.ovsUp && b.ovsUp && len(b.sw.Flows()) > 0, true
 }
 
 // reachesWitness reports whether a node reaches the API server or any external host. The external hosts stand in for

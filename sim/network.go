@@ -350,6 +350,7 @@ func (w *World) networkChanged() {
 				s.Suspend()
 			}
 		}
+		n.agent.reportWatches()
 	}
 	w.pump()
 }

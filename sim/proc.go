@@ -33,6 +33,7 @@ type proc struct {
 	lane        string
 	dead        bool
 	paused      bool
+	isStale     bool // the last boundary.WatchesEvent had Stale set
 	// sawSwitch is set once the agent has dumped the switch. Before that, it changes nothing on the host either.
 	sawSwitch      bool
 	deliveryQueued map[kube.Kind]bool // kinds whose next watch event is already queued
@@ -175,7 +176,18 @@ func (p *proc) watch() {
 	if !w.apiReachable(p.node.name) {
 		stream.Suspend()
 	}
+	p.reportWatches()
 	p.pump()
+}
+
+// reportWatches tells an agent if its watches have lost the API server or have found it again. An agent does not notice
+// a watch that World.Watch holds.
+func (p *proc) reportWatches() {
+	isStale := !p.node.world.apiReachable(p.node.name)
+	if p.loop != nil && isStale != p.isStale {
+		p.isStale = isStale
+		p.post("watches", func() { p.handle(boundary.WatchesEvent{Stale: isStale}) })
+	}
 }
 
 // updatePortState records event e as the latest state of a switch port. It returns false if the event tells the agent

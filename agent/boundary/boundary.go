@@ -130,6 +130,10 @@ type ListedEvent struct {
 	Version uint64
 }
 
+// WatchesEvent reports that the agent's watches have lost the API server, or have found it again. While Stale is set,
+// the objects that the agent has may be out of date.
+type WatchesEvent struct{ Stale bool }
+
 // PublicKeyAnnotation is the Node annotation that holds the node's WireGuard public key. Cluster.UpdateStatus writes it
 // along with the Node's status.
 const PublicKeyAnnotation = "towtank.io/wireguard-public-key"
@@ -313,7 +317,7 @@ type MembersEvent struct {
 	// Missed is set if other nodes may have considered this node dead: it was cut off from all of them, and has just
 	// reached one again.
 	Missed bool
-	// All agents must place addresses by the same rules, so these flags select the rules of older releases.
+	// Agents before version 0.6 must all place addresses by the same rules, so these flags select older rules.
 	// EarlierRelease is set while some members place a shared address by its oldest Service alone. FirstRelease is set
 	// while some members gossip in clear text, as the first release does; that release also ignores cordons and Node
 	// conditions.
@@ -333,4 +337,15 @@ type MembersEvent struct {
 	// Unattended lists, sorted, the nodes that still reply to pings but no longer count as alive, because their agents
 	// have been down for too long.
 	Unattended []string `json:",omitempty"`
+	// WithoutGrades is set while a member may be older than version 0.6. Such an agent computes the place of every
+	// address, and expects all other agents to compute the same.
+	WithoutGrades bool `json:",omitempty"`
+	// Silent lists, sorted, the nodes in Alive with which this agent cannot gossip. Their agents have just stopped
+	// responding, or have another gossip key.
+	Silent []string `json:",omitempty"`
+	// Forwarding lists, sorted, the nodes in Unattended that keep their addresses, because their switches still forward.
+	Forwarding []string `json:",omitempty"`
+	// Unreachable lists, sorted, the nodes that do not reply to pings while no other node does either. They may be
+	// down, or a firewall may have cut this node off from them.
+	Unreachable []string `json:",omitempty"`
 }

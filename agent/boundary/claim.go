@@ -14,9 +14,41 @@ type Claim struct {
 	Term uint64 `json:"term"`
 	// Released withdraws the claim with the same holder and term.
 	Released bool `json:"released,omitempty"`
+	// Grade is the holder's own grade for the address. Revision starts at 1, and increases when the grade changes within
+	// a term. Agents of version 0.5 leave out both fields, also when they pass a claim on.
+	Grade    Grade  `json:"grade,omitempty"`
+	Revision uint64 `json:"revision,omitempty"`
 }
+
+// Grade says how suitable a node is as the holder of one address. A lower grade is better. The numbers are sent between
+// agents and must not change.
+type Grade int8
+
+const (
+	// GradePresent means that the address was added to the node by hand.
+	GradePresent Grade = iota - 1
+	// GradeReady is the grade of an ordinary node of the pool.
+	GradeReady
+	// GradeCordoned means that the node is cordoned, is about to be removed, or is shutting down.
+	GradeCordoned
+	// GradeUnsure is the grade of a candidate that is restarting, silent or cut off from the API server. It does not
+	// appear in claims, because such a node keeps the addresses that it has.
+	GradeUnsure
+	// GradeRefused means that the node has recently failed to configure the address.
+	GradeRefused
+	// GradeBarred means that the node may not hold the address, or has no room for it.
+	GradeBarred
+	// GradeVacant marks the claim of a node that has dropped the address, which is still in use.
+	GradeVacant
+)
 
 // Compare orders two claims for the same address by term, and then by holder. The greater claim wins.
 func (c Claim) Compare(other Claim) int {
 	return cmp.Or(cmp.Compare(c.Term, other.Term), cmp.Compare(c.Holder, other.Holder))
+}
+
+// Supersedes reports whether c replaces the other claim for the same address: c either wins by Compare, or is a later
+// revision of the same claim.
+func (c Claim) Supersedes(other Claim) bool {
+	return cmp.Or(c.Compare(other), cmp.Compare(c.Revision, other.Revision), cmp.Compare(c.Grade, other.Grade)) > 0
 }

@@ -11,6 +11,8 @@ const (
 	// Recovering members are expected to be ready soon, because their agent or their switch is restarting. They keep
 	// their addresses, but get a new one only if no ready member can take it.
 	Recovering Readiness = "recovering"
+	// Stale members have lost their watches of the API server, and are otherwise treated like Recovering members.
+	Stale Readiness = "stale"
 	// Unable members cannot forward: they are booting, or their switch stays down. They hold no address.
 	Unable Readiness = "unable"
 )

@@ -28,7 +28,7 @@ func (w *statusUpdater) isOutdated(eg *v1beta1.Egress, st *v1beta1.EgressStatus,
 	}
 	if isAddressCondition(c) {
 		current := func(ip netip.Addr) bool { return addressCondition(ip) == c.Type }
-		return !(isSplit(w.View, eg) && slices.ContainsFunc(poolIPs(w.View, eg), current)) && isReporter()
+		return !(w.isSplit(eg) && slices.ContainsFunc(poolIPs(w.View, eg), current)) && isReporter()
 	}
 	node, ofNode := strings.CutPrefix(string(c.Type), nodeCondition)
 	return ofNode && !w.Nodes.Has(node) && !w.IsAlive(node) && isReporter()
@@ -41,7 +41,7 @@ func (w *statusUpdater) assignmentStatus(eg, newest *v1beta1.Egress) (v1beta1.Eg
 	me := w.Cfg.NodeName
 	a := w.statusInputOf(eg, newest)
 	where := w.classify(&a)
-	booting := where == noNode && len(eligible(w.View, eg)) < len(membersOf(w.View, eg))
+	booting := where == noNode && len(w.eligible(eg)) < len(w.membersOf(eg))
 	waits := where == nowhere || where == unreachableNode || booting
 	if a.wroteThisEpoch && a.shouldSkipWrite(where) && !w.IsAlive(newest.Status.EgressNode) {
 		w.scheduleRewrite(eg.Name)
@@ -61,7 +61,7 @@ func (w *statusUpdater) assignmentStatus(eg, newest *v1beta1.Egress) (v1beta1.Eg
 	switch where {
 	case heldHere:
 		for _, ip := range a.ips {
-			w.problems.Delete(ip)
+			w.refusals.problems.Delete(ip)
 			if newest.Status.EgressNode != me {
 				w.foundAtStart.Delete(ip) // Another node held it, or this node died before announcing it.
 			}
@@ -96,7 +96,7 @@ func (w *statusUpdater) assignmentStatus(eg, newest *v1beta1.Egress) (v1beta1.Eg
 			st.EgressNode = ""
 			setIPs(&st, nil)
 		}
-		why := whyNoNode(w.View, eg)
+		why := w.whyNoNode(eg)
 		failed("", "no Node available: "+why, "no Node can take "+join(poolIPs(w.View, eg))+": "+why)
 	case leftHere:
 		st.EgressNode = ""
@@ -107,7 +107,7 @@ func (w *statusUpdater) assignmentStatus(eg, newest *v1beta1.Egress) (v1beta1.Eg
 		if len(newest.Status.EgressIPs) > 0 {
 			was = strings.Join(newest.Status.EgressIPs, " and ")
 		}
-		w.recordEvent(eg.Name, "Normal", eventUnassigned, "Unassigned address "+was+" from Node "+me)
+		w.recordEvent(eg.Name, "Normal", eventUnassigned, unassignedMessage(was, me))
 	case otherFamily:
 		st.EgressNode = ""
 		setIPs(&st, nil)
@@ -142,13 +142,13 @@ func (w *statusUpdater) assignmentStatus(eg, newest *v1beta1.Egress) (v1beta1.Eg
 // moved to this node. It reads the previous node from the status of the argument newest, the newest known version of
 // the Egress. It returns "" if that status names no other node.
 func (w *statusUpdater) whyMoved(eg, newest *v1beta1.Egress) string {
-	t := w.View
+	t := w.view
 	was := newest.Status.EgressNode
 	if was == "" {
 		// The previous holder has already removed its name from egressNode.
 		was = holderOf(assignedCondition(&newest.Status))
 	}
-	rank, _ := nodeRank(newest.Status.Conditions, poolIPs(t, eg), was)
+	rank, _ := nodeRank(newest.Status.Conditions, poolIPs(t.View, eg), was)
 	switch {
 	case was == "" || was == t.Cfg.NodeName:
 		return ""
@@ -156,15 +156,17 @@ func (w *statusUpdater) whyMoved(eg, newest *v1beta1.Egress) string {
 		return "; node " + was + " was deleted"
 	case !t.IsAlive(was):
 		return "; node " + was + " does not answer"
-	case cannotForward(t, was):
+	case t.cannotForward(was):
 		return "; node " + was + " cannot forward"
 	case rank == rankRefused:
 		return "; node " + was + " could not hold it"
-	case len(poolIPs(t, eg)) > 0 && !slices.Contains(eligible(t, eg), was):
+	case len(poolIPs(t.View, eg)) > 0 && !slices.Contains(t.eligible(eg), was):
 		return "; its pool does not select node " + was
-	case len(poolIPs(t, eg)) > 0 && t.NodeTraits.Get(was).Cordoned:
+	case len(poolIPs(t.View, eg)) > 0 && t.NodeTraits.Get(was).Cordoned:
 		return "; node " + was + " is cordoned"
-	case len(poolIPs(t, eg)) > 0 && t.IsCordoned(was):
+	case len(poolIPs(t.View, eg)) > 0 && t.NodeTraits.Get(was).ShuttingDown:
+		return "; node " + was + " is shutting down"
+	case len(poolIPs(t.View, eg)) > 0 && t.IsCordoned(was):
 		return "; an autoscaler is removing node " + was
 	}
 	return "; it was on node " + was

@@ -99,8 +99,8 @@ func (w *statusUpdater) statusInputOf(eg, newest *v1beta1.Egress) statusInput {
 		}
 	}
 	for _, ip := range s.ips {
-		if w.isOurs(ip) && s.problem == "" {
-			s.problem = w.problems.Get(ip)
+		if (s.assignedNode == me || w.isOurs(ip)) && s.problem == "" {
+			s.problem = w.refusals.problems.Get(ip)
 		}
 	}
 	s.wroteThisEpoch, s.lastWritten = w.wroteThisEpoch(eg.Name), w.historyOf(eg.Name).lastWrite.state

@@ -6,23 +6,22 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
+	"towtank/agent/internal/ownership"
 	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
-	"towtank/agent/tables"
 )
 
-// A node claims a pool address once it forwards traffic for it, and releases the claim once the address has moved away.
-// Claims reach all agents by gossip. The claim with the highest term determines the holder, even without the API
-// server. If there is no claim, the status is used instead: all agents may have restarted, or some may run an earlier
-// release.
+// A node claims a pool address once it forwards traffic for it. Claims reach all agents by gossip, and the one with the
+// highest term determines the holder, even without the API server. If there is no claim, the status is used instead:
+// all agents may have restarted, or some may run an earlier release.
 
-// deriveHolders registers the rules that track which node holds each Egress IP. The table claimHolder has the live node
+// deriveHolders registers the rules that track which node holds each Egress IP. The table claimHolder has the working node
 // that claims the address by gossip. The table observedHolder has the same node, or else the node that an Egress status
 // names.
 func (v *view) deriveHolders() {
 	update := func(ip netip.Addr) {
-		holder := v.Claims.Get(ip).Holder
-		if holder != "" && (v.Members().WithoutClaims || !v.IsAlive(holder)) {
+		claim := v.Claims.Get(ip)
+		holder := claim.Holder
+		if holder != "" && (claim.Grade == boundary.GradeVacant || v.Gossip().WithoutClaims || !v.mayBeHolding(holder)) {
 			holder = ""
 		}
 		v.claimHolder.Put(ip, holder, holder != "")
@@ -33,108 +32,119 @@ func (v *view) deriveHolders() {
 	reads.Each(v.statusHolder, netip.Addr.Compare, update)
 }
 
-// reclaimAfter is how long a node that holds an Egress IP waits before it overrides another node's gossip claim to that
-// address. Without the wait, two nodes that disagree would override each other in a tight loop.
+// mayBeHolding reports whether the named node is a live member, or keeps its addresses although its agent is down.
+func (v *view) mayBeHolding(node string) bool {
+	return v.IsAlive(node) || v.contactWith(node) == ownership.Silent
+}
+
+// reclaimAfter is the shortest time between two claims with which a holder overrides those of a rival. Without it, two
+// nodes that disagree would override each other in a tight loop.
 const reclaimAfter = 5 * time.Second
 
-// claimManager makes and releases this node's claims. A claim is a gossip message that says which node holds an Egress
-// IP from a pool.
-type claimManager struct {
-	*view
-	env   *tables.Env
-	holds func([]netip.Addr) bool
-	rules *reads.Rules[netip.Addr]
-	// held maps each address that this node has claimed since it was placed here to the latest claim.
-	held   map[netip.Addr]*heldClaim
-	unsent []boundary.Claim
-}
-
-// heldClaim is this node's latest gossip claim that it holds an Egress IP. It also has the state that decides when to
-// claim the address again.
-type heldClaim struct {
-	claim boundary.Claim
-	// waiting is set once the reclaimAfter timer has started. due is set if the next check may raise the term.
-	waiting, due bool
-	// interrupted is set once the address was placed elsewhere. If it returns before it is released, the other node may
-	// already have used it, and a new term makes that known to the neighbours.
-	interrupted bool
-}
-
-func newClaimManager(env *tables.Env, v *view, holds func([]netip.Addr) bool) *claimManager {
-	c := &claimManager{view: v, env: env, holds: holds, held: map[netip.Addr]*heldClaim{}}
-	if state.Of(env).Claim != nil {
-		c.rules = reads.Each(v.Addresses.Table, netip.Addr.Compare, c.claim)
-		reads.Each(v.Claims, netip.Addr.Compare, c.release)
+// latestClaim returns the highest claim for the address ip. That includes a claim that this node has just published,
+// and that the gossip has not reported yet.
+func (o *owners) latestClaim(ip netip.Addr) boundary.Claim {
+	a := o.addresses[ip]
+	if a.sentRecently.hasRung {
+		a.sentRecently.stop()
+		a.sent = boundary.Claim{}
+		a.hasOutbid = false
 	}
-	return c
+	known := o.Claims.Get(ip)
+	switch {
+	case a.sent.Released && a.sent.Compare(known) >= 0:
+		return boundary.Claim{}
+	case !a.sent.Released && a.sent.Supersedes(known):
+		return a.sent
+	}
+	a.sent = boundary.Claim{}
+	return known
 }
 
-func (c *claimManager) claim(ip netip.Addr) {
-	me := c.Cfg.NodeName
-	h := c.held[ip]
-	if c.assignedNode.Get(ip) != me || !c.Addresses.Has(ip) {
-		if h != nil && c.Addresses.Has(ip) && c.Claims.Get(ip).Holder == me {
-			h.interrupted = true
-		} else {
-			delete(c.held, ip)
-		}
+// claimAll makes sure that the claims for the group's addresses name this node, with the given grade.
+func (d *decider) claimAll(grade boundary.Grade) {
+	if d.Gossip().Isolated {
 		return
 	}
-	known := c.Claims.Get(ip)
-	switch {
-	case known.Holder == me && (h == nil || !h.interrupted):
-		c.held[ip] = &heldClaim{claim: known}
-	case c.conflicts.Get().isolated || !c.holds([]netip.Addr{ip}):
-	case h == nil || h.due || h.interrupted:
-		c.raise(ip, known)
-	case !h.waiting && (known.Compare(h.claim) > 0 || known.Holder == ""):
-		h.waiting = true
-		c.env.Clock.AfterFunc(reclaimAfter, boundary.Background, func() {
-			h.due = true
-			c.rules.Requeue(ip)
-		})
+	for _, ip := range d.group.ips {
+		claim := d.latestClaim(ip)
+		a := d.addresses[ip]
+		isMine := claim.Holder == d.Cfg.NodeName && claim.Grade != boundary.GradeVacant
+		switch {
+		case isMine && (claim.Grade != grade || claim.Revision == 0):
+			d.revise(claim, grade)
+		case isMine, a.hasOutbid, d.awaitsRival(ip), !d.status.holds(d.group.ips):
+		default:
+			a.hasOutbid = d.stands(claim)
+			d.claimAnew(ip, grade)
+		}
 	}
 }
 
-// raise queues a gossip claim that this node holds the address ip. A claim has a version number, called its term, and
-// the highest term wins. The new term exceeds the term of knownClaim. Normally it is also at least the current time in
-// milliseconds, to beat claims that this node has not received.
+// claimAnew publishes that this node has taken the address ip. The claim's term exceeds that of the latest known claim.
+// Normally it is also at least the current time in milliseconds, to beat claims that this node has not received.
 //
 // The time is not used for the first claim to an unclaimed address that was on this node when the agent started. Such
 // an address has not moved, so its claim should lose against any other node's newer claim.
-func (c *claimManager) raise(ip netip.Addr, knownClaim boundary.Claim) {
-	claim := boundary.Claim{IP: ip, Holder: c.Cfg.NodeName, Term: knownClaim.Term + 1}
-	if knownClaim.Holder != "" || !c.foundAtStart.Holds(ip) || c.held[ip] != nil {
-		claim.Term = max(claim.Term, uint64(c.env.Clock.Now().UnixMilli()))
+func (o *owners) claimAnew(ip netip.Addr, grade boundary.Grade) {
+	known := o.latestClaim(ip)
+	claim := boundary.Claim{IP: ip, Holder: o.Cfg.NodeName, Term: known.Term + 1, Grade: grade, Revision: 1}
+	if known.Holder != "" || !o.foundAtStart.Holds(ip) {
+		claim.Term = max(claim.Term, uint64(o.env.Clock.Now().UnixMilli()))
 	}
-	c.held[ip] = &heldClaim{claim: claim}
-	c.unsent = append(c.unsent, claim)
+	o.send(claim)
 }
 
-// renew makes this node gossip again that it holds the address ip, if another node's gossip claim has replaced this
-// node's. The new claim waits until the connections of the address are copied from the other node. renew does nothing
-// if this node has not claimed the address.
-func (c *claimManager) renew(ip netip.Addr) {
-	if h := c.held[ip]; h != nil {
-		h.due = true
-		c.rules.Requeue(ip)
-	}
+// revise publishes a new grade for this node's claim. The term stays, because a new term signals a move.
+func (o *owners) revise(claim boundary.Claim, grade boundary.Grade) {
+	claim.Grade = grade
+	claim.Revision++
+	o.send(claim)
 }
 
-func (c *claimManager) release(ip netip.Addr) {
-	claim := c.Claims.Get(ip)
-	me := c.Cfg.NodeName
-	if claim.Holder == me && c.Synced(c.placementSources...) && c.placedOn(ip) != me {
+// vacate publishes that this node does not hold the group's addresses, wherever a claim says that it does. Agents of
+// version 0.5 know no vacant claims, so the claim is released while there are any.
+func (d *decider) vacate() {
+	for _, ip := range d.group.ips {
+		claim := d.latestClaim(ip)
+		switch {
+		case claim.Holder != d.Cfg.NodeName:
+		case d.followsSchedule():
+			claim.Released = true
+			d.send(claim)
+		case claim.Grade != boundary.GradeVacant:
+			d.revise(claim, boundary.GradeVacant)
+		}
+	}
+	d.rules.Requeue(d.group.ips[0])
+}
+
+// releaseIfUnused releases this node's claim for the address ip if no Egress has that address from a pool.
+func (o *owners) releaseIfUnused(ip netip.Addr) {
+	claim := o.Claims.Get(ip)
+	if claim.Holder != o.Cfg.NodeName || !o.isSynced() {
+		return
+	}
+	if _, isInUse := o.tenantOf(ip); !isInUse {
 		claim.Released = true
-		c.unsent = append(c.unsent, claim)
+		o.unsent = append(o.unsent, claim)
 	}
 }
 
-// send passes this node's queued claims to Egress IPs to the gossip layer. It is called at the end of each iteration of
-// the agent's event loop.
-func (c *claimManager) send() {
-	if len(c.unsent) > 0 {
-		state.Of(c.env).Claim(c.unsent)
-		c.unsent = nil
+// send queues a claim for the end of this iteration of the agent's loop.
+func (o *owners) send(claim boundary.Claim) {
+	a := o.addresses[claim.IP]
+	a.sent = claim
+	o.unsent = append(o.unsent, claim)
+	if o.publish != nil {
+		o.start(&a.sentRecently, claim.IP, reclaimAfter, boundary.Background)
 	}
+}
+
+// flush passes the queued claims to the gossip.
+func (o *owners) flush() {
+	if len(o.unsent) > 0 && o.publish != nil {
+		o.publish(o.unsent)
+	}
+	o.unsent = nil
 }

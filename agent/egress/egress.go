@@ -24,26 +24,20 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// Egress is the part of the agent that implements Egress objects. It places Egress IPs on nodes, configures this node's
-// Egress IPs, and directs the traffic of Pods to them.
+// Egress is the part of the agent that implements Egress objects. It decides which Egress IPs this node holds,
+// configures them, and directs the traffic of Pods to the holders.
 type Egress struct {
 	*base
-	env       *tables.Env
-	view      *view
-	status    *statusUpdater
-	conflicts *conflictTracker
-	claims    *claimManager
-	exits     *remoteExits
-	// placed is the last result of schedule. contradicted is set if a claim or a status has contradicted that result
-	// since, and thereby triggered another run of place.
-	placed       map[netip.Addr]string
-	contradicted bool
-	moves        moveHistory
-	lastMembers  boundary.MembersEvent
+	env         *tables.Env
+	view        *view
+	status      *statusUpdater
+	conflicts   *conflictTracker
+	owners      *owners
+	exits       *remoteExits
+	lastMembers boundary.MembersEvent
 	// adopted contains the addresses that had a packet mark when the agent started. Each has a unit at least until that
 	// unit is first realised.
-	adopted         reads.Mutable[netip.Addr, bool]
-	retentionTimers map[netip.Addr]boundary.Timer
+	adopted reads.Mutable[netip.Addr, bool]
 	// pods contains the Pods that have or had Egress objects on this node, until their sandboxes are gone.
 	pods map[string]bool
 	// marksSeen is the value of Store.Answers when settleMarks last checked the freed marks.
@@ -58,27 +52,22 @@ type base = concern.Concern
 func New(env *tables.Env) *Egress {
 	g, v := state.Of(env).Graph, newView(env)
 	e := &Egress{
-		env:             env,
-		view:            v,
-		conflicts:       newConflictTracker(env, v.conflicts),
-		adopted:         reads.NewTable[netip.Addr, bool](g),
-		retentionTimers: map[netip.Addr]boundary.Timer{},
-		pods:            map[string]bool{},
+		env:       env,
+		view:      v,
+		conflicts: newConflictTracker(env, v.conflicts),
+		adopted:   reads.NewTable[netip.Addr, bool](g),
+		pods:      map[string]bool{},
 	}
 	v.handovers = handover.New(env, handoverAdapter{e}, v.pipeline)
-	e.moves.rivals = reads.NewTable[netip.Addr, rival](g)
-	e.moves.fetched = map[netip.Addr]string{}
 	e.exits = &remoteExits{view: v, byPod: map[string][]handover.Exit{}}
-	state.Of(env).Egresses.Follow(e.noteRivalStatus)
-	v.Claims.Follow(e.noteRivalClaim)
 	// The order matters: each rule reads the tables that the earlier rules derive.
+	v.derivePools()
 	v.deriveHolders()
-	e.followHolders(g.Rule(e.place))
+	e.owners = newOwners(env, v)
+	v.deriveUsage(g)
 	e.deriveHeld()
-	g.Rule(e.followMoves)
-	reads.Each(v.installed.Table, netip.Addr.Compare, e.updateRetention)
 	e.status = newStatusUpdater(env, v)
-	e.claims = newClaimManager(env, v, e.status.holds)
+	e.owners.status = e.status
 
 	e.base = concern.New(env, concern.Hooks{Restore: e.restore, Event: e.event, Advance: e.advance, Holds: e.Holds})
 	concern.Bind(e.base, unit.EgressIP, concern.Units[netip.Addr]{
@@ -173,7 +162,7 @@ func (e *Egress) advance() {
 	e.followProxies()
 	e.settleMarks()
 	e.view.handovers.Advance()
-	e.claims.send()
+	e.owners.flush()
 }
 
 func (e *Egress) event(ev any, _ runtime.Object) {
@@ -192,7 +181,7 @@ func (e *Egress) event(ev any, _ runtime.Object) {
 func (e *Egress) membersChanged(members boundary.MembersEvent) {
 	last := e.lastMembers
 	e.lastMembers = members
-	if !slices.Equal(last.Claims, members.Claims) {
+	if !state.SameClaims(last.Claims, members.Claims) {
 		last.Claims = members.Claims
 		last.Missed = false
 		if reflect.DeepEqual(last, members) {
@@ -200,7 +189,7 @@ func (e *Egress) membersChanged(members boundary.MembersEvent) {
 		}
 	}
 	e.status.newEpoch()
-	clear(e.moves.fetched)
+	e.owners.membersEpoch++
 	// A member that cannot forward may also be unable to remove its addresses, like one whose agent is dead.
 	able := slices.DeleteFunc(slices.Clone(members.Alive),
 		func(n string) bool { return members.Readiness[n] == boundary.Unable })
@@ -231,19 +220,19 @@ func (e *Egress) addressChanged(t datapath.AddressEvent) {
 		}
 	}
 	if t.Present && v.isUnmanaged(t.Addr) {
-		e.status.refusals.Delete(t.Addr)
+		v.refusals.counts.Delete(t.Addr)
 	}
 	if v.EgressesAt.Has(t.Addr) {
 		e.status.newEpoch()
 	}
 }
 
-// Holds reports whether this node still has an address that the agent installed, although the address is no longer
-// assigned to this node. While the agent has input changes left to process, the assignment may be stale, so any
+// Holds reports whether this node still has an address that the agent installed, although the node no longer
+// holds it. While the agent has input changes left to process, that decision may be out of date, so any
 // installed address counts.
 func (e *Egress) Holds() bool {
 	v := e.view
 	return slices.ContainsFunc(reads.Keys(v.installed.Keyed, netip.Addr.Compare), func(ip netip.Addr) bool {
-		return v.Addresses.Has(ip) && (state.Of(e.env).Graph.Due() || v.assignedNode.Get(ip) != v.Cfg.NodeName)
+		return v.Addresses.Has(ip) && (state.Of(e.env).Graph.Due() || v.phaseOf(ip) == standby)
 	})
 }

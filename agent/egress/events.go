@@ -52,6 +52,21 @@ func (w *statusUpdater) recordAssigned(name string, ips []netip.Addr, suffix str
 	w.recordEventOnce(name, topicAssignment, key, "Normal", eventAssigned, message+suffix)
 }
 
+// recordUnassigned records that this node has dropped the given addresses, in a Kubernetes Event on each Egress that
+// has them all on one node.
+func (w *statusUpdater) recordUnassigned(ips []netip.Addr) {
+	for _, u := range w.users.Get(ips[0]) {
+		if eg := w.Egresses.Get(u.name); u.fromPool && !w.isSplit(eg) {
+			message := unassignedMessage(join(w.ipsByEgress.Peek(u.name)), w.Cfg.NodeName)
+			w.recordEvent(u.name, "Normal", eventUnassigned, message)
+		}
+	}
+}
+
+func unassignedMessage(addresses, node string) string {
+	return "Unassigned address " + addresses + " from Node " + node
+}
+
 // The reason and the message text for an Egress whose address is on a different node than a Pod, when there is no
 // tunnel between the nodes.
 const (
@@ -62,7 +77,7 @@ const (
 // recordNoTunnel records a warning Event on an Egress if the given local Pod cannot reach its Egress IP. That happens
 // when another node holds the address and there are no tunnels. Only the first affected Pod of each Egress is reported.
 func (w *statusUpdater) recordNoTunnel(pod string) {
-	if w.Cfg.HasTunnel() || !w.Synced(w.placementSources...) || !w.SandboxesOf.Has(pod) {
+	if w.Cfg.HasTunnel() || !w.isSynced() || !w.SandboxesOf.Has(pod) {
 		return
 	}
 	for _, x := range w.exitsOf(pod) {

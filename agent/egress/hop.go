@@ -31,14 +31,11 @@ func (v *view) likelyHolder(ip netip.Addr) string {
 	named, placed := v.reportedHolders(ip), v.assignedNode.Get(ip)
 	// Any agent can name its own node in a status, but only the nodes of the pool can hold the address.
 	if v.assignedNode.Has(ip) && v.egressesByIP.Has(ip) {
-		named = slices.DeleteFunc(named, func(node string) bool { return !v.NodeTraits.Has(node) })
-		for _, part := range partsOf(v.View, v.Egresses.Get(v.egressesByIP.Get(ip)[0])) {
-			if slices.Contains(poolIPs(v.View, part), ip) {
-				named = selectedOf(v.View, part, named)
-			}
+		if g := v.groupOf(ip); g != nil {
+			named = slices.DeleteFunc(named, func(node string) bool { return !v.isSelected(g.egress, node) })
 		}
 	}
-	if i := slices.IndexFunc(named, func(n string) bool { return v.IsAlive(n) && !cannotForward(v.View, n) }); i >= 0 {
+	if i := slices.IndexFunc(named, func(n string) bool { return v.mayBeHolding(n) && !v.cannotForward(n) }); i >= 0 {
 		return named[i]
 	}
 	if placed != "" || len(named) == 0 {

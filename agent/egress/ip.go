@@ -13,12 +13,12 @@ import (
 )
 
 // allocateIP allocates the resources for an Egress IP that this node is responsible for. The address gets a route table
-// if its pool has a subnet. It gets a packet mark once it is on this node, or its connections are being copied. If no
-// table or no mark is free, allocateIP records the problem for the Egress's status.
+// if its pool has a subnet. It also gets a packet mark. If no table or no mark is free, allocateIP records the problem
+// for the Egress's status.
 func (e *Egress) allocateIP(ip netip.Addr) {
 	v := e.view
-	if !v.isOurs(ip) {
-		e.status.problems.Delete(ip) // This node no longer needs the address.
+	if !v.isOurs(ip) && v.refusals.counts.Peek(ip) < maxRefusals {
+		v.refusals.problems.Delete(ip) // This node no longer needs the address, and has no refusal to report.
 	}
 	if !v.shouldRender(ip) {
 		return
@@ -32,9 +32,6 @@ func (e *Egress) allocateIP(ip netip.Addr) {
 		if v.usesProxyEntry(ip) && !v.hasProxyEntry[ip] {
 			v.hasProxyEntry[ip] = false
 		}
-	}
-	if !v.isLocal(ip) && !v.isMoving(ip) { // restored connections need the mark
-		return
 	}
 	if err := v.marks.allocate(ip); err != nil {
 		e.env.Decide("egress/marks-exhausted")
@@ -90,10 +87,8 @@ func (v *view) renderIP(l *pipeline.List, ip netip.Addr) (rank datapath.Preceden
 			p.EgressAddress(l, ip)
 		}
 	}
-	if !v.isLocal(ip) {
-		return rank
-	}
-	if !v.isRetained(ip) && !v.conflicts.Get().isolated { // Otherwise another node announces it.
+	isLocal := v.isLocal(ip)
+	if isLocal && !v.roles.Get(ip).isMuted && !v.conflicts.Get().isolated { // Otherwise another node announces it.
 		pipeline.Add(l, v.announcement(ip), nil)
 	}
 	mark := v.marks.of(ip)
@@ -101,8 +96,10 @@ func (v *view) renderIP(l *pipeline.List, ip netip.Addr) (rank datapath.Preceden
 		return rank
 	}
 	p.EgressRules(l, ip, mark)
-	pipeline.Add(l, v.conntrackEffect(ip), nil)
-	if subnet != nil {
+	if isLocal {
+		pipeline.Add(l, v.conntrackEffect(ip), nil)
+	}
+	if isLocal && subnet != nil {
 		p.SubnetRoutes(l, ip, mark, subnet)
 		if slices.ContainsFunc(v.placedEgresses.Get(ip), isService) {
 			p.SubnetService(l, ip, mark, subnet)
@@ -135,7 +132,7 @@ func (e *Egress) realisedIP(ip netip.Addr) {
 	e.adopted.Delete(ip)
 	switch v := e.view; {
 	case v.isLocal(ip):
-		e.status.refusals.Delete(ip)
+		v.refusals.counts.Delete(ip)
 	case !e.env.Store.Has(unit.EgressIP.Of(ip)):
 		v.marks.free(ip)
 		e.marksSeen = 0
@@ -153,6 +150,8 @@ func (e *Egress) refusedIP(ip netip.Addr, err error) {
 	if errors.Is(err, datapath.ErrNotOurs) && e.view.Addresses.Has(ip) {
 		e.view.installed.Delete(ip) // The address was added by hand in the meantime, so use it as it is.
 	}
-	e.status.setProblem(ip, err)
-	e.status.refusals.Set(ip, e.status.refusals.Get(ip)+1)
+	if v := e.view; v.isOurs(ip) {
+		e.status.setProblem(ip, err)
+		v.refusals.counts.Set(ip, v.refusals.counts.Get(ip)+1)
+	}
 }

@@ -11,7 +11,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/agent/boundary"
 	"towtank/agent/internal/state"
 )
 
@@ -47,67 +46,16 @@ func nodeRank(conditions []v1beta1.EgressCondition, ips []netip.Addr, node strin
 	return rankNeutral, time.Time{}
 }
 
-// ranked returns the nodes that could hold the addresses of the placement request c, best rank first (see rankPresent).
-// Among nodes of the same rank, it prefers, in this order:
-//   - the node whose failure to hold the addresses is oldest, because that node may have recovered;
-//   - a node to which nodeByIP already assigns one of the addresses, for an older Egress;
-//   - the node that has the addresses now, if failback is off (see isSticky);
-//   - the node that comes first in c.nodes.
-//
-// Ranks and failures are ignored while an agent of Towtank's first release is a gossip member.
-func ranked(t *state.View, c placementRequest, nodeByIP map[netip.Addr]string) []string {
-	nodes := slices.Clone(c.nodes)
-	prefer := func(node string) {
-		if i := slices.Index(nodes, node); i > 0 {
-			nodes = slices.Insert(slices.Delete(nodes, i, i+1), 0, node)
-		}
-	}
-	if isSticky(t) {
-		prefer(c.holder)
-	}
-	for _, ip := range c.ips {
-		prefer(nodeByIP[ip])
-	}
-	members := t.Members()
-	if members.FirstRelease {
-		return nodes
-	}
-	rank := func(node string) (int, time.Time) {
-		rank, refused := nodeRank(c.egress.Status.Conditions, c.ips, node)
-		switch {
-		case rank != rankNeutral:
-		case members.Readiness[node] != boundary.Ready && node != c.holder:
-			rank = rankRecovering
-		case t.IsCordoned(node):
-			rank = rankCordoned
-		}
-		return rank, refused
-	}
-	slices.SortStableFunc(nodes, func(a, b string) int {
-		rankA, refusedA := rank(a)
-		rankB, refusedB := rank(b)
-		return cmp.Or(rankA-rankB, refusedA.Compare(refusedB))
-	})
-	return nodes
-}
-
 // sameNodeConditions reports whether two Egresses have the same Node/NAME conditions. It ignores the conditions'
 // Address field, because the installed CRD may prune it.
 func sameNodeConditions(a, b *v1beta1.Egress) bool {
 	return slices.EqualFunc(state.NodeConditions(a), state.NodeConditions(b), func(x, y v1beta1.EgressCondition) bool {
+		isSameTime := x.LastTransitionTime.Unix() == y.LastTransitionTime.Unix()
 		x.Address = y.Address
-		return x == y
+		x.LastTransitionTime = y.LastTransitionTime
+		return isSameTime && x == y
 	})
 }
-
-const (
-	// maxRefusals is the number of consecutive failures to configure an address after which this node lets another node
-	// take it. A single failure may be transient.
-	maxRefusals = 2
-	// refusalRefreshInterval is how long a node waits before it renews its report that it cannot hold an address. If
-	// every node has failed, each is thereby tried once per interval, instead of the same node for ever.
-	refusalRefreshInterval = 5 * time.Minute
-)
 
 // withOwnCondition adds, updates or removes this node's Node/NAME condition in the given list, and returns the list.
 // The condition reports that a pool address of the Egress failed on this node, or was added here by hand (see
@@ -118,29 +66,26 @@ func (w *statusUpdater) withOwnCondition(eg *v1beta1.Egress, list []v1beta1.Egre
 		LastTransitionTime: metav1.NewTime(w.env.Clock.Now())}
 	i := slices.IndexFunc(list, func(c v1beta1.EgressCondition) bool { return c.Type == own.Type })
 	ips := poolIPs(w.View, eg)
-	rank, refused := nodeRank(list, ips, me)
-	refusedIndex := slices.IndexFunc(ips, func(ip netip.Addr) bool {
-		return w.refusals.Get(ip) >= maxRefusals && w.problems.Get(ip) != ""
-	})
-	present := slices.IndexFunc(ips,
-		func(ip netip.Addr) bool { return w.isUnmanaged(ip) && w.refusals.Get(ip) < maxRefusals })
+	var refusedAt time.Time
+	for _, ip := range ips {
+		refusedAt = cmp.Or(refusedAt, w.refusals.since.Get(ip))
+	}
+	failed := slices.IndexFunc(ips, func(ip netip.Addr) bool { return w.refusals.problems.Get(ip) != "" })
+	present := slices.IndexFunc(ips, w.isUnmanaged)
 	switch {
-	case refusedIndex >= 0:
+	case !refusedAt.IsZero() && failed < 0:
+		return list // An earlier agent process wrote the condition, and its backoff has not ended.
+	case !refusedAt.IsZero():
 		own.Status = corev1.ConditionFalse
 		own.Reason = v1beta1.ReasonAssignmentError
-		own.Message = ips[refusedIndex].String() + " was refused: " + w.problems.Get(ips[refusedIndex])
-		own.Address = ips[refusedIndex].String()
-		if rank == rankRefused && !(own.LastTransitionTime.Sub(refused) >= refusalRefreshInterval &&
-			refusedSince(list, own.Type, ips, refused)) {
-			own.LastTransitionTime = list[i].LastTransitionTime
-		}
+		own.Message = ips[failed].String() + " was refused: " + w.refusals.problems.Get(ips[failed])
+		own.Address = ips[failed].String()
+		own.LastTransitionTime = metav1.NewTime(refusedAt)
 	case present >= 0:
 		own.Status = corev1.ConditionTrue
 		own.Reason = "Present"
 		own.Message = ips[present].String() + " is on the node, and not by the agent"
 		own.Address = ips[present].String()
-	case rank == rankRefused && !w.holds(ips):
-		return list // The failure stays until this node does hold the address, for lack of a better node.
 	default:
 		return slices.DeleteFunc(list, func(c v1beta1.EgressCondition) bool { return c.Type == own.Type })
 	}
@@ -156,15 +101,4 @@ func (w *statusUpdater) withOwnCondition(eg *v1beta1.Egress, list []v1beta1.Egre
 	}
 	list[i] = own
 	return list
-}
-
-// refusedSince reports whether another node's Node/NAME condition reports a failure to hold one of the given addresses,
-// at time t or later. The argument ownType is the type of this node's condition, which is ignored.
-func refusedSince(list []v1beta1.EgressCondition, ownType v1beta1.EgressConditionType, ips []netip.Addr,
-	t time.Time) bool {
-	return slices.ContainsFunc(list, func(c v1beta1.EgressCondition) bool {
-		node, ok := strings.CutPrefix(string(c.Type), nodeCondition)
-		rank, refused := nodeRank(list, ips, node)
-		return ok && c.Type != ownType && rank == rankRefused && !refused.Before(t)
-	})
 }

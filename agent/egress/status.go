@@ -18,10 +18,8 @@ import (
 // statusUpdater decides what this node writes into the statuses of Egresses, and when.
 type statusUpdater struct {
 	*view
-	env      *tables.Env
-	writer   *status.Writer[*v1beta1.Egress]
-	problems reads.Mutable[netip.Addr, string] // why an address of this node is not realised
-	refusals reads.Mutable[netip.Addr, int]    // consecutive failures to configure an address here
+	env    *tables.Env
+	writer *status.Writer[*v1beta1.Egress]
 	// epoch increases with each event that may change the holder of an address: a change of the members, the placement
 	// or the node's addresses. A node overwrites another node's status only once per epoch, and again after a backoff
 	// (see scheduleRewrite). Otherwise two partitioned nodes would write in a tight loop.
@@ -59,10 +57,13 @@ type conditionsChange struct{ from, to string }
 func newStatusUpdater(env *tables.Env, v *view) *statusUpdater {
 	s := state.Of(env)
 	w := &statusUpdater{
-		view: v, env: env, problems: reads.NewTable[netip.Addr, string](s.Graph),
-		refusals: reads.NewTable[netip.Addr, int](s.Graph), epoch: 1, epochEnds: reads.NewWatch[int](s.Graph),
-		histories: map[string]*statusHistory{},
+		view: v, env: env, epoch: 1, epochEnds: reads.NewWatch[int](s.Graph), histories: map[string]*statusHistory{},
 	}
+	startEpochOnChange(w, v.Egresses)
+	startEpochOnChange(w, v.Pools)
+	startEpochOnChange(w, v.Nodes)
+	startEpochOnChange(w, v.NodeTraits)
+	startEpochOnChange(w, v.assignedNode.Table)
 	v.Egresses.OnKey(func(name string) {
 		w.historyOf(name).stopUnassignedTimer()
 		delete(w.histories, name)
@@ -71,6 +72,10 @@ func newStatusUpdater(env *tables.Env, v *view) *statusUpdater {
 		status.Statuses[*v1beta1.Egress]{Kind: boundary.KindEgress, Objects: s.Egresses.Table, Want: w.desiredStatus})
 	reads.Each(v.SandboxesOf, strings.Compare, w.recordNoTunnel)
 	return w
+}
+
+func startEpochOnChange[K comparable, V any](w *statusUpdater, t *reads.Table[K, V]) {
+	t.Follow(func(K, V, V, bool, bool) { w.newEpoch() })
 }
 
 func (w *statusUpdater) historyOf(name string) *statusHistory {
@@ -98,21 +103,21 @@ func (w *statusUpdater) wroteThisEpoch(name string) bool {
 // node is not responsible for.
 func (w *statusUpdater) setProblem(ip netip.Addr, err error) {
 	if w.isOurs(ip) {
-		w.problems.Set(ip, err.Error())
+		w.refusals.problems.Set(ip, err.Error())
 	}
 }
 
 // desiredStatus returns a copy of the given Egress with the status that this node should write, and a function to call
 // once the write has succeeded. It returns nil if this node has nothing to write.
 func (w *statusUpdater) desiredStatus(base *v1beta1.Egress) (next *v1beta1.Egress, written func()) {
-	if !w.Synced(w.placementSources...) || (w.conflicts.Get().isolated && len(poolIPs(w.View, base)) > 0) {
+	if !w.isSynced() || (w.Gossip().Isolated && len(poolIPs(w.View, base)) > 0) {
 		return nil, nil
 	}
 	eg := w.Egresses.Get(base.Name)
 	m := w.historyOf(base.Name)
 	now := statusWrite{epoch: w.epoch}
 	next = base.DeepCopy()
-	split := isSplit(w.View, eg)
+	split := w.isSplit(eg)
 	if split {
 		next.Status = w.splitStatus(eg, base)
 	} else {
@@ -145,10 +150,11 @@ func (w *statusUpdater) desiredStatus(base *v1beta1.Egress) (next *v1beta1.Egres
 
 // lagsBehind reports whether another live node has just taken over an Egress IP, and this node's watch does not show
 // that yet. The arguments are the nodes named in the newest known status and in the status from the watch. This node is
-// then about to give way, and must not take the address back. The result is always false unless failback is off (see
-// isSticky).
+// then about to give way, and must not take the address back. Among agents of earlier releases, the result is false
+// unless failback is off (see isSticky).
 func (w *statusUpdater) lagsBehind(newest, watched string) bool {
-	return isSticky(w.View) && newest != watched && newest != w.Cfg.NodeName && w.IsAlive(newest)
+	holderMatters := w.isSticky() || !w.Gossip().WithoutGrades
+	return holderMatters && newest != watched && newest != w.Cfg.NodeName && w.IsAlive(newest)
 }
 
 // mayStillForward reports whether the given node may still get the traffic of an Egress although the node's agent is

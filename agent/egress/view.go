@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"k8s.io/apimachinery/pkg/labels"
+
 	"towtank/agent/boundary"
 	"towtank/agent/internal/concern"
 	"towtank/agent/internal/handover"
@@ -20,21 +22,34 @@ import (
 type view struct {
 	*state.View
 	pipeline func() *pipeline.Node
-	// placementSources are the sources that must have synced before addresses are placed.
-	placementSources []string
+	// isSynced reports whether the agent has all inputs that it needs to decide about addresses.
+	isSynced func() bool
+
+	// users has the Egresses that have each address in their spec, the oldest first.
+	users *reads.Table[netip.Addr, []user]
+	// poolSelectors has the node selector of each pool, if it is valid. poolNodes has the sorted nodes that it selects.
+	poolSelectors *reads.Table[string, labels.Selector]
+	poolNodes     reads.Mutable[string, []string]
+	// claimedBy has the addresses that each node claims to hold.
+	claimedBy *reads.Table[string, []netip.Addr]
+	// roles has this node's role for each pool address that it holds or is taking.
+	roles    reads.Mutable[netip.Addr, role]
+	room     room
+	refusals refusals
 
 	// Addresses shadows state.View.Addresses. It omits kube-proxy's copies (see ipvsLink) and includes proxy entries.
 	Addresses reads.Mutable[netip.Addr, []string]
 	// hasProxyEntry has a key for each address that may have a proxy entry. The value is true if the entry exists.
 	hasProxyEntry map[netip.Addr]bool
-	// serviceIPs contains the Service addresses that are placed on this node.
+	// serviceIPs contains the Service addresses that this node holds or is taking.
 	serviceIPs reads.Mutable[netip.Addr, bool]
 	// statusHolder maps an address to its holder according to the Egress statuses.
 	statusHolder *reads.Table[netip.Addr, string]
-	// claimHolder maps an address to the live node whose claim has won. observedHolder is the same, but falls back to
+	// claimHolder maps an address to the working node whose claim has won. observedHolder is the same, but falls back to
 	// statusHolder.
 	claimHolder, observedHolder reads.Mutable[netip.Addr, string]
-	// assignedNode maps a pool address to the node that should hold it, or to "" if no node can.
+	// assignedNode maps a pool address to the node that holds it. For a free address, it has the node that is expected
+	// to take it, or "" if no node can.
 	assignedNode reads.Mutable[netip.Addr, string]
 	// ipsByEgress maps an Egress name to the source addresses that its Pods may use.
 	ipsByEgress reads.Mutable[string, []netip.Addr]
@@ -46,7 +61,6 @@ type view struct {
 	// installed contains the addresses that this agent process, or an earlier one, added to the node or is adding. An
 	// address stays in the table until it is gone from the node.
 	installed reads.Mutable[netip.Addr, bool]
-	retained  reads.Mutable[netip.Addr, retention]
 	// foundAtStart maps each address that was on the node when the agent started to its link. An entry is deleted once
 	// another node may have held the address.
 	foundAtStart reads.Mutable[netip.Addr, string]
@@ -73,70 +87,62 @@ func newView(env *tables.Env) *view {
 		return holder, holder != ""
 	})
 	isPods := func(source string) bool { return source == boundary.KindPod }
+	sources := append(slices.DeleteFunc(v.EgressSources(), isPods), state.Restored)
 	own := &view{
-		Addresses:        reads.NewTable[netip.Addr, []string](g),
-		hasProxyEntry:    map[netip.Addr]bool{},
-		serviceIPs:       reads.NewTable[netip.Addr, bool](g),
-		statusHolder:     reported,
-		nearestIPs:       reads.NewTable[string, []netip.Addr](g),
-		egressesByIP:     reads.NewTable[netip.Addr, []string](g),
-		claimHolder:      reads.NewTable[netip.Addr, string](g),
-		observedHolder:   reads.NewTable[netip.Addr, string](g),
-		View:             v,
-		pipeline:         concern.Pipeline(env),
-		placementSources: append(slices.DeleteFunc(v.EgressSources(), isPods), state.Restored),
-		assignedNode:     reads.NewTable[netip.Addr, string](g),
-		ipsByEgress:      reads.NewTable[string, []netip.Addr](g),
-		placedEgresses:   reads.NewTable[netip.Addr, []string](g),
-		installed:        reads.NewTable[netip.Addr, bool](g),
-		retained:         reads.NewTable[netip.Addr, retention](g),
-		foundAtStart:     reads.NewTable[netip.Addr, string](g),
-		restoredFlows:    reads.NewTable[string, []datapath.Object](g),
-		conflicts:        reads.NewValue(g, &conflictState{}),
-		marks:            marks{env.Marks, reads.NewWatch[netip.Addr](g)},
-		subnets:          newSubnets(g),
+		isSynced:       reads.Derive(g, func() bool { return v.Synced(sources...) }),
+		users:          indexUsers(v),
+		poolNodes:      reads.Over(g, map[string][]string{}, slices.Equal),
+		claimedBy:      indexClaims(v.Claims),
+		roles:          reads.Over(g, map[netip.Addr]role{}, reads.Identical),
+		room:           newRoom(g),
+		refusals:       newRefusals(g),
+		Addresses:      reads.NewTable[netip.Addr, []string](g),
+		hasProxyEntry:  map[netip.Addr]bool{},
+		serviceIPs:     reads.NewTable[netip.Addr, bool](g),
+		statusHolder:   reported,
+		nearestIPs:     reads.NewTable[string, []netip.Addr](g),
+		egressesByIP:   reads.NewTable[netip.Addr, []string](g),
+		claimHolder:    reads.NewTable[netip.Addr, string](g),
+		observedHolder: reads.NewTable[netip.Addr, string](g),
+		View:           v,
+		pipeline:       concern.Pipeline(env),
+		assignedNode:   reads.NewTable[netip.Addr, string](g),
+		ipsByEgress:    reads.NewTable[string, []netip.Addr](g),
+		placedEgresses: reads.NewTable[netip.Addr, []string](g),
+		installed:      reads.NewTable[netip.Addr, bool](g),
+		foundAtStart:   reads.NewTable[netip.Addr, string](g),
+		restoredFlows:  reads.NewTable[string, []datapath.Object](g),
+		conflicts:      reads.NewValue(g, &conflictState{}),
+		marks:          marks{env.Marks, reads.NewWatch[netip.Addr](g)},
+		subnets:        newSubnets(g),
 	}
 	v.Addresses.Follow(func(ip netip.Addr, _, _ []string, _, _ bool) { own.syncAddress(ip) })
 	return own
 }
 
-// placedOn returns the node that should currently hold the address ip. During a move away from this node, that is still
-// this node, until the new node has taken over. The result is "" if the address is not from a pool, or if no node can
-// hold it.
-func (v *view) placedOn(ip netip.Addr) string {
-	if v.isRetained(ip) {
-		return v.Cfg.NodeName
-	}
-	return v.assignedNode.Get(ip)
-}
-
-// isRetained reports whether this node keeps ip only until the new holder has taken it over.
-func (v *view) isRetained(ip netip.Addr) bool { return v.retained.Get(ip).active }
-
 // isLocal reports whether the address ip is an active Egress IP on this node: the node has the address, and an Egress
-// uses it. A pool address must also be placed on this node. A static address must not belong to another node or to the
-// cluster's own networks (see state.View.OwnAddress).
+// uses it. This node must also hold a pool address, or be taking it. A static address must not belong to another node
+// or to the cluster's own networks (see state.View.OwnAddress).
 func (v *view) isLocal(ip netip.Addr) bool {
 	if !v.Addresses.Has(ip) || !v.placedEgresses.Has(ip) {
 		return false
 	}
-	node := v.placedOn(ip)
-	return (node == "" && v.OwnAddress(ip, v.Cfg.NodeName) == "") || node == v.Cfg.NodeName
+	return v.phaseOf(ip) != standby || (v.assignedNode.Get(ip) == "" && v.OwnAddress(ip, v.Cfg.NodeName) == "")
 }
 
-// isOurs reports whether this node is responsible for an Egress IP. That is so if this node should hold the address, or
-// if the address is already in use here.
-func (v *view) isOurs(ip netip.Addr) bool { return v.placedOn(ip) == v.Cfg.NodeName || v.isLocal(ip) }
+// isOurs reports whether this node is responsible for an Egress IP: it holds the address or is taking it, or it has the
+// static address.
+func (v *view) isOurs(ip netip.Addr) bool { return v.phaseOf(ip) != standby || v.isLocal(ip) }
 
 // isUnmanaged reports whether ip is on the node but was not installed by the agent. The agent uses such an address as
 // it is, and never removes it.
 func (v *view) isUnmanaged(ip netip.Addr) bool { return v.Addresses.Has(ip) && !v.installed.Has(ip) }
 
-// shouldInstall reports whether the agent should configure the address ip on this node now. The address must be
-// assigned to this node, and must not have been added by hand. A Service IP waits for its host rules. An Egress IP
-// waits until conntrack entries are copied from the previous holder.
+// shouldInstall reports whether the agent should add the address ip to this node now. The address waits for its own
+// rules and flows, and is never added if it was added by hand. A Service IP also waits for the Service's host rules,
+// and an Egress IP until conntrack entries are copied from the previous holder.
 func (v *view) shouldInstall(ip netip.Addr) bool {
-	return v.placedOn(ip) == v.Cfg.NodeName && !v.isUnmanaged(ip) && v.handovers.Phase(ip) != handover.Copying &&
+	return v.phaseOf(ip) >= configuring && !v.isUnmanaged(ip) && v.handovers.Phase(ip) != handover.Copying &&
 		(!v.Held.Has(ip) || v.Served.Has(ip) || v.installed.Has(ip))
 }
 
@@ -148,7 +154,7 @@ func (v *view) linkOf(ip netip.Addr) string {
 	return v.Cfg.Uplink
 }
 
-// reportedHolders returns the nodes that are reported to hold the address ip. For a pool address, that is the live node
+// reportedHolders returns the nodes that are reported to hold the address ip. For a pool address, that is the working node
 // that claims it by gossip. Without such a claim, or for a static address, it returns the nodes that the Egress
 // statuses name.
 func (v *view) reportedHolders(ip netip.Addr) []string {
@@ -158,19 +164,19 @@ func (v *view) reportedHolders(ip netip.Addr) []string {
 	return v.holdersInStatuses(ip)
 }
 
-// successor returns the node that is just taking over an Egress IP, or "" if there is none. Such a node is assigned the
-// address and is named in an Egress status, while the last known gossip claim is still the old node's. The old node
-// drops the address as soon as it sees the new status or the new claim.
+// successor returns the node that may just be taking over an Egress IP, or "" if there is none. An Egress status names
+// that node, while the last known gossip claim is still the old node's. The old node drops the address as soon as it
+// sees the new status or the new claim.
 //
 // The status may be stale. So the result is only a reason to resolve the address's MAC again, and must not decide where
 // traffic goes.
 func (v *view) successor(ip netip.Addr) string {
 	claimed := v.claimHolder.Get(ip)
-	placed := v.assignedNode.Get(ip)
-	if claimed == "" || claimed == placed || !slices.Contains(v.holdersInStatuses(ip), placed) {
+	named := v.statusHolder.Get(ip)
+	if claimed == "" || claimed == named || !v.IsAlive(named) {
 		return ""
 	}
-	return placed
+	return named
 }
 
 // holdersInStatuses returns the nodes that hold the address ip according to the statuses of the Egresses that use it.

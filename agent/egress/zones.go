@@ -9,26 +9,24 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
 )
 
 // isSplit reports whether the addresses of an Egress are placed on separate nodes, instead of all on one. This is the
 // case if the Egress's pools select no node in common, for example with one pool for each zone. The result is false
 // while any agent may be older than version 0.4.
-func isSplit(t *state.View, e *v1beta1.Egress) bool {
+func (v *view) isSplit(e *v1beta1.Egress) bool {
 	pools := e.Spec.ExternalIPPools
-	return slices.ContainsFunc(pools, func(p string) bool { return p != pools[0] }) && !t.Members().HashOnly &&
-		len(poolIPs(t, e)) > 1 && len(selectedOf(t, e, reads.Keys(t.NodeTraits.Keyed, strings.Compare))) == 0
+	return slices.ContainsFunc(pools, func(p string) bool { return p != pools[0] }) && !v.Gossip().HashOnly &&
+		len(poolIPs(v.View, e)) > 1 && len(v.selectedNodes(e)) == 0
 }
 
 // partsOf divides an Egress into parts that are each placed on one node. Normally the only part is the Egress itself.
 // If its pools have no node in common (see isSplit), there is one copy of the Egress for each address.
-func partsOf(t *state.View, e *v1beta1.Egress) (parts []*v1beta1.Egress) {
-	if !isSplit(t, e) {
+func (v *view) partsOf(e *v1beta1.Egress) (parts []*v1beta1.Egress) {
+	if !v.isSplit(e) {
 		return []*v1beta1.Egress{e}
 	}
-	for _, s := range sourcesOf(t, e) {
+	for _, s := range sourcesOf(v.View, e) {
 		parts = append(parts, partOf(e, s))
 	}
 	return parts
@@ -42,19 +40,22 @@ func partOf(e *v1beta1.Egress, s source) *v1beta1.Egress {
 
 // nearest returns those of the given addresses of an Egress that the Pods of this node should use. In each IP family,
 // it prefers addresses that some node holds. If the addresses are on separate nodes (see isSplit), it further prefers
-// those in this node's zone. The map nodeByIP gives the node of each pool address.
-func (v *view) nearest(e *v1beta1.Egress, ips []netip.Addr, nodeByIP map[netip.Addr]string) []netip.Addr {
+// those in this node's zone.
+func (v *view) nearest(e *v1beta1.Egress, ips []netip.Addr) []netip.Addr {
 	const sameZone, otherZone, noHolder = 0, 1, 2
-	t, split := v.View, isSplit(v.View, e)
+	if len(ips) < 2 {
+		return ips
+	}
+	split := v.isSplit(e)
 	distance := func(ip netip.Addr) int {
-		node, pooled := nodeByIP[ip]
+		node, pooled := v.assignedNode.Lookup(ip)
 		if pooled && node == "" {
 			node = v.unattendedHolder(ip)
 		}
 		switch {
 		case pooled && node == "":
 			return noHolder
-		case split && t.NodeTraits.Get(node).Labels[corev1.LabelTopologyZone] != t.Zone():
+		case split && !v.isInOwnZone(node):
 			return otherZone
 		}
 		return sameZone
@@ -65,13 +66,16 @@ func (v *view) nearest(e *v1beta1.Egress, ips []netip.Addr, nodeByIP map[netip.A
 	})
 }
 
+func (v *view) isInOwnZone(node string) bool {
+	traits := v.NodeTraits.Get(node)
+	return traits != nil && traits.Labels[corev1.LabelTopologyZone] == v.Zone()
+}
+
 // unattendedHolder returns the node that last held an Egress IP, if strictEgress is on and that node is up but its
 // agent is down. Otherwise it returns "". Pods keep using such a node as long as no other node can take the address.
 func (v *view) unattendedHolder(ip netip.Addr) string {
-	// Peek avoids a direct dependency of the placement on the status (see followHolders). Otherwise every write by
-	// another node would let this node overwrite the status again.
-	holder := cmp.Or(v.Claims.Get(ip).Holder, v.statusHolder.Peek(ip))
-	if v.Cfg.StrictEgress && v.NodeTraits.Has(holder) && slices.Contains(v.Members().Unattended, holder) {
+	holder := cmp.Or(v.Claims.Get(ip).Holder, v.statusHolder.Get(ip))
+	if v.Cfg.StrictEgress && v.NodeTraits.Has(holder) && v.Member(holder).Unattended {
 		return holder
 	}
 	return ""
@@ -151,15 +155,15 @@ func (w *statusUpdater) desiredAddressCondition(part *v1beta1.Egress, ip netip.A
 		c.Reason = v1beta1.ReasonAssigned
 		c.Message = holderPrefix + me
 		c.Node = me
-		w.problems.Delete(ip)
+		w.refusals.problems.Delete(ip)
 		if oldCondition.Node != me {
 			w.foundAtStart.Delete(ip)
 			w.recordAssigned(part.Name, ips, "")
 		}
-	case placed == me && w.problems.Has(ip):
-		c.Message = blockedPrefix + me + ": " + w.problems.Get(ip)
+	case placed == me && w.refusals.problems.Has(ip):
+		c.Message = blockedPrefix + me + ": " + w.refusals.problems.Get(ip)
 	case placed == "" && w.Spokesman(part.Name) == me:
-		c.Message = "no Node available: " + whyNoNode(w.View, part)
+		c.Message = "no Node available: " + w.whyNoNode(part)
 		if w.mayStillForward(part, oldCondition.Node) {
 			c.Node = oldCondition.Node
 		}

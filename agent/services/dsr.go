@@ -43,9 +43,9 @@ func (r *renderer) dsrNodeOf(endpoint netip.Addr) (netip.Prefix, netip.Addr) {
 // isDown reports whether gossip shows that the given node does not forward traffic. It is false if only the node's
 // agent is down, and while this node is itself cut off from the gossip.
 func (r *renderer) isDown(node string) bool {
-	members := r.Members()
-	hears := r.Synced(state.Gossip) && r.IsAlive(r.Cfg.NodeName) && !members.Isolated && !members.Keyless
-	return hears && !r.IsAlive(node) && !slices.Contains(members.Unattended, node)
+	hears := r.Synced(state.Gossip) && r.IsAlive(r.Cfg.NodeName) && !r.Gossip().Isolated
+	member := r.Member(node)
+	return hears && !member.Alive && !member.Unattended
 }
 
 // searchRing returns this node's position in a ring of nodes, for direct server return. A packet of an unknown TCP

@@ -66,8 +66,11 @@ func NewCluster(q *Queue, kube kubernetes.Interface, crd clientset.Interface, re
 }
 
 // WatchAgent starts the reflectors that the agent of the given node needs. If byGroup is set, it also watches
-// EgressGroups.
+// EgressGroups. The agent gets a boundary.WatchesEvent when the watches lose the API server or find it again.
 func (c *Cluster) WatchAgent(ctx context.Context, node string, byGroup bool) error {
+	c.outage.mu.Lock()
+	c.outage.changed = func(isDown bool) { c.q.Post(func() { c.handle(boundary.WatchesEvent{Stale: isDown}) }) }
+	c.outage.mu.Unlock()
 	return c.startReflectors(ctx, boundary.AgentKinds(byGroup), func(kind string, o *metav1.ListOptions) {
 		if kind == boundary.KindPod {
 			o.FieldSelector = fields.OneTermEqualSelector("spec.nodeName", node).String()

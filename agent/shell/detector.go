@@ -32,6 +32,14 @@ func (m *Members) detectorSeams() membership.Seams {
 				m.runLocked(func() { done(replied) })
 			}()
 		},
+		PingThroughSwitch: func(name string, done func(membership.SwitchResult)) {
+			go func() {
+				m.pingSlots <- struct{}{}
+				result := m.pingThroughSwitch(name)
+				<-m.pingSlots
+				m.runLocked(func() { done(result) })
+			}()
+		},
 		Witness: func(done func(membership.UpstreamResult)) {
 			go func() {
 				testimony := m.probeWitnesses()
@@ -53,6 +61,21 @@ func (m *Members) detectorSeams() membership.Seams {
 			}
 		},
 	}
+}
+
+// pingThroughSwitch calls MembersConfig.PingThroughSwitch, and returns the result in the form that the failure detector
+// uses.
+func (m *Members) pingThroughSwitch(name string) membership.SwitchResult {
+	if m.cfg.PingThroughSwitch == nil || m.stopped() {
+		return membership.SwitchUnknown
+	}
+	switch replied, isSent := m.cfg.PingThroughSwitch(name); {
+	case replied:
+		return membership.SwitchForwards
+	case isSent:
+		return membership.SwitchStopped
+	}
+	return membership.SwitchUnknown
 }
 
 // runLocked runs f while holding mu. It skips f if the agent is shutting down.
@@ -78,7 +101,7 @@ func (m *Members) addressOf(name string) netip.Addr {
 func (m *Members) forget(name string) {
 	delete(m.levelless, name)
 	delete(m.readiness, name)
-	delete(m.claimless, name)
+	delete(m.levels, name)
 	delete(m.lastAddr, name)
 	m.claims.Forget(name)
 }

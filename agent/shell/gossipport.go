@@ -14,7 +14,8 @@ import (
 // The first bytes by which the TCP streams at the gossip port are told apart.
 const (
 	// greetingByte tests which kind of agent listens at the port. An agent that keeps track of incompatible peers
-	// replies with the same byte. memberlist has no message type with this value.
+	// replies with the same byte, which from protocol level 5 is followed by its gossip metadata. memberlist has no
+	// message type with this value.
 	greetingByte = 'T'
 	// encryptedByte is memberlist's encryptMsg, which starts an encrypted stream.
 	encryptedByte = 10
@@ -89,8 +90,8 @@ func (p *gossipPort) serve() {
 }
 
 // accept reads the first byte of a new TCP stream. If that is greetingByte, with which another agent tests who listens
-// at this port, accept replies with the same byte. Otherwise it hands the stream to the encrypted or the clear-text
-// memberlist.
+// at this port, accept replies with the same byte and this agent's metadata. Otherwise it hands the stream to the
+// encrypted or the clear-text memberlist.
 func (p *gossipPort) accept(c net.Conn) {
 	first := make([]byte, 1)
 	_ = c.SetDeadline(time.Now().Add(streamTimeout))
@@ -104,7 +105,7 @@ func (p *gossipPort) accept(c net.Conn) {
 	switch {
 	case first[0] == greetingByte:
 		if !p.m.stopped() {
-			_, _ = c.Write(first)
+			_, _ = c.Write(append(first, gossipDelegate{p.m}.NodeMeta(0)...))
 		}
 		_ = c.Close()
 		return
@@ -118,21 +119,28 @@ func (p *gossipPort) accept(c net.Conn) {
 	}
 }
 
+// maxGreetingLength is the maximum number of bytes of metadata that are read from the reply to a greeting.
+const maxGreetingLength = 64
+
 // greet tests which kind of agent listens at the given "host:port". It sends greetingByte over TCP, and returns the
-// first byte of the reply. It returns io.EOF if the peer accepts the connection and closes it without a reply.
-func (p *gossipPort) greet(to string) (byte, error) {
+// first byte of the reply, and the metadata if there is any. It returns io.EOF if the peer accepts the connection and
+// closes it without a reply.
+func (p *gossipPort) greet(to string) (first byte, metadata string, err error) {
 	c, err := p.DialTimeout(to, greetDialTimeout)
 	if err != nil {
-		return 0, err
+		return 0, "", err
 	}
 	defer func() { _ = c.Close() }()
 	_ = c.SetDeadline(time.Now().Add(streamTimeout))
 	b := []byte{greetingByte}
 	if _, err := c.Write(b); err != nil {
-		return 0, err
+		return 0, "", err
 	}
-	_, err = io.ReadFull(c, b)
-	return b[0], err
+	if _, err := io.ReadFull(c, b); err != nil || b[0] != greetingByte {
+		return b[0], "", err
+	}
+	rest, _ := io.ReadAll(io.LimitReader(c, maxGreetingLength)) // After an error, the peer counts as an older agent.
+	return greetingByte, string(rest), nil
 }
 
 // close shuts down the transport, and then stops the goroutine that runs p.serve. The order matters, because the

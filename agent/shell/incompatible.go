@@ -14,12 +14,13 @@ import (
 )
 
 // An incompatiblePeer is another node's agent that runs, but cannot join this agent's memberlist. It has another gossip
-// key, has no key yet, or gossips in clear text. Such an agent must not be treated as dead, because agents place an
-// Egress IP on the same node only if they agree on which nodes are alive.
+// key, has no key yet, or gossips in clear text. Such an agent must not be treated as dead, because it
+// keeps its addresses and may take further ones.
 //
 // This agent classifies the peer by opening its own TCP connection to the Node's address and sending greetingByte.
 // Incoming traffic can only trigger that check. The reply determines the kind:
 //   - A greetingPeer replies with the same byte. It runs the same check, so each agent treats the other as alive.
+//     No claims pass between them, so they learn from the statuses which addresses the other holds.
 //   - A cleartextPeer does not reply, but can be joined in clear text. This agent treats it as alive, and answers its
 //     probes so that it treats this node as alive too.
 //   - A legacyKeyPeer replies with an encrypted error. It never treats this node as alive, so this node leaves all
@@ -30,6 +31,9 @@ import (
 type incompatiblePeer struct {
 	addr netip.Addr
 	kind peerKind
+	// hasMetadata is set if the peer's greeting has its protocol level and its readiness. isLasting is set once the peer
+	// has been incompatible for incompatibleGrace.
+	hasMetadata, isLasting bool
 }
 
 // peerKind classifies another node's agent by the reason why it cannot join this agent's memberlist. See
@@ -63,10 +67,16 @@ const (
 
 // identify finds out whether the agent of the named node runs but cannot gossip with this agent, and why. It sends
 // greetingByte to the node's gossip port, classifies the agent by its reply, and may also try to join it. It returns
-// notIncompatible if the agent is down or can be a normal member of the memberlist.
-func (m *Members) identify(name string, addr netip.Addr) peerKind {
+// notIncompatible if the agent is down or can be a normal member of the memberlist. It also returns the metadata in the
+// greeting, if there is any.
+func (m *Members) identify(name string, addr netip.Addr) (kind peerKind, metadata string) {
+	answer, metadata, err := m.port.greet(m.gossipAddress(addr))
+	return m.classify(name, addr, answer, err), metadata
+}
+
+// classify returns the kind of the named peer, given the first byte of its reply to a greeting, or the error.
+func (m *Members) classify(name string, addr netip.Addr, answer byte, err error) peerKind {
 	to := []string{m.gossipAddress(addr)}
-	answer, err := m.port.greet(to[0])
 	switch {
 	case err == nil && answer == greetingByte:
 		return greetingPeer
@@ -100,7 +110,7 @@ func (m *Members) identify(name string, addr netip.Addr) peerKind {
 // the result in m.incompatible and in the failure detector. If the node has meanwhile joined the memberlist or left the
 // cluster, its entry in m.incompatible is removed.
 func (m *Members) checkPeer(name string, addr netip.Addr) {
-	kind := m.identify(name, addr)
+	kind, metadata := m.identify(name, addr)
 	m.mu.Lock()
 	_, isPeer := m.peers[name]
 	previous, watched := m.incompatible[name].kind, m.detector.IsWatched(name)
@@ -116,7 +126,12 @@ func (m *Members) checkPeer(name string, addr netip.Addr) {
 		return
 	}
 	if kind != notIncompatible {
-		m.incompatible[name] = incompatiblePeer{addr, kind}
+		hasMetadata := strings.Contains(metadata, ":")
+		m.incompatible[name] = incompatiblePeer{addr, kind, hasMetadata, m.incompatible[name].isLasting}
+		if hasMetadata {
+			m.recordReadiness(name, metadata)
+			m.signalChange()
+		}
 		m.lastAddr[name] = addr
 		m.detector.Heard(name)
 		delete(m.levelless, name)
@@ -130,7 +145,7 @@ func (m *Members) checkPeer(name string, addr netip.Addr) {
 	m.mu.Unlock()
 	if kind != notIncompatible && (kind != previous || watched) {
 		m.log.Info(peerKindMessages[kind], "peer", name)
-		m.forgetReadinessSoon(name)
+		m.markLastingSoon(name)
 		m.signalChange()
 	}
 }
@@ -235,6 +250,18 @@ func (m *Members) incompatibleOf(kinds ...peerKind) (names []string) {
 func (m *Members) isCleartextPeer(addr netip.Addr) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return slices.ContainsFunc(m.peersByAddr[addr],
-		func(name string) bool { return m.incompatible[name] == incompatiblePeer{addr, cleartextPeer} })
+	return slices.ContainsFunc(m.peersByAddr[addr], func(name string) bool {
+		return m.incompatible[name].addr == addr && m.incompatible[name].kind == cleartextPeer
+	})
+}
+
+// hasOlderIncompatible reports whether any agent that cannot gossip with this one is of an earlier release. The caller
+// holds mu.
+func (m *Members) hasOlderIncompatible() bool {
+	for _, peer := range m.incompatible {
+		if !peer.hasMetadata {
+			return true
+		}
+	}
+	return false
 }

@@ -128,7 +128,7 @@ func (m *Members) finishInitialJoin() {
 	alreadySilent := m.detector.Suspected()
 	m.detector.Await(done)
 	for _, name := range m.detector.Suspected() {
-		if _, found := slices.BinarySearch(alreadySilent, name); !found && len(m.incompatible) == 0 {
+		if _, found := slices.BinarySearch(alreadySilent, name); !found && !m.hasOlderIncompatible() {
 			m.readiness[name] = boundary.Recovering
 		}
 	}

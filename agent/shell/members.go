@@ -39,6 +39,9 @@ type MembersConfig struct {
 	// default is TCP and UDP sockets at Bind.
 	Ping      func(netip.Addr) bool
 	Transport memberlist.Transport
+	// PingThroughSwitch is like Ping, but reaches the named node through a tunnel and that node's switch. isSent is
+	// false if there is no such way. If PingThroughSwitch is nil, Grace has no effect.
+	PingThroughSwitch func(node string) (replied, isSent bool)
 	// Witness tests whether this node can reach machines other than nodes, such as its router or the API server. It may
 	// block briefly. If it is nil, the node has no witnesses.
 	Witness func() Witnesses
@@ -89,7 +92,7 @@ type Members struct {
 	claims      membership.Claims
 	broadcasts  *memberlist.TransmitLimitedQueue
 	lastAddr    map[string]netip.Addr // where each member or incompatible peer last answered
-	claimless   map[string]bool       // members, including silent ones, at levelClaimless
+	levels      map[string]string     // the protocol level of each node that has advertised one with its readiness
 	members     map[string]bool       // the current members, according to memberlist
 	sharesPings map[string]bool       // members that take turns to ping; see membership.Detector
 	levelless   map[string]bool       // members, including silent ones, that advertise no level
@@ -124,7 +127,7 @@ func NewMembers(q *Queue, cfg MembersConfig, handle func(any), log klog.Logger) 
 		handoverSlots:  make(chan struct{}, maxConcurrentHandovers),
 		identifySlots:  make(chan struct{}, maxConcurrentIdentifyJoins),
 		lastAddr:       map[string]netip.Addr{},
-		claimless:      map[string]bool{},
+		levels:         map[string]string{},
 		members:        map[string]bool{},
 		sharesPings:    map[string]bool{},
 		levelless:      map[string]bool{},
@@ -136,6 +139,7 @@ func NewMembers(q *Queue, cfg MembersConfig, handle func(any), log klog.Logger) 
 		down:           make(chan struct{}),
 	}
 	m.detector = membership.NewDetector(cfg.Node, cfg.timeout(), m.detectorSeams())
+	m.detector.SetGrace(cfg.Grace)
 	m.broadcasts = &memberlist.TransmitLimitedQueue{RetransmitMult: claimRetransmits, NumNodes: func() int {
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -341,12 +345,14 @@ func (m *Members) takeEvent() (e boundary.MembersEvent, force bool) {
 		e.Alive = slices.AppendSeq(e.Alive, maps.Keys(m.members))
 	}
 	e.EarlierRelease = e.FirstRelease || slices.ContainsFunc(e.Alive, func(n string) bool { return m.levelless[n] })
-	e.Readiness, e.HashOnly = m.readinessOf(e.Alive)
-	e.WithoutClaims = e.HashOnly || slices.ContainsFunc(e.Alive, func(n string) bool { return m.claimless[n] })
+	m.describeLevels(&e)
+	e.Silent = append(e.Silent, m.incompatibleOf(greetingPeer)...)
 	force, m.forceEvent = m.forceEvent, false
 	m.mu.Unlock()
 	slices.Sort(e.Alive)
 	e.Alive = slices.Compact(e.Alive)
+	slices.Sort(e.Silent)
+	e.Silent = slices.Compact(e.Silent)
 	return e, force
 }
 

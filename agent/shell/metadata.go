@@ -2,6 +2,8 @@ package shell
 
 import (
 	"bytes"
+	"cmp"
+	"slices"
 	"strings"
 	"time"
 
@@ -21,8 +23,9 @@ const (
 	// currentLevel is the protocol level of this release. The level increases when agents begin to rely on a new
 	// behaviour of their peers; the earliest releases advertise no level. From level 1 (levelPingsAlone), agents place
 	// shared addresses in the same way. From level 2, they take turns to ping. Level 3 (levelClaimless) adds readiness,
-	// and level 4 adds claims.
-	currentLevel    = "4"
+	// level 4 (levelGradeless) adds claims, and level 5 adds grades.
+	currentLevel    = "5"
+	levelGradeless  = "4"
 	levelClaimless  = "3"
 	levelPingsAlone = "1"
 )
@@ -50,15 +53,32 @@ func (m *Members) SetReadiness(r boundary.Readiness) {
 }
 
 // recordReadiness parses the gossip metadata of the named node, which has the form "LEVEL:READINESS". It stores the
-// readiness, and whether the protocol level is too old for address claims. If the metadata has no readiness, the stored
-// readiness is deleted, unless the node is leaving. The caller holds mu.
+// readiness and the level. If the metadata has no readiness, the stored readiness is deleted, unless the node is
+// leaving. The caller holds mu.
 func (m *Members) recordReadiness(name, meta string) {
 	if level, readiness, reported := strings.Cut(meta, ":"); reported {
 		m.readiness[name] = boundary.Readiness(readiness)
-		m.claimless[name] = level == levelClaimless
+		m.levels[name] = level
 	} else if meta != leavingMetadata {
 		delete(m.readiness, name)
 	}
+}
+
+// describeLevels sets the fields of the event e that depend on the protocol levels of the nodes in e.Alive, and the
+// field Readiness. The caller holds mu.
+func (m *Members) describeLevels(e *boundary.MembersEvent) {
+	hasLevel := func(level string) bool {
+		return slices.ContainsFunc(e.Alive, func(name string) bool { return m.levels[name] == level })
+	}
+	e.Readiness, e.HashOnly = m.readinessOf(e.Alive)
+	e.WithoutGrades = e.HashOnly || hasLevel(levelClaimless) || hasLevel(levelGradeless)
+	// Agents before level 5 do not read the level in a greeting, and this agent has to use the same rules as they do.
+	isLasting := func(name string) bool { return m.incompatible[name].isLasting }
+	if e.WithoutGrades && slices.ContainsFunc(e.Alive, isLasting) {
+		e.Readiness = nil
+		e.HashOnly = true
+	}
+	e.WithoutClaims = e.HashOnly || hasLevel(levelClaimless)
 }
 
 // readinessOf computes the fields Readiness and HashOnly of a boundary.MembersEvent for the given live nodes. Normally,
@@ -80,18 +100,22 @@ func (m *Members) readinessOf(alive []string) (notReady map[string]boundary.Read
 	return notReady, false
 }
 
-// incompatibleGrace is how long this agent remembers a peer's last advertised readiness after finding that it cannot
-// gossip with the peer. A stall or a slow join can cause that for a moment. Without a known readiness, the peer would
-// be taken for an old release, and addresses could move to other nodes.
+// incompatibleGrace is how long this agent goes on using a peer's last advertised readiness after finding that it
+// cannot gossip with the peer. A stall or a slow join can cause that for a moment. Without a known readiness, the peer
+// would be taken for an old release, and addresses could move to other nodes.
 const incompatibleGrace = 3 * time.Second
 
-// forgetReadinessSoon deletes the stored readiness of the named node after the delay incompatibleGrace, if that node's
-// agent is still unable to gossip with this one.
-func (m *Members) forgetReadinessSoon(name string) {
+// markLastingSoon waits for incompatibleGrace, and then checks whether the agent of the named node is still unable to
+// gossip with this one. If so, it records that, and deletes the node's readiness unless its greeting reports it.
+func (m *Members) markLastingSoon(name string) {
 	time.AfterFunc(incompatibleGrace, func() {
 		m.mu.Lock()
-		if m.incompatible[name].kind != notIncompatible {
-			delete(m.readiness, name)
+		if peer := m.incompatible[name]; peer.kind != notIncompatible {
+			peer.isLasting = true
+			m.incompatible[name] = peer
+			if !peer.hasMetadata {
+				delete(m.readiness, name)
+			}
 		}
 		m.mu.Unlock()
 		m.signalChange()
@@ -129,10 +153,8 @@ func (w gossipDelegate) LocalState(bool) []byte {
 	defer w.m.mu.Unlock()
 	words := []string{encodeClaims(w.m.claims.All())}
 	for _, name := range w.m.detector.Suspected() {
-		if r, reported := w.m.readiness[name]; reported && w.m.claimless[name] {
-			words = append(words, name+"="+levelClaimless+":"+string(r))
-		} else if reported {
-			words = append(words, name+"="+metadataOf(r))
+		if r, reported := w.m.readiness[name]; reported {
+			words = append(words, name+"="+cmp.Or(w.m.levels[name], currentLevel)+":"+string(r))
 		}
 		words = append(words, name)
 	}

@@ -22,6 +22,8 @@ type Outage struct {
 // call it concurrently.
 type outageTracker struct {
 	log klog.Logger
+	// changed, if set, is called when the first outage begins and when the last one ends. It must not block.
+	changed func(isDown bool)
 
 	mu        sync.Mutex
 	byKind    map[string]Outage
@@ -54,6 +56,7 @@ func (o *outageTracker) markDown(kind string, err error) (recovered <-chan struc
 	}
 	if len(o.byKind) == 0 {
 		o.log.Error(err, "The API server does not answer; continuing with cached cluster state")
+		o.report(true)
 	}
 	if o.byKind == nil {
 		o.byKind = map[string]Outage{}
@@ -75,6 +78,13 @@ func (o *outageTracker) markUp(kind string) {
 	delete(o.byKind, kind)
 	if known && len(o.byKind) == 0 {
 		o.log.Info("The API server answers again", "after", time.Since(was.Since).Round(time.Second))
+		o.report(false)
+	}
+}
+
+func (o *outageTracker) report(isDown bool) {
+	if o.changed != nil {
+		o.changed(isDown)
 	}
 }
 

@@ -59,6 +59,9 @@ type Tables struct {
 	Claims                       []boundary.Claim
 	WithoutClaims, Isolated      bool
 	Unattended                   []string
+	WithoutGrades                bool
+	Silent, Forwarding           []string
+	Unreachable                  []string
 
 	// Sandboxes is keyed by unit name.
 	Sandboxes map[string]*Sandbox
@@ -163,6 +166,10 @@ func (t *Tables) Apply(ev any) (old runtime.Object) {
 		t.WithoutClaims = e.WithoutClaims
 		t.Isolated = e.Isolated
 		t.Unattended = e.Unattended
+		t.WithoutGrades = e.WithoutGrades
+		t.Silent = e.Silent
+		t.Forwarding = e.Forwarding
+		t.Unreachable = e.Unreachable
 	}
 	return old
 }
@@ -173,6 +180,7 @@ func (t *Tables) Members() boundary.MembersEvent {
 		Alive: slices.Clone(t.Alive), Joined: t.MembersKnown, EarlierRelease: t.EarlierRelease,
 		FirstRelease: t.FirstRelease, HashOnly: t.HashOnly, Readiness: t.Readiness, Claims: t.Claims,
 		WithoutClaims: t.WithoutClaims, Isolated: t.Isolated, Unattended: t.Unattended,
+		WithoutGrades: t.WithoutGrades, Silent: t.Silent, Forwarding: t.Forwarding, Unreachable: t.Unreachable,
 	}
 }
 

@@ -52,7 +52,7 @@ func Restart(n Node) ([]datapath.Op, error) {
 	loop, err := agent.New(n.Config, agent.Seams{
 		Switch: d, Host: dryHost{d}, Cluster: dryCluster{}, IPAM: dryIPAM{}, Members: dryMembers{},
 		Clock: dryClock{n.Now}, WatchPeers: peers,
-		Post: d.later, Log: logr.Discard(),
+		Post: d.later, Log: logr.Discard(), Claim: func([]boundary.Claim) {},
 	})
 	if err != nil {
 		return nil, err

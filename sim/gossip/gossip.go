@@ -36,6 +36,9 @@ type Config struct {
 	Up func(node string) bool
 	// Reachable reports whether the network connects two nodes.
 	Reachable func(a, b string) bool
+	// PingThroughSwitch reports whether a ping from one node gets a reply through a tunnel and the switch of another
+	// node. isSent is false if there is no such tunnel. If PingThroughSwitch is nil, there are no tunnels.
+	PingThroughSwitch func(from, to string) (replied, isSent bool)
 	// Tell delivers a membership event to the agent of a node.
 	Tell func(node string, e boundary.MembersEvent)
 	// Postpone, if set, may delay an event about joins or readiness changes. It returns true if it will call tell
@@ -100,6 +103,7 @@ func (m *Members) StartAs(node string, r boundary.Readiness) {
 	v := &view{node: node, members: map[string]bool{}, missing: map[string]boundary.Timer{},
 		readiness: map[string]boundary.Readiness{}, changed: true}
 	v.detector = membership.NewDetector(node, max(m.Timeout-memberlistTimeout, 0), m.seams(v))
+	v.detector.SetGrace(m.Grace - memberlistTimeout)
 	v.setReadiness(node, r)
 	m.views[node] = v
 	m.rejoinLater(v)

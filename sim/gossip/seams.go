@@ -19,6 +19,7 @@ func (m *Members) seams(v *view) membership.Seams {
 		Ping: func(node string, done func(bool)) {
 			m.ping(v, func() bool { return m.Up(node) && m.Reachable(v.node, node) }, done)
 		},
+		PingThroughSwitch: func(node string, done func(membership.SwitchResult)) { m.pingThroughSwitch(v, node, done) },
 		Witness: func(done func(membership.UpstreamResult)) {
 			if m.Witness == nil {
 				m.soon(v, func() { done(membership.NoWitness) })
@@ -72,6 +73,24 @@ func (m *Members) ping(v *view, targetAnswers func() bool, done func(bool)) {
 	} else {
 		m.after(v, pingTime, "no reply", func() { done(targetAnswers()) })
 	}
+}
+
+// pingThroughSwitch simulates a ping by the agent with view v that passes the switch of the named node.
+func (m *Members) pingThroughSwitch(v *view, node string, done func(membership.SwitchResult)) {
+	result := membership.SwitchUnknown
+	isFinal := func() bool {
+		if m.PingThroughSwitch == nil {
+			return true
+		}
+		switch replied, isSent := m.PingThroughSwitch(v.node, node); {
+		case replied:
+			result = membership.SwitchForwards
+		case isSent:
+			result = membership.SwitchStopped
+		}
+		return result != membership.SwitchStopped
+	}
+	m.ping(v, isFinal, func(bool) { done(result) })
 }
 
 // soon queues f for the agent with view v, without any virtual delay. All functions that are queued for that agent run

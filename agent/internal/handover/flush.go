@@ -70,7 +70,7 @@ func (h *Handovers) sendFlushRequests() {
 		if messages[holder] == nil {
 			messages[holder] = &boundary.Handover{Step: boundary.Forget, ID: h.seams.Random() | 1}
 		}
-		if h.view.Members().WithoutClaims { // Agents older than 0.5 never reply.
+		if h.view.Gossip().WithoutClaims { // Agents older than 0.5 never reply.
 			delete(h.flushRequests, x)
 		}
 		m := messages[holder]

@@ -88,7 +88,7 @@ func New(env *tables.Env, addresses Addresses, pipeline func() *pipeline.Node) *
 // Possible reports whether this node can hand over or take over the connections of an Egress IP. That needs the
 // HandoverSeams, the kernel datapath and a tunnel, and Members.HashOnly must not be set.
 func (h *Handovers) Possible() bool {
-	return h.seams != nil && h.view.InKernel() && h.view.Cfg.HasTunnel() && !h.view.Members().HashOnly
+	return h.seams != nil && h.view.InKernel() && h.view.Cfg.HasTunnel() && !h.view.Gossip().HashOnly
 }
 
 // Phase returns the handover phase of ip, or None if it is not being handed over to this node. A unit that calls Phase

@@ -29,6 +29,29 @@ type Traits struct {
 	MaxEgressIPs string // the text of MaxEgressIPsAnnotation
 	// Doomed is set if an autoscaler has announced that it will remove the node.
 	Doomed bool
+	// NotReady is set if the Node's condition Ready is False or Unknown. ShuttingDown is set if the kubelet gives a
+	// graceful shutdown of the node as the reason.
+	NotReady, ShuttingDown bool
+}
+
+// shutdownMessage is part of the message of the condition Ready during a graceful node shutdown. The kubelet reports
+// the shutdown in no other way.
+const shutdownMessage = "node is shutting down"
+
+func traitsOf(n *corev1.Node) *Traits {
+	t := &Traits{
+		Labels:       n.Labels,
+		Cordoned:     n.Spec.Unschedulable,
+		MaxEgressIPs: n.Annotations[MaxEgressIPsAnnotation],
+		Doomed:       slices.ContainsFunc(n.Spec.Taints, announcesRemoval),
+	}
+	for _, c := range n.Status.Conditions {
+		if c.Type == corev1.NodeReady && c.Status != corev1.ConditionTrue {
+			t.NotReady = true
+			t.ShuttingDown = strings.Contains(c.Message, shutdownMessage)
+		}
+	}
+	return t
 }
 
 // GossipAddress returns the address that the agent on the Node n uses for gossip: the first InternalIP, preferably
@@ -49,12 +72,12 @@ func announcesRemoval(t corev1.Taint) bool {
 		(t.Key == "karpenter.sh/disruption" && t.Value == "disrupting")
 }
 
-// IsCordoned reports whether Egress IPs should move away from the named node, because the node is cordoned or an
-// autoscaler is about to remove it. The autoscaler's taint is ignored while any agent in the cluster may be older than
-// 0.5. Those agents ignore the taint, and all agents must agree.
+// IsCordoned reports whether Egress IPs should move away from the named node, because the node is cordoned, is about to
+// be removed by an autoscaler, or is shutting down. The last two reasons are ignored while the cluster may have agents
+// that do not know them, because those agents expect all others to agree.
 func (v *View) IsCordoned(node string) bool {
 	t := v.NodeTraits.Get(node)
-	return t.Cordoned || (t.Doomed && !v.Members().WithoutClaims)
+	return t.Cordoned || (t.Doomed && !v.Gossip().WithoutClaims) || (t.ShuttingDown && !v.Gossip().WithoutGrades)
 }
 
 // MaxEgressIPsAnnotation overrides maxEgressIPsPerNode on one node; the name is Antrea's.
@@ -105,10 +128,7 @@ func (s *State) indexNodes() {
 	v := s.View
 	nodes := s.Nodes.Table
 	v.Nodes = reads.Project(nodes, func(_ string, n *corev1.Node) (*Node, bool) { return NodeOf(n), true })
-	v.NodeTraits = reads.Project(nodes, func(_ string, n *corev1.Node) (*Traits, bool) {
-		return &Traits{n.Labels, n.Spec.Unschedulable, n.Annotations[MaxEgressIPsAnnotation],
-			slices.ContainsFunc(n.Spec.Taints, announcesRemoval)}, true
-	})
+	v.NodeTraits = reads.Project(nodes, func(_ string, n *corev1.Node) (*Traits, bool) { return traitsOf(n), true })
 	v.zones = reads.Project(nodes, func(name string, n *corev1.Node) (string, bool) {
 		return n.Labels[corev1.LabelTopologyZone], name == v.Cfg.NodeName
 	})

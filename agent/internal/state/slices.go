@@ -86,3 +86,20 @@ func (v *View) Balancing(service string, nodes []string) []string {
 	}
 	return in(terminating)
 }
+
+// EndpointNodes returns the sorted nodes that have an endpoint of the named Service, if its externalTrafficPolicy is
+// Local. With any other policy, isLocal is false.
+func (v *View) EndpointNodes(service string) (nodes []string, isLocal bool) {
+	if !v.onlyLocal.Has(service) {
+		return nil, false
+	}
+	for _, slice := range v.Slices.Get(service) {
+		for i := range slice.Endpoints {
+			if node := slice.Endpoints[i].NodeName; node != nil {
+				nodes = append(nodes, *node)
+			}
+		}
+	}
+	slices.Sort(nodes)
+	return slices.Compact(nodes), true
+}

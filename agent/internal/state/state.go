@@ -86,6 +86,7 @@ type State struct {
 	Opened  reads.Mutable[unit.Way, bool]
 
 	alive, reached reads.Mutable[string, bool]
+	unusualMembers reads.Mutable[string, Member]
 	claims         reads.Mutable[netip.Addr, boundary.Claim]
 	lastClaims     []boundary.Claim
 	livePods       liveTable[*corev1.Pod]
@@ -132,9 +133,10 @@ func New(cfg *config.Config, features *datapath.Features) *State {
 		Observed: reads.NewTable[string, bool](g), Domains: reads.NewTable[string, []string](g),
 		Answers: reads.Over(g, map[unit.Way][]Answer{}, slices.Equal), Opened: reads.NewTable[unit.Way, bool](g),
 		alive: reads.NewTable[string, bool](g), reached: reads.NewTable[string, bool](g),
-		PeersWanted: reads.NewTable[string, bool](g),
-		StrictPods:  reads.NewTable[string, []netip.Addr](g),
-		claims:      reads.Over(g, map[netip.Addr]boundary.Claim{}, reads.Identical),
+		unusualMembers: reads.Over(g, map[string]Member{}, reads.Identical),
+		PeersWanted:    reads.NewTable[string, bool](g),
+		StrictPods:     reads.NewTable[string, []netip.Addr](g),
+		claims:         reads.Over(g, map[netip.Addr]boundary.Claim{}, reads.Identical),
 	}
 	s.View = &View{
 		Cfg: cfg, Services: s.Services.Table, Addresses: s.Addresses.Table, Held: s.Held.Table, Served: s.Served.Table,
@@ -143,7 +145,8 @@ func New(cfg *config.Config, features *datapath.Features) *State {
 		Links:  reads.Project(s.Links.Table, func(string, datapath.LinkEvent) (bool, bool) { return true, true }),
 		synced: s.Synced.Table, reached: s.reached.Table, alive: s.alive.Table, features: reads.NewValue(g, features),
 		members: reads.NewValue(g, &Members{}), local: reads.NewValue(g, new([]netip.Prefix)), Claims: s.claims.Table,
-		StrictPods: s.StrictPods.Table,
+		StrictPods: s.StrictPods.Table, unusualMembers: s.unusualMembers.Table, gossip: reads.NewValue(g, &GossipState{}),
+		stale: reads.NewValue(g, new(bool)),
 	}
 	s.livePods.table, s.liveNamespaces.table = s.Pods, s.Namespaces
 	s.Held.OnKey(s.Served.Delete)
@@ -184,6 +187,8 @@ func (s *State) Apply(ev any) (old runtime.Object) {
 		s.Synced.Set(e.Kind, true)
 	case boundary.MembersEvent:
 		s.applyMembers(e)
+	case boundary.WatchesEvent:
+		s.View.stale.Set(e.Stale)
 	case datapath.PortEvent:
 		s.Ports.Put(e.Name, e, e.OFPort != 0)
 	case datapath.LinkEvent:
@@ -268,50 +273,6 @@ func replaceObject[T any, P interface {
 		return nil
 	}
 	return old
-}
-
-func (s *State) applyMembers(e boundary.MembersEvent) {
-	was := s.View.Members().Alive
-	is := e.Alive
-	for len(was) > 0 || len(is) > 0 { // both are sorted
-		switch {
-		case len(is) == 0 || (len(was) > 0 && was[0] < is[0]):
-			s.alive.Delete(was[0])
-			was = was[1:]
-		case len(was) == 0 || was[0] > is[0]:
-			s.alive.Set(is[0], true)
-			is = is[1:]
-		default:
-			was = was[1:]
-			is = is[1:]
-		}
-	}
-	keyless := e.Joined && !s.alive.Get(s.View.Cfg.NodeName)
-	s.View.members.Set(Members{e.Alive, keyless, e.EarlierRelease, e.FirstRelease, e.HashOnly, e.Readiness,
-		e.WithoutClaims || e.HashOnly || e.EarlierRelease || e.FirstRelease, e.Isolated, e.Unattended})
-	s.applyClaims(e.Claims)
-	if e.Joined {
-		s.reached.Set(Gossip, true)
-	}
-}
-
-// applyClaims replaces the contents of View.Claims, the nodes' claims on Egress IPs. The given claims must be sorted by
-// address.
-func (s *State) applyClaims(claims []boundary.Claim) {
-	was := s.lastClaims
-	s.lastClaims = claims
-	for _, c := range claims {
-		for ; len(was) > 0 && was[0].IP.Less(c.IP); was = was[1:] {
-			s.claims.Delete(was[0].IP)
-		}
-		if len(was) > 0 && was[0].IP == c.IP {
-			was = was[1:]
-		}
-		s.claims.Set(c.IP, c)
-	}
-	for _, c := range was {
-		s.claims.Delete(c.IP)
-	}
 }
 
 // SetFeatures records the detected features of Open vSwitch.

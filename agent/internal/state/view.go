@@ -98,25 +98,14 @@ type View struct {
 	local      *reads.Value[[]netip.Prefix]
 	reached    *reads.Table[string, bool] // sources that have no SyncedEvent
 	wireGuard  wireGuard
+
+	gossip         *reads.Value[GossipState]
+	unusualMembers *reads.Table[string, Member] // the nodes whose Member has any field but Alive set
+	stale          *reads.Value[bool]
 }
 
-// Members describes the gossip membership. boundary.MembersEvent documents most of the fields.
-type Members struct {
-	Alive                        []string // sorted
-	Keyless                      bool     // this node is not a member, because the others have a different gossip key
-	EarlierRelease, FirstRelease bool
-	HashOnly                     bool
-	Readiness                    map[string]boundary.Readiness
-	WithoutClaims, Isolated      bool
-	Unattended                   []string // sorted
-}
-
-// Members returns the current gossip membership. To check one node, use IsAlive, which does not make the caller depend
-// on all members.
-func (v *View) Members() Members { return v.members.Get() }
-
-// IsAlive reports whether node is a live gossip member.
-func (v *View) IsAlive(node string) bool { return v.alive.Get(node) }
+// IsStale reports whether the watches have lost the API server, so that the API objects may be out of date.
+func (v *View) IsStale() bool { return v.stale.Get() }
 
 // Features returns the detected features of Open vSwitch.
 func (v *View) Features() datapath.Features { return v.features.Get() }

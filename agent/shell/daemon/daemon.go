@@ -181,6 +181,7 @@ type node struct {
 	wireGuard       datapath.WireGuardEvent // the last such event
 	members         boundary.Members
 	witnesses       *witnesses
+	gateways        *gateways
 	cluster         *shell.Cluster
 	clock           *shell.Clock
 	journal         *shell.Journal
@@ -293,6 +294,7 @@ func (n *node) openKernel() (err error) {
 func (n *node) startMembership(cfg *config.Config) (err error) {
 	cfg.GossipPort = n.o.GossipPort
 	n.witnesses = newWitnesses(n.o, cfg)
+	n.gateways = newGateways(cfg)
 	var closeMembers func()
 	if n.members, closeMembers, err = n.newMembers(cfg); err != nil {
 		return err
@@ -341,6 +343,7 @@ func (n *node) assemble(ctx context.Context, cfg *config.Config) (err error) {
 	n.dispatch = func(ev any) {
 		calls.observe(ev)
 		n.witnesses.observe(ev)
+		n.gateways.observe(ev)
 		loop(ev)
 	}
 	n.loop, err = agent.New(cfg, seams)
@@ -472,6 +475,7 @@ func (n *node) newMembers(cfg *config.Config) (m boundary.Members, end func(), e
 	list, err := shell.NewMembers(q, shell.MembersConfig{
 		Node: o.Node, Bind: netip.AddrPortFrom(addr, o.GossipPort), Key: o.GossipKey, Keys: o.GossipKeys,
 		Timeout: timeout, Grace: grace, Rejoin: rejoin, Readiness: boundary.Recovering, Witness: n.witnesses.probe,
+		PingThroughSwitch: n.gateways.ping,
 	}, handle, o.Log)
 	if err != nil {
 		return nil, nil, err

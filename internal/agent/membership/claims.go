@@ -10,7 +10,7 @@ import (
 )
 
 // Claims stores which node has claimed each IP address, such as an Egress IP. Of several claims for one address, it
-// keeps the greatest according to boundary.Claim.Compare. Every agent keeps all claims, so an agent that starts or
+// keeps the one that supersedes the others. Every agent keeps all claims, so an agent that starts or
 // reconnects can get them from any other agent. The zero value is ready to use.
 type Claims struct {
 	byIP map[netip.Addr]boundary.Claim
@@ -47,7 +47,7 @@ func (c *Claims) Own(list []boundary.Claim, now time.Time) []boundary.Claim {
 }
 
 // Merge records the given address claims and releases. It ignores duplicates, and any entry that is outranked by a
-// known entry for the same address (see boundary.Claim.Compare).
+// known entry for the same address (see boundary.Claim.Supersedes).
 //
 // It returns the entries that the caller must pass on by gossip. These are the entries that it has just recorded. If a
 // given claim has already been released, the result also includes that release.
@@ -70,7 +70,7 @@ func (c *Claims) Merge(list []boundary.Claim, now time.Time) (toGossip []boundar
 			c.releases[claim.IP] = release{claim, now}
 			toGossip = append(toGossip, claim)
 			c.sorted = nil
-		case !claim.Released && claim.Compare(have) > 0:
+		case !claim.Released && claim.Supersedes(have):
 			delete(c.releases, claim.IP)
 			c.byIP[claim.IP] = claim
 			toGossip = append(toGossip, claim)

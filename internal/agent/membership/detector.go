@@ -12,7 +12,7 @@
 //	  └──────── Heard, in any state
 //
 // Suspected members still count as alive. A missing ping reply shows that a node is dead only if this node can reach
-// others; see Detector.survey.
+// others; see Detector.survey. An unattended node may keep its addresses for a while; see silent.go.
 package membership
 
 import (
@@ -31,6 +31,8 @@ type Seams struct {
 	After func(d time.Duration, f func())
 	// Ping sends ICMP echo requests to node until it replies, for at most 200 ms.
 	Ping func(node string, done func(replied bool))
+	// PingThroughSwitch is like Ping, but sends the requests through the Open vSwitch of node. It may be nil.
+	PingThroughSwitch func(node string, done func(SwitchResult))
 	// Witness tests whether this node can reach its router, or an API server that does not run on a node.
 	Witness func(done func(UpstreamResult))
 	// Join tries to exchange the full gossip state with the agent on node.
@@ -75,13 +77,22 @@ type member struct {
 	// maybePartitioned is set if this node could not trust its own connectivity while the member was suspected. The
 	// other nodes may then have considered this node dead.
 	maybePartitioned bool
+	// unconfirmed is set if no other node replied to pings either while this member was suspected.
+	unconfirmed bool
+	// switchResult is the result of the last ping through the member's switch, and graceEnd is when the grace of an
+	// unattended member ends.
+	switchResult SwitchResult
+	graceEnd     time.Time
+	// reportedForwarding is the last result of Detector.keepsAddresses that was reported through Seams.Changed.
+	reportedForwarding bool
 }
 
 const (
 	fastTick = 200 * time.Millisecond
 	// slowTick is the interval between probes while no member is suspected. Otherwise it is fastTick.
 	slowTick = 500 * time.Millisecond
-	// maxUnattendedTime limits how long a node without an agent is assumed to forward traffic.
+	// maxUnattendedTime limits how long a node without an agent is assumed to forward traffic, unless the grace is
+	// longer.
 	maxUnattendedTime = 5 * time.Minute
 	// rejoinPeriod is how long agents keep trying to join a dead member on each tick. If the member was only
 	// partitioned, two nodes hold its addresses until the agents reconnect.
@@ -95,6 +106,7 @@ type Detector struct {
 	seams   Seams
 	self    string
 	timeout time.Duration
+	grace   time.Duration // see SetGrace
 	peers   map[string]netip.Addr
 	// members has all known members. watched is the subset that is suspected, unattended or recently dead.
 	members, watched map[string]*member
@@ -167,6 +179,7 @@ func (d *Detector) Lost(name string) {
 		d.watch(m, suspected)
 		m.pingDue = true
 		d.probe(m)
+		d.seams.Changed()
 	}
 }
 
@@ -183,6 +196,7 @@ func (d *Detector) Adopt(name string, isUnattended bool) {
 	m := &member{name: name, state: suspected, pingable: isUnattended}
 	if isUnattended {
 		m.state = unattended
+		m.switchResult = SwitchForwards // until the first ping shows otherwise
 	}
 	d.watch(m, m.state)
 	d.checkPingable(m, time.Minute)
@@ -230,6 +244,7 @@ func (d *Detector) Await(done func()) {
 			}
 			d.survey(name, true, func(r reachability) {
 				m.busy = false
+				m.unconfirmed = r == upstreamOnly
 				if r == connected && d.watches(m) {
 					d.declare(m, dead)
 				}
@@ -265,22 +280,27 @@ func (d *Detector) Suspected() []string { return d.namesIn(suspected) }
 // longer than the timeout.
 func (d *Detector) Unattended() []string { return d.namesIn(unattended) }
 
-func (d *Detector) namesIn(s memberState) (names []string) {
+func (d *Detector) namesIn(s memberState) []string {
+	return d.watchedWhere(func(m *member) bool { return m.state == s })
+}
+
+// watchedWhere returns the sorted names of the unresponsive members for which matches returns true.
+func (d *Detector) watchedWhere(matches func(*member) bool) (names []string) {
 	for _, name := range slices.Sorted(maps.Keys(d.watched)) {
-		if d.watched[name].state == s {
+		if matches(d.watched[name]) {
 			names = append(names, name)
 		}
 	}
 	return names
 }
 
-// Describe copies the Detector's state into three fields of the event e:
-//   - Isolated: this node has lost its network, and has not resynchronised since.
-//   - Unattended: the nodes that reply to pings, but whose agents have been silent for longer than the timeout.
-//   - Missed: this node may have been cut off, so other nodes may have considered it dead. Only one call reports each
-//     such incident.
+// Describe copies the Detector's state into the fields Isolated, Silent, Unattended, Forwarding, Unreachable and Missed
+// of the event e. Only one call reports each incident in Missed.
 func (d *Detector) Describe(e *boundary.MembersEvent) {
 	e.Isolated, e.Unattended = d.network.needsResync, d.Unattended()
+	e.Silent = d.Suspected()
+	e.Forwarding = d.watchedWhere(d.keepsAddresses)
+	e.Unreachable = d.watchedWhere(d.isUnreachable)
 	e.Missed = d.missed
 	d.missed = false
 }
@@ -307,8 +327,17 @@ func (d *Detector) watches(m *member) bool { return d.watched[m.name] == m }
 // must not be alive, and sets the time at which that state expires. It also schedules a run of Detector.tick, which
 // checks such members.
 func (d *Detector) watch(m *member, s memberState) {
-	length := map[memberState]time.Duration{suspected: d.timeout, unattended: maxUnattendedTime, dead: rejoinPeriod}[s]
-	m.state, m.deadline = s, d.seams.Now().Add(length)
+	now := d.seams.Now()
+	m.state = s
+	switch s {
+	case suspected:
+		m.deadline = now.Add(d.timeout)
+	case unattended:
+		m.graceEnd = now.Add(d.grace - d.timeout)
+		m.deadline = now.Add(max(maxUnattendedTime, d.grace))
+	default:
+		m.deadline = now.Add(rejoinPeriod)
+	}
 	d.members[m.name] = m
 	d.watched[m.name] = m
 	d.tickFor(m)
@@ -351,10 +380,12 @@ func (d *Detector) tick() {
 	for _, name := range slices.Sorted(maps.Keys(d.watched)) {
 		m := d.watched[name]
 		_, isPeer := d.peers[name]
-		if m.state != suspected && (!isPeer || !d.seams.Now().Before(m.deadline)) {
+		expired := !d.seams.Now().Before(m.deadline) && !d.keepsAddresses(m) && !d.isUnreachable(m)
+		if m.state != suspected && (!isPeer || expired) {
 			d.forget(m)
 			continue
 		}
+		d.reportForwarding(m)
 		d.probe(m)
 		d.MaybeJoin(name) // the gossip library stops contacting a member that it considers dead
 		d.tickFor(m)
@@ -364,7 +395,7 @@ func (d *Detector) tick() {
 func (d *Detector) forget(m *member) {
 	delete(d.members, m.name)
 	delete(d.watched, m.name)
-	if m.state == unattended {
+	if m.state == unattended || m.unconfirmed {
 		d.seams.Changed()
 	}
 }
@@ -397,7 +428,9 @@ func (d *Detector) probe(m *member) {
 			d.handleNoReply(m, expired, routine)
 		case expired && m.state == suspected:
 			m.pingable = true
-			d.declare(m, unattended)
+			d.probeSwitch(m, func() { d.declare(m, unattended) })
+		case m.state == unattended:
+			d.probeSwitch(m, func() { d.reportForwarding(m) })
 		}
 	})
 }
@@ -412,6 +445,7 @@ func (d *Detector) handleNoReply(m *member, pastDeadline, warnOthers bool) {
 	m.busy = true
 	d.survey(m.name, pastDeadline, func(r reachability) {
 		m.busy = false
+		m.unconfirmed = m.unconfirmed || r == upstreamOnly
 		switch {
 		case !d.watches(m) || d.network.isolated:
 		case r == isolated:
@@ -431,6 +465,7 @@ func (d *Detector) handleNoReply(m *member, pastDeadline, warnOthers bool) {
 // The new state s is either dead, or unattended (the node replies to pings, but its agent has timed out).
 func (d *Detector) declare(m *member, s memberState) {
 	d.watch(m, s)
+	m.reportedForwarding = d.keepsAddresses(m)
 	d.seams.Dead(m.name)
 	d.seams.Changed()
 }

@@ -5,17 +5,52 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"strconv"
-
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
+	"time"
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
-	"towtank/agent/config"
+	"towtank/agent/internal/reads"
 	"towtank/agent/internal/state"
 	"towtank/agent/serviceip"
 )
+
+// Agents before version 0.6 compute the place of every address from the same input, and expect all other agents to do
+// the same. While such an agent is a member, this agent computes that placement too. It then treats the chosen node as
+// ready and all others as barred (see owners.situation).
+//
+// The results of this file must not change, because they have to equal those of the released agents.
+
+// followsSchedule reports whether addresses are placed by the function schedule.
+func (o *owners) followsSchedule() bool { return o.publish == nil || o.Gossip().WithoutGrades }
+
+// deriveSchedule registers the rule that maintains the table scheduled, which is empty unless followsSchedule is true.
+func (o *owners) deriveSchedule(g *reads.Graph) {
+	rule := g.Rule(func() {
+		switch {
+		case !o.followsSchedule():
+			reads.Replace(o.scheduled, nil)
+		case o.isSynced():
+			reads.Replace(o.scheduled, schedule(o.view, sortedEgresses(o.View), o.observedHolder.Peek))
+		}
+	})
+	// The present holders matter only in some cases, and most updates merely confirm the schedule.
+	o.observedHolder.Follow(func(ip netip.Addr, was, is string, _, _ bool) {
+		chosen := o.scheduled.Peek(ip)
+		holdersMatter := o.Cfg.NoFailback || len(o.env.Readiness) > 0
+		contradicts := is != chosen && (is != "" || was == chosen)
+		if o.scheduled.Holds(ip) && holdersMatter && contradicts {
+			rule.Requeue(struct{}{})
+		}
+	})
+}
+
+// scheduledGrade returns the grade of node for the address ip while followsSchedule is true.
+func (o *owners) scheduledGrade(ip netip.Addr, node string) boundary.Grade {
+	if o.scheduled.Get(ip) == node {
+		return boundary.GradeReady
+	}
+	return boundary.GradeBarred
+}
 
 // placementRequest is a set of pool addresses that must be placed on the same node.
 type placementRequest struct {
@@ -32,11 +67,11 @@ type placementRequest struct {
 //
 // A rendezvous hash (highest random weight: Thaler and Ravishankar 1998) breaks ties, so when a node dies, only its own
 // addresses move.
-func schedule(t *state.View, sorted []*v1beta1.Egress, holderOf func(netip.Addr) string) map[netip.Addr]string {
+func schedule(t *view, sorted []*v1beta1.Egress, holderOf func(netip.Addr) string) map[netip.Addr]string {
 	out := map[netip.Addr]string{}
 	used := map[string]int{}
 	take := func(c placementRequest, n string) bool {
-		if used[n]+len(c.unshared) > capacity(t, n) {
+		if used[n]+len(c.unshared) > t.capacity(n) {
 			return false
 		}
 		used[n] += len(c.unshared)
@@ -48,7 +83,7 @@ func schedule(t *state.View, sorted []*v1beta1.Egress, holderOf func(netip.Addr)
 	var unplaced []placementRequest
 	for _, c := range placementRequests(t, sorted, holderOf) {
 		// Addresses that stay on their holder use up capacity first, so that no other address displaces them.
-		stays := isSticky(t) && len(c.nodes) > 0 && ranked(t, c, nil)[0] == c.holder && take(c, c.holder)
+		stays := t.isSticky() && len(c.nodes) > 0 && ranked(t, c, nil)[0] == c.holder && take(c, c.holder)
 		if !stays {
 			unplaced = append(unplaced, c)
 		}
@@ -68,12 +103,12 @@ func schedule(t *state.View, sorted []*v1beta1.Egress, holderOf func(netip.Addr)
 
 // isSticky reports whether an Egress IP stays on its current node as long as no other node has a better rank. That
 // requires failback to be off, and all agents to be known to run version 0.4 or later.
-func isSticky(t *state.View) bool { return t.Cfg.NoFailback && !t.Members().HashOnly }
+func (v *view) isSticky() bool { return v.Cfg.NoFailback && !v.Gossip().HashOnly }
 
 // placementRequests groups the pool addresses of the given Egresses into requests, each of which must be placed on one
 // node. The Egresses must be sorted oldest first, and the requests keep that order. An address that several Egresses
 // share is placed by the request of the oldest.
-func placementRequests(t *state.View, sorted []*v1beta1.Egress,
+func placementRequests(t *view, sorted []*v1beta1.Egress,
 	holderOf func(netip.Addr) string) (requests []placementRequest) {
 	services := map[string][]string{} // by address, the oldest first
 	for _, e := range sorted {
@@ -83,8 +118,8 @@ func placementRequests(t *state.View, sorted []*v1beta1.Egress,
 	}
 	requested := map[netip.Addr]bool{}
 	for _, whole := range sorted {
-		for _, e := range partsOf(t, whole) {
-			c := placementRequest{egress: e, ips: poolIPs(t, e)}
+		for _, e := range t.partsOf(whole) {
+			c := placementRequest{egress: e, ips: poolIPs(t.View, e)}
 			c.unshared = slices.DeleteFunc(slices.Clone(c.ips), func(ip netip.Addr) bool { return requested[ip] })
 			if len(c.unshared) == 0 {
 				continue
@@ -93,11 +128,11 @@ func placementRequests(t *state.View, sorted []*v1beta1.Egress,
 				requested[ip] = true
 				c.holder = cmp.Or(c.holder, holderOf(ip))
 			}
-			nodes := eligible(t, e)
+			nodes := t.eligible(e)
 			if serviceip.IsService(e) {
-				nodes = balancing(t, services[e.Spec.EgressIP], nodes)
+				nodes = balancing(t.View, services[e.Spec.EgressIP], nodes)
 			}
-			c.nodes = preference(c.ips[0], mayHold(t, c.unshared, nodes))
+			c.nodes = preference(c.ips[0], mayHold(t.View, c.unshared, nodes))
 			requests = append(requests, c)
 		}
 	}
@@ -139,74 +174,46 @@ func sortedEgresses(t *state.View) []*v1beta1.Egress {
 	return slices.SortedFunc(maps.Values(t.Egresses.All()), compareAge)
 }
 
-func compareAge(a, b *v1beta1.Egress) int {
-	if c := a.CreationTimestamp.Time.Compare(b.CreationTimestamp.Time); c != 0 {
-		return c
+// ranked returns the nodes that could hold the addresses of the placement request c, best rank first (see rankPresent).
+// Among nodes of the same rank, it prefers, in this order:
+//   - the node whose failure to hold the addresses is oldest, because that node may have recovered;
+//   - a node to which nodeByIP already assigns one of the addresses, for an older Egress;
+//   - the node that has the addresses now, if failback is off (see isSticky);
+//   - the node that comes first in c.nodes.
+//
+// Ranks and failures are ignored while an agent of Towtank's first release is a gossip member.
+func ranked(t *view, c placementRequest, nodeByIP map[netip.Addr]string) []string {
+	nodes := slices.Clone(c.nodes)
+	prefer := func(node string) {
+		if i := slices.Index(nodes, node); i > 0 {
+			nodes = slices.Insert(slices.Delete(nodes, i, i+1), 0, node)
+		}
 	}
-	return cmp.Compare(a.Name, b.Name)
-}
-
-// eligible returns the sorted live nodes that the Egress's pools select and that can forward traffic. It omits Windows
-// nodes.
-func eligible(t *state.View, e *v1beta1.Egress) []string {
-	return slices.DeleteFunc(membersOf(t, e), func(n string) bool { return cannotForward(t, n) })
-}
-
-func cannotForward(t *state.View, node string) bool {
-	return t.Members().Readiness[node] == boundary.Unable
-}
-
-// membersOf returns the sorted live nodes that match the node selectors of all pools from which the Egress has
-// addresses. It omits Windows nodes. An unset selector matches every node, like an empty one.
-func membersOf(t *state.View, e *v1beta1.Egress) []string {
-	names := slices.DeleteFunc(slices.Clone(t.Members().Alive),
-		func(n string) bool { return t.NodeTraits.Get(n) == nil || t.NodeTraits.Get(n).Windows() })
-	return selectedOf(t, e, names)
-}
-
-// selectedOf returns those of the named nodes that match the node selectors of all pools from which the Egress has
-// addresses. It returns nil if a pool does not exist or has an invalid selector.
-func selectedOf(t *state.View, e *v1beta1.Egress, names []string) []string {
-	names = slices.Clone(names)
-	for _, s := range sourcesOf(t, e) {
-		if s.pool == "" {
-			continue
-		}
-		pool := t.Pools.Get(s.pool)
-		if pool == nil {
-			return nil
-		}
-		sel, err := metav1.LabelSelectorAsSelector(&pool.NodeSelector)
-		if err != nil {
-			return nil
-		}
-		names = slices.DeleteFunc(names,
-			func(n string) bool { return !sel.Matches(labels.Set(t.NodeTraits.Get(n).Labels)) })
+	if t.isSticky() {
+		prefer(c.holder)
 	}
-	return names
-}
-
-// preference returns the nodes in the rendezvous hash order for an address, the most preferred first.
-func preference(ip netip.Addr, nodes []string) []string {
-	out := slices.Clone(nodes)
-	weights := make(map[string]uint64, len(out))
-	for _, n := range out {
-		weights[n] = state.Weight(ip.String(), n)
+	for _, ip := range c.ips {
+		prefer(nodeByIP[ip])
 	}
-	slices.SortFunc(out, func(a, b string) int {
-		if c := cmp.Compare(weights[b], weights[a]); c != 0 {
-			return c
+	members := t.Members()
+	if members.FirstRelease {
+		return nodes
+	}
+	rank := func(node string) (int, time.Time) {
+		rank, refused := nodeRank(c.egress.Status.Conditions, c.ips, node)
+		switch {
+		case rank != rankNeutral:
+		case members.Readiness[node] != boundary.Ready && node != c.holder:
+			rank = rankRecovering
+		case t.IsCordoned(node):
+			rank = rankCordoned
 		}
-		return cmp.Compare(a, b)
+		return rank, refused
+	}
+	slices.SortStableFunc(nodes, func(a, b string) int {
+		rankA, refusedA := rank(a)
+		rankB, refusedB := rank(b)
+		return cmp.Or(rankA-rankB, refusedA.Compare(refusedB))
 	})
-	return out
-}
-
-// capacity returns the maximum number of Egress IPs on the named node. An annotation on the Node overrides the
-// configured MaxEgressIPsPerNode, if it is a number from 0 to config.MaxMarks.
-func capacity(t *state.View, name string) int {
-	if i, err := strconv.Atoi(t.NodeTraits.Get(name).MaxEgressIPs); err == nil && i >= 0 && i <= config.MaxMarks {
-		return i
-	}
-	return t.Cfg.MaxEgressIPsPerNode
+	return nodes
 }

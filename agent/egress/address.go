@@ -1,0 +1,112 @@
+package egress
+
+import (
+	"net/netip"
+	"time"
+
+	"towtank/agent/boundary"
+)
+
+// phase is how far this node has got with a pool address. All addresses of a group are in the same phase.
+//
+//	standby ──▶ preparing ──▶ configuring ──▶ holding
+//	   ▲            │              │             │
+//	   └────────────┴──────────────┴─────────────┘
+//
+// The address itself is added only after its rules and flows are acknowledged. A node whose writes fail or hang
+// therefore never answers for the address, and the next candidate takes it.
+type phase int
+
+const (
+	// standby means that the node has nothing for the address.
+	standby phase = iota
+	// preparing means that the node is installing the rules and flows.
+	preparing
+	// configuring means that the node is copying the connections, and adding and announcing the address.
+	configuring
+	// holding means that the node has claimed the address, or had it when the agent started.
+	holding
+)
+
+// role is the part of an address's state that determines what this node renders for it.
+type role struct {
+	phase phase
+	// expectsSuccessor is set while this node holds the address, and a better node should take it.
+	expectsSuccessor bool
+	// isMuted is set at first in that case, when the successor is about to announce the address.
+	isMuted bool
+}
+
+func (v *view) phaseOf(ip netip.Addr) phase { return v.roles.Get(ip).phase }
+
+// address is this node's state for one pool address. Of the addresses in a group, only the first uses the timers.
+type address struct {
+	// sent is the claim that this node has just published, until the gossip reports it. hasOutbid is set if that claim
+	// replaced a rival's. Both are cleared when the timer sentRecently rings.
+	sent         boundary.Claim
+	hasOutbid    bool
+	sentRecently timer
+
+	// wasInStatus is set if the status has named this node since it took the address, and no other node since.
+	wasInStatus bool
+
+	// opening is the state of the claim at which this node began to wait for better candidates, or to take the address.
+	// steps is the number of times that stepTimer has rung since.
+	opening   opening
+	steps     int
+	stepTimer timer
+
+	// departure is the reason why this node expects to lose the address. departureTimer runs for maxRetention from the
+	// last change of that reason.
+	departure      departure
+	departureTimer timer
+
+	// failuresSeen is the number of consecutive failures at the last decision. backoff runs after a failure.
+	failuresSeen int
+	backoff      timer
+
+	history
+}
+
+// opening identifies one opportunity to take an address.
+type opening struct {
+	isOpen, isFree bool
+	claimant       string
+	term           uint64
+}
+
+// departure is the reason why a holder expects to lose an address. The zero value means that it expects to keep it.
+type departure struct {
+	successor string
+	isBarred  bool
+}
+
+func (a *address) stopTimers() {
+	for _, t := range []*timer{&a.sentRecently, &a.stepTimer, &a.departureTimer, &a.backoff} {
+		t.stop()
+	}
+}
+
+// timer is a timer whose expiry makes this node decide about an address again. The zero value is stopped.
+type timer struct {
+	pending boundary.Timer
+	hasRung bool
+}
+
+func (t *timer) isRunning() bool { return t.pending != nil }
+
+func (t *timer) stop() {
+	if t.pending != nil {
+		t.pending.Stop()
+	}
+	*t = timer{}
+}
+
+// start restarts the timer t, which belongs to the address ip.
+func (o *owners) start(t *timer, ip netip.Addr, d time.Duration, class boundary.TimerClass) {
+	t.stop()
+	t.pending = o.env.Clock.AfterFunc(d, class, func() {
+		*t = timer{hasRung: true}
+		o.changed.Changed(ip)
+	})
+}

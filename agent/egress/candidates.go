@@ -1,0 +1,315 @@
+package egress
+
+import (
+	"cmp"
+	"iter"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"towtank/agent/boundary"
+	"towtank/agent/internal/ownership"
+	"towtank/agent/internal/state"
+)
+
+// ranking grades and orders the nodes that could hold one group of addresses. It reads the state of a node only when
+// that node matters, so a settled address does not depend on the other nodes of its pool.
+type ranking struct {
+	*view
+	*group
+	// restricted is set if a Service's traffic policy allows only the nodes in allowed.
+	restricted bool
+	allowed    []string
+	// anchor is the node with the addresses that the Egress shares with older ones, or "". It wins all ties.
+	anchor string
+	// incumbent is the node that wins all other ties, or "".
+	incumbent string
+	// ownBid and hasOwnRoom replace what the API and the claims say about this node.
+	ownBid     boundary.Grade
+	hasOwnRoom bool
+}
+
+func (v *view) newRanking(g *group) *ranking {
+	r := &ranking{view: v, group: g}
+	r.restrictToEndpoints()
+	for _, ip := range g.shared {
+		r.anchor = cmp.Or(v.claimHolder.Get(ip), v.assignedNode.Get(ip), r.anchor)
+	}
+	return r
+}
+
+// restrictToEndpoints applies externalTrafficPolicy Local. Each Service that shares the address, oldest first, narrows
+// the allowed nodes. A Service that would leave no node is ignored, so that it cannot take the address from the others.
+func (r *ranking) restrictToEndpoints() {
+	services := r.servicesOf(r.group)
+	isServed := len(services) == 0
+	for _, name := range services {
+		nodes, isLocal := r.EndpointNodes(name)
+		if !isLocal {
+			isServed = true
+			continue
+		}
+		if r.restricted {
+			nodes = r.allowed
+		}
+		nodes = slices.DeleteFunc(slices.Clone(nodes), func(node string) bool {
+			return !r.isSelected(r.egress, node) || r.contactWith(node) == ownership.Gone
+		})
+		if left := r.Balancing(name, nodes); len(left) > 0 {
+			isServed = true
+			r.restricted = true
+			r.allowed = left
+		}
+	}
+	r.restricted = r.restricted || !isServed
+}
+
+// contactWith classifies the named node by what the gossip says about it.
+func (v *view) contactWith(node string) ownership.Contact {
+	if node == "" {
+		return ownership.Nobody
+	}
+	if node == v.Cfg.NodeName {
+		return ownership.Self
+	}
+	m := v.Member(node)
+	switch {
+	case m.Readiness == boundary.Unable:
+		return ownership.Gone
+	case m.Silent, m.Forwarding:
+		return ownership.Silent
+	case m.Alive && m.Readiness == boundary.Ready:
+		return ownership.Heard
+	case m.Alive:
+		return ownership.Lagging
+	case m.Unreachable && v.Gossip().Alone && v.isReadyInAPI(node):
+		return ownership.Silent // Its kubelet still reports, so the fault is probably on this side.
+	}
+	return ownership.Gone
+}
+
+func (v *view) isReadyInAPI(node string) bool {
+	traits := v.NodeTraits.Get(node)
+	return traits != nil && !traits.NotReady
+}
+
+// baseGrade returns the grade of the named node according to its Node object and the pools. That is GradeReady,
+// GradeCordoned or GradeBarred.
+func (r *ranking) baseGrade(node string) boundary.Grade {
+	isInUse := func(ip netip.Addr) bool { return r.OwnAddress(ip, node) != "" }
+	switch {
+	case !r.isSelected(r.egress, node), r.NodeTraits.Get(node).Windows():
+		return boundary.GradeBarred
+	case r.restricted && !slices.Contains(r.allowed, node):
+		return boundary.GradeBarred
+	case r.capacity(node) < len(r.ips), slices.ContainsFunc(r.ips, isInUse):
+		return boundary.GradeBarred
+	case r.IsCordoned(node):
+		return boundary.GradeCordoned
+	}
+	return boundary.GradeReady
+}
+
+// gradeOf returns the grade of another node. It adds what that node reports about itself in the Egress's conditions to
+// baseGrade.
+func (r *ranking) gradeOf(node string) boundary.Grade {
+	grade := r.baseGrade(node)
+	reported, _ := nodeRank(r.egress.Status.Conditions, r.ips, node)
+	switch {
+	case grade == boundary.GradeBarred:
+	case reported == rankPresent:
+		return boundary.GradePresent
+	case reported == rankRefused:
+		return boundary.GradeRefused
+	}
+	return grade
+}
+
+// candidate is a node that could take a group of addresses.
+type candidate struct {
+	node     string
+	bid      boundary.Grade
+	isSilent bool
+	// refusedAt is when the node reported that it failed to configure the address, if it did.
+	refusedAt time.Time
+}
+
+// candidateOf describes the named node as a candidate. It returns false if the node may not or cannot take the
+// addresses, whether or not it has room.
+func (r *ranking) candidateOf(node string) (candidate, bool) {
+	c := candidate{node: node}
+	contact := r.contactWith(node)
+	if !r.IsAlive(node) || r.cannotForward(node) {
+		return c, false
+	}
+	switch contact {
+	case ownership.Self:
+		c.bid = r.ownBid
+	case ownership.Heard:
+		c.bid = r.gradeOf(node)
+	default:
+		c.bid = max(r.gradeOf(node), boundary.GradeUnsure)
+	}
+	c.isSilent = contact == ownership.Silent
+	_, c.refusedAt = nodeRank(r.egress.Status.Conditions, r.ips, node)
+	if contact == ownership.Self && c.bid == boundary.GradeRefused {
+		c.refusedAt = r.refusals.since.Get(r.ips[0])
+	}
+	return c, c.bid != boundary.GradeBarred
+}
+
+// candidates yields the nodes that could take the addresses, whether or not they have room. The best bid comes first.
+// Among equal bids, silent nodes come last, and the oldest refusal comes first, because that node may have recovered.
+// The order of view.inTieOrder decides the rest.
+func (r *ranking) candidates() iter.Seq[candidate] {
+	return func(yield func(candidate) bool) {
+		var worse []candidate
+		for node := range r.inTieOrder() {
+			c, ok := r.candidateOf(node)
+			switch {
+			case !ok:
+			case c.bid > boundary.GradeReady:
+				worse = append(worse, c)
+			case !yield(c):
+				return
+			}
+		}
+		slices.SortStableFunc(worse, compareCandidates)
+		slices.Values(worse)(yield)
+	}
+}
+
+func compareCandidates(a, b candidate) int {
+	switch {
+	case a.bid != b.bid:
+		return cmp.Compare(a.bid, b.bid)
+	case a.isSilent && !b.isSilent:
+		return 1
+	case b.isSilent && !a.isSilent:
+		return -1
+	}
+	return a.refusedAt.Compare(b.refusedAt)
+}
+
+// inTieOrder yields each node of the pools once. The nodes that have the address by hand come first, then the anchor
+// and the incumbent, and then the rest in the order of the rendezvous hash.
+func (r *ranking) inTieOrder() iter.Seq[string] {
+	return func(yield func(string) bool) {
+		var first []string
+		for _, node := range append(r.presentNodes(), r.anchor, r.incumbent) {
+			if node == "" || slices.Contains(first, node) {
+				continue
+			}
+			first = append(first, node)
+			if !yield(node) {
+				return
+			}
+		}
+		for _, node := range preference(r.hashKey, r.selectedNodes(r.egress)) {
+			if !slices.Contains(first, node) && !yield(node) {
+				return
+			}
+		}
+	}
+}
+
+// presentNodes returns the nodes to which one of the addresses was added by hand, in the order in which they win ties.
+func (r *ranking) presentNodes() (nodes []string) {
+	if r.ownBid == boundary.GradePresent {
+		nodes = append(nodes, r.Cfg.NodeName)
+	}
+	for _, c := range r.egress.Status.Conditions {
+		node := strings.TrimPrefix(string(c.Type), nodeCondition)
+		reported, _ := nodeRank(r.egress.Status.Conditions, r.ips, node)
+		if reported == rankPresent && node != r.Cfg.NodeName {
+			nodes = append(nodes, node)
+		}
+	}
+	nodes = preference(r.hashKey, nodes)
+	if slices.Contains(nodes, r.incumbent) {
+		nodes = slices.Insert(nodes, 0, r.incumbent)
+	}
+	return nodes
+}
+
+// withRoom yields the candidates that have room for the addresses.
+func (r *ranking) withRoom() iter.Seq[candidate] {
+	return func(yield func(candidate) bool) {
+		for c := range r.candidates() {
+			hasRoom := r.hasOwnRoom
+			if c.node != r.Cfg.NodeName {
+				hasRoom = r.seemsToHaveRoom(c.node, r.group)
+			}
+			if hasRoom && !yield(c) {
+				return
+			}
+		}
+	}
+}
+
+// best returns the first candidate that has room. Its node is "" if there is none.
+func (r *ranking) best() candidate {
+	for c := range r.withRoom() {
+		return c
+	}
+	return candidate{}
+}
+
+// hasAtMostAhead reports whether at most limit candidates with room come before this node. The node named holder does
+// not count.
+func (r *ranking) hasAtMostAhead(limit int, holder string) bool {
+	for c := range r.withRoom() {
+		if limit < 0 || c.node == r.Cfg.NodeName {
+			break
+		}
+		if c.node != holder {
+			limit--
+		}
+	}
+	return limit >= 0
+}
+
+// hasOtherCandidate reports whether a node other than this one could take the addresses, now or once it has room.
+func (r *ranking) hasOtherCandidate() bool {
+	for c := range r.candidates() {
+		if c.node != r.Cfg.NodeName {
+			return true
+		}
+	}
+	return false
+}
+
+// winsTie reports whether the addresses should move from the node holder to the node challenger, although both have the
+// same grade.
+func (r *ranking) winsTie(challenger, holder string) bool {
+	if r.anchor == challenger || r.anchor == holder {
+		return r.anchor == challenger
+	}
+	return !r.Cfg.NoFailback && preference(r.hashKey, []string{challenger, holder})[0] == challenger
+}
+
+// preference returns the nodes in the order of their rendezvous hash for an address, the most preferred first (highest
+// random weight: Thaler and Ravishankar 1998). When a node dies, only its own addresses move.
+func preference(ip netip.Addr, nodes []string) []string {
+	type weighted struct {
+		node   string
+		weight uint64
+	}
+	key := ip.String()
+	list := make([]weighted, len(nodes))
+	for i, node := range nodes {
+		list[i] = weighted{node, state.Weight(key, node)}
+	}
+	slices.SortFunc(list, func(a, b weighted) int {
+		if a.weight != b.weight {
+			return cmp.Compare(b.weight, a.weight)
+		}
+		return cmp.Compare(a.node, b.node)
+	})
+	sorted := make([]string, len(list))
+	for i := range list {
+		sorted[i] = list[i].node
+	}
+	return sorted
+}

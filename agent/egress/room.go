@@ -1,0 +1,119 @@
+package egress
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+
+	"towtank/agent/boundary"
+	"towtank/agent/internal/reads"
+)
+
+// A node holds a limited number of pool addresses. It alone decides which groups get its room, and prefers the oldest.
+// With failback, an older group may displace a younger one. Other nodes estimate its room from its claims.
+
+// demand is a group's need for room on this node.
+type demand struct {
+	age       age
+	addresses int
+	// isActive is set if the group's addresses are on this node, or are being added.
+	isActive bool
+}
+
+// room shares this node's capacity among the groups that it holds or would take. Its tables are keyed by the first
+// address of a group.
+type room struct {
+	demands reads.Mutable[netip.Addr, demand]
+	// grants has the answer to each demand, once the rule of deriveGrants has seen that demand.
+	grants reads.Mutable[netip.Addr, grant]
+}
+
+// grant is the answer to a demand.
+type grant struct {
+	demand
+	fits bool
+}
+
+func newRoom(g *reads.Graph) room {
+	return room{reads.NewTable[netip.Addr, demand](g), reads.NewTable[netip.Addr, grant](g)}
+}
+
+// ask records the demand d of the group whose first address is ip. isAnswered is false until the demand has been
+// weighed against all others, and the calling rule then runs again.
+func (r room) ask(ip netip.Addr, d demand) (fits, isAnswered bool) {
+	r.demands.Set(ip, d)
+	answer := r.grants.Get(ip)
+	return answer.fits, answer.demand == d
+}
+
+// deriveGrants registers the rule that answers the demands. Register it after the rules that call ask, so that it sees
+// all demands that one event has caused.
+func (v *view) deriveGrants(g *reads.Graph) {
+	g.Rule(func() {
+		reads.Replace(v.room.grants, grantsFor(v.room.demands.All(), v.capacity(v.Cfg.NodeName), !v.Cfg.NoFailback))
+	})
+}
+
+// grantsFor decides which demands fit into the capacity of a node. An active group loses its room only to older active
+// groups. Any other group gets the room that is left by older groups, and also by all active groups unless mayDisplace
+// is set.
+func grantsFor(demands map[netip.Addr]demand, capacity int, mayDisplace bool) map[netip.Addr]grant {
+	oldestFirst := slices.SortedFunc(maps.Keys(demands), func(a, b netip.Addr) int {
+		if order := demands[a].age.compare(demands[b].age); order != 0 {
+			return order
+		}
+		return a.Compare(b)
+	})
+	grants := make(map[netip.Addr]grant, len(demands))
+	used := 0
+	decide := func(ip netip.Addr) {
+		d := demands[ip]
+		grants[ip] = grant{d, used+d.addresses <= capacity}
+		if grants[ip].fits {
+			used += d.addresses
+		}
+	}
+	for _, ip := range oldestFirst {
+		if demands[ip].isActive {
+			decide(ip)
+		}
+	}
+	if mayDisplace {
+		used = 0
+	}
+	for _, ip := range oldestFirst {
+		switch d := demands[ip]; {
+		case !d.isActive:
+			decide(ip)
+		case mayDisplace && grants[ip].fits:
+			used += d.addresses
+		}
+	}
+	return grants
+}
+
+// indexClaims returns a table with the addresses that each node claims to hold.
+func indexClaims(claims *reads.Table[netip.Addr, boundary.Claim]) *reads.Table[string, []netip.Addr] {
+	return reads.Index(claims, netip.Addr.Compare, func(ip netip.Addr, c boundary.Claim, add func(string, netip.Addr)) {
+		if c.Grade != boundary.GradeVacant {
+			add(c.Holder, ip)
+		}
+	})
+}
+
+// seemsToHaveRoom reports whether another node would find room for the group g, judging by that node's claims.
+func (v *view) seemsToHaveRoom(node string, g *group) bool {
+	claimed := v.claimedBy.Get(node)
+	left := v.capacity(node) - len(g.ips)
+	if len(claimed) <= left {
+		return true
+	}
+	for _, ip := range claimed {
+		tenant, isInUse := v.tenantOf(ip)
+		comesFirst := v.Cfg.NoFailback || tenant.compare(ageOf(g.egress)) <= 0
+		if isInUse && comesFirst && !slices.Contains(g.ips, ip) {
+			left--
+		}
+	}
+	return left >= 0
+}
