@@ -241,6 +241,8 @@ func (n *Node) DryRestart() ([]datapath.Op, error) {
 			EarlierRelease: t.members.EarlierRelease, FirstRelease: t.members.FirstRelease, Readiness: t.Readiness,
 			Claims: t.members.Claims, Isolated: t.members.Isolated, Unattended: t.members.Unattended,
 			WithoutClaims: t.members.WithoutClaims, HashOnly: t.members.HashOnly,
+			WithoutGrades: t.members.WithoutGrades, Silent: t.members.Silent, Forwarding: t.members.Forwarding,
+			Unreachable: t.members.Unreachable,
 		},
 	})
 }

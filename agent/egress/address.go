@@ -31,10 +31,9 @@ const (
 // role is the part of an address's state that determines what this node renders for it.
 type role struct {
 	phase phase
-	// expectsSuccessor is set while this node holds the address, and a better node should take it.
+	// expectsSuccessor is set while this node holds the address and a better node should be taking it, for at most
+	// maxRetention.
 	expectsSuccessor bool
-	// isMuted is set at first in that case, when the successor is about to announce the address.
-	isMuted bool
 }
 
 func (v *view) phaseOf(ip netip.Addr) phase { return v.roles.Get(ip).phase }
@@ -61,9 +60,9 @@ type address struct {
 	departure      departure
 	departureTimer timer
 
-	// failuresSeen is the number of consecutive failures at the last decision. backoff runs after a failure.
-	failuresSeen int
-	backoff      timer
+	// failuresSeen is the number of consecutive failures at the last decision. The timers start after a failure.
+	failuresSeen           int
+	backoff, refusalMemory timer
 
 	history
 }
@@ -82,7 +81,7 @@ type departure struct {
 }
 
 func (a *address) stopTimers() {
-	for _, t := range []*timer{&a.sentRecently, &a.stepTimer, &a.departureTimer, &a.backoff} {
+	for _, t := range []*timer{&a.sentRecently, &a.stepTimer, &a.departureTimer, &a.backoff, &a.refusalMemory} {
 		t.stop()
 	}
 }

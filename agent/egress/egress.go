@@ -227,12 +227,13 @@ func (e *Egress) addressChanged(t datapath.AddressEvent) {
 	}
 }
 
-// Holds reports whether this node still has an address that the agent installed, although the node no longer
-// holds it. While the agent has input changes left to process, that decision may be out of date, so any
+// Holds reports whether this node still has an address that the agent installed, although the address should
+// move to another node. While the agent has input changes left to process, that decision may be out of date, so any
 // installed address counts.
 func (e *Egress) Holds() bool {
 	v := e.view
 	return slices.ContainsFunc(reads.Keys(v.installed.Keyed, netip.Addr.Compare), func(ip netip.Addr) bool {
-		return v.Addresses.Has(ip) && (state.Of(e.env).Graph.Due() || v.phaseOf(ip) == standby)
+		isLeaving := v.phaseOf(ip) == standby || v.roles.Get(ip).expectsSuccessor
+		return v.Addresses.Has(ip) && (isLeaving || state.Of(e.env).Graph.Due())
 	})
 }

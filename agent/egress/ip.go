@@ -88,7 +88,7 @@ func (v *view) renderIP(l *pipeline.List, ip netip.Addr) (rank datapath.Preceden
 		}
 	}
 	isLocal := v.isLocal(ip)
-	if isLocal && !v.roles.Get(ip).isMuted && !v.conflicts.Get().isolated { // Otherwise another node announces it.
+	if isLocal && !v.roles.Get(ip).expectsSuccessor && !v.conflicts.Get().isolated { // Else another node announces it.
 		pipeline.Add(l, v.announcement(ip), nil)
 	}
 	mark := v.marks.of(ip)

@@ -153,7 +153,7 @@ func (o *owners) newDecider(g *group) *decider {
 	}
 	d.first = o.addresses[g.ips[0]]
 	if isNew {
-		o.restoreBackoff(g, d.first)
+		o.restoreRefusal(g, d.first)
 	}
 	return d
 }
@@ -178,6 +178,9 @@ func (d *decider) decide() {
 		decision.Action = ownership.None
 	}
 	d.ranking.ownBid = s.Bid()
+	if d.hasRefused() {
+		d.ranking.ownBid = max(s.Bid(), boundary.GradeRefused) // The other nodes rank it by its condition.
+	}
 	d.ranking.incumbent = d.incumbent(decision.Holder)
 
 	var next role
@@ -211,8 +214,11 @@ func (d *decider) decide() {
 
 // isBackingOff reports whether this node's only attempt to take the addresses has just failed.
 func (d *decider) isBackingOff() bool {
-	return d.first.failuresSeen < maxRefusals && d.first.backoff.isRunning()
+	return !d.hasRefused() && d.first.backoff.isRunning()
 }
+
+// hasRefused reports whether this node reports that it has failed to configure the addresses.
+func (d *decider) hasRefused() bool { return d.first.failuresSeen >= maxRefusals }
 
 // situation describes the group for ownership.Decide.
 func (d *decider) situation() ownership.Situation {
@@ -253,7 +259,7 @@ func (d *decider) describe(node string) ownership.Named {
 		n.Grade = d.scheduledGrade(d.group.ips[0], node)
 	default:
 		n.Grade = d.ranking.gradeOf(node)
-		n.LosesTie = d.ranking.winsTie(d.Cfg.NodeName, node)
+		n.LosesTie = !d.hasRefused() && d.ranking.winsTie(d.Cfg.NodeName, node)
 	}
 	return n
 }
@@ -261,7 +267,7 @@ func (d *decider) describe(node string) ownership.Named {
 // ownGrade returns this node's grade for the group. It relies on local knowledge instead of the node's own condition in
 // the status, which may be late or missing.
 func (d *decider) ownGrade() boundary.Grade {
-	failures := d.updateBackoff(d.group, d.first)
+	isRefused := d.updateBackoff(d.group, d.first)
 	if d.followsSchedule() {
 		return d.scheduledGrade(d.group.ips[0], d.Cfg.NodeName)
 	}
@@ -271,7 +277,7 @@ func (d *decider) ownGrade() boundary.Grade {
 		d.room.demands.Delete(d.group.ips[0])
 	case d.phase == holding && d.isDisplaced():
 		return boundary.GradeBarred
-	case failures >= maxRefusals:
+	case isRefused:
 		return boundary.GradeRefused
 	case slices.ContainsFunc(d.group.ips, d.isUnmanaged):
 		return boundary.GradePresent
@@ -319,7 +325,7 @@ func (d *decider) keep(s ownership.Situation, decision ownership.Decision) role 
 		}
 	}
 	d.claimAll(s.Grade)
-	return role{phase: holding, expectsSuccessor: successor != "", isMuted: successor != "" && !isOverdue}
+	return role{phase: holding, expectsSuccessor: successor != "" && !isOverdue}
 }
 
 // expectedSuccessor returns the node that should take the addresses from this one, whose grade is given, or "".
@@ -356,7 +362,7 @@ func (d *decider) expectDeparture(reason departure) {
 // a cordon was lifted. Once it has added them, it may have announced them, and only a claim tells the holder so.
 func (d *decider) isCommitted(s ownership.Situation) bool {
 	isSameClaim := d.first.opening.claimant == d.claim.Holder && d.first.opening.term == d.claim.Term
-	isWorking := !s.Unable && d.first.failuresSeen == 0
+	isWorking := !s.Unable && !d.first.backoff.isRunning()
 	return d.phase == configuring && isSameClaim && isWorking && slices.ContainsFunc(d.group.ips, d.Addresses.Has)
 }
 

@@ -74,7 +74,7 @@ func (w *statusUpdater) withOwnCondition(eg *v1beta1.Egress, list []v1beta1.Egre
 	present := slices.IndexFunc(ips, w.isUnmanaged)
 	switch {
 	case !refusedAt.IsZero() && failed < 0:
-		return list // An earlier agent process wrote the condition, and its backoff has not ended.
+		return list // An earlier agent process wrote the condition, which has not expired.
 	case !refusedAt.IsZero():
 		own.Status = corev1.ConditionFalse
 		own.Reason = v1beta1.ReasonAssignmentError

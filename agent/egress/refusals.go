@@ -17,6 +17,9 @@ const (
 	// refusalBackoff is how long this node prefers all others after maxRefusals failures. If every node fails, each
 	// thereby tries once in this time.
 	refusalBackoff = 5 * time.Minute
+	// refusalMemory is how long this node goes on reporting those failures. After refusalBackoff it may take the address
+	// again, but comes last among the candidates, and does not take it for the sake of failback.
+	refusalMemory = time.Hour
 )
 
 // refusals records the failures of this node to configure addresses.
@@ -24,7 +27,8 @@ type refusals struct {
 	// problems has the reason why an address is not realised, and counts has the number of consecutive failures.
 	problems reads.Mutable[netip.Addr, string]
 	counts   reads.Mutable[netip.Addr, int]
-	// since has the start of the refusalBackoff of each group that is in one, by the group's first address.
+	// since has the time at which a group's last refusalBackoff began, by the group's first address, until
+	// refusalMemory has passed.
 	since reads.Mutable[netip.Addr, time.Time]
 }
 
@@ -43,50 +47,56 @@ func (r refusals) forget(ip netip.Addr) {
 }
 
 // updateBackoff starts and ends the backoff that follows a failure to configure the addresses of the group g. It
-// returns the number of consecutive failures, or 0 if no backoff is running. a is the state of the first address.
-func (o *owners) updateBackoff(g *group, a *address) (failures int) {
+// reports whether the refusalBackoff is running. a is the state of the first address.
+func (o *owners) updateBackoff(g *group, a *address) (isRefused bool) {
 	first := g.ips[0]
+	failures := 0
 	for _, ip := range g.ips {
 		failures = max(failures, o.refusals.counts.Get(ip))
 	}
 	hasFailedAgain := failures > a.failuresSeen
 	a.failuresSeen = failures
+	isStillFailing := a.backoff.hasRung && o.phaseOf(first) != standby
 	switch {
 	case failures == 0:
 		a.backoff.stop()
+		a.refusalMemory.stop()
 		o.refusals.since.Delete(first)
 	case failures < maxRefusals && hasFailedAgain:
 		o.start(&a.backoff, first, firstBackoff, boundary.Work)
 	case failures < maxRefusals:
-	case !o.refusals.since.Holds(first), a.backoff.hasRung && o.phaseOf(first) != standby:
+	case !o.refusals.since.Holds(first), isStillFailing, hasFailedAgain && !a.backoff.isRunning():
 		o.startRefusalBackoff(first, a, o.env.Clock.Now())
-	case a.backoff.hasRung:
+	case a.refusalMemory.hasRung:
 		for _, ip := range g.ips {
 			o.refusals.forget(ip)
 		}
 		a.failuresSeen = 0
+	case a.backoff.hasRung:
+		a.backoff.stop()
 	}
-	if !a.backoff.isRunning() {
-		return 0
-	}
-	return failures
+	return a.failuresSeen >= maxRefusals && a.backoff.isRunning()
 }
 
-// startRefusalBackoff starts the long backoff for the group whose first address is ip, counted from the time since.
-// That time is rounded down as in the condition Node/NAME, so that all nodes order the refusals alike.
+// startRefusalBackoff starts the timers for the group whose first address is ip, counted from the time since. That time
+// is rounded down as in the condition Node/NAME, so that all nodes order the refusals alike.
 func (o *owners) startRefusalBackoff(ip netip.Addr, a *address, since time.Time) {
 	since = since.Truncate(time.Second)
-	left := since.Add(refusalBackoff).Sub(o.env.Clock.Now())
+	elapsed := max(o.env.Clock.Now().Sub(since), 0)
 	o.refusals.since.Set(ip, since)
-	o.start(&a.backoff, ip, min(max(left, 0), refusalBackoff), boundary.Background)
+	o.start(&a.refusalMemory, ip, refusalMemory-elapsed, boundary.Background)
+	if elapsed < refusalBackoff {
+		o.start(&a.backoff, ip, refusalBackoff-elapsed, boundary.Background)
+	}
 }
 
-// restoreBackoff continues the backoff that an earlier agent process has reported in its condition Node/NAME, so that
+// restoreRefusal takes over the refusal that an earlier agent process has reported in its condition Node/NAME, so that
 // an agent that keeps restarting does not try the address each time.
-func (o *owners) restoreBackoff(g *group, a *address) {
+func (o *owners) restoreRefusal(g *group, a *address) {
 	reported, since := nodeRank(g.egress.Status.Conditions, g.ips, o.Cfg.NodeName)
-	if reported == rankRefused && o.env.Clock.Now().Sub(since) < refusalBackoff {
+	if reported == rankRefused && o.env.Clock.Now().Sub(since) < refusalMemory {
 		o.refusals.counts.Set(g.ips[0], maxRefusals)
+		a.failuresSeen = maxRefusals
 		o.startRefusalBackoff(g.ips[0], a, since)
 	}
 }
