@@ -65,6 +65,11 @@ func (r *ranking) restrictToEndpoints() {
 	r.restricted = r.restricted || !isServed
 }
 
+// hasEndpoints reports whether the traffic policies of the Services allow the named node to hold the address.
+func (r *ranking) hasEndpoints(node string) bool {
+	return !r.restricted || slices.Contains(r.allowed, node)
+}
+
 // contactWith classifies the named node by what the gossip says about it.
 func (v *view) contactWith(node string) ownership.Contact {
 	if node == "" {
@@ -83,7 +88,7 @@ func (v *view) contactWith(node string) ownership.Contact {
 		return ownership.Heard
 	case m.Alive:
 		return ownership.Lagging
-	case m.Unreachable && v.Gossip().Alone && v.isReadyInAPI(node):
+	case m.Unreachable && v.isReadyInAPI(node):
 		return ownership.Silent // Its kubelet still reports, so the fault is probably on this side.
 	}
 	return ownership.Gone
@@ -101,7 +106,7 @@ func (r *ranking) baseGrade(node string) boundary.Grade {
 	switch {
 	case !r.isSelected(r.egress, node), r.NodeTraits.Get(node).Windows():
 		return boundary.GradeBarred
-	case r.restricted && !slices.Contains(r.allowed, node):
+	case !r.hasEndpoints(node):
 		return boundary.GradeBarred
 	case r.capacity(node) < len(r.ips), slices.ContainsFunc(r.ips, isInUse):
 		return boundary.GradeBarred

@@ -38,7 +38,7 @@ func (v *view) mayBeHolding(node string) bool {
 }
 
 // reclaimAfter is the shortest time between two claims with which a holder overrides those of a rival. Without it, two
-// nodes that disagree would override each other in a tight loop.
+// nodes that disagree, or consider each other dead, would override each other in a tight loop.
 const reclaimAfter = 5 * time.Second
 
 // latestClaim returns the highest claim for the address ip. That includes a claim that this node has just published,
@@ -75,7 +75,7 @@ func (d *decider) claimAll(grade boundary.Grade) {
 			d.revise(claim, grade)
 		case isMine, a.hasOutbid, d.awaitsRival(ip), !d.status.holds(d.group.ips):
 		default:
-			a.hasOutbid = d.stands(claim)
+			a.hasOutbid = claim.Holder != ""
 			d.claimAnew(ip, grade)
 		}
 	}

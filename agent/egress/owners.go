@@ -260,6 +260,9 @@ func (d *decider) describe(node string) ownership.Named {
 	default:
 		n.Grade = d.ranking.gradeOf(node)
 		n.LosesTie = !d.hasRefused() && d.ranking.winsTie(d.Cfg.NodeName, node)
+		// An agent that runs removes its name from the status when it drops the address.
+		seemsDown := n.Contact == ownership.Silent && d.Member(node).Readiness == boundary.Ready && d.statusNode == node
+		n.CannotDrop = seemsDown && d.ranking.hasEndpoints(node)
 	}
 	return n
 }

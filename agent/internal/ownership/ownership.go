@@ -34,6 +34,9 @@ type Named struct {
 	Grade boundary.Grade
 	// LosesTie is set if this node should have the address rather than that node, when both have the same grade.
 	LosesTie bool
+	// CannotDrop is set if that node's agent seems to be down, while the address still works there. If another node took
+	// the address, both would answer for it.
+	CannotDrop bool
 }
 
 // Situation is everything that one node knows about one address that an Egress or a Service has. Once none has it, the
@@ -199,6 +202,9 @@ func (s Situation) mayTake(holder Named) bool {
 // beats reports whether this node is a better place for the address than its present holder.
 func (s Situation) beats(holder Named) bool {
 	bid := s.Bid()
+	if holder.CannotDrop {
+		return false
+	}
 	if bid != holder.Grade {
 		return bid < holder.Grade
 	}

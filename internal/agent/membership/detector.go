@@ -83,8 +83,8 @@ type member struct {
 	// unattended member ends.
 	switchResult SwitchResult
 	graceEnd     time.Time
-	// reportedForwarding is the last result of Detector.keepsAddresses that was reported through Seams.Changed.
-	reportedForwarding bool
+	// reportedDoubt is the last result of Detector.mayStillHold that was reported through Seams.Changed.
+	reportedDoubt bool
 }
 
 const (
@@ -114,6 +114,8 @@ type Detector struct {
 	nextTick time.Time
 	network  networkState
 	missed   bool
+	// rejoiningUntil is the time until which isRejoining is true.
+	rejoiningUntil time.Time
 }
 
 // NewDetector returns a Detector for the agent on localNode. The Detector knows no other nodes yet. The timeout is how
@@ -131,6 +133,9 @@ func (d *Detector) Heard(name string) {
 	was := d.members[name]
 	if name == d.self || (was != nil && was.state == alive) {
 		return
+	}
+	if !d.hearsAnyAgent() && len(d.watchedWhere(d.mayStillHold)) > 0 {
+		d.rejoiningUntil = d.seams.Now().Add(recoveryPeriod)
 	}
 	m := &member{name: name, state: alive} // a new value, so that late replies about the old one are ignored
 	d.members[name] = m
@@ -380,12 +385,12 @@ func (d *Detector) tick() {
 	for _, name := range slices.Sorted(maps.Keys(d.watched)) {
 		m := d.watched[name]
 		_, isPeer := d.peers[name]
-		expired := !d.seams.Now().Before(m.deadline) && !d.keepsAddresses(m) && !d.isUnreachable(m)
+		expired := !d.seams.Now().Before(m.deadline) && !d.mayStillHold(m)
 		if m.state != suspected && (!isPeer || expired) {
 			d.forget(m)
 			continue
 		}
-		d.reportForwarding(m)
+		d.reportDoubt(m)
 		d.probe(m)
 		d.MaybeJoin(name) // the gossip library stops contacting a member that it considers dead
 		d.tickFor(m)
@@ -395,7 +400,7 @@ func (d *Detector) tick() {
 func (d *Detector) forget(m *member) {
 	delete(d.members, m.name)
 	delete(d.watched, m.name)
-	if m.state == unattended || m.unconfirmed {
+	if m.state == unattended || m.reportedDoubt {
 		d.seams.Changed()
 	}
 }
@@ -430,7 +435,7 @@ func (d *Detector) probe(m *member) {
 			m.pingable = true
 			d.probeSwitch(m, func() { d.declare(m, unattended) })
 		case m.state == unattended:
-			d.probeSwitch(m, func() { d.reportForwarding(m) })
+			d.probeSwitch(m, func() { d.reportDoubt(m) })
 		}
 	})
 }
@@ -465,7 +470,7 @@ func (d *Detector) handleNoReply(m *member, pastDeadline, warnOthers bool) {
 // The new state s is either dead, or unattended (the node replies to pings, but its agent has timed out).
 func (d *Detector) declare(m *member, s memberState) {
 	d.watch(m, s)
-	m.reportedForwarding = d.keepsAddresses(m)
+	m.reportedDoubt = d.mayStillHold(m)
 	d.seams.Dead(m.name)
 	d.seams.Changed()
 }

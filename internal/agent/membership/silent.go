@@ -31,6 +31,8 @@ func (d *Detector) keepsAddresses(m *member) bool {
 		return false
 	case m.switchResult == SwitchForwards && d.seams.Now().Before(m.graceEnd):
 		return true
+	case d.isRejoining():
+		return m.reportedDoubt
 	}
 	return d.mayBeCutOff(m.switchResult)
 }
@@ -48,16 +50,23 @@ func (d *Detector) mayBeCutOff(result SwitchResult) bool {
 
 func (d *Detector) hearsAnyAgent() bool { return len(d.members) > len(d.watched) }
 
-// isUnreachable reports whether m was declared dead while no other node replied either, and this agent still hears no
-// other agent.
+// isRejoining reports whether this agent has just heard another one, after it had heard none. It then needs a moment to
+// find the remaining agents, and must not yet conclude that their nodes are down.
+func (d *Detector) isRejoining() bool { return d.seams.Now().Before(d.rejoiningUntil) }
+
+// isUnreachable reports whether m was declared dead while no other node replied either, and this agent has had no
+// chance since to confirm that.
 func (d *Detector) isUnreachable(m *member) bool {
-	return m.state == dead && m.unconfirmed && !d.hearsAnyAgent()
+	return m.state == dead && m.unconfirmed && (!d.hearsAnyAgent() || d.isRejoining())
 }
 
-// reportForwarding calls Seams.Changed if the member m has begun or ceased to keep its addresses.
-func (d *Detector) reportForwarding(m *member) {
-	if keeps := d.keepsAddresses(m); keeps != m.reportedForwarding {
-		m.reportedForwarding = keeps
+// mayStillHold reports whether the member m may still hold addresses, although it does not count as alive.
+func (d *Detector) mayStillHold(m *member) bool { return d.keepsAddresses(m) || d.isUnreachable(m) }
+
+// reportDoubt calls Seams.Changed if the result of mayStillHold has changed for the member m.
+func (d *Detector) reportDoubt(m *member) {
+	if doubt := d.mayStillHold(m); doubt != m.reportedDoubt {
+		m.reportedDoubt = doubt
 		d.seams.Changed()
 	}
 }
