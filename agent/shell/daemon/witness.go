@@ -6,11 +6,13 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"runtime"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netns"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
@@ -32,17 +34,18 @@ type witnesses struct {
 	servers         []netip.AddrPort
 	clientServer    netip.AddrPort
 	addressesByNode map[string][]netip.Addr
-	// routerReplies is set if a router has replied to a recent ping; some routers never do. isolated is copied from the
-	// last boundary.MembersEvent.
+	// routerReplies is set if a router has replied to a recent probe. isolated is copied from the last
+	// boundary.MembersEvent.
 	routerReplies, isolated bool
 }
 
 const (
 	// dialTimeout allows for an API server in another region.
 	dialTimeout = 400 * time.Millisecond
-	// Routers are pinged every routerPingInterval, and stop being witnesses after maxMissedPings rounds without a
+	// Routers are probed every routerProbeInterval, and stop being witnesses after maxMissedProbes rounds without a
 	// reply.
-	routerPingInterval, maxMissedPings = 30 * time.Second, 2
+	routerProbeInterval = 30 * time.Second
+	maxMissedProbes     = 2
 )
 
 func newWitnesses(o Options, cfg *config.Config) *witnesses {
@@ -50,19 +53,19 @@ func newWitnesses(o Options, cfg *config.Config) *witnesses {
 		addressesByNode: map[string][]netip.Addr{}}
 }
 
-// watchRouters pings the node's default routers periodically until ctx ends, and records in routerReplies whether one
-// has replied recently. Pings that fail while the node has no network are not counted as missed.
+// watchRouters probes the node's default routers periodically until ctx ends, and records in routerReplies whether one
+// has replied recently. Probes that fail while the node has no network are not counted as missed.
 func (w *witnesses) watchRouters(ctx context.Context) {
 	for missed := 0; ; {
-		replied := slices.ContainsFunc(w.routers(), shell.Ping)
+		replied := anySucceeds(w.routerProbes())
 		w.mu.Lock()
 		missed++
 		if replied || w.isolated {
 			missed = 0
 		}
-		w.routerReplies = replied || (w.routerReplies && missed < maxMissedPings)
+		w.routerReplies = replied || (w.routerReplies && missed < maxMissedProbes)
 		w.mu.Unlock()
-		if !sleep(ctx, routerPingInterval) {
+		if !sleep(ctx, routerProbeInterval) {
 			return
 		}
 	}
@@ -103,29 +106,23 @@ func (w *witnesses) observe(ev any) {
 	}
 }
 
-// probe tests whether this node still has a network. In parallel, it pings the default routers and connects to the API
-// servers that do not run on a node. It returns as soon as one replies, or all have failed. It implements
+// probe tests whether this node still has a network. In parallel, it probes the default routers and connects to the
+// API servers that do not run on a node. It returns as soon as one replies, or all have failed. It implements
 // shell.MembersConfig.Witness.
 func (w *witnesses) probe() shell.Witnesses {
-	routers := w.routers()
+	probes := w.routerProbes()
 	servers := w.outsideServers()
-	replies := make(chan bool, len(routers)+len(servers))
-	for _, router := range routers {
-		go func() { replies <- shell.Ping(router) }()
-	}
 	for _, server := range servers {
-		go func() {
+		probes = append(probes, func() bool {
 			c, err := net.DialTimeout("tcp", server.String(), dialTimeout)
 			if err == nil {
 				_ = c.Close()
 			}
-			replies <- err == nil
-		}()
+			return err == nil
+		})
 	}
-	for range cap(replies) {
-		if <-replies {
-			return shell.Witnesses{Replied: true}
-		}
+	if anySucceeds(probes) {
+		return shell.Witnesses{Replied: true}
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -151,23 +148,54 @@ func (w *witnesses) outsideServers() []netip.AddrPort {
 	})
 }
 
-// routers returns the next hops of the default routes that use the uplink.
-func (w *witnesses) routers() (routers []netip.Addr) {
-	h, err := netlinkHandle(w.netns)
-	if err != nil {
-		return nil
+// routerProbes returns two probes for each default router on the uplink: a ping, and an ARP request or neighbour
+// solicitation. Either reply is enough, because many routers ignore pings, and point-to-point links have no ARP.
+func (w *witnesses) routerProbes() (probes []func() bool) {
+	w.inNetns(func() bool {
+		link, err := netlink.LinkByName(w.uplink)
+		if err != nil {
+			return false
+		}
+		uplink := link.Attrs()
+		for _, router := range defaultRouters(uplink.Index) {
+			ping := func() bool { return shell.Ping(router.WithZone(w.uplink)) }
+			resolve := func() bool { return solicit(uplink, router) }
+			probes = append(probes, func() bool { return w.inNetns(ping) }, func() bool { return w.inNetns(resolve) })
+		}
+		return true
+	})
+	return probes
+}
+
+// inNetns runs f in the node's network namespace, and returns its result. It returns false if it cannot enter the
+// namespace.
+func (w *witnesses) inNetns(f func() bool) bool {
+	if w.netns == "" {
+		return f()
 	}
-	defer h.Close()
-	uplink, err := h.LinkByName(w.uplink)
+	ns, err := netns.GetFromName(w.netns)
 	if err != nil {
-		return nil
+		return false
 	}
-	routes, _ := h.RouteList(uplink, netlink.FAMILY_ALL) // after an error the node has fewer witnesses
-	for _, r := range routes {
-		router, ok := netip.AddrFromSlice(r.Gw)
-		if ok && (r.Dst == nil || r.Dst.IP.IsUnspecified()) {
-			routers = append(routers, router.Unmap().WithZone(w.uplink))
+	defer ns.Close()
+	result := make(chan bool)
+	go func() {
+		runtime.LockOSThread() // never unlocked, so that the thread ends with the goroutine
+		result <- netns.Set(ns) == nil && f()
+	}()
+	return <-result
+}
+
+// anySucceeds runs the probes in parallel. It returns true as soon as one succeeds, and false when all have failed.
+func anySucceeds(probes []func() bool) bool {
+	results := make(chan bool, len(probes))
+	for _, probe := range probes {
+		go func() { results <- probe() }()
+	}
+	for range probes {
+		if <-results {
+			return true
 		}
 	}
-	return routers
+	return false
 }
