@@ -26,8 +26,8 @@ const (
 type reachability int
 
 const (
-	// isolated means that this node reaches neither its router nor an API server, and has lost the router or most
-	// nodes. Its own network has failed, so it declares no member dead.
+	// isolated means that this node reaches neither its router nor an API server. It has also lost most nodes, or has
+	// lost the router and does not hear the whole cluster. Its own network has failed, so it declares no member dead.
 	isolated reachability = iota
 	// upstreamOnly means that this node reaches its router or an API server, but none of the sampled nodes. It waits
 	// for the timeout before it declares a member dead.
@@ -59,6 +59,9 @@ const recoveryPeriod = 3 * time.Second
 // sampleSize is the maximum number of other nodes that Detector.survey pings to test this node's connectivity.
 const sampleSize = 4
 
+// wideSampleSize replaces sampleSize in Detector.surveyWithoutRouter. A small sample could lie within one rack.
+const wideSampleSize = 32
+
 // survey tests this node's own connectivity, and calls the function done once with the result. It probes the router and
 // the API servers, and pings a random sample of the nodes that count as alive. The sample excludes suspectNode, the
 // node whose silence prompted the test, if there is one.
@@ -67,25 +70,76 @@ const sampleSize = 4
 // responds to gossip, the node counts as reachable without a ping. That is weak evidence, because gossip is slow to
 // notice that this node is cut off.
 func (d *Detector) survey(suspectNode string, includeUnpingable bool, done func(reachability)) {
-	sample := slices.DeleteFunc(slices.Sorted(maps.Keys(d.members)), func(name string) bool {
+	sample := d.sampleMembers(suspectNode, includeUnpingable, sampleSize)
+	t := surveyTally{pending: 1, hasSuspect: suspectNode != ""}
+	finished := false
+	count := func() {
+		t.pending--
+		r := t.reachability()
+		if finished || (t.pending > 0 && r != connected) {
+			return
+		}
+		finished = true
+		if t.upstream == RouterSilent && t.hearsCluster() {
+			d.surveyWithoutRouter(suspectNode, includeUnpingable, done)
+			return
+		}
+		done(r)
+	}
+	d.pingMembers(sample, &t, count)
+	t.upstream = RouterSilent // assumed until the result arrives
+	d.seams.Witness(func(w UpstreamResult) {
+		t.upstream = w
+		count()
+	})
+}
+
+// surveyWithoutRouter continues a survey in which the sampled nodes have replied, but the router has not. Either the
+// router has failed, or this node is in a rack that has lost its uplink. To tell these apart, surveyWithoutRouter pings
+// many more nodes. It calls done with connected if this node hears the whole cluster, and otherwise with isolated.
+func (d *Detector) surveyWithoutRouter(suspectNode string, includeUnpingable bool, done func(reachability)) {
+	sample := d.sampleMembers(suspectNode, includeUnpingable, wideSampleSize)
+	t := surveyTally{pending: 1, hasSuspect: suspectNode != ""}
+	for _, name := range d.Suspected() {
+		if name != suspectNode && !slices.Contains(sample, name) {
+			t.otherSuspects++
+		}
+	}
+	count := func() {
+		t.pending--
+		switch {
+		case t.pending > 0:
+		case t.hearsCluster():
+			done(connected)
+		default:
+			done(isolated)
+		}
+	}
+	d.pingMembers(sample, &t, count)
+	count()
+}
+
+// sampleMembers returns up to size random nodes that count as alive, without suspectNode. It includes nodes that have
+// never replied to a ping only if includeUnpingable is true.
+func (d *Detector) sampleMembers(suspectNode string, includeUnpingable bool, size int) []string {
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(d.members)), func(name string) bool {
 		m := d.members[name]
 		countsAsAlive := m.state == alive || m.state == suspected
 		return name == suspectNode || !countsAsAlive || (!m.pingable && !includeUnpingable)
 	})
-	for i := range min(len(sample), sampleSize) {
-		j := i + d.seams.Random(len(sample)-i)
-		sample[i], sample[j] = sample[j], sample[i]
+	size = min(size, len(names))
+	for i := range size {
+		j := i + d.seams.Random(len(names)-i)
+		names[i], names[j] = names[j], names[i]
 	}
-	t := surveyTally{sampled: min(len(sample), sampleSize), pending: 1, hasSuspect: suspectNode != ""}
-	count := func() {
-		t.pending--
-		if r := t.reachability(); done != nil && (t.pending == 0 || r == connected) {
-			report := done
-			done = nil
-			report(r)
-		}
-	}
-	for _, name := range sample[:t.sampled] {
+	return names[:size]
+}
+
+// pingMembers pings the nodes in sample, and counts their replies in t. It increments t.pending for each ping, and
+// calls pingDone when that ping has finished.
+func (d *Detector) pingMembers(sample []string, t *surveyTally, pingDone func()) {
+	t.sampled = len(sample)
+	for _, name := range sample {
 		// Always ping a suspected member, because the reply to its first ping may still be on its way.
 		if m := d.members[name]; !m.pingable && m.state == alive {
 			t.replies++
@@ -95,22 +149,33 @@ func (d *Detector) survey(suspectNode string, includeUnpingable bool, done func(
 		d.seams.Ping(name, func(replied bool) {
 			if replied {
 				t.replies++
+				t.pingReplies++
 			}
-			count()
+			pingDone()
 		})
 	}
-	t.upstream = RouterSilent // assumed until the result arrives
-	d.seams.Witness(func(w UpstreamResult) {
-		t.upstream = w
-		count()
-	})
 }
 
 // surveyTally counts the replies that Detector.survey receives from other nodes, the router and the API servers.
 type surveyTally struct {
 	sampled, replies, pending int
-	hasSuspect                bool
-	upstream                  UpstreamResult
+	// pingReplies is replies without the nodes that only respond to gossip.
+	pingReplies int
+	hasSuspect  bool
+	// otherSuspects is the number of suspected members that were not sampled, apart from the survey's suspect.
+	otherSuspects int
+	upstream      UpstreamResult
+}
+
+// hearsCluster reports whether the replies show that this node's network works, even without a router. That is so if
+// no node is missing, or if one is missing and at least two have replied to a ping. A majority is not enough, because
+// most nodes may be in the rack that has lost its uplink.
+func (t *surveyTally) hearsCluster() bool {
+	missing := t.sampled - t.replies + t.otherSuspects
+	if t.hasSuspect {
+		missing++
+	}
+	return (missing == 0 && t.replies > 0) || (missing == 1 && t.pingReplies >= 2)
 }
 
 // reachability classifies this node's connectivity from the replies so far.
