@@ -240,6 +240,7 @@ func (l *Loop) Handle(ev any) {
 	if e, ok := ev.(datapath.LinkEvent); ok {
 		l.linkChanged(e)
 	}
+	l.reportIsolation(ev)
 	l.apply(ev)
 	if o, ok := ev.(boundary.ObjectEvent); ok && o.Kind == boundary.KindService {
 		svc, _ := o.Object.(*corev1.Service)

@@ -170,6 +170,8 @@ func (i *Inspector) sampleLoop(s *sample, loop *agent.Loop) {
 	s.gauge("switch_connected", "1 if the agent is connected to Open vSwitch.", boolToInt(st.Connected))
 	s.gauge("members",
 		"Nodes taken for alive; this one is missing while earlier agents have another gossip key.", len(st.Alive))
+	s.gauge("isolated", "1 if this node has lost its network, and therefore takes over no addresses.",
+		boolToInt(st.Isolated))
 	s.gauge("cni_requests_open", "CNI calls without an answer yet.", i.Journal.openCalls)
 	if i.Refused != nil {
 		s.counter("packets_refused_total", "Packets that were answered for the pipeline, by RST or ICMP.", i.Refused())

@@ -14,6 +14,8 @@ tests:
   - {series: 'towtank_agent_units_quarantined{node="node2",kind="svcport"}', values: 0x9 1x20}
   - {series: 'towtank_agent_api_outdated_seconds{node="node1"}', values: 0x30}
   - {series: 'towtank_agent_api_outdated_seconds{node="node2"}', values: 0x9 0+60x20}
+  - {series: 'towtank_agent_isolated{node="node1"}', values: 0x9 1 0x20}
+  - {series: 'towtank_agent_isolated{node="node2"}', values: 0x9 1x20}
   - {series: 'towtank_controller_leading{node="node1"}', values: 0x30}
   - {series: 'towtank_controller_leading{node="node2"}', values: 1x9 0x20}
   - {series: 'towtank_agent_encryption_peers{node="node1",state="encrypted"}', values: 1x30}
@@ -29,6 +31,7 @@ tests:
     - {labels: '{alertname="TowtankSwitchDisconnected",node="node2"}', value: 1}
     - {labels: '{alertname="TowtankUnitsRefused",node="node2"}', value: 1}
     - {labels: '{alertname="TowtankAPIOutdated",node="node2"}', value: 1}
+    - {labels: '{alertname="TowtankNodeIsolated",node="node2"}', value: 1}
     - {labels: '{alertname="TowtankNoLeader"}', value: 1}
     - {labels: '{alertname="TowtankPeersWithoutEncryption"}', value: 1}
     - {labels: '{alertname="TowtankEgressWithoutHolder"}', value: 1}

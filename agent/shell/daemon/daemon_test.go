@@ -354,7 +354,7 @@ func TestPodsOnRealOVS(t *testing.T) {
 		`towtank_agent_service_ports{family="IPv4",ip_family="IPv4"} 1`,
 		`towtank_agent_cni_requests_total{code="0",verb="ADD"} 2`, `towtank_agent_units{kind="sandbox"} 2`,
 		`towtank_agent_api_objects{kind="Pod"} 2`, `towtank_agent_units_pending{kind="sandbox"} 0`,
-		`towtank_agent_switch_connected 1`,
+		`towtank_agent_switch_connected 1`, `towtank_agent_isolated 0`,
 		`towtank_agent_ops_total{class="link",outcome="done"} 3`)
 
 	// A restarted agent adopts the node's state, and open connections are not affected.

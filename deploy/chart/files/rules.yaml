@@ -35,6 +35,13 @@ groups:
     annotations:
       summary: The agent on {{ $labels.node }} has not reached the API server for five minutes.
       description: Check the way from that node to the API server. With proxyAll, check the value apiServer.host.
+  - alert: TowtankNodeIsolated
+    expr: towtank_agent_isolated == 1
+    for: 2m
+    labels: {severity: warning}
+    annotations:
+      summary: The agent on {{ $labels.node }} has lost other nodes and its router, so it takes over no addresses.
+      description: Check that node's uplink, and whether its default router replies to ARP or neighbour discovery.
   - alert: TowtankNoLeader
     expr: absent(towtank_controller_leading == 1)
     for: 5m
