@@ -395,9 +395,13 @@ func (s *Server) Kill() error {
 	return err
 }
 
-// PowerOff kills ovs-vswitchd and ovsdb-server. The database file is kept.
+// PowerOff kills ovs-vswitchd, if it is running, and ovsdb-server. The database file is kept.
 func (s *Server) PowerOff() error {
-	err := errors.Join(s.Kill(), s.db.Process.Kill())
+	var err error
+	if s.Running() {
+		err = s.Kill()
+	}
+	err = errors.Join(err, s.db.Process.Kill())
 	_ = s.db.Wait()
 	return err
 }
