@@ -11,8 +11,14 @@ import (
 	"towtank/sim/kube"
 )
 
-// shutdownGracePeriod is how long a node that shuts down waits for its Pods.
-const shutdownGracePeriod = 30 * time.Second
+const (
+	// shutdownGracePeriod is how long a node that shuts down waits for its Pods. It checks them every
+	// shutdownPollInterval.
+	shutdownGracePeriod  = 30 * time.Second
+	shutdownPollInterval = 100 * time.Millisecond
+	// powerOffDelay is how long a machine that shuts down stays on the network after its last Pod has ended.
+	powerOffDelay = 5 * time.Second
+)
 
 // runLifecycleStep runs the steps api-backup, namespace-terminate, node-drain and node-shutdown. They consist of API
 // changes and of other steps, so backends need not implement them.
@@ -34,6 +40,8 @@ func (r *Runner) runLifecycleStep(st lang.Step, s *Step) error {
 	return nil
 }
 
+// shutDown runs a graceful node shutdown in the kubelet's order: the Node reports it, the ordinary Pods end, and then
+// the critical Pods end, which are the agent and Open vSwitch. The machine powers off some time later.
 func (r *Runner) shutDown(t lang.NodeShutdown, s *Step) error {
 	n, err := r.node(t.Node)
 	if err != nil {
@@ -42,14 +50,41 @@ func (r *Runner) shutDown(t lang.NodeShutdown, s *Step) error {
 	if err := r.withAPI(func(k *kube.Cluster) error { return k.ShutDownNode(n.Name) }); err != nil {
 		return asRejected(err)
 	}
-	if err := r.runTimeStep(lang.Settle{Within: shutdownGracePeriod}, s); err != nil {
+	if err := r.awaitPodTermination(n.Name, s); err != nil {
 		return err
 	}
 	node := lang.NodeRef{Name: n.Name}
-	if err := r.runOnTank(lang.Agent{Node: node, Op: "stop"}, s); err != nil {
-		return err
+	for _, step := range []lang.Step{
+		lang.Agent{Node: node, Op: "stop"},
+		lang.OVS{Node: node, Op: "kill"},
+		lang.Advance{Duration: powerOffDelay},
+		lang.NodeDown{Node: node},
+	} {
+		if err := r.runOnTank(step, s); err != nil {
+			return err
+		}
 	}
-	return r.runOnTank(lang.NodeDown{Node: node}, s)
+	return nil
+}
+
+// awaitPodTermination lets time pass until the node's terminating Pods are gone, for at most shutdownGracePeriod. It
+// does not settle the cluster, because a kubelet does not wait for the agents to finish their work.
+func (r *Runner) awaitPodTermination(node string, s *Step) error {
+	for range shutdownGracePeriod / shutdownPollInterval {
+		terminating := false
+		for _, o := range r.list(kube.KindPod) {
+			pod := o.(*corev1.Pod)
+			terminating = terminating || (pod.Spec.NodeName == node && pod.DeletionTimestamp != nil)
+		}
+		// Time also passes after the last Pod has gone, so that its sandbox is removed.
+		if err := r.runOnTank(lang.Advance{Duration: shutdownPollInterval}, s); err != nil {
+			return err
+		}
+		if !terminating {
+			break
+		}
+	}
+	return nil
 }
 
 // checkAddresses returns an error if the named node cannot use ips as its addresses on the nodes' network. The possible

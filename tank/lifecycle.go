@@ -55,8 +55,8 @@ func (k *Tank) DrainNode(node string) *Tank {
 	return k.Do("node-drain " + node)
 }
 
-// ShutDown starts a graceful shutdown of a node: it becomes unready, its Pods terminate, its agent stops, and it powers
-// off. Use [Tank.Advance] to let the shutdown finish before you call [Tank.PowerOn].
+// ShutDown shuts a node down gracefully: it reports Ready=False, its Pods terminate, its agent and Open vSwitch stop,
+// and it powers off five seconds later. ShutDown returns when the node is off.
 func (k *Tank) ShutDown(node string) *Tank {
 	k.t.Helper()
 	return k.Do("node-shutdown " + node)

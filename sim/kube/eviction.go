@@ -23,11 +23,12 @@ func (c *Cluster) DrainNode(name string) error {
 	return nil
 }
 
-// ShutDownNode simulates a graceful node shutdown: the Node becomes unready, and its Pods terminate, except static Pods
-// and DaemonSet Pods. Unlike in Kubernetes, the Pods are deleted instead of remaining as failed Pods.
+// ShutDownNode begins a graceful node shutdown: the Node gets the condition Ready=False, and its Pods become unready.
+// The Pods terminate, except static Pods and DaemonSet Pods, which stand for the critical Pods that a kubelet stops
+// last. Unlike in Kubernetes, the Pods are deleted instead of remaining as failed Pods.
 func (c *Cluster) ShutDownNode(name string) error {
 	defer c.finishWrite()
-	if err := c.SetNodeReady(name, false); err != nil {
+	if err := c.reportReadiness(name, kubeletShuttingDown); err != nil {
 		return err
 	}
 	c.evict(name)

@@ -38,7 +38,7 @@ func (c *Cluster) CreateNode(n NodeConfig) error {
 		node.Spec.PodCIDRs = append(node.Spec.PodCIDRs, p.String())
 	}
 	node.Status.Addresses = nodeAddresses(n.Name, n.IPs)
-	setNodeReady(node, true, c.now())
+	setReadyCondition(node, kubeletReady, c.now())
 	_, err := c.create(kindByName[KindNode], node)
 	return err
 }
@@ -82,18 +82,42 @@ func (c *Cluster) ReportNode(n NodeConfig, up bool) error {
 	return c.SetNodeReady(n.Name, false)
 }
 
-// SetNodeReady sets the Ready condition of a Node, and does nothing if the Node does not exist. Like the node
-// controller, it marks the Pods of an unready Node as unready. When the Node recovers, the Pods stay unready until
-// their kubelet calls SetPodReady.
+// The Ready conditions of a Node. The kubelet posts the first two, and the node controller posts the last.
+var (
+	kubeletReady = corev1.NodeCondition{
+		Type: corev1.NodeReady, Status: corev1.ConditionTrue, Reason: "KubeletReady",
+		Message: "kubelet is posting ready status",
+	}
+	kubeletShuttingDown = corev1.NodeCondition{
+		Type: corev1.NodeReady, Status: corev1.ConditionFalse, Reason: "KubeletNotReady",
+		Message: "node is shutting down",
+	}
+	kubeletSilent = corev1.NodeCondition{
+		Type: corev1.NodeReady, Status: corev1.ConditionUnknown, Reason: "NodeStatusUnknown",
+		Message: "Kubelet stopped posting node status.",
+	}
+)
+
+// SetNodeReady sets the Ready condition of a Node to True or Unknown, and does nothing if the Node does not exist. Like
+// the node controller, it marks the Pods of an unready Node as unready. When the Node recovers, the Pods stay unready
+// until their kubelet calls SetPodReady.
 func (c *Cluster) SetNodeReady(name string, ready bool) error {
+	if ready {
+		return c.reportReadiness(name, kubeletReady)
+	}
+	return c.reportReadiness(name, kubeletSilent)
+}
+
+// reportReadiness is SetNodeReady for any Ready condition.
+func (c *Cluster) reportReadiness(name string, cond corev1.NodeCondition) error {
 	if _, err := c.Get(KindNode, "", name); apierrors.IsNotFound(err) {
 		return nil
 	}
 	defer c.finishWrite()
-	if err := mutate(c, KindNode, name, func(n *corev1.Node) { setNodeReady(n, ready, c.now()) }); err != nil {
+	if err := mutate(c, KindNode, name, func(n *corev1.Node) { setReadyCondition(n, cond, c.now()) }); err != nil {
 		return err
 	}
-	if ready {
+	if cond.Status == corev1.ConditionTrue {
 		return nil
 	}
 	for _, key := range c.index.podsByNode[name].sorted() {
@@ -105,28 +129,18 @@ func (c *Cluster) SetNodeReady(name string, ready bool) error {
 	return nil
 }
 
-func setNodeReady(n *corev1.Node, ready bool, now metav1.Time) {
-	cond := corev1.NodeCondition{
-		Type: corev1.NodeReady, Status: corev1.ConditionTrue, Reason: "KubeletReady",
-		Message: "kubelet is posting ready status",
-	}
-	if !ready {
-		cond.Status = corev1.ConditionUnknown
-		cond.Reason = "NodeStatusUnknown"
-		cond.Message = "Kubelet stopped posting node status."
-	}
+// setReadyCondition replaces the Node's Ready condition by cond, unless it already has the same status.
+func setReadyCondition(n *corev1.Node, cond corev1.NodeCondition, now metav1.Time) {
+	cond.LastTransitionTime = now
+	cond.LastHeartbeatTime = now
 	for i := range n.Status.Conditions {
 		if old := &n.Status.Conditions[i]; old.Type == corev1.NodeReady {
 			if old.Status != cond.Status {
-				cond.LastTransitionTime = now
-				cond.LastHeartbeatTime = now
 				*old = cond
 			}
 			return
 		}
 	}
-	cond.LastTransitionTime = now
-	cond.LastHeartbeatTime = now
 	n.Status.Conditions = append(n.Status.Conditions, cond)
 }
 
