@@ -1,9 +1,11 @@
 package egress
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 
+	"towtank/agent/internal/reads"
 	"towtank/agent/pipeline"
 	"towtank/datapath"
 )
@@ -21,6 +23,16 @@ func (v *view) renderHop(l *pipeline.List, ip netip.Addr) (rank datapath.Precede
 	return rank
 }
 
+// deriveAdmittedHolders registers the rule that maintains the table admittedHolder.
+func (v *view) deriveAdmittedHolders() {
+	reads.Each(v.claimHolder.Table, netip.Addr.Compare, func(ip netip.Addr) {
+		holder := v.claimHolder.Get(ip)
+		g := v.groupOf(ip)
+		isAdmitted := holder != "" && g != nil && (holder == v.admittedHolder.Peek(ip) || v.isSelected(g.egress, holder))
+		v.admittedHolder.Put(ip, holder, isAdmitted)
+	})
+}
+
 // likelyHolder returns the node that most likely holds an Egress IP, or "" if none is known. In order of preference, it
 // returns:
 //   - a working node that claims the address by gossip or appears in an Egress status, because that node has the
@@ -29,10 +41,12 @@ func (v *view) renderHop(l *pipeline.List, ip netip.Addr) (rank datapath.Precede
 //   - a node from a claim or a status, although that node is down or cannot forward.
 func (v *view) likelyHolder(ip netip.Addr) string {
 	named, placed := v.reportedHolders(ip), v.assignedNode.Get(ip)
-	// Any agent can name its own node in a status, but only the nodes of the pool can hold the address.
-	if v.assignedNode.Has(ip) && v.egressesByIP.Has(ip) {
-		if g := v.groupOf(ip); g != nil {
-			named = slices.DeleteFunc(named, func(node string) bool { return !v.isSelected(g.egress, node) })
+	if g := v.groupOf(ip); g != nil {
+		// Any agent can name its own node in a status or a claim, but only the nodes of the pool may get the traffic.
+		isOutsider := func(node string) bool { return !v.isSelected(g.egress, node) && node != v.admittedHolder.Get(ip) }
+		named = slices.DeleteFunc(named, isOutsider)
+		if placed != "" && isOutsider(placed) {
+			placed = cmp.Or(preference(g.hashKey, v.eligible(g.egress))...)
 		}
 	}
 	if i := slices.IndexFunc(named, func(n string) bool { return v.mayBeHolding(n) && !v.cannotForward(n) }); i >= 0 {

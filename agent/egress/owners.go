@@ -282,7 +282,7 @@ func (d *decider) ownGrade() boundary.Grade {
 		return boundary.GradeBarred
 	case isRefused:
 		return boundary.GradeRefused
-	case slices.ContainsFunc(d.group.ips, d.isUnmanaged):
+	case !d.hasRefused() && slices.ContainsFunc(d.group.ips, d.isUnmanaged):
 		return boundary.GradePresent
 	}
 	return grade

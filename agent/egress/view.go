@@ -48,6 +48,9 @@ type view struct {
 	// claimHolder maps an address to the working node whose claim has won. observedHolder is the same, but falls back to
 	// statusHolder.
 	claimHolder, observedHolder reads.Mutable[netip.Addr, string]
+	// admittedHolder has the node in claimHolder, if the pool has selected that node at any time since it took the
+	// address. A node that leaves the pool keeps its addresses until another node has taken them.
+	admittedHolder reads.Mutable[netip.Addr, string]
 	// assignedNode maps a pool address to the node that holds it. For a free address, it has the node that is expected
 	// to take it, or "" if no node can.
 	assignedNode reads.Mutable[netip.Addr, string]
@@ -103,6 +106,7 @@ func newView(env *tables.Env) *view {
 		nearestIPs:     reads.NewTable[string, []netip.Addr](g),
 		egressesByIP:   reads.NewTable[netip.Addr, []string](g),
 		claimHolder:    reads.NewTable[netip.Addr, string](g),
+		admittedHolder: reads.NewTable[netip.Addr, string](g),
 		observedHolder: reads.NewTable[netip.Addr, string](g),
 		View:           v,
 		pipeline:       concern.Pipeline(env),

@@ -201,24 +201,30 @@ func (n *node) close() {
 // leaveTimeout bounds how long a leaving agent waits until it has released the addresses that other nodes take over.
 const leaveTimeout = 2 * time.Second
 
-// leave hands this node's Egress IPs and other addresses from pools over to other nodes before the agent stops. It
-// announces to the other agents that this node leaves, and waits for at most leaveTimeout until the node has released
-// the addresses. Without that wait, two nodes could answer for the same Egress IP.
+// leave lets a move of addresses away from this node finish before the agent stops. Such a move is usually under way if
+// the node is shutting down.
 //
-// leave does nothing unless Settings.LeaveOnStop is set and the loop has started.
+// With Settings.LeaveOnStop, leave then gives up all other addresses from pools too. It announces to the other agents
+// that this node leaves, and waits until the node has released the addresses. Without that wait, two nodes could answer
+// for the same Egress IP.
 func (n *node) leave() {
 	select {
 	case <-n.running:
 	default:
 		return // the loop has not started
 	}
-	if !n.o.Settings.LeaveOnStop {
-		return
+	n.awaitRelease()
+	if n.o.Settings.LeaveOnStop {
+		n.members.Leave()
+		n.q.Post(func() { n.dispatch(n.loop.Leaving()) })
+		n.awaitRelease()
 	}
-	n.members.Leave()
+}
+
+// awaitRelease waits for at most leaveTimeout until this node has removed the addresses that should leave it.
+func (n *node) awaitRelease() {
 	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
-	n.q.Do(ctx, func() { n.dispatch(n.loop.Leaving()) })
 	// Poll, because only the loop receives the events that confirm the removal of an address.
 	for left := false; ctx.Err() == nil && !left; time.Sleep(5 * time.Millisecond) {
 		n.q.Do(ctx, func() { left = n.loop.Left() })
