@@ -16,7 +16,7 @@ import (
 
 // Agents before version 0.6 compute the place of every address from the same input, and expect all other agents to do
 // the same. While such an agent is a member, this agent computes that placement too. It then treats the chosen node as
-// ready and all others as barred (see owners.situation).
+// ready and all others as barred. No other node would step in, so the chosen node skips the phase preparing.
 //
 // The results of this file must not change, because they have to equal those of the released agents.
 

@@ -394,7 +394,7 @@ func (d *decider) take(s ownership.Situation, decision ownership.Decision) phase
 			d.claimAnew(ip, s.Grade)
 		}
 		return holding
-	case d.phase == configuring, !slices.ContainsFunc(ips, d.needsPreparing):
+	case d.phase == configuring, d.followsSchedule(), !slices.ContainsFunc(ips, d.needsPreparing):
 		return configuring
 	}
 	return preparing
