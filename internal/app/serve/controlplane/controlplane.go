@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"os/exec"
@@ -238,8 +239,12 @@ func (p *Plane) createCRDs(ctx context.Context) error {
 		Resource: "customresourcedefinitions"})
 	for d := yaml.NewYAMLToJSONDecoder(bytes.NewReader(deploy.CRDs)); ; {
 		u := &unstructured.Unstructured{}
-		if d.Decode(&u.Object) != nil {
+		err := d.Decode(&u.Object)
+		if errors.Is(err, io.EOF) {
 			return nil
+		}
+		if err != nil {
+			return fmt.Errorf("reading the CustomResourceDefinitions: %w", err)
 		}
 		if _, err := definitions.Create(ctx, u, metav1.CreateOptions{}); err != nil {
 			return fmt.Errorf("creating %s: %w", u.GetName(), err)
