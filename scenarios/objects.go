@@ -77,7 +77,11 @@ func (r *Runner) runObjectStep(in *lang.Instance, st lang.Step, s *Step) error {
 		}
 		var results []kube.Result
 		err := r.withAPI(func(k *kube.Cluster) (err error) {
-			results, err = k.Apply(data, t.File)
+			apply := k.Apply
+			if t.Expect != nil && t.Expect.Fail {
+				apply = k.ApplyWithWebhooks
+			}
+			results, err = apply(data, t.File)
 			return err
 		})
 		noteIgnoredObjects(s, results)

@@ -154,6 +154,8 @@ var cases = []struct {
 	{"a pool without a name", egress("appliedTo: {}, externalIPPools: [a, '']"), false},
 	{"an address twice", egress("appliedTo: {}, egressIPs: [1.2.3.4, 1.2.3.4]"), false},
 	{"a loopback address of two", egress("appliedTo: {}, egressIPs: [1.2.3.4, 127.0.0.1]"), false},
+	{"broadcast", egress("appliedTo: {}, egressIP: 255.255.255.255"), false},
+	{"an address of a missing pool", egress("appliedTo: {}, egressIP: 1.2.3.4, externalIPPool: a"), true},
 	{"17 pools", egress("appliedTo: {}, externalIPPools: [a, a, a, a, a, a, a, a, a, a, a, a, a, a, a, a, a]"), false},
 	{"destinations", egress("appliedTo: {}, egressIP: 1.2.3.4, to: [{cidr: 10.0.0.0/8, except: [10.1.0.0/16]}]"), true},
 	{"destination without a length", egress("appliedTo: {}, egressIP: 1.2.3.4, to: [{cidr: 10.0.0.1}]"), false},
@@ -178,6 +180,12 @@ var cases = []struct {
 		"{a: b}}"), true},
 	{"subnet", pool("ipRanges: [{start: 10.0.0.5, end: 10.0.0.9}], nodeSelector: {}, subnetInfo: {gateway: 10.0.0.1, " +
 		"prefixLength: 24, vlan: 5}"), true},
+	{"reversed", pool("ipRanges: [{start: 10.0.0.9, end: 10.0.0.1}], nodeSelector: {}"), true},
+	{"two families", pool("ipRanges: [{start: 10.0.0.9, end: 'fd00::1'}], nodeSelector: {}"), true},
+	{"overlap", pool("ipRanges: [{cidr: 10.0.0.0/24}, {cidr: 10.0.0.0/25}], nodeSelector: {}"), true},
+	{"outside the subnet", pool("ipRanges: [{cidr: 10.0.0.0/24}], nodeSelector: {}, subnetInfo: {gateway: 10.0.1.1, " +
+		"prefixLength: 24}"), true},
+	{"101 ranges", pool("nodeSelector: {}, ipRanges: [" + strings.Repeat("{cidr: 10.0.0.0/24}, ", 101) + "]"), false},
 	{"no ranges", pool("ipRanges: [], nodeSelector: {}"), false},
 	{"ranges missing", pool("nodeSelector: {}"), false},
 	{"no selector", pool("ipRanges: [{cidr: 10.0.0.0/24}]"), false},
@@ -237,6 +245,43 @@ func TestChanged(t *testing.T) {
 		o := parse(t, c.text)
 		if list := defs[o["kind"].(string)].validate(t, o, parse(t, c.old)); (len(list) == 0) != c.valid {
 			t.Errorf("%s: the schema says %v, want valid %v", c.name, list.ToAggregate(), c.valid)
+		}
+	}
+}
+
+// A range without addresses can be removed from both kinds of pools, even before a controller has written a status.
+func TestEmptyRangeCanBeRemoved(t *testing.T) {
+	defs := definitions(t)
+	manifests := map[string]func(ranges string) string{
+		"ExternalIPPool": func(ranges string) string { return pool("nodeSelector: {}, ipRanges: [" + ranges + "]") },
+		"IPPool": func(ranges string) string {
+			return strings.Replace(pool("ipRanges: ["+ranges+"]"), "ExternalIPPool", "IPPool", 1)
+		},
+	}
+	for removed, valid := range map[string]bool{
+		"{start: 10.0.0.10, end: 10.0.0.9}":      true,
+		"{start: 10.0.1.1, end: 10.0.0.9}":       true,
+		"{start: 10.0.0.9, end: 10.0.0.10}":      false,
+		"{start: 10.0.0.9, end: 10.0.0.9}":       false,
+		"{start: 10.0.0.9, end: 'fd00::1'}":      true,
+		"{start: 'fd00::10', end: 'fd00::f'}":    true,
+		"{start: 'fd00::f', end: 'fd00::10'}":    false,
+		"{start: 'fd00::b', end: 'fd00::C'}":     false,
+		"{start: 'fd00::2:1', end: 'fd00::1:1'}": false, // the schema cannot compare these
+	} {
+		for kind, manifest := range manifests {
+			old := manifest(removed)
+			now := manifest("{cidr: 10.9.0.0/24}")
+			if list := defs[kind].validate(t, parse(t, now), parse(t, old)); (len(list) == 0) != valid {
+				t.Errorf("%s without %s: the schema says %v, want valid %v", kind, removed, list.ToAggregate(), valid)
+			}
+			k := newCluster(t)
+			if _, err := k.Apply([]byte(old), "old.yaml"); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := k.Apply([]byte(now), "case.yaml"); (err == nil) != valid {
+				t.Errorf("%s without %s: the simulator says %v, want valid %v", kind, removed, err, valid)
+			}
 		}
 	}
 }

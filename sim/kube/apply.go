@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	kjson "sigs.k8s.io/json"
 	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
@@ -117,7 +118,7 @@ func (c *Cluster) applyOne(m decodedObject) (Result, error) {
 	}
 	o.SetDeletionTimestamp(old.GetDeletionTimestamp())
 	o.SetDeletionGracePeriodSeconds(old.GetDeletionGracePeriodSeconds())
-	c.keepAssignedFields(old, o)
+	c.keepAssignedFields(old, m)
 	stored, err := c.update(t, old, o)
 	if err != nil {
 		return r, err
@@ -132,11 +133,11 @@ func (c *Cluster) applyOne(m decodedObject) (Result, error) {
 	return r, nil
 }
 
-// keepAssignedFields copies values that the cluster has assigned from the stored object old to the applied object o, if
-// o omits them. These values are node ports, Egress IPs from a pool, and Pod CIDRs. The cluster IPs of a Service are
+// keepAssignedFields copies values that the cluster has assigned from the stored object old to the applied object m, if
+// m omits them. These values are node ports, Egress IPs from a pool, and Pod CIDRs. The cluster IPs of a Service are
 // copied by keepAllocated instead.
-func (c *Cluster) keepAssignedFields(old, o object) {
-	switch o := o.(type) {
+func (c *Cluster) keepAssignedFields(old object, m decodedObject) {
+	switch o := m.object.(type) {
 	case *corev1.Service:
 		// kubectl merges the ports, so existing node ports stay even if allocateLoadBalancerNodePorts is false.
 		if was := old.(*corev1.Service); hasNodePorts(was) && hasNodePorts(o) {
@@ -146,8 +147,13 @@ func (c *Cluster) keepAssignedFields(old, o object) {
 		was := old.(*v1beta1.Egress)
 		samePools := o.Spec.ExternalIPPool == was.Spec.ExternalIPPool &&
 			slices.Equal(o.Spec.ExternalIPPools, was.Spec.ExternalIPPools)
-		if samePools && !c.explicitEgressIP[o.Name] && o.Spec.EgressIP == "" && len(o.Spec.EgressIPs) == 0 {
-			o.Spec.EgressIP, o.Spec.EgressIPs = was.Spec.EgressIP, slices.Clone(was.Spec.EgressIPs)
+		if !samePools || c.explicitEgressIP[o.Name] || m.explicitEgressIP {
+			return
+		}
+		o.Spec.EgressIP = was.Spec.EgressIP
+		o.Spec.EgressIPs = slices.Clone(was.Spec.EgressIPs)
+		if chosen, ok := was.Annotations[v1beta1.AnnotationAllocated]; ok {
+			metav1.SetMetaDataAnnotation(&o.ObjectMeta, v1beta1.AnnotationAllocated, chosen)
 		}
 	case *corev1.Node:
 		was := old.(*corev1.Node)

@@ -130,10 +130,22 @@ func decodeObject(doc manifest.Object, file string) ([]decodedObject, error) {
 	if p := requiredFields(info, data, doc); len(p) > 0 {
 		return nil, invalid(object, p...)
 	}
-	if e, ok := m.object.(*v1beta1.Egress); ok {
-		m.explicitEgressIP = e.Spec.EgressIP != "" || len(e.Spec.EgressIPs) > 0
+	if _, ok := m.object.(*v1beta1.Egress); ok {
+		m.explicitEgressIP = hasEgressIPField(data)
 	}
 	return []decodedObject{m}, nil
+}
+
+// hasEgressIPField reports whether the manifest of an Egress has the field egressIP or egressIPs, even if it is empty.
+func hasEgressIPField(data []byte) bool {
+	var egress struct {
+		Spec struct {
+			EgressIP  json.RawMessage `json:"egressIP"`
+			EgressIPs json.RawMessage `json:"egressIPs"`
+		} `json:"spec"`
+	}
+	_ = json.Unmarshal(data, &egress) // cannot fail: the same data was decoded before
+	return egress.Spec.EgressIP != nil || egress.Spec.EgressIPs != nil
 }
 
 // isEmptyJSON reports whether data is absent, malformed or null, or consists only of nested empty objects and nulls.

@@ -11,10 +11,11 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 )
 
-// admitEgress validates the Egress e as Antrea's schema and webhook do. The parameter old is the stored version, or nil
-// for a new Egress. If a new or changed address is given together with a pool, the address must be in that pool.
-// admitEgress does not allocate addresses.
-func (c *Cluster) admitEgress(old, e *v1beta1.Egress) []Problem {
+// This file follows the schemas and validation rules in deploy/crds.yaml. The tests in deploy/crdtest compare the two.
+
+// admitEgress validates the Egress e. The parameter old is the stored version, or nil for a new Egress. admitEgress
+// does not allocate addresses.
+func admitEgress(old, e *v1beta1.Egress) []Problem {
 	p := &problems{}
 	validateLabelSelector(p, "spec.appliedTo.podSelector", e.Spec.AppliedTo.PodSelector)
 	validateLabelSelector(p, "spec.appliedTo.namespaceSelector", e.Spec.AppliedTo.NamespaceSelector)
@@ -29,7 +30,7 @@ func (c *Cluster) admitEgress(old, e *v1beta1.Egress) []Problem {
 		validateQuantity(p, "spec.bandwidth.burst", b.Burst)
 	}
 	for i, a := range addresses {
-		c.validateEgressAddress(p, a, old != nil && slices.Contains(old.Spec.Addresses(), a))
+		validateEgressAddress(p, a)
 		sameIP := func(b v1beta1.EgressAddress) bool { return b.IP == a.IP }
 		if a.IP != "" && slices.ContainsFunc(addresses[:i], sameIP) {
 			p.addf("spec."+a.IPField, "found %s twice, allowed: once", a.IP)
@@ -91,10 +92,8 @@ func validateEgressDestinations(p *problems, to []v1beta1.EgressDestination) {
 	}
 }
 
-// validateEgressAddress validates one IP address of an Egress. If the Egress pairs the IP with an ExternalIPPool, the
-// IP must be in that pool. The caller sets the flag unchanged if the stored Egress has the same IP and pool. The pool
-// check is then skipped, because the pool may have been deleted since.
-func (c *Cluster) validateEgressAddress(p *problems, a v1beta1.EgressAddress, unchanged bool) {
+// validateEgressAddress validates one IP address of an Egress.
+func validateEgressAddress(p *problems, a v1beta1.EgressAddress) {
 	if a.IP == "" {
 		return
 	}
@@ -102,18 +101,8 @@ func (c *Cluster) validateEgressAddress(p *problems, a v1beta1.EgressAddress, un
 	if !ok {
 		return
 	}
-	if ip.IsUnspecified() || ip.IsLoopback() || ip.IsMulticast() {
+	if !ip.IsGlobalUnicast() && !ip.IsLinkLocalUnicast() {
 		p.invalid("spec."+a.IPField, a.IP, "an address that a node can have")
-	}
-	if a.Pool == "" || unchanged {
-		return
-	}
-	pool, ok := get[*v1beta1.ExternalIPPool](c, KindExternalIPPool, a.Pool)
-	switch {
-	case !ok:
-		p.addf("spec."+a.PoolField, "there is no ExternalIPPool %q", a.Pool)
-	case !PoolContains(pool, ip):
-		p.addf("spec."+a.IPField, "found %s, allowed: an address of ExternalIPPool %s", ip, pool.Name)
 	}
 }
 
@@ -130,17 +119,20 @@ type ipRange struct {
 	wholeFirst, wholeLast netip.Addr // bounds for overlap checks, with network and broadcast address
 }
 
+// isEmpty reports whether the range ends before it starts, or its ends are of different IP families.
+func (r ipRange) isEmpty() bool { return r.first.BitLen() != r.last.BitLen() || r.last.Less(r.first) }
+
 func (r ipRange) contains(a netip.Addr) bool {
-	return a.BitLen() == r.first.BitLen() && r.first.Compare(a) <= 0 && a.Compare(r.last) <= 0
+	return !r.isEmpty() && r.first.Compare(a) <= 0 && a.Compare(r.last) <= 0
 }
 
 func (r ipRange) overlaps(o ipRange) bool {
-	return r.wholeFirst.BitLen() == o.wholeFirst.BitLen() && r.wholeFirst.Compare(o.wholeLast) <= 0 &&
+	return !r.isEmpty() && !o.isEmpty() && r.wholeFirst.Compare(o.wholeLast) <= 0 &&
 		o.wholeFirst.Compare(r.wholeLast) <= 0
 }
 
 // parseRange parses a pool range, given as a CIDR or as start and end. The first address of a CIDR is not allocatable,
-// nor is the last for IPv4. A /31, /32, /127 or /128 is allocatable in full.
+// nor is the last for IPv4. A /31, /32, /127 or /128 is allocatable in full. The range may be empty.
 func parseRange(r v1beta1.IPRange) (ipRange, error) {
 	switch {
 	case r.CIDR != "" && (r.Start != "" || r.End != ""):
@@ -166,13 +158,8 @@ func parseRange(r v1beta1.IPRange) (ipRange, error) {
 	}
 	start, err1 := netip.ParseAddr(r.Start)
 	end, err2 := netip.ParseAddr(r.End)
-	switch {
-	case err1 != nil || err2 != nil || start.Zone() != "" || end.Zone() != "":
+	if err1 != nil || err2 != nil || start.Zone() != "" || end.Zone() != "" {
 		return ipRange{}, fmt.Errorf("found start %q and end %q, allowed: two IP addresses", r.Start, r.End)
-	case start.BitLen() != end.BitLen():
-		return ipRange{}, fmt.Errorf("found start %s and end %s, allowed: two addresses of one family", start, end)
-	case end.Less(start):
-		return ipRange{}, fmt.Errorf("found start %s and end %s, allowed: start not above end", start, end)
 	}
 	return ipRange{start, end, start, end}, nil
 }
@@ -197,20 +184,17 @@ func PoolContains(pool *v1beta1.ExternalIPPool, ip netip.Addr) bool {
 	return false
 }
 
-// admitExternalIPPool validates an ExternalIPPool as Antrea's schema and webhook do.
-func (c *Cluster) admitExternalIPPool(old, pool *v1beta1.ExternalIPPool) []Problem {
+// admitExternalIPPool validates an ExternalIPPool. Once its status lists the allocated addresses, the ranges may change
+// in any way that keeps those addresses.
+func admitExternalIPPool(old, pool *v1beta1.ExternalIPPool) []Problem {
 	p := &problems{}
 	validateLabelSelector(p, "spec.nodeSelector", &pool.Spec.NodeSelector)
-	var before []v1beta1.IPRange
-	if old != nil && old.Status.Addresses == nil {
-		before = old.Spec.IPRanges
+	validatePoolRanges(p, pool.Spec.IPRanges, pool.Spec.SubnetInfo)
+	if old == nil || len(removedRanges(old.Spec.IPRanges, pool.Spec.IPRanges)) == 0 {
+		return p.list
 	}
-	validatePoolRanges(p, before, pool.Spec.IPRanges, pool.Spec.SubnetInfo,
-		func(field string, r v1beta1.IPRange, parsed ipRange) {
-			c.validateNoPoolOverlap(p, pool.Name, field, r, parsed)
-		})
-	removed := func(r v1beta1.IPRange) bool { return !slices.Contains(pool.Spec.IPRanges, r) }
-	if old == nil || old.Status.Addresses == nil || !slices.ContainsFunc(old.Spec.IPRanges, removed) {
+	if old.Status.Addresses == nil {
+		validateRangesKept(p, old.Spec.IPRanges, pool.Spec.IPRanges)
 		return p.list
 	}
 	for _, allocated := range old.Status.Addresses.Allocated {
@@ -235,72 +219,62 @@ func sameLeadingGroups(a, b string) bool {
 	return a[:strings.LastIndex(a, ":")+1] == b[:strings.LastIndex(b, ":")+1]
 }
 
-// admitIPPool validates an IPPool as its schema does. It does not check for overlaps with other pools.
+// admitIPPool validates an IPPool.
 func admitIPPool(old, pool *v1beta1.IPPool) []Problem {
 	p := &problems{}
-	var before []v1beta1.IPRange
+	validatePoolRanges(p, pool.Spec.IPRanges, pool.Spec.SubnetInfo)
 	if old != nil {
-		before = old.Spec.IPRanges
+		validateRangesKept(p, old.Spec.IPRanges, pool.Spec.IPRanges)
 	}
-	validatePoolRanges(p, before, pool.Spec.IPRanges, pool.Spec.SubnetInfo, func(string, v1beta1.IPRange, ipRange) {})
 	return p.list
 }
 
-// validatePoolRanges validates newRanges, the address ranges of an ExternalIPPool or IPPool, and adds any problems to
-// p. There must be at least one range, and the ranges must:
-//
-//   - be well-formed and disjoint
-//   - lie inside the subnet that subnetInfo describes, if subnetInfo is not nil
-//   - include every entry of requiredRanges unchanged
-//
-// For additional checks, it calls checkRange for each of the newRanges that can be parsed.
-func validatePoolRanges(p *problems, requiredRanges, newRanges []v1beta1.IPRange, subnetInfo *v1beta1.SubnetInfo,
-	checkRange func(field string, r v1beta1.IPRange, parsed ipRange)) {
-	if len(newRanges) == 0 {
+// maxPoolRanges is how many ranges one pool may have.
+const maxPoolRanges = 100
+
+// validatePoolRanges checks that the ranges and the subnet of an ExternalIPPool or IPPool are well-formed, and adds any
+// problems to p. The parameter subnetInfo may be nil.
+func validatePoolRanges(p *problems, ranges []v1beta1.IPRange, subnetInfo *v1beta1.SubnetInfo) {
+	if len(ranges) == 0 {
 		p.addf("spec.ipRanges", "is required: found no range")
 	}
-	var subnet netip.Prefix
+	if len(ranges) > maxPoolRanges {
+		p.addf("spec.ipRanges", "found %d ranges, allowed: at most %d", len(ranges), maxPoolRanges)
+	}
 	if subnetInfo != nil {
-		subnet = validateSubnet(p, subnetInfo)
+		validateSubnet(p, subnetInfo)
 	}
-	var ranges []ipRange
-	for i, r := range newRanges {
-		field := fmt.Sprintf("spec.ipRanges[%d]", i)
-		parsed, err := parseRange(r)
-		if err != nil {
-			p.addf(field, "%v", err)
-			continue
-		}
-		for j, o := range ranges {
-			if parsed.overlaps(o) {
-				p.addf(field, "%s overlaps spec.ipRanges[%d]", rangeText(r), j)
-			}
-		}
-		ranges = append(ranges, parsed)
-		if subnet.IsValid() && !(subnet.Contains(parsed.first) && subnet.Contains(parsed.last)) {
-			p.addf(field, "%s is not in the subnet %s of spec.subnetInfo", rangeText(r), subnet)
-		}
-		checkRange(field, r, parsed)
-	}
-	for _, r := range requiredRanges {
-		if !slices.Contains(newRanges, r) {
-			p.addf("spec.ipRanges", "range %s cannot be changed or removed", rangeText(r))
+	for i, r := range ranges {
+		if _, err := parseRange(r); err != nil {
+			p.addf(rangeField(i), "%v", err)
 		}
 	}
 }
 
-func (c *Cluster) validateNoPoolOverlap(p *problems, name, field string, r v1beta1.IPRange, parsed ipRange) {
-	for _, key := range c.tables[KindExternalIPPool].keys() {
-		o, ok := get[*v1beta1.ExternalIPPool](c, KindExternalIPPool, key)
-		if !ok || key == name {
-			continue
-		}
-		for _, or := range o.Spec.IPRanges {
-			if other, err := parseRange(or); err == nil && parsed.overlaps(other) {
-				p.addf(field, "%s overlaps %s of ExternalIPPool %s", rangeText(r), rangeText(or), key)
-			}
-		}
+func validateRangesKept(p *problems, oldRanges, newRanges []v1beta1.IPRange) {
+	for _, r := range removedRanges(oldRanges, newRanges) {
+		p.addf("spec.ipRanges", "range %s cannot be changed or removed", rangeText(r))
 	}
+}
+
+// removedRanges returns the old ranges that are not among the new ones, and may contain addresses.
+func removedRanges(oldRanges, newRanges []v1beta1.IPRange) []v1beta1.IPRange {
+	return slices.DeleteFunc(slices.Clone(oldRanges), func(r v1beta1.IPRange) bool {
+		return slices.Contains(newRanges, r) || isProvablyEmpty(r)
+	})
+}
+
+// isProvablyEmpty reports whether the validation rules of the CRDs can tell that a range has no addresses. They can
+// order two IPv6 addresses only if both are in canonical form, and differ in the last group alone.
+func isProvablyEmpty(r v1beta1.IPRange) bool {
+	parsed, err := parseRange(r)
+	if err != nil || !parsed.isEmpty() {
+		return false
+	}
+	if parsed.first.Is4() || parsed.last.Is4() {
+		return true
+	}
+	return parsed.first.String() == r.Start && parsed.last.String() == r.End && sameLeadingGroups(r.Start, r.End)
 }
 
 func rangeText(r v1beta1.IPRange) string {

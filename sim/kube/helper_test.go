@@ -59,7 +59,7 @@ func (w *world) apply(yaml string) string {
 // wantRejected applies yaml, and fails the test unless the error contains want.
 func (w *world) wantRejected(yaml, want string) {
 	w.t.Helper()
-	_, err := w.Apply([]byte(yaml), "f.yaml")
+	_, err := w.ApplyWithWebhooks([]byte(yaml), "f.yaml")
 	if err == nil || !strings.Contains(err.Error(), want) {
 		w.t.Errorf("%s\n\tgot  %v\n\twant %s", yaml, err, want)
 	}

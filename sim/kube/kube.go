@@ -53,8 +53,8 @@ type Cluster struct {
 
 	clusterIPs map[bool]*addressPool // keyed by whether the family is IPv6
 	nodePorts  *portPool
-	// explicitEgressIP is true, by name, for each Egress whose last applied manifest specified its IP. Such an IP was
-	// chosen by the user, not allocated from a pool.
+	// explicitEgressIP is true, by name, for each Egress whose last applied manifest had the field egressIP or
+	// egressIPs, even if it was empty. As with kubectl, the next manifest then replaces or removes that field.
 	explicitEgressIP map[string]bool
 
 	index    index
@@ -71,6 +71,8 @@ type Cluster struct {
 	// respectsSpread is set by RespectSpread.
 	respectsSpread bool
 	needsWake      bool // a stream has a new event since the last call of Config.Wake
+	// imitatesWebhooks is set during ApplyWithWebhooks.
+	imitatesWebhooks bool
 }
 
 // New returns a cluster that contains only the Namespaces default and kube-system.

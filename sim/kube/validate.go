@@ -68,13 +68,13 @@ func (c *Cluster) admit(info *kindInfo, old, o object) []Problem {
 		return c.admitService(was, o)
 	case *v1beta1.Egress:
 		was, _ := old.(*v1beta1.Egress)
-		return c.admitEgress(was, o)
+		p.list = admitEgress(was, o)
 	case *v1beta1.ExternalIPPool:
 		was, _ := old.(*v1beta1.ExternalIPPool)
-		return c.admitExternalIPPool(was, o)
+		p.list = admitExternalIPPool(was, o)
 	case *v1beta1.IPPool:
 		was, _ := old.(*v1beta1.IPPool)
-		return admitIPPool(was, o)
+		p.list = admitIPPool(was, o)
 	case *corev1.Pod:
 		was, _ := old.(*corev1.Pod)
 		c.admitPod(was, o, p)
@@ -133,6 +133,9 @@ func (c *Cluster) admit(info *kindInfo, old, o object) []Problem {
 			rejectDaemonSetSurge(p, was, o)
 			validateImmutable(p, "spec.selector", was.Spec.Selector, o.Spec.Selector)
 		}
+	}
+	if c.imitatesWebhooks {
+		return append(p.list, c.webhookProblems(old, o)...)
 	}
 	return p.list
 }

@@ -221,6 +221,8 @@ func TestRefused(t *testing.T) {
 			"found cidr and start or end"},
 		{pool("nodeSelector: {}, ipRanges: [{cidr: 10.0.0.0/24}, {start: 10.0.0.9, end: 10.0.1.1}]"),
 			"spec.ipRanges[1]: 10.0.0.9-10.0.1.1 overlaps spec.ipRanges[0]"},
+		{pool("nodeSelector: {}, ipRanges: [{cidr: x}, {cidr: 10.0.0.0/24}, {cidr: 10.0.0.0/25}]"),
+			"spec.ipRanges[2]: 10.0.0.0/25 overlaps spec.ipRanges[1]"},
 		{pool("nodeSelector: {}, ipRanges: [{start: 172.18.0.59, end: 172.18.0.60}]"),
 			"overlaps 172.18.0.50-172.18.0.59 of ExternalIPPool pool"},
 		{pool("nodeSelector: {}, ipRanges: [{cidr: 10.0.0.0/24}], subnetInfo: {gateway: 10.0.1.1, prefixLength: 24}"),

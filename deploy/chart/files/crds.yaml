@@ -208,9 +208,17 @@ spec:
         required: [spec]
         x-kubernetes-validations:
         # CEL cannot order IP addresses. IPv4 addresses are compared as numbers. IPv6 addresses are compared as texts,
-        # which works only if they differ in the last group alone.
+        # which works only if they differ in the last group alone. A reversed range has no addresses, so it may go.
         - rule: >-
-            oldSelf.spec.ipRanges.all(r, r in self.spec.ipRanges) || has(oldSelf.status) && has(oldSelf.status.addresses) &&
+            oldSelf.spec.ipRanges.all(r, r in self.spec.ipRanges || has(r.start) && (
+            r.start.contains(':') != r.end.contains(':') || (r.start.contains(':') ?
+              ip.isCanonical(r.start) && ip.isCanonical(r.end) && r.start.find('.*:') == r.end.find('.*:') &&
+              (size(r.start) == size(r.end) ? r.start > r.end : size(r.start) > size(r.end)) :
+            ((int(r.start.split('.')[0]) * 256 + int(r.start.split('.')[1])) * 256 +
+              int(r.start.split('.')[2])) * 256 + int(r.start.split('.')[3]) >
+            ((int(r.end.split('.')[0]) * 256 + int(r.end.split('.')[1])) * 256 +
+              int(r.end.split('.')[2])) * 256 + int(r.end.split('.')[3])))) ||
+            has(oldSelf.status) && has(oldSelf.status.addresses) &&
             (!has(oldSelf.status.addresses.allocated) || oldSelf.status.addresses.allocated.all(a,
             self.spec.ipRanges.exists(r,
             has(r.cidr) ? cidr(r.cidr).containsIP(a.start) && cidr(r.cidr).containsIP(a.end) :
@@ -364,7 +372,16 @@ spec:
                 minItems: 1
                 maxItems: 100
                 x-kubernetes-validations:
-                - rule: oldSelf.all(r, r in self)
+                # A reversed range may go. The rule of ExternalIPPool explains how addresses are compared.
+                - rule: >-
+                    oldSelf.all(r, r in self || has(r.start) && (
+                    r.start.contains(':') != r.end.contains(':') || (r.start.contains(':') ?
+                      ip.isCanonical(r.start) && ip.isCanonical(r.end) && r.start.find('.*:') == r.end.find('.*:') &&
+                      (size(r.start) == size(r.end) ? r.start > r.end : size(r.start) > size(r.end)) :
+                    ((int(r.start.split('.')[0]) * 256 + int(r.start.split('.')[1])) * 256 +
+                      int(r.start.split('.')[2])) * 256 + int(r.start.split('.')[3]) >
+                    ((int(r.end.split('.')[0]) * 256 + int(r.end.split('.')[1])) * 256 +
+                      int(r.end.split('.')[2])) * 256 + int(r.end.split('.')[3]))))
                   message: ranges cannot be changed or removed
                 items:
                   type: object
