@@ -1,12 +1,11 @@
 package pools
 
 import (
-	"strings"
-
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
+	"towtank/agent/internal/allocation"
 	"towtank/agent/serviceip"
 )
 
@@ -14,17 +13,16 @@ import (
 // address. Otherwise it returns "". The argument is the Egress that represents the Service.
 //
 // Another load-balancer controller may replace status.loadBalancer, but leaves the conditions. So lostAddress reads the
-// address from the message of the allocation condition (see allocationText).
+// address from the message of the allocation condition (see package allocation).
 func lostAddress(eg *v1beta1.Egress) string {
 	if eg == nil || !serviceip.IsService(eg) || !isAllocated(eg) {
 		return ""
 	}
-	rest, named := strings.CutPrefix(condition(eg).Message, allocationPrefix)
-	ip, _, _ := strings.Cut(rest, " ")
-	if !named || ip == eg.Spec.EgressIP {
+	allocated := allocation.Current(eg)
+	if len(allocated) == 0 || allocated[0].IP == eg.Spec.EgressIP {
 		return ""
 	}
-	return ip
+	return allocated[0].IP
 }
 
 // warnOfSecondWriter records a warning Event if a Service's status has a different address than the one allocated from

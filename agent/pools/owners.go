@@ -13,18 +13,22 @@ import (
 )
 
 // Owners is the controller that frees the IPPool addresses that no agent can free: the addresses of Pods on deleted
-// Nodes, and the addresses reserved for deleted StatefulSets. The agents free all other addresses.
+// Nodes, and the addresses reserved for deleted StatefulSets. The agents free all other addresses. Owners also
+// reports mistakes in the ranges of IPPools.
 type Owners struct {
 	pools    map[string]*v1beta1.IPPool
 	existing map[string]map[string]bool // the keys of the Nodes and StatefulSets, by kind
 	synced   map[string]bool
 	free     Freeing
+	cluster  boundary.Cluster
+	problems reportedProblems
 	turns    *boundary.Turns
 }
 
 // NewOwners returns an Owners controller. The caller passes it watch events through Handle.
 func NewOwners(s Seams) *Owners {
 	c := &Owners{pools: map[string]*v1beta1.IPPool{}, synced: map[string]bool{},
+		cluster: s.Cluster, problems: reportedProblems{},
 		existing: map[string]map[string]bool{boundary.KindNode: {}, boundary.KindStatefulSet: {}}}
 	c.turns = boundary.NewTurns(s.Post, c.reconcile)
 	c.free = Freeing{Cluster: liveOwnerCheck{s.Cluster, c.missing}, Clock: s.Clock, Log: s.Log, Again: c.turns.Wake}
@@ -59,8 +63,10 @@ func (c *Owners) Handle(ev any) {
 		switch p, isPool := e.Object.(*v1beta1.IPPool); {
 		case isPool:
 			c.pools[e.Key] = p
+			c.problems.report(c.cluster, boundary.Ref{Kind: boundary.KindIPPool, Name: e.Key}, rangesOf(p).problem())
 		case e.Kind == boundary.KindIPPool:
 			delete(c.pools, e.Key)
+			delete(c.problems, e.Key)
 		case owners == nil || (e.Object != nil && owners[e.Key]):
 			return // Nodes change often, but only their existence matters.
 		case e.Object != nil:

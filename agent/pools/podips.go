@@ -96,12 +96,9 @@ type Claim struct {
 // Take allocates an address from an IPPool to the claim's owner. It returns a copy of the pool with the updated status,
 // and the address. Unless the claim requires a specific address, Take prefers the one that the owner already has. If
 // the pool has no range of the IP family, or does not contain the required address, Take returns a nil pool, an invalid
-// address and no error.
+// address and no error. It ignores invalid ranges, and reports one only if no other range has an address to give.
 func Take(p *v1beta1.IPPool, c Claim) (*v1beta1.IPPool, netip.Addr, error) {
-	all, err := rangesOf(p)
-	if err != nil {
-		return nil, netip.Addr{}, fmt.Errorf("IPPool %s: %w", p.Name, err)
-	}
+	all := rangesOf(p)
 	if s := p.Spec.SubnetInfo; s != nil && s.VLAN != 0 {
 		return nil, netip.Addr{}, fmt.Errorf(
 			"IPPool %s: spec.subnetInfo.vlan: found %d, but VLANs are not supported because nodes route to Pods",
@@ -122,6 +119,8 @@ func Take(p *v1beta1.IPPool, c Claim) (*v1beta1.IPPool, netip.Addr, error) {
 	family := func(ip netip.Addr) bool { return ip.Is6() == c.V6 }
 	ip := c.IP
 	switch o, taken := used[ip]; {
+	case len(all.spans) == 0:
+		return nil, netip.Addr{}, invalidRangeError(p, all)
 	case ip.IsValid() && !all.contains(ip),
 		!slices.ContainsFunc(all.spans, func(s span) bool { return family(s.first) }):
 		return nil, netip.Addr{}, nil
@@ -134,9 +133,12 @@ func Take(p *v1beta1.IPPool, c Claim) (*v1beta1.IPPool, netip.Addr, error) {
 	case had.IsValid() && all.contains(had) && c.Usable(had) == nil:
 		ip = had
 	default:
-		if ip, err = all.firstUsable(c, used); err != nil {
-			return nil, netip.Addr{}, fmt.Errorf("IPPool %s has no free %s address%w", p.Name, familyText(c.V6), err)
+		free, err := all.firstUsable(c, used)
+		if err != nil {
+			full := fmt.Errorf("IPPool %s has no free %s address%w", p.Name, familyText(c.V6), err)
+			return nil, netip.Addr{}, cmp.Or(invalidRangeError(p, all), full)
 		}
+		ip = free
 	}
 	next := p.DeepCopy()
 	list := slices.DeleteFunc(next.Status.IPAddresses, func(a v1beta1.IPAddressState) bool {
@@ -178,10 +180,14 @@ func (p *pool) firstUsable(c Claim, usedIPs map[netip.Addr]v1beta1.IPAddressOwne
 }
 
 // rangesOf parses the ranges of an IPPool, which have the same format as those of an ExternalIPPool.
-func rangesOf(p *v1beta1.IPPool) (*pool, error) {
-	return parsePool(&v1beta1.ExternalIPPool{
-		Spec: v1beta1.ExternalIPPoolSpec{IPRanges: p.Spec.IPRanges, SubnetInfo: p.Spec.SubnetInfo},
-	})
+func rangesOf(p *v1beta1.IPPool) *pool { return parsePool(p.Spec.IPRanges, p.Spec.SubnetInfo) }
+
+// invalidRangeError returns an error if the IPPool, whose parsed form is given too, has an invalid range.
+func invalidRangeError(p *v1beta1.IPPool, parsed *pool) error {
+	if parsed.invalid == nil {
+		return nil
+	}
+	return fmt.Errorf("IPPool %s: %w", p.Name, parsed.invalid)
 }
 
 func familyText(v6 bool) string {
@@ -230,10 +236,7 @@ func Release(p *v1beta1.IPPool, isContainerGone func(*v1beta1.PodOwner) bool,
 			changed = true
 		}
 	}
-	all, err := rangesOf(p)
-	if err == nil {
-		all.setUsage(next)
-	}
+	rangesOf(p).setUsage(next)
 	if !changed && next.Status.Usage == p.Status.Usage {
 		return nil
 	}
@@ -252,7 +255,7 @@ func Before(p *v1beta1.IPPool, pools []*v1beta1.IPPool, ip netip.Addr) error {
 		if ByAge(o, p) >= 0 {
 			continue
 		}
-		if all, err := rangesOf(o); err == nil && all.contains(ip) {
+		if rangesOf(o).contains(ip) {
 			return errors.New("address " + ip.String() + " belongs to the older IPPool " + o.Name)
 		}
 	}

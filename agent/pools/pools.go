@@ -47,6 +47,7 @@ type Controller struct {
 	lastMessages map[string]string // the last message of the condition, by Egress
 	refusals     map[string]string // the last rejection by the API server, by Egress
 	overlaps     map[string]string // the last reported overlap with the cluster's own addresses, by pool
+	problems     reportedProblems
 
 	used     map[netip.Addr]addressUser // as of the last reconcile; nil before the first
 	released []releasedAddress          // oldest first
@@ -59,7 +60,7 @@ func New(s Seams) *Controller {
 	c := &Controller{
 		s: s, egresses: map[string]*v1beta1.Egress{},
 		pools: map[string]*v1beta1.ExternalIPPool{}, synced: map[string]bool{},
-		network: newNetwork(), overlaps: map[string]string{},
+		network: newNetwork(), overlaps: map[string]string{}, problems: reportedProblems{},
 		writes: map[string]*writeState{}, assignedIPs: map[string][]string{}, lastMessages: map[string]string{},
 		refusals: map[string]string{}, last: map[string]lastAddresses{},
 	}
@@ -94,6 +95,7 @@ func (c *Controller) Handle(ev any) {
 			} else {
 				delete(c.pools, e.Key)
 				delete(c.overlaps, e.Key)
+				delete(c.problems, e.Key)
 				delete(c.writes, "pool/"+e.Key)
 			}
 		case boundary.KindNode:
@@ -108,10 +110,12 @@ func (c *Controller) Handle(ev any) {
 	c.turns.Wake()
 }
 
-// sameRequest reports whether two Egresses have the same UID, spec and IPAllocated condition. It is false if either is
-// nil.
+// sameRequest reports whether two Egresses have the same UID, spec and conditions about allocation. It is false if
+// either is nil.
 func sameRequest(a, b *v1beta1.Egress) bool {
-	return a != nil && b != nil && a.UID == b.UID && condition(a) == condition(b) && reflect.DeepEqual(a.Spec, b.Spec)
+	return a != nil && b != nil && a.UID == b.UID && condition(a) == condition(b) &&
+		findCondition(a, isPartialAllocation) == findCondition(b, isPartialAllocation) &&
+		reflect.DeepEqual(a.Spec, b.Spec)
 }
 
 func (c *Controller) egressChanged(name string, eg *v1beta1.Egress) {
@@ -176,15 +180,11 @@ func (c *Controller) reconcile() {
 		return
 	}
 	pools := map[string]*pool{}
-	broken := map[string]error{}
+	problems := map[string]string{}
 	//determinism:ignore each pool is read by itself
 	for name, p := range c.pools {
-		pl, err := parsePool(p)
-		if err != nil {
-			broken[name] = err
-			continue
-		}
-		pools[name] = pl
+		pools[name] = parsePool(p.Spec.IPRanges, p.Spec.SubnetInfo)
+		problems[name] = pools[name].problem()
 	}
 	var list []*allocRequest
 	families := c.network.families()
@@ -195,6 +195,8 @@ func (c *Controller) reconcile() {
 			list = append(list, c.newRequest(eg, want, families))
 		case serviceip.IsService(eg):
 			c.releaseService(eg)
+		default:
+			c.forgetAllocations(eg)
 		}
 	}
 	slices.SortFunc(list, func(a, b *allocRequest) int {
@@ -222,10 +224,10 @@ func (c *Controller) reconcile() {
 	// address as released.
 	unwritten := map[string]bool{}
 	for _, k := range list {
-		c.allocateMissing(k, pools, broken, used)
+		c.allocateMissing(k, pools, used)
 		c.assignedIPs[k.eg.Name] = k.assigned
 		c.rememberAddresses(k)
-		c.writeResult(k)
+		c.writeResult(k, problems)
 		if w := c.writes["egress/"+k.eg.Name]; k.changed && w != nil && w.pending {
 			for _, a := range k.want {
 				unwritten[a.Pool] = true
@@ -238,13 +240,13 @@ func (c *Controller) reconcile() {
 		usedOf[used[ip].pool] = append(usedOf[used[ip].pool], ip)
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.pools)) {
-		if pools[name] != nil {
-			if c.checkOverlap {
-				c.reportOverlap(name, pools[name])
-			}
-			if !unwritten[name] {
-				c.updatePoolStatus(c.pools[name], pools[name], usedOf[name])
-			}
+		if c.checkOverlap {
+			c.reportOverlap(name, pools[name])
+			ref := boundary.Ref{Kind: boundary.KindExternalIPPool, Name: name}
+			c.problems.report(c.s.Cluster, ref, cmp.Or(problems[name], overlapWithOthers(name, pools)))
+		}
+		if !unwritten[name] {
+			c.updatePoolStatus(c.pools[name], pools[name], usedOf[name])
 		}
 	}
 	c.checkOverlap = false

@@ -1,6 +1,7 @@
 package pools
 
 import (
+	"cmp"
 	"fmt"
 	"math/big"
 	"net/netip"
@@ -15,6 +16,8 @@ type span struct{ first, last netip.Addr }
 func (s span) contains(ip netip.Addr) bool {
 	return ip.Is4() == s.first.Is4() && s.first.Compare(ip) <= 0 && ip.Compare(s.last) <= 0
 }
+
+func (s span) overlaps(other span) bool { return s.contains(other.first) || other.contains(s.first) }
 
 // size returns the number of addresses, at most 1<<62.
 func (s span) size() int64 {
@@ -33,51 +36,61 @@ type pool struct {
 	spans    []span
 	networks []netip.Prefix // the ranges that are CIDRs
 	gateway  netip.Addr     // the subnet's gateway, which is never allocated
+	subnet   netip.Prefix   // the zero Prefix if the pool has no subnetInfo
+	invalid  error          // about the first range or gateway that is unusable, and was left out
 }
 
-// parsePool parses the ranges and the gateway of an ExternalIPPool. A CIDR excludes its network address and, for IPv4,
-// its broadcast address. A CIDR of one or two addresses excludes nothing (RFC 3021, RFC 6164).
-func parsePool(p *v1beta1.ExternalIPPool) (*pool, error) {
+// parsePool parses the ranges and the subnet of a pool. The parameter subnet may be nil.
+func parsePool(ranges []v1beta1.IPRange, subnet *v1beta1.SubnetInfo) *pool {
 	out := &pool{}
-	for i, r := range p.Spec.IPRanges {
-		switch {
-		case r.CIDR != "":
-			c, err := netip.ParsePrefix(r.CIDR)
-			if err != nil {
-				return nil, fmt.Errorf("spec.ipRanges[%d].cidr %q: %w", i, r.CIDR, err)
-			}
-			s := span{c.Masked().Addr(), lastOf(c)}
-			if c.Bits() < c.Addr().BitLen()-1 {
-				s.first = s.first.Next()
-				if c.Addr().Is4() {
-					s.last = s.last.Prev()
-				}
-			}
-			out.spans = append(out.spans, s)
-			out.networks = append(out.networks, c)
-		default:
-			a, err := netip.ParseAddr(r.Start)
-			if err != nil {
-				return nil, fmt.Errorf("spec.ipRanges[%d].start %q: %w", i, r.Start, err)
-			}
-			b, err := netip.ParseAddr(r.End)
-			if err != nil {
-				return nil, fmt.Errorf("spec.ipRanges[%d].end %q: %w", i, r.End, err)
-			}
-			if a.Is4() != b.Is4() || b.Less(a) {
-				return nil, fmt.Errorf("spec.ipRanges[%d]: %s to %s is not a range", i, a, b)
-			}
-			out.spans = append(out.spans, span{a, b})
+	for i, r := range ranges {
+		if err := out.addRange(r); err != nil && out.invalid == nil {
+			out.invalid = fmt.Errorf("spec.ipRanges[%d]: %w", i, err)
 		}
 	}
-	if s := p.Spec.SubnetInfo; s != nil && s.Gateway != "" {
-		gw, err := netip.ParseAddr(s.Gateway)
+	if subnet != nil && subnet.Gateway != "" {
+		gw, err := netip.ParseAddr(subnet.Gateway)
 		if err != nil {
-			return nil, fmt.Errorf("spec.subnetInfo.gateway %q: %w", s.Gateway, err)
+			out.invalid = cmp.Or(out.invalid, fmt.Errorf("spec.subnetInfo.gateway %q: %w", subnet.Gateway, err))
 		}
 		out.gateway = gw
+		out.subnet = netip.PrefixFrom(gw, int(subnet.PrefixLength)).Masked()
 	}
-	return out, nil
+	return out
+}
+
+// addRange adds a range to the pool, unless it is invalid. A CIDR excludes its network address and, for IPv4, its
+// broadcast address. A CIDR of one or two addresses excludes nothing (RFC 3021, RFC 6164).
+func (p *pool) addRange(r v1beta1.IPRange) error {
+	if r.CIDR != "" {
+		c, err := netip.ParsePrefix(r.CIDR)
+		if err != nil {
+			return fmt.Errorf("cidr: %w", err)
+		}
+		s := span{c.Masked().Addr(), lastOf(c)}
+		if c.Bits() < c.Addr().BitLen()-1 {
+			s.first = s.first.Next()
+			if c.Addr().Is4() {
+				s.last = s.last.Prev()
+			}
+		}
+		p.spans = append(p.spans, s)
+		p.networks = append(p.networks, c)
+		return nil
+	}
+	start, err := netip.ParseAddr(r.Start)
+	if err != nil {
+		return fmt.Errorf("start: %w", err)
+	}
+	end, err := netip.ParseAddr(r.End)
+	if err != nil {
+		return fmt.Errorf("end: %w", err)
+	}
+	if start.Is4() != end.Is4() || end.Less(start) {
+		return fmt.Errorf("%s to %s is not a range", start, end)
+	}
+	p.spans = append(p.spans, span{start, end})
+	return nil
 }
 
 func lastOf(p netip.Prefix) netip.Addr {
@@ -102,11 +115,20 @@ func (p *pool) spanOf(ip netip.Addr) int {
 	return slices.IndexFunc(p.spans, func(s span) bool { return s.contains(ip) })
 }
 
-// total returns the number of allocatable addresses, at most 1<<62.
+// total returns the number of allocatable addresses, at most 1<<62. An address in several ranges counts once.
 func (p *pool) total() int64 {
 	var n int64
-	for _, s := range p.spans {
-		n = min(n+s.size(), 1<<62)
+	var counted netip.Addr // the highest address so far
+	byFirst := func(a, b span) int { return a.first.Compare(b.first) }
+	for _, s := range slices.SortedFunc(slices.Values(p.spans), byFirst) {
+		if !counted.Less(s.last) {
+			continue
+		}
+		if s.contains(counted) {
+			s.first = counted.Next()
+		}
+		counted = s.last
+		n += min(s.size(), 1<<62-n)
 		if p.gateway.IsValid() && s.contains(p.gateway) {
 			n--
 		}

@@ -10,6 +10,7 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
+	"towtank/agent/internal/allocation"
 	"towtank/agent/serviceip"
 )
 
@@ -27,6 +28,7 @@ type allocRequest struct {
 	previous  []string                // see Controller.assignedIPs
 	known     bool                    // this controller process has reconciled the Egress before
 	assigned  []string                // the addresses allocated or confirmed in this reconcile
+	valid     []string                // the addresses in the spec that have no problem
 	requested string                  // spec.loadBalancerIP of a Service
 	last      []v1beta1.EgressAddress // see Controller.lastAddressesOf
 }
@@ -91,16 +93,11 @@ func (k *allocRequest) fail(format string, args ...any) {
 // address counts as assigned if the condition names it as allocated, or reports problems only with other addresses.
 func (k *allocRequest) wasAssigned(a v1beta1.EgressAddress) bool {
 	last := condition(k.eg)
-	return slices.Contains(k.previous, a.IP) || strings.Contains(last.Message, allocationText(a)) ||
+	sameIP := func(other v1beta1.EgressAddress) bool { return other.IP == a.IP }
+	return slices.Contains(k.previous, a.IP) || slices.ContainsFunc(allocation.Mentioned(last.Message), sameIP) ||
 		(last.Status == corev1.ConditionFalse && !k.known && len(k.want) > 1 &&
 			!strings.Contains(last.Message, fieldPath(k.eg, a)+" "))
 }
-
-// allocationText returns the text "address IP of pool " for the given address. The message of the IPAllocated condition
-// has this text, followed by the pool's name.
-func allocationText(a v1beta1.EgressAddress) string { return allocationPrefix + a.IP + " of pool " }
-
-const allocationPrefix = "address "
 
 // confirmAddresses validates the pool addresses that an Egress already has in its spec, and adds the valid ones to
 // usedIPs. If assignedBefore is true, it handles only the addresses that a controller has assigned before. If it is
@@ -120,7 +117,7 @@ func (c *Controller) confirmAddresses(k *allocRequest, assignedBefore bool, pool
 		o, taken := usedIPs[ip]
 		own := c.network.owner(ip, was)
 		fits := slices.Contains(k.families, ip.Is6())
-		inPool := p != nil && (p.contains(ip) || (was && p.covers(ip)))
+		inPool := p != nil && (p.contains(ip) || (was && p.keeps(ip)))
 		switch {
 		case err != nil:
 			k.fail("%s %q is not an IP address", fieldPath(k.eg, a), a.IP)
@@ -144,6 +141,7 @@ func (c *Controller) confirmAddresses(k *allocRequest, assignedBefore bool, pool
 				usedIPs[ip] = addressUser{k.eg.Name, a.Pool}
 			}
 			was = true
+			k.valid = append(k.valid, a.IP)
 		}
 		if _, taken := usedIPs[ip]; was && !taken && k.want[i].IP != "" && !serviceip.IsService(k.eg) {
 			usedIPs[ip] = addressUser{egress: k.eg.Name} // Agents keep using it, although it is in no pool.
@@ -171,17 +169,16 @@ func (c *Controller) allowsSharing(egress string) bool {
 
 // allocateMissing allocates a free address wherever the request names a pool but has no address yet. If it cannot, it
 // records the reason in the request.
-func (c *Controller) allocateMissing(k *allocRequest, pools map[string]*pool, broken map[string]error,
-	used map[netip.Addr]addressUser) {
+func (c *Controller) allocateMissing(k *allocRequest, pools map[string]*pool, used map[netip.Addr]addressUser) {
 	for i, a := range k.want {
 		if a.Pool == "" || a.IP != "" {
 			continue
 		}
 		p := pools[a.Pool]
-		if err := broken[a.Pool]; err != nil {
-			k.fail("pool %s: %v", a.Pool, err)
-		} else if p == nil {
+		if p == nil {
 			k.fail("pool %s does not exist", a.Pool)
+		} else if p.invalid != nil {
+			k.fail("%s", poolProblemText(a.Pool, p.invalid.Error()))
 		} else if !p.hasFamily(k.families) && len(p.spans) > 0 {
 			k.fail("pool %s has no %s address: %s", a.Pool, ipFamily(k.families[0]), k.familyReason())
 		} else if ip, own := c.nextFree(a.Pool, p, k.families, used); !ip.IsValid() {

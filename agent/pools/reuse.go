@@ -3,7 +3,6 @@ package pools
 import (
 	"maps"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,6 +12,7 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
+	"towtank/agent/internal/allocation"
 	"towtank/agent/serviceip"
 )
 
@@ -73,9 +73,8 @@ func (c *Controller) readStatuses() {
 				c.released = append(c.released, releasedAddress{ip, addressUser{pool: name}})
 			}
 		}
-		spec := v1beta1.ExternalIPPoolSpec{IPRanges: status.Allocated}
-		allocated, err := parsePool(&v1beta1.ExternalIPPool{Spec: spec})
-		if err != nil || allocated.total() > int64(c.pools[name].Status.Usage.Used) {
+		allocated := parsePool(status.Allocated, nil)
+		if allocated.invalid != nil || allocated.total() > int64(c.pools[name].Status.Usage.Used) {
 			continue // The ranges were merged, so they also contain free addresses.
 		}
 		for _, s := range allocated.spans {
@@ -86,20 +85,14 @@ func (c *Controller) readStatuses() {
 	}
 }
 
-// allocationPattern matches the output of allocationText, followed by the pool's name. The message must be parsed
-// because the condition of a Service has no field for an address.
-var allocationPattern = regexp.MustCompile(allocationPrefix + `(\S+) of pool ([^\s,;]+)`)
-
 // lastAddressesOf returns the addresses that eg had most recently, from any pool. For an Egress that this process has
-// not seen yet, it reads them from the IPAllocated condition.
-func (c *Controller) lastAddressesOf(eg *v1beta1.Egress) (list []v1beta1.EgressAddress) {
+// not seen yet, it reads them from the conditions.
+func (c *Controller) lastAddressesOf(eg *v1beta1.Egress) []v1beta1.EgressAddress {
 	if last := c.last[eg.Name]; last.uid == eg.UID {
 		return last.addresses
 	}
-	for _, m := range allocationPattern.FindAllStringSubmatch(condition(eg).Message, -1) {
-		list = append(list, v1beta1.EgressAddress{IP: m[1], Pool: m[2]})
-	}
-	return list
+	partial := findCondition(eg, isPartialAllocation)
+	return slices.Concat(allocation.Mentioned(partial.Message), allocation.Mentioned(condition(eg).Message))
 }
 
 // lastAddresses records the pool addresses that an Egress or Service had most recently, and the object's UID (see
@@ -153,11 +146,18 @@ func (c *Controller) reassign(k *allocRequest, oldAddresses []v1beta1.EgressAddr
 			if !missing || p == nil || err != nil || taken {
 				continue
 			}
-			if p.contains(ip) && slices.Contains(k.families, ip.Is6()) && c.network.owner(ip, true) == "" {
+			inPool := p.contains(ip) || (p.keeps(ip) && k.stillHas(last))
+			if inPool && slices.Contains(k.families, ip.Is6()) && c.network.owner(ip, true) == "" {
 				k.take(i, ip, used)
 			}
 		}
 	}
+}
+
+// stillHas reports whether the conditions of the request's Egress list the address as allocated. For an address that
+// is missing from the spec, it means that an edit has removed it, and the agents still use it.
+func (k *allocRequest) stillHas(a v1beta1.EgressAddress) bool {
+	return slices.Contains(allocation.Current(k.eg), v1beta1.EgressAddress{IP: a.IP, Pool: a.Pool})
 }
 
 // nextFree returns the pool's first free address that was not released recently, or else the address that was released
@@ -233,6 +233,9 @@ func (c *Controller) addressesOf(name string, p *pool, usedIPs []netip.Addr) *v1
 	}
 	var spans []span
 	for _, ip := range usedIPs {
+		if !p.contains(ip) && !p.covers(ip) {
+			continue // An invalid pool has kept it. Listing it could make the API server reject the correction.
+		}
 		if last := len(spans) - 1; last >= 0 && spans[last].last.Next() == ip &&
 			p.spanOf(ip) == p.spanOf(spans[last].last) {
 			spans[last].last = ip

@@ -11,23 +11,21 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
+	"towtank/agent/internal/allocation"
 	"towtank/agent/serviceip"
 )
 
 // writeResult writes the outcome of an allocation request to the API server. If the addresses changed, it writes them
 // into the Egress's spec. Otherwise it writes the IPAllocated condition. A Service has both the address and the
-// condition in its status, so they are written together.
-func (c *Controller) writeResult(k *allocRequest) {
+// condition in its status, so they are written together. The parameter poolProblems has the mistake in each pool's
+// spec, if any, by the pool's name.
+func (c *Controller) writeResult(k *allocRequest, poolProblems map[string]string) {
 	if w := c.writes["egress/"+k.eg.Name]; w != nil && w.pending {
 		return // The reconcile after the write tries again.
 	}
-	var has []string
 	ips := make([]string, len(k.want))
 	for i, a := range k.want {
 		ips[i] = a.IP
-		if a.Pool != "" {
-			has = append(has, allocationText(a)+a.Pool)
-		}
 	}
 	eg := k.eg
 	if k.changed {
@@ -43,13 +41,14 @@ func (c *Controller) writeResult(k *allocRequest) {
 	if len(k.problems) > 0 {
 		for _, a := range k.last { // Record them, so that a restarted controller can reassign them.
 			if ip, _ := boundary.ParseAddr(a.IP); !slices.Contains(ips, a.IP) && c.network.owner(ip, true) == "" {
-				k.fail("last allocation: %s%s", allocationText(a), a.Pool)
+				k.fail("last allocation: %s", allocation.Text(a))
 			}
 		}
-		c.report(eg, corev1.ConditionFalse, v1beta1.ReasonAllocationError, strings.Join(k.problems, "; "))
+		message := k.withPoolProblems(k.problems, poolProblems)
+		c.report(eg, corev1.ConditionFalse, v1beta1.ReasonAllocationError, message, k.validAddresses())
 		return
 	}
-	message := strings.Join(has, " and ")
+	message := allocation.Text(k.want...)
 	if k.dual {
 		message += ", and none of " + string(ipFamily(!strings.Contains(ips[0], ":"))) +
 			": a Service gets one address from a pool"
@@ -58,7 +57,38 @@ func (c *Controller) writeResult(k *allocRequest) {
 		// Another writer may have removed the address from the status and left the condition, so write both again.
 		eg.Status.Conditions = slices.DeleteFunc(eg.Status.Conditions, isAllocation)
 	}
-	c.report(eg, corev1.ConditionTrue, v1beta1.ReasonAllocated, message)
+	message = k.withPoolProblems([]string{message}, poolProblems)
+	c.report(eg, corev1.ConditionTrue, v1beta1.ReasonAllocated, message, nil)
+}
+
+// validAddresses returns the addresses in the spec that have no problem, in the order of the spec.
+func (k *allocRequest) validAddresses() []v1beta1.EgressAddress {
+	isInvalid := func(a v1beta1.EgressAddress) bool { return !slices.Contains(k.valid, a.IP) }
+	return slices.DeleteFunc(slices.Clone(k.want), isInvalid)
+}
+
+// withPoolProblems returns the message that consists of the given parts and the mistakes in the request's pools.
+func (k *allocRequest) withPoolProblems(parts []string, poolProblems map[string]string) string {
+	for _, a := range k.want {
+		problem := poolProblems[a.Pool]
+		if problem != "" && !slices.Contains(parts, poolProblemText(a.Pool, problem)) {
+			parts = append(parts, poolProblemText(a.Pool, problem))
+		}
+	}
+	return strings.Join(parts, "; ")
+}
+
+func poolProblemText(pool, problem string) string { return "pool " + pool + ": " + problem }
+
+// forgetAllocations removes the controller's conditions from an Egress that no longer names a pool. Otherwise the
+// agents would use the recorded address once the Egress names its pool again, although another Egress may have it then.
+func (c *Controller) forgetAllocations(eg *v1beta1.Egress) {
+	if !slices.ContainsFunc(eg.Status.Conditions, allocation.IsRecord) {
+		return
+	}
+	next := eg.DeepCopy()
+	next.Status.Conditions = slices.DeleteFunc(next.Status.Conditions, allocation.IsRecord)
+	c.send("egress/"+eg.Name, boundary.KindEgress, eg.Name, next, c.s.Cluster.UpdateStatus)
 }
 
 // releaseService removes the address and the conditions from a Service that no longer requests an address from a pool.
@@ -71,8 +101,12 @@ func (c *Controller) releaseService(eg *v1beta1.Egress) {
 
 func isAllocation(k v1beta1.EgressCondition) bool { return k.Type == v1beta1.IPAllocated }
 
-func condition(eg *v1beta1.Egress) v1beta1.EgressCondition {
-	if i := slices.IndexFunc(eg.Status.Conditions, isAllocation); i >= 0 {
+func isPartialAllocation(k v1beta1.EgressCondition) bool { return k.Type == v1beta1.IPPartlyAllocated }
+
+func condition(eg *v1beta1.Egress) v1beta1.EgressCondition { return findCondition(eg, isAllocation) }
+
+func findCondition(eg *v1beta1.Egress, matches func(v1beta1.EgressCondition) bool) v1beta1.EgressCondition {
+	if i := slices.IndexFunc(eg.Status.Conditions, matches); i >= 0 {
 		return eg.Status.Conditions[i]
 	}
 	return v1beta1.EgressCondition{}
@@ -80,14 +114,17 @@ func condition(eg *v1beta1.Egress) v1beta1.EgressCondition {
 
 func isAllocated(eg *v1beta1.Egress) bool { return condition(eg).Status == corev1.ConditionTrue }
 
-// report writes the IPAllocated condition if it has changed. For a new failure it also records a warning Event.
-func (c *Controller) report(eg *v1beta1.Egress, status corev1.ConditionStatus, reason, message string) {
+// report writes the IPAllocated condition if it has changed. For a new failure it also records a warning Event. The
+// parameter partial has the addresses that are allocated despite a failure, for the condition IPPartlyAllocated.
+func (c *Controller) report(eg *v1beta1.Egress, status corev1.ConditionStatus, reason, message string,
+	partial []v1beta1.EgressAddress) {
 	if status == corev1.ConditionFalse && c.lastMessages[eg.Name] != message {
 		c.s.Cluster.Record(boundary.Ref{Kind: "Egress", Name: eg.Name}, "Warning", reason, message)
 	}
 	c.lastMessages[eg.Name] = message
 	cur := condition(eg)
-	if cur.Status == status && cur.Reason == reason && cur.Message == message {
+	samePartial := findCondition(eg, isPartialAllocation).Message == allocation.Text(partial...)
+	if cur.Status == status && cur.Reason == reason && cur.Message == message && samePartial {
 		return
 	}
 	next := eg.DeepCopy()
@@ -99,6 +136,13 @@ func (c *Controller) report(eg *v1beta1.Egress, status corev1.ConditionStatus, r
 		next.Status.Conditions[i] = k
 	} else {
 		next.Status.Conditions = append(next.Status.Conditions, k)
+	}
+	next.Status.Conditions = slices.DeleteFunc(next.Status.Conditions, isPartialAllocation)
+	if len(partial) > 0 {
+		next.Status.Conditions = append(next.Status.Conditions, v1beta1.EgressCondition{
+			Type: v1beta1.IPPartlyAllocated, Status: corev1.ConditionTrue, Reason: v1beta1.ReasonAllocated,
+			Message: allocation.Text(partial...), LastTransitionTime: k.LastTransitionTime,
+		})
 	}
 	c.send("egress/"+eg.Name, boundary.KindEgress, eg.Name, next, c.s.Cluster.UpdateStatus)
 }

@@ -12,9 +12,9 @@ import (
 // static, and the ip is empty if it has not been allocated yet.
 type requestedIP struct{ ip, pool string }
 
-// requestedIPs returns the addresses in the spec of an Egress. If the lists EgressIPs or ExternalIPPools are set, they
-// are paired by index, and the fields EgressIP and ExternalIPPool are ignored.
-func requestedIPs(e *v1beta1.Egress) []requestedIP {
+// specIPs returns the addresses in the spec of an Egress. If the lists EgressIPs or ExternalIPPools are set, they are
+// paired by index, and the fields EgressIP and ExternalIPPool are ignored.
+func specIPs(e *v1beta1.Egress) []requestedIP {
 	ips := e.Spec.EgressIPs
 	pools := e.Spec.ExternalIPPools
 	if len(ips)+len(pools) == 0 {
@@ -92,7 +92,7 @@ func (v *View) PoolOf(a netip.Addr) *v1beta1.ExternalIPPool {
 // Wishes returns the addresses that the spec of Egress e requests, each with its ExternalIPPool. The pool is empty for
 // a static address. The IP is empty if it has not been allocated yet.
 func Wishes(e *v1beta1.Egress) (out []v1beta1.EgressAddress) {
-	for _, w := range requestedIPs(e) {
+	for _, w := range specIPs(e) {
 		if w != (requestedIP{}) {
 			out = append(out, v1beta1.EgressAddress{IP: w.ip, Pool: w.pool})
 		}

@@ -11,6 +11,7 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
+	"towtank/agent/internal/allocation"
 	"towtank/agent/internal/reads"
 	"towtank/agent/serviceip"
 )
@@ -37,15 +38,16 @@ func (s *State) indexEgresses() {
 			ObjectMeta: metav1.ObjectMeta{
 				Name: e.Name, Namespace: e.Namespace, UID: e.UID, CreationTimestamp: e.CreationTimestamp,
 			},
-			Spec: e.Spec, Status: v1beta1.EgressStatus{Conditions: NodeConditions(e)},
+			Spec: *effectiveSpec(e), Status: v1beta1.EgressStatus{Conditions: NodeConditions(e)},
 		}, true
 	})
 	v.EgressNodes = reads.Project(s.Egresses.Table,
 		func(_ string, e egress) (string, bool) { return e.Status.EgressNode, e.Status.EgressNode != "" })
 	v.EgressesAt = reads.Index(s.Egresses.Table, func(a, b EgressAt) int { return strings.Compare(a.Name, b.Name) },
 		func(name string, e egress, add func(netip.Addr, EgressAt)) {
+			spec := effectiveSpec(e)
 			for _, ip := range EgressAddresses(e) {
-				at := EgressAt{Name: name, FromPool: e.Spec.FromPool(ip.String()), OfService: serviceip.IsService(e)}
+				at := EgressAt{Name: name, FromPool: spec.FromPool(ip.String()), OfService: serviceip.IsService(e)}
 				if slices.Contains(e.Status.IPs(), ip.String()) {
 					at.Holder = e.Status.EgressNode
 				}
@@ -77,6 +79,16 @@ func (s *State) indexEgresses() {
 	})
 }
 
+// effectiveSpec returns the spec that the agent acts on. It keeps an allocated address that an edit has removed from
+// the spec of an Egress. A Service is exempt, because its address is not in its spec.
+func effectiveSpec(e *v1beta1.Egress) *v1beta1.EgressSpec {
+	if serviceip.IsService(e) {
+		return &e.Spec
+	}
+	spec := allocation.EffectiveSpec(e)
+	return &spec
+}
+
 // NodeConditions returns the status conditions of the Egress e that individual nodes write about themselves.
 func NodeConditions(e *v1beta1.Egress) (list []v1beta1.EgressCondition) {
 	for _, c := range e.Status.Conditions {
@@ -98,7 +110,7 @@ func EgressAddresses(e *v1beta1.Egress) []netip.Addr {
 			out = append(out, ip)
 		}
 	}
-	for _, a := range e.Spec.Addresses() {
+	for _, a := range effectiveSpec(e).Addresses() {
 		add(a.IP)
 	}
 	add(e.Status.EgressIP)

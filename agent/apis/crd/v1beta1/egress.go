@@ -183,6 +183,9 @@ type EgressConditionType string
 const (
 	// IPAllocated is true if the address has been allocated from the pool. The controller writes it.
 	IPAllocated EgressConditionType = "IPAllocated"
+	// IPPartlyAllocated is present if IPAllocated is false although some addresses are allocated. Its message lists
+	// those addresses. The controller writes it.
+	IPPartlyAllocated EgressConditionType = "IPPartlyAllocated"
 	// IPAssigned is true if a node holds the address. The agents write it.
 	IPAssigned EgressConditionType = "IPAssigned"
 	// TunnelAvailable is false if only Pods on the holder's own node can use the address, because other nodes cannot

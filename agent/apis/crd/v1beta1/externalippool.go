@@ -13,7 +13,7 @@ type ExternalIPPool struct {
 
 // ExternalIPPoolSpec is the desired state of an ExternalIPPool.
 type ExternalIPPoolSpec struct {
-	// IPRanges are the addresses; ranges don't overlap, and are never removed.
+	// IPRanges are the addresses; ranges should not overlap, and must keep the allocated addresses.
 	IPRanges []IPRange `json:"ipRanges"`
 	// SubnetInfo describes the subnet of the addresses if it is not the nodes' own; all ranges are
 	// inside it.

@@ -236,7 +236,8 @@ func (c *Owners) ObjectChanged(e kube.Event) {
 		maxEgressIPs := o.Annotations["node.antrea.io/max-egress-ips"]
 		inputs = []any{o.UID, o.Labels, maxEgressIPs, isCordoned(o), o.Status.Addresses}
 	case *v1beta1.Egress:
-		inputs = []any{o.UID, o.Spec, slices.ContainsFunc(o.Status.Conditions, isNodeCondition)}
+		hasNodeCondition := slices.ContainsFunc(o.Status.Conditions, isNodeCondition)
+		inputs = []any{o.UID, o.Spec, reference.Allocations(o), hasNodeCondition}
 	case *v1beta1.ExternalIPPool:
 		inputs = []any{o.UID, o.Spec}
 	case *corev1.Pod:
