@@ -326,7 +326,7 @@ func (g *generator) egressWrite(e *egress) {
 			}
 		}
 	} else if g.chance(65) {
-		where = "externalIPPool: " + g.somePool()
+		where = "externalIPPool: " + g.somePool() + g.emptyAddressField()
 	} else {
 		where = "egressIP: " + g.address("172.18.0.6%d", "fd00:18::6%d", 4)
 	}
