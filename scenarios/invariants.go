@@ -19,6 +19,14 @@ type reportedFailure struct {
 // Observer.
 func (r *Runner) checkInvariants() { r.reportInvariants(r.tank.Invariants().AfterSettle()) }
 
+// checkLiveness checks the invariants that must hold while a fault lasts, and reports the violations to the Observer.
+// Only the simulator has these invariants.
+func (r *Runner) checkLiveness() {
+	if tank, simulated := r.tank.(simulator); simulated && tank.checker != nil {
+		r.reportInvariants(tank.checker.AfterAdvance())
+	}
+}
+
 // reportInvariants passes the results of invariant checks to the Observer, and counts the failures. It omits failures
 // that were already reported. One call reports at most maxInvariantReports failures of each invariant.
 func (r *Runner) reportInvariants(results []check.Result) {

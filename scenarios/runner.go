@@ -346,6 +346,9 @@ func (r *Runner) runInstance(index int, in *lang.Instance) error {
 			r.checkInvariants()
 		}
 	}
+	if _, ok := in.Step.(lang.Advance); ok {
+		r.checkLiveness()
+	}
 	return nil
 }
 

@@ -173,6 +173,17 @@ func (n *Node) Faulty() bool {
 // for the agent's next audit.
 func (n *Node) HasFault() bool { return !n.ovsUp || n.hasActiveFault() || n.awaitsAudit() }
 
+// WritesFail reports whether an injected fault can still make a write of the node's agent fail. If classes of effects
+// are given, it considers only writes of these classes.
+func (n *Node) WritesFail(classes ...string) bool {
+	if len(classes) == 0 {
+		return n.hasActiveFault()
+	}
+	return slices.ContainsFunc(n.faults, func(f *effects.Fault) bool {
+		return (f.Effect == "any" || slices.Contains(classes, f.Effect)) && effects.Faults{f}.Unspent()
+	})
+}
+
 // neighbourSettleTime is how long neighbour tables take to notice that a machine has appeared or disappeared: the
 // kernel's delay_first_probe_time of 5 s, three probes of 1 s each, and one more second.
 const neighbourSettleTime = 9 * time.Second

@@ -73,7 +73,7 @@ func (i invariants) AfterSettle() []check.Result {
 		}
 		i.c.recordProblem(m.recordForeign())
 	}
-	addresses.Check(i.Cluster, i.c.invariants)
+	addresses.Check(i.Cluster, i.c.invariants, addresses.Lag{})
 	return slices.Concat(out, i.c.invariants.Take(), i.c.wire.takeViolations())
 }
 

@@ -45,7 +45,7 @@ type Common struct {
 // of these objects name those nodes. It returns the violations. Call it when the cluster has no pending work.
 func (c *Common) AfterSettle() []Result {
 	j := &invariant.Judge{}
-	addresses.Check(c.Cluster, j)
+	addresses.Check(c.Cluster, j, addresses.Lag{})
 	return j.Take()
 }
 

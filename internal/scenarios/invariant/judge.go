@@ -10,7 +10,7 @@ import (
 
 // Result is the outcome of one check. The checkers return a Result only for a failure.
 type Result struct {
-	ID     int    // the number of the invariant, 1 to 18
+	ID     int    // the number of the invariant, 1 to 19
 	Node   string // "" if the result is not specific to a node
 	OK     bool
 	Detail string

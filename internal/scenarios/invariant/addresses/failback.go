@@ -69,12 +69,15 @@ type owner struct {
 // These constants set how long an agent may be down while its node must still keep an Egress IP (owner.maxDowntime).
 // Both limits are slightly shorter than the documented times:
 //   - Normally, the limit is sim.Options.MemberTimeout, after which other agents consider the agent dead, minus
-//     agentMargin.
+//     agentMargin. If all traffic is tunnelled, a longer history.Cluster.AgentGrace replaces that timeout.
 //   - If the setting strictEgress is on and no other node can take the address, the limit is soleCandidateDowntime.
 const (
 	agentMargin           = 2 * time.Second
 	soleCandidateDowntime = 4 * time.Minute
 )
+
+// maxIPsAnnotation is the Node annotation that limits how many addresses from pools the node holds.
+const maxIPsAnnotation = "node.antrea.io/max-egress-ips"
 
 // NewOwners returns an Owners checker that reports to j.
 func NewOwners(c *history.Cluster, j *invariant.Judge) *Owners {
@@ -103,6 +106,7 @@ func (c *Owners) AfterSettle() {
 	}
 	previous := c.owners
 	c.owners = map[netip.Addr]*owner{}
+	schedules := map[*sim.Node]map[netip.Addr]reference.Place{}
 	for _, o := range invariant.List(c.cluster, kube.KindEgress) {
 		eg := o.(*v1beta1.Egress)
 		for _, a := range reference.Wishes(eg) {
@@ -110,7 +114,7 @@ func (c *Owners) AfterSettle() {
 			if err != nil || a.Pool == "" || slices.ContainsFunc(eg.Status.Conditions, isNodeCondition) {
 				continue
 			}
-			if t := c.ownerOf(eg, ip); t != nil {
+			if t := c.ownerOf(eg, ip, schedules); t != nil {
 				c.owners[ip] = t
 			} else if previous[ip] != nil {
 				c.owners[ip] = previous[ip]
@@ -121,20 +125,26 @@ func (c *Owners) AfterSettle() {
 
 // allArePreferred reports whether every address from a pool can be expected to be on the node that is the first choice
 // for that address. This requires that gossip has converged and no node has a fault. The limit on Egress IPs of each
-// node must also be high enough for all addresses, so that no address can displace another.
+// node must also be high enough for all addresses, so that no address can displace another. No node may be backing off
+// after a failed write.
 func (c *Owners) allArePreferred() bool {
 	view := c.cluster.View(c.world.Nodes()[0])
 	addresses := len(view.Schedule())
 	small := func(n *sim.Node) bool { return view.Capacity(n.Name()) < addresses }
-	return invariant.Quiet(c.cluster) && !slices.ContainsFunc(c.world.Nodes(), small)
+	return invariant.Quiet(c.cluster) && !slices.ContainsFunc(c.world.Nodes(), small) &&
+		!slices.ContainsFunc(c.world.Nodes(), c.cluster.MayBackOff)
 }
 
 // ownerOf returns a record of the node that holds the address ip of the Egress eg. It returns nil unless all of the
 // following are true:
 //   - Exactly one node has the address, not counting nodes that are cut off from the network or whose agent is down.
-//   - That node has no fault and no unfinished work, and is not cordoned.
+//   - That node has no fault and no unfinished work, and no reason to give the address up (see mayKeep).
 //   - The node's own agent, rather than other software, has configured the address.
-func (c *Owners) ownerOf(eg *v1beta1.Egress, ip netip.Addr) *owner {
+//
+// schedules caches the result of reference.View.Schedule for each node.
+func (c *Owners) ownerOf(
+	eg *v1beta1.Egress, ip netip.Addr, schedules map[*sim.Node]map[netip.Addr]reference.Place,
+) *owner {
 	holders := slices.DeleteFunc(c.world.Holders(ip), func(name string) bool {
 		n := c.world.Node(name)
 		return !n.AgentRuns() || c.isIsolated(n)
@@ -144,19 +154,28 @@ func (c *Owners) ownerOf(eg *v1beta1.Egress, ip netip.Addr) *owner {
 	}
 	n := c.world.Node(holders[0])
 	view := c.cluster.View(n)
-	if n.Faulty() || !n.Idle() || !history.AgentConfigured(n, ip) || view.Nodes[n.Name()] == nil ||
-		isCordoned(view.Nodes[n.Name()]) {
+	if n.Faulty() || !n.Idle() || !history.AgentConfigured(n, ip) {
 		return nil
 	}
+	if schedules[n] == nil {
+		schedules[n] = view.Schedule()
+	}
+	if !mayKeep(view, schedules[n], n, ip) {
+		return nil
+	}
+	timeout := c.world.Options().MemberTimeout
+	if c.cluster.Options.Tunnelled {
+		timeout = max(timeout, c.cluster.AgentGrace())
+	}
 	t := &owner{node: n, handVersion: n.HandVersion(), life: n.Life(), lastSeen: c.world.Now(),
-		maxDowntime: c.world.Options().MemberTimeout - agentMargin,
+		maxDowntime: timeout - agentMargin,
 		inStatus: eg.Status.EgressNode == n.Name() || slices.ContainsFunc(eg.Status.Conditions,
 			func(k v1beta1.EgressCondition) bool {
 				return string(k.Type) == "Address/"+ip.String() && k.Node == n.Name()
 			})}
 	if c.cluster.Options.StrictEgress && invariant.Quiet(c.cluster) &&
-		slices.Equal(view.Schedule()[ip].Nodes, holders) {
-		t.maxDowntime = soleCandidateDowntime
+		slices.Equal(schedules[n][ip].Nodes, holders) {
+		t.maxDowntime = max(t.maxDowntime, soleCandidateDowntime)
 	}
 	if c.podsUnchanged {
 		t.open = slices.DeleteFunc(n.Netns().OpenConnections(), func(e datapath.OpenConnection) bool {
@@ -165,6 +184,25 @@ func (c *Owners) ownerOf(eg *v1beta1.Egress, ip netip.Addr) *owner {
 		})
 	}
 	return t
+}
+
+// mayKeep reports whether node n is eligible for the address ip, is not cordoned, and is within its capacity. places is
+// the result of view.Schedule.
+func mayKeep(view *reference.View, places map[netip.Addr]reference.Place, n *sim.Node, ip netip.Addr) bool {
+	if !slices.Contains(places[ip].Nodes, n.Name()) || isCordoned(view.Nodes[n.Name()]) {
+		return false
+	}
+	capacity := view.Capacity(n.Name())
+	if len(places) <= capacity {
+		return true
+	}
+	held := 0
+	for other := range places { //determinism:ignore it is a count
+		if n.Netns().Holds(other) {
+			held++
+		}
+	}
+	return held <= capacity
 }
 
 // wouldLeaveAs reports whether a new connection with the same client and server as the connection e could leave the
@@ -233,7 +271,7 @@ func (c *Owners) ObjectChanged(e kube.Event) {
 	var inputs any
 	switch o := e.Object.(type) {
 	case *corev1.Node:
-		maxEgressIPs := o.Annotations["node.antrea.io/max-egress-ips"]
+		maxEgressIPs := o.Annotations[maxIPsAnnotation]
 		inputs = []any{o.UID, o.Labels, maxEgressIPs, isCordoned(o), o.Status.Addresses}
 	case *v1beta1.Egress:
 		inputs = []any{o.UID, o.Spec, slices.ContainsFunc(o.Status.Conditions, isNodeCondition)}

@@ -2,7 +2,7 @@
 // address is the node that has it configured, and its tenant is the Egress or Service to which it is allocated.
 //
 // Check verifies the holders and the statuses (invariant 3). Moves, Owners and Tenants verify when an address may
-// change its holder or its tenant (15 to 18).
+// change its holder or its tenant (15 to 18). Liveness verifies that addresses work while a fault lasts (19).
 package addresses
 
 import (
@@ -79,10 +79,20 @@ func Holders(c invariant.Cluster) map[netip.Addr][]string {
 	return out
 }
 
+// Lag describes the delays with which agents may rightly follow the objects. The zero value allows none.
+type Lag struct {
+	// Dropping is set while a holder that is no longer eligible may still wait for a successor.
+	Dropping bool
+	// BackingOff reports whether the named node may still wait before it tries again to take an address.
+	BackingOff func(node string) bool
+}
+
+func (l Lag) isBackingOff(node string) bool { return l.BackingOff != nil && l.BackingOff(node) }
+
 // Check verifies invariant 3 after the cluster has settled. Each address from a pool must be on at most one node, and
 // that node must be eligible. The statuses of Egresses and Services must name the node, and each EgressGroup must list
 // the right Pods. Check works on every backend.
-func Check(c invariant.Cluster, j *invariant.Judge) {
+func Check(c invariant.Cluster, j *invariant.Judge, lag Lag) {
 	nodes := c.State()
 	if len(nodes) == 0 {
 		return
@@ -94,7 +104,7 @@ func Check(c invariant.Cluster, j *invariant.Judge) {
 		}
 		return
 	}
-	s := snapshot{cluster: c, judge: j, view: c.Told(nodes[0].Name), holders: Holders(c)}
+	s := snapshot{cluster: c, judge: j, lag: lag, view: c.Told(nodes[0].Name), holders: Holders(c)}
 	s.places = s.view.Schedule()
 	allQuiet := invariant.Quiet(c)
 	survivorsQuiet := !nodes[0].Off &&
@@ -104,9 +114,11 @@ func Check(c invariant.Cluster, j *invariant.Judge) {
 			continue
 		}
 		switch {
+		case allQuiet && s.awaitsSuccessor(ip):
+			j.Skip(placeRule, invariant.Unsettled)
 		case allQuiet:
 			j.Decide(placeRule, s.misplaced(ip))
-		case survivorsQuiet && len(s.holders[ip]) == 0:
+		case survivorsQuiet && len(s.holders[ip]) == 0 && !s.survivorWaits(nodes):
 			j.Decide(placeRule, s.misplaced(ip))
 		default:
 			j.Skip(placeRule, invariant.Unsettled)
@@ -129,6 +141,7 @@ func Check(c invariant.Cluster, j *invariant.Judge) {
 type snapshot struct {
 	cluster invariant.Cluster
 	judge   *invariant.Judge
+	lag     Lag
 	view    *reference.View
 	places  map[netip.Addr]reference.Place
 	holders map[netip.Addr][]string
@@ -148,6 +161,26 @@ func (s *snapshot) checkOneHolder(ip netip.Addr, nodes []invariant.NodeState) bo
 		failure = invariant.Failf("", "Egress IP %s is on %s", ip, strings.Join(held, " and "))
 	}
 	return oneHolderCheck.Decide(s.judge, quiet, failure)
+}
+
+// awaitsSuccessor reports whether the holder of ip is no longer eligible, but may still keep the address because no
+// other node is certain to take it at once.
+func (s *snapshot) awaitsSuccessor(ip netip.Addr) bool {
+	p := s.places[ip]
+	held := s.holders[ip]
+	ineligible := len(held) == 1 && !slices.Contains(p.Nodes, held[0])
+	return s.lag.Dropping && ineligible &&
+		(p.Fate != reference.Placed || slices.ContainsFunc(p.Nodes, s.lag.isBackingOff))
+}
+
+// survivorWaits reports whether only one of several nodes is powered on, and another one's Node is still Ready. The
+// survivor cannot tell yet that the fault is not its own.
+func (s *snapshot) survivorWaits(nodes []invariant.NodeState) bool {
+	off := slices.DeleteFunc(slices.Clone(nodes), func(n invariant.NodeState) bool { return !n.Off })
+	seemsAlive := func(n invariant.NodeState) bool {
+		return readyCondition(s.view.Nodes[n.Name]).Status == corev1.ConditionTrue
+	}
+	return len(off) >= 2 && len(off) == len(nodes)-1 && slices.ContainsFunc(off, seemsAlive)
 }
 
 // placementFailure returns a failure for an address that is on the wrong node, or on none. The failure names
@@ -199,7 +232,8 @@ func (s *snapshot) checkCordoned() {
 		}
 		var failure *invariant.Failure
 		for _, n := range s.places[ips[0]].Nodes {
-			if failure == nil && !isCordoned(s.view.Nodes[n]) && held[n]+len(ips) <= s.view.Capacity(n) {
+			hasRoom := held[n]+len(ips) <= s.view.Capacity(n)
+			if failure == nil && hasRoom && !isCordoned(s.view.Nodes[n]) && !s.lag.isBackingOff(n) {
 				failure = placementFailure("Egress IP %s is on %s, which is cordoned; %s has room", ips[0], holder, n)
 			}
 		}
@@ -207,11 +241,26 @@ func (s *snapshot) checkCordoned() {
 	}
 }
 
-// isCordoned reports whether a Node is unschedulable, or has the taint with which an autoscaler announces its removal.
+// isCordoned reports whether a Node is unschedulable, is shutting down, or has the taint with which an autoscaler
+// announces its removal.
 func isCordoned(n *corev1.Node) bool {
-	return n.Spec.Unschedulable || slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool {
+	ready := readyCondition(n)
+	shuttingDown := ready.Status == corev1.ConditionFalse && strings.Contains(ready.Message, "node is shutting down")
+	return n.Spec.Unschedulable || shuttingDown || slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool {
 		return t.Key == "ToBeDeletedByClusterAutoscaler" || strings.HasPrefix(t.Key, "karpenter.sh/disrupt")
 	})
+}
+
+// readyCondition returns the condition Ready of a Node. It returns the zero value if n is nil or has no such condition.
+func readyCondition(n *corev1.Node) corev1.NodeCondition {
+	if n != nil {
+		for _, c := range n.Status.Conditions {
+			if c.Type == corev1.NodeReady {
+				return c
+			}
+		}
+	}
+	return corev1.NodeCondition{}
 }
 
 // isNodeCondition reports whether c is a per-node condition of an Egress. A node uses such a condition to report
@@ -247,7 +296,7 @@ func (s *snapshot) checkSpread() {
 			spread = names
 		}
 		for _, n := range spread {
-			if addresses[nodes] >= minAddressesPerNode*len(names) && held[n] == 0 {
+			if addresses[nodes] >= minAddressesPerNode*len(names) && held[n] == 0 && !s.lag.isBackingOff(n) {
 				failure := placementFailure("%s has none of the %d Egress IPs that are to spread over %s",
 					n, addresses[nodes], nodes)
 				s.judge.Decide(placeRule, failure)

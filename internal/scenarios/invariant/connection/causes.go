@@ -13,6 +13,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/config"
 	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/addresses"
 	"towtank/internal/scenarios/invariant/history"
 	"towtank/internal/scenarios/invariant/policy"
 	"towtank/internal/sim/journey"
@@ -47,17 +48,19 @@ func (a *Attempt) endedOnLossyLink() bool {
 // lackedRouter).
 //
 // The result is false if the packet was addressed to a node's transport address, but was sent to a machine without that
-// address. Such a packet was misdirected, even if that machine is unreachable.
+// address. Such a packet was misdirected, even if that machine is unreachable. So was a packet for a guaranteed address.
 func (a *Attempt) endedBeforeUnreachable() bool {
 	w := a.cluster.World
 	switch a.Journey.End.(type) {
 	case packet.PoweredOff, packet.Partitioned:
 		last := a.Journey.Hops[len(a.Journey.Hops)-1]
-		return !a.cluster.IsTransport(last.Dst) || slices.Contains(a.cluster.MachinesWith(last.Dst), last.To)
+		misdirected := a.cluster.IsTransport(last.Dst) && !slices.Contains(a.cluster.MachinesWith(last.Dst), last.To)
+		return !misdirected && a.mayExcuse(last.To, last.Dst)
 	}
 	return slices.ContainsFunc(a.neighbours(), func(m string) bool {
 		n := w.Node(m)
-		return (n != nil && !n.Up()) || !w.Reachable(a.Journey.At(), m)
+		unreachable := (n != nil && !n.Up()) || !w.Reachable(a.Journey.At(), m)
+		return unreachable && a.mayExcuse(m, a.Journey.AwaitedNeighbour())
 	}) || a.lackedRouter()
 }
 
@@ -101,16 +104,26 @@ func (a *Attempt) stayedOnNode() bool { return a.failed() && len(a.Journey.Hops)
 //   - the nodes whose MAC address a lost packet was waiting for
 //   - if the request was lost before it entered a tunnel, the nodes that have its destination address or an Egress IP
 //     of the client
+//
+// It omits a faulty node that is involved only because of a guaranteed address.
 func (a *Attempt) nodes() (list []*sim.Node) {
-	names := a.neighbours()
+	var names []string
+	add := func(dst netip.Addr, machines ...string) {
+		for _, m := range machines {
+			if a.mayExcuse(m, dst) {
+				names = append(names, m)
+			}
+		}
+	}
+	add(a.Journey.AwaitedNeighbour(), a.neighbours()...)
 	for _, h := range a.Journey.Hops {
-		names = append(names, h.To)
+		add(h.Dst, h.To)
 	}
 	if !slices.ContainsFunc(a.Journey.Hops, func(h journey.Hop) bool { return h.Tunnel }) && a.failed() &&
 		!a.Result.Arrived {
-		names = append(names, a.cluster.MachineWith(a.destination().Addr()))
+		add(a.destination().Addr(), a.cluster.MachineWith(a.destination().Addr()))
 		for _, ip := range a.leaving().IPs {
-			names = append(names, a.cluster.MachinesWith(ip)...)
+			add(ip, a.cluster.MachinesWith(ip)...)
 		}
 	}
 	for _, name := range names {
@@ -190,8 +203,17 @@ func (h tunnelHop) wentToSecondHolder() bool {
 		h.CachedFor <= maxRelearnDelay && h.cluster.World.Reachable(h.From, h.To)
 }
 
+// metSecondHolder reports whether a frame of the connection was for an address that several nodes have. For a guaranteed
+// address, the sender must reach a holder that cannot remove the address, because only such a holder can attract frames.
 func (a *Attempt) metSecondHolder() bool {
+	w := a.cluster.World
 	return slices.ContainsFunc(a.Journey.Hops, func(h journey.Hop) bool {
+		attracts := func(name string) bool {
+			return addresses.CannotRemove(a.cluster, w.Node(name)) && w.Reachable(h.From, name)
+		}
+		if a.guaranteed[h.Dst] && !slices.ContainsFunc(w.Holders(h.Dst), attracts) {
+			return false
+		}
 		return tunnelHop{a.cluster, h}.wentToSecondHolder() ||
 			(len(a.cluster.World.Holders(h.Dst)) > 1 && !a.cluster.AnnouncementsArrived())
 	})

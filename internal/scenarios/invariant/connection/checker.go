@@ -67,7 +67,9 @@ type Checker struct {
 	rotation, dialCount int      // counters that vary the Pods and Services that are tried
 	pods                []string // the running Pods, as listed podsAge calls of nextPod ago
 	podsAge             int
-	trialCredit         int // see affordsTrial
+	trialCredit         int                 // see affordsTrial
+	balancerCount       int                 // varies the load-balancer IPs that are tried
+	guaranteed          map[netip.Addr]bool // see Guarantee
 	exchanges           map[exchangeKey]exchange
 	// lastReplies holds the endpoint that last replied to each UDP or SCTP flow with a fixed source port.
 	lastReplies map[exchangeKey]lastReply
@@ -97,6 +99,8 @@ type Attempt struct {
 	retried bool
 	// thorough is Checker.Thorough.
 	thorough bool
+	// guaranteed holds the addresses from pools that must work although a fault lasts.
+	guaranteed map[netip.Addr]bool
 	// dial is nil unless the connection is to a Service.
 	dial     *Dial
 	way      netpol.Path
@@ -106,7 +110,7 @@ type Attempt struct {
 
 func (c *Checker) attempt(o trials.Observation) *Attempt {
 	return &Attempt{Observation: o, way: policy.PathOf(o.Flow), cluster: c.cluster, policies: c.policies,
-		thorough: c.Thorough}
+		thorough: c.Thorough, guaranteed: c.guaranteed}
 }
 
 // destination returns the Service endpoint that was chosen for the connection, or the dialled address if there is none.

@@ -223,7 +223,7 @@ func (c *Checker) judgeDelivery(a *Attempt) {
 	case r.Arrived && len(holders) > 0 && !slices.Contains(holders, r.Via):
 		failure = c.egressFailure(a, a.Flow.To, fmt.Sprintf("leaves from node %s, though %s is on %s", r.Via, r.Source,
 			strings.Join(holders, " and ")))
-	case r.Arrived && r.Verdict != sim.OK && c.Thorough:
+	case r.Arrived && r.Verdict != sim.OK && (c.Thorough || a.repliedToGuaranteedAddress()):
 		what := fmt.Sprintf("arrives, but its result is %s%s", r.Verdict, noteSuffix(r))
 		failure = c.egressFailure(a, a.Flow.To, what)
 	}

@@ -25,13 +25,14 @@ var (
 	unreachable = invariant.NewExemption(invariant.Exemption{
 		Name: "unreachable-machine", Kind: invariant.Fault,
 		Scenario: "egress/dies-after-members-came-back", Mutant: 2707,
-		Accepts: "The machine that has the packet's next address is off or cut off, or a pool has no router.",
+		Accepts: "The machine that has the packet's next address is off or cut off, or a pool has no router. For an " +
+			"address that a healthy node could hold, only until the deadline.",
 	})
 	unsettledNode = invariant.NewExemption(invariant.Exemption{
 		Name: "unsettled-node", Kind: invariant.Fault,
 		Scenario: "egress/status-whose-problem", Mutant: 2501,
 		Accepts: "The packet has passed another node with a fault or unfinished work, or was dropped on its way to " +
-			"one.",
+			"one. For an address that a healthy node could hold, only until the deadline.",
 	})
 	laggingClient = invariant.NewExemption(invariant.Exemption{
 		Name: "endpoint-unheard", Kind: invariant.Fault,

@@ -57,7 +57,7 @@ func (c *Checker) planOf(src *sim.Source, t trials.Target, nextHop *sim.Node) (p
 	p := plan{Target: t, src: src}
 	at := t.Node
 	caller := Caller{Addr: src.Addr(to.Is6()), Pod: src.Pod != ""}
-	holders := c.world.Holders(to)
+	holders := c.reachableHolders(src, to)
 	if src.Node != nil {
 		caller.Node, caller.NodeAddr = src.Node.Name(), src.Node.Transport(to.Is6())
 	}
@@ -139,12 +139,17 @@ func (c *Checker) expect(src *sim.Source, t trials.Target, nextHop *sim.Node) (p
 
 // expectAtDecider returns p unchanged, and the expected result of the connection that p describes. The caller must have
 // set p.decider to the node that chooses the endpoint. If that node has a fault or unfinished work, or the reference
-// model predicts no result, expectAtDecider returns a non-empty Reason for skipping the connection.
+// model predicts no result, expectAtDecider returns a non-empty Reason for skipping the connection. The holder of a
+// guaranteed address is judged despite its fault.
 func (c *Checker) expectAtDecider(p plan) (plan, *Dial, invariant.Reason) {
-	if !c.cluster.Settled(p.decider) {
+	settled := c.cluster.Settled(p.decider)
+	if !settled && !c.guaranteed[p.At.Addr()] {
 		return p, nil, invariant.Unsettled
 	}
 	d := c.dialOf(&p, c.cluster.View(p.decider))
+	if !settled && !c.mustAnswer(&p, d) {
+		return p, nil, invariant.Unsettled
+	}
 	if !d.Answer.Known {
 		return p, nil, invariant.NoExpectation
 	}
@@ -193,31 +198,37 @@ func (c *Checker) tryServices() {
 			i := c.dialCount % total
 			src := clients[i%len(clients)]
 			t := targets[(i/len(clients)+i%len(clients))%len(targets)]
-			if !c.canDial(src, t) {
-				continue
-			}
-			p, d, why := c.expect(src, t, nodes[c.dialCount%len(nodes)])
-			if why != "" {
-				c.judge.Skip(serviceRule, why)
-				continue
-			}
-			o, ok := prober.SendWithRetry(p.flow())
-			if !ok {
-				continue
-			}
-			p, d, why = c.followClient(p, d, o)
-			if why != "" {
-				c.judge.Skip(serviceRule, why)
-				continue
-			}
-			a := c.serviceAttempt(&p, d, o)
-			if c.judgeDial(serviceCheck, a, "") && o.Result.Verdict == sim.OK && d.Answer.Sticky && !d.Answer.Nested {
-				if again, ok := prober.SendWithRetry(p.flow()); ok {
-					c.judgeSecond(a, again, "answered by %s, and then by %s, though the Service has session affinity")
-				}
-			}
+			c.tryService(prober, src, t, nodes[c.dialCount%len(nodes)])
 		}
 	})
+}
+
+// tryService opens a connection from the client src to the target t, and compares its result with the reference model.
+// nextHop is the node that an external client uses as its gateway, or nil.
+func (c *Checker) tryService(prober trials.Prober, src *sim.Source, t trials.Target, nextHop *sim.Node) {
+	if !c.canDial(src, t) {
+		return
+	}
+	p, d, why := c.expect(src, t, nextHop)
+	if why != "" {
+		c.judge.Skip(serviceRule, why)
+		return
+	}
+	o, ok := prober.SendWithRetry(p.flow())
+	if !ok {
+		return
+	}
+	p, d, why = c.followClient(p, d, o)
+	if why != "" {
+		c.judge.Skip(serviceRule, why)
+		return
+	}
+	a := c.serviceAttempt(&p, d, o)
+	if c.judgeDial(serviceCheck, a, "") && o.Result.Verdict == sim.OK && d.Answer.Sticky && !d.Answer.Nested {
+		if again, ok := prober.SendWithRetry(p.flow()); ok {
+			c.judgeSecond(a, again, "answered by %s, and then by %s, though the Service has session affinity")
+		}
+	}
 }
 
 // serviceAttempt returns the Attempt for the observation o of a connection to a Service. p is the connection's plan,

@@ -37,13 +37,15 @@ type Cluster struct {
 	// lossyUntil is the time by which neighbour tables have recovered from the last lossy link.
 	lossyUntil time.Duration
 	lossy      bool
+	faults     faultHistory
 }
 
 // New returns a Cluster that tracks the simulated cluster w. The caller must keep it up to date by calling its methods
 // BeforeTold, ObjectChanged, AfterStep and AfterSettle.
 func New(w *sim.World) *Cluster {
 	return &Cluster{World: w, Options: optionsOf(w), logs: map[string]*eventLog{}, balancers: map[string]bool{},
-		everPooled: map[string]bool{}, trustedCommandCount: map[*sim.Node]int{}}
+		everPooled: map[string]bool{}, trustedCommandCount: map[*sim.Node]int{},
+		faults: faultHistory{byNode: map[*sim.Node]*nodeFaults{}}}
 }
 
 func optionsOf(w *sim.World) *reference.Options {
@@ -135,8 +137,9 @@ func (c *Cluster) Trust(n *sim.Node) { c.trustedCommandCount[n] = n.Commands() }
 // plus a margin.
 const announcementInterval = 65 * time.Second
 
-// AfterStep must be called after each step of a scenario. It tracks lossy links for AnnouncementsArrived.
+// AfterStep must be called after each step of a scenario. It tracks when faults begin and end.
 func (c *Cluster) AfterStep() {
+	c.recordFaults()
 	if c.lossy || c.World.Lossy() {
 		c.lossy, c.lossyUntil = c.World.Lossy(), c.World.Now()+announcementInterval
 	}

@@ -4,6 +4,7 @@ package simulator
 
 import (
 	"net/netip"
+	"time"
 
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/addresses"
@@ -28,18 +29,26 @@ type Checker struct {
 	Connections *connection.Checker
 	Nodes       *node.Checker
 
-	world   *sim.World
-	answers *dns.Checker
-	frames  *frames.Checker
-	moves   *addresses.Moves
-	owners  *addresses.Owners
-	tenants *addresses.Tenants
-	records *records.Checker
+	world    *sim.World
+	answers  *dns.Checker
+	frames   *frames.Checker
+	moves    *addresses.Moves
+	owners   *addresses.Owners
+	tenants  *addresses.Tenants
+	records  *records.Checker
+	liveness *addresses.Liveness
 
 	effectCounts   map[*sim.Node]int // each node's number of effects at the last AtStep
 	maxDryRestarts int               // the number of dry restarts that the next AfterSettle may try, if more than one
 	lastChecked    worldVersion      // the version that the last AfterSettle has checked
+	// lastOverdue is the version at which AfterAdvance last found the deadline passed. nextTrialsAt limits how often it
+	// sends test connections.
+	lastOverdue  worldVersion
+	nextTrialsAt time.Duration
 }
+
+// trialInterval is the least time between two rounds of test connections while a fault lasts.
+const trialInterval = 10 * time.Second
 
 // worldVersion is a comparable value that changes whenever anything happens in the simulated cluster.
 type worldVersion struct {
@@ -59,6 +68,7 @@ func New(w *sim.World, j *invariant.Judge) *Checker {
 	c := &Checker{Cluster: h, Judge: j, Policies: policy.New(h, sender, j), world: w, frames: frames.New(h, j),
 		moves: addresses.NewMoves(h, j), records: records.New(h, sender, j), effectCounts: map[*sim.Node]int{}}
 	c.owners, c.tenants = addresses.NewOwners(h, j), addresses.NewTenants(h, j)
+	c.liveness = addresses.NewLiveness(h, j)
 	c.answers = dns.New(h, sender, j, c.Policies)
 	c.Connections = connection.New(h, sender, j, c.Policies)
 	c.Nodes = node.New(h, sender, j, c.Connections)
@@ -69,6 +79,7 @@ func New(w *sim.World, j *invariant.Judge) *Checker {
 		c.Nodes.BeforeTold(n, ev)
 		c.moves.BeforeTold(n, ev)
 		c.owners.BeforeTold(n, ev)
+		c.liveness.BeforeTold(n, ev)
 		h.BeforeTold(n, ev)
 	}
 	w.Kube.AddObserver(func(e kube.Event) {
@@ -77,6 +88,7 @@ func New(w *sim.World, j *invariant.Judge) *Checker {
 		c.moves.ObjectChanged(e)
 		c.owners.ObjectChanged(e)
 		c.tenants.ObjectChanged(e)
+		c.liveness.ObjectChanged(e)
 	})
 	w.OnFrame = func(from string, p *packet.Packet) {
 		c.frames.Frame(from, p)
@@ -135,7 +147,37 @@ func (c *Checker) takeWithoutWant() []invariant.Result {
 func (c *Checker) AfterStep() {
 	c.Cluster.AfterStep()
 	c.owners.AfterStep()
+	c.liveness.AfterStep()
 	c.answers.FollowDelays(false)
+	if !c.liveness.Overdue() {
+		c.Connections.Guarantee(nil)
+	}
+}
+
+// AfterAdvance checks that the healthy nodes have worked around the faults that last (invariant 19), and returns the
+// failures. It checks nothing before the deadline. Call it after time has advanced, and after AfterStep.
+func (c *Checker) AfterAdvance() []invariant.Result {
+	if !c.checkLiveness() || !c.liveness.WorkloadsSettled() {
+		return c.takeWithoutWant()
+	}
+	c.lastOverdue = c.worldVersion()
+	if c.world.Now() >= c.nextTrialsAt {
+		c.nextTrialsAt = c.world.Now() + trialInterval
+		c.Cluster.AfterSettle()
+		c.Connections.WhileFaultLasts()
+	}
+	return c.takeWithoutWant()
+}
+
+// checkLiveness checks the addresses and the healthy nodes if a fault has lasted beyond the deadline, and reports
+// whether that is so.
+func (c *Checker) checkLiveness() bool {
+	c.Connections.Guarantee(c.liveness.Check())
+	if !c.liveness.Overdue() {
+		return false
+	}
+	c.Nodes.CheckHealthyNodes()
+	return true
 }
 
 // AfterSettle checks the nodes, the addresses from pools, and a sample of connections, and returns the failures. It
@@ -148,7 +190,8 @@ func (c *Checker) AfterSettle() []invariant.Result {
 		c.answers.AfterSettle()
 		c.Nodes.AfterSettle(max(c.maxDryRestarts, 1))
 		c.maxDryRestarts = 0
-		addresses.Check(c.Cluster, c.Judge)
+		addresses.Check(c.Cluster, c.Judge, c.liveness.Lag())
+		c.checkLiveness()
 		c.moves.AfterSettle()
 		c.owners.AfterSettle()
 		c.tenants.AfterSettle()
@@ -186,15 +229,19 @@ func (c *Checker) Awaited(f sim.Flow, r sim.Result) {
 }
 
 // Probed checks the scenario's last connection f and its result r, and returns the failures. It compares the result
-// with the reference model only if nothing has happened since the last call of AfterSettle.
+// with the reference model only if nothing has happened since the last call of AfterSettle, or since a
+// call of AfterAdvance after the deadline.
 func (c *Checker) Probed(f sim.Flow, r sim.Result) []invariant.Result {
 	if f.Bind.IsValid() || !f.To.IsValid() || f.From.NS == nil {
 		return nil
 	}
 	c.answers.CheckAgentPorts(f, r)
+	version := c.worldVersion()
 	switch o := c.lastProbe(f, r); {
 	case f.HTTP || dns.ResemblesAgentFlow(f) || !c.world.CanPeek():
-	case c.worldVersion() != c.lastChecked:
+	case version != c.lastChecked && version == c.lastOverdue:
+		c.Connections.Probed(o)
+	case version != c.lastChecked:
 		c.Connections.ProbedTooEarly(o)
 	default:
 		c.Connections.Probed(o)
@@ -217,7 +264,9 @@ func (c *Checker) EndFaults() error {
 	c.lastChecked = worldVersion{}
 	c.world.ClearLoss()
 	c.Cluster.AfterStep()
-	return c.Nodes.EndFaults()
+	err := c.Nodes.EndFaults()
+	c.Cluster.AfterStep()
+	return err
 }
 
 // Settle waits, up to a timeout, for the simulated cluster to finish its pending work. It implements node.Ender.
