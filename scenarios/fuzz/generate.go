@@ -12,6 +12,7 @@
 //	hostsetup.go, firewall.go  firewalls, sysctls and devices that are common on nodes
 //	moves.go, failovers.go, ownership.go
 //	                           Egress IPs that move between nodes, or must not move
+//	lastingfaults.go           addresses and Pods that must work while one node has a fault
 //	chains.go, dsr.go          Services whose endpoint is external or another Service; direct server return
 //	lifecycle.go               nodes that join, leave and change, and a restore of the API server
 //	thresholds.go, sweep.go    lowering the agent's thresholds, and killing the agent at each write
@@ -59,6 +60,7 @@ const (
 	lifecycleStream
 	firewallStream
 	dsrStream
+	lastingFaultStream
 )
 
 // generator builds one scenario.
@@ -112,6 +114,7 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	g.addOwnershipIncidents()
 	g.addDSRConnections()
 	g.addHostFirewall()
+	g.addLastingFaults()
 	g.addLifecycleEvents()
 	if g.err != nil {
 		return nil, fmt.Errorf("seed %d: %w", seed, g.err)

@@ -16,13 +16,20 @@ func (g *generator) addPermanentFault() {
 }
 
 // checkNewPodStarts adds a CNI ADD and DEL that must succeed on a healthy node, if another node is permanently broken.
-// It skips clusters with small Pod CIDRs, which may have no free address.
 func (g *generator) checkNewPodStarts() {
-	if g.brokenNode == "" || g.opts.PodCIDRSize > 24 {
+	if g.brokenNode != "" {
+		g.checkPodStartsOn(g.anyNode())
+	}
+}
+
+// checkPodStartsOn adds a CNI ADD and DEL that must succeed on the given node. It skips clusters with small Pod CIDRs,
+// which may have no free address.
+func (g *generator) checkPodStartsOn(node string) {
+	if g.opts.PodCIDRSize > 24 {
 		return
 	}
 	key := g.newPodKey("default")
-	container := fmt.Sprintf("c%d %s node=%s", g.counter, key, g.anyNode())
+	container := fmt.Sprintf("c%d %s node=%s", g.counter, key, node)
 	g.add("cni add %s expect ok", container)
 	g.add("cni del %s expect ok", container)
 	g.add("delete pod %s", key)
