@@ -146,8 +146,8 @@ func (l *Liveness) victimOf(n *sim.Node, ip netip.Addr) string {
 	if !c.View(n).SaysHeld(ip, holder.Name()) {
 		return ""
 	}
-	reachesAnother := slices.ContainsFunc(l.world.Nodes(), func(o *sim.Node) bool { return o != n && c.Connected(n, o) })
-	if !reachesAnother && hasCurrentWatches(n) {
+	isPeer := func(o *sim.Node) bool { return o != n && c.Connected(n, o) }
+	if !slices.ContainsFunc(l.world.Nodes(), isPeer) && hasCurrentWatches(n) {
 		return holder.Name()
 	}
 	// A standby that hears the holder may have a reason to replace it.

@@ -48,7 +48,8 @@ func (a *Attempt) endedOnLossyLink() bool {
 // lackedRouter).
 //
 // The result is false if the packet was addressed to a node's transport address, but was sent to a machine without that
-// address. Such a packet was misdirected, even if that machine is unreachable. So was a packet for a guaranteed address.
+// address. Such a packet was misdirected, even if that machine is unreachable. So was a packet for a guaranteed
+// address.
 func (a *Attempt) endedBeforeUnreachable() bool {
 	w := a.cluster.World
 	switch a.Journey.End.(type) {
@@ -203,8 +204,8 @@ func (h tunnelHop) wentToSecondHolder() bool {
 		h.CachedFor <= maxRelearnDelay && h.cluster.World.Reachable(h.From, h.To)
 }
 
-// metSecondHolder reports whether a frame of the connection was for an address that several nodes have. For a guaranteed
-// address, the sender must reach a holder that cannot remove the address, because only such a holder can attract frames.
+// metSecondHolder reports whether a frame of the connection was for an address that several nodes have. For a
+// guaranteed address, the sender must also reach a holder that cannot remove the address.
 func (a *Attempt) metSecondHolder() bool {
 	w := a.cluster.World
 	return slices.ContainsFunc(a.Journey.Hops, func(h journey.Hop) bool {
