@@ -74,3 +74,22 @@ func TestGossipAuthenticatesHandovers(t *testing.T) {
 		}
 	})
 }
+
+// An agent with another gossip key reports its level and readiness in its greeting, so the others keep using the present
+// rules. They know that its claims do not reach them.
+func TestGossipKeepsItsLevelBesideAnotherKey(t *testing.T) {
+	onNetwork(t, 3, func(w *network) {
+		g := NewWithT(w.t)
+		n1 := w.start("n1", shell.MembersConfig{Key: key(1)})
+		w.start("n2", shell.MembersConfig{Key: key(1)})
+		n3 := w.start("n3", shell.MembersConfig{Key: key(2)})
+		time.Sleep(20 * time.Second)
+		usesPresentRules := And(HaveField("HashOnly", false), HaveField("WithoutGrades", false))
+		g.Expect(n1.last()).To(And(usesPresentRules, HaveField("Silent", ConsistOf("n3"))))
+		g.Expect(n3.last()).To(And(usesPresentRules, HaveField("Silent", ConsistOf("n1", "n2"))))
+
+		n3.SetReadiness(boundary.Unable)
+		time.Sleep(2 * time.Second)
+		g.Expect(n1.last().Readiness).To(HaveKeyWithValue("n3", boundary.Unable))
+	})
+}

@@ -13,6 +13,7 @@
 //	moves.go, failovers.go, ownership.go
 //	                           Egress IPs that move between nodes, or must not move
 //	edits.go                   edits of Egresses and pools that must not take an address away
+//	lastingfaults.go           addresses and Pods that must work while one node has a fault
 //	chains.go, dsr.go          Services whose endpoint is external or another Service; direct server return
 //	lifecycle.go               nodes that join, leave and change, and a restore of the API server
 //	thresholds.go, sweep.go    lowering the agent's thresholds, and killing the agent at each write
@@ -61,6 +62,7 @@ const (
 	firewallStream
 	dsrStream
 	editStream
+	lastingFaultStream
 )
 
 // generator builds one scenario.
@@ -115,6 +117,7 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	g.addEdits()
 	g.addDSRConnections()
 	g.addHostFirewall()
+	g.addLastingFaults()
 	g.addLifecycleEvents()
 	if g.err != nil {
 		return nil, fmt.Errorf("seed %d: %w", seed, g.err)

@@ -37,7 +37,9 @@ func (g *generator) destinations() (field string) {
 // strictEgress=true, and the latest set of recommended defaults.
 func (g *generator) addPlacementOptions() {
 	g.reseed(moveStream)
-	for _, s := range []lang.Setting{{Key: "failback", Value: "false"}, {Key: "strictEgress", Value: "true"}} {
+	for _, s := range []lang.Setting{
+		{Key: "failback", Value: "false"}, {Key: "strictEgress", Value: "true"}, {Key: "agentGrace", Value: "90s"},
+	} {
 		if g.chance(40) {
 			g.lines = slices.Insert(g.lines, 0, lang.Line{Step: lang.Option{Settings: []lang.Setting{s}}})
 		}

@@ -134,8 +134,8 @@ func (c *Cluster) applyOne(m decodedObject) (Result, error) {
 }
 
 // keepAssignedFields copies values that the cluster has assigned from the stored object old to the applied object m, if
-// m omits them. These values are node ports, Egress IPs from a pool, and Pod CIDRs. The cluster IPs of a Service are
-// copied by keepAllocated instead.
+// m omits them. These values are node ports, Egress IPs from a pool (if the Egress keeps its pools), and Pod CIDRs. The
+// cluster IPs of a Service are copied by keepAllocated instead.
 func (c *Cluster) keepAssignedFields(old object, m decodedObject) {
 	switch o := m.object.(type) {
 	case *corev1.Service:

@@ -77,7 +77,7 @@ const arpContention = 6 * time.Second
 
 // quickTimers are settings that detect a dead agent, and a node's return, sooner. On real nodes these waits take real
 // time.
-var quickTimers = []string{"memberTimeout=4s", "memberRejoin=1s"}
+var quickTimers = []string{"memberTimeout=4s", "memberRejoin=1s", "agentGrace=0s"}
 
 // cluster starts three nodes, of which n2 and n3 may hold Egress IPs, and an external host. Each node has a Pod that
 // the Egress selects, and n1 also has a Pod that it does not select.
