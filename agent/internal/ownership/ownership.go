@@ -60,11 +60,13 @@ type Situation struct {
 	Claimant Named
 	Claimed  boundary.Grade
 	Ungraded bool
-	// Status is the holder according to the status in the API, if that is a different node than Claimant.
+	// Status is the holder according to the status in the API.
 	Status Named
 	// Overwritten is set if Status has just replaced this node as the holder in the status.
 	Overwritten bool
-	// Yielding is set if this node holds the address and expects another node to take it.
+	// Yielding is set if this node holds the address and expects another node to take it by the schedule of earlier
+	// releases, whose agents may send no claim. It must not be set otherwise: two holders could each yield to the
+	// other, one because of the status and one because of a claim.
 	Yielding bool
 }
 
@@ -133,6 +135,7 @@ func (s Situation) holder() Named {
 		holder := s.Claimant
 		holder.Grade = s.claimantGrade()
 		return holder
+	case s.Status.Node == s.Claimant.Node: // The claim is the later news about that node.
 	case s.Status.Contact == Silent, s.Status.Contact == Lagging && s.Claimant.Contact == Nobody:
 		holder := s.Status
 		if s.Stale {
@@ -176,8 +179,11 @@ func (s Situation) asHolder(holder Named) Action {
 }
 
 // isReplacedInStatus reports whether the status shows that another node has taken the address from this one. The claim
-// of a silent node never arrives, and that of an expected successor may arrive a moment later than its status.
+// of a silent node never arrives, and an expected successor of an earlier release may send none.
 func (s Situation) isReplacedInStatus() bool {
+	if s.Status.Node == s.Claimant.Node {
+		return false // The claim has arrived, and decides.
+	}
 	isRunning := s.Status.Contact == Heard || s.Status.Contact == Lagging
 	return s.Overwritten && (s.Status.Contact == Silent || (s.Yielding && isRunning))
 }
@@ -190,8 +196,8 @@ func (s Situation) mayTake(holder Named) bool {
 	case s.Alone && (s.Stale || s.Status.Contact == Silent || holder.Contact == Silent):
 		return false // This node may be the one that is cut off, and the holder would never hear its claim.
 	case holder.Contact == Nobody:
-		// Without a claim or a status, a stale node cannot know that the Egress still exists.
-		return !s.Stale || s.Claimant.Contact != Nobody || s.Status.Contact != Nobody
+		// Only a claim shows a stale node that the Egress still exists. Its copy of the status outlives a deletion.
+		return !s.Stale || s.Claimant.Contact != Nobody
 	}
 	return s.beats(holder)
 }
