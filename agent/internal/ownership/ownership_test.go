@@ -1,0 +1,86 @@
+package ownership
+
+import (
+	"testing"
+
+	"towtank/agent/boundary"
+)
+
+// TestDecide has an example of each rule. Grades that a row leaves out are GradeReady.
+func TestDecide(t *testing.T) {
+	const cordoned, barred, vacant = boundary.GradeCordoned, boundary.GradeBarred, boundary.GradeVacant
+	self := Named{Node: "self", Contact: Self}
+	peer := Named{Node: "a", Contact: Heard}
+	silent := Named{Node: "b", Contact: Silent}
+	gone := Named{Node: "c", Contact: Gone}
+	lagging := Named{Node: "d", Contact: Lagging}
+	peerLosingTie := Named{Node: "a", Contact: Heard, LosesTie: true}
+	silentLosingTie := Named{Node: "b", Contact: Silent, LosesTie: true}
+	barredPeer := Named{Node: "a", Contact: Heard, Grade: barred}
+	barredLagging := Named{Node: "d", Contact: Lagging, Grade: barred}
+
+	tests := []struct {
+		name      string
+		situation Situation
+		want      Action
+	}{
+		{"a holder keeps the address", Situation{Holds: true, Claimant: self}, None},
+		{"a holder that cannot forward drops it", Situation{Holds: true, Claimant: self, Unable: true}, Drop},
+		{"a holder yields to a higher claim", Situation{Holds: true, Claimant: peer}, Drop},
+		{"a holder outbids a worse rival", Situation{Holds: true, Claimant: peer, Claimed: cordoned}, Claim},
+		{"a lone holder never outbids", Situation{Holds: true, Claimant: silent, Claimed: barred, Alone: true}, Drop},
+		{"a holder outbids a dead node", Situation{Holds: true, Claimant: gone}, Claim},
+		{"a holder publishes a new grade", Situation{Holds: true, Claimant: self, Grade: cordoned}, Claim},
+		{"a holder restores a stripped grade", Situation{Holds: true, Claimant: self, Ungraded: true}, Claim},
+		{"a barred holder waits", Situation{Holds: true, Claimant: self, Grade: barred, Claimed: barred}, DropLater},
+		{"an isolated holder does nothing", Situation{Holds: true, Claimant: gone, Isolated: true}, None},
+		{
+			"a holder yields to a silent node that overwrites the status",
+			Situation{Holds: true, Claimant: self, Status: silent, Overwritten: true}, Drop,
+		},
+		{
+			"a holder yields to a scheduled successor that overwrites the status",
+			Situation{Holds: true, Claimant: self, Status: peer, Overwritten: true, Yielding: true}, Drop,
+		},
+		{
+			"a holder waits for the claim of any other node that overwrites the status",
+			Situation{Holds: true, Claimant: self, Status: peer, Overwritten: true}, None,
+		},
+		{"a node vacates a claim that wrongly names it", Situation{Claimant: self}, Vacate},
+
+		{"an unclaimed address is free", Situation{}, Take},
+		{"a vacant address is free", Situation{Claimant: peer, Claimed: vacant}, Take},
+		{"a dead node's address is free", Situation{Claimant: gone}, Take},
+		{"a barred node takes nothing", Situation{Grade: barred}, None},
+		{"a node that cannot forward takes nothing", Situation{Unable: true}, None},
+		{"an isolated node takes nothing", Situation{Isolated: true}, None},
+		{"a stale node takes a dead node's address", Situation{Stale: true, Claimant: gone}, Take},
+		{"a stale node leaves an unclaimed address", Situation{Stale: true, Status: peer}, None},
+		{"the status stands in for a silent node's claim", Situation{Claimant: gone, Status: silent}, None},
+		{"the status stands in for a claim lost in a restart", Situation{Status: lagging}, None},
+		{"a vacant claim overrides the status", Situation{Claimant: silent, Claimed: vacant, Status: silent}, Take},
+		{
+			"a lone node believes the status, because it may have missed a claim",
+			Situation{Alone: true, Claimant: silent, Claimed: vacant, Status: silent}, None,
+		},
+		{"a lone, stale node takes nothing", Situation{Alone: true, Stale: true, Claimant: gone}, None},
+
+		{"an equal node leaves the address", Situation{Claimant: peer}, None},
+		{"a better node takes it", Situation{Claimant: peer, Claimed: cordoned}, Take},
+		{"a restarting node is not better", Situation{Claimant: peer, Claimed: cordoned, Restarting: true}, None},
+		{"the winner of a tie takes it", Situation{Claimant: peerLosingTie}, Take},
+		{"a silent holder loses no tie", Situation{Claimant: silentLosingTie}, None},
+		{"a ready holder grades itself", Situation{Claimant: barredPeer}, None},
+		{"candidates grade a lagging holder", Situation{Claimant: barredLagging}, Take},
+		{"a stale candidate grades no holder", Situation{Claimant: barredLagging, Stale: true}, None},
+		{"candidates grade a holder whose claim has no grade", Situation{Claimant: barredPeer, Ungraded: true}, Take},
+	}
+	names := [...]string{
+		None: "None", Take: "Take", Claim: "Claim", Drop: "Drop", DropLater: "DropLater", Vacate: "Vacate",
+	}
+	for _, tt := range tests {
+		if got := Decide(tt.situation).Action; got != tt.want {
+			t.Errorf("%s: got %s, want %s", tt.name, names[got], names[tt.want])
+		}
+	}
+}
