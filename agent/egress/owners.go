@@ -231,10 +231,7 @@ func (d *decider) situation() ownership.Situation {
 		Claimant: d.describe(d.claim.Holder),
 		Claimed:  d.claim.Grade,
 		Ungraded: d.claim.Revision == 0,
-		Yielding: d.first.departure != departure{},
-	}
-	if d.statusNode != d.claim.Holder {
-		s.Status = d.describe(d.statusNode)
+		Status:   d.describe(d.statusNode),
 	}
 	if d.statusNode != "" {
 		s.Overwritten = d.first.wasInStatus && d.statusNode != me
@@ -242,6 +239,7 @@ func (d *decider) situation() ownership.Situation {
 	}
 	if d.followsSchedule() {
 		s.Ungraded = s.Ungraded || s.Claimant.Contact != ownership.Self
+		s.Yielding = d.first.departure != departure{}
 		return s
 	}
 	s.Restarting = d.Member(me).Readiness == boundary.Recovering

@@ -27,6 +27,7 @@ func (m *model) describe(n *node, me, other nodeID) Named {
 	if named.Contact == Heard || named.Contact == Lagging || named.Contact == Silent {
 		named.Grade = n.cache.gradeOf(other)
 		named.LosesTie = m.failback && me < other
+		named.CannotDrop = named.Contact == Silent && n.cache.status == other
 	}
 	return named
 }
