@@ -22,16 +22,15 @@ import (
 // on the node that is elected to report on the Egress.
 func (w *statusUpdater) isOutdated(eg *v1beta1.Egress, st *v1beta1.EgressStatus, c v1beta1.EgressCondition) bool {
 	me := w.Cfg.NodeName
-	isReporter := func() bool { return w.Spokesman(eg.Name) == me }
 	if c.Type == v1beta1.TunnelAvailable {
-		return (st.EgressNode == "" && isReporter()) || (st.EgressNode == me && w.Cfg.HasTunnel())
+		return (st.EgressNode == "" && w.isReporter(eg)) || (st.EgressNode == me && w.Cfg.HasTunnel())
 	}
 	if isAddressCondition(c) {
 		current := func(ip netip.Addr) bool { return addressCondition(ip) == c.Type }
-		return !(w.isSplit(eg) && slices.ContainsFunc(poolIPs(w.View, eg), current)) && isReporter()
+		return !(w.isSplit(eg) && slices.ContainsFunc(poolIPs(w.View, eg), current)) && w.isReporter(eg)
 	}
 	node, ofNode := strings.CutPrefix(string(c.Type), nodeCondition)
-	return ofNode && !w.Nodes.Has(node) && !w.IsAlive(node) && isReporter()
+	return ofNode && !w.Nodes.Has(node) && !w.IsAlive(node) && w.isReporter(eg)
 }
 
 // assignmentStatus returns the status of an Egress as this node would write it, and this node's view of where the
@@ -60,28 +59,7 @@ func (w *statusUpdater) assignmentStatus(eg, newest *v1beta1.Egress) (v1beta1.Eg
 	}
 	switch where {
 	case heldHere:
-		for _, ip := range a.ips {
-			w.refusals.problems.Delete(ip)
-			if newest.Status.EgressNode != me {
-				w.foundAtStart.Delete(ip) // Another node held it, or this node died before announcing it.
-			}
-		}
-		st.EgressNode = me
-		setIPs(&st, a.ips)
-		why := w.whyMoved(eg, newest)
-		rest := ""
-		if a.notUsed != "" {
-			rest = notUsedPrefix + a.notUsed
-		}
-		if a.pooled || rest != "" || hasAssignedCondition(newest) {
-			w.setAssigned(&st, newest, why, rest)
-		}
-		if !w.Cfg.HasTunnel() && !serviceip.IsService(eg) {
-			w.setCondition(&st, v1beta1.EgressCondition{Type: v1beta1.TunnelAvailable, Status: corev1.ConditionFalse,
-				Reason: reasonNoTunnel, Message: "Pods of other nodes than " + me + " cannot leave with " +
-					join(a.ips) + ", and are silent towards the outside: " + noTunnel})
-		}
-		w.recordAssigned(eg.Name, a.ips, why+rest)
+		w.reportHeld(&st, &a)
 	case blockedHere:
 		message := blockedPrefix + me + ": " + a.problem
 		failed(me, message, message)
@@ -124,18 +102,52 @@ func (w *statusUpdater) assignmentStatus(eg, newest *v1beta1.Egress) (v1beta1.Eg
 			st.EgressNode = ""
 			setIPs(&st, nil)
 		}
-		message := "no Node has the address " + join(a.ips)
-		for _, ip := range a.ips {
-			if own := w.OwnAddress(ip, ""); own != "" {
-				message += "; " + ip.String() + " is " + own
-			}
-		}
+		message := w.nowhereMessage(a.ips)
 		failed("", message, message)
 	case unreachableNode:
 		message := blockedPrefix + st.EgressNode + ": the node does not answer"
 		failed(st.EgressNode, message, message)
 	}
 	return st, where
+}
+
+// reportHeld updates the status st for an Egress whose addresses this node holds, and records the Event about the
+// assignment. It also clears this node's recorded problems with those addresses.
+func (w *statusUpdater) reportHeld(st *v1beta1.EgressStatus, a *statusInput) {
+	me := w.Cfg.NodeName
+	for _, ip := range a.ips {
+		w.refusals.problems.Delete(ip)
+		if a.base.Status.EgressNode != me {
+			w.foundAtStart.Delete(ip) // Another node held it, or this node died before announcing it.
+		}
+	}
+	st.EgressNode = me
+	setIPs(st, a.ips)
+	why := w.whyMoved(a.eg, a.base)
+	rest := ""
+	if a.notUsed != "" {
+		rest = notUsedPrefix + a.notUsed
+	}
+	if a.pooled || rest != "" || hasAssignedCondition(a.base) {
+		w.setAssigned(st, a.base, why, rest)
+	}
+	if !w.Cfg.HasTunnel() && !serviceip.IsService(a.eg) {
+		w.setCondition(st, v1beta1.EgressCondition{Type: v1beta1.TunnelAvailable, Status: corev1.ConditionFalse,
+			Reason: reasonNoTunnel, Message: "Pods of other nodes than " + me + " cannot leave with " +
+				join(a.ips) + ", and are silent towards the outside: " + noTunnel})
+	}
+	w.recordAssigned(a.eg.Name, a.ips, why+rest)
+}
+
+// nowhereMessage returns the message of the condition and the Event for static Egress IPs that no node has.
+func (w *statusUpdater) nowhereMessage(ips []netip.Addr) string {
+	message := "no Node has the address " + join(ips)
+	for _, ip := range ips {
+		if own := w.OwnAddress(ip, ""); own != "" {
+			message += "; " + ip.String() + " is " + own
+		}
+	}
+	return message
 }
 
 // whyMoved returns a message suffix, such as "; node n1 was deleted", that explains why the addresses of an Egress

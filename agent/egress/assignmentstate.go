@@ -126,7 +126,6 @@ func (w *statusUpdater) classify(s *statusInput) assignmentState {
 	if s.pooled {
 		mine = s.assignedNode == me
 	}
-	isReporter := func() bool { return w.Spokesman(s.eg.Name) == me }
 	switch {
 	case together && w.holds(s.ips):
 		return heldHere
@@ -140,20 +139,38 @@ func (w *statusUpdater) classify(s *statusInput) assignmentState {
 			return refusedHere
 		}
 		return freedHere
-	case s.pooled && s.assignedNode == "" && isReporter():
+	case s.pooled && s.assignedNode == "" && w.isReporter(s.eg):
 		return noNode
 	case named == me && (!s.pooled || s.assignedNode != me):
 		return leftHere
-	case len(s.ips) == 0 && !s.pooled && s.notUsed != "" && isReporter():
+	case s.pooled:
+		return elsewhere
+	}
+	return w.classifyUnpooled(s)
+}
+
+// classifyUnpooled is the part of classify for an Egress that has no pool address, and whose status does not name this
+// node. It returns the failure that this node should report, or elsewhere if there is none or another node is the
+// reporter.
+func (w *statusUpdater) classifyUnpooled(s *statusInput) assignmentState {
+	named := s.base.Status.EgressNode
+	hasAddress := len(s.ips) > 0
+	switch {
+	case !hasAddress && s.notUsed != "" && w.isReporter(s.eg):
 		return otherFamily
-	case len(s.ips) == 0 && !s.pooled && mentionsAddress(s.base) && isReporter():
+	case !hasAddress && mentionsAddress(s.base) && w.isReporter(s.eg):
 		return noAddress
-	case len(s.ips) > 0 && !s.pooled && (named == "" || w.isGone(named)) && !s.blockedElsewhere && isReporter():
+	case hasAddress && (named == "" || w.isGone(named)) && !s.blockedElsewhere && w.isReporter(s.eg):
 		return nowhere
-	case !s.pooled && named != "" && !w.IsAlive(named) && isReporter():
+	case named != "" && !w.IsAlive(named) && w.isReporter(s.eg):
 		return unreachableNode
 	}
 	return elsewhere
+}
+
+// isReporter reports whether this node is elected to write the status of eg when no node holds its address.
+func (w *statusUpdater) isReporter(eg *v1beta1.Egress) bool {
+	return w.Spokesman(eg.Name) == w.Cfg.NodeName
 }
 
 // noAddressMessage is the message of the condition IPAssigned when an Egress has lost its address.
