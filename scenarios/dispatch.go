@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/boundary"
+	"towtank/agent/config"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/reason"
 	"towtank/sim"
@@ -154,7 +155,8 @@ func (r *Runner) checkSubnet(node string, ips []netip.Addr) error {
 	for _, n := range r.tank.Nodes() {
 		for _, ip := range ips {
 			a := n.Addr(ip.Is6())
-			if r.fileOpts.Traffic == "noEncap" && n.Name != node && a.IsValid() && !sim.Subnet(a).Contains(ip) {
+			isNoEncap := config.Traffic(r.fileOpts.Traffic) == config.NoEncap
+			if isNoEncap && n.Name != node && a.IsValid() && !sim.Subnet(a).Contains(ip) {
 				return callErrorf("ip: found %s, allowed with traffic=noEncap: an address in %s, the subnet of node %s",
 					ip, sim.Subnet(a), n.Name)
 			}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"towtank/agent/inspect"
+	"towtank/internal/lib/modes"
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/history"
 	"towtank/internal/scenarios/invariant/node"
@@ -43,9 +44,9 @@ func worldOptions(o lang.Options, run Options) sim.Options {
 	if maxEgressIPs == 0 {
 		maxEgressIPs = -1
 	}
-	datapath := "netdev"
+	datapath := modes.UserspaceDatapath
 	if o.Datapath == lang.Kernel {
-		datapath = "system"
+		datapath = modes.KernelDatapath
 	}
 	return sim.Options{
 		Seed: run.Seed, V4: o.IPv4(), V6: o.IPv6(), Traffic: o.Traffic, Tunnel: o.Tunnel, NoProxyAll: !o.ProxyAll,

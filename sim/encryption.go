@@ -10,6 +10,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/config"
 	"towtank/agent/pipeline"
+	"towtank/internal/lib/modes"
 	"towtank/sim/host"
 	"towtank/sim/packet"
 )
@@ -37,7 +38,7 @@ func (w *World) SetEncryption(n *Node, mode string) error {
 
 func (o *Options) checkEncryption(mode string) error {
 	c := config.Config{Traffic: config.Traffic(o.Traffic), Encryption: mode, ClusterCIDRs: ClusterCIDRsWith(mode, nil)}
-	if c.Encrypts() && o.Datapath != kernelDatapath {
+	if c.Encrypts() && o.Datapath != modes.KernelDatapath {
 		return fmt.Errorf("encryption %s needs the option datapath=kernel", mode)
 	}
 	c.Defaults()

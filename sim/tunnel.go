@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 
+	"towtank/internal/lib/modes"
 	"towtank/sim/ovs"
 	"towtank/sim/packet"
 )
@@ -28,7 +29,7 @@ func newTunnels(n *Node) *tunnels {
 }
 
 func (t *tunnels) port() uint16 {
-	if t.n.world.opts.Tunnel == "vxlan" {
+	if t.n.world.opts.Tunnel == modes.TunnelVXLAN {
 		return portVXLAN
 	}
 	return portGeneve

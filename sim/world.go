@@ -14,6 +14,7 @@ import (
 
 	"towtank/agent/config"
 	"towtank/internal/agent/flowcache"
+	"towtank/internal/lib/modes"
 	"towtank/sim/dns"
 	"towtank/sim/fabric"
 	"towtank/sim/gossip"
@@ -81,22 +82,16 @@ type Options struct {
 	RestartAfterDeath time.Duration
 }
 
-// The values of Options.Datapath.
-const (
-	userspaceDatapath = "netdev"
-	kernelDatapath    = "system"
-)
-
 func (o *Options) defaults() {
 	if !o.V4 && !o.V6 {
 		o.V4 = true
 	}
-	setDefault(&o.Traffic, "encap")
-	setDefault(&o.Tunnel, "geneve")
-	setDefault(&o.Datapath, userspaceDatapath)
-	setDefault(&o.LoadBalancerMode, "nat")
-	setDefault(&o.Membership, "local")
-	setDefault(&o.NetworkPolicy, "enforce")
+	setDefault(&o.Traffic, string(config.Encap))
+	setDefault(&o.Tunnel, modes.TunnelGeneve)
+	setDefault(&o.Datapath, modes.UserspaceDatapath)
+	setDefault(&o.LoadBalancerMode, modes.LoadBalancerNAT)
+	setDefault(&o.Membership, config.MembershipLocal)
+	setDefault(&o.NetworkPolicy, config.PolicyEnforce)
 	setDefault(&o.MaxEgressIPsPerNode, 255)
 	setDefault(&o.PodCIDRSize, 24)
 	setDefault(&o.MemberTimeout, 15*time.Second)
@@ -262,7 +257,7 @@ func (w *World) Problems() []string {
 }
 
 // usesKernelDatapath reports whether the nodes use the kernel datapath of Open vSwitch instead of the userspace one.
-func (w *World) usesKernelDatapath() bool { return w.opts.Datapath == kernelDatapath }
+func (w *World) usesKernelDatapath() bool { return w.opts.Datapath == modes.KernelDatapath }
 
 // Options returns the world's options, with the defaults filled in.
 func (w *World) Options() Options { return w.opts }

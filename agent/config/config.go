@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
+	"towtank/internal/lib/modes"
 )
 
 // Traffic is the traffic mode, which determines whether Pod traffic between nodes is tunnelled.
@@ -92,10 +93,10 @@ func (c *Config) Defaults() {
 		c.Traffic = Encap
 	}
 	if c.Tunnel == "" {
-		c.Tunnel = "geneve"
+		c.Tunnel = modes.TunnelGeneve
 	}
 	if c.LoadBalancerMode == "" {
-		c.LoadBalancerMode = "nat"
+		c.LoadBalancerMode = modes.LoadBalancerNAT
 	}
 	if c.Membership == "" {
 		c.Membership = MembershipLocal
@@ -125,7 +126,7 @@ func (c *Config) Defaults() {
 
 // TunnelPort returns the UDP destination port of the tunnel protocol: 4789 for VXLAN, and 6081 for Geneve.
 func (c *Config) TunnelPort() uint16 {
-	if c.Tunnel == "vxlan" {
+	if c.Tunnel == modes.TunnelVXLAN {
 		return 4789
 	}
 	return 6081
@@ -196,10 +197,10 @@ func (c *Config) ValidateSettings() error {
 	if !slices.Contains([]Traffic{Encap, NoEncap, Hybrid}, c.Traffic) {
 		return fmt.Errorf("config: trafficMode %q: allowed are encap, noEncap, hybrid", c.Traffic)
 	}
-	if c.Tunnel != "geneve" && c.Tunnel != "vxlan" {
+	if c.Tunnel != modes.TunnelGeneve && c.Tunnel != modes.TunnelVXLAN {
 		return fmt.Errorf("config: tunnelType %q: allowed are geneve, vxlan", c.Tunnel)
 	}
-	if c.LoadBalancerMode != "nat" && c.LoadBalancerMode != "dsr" {
+	if c.LoadBalancerMode != modes.LoadBalancerNAT && c.LoadBalancerMode != modes.LoadBalancerDSR {
 		return fmt.Errorf("config: loadBalancerMode %q: allowed are nat, dsr", c.LoadBalancerMode)
 	}
 	if c.Membership != MembershipLocal && c.Membership != MembershipGroups {

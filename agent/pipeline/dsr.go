@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	of "towtank/datapath/openflow"
+	"towtank/internal/lib/modes"
 )
 
 // In direct server return (DSR), a client outside the cluster connects to a load-balancer or external address at one
@@ -42,7 +43,7 @@ func (n *Node) HasDSR() bool {
 	if !n.Cfg.HasTunnel() {
 		return false
 	}
-	return n.Cfg.LoadBalancerMode == "dsr" || (n.view != nil && n.view.AnyDirect())
+	return n.Cfg.LoadBalancerMode == modes.LoadBalancerDSR || (n.view != nil && n.view.AnyDirect())
 }
 
 // addDSRLearning adds the flows that learn which node serves each direct server return connection to the Service

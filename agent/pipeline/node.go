@@ -14,6 +14,7 @@ import (
 	"towtank/agent/tables"
 	"towtank/datapath/host"
 	"towtank/datapath/openflow"
+	"towtank/internal/lib/modes"
 )
 
 // VirtualMAC is the MAC address of every next hop that is reached through the gateway port or the tunnel. It is also
@@ -61,9 +62,6 @@ func virtualNet(v6 bool) netip.Prefix {
 	return netip.MustParsePrefix("169.254.0.0/16")
 }
 
-// kernelDatapath is Open vSwitch's name for the kernel datapath.
-const kernelDatapath = "system"
-
 // Node holds the configuration and the facts of the local node from which flows and host rules are built.
 type Node struct {
 	Cfg *config.Config
@@ -90,7 +88,7 @@ func Of(t *tables.Tables) *Node {
 	}
 	n := &Node{
 		Cfg: t.Cfg, GW: t.OFPort(t.Cfg.ToHost.Name), TUN: t.OFPort(t.Cfg.ToNodes.Name),
-		GWMAC: GatewayMAC(t.Cfg), MarkInMAC: features.Datapath != kernelDatapath,
+		GWMAC: GatewayMAC(t.Cfg), MarkInMAC: features.Datapath != modes.KernelDatapath,
 		KeepsPorts: features.KeepsPorts, recirculates: features.Recirculates, view: view,
 	}
 	if n.requiresEncryption() && n.MarkInMAC {

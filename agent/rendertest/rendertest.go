@@ -30,6 +30,7 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/agent/tables"
 	"towtank/datapath"
+	"towtank/internal/lib/modes"
 )
 
 var update = flag.Bool("update", false, "write the files that texts are compared with")
@@ -62,7 +63,7 @@ func New(tb testing.TB, newConcerns func(*tables.Env) []tables.Concern) *Node {
 		Dirty: func(unit string) { n.dirty[unit] = true }, IsClean: func(unit string) bool { return !n.dirty[unit] },
 		Wake: func() {}, Retry: func(string) {}, Restored: func() bool { return true },
 	}
-	n.Features.Datapath = "netdev"
+	n.Features.Datapath = modes.UserspaceDatapath
 	n.concerns = newConcerns(n.Env)
 	for i, pod := range []string{"client", "server"} {
 		a := boundary.Attachment{ContainerID: pod, Ifname: "eth0"}

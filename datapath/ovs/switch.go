@@ -27,6 +27,7 @@ import (
 	"towtank/datapath/ovsdb"
 	"towtank/datapath/ovsdb/database"
 	"towtank/datapath/unixctl"
+	"towtank/internal/lib/modes"
 )
 
 // Config configures a Switch: the sockets of the bridge, and the callbacks for its events.
@@ -95,9 +96,6 @@ type Switch struct {
 	// restored is the connection over which flow-restore-wait was cleared.
 	restored *database.Client
 }
-
-// kernelDatapath is the datapath_type of the kernel datapath.
-const kernelDatapath = "system"
 
 var errNotConnected = errors.New("not connected to Open vSwitch")
 
@@ -172,8 +170,8 @@ func (s *Switch) connect(ctx context.Context) (err error) {
 		db.Close()
 		return err
 	}
-	datapathType := cmp.Or(db.DatapathType(), kernelDatapath)
-	if datapathType == kernelDatapath {
+	datapathType := cmp.Or(db.DatapathType(), modes.KernelDatapath)
+	if datapathType == modes.KernelDatapath {
 		enlargeMaskCache(ctl)
 	}
 	s.mu.Lock()
@@ -332,10 +330,10 @@ func (s *Switch) conns() (*channel, *database.Client, *unixctl.Client, error) {
 func (s *Switch) Features() datapath.Features {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.datapathType == kernelDatapath {
-		return datapath.Features{Datapath: kernelDatapath, Recirculates: s.cfg.Offload || s.cfg.ChecksWindows}
+	if s.datapathType == modes.KernelDatapath {
+		return datapath.Features{Datapath: modes.KernelDatapath, Recirculates: s.cfg.Offload || s.cfg.ChecksWindows}
 	}
-	f := datapath.Features{Datapath: "netdev", KeepsPorts: s.version.KeepsPorts()}
+	f := datapath.Features{Datapath: modes.UserspaceDatapath, KeepsPorts: s.version.KeepsPorts()}
 	if link := s.cfg.NeighbourBridge; link != "" && !s.hasUnderlay {
 		f.NoTunnels = "the userspace datapath sends tunnel traffic only through Open vSwitch bridges, and " + link +
 			", which has the node's address, is not an OVS bridge"

@@ -7,6 +7,7 @@ import (
 
 	"towtank/agent/config"
 	"towtank/e2e/peer"
+	"towtank/internal/lib/modes"
 	"towtank/scenarios/report"
 )
 
@@ -146,7 +147,7 @@ func (f *clusterState) describeTransport() string {
 		return "packets with addresses of Pods"
 	case f.encrypts():
 		return fmt.Sprintf("WireGuard (UDP port %d)", config.WireGuardPort)
-	case f.settings.TunnelType == "vxlan":
+	case f.settings.TunnelType == modes.TunnelVXLAN:
 		return "VXLAN (UDP port 4789)"
 	}
 	return "Geneve (UDP port 6081)"

@@ -12,7 +12,9 @@ import (
 	"sync"
 	"time"
 
+	"towtank/agent/config"
 	"towtank/e2e/remote"
+	"towtank/internal/lib/modes"
 	"towtank/scenarios"
 	"towtank/scenarios/check"
 	"towtank/scenarios/lang"
@@ -182,7 +184,7 @@ const reasonNoFreeIPs = "no addresses are free for Egresses: --free-addresses sa
 func (t *Site) settingsMismatch(o lang.Option) string {
 	mode := t.agents.LoadBalancerMode
 	if mode == "" {
-		mode = "nat"
+		mode = modes.LoadBalancerNAT
 	}
 	have := map[string]string{
 		"ip": "v4", "traffic": t.agents.TrafficMode, "tunnel": t.agents.TunnelType,
@@ -190,10 +192,10 @@ func (t *Site) settingsMismatch(o lang.Option) string {
 		"loadBalancerMode": mode, "dirty": "false",
 	}
 	if have["traffic"] == "" {
-		have["traffic"] = "encap"
+		have["traffic"] = string(config.Encap)
 	}
 	if have["tunnel"] == "" {
-		have["tunnel"] = "geneve"
+		have["tunnel"] = modes.TunnelGeneve
 	}
 	for _, s := range o.Settings {
 		switch now, known := have[s.Key]; {

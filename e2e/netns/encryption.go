@@ -14,6 +14,7 @@ import (
 
 	"towtank/agent"
 	"towtank/agent/config"
+	"towtank/internal/lib/modes"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -117,7 +118,7 @@ func (c *cluster) Forge(origin, pod scenarios.Machine, v6 bool) (bool, error) {
 		return false, err
 	}
 	header, port := []byte{0, 0, 0x65, 0x58, 0, 0, 0, 0}, uint16(genevePort) // RFC 8926: Ethernet, VNI 0
-	if c.opts.Tunnel == "vxlan" {
+	if c.opts.Tunnel == modes.TunnelVXLAN {
 		header, port = []byte{8, 0, 0, 0, 0, 0, 0, 0}, vxlanPort // RFC 7348
 	}
 	var listener, out net.Conn

@@ -21,6 +21,7 @@ import (
 	"towtank/e2e/space"
 	"towtank/e2e/vswitchd"
 	"towtank/internal/e2e/link"
+	"towtank/internal/lib/modes"
 	"towtank/scenarios"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -37,20 +38,14 @@ const (
 	bridge   = sim.Bridge
 )
 
-// These are the datapath types of Open vSwitch.
-const (
-	userspaceDatapath = "netdev"
-	kernelDatapath    = "system"
-)
-
 // datapathType returns the OVS datapath type of all nodes, from the environment variable TOWTANK_DATAPATH. The default
 // is "netdev", the userspace datapath. The other type is "system", the kernel datapath that most clusters use. It needs
 // a kernel module that few test machines have; the virtual machines of internal/e2e/guest have it.
 var datapathType = sync.OnceValues(func() (string, error) {
 	switch d := os.Getenv("TOWTANK_DATAPATH"); d {
-	case "", userspaceDatapath:
-		return userspaceDatapath, nil
-	case kernelDatapath:
+	case "", modes.UserspaceDatapath:
+		return modes.UserspaceDatapath, nil
+	case modes.KernelDatapath:
 		return d, nil
 	default:
 		return "", fmt.Errorf("TOWTANK_DATAPATH: found %q, allowed: netdev, system", d)
@@ -60,7 +55,7 @@ var datapathType = sync.OnceValues(func() (string, error) {
 // onKernel reports whether the nodes use the kernel datapath.
 func onKernel() bool {
 	forwards, _ := datapathType()
-	return forwards == kernelDatapath
+	return forwards == modes.KernelDatapath
 }
 
 // machine is one node. It consists of a network namespace, an Open vSwitch, an agent, and a towtank-peer process, which
@@ -227,7 +222,7 @@ func (m *machine) boot() error {
 		}
 	}
 	err = s.Do(func() error {
-		if forwards == kernelDatapath {
+		if forwards == modes.KernelDatapath {
 			return m.startSwitch("add-br", bridge, "--", "set", "bridge", bridge, "fail_mode=secure",
 				"protocols=OpenFlow15")
 		}

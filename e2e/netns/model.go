@@ -13,6 +13,7 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/config"
+	"towtank/internal/lib/modes"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/reference"
 	"towtank/sim/kube"
@@ -25,7 +26,8 @@ func referenceOptions(o lang.Options) *reference.Options {
 		NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs,
 		NoFailback: o.NoFailback, StrictEgress: o.StrictEgress,
 		MaxEgressIPsPerNode: max(o.MaxEgressIPsPerNode, 0),
-		Tunnelled:           o.Traffic == string(config.Encap), DSR: o.LoadBalancerMode == "dsr",
+		Tunnelled:           config.Traffic(o.Traffic) == config.Encap,
+		DSR:                 o.LoadBalancerMode == modes.LoadBalancerDSR,
 	}
 	r.Machines = []netip.Prefix{netip.MustParsePrefix("172.18.0.0/16"), netip.MustParsePrefix("fd00:18::/64")}
 	for _, p := range o.ServiceCIDRs {

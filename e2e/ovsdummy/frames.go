@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"towtank/datapath/openflow"
+	"towtank/internal/lib/modes"
 	simovs "towtank/sim/ovs"
 	"towtank/sim/packet"
 )
@@ -287,8 +288,8 @@ func encapsulate(kind string, inner []byte, src, dst netip.Addr, id uint64) ([]b
 	}
 	head := []byte{0, 0, 0x65, 0x58, byte(id >> 16), byte(id >> 8), byte(id), 0}
 	switch kind {
-	case "geneve":
-	case "vxlan":
+	case modes.TunnelGeneve:
+	case modes.TunnelVXLAN:
 		outer.DstPort = portVXLAN
 		head = []byte{8, 0, 0, 0, byte(id >> 16), byte(id >> 8), byte(id), 0}
 	default:

@@ -9,6 +9,7 @@ import (
 
 	"towtank/e2e/netns"
 	"towtank/e2e/ovsdummy"
+	"towtank/internal/lib/modes"
 	"towtank/internal/scenarios/backend"
 	"towtank/scenarios/spec"
 )
@@ -25,7 +26,7 @@ func Use() {
 	case "netns":
 		spec.On(netns.Run, false)
 	case "kernel":
-		if os.Getenv("TOWTANK_DATAPATH") != "system" { // a guest sets it
+		if os.Getenv("TOWTANK_DATAPATH") != modes.KernelDatapath { // a guest sets it
 			fmt.Fprintln(os.Stderr, "TOWTANK_BACKEND: kernel needs a guest: run make suites BACKEND=kernel, "+
 				"or go test -exec with the program internal/e2e/guest/exec")
 			os.Exit(2)

@@ -3,6 +3,9 @@ package fuzz
 import (
 	"fmt"
 	"math/rand/v2"
+
+	"towtank/agent/config"
+	"towtank/internal/lib/modes"
 )
 
 // addDSRConnections appends to some scenarios a test of TCP connections that use direct server return (DSR). While the
@@ -10,10 +13,11 @@ import (
 // where they enter the cluster. The connections must keep their backend.
 func (g *generator) addDSRConnections() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(dsrStream)<<32))
-	supportsDSR := g.opts.ProxyAll && g.opts.ProxyLoadBalancerIPs && g.opts.Traffic == "encap" && len(g.nodes) > 1
+	isEncap := config.Traffic(g.opts.Traffic) == config.Encap
+	supportsDSR := g.opts.ProxyAll && g.opts.ProxyLoadBalancerIPs && isEncap && len(g.nodes) > 1
 	excludedProfile := g.cfg.Profile == realProfile || g.cfg.Profile == SweepProfile
 	possible := supportsDSR && !excludedProfile && g.brokenNode == "" && !g.usesClusterPolicies
-	if !possible || (g.opts.LoadBalancerMode != "dsr" && !g.chance(20)) {
+	if !possible || (!g.defaultsToDSR() && !g.chance(20)) {
 		return
 	}
 	g.useNamespace(episodeNS)
@@ -47,3 +51,6 @@ func (g *generator) addDSRConnections() {
 	}
 	g.endEpisode()
 }
+
+// defaultsToDSR reports whether the cluster's load-balancer mode is direct server return.
+func (g *generator) defaultsToDSR() bool { return g.opts.LoadBalancerMode == modes.LoadBalancerDSR }

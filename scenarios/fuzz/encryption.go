@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"towtank/agent/config"
 	"towtank/scenarios/lang"
 )
 
@@ -21,7 +22,9 @@ const clusterCIDRs, clusterCIDRs6 = "10.10.0.0/16,10.50.0.0/16", "fd00:10::/32,f
 // nextEncryptionModes maps each encryption mode to the modes that a running cluster may change to. A repeated mode is
 // picked more often.
 var nextEncryptionModes = map[string][]string{
-	"off": {"preferred"}, "preferred": {"required", "required", "off"}, "required": {"preferred"},
+	config.EncryptionOff:       {config.EncryptionPreferred},
+	config.EncryptionPreferred: {config.EncryptionRequired, config.EncryptionRequired, config.EncryptionOff},
+	config.EncryptionRequired:  {config.EncryptionPreferred},
 }
 
 // addEncryption enables encryption in some scenarios that use the kernel datapath. It only inserts steps, so the seed's
@@ -33,15 +36,17 @@ var nextEncryptionModes = map[string][]string{
 func (g *generator) addEncryption() {
 	g.reseed(encryptionStream)
 	excludedProfile := g.cfg.Profile == SweepProfile || g.cfg.Profile == realProfile
-	supported := g.opts.Traffic == "encap" && !g.usesAntrea && !g.keepsAntrea
+	supported := config.Traffic(g.opts.Traffic) == config.Encap && !g.usesAntrea && !g.keepsAntrea
 	if excludedProfile || !supported || !g.chance(40) {
 		return
 	}
-	mode := pick(g, "required", "required", "required", "preferred")
+	mode := pick(g, config.EncryptionRequired, config.EncryptionRequired, config.EncryptionRequired,
+		config.EncryptionPreferred)
 	rolls := g.chance(50)
 	changed := false
 	if rolls {
-		mode = pick(g, "off", "off", "preferred", "required")
+		mode = pick(g, config.EncryptionOff, config.EncryptionOff,
+			config.EncryptionPreferred, config.EncryptionRequired)
 	}
 	original := g.lines
 	hasExt := false
@@ -84,7 +89,7 @@ func (g *generator) addEncryption() {
 			}
 		}
 	}
-	if mode != "off" && g.brokenNode == "" && g.chance(40) {
+	if mode != config.EncryptionOff && g.brokenNode == "" && g.chance(40) {
 		g.staleNode()
 	}
 	if g.chance(60) {
@@ -95,14 +100,15 @@ func (g *generator) addEncryption() {
 // addEncryptionChecks adds steps that test the given encryption mode, at a point where all injected faults have ended.
 // hasExt is true if the scenario has already created the external host.
 func (g *generator) addEncryptionChecks(mode string, hasExt bool) {
-	if mode == "required" && hasExt { // spoof a packet from a Pod on the second node to a Pod on the first
+	if mode == config.EncryptionRequired && hasExt {
+		// Spoof a packet from a Pod on the second node to a Pod on the first.
 		g.addSimOnly("inject ext %s nw_proto=17", g.inFamily("nw_src=10.10.2.2 nw_dst=10.10.1.2",
 			"ipv6_src=fd00:10:2::2 ipv6_dst=fd00:10:1::2"))
 	}
-	if mode == "required" && len(g.nodes) > 1 && g.chance(50) {
+	if mode == config.EncryptionRequired && len(g.nodes) > 1 && g.chance(50) {
 		g.unknownPod()
 	}
-	if mode != "off" && g.weights[topicManualChanges] > 0 && g.chance(50) {
+	if mode != config.EncryptionOff && g.weights[topicManualChanges] > 0 && g.chance(50) {
 		g.addSimOnly("host %s : ip link del towtank-wg", pick(g, g.nodes...)) // the node gets a new key
 	}
 }

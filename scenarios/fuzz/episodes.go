@@ -18,7 +18,7 @@ type episode struct {
 
 var episodes = []episode{
 	{3, nil, (*generator).endpointsComeAndGo},
-	{6, func(g *generator) bool { return g.opts.LoadBalancerMode == "dsr" }, (*generator).endpointsComeAndGo},
+	{6, (*generator).defaultsToDSR, (*generator).endpointsComeAndGo},
 	{2, nil, (*generator).hostPort},
 	{3, (*generator).usesPolicies, (*generator).hostPort},
 	{2, nil, (*generator).stealAddresses},

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+
+	"towtank/agent/config"
 )
 
 // faultState records the faults that the scenario has injected so far, so that heal can end them.
@@ -84,7 +86,7 @@ func (g *generator) chooseAntrea() {
 	defer func() { g.rng = saved }()
 	g.reseed(antreaStream)
 	faultsAllowed := g.weights[topicAgents] > 0 && !g.harmlessFaultsOnly
-	supported := !g.dirty && g.opts.Traffic == "encap" && !g.usesNetworks
+	supported := !g.dirty && config.Traffic(g.opts.Traffic) == config.Encap && !g.usesNetworks
 	g.usesAntrea = faultsAllowed && supported && g.chance(25)
 }
 

@@ -30,6 +30,8 @@ import (
 	"strings"
 	"time"
 
+	"towtank/agent/config"
+	"towtank/internal/lib/modes"
 	"towtank/scenarios/lang"
 )
 
@@ -387,15 +389,15 @@ func (g *generator) chooseOptions() {
 	}
 	switch g.rng.IntN(10) {
 	case 0:
-		set("traffic", "noEncap")
-		g.opts.Traffic = "noEncap"
+		set("traffic", string(config.NoEncap))
+		g.opts.Traffic = string(config.NoEncap)
 	case 1:
-		set("traffic", "hybrid")
-		g.opts.Traffic = "hybrid"
+		set("traffic", string(config.Hybrid))
+		g.opts.Traffic = string(config.Hybrid)
 	}
 	if g.chance(20) {
-		set("tunnel", "vxlan")
-		g.opts.Tunnel = "vxlan"
+		set("tunnel", modes.TunnelVXLAN)
+		g.opts.Tunnel = modes.TunnelVXLAN
 	}
 	if g.chance(10) {
 		set("proxyAll", "false")
@@ -409,8 +411,8 @@ func (g *generator) chooseOptions() {
 		set("maxEgressIPsPerNode", fmt.Sprint(g.between(1, 2)))
 	}
 	if g.chance(25) {
-		set("loadBalancerMode", "dsr")
-		g.opts.LoadBalancerMode = "dsr"
+		set("loadBalancerMode", modes.LoadBalancerDSR)
+		g.opts.LoadBalancerMode = modes.LoadBalancerDSR
 	}
 	if g.chance(20) && g.opts.IPv4() {
 		set("podCIDRSize", "28") // few addresses, so that they are soon reused
@@ -424,7 +426,7 @@ func (g *generator) chooseOptions() {
 		set("skipServices", "default/s1")
 	}
 	if g.chance(10) {
-		set("membership", "egressgroup")
+		set("membership", config.MembershipGroups)
 	}
 	if g.chance(10) {
 		set("nodePortAddresses", pick(g, "172.18.0.0/16", "172.18.0.11/32,fd00:18::11/128", "203.0.113.0/24"))

@@ -3,6 +3,8 @@ package fuzz
 import (
 	"fmt"
 	"strings"
+
+	"towtank/internal/lib/modes"
 )
 
 // intruderNamespace is the namespace of a malicious tenant, who can create objects only there.
@@ -39,7 +41,7 @@ func listenerSpec(addresses []string, tcp, udp int) string {
 }
 
 func (g *generator) tunnelPort() int {
-	if g.opts.Tunnel == "vxlan" {
+	if g.opts.Tunnel == modes.TunnelVXLAN {
 		return 4789
 	}
 	return 6081

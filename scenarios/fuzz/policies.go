@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"towtank/agent/config"
 )
 
 // policyProfile names the fuzzing profile in which every scenario has network policies. policyPercent is the percentage
@@ -51,7 +53,7 @@ func (g *generator) choosePolicies() {
 	if !always && !g.chance(policyPercent) {
 		g.keepsAntrea = g.usesAntrea && g.chance(60)
 		if g.keepsAntrea {
-			g.add("option networkPolicy=%s", pick(g, "audit", "off"))
+			g.add("option networkPolicy=%s", pick(g, config.PolicyAudit, config.PolicyOff))
 		}
 		return
 	}
@@ -59,7 +61,7 @@ func (g *generator) choosePolicies() {
 	g.usesClusterPolicies = g.chance(65)
 	// An agent that does not enforce policies refuses to take a node over from Antrea.
 	if !always && g.chance(10) && !g.usesAntrea {
-		g.add("option networkPolicy=%s", pick(g, "audit", "off"))
+		g.add("option networkPolicy=%s", pick(g, config.PolicyAudit, config.PolicyOff))
 	}
 }
 

@@ -1,6 +1,10 @@
 package lang
 
-import "fmt"
+import (
+	"fmt"
+
+	"towtank/agent/config"
+)
 
 // Encryption is the step that changes a node's encryption setting. The change takes effect when the node's agent next
 // starts.
@@ -15,7 +19,8 @@ func (s Encryption) String() string { return text(s) }
 
 func (s Encryption) syntax(x *syntax) Step {
 	x.command("encryption", "changes the setting encryption of a node; its agent reads it at the next start")
-	x.arg(node("N", &s.Node, AllNodes), choice("", &s.Mode, "off", "preferred", "required"))
+	x.arg(node("N", &s.Node, AllNodes),
+		choice("", &s.Mode, config.EncryptionOff, config.EncryptionPreferred, config.EncryptionRequired))
 	return s
 }
 

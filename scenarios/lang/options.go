@@ -10,6 +10,7 @@ import (
 
 	"towtank/agent/config"
 	"towtank/internal/agent/defaults"
+	"towtank/internal/lib/modes"
 )
 
 // Options are the settings of the cluster and its agents.
@@ -90,11 +91,11 @@ type Options struct {
 // DefaultOptions returns the options of a file that sets none.
 func DefaultOptions() Options {
 	return Options{
-		IP: "v4", Traffic: "encap", Tunnel: "geneve", ProxyAll: true, ProxyLoadBalancerIPs: true,
-		MaxEgressIPsPerNode: 255, LoadBalancerMode: "nat", PodCIDRSize: 24, NICs: 1, Membership: "local",
+		IP: "v4", Traffic: string(config.Encap), Tunnel: modes.TunnelGeneve, ProxyAll: true, ProxyLoadBalancerIPs: true,
+		MaxEgressIPsPerNode: 255, LoadBalancerMode: modes.LoadBalancerNAT, PodCIDRSize: 24, NICs: 1,
 		ServiceCIDRs:  []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16"), netip.MustParsePrefix("fd00:96::/112")},
 		MemberTimeout: 15 * time.Second, MemberRejoin: 60 * time.Second, AuditEvery: 60 * time.Second,
-		NetworkPolicy: "enforce",
+		Membership: config.MembershipLocal, NetworkPolicy: config.PolicyEnforce,
 	}
 }
 
@@ -125,8 +126,8 @@ func (o *Options) parts() []part {
 	return []part{
 		choice("defaults", &o.Defaults, defaults.Versions()...),
 		choice("ip", &o.IP, "v4", "v6", "dual"),
-		choice("traffic", &o.Traffic, "encap", "noEncap", "hybrid"),
-		choice("tunnel", &o.Tunnel, "geneve", "vxlan"),
+		choice("traffic", &o.Traffic, string(config.Encap), string(config.NoEncap), string(config.Hybrid)),
+		choice("tunnel", &o.Tunnel, modes.TunnelGeneve, modes.TunnelVXLAN),
 		boolChoice("proxyAll", &o.ProxyAll, true, "true", "false"),
 		boolChoice("proxyLoadBalancerIPs", &o.ProxyLoadBalancerIPs, true, "true", "false"),
 		number("maxEgressIPsPerNode", &o.MaxEgressIPsPerNode, 0, 8191),
@@ -138,7 +139,7 @@ func (o *Options) parts() []part {
 		boolChoice("leaveOnStop", &o.NoLeaveOnStop, false, "true", "false"),
 		boolChoice("tuneConntrack", &o.NoTuneConntrack, false, "true", "false"),
 		servicesOrIPs("skipServices", "NS/NAME,…", &o.SkipServices),
-		choice("loadBalancerMode", &o.LoadBalancerMode, "nat", "dsr"),
+		choice("loadBalancerMode", &o.LoadBalancerMode, modes.LoadBalancerNAT, modes.LoadBalancerDSR),
 		networks("nodePortAddresses", "CIDR,…", &o.NodePortAddresses),
 		networks("exceptCIDRs", "CIDR,…", &o.ExceptCIDRs),
 		networks("onLink", "CIDR,…", &o.OnLink),
@@ -148,10 +149,11 @@ func (o *Options) parts() []part {
 			func(r [2]uint16) string { return fmt.Sprintf("%d-%d", r[0], r[1]) }),
 		number("nics", &o.NICs, 1, 2),
 		number("functions", &o.Functions, 0, 7),
-		choice("membership", &o.Membership, "local", "egressgroup"),
-		choice("networkPolicy", &o.NetworkPolicy, "enforce", "audit", "off"),
-		choice("flowLog", &o.FlowLog, "off", "dropped", "all"),
-		choice("encryption", &o.Encryption, "off", "preferred", "required"),
+		choice("membership", &o.Membership, config.MembershipLocal, config.MembershipGroups),
+		choice("networkPolicy", &o.NetworkPolicy, config.PolicyEnforce, config.PolicyAudit, config.PolicyOff),
+		choice("flowLog", &o.FlowLog, config.FlowLogOff, config.FlowLogDropped, config.FlowLogAll),
+		choice("encryption", &o.Encryption, config.EncryptionOff, config.EncryptionPreferred,
+			config.EncryptionRequired),
 		networks("clusterCIDRs", "CIDR,…", &o.ClusterCIDRs),
 		servicesOrIPs("resolvers", "NS/NAME|IP,…", &o.Resolvers),
 		duration("minDomainTTL", "60s", &o.MinDomainTTL, time.Second),

@@ -10,6 +10,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+
+	"towtank/internal/lib/modes"
 )
 
 // IP protocol numbers.
@@ -397,9 +399,9 @@ func protocolNumber(p corev1.Protocol) uint8 {
 func (v *View) IsDirect(svc *corev1.Service) bool {
 	mode := svc.Annotations["service.antrea.io/load-balancer-mode"]
 	if v.Options.DSR {
-		return !strings.EqualFold(mode, "nat")
+		return !strings.EqualFold(mode, modes.LoadBalancerNAT)
 	}
-	return strings.EqualFold(mode, "dsr") && len(svc.Spec.ExternalIPs) == 0
+	return strings.EqualFold(mode, modes.LoadBalancerDSR) && len(svc.Spec.ExternalIPs) == 0
 }
 
 // checkSourceRanges reports whether the Service's loadBalancerSourceRanges are certain to admit client c. If they are

@@ -5,12 +5,13 @@ import (
 	"testing"
 	"time"
 
+	"towtank/internal/lib/modes"
 	"towtank/sim/packet"
 )
 
 // withKernelDatapath switches b to the kernel datapath, and returns b.
 func withKernelDatapath(b *bench) *bench {
-	b.s.cfg.Datapath = kernelDatapath
+	b.s.cfg.Datapath = modes.KernelDatapath
 	b.s.cache = &flowCache{lastUsed: map[cacheKey]int64{}}
 	return b
 }

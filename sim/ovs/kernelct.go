@@ -5,6 +5,7 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/openflow"
+	"towtank/internal/lib/modes"
 	"towtank/sim/internal/netfilter"
 )
 
@@ -19,7 +20,7 @@ import (
 //   - Fragments are reassembled, and continue as one packet.
 
 // usesKernel reports whether the switch uses the kernel datapath.
-func (s *Switch) usesKernel() bool { return s.cfg.Datapath == kernelDatapath }
+func (s *Switch) usesKernel() bool { return s.cfg.Datapath == modes.KernelDatapath }
 
 func (s *Switch) conntrackFull() bool { return s.cfg.ConntrackFull != nil && s.cfg.ConntrackFull() }
 

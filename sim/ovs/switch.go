@@ -8,6 +8,7 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/openflow"
+	"towtank/internal/lib/modes"
 	"towtank/sim/packet"
 )
 
@@ -64,12 +65,6 @@ type Config struct {
 	// (MAX_RECIRC_DEPTH; later versions allow 8).
 	MaxRecirculations int
 }
-
-// These are the values of Config.Datapath.
-const (
-	userspaceDatapath = "netdev"
-	kernelDatapath    = "system"
-)
 
 // PacketIn is a packet sent to the OpenFlow controller, with the metadata of an NXT_PACKET_IN2 message.
 type PacketIn struct {
@@ -139,7 +134,7 @@ type Switch struct {
 // New returns a running switch that has only its local port.
 func New(cfg Config) *Switch {
 	if cfg.Datapath == "" {
-		cfg.Datapath = userspaceDatapath
+		cfg.Datapath = modes.UserspaceDatapath
 	}
 	if cfg.MaxRecirculations == 0 {
 		cfg.MaxRecirculations = 6

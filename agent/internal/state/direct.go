@@ -8,6 +8,7 @@ import (
 
 	"towtank/agent/config"
 	"towtank/agent/internal/reads"
+	"towtank/internal/lib/modes"
 )
 
 // modeAnnotation overrides the setting loadBalancerMode for a Service. The name is Antrea's.
@@ -17,16 +18,16 @@ func (s *State) deriveDirect() {
 	v := s.View
 	v.Direct = reads.Project(v.Services, func(_ string, svc *corev1.Service) (bool, bool) {
 		mode := strings.ToLower(svc.Annotations[modeAnnotation])
-		if mode != "dsr" && mode != "nat" {
+		if mode != modes.LoadBalancerDSR && mode != modes.LoadBalancerNAT {
 			mode = v.Cfg.LoadBalancerMode
 		}
 		isExternal := svc.Spec.Type == corev1.ServiceTypeLoadBalancer
 		if len(svc.Spec.ExternalIPs) > 0 {
 			// A tenant can put any machine's address in externalIPs, and would capture all its ports. So only the
 			// cluster-wide setting enables DSR for such a Service.
-			isExternal = v.Cfg.LoadBalancerMode == "dsr"
+			isExternal = v.Cfg.LoadBalancerMode == modes.LoadBalancerDSR
 		}
-		return true, mode == "dsr" && isExternal && v.Cfg.HasTunnel() && !IsSkipped(v.Cfg, svc)
+		return true, mode == modes.LoadBalancerDSR && isExternal && v.Cfg.HasTunnel() && !IsSkipped(v.Cfg, svc)
 	})
 	v.anyDirect = reads.Derive(s.Graph, func() bool { return v.Direct.Len() > 0 })
 }

@@ -14,6 +14,7 @@ import (
 	"towtank/agent/config"
 	"towtank/agent/internal/reads"
 	"towtank/datapath"
+	"towtank/internal/lib/modes"
 )
 
 // View is the read-only side of State. Most of its tables keep only the fields that concerns need, so changes to other
@@ -111,7 +112,7 @@ func (v *View) IsStale() bool { return v.stale.Get() }
 func (v *View) Features() datapath.Features { return v.features.Get() }
 
 // InKernel reports whether Open vSwitch uses the kernel datapath instead of the userspace datapath.
-func (v *View) InKernel() bool { return v.Features().Datapath == "system" }
+func (v *View) InKernel() bool { return v.Features().Datapath == modes.KernelDatapath }
 
 // HasGateway reports whether the host has the link of the gateway port.
 func (v *View) HasGateway() bool { return v.Links.Get(v.Cfg.ToHost.Name) }

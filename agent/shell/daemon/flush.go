@@ -2,7 +2,10 @@
 
 package daemon
 
-import "towtank/datapath"
+import (
+	"towtank/datapath"
+	"towtank/internal/lib/modes"
+)
 
 // hostFlushSwitch wraps a datapath.Switch so that, with the kernel datapath, the host driver flushes conntrack instead
 // of OVS. ovs-vswitchd would read the whole table for each tuple, blocking its main thread, and does not flush SCTP
@@ -13,7 +16,7 @@ type hostFlushSwitch struct {
 }
 
 func (s hostFlushSwitch) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
-	if s.Features().Datapath == kernelDatapath {
+	if s.Features().Datapath == modes.KernelDatapath {
 		s.host.FlushConntrack(tuples, done)
 	} else {
 		s.Switch.FlushConntrack(tuples, done)

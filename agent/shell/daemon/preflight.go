@@ -12,10 +12,8 @@ import (
 	"towtank/agent/shell"
 	"towtank/datapath"
 	"towtank/datapath/ovs"
+	"towtank/internal/lib/modes"
 )
-
-// kernelDatapath is the value of datapath.Features.Datapath for the kernel datapath of Open vSwitch.
-const kernelDatapath = "system"
 
 // Preflight returns an error if the node lacks a prerequisite of the agent, such as a kernel module. It does not change
 // the node's network configuration, but its checks may make the kernel load modules. It waits for Open vSwitch until
@@ -106,7 +104,7 @@ func checkDatapath(s *Settings, f datapath.Features) error {
 		}
 	}
 	c.Defaults()
-	if f.Datapath != kernelDatapath || !c.HasTunnel() {
+	if f.Datapath != modes.KernelDatapath || !c.HasTunnel() {
 		return nil
 	}
 	return errors.Join(notrack.check(), checkTunnelModule(c.Tunnel))
@@ -114,7 +112,7 @@ func checkDatapath(s *Settings, f datapath.Features) error {
 
 // checkEncryption returns an error unless the node has the kernel datapath and the wireguard module.
 func checkEncryption(f datapath.Features) error {
-	if f.Datapath != kernelDatapath {
+	if f.Datapath != modes.KernelDatapath {
 		return fmt.Errorf("found the datapath %s of Open vSwitch, need the kernel's (system)", f.Datapath)
 	}
 	if _, err := netlink.GenlFamilyGet("wireguard"); err != nil { // this request also loads the module

@@ -14,6 +14,7 @@ import (
 	"towtank/e2e/ovsdummy"
 	"towtank/e2e/vswitchd"
 	"towtank/internal/e2e/guest"
+	"towtank/internal/lib/modes"
 	"towtank/sim"
 )
 
@@ -107,7 +108,7 @@ func (o *backendOptions) backend(t *terminal, name string) (b backend, closeBack
 // see datapath.Features.KeepsPorts. It does nothing if the simulator models the kernel datapath, or if the version
 // cannot be determined.
 func matchInstalledOVS(w *sim.World) {
-	if v, err := vswitchd.Version(); err == nil && w.Options().Datapath != "system" {
+	if v, err := vswitchd.Version(); err == nil && w.Options().Datapath != modes.KernelDatapath {
 		w.KeepPorts(v.KeepsPorts())
 	}
 }

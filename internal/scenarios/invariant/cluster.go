@@ -40,9 +40,6 @@ type NodeState struct {
 	Off                  bool // the node is powered off
 }
 
-// KernelDatapath is the value of sim.Options.Datapath that selects the kernel datapath of Open vSwitch.
-const KernelDatapath = "system"
-
 // Quiet reports whether gossip has converged and every node is quiet: up, connected and free of faults.
 func Quiet(c Cluster) bool {
 	return c.MembersSettled() && !slices.ContainsFunc(c.State(), func(n NodeState) bool { return n.Unquiet != "" })

@@ -17,6 +17,7 @@ import (
 	"towtank/internal/app/try/reach"
 	"towtank/internal/lib/escape"
 	"towtank/internal/lib/manifest"
+	"towtank/internal/lib/modes"
 	"towtank/internal/lib/version"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -54,7 +55,7 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 		if real.Compared == nil {
 			settings = &n.Config
 			real.Datapath = lang.Userspace
-			if n.Features.Datapath == "system" {
+			if n.Features.Datapath == modes.KernelDatapath {
 				real.Datapath = lang.Kernel
 			}
 		}

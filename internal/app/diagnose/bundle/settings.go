@@ -13,6 +13,7 @@ import (
 	"towtank/agent/config"
 	"towtank/internal/agent/settings"
 	"towtank/internal/lib/escape"
+	"towtank/internal/lib/modes"
 	"towtank/scenarios/lang"
 )
 
@@ -46,10 +47,10 @@ func scenarioSettings(c *config.Config) (list []lang.Setting, assumed []string) 
 		}
 	}
 	set("traffic", string(c.Traffic), string(config.Encap))
-	set("tunnel", c.Tunnel, "geneve")
+	set("tunnel", c.Tunnel, modes.TunnelGeneve)
 	set("networkPolicy", cmp.Or(c.NetworkPolicy, config.PolicyOff), config.PolicyEnforce)
 	set("membership", c.Membership, config.MembershipLocal)
-	set("loadBalancerMode", c.LoadBalancerMode, "nat")
+	set("loadBalancerMode", c.LoadBalancerMode, modes.LoadBalancerNAT)
 	set("proxyLoadBalancerIPs", fmt.Sprint(c.ProxyLoadBalancerIPs), "true")
 	set("maxEgressIPsPerNode", fmt.Sprint(c.MaxEgressIPsPerNode), "255")
 	set("failback", fmt.Sprint(!c.NoFailback), "true")

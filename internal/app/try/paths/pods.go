@@ -11,6 +11,7 @@ import (
 	"towtank/internal/app/try/judge"
 	"towtank/internal/app/try/model"
 	"towtank/internal/app/try/policy"
+	"towtank/internal/lib/modes"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -25,7 +26,7 @@ func podTarget(a lang.Address, port uint16, protocol corev1.Protocol) lang.Targe
 // listeners returns the ports that p declares. For a hostNetwork Pod, it omits the tunnel port and the agents' gossip
 // port, which only nodes use.
 func (c *Dialler) listeners(p *model.Pod) (out []policy.PortRange) {
-	tunnel := map[string]uint16{"geneve": 6081, "vxlan": 4789}[c.World.Options().Tunnel]
+	tunnel := map[string]uint16{modes.TunnelGeneve: 6081, modes.TunnelVXLAN: 4789}[c.World.Options().Tunnel]
 	for _, q := range p.Ports {
 		isForNodes := q.Port == gossipPort || (q.Protocol == corev1.ProtocolUDP && q.Port == tunnel)
 		if !p.Network.HostNetwork || !isForNodes {

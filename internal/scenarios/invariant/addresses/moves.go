@@ -10,6 +10,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/config"
 	"towtank/datapath"
+	"towtank/internal/lib/modes"
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/history"
 	"towtank/sim"
@@ -113,7 +114,7 @@ func (c *Moves) recordHoldings() {
 			egress: eg.Name, generation: eg.Generation,
 		}
 		options := c.world.Options()
-		if options.Datapath == invariant.KernelDatapath && config.Traffic(options.Traffic) != config.NoEncap {
+		if options.Datapath == modes.KernelDatapath && config.Traffic(options.Traffic) != config.NoEncap {
 			t.open = slices.DeleteFunc(n.Netns().OpenConnections(), func(e datapath.OpenConnection) bool {
 				return e.Proto != packet.ProtoTCP || !e.Replied || e.ReplyDst.Addr() != ip ||
 					c.cluster.ExternalAt(e.ReplySrc.Addr()) == nil

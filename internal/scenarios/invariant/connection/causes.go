@@ -12,6 +12,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/agent/config"
+	"towtank/internal/lib/modes"
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/addresses"
 	"towtank/internal/scenarios/invariant/history"
@@ -387,7 +388,7 @@ func (a *Attempt) wasUnrefusedFragment() bool {
 	from, awaited := a.Flow.From, a.Journey.AwaitedNeighbour()
 	_, inTunnel := a.Journey.End.(packet.NoTunnelNeighbour)
 	o := a.cluster.World.Options()
-	userspace := o.Datapath != invariant.KernelDatapath
+	userspace := o.Datapath != modes.KernelDatapath
 	byHost := awaited == a.Flow.To && o.NoProxyAll && userspace && a.Flow.Size > podMTU(a.cluster.World)
 	wentOn := from.Pod != "" && (byHost ||
 		(inTunnel && slices.Contains(a.cluster.View(from.Node).LeavesFor(from.Pod, a.Flow.To).IPs, awaited)))

@@ -1,6 +1,7 @@
 package frames
 
 import (
+	"towtank/internal/lib/modes"
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/addresses"
 	"towtank/internal/scenarios/invariant/history"
@@ -100,7 +101,7 @@ func (f frame) goesToDeletedPod() bool {
 // software added to the node. Addresses that the agent has configured do not count, because the kernel's source address
 // selection (RFC 6724) should never choose them.
 func (f frame) hasKernelChosenSource() bool {
-	return f.isTunnel() && f.Src.Is6() && f.cluster.World.Options().Datapath == invariant.KernelDatapath &&
+	return f.isTunnel() && f.Src.Is6() && f.cluster.World.Options().Datapath == modes.KernelDatapath &&
 		f.Src != f.node.Transport(true) && f.node.Netns().HasAddress(f.Src) &&
 		!history.AgentConfigured(f.node, f.Src) &&
 		!(f.Inner.IsIP() && invariant.Unroutable(f.Inner.Src))

@@ -12,6 +12,7 @@ import (
 	"towtank/agent/config"
 	"towtank/datapath"
 	"towtank/datapath/host"
+	"towtank/internal/lib/modes"
 	"towtank/internal/scenarios/invariant"
 	"towtank/scenarios/reference"
 	"towtank/sim"
@@ -54,8 +55,9 @@ func optionsOf(w *sim.World) *reference.Options {
 		ProxyAll: !o.NoProxyAll, ProxyLoadBalancerIPs: !o.NoProxyLoadBalancers, SkipServices: o.SkipServices,
 		NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs,
 		MaxEgressIPsPerNode: max(o.MaxEgressIPsPerNode, 0),
-		Tunnelled:           config.Traffic(o.Traffic) == config.Encap, DSR: o.LoadBalancerMode == "dsr",
-		MostAddresses: o.Thresholds.StandIns, NoFailback: o.NoFailback, StrictEgress: o.StrictEgress,
+		Tunnelled:           config.Traffic(o.Traffic) == config.Encap,
+		DSR:                 o.LoadBalancerMode == modes.LoadBalancerDSR,
+		MostAddresses:       o.Thresholds.StandIns, NoFailback: o.NoFailback, StrictEgress: o.StrictEgress,
 	}
 	for _, p := range o.ServiceCIDRs {
 		if (p.Addr().Is6() && o.V6) || (!p.Addr().Is6() && o.V4) {

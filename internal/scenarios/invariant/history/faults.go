@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"towtank/internal/scenarios/invariant"
+	"towtank/internal/lib/modes"
 	"towtank/sim"
 )
 
@@ -123,7 +123,7 @@ func (c *Cluster) ReachesExternals(n *sim.Node) bool {
 // Connected reports whether the nodes a and b can exchange frames. With the userspace datapath, a node has no network
 // while its switch is down.
 func (c *Cluster) Connected(a, b *sim.Node) bool {
-	hasUplinks := (a.SwitchUp() && b.SwitchUp()) || c.World.Options().Datapath == invariant.KernelDatapath
+	hasUplinks := (a.SwitchUp() && b.SwitchUp()) || c.World.Options().Datapath == modes.KernelDatapath
 	return a.Up() && b.Up() && hasUplinks && c.World.Reachable(a.Name(), b.Name())
 }
 
