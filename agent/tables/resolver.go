@@ -47,7 +47,7 @@ func NewResolver(env *Env) *Resolver {
 // reason is any text, typically the name of the node that is believed to hold the IP. Want does nothing with the kernel
 // datapath, where the kernel resolves neighbours itself.
 func (r *Resolver) Want(ip netip.Addr, reason string) {
-	if a := r.requests[ip]; (a != nil && a.reason == reason) || r.env.Features.Datapath == "system" {
+	if a := r.requests[ip]; (a != nil && a.reason == reason) || r.env.Features.Datapath == modes.KernelDatapath {
 		return
 	}
 	a := &resolveRequest{reason: reason}

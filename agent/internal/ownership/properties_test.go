@@ -146,7 +146,9 @@ func checkStep(w *world, s *step, violated func(property)) {
 	c := takeCensus(w)
 	if n.holds {
 		leavesGap := n.serves() && n.gossips() && c.serving == 1
-		if leavesGap && w.cause == plannedChange && c.hasHealthyCandidate() {
+		// A barred holder that knows no other candidate drops at once, although one may have just appeared.
+		hasSuccessor := c.hasHealthyCandidate() && n.knowsOtherCandidate(s.node)
+		if leavesGap && w.cause == plannedChange && hasSuccessor {
 			violated(plannedMoveNoGap)
 		}
 		return
