@@ -124,11 +124,11 @@ func (l *Loop) flushDone(ops []datapath.Op, err error) {
 // routes of the Pod or Service that it belongs to.
 func effectName(op datapath.Op) string { return state.EffectName(op.Key()) }
 
-// canRunEffect reports whether op, a one-time action such as a conntrack flush, can be part of the next Change. It
-// returns false while the action waits for its retry backoff, or the switch is disconnected.
+// canRunEffect reports whether op, a one-time action such as a conntrack flush, can be part of the next batch of
+// writes. It returns false while the action waits for its retry backoff, or the switch is disconnected.
 //
-// A flush that needs a conntrack dump also waits until all units of the same concern, such as all Service ports, have
-// been rendered from synced inputs. Only then is it known which entries are stale.
+// A flush that needs a conntrack dump also waits until the feature that requested it, such as Services, has synced its
+// inputs and recomputed all its flows. Only then is it known which entries are stale.
 func (l *Loop) canRunEffect(op datapath.Op) bool {
 	if q := l.quarantined[effectName(op)]; (q != nil && !q.released) || !l.connected {
 		return false

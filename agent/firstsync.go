@@ -21,8 +21,9 @@ func (f *firstSync) markRendered(unit string) {
 	}
 }
 
-// advanceFirstSync updates the progress of the node's initial programming. It stops waiting for each rendered unit that
-// is now installed, removed or quarantined. When no unit is left, it sets l.firstSync.done.
+// advanceFirstSync updates the progress of the node's initial programming, which waits for units such as Pods and
+// Service ports. The wait for a unit ends once its objects have been computed, and it is installed, removed or in a
+// retry backoff. When no unit is left, advanceFirstSync sets l.firstSync.done.
 func (l *Loop) advanceFirstSync() {
 	f := &l.firstSync
 	store := l.env.Store

@@ -37,9 +37,9 @@ func (g *guards) missingSource() string {
 	return ""
 }
 
-// holdIfNew keeps the flows of a new unit from being installed before the network policies that protect it. It adds the
-// named unit to heldUnits if policies protect that kind of unit, and the unit has no flows in the store yet. Call it
-// before the unit is rendered.
+// holdIfNew keeps the flows of a new unit, such as a Pod sandbox, from being installed before the network policies that
+// protect it. It adds the named unit to heldUnits if policies protect that kind of unit, and the unit has no flows in
+// the store yet. Call it before the unit's flows are computed.
 func (g *guards) holdIfNew(name string, store *datapath.Store) {
 	isFlow := func(o datapath.Object) bool { return o.Kind() == datapath.KindFlow }
 	if len(g.queues) > 0 && unit.KindOf(name).Guarded && !slices.ContainsFunc(store.Objects(name), isFlow) {
@@ -48,8 +48,10 @@ func (g *guards) holdIfNew(name string, store *datapath.Store) {
 }
 
 // releaseUnaffected lets new Pod sandboxes that no network policy can affect get their flows, by removing them from
-// heldUnits. It is called while the policies cannot be rendered, because one of their API watches has not synced. It
-// does nothing until the policy queues report ready, because it cannot tell before then which sandboxes are affected.
+// heldUnits. It is called while the policy flows cannot be computed, because an input has not synced.
+//
+// It does nothing unless the only missing input is an optional one, such as the watch on the Pods of all nodes. Without
+// the required inputs, the agent cannot tell which sandboxes are affected.
 func (g *guards) releaseUnaffected() {
 	if len(g.heldUnits) == 0 || slices.ContainsFunc(g.queues, func(q *queue) bool { return !q.ready() }) {
 		return

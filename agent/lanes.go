@@ -45,8 +45,9 @@ func (l *Loop) dispatch() {
 	l.dispatchDatapath()
 }
 
-// mustReadBack reports whether the node must be dumped before the next write, because an audit is due or the state of
-// an object is unknown. While the switch is disconnected, only the host is considered.
+// mustReadBack reports whether the agent must dump the switch or the host before its next write. That is so if a check
+// of the whole node (an audit) is due, or the state of an object is unknown. While the switch is disconnected, only the
+// host is considered.
 func (l *Loop) mustReadBack() bool {
 	if !l.connected {
 		return l.dumped && (l.auditDue || l.env.Store.Unknown(datapath.OnHost))
@@ -60,8 +61,9 @@ func isWiring(op datapath.Op) bool {
 	return op.Kind() == datapath.KindLink && len(op.Units) > 0 && unit.KindOf(op.Units[0]).Wired
 }
 
-// dispatchWiring starts creating and deleting sandbox links, up to maxWiringOps at once and one per sandbox. It deletes
-// a link only after the sandbox's port and flows are gone, because OVS reuses port numbers.
+// dispatchWiring starts the pending operations that create or delete the network links of Pod sandboxes. At most
+// maxWiringOps run at once by default, and only one for each sandbox. It deletes a link only after the sandbox's port
+// and flows are gone, because OVS reuses port numbers.
 func (l *Loop) dispatchWiring() {
 	limit := cmp.Or(l.env.Cfg.Thresholds.Wirings, maxWiringOps)
 	if len(l.wiring) >= limit || l.dumping {
@@ -95,12 +97,12 @@ func (l *Loop) dispatchWiring() {
 	}
 }
 
-// heldByQuarantine reports whether op must wait because a unit that it belongs to is quarantined, that is, in backoff
-// after the node rejected one of the unit's objects.
+// heldByQuarantine reports whether op must wait because its unit, such as a Service port, is in a retry backoff
+// (quarantine). A unit enters that backoff when the node rejects one of its objects.
 //
-// If several units share the object, installing it waits only for the unit whose version is written, because the other
-// units may no longer want the object. A deletion waits for all its units. So does an action such as a conntrack flush,
-// which depends on the flows of each unit.
+// Several units may share op's object. An installation then waits only for the unit whose version of the object is
+// written, because the other units may no longer want the object. A deletion waits for all the units. So does an action
+// such as a conntrack flush, which depends on the flows of each unit.
 //
 // Some kinds of units have host objects that are independent of each other; see unit.Kind.Host. An op on such an object
 // waits only if that same object was rejected.
@@ -176,12 +178,15 @@ func (l *Loop) dispatchDatapath() {
 	l.runStages(datapath.StageHostAdd)
 }
 
-// maxSkippedReleases is how many Changes may fail before they reach the removal of an Egress IP.
+// maxSkippedReleases is how many batches of writes may fail before reaching their removal of an Egress IP. The next
+// batch then has only such removals; see releasesFirst.
 const maxSkippedReleases = 2
 
-// releasesFirst returns the operations for the next Change, which are normally all of ops. A Change removes addresses
-// last, and so never gets that far while an earlier write keeps failing. Two nodes would then answer for an Egress IP
-// that has moved. After maxSkippedReleases such Changes, releasesFirst therefore returns only those removals.
+// releasesFirst returns the operations for the next batch of writes. That is normally all of ops. After
+// maxSkippedReleases batches have failed before they could remove an Egress IP, it returns only such removals.
+//
+// A batch removes addresses last, so it never gets that far while an earlier write keeps failing. Two nodes would then
+// answer for an Egress IP that has moved.
 func (l *Loop) releasesFirst(ops []datapath.Op) []datapath.Op {
 	if !slices.ContainsFunc(ops, releasesAddress) {
 		l.skippedReleases = 0
@@ -194,7 +199,8 @@ func (l *Loop) releasesFirst(ops []datapath.Op) []datapath.Op {
 	return slices.DeleteFunc(ops, func(op datapath.Op) bool { return !releasesAddress(op) })
 }
 
-// releasesAddress reports whether op removes an Egress IP or a load-balancer IP, or the proxy entry for one.
+// releasesAddress reports whether op removes an Egress IP or a load-balancer IP from this node. Removing the proxy
+// neighbour entry for such an address counts too.
 func releasesAddress(op datapath.Op) bool {
 	isAddress := op.Kind() == datapath.KindAddress || op.Kind() == datapath.KindNeighbour
 	return isAddress && op.Delete() && len(op.Units) > 0 && unit.KindOf(op.Units[0]) == unit.EgressIP.Kind
@@ -261,11 +267,11 @@ func (l *Loop) runStages(stage datapath.Stage) {
 	l.turns.Wake()
 }
 
-// takeEarlyEffects removes from the Change, and returns, the effects that can start right after its OpenFlow bundle. An
-// effect is a conntrack flush or an announcement. It can start early if it depends only on flows, or if its units have
-// no operations in later stages.
+// takeEarlyEffects returns the conntrack flushes and address announcements that can start right after the OpenFlow
+// bundle, and removes them from the batch of writes c. Such an action can start early if it depends only on flows, or
+// if its units, such as Egress IPs, have no operations in later stages.
 //
-// If these effects waited for the later stages, which delete objects, connections would keep using an Egress IP that
+// If these actions waited for the later stages, which delete objects, connections would keep using an Egress IP that
 // the node is giving up.
 func (c *change) takeEarlyEffects() []datapath.Op {
 	if len(c.stages[datapath.StageEffects-1]) == 0 {
@@ -319,8 +325,9 @@ func (l *Loop) runnableOps(c *change, ops []datapath.Op) []datapath.Op {
 	return runnable
 }
 
-// stageDone is called when a stage of the Change in flight has completed. It records the results r of the stage's ops,
-// quarantines the units whose ops the node rejected, and runs the next stage.
+// stageDone is called when a stage of the current batch of writes has completed. It records the result r[i] of each
+// operation ops[i], and runs the next stage. If the node has rejected an operation, the unit that owns it, such as a
+// Service port, enters a retry backoff.
 func (l *Loop) stageDone(stage datapath.Stage, ops []datapath.Op, r []datapath.OpResult) {
 	if l.turns.Stopped() {
 		return

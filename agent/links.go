@@ -25,8 +25,8 @@ func (l *Loop) linkChanged(e datapath.LinkEvent) {
 	l.retryOnLinks([]string{e.Name})
 }
 
-// retryOnLinks allows an immediate retry of each quarantined unit that has a rejected object, such as a route, on one
-// of the named network links.
+// retryOnLinks allows an immediate retry of the rejected objects, such as routes, on the named network links. It does
+// so by ending the retry delay of each unit, such as a remote node, that has such an object.
 func (l *Loop) retryOnLinks(links []string) {
 	if len(links) == 0 {
 		return

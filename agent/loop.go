@@ -214,8 +214,9 @@ func (l *Loop) Leaving() boundary.MembersEvent {
 	return e
 }
 
-// Left reports whether this node has removed the addresses that it gave up after the event from Leaving, such as Egress
-// IPs. It also returns true if the agent has not yet received the initial state of the cluster and the node.
+// Left reports whether this node has removed all addresses that other nodes should take over, such as Egress IPs. Poll
+// it after passing the event from Leaving to Handle. It also returns true if the agent has not yet received the initial
+// state of the cluster and the node.
 func (l *Loop) Left() bool {
 	return !l.hasSynced() || !slices.ContainsFunc(l.concerns, concern.Holds)
 }

@@ -5,9 +5,10 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// releaseOrphans allows the Store to delete the orphans, which are the objects on the node that no unit wants. It does
-// nothing until all inputs have synced and all units are rendered. Before then, an object's unit may simply not be
-// known yet, and deleting the object would cut traffic.
+// releaseOrphans allows the Store to delete the orphans: the flows, routes and other objects on the node that the agent
+// does not want. It does nothing until all inputs, such as API watches, have synced and all desired objects have been
+// computed. Before then, an object may belong to a Pod or Service that is not known yet, and deleting the object would
+// cut traffic.
 func (l *Loop) releaseOrphans() {
 	if !l.dumped || len(l.dirty) > 0 {
 		return

@@ -14,7 +14,7 @@ const (
 	pacingRefillInterval = time.Second
 )
 
-// pacing is a token bucket that limits how often Service units are rendered.
+// pacing is a token bucket that limits how often the flows of Services are recomputed.
 type pacing struct {
 	tokens int
 	// urgent lets the next batch through without a token. It is set when a cold start has rendered only part of the

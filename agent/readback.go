@@ -20,8 +20,8 @@ var errNotRead = errors.New("the node could not be read")
 // readRetry is the delay before a failed dump of the switch or the host is retried.
 const readRetry = time.Second
 
-// readBack dumps the switch, the host or both, and loads the result into the Store as the node's known state. All
-// writes pause meanwhile. It does nothing while a Change or another dump is in flight, and retries a failed dump after
+// readBack dumps the switch, the host or both, and stores the result as the node's known state. All writes pause
+// meanwhile. It does nothing while a batch of writes or another dump is in flight, and retries a failed dump after
 // readRetry.
 func (l *Loop) readBack() {
 	if l.dumping || l.change != nil || l.turns.Stopped() || (!l.connected && !l.dumped) {
@@ -111,7 +111,8 @@ func (l *Loop) loadDumps(switchDump, hostDump, allObjects []datapath.Object) {
 	l.turns.Wake()
 }
 
-// countAudit records a successful dump that found n objects different from the Store's record, and clears readErr.
+// countAudit counts a successful dump of the node in the statistics, and clears the last read error. The parameter n is
+// how many objects differed from the agent's record of the node.
 func (l *Loop) countAudit(n int) {
 	l.readErr = nil
 	l.stats.Audits++
@@ -223,10 +224,11 @@ func (l *Loop) handleSwitchConnection(d datapath.DisconnectEvent) {
 	l.turns.Wake()
 }
 
-// checkRestored advances the recovery from a restart of Open vSwitch. It does nothing until the agent has reinstalled
-// the objects of all units that are not quarantined. The first call after that requests the dump of the host, which was
-// deferred until the flows were back. A later call logs a message, records the Event FlowsRestored, and ends the
-// recovery.
+// checkRestored finishes the recovery from a restart of Open vSwitch, once the agent has reinstalled its flows. It does
+// not wait for the units, such as Service ports, that are in a retry backoff.
+//
+// If the dump of the host was deferred until the flows were back, checkRestored only requests that dump, and a later
+// call finishes. Finishing logs a message and records the Event FlowsRestored.
 func (l *Loop) checkRestored() {
 	busy := l.dumpStale || l.dumping || l.change != nil || len(l.dirty) > 0
 	if l.restoringSince.IsZero() || !l.connected || busy || !l.hasSynced() {

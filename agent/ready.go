@@ -38,9 +38,9 @@ func (l *Loop) Unready() string {
 	return ""
 }
 
-// onlyHealthChecksRefused reports whether the node has rejected objects of the quarantined unit, and all of them are
-// health check listeners. The port of such a listener comes from a Service, and may be in use on every node. That
-// failure is reported in an Event on the Service. It must not make the agent unready, which would block a rollout.
+// onlyHealthChecksRefused reports whether the retry backoff q has rejected objects, and all of them are listeners on
+// the health check ports of Services. Such a port may be in use on every node, and that failure is reported in an Event
+// on the Service. It must not make the agent unready, which would block a rollout.
 func (q *quarantine) onlyHealthChecksRefused() bool {
 	keys := slices.SortedFunc(maps.Keys(q.refused), datapath.Key.Compare)
 	other := func(k datapath.Key) bool { return k.Kind != datapath.KindHealth }

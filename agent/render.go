@@ -87,9 +87,10 @@ func (l *Loop) render() (more bool) {
 	return more
 }
 
-// coldStartBatchSize is how many units of one kind are rendered per iteration of the loop just after the agent has
-// started. Open vSwitch can then install one batch while the agent renders the next. Later, all dirty units go into one
-// Change, so that an object that passes from one unit to another is never missing.
+// coldStartBatchSize is how many units of one kind, such as Service ports, get their flows computed per iteration of
+// the loop just after the agent has started. Open vSwitch can then install one batch while the agent computes the next.
+// Later, all changed units go into one batch of writes, so that an object that passes from one unit to another is never
+// missing.
 const coldStartBatchSize = 200
 
 // renderUnit calls the feature c to compute the desired flows, routes and other objects of the unit named u, such as a

@@ -50,8 +50,8 @@ func (l *Loop) countChange(ev any, old runtime.Object) {
 	}
 }
 
-// observeUnitTime records, for the metrics, how long the named unit took from becoming dirty until the node
-// acknowledged all its objects.
+// observeUnitTime records in the metrics how long an update of the named unit, such as a Service port, has taken. The
+// time runs from the change of the unit's inputs until the node has acknowledged all its objects.
 func (l *Loop) observeUnitTime(name string) {
 	began, ok := l.dirtySince[name]
 	if !ok {
@@ -82,5 +82,6 @@ func (l *Loop) observeUnitTime(name string) {
 // Stats returns the loop's current counters.
 func (l *Loop) Stats() Stats { return l.stats }
 
-// CountDirty resets Stats.DirtyTimes and enables counting how often each unit is marked dirty.
+// CountDirty starts counting how often each unit, such as a Service port, is queued to have its flows recomputed. It
+// resets Stats.DirtyTimes, which holds the counts.
 func (l *Loop) CountDirty() { l.stats.DirtyTimes = map[string]int{} }

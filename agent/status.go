@@ -63,7 +63,8 @@ type InFlight struct {
 	Reading bool `json:"reading"` // a dump or an audit is running
 }
 
-// Kinds returns the sorted names of all kinds of units that this agent can render.
+// Kinds returns the sorted names of all kinds of units in this agent. A unit is a piece of the agent's work, such as
+// one Pod sandbox or one Service port.
 func (l *Loop) Kinds() []string { return slices.Sorted(maps.Keys(l.queueByKind)) }
 
 // Status returns a snapshot of the loop's state. It shares no memory with the loop, so the caller may keep it.

@@ -39,7 +39,7 @@ func isAntreaObject(o datapath.Object) bool {
 }
 
 // addsOwnPort reports whether op creates a gateway or tunnel port that Antrea did not have. Such an op cannot wait for
-// the Change that replaces Antrea's flows, because the new flows need the port's number.
+// the batch of writes that replaces Antrea's flows, because the new flows need the port's number.
 func addsOwnPort(op datapath.Op) bool {
 	return op.Kind() == datapath.KindPort && op.Old == nil && slices.Contains(op.Units, tables.HostUnit)
 }

@@ -287,7 +287,7 @@ type CNIReply struct {
 	Result *CNIResult
 }
 
-// IPAM is the interface through which the agent allocates and releases the addresses of attachments.
+// IPAM is the interface through which the agent allocates and releases the IP addresses of container interfaces.
 type IPAM interface {
 	Add(a Attachment, done func(ips []netip.Prefix, err error))
 	Del(a Attachment, done func(error))

@@ -42,13 +42,14 @@ const (
 	GradeVacant
 )
 
-// Compare orders two claims for the same address by term, and then by holder. The greater claim wins.
+// Compare orders two claims for the same address, and returns -1, 0 or +1. The greater claim wins. It compares Term,
+// which increases each time that a node takes over the address, and then the holder's name.
 func (c Claim) Compare(other Claim) int {
 	return cmp.Or(cmp.Compare(c.Term, other.Term), cmp.Compare(c.Holder, other.Holder))
 }
 
-// Supersedes reports whether c replaces the other claim for the same address: c either wins by Compare, or is a later
-// revision of the same claim.
+// Supersedes reports whether c replaces the other claim for the same address. That is so if c wins by Compare. If the
+// two claims tie, c must have the higher Revision, or the same Revision and the higher Grade.
 func (c Claim) Supersedes(other Claim) bool {
 	return cmp.Or(c.Compare(other), cmp.Compare(c.Revision, other.Revision), cmp.Compare(c.Grade, other.Grade)) > 0
 }

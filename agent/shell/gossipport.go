@@ -119,7 +119,8 @@ func (p *gossipPort) accept(c net.Conn) {
 	}
 }
 
-// maxGreetingLength is the maximum number of bytes of metadata that are read from the reply to a greeting.
+// maxGreetingLength is the maximum number of bytes of gossip metadata that are read from another agent's reply to
+// greetingByte.
 const maxGreetingLength = 64
 
 // greet tests which kind of agent listens at the given "host:port". It sends greetingByte over TCP, and returns the

@@ -74,7 +74,9 @@ func (m *Members) identify(name string, addr netip.Addr) (kind peerKind, metadat
 	return m.classify(name, addr, answer, err), metadata
 }
 
-// classify returns the kind of the named peer, given the first byte of its reply to a greeting, or the error.
+// classify returns the reason why the named node's agent cannot gossip with this agent, or notIncompatible if it finds
+// none. The parameters answer and err are the outcome of sending greetingByte to that agent: the first byte of the
+// reply, and the error. If that outcome is not conclusive, classify may try to join the agent at addr.
 func (m *Members) classify(name string, addr netip.Addr, answer byte, err error) peerKind {
 	to := []string{m.gossipAddress(addr)}
 	switch {
@@ -234,8 +236,8 @@ func (m *Members) watchIncompatiblePeers() {
 	}
 }
 
-// incompatibleOf returns the names of the nodes in m.incompatible that have one of the given kinds. The caller holds
-// mu.
+// incompatibleOf returns the names of the nodes whose agents cannot gossip with this agent for one of the given
+// reasons. The caller holds mu.
 func (m *Members) incompatibleOf(kinds ...peerKind) (names []string) {
 	for name, s := range m.incompatible {
 		if slices.Contains(kinds, s.kind) {
@@ -245,9 +247,11 @@ func (m *Members) incompatibleOf(kinds ...peerKind) (names []string) {
 	return names
 }
 
-// describeGreetingPeers adds the peers of the kind greetingPeer to e.Silent, because their claims do not arrive. It also
-// reports those that are running as not ready, so that they are judged by their Node objects instead of by their last
-// claims. The caller holds mu.
+// describeGreetingPeers updates the event e for the agents that answer at the gossip port but do not share this agent's
+// key (greetingPeer). It adds their nodes to e.Silent, because their address claims do not arrive.
+//
+// Unless e.WithoutGrades is set, it also changes the readiness of each such agent that is running from Ready to
+// Recovering. The node is then judged by its Node object instead of by its last claims. The caller holds mu.
 func (m *Members) describeGreetingPeers(e *boundary.MembersEvent) {
 	for _, name := range m.incompatibleOf(greetingPeer) {
 		e.Silent = append(e.Silent, name)

@@ -70,9 +70,10 @@ func (m *Members) SetPeers(peers map[string]netip.Addr) {
 	}
 }
 
-// contactNewPeer is called for a node that is new or has a new address. It schedules a call of checkPeer for that node.
-// It also joins the gossip of the node's agent, but only at random, so that few agents in the cluster do so. If the
-// node's agent is not running yet, it will join the other agents itself when it starts.
+// contactNewPeer contacts the agent of a node that is new or has a new address. It schedules a check of whether that
+// agent can gossip with this one (checkPeer). It may also join that agent's gossip; the choice is random, so that only
+// about ten agents in the cluster do so. If the node's agent is not running yet, it will join the other agents itself
+// when it starts.
 func (m *Members) contactNewPeer(name string, addr netip.Addr) {
 	m.mu.Lock()
 	turn := m.detector.IsMyTurn()

@@ -155,7 +155,8 @@ func (j *Journal) recordOps(seam string, ops []datapath.Op, done func([]datapath
 	}
 }
 
-// unitsOf returns the names of the units to which the given operations belong, sorted and without duplicates.
+// unitsOf returns the names of the units, such as Pod sandboxes and Service ports, to which the given operations
+// belong. The names are sorted and have no duplicates.
 func unitsOf(ops []datapath.Op) []string {
 	var out []string
 	for i := range ops {

@@ -64,8 +64,9 @@ func (m *Members) recordReadiness(name, meta string) {
 	}
 }
 
-// describeLevels sets the fields of the event e that depend on the protocol levels of the nodes in e.Alive, and the
-// field Readiness. The caller holds mu.
+// describeLevels sets the flags of the event e that show whether a node in e.Alive may run an older release: HashOnly,
+// WithoutClaims and WithoutGrades. It uses the protocol level, a version number that each agent advertises. It also
+// sets e.Readiness. The caller holds mu.
 func (m *Members) describeLevels(e *boundary.MembersEvent) {
 	hasLevel := func(level string) bool {
 		return slices.ContainsFunc(e.Alive, func(name string) bool { return m.levels[name] == level })
@@ -105,8 +106,9 @@ func (m *Members) readinessOf(alive []string) (notReady map[string]boundary.Read
 // would be taken for an old release, and addresses could move to other nodes.
 const incompatibleGrace = 3 * time.Second
 
-// markLastingSoon waits for incompatibleGrace, and then checks whether the agent of the named node is still unable to
-// gossip with this one. If so, it records that, and deletes the node's readiness unless its greeting reports it.
+// markLastingSoon schedules a check of the named node after the delay incompatibleGrace. If the node's agent then still
+// cannot gossip with this one, the check sets the peer's isLasting flag. It also deletes the node's stored readiness,
+// unless that agent has reported its readiness in its reply to greetingByte.
 func (m *Members) markLastingSoon(name string) {
 	time.AfterFunc(incompatibleGrace, func() {
 		m.mu.Lock()
@@ -138,8 +140,8 @@ func (w gossipDelegate) GetBroadcasts(overhead, limit int) [][]byte {
 	return w.m.broadcasts.GetBroadcasts(overhead, limit)
 }
 
-// unattendedPrefix starts a word of LocalState that names an unattended node: one that answers pings, but whose agent
-// has been down for longer than the timeout.
+// unattendedPrefix precedes the name of an unattended node in the result of LocalState. Such a node answers pings, but
+// its agent has been down for longer than MembersConfig.Timeout.
 const unattendedPrefix = "unattended:"
 
 // LocalState returns the state that memberlist does not exchange itself, as words separated by spaces. Each release

@@ -20,7 +20,8 @@ import (
 
 var pattern = regexp.MustCompile(`address (\S+) of pool ([^\s,;]+)`)
 
-// Text returns the part of a message that lists the given addresses.
+// Text formats the given addresses for the message of an Egress condition, as in "address 10.0.0.5 of pool a and
+// address fd00::5 of pool b".
 func Text(addresses ...v1beta1.EgressAddress) string {
 	var texts []string
 	for _, a := range addresses {
@@ -29,7 +30,8 @@ func Text(addresses ...v1beta1.EgressAddress) string {
 	return strings.Join(texts, " and ")
 }
 
-// Mentioned returns all addresses that a message names with their pool, including those that were taken away.
+// Mentioned returns all addresses that the message of an Egress condition names in the format of Text. The result may
+// include addresses that are no longer allocated to the Egress.
 func Mentioned(message string) []v1beta1.EgressAddress {
 	var addresses []v1beta1.EgressAddress
 	for _, match := range pattern.FindAllStringSubmatch(message, -1) {
@@ -38,7 +40,8 @@ func Mentioned(message string) []v1beta1.EgressAddress {
 	return addresses
 }
 
-// IsRecord reports whether the condition is IPAllocated or IPPartlyAllocated.
+// IsRecord reports whether c is one of the conditions whose message records the addresses allocated to an Egress:
+// IPAllocated or IPPartlyAllocated.
 func IsRecord(c v1beta1.EgressCondition) bool {
 	return c.Type == v1beta1.IPAllocated || c.Type == v1beta1.IPPartlyAllocated
 }

@@ -67,10 +67,11 @@ func textIf(text string, is bool) string {
 // Plan returns the delays after which the gratuitous ARP should be sent when the announcement replaces oldNotice. For a
 // new address, oldNotice is nil. The first case that applies decides:
 //
-//   - The address is new, and Found is set: no delays.
-//   - The address is new, Link or Round has changed, or Found has been cleared: 0 and repeatAfter.
-//   - Named has become true: repeatAfter.
-//   - In all other cases: no delays.
+//   - The address is new, but the node already had it when the agent started (Found): an empty list.
+//   - The address is new or on another link, or another node may have held it meanwhile (Round has changed, or Found
+//     has been cleared): at once, and again after repeatAfter.
+//   - A status in the API has just named this node as the holder (Named): once, after repeatAfter.
+//   - In all other cases: an empty list.
 func (a Announcement) Plan(oldNotice Notice) []time.Duration {
 	was, known := oldNotice.(Announcement)
 	switch {
@@ -84,9 +85,9 @@ func (a Announcement) Plan(oldNotice Notice) []time.Duration {
 	return nil
 }
 
-// Every returns the interval at which the announcement is repeated: a minute, or contestedEvery while Contested is set.
-// The repetition never stops, because the node that held the address before may release the address late, and send
-// packets from it until then.
+// Every returns the interval at which the announcement is repeated: a minute, or contestedEvery while another node may
+// also answer for the address (Contested). The repetition never stops, because the node that held the address before
+// may release the address late, and send packets from it until then.
 func (a Announcement) Every() time.Duration {
 	if a.Contested {
 		return contestedEvery
@@ -131,14 +132,15 @@ func (n TunnelNeighbour) String() string {
 		textIf(" contested", n.Contested)
 }
 
-// Plan returns the delays after which the tunnel peer's MAC address should be resolved when n replaces oldNotice. For a
-// new peer, oldNotice is nil. The first case that applies decides:
+// Plan returns the delays after which the tunnel peer's MAC address should be looked up when n replaces oldNotice. For
+// a new peer, oldNotice is nil. The first case that applies decides:
 //
-//   - The node that has the IP address is unknown: no delays.
-//   - The IP address has moved to another node, or may just have moved: 0 and releaseDelay. The second lookup is needed
-//     because the switch may miss the gratuitous ARP of the new node.
-//   - The node has just left the gossip: releaseDelay if Contested is set, and no delays if it is not.
-//   - In all other cases: 0.
+//   - The node that has the IP address is unknown: an empty list.
+//   - The IP address has moved to another node, or may just have moved: at once, and again after releaseDelay. The
+//     second lookup is needed because the switch may miss the gratuitous ARP of the new node.
+//   - The node has just left the gossip: once after releaseDelay if two nodes may answer for the address (Contested),
+//     and otherwise an empty list.
+//   - In all other cases: once, immediately.
 func (n TunnelNeighbour) Plan(oldNotice Notice) []time.Duration {
 	was, known := oldNotice.(TunnelNeighbour)
 	holderChanged := was.Node != n.Node || was.Successor != n.Successor || (was.Term != 0 && was.Term < n.Term)

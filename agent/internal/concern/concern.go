@@ -26,8 +26,9 @@ type Concern struct {
 	readers map[string]*reads.Reader // by unit
 }
 
-// Hooks are optional callbacks for the work that a concern does besides rendering. A hook never marks a unit as dirty
-// directly; it writes to tables instead.
+// Hooks are optional callbacks for the work that a part of the agent (a Concern) does besides computing its desired
+// flows and routes. A hook never requests that computation directly; it writes to the tables that the computation
+// reads.
 type Hooks struct {
 	// Restore receives the objects found on the node when the agent starts, before any unit is rendered.
 	Restore func(dump []datapath.Object)
@@ -40,7 +41,8 @@ type Hooks struct {
 	Holds func() bool
 }
 
-// Units defines which units of one kind exist and how they are rendered. Keys and Render are required.
+// Units defines which units of one kind exist, and how their flows, routes and other objects are computed (rendered). A
+// unit is a piece of the agent's work, such as one Service port. Keys and Render are required.
 type Units[K comparable] struct {
 	// Keys lists the tables that define the units: there is one unit for each key in any of these tables.
 	Keys []reads.Keyed[K]
@@ -84,7 +86,8 @@ type binding struct {
 	missing  missingCache
 }
 
-// New returns a concern without units.
+// New returns a Concern, one part of the agent, with the given hooks. Use Bind to add its kinds of units, such as
+// Service ports.
 func New(env *tables.Env, hooks Hooks) *Concern {
 	state.Of(env).Live = true
 	return &Concern{env: env, state: state.Of(env), hooks: hooks, readers: map[string]*reads.Reader{}}
@@ -95,8 +98,8 @@ func Of(c tables.Concern) *Concern { return c.(interface{ concern() *Concern }).
 
 func (c *Concern) concern() *Concern { return c }
 
-// Bind registers a kind of unit with the concern c. From then on, a unit is scheduled for rendering when its key is
-// added to or removed from one of the tables in u.Keys.
+// Bind registers a kind of unit, such as Service ports, with the concern c. From then on, the desired objects of a unit
+// are recomputed when its key is added to or removed from one of the tables in u.Keys.
 func Bind[K comparable](c *Concern, kind unit.Keyed[K], u Units[K]) {
 	optional := func(f func(K)) func(string) {
 		return func(name string) {
@@ -137,8 +140,8 @@ func Bind[K comparable](c *Concern, kind unit.Keyed[K], u Units[K]) {
 // In collects tables into a slice for Units.Keys.
 func In[K comparable](tables ...reads.Keyed[K]) []reads.Keyed[K] { return tables }
 
-// Only returns the Units.Keys for a kind that has exactly one unit. The unit exists once the agent has read the node's
-// existing state at start-up.
+// Only returns the value of Units.Keys for a kind of unit that exists once per node, such as the policy tables. That
+// unit exists as soon as the agent has read the node's existing state at start-up.
 func Only(env *tables.Env) []reads.Keyed[string] {
 	s := state.Of(env)
 	keys := reads.NewTable[string, bool](s.Graph)
@@ -146,21 +149,23 @@ func Only(env *tables.Env) []reads.Keyed[string] {
 	return In(keys.Keyed)
 }
 
-// Settled reports whether the unit unitName needs no new rendering, and the node has all of that unit's objects. A
-// rendering or a reads.Graph rule that calls Settled runs again when the node next acknowledges or rejects that unit.
+// Settled reports whether the named unit, such as a Service port, is up to date on the node: its desired objects need
+// no recomputation, and the node has all of them. A Units.Render function or a reads.Graph rule that calls Settled runs
+// again when the node next acknowledges or rejects that unit.
 func Settled(env *tables.Env, unitName string) bool {
 	state.Of(env).Units.Read(unitName)
 	return env.IsClean(unitName) && env.Store.Realised(unitName)
 }
 
-// OnNode returns a function that reports whether the Store knows an object to be installed on the node. The lookup is
-// not recorded as a dependency. Units use it to keep objects that an earlier rendering or an earlier agent installed.
+// OnNode returns a function that reports whether the node has an object with the same key as its argument, according to
+// the agent's record. Use it to keep objects that this agent or an earlier one has already installed. A caller is not
+// run again when the result changes.
 func OnNode(env *tables.Env) func(datapath.Object) bool {
 	return func(o datapath.Object) bool { return env.Store.Known(o.Key()) != nil }
 }
 
-// Pipeline returns a getter for the current pipeline.Node. The Node is cached, and is recomputed when the port numbers
-// or the datapath features change.
+// Pipeline returns a getter for the current pipeline.Node, the facts about this node from which flows are built. The
+// value is cached, and is recomputed when the port numbers or the datapath features change.
 func Pipeline(env *tables.Env) func() *pipeline.Node {
 	return reads.Derive(state.Of(env).Graph, func() *pipeline.Node { return pipeline.Of(env.Tables) })
 }
@@ -176,7 +181,7 @@ func (c *Concern) binding(kind string) *binding {
 
 func (c *Concern) bindingOf(name string) *binding { return c.binding(unit.KindOf(name).Name) }
 
-// Kinds returns the kinds of units that the concern renders.
+// Kinds returns the names of the kinds of units, such as Service ports, that Bind has registered with c.
 func (c *Concern) Kinds() (names []string) {
 	for _, b := range c.kinds {
 		names = append(names, b.kind.Name)
@@ -184,8 +189,8 @@ func (c *Concern) Kinds() (names []string) {
 	return names
 }
 
-// Waits calls the Units.Waits function of the given kind of unit. The result names an optional input, such as a watch,
-// that these units currently need and that has not synced. It is "" if there is no such input.
+// Waits returns the name of an optional input, such as the watch on all Pods, that the given kind of unit currently
+// needs and that has not synced. It returns "" if there is no such input. See Units.Waits.
 func Waits(c *Concern, kind string) string {
 	if b := c.binding(kind); b.waits != nil {
 		return b.waits()
@@ -193,15 +198,15 @@ func Waits(c *Concern, kind string) string {
 	return ""
 }
 
-// Spares reports whether the unit unitName, such as a sandbox, may get its flows early. Normally it would wait for the
-// network policy units of the given kind, which are themselves waiting for an input to sync. See Units.Spares.
+// Spares reports whether the unit unitName, such as a Pod sandbox, may get its flows while the network policy flows
+// still wait for an input to sync. The parameter kind is the kind of policy unit that is waiting. See Units.Spares.
 func Spares(c *Concern, kind, unitName string) bool {
 	b := c.binding(kind)
 	return b.spares != nil && b.spares(unitName)
 }
 
-// Urgent reports whether the changed units of the given kind must be rendered now, although the rendering of that kind
-// is rate-limited. See Units.Urgent.
+// Urgent reports whether the changed units of the given kind, such as Service ports, must be recomputed now, despite
+// the rate limit on that kind. See Units.Urgent.
 func Urgent(c *Concern, kind string) bool {
 	b := c.binding(kind)
 	return b.urgent != nil && b.urgent()
@@ -224,8 +229,8 @@ func (c *Concern) Handle(ev any, old runtime.Object) {
 	}
 }
 
-// Render returns the desired objects of the named unit. It records which rows were read, so that the unit becomes dirty
-// when one of them changes.
+// Render computes the desired flows, routes and other objects of the named unit, such as a Service port. It records
+// which table rows were read, so that the unit is queued to be computed again when one of them changes.
 func (c *Concern) Render(name string) tables.Rendering {
 	b := c.bindingOf(name)
 	g := c.state.Graph
@@ -250,8 +255,8 @@ func (c *Concern) Render(name string) tables.Rendering {
 	return l.Rendering(rank)
 }
 
-// Realised is called when the node has all objects of the named unit, or when all objects of a deleted unit have been
-// removed. It clears the unit's last error.
+// Realised is called when the node has all flows and other objects of the named unit, such as a Pod sandbox, or when
+// all objects of a deleted unit have been removed. It calls Units.Realised, and clears the unit's last error.
 func (c *Concern) Realised(name string) {
 	if b := c.bindingOf(name); b != nil {
 		b.realised(name)
@@ -260,7 +265,8 @@ func (c *Concern) Realised(name string) {
 	}
 }
 
-// Refused is called when the node has rejected an object of the named unit. It records the error in State.Refusals.
+// Refused is called when the node has rejected a flow or another object of the named unit, such as a Pod sandbox. It
+// calls Units.Refused, and records the error in State.Refusals.
 func (c *Concern) Refused(name string, err error) {
 	if b := c.bindingOf(name); b != nil {
 		b.refused(name, err)
@@ -284,7 +290,8 @@ func (c *Concern) Advance() {
 // calls the Holds hook of the concern c, and returns false if there is no such hook.
 func Holds(c *Concern) bool { return c.hooks.Holds != nil && c.hooks.Holds() }
 
-// About returns the Kubernetes objects that the named unit belongs to. See Units.About.
+// About returns the Kubernetes objects, each as kind/key, that the named unit belongs to: for example, the Pod of a
+// sandbox. It returns nil if the unit's kind has no Units.About function.
 func About(c *Concern, name string) []string {
 	if b := c.bindingOf(name); b != nil {
 		return b.about(name)

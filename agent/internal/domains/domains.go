@@ -55,7 +55,7 @@ type Domains struct {
 
 type base = concern.Concern
 
-// Counts has the values of the DNS metrics.
+// Counts has the values of the metrics about the DNS replies that the agent caches for network policies.
 type Counts struct {
 	// Addresses is the current number of cached pairs of a Pod and an address.
 	Addresses int
@@ -153,7 +153,7 @@ func (d *Domains) ownAddresses(s *state.Sandbox) (own []netip.Prefix) {
 	return own
 }
 
-// Counts returns the current values of the metrics.
+// Counts returns the current values of the metrics about cached DNS replies.
 func (d *Domains) Counts() Counts {
 	c := d.counts
 	c.Addresses = d.state.Answers.Len()

@@ -128,9 +128,9 @@ func (d *Domains) recordExpiry(x *podCache, e *entry) {
 	}
 }
 
-// Denied is called for a connection that policies have denied. If the connection is egress, and its destination has
-// expired from the Pod's DNS cache, Denied resolves the names that recordExpiry has remembered for that destination. It
-// does so only once for each expiry.
+// Denied looks up a domain name again when policies have denied a Pod's outgoing connection to an expired address of
+// that name. It considers only the addresses that recordExpiry has remembered, and looks the name up only once for each
+// expiry. It is called for connections that policies have denied.
 func (d *Domains) Denied(drop rule.Drop) {
 	x := d.caches[drop.From]
 	if x == nil || len(x.expired) == 0 || drop.Direction != rule.Egress {

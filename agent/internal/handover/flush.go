@@ -33,7 +33,8 @@ const (
 
 // RequestFlush asks the node that holds the Egress IP x.As to delete the conntrack entries of the Pod address x.Pod.
 // TCP entries are deleted only if podIsGone is set, so the TCP connections of a running Pod keep their source address.
-// RequestFlush does nothing if this node has no tunnel, or the agent has no HandoverSeams.
+// RequestFlush does nothing if this node has no tunnel, or if the agent was not given the functions that a handover
+// needs (state.HandoverSeams).
 func (h *Handovers) RequestFlush(x Exit, podIsGone bool) {
 	if h.seams != nil && h.view.Cfg.HasTunnel() {
 		h.flushRequests[x] = &flushRequest{withTCP: podIsGone}

@@ -15,8 +15,8 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// moveKey identifies one handover of Egress IPs, by the node that takes over the addresses and by the ID that this node
-// chose.
+// moveKey identifies one handover of Egress IPs. It has the name of the node that takes over the addresses, and the ID
+// that the same node chose for the handover.
 type moveKey struct {
 	node string
 	id   uint32
@@ -46,7 +46,7 @@ type sentReply struct {
 const partSize = 8192
 
 // replyRetention is how long this node remembers its replies for one handover of Egress IPs. By then the handover has
-// certainly ended, and the previous node has removed the addresses.
+// certainly ended, and the old holder of the addresses has removed them.
 const replyRetention = 30 * time.Second
 
 // prepareReply decides whether the handover request m needs a new reply. If so, it returns the state of that handover,
@@ -120,8 +120,8 @@ type filteredConnections interface {
 }
 
 // listConntrack lists the node's conntrack entries, and passes them to the callback together with a flag that is true
-// on success. It logs any error. If the list of SNAT addresses is not empty, the callback may get only the entries that
-// are translated to one of these addresses.
+// on success. It logs any error. The first parameter is an optional filter: if it has any addresses, the listing may
+// omit the entries that are not SNATed to one of them.
 func (h *Handovers) listConntrack(as []netip.Addr, then func([]datapath.OpenConnection, bool)) {
 	done := func(all []datapath.OpenConnection, err error) {
 		if err != nil {

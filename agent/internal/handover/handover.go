@@ -47,8 +47,8 @@ const (
 	Recovering
 )
 
-// Addresses is the interface through which Handovers learns which node holds each Egress IP. The Egress concern
-// implements it.
+// Addresses is the interface through which Handovers learns which node holds each Egress IP. Package egress implements
+// it.
 type Addresses interface {
 	// IsOurs reports whether this node holds an address or has been chosen to hold it.
 	IsOurs(netip.Addr) bool
@@ -85,14 +85,19 @@ func New(env *tables.Env, addresses Addresses, pipeline func() *pipeline.Node) *
 	}
 }
 
-// Possible reports whether this node can hand over or take over the connections of an Egress IP. That needs the
-// HandoverSeams, the kernel datapath and a tunnel, and Members.HashOnly must not be set.
+// Possible reports whether this node can copy the conntrack entries of an Egress IP to or from another node. All of
+// these conditions must hold:
+//
+//   - The agent was given the functions that a handover needs, such as access to conntrack (state.HandoverSeams).
+//   - Open vSwitch uses the kernel datapath.
+//   - This node has a tunnel.
+//   - All live agents are known to support handovers, as they do from version 0.4 (see MembersEvent.HashOnly).
 func (h *Handovers) Possible() bool {
 	return h.seams != nil && h.view.InKernel() && h.view.Cfg.HasTunnel() && !h.view.Gossip().HashOnly
 }
 
-// Phase returns the handover phase of ip, or None if it is not being handed over to this node. A unit that calls Phase
-// is rendered again when the phase changes.
+// Phase returns the current step in the handover of the Egress IP ip to this node, or None if there is no such
+// handover. Flows that were computed from the result are recomputed when the phase changes.
 func (h *Handovers) Phase(ip netip.Addr) Phase { return h.phases.Get(ip) }
 
 // Receive handles a handover message from another agent, or from this agent itself.

@@ -146,7 +146,8 @@ func (o *Observer) isInCluster(a netip.Addr) bool {
 
 // decidingPolicies returns the comma-separated names of the policies that denied the reported connection, and the
 // direction in which they apply. For an allowed connection, it returns the policy of the last rule that allowed the
-// connection. Both results are "" if the connection was refused, or was allowed without a rule.
+// connection. Both results are "" if the connection was allowed without a rule, or was refused because its Service has
+// no endpoint.
 func (o *Observer) decidingPolicies(r *pipeline.Report) (policies, direction string) {
 	if o.state.Judge == nil || r.Refused {
 		return "", ""

@@ -95,8 +95,8 @@ func (c *edgeCounts) all() []flowrecord.Count {
 	return slices.DeleteFunc(slices.Concat(c.older.list, c.recent.list), moved)
 }
 
-// connectionKey identifies a connection. Its last three fields distinguish connections that reuse the same addresses
-// and ports.
+// connectionKey identifies a connection. The fields sequence, pod and verdict distinguish connections that reuse the
+// same addresses and ports.
 type connectionKey struct {
 	proto    uint8
 	from, to netip.AddrPort

@@ -17,8 +17,8 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// These are three of the event types that an Inbox passes to its Handle function. The other two are pipeline.Answer and
-// *pipeline.Report.
+// Held, Denied and Losses are events that an Inbox passes to its Handle function. Handle also receives the types
+// pipeline.Answer and *pipeline.Report.
 type (
 	// Held is a packet that policies have denied, but that a pending DNS reply may allow. The receiver must call
 	// Release exactly once, with the actions that send the packet through the switch again.
@@ -193,8 +193,8 @@ func (b *Inbox) CountLosses(meters []openflow.MeterCount) {
 	b.Handle(Losses{Meters: meters, Missed: missed})
 }
 
-// TakeReported reports whether a packet has produced an event since the last call, in which case the meters' counters
-// may have changed.
+// TakeReported reports whether a packet from the switch has produced an event since the last call. If so, the counters
+// of the OpenFlow meters that limit such packets may have changed.
 func (b *Inbox) TakeReported() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -210,5 +210,5 @@ func (b *Inbox) LostAnswers() uint64 {
 	return b.discarded[answers]
 }
 
-// Refused returns how many packets were answered with a refusal.
+// Refused returns how many packets Take has rejected with a TCP reset or an ICMP error.
 func (b *Inbox) Refused() uint64 { return b.refused.Load() }

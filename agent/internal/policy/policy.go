@@ -96,8 +96,8 @@ func Restore(env *tables.Env, dump []datapath.Object) {
 		}))
 }
 
-// Bind sets up the enforcement of network policies. It creates the derived tables, and registers all kinds of policy
-// units with the concern c.
+// Bind sets up the enforcement of network policies. It creates the tables that are derived from the policies, and
+// registers with c the functions that compute the policy flows.
 func Bind(c *concern.Concern, env *tables.Env) {
 	s := state.Of(env)
 	e := &enforcer{

@@ -164,9 +164,10 @@ func portsNamed(ports []state.NamedPort, name string) []state.NamedPort {
 	return ports[first:end]
 }
 
-// renderClauses adds the conjunctive match flows for the given rule clauses, which must be sorted by compareClauses.
-// Clauses with the same match share a flow, which has a conjunction action for each of them. If network is valid, every
-// flow also matches it. The parameter name is the unit that owns the flows.
+// renderClauses adds to the list l the conjunctive match flows for the given rule clauses, which must be sorted by
+// compareClauses. Clauses with the same match share a flow, which has a conjunction action for each of them. If the
+// prefix network is valid, every flow also matches that prefix. The flows' cookie is derived from the parameter name,
+// which names the unit that owns them.
 func (e *enforcer) renderClauses(l *pipeline.List, name string, network netip.Prefix, uses []ruleClause) {
 	var rules []openflow.Action
 	for i, u := range uses {

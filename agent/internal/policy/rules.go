@@ -22,8 +22,9 @@ type numberedRule struct {
 	id     uint32
 }
 
-// ruleClause is one alternative in one clause of a policy rule's OpenFlow conjunction. A conjunction has a clause for
-// the Pods that the policy applies to, and may have clauses for peers and for ports.
+// ruleClause is one match, such as an address or a port range, that satisfies one clause of a policy rule's OpenFlow
+// conjunction. A conjunction has a clause for the Pods that the policy applies to, and may have clauses for peers and
+// for ports.
 type ruleClause struct {
 	place rule.Place
 	// destination is set if the address is matched as the destination instead of the source. name is a named port that

@@ -31,7 +31,8 @@ type Reader struct {
 	stale  bool
 }
 
-// NewReader returns a Reader that calls notify once when anything that its last run read has changed.
+// NewReader returns a Reader with the callback notify. After each Graph.Run of the Reader, notify is called at most
+// once: when any data that the run has read changes.
 func NewReader(notify func()) *Reader { return &Reader{notify: notify} }
 
 // cell is the smallest thing that a reader can depend on: one row, a table's set of keys, all its rows, or a Value.

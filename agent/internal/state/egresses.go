@@ -79,8 +79,9 @@ func (s *State) indexEgresses() {
 	})
 }
 
-// effectiveSpec returns the spec that the agent acts on. It keeps an allocated address that an edit has removed from
-// the spec of an Egress. A Service is exempt, because its address is not in its spec.
+// effectiveSpec returns the spec that the agent acts on for the Egress e. If an edit has removed an allocated address
+// from the spec, the result still has that address. If e stands for a Service with an address from a pool, its spec is
+// returned unchanged, because a Service's address is not in the Service's spec.
 func effectiveSpec(e *v1beta1.Egress) *v1beta1.EgressSpec {
 	if serviceip.IsService(e) {
 		return &e.Spec

@@ -7,7 +7,8 @@ import (
 	"towtank/agent/internal/reads"
 )
 
-// Members describes the gossip membership. boundary.MembersEvent documents most of the fields.
+// Members lists the live nodes and their readiness, as this agent has learned them by gossip with the other agents.
+// boundary.MembersEvent documents most of the fields.
 type Members struct {
 	Alive                        []string // sorted
 	Keyless                      bool     // this node is not a member, because the others have a different gossip key
@@ -26,8 +27,9 @@ type Member struct {
 	Readiness boundary.Readiness
 }
 
-// GossipState has the facts about the gossip that concern no particular node. They change rarely. Members and
-// boundary.MembersEvent document most of the fields.
+// GossipState has the results of the gossip between agents that apply to the whole cluster or to this agent, such as
+// whether an older release is running. They change rarely. Members and boundary.MembersEvent document most of the
+// fields.
 type GossipState struct {
 	HashOnly, WithoutClaims, WithoutGrades bool
 	Keyless, Isolated                      bool
@@ -42,14 +44,16 @@ func (v *View) Members() Members { return v.members.Get() }
 // IsAlive reports whether node is a live gossip member.
 func (v *View) IsAlive(node string) bool { return v.alive.Get(node) }
 
-// Member returns what the gossip says about node.
+// Member returns the state of the named node according to the gossip between agents, such as whether it is alive and
+// ready.
 func (v *View) Member(node string) Member {
 	m := v.unusualMembers.Get(node)
 	m.Alive = v.IsAlive(node)
 	return m
 }
 
-// Gossip returns the facts about the gossip that concern no particular node.
+// Gossip returns the results of the gossip between agents that apply to the whole cluster or to this agent, such as
+// whether an older release is running.
 func (v *View) Gossip() GossipState { return v.gossip.Get() }
 
 func (s *State) applyMembers(e boundary.MembersEvent) {
@@ -86,7 +90,7 @@ func (s *State) applyMembers(e boundary.MembersEvent) {
 	}
 }
 
-// applyAlive updates the table of live members to the sorted list is.
+// applyAlive makes the table of live nodes equal to the given list of node names, which must be sorted.
 func (s *State) applyAlive(is []string) {
 	was := s.View.Members().Alive
 	for len(was) > 0 || len(is) > 0 {
@@ -104,7 +108,8 @@ func (s *State) applyAlive(is []string) {
 	}
 }
 
-// unusualMembers returns the nodes about which the event e says more than that they are alive.
+// unusualMembers returns, by node name, a Member for each node that the event e lists in Readiness, Silent, Unattended,
+// Forwarding or Unreachable. It does not set Member.Alive.
 func unusualMembers(e boundary.MembersEvent) map[string]Member {
 	members := map[string]Member{}
 	//determinism:ignore each node has an entry of its own
@@ -125,8 +130,8 @@ func unusualMembers(e boundary.MembersEvent) map[string]Member {
 	return members
 }
 
-// SameClaims reports whether two lists of claims are equal. Events share their list for as long as no claim changes, so
-// the usual case needs no comparison of the elements.
+// SameClaims reports whether two lists of address claims are equal. Successive MembersEvents share one slice for as
+// long as no claim changes, so the usual case needs no comparison of the elements.
 func SameClaims(a, b []boundary.Claim) bool {
 	isShared := len(a) == len(b) && len(a) > 0 && &a[0] == &b[0]
 	return isShared || slices.Equal(a, b)

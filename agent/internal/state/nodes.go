@@ -73,8 +73,8 @@ func announcesRemoval(t corev1.Taint) bool {
 }
 
 // IsCordoned reports whether Egress IPs should move away from the named node, because the node is cordoned, is about to
-// be removed by an autoscaler, or is shutting down. The last two reasons are ignored while the cluster may have agents
-// that do not know them, because those agents expect all others to agree.
+// be removed by an autoscaler, or is shutting down. Each of the last two reasons is ignored while the cluster may have
+// agents of a release that does not know it. Those agents expect all others to choose the same node for an address.
 func (v *View) IsCordoned(node string) bool {
 	t := v.NodeTraits.Get(node)
 	return t.Cordoned || (t.Doomed && !v.Gossip().WithoutClaims) || (t.ShuttingDown && !v.Gossip().WithoutGrades)
@@ -185,10 +185,10 @@ func (v *View) PodNetworkOf(a netip.Addr) (netip.Prefix, bool) {
 	return netip.Prefix{}, false
 }
 
-// WayTo returns the InternalIP of the given Node to which this node sends the traffic for that Node's Pods. The
-// parameter v6 gives the Pods' IP family. WayTo prefers an address of that family, and falls back to the other family
-// if either node lacks one; a tunnel carries both. The result is invalid if the nodes share no family, or if this node
-// has no Pod network in the Pods' family.
+// WayTo returns the address to which this node sends the traffic for the Pods of the given Node: one of that Node's
+// InternalIPs. The parameter v6 gives the Pods' IP family. WayTo prefers an address of that family, and falls back to
+// the other family if either node lacks one; a tunnel carries both. The result is invalid if the nodes share no family,
+// or if this node has no Pod network in the Pods' family.
 func (v *View) WayTo(node *Node, v6 bool) netip.Addr {
 	_, family := v.Cfg.Gateway(v6)
 	for _, f := range []bool{v6, !v6} {

@@ -44,7 +44,7 @@ type Sandbox struct {
 	PodUID string
 }
 
-// Unit returns the name of the sandbox's unit.
+// Unit returns the name of the sandbox's unit, under which the agent tracks the sandbox's link, port and flows.
 func (s *Sandbox) Unit() string { return unit.Sandbox.Of(s.Attachment) }
 
 // Gateways returns the next hops of the default routes that the agent created in the sandbox. It returns nil if another

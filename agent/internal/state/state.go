@@ -93,8 +93,9 @@ type State struct {
 	liveNamespaces liveTable[*corev1.Namespace]
 }
 
-// HandoverSeams gives package handover access to conntrack, to other agents, to packet-outs and to random numbers.
-// agent.Seams describes the fields.
+// HandoverSeams has the functions that package handover needs to copy the connections of an Egress IP between nodes.
+// They access conntrack, send messages to other agents, inject packets and generate random numbers. agent.Seams
+// describes the fields.
 type HandoverSeams struct {
 	datapath.KernelConnections
 	Send      func(node string, m boundary.Handover)
@@ -282,8 +283,8 @@ func (s *State) SetFeatures(f datapath.Features) { s.View.features.Set(f) }
 // View.Synced(Restored) is true.
 func (s *State) SetRestored() { s.reached.Set(Restored, true) }
 
-// EffectName returns the key in State.Refusals for a datapath object that is applied by an action, such as a conntrack
-// flush. The parameter k is that object's key.
+// EffectName returns the key under which State.Refusals stores the error of a one-time action, such as a conntrack
+// flush. The parameter k is the key of the datapath object that stands for the action.
 func EffectName(k datapath.Key) string { return string(k.Kind) + "/" + k.Name }
 
 // Handle lets a public type carry a State without exposing it. The type embeds a Handle, and the agent's internal

@@ -16,8 +16,8 @@ import (
 	"towtank/datapath"
 )
 
-// View is the read-only side of State. Most of its tables keep only the fields that concerns need, so changes to other
-// fields cause no rendering.
+// View gives read-only access to the agent's tables (State). Most of its tables keep only the fields that the agent
+// needs, so a change to any other field does not cause flows to be recomputed.
 type View struct {
 	Cfg *config.Config
 
@@ -113,7 +113,7 @@ func (v *View) Features() datapath.Features { return v.features.Get() }
 // InKernel reports whether Open vSwitch uses the kernel datapath instead of the userspace datapath.
 func (v *View) InKernel() bool { return v.Features().Datapath == "system" }
 
-// HasGateway reports whether the host has the link of the gateway port.
+// HasGateway reports whether the network interface of the bridge's gateway port exists on the host.
 func (v *View) HasGateway() bool { return v.Links.Get(v.Cfg.ToHost.Name) }
 
 // HasLocalRoute reports whether a route of type local covers the address a, which makes it an address of this node.

@@ -232,7 +232,8 @@ func (c *controller) hasSynced() bool {
 	return c.pools.Ready() && c.owners.Ready() && (c.groups == nil || c.groups.Ready())
 }
 
-// Leading reports whether this controller leads.
+// Leading reports whether this replica of the controller is the leader. Without leader election, the replica becomes
+// the leader as soon as it starts.
 func (c *controller) Leading() bool { return c.leading }
 
 // Ready implements shell.Subject. A leader is ready once its watches have synced, and a standby replica is always

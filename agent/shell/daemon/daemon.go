@@ -201,8 +201,8 @@ func (n *node) close() {
 // leaveTimeout bounds how long a leaving agent waits until it has released the addresses that other nodes take over.
 const leaveTimeout = 2 * time.Second
 
-// leave lets a move of addresses away from this node finish before the agent stops. Such a move is usually under way if
-// the node is shutting down.
+// leave runs before the agent stops. It first waits until this node has removed the addresses, such as Egress IPs, that
+// are already moving to other nodes. Such a move is usually under way if the node is shutting down.
 //
 // With Settings.LeaveOnStop, leave then gives up all other addresses from pools too. It announces to the other agents
 // that this node leaves, and waits until the node has released the addresses. Without that wait, two nodes could answer
@@ -221,7 +221,8 @@ func (n *node) leave() {
 	}
 }
 
-// awaitRelease waits for at most leaveTimeout until this node has removed the addresses that should leave it.
+// awaitRelease waits until this node has removed the addresses that other nodes should take over, such as Egress IPs.
+// It gives up after leaveTimeout.
 func (n *node) awaitRelease() {
 	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()

@@ -27,7 +27,8 @@ func newGateways(cfg *config.Config) *gateways {
 	return &gateways{cfg: cfg, byNode: map[string]netip.Addr{}}
 }
 
-// observe is called with each event of the agent's loop.
+// observe updates the stored gateway address of a node if ev is a watch event for its Node. It keeps an address only
+// for a node that is reached through a tunnel. It is called with each event of the agent's loop.
 func (g *gateways) observe(ev any) {
 	e, ok := ev.(boundary.ObjectEvent)
 	if !ok || e.Kind != boundary.KindNode {

@@ -73,8 +73,9 @@ func routeNextHops(route map[uint16][]byte) []nextHop {
 	return hops
 }
 
-// objectNextHops returns the paths of a nexthop object or group ("ip nexthop"), given its ID in netlink's encoding.
-// Routes repeat these paths only while the sysctl net.ipv4.nexthop_compat_mode is on.
+// objectNextHops returns the next hops in a kernel nexthop object or group ("ip nexthop"), given its ID in netlink's
+// encoding. The lookup is needed because a route that uses such an object lists the hops itself only while the sysctl
+// net.ipv4.nexthop_compat_mode is on.
 func objectNextHops(id []byte) []nextHop {
 	request := nl.NewNetlinkRequest(unix.RTM_GETNEXTHOP, 0)
 	request.AddRawData(make([]byte, sizeofNexthopHeader))
