@@ -54,6 +54,8 @@ type address struct {
 	opening   opening
 	steps     int
 	stepTimer timer
+	// takeTimer runs in the phases preparing and configuring.
+	takeTimer timer
 
 	// departure is the reason why this node expects to lose the address. departureTimer runs for maxRetention from the
 	// last change of that reason.
@@ -81,7 +83,8 @@ type departure struct {
 }
 
 func (a *address) stopTimers() {
-	for _, t := range []*timer{&a.sentRecently, &a.stepTimer, &a.departureTimer, &a.backoff, &a.refusalMemory} {
+	timers := []*timer{&a.sentRecently, &a.stepTimer, &a.takeTimer, &a.departureTimer, &a.backoff, &a.refusalMemory}
+	for _, t := range timers {
 		t.stop()
 	}
 }

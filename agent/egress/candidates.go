@@ -82,6 +82,8 @@ func (v *view) contactWith(node string) ownership.Contact {
 	switch {
 	case m.Readiness == boundary.Unable:
 		return ownership.Gone
+	case (m.Silent || m.Forwarding) && v.isShuttingDown(node):
+		return ownership.Gone // Its switch stops together with its agent, although the machine still answers pings.
 	case m.Silent, m.Forwarding:
 		return ownership.Silent
 	case m.Alive && m.Readiness == boundary.Ready:
@@ -92,6 +94,11 @@ func (v *view) contactWith(node string) ownership.Contact {
 		return ownership.Silent // Its kubelet still reports, so the fault is probably on this side.
 	}
 	return ownership.Gone
+}
+
+func (v *view) isShuttingDown(node string) bool {
+	traits := v.NodeTraits.Get(node)
+	return traits != nil && traits.ShuttingDown && !v.Gossip().WithoutGrades
 }
 
 func (v *view) isReadyInAPI(node string) bool {
@@ -145,7 +152,7 @@ type candidate struct {
 func (r *ranking) candidateOf(node string) (candidate, bool) {
 	c := candidate{node: node}
 	contact := r.contactWith(node)
-	if !r.IsAlive(node) || r.cannotForward(node) {
+	if contact == ownership.Gone || !r.IsAlive(node) || r.cannotForward(node) {
 		return c, false
 	}
 	switch contact {

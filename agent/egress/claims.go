@@ -14,14 +14,15 @@ import (
 // highest term determines the holder, even without the API server. If there is no claim, the status is used instead:
 // all agents may have restarted, or some may run an earlier release.
 
-// deriveHolders registers the rules that track which node holds each Egress IP. The table claimHolder has the working node
-// that claims the address by gossip. The table observedHolder has the same node, or else the node that an Egress status
-// names.
+// deriveHolders registers the rules that track which node holds each Egress IP. The table claimHolder has the working
+// node that claims the address by gossip. The table observedHolder has the same node, or else the node that an Egress
+// status names.
 func (v *view) deriveHolders() {
 	update := func(ip netip.Addr) {
 		claim := v.Claims.Get(ip)
 		holder := claim.Holder
-		if holder != "" && (claim.Grade == boundary.GradeVacant || v.Gossip().WithoutClaims || !v.mayBeHolding(holder)) {
+		isHeld := holder != "" && claim.Grade != boundary.GradeVacant && v.mayBeHolding(holder)
+		if !isHeld || v.Gossip().WithoutClaims {
 			holder = ""
 		}
 		v.claimHolder.Put(ip, holder, holder != "")

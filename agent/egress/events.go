@@ -57,7 +57,7 @@ func (w *statusUpdater) recordAssigned(name string, ips []netip.Addr, suffix str
 func (w *statusUpdater) recordUnassigned(ips []netip.Addr) {
 	for _, u := range w.users.Get(ips[0]) {
 		if eg := w.Egresses.Get(u.name); u.fromPool && !w.isSplit(eg) {
-			message := unassignedMessage(join(w.ipsByEgress.Peek(u.name)), w.Cfg.NodeName)
+			message := unassignedMessage(join(poolIPs(w.View, eg)), w.Cfg.NodeName)
 			w.recordEvent(u.name, "Normal", eventUnassigned, message)
 		}
 	}

@@ -28,8 +28,11 @@ func (v *view) deriveAdmittedHolders() {
 	reads.Each(v.claimHolder.Table, netip.Addr.Compare, func(ip netip.Addr) {
 		holder := v.claimHolder.Get(ip)
 		g := v.groupOf(ip)
-		isAdmitted := holder != "" && g != nil && (holder == v.admittedHolder.Peek(ip) || v.isSelected(g.egress, holder))
-		v.admittedHolder.Put(ip, holder, isAdmitted)
+		if holder == "" || g == nil {
+			v.admittedHolder.Delete(ip)
+			return
+		}
+		v.admittedHolder.Put(ip, holder, holder == v.admittedHolder.Peek(ip) || v.isSelected(g.egress, holder))
 	})
 }
 
@@ -43,7 +46,9 @@ func (v *view) likelyHolder(ip netip.Addr) string {
 	named, placed := v.reportedHolders(ip), v.assignedNode.Get(ip)
 	if g := v.groupOf(ip); g != nil {
 		// Any agent can name its own node in a status or a claim, but only the nodes of the pool may get the traffic.
-		isOutsider := func(node string) bool { return !v.isSelected(g.egress, node) && node != v.admittedHolder.Get(ip) }
+		isOutsider := func(node string) bool {
+			return !v.isSelected(g.egress, node) && node != v.admittedHolder.Get(ip)
+		}
 		named = slices.DeleteFunc(named, isOutsider)
 		if placed != "" && isOutsider(placed) {
 			placed = cmp.Or(preference(g.hashKey, v.eligible(g.egress))...)

@@ -8,6 +8,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/agent/internal/handover"
+	"towtank/agent/internal/ownership"
 	"towtank/agent/internal/state"
 )
 
@@ -98,6 +99,9 @@ func (o *owners) fetchFromLastHolder(ip netip.Addr) {
 		return // An address that was last on this node has lost none.
 	case from == o.Cfg.NodeName:
 		from = "" // This node has rebooted.
+	}
+	if o.contactWith(from) == ownership.Gone && o.isShuttingDown(from) {
+		from = "" // It still counts as a member, but its agent has stopped.
 	}
 	if !isOnNode || o.IsAlive(from) {
 		// An address that is being written is not removed again for the copy.

@@ -17,9 +17,12 @@ const (
 	// refusalBackoff is how long this node prefers all others after maxRefusals failures. If every node fails, each
 	// thereby tries once in this time.
 	refusalBackoff = 5 * time.Minute
-	// refusalMemory is how long this node goes on reporting those failures. After refusalBackoff it may take the address
-	// again, but comes last among the candidates, and does not take it for the sake of failback.
+	// refusalMemory is how long this node goes on reporting those failures. After refusalBackoff it may take the
+	// address again, but comes last among the candidates, and does not take it for the sake of failback.
 	refusalMemory = time.Hour
+	// takeTimeout is how long this node may need to take an address before that counts as maxRefusals failures. A write
+	// that hangs is never refused.
+	takeTimeout = 20 * time.Second
 )
 
 // refusals records the failures of this node to configure addresses.
@@ -44,6 +47,25 @@ func (r refusals) forget(ip netip.Addr) {
 	r.problems.Delete(ip)
 	r.counts.Delete(ip)
 	r.since.Delete(ip)
+}
+
+// limitTake runs the timer for takeTimeout while isTaking is set, and records a refusal when that timer rings. a is the
+// state of the first address of the group g.
+func (o *owners) limitTake(g *group, a *address, isTaking bool) {
+	first := g.ips[0]
+	switch {
+	case !isTaking, o.refusals.since.Holds(first) && a.backoff.isRunning():
+		a.takeTimer.stop()
+	case !a.takeTimer.hasRung && !a.takeTimer.isRunning():
+		o.start(&a.takeTimer, first, takeTimeout, boundary.Background)
+	case a.takeTimer.hasRung && !o.Gossip().Isolated:
+		a.takeTimer.stop()
+		if !o.refusals.problems.Holds(first) {
+			o.refusals.problems.Set(first, "the node has not completed its writes within "+takeTimeout.String())
+		}
+		o.refusals.counts.Set(first, max(o.refusals.counts.Peek(first)+1, maxRefusals))
+		o.rules.Requeue(first)
+	}
 }
 
 // updateBackoff starts and ends the backoff that follows a failure to configure the addresses of the group g. It

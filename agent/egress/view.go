@@ -45,8 +45,8 @@ type view struct {
 	serviceIPs reads.Mutable[netip.Addr, bool]
 	// statusHolder maps an address to its holder according to the Egress statuses.
 	statusHolder *reads.Table[netip.Addr, string]
-	// claimHolder maps an address to the working node whose claim has won. observedHolder is the same, but falls back to
-	// statusHolder.
+	// claimHolder maps an address to the working node whose claim has won. observedHolder is the same, but falls back
+	// to statusHolder.
 	claimHolder, observedHolder reads.Mutable[netip.Addr, string]
 	// admittedHolder has the node in claimHolder, if the pool has selected that node at any time since it took the
 	// address. A node that leaves the pool keeps its addresses until another node has taken them.
@@ -158,8 +158,8 @@ func (v *view) linkOf(ip netip.Addr) string {
 	return v.Cfg.Uplink
 }
 
-// reportedHolders returns the nodes that are reported to hold the address ip. For a pool address, that is the working node
-// that claims it by gossip. Without such a claim, or for a static address, it returns the nodes that the Egress
+// reportedHolders returns the nodes that are reported to hold the address ip. For a pool address, that is the working
+// node that claims it by gossip. Without such a claim, or for a static address, it returns the nodes that the Egress
 // statuses name.
 func (v *view) reportedHolders(ip netip.Addr) []string {
 	if node := v.claimHolder.Get(ip); node != "" && v.assignedNode.Has(ip) {

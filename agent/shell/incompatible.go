@@ -31,8 +31,8 @@ import (
 type incompatiblePeer struct {
 	addr netip.Addr
 	kind peerKind
-	// hasMetadata is set if the peer's greeting has its protocol level and its readiness. isLasting is set once the peer
-	// has been incompatible for incompatibleGrace.
+	// hasMetadata is set if the peer's greeting has its protocol level and its readiness. isLasting is set once the
+	// peer has been incompatible for incompatibleGrace.
 	hasMetadata, isLasting bool
 }
 

@@ -75,8 +75,8 @@ func TestGossipAuthenticatesHandovers(t *testing.T) {
 	})
 }
 
-// An agent with another gossip key reports its level and readiness in its greeting, so the others keep using the present
-// rules. They know that its claims do not reach them.
+// An agent with another gossip key reports its level and readiness in its greeting, so the others keep using the
+// present rules. They know that its claims do not reach them.
 func TestGossipKeepsItsLevelBesideAnotherKey(t *testing.T) {
 	onNetwork(t, 3, func(w *network) {
 		g := NewWithT(w.t)

@@ -34,8 +34,8 @@ type Named struct {
 	Grade boundary.Grade
 	// LosesTie is set if this node should have the address rather than that node, when both have the same grade.
 	LosesTie bool
-	// CannotDrop is set if that node's agent seems to be down, while the address still works there. If another node took
-	// the address, both would answer for it.
+	// CannotDrop is set if that node's agent seems to be down, while the address still works there. If another node
+	// took the address, both would answer for it.
 	CannotDrop bool
 }
 

@@ -1,0 +1,219 @@
+package egress
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+
+	"towtank/agent/boundary"
+	"towtank/agent/internal/ownership"
+)
+
+// decider makes one decision about one group of addresses.
+type decider struct {
+	*owners
+	group   *group
+	ranking *ranking
+	// first is the state of the group's first address, and phase is the group's phase before the decision.
+	first *address
+	phase phase
+	// claim is the claim that counts for the group, and statusNode is the holder according to the statuses.
+	claim      boundary.Claim
+	statusNode string
+}
+
+func (o *owners) newDecider(g *group) *decider {
+	d := &decider{owners: o, group: g, ranking: o.view.newRanking(g)}
+	isNew := o.addresses[g.ips[0]] == nil
+	for _, ip := range g.ips {
+		o.changed.Read(ip)
+		if o.addresses[ip] == nil {
+			o.addresses[ip] = &address{}
+			d.inherit(ip)
+		}
+		d.phase = max(d.phase, o.phaseOf(ip))
+		claim := o.latestClaim(ip)
+		if d.claim.Holder == "" || (!d.stands(d.claim) && d.stands(claim)) {
+			d.claim = claim
+		}
+		d.statusNode = cmp.Or(d.statusNode, o.statusHolder.Get(ip))
+		o.noteHolder(ip, claim)
+	}
+	d.first = o.addresses[g.ips[0]]
+	if isNew {
+		o.restoreRefusal(g, d.first)
+	}
+	return d
+}
+
+// inherit makes this node the holder of the address ip if an earlier agent process held it.
+func (d *decider) inherit(ip netip.Addr) {
+	wasNamed := d.observedHolder.Peek(ip) == d.Cfg.NodeName
+	if d.Addresses.Holds(ip) && (d.installed.Holds(ip) || wasNamed) {
+		d.roles.Set(ip, role{phase: holding})
+	}
+}
+
+// stands reports whether the claim c names a node that holds the address.
+func (d *decider) stands(c boundary.Claim) bool {
+	return c.Holder != "" && c.Grade != boundary.GradeVacant && d.contactWith(c.Holder) != ownership.Gone
+}
+
+func (d *decider) decide() {
+	s := d.situation()
+	decision := ownership.Decide(s)
+	if decision.Action == ownership.Take && d.isBackingOff() && decision.Holder.Node != "" {
+		decision.Action = ownership.None
+	}
+	d.ranking.ownBid = s.Bid()
+	if d.hasRefused() {
+		d.ranking.ownBid = max(s.Bid(), boundary.GradeRefused) // The other nodes rank it by its condition.
+	}
+	d.ranking.incumbent = d.incumbent(decision.Holder)
+
+	var next role
+	switch {
+	case decision.Action == ownership.Drop:
+	case s.Holds:
+		next = d.keep(s, decision)
+	case decision.Action == ownership.Take, d.isCommitted(s):
+		next.phase = d.take(s, decision)
+	case decision.Action == ownership.Vacate:
+		d.vacate()
+	}
+	if next.phase == standby && decision.Action != ownership.Take {
+		d.room.demands.Delete(d.group.ips[0])
+		d.awaitOpening(opening{})
+	}
+	if next.phase != holding {
+		d.expectDeparture(departure{})
+		d.first.wasInStatus = false
+	}
+	if d.phase == holding && next.phase == standby {
+		d.status.recordUnassigned(d.group.ips)
+	}
+	d.limitTake(d.group, d.first, next.phase == preparing || next.phase == configuring)
+	node := d.expectedNode(next.phase, decision)
+	for _, ip := range d.group.ips {
+		d.setRole(ip, next)
+		d.assignedNode.Set(ip, node)
+		d.fetchFromRival(ip)
+	}
+}
+
+// isBackingOff reports whether this node's only attempt to take the addresses has just failed.
+func (d *decider) isBackingOff() bool {
+	return !d.hasRefused() && d.first.backoff.isRunning()
+}
+
+// hasRefused reports whether this node reports that it has failed to configure the addresses.
+func (d *decider) hasRefused() bool { return d.first.failuresSeen >= maxRefusals }
+
+// situation describes the group for ownership.Decide.
+func (d *decider) situation() ownership.Situation {
+	me := d.Cfg.NodeName
+	s := ownership.Situation{
+		Holds:    d.phase == holding,
+		Grade:    d.ownGrade(),
+		Unable:   !d.IsAlive(me) || d.cannotForward(me),
+		Isolated: d.Gossip().Isolated,
+		Claimant: d.describe(d.claim.Holder),
+		Claimed:  d.claim.Grade,
+		Ungraded: d.claim.Revision == 0,
+		Status:   d.describe(d.statusNode),
+	}
+	if d.statusNode != "" {
+		s.Overwritten = d.first.wasInStatus && d.statusNode != me
+		d.first.wasInStatus = d.statusNode == me
+	}
+	if d.followsSchedule() {
+		s.Ungraded = s.Ungraded || s.Claimant.Contact != ownership.Self
+		s.Yielding = d.first.departure != departure{}
+		return s
+	}
+	s.Restarting = d.Member(me).Readiness == boundary.Recovering
+	s.Stale = d.IsStale()
+	s.Alone = d.Gossip().Alone
+	return s
+}
+
+// describe returns what this node knows about the named holder of the group.
+func (d *decider) describe(node string) ownership.Named {
+	n := ownership.Named{Node: node, Contact: d.contactWith(node)}
+	switch {
+	case n.Contact == ownership.Nobody, n.Contact == ownership.Self, n.Contact == ownership.Gone:
+	case d.followsSchedule():
+		n.Grade = d.scheduledGrade(d.group.ips[0], node)
+	default:
+		n.Grade = d.ranking.gradeOf(node)
+		n.LosesTie = !d.hasRefused() && d.ranking.winsTie(d.Cfg.NodeName, node)
+		// An agent that runs removes its name from the status when it drops the address.
+		seemsDown := n.Contact == ownership.Silent && d.Member(node).Readiness == boundary.Ready && d.statusNode == node
+		n.CannotDrop = seemsDown && d.ranking.hasEndpoints(node)
+	}
+	return n
+}
+
+// ownGrade returns this node's grade for the group. It relies on local knowledge instead of the node's own condition in
+// the status, which may be late or missing.
+func (d *decider) ownGrade() boundary.Grade {
+	isRefused := d.updateBackoff(d.group, d.first)
+	if d.followsSchedule() {
+		return d.scheduledGrade(d.group.ips[0], d.Cfg.NodeName)
+	}
+	grade := d.ranking.baseGrade(d.Cfg.NodeName)
+	switch {
+	case grade == boundary.GradeBarred:
+		d.room.demands.Delete(d.group.ips[0])
+	case d.phase == holding && d.isDisplaced():
+		return boundary.GradeBarred
+	case isRefused:
+		return boundary.GradeRefused
+	case !d.hasRefused() && slices.ContainsFunc(d.group.ips, d.isUnmanaged):
+		return boundary.GradePresent
+	}
+	return grade
+}
+
+// isDisplaced reports whether older addresses have taken the room of the addresses that this node holds.
+func (d *decider) isDisplaced() bool {
+	fits, isAnswered := d.askForRoom()
+	return isAnswered && !fits
+}
+
+func (d *decider) askForRoom() (fits, isAnswered bool) {
+	return d.room.ask(d.group.ips[0], demand{ageOf(d.group.egress), len(d.group.ips), d.phase >= configuring})
+}
+
+// incumbent returns the node that comes first among equal candidates, regardless of the hash, or "". Without failback,
+// that is the present or the last holder. A holder in the status whose claim has not arrived yet always comes first.
+func (d *decider) incumbent(holder ownership.Named) string {
+	switch {
+	case holder.Node == "" && d.statusNode != d.claim.Holder && d.IsAlive(d.statusNode):
+		return d.statusNode
+	case d.Cfg.NoFailback:
+		return cmp.Or(holder.Node, d.claim.Holder)
+	}
+	return ""
+}
+
+// expectedNode returns the node that has the addresses or, if they are free, the node that should take them. It returns
+// "" if no node can. next is this node's phase after the decision.
+func (d *decider) expectedNode(next phase, decision ownership.Decision) string {
+	me := d.Cfg.NodeName
+	holder := decision.Holder.Node
+	switch {
+	case next >= configuring:
+		return me
+	case d.followsSchedule():
+		return d.scheduled.Get(d.group.ips[0])
+	case holder != "" && holder != me:
+		return holder
+	case next == preparing:
+		return me
+	}
+	if decision.Action != ownership.Take {
+		d.ranking.hasOwnRoom = d.seemsToHaveRoom(me, d.group)
+	}
+	return d.ranking.best().node
+}
