@@ -5,7 +5,8 @@ import (
 	"net/netip"
 )
 
-// Subnet returns the subnet around the address of a node or an external host: the /16 for IPv4, or the /64 for IPv6.
+// Subnet returns the subnet around the address of a node, or of an external host on the nodes' link: the /16 for IPv4,
+// or the /64 for IPv6.
 func Subnet(a netip.Addr) netip.Prefix {
 	if a.Is6() {
 		return netip.PrefixFrom(a, 64).Masked()

@@ -52,7 +52,8 @@ func (c *Conn) Last() Result { return c.last }
 // Open opens a connection, which stays open until Conn.Close. Conn.Last returns the result of its first packet.
 func (w *World) Open(f Flow) (*Conn, error) { return w.traffic.dial(&f) }
 
-// Close closes the client's socket. An established TCP connection is ended with an RST. Further calls do nothing.
+// Close closes the client's socket. Outside World.Peek, an established TCP connection is ended with an RST. Further
+// calls do nothing.
 func (c *Conn) Close() { c.close() }
 
 func (c *Conn) close() {
@@ -66,8 +67,8 @@ func (c *Conn) close() {
 	}
 }
 
-// reset sends an RST, which ends the TCP connection in every conntrack table, so that its port can be reused at once.
-// The test clients on real nodes close streams and open connections in the same way (SO_LINGER of 0 s).
+// reset sends an RST, which ends the TCP connection in the conntrack tables that it passes, so that the port can be
+// reused at once. The test clients on real nodes close streams and open connections in the same way (SO_LINGER of 0 s).
 func (c *Conn) reset() {
 	p := c.packet()
 	p.TCPFlags = packet.RST | packet.ACK
@@ -167,7 +168,8 @@ func (t *traffic) takePort(port uint16) bool {
 	return fresh
 }
 
-// firstEphemeralPort is the lowest source port that a host or the simulator assigns automatically outside World.Peek.
+// firstEphemeralPort is the start of Linux's ephemeral port range. Outside World.Peek, a client gets a lower source
+// port only if Flow.SPort requests it.
 const firstEphemeralPort = 32768
 
 func (c *Conn) packet() *packet.Packet {

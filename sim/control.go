@@ -191,9 +191,9 @@ func (w *World) NodeDown(n *Node, silent bool) {
 	})
 }
 
-// NodeUp boots a node that is powered off. OVSDB and the IPAM files survive the reboot, but links, addresses, flows,
-// netfilter and conntrack do not. Each address in ips replaces the node's address of the same IP family. If the node is
-// already on, NodeUp ignores ips, and only starts the agent.
+// NodeUp boots a node that is powered off. OVSDB and the IPAM files survive the reboot, but virtual links, addresses,
+// flows, netfilter and conntrack do not. Each address in ips replaces the node's address of the same IP family. If the
+// node is already on, NodeUp ignores ips, and only starts the agent.
 func (w *World) NodeUp(n *Node, ips []netip.Addr) error {
 	if n.up {
 		// After a silent death only the agent has to start.

@@ -3,8 +3,8 @@
 // have written.
 //
 // Most tests should use package [towtank/tank] or a scenario file, which are built on this package.
-// docs/reference/simulator.md lists what the models leave out. A model returns an error for anything that it does not
-// implement.
+// docs/reference/simulator.md lists what the models leave out. A model generally returns an error for a feature that it
+// does not implement.
 //
 // # Running a World
 //
@@ -22,7 +22,7 @@
 //
 // With more than 32 nodes, the simulator takes these shortcuts:
 //
-//   - The ARP request for a tunnel peer goes only to the node that has the address.
+//   - The ARP request or neighbour solicitation for a tunnel peer goes only to the node that has the address.
 //   - An agent learns up to 10 ms late, and in one event, that nodes have joined or changed their readiness.
 //   - EndpointSlices follow what kubelets report up to 100 ms late, as with the controller manager's flag
 //     --endpointslice-updates-batch-period.

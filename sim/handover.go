@@ -11,7 +11,7 @@ import (
 )
 
 // sendHandover implements agent.Seams.SendHandover. It delivers message m to the agent of the named node after 1 ms.
-// The message is lost if the two nodes cannot reach each other.
+// The message is lost if that agent is not running, or if the two nodes cannot reach each other.
 func (p *proc) sendHandover(node string, m boundary.Handover) {
 	from := p.node
 	w := p.node.world

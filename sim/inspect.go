@@ -181,7 +181,7 @@ func (n *Node) ObjectsOf(match func(unit string) bool) []datapath.Object {
 	return out
 }
 
-// Dump returns all of Towtank's objects on the node's switch and host.
+// Dump returns all of Towtank's objects on the node's switch and host, and the leftovers of Antrea's agent.
 func (n *Node) Dump() []datapath.Object {
 	return append(n.sw.Dump(), n.ns.Dump()...)
 }

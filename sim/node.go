@@ -22,7 +22,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// Names of devices on every simulated node.
+// Names of the bridge and the network cards of a simulated node.
 const (
 	Bridge = "br-int"
 	Uplink = "eth0"
@@ -307,7 +307,8 @@ func (n *Node) spareDown() {
 	}
 }
 
-// listen starts the node's own TCP and UDP servers on port 8080, and its receiver for tunnel packets.
+// listen starts the node's own TCP and UDP servers on port 8080, and its receiver for tunnel packets. Unless the
+// traffic mode is noEncap, it also installs the hooks through which a userspace switch sees the uplink's frames first.
 func (n *Node) listen() {
 	for _, proto := range []uint8{packet.ProtoTCP, packet.ProtoUDP} {
 		n.ns.Listen(proto, 8080, n.world.traffic.server("node/"+n.name, proto, 8080))
@@ -397,8 +398,8 @@ func (n *Node) syncInternalDevices() {
 	n.internal = slices.Sorted(maps.Keys(want))
 }
 
-// portChanged is called when a port of the switch gets its number or is removed. It connects or disconnects the port's
-// device, and posts the event to the agent.
+// portChanged is called when a port of the switch gets or loses its number, or goes up or down. It connects or
+// disconnects the port's device, and posts the event to the agent.
 func (n *Node) portChanged(e datapath.PortEvent) {
 	st := n.sw.PortByName(e.Name)
 	if st != nil && st.Type == "" && e.OFPort != 0 {

@@ -33,9 +33,9 @@ type externalDst struct {
 	dst netip.Addr
 }
 
-// Peek lets f send probes without a lasting effect. It calls f with a function that sends one probe, and afterwards
-// rolls back everything that the probes changed: conntrack entries, learned flows, neighbours, meter tokens and
-// counters. The source ports of later connections are not affected either.
+// Peek calls f with a function that sends one probe. Afterwards it rolls back new conntrack entries, learned flows,
+// neighbours and meter tokens. It does not roll back changes to existing conntrack entries, learned path MTUs, or the
+// packet counters of flows. The probes do not affect the source ports of later connections.
 //
 // Within f, a probe sees the state that earlier probes left. f must do nothing but send probes. Peek returns an error
 // if it is nested, or if CanPeek is false.
@@ -69,8 +69,8 @@ func (w *World) nextPeekPort() uint16 {
 	return peekPortFirst + uint16(w.peekPort)
 }
 
-// withRollback calls f, and then undoes what the packets sent by f have changed in all switches and in the given
-// network namespaces. If tick is set, it first runs the timers that are due in those namespaces.
+// withRollback calls f, and then undoes the changes that World.Peek lists, in all switches and in the given network
+// namespaces. If tick is set, it first runs the timers that are due in those namespaces.
 func (w *World) withRollback(spaces []*host.Netns, tick bool, f func()) error {
 	if w.peek != nil {
 		return fmt.Errorf("a peek inside a peek")

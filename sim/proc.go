@@ -359,10 +359,10 @@ func (w *World) killAgent(n *Node, reason string) {
 // leaveTime is how long a stopping agent may take to hand its addresses over. agent/shell/daemon uses the same value.
 const leaveTime = 2 * time.Second
 
-// leave does what the agent of node n does on SIGTERM before it stops. It runs events until a move of addresses away from
-// the node has finished. Unless Options.NoLeaveOnStop is set, the agent then leaves the gossip membership, and events run
-// until it has given up all addresses. Each wait takes at most leaveTime. leave does nothing for the controller, or for
-// a dead or paused agent.
+// leave does what the agent of node n does on SIGTERM before it stops. It runs events until a move of addresses away
+// from the node has finished. Unless Options.NoLeaveOnStop is set, the agent then leaves the gossip membership, and
+// events run until it has given up all addresses. Each wait takes at most leaveTime. leave does nothing for the
+// controller, or for a dead or paused agent.
 func (w *World) leave(n *Node) error {
 	p := n.agent
 	if n == w.controllerNode || p == nil || p.dead || p.paused {

@@ -9,8 +9,8 @@ import (
 )
 
 // AddAPIServer adds an external host named "api", which stands in for the API server by accepting TCP connections on
-// port. The host gets the address 172.18.0.2 or fd00:18::2. It does not shift the default addresses of other external
-// hosts.
+// port. The host gets 172.18.0.2 if the cluster has IPv4, and fd00:18::2 if it has IPv6. It does not shift the default
+// addresses of other external hosts.
 func (w *World) AddAPIServer(port uint16) (*External, error) {
 	c := ExternalConfig{Name: apiServer, Serve: []Port{{packet.ProtoTCP, port}}}
 	if w.opts.V4 {
@@ -33,9 +33,8 @@ func (w *World) ExitPod(key string, code int32) error { return kubeletOf(w).Exit
 // Online reports whether the node is powered on and reaches the API server.
 func (n *Node) Online() bool { return n.up && n.world.apiReachable(n.name) }
 
-// Forget frees history that only scenario assertions read: the journals of the agents' operations, and the records of
-// deleted objects. It also empties the flow cache that the agents share. In a world that runs indefinitely, call it
-// regularly between events.
+// Forget frees history: the journals of the agents' operations, and the records of deleted objects. It also empties the
+// flow cache that the agents share. In a world that runs indefinitely, call it regularly between events.
 func (w *World) Forget() {
 	w.Kube.Forget()
 	w.queue.ForgetIdle()

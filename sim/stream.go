@@ -189,8 +189,8 @@ func (s *Stream) send() Result {
 	return c.last
 }
 
-// afterEffect is called after each write by an agent. It makes every traffic stream send once, and then calls
-// World.AfterEffect. It does nothing if it is called again during those sends.
+// afterEffect is called after each operation that an agent or the controller has performed. It makes every traffic
+// stream send once, and then calls World.AfterEffect. It does nothing if it is called again during those sends.
 func (w *World) afterEffect(*Node) {
 	if w.inBeat {
 		return

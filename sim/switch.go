@@ -51,7 +51,7 @@ type Switch interface {
 	Counters() ovs.Counters
 }
 
-// peeker is a switch that supports World.Peek. EndPeek undoes the changes that packets have caused since BeginPeek.
+// peeker is a switch that supports World.Peek. See the methods of ovs.Switch for what EndPeek undoes.
 type peeker interface {
 	BeginPeek()
 	EndPeek()

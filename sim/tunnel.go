@@ -131,8 +131,9 @@ func (t *tunnels) transmit(outer *packet.Packet, send func(*packet.Packet) error
 // sendByKernel implements tunnels.send for the kernel datapath. The host routes the tunnel packet by the frame's mark,
 // and chooses a source address if src is invalid.
 //
-// If the frame is too big and may not be fragmented, its sender gets an ICMP error instead. As in Linux
-// (skb_tunnel_check_pmtu), the error appears to come through the tunnel from the frame's destination.
+// If the frame is too big, may not be fragmented and is not itself an ICMP error, its sender gets an ICMP error
+// instead. As in Linux (skb_tunnel_check_pmtu), the error appears to come through the tunnel from the frame's
+// destination.
 func (t *tunnels) sendByKernel(port *ovs.PortState, p *packet.Packet, dst, src netip.Addr, id uint64) {
 	n := t.n
 	outer := t.encapsulate(p, dst, src, id)
@@ -193,9 +194,9 @@ func (t *tunnels) snoop(p *packet.Packet) {
 	}
 }
 
-// interceptFrame is called for every frame that arrives on the uplink. It lets a userspace switch learn tunnel
-// neighbours from the frame. It returns true if the frame must be dropped, because it is for such a switch's tunnel UDP
-// port but is not a tunnel packet.
+// interceptFrame is the uplink's host.Link.Take hook, unless the traffic mode is noEncap. It lets a userspace switch
+// learn tunnel neighbours from the frame. It returns true if the frame must be dropped, because it is for such a
+// switch's tunnel UDP port but is not a tunnel packet.
 func (t *tunnels) interceptFrame(p *packet.Packet) bool {
 	n := t.n
 	t.snoop(p)

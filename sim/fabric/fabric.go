@@ -388,7 +388,8 @@ const VLANPort = "-vlan"
 //   - The second port has that name with the suffix VLANPort. It is on the VLAN, with the first host address of each of
 //     the prefixes.
 //
-// The router forwards between the two ports. On the native network, it also does proxy ARP for the VLAN's addresses.
+// The router forwards between the two ports. On the native network, it also does proxy ARP for the VLAN's IPv4
+// addresses.
 func (f *Fabric) Network(name string, prefixes []netip.Prefix, vlan uint16, nativeAddrs []netip.Prefix,
 	cfg host.Config) (*host.Netns, error) {
 	if vlan < 1 || vlan > 4094 {

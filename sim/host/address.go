@@ -37,7 +37,8 @@ func (n *Netns) findAddress(l *Link, p netip.Prefix) *address {
 }
 
 // addAddress assigns the address a to its link, and adds the address's local routes. If the link is up, addAddress also
-// calls addConnectedRoute. It returns an error if the link already has the address.
+// calls addConnectedRoute. It returns an error if the link already has the address, which for IPv4 includes the prefix
+// length.
 func (n *Netns) addAddress(a *address) error {
 	ip := a.Prefix.Addr()
 	family := famIndex(ip)

@@ -6,8 +6,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// Solicit sends an ARP request or neighbour solicitation for the address ip to all hosts on the named link. It creates
-// no entry in the neighbour table. Open vSwitch in userspace resolves its next hops this way.
+// Solicit broadcasts an ARP request, or multicasts a neighbour solicitation, for the address ip on the named link. It
+// creates no entry in the neighbour table. Open vSwitch in userspace resolves its next hops this way.
 func (n *Netns) Solicit(link string, ip netip.Addr) {
 	if l := n.links[link]; l != nil {
 		n.q.Run(func() { n.solicit(neighKey{l, ip}, packet.MAC{}, n.SourceTo(ip)) })
@@ -16,8 +16,8 @@ func (n *Netns) Solicit(link string, ip netip.Addr) {
 
 // Confirm probes the neighbour with the address ip on the named link. It returns the neighbour's MAC address, and
 // whether the neighbour replied. If a MAC address is cached, Confirm first sends a unicast request to that address.
-// Without a cached address or a reply, it sends a request to all hosts. A permanent entry counts as a reply, and is not
-// probed.
+// Without a cached address or a reply, it sends a broadcast (IPv4) or multicast (IPv6) request. A permanent entry
+// counts as a reply, and is not probed.
 //
 // Confirm must not be called while the packet queue is running.
 func (n *Netns) Confirm(link string, ip netip.Addr) (packet.MAC, bool) {

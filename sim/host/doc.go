@@ -25,8 +25,7 @@
 //   - rp_filter, arp_ignore, arp_announce, arp_accept, proxy_arp, proxy_ndp and forwarding.
 //
 // The model makes these deliberate simplifications:
-//   - A packet without DF that is larger than the MTU is not split. It stays one packet, which records the length of
-//     its longest fragment.
+//   - A packet that Linux would fragment stays one packet, which records the length of its longest fragment.
 //   - A link has no IPv6 link-local address unless one is assigned explicitly; only neighbour discovery uses the EUI-64
 //     address. Duplicate address detection takes no time and finds nothing. Neighbour discovery bypasses ip6tables.
 //   - A closed SCTP port replies with ICMP port unreachable instead of ABORT.

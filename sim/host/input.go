@@ -117,7 +117,7 @@ func (n *Netns) receive(link string, p *packet.Packet) {
 }
 
 // dispatchFrame passes an untagged frame that arrived on the link l to ARP, neighbour discovery or IP. It ignores
-// unicast frames for other MAC addresses.
+// unicast frames for other MAC addresses, and multicast IP packets other than neighbour discovery.
 func (n *Netns) dispatchFrame(l *Link, p *packet.Packet) {
 	if p.EthDst != l.mac && !p.EthDst.IsMulticast() && l != n.lo {
 		if l.upper == nil {
@@ -260,8 +260,8 @@ func (n *Netns) sendUnreachable(skb *skBuff, err error) {
 // reason for dropping the packet, or "" to accept it. dstRoute is the route to the packet's destination.
 //
 // A local source address is accepted only with accept_local. With rp_filter 1, the route back to the source must use
-// the incoming link. With rp_filter 2, any route back is enough. A WireGuard link without an IPv4 address treats
-// rp_filter 2 as 1.
+// the incoming link. With rp_filter 2, a unicast route back through any link is enough. A WireGuard link without an
+// IPv4 address treats rp_filter 2 as 1.
 //
 // In the reverse lookup, policy rules with iif see the packet's outgoing link, or lo if the packet is delivered
 // locally.

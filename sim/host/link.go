@@ -13,7 +13,7 @@ import (
 // Link types that agents never create.
 const (
 	kindLoopback host.LinkType = "loopback"
-	kindHardware host.LinkType = "device" // created by AddLink; survives a reboot
+	kindHardware host.LinkType = "device" // created by AddLink or AddFunction; survives a reboot
 )
 
 // Link is a network device of a namespace.
@@ -53,7 +53,7 @@ type Link struct {
 	routeCount int
 
 	// KeepMark is set for the internal port of an OVS with the kernel datapath. Packets keep their skb mark on that
-	// port, and OVS sees it as pkt_mark. All other links clear the mark.
+	// port, and OVS sees it as pkt_mark. All other links except lo clear the mark.
 	KeepMark bool
 	// Take, if set, is offered every arriving frame first. If it returns true, the namespace does not process the
 	// frame. Open vSwitch uses it to intercept tunnel packets on the device where they arrive.
@@ -111,8 +111,8 @@ func (n *Netns) Links() []*Link {
 }
 
 // AddLink adds a device that is implemented outside this package, such as a network card or the internal port of a
-// switch. The link is up, and survives a reboot. The function transmit receives the frames that the namespace sends on
-// the link. If mac is zero, a random address is chosen. If the link exists, its transmit function, MAC and MTU are
+// switch. A new link is up, and survives a reboot. The function transmit receives the frames that the namespace sends
+// on the link. If mac is zero, a random address is chosen. If the link exists, its transmit function, MAC and MTU are
 // replaced.
 func (n *Netns) AddLink(name string, mac packet.MAC, mtu int, transmit func(*packet.Packet)) *Link {
 	set := mac != (packet.MAC{})

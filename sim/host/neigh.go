@@ -23,8 +23,8 @@ const (
 	maxQueued     = 3               // unres_qlen of older kernels, in packets
 
 	// gcStaleTime is gc_stale_time. An entry that is unused for this long is removed, so that the next packet causes a
-	// broadcast request. Linux does this only if it has more than gc_thresh1 (128) neighbours. Routers, and the model,
-	// always do it.
+	// broadcast or multicast request. Linux does this only if it has more than gc_thresh1 (128) neighbours. Routers,
+	// and the model, always do it.
 	gcStaleTime = 60 * time.Second
 )
 
@@ -256,9 +256,10 @@ func (n *Netns) sendTo(skb *skBuff, mac packet.MAC) {
 	n.emit(skb.out, p)
 }
 
-// solicit sends an ARP request or neighbour solicitation for the neighbour k. The request goes to dstMAC, or to all
-// hosts if dstMAC is zero. packetSrc is the preferred sender address of the request, and may be invalid. It is usually
-// the source of a packet that is waiting for the neighbour.
+// solicit sends an ARP request or neighbour solicitation for the neighbour k. The request goes to dstMAC. If dstMAC is
+// zero, it goes to the broadcast address (IPv4) or to the solicited-node multicast address (IPv6). packetSrc is the
+// preferred sender address of the request, and may be invalid. It is usually the source of a packet that is waiting for
+// the neighbour.
 func (n *Netns) solicit(k neighKey, dstMAC packet.MAC, packetSrc netip.Addr) {
 	l := k.link
 	if k.ip.Is4() {
@@ -439,8 +440,7 @@ func (n *Netns) receiveND(l *Link, p *packet.Packet) {
 		}
 		return
 	}
-	// The kernel learns nothing about its own addresses. OVS, whose tunnel neighbours are in this table as well,
-	// updates an entry that exists.
+	// As with ARP, an entry for a local address is updated but never created.
 	if _, known := n.neigh.entries[neighKey{l, p.NDTarget}]; !known && n.isLocal(p.NDTarget) {
 		return
 	}

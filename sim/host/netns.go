@@ -36,10 +36,11 @@ type Config struct {
 	// SwitchConnections, if set, returns the number of conntrack entries that a switch with the kernel datapath uses.
 	// They count towards nf_conntrack_max.
 	SwitchConnections func() int
-	// Delivered, if set, is called with each locally delivered packet before the packet reaches a socket.
+	// Delivered, if set, is called with each locally delivered packet before the packet reaches a socket. It is not
+	// called for the packets on the UDP port of a WireGuard link.
 	Delivered func(*packet.Packet)
-	// Seen, if set, is called with each frame that a link receives or sends, like tcpdump. It must not keep or modify
-	// the packet.
+	// Seen, if set, is called with each frame that a link receives or sends, like tcpdump. The frames of a VLAN link
+	// are seen only on its parent. Seen must not keep or modify the packet.
 	Seen func(link string, in bool, p *packet.Packet)
 }
 

@@ -30,5 +30,5 @@ func (p pathMTUCache) mtu(dst netip.Addr, now time.Time) int {
 	return maxPacket
 }
 
-// maxPacket is the length of the longest IP packet.
+// maxPacket is the length of the longest IPv4 packet. It serves as the limit for IPv6 too.
 const maxPacket = 65535

@@ -1,7 +1,6 @@
 package host
 
-// peekLog is the undo log of a peek, a period in which packets are sent without lasting effects. It records the changes
-// that packets have made since BeginPeek, so that EndPeek can undo them.
+// peekLog is the undo log of a peek. It records the changes that BeginPeek lists, so that EndPeek can undo them.
 type peekLog struct {
 	conns    []*conn
 	neigh    map[neighKey]*neighbour // the previous entries; nil if an entry did not exist
@@ -9,9 +8,9 @@ type peekLog struct {
 	recent   recentLists // the previous lists; nil if unchanged
 }
 
-// BeginPeek starts a peek, a period in which packets can be sent without lasting effects. The namespace records new
-// conntrack entries, new TCP connections, and changes to neighbours and to the address lists of the iptables match -m
-// recent. EndPeek undoes these changes. Changes to existing conntrack entries are not undone.
+// BeginPeek starts a peek, a period after which most effects of packets are undone. The namespace records new conntrack
+// entries, new TCP connections, and changes to neighbours and to the address lists of the iptables match -m recent.
+// EndPeek undoes these changes. Changes to existing conntrack entries, and learnt path MTUs, are not undone.
 func (n *Netns) BeginPeek() { n.peek = &peekLog{} }
 
 // Peeking reports whether the namespace is between BeginPeek and EndPeek, and is therefore recording the effects of

@@ -39,8 +39,8 @@ func Running(spec *corev1.PodSpec) []*corev1.Container {
 }
 
 // ContainerPorts returns the ports on which the simulated container c listens. These are its declared ports and the
-// numeric ports of its probes. If the container runs agnhost, the server of Kubernetes' e2e tests, that server's ports
-// are included.
+// numeric ports of its probes, unless a probe names a host. If the container runs agnhost, the server of Kubernetes'
+// e2e tests, that server's ports are included.
 func ContainerPorts(c *corev1.Container) []PodPort {
 	ports := agnhostPorts(c)
 	for _, p := range c.Ports {
@@ -86,8 +86,8 @@ func ContainerOf(containers []Stop, port PodPort) (owner Stop, ok bool) {
 	return owner, ok
 }
 
-// DeclaresPorts reports whether any regular container or sidecar of a Pod declares a port. A container that runs
-// agnhost, the server of Kubernetes' e2e tests, also counts as declaring a port. Service mesh proxies are ignored.
+// DeclaresPorts reports whether any regular container or sidecar of a Pod declares a port. The ports of an agnhost
+// server, which Kubernetes' e2e tests use, count as declared. Service mesh proxies are ignored.
 func DeclaresPorts(spec *corev1.PodSpec) bool {
 	return slices.ContainsFunc(Running(spec), func(c *corev1.Container) bool {
 		return len(c.Ports)+len(agnhostPorts(c)) > 0 && !slices.Contains(meshProxies, c.Name)

@@ -12,8 +12,7 @@ import (
 )
 
 // syncDeployment scales a Deployment, and replaces outdated Pods according to its strategy. Recreate deletes all
-// outdated Pods first. RollingUpdate stays within maxSurge and maxUnavailable, so by default it creates a new Pod
-// first, and deletes an old Pod once the new Pod is available.
+// outdated Pods first. RollingUpdate stays within maxSurge and maxUnavailable. A paused Deployment is only scaled.
 func (s *workloadSync) syncDeployment(d *appsv1.Deployment) {
 	want := len(s.names)
 	if d.Spec.Paused {

@@ -273,8 +273,9 @@ func (c *Cluster) create(info *kindInfo, o object) (object, error) {
 	return o, nil
 }
 
-// Update replaces the metadata and spec of a stored object with those of o, and keeps the stored status. It returns a
-// Conflict error if o specifies a resource version other than the stored one.
+// Update replaces the metadata and spec of a stored object with those of o. If the kind has a status subresource (see
+// Kind.HasStatus), the status of o is ignored. It returns a Conflict error if o specifies a resource version other than
+// the stored one.
 func (c *Cluster) Update(o runtime.Object) (runtime.Object, error) {
 	defer c.finishWrite()
 	t, old, err := c.storedForUpdate(o)

@@ -311,7 +311,7 @@ func (k *Kubelet[N]) newSandbox(id, key, node, ifname string) *Sandbox[N] {
 	return s
 }
 
-// containerIDPrefix is the prefix of the container IDs that the Kubelet generates. Scenarios use other IDs.
+// containerIDPrefix is the prefix of the container IDs that the Kubelet generates.
 const containerIDPrefix = "kubelet-"
 
 // start creates a sandbox for the given Pod, and calls CNI ADD. If the ADD succeeds, the Pod's processes are started.

@@ -144,7 +144,8 @@ func (k *Kubelet[N]) run(r *podState[N], ips []netip.Addr, mayBeReady func() boo
 
 // exit handles the exit of a Pod's processes, and reports the exit to the API. If the Pod should restart, restartFunc
 // is called after a backoff. If not, the sandbox is torn down. The Pod's restartPolicy decides, but a Pod that has
-// exceeded its activeDeadlineSeconds never restarts.
+// exceeded its activeDeadlineSeconds never restarts. If the Pod object is gone or has a final phase, exit only stops
+// the Pod.
 func (k *Kubelet[N]) exit(r *podState[N], object *corev1.Pod, l kube.Life, restartFunc func()) {
 	now := k.Pod(r.key)
 	if now == nil || now.Status.Phase == corev1.PodSucceeded || now.Status.Phase == corev1.PodFailed {

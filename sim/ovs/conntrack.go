@@ -31,7 +31,7 @@ import (
 // tuple identifies one direction of a connection in a conntrack zone.
 type tuple struct {
 	src, dst netip.AddrPort // for ICMP, the port of src is the identifier, and the port of dst is 0
-	icmp     uint16         // type<<8 | code
+	icmp     uint16         // type<<8; the code is not tracked
 	zone     uint16
 	proto    uint8
 }
@@ -268,9 +268,8 @@ func stateText(state uint32) string {
 	return strings.TrimPrefix(match.String(), "ct_state=")
 }
 
-// trackInUserspace looks up the packet's connection on the userspace datapath. If there is none and the ct action
-// commits, it creates the connection. It applies NAT if the action requests NAT, and stores the packet's conntrack
-// metadata in meta.
+// trackInUserspace looks up the packet's connection on the userspace datapath. If there is none, it may create one; see
+// handleNew. It applies NAT if the action requests NAT, and stores the packet's conntrack metadata in meta.
 func (r *packetRun) trackInUserspace(meta *ctMeta, a openflow.CT, zone uint16) {
 	s := r.s
 	now := s.now()
@@ -394,7 +393,7 @@ func (s *Switch) scheduleConnExpiry(c *conn) {
 
 // handleNew classifies a packet without a conntrack entry as +new or +inv, on the userspace datapath. If the packet is
 // new and the ct action commits, handleNew creates an entry for the tuple tp and applies any NAT that the action
-// requests.
+// requests. If the NAT finds no free tuple, the packet stays untranslated and gets no entry.
 func (r *packetRun) handleNew(meta *ctMeta, a openflow.CT, tp tuple, now int64) {
 	s := r.s
 	if !canStartConnection(r.pkt, tp) {

@@ -23,9 +23,9 @@ func (s *Switch) usesKernel() bool { return s.cfg.Datapath == kernelDatapath }
 
 func (s *Switch) conntrackFull() bool { return s.cfg.ConntrackFull != nil && s.cfg.ConntrackFull() }
 
-// trackInKernel looks up the packet's connection on the kernel datapath. If there is none and the ct action commits, it
-// creates the connection. It applies NAT if the action requests NAT, and stores the packet's conntrack metadata in
-// meta. It returns false if the packet must be dropped.
+// trackInKernel looks up the packet's connection on the kernel datapath. If there is none, it may create one; see
+// handleNewInKernel. It applies NAT if the action requests NAT, and stores the packet's conntrack metadata in meta. It
+// returns false if the packet must be dropped.
 func (r *packetRun) trackInKernel(meta *ctMeta, a openflow.CT, zone uint16) bool {
 	tp, related, ok := r.tuple(zone)
 	if r.ct.conn != nil && r.ct.zone == zone && r.ct.tupleAfter == tp && !(a.Force && r.ct.reply) {

@@ -139,7 +139,7 @@ func (r *packetRun) start() {
 	r.finish()
 }
 
-// finish completes the processing of the packet. It installs any learned flows, and reports a lost packet to
+// finish completes the processing of the packet. It installs any learned flows, and reports a lost probe packet to
 // Config.Lost. If nothing was sent and the packet trace has no drop reason yet, finish adds the reason to the trace.
 func (r *packetRun) finish() {
 	r.endPass()
@@ -405,7 +405,7 @@ func (r *packetRun) meterAllows(m *meter) bool {
 	return true
 }
 
-// frameSize returns the length of p in bytes, including the Ethernet header and the padding to the minimum frame size.
+// frameSize returns p.Size plus the length of the Ethernet header, in bytes, but at least the minimum frame size.
 func frameSize(p *packet.Packet) int {
 	const header, minFrame = 14, 60
 	return max(p.Size+header, minFrame)

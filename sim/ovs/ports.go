@@ -158,7 +158,7 @@ func (s *Switch) refreshOFPorts() {
 }
 
 // ReleaseLate ends the fault that Config.Late injects. The ports whose OpenFlow port numbers were delayed now get their
-// numbers.
+// numbers, unless their device is missing or vswitchd is stopped.
 func (s *Switch) ReleaseLate() {
 	for _, st := range s.ports {
 		st.late = false

@@ -192,7 +192,7 @@ func (s *Switch) Stop() {
 	s.resetMemory()
 }
 
-// Start starts vswitchd after Stop or PowerOff, and assigns numbers to the ports that are waiting for one.
+// Start starts vswitchd after Stop or PowerOff, and assigns numbers to the waiting ports where possible.
 func (s *Switch) Start() {
 	s.stopped = false
 	s.refreshOFPorts()

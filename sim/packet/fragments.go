@@ -13,7 +13,8 @@ func Fragments(frame []byte, id uint32) [][]byte {
 	return cutFrame(frame, id, firstFragmentSize, len(frame))
 }
 
-// FragmentsOf is like Fragments, but may return any number of fragments. Each is an IP packet of at most mtu bytes.
+// FragmentsOf is like Fragments, but may return any number of fragments. The IP packet in each frame has at most mtu
+// bytes.
 func FragmentsOf(frame []byte, id uint32, mtu int) [][]byte {
 	size := (mtu - ip6Header - fragHeader) &^ 7
 	return cutFrame(frame, id, size, size)

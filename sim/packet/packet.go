@@ -222,7 +222,8 @@ func (p *Packet) Length() int {
 // IsIP reports whether the packet is IPv4 or IPv6.
 func (p *Packet) IsIP() bool { return p.EthType == EthIPv4 || p.EthType == EthIPv6 }
 
-// IsICMPError reports whether the packet is an ICMP or ICMPv6 error message.
+// IsICMPError reports whether the packet is an ICMP or ICMPv6 error message. An ICMP redirect or source quench does not
+// count.
 func (p *Packet) IsICMPError() bool {
 	switch p.Proto {
 	case ProtoICMP:
