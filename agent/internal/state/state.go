@@ -146,8 +146,9 @@ func New(cfg *config.Config, features *datapath.Features) *State {
 		Links:  reads.Project(s.Links.Table, func(string, datapath.LinkEvent) (bool, bool) { return true, true }),
 		synced: s.Synced.Table, reached: s.reached.Table, alive: s.alive.Table, features: reads.NewValue(g, features),
 		members: reads.NewValue(g, &Members{}), local: reads.NewValue(g, new([]netip.Prefix)), Claims: s.claims.Table,
-		StrictPods: s.StrictPods.Table, unusualMembers: s.unusualMembers.Table, gossip: reads.NewValue(g, &GossipState{}),
-		stale: reads.NewValue(g, new(bool)),
+		StrictPods: s.StrictPods.Table, unusualMembers: s.unusualMembers.Table,
+		gossip: reads.NewValue(g, &GossipState{}),
+		stale:  reads.NewValue(g, new(bool)),
 	}
 	s.livePods.table, s.liveNamespaces.table = s.Pods, s.Namespaces
 	s.Held.OnKey(s.Served.Delete)
