@@ -45,6 +45,18 @@ type Told struct {
 	members         boundary.MembersEvent // the last one, with Joined set if any had it
 }
 
+// Claimed returns the addresses that, according to the gossip that the agent has received, a node holds and may still
+// be serving.
+func (t Told) Claimed() (addresses []netip.Addr) {
+	mayServe := slices.Concat(t.Alive, t.members.Forwarding, t.members.Unreachable)
+	for _, c := range t.members.Claims {
+		if c.Grade != boundary.GradeVacant && slices.Contains(mayServe, c.Holder) {
+			addresses = append(addresses, c.IP)
+		}
+	}
+	return addresses
+}
+
 // Told returns the input that the node's latest agent has received, even if that agent has since died. It returns the
 // zero Told if no agent has ever run.
 func (n *Node) Told() Told { return n.Hearing()() }

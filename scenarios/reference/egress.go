@@ -115,7 +115,7 @@ func (v *View) leavingByFirstMatch(egresses []*v1beta1.Egress, pod string, v6 bo
 				}
 				fate = fates[ip].Fate
 			}
-			if fate == Unplaced && !v.waitsForUnableNode(e) {
+			if fate == Unplaced && !slices.Contains(v.Claimed, ip) && !v.waitsForUnableNode(e) {
 				continue
 			}
 			if out.Egress == "" {

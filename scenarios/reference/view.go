@@ -73,6 +73,9 @@ type View struct {
 	Unready bool
 	// Unable lists the members whose agents run but cannot forward traffic.
 	Unable []string
+	// Claimed lists the addresses that some node says it holds. Pods may use such an address although no node is
+	// eligible according to this view, which may be out of date.
+	Claimed []netip.Addr
 
 	parsed       []parsedNode // caches the parsed Nodes during one call of Dial; otherwise nil
 	nestingDepth int          // how many Services have forwarded the current connection to another Service
