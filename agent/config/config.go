@@ -262,8 +262,9 @@ func (c *Config) IsPodAddress(a netip.Addr) bool {
 	return slices.ContainsFunc(c.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// StandsAlone reports whether the subnet of a Pod's address, given with its prefix length, differs from each of the
-// node's Pod CIDRs. A Pod with such an address has no neighbours on its link, and sends all its packets to the gateway.
+// StandsAlone reports whether a Pod's subnet differs from each of the node's Pod CIDRs. The parameter a is the Pod's
+// address with its prefix length. Such a Pod reaches no other Pod directly on its link, and sends all its packets to
+// the gateway.
 func (c *Config) StandsAlone(a netip.Prefix) bool { return !slices.Contains(c.PodCIDRs, a.Masked()) }
 
 // Gateway returns the address of the node's gateway port, which is the first host address of the node's Pod CIDR. It

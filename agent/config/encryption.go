@@ -17,8 +17,8 @@ const (
 	EncryptionRequired = "required"
 )
 
-// WireGuardPort is the UDP port of WireGuard on all nodes. It is next to the gossip port, and below Linux's ephemeral
-// ports. WireGuard's usual port, 51820, stays free for the node's own VPN.
+// WireGuardPort is the UDP port of WireGuard on all nodes. It is in the same range as the agent's default gossip port,
+// 10351, and below Linux's ephemeral ports. WireGuard's usual port, 51820, stays free for the node's own VPN.
 const WireGuardPort = 10354
 
 // Encrypts reports whether WireGuard encryption is on, that is, Encryption is "preferred" or "required".

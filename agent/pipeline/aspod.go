@@ -60,9 +60,10 @@ type Route struct {
 	Endpoint netip.AddrPort
 }
 
-// AsPod returns the actions and the frame of a packet-out that sends the TCP segment s from the Pod address r.Pod to
-// the resolver endpoint r.Endpoint. Policies check the connection as if it were the Pod's. A denied connection may
-// leave a conntrack entry, but the Pod cannot use that entry.
+// AsPod returns the actions and the frame of a packet-out by which the agent sends the TCP segment s to a DNS resolver
+// in a Pod's name. The segment goes from the Pod address r.Pod to the resolver endpoint r.Endpoint. Policies check the
+// connection as if it were the Pod's. A denied connection may leave a conntrack entry, but the Pod cannot use that
+// entry (see reserveAgentPorts).
 func (n *Node) AsPod(r Route, s dns.Segment) (actions []of.Action, frame []byte) {
 	ct := of.CT{Zone: zoneMain(r.Pod.Is6()), Table: of.ToTable(TableL3Forwarding), NAT: of.StoredNAT()}
 	if r.Endpoint.Addr() != r.Resolver {

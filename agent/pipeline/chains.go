@@ -23,8 +23,9 @@ type PodGroup struct {
 	Strict bool
 }
 
-// clientMatch returns the match for the Pods that use the group, and an offset for the flow's priority. The offset is 1
-// for a Strict group, whose match is narrower, and otherwise 0.
+// clientMatch returns the match for the packets of the Pods that pick from the group g. The result rank is an offset
+// for the priority of a flow with that match. It is 1 if g.Strict is set, because that match is narrower and must win,
+// and otherwise 0.
 func (g *PodGroup) clientMatch() (match of.Term, rank uint16) {
 	if g.Strict {
 		return regStrict.Is(1), 1
@@ -32,9 +33,11 @@ func (g *PodGroup) clientMatch() (match of.Term, rank uint16) {
 	return regSource.Is(fromPod), 0
 }
 
-// addPodGroups adds the groups in s.PodGroups, from which local Pods pick a Service endpoint, and the DNAT flows of
-// these endpoints. A Pod may have a session affinity from before its group existed. So addPodGroups also adds flows
-// that pick again if the affinity names an endpoint that is not in the Pod's group.
+// addPodGroups adds the OpenFlow groups in s.PodGroups, from which local Pods pick a Service endpoint, and the DNAT
+// flows of these endpoints.
+//
+// With session affinity, the switch may remember an endpoint that a Pod picked from another group, before the Pod's own
+// group existed. So addPodGroups also adds flows that pick again if the remembered endpoint is not in the Pod's group.
 func (s *Service) addPodGroups(l *List, c uint64) {
 	for i, g := range s.PodGroups {
 		s.addGroupAndDNAT(l, c, g.ID, g.Backends)
@@ -59,7 +62,8 @@ func (s *Service) addPodGroups(l *List, c uint64) {
 }
 
 // addPodEntryFlows adds the flows that make local Pods pick their endpoint from a PodGroup when they connect to the
-// Service address and port f. The callback returns the actions that pick from the group with a given ID.
+// Service address and port f. The parameter match selects the packets for f. The function to returns the actions that
+// pick an endpoint from the group with a given ID.
 func (s *Service) addPodEntryFlows(l *List, c uint64, f *Frontend, match []of.Term, to func(group uint32) []of.Action) {
 	for _, g := range s.PodGroups {
 		if g.Local != (f.Local && !f.External) {
@@ -74,8 +78,10 @@ func (s *Service) addPodEntryFlows(l *List, c uint64, f *Frontend, match []of.Te
 	}
 }
 
-// StrictSource adds the flow that marks the new connections of a Pod that must not leave the cluster with the address
-// of a node. It adds nothing unless the setting strictEgress is on.
+// StrictSource adds the flow that sets the register regStrict on the new connections of the Pod with the given MAC and
+// IP address. Call it for a Pod that has an Egress. Service flows then keep these connections away from endpoints
+// through which they would leave the cluster with a node's address. StrictSource adds nothing unless the setting
+// strictEgress is on.
 func (n *Node) StrictSource(l *List, cookie uint64, mac of.MAC, pod netip.Addr) {
 	n.addStrictSourceFlow(l, cookie, 201, mac, pod)
 }

@@ -101,9 +101,10 @@ func (n *Node) addClientSNATFlows(l *List, c uint64, v6 bool) {
 		n.track(v6, TableSNAT, ctSNAT.Set(1)))
 }
 
-// snatToLocalPod adds the flow that SNATs connections to the gateway's address. It applies to the connections from the
-// host to a local Pod that are marked with ctSNAT. The flow picks source ports below the ephemeral range. Higher ports
-// could collide with the node's own connections to its Pods, which are not in the SNAT zone.
+// snatToLocalPod adds the flow that SNATs a connection from the host to a local Pod, so that its source becomes the
+// gateway's address. The flow applies only to connections that are marked with ctSNAT. It picks source ports below the
+// ephemeral range. Higher ports could collide with the node's own connections to its Pods, which have the same source
+// address but are not in the SNAT zone.
 func (n *Node) snatToLocalPod(l *List, c uint64, v6 bool) {
 	gw, _ := n.Cfg.Gateway(v6)
 	nat := of.SNAT(gw)

@@ -55,9 +55,10 @@ const (
 // IsHoldMeter reports whether id is a meter that limits the denied packets of one Pod that are sent to the agent.
 func IsHoldMeter(id uint32) bool { return id >= meterSubjects && id%2 == 1 }
 
-// heldPerSecond and heldBurst limit the denied packets of one Pod that are sent to the agent. A Pod can send many at
-// once, so the burst leaves room in the queue of 1,024 that all packet-ins share. The same limits apply to the DNS
-// answers for Pods without domain rules, because these answers are only displayed.
+// heldPerSecond and heldBurst are the rate and the burst size of the meter for one Pod's denied packets, which the
+// agent delays in case a pending DNS answer allows them. A Pod can send many at once, so the burst is well below the
+// 1,024 entries of the queue that all packet-ins share. AllAnswers uses the same limits for the DNS answers of Pods to
+// which no rule with domain names applies.
 const heldPerSecond, heldBurst = 1000, 400
 
 // meteredPacketIn adds a meter with the given limits in packets, and returns the action that sends a packet to the
@@ -87,8 +88,8 @@ func (r Resolver) matchDNSReplies(more ...of.Term) []of.Term {
 
 var anyFragment = of.IPFrag.IsMasked(of.Num(of.FragAny), of.Num(of.FragAny))
 
-// copyAnswers adds the flows that send the agent a copy of each reply from the resolver r to the given Pod address. The
-// Pod still receives the reply.
+// copyAnswers adds the flows that send the agent a copy of each DNS reply from the resolver r to a Pod. The parameter
+// to is the Pod's address, and toAgent is the action that sends the copy. The Pod still receives the reply.
 func copyAnswers(l *List, c uint64, r Resolver, toAgent of.Action, to netip.Addr) {
 	flow(l, c, TableCommit, 241, r.matchDNSReplies(of.DstAddr(to)), toAgent, of.Goto(TableOutput))
 	if r.Proto == of.ProtoUDP { // flows cannot match the ports of a fragment, so the agent checks them
@@ -97,9 +98,9 @@ func copyAnswers(l *List, c uint64, r Resolver, toAgent of.Action, to netip.Addr
 }
 
 // saveSender returns the actions for TableZone that save a packet's source address and the given source port in
-// registers, and then send the packet through conntrack. The agent thus learns the real sender of a DNS reply, which
-// conntrack replaces by the Service's address. The actions use the registers for a Service endpoint, which a reply does
-// not need.
+// registers, and then send the packet through conntrack. If the resolver is a Service, conntrack replaces the source of
+// a DNS reply with the Service's address, so only the registers show the agent which endpoint has replied. They are the
+// registers that otherwise hold a picked Service endpoint, which a reply does not need.
 func saveSender(v6 bool, port uint16) []of.Action {
 	source := of.IPSrc
 	if v6 {
@@ -157,8 +158,11 @@ func (n *Node) DomainSubject(l *List, c uint64, ofport uint32, ips []netip.Prefi
 }
 
 // AllAnswers adds the flows that copy the DNS answers for all Pods to the agent, so that connection records can show
-// domain names. Only unfragmented UDP answers are copied. A policy rule that later applies to the Pod trusts these
-// answers too, and without the flows of DomainSubject a Pod could forge an answer with TCP segments or fragments.
+// domain names.
+//
+// Only unfragmented UDP answers are copied, because a Pod could forge an answer with TCP segments or fragments unless
+// it has the flows of DomainSubject. A forged answer would be harmful: if a policy rule with domain names later applies
+// to the Pod, the rule trusts the answers that were copied earlier.
 func (n *Node) AllAnswers(l *List, c uint64, resolvers []Resolver) {
 	answer := meteredPacketIn(l, meterAnswers, userdataAnswer, heldPerSecond, heldBurst)
 	for _, r := range resolvers {
@@ -170,8 +174,11 @@ func (n *Node) AllAnswers(l *List, c uint64, resolvers []Resolver) {
 }
 
 // Release returns the packet-out actions that re-inject a denied packet which the agent has delayed, so that policies
-// check the packet again. The actions write the generation into a register. The caller must change the generation
-// whenever an address has been allowed, so that the datapath does not reuse the cached denial of an earlier packet.
+// check the packet again.
+//
+// The parameter generation is a counter that the caller must advance whenever a DNS answer has allowed a new address.
+// The actions write a value derived from it into a register, so that the datapath does not reuse the cached denial of
+// an earlier packet.
 func Release(generation uint64) []of.Action {
 	return []of.Action{regReleased.Set(1 + generation%255), of.Resubmit(TableRoot)}
 }
@@ -179,7 +186,8 @@ func Release(generation uint64) []of.Action {
 // IsAnswer reports whether a packet-in with this userdata is the copy of a packet from a resolver.
 func IsAnswer(userdata []byte) bool { return len(userdata) > 0 && userdata[0] == userdataAnswer }
 
-// Answer is a packet from a resolver that the switch has copied to the agent, with the route between Pod and resolver.
+// Answer is a packet from a DNS resolver that the switch has sent to the agent. Its Route identifies the Pod to which
+// the packet was addressed, and the resolver endpoint that sent it.
 type Answer struct {
 	dns.Packet
 	Route Route
@@ -217,9 +225,10 @@ func EndpointIn(o datapath.Object) (endpoint netip.Addr) {
 // re-inject, in case a pending DNS answer allows it.
 func IsHeld(userdata []byte) bool { return len(userdata) > 0 && userdata[0] == userdataHeld }
 
-// DomainClause adds the conjunctive match flow that makes the address way.Server a peer of some policy rules, for
-// packets from the Pod address way.Client only. The flow has the given conjunction actions, one for each rule. The
-// parameter p is the rules' common position in the order of evaluation, which gives the table and the priority.
+// DomainClause adds the conjunctive match flow for packets from the Pod address way.Client to the address way.Server,
+// which the Pod has received in a DNS answer. The flow makes these packets match the destination of the policy rules
+// that list the domain name. The parameter conjunctions has one conjunction action for each such rule. The parameter p
+// is the rules' common position in the order of evaluation, which gives the table and the priority.
 func (n *Node) DomainClause(l *List, c uint64, p policy.Place, way unit.Way, conjunctions []of.Action) {
 	n.addClauseFlows(l, c, p, append(matchNetwork(hostPrefix(way.Server), true), of.SrcAddr(way.Client)), conjunctions)
 }
@@ -234,16 +243,16 @@ type Remembered struct {
 	Tag uint64
 }
 
-// TagOf returns a hash that ties a domain name to a sandbox, so that a later Pod with the same address does not inherit
-// the stored answers.
+// TagOf returns a hash of a sandbox's name and a domain name. A stored DNS answer carries the hash (see Remembered), so
+// that a later Pod with the same address does not inherit the answer.
 func TagOf(sandbox, name string) uint64 {
 	sum := sha256.Sum256([]byte(sandbox + " " + name))
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// Remember adds the flow that stores the DNS answer r in the switch, from where RememberedIn reads it after a restart.
-// The data is in a controller action rather than a note, because released agents must be able to decode the flow in
-// order to delete it after a rollback.
+// Remember adds a flow that only stores the DNS answer r in the switch, from where RememberedIn reads it after a
+// restart of the agent. The data is in a controller action rather than a note action. After a rollback, the agent of an
+// earlier release must be able to decode the flow in order to delete it.
 func (n *Node) Remember(l *List, c uint64, r Remembered) {
 	data := append(binary.BigEndian.AppendUint32([]byte{userdataRemembered}, r.Seconds), r.Name...)
 	match := terms(of.IPFamily(r.Client.Is6()), of.SrcAddr(r.Client), of.DstAddr(r.Server), of.Metadata.Is(r.Tag))

@@ -102,8 +102,10 @@ var (
 
 // addDSREntryFlows adds the flows that load-balance clients outside the cluster for a Service address with direct
 // server return. For a packet from the gateway, the flows pick the endpoint's node. For a packet from the tunnel,
-// another node has done that already, so they pick a local endpoint. The callback returns the actions that pick from
-// the group with a given ID.
+// another node has done that already, so they pick a local endpoint.
+//
+// The parameter match selects the packets for the Service address. The function to returns the actions that pick an
+// endpoint from the group with a given ID.
 func (s *Service) addDSREntryFlows(l *List, c uint64, match []of.Term, to func(group uint32) []of.Action) {
 	with := func(t ...of.Term) []of.Term { return append(match[:len(match):len(match)], t...) }
 	outside := with(regSource.Is(fromGateway), regFromLocal.Is(0))
@@ -128,16 +130,17 @@ func (s *Service) addDSREntryFlows(l *List, c uint64, match []of.Term, to func(g
 	flow(l, c, TableServiceLB, 210, with(regSource.Is(fromTunnel)), to(s.NodeGroup)...)
 }
 
-// firstDSRBucketID is the first bucket ID of a DSRGroup. OVS hashes bucket IDs with the packet, so distinct IDs make
-// the choice of the node independent of the choice of the endpoint on that node.
+// firstDSRBucketID is the first bucket ID of the group that picks a node for direct server return (see addDSRGroup).
+// The picked node then picks an endpoint from another group, whose bucket IDs are lower. OVS includes the bucket IDs in
+// the hash, so different IDs keep the two choices independent.
 const firstDSRBucketID = 1 << 20
 
 // addDSRGroup adds the OpenFlow group that picks the endpoint's node for clients outside the cluster, with direct
 // server return. The caller passes the endpoints of ClusterGroup.
 //
-// The group hashes header fields, so OVS looks for a learned flow, picks and learns in one pass. With dp_hash, the pick
-// would be a separate cached flow. OVS would run that flow again when the group changes, and overwrite the learned
-// choice.
+// The group hashes header fields instead of using dp_hash. OVS can then look for a learned flow, pick a node and learn
+// that choice, all in one pass. With dp_hash, picking and learning would be a separate flow in the datapath's cache.
+// OVS would run that flow again when the group changes, and so overwrite the learned choice.
 func (s *Service) addDSRGroup(l *List, endpoints []endpoint) {
 	buckets := make([]of.Bucket, len(endpoints))
 	for i := range endpoints {
@@ -164,9 +167,10 @@ func (s *Service) pickNodeActions(i int, endpoints []endpoint) []of.Action {
 	return actions
 }
 
-// addDSRNodeFlows adds the flows that send a direct server return packet to TableDSR if its endpoint is on another
-// node. New connections go to the nodes of the endpoints in ClusterGroup. Open connections stay with any node that has
-// a serving endpoint. For TCP, addDSRStaticFlows keeps them on their node in any case.
+// addDSRNodeFlows adds the flows that send a direct server return packet to TableDSR, which tunnels it, if its endpoint
+// is on another node. For a new connection, the flows accept only the nodes of the endpoints in s.Cluster. For an open
+// connection, they also accept the nodes of the endpoints in s.Serving. An open TCP connection keeps its node even
+// without such an endpoint (see addDSRStaticFlows).
 func (s *Service) addDSRNodeFlows(l *List, c uint64) {
 	added := map[netip.Prefix]bool{}
 	add := func(to netip.Prefix, more ...of.Term) {

@@ -59,10 +59,12 @@ func (n *Node) addSearchStaticFlows(l *List, c uint64, v6 bool) {
 	}
 }
 
-// addSearchFlows adds the flows that pass TCP packets of unknown direct server return connections to the node s.Next,
-// which may have the connection (see Search). The parameter base matches the Service address and port. The flows apply
-// to packets from a tunnel, and to packets from outside for which this node has picked itself. Further flows pick a new
-// node for connections that were sent to a node in s.Down.
+// addSearchFlows adds the flows that search for the node that has an open direct server return connection (see Search).
+// If this node's conntrack does not know a TCP packet without SYN, the flows pass the packet to the node s.Next. They
+// apply to packets from a tunnel, and to packets from outside the cluster that this node has not tunnelled to another
+// node. The parameter base matches the Service address and port.
+//
+// Further flows pick a new node for connections that were sent to a node in s.Down.
 func (n *Node) addSearchFlows(l *List, c uint64, s Search, base []of.Term) {
 	// A connection may have been sent to a node before it was known to be down. Retransmissions would keep that choice
 	// from expiring.

@@ -28,13 +28,13 @@ func (n *Node) EgressIP(l *List, unit string, ip netip.Addr, mark uint16) {
 	}
 }
 
-// replyMark and replyTable are the packet mark and the route table that send the replies to an Egress IP back through
-// the tunnel in hybrid mode, although the host has a direct route to the Pod. Both are borrowed from encryption, which
-// hybrid mode does not support.
+// replyMark and replyTable are a packet mark and a route table for the traffic mode Hybrid. On the node that holds an
+// Egress IP, they send the replies for a remote Pod back through the tunnel, even if the host has a direct route to the
+// Pod. Encryption uses the same mark and table, but cannot be on in hybrid mode.
 //
 // If the replies took the direct route, the host of the Pod's node would see only the replies, and would track them as
-// a new connection. That conntrack entry would clash with the SNAT entry if the Pod's node holds the Egress IP earlier
-// or later.
+// a new connection. That conntrack entry would clash with the connection's SNAT entry if the Egress IP moves to or from
+// the Pod's node.
 const (
 	replyMark  = 1 << encryptedBit
 	replyTable = host.WireGuardTable
@@ -74,7 +74,9 @@ func (n *Node) EgressMeter(l *List, unit string, mark uint16, rate, burst uint32
 		of.ToMeter(meterOf(mark)), of.Goto(TableL2Forwarding))
 }
 
-// markActions returns the actions that send a packet to the host with an Egress mark, by way of TableEgressQoS.
+// markActions returns the actions that send a packet to the host with the given mark, which selects the Egress IP for
+// SNAT. On the userspace datapath, the source MAC address carries the mark. The packet continues in TableEgressQoS,
+// which applies any bandwidth limit.
 func (n *Node) markActions(mark uint16) []of.Action {
 	a := []of.Action{regMark.Set(uint64(mark)), regDest.Set(toGateway)}
 	if n.MarkInMAC {
@@ -85,9 +87,11 @@ func (n *Node) markActions(mark uint16) []of.Action {
 	return append(a, of.Goto(TableEgressQoS))
 }
 
-// matchPod matches the packets of a Pod by their source MAC and IP addresses, which TableClassifier has checked. The
-// port number is not suitable: if Open vSwitch refuses to delete a Pod's flow, the next Pod may get the same number.
-// Nor is the MAC address alone, because with SR-IOV it belongs to the device, which the next Pod may reuse.
+// matchPod matches the packets of a Pod by their source MAC and IP addresses, which TableClassifier has checked.
+//
+// The match must not apply to a later Pod, because a flow stays if Open vSwitch refuses to delete it. So it cannot use
+// the OpenFlow port number, which a later Pod may get. It cannot use the MAC address alone either, because with SR-IOV
+// that address belongs to a device that a later Pod may reuse.
 func matchPod(mac of.MAC, pod netip.Addr) []of.Term {
 	return terms(of.IPFamily(pod.Is6()), of.EthSrc.IsMAC(mac), of.SrcAddr(pod))
 }
@@ -179,15 +183,16 @@ func (n *Node) PodEgressLocal(l *List, unit string, mac of.MAC, pod netip.Addr, 
 	n.LeaveHere(l, Leaving{Unit: unit, MAC: mac, Pod: pod}, mark)
 }
 
-// PodEgressRemote tunnels a Pod's traffic for the outside to the node that holds the Egress IP ip. It calls
-// LeaveByHolder without a destination network.
+// PodEgressRemote tunnels the traffic that a Pod sends out of the cluster to the node that holds the Egress IP ip. It
+// calls LeaveByHolder without a destination network.
 func (n *Node) PodEgressRemote(l *List, unit string, mac of.MAC, pod, ip netip.Addr) {
 	n.LeaveByHolder(l, Leaving{Unit: unit, MAC: mac, Pod: pod}, ip)
 }
 
-// PodEgressUnknown adds the flow that drops a Pod's traffic to the outside until the Pod's Egress is known. With the
-// setting strictEgress, it also adds a flow like the one of StrictSource. Both flows have a lower priority than the
-// flows of the Egress, which therefore override them.
+// PodEgressUnknown adds the flow that drops the traffic that a Pod sends out of the cluster. Use it while the agent
+// does not yet know whether an Egress applies to the Pod. With the setting strictEgress, it also adds a flow that marks
+// the Pod's connections as StrictSource does. Both flows have a lower priority than the flows that an Egress adds for
+// the Pod, which therefore override them.
 func (n *Node) PodEgressUnknown(l *List, unit string, mac of.MAC, pod netip.Addr) {
 	flow(l, Cookie(CookieSandbox, unit), TableEgressMark, 195, matchPod(mac, pod))
 	n.addStrictSourceFlow(l, Cookie(CookieSandbox, unit), 200, mac, pod)

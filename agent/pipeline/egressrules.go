@@ -9,16 +9,17 @@ import (
 	"towtank/datapath/host"
 )
 
-// The priorities of the rules in chainEgress, in order. The packet mark selects the Egress IP. An old iptables may drop
-// that match (see rule), so the rules match the connection mark too.
+// The priorities of the nat rules that EgressRules adds to chainEgress, in order. The packet mark selects the Egress
+// IP. An old iptables may drop the match on the packet mark (see the function rule), so the first two rules match the
+// connection mark too. The last column shows how each rule behaves after such a loss.
 //
 //	priority        matches                                  without -m mark
-//	egressPorts     both marks, the tunnel's source port     the same connections
-//	egressSource    both marks                               the same connections
-//	egressUnmarked  no mark: RETURN                          always returns
-//	bandEgress      the packet's mark                        is never reached
+//	egressPorts     both marks, the tunnel's source port     matches the same connections
+//	egressSource    both marks                               matches the same connections
+//	egressUnmarked  no packet mark; the action is RETURN     always returns
+//	bandEgress      the packet mark                          is never reached
 //
-// Agents up to 0.2.0 read their marks from the last rule, so a rollback needs it.
+// Agents up to 0.2.0 read their marks from the last rule, so a rollback needs that rule.
 const (
 	egressPorts    = bandEgress - 10
 	egressSource   = bandEgress - 5
@@ -60,8 +61,9 @@ func (n *Node) EgressRules(l *List, ip netip.Addr, mark uint16) {
 // connection does not leave with the node's address. SNAT rules are missing if the host has rejected them, or if Antrea
 // set the mark.
 //
-// The drop rules are for the kernel datapath. Each unit whose flows set a mark adds them. As static rules of the node,
-// they would be installed before the Egresses are known, and would cut off Egress traffic during an upgrade.
+// The drop rules are for the kernel datapath. They are added together with each flow or rule for a mark, not with the
+// node's basic setup. The basic setup is installed before the Egresses are known, so there the rules would cut off
+// Egress traffic during an upgrade.
 func (n *Node) dropUnknownMarks(l *List, v6 bool) {
 	n.saveMark(l, v6)
 	markRule(l, v6, prioritySkipNotNew, "-m conntrack ! --ctstate NEW -j RETURN")

@@ -9,9 +9,9 @@ import (
 	"towtank/internal/agent/flowcache"
 )
 
-// Endpoints caches the DNAT flows and bucket actions of a Service port's endpoints from one rendering to the next. When
-// one endpoint of an EndpointSlice changes, only that endpoint's flow is built. The flows of the other endpoints stay
-// the same objects that the Store already holds.
+// Endpoints caches the DNAT flows and bucket actions of a Service port's endpoints between calls of Node.ServiceFlows.
+// Each call is called a rendering. When one endpoint of an EndpointSlice changes, only that endpoint's flow is built.
+// The other endpoints keep the flow objects that the datapath.Store already holds.
 type Endpoints struct {
 	// Shared, if set, caches the flows and groups that other agents in this process have built.
 	Shared *flowcache.Cache
@@ -57,14 +57,16 @@ func (e *Endpoints) begin(cookie uint64, proto, nextTable uint8, n int) {
 	e.current = make([]endpoint, 0, n)
 }
 
-// end finishes a rendering, and sorts its entries so that the next rendering can search them.
+// end finishes the use of the cache by one call of Node.ServiceFlows. It discards the entries of the previous call, and
+// sorts those of this call so that the next call can search them.
 func (e *Endpoints) end() {
 	e.previous = nil
 	slices.SortFunc(e.current, func(a, b endpoint) int { return a.compare(b) })
 }
 
-// lookup returns the cached entry for the endpoint b in the given group. It searches the previous rendering first, and
-// then the shared cache. If neither has the endpoint, the returned entry has no flow and no actions.
+// lookup returns the cached entry for the endpoint b in the given OpenFlow group. It searches the entries of the
+// previous call of Node.ServiceFlows first, and then e.Shared. If neither has the endpoint, the returned entry has no
+// flow and no actions.
 func (e *Endpoints) lookup(group uint32, b Backend) endpoint {
 	want := endpoint{group: group, backend: b.AddrPort}
 	if i, ok := slices.BinarySearchFunc(e.previous, want, func(x, y endpoint) int { return x.compare(y) }); ok {

@@ -15,9 +15,9 @@ import (
 //
 // Packets from the agent have regHandled set. If such a packet finds no endpoint either, it is dropped.
 
-// BeginConnection returns the packet-out actions for an empty UDP datagram that the agent sends in place of a
-// fragmented one, because flows cannot match the ports of a fragment. The empty datagram creates the conntrack entry of
-// the connection, and is then dropped.
+// BeginConnection returns the packet-out actions that open the connection of a fragmented UDP datagram to a Service.
+// Flows cannot match the ports of a fragment, so the agent sends an empty datagram with the same addresses and ports,
+// using these actions. The empty datagram creates the conntrack entry of the connection, and is then dropped.
 func BeginConnection() []of.Action {
 	return []of.Action{regHandled.Set(1), regStandIn.Set(1), of.Resubmit(TableRoot)}
 }
@@ -27,8 +27,8 @@ func BeginConnection() []of.Action {
 func SendAgain() []of.Action { return []of.Action{regHandled.Set(1), of.Resubmit(TableRoot)} }
 
 // Refuse returns the packet-out actions that send a TCP reset or an ICMP error back through the port on which the
-// refused packet arrived. If the address peer is valid, it is the tunnel destination. A node that encrypts must use
-// RefuseOn.
+// refused packet arrived. If that port is the tunnel, pass the sending node's address as peer, and otherwise the zero
+// Addr. A node that encrypts must use RefuseOn.
 func Refuse(peer netip.Addr) []of.Action {
 	if !peer.IsValid() {
 		return []of.Action{of.OutputInPort()}
@@ -98,8 +98,9 @@ func (n *Node) addDSRFragmentFlows(l *List, c uint64, v6 bool) {
 }
 
 // acceptDSRFragments adds the flows that send UDP fragments for the Service address f.Addr to the node that conntrack
-// has recorded for their direct server return connection. The conntrack entries, in zoneDSR, are never flushed. So the
-// flows use an entry only while its Service still has the address and still admits the client.
+// has recorded for their direct server return connection. The conntrack entries, in zoneDSR, are never flushed, and may
+// be stale. So the flows use an entry only if it was written for this Service port, and the client is within f.Sources
+// or that list is empty.
 func (s *Service) acceptDSRFragments(l *List, c uint64, f *Frontend) {
 	endpoint := regDestination(s.V6).All()
 	label := of.CTLabel.Range(0, uint8(endpoint.Bits()-1))

@@ -8,18 +8,20 @@ import (
 	of "towtank/datapath/openflow"
 )
 
-// The lowest bits of dp_hash, the datapath's hash of the connection, pick an endpoint. Each value of these bits is a
-// slot. A slot needs one megaflow, which does not match the source port. The slot counts of any two endpoints differ by
-// at most one.
+// These constants determine how an OpenFlow group spreads connections over Service endpoints.
+//
+// The lowest bits of dp_hash, the datapath's hash of the connection, pick an endpoint. Each value of these bits is
+// called a slot. A slot needs one megaflow, which does not match the source port. The slot counts of any two endpoints
+// differ by at most one.
 //
 // By default, OVS uses the fewest slots that give each bucket one, so an endpoint may get twice the share of another.
-// It uses n slots if the weights add up to n and one of them is 1. So the weights count slots, and the first slot of a
-// group is a separate bucket:
+// OVS uses exactly n slots if the bucket weights add up to n and one weight is 1. So each weight is a number of slots,
+// and a group's first slot gets a bucket of its own. The examples show each bucket as endpoint:weight.
 //
 //	3 endpoints, 32 slots:    a:1  a:10  b:11  c:10
 //
-// A group has at most 256 slots, and a nested group sees the same bits of the hash. More slots are therefore split into
-// parts, among which flows choose by the next bits of the hash:
+// A group has at most 256 slots (groupBits), and a nested group sees the same bits of the hash. More slots are
+// therefore split into subgroups, called parts, among which flows choose by the next bits of the hash:
 //
 //	group: next bits to reg2 ──▶ 34 ServicePart ──reg2=0──▶ part 0:  a:1  a:18  b:20 … m:20
 //	                                           └──reg2=1──▶ part 1:  n:1  n:18  o:20 … z:20
@@ -165,7 +167,8 @@ func (s *Service) clientField() of.Field {
 	return of.IPSrc
 }
 
-// addGroup adds a select group that hashes the fields, or uses dp_hash if there are none.
+// addGroup adds the OpenFlow select group with the given ID and buckets. The group picks a bucket by a hash of the
+// given header fields. If no fields are given, it uses dp_hash, the datapath's hash of the connection.
 func (s *Service) addGroup(l *List, id uint32, buckets []of.Bucket, fields ...of.Field) {
 	spec := of.GroupSpec{ID: id, Type: of.GroupSelect, SelectionMethod: "dp_hash", Buckets: buckets}
 	if len(fields) > 0 {

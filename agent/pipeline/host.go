@@ -9,7 +9,8 @@ import (
 	"towtank/datapath/host"
 )
 
-// Towtank's iptables chains and ipsets. The comment on a chain names its tables.
+// The names of Towtank's iptables chains and ipsets. The comment after each chain lists the iptables tables in which
+// the chain exists.
 const (
 	chainRawIn       = "TOWTANK-PREROUTING"  // raw
 	chainRawOut      = "TOWTANK-OUTPUT"      // raw
@@ -28,22 +29,23 @@ const (
 	setServices      = "TOWTANK-SERVICE"  // addresses that the bridge serves
 )
 
-// The base priorities of Towtank's iptables rules within a chain. Lower numbers come first.
+// The base priorities of Towtank's iptables rules within a chain. Lower numbers come first. Each comment names the
+// iptables tables, and then says what the main rules do. Related rules use a band plus or minus an offset.
 const (
-	bandUntracked  = 100 // raw: tunnels
-	bandTracked    = 150 // raw: exceptions to bandDirect
-	bandDirect     = 200 // raw: direct server return
-	bandForged     = 30  // raw, filter: packets that forge an address of this node or its Pods
-	bandFrequent   = 40  // filter: the most frequent packets, which later rules would accept too
-	bandNodes      = 50  // filter, nat: ports that only nodes may reach
-	bandMarkMAC    = 100 // mangle: source MAC to mark
-	bandSave       = 200 // mangle: save and restore the connection mark
+	bandUntracked  = 100 // raw: exempt tunnel, WireGuard and gossip packets from conntrack
+	bandTracked    = 150 // raw: keep health checks in conntrack, before bandDirect exempts their address
+	bandDirect     = 200 // raw: exempt direct server return connections from conntrack
+	bandForged     = 30  // raw, filter: drop packets that forge an address of this node or its Pods
+	bandFrequent   = 40  // filter: accept the most frequent packets early; later rules would accept them too
+	bandNodes      = 50  // filter, nat: keep Pods and DNAT away from the ports that only nodes may reach
+	bandMarkMAC    = 100 // mangle: set the Egress mark that a packet's source MAC address encodes
+	bandSave       = 200 // mangle: copy the Egress mark from the packet to its connection, and back
 	bandFailClosed = 300 // mangle: drop Egress packets that lack a valid mark
-	bandEgress     = 100 // nat: Egress SNAT
-	bandExternal   = 100 // nat: external addresses that are assigned to the node
-	bandMasquerade = 200 // nat: all other traffic that leaves the node
-	bandSkipped    = 250 // nat: Services that another proxy serves
-	bandOurs       = 300 // nat: stops translation by others, such as rules left by kube-proxy or flannel
+	bandEgress     = 100 // nat: SNAT to an Egress IP
+	bandExternal   = 100 // nat: DNAT single ports of a Service's external address (see OwnExternal)
+	bandMasquerade = 200 // nat: SNAT to an address of the node, and DNAT NodePorts; filter: accept Pod traffic
+	bandSkipped    = 250 // nat: leave the address of a Service to the other proxy that serves it
+	bandOurs       = 300 // nat: stop translation by other programs, such as kube-proxy; filter: accept our ports
 )
 
 func family(v6 bool) host.Family {
@@ -60,11 +62,12 @@ func setName(base string, v6 bool) string {
 	return base
 }
 
-// rule adds an iptables rule whose text is given by format and args.
+// rule adds an iptables rule to the list l. The rule's text is fmt.Sprintf(format, args...).
 //
-// The rule must survive a save and restore by the host's own iptables. Version 1.8.7 and older silently drop the
-// matches tcp, udp and mark that later versions wrote, and keep the rest of the rule. So match ports with the function
-// toPort. Also make sure that a rule with -m mark allows nothing more without that match (TestRulesSurviveOldIPTables).
+// The rule must stay safe if the host's own, older iptables saves and restores it. Version 1.8.7 and older silently
+// drop the matches tcp, udp and mark that later versions wrote, and keep the rest of the rule. So match ports with the
+// function toPort. A rule with -m mark must not allow more traffic when it loses that match;
+// TestRulesSurviveOldIPTables checks that.
 func rule(l *List, v6 bool, table, chain string, priority int, format string, args ...any) {
 	r, err := host.NewIPTables(host.IPTables{
 		Family: family(v6), Table: table, Chain: chain, Priority: priority, Rule: fmt.Sprintf(format, args...),
@@ -157,9 +160,9 @@ func (n *Node) Gateway(l *List) {
 	}
 }
 
-// hostTable is the route table with the routes to Pods, Services and external addresses. A policy rule at priorityHost
-// consults it before the main table and the tables of VPNs, so routes in those tables never interfere, and need not be
-// removed.
+// hostTable is the route table with the routes to Pods, Services and external addresses. A routing policy rule with the
+// priority priorityHost makes the kernel consult hostTable before the main table and the tables of VPNs. Conflicting
+// routes in those other tables therefore have no effect, and the agent need not remove them.
 const (
 	hostTable    = host.FirstTable
 	priorityHost = 116
@@ -294,13 +297,15 @@ func podSourceMatches(v6 bool) []string {
 	return []string{"-m set --match-set " + setName(setPods, v6) + " src", "-s " + virtualNet(v6).String()}
 }
 
-// protectNodeOnlyPorts adds the rules that restrict the tunnel, gossip and WireGuard ports to nodes. The switch already
-// drops the packets that Pods send to these ports (see nodeOnlyPorts). These rules catch fragments, whose ports the
-// switch cannot match, and packets that the host has translated afterwards.
+// protectNodeOnlyPorts adds the iptables rules that keep Pods away from the ports that only nodes may use: the ports of
+// the tunnel, of WireGuard, and of the gossip between agents. The switch already drops most packets that Pods send to
+// these ports (see nodeOnlyPorts). The rules catch the rest: fragments, whose ports the switch cannot match, and
+// packets that the host translates after they have left the switch.
 //
 // The rules also exempt these ports from DNAT by other programs, such as for a Pod's host port, or by kube-proxy for a
-// Service's external IP. The exemption applies on the sending node, and on a node that no longer has an Egress IP to
-// which another node still tunnels.
+// Service's external IP. The exemption covers incoming packets that are for a local address or come from another node,
+// and this node's own packets to other nodes. So it still applies to tunnel packets for an Egress IP that has just left
+// this node.
 func (n *Node) protectNodeOnlyPorts(l *List, v6 bool) {
 	var ports []string
 	if n.Cfg.HasTunnel() {
@@ -345,9 +350,10 @@ func (n *Node) untrackTunnels(l *List, v6 bool) {
 	rule(l, v6, "filter", chainFilterOut, bandOurs, "%s -m conntrack --ctstate UNTRACKED -j ACCEPT", port)
 }
 
-// dropTranslatedGossip adds the iptables rules that drop gossip packets for this node if another nftables table, such
-// as kube-proxy's, has DNATed them to another destination. Gossip stays tracked by conntrack, because the host's
-// firewall may accept it by its connection state.
+// dropTranslatedGossip adds the iptables rules that drop packets for this node's gossip port if another nftables table,
+// such as kube-proxy's, has DNATed them to another destination. It is used instead of untrackGossip unless
+// Config.UntrackedGossip is set. It leaves the gossip in conntrack, because the host's firewall may accept the packets
+// by their connection state.
 func (n *Node) dropTranslatedGossip(l *List, v6 bool) {
 	own, ok := n.Cfg.Transport(v6)
 	if !ok || n.Cfg.GossipPort == 0 {
@@ -361,8 +367,9 @@ func (n *Node) dropTranslatedGossip(l *List, v6 bool) {
 }
 
 // untrackGossip adds the iptables rules that exempt this node's gossip port from conntrack, and thereby from all NAT.
-// The rules of protectNodeOnlyPorts cannot prevent NAT by other nftables tables, such as kube-proxy's. The TCP
-// connections that the agent opens stay tracked, because a firewall would otherwise drop their replies.
+// It is used if Config.UntrackedGossip is set. Unlike the rules of protectNodeOnlyPorts, these rules also prevent NAT
+// by other nftables tables, such as kube-proxy's. The TCP connections that the agent opens stay tracked, because a
+// firewall would otherwise drop their replies.
 func (n *Node) untrackGossip(l *List, v6 bool) {
 	own, ok := n.Cfg.Transport(v6)
 	if !ok || n.Cfg.GossipPort == 0 {
@@ -383,9 +390,9 @@ func (n *Node) untrackGossip(l *List, v6 bool) {
 // snatRelayedTunnels adds the iptables rule that SNATs forwarded tunnel packets to this node's address. The node
 // forwards such packets when they are addressed to an Egress IP that has just moved to another node.
 //
-// The rule exists only on the userspace datapath, which learns the MAC address of a tunnel peer from that peer's
-// packets. Without it, the Egress IP's new node would reach the original sender through this node, even after this node
-// is switched off.
+// The rule exists only on the userspace datapath, which learns a tunnel peer's MAC address from the packets that have
+// the peer's source address. Without the SNAT, the Egress IP's new node would learn this node's MAC address for the
+// original sender. It would then keep sending through this node, even after this node is switched off.
 func (n *Node) snatRelayedTunnels(l *List, v6 bool) {
 	if own, ok := n.Cfg.Transport(v6); ok && n.Cfg.HasTunnel() && n.MarkInMAC {
 		rule(l, v6, "nat", chainPostrouting, bandNodes, "-o %s %s -m set --match-set %s src -j SNAT --to-source %s",
@@ -393,9 +400,14 @@ func (n *Node) snatRelayedTunnels(l *List, v6 bool) {
 	}
 }
 
-// masquerade adds the iptables rules that SNAT packets to an address of the node if their source is not routable at the
-// destination. On the uplink, the rules use the node's transport address, and towards the bridge the gateway's address.
-// Plain MASQUERADE would let the kernel choose any address that is closer to the destination, even an Egress IP.
+// masquerade adds the iptables rules that SNAT three kinds of packets to an address of the node:
+//
+//   - packets from podCIDR to destinations that are not Pods;
+//   - packets from ServiceVIP;
+//   - the node's own packets to the bridge, which get the gateway's address.
+//
+// On the uplink, the rules SNAT to the node's transport address. Plain MASQUERADE would let the kernel choose any
+// address that is closer to the destination, even an Egress IP.
 func (n *Node) masquerade(l *List, v6 bool, podCIDR netip.Prefix) {
 	n.masqueradePods(l, podCIDR)
 	n.snatOnUplink(l, v6, 1, ServiceVIP(v6), "")
@@ -417,9 +429,11 @@ func (n *Node) masqueradePods(l *List, from netip.Prefix) {
 		notToPods)
 }
 
-// snatOnUplink adds the iptables rules that SNAT packets on the uplink to the node's transport address. The rules apply
-// to the given source, an address or a prefix. The string match is further iptables match text, and offset is added to
-// the rules' priorities. Packets whose source port is the tunnel or gossip port also get another source port.
+// snatOnUplink adds the iptables rules that SNAT packets to the node's transport address as they leave by the uplink.
+// Packets whose source port is the tunnel or gossip port also get another source port.
+//
+// The rules apply to packets from src, which is an address or a prefix. The parameter match restricts them further: it
+// is iptables match text that ends in a space, or "". The parameter offset is added to the rules' priorities.
 func (n *Node) snatOnUplink(l *List, v6 bool, offset int, src any, match string) {
 	own, ok := n.Cfg.Transport(v6)
 	if !ok {
@@ -496,8 +510,8 @@ func (n *Node) ExternalAddress(l *List, ip netip.Addr) {
 	n.addToServiceSet(l, hostPrefix(ip))
 }
 
-// addToServiceSet adds the given prefix to the ipset of Service addresses that the bridge serves, which other programs
-// must not translate.
+// addToServiceSet adds the prefix addrs to the ipset of the Service addresses that the bridge serves. With the setting
+// proxyAll, an iptables rule keeps other programs from DNATing packets to the addresses in that set.
 func (n *Node) addToServiceSet(l *List, addrs netip.Prefix) {
 	e, err := host.NetEntry(setName(setServices, addrs.Addr().Is6()), addrs)
 	Add(l, e, err)
@@ -535,9 +549,11 @@ func (n *Node) NodePort(l *List, nodeAddr netip.Addr, proto uint8, port uint16) 
 // OwnExternal adds the rules and routes that send one port of a Service's external address ip to the bridge. The host
 // DNATs that port to the given virtual address, which is routed to the bridge.
 //
-// A plain route is not enough: the kernel would deliver an address of the node locally, and the other ports may belong
-// to a real machine. Unlike NodePorts, which the bridge tells apart by port number, these ports are told apart by
-// address. So each external address has its own virtual address.
+// A route for ip itself would not work. If ip is an address of the node, the kernel delivers its packets locally. If ip
+// belongs to another machine, its other ports must still reach that machine.
+//
+// Each external address needs its own virtual address, because two external addresses may use the same port number.
+// NodePorts have unique numbers, and so share NodePortVIP.
 func (n *Node) OwnExternal(l *List, ip, virtual netip.Addr, proto uint8, port uint16) {
 	v6 := ip.Is6()
 	e, err := host.PortEntry(setName(setExternals, v6), ip, proto, port)

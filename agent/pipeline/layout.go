@@ -142,9 +142,11 @@ const (
 )
 
 // MostLearned is the maximum number of learned flows in TableAffinity. The table has a flow for each client of a
-// Service with session affinity, and for each direct server return connection that is not recorded in conntrack. The
-// limit allows a new client every 0.22 s for Kubernetes' default affinity of three hours, and needs at most about 200
-// MB of memory. If a client's flow is evicted, its endpoint is picked again.
+// Service with session affinity, and for each direct server return connection that is not recorded in conntrack.
+//
+// With Kubernetes' default affinity of three hours, the table fills up if a new client arrives every 0.22 s. A full
+// table needs about 200 MB of memory. If the switch evicts a client's flow, the client's next connection picks an
+// endpoint again.
 const MostLearned = 50_000
 
 // Values of the register regLB, which tracks the load balancing of a packet to a Service.
@@ -179,7 +181,8 @@ const (
 // Cookie returns the cookie for the flows of a unit. It combines the cookie kind with a hash of the unit's name.
 func Cookie(kind uint64, name string) uint64 { return unit.Cookie(kind, name) }
 
-// CookieOf returns the cookie for the flows of the named unit, or 0 if units of that kind have no cookie.
+// CookieOf returns the OpenFlow cookie for the flows of a unit of the agent's work, such as a Service port. The unit's
+// name has the form KIND/KEY. The result is 0 if units of that kind have no flows.
 func CookieOf(name string) uint64 { return unit.CookieOf(name) }
 
 // The IDs of the meters that limit packet-ins and relayed ICMP errors. The meters of Egress IPs have IDs that derive
@@ -194,7 +197,8 @@ const (
 )
 
 // UserdataRefuse is the userdata of a packet-in for which no Service endpoint was found. The agent refuses the
-// connection or, if the packet is a fragment, helps to open it (see BeginConnection).
+// connection. A fragment may have missed its Service only because flows cannot match its ports, so the agent tries to
+// open its connection instead (see BeginConnection).
 const UserdataRefuse = 1
 
 // userdataDenied marks packet-ins of connections that policies deny.
@@ -203,8 +207,11 @@ const userdataDenied = 2
 // userdataObserved marks the packet-ins that copy the first packet of a forwarded connection.
 const userdataObserved = 3
 
-// These values for the userdata of a controller action mark, in this order: copies of DNS answers, denied packets that
-// the agent delays, and the flows that store DNS answers across a restart.
+// Further values for the first byte of a controller action's userdata.
+//
+//   - userdataAnswer marks a packet-in with a DNS answer.
+//   - userdataHeld marks a packet-in with a denied packet that the agent delays, in case a DNS answer allows it.
+//   - userdataRemembered marks a flow that stores a DNS answer across a restart of the agent.
 const (
 	userdataAnswer = 4 + iota
 	userdataHeld

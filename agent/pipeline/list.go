@@ -9,9 +9,9 @@ import (
 	"towtank/datapath"
 )
 
-// List collects the result of rendering a unit: objects, Events, and the errors for objects that could not be built. An
-// error does not stop the rendering. The loop logs it and applies the other objects, so that one bad field does not
-// disable a whole unit.
+// List collects the flows, routes and other objects that one unit of the agent's work, such as a Service port, wants on
+// the node. It also collects the unit's Kubernetes Events, and an error for each object that could not be built. The
+// agent logs these errors and still installs the other objects, so that one bad field does not disable a whole unit.
 type List struct {
 	objects []datapath.Object
 	events  []boundary.Event
@@ -28,14 +28,15 @@ func Add[T datapath.Object](l *List, o T, err error) {
 	l.objects = append(l.objects, o)
 }
 
-// Say adds a Warning Event about the Kubernetes object ref. The loop writes the Event only once, as long as every
-// rendering of the unit includes it.
+// Say adds a Warning Event about the Kubernetes object ref, with the message fmt.Sprintf(format, args...). The agent
+// records the Event once. It does not repeat the Event as long as each later List of the same unit has it too.
 func (l *List) Say(ref boundary.Ref, reason, format string, args ...any) {
 	l.events = append(l.events,
 		boundary.Event{Ref: ref, Type: "Warning", Reason: reason, Message: fmt.Sprintf(format, args...)})
 }
 
-// Rendering returns the collected objects, Events and errors in the form that Concern.Render returns.
+// Rendering returns the collected objects, Events and errors in the form that Concern.Render returns. The parameter
+// prec decides whose object is installed if another unit wants an object with the same key.
 func (l *List) Rendering(prec datapath.Precedence) tables.Rendering {
 	return tables.Rendering{Objects: l.objects, Precedence: prec, Events: l.events, Err: l.Err()}
 }

@@ -17,11 +17,11 @@ import (
 )
 
 // VirtualMAC is the MAC address of every next hop that is reached through the gateway port or the tunnel. It is also
-// the source address of every packet to the gateway that carries no Egress mark.
+// the source MAC address of the packets that the bridge sends to the host, except for those that get a MarkMAC.
 var VirtualMAC = openflow.MAC{0x0e, 0x01, 0x00, 0x00, 0x00, 0x01}
 
-// MarkMAC returns the source MAC address that encodes an Egress mark. It is used on the userspace datapath, which does
-// not pass pkt_mark through the gateway port to the host.
+// MarkMAC returns the source MAC address that encodes the given packet mark, which selects an Egress IP. It is used on
+// the userspace datapath, which does not pass pkt_mark through the gateway port to the host.
 func MarkMAC(mark uint16) openflow.MAC {
 	return openflow.MAC{0x0e, 0, 0, 0, byte(mark >> 8), byte(mark)}
 }

@@ -18,16 +18,18 @@ import (
 // A packet is the first of its connection if ctSource is not set yet. So a repeated SYN is not copied, and neither is a
 // stream of datagrams that get no reply. With direct server return, the endpoint's node makes the copy.
 
-// The default rate and the burst size of the meter for copies of new connections. A copy costs nearly as much CPU as
-// its connection (docs/reference/benchmarks.md), and the default rate keeps that below a tenth of a slow core. All
-// packet-ins share a queue of 1,024 in ovs-vswitchd, so a burst has to leave room there for the packets that the agent
-// must answer.
+// The default rate and the burst size of the meter that limits how many new connections are reported to the agent (see
+// Observe). Copying a connection's first packet costs nearly as much CPU as the connection itself
+// (docs/reference/benchmarks.md). At the default rate, the copies take less than a tenth of a slow core. All packet-ins
+// share a queue of 1,024 entries in ovs-vswitchd, so the burst leaves room there for the packets that the agent must
+// answer.
 const (
 	observedPerSecond = 200
 	observedBurst     = 750
 )
 
-// headerBytes is enough of a frame for Ethernet, IP with options, and the beginning of TCP.
+// headerBytes is how many bytes of a connection's first frame are copied to the agent. That is enough for the Ethernet
+// header, an IP header with options, and the beginning of the TCP header.
 const headerBytes = 128
 
 // Observe adds the flows and the meter that copy the first packet of each connection to the agent. It also disables the
@@ -106,7 +108,8 @@ type Report struct {
 	packetMark  uint32
 }
 
-// Drop returns the connection as the policies saw it, that is, with the destination after DNAT.
+// Drop converts the report to a policy.Drop, which describes a denied connection. The destination is the address and
+// port after DNAT, because policies check those.
 func (r *Report) Drop() policy.Drop {
 	return policy.Drop{Direction: r.Direction, By: r.DeniedBy, From: r.Client.Addr(), To: r.Server.Addr(),
 		Proto: r.Proto, Port: r.Server.Port()}
@@ -127,8 +130,9 @@ func IsCopy(userdata []byte) bool { return len(userdata) > 0 && userdata[0] == u
 //
 //   - The packet-in is of another kind.
 //   - The headers of a denied or refused packet cannot be parsed.
-//   - The packet was denied in audit mode, and the switch will send a copy of it too.
-//   - The packet to refuse is a fragment, which the agent re-injects instead.
+//   - The packet was denied in audit mode while the flows of Observe are installed. These flows report the same packet
+//     in another packet-in.
+//   - The packet found no Service endpoint, but is a fragment. The agent re-injects it instead of refusing it.
 func Reported(in *of.PacketIn) (r Report, ok bool) {
 	if len(in.Userdata) == 0 {
 		return r, false
@@ -158,8 +162,8 @@ func Reported(in *of.PacketIn) (r Report, ok bool) {
 	return r, false
 }
 
-// readCopy fills in the fields of the report that are available only if the packet-in is the copy of a forwarded
-// packet.
+// readCopy fills in the report from a packet-in that the flows of Observe have sent, with the parsed headers h. It sets
+// the addresses before and after NAT, the policies' verdict, the Egress mark and the tunnel destination.
 func (r *Report) readCopy(in *of.PacketIn, h headers) {
 	v6 := h.src.Addr().Is6()
 	client := in.Get(of.CTNwSrc).Addr4()

@@ -183,9 +183,10 @@ func tunDst(peer netip.Addr) of.Field {
 	return of.TunDst
 }
 
-// snatUnroutablePod adds the flows that SNAT tunnelled traffic from the Pod address a to the gateway's address. It is
-// for a Pod address to which other nodes have no route. The SNAT lets the Pod reach the Pods of other nodes, and use
-// Egress IPs on other nodes. It also applies to connections that began before the Pod had such an Egress.
+// snatUnroutablePod adds the flows that give the gateway's address as the source to all traffic that the Pod address a
+// sends into the tunnel. Use it if other nodes have no route to that Pod address. The Pod can then still reach the Pods
+// of other nodes, and use an Egress IP on another node. The SNAT also applies to an open connection that only starts to
+// use the tunnel when the Pod gets such an Egress.
 func (n *Node) snatUnroutablePod(l *List, c uint64, a netip.Addr) {
 	v6 := a.Is6()
 	tunnelled := func(state string) []of.Term {

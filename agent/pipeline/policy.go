@@ -43,8 +43,8 @@ func tableOf(d policy.Direction, t policy.Tier) uint8 {
 
 func priorityOf(p policy.Place) uint16 { return priorityLastRank + policy.LastRank - p.Rank }
 
-// allowAction returns the action for a connection that policies allow in direction d. After egress, the packet
-// continues with the ingress tables. After ingress, it continues with tablePolicyAllowed.
+// allowAction returns the action for a connection that policies allow in direction d. If d is Egress, the packet
+// continues in the tables with the ingress rules. If d is Ingress, it continues in tablePolicyAllowed.
 func allowAction(d policy.Direction) of.Action { return of.Goto(tableOf(d+1, policy.Admin)) }
 
 func denyActions(d policy.Direction, by uint32) []of.Action {
@@ -155,13 +155,13 @@ func endpointToHeader(v6 bool) of.Action {
 	return of.Move(regDestination(v6).All(), headerDestination(v6))
 }
 
-// addPolicyEndFlows adds the flows that restore a packet's destination after the policies' verdict, and that prepare a
-// denied packet for its report to the agent.
+// addPolicyEndFlows adds the flows that run after the policies' verdict. They restore the Service address as the
+// packet's destination, and copy a denied packet's real destination to a register for the report to the agent.
 //
-// Policy rules match the destination in the header, so that one megaflow serves a whole network. A copy in a register
-// would make the megaflow match one address. A Service's endpoint is therefore written to the header, and replaced by
-// the original address afterwards, which the datapath does not notice. The destination is copied to a register only for
-// a report.
+// The destination needs restoring because addPolicyStartFlows has replaced a Service's address with the picked
+// endpoint's address. The two changes cancel out, so the datapath does not rewrite the packet. Policy rules match the
+// header, and not a copy in a register, so that one megaflow serves a whole destination network. Copying the
+// destination would make the megaflow match a single address.
 func addPolicyEndFlows(l *List, c uint64, v6 bool) {
 	ip := of.IPFamily(v6)
 	dialled := of.CTNwDst
@@ -278,8 +278,9 @@ func (n *Node) addClauseFlows(l *List, c uint64, p policy.Place, match []of.Term
 	}
 }
 
-// Denied returns the denied connection that a packet-in reports. It returns false unless the packet-in is an IP packet
-// that policies have denied or that the agent should hold.
+// Denied returns the denied connection that a packet-in reports. It returns false unless the packet-in has an IP packet
+// that policies have denied. That includes a denied packet that the agent must delay for a pending DNS answer (see
+// IsHeld).
 func Denied(in *of.PacketIn) (d policy.Drop, ok bool) {
 	const ethType, ip = 12, 14 // offsets in a frame
 	frame := in.Packet

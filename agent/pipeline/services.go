@@ -30,7 +30,7 @@ type Frontend struct {
 // picks the endpoint's node.
 func (f *Frontend) picksNode() bool { return f.DSR && !f.Local }
 
-// Backend is an endpoint that a group can pick.
+// Backend is a Service endpoint that an OpenFlow group can pick.
 type Backend struct {
 	netip.AddrPort
 	// Local is set if the endpoint is on this node.
@@ -250,11 +250,11 @@ func EntryKey(proto uint8, at netip.AddrPort) datapath.Key {
 }
 
 // learnAffinity returns the learn action that stores a client's endpoint for session affinity at the Service address
-// and port f. The timeout is a hard timeout: new connections do not restart it.
+// and port f. The learned flow expires after s.AffinitySeconds, even if the client opens new connections meanwhile.
 //
-// The learned flows have a separate cookie for each address, port, traffic policy and set of source ranges. The switch
-// deletes them together with the last flow that learns with this cookie. So they disappear when the address is removed,
-// and when the policy or the source ranges change.
+// The cookie of the learned flows depends on the address, the port, the traffic policy and the source ranges. The
+// switch deletes the learned flows once no flow has a learn action with their cookie. So they disappear when the
+// address is removed, and when the policy or the source ranges change.
 func (s *Service) learnAffinity(f *Frontend) of.Action {
 	eth := uint64(of.EthTypeIPv4)
 	src := of.IPSrc

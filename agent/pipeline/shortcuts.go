@@ -52,11 +52,13 @@ func (n *Node) noShortcutFor(l *List, c uint64, match ...of.Term) {
 }
 
 // Shortcuts adds the flows of the fast paths. A packet on a fast path is routed by its header and passes through
-// conntrack only as it leaves, which saves a recirculation. Shortcuts adds nothing if the datapath does not allow that.
+// conntrack only as it leaves, which saves a recirculation. Shortcuts adds nothing on the userspace datapath, or if
+// datapath.Features.Recirculates is set.
 //
-// On a node with policies, these flows must be written together with the policy flows, so a policy unit must render
-// them. They must never be in the switch without the flows by which PolicySubject excludes a Pod, not even during an
-// upgrade or a rollback.
+// A fast path bypasses policies, so PolicySubject adds flows that keep a selected Pod off the fast paths. The switch
+// must never have the fast paths without those flows, not even during an upgrade or a rollback. On a node with
+// policies, the code that renders the policies must therefore call Shortcuts, so that all these flows are written
+// together.
 func (n *Node) Shortcuts(l *List, c uint64) {
 	if !n.hasShortcuts() {
 		return
@@ -76,11 +78,11 @@ func unfragmented(v6 bool, proto uint8, more ...of.Term) []of.Term {
 	return append(terms(of.L4(v6, proto), of.IPFrag.IsMasked(of.Num(0), of.Num(of.FragAny))), more...)
 }
 
-// addPodShortcuts adds the fast paths (see Shortcuts) between the local Pod network and the Pods of other nodes.
+// addPodShortcuts adds the fast paths (see Shortcuts) between the local Pod CIDR pods and the Pods of other nodes.
 //
 // Traffic between two local Pods has no fast path. The host may have translated their connection, for example for a
-// host port, and must then see the replies. The same can happen to a client behind a tunnel, so packets from local Pods
-// take a fast path only with the setting fastPath (see addViaHostFlow).
+// host port, and must then see the replies. The host may also have translated a connection from a Pod on another node
+// (see addViaHostFlow). So the packets that local Pods send take a fast path only with the setting fastPath.
 func (n *Node) addPodShortcuts(l *List, c uint64, pods netip.Prefix) {
 	v6 := pods.Addr().Is6()
 	ip := of.IPFamily(v6)
@@ -98,9 +100,11 @@ func (n *Node) addPodShortcuts(l *List, c uint64, pods netip.Prefix) {
 		of.CT{Commit: true, Zone: zoneMain(v6), NAT: of.FreePort()}, of.Goto(TableOutput))
 }
 
-// addHostShortcut adds the fast path (see Shortcuts) for open TCP connections from the host to a local Pod. This path
-// runs the ct action at once, not in TableCommit, because the action also clears the state that the packets bring from
-// the host's conntrack. addHostShortcut also adds the SNAT flows for the clients that addViaHostFlow marks.
+// addHostShortcut adds the fast path (see Shortcuts) for open TCP connections from the host to the local Pod CIDR pods.
+// Unlike the other fast paths, it runs the ct action before routing, because the action also clears the state that the
+// packets bring from the host's conntrack.
+//
+// addHostShortcut also adds the flows that SNAT connections to the gateway's address if addViaHostFlow has marked them.
 func (n *Node) addHostShortcut(l *List, c uint64, pods netip.Prefix) {
 	v6 := pods.Addr().Is6()
 	ip := of.IPFamily(v6)
@@ -113,13 +117,13 @@ func (n *Node) addHostShortcut(l *List, c uint64, pods netip.Prefix) {
 	n.snatToLocalPod(l, c, v6)
 }
 
-// addViaHostFlow adds the flow that keeps packets off the fast paths (see Shortcuts) if they come from the given Pod
-// network of another node, but arrive from the host. That happens if the host has translated their connection to a
-// local Pod, because the client connected to a port of the gateway's address or used an Egress.
+// addViaHostFlow adds the flow that keeps packets off the fast paths (see Shortcuts) if their source is in pods, the
+// Pod network of another node, but they enter the bridge from the host. That happens if the remote Pod has connected to
+// a port of the gateway's address or used an Egress, and the host has DNATed the connection to a local Pod.
 //
-// With the setting fastPath, the replies would bypass the host, so these clients get the gateway's address after
-// policies have checked them. Without fastPath they keep their own address, but a connection that was opened with
-// fastPath still needs the SNAT zone.
+// With the setting fastPath, the local Pod's replies would bypass the host. So the flow also marks the connection for
+// SNAT to the gateway's address, which happens after policies have checked it. Without fastPath there is no such SNAT.
+// The flow is still needed for connections that were SNATed while fastPath was on.
 func (n *Node) addViaHostFlow(l *List, c uint64, pods netip.Prefix) {
 	if !n.hasShortcuts() {
 		return

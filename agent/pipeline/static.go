@@ -16,10 +16,12 @@ func flow(l *List, cookie uint64, table uint8, priority uint16, match []of.Term,
 func terms(t ...of.Term) []of.Term { return t }
 
 // track returns the ct action that commits a connection in the main conntrack zone, and continues in nextTable. The
-// commit runs the given actions, which set bits of ct_mark, and also records regSource in ct_mark.
+// parameter marks has actions that set bits of the connection's ct_mark. The commit runs them, and also records in
+// ct_mark where the packet entered the bridge (regSource).
 //
-// Unless n.KeepsPorts is set, the connection gets another source port if its reply tuple is already in use. That can
-// happen if a client connects to an endpoint both directly and through a Service.
+// Unless n.KeepsPorts is set, the connection gets another source port if its replies would have the same addresses and
+// ports as those of an existing connection. That can happen if a client connects to an endpoint both directly and
+// through a Service.
 func (n *Node) track(v6 bool, nextTable uint8, marks ...of.Action) of.CT {
 	exec := append(marks, of.Move(regSource, ctSource))
 	ct := of.CT{Commit: true, Zone: zoneMain(v6), Table: of.ToTable(nextTable), Exec: exec}
@@ -29,9 +31,11 @@ func (n *Node) track(v6 bool, nextTable uint8, marks ...of.Action) of.CT {
 	return ct
 }
 
-// asGateway returns the NAT specification that SNATs to the gateway's address. If n.KeepsPorts is set, it uses source
-// ports below the ephemeral range. The node's own connections already have that address and then keep their ephemeral
-// ports, and two connections with the same reply tuple would both fail.
+// asGateway returns the NAT specification that SNATs a connection to the address of the node's gateway port.
+//
+// If n.KeepsPorts is set, the new source port is between 1024 and 32767. The reason is that the node's own connections
+// come from the gateway's address too, and on such a datapath they keep the ephemeral port that Linux gave them. If a
+// SNATed connection took the same port to the same destination, both connections would fail.
 func (n *Node) asGateway(v6 bool) *of.NAT {
 	gw, _ := n.Cfg.Gateway(v6)
 	nat := of.SNAT(gw)
@@ -41,9 +45,11 @@ func (n *Node) asGateway(v6 bool) *of.NAT {
 	return nat
 }
 
-// fromHost returns the actions that classify a packet from the gateway port, followed by the given actions. On the
-// kernel datapath, the classification clears the Egress mark, which replies still carry. If the mark stayed, the host
-// would route the tunnel packets by it too, into the VLAN of the Egress IP.
+// fromHost returns the actions that record that a packet has entered by the gateway port, followed by the actions in
+// the parameter then.
+//
+// On the kernel datapath, the actions also clear the packet mark that selects an Egress IP, which replies still carry.
+// A tunnel packet inherits the mark, so the host would otherwise route it into the VLAN of the Egress IP.
 func (n *Node) fromHost(then ...of.Action) []of.Action {
 	a := []of.Action{regSource.Set(fromGateway)}
 	if !n.MarkInMAC {
@@ -270,9 +276,14 @@ func (n *Node) addFamilyFlows(l *List, c uint64, v6 bool) {
 	flow(l, c, TableOutput, 210, terms(ip, regToPort.Is(1), ctHairpin.Is(1)), of.OutputInPort())
 }
 
-// translateLate adds the flows that apply a connection's existing NAT to the packets that the kernel's ct(nat) leaves
-// untranslated. These are further packets to a Service endpoint before its first reply, and ICMP errors about replies.
-// The userspace datapath translates these packets by itself, so there a single flow only forwards them.
+// translateLate adds the flows that apply a connection's existing NAT to two kinds of packets that the kernel's ct(nat)
+// leaves untranslated:
+//
+//   - packets to a Service endpoint that follow the first one, while the endpoint has not replied yet;
+//   - ICMP errors about the replies of a connection.
+//
+// The userspace datapath translates both kinds by itself. There, translateLate adds only a flow that forwards the first
+// kind.
 func (n *Node) translateLate(l *List, c uint64, v6 bool) {
 	ip := of.IPFamily(v6)
 	forward := of.ToTable(TableL3Forwarding)

@@ -28,8 +28,9 @@ func IsSubnetTable(t uint32) bool {
 	return t >= FirstSubnetTable && t <= LastSubnetTable
 }
 
-// prioritySubnet is the priority of the routing policy rules of Egress subnets. They come after the rule for hostTable,
-// because they select by the Egress mark, which replies to Pods have too.
+// prioritySubnet is the priority of the routing policy rules that select an Egress subnet's route table by the packet's
+// Egress mark. Replies to Pods carry that mark too, but must use the Pod routes in hostTable. So these rules come after
+// the rule for hostTable.
 const prioritySubnet = priorityHost + 1
 
 // subnetLink returns the name of the network device that leads to the Egress subnet s: s.Link if that is set, or else
@@ -115,11 +116,12 @@ func (n *Node) SubnetRoutes(l *List, ip netip.Addr, mark uint16, s *Subnet) {
 }
 
 // SubnetService adds the iptables rules that make replies from the load-balancer address ip leave by the subnet s, if
-// the request arrived that way. They mark the connection with the given Egress mark.
+// the request arrived from that subnet. The rules set the given mark on the connection and its replies, which selects
+// the subnet's route table (see SubnetRoutes). Selecting that table by the source address is not enough, because a
+// reply gets ip as its source only after the host has routed it.
 //
-// The routing policy rule for the source address is not enough, because a reply still has the translated address when
-// the host routes it. Requests carry the mark only while they are routed, for a strict rp_filter. Afterwards the mark
-// would select a SNAT rule.
+// Requests get the mark too, so that they pass a strict rp_filter. The rules clear it after routing, because it would
+// otherwise select the SNAT rule of an Egress IP.
 func (n *Node) SubnetService(l *List, ip netip.Addr, mark uint16, s *Subnet) {
 	v6 := ip.Is6()
 	dev := n.subnetLink(s)

@@ -52,8 +52,9 @@ var wireGuardAddress = netip.MustParsePrefix("169.254.0.251/32")
 
 var encryptedMark = of.PktMark.Range(encryptedBit, encryptedBit)
 
-// withEncryptionMark returns the given actions, preceded by one more action if the node encrypts. That action sets the
-// encryption bit of the packet mark to the given value. The host routes tunnel packets with that bit through WireGuard.
+// withEncryptionMark returns the actions in the parameter then. If cfg enables encryption, it prepends an action that
+// sets the encryption bit of the packet mark to value, which is 0 or 1. The host routes tunnel packets with that bit
+// through WireGuard.
 func withEncryptionMark(cfg *config.Config, value uint64, then ...of.Action) []of.Action {
 	if !cfg.Encrypts() {
 		return then
@@ -121,9 +122,10 @@ func (n *Node) dropUnknownPods(l *List, v6 bool) {
 	}
 }
 
-// dropForgedPods adds the rules that drop forwarded packets with a Pod's source address unless they come from the
-// bridge, if encryption is required. Real Pods of other nodes reach this node through the tunnel, or with a translated
-// source. The rules are in the mangle table, which comes before the rules by which kube-proxy accepts packets.
+// dropForgedPods adds the iptables rules that drop forwarded packets with a source address in the cluster CIDRs, unless
+// they come from the bridge. It adds them only if encryption is required. Such packets are forged, because the Pods of
+// other nodes reach this node through the tunnel, or with a translated source. The rules are in the mangle table, so
+// they run before kube-proxy's filter rules can accept a packet.
 func (n *Node) dropForgedPods(l *List, v6 bool) {
 	for _, cidr := range n.Cfg.ClusterCIDRs {
 		if n.requiresEncryption() && cidr.Addr().Is6() == v6 {

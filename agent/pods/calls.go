@@ -212,8 +212,9 @@ func (c *call) sandbox() *state.Sandbox {
 	return c.p.wanted.Get(c.unit)
 }
 
-// abort fails an unfinished ADD or CHECK with "try again later". If the ADD is waiting for IPAM to allocate addresses,
-// the rollback starts when IPAM answers. An ADD that is already being rolled back keeps its earlier error.
+// abort fails an unfinished ADD or CHECK with the CNI error "try again later" and the explanation why. An ADD that has
+// already created its sandbox is rolled back first. If the ADD is waiting for IPAM to allocate addresses, the rollback
+// starts when IPAM answers. An ADD that is already being rolled back keeps its earlier error.
 func (c *call) abort(why string) {
 	err := failed(boundary.CNITryAgainLater, "%s/%s: %s", c.req.PodNamespace, c.req.PodName, why)
 	switch c.phase {
@@ -349,9 +350,9 @@ func (p *Pods) newSandbox(req *boundary.CNIRequest, ips []netip.Prefix, routes [
 	return s
 }
 
-// addSandbox completes the sandbox s from the CNI request, and adds it to the sandboxes that the node should have. The
-// argument err is the result of the address allocation. The ADD fails instead if err is not nil, the call was aborted,
-// or the host interface's name is in use.
+// addSandbox copies the Pod's identity and network namespace from the CNI request into the sandbox s, and adds s to the
+// sandboxes that the node should have. The argument err is the error of the address allocation, if any. The ADD fails
+// instead if err is not nil, the call was aborted, or the host interface's name is in use.
 func (c *call) addSandbox(s *state.Sandbox, err error) {
 	p := c.p
 	switch {
@@ -410,8 +411,9 @@ func (p *Pods) result(s *state.Sandbox) *boundary.CNIResult {
 		Gateways: s.Gateways(), Routes: s.Routes}
 }
 
-// advanceDel advances a CNI DEL: it removes the sandbox, releases the addresses, and answers. An unknown container
-// counts as removed. Its address is still released, because an agent process that was killed may have allocated it.
+// advanceDel advances a CNI DEL: it removes the sandbox, releases the addresses, and answers. If the container has no
+// sandbox, the DEL still releases its addresses and succeeds. An earlier agent process may have been killed after
+// allocating them.
 func (c *call) advanceDel() {
 	p := c.p
 	unit := c.unit

@@ -16,8 +16,8 @@ import (
 
 // limitedConnectivity is the CNI STATUS error code which means that running containers are affected too (CNI 1.1.0,
 // "STATUS"). The agent returns this code if the node has Pods and Open vSwitch has been unreachable for
-// switchGracePeriod. That period is longer than a restart of Open vSwitch takes. While the node has Pods, the CNI
-// plugin hides the agent's other STATUS errors from the runtime.
+// switchGracePeriod, which is longer than a restart of Open vSwitch takes. While the node has Pods, this is the only
+// STATUS error of the agent that the CNI plugin passes on to the runtime.
 const (
 	limitedConnectivity = 51
 	switchGracePeriod   = 10 * time.Second

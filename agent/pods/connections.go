@@ -11,9 +11,9 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// conntrackEffect is a datapath object that declares that a Pod on this node has an address. When no sandbox renders
-// the object any more, the address's conntrack entries are flushed. The next Pod with the address then does not inherit
-// them.
+// conntrackEffect is a datapath object whose only purpose is to flush the conntrack entries of a Pod's address when the
+// object is removed. A sandbox has such objects for the addresses of a primary interface. They are removed when no
+// sandbox on this node has the address any more, so the next Pod with the address does not inherit its connections.
 type conntrackEffect struct {
 	from netip.Addr
 	zone uint16 // 0 for the kernel; the Service zone stands for all zones of the switch

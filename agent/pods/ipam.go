@@ -11,9 +11,10 @@ import (
 	"towtank/agent/internal/state"
 )
 
-// checkPrimaryIPAM validates the result of an IPAM plugin for a Pod's primary interface, and returns the addresses and
-// routes to configure. The Pod always uses the node's gateway, whichever gateway the plugin named (see
-// config.StandsAlone).
+// checkPrimaryIPAM validates g, the result of an IPAM plugin for a Pod's primary interface, and returns the addresses
+// and routes to configure. The parameter pod is the Pod's namespace/name. The Pod always uses the node's gateway (see
+// config.Config.StandsAlone). So the result omits default routes, routes without a next hop, and routes through the
+// gateways that the plugin named.
 func (p *Pods) checkPrimaryIPAM(g *boundary.Given, pod string) ([]netip.Prefix, []boundary.Route, error) {
 	if err := oneOfEach(g.IPs); err != nil {
 		return nil, nil, err

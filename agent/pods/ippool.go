@@ -146,9 +146,9 @@ func (k *pendingAllocation) tryNextPool() {
 	}
 }
 
-// readPool reads the named IPPool from the API server, and then allocates from it. The allocations of a node use a pool
-// one at a time, so that their writes do not conflict with each other. A node then repeats at most one write for each
-// write by another node.
+// readPool reads the named IPPool from the API server, and then allocates from it. Call it only when this allocation is
+// first in the node's queue for that pool. The queue keeps the node's allocations from conflicting with each other, so
+// the node retries at most one write for each write by another node.
 func (k *pendingAllocation) readPool(name string) {
 	k.currentPool = name
 	if k.failure != nil { // The ADD was aborted while it waited.
@@ -263,8 +263,8 @@ func (k *pendingAllocation) backoff() time.Duration {
 	return time.Duration(h.Sum32()) % min(10*time.Millisecond<<min(k.conflicts, 10), time.Second)
 }
 
-// isOtherContainer reports whether the given IPPool status entry belongs to a Pod with the same name as this
-// allocation's Pod, but to a different container.
+// isOtherContainer reports whether the IPPool status entry a belongs to another container of the Pod that is being
+// allocated for, or of another Pod with the same name.
 func (k *pendingAllocation) isOtherContainer(a v1beta1.IPAddressState) bool {
 	return pools.Same(a.Owner, k.owner) && a.Owner.Pod != nil && a.Owner.Pod.ContainerID != k.owner.Pod.ContainerID
 }
@@ -330,8 +330,9 @@ func (p *Pods) delayRelease(unit string) {
 	p.env.Clock.AfterFunc(releaseDelay, boundary.Work, func() { p.coolingDown.Delete(unit) })
 }
 
-// delayReleaseAtStart keeps the IPPool addresses of containers that were already gone when the agent started allocated
-// for the whole releaseDelay. The time of their removal is unknown.
+// delayReleaseAtStart calls delayRelease for this node's containers that still have an IPPool address, but were already
+// gone when the agent started. The time of their removal is unknown, so their addresses wait for the whole
+// releaseDelay.
 func (p *Pods) delayReleaseAtStart() {
 	for _, name := range reads.Keys(p.state.IPPools.Keyed, strings.Compare) {
 		for _, a := range p.state.IPPools.Get(name).Status.IPAddresses {
@@ -347,8 +348,8 @@ func unitOf(o *v1beta1.PodOwner) string {
 	return tables.SandboxUnit(boundary.Attachment{ContainerID: o.ContainerID, Ifname: o.IFName})
 }
 
-// isReleasable reports whether the container o was on this node and no longer needs its IPPool address: it has no
-// sandbox and no CNI call, and is not waiting for releaseDelay.
+// isReleasable reports whether the IPPool address of the container o may be released by this agent. That requires that
+// o was on this node, has no sandbox and no CNI call in progress, and is not waiting for releaseDelay to pass.
 func (p *Pods) isReleasable(o *v1beta1.PodOwner) bool {
 	unit := unitOf(o)
 	return o.Node == p.env.Cfg.NodeName &&

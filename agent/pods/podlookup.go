@@ -9,9 +9,9 @@ import (
 	"towtank/agent/boundary"
 )
 
-// pod returns the Pod of a CNI ADD from the cache. It returns nil if the Pod is missing, or has another UID than the
-// request names. The watch may lag, and have only an earlier Pod with the same name. The UID of a static Pod's mirror
-// is not compared, because a static Pod must start while the API server is down.
+// pod returns the Pod of a CNI ADD from the cache, or nil if it is missing. It also returns nil if the cached Pod's UID
+// differs from the one in the request: the watch may lag, and still have an earlier Pod with the same name. The UID is
+// not compared for the mirror Pod of a static Pod, because a static Pod must start while the API server is down.
 func (c *call) pod() *corev1.Pod {
 	pod := c.p.state.Pods.Get(c.req.PodNamespace + "/" + c.req.PodName)
 	if pod == nil || c.req.PodUID == "" || pod.Annotations[corev1.MirrorPodAnnotationKey] != "" ||

@@ -155,9 +155,9 @@ func (p *Pods) removeSandbox(s *state.Sandbox) {
 	p.wanted.Delete(s.Unit())
 }
 
-// finishRemovals forgets the terminating sandboxes whose objects are gone from the node. It returns the addresses of a
-// primary interface to IPAM, unless a CNI call for the attachment is in progress. For addresses from IPPools, it starts
-// the delay before their release.
+// finishRemovals completes the removal of each terminating sandbox whose link, port, flows and conntrack entries are
+// gone. For a primary interface, it releases the addresses in IPAM, unless a CNI call for the same container interface
+// is in progress. If the addresses are from IPPools, it schedules their release (see delayRelease).
 func (p *Pods) finishRemovals() {
 	for _, name := range reads.Keys(p.terminating.Keyed, strings.Compare) {
 		s := p.terminating.Get(name)

@@ -52,8 +52,8 @@ func (p *Pods) keepRecorded() {
 	})
 }
 
-// withRunning returns a copy of the IPPool whose status also lists the missing addresses of this node's running Pods.
-// It returns nil if there is nothing to add.
+// withRunning returns a copy of the IPPool with added status entries for the addresses that this node's running Pods
+// have from the pool, but that the status does not list. It returns nil if there is nothing to add.
 func (p *Pods) withRunning(pool *v1beta1.IPPool) (next *v1beta1.IPPool) {
 	if !p.view.Synced(needs...) || !p.view.Synced(state.Restored, boundary.KindIPPool) {
 		return nil

@@ -77,8 +77,8 @@ func (r *renderer) renderSandbox(l *pipeline.List, a boundary.Attachment) (rank 
 	return precedence(s)
 }
 
-// precedence returns the rank of a sandbox's objects in conflicts. If two sandboxes have the same address, the newer
-// one wins.
+// precedence returns the value that decides whose flow or route is installed if two sandboxes want conflicting ones,
+// for example because they have the same address. The newer sandbox wins.
 func precedence(s *state.Sandbox) datapath.Precedence { return datapath.Precedence{Age: -s.Age} }
 
 func (r *renderer) renderLink(l *pipeline.List, s *state.Sandbox, mac host.MAC) {

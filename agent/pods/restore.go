@@ -67,9 +67,10 @@ func (p *Pods) restore(dump []datapath.Object) {
 	}
 }
 
-// lostAlias reports whether a sandbox's link still exists, although the dump of the node at the agent's start omits it.
-// That happens to a device that the agent did not create, if the device has lost the link alias that the agent set. The
-// result is false for a virtual function that is back in the host's namespace, because its container is gone.
+// lostAlias reports whether the link of the sandbox s still exists, but has lost the link alias by which the agent
+// recognises its links. Call it for a link that the dump of the node at the agent's start omits. Only a device that the
+// agent did not create can be in this state: an SR-IOV representor, or an interface from another CNI plugin. The result
+// is false if the sandbox's virtual function is back in the host's namespace, because its container is then gone.
 func (p *Pods) lostAlias(s *state.Sandbox) bool {
 	return p.view.Links.Has(s.HostIf) && (s.Chained || s.Device != "") && !p.view.Links.Has(s.Device)
 }

@@ -16,8 +16,8 @@ import (
 // The secondary interfaces of Pods are attached to segments (see pipeline.Segment). Each sandbox records its own
 // segment, so a segment exists as long as it has a member, and needs no other state.
 
-// noVLAN is the OVS tag for the ports of secondary interfaces that request no VLAN. It isolates them from the traffic
-// of primary interfaces.
+// noVLAN is the OVS VLAN tag for the ports of secondary interfaces that request no VLAN, and for their uplinks. The tag
+// isolates these ports from the traffic of primary interfaces. An interface cannot request it as its VLAN.
 const noVLAN = 4094
 
 // typeUplink is the type, in external_ids, of an OVS port that connects Pods' secondary interfaces to the physical
@@ -47,7 +47,7 @@ func (p *Pods) checkWire(w boundary.Wire) error {
 	return nil
 }
 
-// segmentOf returns a copy of the argument with only the VLAN and the uplink. The copy identifies a segment: the
+// segmentOf returns a copy of w with only the VLAN and the uplink. The copy is the key of a segment: the layer 2
 // network of all secondary interfaces with that VLAN and uplink.
 func segmentOf(w boundary.Wire) boundary.Wire { return boundary.Wire{VLAN: w.VLAN, Uplink: w.Uplink} }
 

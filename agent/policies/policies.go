@@ -68,8 +68,9 @@ func (p *Policies) warning(kind, key string, o runtime.Object) *boundary.Event {
 		Message: "this network plugin does not enforce NetworkPolicies: every Pod can be reached as if there were none"}
 }
 
-// handleEvent queues a warning Event when a policy is created or changed so that it needs a new warning. The queued
-// warnings are recorded after warningDelay. Each new warning or change of the gossip members restarts that delay.
+// handleEvent queues a warning Event if the event ev creates or changes a policy, and the policy needs a different
+// warning than its previous version old. The queued warnings are recorded after warningDelay. That delay restarts with
+// each new warning, and whenever the set of agents that gossip with each other changes.
 func (p *Policies) handleEvent(ev any, old runtime.Object) {
 	switch e := ev.(type) {
 	case boundary.ObjectEvent:

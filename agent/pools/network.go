@@ -12,8 +12,9 @@ import (
 	"towtank/agent/tables"
 )
 
-// network tracks the addresses that the cluster already uses for Nodes, Pods and Services. They are never allocated,
-// even if a pool's ranges include them. Otherwise packets for a node could go to the holder of the Egress IP instead.
+// network tracks the addresses that the cluster already uses for Nodes, Pod networks and ClusterIPs. The controller
+// never allocates these addresses, even if a pool's ranges include them. If a node's address became an Egress IP, for
+// example, packets for that node could go to the node that holds the Egress IP instead.
 type network struct {
 	*tables.Tables
 	clusterIPs map[netip.Addr]string // the key of the Service that has each ClusterIP

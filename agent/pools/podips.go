@@ -93,10 +93,12 @@ type Claim struct {
 	Usable func(netip.Addr) error
 }
 
-// Take allocates an address from an IPPool to the claim's owner. It returns a copy of the pool with the updated status,
-// and the address. Unless the claim requires a specific address, Take prefers the one that the owner already has. If
-// the pool has no range of the IP family, or does not contain the required address, Take returns a nil pool, an invalid
-// address and no error. It ignores invalid ranges, and reports one only if no other range has an address to give.
+// Take allocates an address from the IPPool p to c.Owner. It returns a copy of the pool with the updated status, and
+// the address. Unless the claim requires a specific address, Take prefers the one that the owner already has.
+//
+// If the pool's valid ranges are all of the other IP family, or do not contain the required address, Take returns a nil
+// pool, the zero Addr and no error. Take skips invalid ranges. It returns an error about an invalid range only if the
+// pool has no valid range, or no free address in its valid ranges.
 func Take(p *v1beta1.IPPool, c Claim) (*v1beta1.IPPool, netip.Addr, error) {
 	all := rangesOf(p)
 	if s := p.Spec.SubnetInfo; s != nil && s.VLAN != 0 {
@@ -152,8 +154,8 @@ func Take(p *v1beta1.IPPool, c Claim) (*v1beta1.IPPool, netip.Addr, error) {
 	return next, ip, nil
 }
 
-// maxTried is the number of unusable addresses that are skipped before a range counts as full. A range may be too large
-// to search completely.
+// maxTried is the number of addresses in one range that Claim.Usable may reject before firstUsable gives up on that
+// range. The limit is needed because a range may be too large to search completely.
 const maxTried = 1 << 16
 
 // firstUsable returns the pool's first address in the claim's IP family that is not in usedIPs, and that c.Usable
@@ -182,7 +184,8 @@ func (p *pool) firstUsable(c Claim, usedIPs map[netip.Addr]v1beta1.IPAddressOwne
 // rangesOf parses the ranges of an IPPool, which have the same format as those of an ExternalIPPool.
 func rangesOf(p *v1beta1.IPPool) *pool { return parsePool(p.Spec.IPRanges, p.Spec.SubnetInfo) }
 
-// invalidRangeError returns an error if the IPPool, whose parsed form is given too, has an invalid range.
+// invalidRangeError returns an error if the IPPool p has an invalid range or gateway. The parameter parsed is the
+// result of rangesOf(p).
 func invalidRangeError(p *v1beta1.IPPool, parsed *pool) error {
 	if parsed.invalid == nil {
 		return nil

@@ -110,8 +110,8 @@ func (c *Controller) Handle(ev any) {
 	c.turns.Wake()
 }
 
-// sameRequest reports whether two Egresses have the same UID, spec and conditions about allocation. It is false if
-// either is nil.
+// sameRequest reports whether a and b have the same UID, the same spec, and the same conditions IPAllocated and
+// IPPartlyAllocated. It is false if either is nil.
 func sameRequest(a, b *v1beta1.Egress) bool {
 	return a != nil && b != nil && a.UID == b.UID && condition(a) == condition(b) &&
 		findCondition(a, isPartialAllocation) == findCondition(b, isPartialAllocation) &&

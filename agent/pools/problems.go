@@ -52,7 +52,8 @@ func overlapWithOthers(name string, pools map[string]*pool) string {
 // reportedProblems has the problem that was last reported for each pool, by the pool's name.
 type reportedProblems map[string]string
 
-// report records a warning Event about a pool, unless the problem is empty or the same as last time.
+// report records problem as a warning Event about the given pool. It records nothing if problem is empty, or is the
+// same as in the previous call for that pool.
 func (r reportedProblems) report(cluster boundary.Cluster, pool boundary.Ref, problem string) {
 	if problem != "" && r[pool.Name] != problem {
 		cluster.Record(pool, "Warning", reasonInvalidRanges, problem)

@@ -104,8 +104,9 @@ func lastOf(p netip.Prefix) netip.Addr {
 
 func (p *pool) contains(ip netip.Addr) bool { return ip != p.gateway && p.spanOf(ip) >= 0 }
 
-// covers reports whether ip is in one of the pool's CIDRs, even as the network or broadcast address, and is not the
-// gateway. An allocated address can end up at the edge of a CIDR when the range shrinks.
+// covers reports whether ip is in one of the pool's CIDRs, and is not the gateway. Unlike contains, it also accepts a
+// CIDR's network and broadcast addresses. An address that is already allocated can become one of those when a user
+// shrinks the CIDR.
 func (p *pool) covers(ip netip.Addr) bool {
 	return ip != p.gateway && slices.ContainsFunc(p.networks, func(n netip.Prefix) bool { return n.Contains(ip) })
 }

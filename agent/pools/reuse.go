@@ -28,9 +28,11 @@ type releasedAddress struct {
 // maxReleased is the number of released addresses that the controller remembers for each pool.
 const maxReleased = 256
 
-// noteReleases updates the list of released addresses, given the addresses that are in use now. An address counts as
-// released if it was in use at the previous call and no longer is. If another Egress now has an address, the controller
-// also forgets that address for its former Egress, which must not get it back.
+// noteReleases updates c.released, the list of released addresses. The parameter used has the addresses that are in use
+// now. An address counts as released if it was in use at the previous call and no longer is.
+//
+// If an address now belongs to another Egress, noteReleases also removes it from its former Egress's entry in c.last,
+// so that the former Egress does not get it back.
 func (c *Controller) noteReleases(used map[netip.Addr]addressUser) {
 	if c.used == nil {
 		c.readStatuses()
@@ -85,8 +87,8 @@ func (c *Controller) readStatuses() {
 	}
 }
 
-// lastAddressesOf returns the addresses that eg had most recently, from any pool. For an Egress that this process has
-// not seen yet, it reads them from the conditions.
+// lastAddressesOf returns the pool addresses that the Egress eg had most recently. If this process has no record of the
+// Egress, for example after a restart, it reads them from the messages of the Egress's status conditions.
 func (c *Controller) lastAddressesOf(eg *v1beta1.Egress) []v1beta1.EgressAddress {
 	if last := c.last[eg.Name]; last.uid == eg.UID {
 		return last.addresses
@@ -154,8 +156,8 @@ func (c *Controller) reassign(k *allocRequest, oldAddresses []v1beta1.EgressAddr
 	}
 }
 
-// stillHas reports whether the conditions of the request's Egress list the address as allocated. For an address that
-// is missing from the spec, it means that an edit has removed it, and the agents still use it.
+// stillHas reports whether the status conditions of the request's Egress list the address a as allocated. That can be
+// true although an edit has removed the address from the spec. The agents then still use the address.
 func (k *allocRequest) stillHas(a v1beta1.EgressAddress) bool {
 	return slices.Contains(allocation.Current(k.eg), v1beta1.EgressAddress{IP: a.IP, Pool: a.Pool})
 }

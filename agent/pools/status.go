@@ -67,7 +67,8 @@ func (k *allocRequest) validAddresses() []v1beta1.EgressAddress {
 	return slices.DeleteFunc(slices.Clone(k.want), isInvalid)
 }
 
-// withPoolProblems returns the message that consists of the given parts and the mistakes in the request's pools.
+// withPoolProblems joins the given message parts with "; ", and appends the configuration mistake of each pool that the
+// request k uses. The parameter poolProblems maps a pool's name to its mistake, if it has one.
 func (k *allocRequest) withPoolProblems(parts []string, poolProblems map[string]string) string {
 	for _, a := range k.want {
 		problem := poolProblems[a.Pool]
@@ -80,8 +81,9 @@ func (k *allocRequest) withPoolProblems(parts []string, poolProblems map[string]
 
 func poolProblemText(pool, problem string) string { return "pool " + pool + ": " + problem }
 
-// forgetAllocations removes the controller's conditions from an Egress that no longer names a pool. Otherwise the
-// agents would use the recorded address once the Egress names its pool again, although another Egress may have it then.
+// forgetAllocations removes the conditions that record allocated addresses from an Egress that no longer names a pool.
+// If they stayed and the Egress later named the pool again, the agents would use the recorded address, which another
+// Egress may have by then.
 func (c *Controller) forgetAllocations(eg *v1beta1.Egress) {
 	if !slices.ContainsFunc(eg.Status.Conditions, allocation.IsRecord) {
 		return

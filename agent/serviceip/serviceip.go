@@ -32,10 +32,11 @@ const PoolAnnotation = "service.antrea.io/external-ip-pool"
 // Reader selects whether a Service is converted for an agent or for the controller.
 type Reader int
 
-// The values of Reader, which select how the function Egress converts a Service. For Agent, the resulting Egress has
-// only the address that was allocated to the Service. For Controller, it has the requested spec.loadBalancerIP instead,
-// if there is one. For Controller, a Service that has stopped using a pool is converted too, so that the controller can
-// release the Service's address.
+// The values of Reader, which select how the function Egress converts a Service.
+//
+//   - For Agent, the resulting Egress has the address that was allocated to the Service.
+//   - For Controller, it has the requested spec.loadBalancerIP instead, if there is one. A Service that has stopped
+//     using a pool is converted too, so that the controller can release the Service's address.
 const (
 	Agent Reader = iota
 	Controller

@@ -132,10 +132,11 @@ func sourceRanges(svc *corev1.Service, v6 bool) []netip.Prefix {
 	return out
 }
 
-// mayRoute reports whether the host may route a Service's external address into the bridge. The result is false if
-// another node holds the address as an Egress IP, because tunnels to that node end at the address. A dead node that
-// held a static Egress IP does not count. Until the agent knows which node holds the address, the result is true only
-// if the route is already installed.
+// mayRoute reports whether the host may route a Service's external address ip into the bridge. The result is false if
+// another node holds the address as an Egress IP, because tunnel packets for that node are sent to the address. As an
+// exception, the result is true if that node is dead and the Egress IP is not from a pool.
+//
+// Until the agent knows which node holds the address, the result is true only if the route is already installed.
 func (r *renderer) mayRoute(p *pipeline.Node, ip netip.Addr) bool {
 	known := r.Synced(boundary.KindEgress)
 	for _, e := range r.EgressesAt.Get(ip) {

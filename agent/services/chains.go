@@ -25,8 +25,10 @@ import (
 // other Services. It bounds the work that a tenant can cause.
 const maxChainLength = 16
 
-// hasManualEndpoints reports whether a Service has an endpoint that is not a Pod. The address decides, because the
-// author of an EndpointSlice can write any targetRef.
+// hasManualEndpoints reports whether the Service with the given namespace/name key has an endpoint whose address is not
+// a Pod's. Such an endpoint is usually written by hand. A Pod's address is one in a node's Pod CIDR, other than the
+// gateway's, or one that an IPPool has allocated. The endpoint's targetRef is ignored, because the author of an
+// EndpointSlice can write anything there.
 func (r *renderer) hasManualEndpoints(key string) bool {
 	manual := func(e discoveryv1.Endpoint) bool {
 		if len(e.Addresses) == 0 {
@@ -129,9 +131,9 @@ func (r *renderer) servicePortAt(at netip.AddrPort, key string, svc *corev1.Serv
 	return h, true
 }
 
-// chain is the result of replacing the endpoints that point to other Services with those Services' endpoints. The field
-// ends has the endpoints that Pods finally pick from. The field serving has the serving endpoints of the other
-// Services.
+// chain is the result of the method follow, which replaces each endpoint that points to another Service with that
+// Service's endpoints. The field ends has the resulting endpoints, from which Pods pick. The field serving has those
+// endpoints of the other Services whose condition is Serving.
 type chain struct {
 	ends, serving []Endpoint
 	// opaque is the subset of ends that are Service addresses which could not be followed.
@@ -197,8 +199,10 @@ func (r *renderer) isOutside(e Endpoint) bool {
 	return !excepted && !r.isNodeAddress(ip) && !ip.IsLinkLocalUnicast() && !r.inServiceNetwork(ip)
 }
 
-// podGroups returns up to two OpenFlow groups that Pods use instead of a Service port's usual group. The groups have no
-// IDs yet.
+// podGroups returns up to two OpenFlow groups that Pods use instead of the usual group of the Service port key. The
+// parameter endpoints has the endpoints of that usual group, and local is true if it is the group for the traffic
+// policy Local. The returned groups have no IDs yet.
+//
 //   - If some endpoints point to other Services, one group has those Services' endpoints in their place.
 //   - With strictEgress, one group is for the Pods that have an Egress. It omits the endpoints through which they could
 //     leave the cluster with a node's address, and exists only if there are such endpoints.
@@ -272,9 +276,10 @@ func (r *renderer) strictNodePorts(port *corev1.ServicePort, v6 bool, sel Select
 	return list
 }
 
-// serveStrictPods keeps Pods from bypassing their Egress through a node port, if strictEgress is on. For the node
-// addresses from strictNodePorts that this node does not already serve, it adds frontends that only Pods with an Egress
-// use. The switch on the Pod's own node then picks the endpoint.
+// serveStrictPods keeps Pods from bypassing their Egress through a node port, if strictEgress is on. It adds a frontend
+// to sp for each node address and port from strictNodePorts that this node does not already serve. Only Pods with an
+// Egress use these frontends. Their own node then picks the endpoint and applies the Egress, instead of another node or
+// kube-proxy forwarding the connection with a node's address.
 func (r *renderer) serveStrictPods(sp *servicePort, port *corev1.ServicePort, sel Selection) {
 	for _, at := range r.strictNodePorts(port, sp.V6, sel) {
 		if !r.Cfg.ProxyAll || (sp.nodePort != 0 && !slices.Contains(r.NodePortAddresses(), at.Addr())) {

@@ -15,8 +15,9 @@ import (
 )
 
 // claim is an address, port and protocol on which a Service wants to be reached. Several Services can make the same
-// claim, because users and cloud controllers write external and load-balancer addresses. The best claimPriority wins,
-// and then the oldest Service; the other Services wait.
+// claim, because users and cloud controllers write external and load-balancer addresses. The Service with the lowest
+// claimPriority gets the claim, and among equals the oldest. The other Services are not served there until the winner
+// gives it up.
 //
 // A node port is never lost to another Service, because the API server allocates it only once. Its claim has the
 // address 0.0.0.0 or ::, and covers every Node address on which node ports are served.
@@ -175,9 +176,10 @@ func checkWinner(l *pipeline.List, svc *corev1.Service, cl claim, winner, messag
 	return false
 }
 
-// winner returns the key of the Service that gets the address and port in the claim cl, or "" if no Service is
-// eligible. Until the watches show who owns each address, it ignores Services that have the address only in
-// spec.externalIPs. In the meantime, mayUse decides among those.
+// winner returns the namespace/name of the Service that gets the address and port in the claim cl, or "" if no Service
+// is eligible. A Service that has the address only in spec.externalIPs is eligible only if otherOwner finds no other
+// owner. Such a Service is ignored until the owners are known (see awaitsOwners); in the meantime, mayUse decides for
+// it.
 func (r *renderer) winner(cl claim) string {
 	for _, c := range r.claims.claimants.Get(cl) {
 		if c.priority != byExternalIPs || (!r.awaitsOwners() && r.otherOwner(namespaceOf(c.key), cl) == "") {

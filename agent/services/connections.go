@@ -56,11 +56,12 @@ func (r *renderer) renderConntrack(l *pipeline.List, sp *servicePort) {
 	}
 }
 
-// addDestination adds an object that lists the valid backends for connections to the given destination. Conntrack
-// entries with other backends are flushed.
+// addDestination adds an object to the list l that declares which backends are valid for connections to the address and
+// port to, in the given conntrack zone. Conntrack entries for that destination with other backends are flushed.
 //
-// Through masqueradingBackends, traffic would leave the cluster with a node's address. With strictEgress, connections
-// to those backends are flushed too if they come from a Pod that has an Egress.
+// The parameter masqueradingBackends lists the backends through which traffic would leave the cluster with a node's
+// address. With strictEgress, connections to those backends are flushed too if they come from a Pod that has an Egress.
+// That does not apply in zone 0, the host's own.
 func (r *renderer) addDestination(l *pipeline.List, zone uint16, proto uint8, to netip.AddrPort,
 	backends, masqueradingBackends []netip.AddrPort) {
 	d, err := conntrack.NewDestination(zone, proto, to, backends)
@@ -76,7 +77,8 @@ func (r *renderer) addDestination(l *pipeline.List, zone uint16, proto uint8, to
 }
 
 // renderRest adds the objects that flush the conntrack entries of Service ports that no longer exist. The objects match
-// the entries that were translated for a Service and that no other object covers. TCP entries are not flushed.
+// every entry that was translated for a Service, unless addDestination has declared the entry's destination. TCP
+// entries are not flushed.
 func (r *renderer) renderRest(l *pipeline.List, _ string) (rank datapath.Precedence) {
 	ours := []netip.Prefix{virtualNet4, virtualNet6}
 	for _, v6 := range r.Cfg.Families() {

@@ -26,8 +26,8 @@ const (
 	roleDSR     = "dsr"
 )
 
-// roleOf returns the name under which the ID of the given OpenFlow group is allocated. The name distinguishes the group
-// from the other groups of its Service port.
+// roleOf returns the role of the OpenFlow group g, such as "pods local=false strict=true". A role is the name that
+// distinguishes a group from the other groups of its Service port, and under which tables.Groups allocates its ID.
 func roleOf(g pipeline.PodGroup) string {
 	return fmt.Sprintf("pods local=%t strict=%t", g.Local, g.Strict)
 }

@@ -18,9 +18,9 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// healthChecks derives the responses that this node gives on each Service's healthCheckNodePort. A node must not
-// attract traffic before it can serve it, so the listeners are installed separately from the Service's flows. A
-// listener starts once all ports of its Service are installed, or the node has rejected one of them.
+// healthChecks computes the responses that this node gives on each Service's healthCheckNodePort. A node must not
+// attract traffic before it can serve it. So it starts to listen on that port only once the flows and rules for all
+// ports of the Service are installed, or installing them has failed for some port.
 type healthChecks struct {
 	env       *tables.Env
 	listeners reads.Mutable[string, listener]

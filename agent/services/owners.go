@@ -44,8 +44,8 @@ func ownedBy(svc *corev1.Service) (list []netip.Addr) {
 	return list
 }
 
-// otherOwner checks whether Services of the given namespace may use the external IP and port in the claim cl. It
-// returns "" if they may. Otherwise it describes the owner, such as "Service ns/name" or "Egress name".
+// otherOwner describes the owner, such as "Service ns/name" or "Egress name", that keeps Services of the given
+// namespace from using the external IP and port in the claim cl. It returns "" if these Services may use them.
 func (r *renderer) otherOwner(namespace string, cl claim) string {
 	ip := cl.Addr()
 	if virtualNet4.Contains(ip) || virtualNet6.Contains(ip) || ip == pipeline.ServiceVIP(ip.Is6()) ||
@@ -122,9 +122,9 @@ func namespaceOf(key string) string {
 	return namespace
 }
 
-// belongsToNode reports whether the address ip is a Node's own address. Some cloud providers also list in a Node the
-// addresses that it holds for an Egress or a pool. So an address that an Egress or a pool's Service uses counts only if
-// it is the Node's transport address.
+// belongsToNode reports whether ip is a Node's own address. An address that a Node lists normally counts. The exception
+// is an address that an Egress uses, or that a Service has from an ExternalIPPool, because some cloud providers list
+// these in the Node that holds them. Such an address counts only if it is the Node's transport address.
 func (r *renderer) belongsToNode(ip netip.Addr) bool {
 	return slices.ContainsFunc(r.NodesAt.Get(ip), func(name string) bool {
 		transport, _ := r.Nodes.Get(name).Transport(ip.Is6())
@@ -156,11 +156,12 @@ func (r *renderer) awaitsOwners() bool {
 	return r.installed != nil && !r.Synced(boundary.KindEgress, boundary.KindNamespace, boundary.KindPod)
 }
 
-// mayUse reports whether a Service may use the external IP and port in the claim cl. If they belong to another
-// namespace or to the cluster, it returns false and adds an Event to the list l.
+// mayUse reports whether svc may use the external IP and port in the claim cl. If they belong to another namespace or
+// to the cluster, it returns false and adds an Event to the list l.
 //
-// Until the watches show who owns each address, the result is true only if the switch already has the flow for the
-// address and port. That flow must belong to the Service port that portUnit names.
+// The owners of addresses are unknown until Egresses, Namespaces and Pods have synced. Until then, the result is true
+// only if the switch already serves the address and port for the same Service port. The parameter portUnit is that
+// port's unit name, from which the cookie of its flows is derived.
 func (r *renderer) mayUse(l *pipeline.List, svc *corev1.Service, portUnit string, cl claim) bool {
 	if r.awaitsOwners() {
 		f, ok := r.installed(pipeline.EntryKey(cl.proto, cl.AddrPort)).(*openflow.Flow)

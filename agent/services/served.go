@@ -10,11 +10,12 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// markServed records which Service pool addresses this node may now configure, by copying them from state.View.Held to
-// state.View.Served. An address qualifies once the host has the routes and netfilter rules for all its Service ports.
+// markServed signals that this node may now assign a Service's address from an ExternalIPPool to a network device. It
+// does so by copying the address from state.View.Held, the addresses that this node should hold, to state.View.Served.
+// An address qualifies once the host has the routes and netfilter rules for all Service ports that use it.
 //
-// markServed does not wait for flows: they are written in the same batch, or the switch is disconnected. It does not
-// wait for a port that the node rejected either, because other ports need the address.
+// markServed does not wait for flows: they are written in the same batch, or the switch is disconnected. It also does
+// not wait for a Service port whose objects failed to install, because other ports need the address.
 func (s *Services) markServed() {
 	if s.view.Held.Len() == s.view.Served.Len() {
 		return

@@ -49,10 +49,10 @@ var (
 // Services. IPv6 has enough for all addresses.
 const maxVirtualIPs = 1 << 14
 
-// applyQuotas divides the virtual IPv4 addresses among the namespaces if Services have too many external addresses. The
-// namespaces take turns, and each serves its oldest Services first. An external address that is left over loses its
-// virtual address. So the namespaces that want the most go short first, and all nodes agree on which addresses they
-// serve.
+// applyQuotas decides which external IPv4 addresses get a virtual address if Services have more of them than s.limit.
+// The namespaces take turns at choosing one external address each, those of their oldest Services first. The remaining
+// addresses are recorded in s.overQuota, and lose any virtual address that they have. So the namespaces with the most
+// external addresses are cut first, and all nodes make the same choice.
 func (s *virtualIPs) applyQuotas(services *reads.Table[string, *corev1.Service]) {
 	if s.wanted.Len() <= s.limit {
 		reads.Replace(s.overQuota, nil)

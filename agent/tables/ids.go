@@ -8,10 +8,12 @@ import (
 	"slices"
 )
 
-// Groups allocates OpenFlow group IDs. Each group has an owner. An owner is the name of a unit, such as a Service port,
-// together with a role, such as "cluster" or "local". The ID is the hash of the owner, so it is the same in every run.
-// Collisions are resolved by linear probing. After a restart, the method Keep lets owners retain the IDs that their
-// flows already use.
+// Groups allocates OpenFlow group IDs. A group is identified by its owner, which has two parts: the name of the unit of
+// the agent's work that uses the group, such as a Service port, and the group's role in that unit, such as "cluster" or
+// "local".
+//
+// The ID is the hash of the owner, so it is the same in every run. After a collision, the next free ID is used. After a
+// restart, the method Keep lets owners retain the IDs that their flows already use.
 type Groups struct {
 	byOwner     map[groupOwner]uint32
 	byID        map[uint32]groupOwner
@@ -244,8 +246,8 @@ func (m *Marks) Settled(isUsed func(mark uint16) bool) {
 // IPs.
 func (m *Marks) Retry() bool { return len(m.retry) > 0 }
 
-// TakeRetry returns the Egress IPs that could not get a packet mark earlier and may get one now, sorted. It clears that
-// list.
+// TakeRetry returns the sorted Egress IPs for which the method Mark has failed, and which may get a packet mark now
+// because one has become free. It then forgets these IPs, so the next call does not return them again.
 func (m *Marks) TakeRetry() []netip.Addr {
 	if len(m.retry) == 0 {
 		return nil

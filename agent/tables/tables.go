@@ -115,8 +115,9 @@ func (t *Tables) exposeState(s *state.State) {
 	})
 }
 
-// view returns an indexed view of the events that were passed to Apply. Unlike View, it ignores direct writes to the
-// exported fields. If the tables have no internal state yet, however, it builds the view from those fields.
+// view returns an indexed, read-only view of the tables' internal state, which Apply updates. Unlike View, it does not
+// reflect direct writes to the exported fields. If the tables have no internal state yet, it builds the view from the
+// exported fields instead.
 func (t *Tables) view() *state.View {
 	if s := state.Of(t); s != nil {
 		return s.View
