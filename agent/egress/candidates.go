@@ -282,6 +282,19 @@ func (r *ranking) hasAtMostAhead(limit int, holder string) bool {
 	return limit >= 0
 }
 
+// hasRefusedAhead reports whether a candidate that has failed to configure the addresses comes before this node.
+func (r *ranking) hasRefusedAhead() bool {
+	for c := range r.withRoom() {
+		if c.node == r.Cfg.NodeName {
+			break
+		}
+		if c.bid == boundary.GradeRefused && !c.isSilent {
+			return true
+		}
+	}
+	return false
+}
+
 // hasOtherCandidate reports whether a node other than this one could take the addresses, now or once it has room.
 func (r *ranking) hasOtherCandidate() bool {
 	for c := range r.candidates() {

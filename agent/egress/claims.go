@@ -34,8 +34,9 @@ func (v *view) deriveHolders() {
 }
 
 // mayBeHolding reports whether the named node is a live member, or keeps its addresses although its agent is down.
+// Agents before version 0.6 know only the first case.
 func (v *view) mayBeHolding(node string) bool {
-	return v.IsAlive(node) || v.contactWith(node) == ownership.Silent
+	return v.IsAlive(node) || (v.contactWith(node) == ownership.Silent && !v.Gossip().WithoutGrades)
 }
 
 // reclaimAfter is the shortest time between two claims with which a holder overrides those of a rival. Without it, two
@@ -62,19 +63,19 @@ func (o *owners) latestClaim(ip netip.Addr) boundary.Claim {
 	return known
 }
 
-// claimAll makes sure that the claims for the group's addresses name this node, with the given grade.
-func (d *decider) claimAll(grade boundary.Grade) {
+// claimAll makes sure that the claims for the addresses ips name this node, with the given grade.
+func (d *decider) claimAll(ips []netip.Addr, grade boundary.Grade) {
 	if d.Gossip().Isolated {
 		return
 	}
-	for _, ip := range d.group.ips {
+	for _, ip := range ips {
 		claim := d.latestClaim(ip)
 		a := d.addresses[ip]
 		isMine := claim.Holder == d.Cfg.NodeName && claim.Grade != boundary.GradeVacant
 		switch {
 		case isMine && (claim.Grade != grade || claim.Revision == 0):
 			d.revise(claim, grade)
-		case isMine, a.hasOutbid, d.awaitsRival(ip), !d.status.holds(d.group.ips):
+		case isMine, a.hasOutbid, d.awaitsRival(ip), !d.status.holds(ips):
 		default:
 			a.hasOutbid = claim.Holder != ""
 			d.claimAnew(ip, grade)

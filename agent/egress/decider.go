@@ -33,7 +33,7 @@ func (o *owners) newDecider(g *group) *decider {
 		}
 		d.phase = max(d.phase, o.phaseOf(ip))
 		claim := o.latestClaim(ip)
-		if d.claim.Holder == "" || (!d.stands(d.claim) && d.stands(claim)) {
+		if d.weightOf(claim) > d.weightOf(d.claim) {
 			d.claim = claim
 		}
 		d.statusNode = cmp.Or(d.statusNode, o.statusHolder.Get(ip))
@@ -54,12 +54,29 @@ func (d *decider) inherit(ip netip.Addr) {
 	}
 }
 
-// stands reports whether the claim c names a node that holds the address.
-func (d *decider) stands(c boundary.Claim) bool {
-	return c.Holder != "" && c.Grade != boundary.GradeVacant && d.contactWith(c.Holder) != ownership.Gone
+// weightOf orders the claims for the addresses of a group, which may name different nodes after an Egress was edited.
+// The first claim with the highest weight counts for the group.
+func (d *decider) weightOf(c boundary.Claim) int {
+	const none, lapsed, silent, heard = 0, 1, 2, 3
+	contact := d.contactWith(c.Holder)
+	switch {
+	case contact == ownership.Nobody:
+		return none
+	case contact == ownership.Gone, c.Grade == boundary.GradeVacant:
+		return lapsed
+	case contact == ownership.Silent:
+		return silent
+	}
+	return heard
 }
 
+// decide makes the decision, and carries it out.
 func (d *decider) decide() {
+	isOwnVacancy := d.claim.Holder == d.Cfg.NodeName && d.claim.Grade == boundary.GradeVacant
+	if isOwnVacancy && d.followsSchedule() {
+		d.vacate() // Agents of version 0.5 would take this node for the holder.
+		return
+	}
 	s := d.situation()
 	decision := ownership.Decide(s)
 	if decision.Action == ownership.Take && d.isBackingOff() && decision.Holder.Node != "" {
@@ -71,9 +88,10 @@ func (d *decider) decide() {
 	}
 	d.ranking.incumbent = d.incumbent(decision.Holder)
 
-	var next role
+	next := outcome{ips: d.group.ips}
 	switch {
 	case decision.Action == ownership.Drop:
+		next = d.yield(s)
 	case s.Holds:
 		next = d.keep(s, decision)
 	case decision.Action == ownership.Take, d.isCommitted(s):
@@ -81,6 +99,18 @@ func (d *decider) decide() {
 	case decision.Action == ownership.Vacate:
 		d.vacate()
 	}
+	d.apply(next, decision)
+}
+
+// outcome is this node's role after a decision.
+type outcome struct {
+	role
+	// ips are the addresses to which the role applies. The node is on standby for the group's other addresses.
+	ips []netip.Addr
+}
+
+// apply records the outcome of a decision in the tables, and stops the timers that no longer apply.
+func (d *decider) apply(next outcome, decision ownership.Decision) {
 	if next.phase == standby && decision.Action != ownership.Take {
 		d.room.demands.Delete(d.group.ips[0])
 		d.awaitOpening(opening{})
@@ -95,9 +125,20 @@ func (d *decider) decide() {
 	d.limitTake(d.group, d.first, next.phase == preparing || next.phase == configuring)
 	node := d.expectedNode(next.phase, decision)
 	for _, ip := range d.group.ips {
-		d.setRole(ip, next)
-		d.assignedNode.Set(ip, node)
-		d.fetchFromRival(ip)
+		if next.phase == standby || slices.Contains(next.ips, ip) {
+			d.setRole(ip, next.role)
+			d.assignedNode.Set(ip, node)
+		} else {
+			d.setRole(ip, role{})
+			d.assignedNode.Set(ip, cmp.Or(d.first.departure.successor, d.claimHolder.Get(ip)))
+		}
+		if d.awaitsRival(ip) {
+			d.fetchFromRival(ip)
+			d.rules.Requeue(d.group.ips[0])
+		}
+	}
+	if next.phase != d.phase {
+		d.rules.Requeue(d.group.ips[0]) // A rule is not notified of its own writes.
 	}
 }
 
@@ -148,7 +189,8 @@ func (d *decider) describe(node string) ownership.Named {
 		n.Grade = d.ranking.gradeOf(node)
 		n.LosesTie = !d.hasRefused() && d.ranking.winsTie(d.Cfg.NodeName, node)
 		// An agent that runs removes its name from the status when it drops the address.
-		seemsDown := n.Contact == ownership.Silent && d.Member(node).Readiness == boundary.Ready && d.statusNode == node
+		isRunning := d.Member(node).Readiness == boundary.Unheard || d.statusNode != node
+		seemsDown := n.Contact == ownership.Silent && !isRunning
 		n.CannotDrop = seemsDown && d.ranking.hasEndpoints(node)
 	}
 	return n

@@ -1,6 +1,8 @@
 package egress
 
 import (
+	"net/netip"
+	"slices"
 	"time"
 
 	"towtank/agent/boundary"
@@ -10,9 +12,8 @@ import (
 // maxRetention is how long a node keeps an address that it may no longer hold, if no other node takes it.
 const maxRetention = 20 * time.Second
 
-// keep carries out the decision of a node that holds the addresses and need not drop them at once. It returns the
-// node's next role.
-func (d *decider) keep(s ownership.Situation, decision ownership.Decision) role {
+// keep carries out the decision of a node that holds the addresses and need not drop them at once.
+func (d *decider) keep(s ownership.Situation, decision ownership.Decision) outcome {
 	isBarred := s.Grade == boundary.GradeBarred
 	d.ranking.ownBid = s.Grade // Unlike a candidate, a holder is not set back by a restart or by stale watches.
 	d.ranking.hasOwnRoom = true
@@ -21,14 +22,34 @@ func (d *decider) keep(s ownership.Situation, decision ownership.Decision) role 
 	d.awaitOpening(opening{})
 
 	isOverdue := d.first.departureTimer.hasRung
-	if decision.Action == ownership.DropLater || (isBarred && decision.Action == ownership.Claim) {
+	ips := d.group.ips
+	if isBarred {
 		mayBeTaken := successor != "" || (!d.followsSchedule() && d.ranking.hasOtherCandidate())
-		if isOverdue || !mayBeTaken {
-			return role{}
+		if decision.Action != ownership.None && (isOverdue || !mayBeTaken) {
+			return outcome{}
 		}
+		// An address that was just added to the Egress may be the reason why this node is barred.
+		ips = slices.DeleteFunc(slices.Clone(ips), func(ip netip.Addr) bool { return d.phaseOf(ip) != holding })
 	}
-	d.claimAll(s.Grade)
-	return role{phase: holding, expectsSuccessor: successor != "" && !isOverdue}
+	d.claimAll(ips, s.Grade)
+	return outcome{role{phase: holding, expectsSuccessor: successor != "" && !isOverdue}, ips}
+}
+
+// yield carries out the decision to drop the addresses. If another node has claimed only some of them so far, this node
+// keeps the rest until that node has them too, or until maxRetention has passed.
+func (d *decider) yield(s ownership.Situation) outcome {
+	me := d.Cfg.NodeName
+	if s.Unable || d.claim.Holder == me || d.claim.Holder == "" {
+		return outcome{}
+	}
+	rest := slices.DeleteFunc(slices.Clone(d.group.ips), func(ip netip.Addr) bool {
+		return d.phaseOf(ip) != holding || d.latestClaim(ip).Holder != me
+	})
+	d.expectDeparture(departure{successor: d.claim.Holder, isBarred: true})
+	if len(rest) == 0 || d.first.departureTimer.hasRung {
+		return outcome{}
+	}
+	return outcome{role{phase: holding, expectsSuccessor: true}, rest}
 }
 
 // expectedSuccessor returns the node that should take the addresses from this one, whose grade is given, or "".
@@ -49,12 +70,14 @@ func (d *decider) expectedSuccessor(grade boundary.Grade) string {
 }
 
 // expectDeparture records why this node expects to lose the addresses, and restarts the timer if the reason is new.
+// A node that stays barred gets no more time when its successor changes.
 func (d *decider) expectDeparture(reason departure) {
 	a := d.first
-	if a.departure == reason {
+	was := a.departure
+	a.departure = reason
+	if was == reason || (was.isBarred && reason.isBarred) {
 		return
 	}
-	a.departure = reason
 	a.departureTimer.stop()
 	if reason != (departure{}) {
 		d.start(&a.departureTimer, d.group.ips[0], maxRetention, boundary.Work)

@@ -112,23 +112,19 @@ func (o *owners) fetchFromLastHolder(ip netip.Addr) {
 	}
 }
 
-// awaitsRival reports whether fetchFromRival is about to copy connections of the address ip. This node's claim must
-// wait for the copy, because the claim makes the rival drop the address.
+// awaitsRival reports whether connections of the address ip have yet to be copied from a live rival. This node's claim
+// must wait for the copy, because the claim makes the rival drop the address.
 func (o *owners) awaitsRival(ip netip.Addr) bool {
 	node := o.addresses[ip].rival.node
 	return node != "" && o.IsAlive(node) && o.canFetch(ip)
 }
 
 // fetchFromRival starts to copy the conntrack entries of the address ip from a node that may have held the address at
-// the same time as this node. It waits until that node is alive.
+// the same time as this node. Call it only if awaitsRival is true.
 func (o *owners) fetchFromRival(ip netip.Addr) {
-	if !o.awaitsRival(ip) {
-		return
-	}
 	a := o.addresses[ip]
 	other := a.rival
 	a.rival = rival{}
-	o.rules.Requeue(ip)
 	if other.earlier && o.cannotForward(other.node) {
 		return // The rival has rebooted.
 	}

@@ -60,11 +60,7 @@ func (o *owners) reconcile(ip netip.Addr) {
 		o.room.demands.Delete(ip)
 		o.refusals.since.Delete(ip)
 	case o.isSynced():
-		d := o.newDecider(g)
-		d.decide()
-		if o.phaseOf(ip) != d.phase {
-			o.rules.Requeue(ip) // A rule is not notified of its own writes.
-		}
+		o.newDecider(g).decide()
 	}
 }
 

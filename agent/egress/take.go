@@ -81,10 +81,12 @@ func (d *decider) awaitOpening(now opening) {
 // makes sure that the timer for the next step runs.
 func (d *decider) isMyTurn(s ownership.Situation, holder ownership.Named) bool {
 	a := d.first
-	if s.Grade == boundary.GradeRefused {
-		return d.ranking.hasAtMostAhead(0, holder.Node) // It gets its turn when its backoff ends.
-	}
-	if d.phase != standby {
+	switch isRefused := s.Grade == boundary.GradeRefused; {
+	case isRefused && holder.Node != "":
+		return d.ranking.hasAtMostAhead(0, holder.Node)
+	case isRefused && d.ranking.hasRefusedAhead():
+		return false // Nodes that all fail take turns.
+	case !isRefused && d.phase != standby:
 		return true
 	}
 	if a.stepTimer.hasRung {

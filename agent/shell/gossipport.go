@@ -6,6 +6,7 @@ import (
 	"log"
 	"net"
 	"net/netip"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -32,6 +33,8 @@ type gossipPort struct {
 	m                  *Members
 	members, cleartext *listener
 	closed             chan struct{}
+	// hasReceived is set by each incoming packet, and cleared by Members.watchForDeafness.
+	hasReceived atomic.Bool
 }
 
 // listener is the memberlist.Transport of one memberlist. It sends through the shared gossipPort, and receives only the
@@ -73,6 +76,7 @@ func (p *gossipPort) serve() {
 	for {
 		select {
 		case packet := <-p.PacketCh():
+			p.hasReceived.Store(true)
 			to := p.members
 			if p.m.isCleartextPeer(hostOf(packet.From.String())) {
 				to = p.cleartext

@@ -40,3 +40,49 @@ func TestGossipGivesGraceToANodeThatForwards(t *testing.T) {
 		g.Expect(n1.last().Unattended).To(ConsistOf("n3", "n4"))
 	})
 }
+
+// An agent that starts during a grace ends it together with the others, even if the node does not answer its pings.
+func TestGossipPassesOnTheGrace(t *testing.T) {
+	onNetwork(t, 4, func(w *network) {
+		g := NewWithT(w.t)
+		replying := func(replies bool) shell.MembersConfig {
+			ping := func(string) (replied, isSent bool) { return replies, true }
+			return shell.MembersConfig{Grace: time.Minute, PingThroughSwitch: ping}
+		}
+		w.start("n1", replying(true))
+		w.start("n2", replying(true))
+		n3 := w.start("n3", replying(true))
+		time.Sleep(5 * time.Second)
+		n3.Close()
+		time.Sleep(40 * time.Second)
+
+		n4 := w.start("n4", replying(false))
+		time.Sleep(15 * time.Second)
+		g.Expect(n4.last().Forwarding).To(ConsistOf("n3"))
+		time.Sleep(10 * time.Second)
+		g.Expect(n4.last().Forwarding).To(BeEmpty())
+	})
+}
+
+// In a large cluster, an agent whose gossip is blocked must notice that it hears no other agent before the first of
+// them times out.
+func TestGossipNoticesThatItIsBlocked(t *testing.T) {
+	const agents = 30
+	onNetwork(t, agents, func(w *network) {
+		g := NewWithT(w.t)
+		blocked := w.startAgents(agents)[0]
+		time.Sleep(5 * time.Second)
+
+		w.setConnected("n1", false)
+		w.setAnswersPings("n1", true)
+		time.Sleep(4 * time.Second)
+		g.Expect(blocked.last().Silent).To(HaveLen(agents - 1))
+		time.Sleep(20 * time.Second)
+		g.Expect(blocked.last().Forwarding).To(HaveLen(agents - 1))
+
+		w.setConnected("n1", true)
+		time.Sleep(10 * time.Second)
+		g.Expect(blocked.last().Alive).To(HaveLen(agents))
+		g.Expect(blocked.last().Silent).To(BeEmpty())
+	})
+}

@@ -247,21 +247,18 @@ func (m *Members) incompatibleOf(kinds ...peerKind) (names []string) {
 	return names
 }
 
-// describeGreetingPeers updates the event e for the agents that answer at the gossip port but do not share this agent's
-// key (greetingPeer). It adds their nodes to e.Silent, because their address claims do not arrive.
-//
-// Unless e.WithoutGrades is set, it also changes the readiness of each such agent that is running from Ready to
-// Recovering. The node is then judged by its Node object instead of by its last claims. The caller holds mu.
+// describeGreetingPeers adds the peers of the kind greetingPeer to e.Silent, because their claims do not arrive. It
+// gives those that are still running the readiness Unheard. The caller holds mu.
 func (m *Members) describeGreetingPeers(e *boundary.MembersEvent) {
 	for _, name := range m.incompatibleOf(greetingPeer) {
 		e.Silent = append(e.Silent, name)
-		if e.WithoutGrades || m.detector.IsWatched(name) || e.Readiness[name] != boundary.Ready {
+		if e.WithoutGrades || m.detector.IsWatched(name) || e.Readiness[name] == boundary.Unable {
 			continue
 		}
 		if e.Readiness == nil {
 			e.Readiness = map[string]boundary.Readiness{}
 		}
-		e.Readiness[name] = boundary.Recovering
+		e.Readiness[name] = boundary.Unheard
 	}
 }
 

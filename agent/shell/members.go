@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -86,6 +85,7 @@ type Members struct {
 	peersByAddr map[netip.Addr][]string // a Node and its replacement may share an address
 	joined      bool                    // the initial join has finished
 	leaving     bool
+	isDeaf      bool // no gossip packets arrive, although the memberlist has other members
 	// forceEvent is set if the next MembersEvent must be posted even if it equals the previous one.
 	forceEvent  bool
 	detector    *membership.Detector
@@ -140,6 +140,7 @@ func NewMembers(q *Queue, cfg MembersConfig, handle func(any), log klog.Logger) 
 	}
 	m.detector = membership.NewDetector(cfg.Node, cfg.timeout(), m.detectorSeams())
 	m.detector.SetGrace(cfg.Grace)
+	m.detector.SetOwnSwitch(cfg.Readiness.HasSwitch())
 	m.broadcasts = &memberlist.TransmitLimitedQueue{RetransmitMult: claimRetransmits, NumNodes: func() int {
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -151,6 +152,7 @@ func NewMembers(q *Queue, cfg MembersConfig, handle func(any), log klog.Logger) 
 	go m.postEvents()
 	go m.rejoinLoop()
 	go m.watchIncompatiblePeers()
+	go m.watchForDeafness()
 	if cfg.Keys != "" {
 		go m.reloadKeysLoop()
 	}
@@ -342,7 +344,7 @@ func (m *Members) takeEvent() (e boundary.MembersEvent, force bool) {
 	m.detector.Describe(&e)
 	if len(e.Alive) == 0 {
 		e.Alive = append(m.detector.Suspected(), m.incompatibleOf(greetingPeer, cleartextPeer)...)
-		e.Alive = slices.AppendSeq(e.Alive, maps.Keys(m.members))
+		e.Alive = append(e.Alive, m.responsiveMembers()...)
 	}
 	e.EarlierRelease = e.FirstRelease || slices.ContainsFunc(e.Alive, func(n string) bool { return m.levelless[n] })
 	m.describeLevels(&e)

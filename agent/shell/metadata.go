@@ -46,6 +46,7 @@ func (w gossipDelegate) NodeMeta(int) []byte {
 func (m *Members) SetReadiness(r boundary.Readiness) {
 	m.mu.Lock()
 	m.ownReadiness = r
+	m.detector.SetOwnSwitch(r.HasSwitch())
 	m.mu.Unlock()
 	if !m.stopped() {
 		_ = m.list.UpdateNode(time.Nanosecond) // the only error is that the broadcast is still under way
@@ -144,12 +145,16 @@ func (w gossipDelegate) GetBroadcasts(overhead, limit int) [][]byte {
 // its agent has been down for longer than MembersConfig.Timeout.
 const unattendedPrefix = "unattended:"
 
+// gracePrefix starts a word of LocalState that says how long an unattended node still keeps its addresses.
+const gracePrefix = "grace:"
+
 // LocalState returns the state that memberlist does not exchange itself, as words separated by spaces. Each release
 // ignores the words that it does not know. The words are:
 //   - claims:JSON, with all known claims of nodes to addresses from pools.
 //   - NAME, for a node whose agent does not respond but which still counts as alive. The word NAME=METADATA precedes it
 //     if the node's readiness is known.
 //   - unattended:NAME, for a node that answers pings but whose agent has been down for too long.
+//   - grace:NAME=DURATION, after that word, if the node still keeps its addresses for that long.
 func (w gossipDelegate) LocalState(bool) []byte {
 	w.m.mu.Lock()
 	defer w.m.mu.Unlock()
@@ -162,6 +167,9 @@ func (w gossipDelegate) LocalState(bool) []byte {
 	}
 	for _, name := range w.m.detector.Unattended() {
 		words = append(words, unattendedPrefix+name)
+		if left := w.m.detector.GraceLeft(name); left > 0 {
+			words = append(words, gracePrefix+name+"="+left.Round(time.Millisecond).String())
+		}
 	}
 	return []byte(strings.Join(words, " "))
 }
@@ -174,6 +182,10 @@ func (w gossipDelegate) MergeRemoteState(state []byte, _ bool) {
 	for word := range strings.FieldsSeq(string(state)) {
 		if text, ok := strings.CutPrefix(word, claimsPrefix); ok {
 			m.receiveClaims(text)
+			continue
+		}
+		if text, ok := strings.CutPrefix(word, gracePrefix); ok {
+			m.receiveGrace(text)
 			continue
 		}
 		word, unattended := strings.CutPrefix(word, unattendedPrefix)
@@ -189,4 +201,16 @@ func (w gossipDelegate) MergeRemoteState(state []byte, _ bool) {
 		})
 	}
 	m.runLocked(m.detector.Exchanged)
+}
+
+// receiveGrace handles text of the form NAME=DURATION from another agent's LocalState, until this agent's initial join
+// has finished.
+func (m *Members) receiveGrace(text string) {
+	name, duration, _ := strings.Cut(text, "=")
+	left, err := time.ParseDuration(duration)
+	m.runLocked(func() {
+		if err == nil && !m.joined {
+			m.detector.AdoptGrace(name, left)
+		}
+	})
 }

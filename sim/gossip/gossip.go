@@ -128,6 +128,9 @@ func (v *view) setReadiness(name string, r boundary.Readiness) {
 	}
 	v.readiness[name] = r
 	v.changed = true
+	if name == v.node {
+		v.detector.SetOwnSwitch(r.HasSwitch())
+	}
 	if r == boundary.Ready {
 		delete(v.readiness, name)
 	}
@@ -262,6 +265,7 @@ func (m *Members) initialSync(v *view) {
 		}
 		for _, other := range o.detector.Unattended() {
 			v.detector.Adopt(other, true)
+			v.detector.AdoptGrace(other, o.detector.GraceLeft(other))
 		}
 	}
 	if informed {

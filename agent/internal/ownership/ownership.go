@@ -139,6 +139,7 @@ func (s Situation) holder() Named {
 		holder.Grade = s.claimantGrade()
 		return holder
 	case s.Status.Node == s.Claimant.Node: // The claim is the later news about that node.
+	case s.Stale && s.Claimant.Contact != Nobody: // The status is older than the claim.
 	case s.Status.Contact == Silent, s.Status.Contact == Lagging && s.Claimant.Contact == Nobody:
 		holder := s.Status
 		if s.Stale {

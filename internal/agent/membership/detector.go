@@ -83,6 +83,8 @@ type member struct {
 	// unattended member ends.
 	switchResult SwitchResult
 	graceEnd     time.Time
+	// isHearsay is set if switchResult comes from another agent.
+	isHearsay bool
 	// reportedDoubt is the last result of Detector.mayStillHold that was reported through Seams.Changed.
 	reportedDoubt bool
 }
@@ -116,6 +118,9 @@ type Detector struct {
 	missed   bool
 	// rejoiningUntil is the time until which isRejoining is true.
 	rejoiningUntil time.Time
+	// isOwnSwitchDown and ownSwitchTrustedAt are set by SetOwnSwitch.
+	isOwnSwitchDown    bool
+	ownSwitchTrustedAt time.Time
 }
 
 // NewDetector returns a Detector for the agent on localNode. The Detector knows no other nodes yet. The timeout is how
@@ -201,9 +206,9 @@ func (d *Detector) Adopt(name string, isUnattended bool) {
 	m := &member{name: name, state: suspected, pingable: isUnattended}
 	if isUnattended {
 		m.state = unattended
-		m.switchResult = SwitchForwards // until the first ping shows otherwise
 	}
 	d.watch(m, m.state)
+	m.graceEnd = time.Time{} // see AdoptGrace
 	d.checkPingable(m, time.Minute)
 }
 

@@ -21,6 +21,33 @@ const (
 // still forwards. A grace that is not longer than the Detector's timeout has no effect.
 func (d *Detector) SetGrace(grace time.Duration) { d.grace = grace }
 
+// SetOwnSwitch records whether this node's own switch works. A ping through another node's switch passes it too.
+func (d *Detector) SetOwnSwitch(works bool) {
+	if works && d.isOwnSwitchDown {
+		d.ownSwitchTrustedAt = d.seams.Now().Add(recoveryPeriod)
+	}
+	d.isOwnSwitchDown = !works
+}
+
+// GraceLeft returns how much longer the named node keeps its addresses although its agent is down, or 0.
+func (d *Detector) GraceLeft(name string) time.Duration {
+	m := d.watched[name]
+	if m == nil || m.state != unattended || m.switchResult != SwitchForwards {
+		return 0
+	}
+	return max(m.graceEnd.Sub(d.seams.Now()), 0)
+}
+
+// AdoptGrace takes over another agent's result of GraceLeft for a node that Adopt has added as unattended.
+func (d *Detector) AdoptGrace(name string, left time.Duration) {
+	if m := d.watched[name]; m != nil && m.state == unattended && left > d.GraceLeft(name) && d.hasGrace() {
+		m.graceEnd = d.seams.Now().Add(min(left, d.grace))
+		m.switchResult = SwitchForwards
+		m.isHearsay = true
+		d.reportDoubt(m)
+	}
+}
+
 func (d *Detector) hasGrace() bool { return d.grace > d.timeout }
 
 // keepsAddresses reports whether m is an unattended member whose addresses should stay where they are. That is so
@@ -84,7 +111,7 @@ func (d *Detector) probeSwitch(m *member, done func()) {
 	finish := func(result SwitchResult) {
 		m.busy = false
 		if d.watches(m) && !d.network.isolated {
-			m.switchResult = result
+			d.recordSwitchResult(m, result)
 			done()
 		}
 	}
@@ -96,4 +123,22 @@ func (d *Detector) probeSwitch(m *member, done func()) {
 			finish(result)
 		}
 	})
+}
+
+// recordSwitchResult records the result of a ping through the switch of the member m. A missing reply is not held
+// against the member in two cases:
+//   - This node's own switch is down, or has only just come back.
+//   - Only other agents have had a reply. This node may have joined after the member's agent stopped, and the member
+//     then has no route to it.
+func (d *Detector) recordSwitchResult(m *member, result SwitchResult) {
+	isOwnFault := d.isOwnSwitchDown || d.seams.Now().Before(d.ownSwitchTrustedAt)
+	switch {
+	case result != SwitchStopped:
+		m.switchResult = result
+		m.isHearsay = false
+	case !isOwnFault && !m.isHearsay:
+		m.switchResult = SwitchStopped
+	case m.switchResult == SwitchUnknown:
+		m.switchResult = SwitchForwards
+	}
 }
