@@ -299,7 +299,7 @@ REAL ?= $(FRESH)0..$(FRESH)9
 fuzz-real: build ## Run ten fresh seeds with network namespaces as nodes
 	bin/towtank fuzz --backend netns --profile real --steps 60 --nodes 2 --seeds $(REAL)
 
-behaviours: ## Run scenarios on each backend, and update docs/development/behaviours.md
+behaviours: ## Run scenarios on each backend, and update docs/testdata/behaviours.md
 	$(GO) build -o bin/ ./cmd/...
 	-for b in sim ovsdummy netns; do bin/towtank run --backend $$b --jobs $$((2 * $$(nproc))) --junit bin/$$b.xml $(SCENARIOS); done
 	$(GO) test ./docs -update -results "$(CURDIR)/bin"

@@ -1,5 +1,5 @@
 // Package docs_test checks that the Markdown pages match the code: their links, commands, import layers and test lists.
-// It also generates docs/development/behaviours.md.
+// It also generates docs/testdata/behaviours.md.
 package docs_test
 
 import (
@@ -96,12 +96,12 @@ func TestBehaviours(t *testing.T) {
 	want := fmt.Appendf(nil, head, len(behaviours), whole, partly, missing, entries.Bytes())
 	if *update {
 		writePassed(t, passed, inTable)
-		if err := os.WriteFile("development/behaviours.md", want, 0o644); err != nil {
+		if err := os.WriteFile("testdata/behaviours.md", want, 0o644); err != nil {
 			t.Fatal(err)
 		}
 		return
 	}
-	got, err := os.ReadFile("development/behaviours.md")
+	got, err := os.ReadFile("testdata/behaviours.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -132,8 +132,9 @@ const head = `# Behaviours
 This page lists what the agent must do. Of the %d behaviours, %d are implemented, %d are partly implemented, and %d are
 missing.
 
-Each entry links to one test. Unless noted, a linked scenario has passed on [real nodes](backends.md#netns), which may
-skip individual steps. The other tests of a behaviour are the scenarios whose names start with its ID, and those in
+Each entry links to one test. Unless noted, a linked scenario has passed on
+[real nodes](../development/backends.md#netns), which may skip individual steps. The other tests of a behaviour are
+the scenarios whose names start with its ID, and those in
 [behaviours_list_test.go](../behaviours_list_test.go). [passed.txt](../testdata/passed.txt) lists the backends on which
 each has passed. ` + "`sudo make behaviours`" + ` runs them and generates this page.
 %s`

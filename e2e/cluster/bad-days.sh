@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # What traffic loses on bad days in the cluster of "make cluster": with kube-proxy and Debian's CNI plugins, and then
-# with Towtank. docs/reference/bad-days.md has what came of it. It fails if Towtank is worse.
+# with Towtank. baddays/README.md has what came of it. It fails if Towtank is worse.
 #
 #   sudo make bad-days                                        all days, about two hours
 #   sudo make bad-days NETWORKS=towtank DAYS="agents reboot"  some; for the others the list keeps what it has
@@ -426,4 +426,4 @@ for NETWORK in ${NETWORKS:-reference towtank}; do
   [ "${KEEP:-}" ] || ./cluster.sh down
   trap - EXIT
 done
-"$cache/kubernetes/baddays" table "$cache/bad-days" ../../docs/reference/bad-days.md
+"$cache/kubernetes/baddays" table "$cache/bad-days" baddays/README.md

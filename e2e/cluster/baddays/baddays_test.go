@@ -94,12 +94,12 @@ func TestPageReportsExceededLimits(t *testing.T) {
 
 // If no day was run, the page in the repository stays unchanged.
 func TestPageIsKept(t *testing.T) {
-	old, err := os.ReadFile("../../../docs/reference/bad-days.md")
+	old, err := os.ReadFile("README.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if text, _ := renderPage([2]networkResults{}, string(old)); text != string(old) {
-		t.Errorf("docs/reference/bad-days.md would become\n%s", text)
+		t.Errorf("README.md would become\n%s", text)
 	}
 }
 

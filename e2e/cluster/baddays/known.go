@@ -23,7 +23,7 @@ type failure struct {
 }
 
 // knownFailures lists the comparisons with kube-proxy that Towtank is known to fail on a machine with two cores. Each
-// value is the highest result that is still tolerated. docs/reference/bad-days.md gives the causes.
+// value is the highest result that is still tolerated. README.md gives the causes.
 var knownFailures = map[limit]float64{
 	{"crowd", "until all are ready"}:   135,
 	{"crowd", "until all are deleted"}: 135,

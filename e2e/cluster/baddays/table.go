@@ -300,9 +300,9 @@ This page shows how much traffic is lost when things go wrong in a cluster, with
 of failure is a separate test. Such a test is called a *day*, however long it takes.
 ´sudo make bad-days´ runs the measurements and updates this page.
 
-Each day runs once in the two-node [test cluster](../development/backends.md#a-cluster-on-one-machine), on
-[two shared cores](benchmarks.md). It runs first with kube-proxy in nftables mode, the ptp plugin and plain routes, and
-then with Towtank on the userspace datapath.
+Each day runs once in the two-node [test cluster](../../../docs/development/backends.md#a-cluster-on-one-machine), on
+[two shared cores](../../../docs/reference/benchmarks.md). It runs first with kube-proxy in nftables mode, the ptp
+plugin and plain routes, and then with Towtank on the userspace datapath.
 
 The command fails if Towtank exceeds either of two limits:
 
@@ -318,8 +318,9 @@ if they exceed the bounds in ´e2e/cluster/baddays/known.go´:
 - The day ´crowd´ stays within the limit for loss, but its Pods take too long to start and to be deleted. The day
   ´churn´ loses too much traffic. Both days saturate the cores. Open vSwitch in userspace uses a third of the CPU time,
   polls every port for each packet, and stops forwarding while it adds or removes a port. With kube-proxy, the kernel
-  forwards packets and has none of these costs. The [benchmarks](benchmarks.md#starting-pods) have the time that the
-  Pods take to start without traffic. Runs of ´crowd´ differ by a third.
+  forwards packets and has none of these costs. The
+  [benchmarks](../../../docs/reference/benchmarks.md#starting-pods) have the time that the Pods take to start without
+  traffic. Runs of ´crowd´ differ by a third.
 - On the day ´ovs_pod´, nothing is forwarded until the new Pod is running. This day needs a cluster with ´OVS=pod´,
   which has no tunnels and therefore no Egress stream.
 
