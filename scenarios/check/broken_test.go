@@ -8,6 +8,7 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/openflow"
 	"towtank/sim"
+	"towtank/sim/effects"
 	"towtank/sim/kube"
 	"towtank/sim/packet"
 )
@@ -293,4 +294,88 @@ func TestSwitchThatWasStartedIsNotQuiet(t *testing.T) {
 		t.Error("the switch forwards: the test shows nothing")
 	}
 	expectNoFailures(t, "right after the start", c.Probed(f, r))
+}
+
+// outlastDeadline advances time until the faults of the world w have lasted beyond the deadline of invariant 19. The
+// agents must have worked around them by then.
+func outlastDeadline(t *testing.T, w *sim.World, c *Checker) {
+	t.Helper()
+	c.AfterStep()
+	advance(t, w, time.Minute)
+	c.AfterStep()
+	expectNoFailures(t, "after the deadline", c.AfterAdvance())
+}
+
+// pauseWorker gives n1, which is outside the pool, a fault that lasts.
+func pauseWorker(t *testing.T, w *sim.World) {
+	t.Helper()
+	if err := w.AgentOp(w.Node("n1"), "pause"); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// gateways returns the node that holds the Egress IP, and the other node of the pool.
+func gateways(w *sim.World) (holder, standby *sim.Node) {
+	if w.Holders(addr("172.18.0.50"))[0] == "n2" {
+		return w.Node("n2"), w.Node("n3")
+	}
+	return w.Node("n3"), w.Node("n2")
+}
+
+// copyEgressIP adds the holder's Egress IP to the standby, in the way that an agent would.
+func copyEgressIP(t *testing.T, holder, standby *sim.Node) {
+	t.Helper()
+	address := deleteOp(t, holder, datapath.KindAddress, "172.18.0.50").Old
+	standby.Netns().Apply([]datapath.Op{{New: address}})
+}
+
+func TestAddressIsUnservedWhileAFaultLasts(t *testing.T) {
+	w, c := quietWorld(t)
+	pauseWorker(t, w)
+	outlastDeadline(t, w, c)
+	holder, _ := gateways(w)
+	holder.Netns().Apply([]datapath.Op{deleteOp(t, holder, datapath.KindAddress, "172.18.0.50")})
+	expectFailure(t, c.AfterAdvance(), 19, "", "172.18.0.50 is on no node that can forward")
+}
+
+func TestSecondCopyWhileAFaultLasts(t *testing.T) {
+	w, c := quietWorld(t)
+	pauseWorker(t, w)
+	outlastDeadline(t, w, c)
+	holder, standby := gateways(w)
+	copyEgressIP(t, holder, standby)
+	expectFailure(t, c.AfterAdvance(), 19, "", "172.18.0.50 is still on n2 and n3")
+}
+
+func TestFaultyStandbyTakesTheAddress(t *testing.T) {
+	w, c := quietWorld(t)
+	holder, standby := gateways(w)
+	if err := w.SetPartition([][]string{{standby.Name()}, {"n1", holder.Name()}}); err != nil {
+		t.Fatal(err)
+	}
+	// The standby's agent must not remove the copy.
+	w.AddFault(standby, effects.Fault{Effect: effects.Address, Count: 1000})
+	outlastDeadline(t, w, c)
+	copyEgressIP(t, holder, standby)
+	if err := w.Advance(time.Second); err != nil {
+		t.Fatal(err)
+	}
+	expectFailure(t, c.AfterAdvance(), 19, standby.Name(),
+		"has taken 172.18.0.50 while its holder "+holder.Name()+" was healthy")
+}
+
+func TestHealthyNodeIsUnreadyWhileAFaultLasts(t *testing.T) {
+	w, c := quietWorld(t)
+	pauseWorker(t, w)
+	outlastDeadline(t, w, c)
+	// The switch refuses this flow, because its group does not exist.
+	flow, err := openflow.ParseFlow("cookie=0x100000000000007, table=70, priority=7,ip actions=group:7")
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.Node("n2").Store().Set("host/rogue", datapath.Precedence{}, []datapath.Object{flow})
+	if err := w.Advance(61 * time.Second); err != nil { // The agent writes it at its next audit.
+		t.Fatal(err)
+	}
+	expectFailure(t, c.AfterAdvance(), 19, "n2", "its agent is not ready: host/rogue was refused")
 }
