@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"towtank/agent/inspect"
+	"towtank/internal/lib/modes"
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/history"
 	"towtank/internal/scenarios/invariant/node"
@@ -43,16 +44,17 @@ func worldOptions(o lang.Options, run Options) sim.Options {
 	if maxEgressIPs == 0 {
 		maxEgressIPs = -1
 	}
-	datapath := "netdev"
+	datapath := modes.UserspaceDatapath
 	if o.Datapath == lang.Kernel {
-		datapath = "system"
+		datapath = modes.KernelDatapath
 	}
 	return sim.Options{
 		Seed: run.Seed, V4: o.IPv4(), V6: o.IPv6(), Traffic: o.Traffic, Tunnel: o.Tunnel, NoProxyAll: !o.ProxyAll,
 		NoProxyLoadBalancers: !o.ProxyLoadBalancerIPs, MaxEgressIPsPerNode: maxEgressIPs, SkipServices: o.SkipServices,
 		LoadBalancerMode: o.LoadBalancerMode, NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs,
 		PodCIDRSize: o.PodCIDRSize, SecondNIC: o.NICs > 1, Functions: o.Functions, ServiceCIDRs: o.ServiceCIDRs,
-		Membership: o.Membership, MemberTimeout: o.MemberTimeout, MemberRejoin: o.MemberRejoin, AgentGrace: o.AgentGrace,
+		Membership: o.Membership, MemberTimeout: o.MemberTimeout, MemberRejoin: o.MemberRejoin,
+		AgentGrace: o.AgentGrace,
 		AuditEvery: o.AuditEvery, Dirty: o.Dirty, NodePorts: o.NodePorts, OnLink: o.OnLink, Datapath: datapath,
 		LogTo: run.LogTo, RestartAfterDeath: run.RestartAfterDeath, NewSwitch: run.NewSwitch,
 		NetworkPolicy: o.NetworkPolicy, Thresholds: o.Thresholds, FlowLog: o.FlowLog, Encryption: o.Encryption,

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
+	"towtank/internal/lib/modes"
 )
 
 // Traffic is the traffic mode, which determines whether Pod traffic between nodes is tunnelled.
@@ -92,10 +93,10 @@ func (c *Config) Defaults() {
 		c.Traffic = Encap
 	}
 	if c.Tunnel == "" {
-		c.Tunnel = "geneve"
+		c.Tunnel = modes.TunnelGeneve
 	}
 	if c.LoadBalancerMode == "" {
-		c.LoadBalancerMode = "nat"
+		c.LoadBalancerMode = modes.LoadBalancerNAT
 	}
 	if c.Membership == "" {
 		c.Membership = MembershipLocal
@@ -125,7 +126,7 @@ func (c *Config) Defaults() {
 
 // TunnelPort returns the UDP destination port of the tunnel protocol: 4789 for VXLAN, and 6081 for Geneve.
 func (c *Config) TunnelPort() uint16 {
-	if c.Tunnel == "vxlan" {
+	if c.Tunnel == modes.TunnelVXLAN {
 		return 4789
 	}
 	return 6081
@@ -196,10 +197,10 @@ func (c *Config) ValidateSettings() error {
 	if !slices.Contains([]Traffic{Encap, NoEncap, Hybrid}, c.Traffic) {
 		return fmt.Errorf("config: trafficMode %q: allowed are encap, noEncap, hybrid", c.Traffic)
 	}
-	if c.Tunnel != "geneve" && c.Tunnel != "vxlan" {
+	if c.Tunnel != modes.TunnelGeneve && c.Tunnel != modes.TunnelVXLAN {
 		return fmt.Errorf("config: tunnelType %q: allowed are geneve, vxlan", c.Tunnel)
 	}
-	if c.LoadBalancerMode != "nat" && c.LoadBalancerMode != "dsr" {
+	if c.LoadBalancerMode != modes.LoadBalancerNAT && c.LoadBalancerMode != modes.LoadBalancerDSR {
 		return fmt.Errorf("config: loadBalancerMode %q: allowed are nat, dsr", c.LoadBalancerMode)
 	}
 	if c.Membership != MembershipLocal && c.Membership != MembershipGroups {
@@ -262,8 +263,9 @@ func (c *Config) IsPodAddress(a netip.Addr) bool {
 	return slices.ContainsFunc(c.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// StandsAlone reports whether the subnet of a Pod's address, given with its prefix length, differs from each of the
-// node's Pod CIDRs. A Pod with such an address has no neighbours on its link, and sends all its packets to the gateway.
+// StandsAlone reports whether a Pod's subnet differs from each of the node's Pod CIDRs. The parameter a is the Pod's
+// address with its prefix length. Such a Pod reaches no other Pod directly on its link, and sends all its packets to
+// the gateway.
 func (c *Config) StandsAlone(a netip.Prefix) bool { return !slices.Contains(c.PodCIDRs, a.Masked()) }
 
 // Gateway returns the address of the node's gateway port, which is the first host address of the node's Pod CIDR. It

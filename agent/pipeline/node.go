@@ -14,14 +14,15 @@ import (
 	"towtank/agent/tables"
 	"towtank/datapath/host"
 	"towtank/datapath/openflow"
+	"towtank/internal/lib/modes"
 )
 
 // VirtualMAC is the MAC address of every next hop that is reached through the gateway port or the tunnel. It is also
-// the source address of every packet to the gateway that carries no Egress mark.
+// the source MAC address of the packets that the bridge sends to the host, except for those that get a MarkMAC.
 var VirtualMAC = openflow.MAC{0x0e, 0x01, 0x00, 0x00, 0x00, 0x01}
 
-// MarkMAC returns the source MAC address that encodes an Egress mark. It is used on the userspace datapath, which does
-// not pass pkt_mark through the gateway port to the host.
+// MarkMAC returns the source MAC address that encodes the given packet mark, which selects an Egress IP. It is used on
+// the userspace datapath, which does not pass pkt_mark through the gateway port to the host.
 func MarkMAC(mark uint16) openflow.MAC {
 	return openflow.MAC{0x0e, 0, 0, 0, byte(mark >> 8), byte(mark)}
 }
@@ -61,9 +62,6 @@ func virtualNet(v6 bool) netip.Prefix {
 	return netip.MustParsePrefix("169.254.0.0/16")
 }
 
-// kernelDatapath is Open vSwitch's name for the kernel datapath.
-const kernelDatapath = "system"
-
 // Node holds the configuration and the facts of the local node from which flows and host rules are built.
 type Node struct {
 	Cfg *config.Config
@@ -90,7 +88,7 @@ func Of(t *tables.Tables) *Node {
 	}
 	n := &Node{
 		Cfg: t.Cfg, GW: t.OFPort(t.Cfg.ToHost.Name), TUN: t.OFPort(t.Cfg.ToNodes.Name),
-		GWMAC: GatewayMAC(t.Cfg), MarkInMAC: features.Datapath != kernelDatapath,
+		GWMAC: GatewayMAC(t.Cfg), MarkInMAC: features.Datapath != modes.KernelDatapath,
 		KeepsPorts: features.KeepsPorts, recirculates: features.Recirculates, view: view,
 	}
 	if n.requiresEncryption() && n.MarkInMAC {

@@ -12,6 +12,7 @@ import (
 	"towtank/agent/config"
 	"towtank/datapath"
 	"towtank/datapath/host"
+	"towtank/internal/lib/modes"
 	"towtank/internal/scenarios/invariant"
 	"towtank/scenarios/reference"
 	"towtank/sim"
@@ -54,8 +55,9 @@ func optionsOf(w *sim.World) *reference.Options {
 		ProxyAll: !o.NoProxyAll, ProxyLoadBalancerIPs: !o.NoProxyLoadBalancers, SkipServices: o.SkipServices,
 		NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs,
 		MaxEgressIPsPerNode: max(o.MaxEgressIPsPerNode, 0),
-		Tunnelled:           config.Traffic(o.Traffic) == config.Encap, DSR: o.LoadBalancerMode == "dsr",
-		MostAddresses: o.Thresholds.StandIns, NoFailback: o.NoFailback, StrictEgress: o.StrictEgress,
+		Tunnelled:           config.Traffic(o.Traffic) == config.Encap,
+		DSR:                 o.LoadBalancerMode == modes.LoadBalancerDSR,
+		MostAddresses:       o.Thresholds.StandIns, NoFailback: o.NoFailback, StrictEgress: o.StrictEgress,
 	}
 	for _, p := range o.ServiceCIDRs {
 		if (p.Addr().Is6() && o.V6) || (!p.Addr().Is6() && o.V4) {
@@ -73,6 +75,7 @@ func (c *Cluster) viewOf(node string, t sim.Told) *reference.View {
 		Node: node, Options: c.Options, Services: t.Services, Slices: t.Slices, Nodes: t.Nodes, Pods: t.Pods,
 		Namespaces: t.Namespaces,
 		Egresses:   t.Egresses, Pools: t.Pools, IPPools: t.IPPools, Alive: t.Alive, Unready: len(t.Readiness) > 0,
+		Claimed: t.Claimed(),
 	}
 	for name, r := range t.Readiness { //determinism:ignore it is a set
 		if r == boundary.Unable {
