@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"towtank/datapath"
+	"towtank/datapath/host"
 	"towtank/datapath/openflow"
 	"towtank/sim"
 	"towtank/sim/effects"
@@ -368,14 +369,19 @@ func TestHealthyNodeIsUnreadyWhileAFaultLasts(t *testing.T) {
 	w, c := quietWorld(t)
 	pauseWorker(t, w)
 	outlastDeadline(t, w, c)
-	// The switch refuses this flow, because its group does not exist.
-	flow, err := openflow.ParseFlow("cookie=0x100000000000007, table=70, priority=7,ip actions=group:7")
+	// The kernel refuses this route, because its device does not exist.
+	route, err := host.Parse(datapath.KindRoute, "10.99.0.0/24 dev missing0 table 11600 proto 116 scope link")
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.Node("n2").Store().Set("host/rogue", datapath.Precedence{}, []datapath.Object{flow})
-	if err := w.Advance(61 * time.Second); err != nil { // The agent writes it at its next audit.
+	n := w.Node("n2")
+	n.Store().Set("host/rogue", datapath.Precedence{}, []datapath.Object{route})
+	pod(t, w, "p", "n2", nil) // something for the agent to do
+	if err := w.Advance(time.Second); err != nil {
 		t.Fatal(err)
 	}
-	expectFailure(t, c.AfterAdvance(), 19, "n2", "its agent is not ready: host/rogue was refused")
+	if n.Unready() == "" {
+		t.Fatal("the agent is ready: the test shows nothing")
+	}
+	expectFailure(t, c.AfterAdvance(), 19, "n2", "it has no fault, but its agent is not ready")
 }
