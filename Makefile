@@ -119,8 +119,9 @@ test-datapath: ## Run all scenarios on the model of the kernel datapath
 
 # SEEDS=20 includes what make seeds runs.
 SEEDS ?= 2
-test-long: ## Run scenarios under all their options, and kill agents at every write
+test-long: ## Run scenarios under all their options, kill agents at every write, and search deeply
 	$(QUICK_GO) test -timeout 2h ./scenarios/fuzz -long
+	$(GO) test -timeout 2h ./agent/internal/ownership -run 'TestSearch$$' -deep
 	$(QUICK_GO) test -count=1 -timeout 6h ./scenarios -run 'TestFiles|TestKillSweep' -all-options -seeds $(SEEDS)
 
 seeds: ## Run every scenario twice with each of 20 seeds, and compare the event logs

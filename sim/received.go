@@ -39,6 +39,7 @@ func (t *Told) apply(ev any) {
 		e.Joined = e.Joined || t.members.Joined
 		t.Alive = e.Alive
 		t.Readiness = e.Readiness
+		t.Claimed = claimedAddresses(e)
 		t.members = e
 	case datapath.DisconnectEvent:
 		t.SwitchDown = !e.Connected
@@ -54,6 +55,18 @@ func (t *Told) apply(ev any) {
 			t.Addresses[e.Addr] = links
 		}
 	}
+}
+
+// claimedAddresses returns the addresses whose claims in the event e name a node that may still be serving them.
+func claimedAddresses(e boundary.MembersEvent) (addresses []netip.Addr) {
+	for _, c := range e.Claims {
+		_, isAlive := slices.BinarySearch(e.Alive, c.Holder)
+		mayServe := isAlive || slices.Contains(e.Forwarding, c.Holder) || slices.Contains(e.Unreachable, c.Holder)
+		if mayServe && c.Grade != boundary.GradeVacant {
+			addresses = append(addresses, c.IP)
+		}
+	}
+	return addresses
 }
 
 func (t *Told) applyObject(e boundary.ObjectEvent) {

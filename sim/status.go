@@ -40,21 +40,10 @@ type Told struct {
 	Peers           map[string]*corev1.Pod
 	Alive           []string
 	Readiness       map[string]boundary.Readiness // of the members that are not ready
+	Claimed         []netip.Addr                  // the addresses that, according to the gossip, a node holds
 	Addresses       map[netip.Addr][]string
 	SwitchDown      bool                  // the connection to Open vSwitch is lost
 	members         boundary.MembersEvent // the last one, with Joined set if any had it
-}
-
-// Claimed returns the addresses that, according to the gossip that the agent has received, a node holds and may still
-// be serving.
-func (t Told) Claimed() (addresses []netip.Addr) {
-	mayServe := slices.Concat(t.Alive, t.members.Forwarding, t.members.Unreachable)
-	for _, c := range t.members.Claims {
-		if c.Grade != boundary.GradeVacant && slices.Contains(mayServe, c.Holder) {
-			addresses = append(addresses, c.IP)
-		}
-	}
-	return addresses
 }
 
 // Told returns the input that the node's latest agent has received, even if that agent has since died. It returns the

@@ -343,8 +343,8 @@ type MembersEvent struct {
 	// Silent lists, sorted, the nodes in Alive with which this agent cannot gossip. Their agents have just stopped
 	// responding, or have another gossip key.
 	Silent []string `json:",omitempty"`
-	// Forwarding lists, sorted, the nodes in Unattended that keep their addresses, because their switches still
-	// forward.
+	// Forwarding lists, sorted, the nodes in Silent or Unattended that should keep their addresses although their
+	// agents are down, because their switches are believed to forward. See the setting agentGrace.
 	Forwarding []string `json:",omitempty"`
 	// Unreachable lists, sorted, the nodes that do not reply to pings while no other node does either. They may be
 	// down, or a firewall may have cut this node off from them.

@@ -13,9 +13,6 @@ const (
 	Recovering Readiness = "recovering"
 	// Stale members have lost their watches of the API server, and are otherwise treated like Recovering members.
 	Stale Readiness = "stale"
-	// Unheard is never announced. An agent reports it for a running member with another gossip key, unless that member
-	// is Unable.
-	Unheard Readiness = "unheard"
 	// Unable members cannot forward: they are booting, or their switch stays down. They hold no address.
 	Unable Readiness = "unable"
 )

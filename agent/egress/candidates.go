@@ -90,8 +90,8 @@ func (v *view) contactWith(node string) ownership.Contact {
 		return ownership.Heard
 	case m.Alive:
 		return ownership.Lagging
-	case m.Unreachable && v.isReadyInAPI(node):
-		return ownership.Silent // Its kubelet still reports, so the fault is probably on this side.
+	case m.Unreachable && v.hasLiveKubelet(node):
+		return ownership.Silent // The fault is probably on this side.
 	}
 	return ownership.Gone
 }
@@ -101,9 +101,9 @@ func (v *view) isShuttingDown(node string) bool {
 	return traits != nil && traits.ShuttingDown && !v.Gossip().WithoutGrades
 }
 
-func (v *view) isReadyInAPI(node string) bool {
+func (v *view) hasLiveKubelet(node string) bool {
 	traits := v.NodeTraits.Get(node)
-	return traits != nil && !traits.NotReady
+	return traits != nil && !traits.Unreported && !traits.ShuttingDown
 }
 
 // baseGrade returns the grade of the named node according to its Node object and the pools. That is GradeReady,

@@ -189,9 +189,7 @@ func (d *decider) describe(node string) ownership.Named {
 		n.Grade = d.ranking.gradeOf(node)
 		n.LosesTie = !d.hasRefused() && d.ranking.winsTie(d.Cfg.NodeName, node)
 		// An agent that runs removes its name from the status when it drops the address.
-		isRunning := d.Member(node).Readiness == boundary.Unheard || d.statusNode != node
-		seemsDown := n.Contact == ownership.Silent && !isRunning
-		n.CannotDrop = seemsDown && d.ranking.hasEndpoints(node)
+		n.CannotDrop = d.Member(node).Forwarding && d.statusNode == node && d.ranking.hasEndpoints(node)
 	}
 	return n
 }

@@ -1,6 +1,7 @@
 package shell_test
 
 import (
+	"net/netip"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -73,14 +74,14 @@ func TestGossipNoticesThatItIsBlocked(t *testing.T) {
 		blocked := w.startAgents(agents)[0]
 		time.Sleep(5 * time.Second)
 
-		w.setConnected("n1", false)
-		w.setAnswersPings("n1", true)
+		port := w.linkTo(netip.AddrPortFrom(w.peers["n1"], gossipPort).String())
+		port.paused.Store(true)
 		time.Sleep(4 * time.Second)
 		g.Expect(blocked.last().Silent).To(HaveLen(agents - 1))
 		time.Sleep(20 * time.Second)
 		g.Expect(blocked.last().Forwarding).To(HaveLen(agents - 1))
 
-		w.setConnected("n1", true)
+		port.paused.Store(false)
 		time.Sleep(10 * time.Second)
 		g.Expect(blocked.last().Alive).To(HaveLen(agents))
 		g.Expect(blocked.last().Silent).To(BeEmpty())

@@ -247,21 +247,6 @@ func (m *Members) incompatibleOf(kinds ...peerKind) (names []string) {
 	return names
 }
 
-// describeGreetingPeers adds the peers of the kind greetingPeer to e.Silent, because their claims do not arrive. It
-// gives those that are still running the readiness Unheard. The caller holds mu.
-func (m *Members) describeGreetingPeers(e *boundary.MembersEvent) {
-	for _, name := range m.incompatibleOf(greetingPeer) {
-		e.Silent = append(e.Silent, name)
-		if e.WithoutGrades || m.detector.IsWatched(name) || e.Readiness[name] == boundary.Unable {
-			continue
-		}
-		if e.Readiness == nil {
-			e.Readiness = map[string]boundary.Readiness{}
-		}
-		e.Readiness[name] = boundary.Unheard
-	}
-}
-
 // isCleartextPeer reports whether addr belongs to a node whose agent has been found to gossip in clear text; see
 // identify.
 func (m *Members) isCleartextPeer(addr netip.Addr) bool {

@@ -348,7 +348,7 @@ func (m *Members) takeEvent() (e boundary.MembersEvent, force bool) {
 	}
 	e.EarlierRelease = e.FirstRelease || slices.ContainsFunc(e.Alive, func(n string) bool { return m.levelless[n] })
 	m.describeLevels(&e)
-	m.describeGreetingPeers(&e)
+	e.Silent = append(e.Silent, m.incompatibleOf(greetingPeer)...) // Their claims do not arrive.
 	force, m.forceEvent = m.forceEvent, false
 	m.mu.Unlock()
 	slices.Sort(e.Alive)

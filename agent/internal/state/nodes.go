@@ -29,9 +29,9 @@ type Traits struct {
 	MaxEgressIPs string // the text of MaxEgressIPsAnnotation
 	// Doomed is set if an autoscaler has announced that it will remove the node.
 	Doomed bool
-	// NotReady is set if the Node's condition Ready is False or Unknown. ShuttingDown is set if the kubelet gives a
-	// graceful shutdown of the node as the reason.
-	NotReady, ShuttingDown bool
+	// Unreported is set if the kubelet has stopped reporting, so that the Node's condition Ready is Unknown.
+	// ShuttingDown is set if that condition reports a graceful shutdown of the node.
+	Unreported, ShuttingDown bool
 }
 
 // shutdownMessage is part of the message of the condition Ready during a graceful node shutdown. The kubelet reports
@@ -47,7 +47,7 @@ func traitsOf(n *corev1.Node) *Traits {
 	}
 	for _, c := range n.Status.Conditions {
 		if c.Type == corev1.NodeReady && c.Status != corev1.ConditionTrue {
-			t.NotReady = true
+			t.Unreported = c.Status == corev1.ConditionUnknown
 			t.ShuttingDown = strings.Contains(c.Message, shutdownMessage)
 		}
 	}

@@ -139,7 +139,7 @@ func (d *Detector) Heard(name string) {
 	if name == d.self || (was != nil && was.state == alive) {
 		return
 	}
-	if !d.hearsAnyAgent() && len(d.watchedWhere(d.mayStillHold)) > 0 {
+	if !d.hearsAnyAgent() && len(d.watchedWhere(d.isDoubted)) > 0 {
 		d.rejoiningUntil = d.seams.Now().Add(recoveryPeriod)
 	}
 	m := &member{name: name, state: alive} // a new value, so that late replies about the old one are ignored

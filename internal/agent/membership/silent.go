@@ -50,10 +50,12 @@ func (d *Detector) AdoptGrace(name string, left time.Duration) {
 
 func (d *Detector) hasGrace() bool { return d.grace > d.timeout }
 
-// keepsAddresses reports whether m is an unattended member whose addresses should stay where they are. That is so
+// keepsAddresses reports whether m is an unresponsive member whose addresses should stay where they are. That is so
 // during the grace, and for as long as this agent may itself be the one that is cut off from the gossip.
 func (d *Detector) keepsAddresses(m *member) bool {
 	switch {
+	case m.state == suspected:
+		return d.hasGrace()
 	case m.state != unattended, m.switchResult == SwitchStopped:
 		return false
 	case m.switchResult == SwitchForwards && d.seams.Now().Before(m.graceEnd):
@@ -89,6 +91,9 @@ func (d *Detector) isUnreachable(m *member) bool {
 
 // mayStillHold reports whether the member m may still hold addresses, although it does not count as alive.
 func (d *Detector) mayStillHold(m *member) bool { return d.keepsAddresses(m) || d.isUnreachable(m) }
+
+// isDoubted reports whether the member m no longer counts as alive, but may still hold addresses.
+func (d *Detector) isDoubted(m *member) bool { return m.state != suspected && d.mayStillHold(m) }
 
 // reportDoubt calls Seams.Changed if the result of mayStillHold has changed for the member m.
 func (d *Detector) reportDoubt(m *member) {

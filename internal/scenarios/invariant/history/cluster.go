@@ -75,7 +75,7 @@ func (c *Cluster) viewOf(node string, t sim.Told) *reference.View {
 		Node: node, Options: c.Options, Services: t.Services, Slices: t.Slices, Nodes: t.Nodes, Pods: t.Pods,
 		Namespaces: t.Namespaces,
 		Egresses:   t.Egresses, Pools: t.Pools, IPPools: t.IPPools, Alive: t.Alive, Unready: len(t.Readiness) > 0,
-		Claimed: t.Claimed(),
+		Claimed: t.Claimed,
 	}
 	for name, r := range t.Readiness { //determinism:ignore it is a set
 		if r == boundary.Unable {

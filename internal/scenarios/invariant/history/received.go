@@ -46,6 +46,7 @@ type undoRecord struct {
 	before    runtime.Object // nil if the object did not exist
 	alive     []string       // the previous members, if kind is empty
 	readiness map[string]boundary.Readiness
+	claimed   []netip.Addr
 }
 
 // BeforeTold must be called before the agent of node n receives the event ev. It saves the state that the event
@@ -70,7 +71,8 @@ func (c *Cluster) BeforeTold(n *sim.Node, ev any) {
 	case boundary.MembersEvent:
 		c.invalidateEgress(n, h)
 		h.placementChanges++
-		h.undo = append(h.undo, undoRecord{alive: h.received.Alive, readiness: h.received.Readiness})
+		before := h.received
+		h.undo = append(h.undo, undoRecord{alive: before.Alive, readiness: before.Readiness, claimed: before.Claimed})
 	case boundary.ObjectEvent:
 		if pool, ok := e.Object.(*v1beta1.IPPool); ok && pool != nil {
 			for _, s := range pool.Status.IPAddresses {
@@ -282,6 +284,7 @@ func (c *Cluster) anyEarlierState(
 		case "":
 			t.Alive = u.alive
 			t.Readiness = u.readiness
+			t.Claimed = u.claimed
 		case boundary.KindEgress:
 			restore(t.Egresses, u, func(o runtime.Object) *v1beta1.Egress { return o.(*v1beta1.Egress) })
 		case boundary.KindExternalIPPool:
