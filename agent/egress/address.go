@@ -49,6 +49,9 @@ type address struct {
 	// wasInStatus is set if the status has named this node since it took the address, and no other node since.
 	wasInStatus bool
 
+	// eligibleTerm is the last term of a claim during which the claimant was not barred, according to the API objects.
+	eligibleTerm uint64
+
 	// opening is the state of the claim at which this node began to wait for better candidates, or to take the address.
 	// steps is the number of times that stepTimer has rung since.
 	opening   opening

@@ -172,6 +172,10 @@ func (d *decider) situation() ownership.Situation {
 		s.Yielding = d.first.departure != departure{}
 		return s
 	}
+	if s.Claimant.Grade != boundary.GradeBarred && s.Claimant.Contact == ownership.Heard {
+		d.first.eligibleTerm = d.claim.Term
+	}
+	s.ClaimantWasEligible = d.first.eligibleTerm == d.claim.Term
 	s.Restarting = d.Member(me).Readiness == boundary.Recovering
 	s.Stale = d.IsStale()
 	s.Alone = d.Gossip().Alone

@@ -8,17 +8,18 @@ import "towtank/agent/boundary"
 func (m *model) situation(w *world, me nodeID) Situation {
 	n := &w.nodes[me]
 	return Situation{
-		Holds:       n.holds,
-		Grade:       n.cache.gradeOf(me),
-		Unable:      n.readiness == unable,
-		Restarting:  n.readiness == restarting,
-		Stale:       n.readiness == stale,
-		Alone:       n.isAlone(me),
-		Claimant:    m.describe(n, me, n.claim.claimant()),
-		Claimed:     n.claim.grade,
-		Ungraded:    n.claim.claimant() == noNode,
-		Overwritten: n.wasInStatus && n.cache.status != noNode && n.cache.status != me,
-		Status:      m.describe(n, me, n.cache.status),
+		Holds:               n.holds,
+		Grade:               n.cache.gradeOf(me),
+		Unable:              n.readiness == unable,
+		Restarting:          n.readiness == restarting,
+		Stale:               n.readiness == stale,
+		Alone:               n.isAlone(me),
+		Claimant:            m.describe(n, me, n.claim.claimant()),
+		Claimed:             n.claim.grade,
+		Ungraded:            n.claim.claimant() == noNode,
+		ClaimantWasEligible: n.sawClaimantLeave,
+		Overwritten:         n.wasInStatus && n.cache.status != noNode && n.cache.status != me,
+		Status:              m.describe(n, me, n.cache.status),
 	}
 }
 
@@ -136,6 +137,7 @@ func (m *model) addKeep(steps *stepList, me nodeID, s Situation, action Action) 
 func addNewTerms(steps *stepList, me nodeID, after delay, text string, next node) {
 	for term := next.claim.term + 1; term <= steps.from.highestTerm()+1; term += 2 {
 		next.claim = claim{term: term, revision: 1, holder: me, grade: next.cache.gradeOf(me)}
+		next.sawClaimantLeave = false
 		steps.add(after, me, text).nodes[me] = next
 	}
 }

@@ -63,6 +63,9 @@ type Situation struct {
 	Claimant Named
 	Claimed  boundary.Grade
 	Ungraded bool
+	// ClaimantWasEligible is set if this node has seen the claimant with a better grade than barred in the present
+	// term.
+	ClaimantWasEligible bool
 	// Status is the holder according to the status in the API.
 	Status Named
 	// Overwritten is set if Status has just replaced this node as the holder in the status.
@@ -152,11 +155,14 @@ func (s Situation) holder() Named {
 
 // claimantGrade returns the grade of the node with the highest claim. A ready node is trusted to grade itself. If
 // candidates judged it too, one whose watches hang unnoticed would take the address again and again.
+//
+// The exception is a node that this one has seen become barred. Its own word would come later, or never if it has just
+// died. A node whose watches hang sees no change, so the exception cannot repeat.
 func (s Situation) claimantGrade() boundary.Grade {
 	switch {
 	case s.Claimant.Contact == Self, s.Stale:
 		return s.Claimed
-	case s.Ungraded:
+	case s.Ungraded, s.ClaimantWasEligible && s.Claimant.Grade == boundary.GradeBarred:
 		return s.Claimant.Grade
 	case s.Claimant.Contact == Heard, s.Claimant.Grade <= boundary.GradeReady:
 		return s.Claimed

@@ -28,6 +28,7 @@ func TestDecide(t *testing.T) {
 			"a holder whose agent is down is left alone",
 			Situation{Claimant: Named{Node: "b", Contact: Silent, Grade: barred, CannotDrop: true}}, None,
 		},
+		{"a holder seen to leave is replaced", Situation{Claimant: barredPeer, ClaimantWasEligible: true}, Take},
 		{"a holder keeps the address", Situation{Holds: true, Claimant: self}, None},
 		{"a holder that cannot forward drops it", Situation{Holds: true, Claimant: self, Unable: true}, Drop},
 		{"a holder yields to a higher claim", Situation{Holds: true, Claimant: peer}, Drop},

@@ -1,5 +1,7 @@
 package ownership
 
+import "towtank/agent/boundary"
+
 // This file defines how the cluster proceeds by itself. Watches, gossip, failure detection and decisions interleave
 // freely. A timer fires only when nothing faster remains to be done.
 
@@ -101,6 +103,10 @@ func addObservations(l *stepList, me nodeID) {
 		next := observe("syncs its cache")
 		next.cache = w.api
 		next.wroteStatus = false
+		if claimant := n.claim.claimant(); claimant != noNode && claimant != me {
+			wasEligible := n.sawClaimantLeave || n.cache.gradeOf(claimant) != boundary.GradeBarred
+			next.sawClaimantLeave = wasEligible && w.api.gradeOf(claimant) == boundary.GradeBarred
+		}
 	}
 	if n.readiness != n.trueReadiness() {
 		observe("updates its readiness").readiness = n.trueReadiness()
@@ -119,7 +125,9 @@ func addGossip(l *stepList, me nodeID) {
 	for other := range numNodes {
 		sender := &l.from.nodes[other]
 		if n.gossips() && sender.gossips() && sender.claim.supersedes(n.claim) {
-			l.add(soon, me, hearTexts[other]).nodes[me].claim = sender.claim
+			next := &l.add(soon, me, hearTexts[other]).nodes[me]
+			next.claim = sender.claim
+			next.sawClaimantLeave = n.sawClaimantLeave && sender.claim.term == n.claim.term
 		}
 	}
 }

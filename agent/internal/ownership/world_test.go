@@ -71,6 +71,8 @@ type agent struct {
 	claim     claim // the highest that the agent knows
 	readiness readiness
 	members   [numNodes]member
+	// sawClaimantLeave is set if the cache has shown the claimant become barred in the present term.
+	sawClaimantLeave bool
 	holderMemory
 }
 
