@@ -7,14 +7,15 @@ import (
 	"towtank/agent/boundary"
 )
 
-// phase is how far this node has got with a pool address. All addresses of a group are in the same phase.
+// phase is this node's progress in taking a pool address. Addresses that move together (see group) advance together.
 //
 //	standby ──▶ preparing ──▶ configuring ──▶ holding
 //	   ▲            │              │             │
 //	   └────────────┴──────────────┴─────────────┘
 //
-// The address itself is added only after its rules and flows are acknowledged. A node whose writes fail or hang
-// therefore never answers for the address, and the next candidate takes it.
+// The address itself is added only after its iptables rules and flows are acknowledged. A node whose writes fail or
+// hang therefore never answers for the address, and the next candidate takes it. The phase preparing is skipped while
+// owners.followsSchedule is true.
 type phase int
 
 const (
@@ -28,7 +29,8 @@ const (
 	holding
 )
 
-// role is the part of an address's state that determines what this node renders for it.
+// role says whether this node is taking, holding or handing over a pool address. It determines which datapath objects
+// the node installs for the address.
 type role struct {
 	phase phase
 	// expectsSuccessor is set while this node holds the address and a better node should be taking it, for at most
@@ -38,7 +40,8 @@ type role struct {
 
 func (v *view) phaseOf(ip netip.Addr) phase { return v.roles.Get(ip).phase }
 
-// address is this node's state for one pool address. Of the addresses in a group, only the first uses the timers.
+// address is this node's private state for one pool address. Among addresses that move together (see group), only the
+// first uses the fields from wasInStatus to refusalMemory.
 type address struct {
 	// sent is the claim that this node has just published, until the gossip reports it. hasOutbid is set if that claim
 	// replaced a rival's. Both are cleared when the timer sentRecently rings.
@@ -69,14 +72,16 @@ type address struct {
 	history
 }
 
-// opening identifies one opportunity to take an address.
+// opening identifies one opportunity for this node to take an address, by the gossip claim that it would replace and by
+// whether the address is free. The zero value means that there is no opportunity.
 type opening struct {
 	isOpen, isFree bool
 	claimant       string
 	term           uint64
 }
 
-// departure is the reason why a holder expects to lose an address. The zero value means that it expects to keep it.
+// departure is the reason why this node expects to lose an address that it holds: another node should take over, or
+// this node may no longer hold the address. The zero value means that the node expects to keep the address.
 type departure struct {
 	successor string
 	isBarred  bool
@@ -104,7 +109,8 @@ func (t *timer) stop() {
 	*t = timer{}
 }
 
-// start restarts the timer t, which belongs to the address ip.
+// start starts or restarts the timer t. After the duration d, it sets t.hasRung and makes this node decide about the
+// address ip again.
 func (o *owners) start(t *timer, ip netip.Addr, d time.Duration, class boundary.TimerClass) {
 	t.stop()
 	t.pending = o.env.Clock.AfterFunc(d, class, func() {

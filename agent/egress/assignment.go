@@ -15,7 +15,7 @@ import (
 // are outdated:
 //   - TunnelAvailable, if the status names no node, or if it names this node and this node has tunnels;
 //   - the condition about one address, if the address is no longer a pool address of the Egress;
-//   - the condition about one address, if the Egress no longer places its addresses on separate nodes (see isSplit);
+//   - the condition about one address, if the Egress's addresses no longer go to separate nodes (see isSplit);
 //   - the condition about a node that was deleted.
 //
 // If the status names this node, this node deletes TunnelAvailable itself. In all other cases, the result is true only

@@ -19,7 +19,7 @@ import (
 //	heldHere         it has the address, fully configured                its name and the address
 //	blockedHere      it should hold the address, but cannot              the error
 //	comingHere       it has the address, but is still setting it up      nothing yet
-//	refusedHere      it could not hold it, and another node is assigned  nothing: the other node will
+//	refusedHere      it could not hold it, and another node takes over   nothing: the other node will
 //	freedHere        the error that it reported no longer applies        it removes the error
 //	noNode           no node of the pool can hold the address            the reporter writes why
 //	leftHere         the status names it, but it should not hold it      it removes its name
@@ -62,7 +62,7 @@ const (
 type statusInput struct {
 	eg, base *v1beta1.Egress
 	ips      []netip.Addr // the source addresses of the Egress's Pods
-	// assignedNode is the node that should hold the pool addresses, or "" if no node can.
+	// assignedNode is the node that holds the pool addresses or is expected to take them, or "" if no node can.
 	assignedNode string
 	pooled       bool
 	// notUsed describes the addresses of an IP family that Pods do not have.
@@ -187,8 +187,8 @@ func mentionsAddress(eg *v1beta1.Egress) bool {
 func (w *statusUpdater) isGone(node string) bool { return !w.Nodes.Has(node) && !w.IsAlive(node) }
 
 // holds reports whether all the given addresses are fully configured on this node. It is false for an empty list. It is
-// also false while the last connections of an address are being copied from the previous node. That node removes the
-// address as soon as the Egress status names this node.
+// also false while the last connections of an address are being copied from the previous node. That node may remove the
+// address as soon as a claim or the Egress status names this node.
 func (w *statusUpdater) holds(ips []netip.Addr) bool {
 	lacks := func(ip netip.Addr) bool { return !w.isUp(ip) || w.handovers.Phase(ip) == handover.Completing }
 	return len(ips) > 0 && !slices.ContainsFunc(ips, lacks)

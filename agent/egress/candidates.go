@@ -13,15 +13,16 @@ import (
 	"towtank/agent/internal/state"
 )
 
-// ranking grades and orders the nodes that could hold one group of addresses. It reads the state of a node only when
-// that node matters, so a settled address does not depend on the other nodes of its pool.
+// ranking orders the nodes that could hold one group of addresses, by how suitable they are. It reads the state of a
+// node only when that node matters. An address that has a good holder is therefore not reconsidered whenever another
+// node of its pool changes.
 type ranking struct {
 	*view
 	*group
 	// restricted is set if a Service's traffic policy allows only the nodes in allowed.
 	restricted bool
 	allowed    []string
-	// anchor is the node with the addresses that the Egress shares with older ones, or "". It wins all ties.
+	// anchor is the node that has the addresses that the Egress shares with older Egresses, or "". It wins all ties.
 	anchor string
 	// incumbent is the node that wins all other ties, or "".
 	incumbent string
@@ -39,8 +40,10 @@ func (v *view) newRanking(g *group) *ranking {
 	return r
 }
 
-// restrictToEndpoints applies externalTrafficPolicy Local. Each Service that shares the address, oldest first, narrows
-// the allowed nodes. A Service that would leave no node is ignored, so that it cannot take the address from the others.
+// restrictToEndpoints sets r.restricted and r.allowed, so that a Service with externalTrafficPolicy Local gets its
+// address on a node with an endpoint. Each Service that shares the address, oldest first, narrows the allowed nodes. A
+// Service that would leave no node is ignored, so that it cannot take the address from the others. If all Services are
+// ignored, no node is allowed.
 func (r *ranking) restrictToEndpoints() {
 	services := r.servicesOf(r.group)
 	isServed := len(services) == 0
@@ -65,12 +68,14 @@ func (r *ranking) restrictToEndpoints() {
 	r.restricted = r.restricted || !isServed
 }
 
-// hasEndpoints reports whether the traffic policies of the Services allow the named node to hold the address.
+// hasEndpoints reports whether the named node has the endpoints that externalTrafficPolicy Local requires of the
+// address's holder. It is true for every node if that policy does not apply.
 func (r *ranking) hasEndpoints(node string) bool {
 	return !r.restricted || slices.Contains(r.allowed, node)
 }
 
-// contactWith classifies the named node by what the gossip says about it.
+// contactWith returns how well this node is in touch with the named node, according to the gossip and that node's Node
+// object. It returns ownership.Nobody for the name "".
 func (v *view) contactWith(node string) ownership.Contact {
 	if node == "" {
 		return ownership.Nobody
@@ -106,8 +111,8 @@ func (v *view) hasLiveKubelet(node string) bool {
 	return traits != nil && !traits.Unreported && !traits.ShuttingDown
 }
 
-// baseGrade returns the grade of the named node according to its Node object and the pools. That is GradeReady,
-// GradeCordoned or GradeBarred.
+// baseGrade returns how suitable the named node is for the addresses, without regard to its failures or its load. The
+// result is GradeBarred if the node may not hold them, GradeCordoned if it is cordoned, and otherwise GradeReady.
 func (r *ranking) baseGrade(node string) boundary.Grade {
 	isInUse := func(ip netip.Addr) bool { return r.OwnAddress(ip, node) != "" }
 	switch {
@@ -123,8 +128,9 @@ func (r *ranking) baseGrade(node string) boundary.Grade {
 	return boundary.GradeReady
 }
 
-// gradeOf returns the grade of another node. It adds what that node reports about itself in the Egress's conditions to
-// baseGrade.
+// gradeOf returns how suitable another node is for the addresses. The result is that of baseGrade, unless the node may
+// hold the addresses and has a Node/NAME condition in the Egress's status. That condition reports an address that was
+// added by hand (GradePresent), or a failure to configure one (GradeRefused).
 func (r *ranking) gradeOf(node string) boundary.Grade {
 	grade := r.baseGrade(node)
 	reported, _ := nodeRank(r.egress.Status.Conditions, r.ips, node)
@@ -147,8 +153,8 @@ type candidate struct {
 	refusedAt time.Time
 }
 
-// candidateOf describes the named node as a candidate. It returns false if the node may not or cannot take the
-// addresses, whether or not it has room.
+// candidateOf describes the named node as a candidate to take the addresses. It returns false if the node is down,
+// cannot forward, or may not hold them. It does not check how much of the node's capacity is in use.
 func (r *ranking) candidateOf(node string) (candidate, bool) {
 	c := candidate{node: node}
 	contact := r.contactWith(node)
@@ -171,9 +177,10 @@ func (r *ranking) candidateOf(node string) (candidate, bool) {
 	return c, c.bid != boundary.GradeBarred
 }
 
-// candidates yields the nodes that could take the addresses, whether or not they have room. The best bid comes first.
-// Among equal bids, silent nodes come last, and the oldest refusal comes first, because that node may have recovered.
-// The order of view.inTieOrder decides the rest.
+// candidates yields the nodes that could take the addresses, whether or not they have spare capacity. The node with the
+// best grade (candidate.bid) comes first. Among equal grades, nodes from which no gossip arrives come last. Among nodes
+// that have failed to configure the addresses, the oldest failure comes first, because that node may have recovered.
+// The order of inTieOrder decides the rest.
 func (r *ranking) candidates() iter.Seq[candidate] {
 	return func(yield func(candidate) bool) {
 		var worse []candidate
@@ -204,8 +211,9 @@ func compareCandidates(a, b candidate) int {
 	return a.refusedAt.Compare(b.refusedAt)
 }
 
-// inTieOrder yields each node of the pools once. The nodes that have the address by hand come first, then the anchor
-// and the incumbent, and then the rest in the order of the rendezvous hash.
+// inTieOrder yields nodes, each once, in the order that breaks ties between equally suitable ones. Nodes to which an
+// address was added by hand come first, then r.anchor and r.incumbent. The other nodes that the Egress's pools select
+// follow in the order of the rendezvous hash.
 func (r *ranking) inTieOrder() iter.Seq[string] {
 	return func(yield func(string) bool) {
 		var first []string
@@ -245,7 +253,7 @@ func (r *ranking) presentNodes() (nodes []string) {
 	return nodes
 }
 
-// withRoom yields the candidates that have room for the addresses.
+// withRoom yields the candidates that seem to have spare capacity for the addresses, the best first.
 func (r *ranking) withRoom() iter.Seq[candidate] {
 	return func(yield func(candidate) bool) {
 		for c := range r.candidates() {
@@ -260,7 +268,7 @@ func (r *ranking) withRoom() iter.Seq[candidate] {
 	}
 }
 
-// best returns the first candidate that has room. Its node is "" if there is none.
+// best returns the best candidate that seems to have spare capacity for the addresses, or else the zero candidate.
 func (r *ranking) best() candidate {
 	for c := range r.withRoom() {
 		return c
@@ -268,8 +276,8 @@ func (r *ranking) best() candidate {
 	return candidate{}
 }
 
-// hasAtMostAhead reports whether at most limit candidates with room come before this node. The node named holder does
-// not count.
+// hasAtMostAhead reports whether at most limit candidates with spare capacity rank above this node. The current holder,
+// which the argument holder names, is not counted. The result is false if limit is negative.
 func (r *ranking) hasAtMostAhead(limit int, holder string) bool {
 	for c := range r.withRoom() {
 		if limit < 0 || c.node == r.Cfg.NodeName {
@@ -282,7 +290,8 @@ func (r *ranking) hasAtMostAhead(limit int, holder string) bool {
 	return limit >= 0
 }
 
-// hasRefusedAhead reports whether a candidate that has failed to configure the addresses comes before this node.
+// hasRefusedAhead reports whether a node that has failed to configure the addresses ranks above this node. It ignores
+// nodes without spare capacity, and nodes from which no gossip arrives.
 func (r *ranking) hasRefusedAhead() bool {
 	for c := range r.withRoom() {
 		if c.node == r.Cfg.NodeName {
@@ -295,7 +304,7 @@ func (r *ranking) hasRefusedAhead() bool {
 	return false
 }
 
-// hasOtherCandidate reports whether a node other than this one could take the addresses, now or once it has room.
+// hasOtherCandidate reports whether any other node could take the addresses, now or once it has spare capacity.
 func (r *ranking) hasOtherCandidate() bool {
 	for c := range r.candidates() {
 		if c.node != r.Cfg.NodeName {
@@ -305,8 +314,9 @@ func (r *ranking) hasOtherCandidate() bool {
 	return false
 }
 
-// winsTie reports whether the addresses should move from the node holder to the node challenger, although both have the
-// same grade.
+// winsTie reports whether the addresses should move from the node holder to the equally suitable node challenger. If
+// one of the two is r.anchor, that node wins. Otherwise the addresses move only if failback is on and the rendezvous
+// hash prefers challenger.
 func (r *ranking) winsTie(challenger, holder string) bool {
 	if r.anchor == challenger || r.anchor == holder {
 		return r.anchor == challenger

@@ -14,9 +14,9 @@ import (
 // highest term determines the holder, even without the API server. If there is no claim, the status is used instead:
 // all agents may have restarted, or some may run an earlier release.
 
-// deriveHolders registers the rules that track which node holds each Egress IP. The table claimHolder has the working
-// node that claims the address by gossip. The table observedHolder has the same node, or else the node that an Egress
-// status names.
+// deriveHolders keeps the tables claimHolder and observedHolder up to date. For each Egress IP, claimHolder has the
+// node that claims the address by gossip, provided that mayBeHolding is true of that node. The table observedHolder has
+// the same node, or else the node that an Egress status names.
 func (v *view) deriveHolders() {
 	update := func(ip netip.Addr) {
 		claim := v.Claims.Get(ip)
@@ -33,18 +33,20 @@ func (v *view) deriveHolders() {
 	reads.Each(v.statusHolder, netip.Addr.Compare, update)
 }
 
-// mayBeHolding reports whether the named node is a live member, or keeps its addresses although its agent is down.
-// Agents before version 0.6 know only the first case.
+// mayBeHolding reports whether the named node may still be serving its addresses. That is so if it is a live gossip
+// member, or is assumed to forward although no gossip arrives from it. The second case does not count while any agent
+// may be older than version 0.6, because those agents do not know it.
 func (v *view) mayBeHolding(node string) bool {
 	return v.IsAlive(node) || (v.contactWith(node) == ownership.Silent && !v.Gossip().WithoutGrades)
 }
 
-// reclaimAfter is the shortest time between two claims with which a holder overrides those of a rival. Without it, two
-// nodes that disagree, or consider each other dead, would override each other in a tight loop.
+// reclaimAfter is how long a holder waits, after overriding another node's claim for an address, before it does so
+// again. Without the wait, two nodes that disagree, or consider each other dead, would override each other in a tight
+// loop.
 const reclaimAfter = 5 * time.Second
 
-// latestClaim returns the highest claim for the address ip. That includes a claim that this node has just published,
-// and that the gossip has not reported yet.
+// latestClaim returns the winning gossip claim for the address ip, or the zero Claim. It takes into account a claim or
+// a release that this node has just published, and that the gossip has not reported back yet.
 func (o *owners) latestClaim(ip netip.Addr) boundary.Claim {
 	a := o.addresses[ip]
 	if a.sentRecently.hasRung {
@@ -63,7 +65,9 @@ func (o *owners) latestClaim(ip netip.Addr) boundary.Claim {
 	return known
 }
 
-// claimAll makes sure that the claims for the addresses ips name this node, with the given grade.
+// claimAll announces by gossip that this node holds the addresses ips, with the given grade. It updates the grade in
+// the node's existing claims. A new claim waits until all the addresses are configured, and until reclaimAfter and
+// awaitsRival allow it. Nothing is sent while this node is isolated.
 func (d *decider) claimAll(ips []netip.Addr, grade boundary.Grade) {
 	if d.Gossip().Isolated {
 		return
@@ -83,8 +87,9 @@ func (d *decider) claimAll(ips []netip.Addr, grade boundary.Grade) {
 	}
 }
 
-// claimAnew publishes that this node has taken the address ip. The claim's term exceeds that of the latest known claim.
-// Normally it is also at least the current time in milliseconds, to beat claims that this node has not received.
+// claimAnew announces by gossip that this node has taken the address ip. The claim's Term, of which the highest wins,
+// exceeds that of the latest known claim. Normally it is also at least the current time in milliseconds, to beat claims
+// that this node has not received.
 //
 // The time is not used for the first claim to an unclaimed address that was on this node when the agent started. Such
 // an address has not moved, so its claim should lose against any other node's newer claim.
@@ -97,15 +102,16 @@ func (o *owners) claimAnew(ip netip.Addr, grade boundary.Grade) {
 	o.send(claim)
 }
 
-// revise publishes a new grade for this node's claim. The term stays, because a new term signals a move.
+// revise publishes this node's claim again with the given grade and the next Revision. The claim's Term stays the same,
+// because a new Term signals that the address has moved.
 func (o *owners) revise(claim boundary.Claim, grade boundary.Grade) {
 	claim.Grade = grade
 	claim.Revision++
 	o.send(claim)
 }
 
-// vacate publishes that this node does not hold the group's addresses, wherever a claim says that it does. Agents of
-// version 0.5 know no vacant claims, so the claim is released while there are any.
+// vacate withdraws this node's gossip claims for the group's addresses, normally by giving them GradeVacant. While
+// followsSchedule is true it releases the claims instead, because agents of version 0.5 do not know that grade.
 func (d *decider) vacate() {
 	for _, ip := range d.group.ips {
 		claim := d.latestClaim(ip)
@@ -133,7 +139,8 @@ func (o *owners) releaseIfUnused(ip netip.Addr) {
 	}
 }
 
-// send queues a claim for the end of this iteration of the agent's loop.
+// send queues this node's claim, which flush publishes at the end of this iteration of the agent's loop. It also
+// remembers the claim for latestClaim.
 func (o *owners) send(claim boundary.Claim) {
 	a := o.addresses[claim.IP]
 	a.sent = claim
@@ -143,7 +150,7 @@ func (o *owners) send(claim boundary.Claim) {
 	}
 }
 
-// flush passes the queued claims to the gossip.
+// flush publishes the queued address claims by gossip, and empties the queue.
 func (o *owners) flush() {
 	if len(o.unsent) > 0 && o.publish != nil {
 		o.publish(o.unsent)

@@ -9,7 +9,8 @@ import (
 	"towtank/agent/internal/ownership"
 )
 
-// decider makes one decision about one group of addresses.
+// decider makes and carries out a single decision on whether this node takes, keeps or drops one group of addresses. A
+// new decider is created for each decision.
 type decider struct {
 	*owners
 	group   *group
@@ -46,7 +47,8 @@ func (o *owners) newDecider(g *group) *decider {
 	return d
 }
 
-// inherit makes this node the holder of the address ip if an earlier agent process held it.
+// inherit makes this node the holder of the address ip if an earlier agent process held it. The address must be on the
+// node, and either the agent installed it, or a claim or a status names this node.
 func (d *decider) inherit(ip netip.Addr) {
 	wasNamed := d.observedHolder.Peek(ip) == d.Cfg.NodeName
 	if d.Addresses.Holds(ip) && (d.installed.Holds(ip) || wasNamed) {
@@ -54,8 +56,8 @@ func (d *decider) inherit(ip netip.Addr) {
 	}
 }
 
-// weightOf orders the claims for the addresses of a group, which may name different nodes after an Egress was edited.
-// The first claim with the highest weight counts for the group.
+// weightOf returns how credible the gossip claim c is. The claims for the addresses of a group may name different nodes
+// after an Egress was edited. The first claim with the highest weight then counts for the whole group.
 func (d *decider) weightOf(c boundary.Claim) int {
 	const none, lapsed, silent, heard = 0, 1, 2, 3
 	contact := d.contactWith(c.Holder)
@@ -70,7 +72,7 @@ func (d *decider) weightOf(c boundary.Claim) int {
 	return heard
 }
 
-// decide makes the decision, and carries it out.
+// decide asks ownership.Decide whether this node should take, keep or drop the group's addresses, and acts accordingly.
 func (d *decider) decide() {
 	isOwnVacancy := d.claim.Holder == d.Cfg.NodeName && d.claim.Grade == boundary.GradeVacant
 	if isOwnVacancy && d.followsSchedule() {
@@ -102,14 +104,15 @@ func (d *decider) decide() {
 	d.apply(next, decision)
 }
 
-// outcome is this node's role after a decision.
+// outcome is the result of a decision: this node's new role for the addresses of a group.
 type outcome struct {
 	role
 	// ips are the addresses to which the role applies. The node is on standby for the group's other addresses.
 	ips []netip.Addr
 }
 
-// apply records the outcome of a decision in the tables, and stops the timers that no longer apply.
+// apply stores the outcome next in the tables roles and assignedNode, and stops the timers that no longer apply. It
+// also starts to copy connections from any other node that may have held an address at the same time.
 func (d *decider) apply(next outcome, decision ownership.Decision) {
 	if next.phase == standby && decision.Action != ownership.Take {
 		d.room.demands.Delete(d.group.ips[0])
@@ -142,15 +145,17 @@ func (d *decider) apply(next outcome, decision ownership.Decision) {
 	}
 }
 
-// isBackingOff reports whether this node's only attempt to take the addresses has just failed.
+// isBackingOff reports whether this node is in the short pause (firstBackoff) after a failure to configure the
+// addresses. It is false once there have been maxRefusals failures in a row.
 func (d *decider) isBackingOff() bool {
 	return !d.hasRefused() && d.first.backoff.isRunning()
 }
 
-// hasRefused reports whether this node reports that it has failed to configure the addresses.
+// hasRefused reports whether this node has failed to configure the addresses at least maxRefusals times in a row. The
+// node then reports the failure in the Egress's status.
 func (d *decider) hasRefused() bool { return d.first.failuresSeen >= maxRefusals }
 
-// situation describes the group for ownership.Decide.
+// situation gathers what this node knows about the group's addresses, as the input for ownership.Decide.
 func (d *decider) situation() ownership.Situation {
 	me := d.Cfg.NodeName
 	s := ownership.Situation{
@@ -178,7 +183,7 @@ func (d *decider) situation() ownership.Situation {
 	return s
 }
 
-// describe returns what this node knows about the named holder of the group.
+// describe returns this node's assessment of the given node, which a claim or a status names as the group's holder.
 func (d *decider) describe(node string) ownership.Named {
 	n := ownership.Named{Node: node, Contact: d.contactWith(node)}
 	switch {
@@ -194,8 +199,8 @@ func (d *decider) describe(node string) ownership.Named {
 	return n
 }
 
-// ownGrade returns this node's grade for the group. It relies on local knowledge instead of the node's own condition in
-// the status, which may be late or missing.
+// ownGrade returns how suitable this node is as the holder of the group's addresses. It uses the node's local record of
+// failures and of addresses added by hand. The node's own Node/NAME condition in the status may be late or missing.
 func (d *decider) ownGrade() boundary.Grade {
 	isRefused := d.updateBackoff(d.group, d.first)
 	if d.followsSchedule() {
@@ -215,7 +220,8 @@ func (d *decider) ownGrade() boundary.Grade {
 	return grade
 }
 
-// isDisplaced reports whether older addresses have taken the room of the addresses that this node holds.
+// isDisplaced reports whether this node must give up the group's addresses because its capacity is used up by the
+// addresses of older Egresses.
 func (d *decider) isDisplaced() bool {
 	fits, isAnswered := d.askForRoom()
 	return isAnswered && !fits
@@ -225,8 +231,9 @@ func (d *decider) askForRoom() (fits, isAnswered bool) {
 	return d.room.ask(d.group.ips[0], demand{ageOf(d.group.egress), len(d.group.ips), d.phase >= configuring})
 }
 
-// incumbent returns the node that comes first among equal candidates, regardless of the hash, or "". Without failback,
-// that is the present or the last holder. A holder in the status whose claim has not arrived yet always comes first.
+// incumbent returns the node that is preferred among equally suitable candidates, ahead of the rendezvous hash, or "".
+// If the address seems free, but the status names a live node whose claim has not arrived, it returns that node.
+// Otherwise, if failback is off, it returns the current holder or else the node in the last claim.
 func (d *decider) incumbent(holder ownership.Named) string {
 	switch {
 	case holder.Node == "" && d.statusNode != d.claim.Holder && d.IsAlive(d.statusNode):
@@ -237,8 +244,8 @@ func (d *decider) incumbent(holder ownership.Named) string {
 	return ""
 }
 
-// expectedNode returns the node that has the addresses or, if they are free, the node that should take them. It returns
-// "" if no node can. next is this node's phase after the decision.
+// expectedNode returns the node that has the group's addresses or, if they are free, the node that should take them. It
+// returns "" if no node can. The argument next is this node's phase after the decision.
 func (d *decider) expectedNode(next phase, decision ownership.Decision) string {
 	me := d.Cfg.NodeName
 	holder := decision.Holder.Node

@@ -228,9 +228,9 @@ func (e *Egress) addressChanged(t datapath.AddressEvent) {
 	}
 }
 
-// Holds reports whether this node still has an address that the agent installed, although the address should
-// move to another node. While the agent has input changes left to process, that decision may be out of date, so any
-// installed address counts.
+// Holds reports whether this node still has an address that the agent installed, but that the node has given up or
+// expects another node to take. While the agent has input changes left to process, its decisions may be out of date, so
+// any installed address counts.
 func (e *Egress) Holds() bool {
 	v := e.view
 	return slices.ContainsFunc(reads.Keys(v.installed.Keyed, netip.Addr.Compare), func(ip netip.Addr) bool {

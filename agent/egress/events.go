@@ -52,8 +52,9 @@ func (w *statusUpdater) recordAssigned(name string, ips []netip.Addr, suffix str
 	w.recordEventOnce(name, topicAssignment, key, "Normal", eventAssigned, message+suffix)
 }
 
-// recordUnassigned records that this node has dropped the given addresses, in a Kubernetes Event on each Egress that
-// has them all on one node.
+// recordUnassigned records a Kubernetes Event that says that this node has dropped the addresses ips. It does so on
+// each Egress that has the first of them from a pool, unless that Egress's addresses go to separate nodes (see
+// isSplit).
 func (w *statusUpdater) recordUnassigned(ips []netip.Addr) {
 	for _, u := range w.users.Get(ips[0]) {
 		if eg := w.Egresses.Get(u.name); u.fromPool && !w.isSplit(eg) {

@@ -11,7 +11,7 @@ import (
 	"towtank/agent/serviceip"
 )
 
-// age orders Egresses by their creation time, and then by name.
+// age is the key for sorting Egresses, the oldest first: the creation time, and then the name.
 type age struct {
 	createdNanos int64
 	name         string
@@ -47,8 +47,8 @@ func indexUsers(v *state.View) *reads.Table[netip.Addr, []user] {
 	})
 }
 
-// tenantOf returns the oldest Egress that has the address ip from a pool, which decides where the address goes. It
-// returns false if there is none.
+// tenantOf returns the oldest Egress that has the address ip from a pool. The pools of that Egress determine which
+// nodes may hold the address. It returns false if there is no such Egress.
 func (v *view) tenantOf(ip netip.Addr) (user, bool) {
 	for _, u := range v.users.Get(ip) {
 		if u.fromPool {
@@ -71,7 +71,8 @@ type group struct {
 	hashKey netip.Addr
 }
 
-// groupOf returns the group of the address ip, or nil if no Egress has that address from a pool.
+// groupOf returns the addresses that move together with the address ip, including ip. It returns nil if no Egress has
+// that address from a pool.
 func (v *view) groupOf(ip netip.Addr) *group {
 	tenant, found := v.tenantOf(ip)
 	if !found {

@@ -23,7 +23,8 @@ func (v *view) renderHop(l *pipeline.List, ip netip.Addr) (rank datapath.Precede
 	return rank
 }
 
-// deriveAdmittedHolders registers the rule that maintains the table admittedHolder.
+// deriveAdmittedHolders keeps the table admittedHolder up to date. For each address, the table has the node that claims
+// it, if the address's pools have selected that node at any time since it took the address.
 func (v *view) deriveAdmittedHolders() {
 	reads.Each(v.claimHolder.Table, netip.Addr.Compare, func(ip netip.Addr) {
 		holder := v.claimHolder.Get(ip)
@@ -40,8 +41,10 @@ func (v *view) deriveAdmittedHolders() {
 // returns:
 //   - a working node that claims the address by gossip or appears in an Egress status, because that node has the
 //     address already;
-//   - the node to which the address is assigned, so that a failover does not wait for the API server;
+//   - the node that is expected to take the address, so that a failover does not wait for the API server;
 //   - a node from a claim or a status, although that node is down or cannot forward.
+//
+// For a pool address, it ignores nodes outside the pool, except the node in admittedHolder.
 func (v *view) likelyHolder(ip netip.Addr) string {
 	named, placed := v.reportedHolders(ip), v.assignedNode.Get(ip)
 	if g := v.groupOf(ip); g != nil {

@@ -9,10 +9,12 @@ import (
 	"towtank/agent/internal/ownership"
 )
 
-// maxRetention is how long a node keeps an address that it may no longer hold, if no other node takes it.
+// maxRetention is how long a node that must give up an address keeps it, while waiting for another node to take over.
 const maxRetention = 20 * time.Second
 
-// keep carries out the decision of a node that holds the addresses and need not drop them at once.
+// keep returns the outcome for this node if it holds the addresses and need not drop them at once. Normally the node
+// keeps them and updates its claims. A node that may no longer hold them drops them after maxRetention, or as soon as
+// no other node could take them, but not while it is isolated.
 func (d *decider) keep(s ownership.Situation, decision ownership.Decision) outcome {
 	isBarred := s.Grade == boundary.GradeBarred
 	d.ranking.ownBid = s.Grade // Unlike a candidate, a holder is not set back by a restart or by stale watches.
@@ -35,8 +37,8 @@ func (d *decider) keep(s ownership.Situation, decision ownership.Decision) outco
 	return outcome{role{phase: holding, expectsSuccessor: successor != "" && !isOverdue}, ips}
 }
 
-// yield carries out the decision to drop the addresses. If another node has claimed only some of them so far, this node
-// keeps the rest until that node has them too, or until maxRetention has passed.
+// yield returns the outcome for this node if it has decided to drop the addresses. If another node has claimed only
+// some of them so far, this node keeps the rest until that node has them too, or until maxRetention has passed.
 func (d *decider) yield(s ownership.Situation) outcome {
 	me := d.Cfg.NodeName
 	if s.Unable || d.claim.Holder == me || d.claim.Holder == "" {
@@ -52,7 +54,8 @@ func (d *decider) yield(s ownership.Situation) outcome {
 	return outcome{role{phase: holding, expectsSuccessor: true}, rest}
 }
 
-// expectedSuccessor returns the node that should take the addresses from this one, whose grade is given, or "".
+// expectedSuccessor returns the node that should take the addresses over from this node, or "" if there is none. The
+// argument grade is this node's own grade, which the successor has to beat or tie with.
 func (d *decider) expectedSuccessor(grade boundary.Grade) string {
 	me := d.Cfg.NodeName
 	if d.followsSchedule() {
@@ -69,8 +72,9 @@ func (d *decider) expectedSuccessor(grade boundary.Grade) string {
 	return best.node
 }
 
-// expectDeparture records why this node expects to lose the addresses, and restarts the timer if the reason is new.
-// A node that stays barred gets no more time when its successor changes.
+// expectDeparture records why this node expects to lose the addresses. A new reason restarts the timer for
+// maxRetention, and the zero reason stops it. The timer keeps running if isBarred was and stays set, so a node that may
+// not hold the addresses gets no more time when its successor changes.
 func (d *decider) expectDeparture(reason departure) {
 	a := d.first
 	was := a.departure

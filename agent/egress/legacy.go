@@ -20,10 +20,13 @@ import (
 //
 // The results of this file must not change, because they have to equal those of the released agents.
 
-// followsSchedule reports whether addresses are placed by the function schedule.
+// followsSchedule reports whether this agent must compute the node of every address with the function schedule, as
+// releases before 0.6 do, instead of deciding only for itself. That is so while any agent may run such a release, or if
+// this agent cannot publish claims.
 func (o *owners) followsSchedule() bool { return o.publish == nil || o.Gossip().WithoutGrades }
 
-// deriveSchedule registers the rule that maintains the table scheduled, which is empty unless followsSchedule is true.
+// deriveSchedule registers a rule in g that keeps the result of the function schedule, a node for each pool address, in
+// the table o.scheduled. The table is empty unless followsSchedule is true.
 func (o *owners) deriveSchedule(g *reads.Graph) {
 	rule := g.Rule(func() {
 		switch {
@@ -44,7 +47,8 @@ func (o *owners) deriveSchedule(g *reads.Graph) {
 	})
 }
 
-// scheduledGrade returns the grade of node for the address ip while followsSchedule is true.
+// scheduledGrade returns GradeReady if the function schedule has chosen the named node for the address ip, and
+// otherwise GradeBarred. Use it only while followsSchedule is true.
 func (o *owners) scheduledGrade(ip netip.Addr, node string) boundary.Grade {
 	if o.scheduled.Get(ip) == node {
 		return boundary.GradeReady

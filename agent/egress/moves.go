@@ -20,7 +20,7 @@ func (a handoverAdapter) IsUp(ip netip.Addr) bool   { return a.e.status.isUp(ip)
 
 func (a handoverAdapter) HolderOf(ip netip.Addr) string { return a.e.view.likelyHolder(ip) }
 
-// history records which nodes may have the connections of an address.
+// history records which other nodes may have conntrack entries for an address, so that this node can copy them.
 type history struct {
 	// lastHolder is the last node that a claim or a status has named, or "" if there was none.
 	lastHolder string
@@ -41,8 +41,8 @@ type rival struct {
 }
 
 // noteRivalStatus handles an update of an Egress whose status.egressNode changed. If the status names another node for
-// an address that this node has, both nodes may have held the address. The other node is then recorded, so
-// that its connections can be copied. If egressNode was cleared, the node comes from the IPAssigned condition.
+// an address that this node has, both nodes may have held the address. The other node is then recorded, so that its
+// connections can be copied. If egressNode was cleared, the node comes from the IPAssigned condition.
 func (o *owners) noteRivalStatus(_ string, was, is *v1beta1.Egress, had, has bool) {
 	if !had || !has || was.Status.EgressNode == is.Status.EgressNode {
 		return
@@ -70,8 +70,9 @@ func (o *owners) noteRival(ip netip.Addr, node string) {
 	}
 }
 
-// noteHolder records the node that the given claim for the address ip names, or else the node in the status. If an
-// earlier agent process held the address while another node claimed it, that node is a rival.
+// noteHolder remembers the last known holder of the address ip, from the given claim or else from the status. If this
+// node had the address when the agent started but another node is named, both may have held it. The other node is then
+// recorded as a rival, so that its connections are copied.
 func (o *owners) noteHolder(ip netip.Addr, claim boundary.Claim) {
 	a := o.addresses[ip]
 	isFirst := a.lastHolder == ""
@@ -87,7 +88,8 @@ func (o *owners) noteHolder(ip netip.Addr, claim boundary.Claim) {
 // canFetch reports whether the connections of the address ip can be copied to this node.
 func (o *owners) canFetch(ip netip.Addr) bool { return o.isUsedByEgress(ip) && o.handovers.Possible() }
 
-// fetchFromLastHolder starts to copy the conntrack entries of the address ip, which this node is taking.
+// fetchFromLastHolder starts to copy the conntrack entries of the address ip, which this node is taking, from the node
+// that held it last. It does nothing if there are no entries to copy, or if they cannot be copied.
 func (o *owners) fetchFromLastHolder(ip netip.Addr) {
 	a := o.addresses[ip]
 	from := a.lastHolder
@@ -112,8 +114,9 @@ func (o *owners) fetchFromLastHolder(ip netip.Addr) {
 	}
 }
 
-// awaitsRival reports whether connections of the address ip have yet to be copied from a live rival. This node's claim
-// must wait for the copy, because the claim makes the rival drop the address.
+// awaitsRival reports whether connections of the address ip have yet to be copied from a live node that may have held
+// the address at the same time as this node. A holder waits for the copy before it overrides that node's claim, because
+// the new claim makes that node drop the address.
 func (o *owners) awaitsRival(ip netip.Addr) bool {
 	node := o.addresses[ip].rival.node
 	return node != "" && o.IsAlive(node) && o.canFetch(ip)

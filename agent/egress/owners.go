@@ -9,13 +9,14 @@ import (
 	"towtank/agent/tables"
 )
 
-// owners decides which pool addresses this node holds. One rule for each group gathers the situation, asks
-// ownership.Decide, and carries out the decision. Its results are the tables roles and assignedNode, and claims.
+// owners decides which pool addresses this node holds. For each group of addresses, it calls ownership.Decide whenever
+// an input changes, and carries out the decision. It writes the tables roles and assignedNode, and publishes this
+// node's claims by gossip.
 type owners struct {
 	*view
 	env    *tables.Env
 	status *statusUpdater
-	// publish sends claims by gossip. It is nil if the agent was started without that seam.
+	// publish sends claims by gossip. It is nil if the agent was started without a function for that.
 	publish func([]boundary.Claim)
 	unsent  []boundary.Claim
 
@@ -23,13 +24,14 @@ type owners struct {
 	// changed makes the rule of an address run again, after a change to its state that the rule has not made itself.
 	changed *reads.Watch[netip.Addr]
 	rules   *reads.Rules[netip.Addr]
-	// scheduled has the place of each address by the rules of earlier releases; see legacy.go.
+	// scheduled has the node for each address according to the algorithm of earlier releases; see legacy.go.
 	scheduled reads.Mutable[netip.Addr, string]
 	// membersEpoch counts the changes of the gossip membership.
 	membersEpoch int
 }
 
-// newOwners registers the rules that decide about addresses. The caller must set the field status before they run.
+// newOwners returns an owners that decides about each pool address whenever its inputs change. The caller must set the
+// result's field status before the first decision.
 func newOwners(env *tables.Env, v *view) *owners {
 	s := state.Of(env)
 	o := &owners{
@@ -50,7 +52,8 @@ func newOwners(env *tables.Env, v *view) *owners {
 	return o
 }
 
-// reconcile is the rule of the address ip. The rule of a group's first address decides for the whole group.
+// reconcile decides whether this node should hold the address ip. It runs again whenever anything that it has read
+// changes. The call for the first address of a group decides for the whole group.
 func (o *owners) reconcile(ip netip.Addr) {
 	g := o.groupOf(ip)
 	switch {
@@ -64,7 +67,8 @@ func (o *owners) reconcile(ip netip.Addr) {
 	}
 }
 
-// forget drops the address ip, which no Egress has from a pool.
+// forget gives up the address ip and clears this node's state for it. Call it when no Egress has the address from a
+// pool any more.
 func (o *owners) forget(ip netip.Addr) {
 	a := o.addresses[ip]
 	if a == nil {
@@ -82,7 +86,8 @@ func (o *owners) forget(ip netip.Addr) {
 	}
 }
 
-// setRole records the role of this node for the address ip, and starts or cancels the copy of its connections.
+// setRole records r as this node's role for the address ip. When the node begins to configure the address, setRole
+// starts to copy its conntrack entries from the last holder. When the node gives the address up, it cancels that copy.
 func (o *owners) setRole(ip netip.Addr, r role) {
 	was := o.roles.Peek(ip)
 	o.roles.Put(ip, r, r.phase != standby)

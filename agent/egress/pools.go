@@ -85,7 +85,8 @@ func (v *view) membersOf(e *v1beta1.Egress) []string {
 	})
 }
 
-// eligible returns the nodes of membersOf that can forward traffic.
+// eligible returns the sorted live nodes that all pools of the Egress select, and that can forward traffic. It omits
+// Windows nodes.
 func (v *view) eligible(e *v1beta1.Egress) []string {
 	return slices.DeleteFunc(v.membersOf(e), v.cannotForward)
 }

@@ -36,8 +36,8 @@ func (v *view) usesProxyEntry(ip netip.Addr) bool {
 	return v.subnetInfo(ip) == nil && !slices.ContainsFunc(v.View.Addresses.Get(ip), isCopy) && !v.HasLocalRoute(ip)
 }
 
-// deriveHeld registers the rule that maintains state.View.Held. That table has the Service addresses that are assigned
-// to this node, except those that the node holds with a proxy neighbour entry.
+// deriveHeld keeps the table state.View.Held up to date. That table has the Service addresses that this node holds or
+// is taking, except those for which the node uses a proxy neighbour entry.
 func (e *Egress) deriveHeld() {
 	v, held := e.view, state.Of(e.env).Held
 	reads.Each(v.serviceIPs.Table, netip.Addr.Compare, func(ip netip.Addr) {

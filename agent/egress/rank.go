@@ -18,7 +18,8 @@ import (
 // it should be preferred or avoided for the Egress's address.
 const nodeCondition = v1beta1.NodeCondition
 
-// The ranks of a node for an address, best first.
+// The ranks of a node for an address, best first. Only the algorithm of earlier releases (see ranked) uses rankCordoned
+// and rankRecovering.
 const (
 	rankPresent = iota // the address was added to the node by hand
 	rankNeutral

@@ -14,20 +14,20 @@ const (
 	maxRefusals = 2
 	// firstBackoff is how long this node leaves an address with its holder after one failure to take it.
 	firstBackoff = 5 * time.Second
-	// refusalBackoff is how long this node prefers all others after maxRefusals failures. If every node fails, each
-	// thereby tries once in this time.
+	// refusalBackoff is how long this node prefers all other nodes after maxRefusals failures. If every node fails,
+	// each thereby tries once in this time.
 	refusalBackoff = 5 * time.Minute
 	// refusalMemory is how long this node goes on reporting those failures. After refusalBackoff it may take the
 	// address again, but comes last among the candidates, and does not take it for the sake of failback.
 	refusalMemory = time.Hour
-	// takeTimeout is how long this node may need to take an address before that counts as maxRefusals failures. A write
-	// that hangs is never refused.
+	// takeTimeout is how long this node may need to take an address before that counts as maxRefusals failures. The
+	// limit is needed because a write that hangs returns no error.
 	takeTimeout = 20 * time.Second
 )
 
 // refusals records the failures of this node to configure addresses.
 type refusals struct {
-	// problems has the reason why an address is not realised, and counts has the number of consecutive failures.
+	// problems has the reason why an address cannot be configured, and counts has the number of consecutive failures.
 	problems reads.Mutable[netip.Addr, string]
 	counts   reads.Mutable[netip.Addr, int]
 	// since has the time at which a group's last refusalBackoff began, by the group's first address, until
@@ -49,8 +49,9 @@ func (r refusals) forget(ip netip.Addr) {
 	r.since.Delete(ip)
 }
 
-// limitTake runs the timer for takeTimeout while isTaking is set, and records a refusal when that timer rings. a is the
-// state of the first address of the group g.
+// limitTake limits how long this node may need to take the addresses of the group g. If isTaking stays true for
+// takeTimeout, it records maxRefusals failures or more, so that another node takes over. The argument a is the state of
+// the group's first address.
 func (o *owners) limitTake(g *group, a *address, isTaking bool) {
 	first := g.ips[0]
 	switch {
@@ -68,8 +69,9 @@ func (o *owners) limitTake(g *group, a *address, isTaking bool) {
 	}
 }
 
-// updateBackoff starts and ends the backoff that follows a failure to configure the addresses of the group g. It
-// reports whether the refusalBackoff is running. a is the state of the first address.
+// updateBackoff starts or ends the pause that follows a failure to configure the addresses of the group g. It reports
+// whether this node is in the long pause, refusalBackoff, that follows repeated failures. The argument a is the state
+// of the group's first address.
 func (o *owners) updateBackoff(g *group, a *address) (isRefused bool) {
 	first := g.ips[0]
 	failures := 0
@@ -100,8 +102,9 @@ func (o *owners) updateBackoff(g *group, a *address) (isRefused bool) {
 	return a.failuresSeen >= maxRefusals && a.backoff.isRunning()
 }
 
-// startRefusalBackoff starts the timers for the group whose first address is ip, counted from the time since. That time
-// is rounded down as in the condition Node/NAME, so that all nodes order the refusals alike.
+// startRefusalBackoff starts the timers for refusalBackoff and refusalMemory, after repeated failures to configure the
+// group whose first address is ip. Both count from the time in the argument since. That time is rounded down to a
+// second, as in the Node/NAME condition, so that all nodes order the failures alike.
 func (o *owners) startRefusalBackoff(ip netip.Addr, a *address, since time.Time) {
 	since = since.Truncate(time.Second)
 	elapsed := max(o.env.Clock.Now().Sub(since), 0)
@@ -112,8 +115,9 @@ func (o *owners) startRefusalBackoff(ip netip.Addr, a *address, since time.Time)
 	}
 }
 
-// restoreRefusal takes over the refusal that an earlier agent process has reported in its condition Node/NAME, so that
-// an agent that keeps restarting does not try the address each time.
+// restoreRefusal resumes the backoff for the group g if this node's Node/NAME condition shows that an earlier agent
+// process has recently failed to configure the addresses. An agent that keeps restarting therefore does not try them
+// each time. The argument a is the state of the group's first address.
 func (o *owners) restoreRefusal(g *group, a *address) {
 	reported, since := nodeRank(g.egress.Status.Conditions, g.ips, o.Cfg.NodeName)
 	if reported == rankRefused && o.env.Clock.Now().Sub(since) < refusalMemory {

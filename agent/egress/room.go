@@ -9,10 +9,11 @@ import (
 	"towtank/agent/internal/reads"
 )
 
-// A node holds a limited number of pool addresses. It alone decides which groups get its room, and prefers the oldest.
-// With failback, an older group may displace a younger one. Other nodes estimate its room from its claims.
+// A node holds a limited number of pool addresses. It alone decides which groups get this capacity, or room, and
+// prefers the oldest. With failback, an older group may displace a younger one. Other nodes estimate a node's spare
+// capacity from its claims.
 
-// demand is a group's need for room on this node.
+// demand is the request of a group of addresses for a share of this node's capacity for pool addresses.
 type demand struct {
 	age       age
 	addresses int
@@ -20,15 +21,15 @@ type demand struct {
 	isActive bool
 }
 
-// room shares this node's capacity among the groups that it holds or would take. Its tables are keyed by the first
-// address of a group.
+// room divides this node's capacity for pool addresses among the groups of addresses that it holds or would take. Its
+// tables are keyed by the first address of a group.
 type room struct {
 	demands reads.Mutable[netip.Addr, demand]
 	// grants has the answer to each demand, once the rule of deriveGrants has seen that demand.
 	grants reads.Mutable[netip.Addr, grant]
 }
 
-// grant is the answer to a demand.
+// grant says whether a demand fits into this node's capacity for pool addresses.
 type grant struct {
 	demand
 	fits bool
@@ -38,25 +39,26 @@ func newRoom(g *reads.Graph) room {
 	return room{reads.NewTable[netip.Addr, demand](g), reads.NewTable[netip.Addr, grant](g)}
 }
 
-// ask records the demand d of the group whose first address is ip. isAnswered is false until the demand has been
-// weighed against all others, and the calling rule then runs again.
+// ask requests capacity on this node for the group whose first address is ip, and reports whether the demand d fits.
+// The result fits is valid only if isAnswered is true. Otherwise d has yet to be weighed against the other demands, and
+// the caller is run again after that.
 func (r room) ask(ip netip.Addr, d demand) (fits, isAnswered bool) {
 	r.demands.Set(ip, d)
 	answer := r.grants.Get(ip)
 	return answer.fits, answer.demand == d
 }
 
-// deriveGrants registers the rule that answers the demands. Register it after the rules that call ask, so that it sees
-// all demands that one event has caused.
+// deriveGrants registers a rule in g that recomputes which demands for this node's capacity fit, whenever they change.
+// Call it after registering the rules that call room.ask, so that it sees all demands that one event has caused.
 func (v *view) deriveGrants(g *reads.Graph) {
 	g.Rule(func() {
 		reads.Replace(v.room.grants, grantsFor(v.room.demands.All(), v.capacity(v.Cfg.NodeName), !v.Cfg.NoFailback))
 	})
 }
 
-// grantsFor decides which demands fit into the capacity of a node. An active group loses its room only to older active
-// groups. Any other group gets the room that is left by older groups, and also by all active groups unless mayDisplace
-// is set.
+// grantsFor decides which demands fit into a node that can hold capacity addresses, the oldest demand first. An active
+// demand, whose addresses are already on the node, competes only with older active ones. Any other demand gets the
+// capacity that older demands leave. Unless mayDisplace is set, it must also leave room for the younger active demands.
 func grantsFor(demands map[netip.Addr]demand, capacity int, mayDisplace bool) map[netip.Addr]grant {
 	oldestFirst := slices.SortedFunc(maps.Keys(demands), func(a, b netip.Addr) int {
 		if order := demands[a].age.compare(demands[b].age); order != 0 {
@@ -101,7 +103,8 @@ func indexClaims(claims *reads.Table[netip.Addr, boundary.Claim]) *reads.Table[s
 	})
 }
 
-// seemsToHaveRoom reports whether another node would find room for the group g, judging by that node's claims.
+// seemsToHaveRoom reports whether the named node has spare capacity for the group g, judging by that node's gossip
+// claims. With failback, addresses of younger Egresses do not count, because g would displace them.
 func (v *view) seemsToHaveRoom(node string, g *group) bool {
 	claimed := v.claimedBy.Get(node)
 	left := v.capacity(node) - len(g.ips)

@@ -17,8 +17,8 @@ type source struct {
 }
 
 // sourcesOf returns the addresses of an Egress, whether set by the user or allocated from pools. It omits addresses of
-// an IP family that Pods do not have. Such addresses are placed on no node, and do not keep the other addresses from
-// being used.
+// an IP family that Pods do not have. No node takes such addresses, and they do not keep the other addresses from being
+// used.
 func sourcesOf(t *state.View, e *v1beta1.Egress) []source {
 	return slices.DeleteFunc(allSourcesOf(e), func(s source) bool {
 		_, family := t.Cfg.Gateway(s.ip.Is6())
@@ -55,8 +55,8 @@ func notUsed(t *state.View, e *v1beta1.Egress) string {
 	return join(out) + ": Pods have no IPv4 addresses"
 }
 
-// poolIPs returns the Egress's addresses that come from pools and are in an IP family that Pods have. The agents assign
-// only such addresses to nodes.
+// poolIPs returns the Egress's addresses that come from pools and are in an IP family that Pods have. These are the
+// only addresses that agents add to their nodes.
 func poolIPs(t *state.View, e *v1beta1.Egress) []netip.Addr {
 	var out []netip.Addr
 	for _, s := range sourcesOf(t, e) {

@@ -20,9 +20,9 @@ type statusUpdater struct {
 	*view
 	env    *tables.Env
 	writer *status.Writer[*v1beta1.Egress]
-	// epoch increases with each event that may change the holder of an address: a change of the members, the placement
-	// or the node's addresses. A node overwrites another node's status only once per epoch, and again after a backoff
-	// (see scheduleRewrite). Otherwise two partitioned nodes would write in a tight loop.
+	// epoch increases with each event that may change the holder of an address, such as a change of the members, of
+	// assignedNode or of the node's addresses. A node overwrites another node's status only once per epoch, and again
+	// after a backoff (see scheduleRewrite). Otherwise two partitioned nodes would write in a tight loop.
 	epoch     int
 	epochEnds *reads.Watch[int]
 	histories map[string]*statusHistory
@@ -149,9 +149,9 @@ func (w *statusUpdater) desiredStatus(base *v1beta1.Egress) (next *v1beta1.Egres
 }
 
 // lagsBehind reports whether another live node has just taken over an Egress IP, and this node's watch does not show
-// that yet. The arguments are the nodes named in the newest known status and in the status from the watch. This node is
-// then about to give way, and must not take the address back. Among agents of earlier releases, the result is false
-// unless failback is off (see isSticky).
+// that yet. This node is then about to give way, and must not name itself in the status again. The argument newest is
+// the node in the newest known status, and watched is the node in the status from the watch. While any agent may be
+// older than version 0.6, the result is false unless isSticky is true.
 func (w *statusUpdater) lagsBehind(newest, watched string) bool {
 	holderMatters := w.isSticky() || !w.Gossip().WithoutGrades
 	return holderMatters && newest != watched && newest != w.Cfg.NodeName && w.IsAlive(newest)

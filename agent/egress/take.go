@@ -12,24 +12,27 @@ import (
 )
 
 const (
-	// A candidate waits one step for each better candidate before it takes an address. A step must exceed the time of a
-	// takeover, so that the best node wins if it works. plannedStep applies while the holder still works, and allows
-	// for both copies of the connections.
+	// A step is the time that a candidate waits for each better candidate before it takes an address. A step must
+	// exceed the time of a takeover, so that the best node wins if it works. failoverStep applies if the address is
+	// free, or its holder has failed to configure it. Otherwise plannedStep applies, which allows for both copies of
+	// the connections.
 	failoverStep, plannedStep = 3 * time.Second, 10 * time.Second
 	// aloneSteps is the extra wait of a node that hears no other agent. It lets another node name itself in the status.
 	aloneSteps = 2
 )
 
-// isCommitted reports whether this node finishes taking the addresses although the reason has gone, for example because
-// a cordon was lifted. Once it has added them, it may have announced them, and only a claim tells the holder so.
+// isCommitted reports whether this node must finish taking the addresses even if the reason has gone, for example
+// because the holder was uncordoned. That is so once it has added an address, unless it has failed or a new claim has
+// arrived. It may already have announced the address by ARP, and the old holder learns that only from a claim.
 func (d *decider) isCommitted(s ownership.Situation) bool {
 	isSameClaim := d.first.opening.claimant == d.claim.Holder && d.first.opening.term == d.claim.Term
 	isWorking := !s.Unable && !d.first.backoff.isRunning()
 	return d.phase == configuring && isSameClaim && isWorking && slices.ContainsFunc(d.group.ips, d.Addresses.Has)
 }
 
-// take advances this node towards holding the addresses, as far as its turn and its room allow. It returns the next
-// phase.
+// take moves this node one phase closer to holding the addresses if it can, and returns the new phase. The node stays
+// on standby while it lacks capacity, or is waiting for better candidates. It claims the addresses once they are
+// configured.
 func (d *decider) take(s ownership.Situation, decision ownership.Decision) phase {
 	holder := decision.Holder
 	if decision.Action == ownership.Take {
@@ -59,15 +62,16 @@ func (d *decider) take(s ownership.Situation, decision ownership.Decision) phase
 	return preparing
 }
 
-// needsPreparing reports whether the rules and flows for the address ip have yet to be acknowledged. An address that is
-// already on the node does not wait for them.
+// needsPreparing reports whether the address ip must wait for its iptables rules and flows to be installed before it is
+// added to this node. An address that is already on the node does not wait for them.
 func (d *decider) needsPreparing(ip netip.Addr) bool {
 	isPrepared := d.phaseOf(ip) == preparing && d.placedEgresses.Has(ip) && d.marks.of(ip) != 0 &&
 		concern.Settled(d.env, unit.EgressIP.Of(ip))
 	return !isPrepared && !d.Addresses.Has(ip)
 }
 
-// awaitOpening records the present opportunity to take the addresses. If it is a new one, the wait begins again.
+// awaitOpening records the argument now as this node's current opportunity to take the addresses. If that differs from
+// the previous opportunity, the wait for better candidates (see isMyTurn) begins again.
 func (d *decider) awaitOpening(now opening) {
 	a := d.first
 	if a.opening != now {
@@ -77,8 +81,11 @@ func (d *decider) awaitOpening(now opening) {
 	}
 }
 
-// isMyTurn reports whether each better candidate has had its step of time to take the addresses from holder. If not, it
-// makes sure that the timer for the next step runs.
+// isMyTurn reports whether this node has waited long enough for better candidates to take the addresses from holder.
+// The wait is one failoverStep or plannedStep for each such candidate, and isMyTurn runs the timer for it.
+//
+// If this node's grade is GradeRefused, it never goes before a better candidate that has failed too. If the addresses
+// have a holder, it then goes before no better candidate at all.
 func (d *decider) isMyTurn(s ownership.Situation, holder ownership.Named) bool {
 	a := d.first
 	switch isRefused := s.Grade == boundary.GradeRefused; {

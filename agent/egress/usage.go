@@ -11,8 +11,8 @@ import (
 	"towtank/agent/serviceip"
 )
 
-// deriveUsage registers the rules that work out, from where each address is, which Egresses use it and which addresses
-// each Egress gives to its Pods.
+// deriveUsage registers rules in g that keep two mappings up to date as addresses move: the Egresses that use each
+// address, and the source addresses that each Egress gives to its Pods.
 func (v *view) deriveUsage(g *reads.Graph) {
 	reads.Each(v.users, netip.Addr.Compare, v.updateUsersOf)
 
@@ -38,7 +38,8 @@ func (v *view) deriveUsage(g *reads.Graph) {
 	})
 }
 
-// updateUsersOf updates the rows for the address ip in egressesByIP, placedEgresses and serviceIPs.
+// updateUsersOf recomputes which Egresses and Services use the address ip. It stores the result in the tables
+// egressesByIP, placedEgresses and serviceIPs.
 func (v *view) updateUsersOf(ip netip.Addr) {
 	if v.users.Has(ip) && !v.isSynced() {
 		return
@@ -60,7 +61,8 @@ func (v *view) updateUsersOf(ip netip.Addr) {
 	v.serviceIPs.Put(ip, true, isServiceHere)
 }
 
-// updateAddressesOf updates the rows for the named Egress in ipsByEgress and nearestIPs.
+// updateAddressesOf recomputes which source addresses the Pods of the named Egress may use, and which of these the Pods
+// of this node prefer. It stores the results in the tables ipsByEgress and nearestIPs.
 func (v *view) updateAddressesOf(name string) {
 	eg := v.Egresses.Get(name)
 	if eg == nil {
@@ -81,8 +83,8 @@ func (v *view) updateAddressesOf(name string) {
 	v.nearestIPs.Set(name, v.nearest(eg, ips))
 }
 
-// awaitsHolder reports whether the Pods of an Egress keep using a pool address while it is assigned to no node. Their
-// packets then reach a node that still has the address, or are dropped. The result is true in two cases:
+// awaitsHolder reports whether the Pods of an Egress keep using a pool address while no node can take it. Their packets
+// then reach a node that still has the address, or are dropped. The result is true in two cases:
 //   - strictEgress is on, and the Egress does not represent a Service;
 //   - a node of the pool runs its agent but cannot forward, or this node is in the pool and lacks the gossip key.
 func (v *view) awaitsHolder(eg *v1beta1.Egress) bool {

@@ -51,15 +51,15 @@ type view struct {
 	// admittedHolder has the node in claimHolder, if the pool has selected that node at any time since it took the
 	// address. A node that leaves the pool keeps its addresses until another node has taken them.
 	admittedHolder reads.Mutable[netip.Addr, string]
-	// assignedNode maps a pool address to the node that holds it. For a free address, it has the node that is expected
-	// to take it, or "" if no node can.
+	// assignedNode maps a pool address to the node that holds it, as far as this node knows. For a free address, it has
+	// the node that is expected to take it, or "" if no node can.
 	assignedNode reads.Mutable[netip.Addr, string]
 	// ipsByEgress maps an Egress name to the source addresses that its Pods may use.
 	ipsByEgress reads.Mutable[string, []netip.Addr]
 	// nearestIPs is the subset of ipsByEgress that the Pods of this node use.
 	nearestIPs reads.Mutable[string, []netip.Addr]
 	// egressesByIP maps an address to the names of the Egresses that use it, oldest first. placedEgresses is the same,
-	// but only for addresses that are static or placed on a node.
+	// but only for addresses that are static or have a node in assignedNode.
 	egressesByIP, placedEgresses reads.Mutable[netip.Addr, []string]
 	// installed contains the addresses that this agent process, or an earlier one, added to the node or is adding. An
 	// address stays in the table until it is gone from the node.
@@ -125,8 +125,8 @@ func newView(env *tables.Env) *view {
 }
 
 // isLocal reports whether the address ip is an active Egress IP on this node: the node has the address, and an Egress
-// uses it. This node must also hold a pool address, or be taking it. A static address must not belong to another node
-// or to the cluster's own networks (see state.View.OwnAddress).
+// uses it. A pool address counts only while this node holds it or is taking it. A static address counts only if it does
+// not belong to another node or to the cluster's own networks (see state.View.OwnAddress).
 func (v *view) isLocal(ip netip.Addr) bool {
 	if !v.Addresses.Has(ip) || !v.placedEgresses.Has(ip) {
 		return false
@@ -134,17 +134,17 @@ func (v *view) isLocal(ip netip.Addr) bool {
 	return v.phaseOf(ip) != standby || (v.assignedNode.Get(ip) == "" && v.OwnAddress(ip, v.Cfg.NodeName) == "")
 }
 
-// isOurs reports whether this node is responsible for an Egress IP: it holds the address or is taking it, or it has the
-// static address.
+// isOurs reports whether this node is responsible for the Egress IP ip. That is so for a pool address that the node
+// holds or is taking, and for a static address that is on the node.
 func (v *view) isOurs(ip netip.Addr) bool { return v.phaseOf(ip) != standby || v.isLocal(ip) }
 
 // isUnmanaged reports whether ip is on the node but was not installed by the agent. The agent uses such an address as
 // it is, and never removes it.
 func (v *view) isUnmanaged(ip netip.Addr) bool { return v.Addresses.Has(ip) && !v.installed.Has(ip) }
 
-// shouldInstall reports whether the agent should add the address ip to this node now. The address waits for its own
-// rules and flows, and is never added if it was added by hand. A Service IP also waits for the Service's host rules,
-// and an Egress IP until conntrack entries are copied from the previous holder.
+// shouldInstall reports whether the agent should put the address ip on this node now. The node must be in the phase
+// configuring or holding, and the address must not have been added by hand. A Service IP also waits for the Service's
+// host rules. An Egress IP waits until its conntrack entries have been copied from the previous holder.
 func (v *view) shouldInstall(ip netip.Addr) bool {
 	return v.phaseOf(ip) >= configuring && !v.isUnmanaged(ip) && v.handovers.Phase(ip) != handover.Copying &&
 		(!v.Held.Has(ip) || v.Served.Has(ip) || v.installed.Has(ip))
@@ -169,8 +169,8 @@ func (v *view) reportedHolders(ip netip.Addr) []string {
 }
 
 // successor returns the node that may just be taking over an Egress IP, or "" if there is none. An Egress status names
-// that node, while the last known gossip claim is still the old node's. The old node drops the address as soon as it
-// sees the new status or the new claim.
+// that node, while the last known gossip claim is still the old node's. The old node may already have dropped the
+// address.
 //
 // The status may be stale. So the result is only a reason to resolve the address's MAC again, and must not decide where
 // traffic goes.

@@ -11,17 +11,17 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 )
 
-// isSplit reports whether the addresses of an Egress are placed on separate nodes, instead of all on one. This is the
-// case if the Egress's pools select no node in common, for example with one pool for each zone. The result is false
-// while any agent may be older than version 0.4.
+// isSplit reports whether the addresses of an Egress go to separate nodes, instead of all to one. This is the case if
+// the Egress's pools select no node in common, for example with one pool for each zone. The result is false while any
+// agent may be older than version 0.4.
 func (v *view) isSplit(e *v1beta1.Egress) bool {
 	pools := e.Spec.ExternalIPPools
 	return slices.ContainsFunc(pools, func(p string) bool { return p != pools[0] }) && !v.Gossip().HashOnly &&
 		len(poolIPs(v.View, e)) > 1 && len(v.selectedNodes(e)) == 0
 }
 
-// partsOf divides an Egress into parts that are each placed on one node. Normally the only part is the Egress itself.
-// If its pools have no node in common (see isSplit), there is one copy of the Egress for each address.
+// partsOf divides an Egress into parts whose addresses one node holds together. Normally the only part is the Egress
+// itself. If its pools have no node in common (see isSplit), there is one copy of the Egress for each address.
 func (v *view) partsOf(e *v1beta1.Egress) (parts []*v1beta1.Egress) {
 	if !v.isSplit(e) {
 		return []*v1beta1.Egress{e}

@@ -2,8 +2,8 @@ package shell
 
 import "time"
 
-// memberlist probes one member at a time. If a firewall blocks this node's gossip, it therefore loses the members of a
-// large cluster only over minutes, and the first of them would seem to have failed while all others still work. A
+// memberlist probes one member at a time. If a firewall blocks this node's gossip, memberlist therefore takes minutes
+// to lose the members of a large cluster. The first of them would seem to have failed while all others still work. A
 // working agent receives several packets a second, so a lack of packets shows the fault at once.
 
 const (
@@ -12,7 +12,8 @@ const (
 	deafCheckInterval = time.Second
 )
 
-// watchForDeafness checks periodically whether gossip packets still arrive, until this agent stops.
+// watchForDeafness checks periodically whether gossip packets still arrive, until this agent stops. While none arrive,
+// all other members count as unresponsive.
 func (m *Members) watchForDeafness() {
 	ticker := time.NewTicker(deafCheckInterval)
 	defer ticker.Stop()
@@ -30,7 +31,8 @@ func (m *Members) watchForDeafness() {
 	}
 }
 
-// setDeaf reports all members to the failure detector as lost, or as heard again. The caller holds mu.
+// setDeaf records whether this agent has stopped receiving gossip packets. On a change, it tells the failure detector
+// that all members have stopped responding (isDeaf is true), or respond again. The caller holds mu.
 func (m *Members) setDeaf(isDeaf bool) {
 	if isDeaf == m.isDeaf {
 		return
@@ -46,8 +48,8 @@ func (m *Members) setDeaf(isDeaf bool) {
 	m.signalChange()
 }
 
-// responsiveMembers returns the members of the memberlist, except those that the failure detector has been told are
-// lost. The caller holds mu.
+// responsiveMembers returns the names in the memberlist. While this agent receives no gossip packets, it omits the
+// members that the failure detector considers unresponsive. The caller holds mu.
 func (m *Members) responsiveMembers() (names []string) {
 	for name := range m.members {
 		if !m.isDeaf || !m.detector.IsWatched(name) {

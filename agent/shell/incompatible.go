@@ -14,13 +14,13 @@ import (
 )
 
 // An incompatiblePeer is another node's agent that runs, but cannot join this agent's memberlist. It has another gossip
-// key, has no key yet, or gossips in clear text. Such an agent must not be treated as dead, because it
-// keeps its addresses and may take further ones.
+// key, has no key yet, or gossips in clear text. Such an agent must not be treated as dead, because it keeps its
+// addresses and may take further ones.
 //
 // This agent classifies the peer by opening its own TCP connection to the Node's address and sending greetingByte.
 // Incoming traffic can only trigger that check. The reply determines the kind:
-//   - A greetingPeer replies with the same byte. It runs the same check, so each agent treats the other as alive.
-//     No claims pass between them, so they learn from the statuses which addresses the other holds.
+//   - A greetingPeer replies with the same byte. It runs the same check, so each agent treats the other as alive. No
+//     claims pass between them, so they learn from the statuses which addresses the other holds.
 //   - A cleartextPeer does not reply, but can be joined in clear text. This agent treats it as alive, and answers its
 //     probes so that it treats this node as alive too.
 //   - A legacyKeyPeer replies with an encrypted error. It never treats this node as alive, so this node leaves all
@@ -67,8 +67,8 @@ const (
 
 // identify finds out whether the agent of the named node runs but cannot gossip with this agent, and why. It sends
 // greetingByte to the node's gossip port, classifies the agent by its reply, and may also try to join it. It returns
-// notIncompatible if the agent is down or can be a normal member of the memberlist. It also returns the metadata in the
-// greeting, if there is any.
+// notIncompatible if the agent is down or can be a normal member of the memberlist. The result metadata is the agent's
+// "LEVEL:READINESS" (see gossipDelegate), if its reply includes that.
 func (m *Members) identify(name string, addr netip.Addr) (kind peerKind, metadata string) {
 	answer, metadata, err := m.port.greet(m.gossipAddress(addr))
 	return m.classify(name, addr, answer, err), metadata
@@ -257,8 +257,8 @@ func (m *Members) isCleartextPeer(addr netip.Addr) bool {
 	})
 }
 
-// hasOlderIncompatible reports whether any agent that cannot gossip with this one is of an earlier release. The caller
-// holds mu.
+// hasOlderIncompatible reports whether any agent that cannot gossip with this one runs an earlier release. Such an
+// agent sends no metadata in its reply to greetingByte. The caller holds mu.
 func (m *Members) hasOlderIncompatible() bool {
 	for _, peer := range m.incompatible {
 		if !peer.hasMetadata {

@@ -145,7 +145,8 @@ func (w gossipDelegate) GetBroadcasts(overhead, limit int) [][]byte {
 // its agent has been down for longer than MembersConfig.Timeout.
 const unattendedPrefix = "unattended:"
 
-// gracePrefix starts a word of LocalState that says how long an unattended node still keeps its addresses.
+// gracePrefix starts an entry in the result of LocalState that says how much longer a node keeps its addresses although
+// its agent is down.
 const gracePrefix = "grace:"
 
 // LocalState returns the state that memberlist does not exchange itself, as words separated by spaces. Each release
@@ -203,8 +204,9 @@ func (w gossipDelegate) MergeRemoteState(state []byte, _ bool) {
 	m.runLocked(m.detector.Exchanged)
 }
 
-// receiveGrace handles text of the form NAME=DURATION from another agent's LocalState, until this agent's initial join
-// has finished.
+// receiveGrace tells the failure detector how much longer a node whose agent is down keeps its addresses. The argument
+// text comes from another agent's LocalState, and has the form NAME=DURATION. It is ignored once this agent's initial
+// join has finished.
 func (m *Members) receiveGrace(text string) {
 	name, duration, _ := strings.Cut(text, "=")
 	left, err := time.ParseDuration(duration)

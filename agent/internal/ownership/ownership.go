@@ -1,6 +1,7 @@
 // Package ownership decides whether this node should hold an address from an ExternalIPPool. Each node decides only
-// about itself, and assumes nothing about what the others will do. The holder publishes its grade in its claim, and a
-// node with a strictly better grade takes the address. Start with Decide.
+// about itself, and assumes nothing about what the others will do. The holder of an address announces itself by gossip
+// in a claim. The claim includes the holder's grade, which says how suitable the node is for the address. A node with a
+// better grade takes the address, and so may a node with the same grade (see Named.LosesTie). Start with Decide.
 //
 // Package egress gathers the Situation and carries out the Decision. The tests search all interleavings of three nodes
 // that follow Decide.
@@ -8,7 +9,7 @@ package ownership
 
 import "towtank/agent/boundary"
 
-// Contact describes a node that a claim or a status names, as this node sees it.
+// Contact says how well this node is in touch with a node that is named as the holder of an address.
 type Contact int
 
 const (
@@ -26,21 +27,21 @@ const (
 	Gone
 )
 
-// Named is a node that a claim or a status names as the holder of the address.
+// Named describes a node that a gossip claim, or the status of an Egress or a Service, names as an address's holder.
 type Named struct {
 	Node    string
 	Contact Contact
 	// Grade is that node's grade according to the API objects that this node has.
 	Grade boundary.Grade
-	// LosesTie is set if this node should have the address rather than that node, when both have the same grade.
+	// LosesTie is set if the named node should give the address up to this node when both have the same grade.
 	LosesTie bool
-	// CannotDrop is set if that node's agent seems to be down, while the address still works there. If another node
-	// took the address, both would answer for it.
+	// CannotDrop is set if the named node's agent seems to be down, while the address still works there. If another
+	// node took the address, both would answer for it.
 	CannotDrop bool
 }
 
-// Situation is everything that one node knows about one address that an Egress or a Service has. Once none has it, the
-// node drops the address and releases its claim, which needs no decision.
+// Situation is everything that one node knows about one address of an Egress or a Service. An address that is no longer
+// in use has no Situation: the node simply drops the address and releases its claim.
 type Situation struct {
 	// Holds is set if this node has taken the address and has not dropped it since.
 	Holds bool
@@ -53,12 +54,12 @@ type Situation struct {
 	Restarting bool
 	// Stale is set while this node knows that its API objects may be out of date.
 	Stale bool
-	// Isolated is set while this node has no network, and afterwards until it has the present claims.
+	// Isolated is set while this node has no network, and afterwards until it has received the current claims.
 	Isolated bool
 	// Alone is set if this node hears no other agent, although several may be running.
 	Alone bool
 
-	// Claimant is the node with the highest claim, and Claimed is the grade in that claim. Ungraded is set if the claim
+	// Claimant is the node with the winning claim, and Claimed is the grade in that claim. Ungraded is set if the claim
 	// has no grade, because an agent of version 0.5 has made it or passed it on.
 	Claimant Named
 	Claimed  boundary.Grade
@@ -79,9 +80,9 @@ type Action int
 const (
 	// None leaves the address where it is. A node that was taking the address stops doing so.
 	None Action = iota
-	// Take configures the address, and then claims it. The node first gives each better candidate one step of time.
+	// Take configures the address, and then claims it. The node first waits a fixed time for each better candidate.
 	Take
-	// Claim publishes that this node holds the address, with its present grade.
+	// Claim publishes that this node holds the address, with the node's current grade.
 	Claim
 	// Drop removes the address from this node.
 	Drop
@@ -117,8 +118,9 @@ func Decide(s Situation) Decision {
 	return d
 }
 
-// Bid returns the grade with which this node competes for the address. A node that may lack the latest API objects
-// takes an address only if no other node can, but keeps one that it has.
+// Bid returns the grade with which this node competes for the address. That is s.Grade, but no better than GradeUnsure
+// while the node is restarting or may lack the latest API objects. Such a node therefore gives way to healthy
+// candidates.
 func (s Situation) Bid() boundary.Grade {
 	if s.Stale || s.Restarting {
 		return max(s.Grade, boundary.GradeUnsure)
@@ -126,11 +128,11 @@ func (s Situation) Bid() boundary.Grade {
 	return s.Grade
 }
 
-// holder returns the node that this node believes to hold the address, with the grade that a candidate has to beat. Its
-// Contact is Nobody if the address is free.
+// holder returns the node that this node believes to hold the address, with the grade that a candidate has to beat. The
+// result's Contact is Nobody if the address is free.
 //
-// The claim normally decides. The status is used where claims may be missing: they do not reach this node from a silent
-// one, and they are lost when all agents restart.
+// The gossip claim normally decides. The status in the API is used where claims may be missing: no claims arrive from a
+// Silent node, and all claims are lost when all agents restart.
 func (s Situation) holder() Named {
 	claimStands := s.Claimant.Contact != Nobody && s.Claimant.Contact != Gone && s.Claimed != boundary.GradeVacant
 	switch {
@@ -150,8 +152,12 @@ func (s Situation) holder() Named {
 	return Named{}
 }
 
-// claimantGrade returns the grade of the node with the highest claim. A ready node is trusted to grade itself. If
-// candidates judged it too, one whose watches hang unnoticed would take the address again and again.
+// claimantGrade returns the grade that a candidate has to beat to take the address from s.Claimant. That is normally
+// the grade in the claim. Unless s.Stale is set, this node's own assessment of another node counts in two cases: the
+// claim has no grade, or the claimant is not Heard and the assessment is worse than both the claim and GradeReady.
+//
+// A Heard node is trusted to grade itself. Otherwise a candidate whose watches hang unnoticed would take the address
+// again and again.
 func (s Situation) claimantGrade() boundary.Grade {
 	switch {
 	case s.Claimant.Contact == Self, s.Stale:
@@ -164,7 +170,8 @@ func (s Situation) claimantGrade() boundary.Grade {
 	return max(s.Claimed, s.Claimant.Grade)
 }
 
-// asHolder returns the action for a node that holds the address and can forward.
+// asHolder returns the action for this node if it holds the address and can forward. The argument holder is the result
+// of s.holder, and may name a rival.
 func (s Situation) asHolder(holder Named) Action {
 	hasRival := holder.Contact != Nobody && holder.Contact != Self
 	switch {
@@ -182,8 +189,9 @@ func (s Situation) asHolder(holder Named) Action {
 	return None
 }
 
-// isReplacedInStatus reports whether the status shows that another node has taken the address from this one. The claim
-// of a silent node never arrives, and an expected successor of an earlier release may send none.
+// isReplacedInStatus reports whether this node must drop the address because another node has replaced it in the API
+// status, without a claim. The status is believed only if no claim may follow: the other node is Silent, or it is an
+// expected successor that may run an earlier release (see Yielding).
 func (s Situation) isReplacedInStatus() bool {
 	if s.Status.Node == s.Claimant.Node {
 		return false // The claim has arrived, and decides.
@@ -192,7 +200,8 @@ func (s Situation) isReplacedInStatus() bool {
 	return s.Overwritten && (s.Status.Contact == Silent || (s.Yielding && isRunning))
 }
 
-// mayTake reports whether this node should take an address that it does not hold.
+// mayTake reports whether this node, which does not hold the address, should take it. The argument holder is the result
+// of s.holder.
 func (s Situation) mayTake(holder Named) bool {
 	switch {
 	case s.Grade == boundary.GradeBarred, s.Unable, s.Isolated:
@@ -206,7 +215,8 @@ func (s Situation) mayTake(holder Named) bool {
 	return s.beats(holder)
 }
 
-// beats reports whether this node is a better place for the address than its present holder.
+// beats reports whether the address should move from holder to this node. It should if this node's Bid is better than
+// the holder's grade, or equals it and wins the tie. It never should if the holder cannot drop the address.
 func (s Situation) beats(holder Named) bool {
 	bid := s.Bid()
 	if holder.CannotDrop {

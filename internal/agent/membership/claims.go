@@ -10,8 +10,8 @@ import (
 )
 
 // Claims stores which node has claimed each IP address, such as an Egress IP. Of several claims for one address, it
-// keeps the one that supersedes the others. Every agent keeps all claims, so an agent that starts or
-// reconnects can get them from any other agent. The zero value is ready to use.
+// keeps the one that supersedes the others. Every agent keeps all claims, so an agent that starts or reconnects can get
+// them from any other agent. The zero value is ready to use.
 type Claims struct {
 	byIP map[netip.Addr]boundary.Claim
 	// releases has a tombstone for the last released claim of each address, so that a delayed message cannot restore

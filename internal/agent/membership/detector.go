@@ -79,8 +79,8 @@ type member struct {
 	maybePartitioned bool
 	// unconfirmed is set if no other node replied to pings either while this member was suspected.
 	unconfirmed bool
-	// switchResult is the result of the last ping through the member's switch, and graceEnd is when the grace of an
-	// unattended member ends.
+	// switchResult is the result of the last ping through the member's switch. graceEnd is when an unattended member
+	// stops keeping its addresses; see Detector.SetGrace.
 	switchResult SwitchResult
 	graceEnd     time.Time
 	// isHearsay is set if switchResult comes from another agent.
@@ -305,7 +305,7 @@ func (d *Detector) watchedWhere(matches func(*member) bool) (names []string) {
 }
 
 // Describe copies the Detector's state into the fields Isolated, Silent, Unattended, Forwarding, Unreachable and Missed
-// of the event e. Only one call reports each incident in Missed.
+// of the event e. Missed says that other nodes may have considered this node dead since the previous call.
 func (d *Detector) Describe(e *boundary.MembersEvent) {
 	e.Isolated, e.Unattended = d.network.needsResync, d.Unattended()
 	e.Silent = d.Suspected()

@@ -3,7 +3,7 @@ package membership
 import "time"
 
 // A node whose agent is down goes on forwarding, but cannot remove its addresses. If another node takes them, two nodes
-// answer for each. This file decides when such a node should rather keep its addresses.
+// answer for each. This file decides when such a node should keep its addresses instead.
 
 // SwitchResult is the result of a ping through the Open vSwitch of another node.
 type SwitchResult int
@@ -17,11 +17,12 @@ const (
 	SwitchStopped
 )
 
-// SetGrace sets how long a node keeps its addresses after its agent has stopped responding, provided that its switch
-// still forwards. A grace that is not longer than the Detector's timeout has no effect.
+// SetGrace sets the grace period: how long a node keeps its addresses after its agent has stopped responding, provided
+// that its Open vSwitch still forwards. A period that is not longer than the Detector's timeout has no effect.
 func (d *Detector) SetGrace(grace time.Duration) { d.grace = grace }
 
-// SetOwnSwitch records whether this node's own switch works. A ping through another node's switch passes it too.
+// SetOwnSwitch records whether this node's own Open vSwitch works. A ping through another node's switch passes through
+// this node's switch too, so a missing reply proves nothing while this node's switch is down.
 func (d *Detector) SetOwnSwitch(works bool) {
 	if works && d.isOwnSwitchDown {
 		d.ownSwitchTrustedAt = d.seams.Now().Add(recoveryPeriod)
@@ -29,7 +30,8 @@ func (d *Detector) SetOwnSwitch(works bool) {
 	d.isOwnSwitchDown = !works
 }
 
-// GraceLeft returns how much longer the named node keeps its addresses although its agent is down, or 0.
+// GraceLeft returns how much of its grace period (see SetGrace) the named node has left. It returns 0 unless the node's
+// agent has timed out and the node's switch is believed to forward.
 func (d *Detector) GraceLeft(name string) time.Duration {
 	m := d.watched[name]
 	if m == nil || m.state != unattended || m.switchResult != SwitchForwards {
@@ -38,7 +40,9 @@ func (d *Detector) GraceLeft(name string) time.Duration {
 	return max(m.graceEnd.Sub(d.seams.Now()), 0)
 }
 
-// AdoptGrace takes over another agent's result of GraceLeft for a node that Adopt has added as unattended.
+// AdoptGrace records another agent's report that the named node keeps its addresses for the duration left, although its
+// agent is down (see GraceLeft). Call it after Adopt has added the node with isUnattended set. It does nothing if this
+// agent has no grace period, or already allows the node that much time.
 func (d *Detector) AdoptGrace(name string, left time.Duration) {
 	if m := d.watched[name]; m != nil && m.state == unattended && left > d.GraceLeft(name) && d.hasGrace() {
 		m.graceEnd = d.seams.Now().Add(min(left, d.grace))
@@ -50,8 +54,9 @@ func (d *Detector) AdoptGrace(name string, left time.Duration) {
 
 func (d *Detector) hasGrace() bool { return d.grace > d.timeout }
 
-// keepsAddresses reports whether m is an unresponsive member whose addresses should stay where they are. That is so
-// during the grace, and for as long as this agent may itself be the one that is cut off from the gossip.
+// keepsAddresses reports whether the member m, whose agent does not respond, should keep its addresses. That is so
+// during the grace period (see SetGrace), and for as long as this agent may itself be the one that is cut off from the
+// gossip. It is false for a dead member, and for one whose agent has timed out and whose switch has stopped.
 func (d *Detector) keepsAddresses(m *member) bool {
 	switch {
 	case m.state == suspected:
@@ -67,8 +72,9 @@ func (d *Detector) keepsAddresses(m *member) bool {
 }
 
 // mayBeCutOff reports whether it is more likely that this agent's gossip is blocked than that the other agents are
-// down. If only one other node is unresponsive, both are equally likely. That node then gets the benefit of the doubt
-// only if a grace is set and its switch, whose state is given, is known to forward.
+// down. That is so if it hears no agent, although several other nodes have not been declared dead. With only one such
+// node, both causes are equally likely. The answer is then true only if a grace period is set and the argument result
+// shows that the node's switch forwards.
 func (d *Detector) mayBeCutOff(result SwitchResult) bool {
 	if d.hearsAnyAgent() {
 		return false
@@ -79,23 +85,25 @@ func (d *Detector) mayBeCutOff(result SwitchResult) bool {
 
 func (d *Detector) hearsAnyAgent() bool { return len(d.members) > len(d.watched) }
 
-// isRejoining reports whether this agent has just heard another one, after it had heard none. It then needs a moment to
-// find the remaining agents, and must not yet conclude that their nodes are down.
+// isRejoining reports whether this agent has regained contact with another agent within the last recoveryPeriod, after
+// it had heard none. It needs that time to find the remaining agents, and must not yet conclude that their nodes are
+// down.
 func (d *Detector) isRejoining() bool { return d.seams.Now().Before(d.rejoiningUntil) }
 
-// isUnreachable reports whether m was declared dead while no other node replied either, and this agent has had no
-// chance since to confirm that.
+// isUnreachable reports whether the member m was declared dead on weak evidence, because no other node replied to pings
+// either. That holds only while this agent hears no other agent, or has only just regained contact.
 func (d *Detector) isUnreachable(m *member) bool {
 	return m.state == dead && m.unconfirmed && (!d.hearsAnyAgent() || d.isRejoining())
 }
 
-// mayStillHold reports whether the member m may still hold addresses, although it does not count as alive.
+// mayStillHold reports whether the member m, whose agent does not respond, may still be serving its addresses.
 func (d *Detector) mayStillHold(m *member) bool { return d.keepsAddresses(m) || d.isUnreachable(m) }
 
-// isDoubted reports whether the member m no longer counts as alive, but may still hold addresses.
+// isDoubted reports whether the member m no longer counts as alive, but may still be serving its addresses.
 func (d *Detector) isDoubted(m *member) bool { return m.state != suspected && d.mayStillHold(m) }
 
-// reportDoubt calls Seams.Changed if the result of mayStillHold has changed for the member m.
+// reportDoubt calls Seams.Changed if the Detector has changed its mind about whether the member m may still be serving
+// its addresses (see mayStillHold).
 func (d *Detector) reportDoubt(m *member) {
 	if doubt := d.mayStillHold(m); doubt != m.reportedDoubt {
 		m.reportedDoubt = doubt
@@ -103,9 +111,10 @@ func (d *Detector) reportDoubt(m *member) {
 	}
 }
 
-// probeSwitch finds out whether the switch of the member m forwards, and then calls done, unless the member has
-// responded in the meantime. It sends no ping if the result could not matter. A ping without a reply is repeated once,
-// because it makes the member's addresses move.
+// probeSwitch pings through the Open vSwitch of the member m, records the result, and then calls done. It does neither
+// of the last two if the member's record was replaced or removed meanwhile, or this node has lost its network. It sends
+// no ping if the result could not matter. A ping without a reply is repeated once, because that result makes the
+// member's addresses move.
 func (d *Detector) probeSwitch(m *member, done func()) {
 	matters := d.hasGrace() || !d.hearsAnyAgent()
 	if d.seams.PingThroughSwitch == nil || !matters {
@@ -133,8 +142,8 @@ func (d *Detector) probeSwitch(m *member, done func()) {
 // recordSwitchResult records the result of a ping through the switch of the member m. A missing reply is not held
 // against the member in two cases:
 //   - This node's own switch is down, or has only just come back.
-//   - Only other agents have had a reply. This node may have joined after the member's agent stopped, and the member
-//     then has no route to it.
+//   - Only another agent has reported that the switch forwards. This node may have joined after the member's agent
+//     stopped, and the member then has no route to this node.
 func (d *Detector) recordSwitchResult(m *member, result SwitchResult) {
 	isOwnFault := d.isOwnSwitchDown || d.seams.Now().Before(d.ownSwitchTrustedAt)
 	switch {
