@@ -22,6 +22,7 @@ func TestMembershipKeepsEveryField(t *testing.T) {
 		Readiness:     map[string]boundary.Readiness{"n2": boundary.Recovering},
 		Claims:        []boundary.Claim{{IP: netip.MustParseAddr("172.18.0.50")}},
 		WithoutClaims: true, Isolated: true, Unattended: []string{"n3"},
+		WithoutGrades: true, Silent: []string{"n2"}, Forwarding: []string{"n3"}, Unreachable: []string{"n4"},
 	}
 	for field, value := range reflect.ValueOf(want).Fields() {
 		isState := field.Name != "Missed" // Missed reports a one-time event
