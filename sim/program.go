@@ -24,7 +24,8 @@ type Program struct {
 	Alone bool
 }
 
-// SetProgram makes every node run a program. Call it before the first node is added.
+// SetProgram makes every node run the program next to the agent, or instead of the agent if Program.Alone is set. Call
+// it before the first node is added.
 func (w *World) SetProgram(p Program) { w.program = &p }
 
 func (w *World) programReplacesAgent() bool { return w.program != nil && w.program.Alone }

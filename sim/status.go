@@ -133,7 +133,8 @@ func (n *Node) Unquiet() string {
 	return ""
 }
 
-// UnquietHost is like Unquiet, for host state that does not depend on the switch, such as addresses. Unlike Unquiet, it
+// UnquietHost returns the reason why the node's host state, such as its addresses, may legitimately differ from the
+// desired state: for example "its agent does not run". It returns "" if there is no such reason. Unlike Unquiet, it
 // does not report these reasons:
 //   - a full conntrack table;
 //   - a manual change that the agent has not noticed yet;

@@ -31,7 +31,7 @@ import (
 	"towtank/agent/boundary"
 )
 
-// apiTimeout bounds one request to the API.
+// apiTimeout bounds each API request of the loop. It does not apply to lists and watches.
 const apiTimeout = 10 * time.Second
 
 // maxConcurrentRequests limits how many of the loop's API requests run at once. Lists and watches do not count.
@@ -354,10 +354,12 @@ func (c *Cluster) runRequest(call func(ctx context.Context) (runtime.Object, err
 	})
 }
 
-// Wait blocks until all API requests have finished. Call it after the loop has stopped.
+// Wait blocks until the loop's API requests have finished; it does not wait for lists and watches. Call it after the
+// loop has stopped.
 func (c *Cluster) Wait() { c.inFlight.Wait() }
 
-// UpdateStatus writes the status of obj in the background, and calls done on the queue's goroutine.
+// UpdateStatus writes the status of obj in the background, and calls done on the queue's goroutine. For a Node, it
+// writes only the conditions and the public key annotation.
 func (c *Cluster) UpdateStatus(obj runtime.Object, done func(runtime.Object, error)) {
 	c.requestForKind(kindOf(obj), func(ctx context.Context, k apiKind) (runtime.Object, error) {
 		return k.updateStatus(ctx, c, obj)

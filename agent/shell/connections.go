@@ -86,7 +86,7 @@ func (c *Connections) CountLosses(ctx context.Context, readMeters func(done func
 	}
 }
 
-// sleep waits for d and returns true. It returns false as soon as ctx ends.
+// sleep waits for the given duration and returns true. It returns false as soon as ctx ends.
 func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-ctx.Done():
@@ -163,7 +163,7 @@ func (i *Inspector) serveConnections(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, <-page, nil)
 }
 
-// sample adds the metrics about connection records and DNS answers to s.
+// sample adds the metrics about connection records and DNS answers to the scrape s.
 func (c *Connections) sample(s *sample) {
 	p := c.loop().Connections(flowrecord.Query{Last: -1})
 	s.gauge("connections_observed", "1 while allowed connections are recorded.", boolToInt(p.Recording))

@@ -96,8 +96,8 @@ func (m *Members) addressOf(name string) netip.Addr {
 	return m.peers[name]
 }
 
-// forget deletes the named node's readiness, protocol level, last known address and address claims. It is called after
-// the node has left both the cluster and the gossip. The caller holds mu.
+// forget deletes the named node's readiness, gossip protocol level, last known address and address claims. It is called
+// after the node has left both the cluster and the gossip. The caller holds mu.
 func (m *Members) forget(name string) {
 	delete(m.levelless, name)
 	delete(m.readiness, name)

@@ -74,7 +74,8 @@ type Drops struct {
 	q      *Queue
 	loop   func() *agent.Loop
 	queued atomic.Int32
-	// The drops are kept in two generations. When recent is full it replaces older, whose drops are discarded.
+	// The drops are kept in two generations. When the map recent is full, the map older is discarded and recent takes
+	// its place.
 	recent, older map[rule.Drop]*Drop
 	counts        map[dropCount]uint64
 	total         uint64
@@ -109,8 +110,8 @@ func (d *Drops) PacketIn(in *openflow.PacketIn) bool {
 }
 
 // record counts one packet that network policies denied. It also updates the stored explanation of why such packets are
-// denied, at most once per explainInterval. It ignores the packet if policies are off, or if the packet only arrived
-// before the flows for a DNS reply that allows it.
+// denied, at most once per explainInterval. It ignores the packet if policies are off, or if
+// state.Judge.IsPrematureDenial is true for the packet.
 func (d *Drops) record(key rule.Drop, now time.Time) {
 	env := d.loop().Env()
 	judge := state.Of(env).Judge

@@ -25,8 +25,9 @@ type NATUsage struct {
 	readAt time.Time
 }
 
-// sample adds the conntrack metrics for this node's egressIPs to the Prometheus scrape s. If egressIPs is empty, it
-// does nothing. Reading conntrack can be slow, so sample must not run on the queue's goroutine.
+// sample adds the conntrack metrics for this node's egressIPs to the Prometheus scrape s. It adds nothing if u is nil,
+// egressIPs is empty, or conntrack cannot be read. Reading conntrack can be slow, so sample must not run on the queue's
+// goroutine.
 func (u *NATUsage) sample(s *sample, egressIPs []netip.Addr) {
 	if u == nil || len(egressIPs) == 0 {
 		return
@@ -48,8 +49,8 @@ func (u *NATUsage) sample(s *sample, egressIPs []netip.Addr) {
 		"Packets that conntrack could not add, mostly because no source port was free.", u.last.Clashes)
 }
 
-// sampleEgresses adds a gauge to the scrape s: the number of Egresses whose address no healthy node holds. It also
-// stores this node's Egress IPs in s.egressIPs, for NATUsage.
+// sampleEgresses adds a gauge to the scrape s: the number of Egresses whose status does not show them as assigned to a
+// node. It also stores this node's Egress IPs in s.egressIPs, for NATUsage.
 func sampleEgresses(s *sample, loop *agent.Loop) {
 	env := loop.Env()
 	without := 0

@@ -24,7 +24,7 @@ const (
 
 // gossipPort shares one TCP and UDP port between two memberlists, an encrypted one and a clear-text one. It dispatches
 // incoming traffic as follows:
-//   - It answers a TCP stream that starts with greetingByte itself.
+//   - A TCP stream that starts with greetingByte is answered by the gossipPort, and reaches neither memberlist.
 //   - Clear text from an agent that is known to gossip in clear text goes to the clear-text memberlist; see
 //     newCleartext.
 //   - All other traffic goes to the encrypted memberlist, which drops what it cannot decrypt.

@@ -24,7 +24,7 @@ const handoverPrefix = "handover "
 const maxConcurrentHandovers = 64
 
 // SendHandover sends the message h to the agent of the named node, over TCP and in the background. A message for this
-// node is posted directly to the loop. A message for an unknown node is dropped. It implements
+// node is posted directly to the loop. A message for an unknown node is dropped. SendHandover implements
 // agent.Seams.SendHandover.
 func (m *Members) SendHandover(node string, h boundary.Handover) {
 	if node == m.cfg.Node {

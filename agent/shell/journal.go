@@ -39,7 +39,8 @@ type Write struct {
 	At     time.Time      `json:"at"`
 	Seam   string         `json:"seam"`
 	Class  datapath.Class `json:"class"`
-	// Units are the units that caused the write. About names their Kubernetes objects, such as pod/NAMESPACE/NAME.
+	// Units names the pieces of the agent's work, such as Pod sandboxes, that caused the write. About names their
+	// Kubernetes objects, such as pod/NAMESPACE/NAME.
 	Units []string `json:"units,omitempty"`
 	About []string `json:"about,omitempty"`
 }
@@ -112,7 +113,8 @@ func (j *Journal) After(number uint64) (writes []Write, complete bool) {
 	return slices.Clone(j.writes[number-first:]), true
 }
 
-// Writes returns the total number of writes to each destination, keyed by SeamSwitch, SeamHost and SeamAPI.
+// Writes returns the total number of writes to each destination, keyed by SeamSwitch, SeamHost and SeamAPI. Lookups of
+// tunnel neighbours, if there were any, are counted under the key "".
 func (j *Journal) Writes() map[string]uint64 {
 	out := map[string]uint64{SeamSwitch: 0, SeamHost: 0, SeamAPI: 0}
 	for k, n := range j.writeCounts {

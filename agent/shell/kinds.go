@@ -24,8 +24,9 @@ import (
 	"towtank/agent/boundary"
 )
 
-// apiKinds has the client functions for each kind that the agent or the controller reads or writes. The RBAC rules in
-// deploy/ decide which of these operations each program may use.
+// apiKinds has the client functions for each kind that the agent or the controller reads or writes, except for
+// ClusterNetworkPolicies (see clusterPolicySource). The RBAC rules in deploy/ decide which of these operations each
+// program may use.
 var apiKinds = map[string]apiKind{
 	boundary.KindService: newAPIKind(func(c *Cluster, ns string) typedcorev1.ServiceInterface {
 		return c.kube.CoreV1().Services(ns)

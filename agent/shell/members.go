@@ -404,8 +404,8 @@ func (m *Members) Leave() {
 	})
 }
 
-// Close shuts down the gossip without announcing that to the other agents. They therefore keep treating this node as
-// alive while its agent restarts.
+// Close shuts down the gossip without announcing that to the other agents. Those agents therefore keep treating this
+// node as alive for a while (see MembersConfig.Timeout), which lets its agent restart.
 func (m *Members) Close() {
 	m.stopOnce.Do(func() {
 		close(m.stop)

@@ -31,7 +31,7 @@ const (
 )
 
 // ServeMetrics serves the Prometheus endpoint /metrics and the probes /healthz and /readyz on the TCP address
-// HOST:PORT. The names of the metrics begin with the given prefix. The returned function stops the server.
+// HOST:PORT. The names of Towtank's own metrics begin with the given prefix. The returned function stops the server.
 func ServeMetrics(address, prefix string, i *Inspector) (closeServer func() error, err error) {
 	l, err := net.Listen("tcp", address)
 	if err != nil {
@@ -115,8 +115,8 @@ func boolToInt(b bool) int {
 	return 0
 }
 
-// sample adds the metrics of the agent or controller to s, except for those of NATUsage. It runs on the queue's
-// goroutine.
+// sample adds the metrics of the agent or controller to the scrape s, except for those of NATUsage. It runs on the
+// queue's goroutine.
 func (i *Inspector) sample(s *sample) {
 	s.gauge("build_info", "Always 1, with the version of the program.", 1, "version", version.Source())
 	s.gauge("ready", "1 if Pods can start and nothing is refused, of a controller if every source was heard.",
@@ -217,8 +217,8 @@ func countUnitsByKind(loop *agent.Loop, units []string) map[string]int {
 	return n
 }
 
-// sampleTables adds the gauges that count Kubernetes objects to s: Pods, Services, endpoints, NetworkPolicies and
-// Egresses.
+// sampleTables adds the gauges that count Kubernetes objects to the scrape s: Pods, Services, endpoints,
+// NetworkPolicies and Egresses.
 func sampleTables(s *sample, loop *agent.Loop) {
 	env := loop.Env()
 	s.gauge("pods", "Sandboxes of Pods that are wired.", len(env.Sandboxes))
@@ -299,8 +299,8 @@ func sampleStats(s *sample, st agent.Stats) {
 }
 
 // Serve starts two HTTP servers. One serves i.Handler on the given unix socket. The other serves the metrics and probes
-// on the given TCP address. An empty socket path or address disables that server. The names of the metrics begin with
-// the given prefix. The returned function stops both servers.
+// on the given TCP address. An empty socket path or address disables that server. The names of Towtank's own metrics
+// begin with the given prefix. The returned function stops both servers.
 func (i *Inspector) Serve(socket, address, prefix string) (closeAll func() error, err error) {
 	var closers []func() error
 	closeAll = func() error {

@@ -18,7 +18,8 @@ const (
 	pingID = DefaultGossipPort
 )
 
-// Ping reports whether a node answers an echo request within 200 ms. It needs the right to open raw sockets.
+// Ping reports whether the given address answers an ICMP echo request within about 200 ms. Without the right to open
+// raw sockets, it returns false.
 func Ping(to netip.Addr) bool {
 	network := "ip4:icmp"
 	proto := 1

@@ -121,7 +121,7 @@ func (*clusterPolicySource) IsWatchListSemanticsUnSupported() bool { return true
 var _ cache.ListerWatcher = (*clusterPolicySource)(nil)
 
 // clusterPolicy converts the unstructured object to a typed ClusterNetworkPolicy. The API versions v1alpha2 and v1beta1
-// have the same schema. Fields that cannot be converted stay empty, and the rule that contains them fails closed.
+// have the same schema. A conversion error is ignored, and leaves the policy only partly filled in.
 func clusterPolicy(u *unstructured.Unstructured) object {
 	cnp := &policyv1beta1.ClusterNetworkPolicy{}
 	_ = runtime.DefaultUnstructuredConverter.FromUnstructured(u.Object, cnp)

@@ -41,8 +41,8 @@ type Report struct {
 	Requests int `json:"requests"`
 	// Due has the deadlines of the active work timers, such as retries and rate limits, earliest first.
 	Due []time.Time `json:"due,omitempty"`
-	// Writes counts the writes of this process by seam: switch, host and api. LastWrite is the number of the latest
-	// write, for use in GET /writes?after=NUMBER.
+	// Writes counts the writes of this process by destination; see Journal.Writes. LastWrite is the number of the
+	// latest write, for use in GET /writes?after=NUMBER.
 	Writes    map[string]uint64 `json:"writes"`
 	LastWrite uint64            `json:"lastWrite"`
 	// Refused counts the packets that the agent has rejected with a TCP RST or an ICMP error.
@@ -94,7 +94,7 @@ type Inspector struct {
 	Snapshot http.Handler
 }
 
-// queryTimeout bounds how long an HTTP request waits for the loop. A loop that takes longer fails the liveness probe.
+// queryTimeout bounds how long runOnLoop waits for the loop. A loop that takes longer fails the liveness probe.
 const queryTimeout = 5 * time.Second
 
 // errBusy is returned if the loop does not run a query within queryTimeout.
@@ -211,7 +211,7 @@ func (i *Inspector) addAgentRoutes(mux *http.ServeMux, loop *agent.Loop) {
 }
 
 // Probes adds two routes to mux. GET /healthz succeeds if the loop of the inspected agent or controller responds. GET
-// /readyz succeeds if that agent or controller is also ready, which for an agent means that Pods can start.
+// /readyz succeeds if that agent or controller is also ready, as Subject.Unready reports.
 func (i *Inspector) Probes(mux *http.ServeMux) {
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, r *http.Request) {
 		_, err := i.Unready(r.Context())

@@ -37,7 +37,7 @@ func ServeRequests(q *Queue, path string, handle func(any)) (*Requests, error) {
 	return r, nil
 }
 
-// Close stops the server and aborts the calls in progress.
+// Close stops the server and closes its connections. It does not cancel the calls that were already posted to the loop.
 func (r *Requests) Close() error { return r.server.Close() }
 
 func (r *Requests) serve(w http.ResponseWriter, req *http.Request) {

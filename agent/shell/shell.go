@@ -121,7 +121,7 @@ func NewClock(q *Queue) *Clock { return &Clock{q: q, workDeadlines: map[*timer]t
 // Now returns the current wall-clock time.
 func (*Clock) Now() time.Time { return time.Now() }
 
-// AfterFunc runs f on the queue's goroutine after d, unless the returned timer is stopped first.
+// AfterFunc runs f on the queue's goroutine after the delay d, unless the returned timer is stopped first.
 func (c *Clock) AfterFunc(d time.Duration, class boundary.TimerClass, f func()) boundary.Timer {
 	t := &timer{c: c}
 	if class == boundary.Work {

@@ -1,11 +1,11 @@
 // Package allocation defines how the conditions of an Egress record its pool addresses. The controller writes the
-// record, and both the controller and the agents read it. It is the message of the condition IPAllocated if that is
-// true, and otherwise of IPPartlyAllocated:
+// record, and both the controller and the agents read it. The record is the message of the condition IPAllocated or
+// IPPartlyAllocated, whichever has the status True:
 //
 //	address 10.0.0.5 of pool a and address fd00::5 of pool b
 //
-// The record is in a message because that survives both an edit of the spec or the metadata, and a status write by an
-// agent of any release. The admission policy keeps agents from changing it.
+// The record is in a message because a message survives both an edit of the spec or the metadata, and a status write by
+// an agent of any release. The admission policy keeps agents from changing the record.
 package allocation
 
 import (

@@ -1,6 +1,6 @@
 // Package announce keeps neighbour (ARP and NDP) caches up to date, by sending gratuitous ARPs and by resolving the MAC
 // addresses of tunnel peers. The agent cannot observe whether such a notice has worked, so it sends the notice on a
-// schedule and repeats it for as long as a unit wants it. Start with Notice and Sender.
+// schedule and repeats it for as long as the notice is among the agent's desired objects. Start with Notice and Sender.
 package announce
 
 import (

@@ -1,6 +1,7 @@
-// Package concern connects each kind of unit to the function that renders it. A unit is rendered when its key is added
-// to or removed from its table, and again whenever a row that its last rendering read has changed. Start with Units and
-// Bind.
+// Package concern connects each kind of unit to the function that renders it. A unit is a piece of the agent's work,
+// such as one Service port, and to render a unit is to compute its flows, routes and other objects. A unit is rendered
+// when its key is added to or removed from its table, and again whenever a row that its last rendering read has
+// changed. Start with Units and Bind.
 package concern
 
 import (
@@ -49,11 +50,11 @@ type Units[K comparable] struct {
 	// Needs lists the sources that must have synced before any unit of this kind is rendered or any of its objects is
 	// deleted. See state.View.Missing.
 	Needs []string
-	// Waits is for guards. It returns an additional source that is required only at times, if that source is currently
-	// required and has not synced. Otherwise it returns "".
+	// Waits is for the units of network policies (unit.Kind.Guard). It returns an additional source that is required
+	// only at times, if that source is currently required and has not synced. Otherwise Waits returns "".
 	Waits func() string
-	// Spares is for guards. It reports whether the flows of a guarded unit may be installed while the guards are still
-	// waiting for the source that Waits returns.
+	// Spares is for the units of network policies too. It reports whether the flows of another unit, such as a Pod
+	// sandbox, may be installed while the policy units are still waiting for the source that Waits returns.
 	Spares func(unit string) bool
 	// Allocate is called before each rendering to assign the identifiers that belong to this unit alone.
 	Allocate func(K)

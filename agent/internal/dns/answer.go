@@ -157,7 +157,7 @@ func canonical(n dnsmessage.Name) string {
 	return strings.TrimSuffix(string(text), ".")
 }
 
-// isHostName reports whether name is non-empty and has only the characters that policies allow in domain names. A Pod
+// isHostName reports whether name is non-empty and has only lower-case ASCII letters, digits, "-", "_" and ".". A Pod
 // can query arbitrary bytes, and names end up in logs and on terminals.
 func isHostName(name string) bool {
 	return name != "" && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-_.") == ""

@@ -138,7 +138,7 @@ func (d *Domains) send(r pipeline.Route, segments ...dns.Segment) {
 
 // handleCallSegment processes a TCP segment from a resolver on a connection that the agent opened to confirm a Pod's
 // DNS reply. When the resolver's reply is complete, it caches the confirmed addresses. A segment that belongs to no
-// current connection of the agent is refused with a RST.
+// current connection of the agent is answered with a RST where possible (see dns.Refuse).
 func (d *Domains) handleCallSegment(x *podCache, s dns.Segment, route pipeline.Route) {
 	c := x.callsByPort[s.To]
 	// If conntrack still had an earlier connection from the port, the call went to the endpoint of that connection.

@@ -28,7 +28,7 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// Domains is the concern that watches DNS replies to local Pods and caches their addresses.
+// Domains is the part of the agent that watches DNS replies to local Pods and caches their addresses.
 type Domains struct {
 	*base
 	env       *tables.Env
@@ -48,7 +48,8 @@ type Domains struct {
 	held      map[unit.Way][]*heldPacket // the oldest first
 	heldUsage map[netip.Addr]holdUsage
 	due       []unit.Way // connections whose held packets may now be allowed
-	// generation is incremented whenever the flows of an allowed address are realised. See pipeline.Release.
+	// generation is incremented whenever the switch has installed, updated or removed the flows of an allowed address.
+	// See pipeline.Release.
 	generation uint64
 	counts     Counts
 }

@@ -167,8 +167,8 @@ func (d *Domains) sendPendingQueries(x *podCache) {
 }
 
 // sendQuery sends the DNS query of the lookup l from the sandbox's address, and starts its timeout. Each retry goes to
-// the next trusted resolver. It returns false if there is no usable resolver, no retries are left, or the name is
-// invalid.
+// the next trusted resolver. sendQuery returns false if there is no usable resolver, no retries are left, or the name
+// is invalid.
 func (d *Domains) sendQuery(x *podCache, l *lookup) bool {
 	routes := d.routesOf(x)
 	if len(routes) == 0 || l.tries >= max(maxTries, len(routes)) {

@@ -16,8 +16,8 @@ import (
 // An Exit is a Pod's address together with the Egress IP (As) that its traffic is translated to.
 type Exit struct{ Pod, As netip.Addr }
 
-// flushRequest is a request to the node that holds an Egress IP to delete the conntrack entries of one Pod. It is kept
-// until that node acknowledges it.
+// flushRequest is a request to the node that holds an Egress IP to delete the conntrack entries of one Pod. The request
+// is kept until that node acknowledges it, CancelFlush is called, or sendFlushRequests gives up.
 type flushRequest struct {
 	id      uint32 // ID of the last message sent; 0 if the request should be sent now
 	withTCP bool
@@ -25,7 +25,7 @@ type flushRequest struct {
 }
 
 // flushRetryInterval and maxFlushTries control the retries of a request to delete conntrack entries (see RequestFlush).
-// The retries last as long as a node can keep its Egress IPs while its agent is down.
+// The retries last five minutes, because a node can keep its Egress IPs while its agent is down.
 const (
 	flushRetryInterval = 2 * time.Second
 	maxFlushTries      = 150

@@ -42,7 +42,8 @@ type sentReply struct {
 	resendAt time.Time
 }
 
-// partSize is the maximum number of connections in one message. The receiver must get each message within 2 s.
+// partSize is the number of connections at which a reply is split into several messages, because the receiver must get
+// each message within 2 s. Replies to older agents, whose requests have Attempt 0, are not split.
 const partSize = 8192
 
 // replyRetention is how long this node remembers its replies for one handover of Egress IPs. By then the handover has
@@ -155,8 +156,8 @@ func (h *Handovers) reply(a *replyState, to boundary.Handover, list []boundary.E
 }
 
 // replyAsHolder replies to the request m (AskAll or AskRest) of a node that is taking over the Egress IPs m.IPs from
-// this node. The first reply has all connections that the host SNATs to these addresses. A later reply in the same
-// handover has only the changes.
+// this node. The first reply has the Egress connections that the host SNATs to these addresses, up to
+// boundary.MaxHandoverConnections. A later reply in the same handover has only the changes.
 func (h *Handovers) replyAsHolder(m boundary.Handover) {
 	a := h.prepareReply(m)
 	if a == nil {
@@ -256,7 +257,8 @@ func (h *Handovers) replyForPods(m boundary.Handover) {
 }
 
 // listPodConnections finds the connections of this node's Pods that use one of the Egress IPs in ips, according to the
-// Egresses that apply at the time of the call. The callback receives three arguments:
+// Egresses that apply at the time of the call. It omits connections that have had no reply. The callback receives three
+// arguments:
 //
 //   - the switch's conntrack entries for the connections,
 //   - the same connections for a handover message, assuming that SNAT has preserved the source ports, and

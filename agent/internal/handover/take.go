@@ -156,8 +156,8 @@ func (h *Handovers) giveUp(m *move) {
 	}
 }
 
-// Advance sends the handover and flush requests that are due. It also stops waiting for the previous holder of an
-// Egress IP if that node has died. Advance is called at the end of each loop iteration.
+// Advance sends the handover and flush requests that are due. Advance also stops waiting for the previous holder of an
+// Egress IP if that node has died. The loop calls Advance at the end of each loop iteration.
 func (h *Handovers) Advance() {
 	h.sendFlushRequests()
 	for _, m := range slices.Clone(h.moves) {
@@ -250,7 +250,8 @@ func (h *Handovers) restore(answer boundary.Handover) {
 }
 
 // writeMissing writes the given connections to conntrack, and then calls done. It skips each connection that conflicts
-// with an entry which this node already has for one of the Egress IPs in ips.
+// with an entry which this node already has for one of the Egress IPs in ips. If conntrack cannot be listed, it writes
+// nothing.
 func (h *Handovers) writeMissing(ips []netip.Addr, list []boundary.EgressConnection, done func(error)) {
 	if len(list) == 0 {
 		done(nil)

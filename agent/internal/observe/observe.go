@@ -3,8 +3,8 @@
 //	switch ─▶ pipeline.Report ─▶ record.go: deduplicate, name ─┬─▶ ring: the latest records ─┬─▶ flowrecord.Page
 //	                                                           └─▶ counts, by edge ──────────┘
 //
-// Denied and refused connections are always reported. Allowed connections are reported only while this concern's single
-// unit exists: with the setting flowLog: all, or while a client watches. A report never writes to a table.
+// Denied and refused connections are always reported. Allowed connections are reported only with the setting flowLog:
+// all, or while a client watches. A report never writes to a table.
 package observe
 
 import (
@@ -24,7 +24,7 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// Observer is the concern that records and counts the connections on this node.
+// Observer is the part of the agent that records and counts the connections on this node.
 type Observer struct {
 	*base
 	env      *tables.Env

@@ -14,11 +14,12 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// firstEphemeral is the lowest port that Linux gives to clients (net.ipv4.ip_local_port_range).
+// firstEphemeral is the lowest port that Linux gives to clients by default (net.ipv4.ip_local_port_range).
 const firstEphemeral = 32768
 
 // Record stores and counts the connection in the switch's report r. It ignores packets that do not open a connection,
-// and connections that are already recorded.
+// and connections that are already recorded. It does not record a denial for which state.Judge.IsPrematureDenial is
+// true.
 func (o *Observer) Record(r *pipeline.Report) {
 	if r.Copied {
 		o.losses.received++

@@ -48,9 +48,9 @@ func (r *ring) after(n uint64) (list []flowrecord.Record, lostCount uint64) {
 }
 
 // edgeCounts counts connections in bounded memory, with one counter for each flowrecord.Edge (roughly, a client, a
-// server and a port). It keeps two generations of counters. When the recent generation is full, it replaces the older
-// one. That drops the edges that had no connection during the recent generation, so there is always room for a new
-// edge.
+// server and a port). The counters are kept in two generations. When the recent generation is full, the older
+// generation is discarded and the recent generation takes its place. The edges that had no connection during the recent
+// generation are thus forgotten, so there is always room for a new edge.
 type edgeCounts struct {
 	capacity      int
 	recent, older generation

@@ -16,7 +16,8 @@ const (
 
 // Fragment reports whether the Ethernet frame carries a fragment of an IP packet. For the first fragment of a UDP
 // datagram, it also returns emptyFrame, which carries an empty datagram with the same addresses and ports. The switch
-// cannot match the ports of a fragment, so the agent sends emptyFrame to create the conntrack entry.
+// cannot match the ports of a fragment, so the agent sends emptyFrame to create the conntrack entry. An IPv6 fragment
+// is recognised only if the fragment header is the first extension header.
 func Fragment(frame []byte) (emptyFrame []byte, is bool) {
 	if len(frame) < ethHeader {
 		return nil, false

@@ -62,7 +62,7 @@ type Inbox struct {
 	// Post runs a function on the loop. Handle is called there with each event.
 	Post   func(func())
 	Handle func(event any)
-	// Encryption is the setting of the running agent.
+	// Encryption is the value of config.Config.Encryption, which affects how Reply sends a reset or an ICMP error.
 	Encryption string
 
 	refused atomic.Uint64

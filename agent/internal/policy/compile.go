@@ -100,8 +100,8 @@ func (e *enforcer) addressesOfNodes(nodes []string) (list []netip.Prefix) {
 	return list
 }
 
-// onLink has the broadcast, multicast and link-local destinations. They name no particular host, but a Pod can reach
-// its node through them, because Linux accepts them on the gateway interface.
+// onLink has the IPv4 broadcast and multicast destinations, and the IPv6 link-local destinations. They name no
+// particular host, but a Pod can reach its node through them, because Linux accepts them on the gateway interface.
 var onLink = []netip.Prefix{
 	netip.MustParsePrefix("255.255.255.255/32"), netip.MustParsePrefix("224.0.0.0/4"),
 	netip.MustParsePrefix("fe80::/10"),
@@ -109,8 +109,8 @@ var onLink = []netip.Prefix{
 
 // extraNodeDestinations returns the destinations, besides the nodes' own addresses, at which a Pod can reach processes
 // on the given nodes. The caller must sort nodeNames. The result has the Egress and Service IPs that these nodes hold.
-// If nodeNames includes this node, the result also has broadcast, multicast and link-local addresses. Only Deny rules
-// match these destinations.
+// If nodeNames includes this node, the result also has the networks in onLink, and the broadcast address of the node's
+// IPv4 subnet. Only Deny rules match these destinations.
 func (e *enforcer) extraNodeDestinations(nodeNames []string) (list []netip.Prefix) {
 	selected := func(node string) bool {
 		_, found := slices.BinarySearch(nodeNames, node)

@@ -11,12 +11,13 @@ import (
 	"towtank/agent/internal/state"
 )
 
-// member is a Pod on any node that has addresses, and that policies can therefore select.
+// member is a Pod with IP addresses, on this node or on another one.
 type member struct {
 	*state.Peer
 	// ranks has the rank of each address in Addresses; see addressOwner. It is nil for Pods on other nodes.
 	ranks []int64
-	// unknown is set for sandboxes whose Pod is deleted or has terminated. No selector matches such a member.
+	// unknown is set for sandboxes whose Pod is not known, is deleted or has terminated. No selector matches such a
+	// member.
 	unknown bool
 	macs    []string // of its sandboxes on this node
 }

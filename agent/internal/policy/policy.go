@@ -9,7 +9,8 @@
 //	                ▼                             ▼
 //	   ruleClause: by selector, network and port ──▶ render.go: one flow for each match
 //
-// A subject is a Pod that a policy applies to. The units of this package are guards: see unit.Kind.
+// A subject is a Pod that a policy applies to. The policy flows are written to the switch all together or not at all;
+// see unit.Kind.Guard.
 package policy
 
 import (

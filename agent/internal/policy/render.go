@@ -95,7 +95,8 @@ func (e *enforcer) renderPorts(l *pipeline.List, key string) (rank datapath.Prec
 }
 
 // renderAddress renders the conjunctive match flows of all policy rules that name the network p. If p is a single
-// address, it includes the rules that select the Pod with this address.
+// address, the flows also cover the rules that select the Pod with this address. There are no flows if this node has no
+// Pod CIDR in the network's IP family.
 func (e *enforcer) renderAddress(l *pipeline.List, p netip.Prefix) (rank datapath.Precedence) {
 	if _, has := e.View.Cfg.Gateway(p.Addr().Is6()); !has {
 		return rank

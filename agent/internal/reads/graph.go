@@ -66,7 +66,8 @@ func (g *Graph) Run(r *Reader, f func()) {
 	g.pure = pure
 }
 
-// Pure calls f with writes forbidden. A write to any table during f is a programming error, and panics.
+// Pure calls f with writes forbidden. A write to one of the Graph's tables during f is a programming error, and panics.
+// A nested Graph.Run may write.
 func (g *Graph) Pure(f func()) {
 	was := g.pure
 	g.pure = true

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// Table is a read-only map that records each read as a dependency of the running Reader. Callers must not modify the
-// values that it returns.
+// Table is a read-only map that records each read as a dependency of the running Reader, unless an operation says
+// otherwise. Callers must not modify the values that a Table returns.
 //
 // The operations of Table and Mutable are fields instead of methods. Go compiles the methods of a generic instance
 // again in every package that can reach its type, and every user of the agent can reach about 40 tables. That would

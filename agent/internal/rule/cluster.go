@@ -32,8 +32,9 @@ func Subject(cnp *api.ClusterNetworkPolicy) (Selector, error) {
 		Namespaces: cnp.Spec.Subject.Namespaces, Pods: cnp.Spec.Subject.Pods})
 }
 
-// FromClusterPolicy converts a ClusterNetworkPolicy to a Policy. A rule that cannot be interpreted fails closed, as the
-// API requires: an Accept rule matches nothing, and any other rule denies everything.
+// FromClusterPolicy converts a ClusterNetworkPolicy to a Policy. A rule with a peer or protocol that cannot be
+// interpreted fails closed, as the API requires: an Accept rule matches nothing, and any other rule denies everything
+// in its direction. An unknown action counts as Deny.
 func FromClusterPolicy(cnp *api.ClusterNetworkPolicy) *Policy {
 	p := &Policy{}
 	tier := Admin
@@ -71,9 +72,9 @@ func FromClusterPolicy(cnp *api.ClusterNetworkPolicy) *Policy {
 	return p
 }
 
-// parseClusterRule converts one rule of a ClusterNetworkPolicy, and reports whether the rule can match any connection.
-// The parameter i is the rule's index among the rules of direction d. The result has no tier or rank yet. Errors are
-// appended to p.Faults.
+// parseClusterRule converts one rule of a ClusterNetworkPolicy, and reports whether the rule should be kept. It returns
+// false for a rule that has no peers, and for an Accept rule with an error. The parameter i is the rule's index among
+// the rules of direction d. The result has no tier or rank yet. Errors are appended to p.Faults.
 func (p *Policy) parseClusterRule(d Direction, i int, action api.ClusterNetworkPolicyRuleAction,
 	peers []api.ClusterNetworkPolicyEgressPeer, protocols []api.ClusterNetworkPolicyProtocol,
 ) (Rule, bool) {

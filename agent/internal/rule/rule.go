@@ -76,7 +76,7 @@ type Policy struct {
 	TooLarge bool
 }
 
-// Rule is one rule of a Policy. Rules that cannot match any connection are left out of the Policy.
+// Rule is one rule of a Policy.
 type Rule struct {
 	Place
 	// Name is the rule's path in the policy's spec, such as ingress[0].

@@ -34,7 +34,7 @@ type Names interface {
 	// UnconfirmedName returns the name in a DNS reply over TCP that has the address and still awaits confirmation, or
 	// "".
 	UnconfirmedName(unit.Way) string
-	// Opened is called when the flows of an address are realised.
+	// Opened is called when the switch has installed, updated or removed the flows that allow the address.
 	Opened(unit.Way)
 }
 

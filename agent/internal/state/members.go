@@ -37,8 +37,8 @@ type GossipState struct {
 	Alone bool
 }
 
-// Members returns the whole gossip membership. A reader that calls it runs again after a change to any member, so
-// prefer Member, IsAlive and Gossip.
+// Members returns the whole gossip membership. A reads.Reader that calls Members runs again after a change to any
+// member, so prefer Member, IsAlive and Gossip.
 func (v *View) Members() Members { return v.members.Get() }
 
 // IsAlive reports whether node is a live gossip member.
@@ -137,8 +137,8 @@ func SameClaims(a, b []boundary.Claim) bool {
 	return isShared || slices.Equal(a, b)
 }
 
-// applyClaims replaces the contents of View.Claims, the nodes' claims on Egress IPs. The given claims must be sorted by
-// address.
+// applyClaims replaces the contents of View.Claims, the nodes' claims on addresses from pools. The given claims must be
+// sorted by address.
 func (s *State) applyClaims(claims []boundary.Claim) {
 	was := s.lastClaims
 	s.lastClaims = claims

@@ -9,8 +9,9 @@ import (
 )
 
 // deriveNodePorts sets up View.NodePortAddresses. By default, these are the addresses in the Node object. With the
-// setting nodePortAddresses, they are all addresses of the node within the configured networks, whether or not the Node
-// object lists them. Egress IPs are not added, because they move from node to node.
+// setting nodePortAddresses, they are the node's addresses within the configured networks, even if the Node object does
+// not list them. Unlisted gateway, loopback and link-local addresses are left out, and so are Egress IPs, which move
+// from node to node. Only the IP families of the node's Pod CIDRs count.
 func (s *State) deriveNodePorts() {
 	v := s.View
 	configured := func(a netip.Addr) bool {

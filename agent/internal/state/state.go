@@ -21,8 +21,8 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// State has the agent's writable tables. They store API objects, observations of the node, and the data that one
-// concern passes to another. The tables of View are derived from them.
+// State has the agent's writable tables. They store API objects, observations of the node, and the data that one part
+// of the agent (a concern) passes to another. The tables of View are derived from them.
 type State struct {
 	Graph *reads.Graph
 	View  *View
@@ -53,8 +53,9 @@ type State struct {
 	Held, Served reads.Mutable[netip.Addr, bool]
 	StrictPods   reads.Mutable[string, []netip.Addr] // written by egress
 
-	// Refusals has the error with which the node rejected a unit or an effect, until that is realised. Units notifies
-	// its readers when a unit is realised or refused.
+	// Refusals has the error with which the node rejected a unit or an effect, until the node has accepted it. A unit
+	// is a piece of the agent's work, such as a Service port, and an effect is a one-time action. Units notifies its
+	// readers when the node accepts or rejects a unit.
 	Refusals reads.Mutable[string, string]
 	Units    *reads.Watch[string]
 
@@ -69,7 +70,7 @@ type State struct {
 	// Handover is nil if the agent was started without one of the HandoverSeams.
 	Handover *HandoverSeams
 
-	// Claim publishes this node's claims on Egress IPs. It is nil if the agent was started without that seam.
+	// Claim publishes this node's claims on Egress IPs. It is nil if the agent was started without agent.Seams.Claim.
 	Claim func([]boundary.Claim)
 
 	// Flows is nil outside the simulator.

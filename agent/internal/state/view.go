@@ -1,5 +1,6 @@
 // Package state holds the agent's knowledge: objects from the API, facts observed on the node, and indexes derived from
-// both. Events are written to State by State.Apply. Concerns read the View, which records their dependencies.
+// both. Events are written to State by State.Apply. The parts of the agent (concerns) read the View, which records
+// their dependencies.
 package state
 
 import (

@@ -80,7 +80,8 @@ func (v *View) PublishedKey(node string) string { return v.wireGuard.keys.Get(no
 func (v *View) HasWireGuard() bool { return v.wireGuard.used() }
 
 // WireGuardPeer returns the WireGuard peer for the named Node. It returns false if WireGuard is not in use, for this
-// node itself, and for a Node without a usable key or address.
+// node itself, and for a Node without a usable key or address. If several Nodes have published the key, the address is
+// that of the Node that likeliestKeyOwner picks.
 func (v *View) WireGuardPeer(name string) (WireGuardPeer, bool) {
 	if name == v.Cfg.NodeName || !v.HasWireGuard() {
 		return WireGuardPeer{}, false

@@ -53,7 +53,7 @@ type writeState[T Object] struct {
 }
 
 // maxConflicts is how many times in a row a conflict is retried immediately, after fetching the object again. Further
-// conflicts and other errors are retried with an increasing backoff.
+// conflicts, and other errors except NotFound, are retried with an increasing backoff.
 const maxConflicts = 5
 
 // NewWriter returns a Writer that reconciles the status of every object in s.Objects from now on. The caller does not

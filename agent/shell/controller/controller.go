@@ -37,13 +37,13 @@ type Options struct {
 	// Groups makes the controller also compute EgressGroups.
 	Groups bool
 
-	// Elect enables leader election: the controller does nothing until it holds the Lease. Identity is the unique name
-	// of this replica. Namespace contains the Lease and the gossip Secret.
+	// Elect enables leader election: the controller starts its watches only once it holds the Lease. Identity is the
+	// unique name of this replica. Namespace contains the Lease and the gossip Secret.
 	Elect               bool
 	Identity, Namespace string
 	// LeaseDuration is how long the other replicas wait for a leader that does not renew the Lease. RenewDeadline is
-	// how long the leader tries to renew it, and RetryPeriod is the time between attempts. If LeaseDuration is 0, they
-	// are 15 s, 10 s and 2 s, as in kube-controller-manager.
+	// how long the leader tries to renew the Lease, and RetryPeriod is the time between attempts. If LeaseDuration is
+	// 0, the three durations are 15 s, 10 s and 2 s, as in kube-controller-manager.
 	LeaseDuration, RenewDeadline, RetryPeriod time.Duration
 	// GossipPeriod is how often the leader checks that the gossip Secret has a key (default 10 s).
 	GossipPeriod time.Duration
@@ -79,8 +79,8 @@ type controller struct {
 	leading bool               // used only on the queue's goroutine
 }
 
-// Run runs the controller until ctx ends, and then returns nil. It returns an error earlier if the controller loses the
-// leadership, if the API server was restored from a backup, or if the event queue overflows.
+// Run runs the controller until ctx ends, and then returns nil. It returns an error earlier if the controller cannot
+// start or loses the leadership, if the API server was restored from a backup, or if the event queue overflows.
 func Run(ctx context.Context, o Options) error {
 	o.defaults()
 	c := &controller{o: o, q: shell.NewQueue()}

@@ -18,7 +18,8 @@ import (
 const cniConfigCheckInterval = 30 * time.Second
 
 // reportCNIConfigProblems periodically checks the CNI configuration until ctx ends. It records Events while the
-// container runtime uses the configuration of another plugin, or finds no configuration.
+// container runtime uses the configuration of another plugin. Until it has seen the Node Ready, it also records Events
+// if the runtime finds no configuration.
 func reportCNIConfigProblems(ctx context.Context, o Options, lacks *shell.Lacks) {
 	t := time.NewTicker(cniConfigCheckInterval)
 	defer t.Stop()

@@ -75,8 +75,8 @@ type Options struct {
 	Dynamic  dynamic.Interface // if nil, ClusterNetworkPolicies are not watched
 	Recorder record.EventRecorder
 	Log      klog.Logger
-	// Wrap, if set, may replace the loop's seams and its event handler. Tests use it to inject faults. Goroutines that
-	// it starts must end with ctx.
+	// Wrap, if set, may replace the loop's interfaces to the outside (agent.Seams) and its event handler. Tests use it
+	// to inject faults. Goroutines that Wrap starts must end with ctx.
 	Wrap func(ctx context.Context, q *shell.Queue, s agent.Seams, handle func(any)) (agent.Seams, func(any))
 	// Thresholds sets the agent's config.Thresholds. It is meant for tests.
 	Thresholds config.Thresholds
@@ -206,7 +206,7 @@ const leaveTimeout = 2 * time.Second
 //
 // With Settings.LeaveOnStop, leave then gives up all other addresses from pools too. It announces to the other agents
 // that this node leaves, and waits until the node has released the addresses. Without that wait, two nodes could answer
-// for the same Egress IP.
+// for the same Egress IP. Each of the two waits ends after leaveTimeout at the latest.
 func (n *node) leave() {
 	select {
 	case <-n.running:

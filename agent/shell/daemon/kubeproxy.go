@@ -12,9 +12,10 @@ import (
 	"towtank/agent/shell"
 )
 
-// reportKubeProxy records an Event each minute while the node has nftables tables of kube-proxy. The rules in those
-// tables drop the node's connections to every ClusterIP that the tables do not list. The agent does not delete the
-// tables, because kube-proxy may still be running.
+// reportKubeProxy looks for the nftables tables of kube-proxy each minute, and reports them in Events. It returns as
+// soon as it finds no such table, listTables fails, or ctx ends. The rules in kube-proxy's tables drop the node's
+// connections to every ClusterIP that the tables do not list. The agent does not delete the tables, because kube-proxy
+// may still be running.
 func reportKubeProxy(ctx context.Context, listTables func() ([]byte, error), lacks *shell.Lacks, log klog.Logger) {
 	for {
 		text, err := listTables()

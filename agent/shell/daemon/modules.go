@@ -29,7 +29,8 @@ var requiredExtensions = []iptablesExtension{
 // notrack is the iptables target that exempts the tunnel traffic of the kernel datapath from conntrack.
 var notrack = iptablesExtension{"xt_CT", "CT", true}
 
-// check returns an error if the kernel does not have the extension.
+// check returns an error if the kernel reports that it lacks the extension. If the module nft_compat does not answer,
+// check returns an error too, unless the node uses legacy iptables.
 func (e iptablesExtension) check() error {
 	const get = unix.NFNL_SUBSYS_NFT_COMPAT << 8 // NFNL_MSG_COMPAT_GET
 	r := nl.NewNetlinkRequest(get, 0)

@@ -99,7 +99,7 @@ func awaitNeighbour(
 	return lookupNeighbour(table, link, ip, stateMask)
 }
 
-// routerTo returns the router through which an address is reached, if there is one.
+// routerTo returns the router through which an address is reached, if there is one in the same IP family.
 func routerTo(h *netlink.Handle, ip netip.Addr) (netip.Addr, bool) {
 	routes, err := h.RouteGet(ip.AsSlice())
 	if err != nil || len(routes) == 0 {

@@ -22,8 +22,8 @@ import (
 )
 
 // nodeConfig derives the agent's configuration from the settings and the Node object. It also returns the resource
-// version of that Node. It retries until the Node has Pod CIDRs, and has an address that is on a local link. It fails
-// at once if the settings are invalid or the API server denies access.
+// version of that Node. It retries most failures until ctx ends, for example while the Node has no Pod CIDRs. It fails
+// at once if settings.File.Validate rejects the settings, or if the API server denies access to the Node.
 func nodeConfig(ctx context.Context, o Options, lacks *shell.Lacks) (*config.Config, uint64, error) {
 	if err := o.Settings.file().Validate(); err != nil {
 		return nil, 0, err

@@ -57,7 +57,7 @@ func awaitKernel(ctx context.Context, o Options, lacks *shell.Lacks, check func(
 	}
 }
 
-// checkKernel returns an error if Linux is too old, or lacks ipset or a required iptables extension.
+// checkKernel returns an error if Linux is too old, lacks ipset, or fails the check for one of requiredExtensions.
 func checkKernel() error {
 	var u unix.Utsname
 	if err := unix.Uname(&u); err != nil {
@@ -90,9 +90,9 @@ func kernelChecksTCPWindows() bool {
 	return err != nil || isOld
 }
 
-// checkDatapath returns an error if the node cannot provide the encryption that the settings request. With the kernel
-// datapath of Open vSwitch, it also returns an error if a kernel module for the tunnels is missing. Nil settings mean
-// the defaults.
+// checkDatapath returns an error if the node cannot provide the encryption that the settings request. If the settings
+// use tunnels and Open vSwitch has the kernel datapath, it also returns an error if a kernel module for the tunnels is
+// missing. Nil settings mean the defaults.
 func checkDatapath(s *Settings, f datapath.Features) error {
 	c, err := cmp.Or(s, &Settings{}).file().Config()
 	if err != nil {

@@ -22,9 +22,8 @@ const uninstallRounds = 5
 // uninstallConnectTimeout is how long Uninstall waits for Open vSwitch.
 const uninstallConnectTimeout = 10 * time.Second
 
-// Uninstall removes everything that agents have created on the node: flows, ports, routes, rules, addresses and state
-// files. Running Pods lose their network. No agent may be running. The error lists the objects that could not be
-// removed.
+// Uninstall removes the flows, ports, routes, rules, addresses and state files that agents have created on the node.
+// Running Pods lose their network. No agent may be running. Uninstall returns an error if objects remain.
 func Uninstall(ctx context.Context, o Options) error {
 	o.Settings = &Settings{} // the cleanup does not depend on the settings
 	n := &node{o: o, q: shell.NewQueue(), dispatch: func(any) {}}

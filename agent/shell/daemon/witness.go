@@ -106,9 +106,9 @@ func (w *witnesses) observe(ev any) {
 	}
 }
 
-// probe tests whether this node still has a network. In parallel, it probes the default routers and connects to the
-// API servers that do not run on a node. It returns as soon as one replies, or all have failed. It implements
-// shell.MembersConfig.Witness.
+// probe tests whether this node still has a network. In parallel, it probes the default routers and connects to the API
+// servers that do not run on a node. It returns as soon as one of these machines replies, or all probes have failed. It
+// implements shell.MembersConfig.Witness.
 func (w *witnesses) probe() shell.Witnesses {
 	probes := w.routerProbes()
 	servers := w.outsideServers()
