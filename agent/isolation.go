@@ -9,7 +9,8 @@ import (
 )
 
 // reportIsolation logs a message and records an Event on the Node if ev is a boundary.MembersEvent that begins or ends
-// this node's isolation. It must be called before ev is applied to the tables.
+// this node's isolation. It does not report the end if the event omits this node from Alive. It must be called before
+// ev is applied to the tables.
 //
 // An isolated node can rarely reach the API server, and the recorder gives up after about two minutes. The Event at the
 // end may therefore be the only one that arrives.

@@ -299,8 +299,8 @@ func (c *change) takeEarlyEffects() []datapath.Op {
 }
 
 // runnableOps returns the given operations that may still run in the batch of writes c. It drops the operations of each
-// unit, such as a Pod sandbox, that had a failure in an earlier stage of the batch. If the batch was aborted, it drops
-// all operations.
+// unit, such as a Pod sandbox, that is in c.failedUnits because of a failure in an earlier stage. If the batch was
+// aborted, it drops all operations.
 //
 // It reports the dropped operations to the Store as Skipped. Conntrack flushes and announcements are reported as
 // Unknown instead, because a partly applied batch leaves conntrack in an unknown state.

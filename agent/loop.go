@@ -221,9 +221,9 @@ func (l *Loop) Left() bool {
 	return !l.hasSynced() || !slices.ContainsFunc(l.concerns, concern.Holds)
 }
 
-// Handle processes one event, such as a boundary.ObjectEvent, a *boundary.CNIRequest or a datapath.LinkEvent. It
-// updates the agent's tables, and passes the event to the parts of the agent that handle Pods, Services and so on. The
-// resulting writes to the node follow later. After Stop, Handle does nothing.
+// Handle processes one event, such as a boundary.ObjectEvent, a *boundary.CNIRequest or a datapath.LinkEvent. For most
+// events, it updates the agent's tables, and passes the event to the parts of the agent that handle Pods, Services and
+// so on. The resulting writes to the node follow later. After Stop, Handle does nothing.
 func (l *Loop) Handle(ev any) {
 	if l.turns.Stopped() {
 		return

@@ -22,7 +22,7 @@ const readRetry = time.Second
 
 // readBack dumps the switch, the host or both, and stores the result as the node's known state. All writes pause
 // meanwhile. It does nothing while a batch of writes or another dump is in flight, and retries a failed dump after
-// readRetry.
+// readRetry. It does not store a first dump that mayTakeOver rejects.
 func (l *Loop) readBack() {
 	if l.dumping || l.change != nil || l.turns.Stopped() || (!l.connected && !l.dumped) {
 		return

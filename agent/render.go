@@ -24,7 +24,7 @@ func (q *queue) ready() bool { return concern.Missing(q.concern, q.Name) == "" }
 // with the name of a conntrack flush.
 func (l *Loop) queueOf(name string) *queue { return l.queueByKind[unit.KindOf(name).Name] }
 
-// markDirty queues the named unit for rendering, and wakes the loop.
+// markDirty queues the named unit for rendering, and wakes the loop. It ignores a name that is not a unit's.
 func (l *Loop) markDirty(name string) {
 	q := l.queueOf(name)
 	if q == nil {
@@ -50,8 +50,8 @@ func (l *Loop) markDirty(name string) {
 // endpoints have changed. It skips each kind of unit whose inputs have not synced or whose rate limit is reached. The
 // skipped units stay dirty.
 //
-// After the agent starts, large numbers of units are rendered in batches. The result is true if another batch is left
-// for the next iteration of the loop.
+// After the agent starts, most kinds of units are rendered in batches. The result is true if another batch is left for
+// the next iteration of the loop.
 func (l *Loop) render() (more bool) {
 	guardsWait := l.guards.missingSource() != ""
 	for _, q := range l.queues {
@@ -88,9 +88,9 @@ func (l *Loop) render() (more bool) {
 }
 
 // coldStartBatchSize is how many units of one kind, such as Service ports, get their flows computed per iteration of
-// the loop just after the agent has started. Open vSwitch can then install one batch while the agent computes the next.
-// Later, all changed units go into one batch of writes, so that an object that passes from one unit to another is never
-// missing.
+// the loop just after the agent has started. It does not apply to kinds with unit.Kind.Whole or unit.Kind.Guard. Open
+// vSwitch can then install one batch while the agent computes the next. Later, all changed units go into one batch of
+// writes, so that an object that passes from one unit to another is never missing.
 const coldStartBatchSize = 200
 
 // renderUnit calls the feature c to compute the desired flows, routes and other objects of the unit named u, such as a

@@ -61,9 +61,9 @@ const (
 	KindPeerPod = "PeerPod"
 )
 
-// AgentKinds returns the kinds of Kubernetes objects that an agent watches. For KindPod, the agent watches only the
-// Pods of its own node. Set byGroup if the agent reads the Pods of each Egress from EgressGroups; KindEgressGroup is
-// then included.
+// AgentKinds returns the kinds of Kubernetes objects that an agent watches, except KindClusterNetworkPolicy and
+// KindPeerPod, which only policies need. For KindPod, the agent watches only the Pods of its own node. Set byGroup if
+// the agent reads the Pods of each Egress from EgressGroups; KindEgressGroup is then included.
 func AgentKinds(byGroup bool) []string {
 	kinds := []string{
 		KindService, KindEndpointSlice, KindNode, KindPod, KindNamespace, KindEgress, KindExternalIPPool,

@@ -221,8 +221,8 @@ func (c *Config) ValidateSettings() error {
 	return cmp.Or(c.validateEncryption(), c.validateDomains())
 }
 
-// Validate checks the whole configuration, including the node's own fields, and returns an error for the first invalid
-// value.
+// Validate checks the cluster-wide settings and the node's name, Pod CIDRs and transport addresses. It returns an error
+// for the first invalid value.
 func (c *Config) Validate() error {
 	if c.NodeName == "" {
 		return fmt.Errorf("config: nodeName is empty")
@@ -263,7 +263,7 @@ func (c *Config) IsPodAddress(a netip.Addr) bool {
 	return slices.ContainsFunc(c.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// StandsAlone reports whether a Pod's subnet differs from each of the node's Pod CIDRs. The parameter a is the Pod's
+// StandsAlone reports whether a Pod's subnet differs from each of the node's Pod CIDRs. The argument is the Pod's
 // address with its prefix length. Such a Pod reaches no other Pod directly on its link, and sends all its packets to
 // the gateway.
 func (c *Config) StandsAlone(a netip.Prefix) bool { return !slices.Contains(c.PodCIDRs, a.Masked()) }

@@ -26,8 +26,8 @@ type Unit struct {
 	Name    string   `json:"name"`
 	About   []string `json:"about,omitempty"`
 	Objects []Object `json:"objects"`
-	// Waiting lists the keys of objects that are not installed because an older unit wants a different object with the
-	// same key.
+	// Waiting lists the keys of objects that are not installed because a unit with higher precedence wants a different
+	// object with the same key.
 	Waiting []string `json:"waiting,omitempty"`
 }
 
@@ -70,7 +70,7 @@ func describeObjects(st *datapath.Store, list []datapath.Object) []Object {
 }
 
 // equalExceptCookie reports whether both objects are OpenFlow flows that differ at most in their cookies. Units that
-// share a flow each render it with their own cookie, and the switch has the version of the first unit.
+// share a flow each render it with their own cookie, and the switch has the version of one of these units.
 func equalExceptCookie(a, b datapath.Object) bool {
 	f, isFlow := a.(*openflow.Flow)
 	g, isFlowToo := b.(*openflow.Flow)

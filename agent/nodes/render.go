@@ -87,8 +87,8 @@ func (r renderer) peer(l *pipeline.List, name string) (rank datapath.Precedence)
 	return datapath.Precedence{Age: node.Created}
 }
 
-// podIP renders the flows and routes to the Pod that has the IPPool address a. It renders nothing unless that Pod is on
-// another node.
+// podIP renders the flows and routes to the Pod that has the given IPPool address. It renders nothing unless that Pod
+// is on another node.
 func (r renderer) podIP(l *pipeline.List, a netip.Addr) (rank datapath.Precedence) {
 	if node := r.remoteNode(r.NodeOfPooled(a)); node != nil {
 		r.addPodRoute(l, unit.PodIP.Of(a), netip.PrefixFrom(a, a.BitLen()), node)

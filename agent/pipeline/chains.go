@@ -62,8 +62,8 @@ func (s *Service) addPodGroups(l *List, c uint64) {
 }
 
 // addPodEntryFlows adds the flows that make local Pods pick their endpoint from a PodGroup when they connect to the
-// Service address and port f. The parameter match selects the packets for f. The function to returns the actions that
-// pick an endpoint from the group with a given ID.
+// Service address and port f. The parameter match selects the packets for f. The last argument is a function that
+// returns the actions that pick an endpoint from the group with a given ID.
 func (s *Service) addPodEntryFlows(l *List, c uint64, f *Frontend, match []of.Term, to func(group uint32) []of.Action) {
 	for _, g := range s.PodGroups {
 		if g.Local != (f.Local && !f.External) {

@@ -88,8 +88,8 @@ func (r Resolver) matchDNSReplies(more ...of.Term) []of.Term {
 
 var anyFragment = of.IPFrag.IsMasked(of.Num(of.FragAny), of.Num(of.FragAny))
 
-// copyAnswers adds the flows that send the agent a copy of each DNS reply from the resolver r to a Pod. The parameter
-// to is the Pod's address, and toAgent is the action that sends the copy. The Pod still receives the reply.
+// copyAnswers adds the flows that send the agent a copy of each DNS reply from the resolver r to the Pod with the given
+// address. The action toAgent sends the copy. The Pod still receives the reply.
 func copyAnswers(l *List, c uint64, r Resolver, toAgent of.Action, to netip.Addr) {
 	flow(l, c, TableCommit, 241, r.matchDNSReplies(of.DstAddr(to)), toAgent, of.Goto(TableOutput))
 	if r.Proto == of.ProtoUDP { // flows cannot match the ports of a fragment, so the agent checks them

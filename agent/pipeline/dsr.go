@@ -105,8 +105,8 @@ var (
 // server return. For a packet from the gateway, the flows pick the endpoint's node. For a packet from the tunnel,
 // another node has done that already, so they pick a local endpoint.
 //
-// The parameter match selects the packets for the Service address. The function to returns the actions that pick an
-// endpoint from the group with a given ID.
+// The parameter match selects the packets for the Service address. The last argument is a function that returns the
+// actions that pick an endpoint from the group with a given ID.
 func (s *Service) addDSREntryFlows(l *List, c uint64, match []of.Term, to func(group uint32) []of.Action) {
 	with := func(t ...of.Term) []of.Term { return append(match[:len(match):len(match)], t...) }
 	outside := with(regSource.Is(fromGateway), regFromLocal.Is(0))

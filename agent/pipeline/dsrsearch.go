@@ -62,7 +62,7 @@ func (n *Node) addSearchStaticFlows(l *List, c uint64, v6 bool) {
 // addSearchFlows adds the flows that search for the node that has an open direct server return connection (see Search).
 // If this node's conntrack does not know a TCP packet without SYN, the flows pass the packet to the node s.Next. They
 // apply to packets from a tunnel, and to packets from outside the cluster that this node has not tunnelled to another
-// node. The parameter base matches the Service address and port.
+// node. The parameter base matches the Service address and port. These flows are omitted if s.Next is invalid.
 //
 // Further flows pick a new node for connections that were sent to a node in s.Down.
 func (n *Node) addSearchFlows(l *List, c uint64, s Search, base []of.Term) {

@@ -36,8 +36,8 @@ func Refuse(peer netip.Addr) []of.Action {
 	return []of.Action{tunDst(peer).SetAddr(peer), of.OutputInPort()}
 }
 
-// FragmentsTo adds the flows that send IP fragments for the address a to the agent, which helps to open their
-// connection. It is for an address at which Services use only some ports.
+// FragmentsTo adds the flows that send IP fragments for the given address to the agent, which helps to open their
+// connection. Call it for an address at which Services use only some ports.
 //
 // The host could reassemble and translate such fragments, but it does not always see them. They bypass the host if they
 // come from a Pod whose Egress IP is on another node, or from another node by direct server return.

@@ -18,7 +18,7 @@ import (
 // OVS uses exactly n slots if the bucket weights add up to n and one weight is 1. So each weight is a number of slots,
 // and a group's first slot gets a bucket of its own. The examples show each bucket as endpoint:weight.
 //
-//	3 endpoints, 32 slots:    a:1  a:10  b:11  c:10
+//	3 endpoints, 32 slots:    a:1  a:9  b:11  c:11
 //
 // A group has at most 256 slots (groupBits), and a nested group sees the same bits of the hash. More slots are
 // therefore split into subgroups, called parts, among which flows choose by the next bits of the hash:

@@ -12,8 +12,9 @@ import (
 )
 
 // EgressMoving adds the iptables rules for an Egress IP whose conntrack entries are being copied between two nodes. The
-// rules drop the packets of connections that conntrack does not know yet, so that both ends retransmit. Without the
-// rules, the node would send a reset to the server, or give the Pod's packet another source port.
+// rules drop the TCP and UDP packets of connections that conntrack does not know yet, so that both ends retransmit.
+// Without the rules, the node would send a reset to the server, or give the Pod's packet another source port. Packets
+// from Pods are dropped only for TCP, and only if mark is not 0.
 func (n *Node) EgressMoving(l *List, ip netip.Addr, mark uint16) {
 	for _, proto := range []string{"tcp", "udp"} {
 		rule(l, ip.Is6(), "filter", chainInput, bandOurs+10, "-d %s -p %s -m conntrack --ctstate INVALID,NEW -j DROP",

@@ -18,7 +18,8 @@ type headers struct {
 }
 
 // ReadIP parses the IP packet in an Ethernet frame. If the frame is truncated, so is the packet's data. ReadIP returns
-// false if the frame is not IP, or ends within the IP headers.
+// false if the frame is not IP, or ends before the end of the IPv4 header or of the fixed IPv6 header. A truncated
+// extension header may cause false too.
 func ReadIP(frame []byte) (p dns.Packet, ok bool) {
 	const (
 		ethernet                  = 14
@@ -69,8 +70,8 @@ func ReadIP(frame []byte) (p dns.Packet, ok bool) {
 	return p, true
 }
 
-// readHeaders parses the IP and transport headers of an Ethernet frame. It returns false if the frame is not IP, ends
-// within these headers, or is a fragment other than the first.
+// readHeaders parses the IP and transport headers of an Ethernet frame. It returns false if ReadIP does, if the frame
+// is a fragment other than the first, or if it ends before the ports or the TCP flags.
 func readHeaders(frame []byte) (h headers, ok bool) {
 	const (
 		syn, ack, rst = 0x02, 0x10, 0x04

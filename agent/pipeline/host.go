@@ -188,8 +188,8 @@ func (n *Node) routeViaBridge(l *List, dst netip.Prefix) {
 
 func hostPrefix(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 
-// Netfilter adds the iptables chains, the jumps to them, the ipsets, and the rules that do not depend on any Kubernetes
-// object.
+// Netfilter adds the iptables chains, the jumps to them, the ipsets, and the rules that belong to the node as a whole
+// instead of to one Pod, Service or Egress.
 func (n *Node) Netfilter(l *List) {
 	for _, v6 := range n.Cfg.Families() {
 		n.netfilter(l, v6)
@@ -406,8 +406,8 @@ func (n *Node) snatRelayedTunnels(l *List, v6 bool) {
 //   - packets from ServiceVIP;
 //   - the node's own packets to the bridge, which get the gateway's address.
 //
-// On the uplink, the rules SNAT to the node's transport address. Plain MASQUERADE would let the kernel choose any
-// address that is closer to the destination, even an Egress IP.
+// On the uplink, the rules SNAT to the node's transport address, if the node has one in this IP family. Plain
+// MASQUERADE would let the kernel choose any address that is closer to the destination, even an Egress IP.
 func (n *Node) masquerade(l *List, v6 bool, podCIDR netip.Prefix) {
 	n.masqueradePods(l, podCIDR)
 	n.snatOnUplink(l, v6, 1, ServiceVIP(v6), "")
@@ -430,7 +430,8 @@ func (n *Node) masqueradePods(l *List, from netip.Prefix) {
 }
 
 // snatOnUplink adds the iptables rules that SNAT packets to the node's transport address as they leave by the uplink.
-// Packets whose source port is the tunnel or gossip port also get another source port.
+// Packets whose source port is the tunnel or gossip port also get another source port. Nothing is added if the node has
+// no transport address in this IP family.
 //
 // The rules apply to packets from src, which is an address or a prefix. The parameter match restricts them further: it
 // is iptables match text that ends in a space, or "". The parameter offset is added to the rules' priorities.
@@ -473,8 +474,8 @@ func (n *Node) fromTunnelPort() string {
 	return fromPort("udp", n.Cfg.TunnelPort())
 }
 
-// withEphemeralPorts returns the iptables --to-source argument for the address a and the ports 32768 to 60999. Linux
-// gives these ports to clients by default (net.ipv4.ip_local_port_range).
+// withEphemeralPorts returns the iptables --to-source argument for the given address and the ports 32768 to 60999.
+// Linux gives these ports to clients by default (net.ipv4.ip_local_port_range).
 func withEphemeralPorts(a netip.Addr) string { return netip.AddrPortFrom(a, 32768).String() + "-60999" }
 
 // PeerRoutes adds the host's routes and ipset entries for the Pod CIDR of another node. The parameter peer is that
@@ -503,8 +504,8 @@ func (n *Node) PeerRoutes(l *List, cidr netip.Prefix, peer netip.Addr) {
 	n.route(l, host.Route{Dst: cidr, Via: peer, Dev: n.Cfg.Uplink, Src: own})
 }
 
-// ExternalAddress adds the host's route to the bridge for a load-balancer or external address of a Service, and exempts
-// the address from DNAT by other programs.
+// ExternalAddress adds the host's route to the bridge for a load-balancer or external address of a Service. With the
+// setting proxyAll, the address is also exempt from DNAT by other programs.
 func (n *Node) ExternalAddress(l *List, ip netip.Addr) {
 	n.routeViaBridge(l, hostPrefix(ip))
 	n.addToServiceSet(l, hostPrefix(ip))
@@ -518,8 +519,8 @@ func (n *Node) addToServiceSet(l *List, addrs netip.Prefix) {
 }
 
 // HealthPort adds the iptables rules that accept a Service's health checks on the given TCP port. Checks that are sent
-// to one of the given load-balancer addresses are DNATed to the node's transport address, so the node need not have
-// these addresses.
+// to one of the given load-balancer addresses are DNATed to the node's transport address of that IP family, if there is
+// one, so the node need not have these addresses.
 func (n *Node) HealthPort(l *List, port uint16, balancers []netip.Addr) {
 	for _, v6 := range n.Cfg.Families() {
 		rule(l, v6, "filter", chainInput, bandOurs, "%s -j ACCEPT", toPort("tcp", port))

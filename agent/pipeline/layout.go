@@ -5,7 +5,7 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// The OpenFlow tables, in the order in which a packet passes through them.
+// The OpenFlow tables. The diagram shows the main paths of a packet through them.
 //
 //	 0 Root ──arp──▶ 1 ARPGuard ──▶ 3 Neighbours ◀── 2 NDGuard ◀──nd── 0
 //	   │ip

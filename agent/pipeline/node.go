@@ -18,7 +18,7 @@ import (
 )
 
 // VirtualMAC is the MAC address of every next hop that is reached through the gateway port or the tunnel. It is also
-// the source MAC address of the packets that the bridge sends to the host, except for those that get a MarkMAC.
+// the source MAC address of the packets that the bridge routes to the host, except for those that get a MarkMAC.
 var VirtualMAC = openflow.MAC{0x0e, 0x01, 0x00, 0x00, 0x00, 0x01}
 
 // MarkMAC returns the source MAC address that encodes the given packet mark, which selects an Egress IP. It is used on

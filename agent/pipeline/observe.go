@@ -212,8 +212,8 @@ func readDestination(in *of.PacketIn, v6 bool) netip.Addr {
 	return of.Value{Hi: reg(12)<<32 | reg(13), Lo: reg(14)<<32 | reg(15)}.Addr6()
 }
 
-// IsVirtual reports whether the address a is in the network of virtual addresses that are used between the host and the
-// bridge, such as ServiceVIP.
+// IsVirtual reports whether the given address is in the network of virtual addresses that are used between the host and
+// the bridge, such as ServiceVIP.
 func IsVirtual(a netip.Addr) bool { return virtualNet(a.Is6()).Contains(a) }
 
 // ReportMeters returns the IDs of the meters that limit the packet-ins for denied and for refused connections.

@@ -84,9 +84,9 @@ func matchND(icmpType uint64, more ...of.Term) []of.Term {
 	return append(terms(of.ICMP6, of.ICMPv6Type.Is(icmpType), of.ICMPv6Code.Is(0)), more...)
 }
 
-// addNeighbourFlows adds the flows that send ARP packets or neighbour solicitations for the address a only to the given
-// OpenFlow port, instead of flooding them. On a node with 100 Pods, flooding one request stalls Open vSwitch for about
-// 20 ms, and every starting Pod sends several.
+// addNeighbourFlows adds the flows that send ARP packets or neighbour solicitations for the given address only to the
+// given OpenFlow port, instead of flooding them. On a node with 100 Pods, flooding one request stalls Open vSwitch for
+// about 20 ms, and every starting Pod sends several.
 func (n *Node) addNeighbourFlows(l *List, c uint64, ofport uint32, mac of.MAC, a netip.Addr) {
 	if a.Is4() {
 		flow(l, c, TableNeighbours, 200, terms(of.ARP, of.ARPTPA.IsAddr(a)), of.Output(ofport))
@@ -183,10 +183,10 @@ func tunDst(peer netip.Addr) of.Field {
 	return of.TunDst
 }
 
-// snatUnroutablePod adds the flows that give the gateway's address as the source to all traffic that the Pod address a
-// sends into the tunnel. Use it if other nodes have no route to that Pod address. The Pod can then still reach the Pods
-// of other nodes, and use an Egress IP on another node. The SNAT also applies to an open connection that only starts to
-// use the tunnel when the Pod gets such an Egress.
+// snatUnroutablePod adds the flows that SNAT the connections from the given Pod address into the tunnel, so that their
+// source is the gateway's address. Use it if other nodes have no route to that Pod address. The Pod can then still
+// reach the Pods of other nodes, and use an Egress IP on another node. The SNAT also applies to an open connection that
+// only starts to use the tunnel when the Pod gets such an Egress.
 func (n *Node) snatUnroutablePod(l *List, c uint64, a netip.Addr) {
 	v6 := a.Is6()
 	tunnelled := func(state string) []of.Term {

@@ -176,10 +176,10 @@ func addPolicyEndFlows(l *List, c uint64, v6 bool) {
 		of.Move(headerDestination(v6), regDestination(v6).All()), regReportable.Set(1), of.Resubmit(tablePolicyDenied))
 }
 
-// PolicySubject adds the flows that send a Pod's new connections in direction d through the policy tables. The
-// parameter a is the Pod's address. If isIsolated is set, connections that no rule decides are denied. If failClosed is
-// set, connections are denied whatever the rules say. Neither flag denies a connection from the Pod to itself, or from
-// the node's own processes to the Pod.
+// PolicySubject adds the flows that send the new connections in direction d of the Pod with the given address through
+// the policy tables. If isIsolated is set, connections that no rule decides are denied. If failClosed is set,
+// connections are denied whatever the rules say. Neither flag denies a connection from the Pod to itself, or from the
+// node's own processes to the Pod.
 func (n *Node) PolicySubject(l *List, c uint64, a netip.Addr, d policy.Direction, isIsolated, failClosed bool) {
 	unchecked := terms(of.IPFamily(a.Is6()), of.CTStateText("+new+trk"), regPolicyChecked.Is(0), of.DstAddr(a))
 	if d == policy.Egress {
@@ -200,8 +200,8 @@ func (n *Node) PolicySubject(l *List, c uint64, a netip.Addr, d policy.Direction
 	}
 }
 
-// PolicyMatches returns a function that reports whether an object is a flow that matches exactly the address a, as its
-// source or as its destination. The function does not check that the flow belongs to policies.
+// PolicyMatches returns a function that reports whether an object is a flow that matches exactly the given address, as
+// the source or as the destination. The function does not check that the flow belongs to policies.
 func PolicyMatches(a netip.Addr) func(datapath.Object) bool {
 	var wanted [][]of.FieldMatch
 	inRegister := terms(of.IPFamily(a.Is6()), regDestination(a.Is6()).IsAddr(a)) // as agents up to 0.3.0 match it

@@ -64,8 +64,8 @@ func addRelayStaticFlows(l *List, c uint64, v6 bool) {
 	flow(l, c, TableDSR, 220, terms(icmp(v6)))
 }
 
-// RelayErrors adds the flows that tunnel a copy of each ICMP error for the Service address a to all the given nodes
-// (peers). With direct server return, any of these nodes may have the connection that the error is about.
+// RelayErrors adds the flows that tunnel a copy of each ICMP error for the given Service address to each node in peers.
+// With direct server return, any of these nodes may have the connection that the error is about.
 func (n *Node) RelayErrors(l *List, unit string, a netip.Addr, peers []netip.Addr) {
 	part := uint64(0)
 	perFlow := cmp.Or(n.Cfg.Thresholds.RelayPeers, peersPerFlow)

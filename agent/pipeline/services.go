@@ -296,7 +296,7 @@ func (s *Service) learnCookie(purpose string, f *Frontend) uint64 {
 	return Cookie(CookieService, fmt.Sprintf("%s %s %s:%d %t %v", purpose, s.Unit, f.Addr, f.Port, f.Local, f.Sources))
 }
 
-// ServiceAddress adds the flow that refuses connections to the unused ports of the Service address a. Services that
+// ServiceAddress adds the flow that refuses connections to the unused ports of the given Service address. Services that
 // share the address share the flow.
 func (n *Node) ServiceAddress(l *List, a netip.Addr) {
 	flow(l, Cookie(CookieAddress, a.String()), TableServiceLB, 150,
@@ -304,8 +304,8 @@ func (n *Node) ServiceAddress(l *List, a netip.Addr) {
 			regLB.Is(lbSelect)), regNoEndpoint.Set(1), of.Goto(TableEndpointDNAT))
 }
 
-// RefuseOtherPorts adds the flow that refuses connections from the host to the unused ports of a Service's external
-// address a. Such packets reach the bridge only if the host has no other route to the address.
+// RefuseOtherPorts adds the flow that refuses connections from the host to the unused ports of the given external
+// address of a Service. Such packets reach the bridge only if the host has no other route to the address.
 func (n *Node) RefuseOtherPorts(l *List, a netip.Addr) {
 	flow(l, Cookie(CookieAddress, a.String()), TableServiceLB, 140, terms(of.IPFamily(a.Is6()), of.DstAddr(a),
 		regSource.Is(fromGateway), regLB.Is(lbSelect)), regNoEndpoint.Set(1), of.Goto(TableEndpointDNAT))

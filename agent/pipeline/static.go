@@ -45,8 +45,8 @@ func (n *Node) asGateway(v6 bool) *of.NAT {
 	return nat
 }
 
-// fromHost returns the actions that record that a packet has entered by the gateway port, followed by the actions in
-// the parameter then.
+// fromHost returns the actions that record that a packet has entered by the gateway port, followed by the given
+// actions.
 //
 // On the kernel datapath, the actions also clear the packet mark that selects an Egress IP, which replies still carry.
 // A tunnel packet inherits the mark, so the host would otherwise route it into the VLAN of the Egress IP.
@@ -102,8 +102,8 @@ func (n *Node) nodeOnlyPorts(v6 bool) (list [][]of.Term) {
 	return list
 }
 
-// Static adds the flows and meters that every node has, whatever Kubernetes objects exist. It adds nothing until the
-// OpenFlow port numbers of the gateway and the tunnel are known (see Node.Ready).
+// Static adds the flows and meters that belong to the node as a whole instead of to one Pod, Service or Egress. It adds
+// nothing until the OpenFlow port numbers of the gateway and the tunnel are known (see Node.Ready).
 func (n *Node) Static(l *List) {
 	if !n.Ready() {
 		return

@@ -52,9 +52,9 @@ var wireGuardAddress = netip.MustParsePrefix("169.254.0.251/32")
 
 var encryptedMark = of.PktMark.Range(encryptedBit, encryptedBit)
 
-// withEncryptionMark returns the actions in the parameter then. If cfg enables encryption, it prepends an action that
-// sets the encryption bit of the packet mark to value, which is 0 or 1. The host routes tunnel packets with that bit
-// through WireGuard.
+// withEncryptionMark returns the given actions. If cfg enables encryption, it prepends an action that sets the
+// encryption bit of the packet mark to value, which is 0 or 1. The host routes tunnel packets with that bit through
+// WireGuard.
 func withEncryptionMark(cfg *config.Config, value uint64, then ...of.Action) []of.Action {
 	if !cfg.Encrypts() {
 		return then
@@ -206,10 +206,10 @@ func (n *Node) wireGuardFilter(l *List, v6 bool) {
 		n.Cfg.ToHost.Name, tunnel)
 }
 
-// EncryptTo adds a WireGuard peer, and makes the address a one of the peer's allowed IPs, so that the node accepts the
-// peer's packets from that address. It also adds the route that encrypts tunnel packets to the address. With required
-// encryption, the route always exists. With preferred encryption, the route exists only while the peer has a live
-// session. EncryptTo adds nothing if this node has no transport address in the IP family of the address.
+// EncryptTo adds a WireGuard peer, and makes the given address one of the peer's allowed IPs, so that the node accepts
+// the peer's packets from that address. It also adds the route that encrypts tunnel packets to the address. With
+// required encryption, the route always exists. With preferred encryption, the route exists only while the peer has a
+// live session. EncryptTo adds nothing if this node has no transport address in the IP family of the address.
 func (n *Node) EncryptTo(l *List, a netip.Addr, peer state.WireGuardPeer) {
 	own, ok := n.Cfg.Transport(a.Is6())
 	if !ok {

@@ -212,9 +212,9 @@ func (c *call) sandbox() *state.Sandbox {
 	return c.p.wanted.Get(c.unit)
 }
 
-// abort fails an unfinished ADD or CHECK with the CNI error "try again later" and the explanation why. An ADD that has
-// already created its sandbox is rolled back first. If the ADD is waiting for IPAM to allocate addresses, the rollback
-// starts when IPAM answers. An ADD that is already being rolled back keeps its earlier error.
+// abort fails an unfinished ADD or CHECK with the CNI error "try again later" and the given explanation. An ADD that
+// has already created its sandbox is rolled back first. If the ADD is waiting for IPAM to allocate addresses, the
+// rollback starts when IPAM answers. An ADD that is already being rolled back keeps its earlier error.
 func (c *call) abort(why string) {
 	err := failed(boundary.CNITryAgainLater, "%s/%s: %s", c.req.PodNamespace, c.req.PodName, why)
 	switch c.phase {

@@ -263,7 +263,7 @@ func (k *pendingAllocation) backoff() time.Duration {
 	return time.Duration(h.Sum32()) % min(10*time.Millisecond<<min(k.conflicts, 10), time.Second)
 }
 
-// isOtherContainer reports whether the IPPool status entry a belongs to another container of the Pod that is being
+// isOtherContainer reports whether the given IPPool status entry belongs to another container of the Pod that is being
 // allocated for, or of another Pod with the same name.
 func (k *pendingAllocation) isOtherContainer(a v1beta1.IPAddressState) bool {
 	return pools.Same(a.Owner, k.owner) && a.Owner.Pod != nil && a.Owner.Pod.ContainerID != k.owner.Pod.ContainerID
@@ -307,7 +307,8 @@ func (p *Pods) checkPoolAddress(a netip.Addr, podKey string) error {
 	return p.checkAddress(a, podKey)
 }
 
-// releaseUnused removes the entries of this node's deleted containers from the statuses of all IPPools.
+// releaseUnused releases the IPPool addresses for which isReleasable is true. The address of a StatefulSet's Pod
+// becomes reserved instead of free. It does nothing until its inputs have synced.
 func (p *Pods) releaseUnused() {
 	if !p.view.Synced(needs...) || !p.view.Synced(state.Restored, boundary.KindIPPool) {
 		return

@@ -132,7 +132,7 @@ func (p *Pods) event(ev any, _ runtime.Object) {
 	}
 }
 
-// advance runs at the end of every iteration of the agent's event loop. It cleans up removed sandboxes and advances the
+// advance runs after the agent's event loop has dispatched its writes. It cleans up removed sandboxes and advances the
 // CNI calls.
 func (p *Pods) advance() {
 	p.cleanUpAtStart()

@@ -19,7 +19,8 @@ import (
 	"towtank/datapath/ovsdb"
 )
 
-// restore rebuilds the sandboxes from the OVS ports in dump. It skips a port whose link is gone, as after a reboot.
+// restore rebuilds the sandboxes from the OVS ports in dump. It skips a port whose external_ids are invalid, or whose
+// link is gone, as after a reboot.
 func (p *Pods) restore(dump []datapath.Object) {
 	links := map[string]host.Link{}
 	flows := map[uint64][]datapath.Object{}

@@ -70,7 +70,7 @@ func (p *Policies) warning(kind, key string, o runtime.Object) *boundary.Event {
 
 // handleEvent queues a warning Event if the event ev creates or changes a policy, and the policy needs a different
 // warning than its previous version old. The queued warnings are recorded after warningDelay. That delay restarts with
-// each new warning, and whenever the set of agents that gossip with each other changes.
+// each new warning, and with each boundary.MembersEvent. It does not start until this agent has joined the gossip.
 func (p *Policies) handleEvent(ev any, old runtime.Object) {
 	switch e := ev.(type) {
 	case boundary.ObjectEvent:

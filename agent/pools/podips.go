@@ -96,9 +96,10 @@ type Claim struct {
 // Take allocates an address from the IPPool p to c.Owner. It returns a copy of the pool with the updated status, and
 // the address. Unless the claim requires a specific address, Take prefers the one that the owner already has.
 //
-// If the pool's valid ranges are all of the other IP family, or do not contain the required address, Take returns a nil
-// pool, the zero Addr and no error. Take skips invalid ranges. It returns an error about an invalid range only if the
-// pool has no valid range, or no free address in its valid ranges.
+// A pool with a VLAN always causes an error. Otherwise, if the pool's valid ranges are all of the other IP family, or
+// do not contain the required address, Take returns a nil pool, the zero Addr and no error. Take skips invalid ranges.
+// It returns an error about an invalid range only if the pool has no valid range, or no free address in its valid
+// ranges.
 func Take(p *v1beta1.IPPool, c Claim) (*v1beta1.IPPool, netip.Addr, error) {
 	all := rangesOf(p)
 	if s := p.Spec.SubnetInfo; s != nil && s.VLAN != 0 {

@@ -110,8 +110,8 @@ func (c *Controller) Handle(ev any) {
 	c.turns.Wake()
 }
 
-// sameRequest reports whether a and b have the same UID, the same spec, and the same conditions IPAllocated and
-// IPPartlyAllocated. It is false if either is nil.
+// sameRequest reports whether the two Egresses have the same UID, the same spec, and the same conditions IPAllocated
+// and IPPartlyAllocated. It is false if either is nil.
 func sameRequest(a, b *v1beta1.Egress) bool {
 	return a != nil && b != nil && a.UID == b.UID && condition(a) == condition(b) &&
 		findCondition(a, isPartialAllocation) == findCondition(b, isPartialAllocation) &&
@@ -173,8 +173,8 @@ func (c *Controller) egress(name string) *v1beta1.Egress {
 
 func isNewerVersion(a, b string) bool { return len(a) > len(b) || (len(a) == len(b) && a > b) }
 
-// reconcile computes all allocations, oldest Egress first, and writes the differences. It starts from scratch each
-// time, so that the result does not depend on how events were batched.
+// reconcile computes all allocations, oldest Egress first, and writes the differences. It examines every Egress and
+// pool each time, not only those that have changed.
 func (c *Controller) reconcile() {
 	if !c.Ready() {
 		return

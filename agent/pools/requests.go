@@ -155,8 +155,8 @@ func (c *Controller) confirmAddresses(k *allocRequest, assignedBefore bool, pool
 // sharedAnnotation lets several Services share an address if each of them sets it to "true". The name is Antrea's.
 const sharedAnnotation = "service.antrea.io/allow-shared-load-balancer-ip"
 
-// mayShare reports whether a and b may use the same address. Both must request it from the same pool, and both must be
-// Services that allow sharing (see sharedAnnotation). Real Egresses never share an address.
+// mayShare reports whether the two given users may use the same address. Both must request it from the same pool, and
+// both must be Services that allow sharing (see sharedAnnotation). Real Egresses never share an address.
 func (c *Controller) mayShare(a, b addressUser) bool {
 	return a.pool == b.pool && c.allowsSharing(a.egress) && c.allowsSharing(b.egress)
 }

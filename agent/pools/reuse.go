@@ -28,8 +28,8 @@ type releasedAddress struct {
 // maxReleased is the number of released addresses that the controller remembers for each pool.
 const maxReleased = 256
 
-// noteReleases updates c.released, the list of released addresses. The parameter used has the addresses that are in use
-// now. An address counts as released if it was in use at the previous call and no longer is.
+// noteReleases updates c.released, the list of released addresses. The argument has the addresses that are in use now.
+// An address counts as released if it was in use at the previous call and no longer is.
 //
 // If an address now belongs to another Egress, noteReleases also removes it from its former Egress's entry in c.last,
 // so that the former Egress does not get it back.
@@ -156,8 +156,8 @@ func (c *Controller) reassign(k *allocRequest, oldAddresses []v1beta1.EgressAddr
 	}
 }
 
-// stillHas reports whether the status conditions of the request's Egress list the address a as allocated. That can be
-// true although an edit has removed the address from the spec. The agents then still use the address.
+// stillHas reports whether the status conditions of the request's Egress list the given address as allocated. That can
+// be true although an edit has removed the address from the spec. The agents then still use the address.
 func (k *allocRequest) stillHas(a v1beta1.EgressAddress) bool {
 	return slices.Contains(allocation.Current(k.eg), v1beta1.EgressAddress{IP: a.IP, Pool: a.Pool})
 }

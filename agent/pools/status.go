@@ -15,10 +15,10 @@ import (
 	"towtank/agent/serviceip"
 )
 
-// writeResult writes the outcome of an allocation request to the API server. If the addresses changed, it writes them
-// into the Egress's spec. Otherwise it writes the IPAllocated condition. A Service has both the address and the
-// condition in its status, so they are written together. The parameter poolProblems has the mistake in each pool's
-// spec, if any, by the pool's name.
+// writeResult writes the outcome of an allocation request to the API server, unless another write for the Egress is
+// pending. If the addresses changed, it writes them into the Egress's spec. Otherwise it writes the IPAllocated
+// condition. A Service has both the address and the condition in its status, so they are written together. The
+// parameter poolProblems has the mistake in each pool's spec, if any, by the pool's name.
 func (c *Controller) writeResult(k *allocRequest, poolProblems map[string]string) {
 	if w := c.writes["egress/"+k.eg.Name]; w != nil && w.pending {
 		return // The reconcile after the write tries again.

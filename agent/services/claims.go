@@ -100,9 +100,9 @@ func newClaimIndex(cfg *config.Config, services *reads.Table[string, *corev1.Ser
 	}
 }
 
-// claimsOf calls the function add for each address, port and protocol on which a Service wants to be reached. These are
-// all its ports on all its addresses, and its node ports. For a Service that another proxy serves, only the node ports
-// are included, so that no external IP takes them.
+// claimsOf calls the given function for each address, port and protocol on which a Service wants to be reached. These
+// are all its ports on all its addresses, and its node ports. For a Service that another proxy serves, only the node
+// ports are included, so that no external IP takes them.
 func claimsOf(cfg *config.Config, svc *corev1.Service, add func(claim, claimPriority)) {
 	if !hasClusterIP(svc) {
 		return

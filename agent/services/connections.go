@@ -56,8 +56,9 @@ func (r *renderer) renderConntrack(l *pipeline.List, sp *servicePort) {
 	}
 }
 
-// addDestination adds an object to the list l that declares which backends are valid for connections to the address and
-// port to, in the given conntrack zone. Conntrack entries for that destination with other backends are flushed.
+// addDestination adds an object to the list l that declares which backends are valid for connections to the given
+// address and port, in the given conntrack zone. Conntrack entries for that destination with other backends are
+// flushed.
 //
 // The parameter masqueradingBackends lists the backends through which traffic would leave the cluster with a node's
 // address. With strictEgress, connections to those backends are flushed too if they come from a Pod that has an Egress.

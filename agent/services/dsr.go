@@ -63,7 +63,7 @@ func (r *renderer) searchRing(all []Endpoint, v6 bool) (s pipeline.Search) {
 		}
 	}
 	own, _ := r.Cfg.Gateway(v6)
-	// after reports whether a comes after b in the ring, starting at this node.
+	// after reports whether its first argument comes after its second in the ring, starting at this node.
 	after := func(a, b netip.Addr) bool {
 		if wraps := a.Less(own); wraps != b.Less(own) {
 			return wraps

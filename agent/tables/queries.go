@@ -70,8 +70,8 @@ func NodePortAddresses(t *Tables) []netip.Addr { return slices.Clone(t.View().No
 // such Service, or if the Service is headless.
 func ServiceOfSlice(s *discoveryv1.EndpointSlice) string { return state.ServiceOfSlice(s) }
 
-// EgressAddresses returns the distinct IP addresses in the spec and the status of the Egress. It returns nil for a nil
-// Egress.
+// EgressAddresses returns the distinct IP addresses in the spec and the status of the Egress, including an allocated
+// address that only its conditions still record. It returns nil for a nil Egress.
 func EgressAddresses(e *v1beta1.Egress) []netip.Addr { return state.EgressAddresses(e) }
 
 // NodeAddresses returns the InternalIP and ExternalIP addresses in the status of n.

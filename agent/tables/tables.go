@@ -202,8 +202,7 @@ func (s *Sandbox) PodKey() string { return (*state.Sandbox)(s).PodKey() }
 // interface.
 func SandboxUnit(a boundary.Attachment) string { return unit.Sandbox.Of(a) }
 
-// HostUnit is the name of the unit with the node's basic setup, such as the gateway port and the static flows. It
-// depends on no API object.
+// HostUnit is the name of the unit with the node's basic setup, such as the gateway port and the static flows.
 const HostUnit = "host/" + unit.Only
 
 // PutSandbox adds the sandbox to the tables. It replaces any sandbox with the same container ID and interface name.

@@ -22,7 +22,8 @@ type Interface interface {
 	NetworkingV1() networkingv1.NetworkingV1Interface
 }
 
-// Clients implements Interface for one API server. Its clients share one HTTP client and one rate limiter.
+// Clients implements Interface for one API server. Its clients share one HTTP client. They also share one rate limiter
+// if the configuration sets RateLimiter or a positive QPS.
 type Clients struct {
 	apps         *appsv1.AppsV1Client
 	coordination *coordinationv1.CoordinationV1Client

@@ -133,14 +133,14 @@ type Bandwidth struct {
 // EgressStatus reports the addresses of an Egress and the node that holds them. Several nodes write it; package
 // agent/egress has the rules for which node writes which field.
 type EgressStatus struct {
-	// EgressNode is the node that holds the addresses, or "" if none does. The holder sets it, and clears it when it
-	// gives up the address. If the holder is dead, another node clears it.
+	// EgressNode is the node that holds the addresses, or "" if no single node does (see Holders). The holder sets it,
+	// and clears it when it gives up the address. If the holder is dead, another node clears it.
 	EgressNode string `json:"egressNode"`
 	// EgressIP is the source address in use, the first one if there are several.
 	EgressIP string `json:"egressIP"`
 	// EgressIPs lists all source addresses in use, if there are several.
 	EgressIPs []string `json:"egressIPs,omitempty"`
-	// Conditions has at most one entry of each type; only Egresses with a pool have any.
+	// Conditions has at most one entry of each type.
 	Conditions []EgressCondition `json:"conditions,omitempty"`
 }
 

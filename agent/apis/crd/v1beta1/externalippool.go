@@ -2,7 +2,7 @@ package v1beta1
 
 import metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-// ExternalIPPool is a set of addresses for Egresses, and the nodes that may hold them.
+// ExternalIPPool is a set of addresses for Egresses and LoadBalancer Services, and the nodes that may hold them.
 type ExternalIPPool struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitempty"`
@@ -22,8 +22,8 @@ type ExternalIPPoolSpec struct {
 	NodeSelector metav1.LabelSelector `json:"nodeSelector"`
 }
 
-// IPRange is either a CIDR, or the inclusive range from Start to End. The first address of a CIDR is not used, and for
-// IPv4 neither is the last.
+// IPRange is either a CIDR, or the inclusive range from Start to End. In a CIDR of more than two addresses, the first
+// address is not allocated, and for IPv4 neither is the last.
 type IPRange struct {
 	CIDR  string `json:"cidr,omitempty"`
 	Start string `json:"start,omitempty"`
@@ -34,7 +34,7 @@ type IPRange struct {
 type SubnetInfo struct {
 	// Gateway is the address of the subnet's router.
 	Gateway string `json:"gateway"`
-	// PrefixLength is 1..32 (IPv4) or 1..128 (IPv6).
+	// PrefixLength is the length of the subnet's prefix in bits. It must be less than the length of an address.
 	PrefixLength int32 `json:"prefixLength"`
 	// VLAN is the subnet's VLAN id, 0 (untagged) to 4094.
 	VLAN int32 `json:"vlan,omitempty"`

@@ -2,8 +2,8 @@ package v1beta1
 
 import metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-// The annotations with which a Pod requests addresses from IPPools. A Pod's annotations take precedence over its
-// Namespace's.
+// The annotations with which a Pod requests addresses from IPPools. AnnotationIPPools may also be on the Namespace, and
+// then applies to Pods that name no pools.
 const (
 	// AnnotationIPPools has the names of IPPools, separated by commas.
 	AnnotationIPPools = "ipam.antrea.io/ippools"
@@ -23,7 +23,7 @@ type IPPool struct {
 
 // IPPoolSpec is the desired state of an IPPool.
 type IPPoolSpec struct {
-	// IPRanges are the addresses; ranges don't overlap, and are never removed.
+	// IPRanges are the addresses; ranges should not overlap, and a valid range cannot be removed.
 	IPRanges []IPRange `json:"ipRanges"`
 	// SubnetInfo describes the subnet of the addresses. Its gateway address is never allocated.
 	SubnetInfo *SubnetInfo `json:"subnetInfo,omitempty"`
