@@ -53,7 +53,7 @@ func (v *view) nearest(e *v1beta1.Egress, ips []netip.Addr) []netip.Addr {
 			node = v.unattendedHolder(ip)
 		}
 		switch {
-		case pooled && node == "":
+		case pooled && (node == "" || v.isStuck(e, ip, node)):
 			return noHolder
 		case split && !v.isInOwnZone(node):
 			return otherZone
@@ -64,6 +64,13 @@ func (v *view) nearest(e *v1beta1.Egress, ips []netip.Addr) []netip.Addr {
 		nearer := func(o netip.Addr) bool { return o.Is6() == ip.Is6() && distance(o) < distance(ip) }
 		return slices.ContainsFunc(ips, nearer)
 	})
+}
+
+// isStuck reports whether the address ip of the Egress e is free, and the node that should take it reports that it
+// cannot.
+func (v *view) isStuck(e *v1beta1.Egress, ip netip.Addr, node string) bool {
+	reported, _ := nodeRank(e.Status.Conditions, []netip.Addr{ip}, node)
+	return reported == rankRefused && v.observedHolder.Get(ip) != node
 }
 
 func (v *view) isInOwnZone(node string) bool {

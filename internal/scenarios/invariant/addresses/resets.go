@@ -49,6 +49,14 @@ const maxFollowDelay = 2 * time.Second
 // worked. It also returns true if the address was configured up to maxFollowDelay before that time, because Pods may
 // need that long to start using the address.
 func (c *Owners) movedSince(ip netip.Addr, client netip.AddrPort) bool {
+	// An address works as soon as it is added, which is before the event that updates configuredAt.
+	isJustAdded := func(node string) bool {
+		n := c.world.Node(node)
+		return n.AgentRuns() && len(n.Told().Addresses[ip]) == 0
+	}
+	if slices.ContainsFunc(c.world.Holders(ip), isJustAdded) {
+		return true
+	}
 	configured, known := c.configuredAt[ip]
 	active, seen := c.lastActive[client]
 	return known && seen && configured+maxFollowDelay > active
