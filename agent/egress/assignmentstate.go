@@ -12,17 +12,18 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// assignmentState is one node's view of where the address of an Egress is. Every node computes a state, and at most one
-// node should write the status as a result. If an Egress has several addresses, they are all on one node, or nowhere.
+// assignmentState is one node's view of where the address of an Egress is. The state decides what that node writes to
+// the Egress's status. Normally at most one node writes. If an Egress has several addresses, they are all on one node,
+// or nowhere.
 //
 //	state            meaning for this node                               what this node writes
 //	heldHere         it has the address, fully configured                its name and the address
 //	blockedHere      it should hold the address, but cannot              the error
 //	comingHere       it has the address, but is still setting it up      nothing yet
-//	refusedHere      it could not hold it, and another node takes over   nothing: the other node will
+//	refusedHere      it failed to hold the address; another takes over   nothing: the other node will
 //	freedHere        the error that it reported no longer applies        it removes the error
 //	noNode           no node of the pool can hold the address            the reporter writes why
-//	leftHere         the status names it, but it should not hold it      it removes its name
+//	leftHere         it is named in the status, but is not the holder    it removes its name
 //	otherFamily      Pods have no addresses of the IP family             the reporter writes why
 //	noAddress        the Egress has lost its address                     the reporter removes the address
 //	nowhere          no node reports having the static address           the reporter writes why, after a delay

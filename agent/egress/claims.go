@@ -87,12 +87,11 @@ func (d *decider) claimAll(ips []netip.Addr, grade boundary.Grade) {
 	}
 }
 
-// claimAnew announces by gossip that this node has taken the address ip. The claim's Term, of which the highest wins,
-// exceeds that of the latest known claim. Normally it is also at least the current time in milliseconds, to beat claims
-// that this node has not received.
+// claimAnew announces by gossip that this node has taken the address ip. The claim with the highest Term wins. The new
+// Term exceeds the latest known Term, and is at least the current time in milliseconds, to beat unseen claims.
 //
-// The time is not used for the first claim to an unclaimed address that was on this node when the agent started. Such
-// an address has not moved, so its claim should lose against any other node's newer claim.
+// The time is ignored if the address was on this node when the agent started and no claim is known. Such an address has
+// not moved, so another node's newer claim should win.
 func (o *owners) claimAnew(ip netip.Addr, grade boundary.Grade) {
 	known := o.latestClaim(ip)
 	claim := boundary.Claim{IP: ip, Holder: o.Cfg.NodeName, Term: known.Term + 1, Grade: grade, Revision: 1}

@@ -25,8 +25,8 @@ const (
 // gossipPort shares one TCP and UDP port between two memberlists, an encrypted one and a clear-text one. It dispatches
 // incoming traffic as follows:
 //   - A TCP stream that starts with greetingByte is answered by the gossipPort, and reaches neither memberlist.
-//   - Clear text from an agent that is known to gossip in clear text goes to the clear-text memberlist; see
-//     newCleartext.
+//   - From an agent that is known to gossip in clear text, all UDP packets and the unencrypted TCP streams go to the
+//     clear-text memberlist; see newCleartext.
 //   - All other traffic goes to the encrypted memberlist, which drops what it cannot decrypt.
 type gossipPort struct {
 	memberlist.Transport
