@@ -142,7 +142,7 @@ const announcementInterval = 65 * time.Second
 
 // AfterStep must be called after each step of a scenario. It tracks when faults begin and end.
 func (c *Cluster) AfterStep() {
-	c.recordFaults()
+	c.RecordFaults()
 	if c.lossy || c.World.Lossy() {
 		c.lossy, c.lossyUntil = c.World.Lossy(), c.World.Now()+announcementInterval
 	}

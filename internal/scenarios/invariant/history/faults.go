@@ -43,9 +43,9 @@ type faultState struct {
 	skew                                                   time.Duration
 }
 
-// recordFaults notes the faults that have begun or ended since the last call. If a fault has ended while time advanced,
+// RecordFaults notes the faults that have begun or ended since the last call. If a fault has ended while time advanced,
 // the recorded time is too late, which only postpones the deadline.
-func (c *Cluster) recordFaults() {
+func (c *Cluster) RecordFaults() {
 	w := c.World
 	f := &c.faults
 	now := w.Now()

@@ -172,6 +172,7 @@ func (c *Checker) AfterAdvance() []invariant.Result {
 // checkLiveness checks the addresses and the healthy nodes if a fault has lasted beyond the deadline, and reports
 // whether that is so.
 func (c *Checker) checkLiveness() bool {
+	c.Cluster.RecordFaults() // A caller need not call AfterStep.
 	c.Connections.Guarantee(c.liveness.Check())
 	if !c.liveness.Overdue() {
 		return false
