@@ -10,9 +10,9 @@ import (
 	"towtank/internal/agent/unit"
 )
 
-// Ready reports whether Pods can start on the node, and the agent's reads and writes of the node succeed. A Service's
-// health check port that cannot be opened does not count as a failure. If the result is false, Unready gives the
-// reason.
+// Ready reports whether Pods can start, the agent's inputs have synced, and its reads and writes of Open vSwitch and of
+// the host's network succeed. A Service's health check port that cannot be opened does not count as a failure. If the
+// result is false, Unready gives the reason.
 func (l *Loop) Ready() bool { return l.Unready() == "" }
 
 // Unready returns the reason why the agent is not ready, such as an unsynced watch or a rejected write. It returns ""

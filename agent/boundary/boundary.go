@@ -17,7 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 )
 
-// Clock is the agent's only source of time.
+// Clock is the only source of time for the agent's loop.
 type Clock interface {
 	// Now returns the current time.
 	Now() time.Time

@@ -63,7 +63,6 @@ func New(env *tables.Env) *Egress {
 	// The order matters: each rule reads the tables that the earlier rules derive.
 	v.derivePools()
 	v.deriveHolders()
-	v.deriveAdmittedHolders()
 	e.owners = newOwners(env, v)
 	v.deriveUsage(g)
 	e.deriveHeld()

@@ -5,9 +5,9 @@ import (
 	"net/netip"
 	"slices"
 
-	"towtank/agent/internal/reads"
 	"towtank/agent/pipeline"
 	"towtank/datapath"
+	"towtank/datapath/host"
 )
 
 // renderHop routes the tunnel traffic for an Egress IP to the WireGuard peer of the node that holds the address.
@@ -23,18 +23,14 @@ func (v *view) renderHop(l *pipeline.List, ip netip.Addr) (rank datapath.Precede
 	return rank
 }
 
-// deriveAdmittedHolders keeps the table admittedHolder up to date. For each address, the table has the node that claims
-// it, if the address's pools have selected that node at any time since it took the address.
-func (v *view) deriveAdmittedHolders() {
-	reads.Each(v.claimHolder.Table, netip.Addr.Compare, func(ip netip.Addr) {
-		holder := v.claimHolder.Get(ip)
-		g := v.groupOf(ip)
-		if holder == "" || g == nil {
-			v.admittedHolder.Delete(ip)
-			return
-		}
-		v.admittedHolder.Put(ip, holder, holder == v.admittedHolder.Peek(ip) || v.isSelected(g.egress, holder))
-	})
+// isRoutedTo reports whether WireGuard on this node already sends the traffic for an Egress IP to the named node.
+func (v *view) isRoutedTo(ip netip.Addr, node string) bool {
+	peer, hasPeer := v.WireGuardPeer(node)
+	want := host.AllowedIP{
+		Prefix: netip.PrefixFrom(ip, ip.BitLen()), Link: pipeline.WireGuardLink, PublicKey: peer.PublicKey,
+	}
+	installed, isInstalled := v.store.Known(want.Key()).(host.AllowedIP)
+	return hasPeer && isInstalled && installed.PublicKey == peer.PublicKey
 }
 
 // likelyHolder returns the node that most likely holds an Egress IP, or "" if none is known. In order of preference, it
@@ -44,14 +40,13 @@ func (v *view) deriveAdmittedHolders() {
 //   - the node that is expected to take the address, so that a failover does not wait for the API server;
 //   - a node from a claim or a status, although that node is down or cannot forward.
 //
-// For a pool address, it ignores nodes outside the pool, except the node in admittedHolder.
+// For a pool address, it ignores nodes outside the pool, unless the traffic goes there already. A holder that leaves
+// the pool keeps the address until another node has taken it.
 func (v *view) likelyHolder(ip netip.Addr) string {
 	named, placed := v.reportedHolders(ip), v.assignedNode.Get(ip)
 	if g := v.groupOf(ip); g != nil {
 		// Any agent can name its own node in a status or a claim, but only the nodes of the pool may get the traffic.
-		isOutsider := func(node string) bool {
-			return !v.isSelected(g.egress, node) && node != v.admittedHolder.Get(ip)
-		}
+		isOutsider := func(node string) bool { return !v.isSelected(g.egress, node) && !v.isRoutedTo(ip, node) }
 		named = slices.DeleteFunc(named, isOutsider)
 		if placed != "" && isOutsider(placed) {
 			placed = cmp.Or(preference(g.hashKey, v.eligible(g.egress))...)

@@ -21,9 +21,10 @@ const (
 	aloneSteps = 2
 )
 
-// isCommitted reports whether this node must finish taking the addresses even if the reason has gone, for example
-// because the holder was uncordoned. That is so once it has added an address, unless it has failed or a new claim has
-// arrived. It may already have announced the address by ARP, and the old holder learns that only from a claim.
+// isCommitted reports whether this node must finish taking the addresses although the takeover is no longer needed, for
+// example because the holder was uncordoned. It must once it has added one of them, unless it cannot forward, is in a
+// backoff, or has seen a newer claim. The node may already have announced the address by ARP, and only a claim tells
+// the old holder so.
 func (d *decider) isCommitted(s ownership.Situation) bool {
 	isSameClaim := d.first.opening.claimant == d.claim.Holder && d.first.opening.term == d.claim.Term
 	isWorking := !s.Unable && !d.first.backoff.isRunning()

@@ -22,6 +22,7 @@ import (
 type view struct {
 	*state.View
 	pipeline func() *pipeline.Node
+	store    *datapath.Store
 	// isSynced reports whether the agent has all inputs that it needs to decide about addresses.
 	isSynced func() bool
 
@@ -48,9 +49,6 @@ type view struct {
 	// claimHolder maps an address to the working node whose claim has won. observedHolder is the same, but falls back
 	// to statusHolder.
 	claimHolder, observedHolder reads.Mutable[netip.Addr, string]
-	// admittedHolder has the node in claimHolder, if the pool has selected that node at any time since it took the
-	// address. A node that leaves the pool keeps its addresses until another node has taken them.
-	admittedHolder reads.Mutable[netip.Addr, string]
 	// assignedNode maps a pool address to the node that holds it, as far as this node knows. For a free address, it has
 	// the node that is expected to take it, or "" if no node can.
 	assignedNode reads.Mutable[netip.Addr, string]
@@ -106,7 +104,7 @@ func newView(env *tables.Env) *view {
 		nearestIPs:     reads.NewTable[string, []netip.Addr](g),
 		egressesByIP:   reads.NewTable[netip.Addr, []string](g),
 		claimHolder:    reads.NewTable[netip.Addr, string](g),
-		admittedHolder: reads.NewTable[netip.Addr, string](g),
+		store:          env.Store,
 		observedHolder: reads.NewTable[netip.Addr, string](g),
 		View:           v,
 		pipeline:       concern.Pipeline(env),
