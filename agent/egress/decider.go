@@ -181,10 +181,26 @@ func (d *decider) situation() ownership.Situation {
 		d.first.eligibleTerm = d.claim.Term
 	}
 	s.ClaimantWasEligible = d.first.eligibleTerm == d.claim.Term
+	if !s.Holds && d.isPartlyClaimed() {
+		s.Claimed = boundary.GradeBarred
+	}
 	s.Restarting = d.Member(me).Readiness == boundary.Recovering
 	s.Stale = d.IsStale()
 	s.Alone = d.Gossip().Alone
 	return s
+}
+
+// isPartlyClaimed reports whether another node that means to keep its addresses has claimed only some of the group's.
+// That is normal for a moment. If it lasts, that node has an outdated Egress, and any candidate should replace it.
+func (d *decider) isPartlyClaimed() bool {
+	holder := d.claim.Holder
+	if holder == "" || holder == d.Cfg.NodeName || d.claim.Grade >= boundary.GradeBarred {
+		return false
+	}
+	return slices.ContainsFunc(d.group.ips, func(ip netip.Addr) bool {
+		claim := d.latestClaim(ip)
+		return claim.Holder != holder || claim.Grade == boundary.GradeVacant
+	})
 }
 
 // describe returns this node's assessment of the given node, which a claim or a status names as the group's holder.

@@ -105,6 +105,9 @@ func (d *decider) isMyTurn(s ownership.Situation, holder ownership.Named) bool {
 	if s.Alone {
 		steps -= aloneSteps
 	}
+	if holder.Node != "" && d.isPartlyClaimed() {
+		steps-- // The holder gets the first step, to take the other addresses.
+	}
 	if d.ranking.hasAtMostAhead(steps, holder.Node) {
 		return true
 	}
