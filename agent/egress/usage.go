@@ -1,12 +1,12 @@
 package egress
 
 import (
-	"maps"
 	"net/netip"
 	"slices"
 	"strings"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/internal/ownership"
 	"towtank/agent/internal/reads"
 	"towtank/agent/serviceip"
 )
@@ -86,17 +86,14 @@ func (v *view) updateAddressesOf(name string) {
 // awaitsHolder reports whether the Pods of an Egress keep using a pool address while no node can take it. Their packets
 // then reach a node that still has the address, or are dropped. The result is true in two cases:
 //   - strictEgress is on, and the Egress does not represent a Service;
-//   - a node of the pool runs its agent but cannot forward, or this node is in the pool and lacks the gossip key.
+//   - a node of the pool counts as alive but cannot forward, or this node is in the pool and lacks the gossip key.
 func (v *view) awaitsHolder(eg *v1beta1.Egress) bool {
 	if v.Cfg.StrictEgress && !serviceip.IsService(eg) {
 		return true
 	}
-	hindered := slices.Sorted(maps.Keys(v.Members().Readiness))
-	hindered = slices.DeleteFunc(hindered, func(node string) bool { return !v.cannotForward(node) })
-	if v.Gossip().Keyless {
-		hindered = append(hindered, v.Cfg.NodeName)
-	}
+	isHindered := func(node string) bool { return v.cannotForward(node) || v.contactWith(node) == ownership.Gone }
 	return slices.ContainsFunc(v.partsOf(eg), func(part *v1beta1.Egress) bool {
-		return slices.ContainsFunc(hindered, func(node string) bool { return v.isSelected(part, node) })
+		lacksKey := v.Gossip().Keyless && v.isSelected(part, v.Cfg.NodeName)
+		return lacksKey || slices.ContainsFunc(v.membersOf(part), isHindered)
 	})
 }
