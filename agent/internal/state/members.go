@@ -112,7 +112,6 @@ func (s *State) applyAlive(is []string) {
 // Forwarding or Unreachable. It does not set Member.Alive.
 func unusualMembers(e boundary.MembersEvent) map[string]Member {
 	members := map[string]Member{}
-	//determinism:ignore each node has an entry of its own
 	for node, readiness := range e.Readiness {
 		members[node] = Member{Readiness: readiness}
 	}
