@@ -11,6 +11,9 @@ import (
 	"towtank/agent/shell"
 )
 
+// These tests run on the fake clock of testing/synctest. Each time.Sleep advances that clock past a timeout of the
+// gossip or a part of the grace period, and takes no real time.
+
 // A node whose agent is down keeps its addresses until the grace ends, or until its switch stops. Sleeps use virtual
 // time.
 func TestGossipGivesGraceToANodeThatForwards(t *testing.T) {

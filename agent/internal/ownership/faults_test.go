@@ -4,7 +4,7 @@ import "slices"
 
 // This file defines the faults, and the events that an administrator causes. Both can happen in any state.
 
-// fault is what is wrong with a node. A node has one fault at a time.
+// fault is a failure that the exhaustive search injects into a node. A node has one fault at a time.
 type fault uint8
 
 const (

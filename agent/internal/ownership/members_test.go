@@ -3,7 +3,7 @@ package ownership
 // This file models what an agent knows about the other nodes. It follows membership.Detector, with a grace that is
 // longer than the member timeout.
 
-// readiness is what an agent gossips about itself.
+// readiness is the state in which a modelled agent tells the others by gossip whether it can hold an address.
 type readiness uint8
 
 const (

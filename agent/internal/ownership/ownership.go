@@ -13,7 +13,7 @@ import "towtank/agent/boundary"
 type Contact int
 
 const (
-	// Nobody means that no node is named.
+	// Nobody means that the claim or status names no node as the holder of the address.
 	Nobody Contact = iota
 	// Self is this node.
 	Self
@@ -77,7 +77,7 @@ type Situation struct {
 	Yielding bool
 }
 
-// Action is what a node should do about an address.
+// Action is what Decide tells this node to do with an Egress IP or load-balancer IP, such as to take it.
 type Action int
 
 const (

@@ -21,7 +21,7 @@ var deep = flag.Bool("deep", false, "also search all runs with three faults and 
 func TestSearch(t *testing.T) {
 	needsFlag := func(t testing.TB) {
 		if !*deep {
-			t.Skip("this search runs only with -deep")
+			t.Skip("this search needs many minutes, so it runs only with -deep")
 		}
 	}
 	bounds := []struct {

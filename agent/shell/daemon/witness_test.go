@@ -29,7 +29,7 @@ func newRoutedNode(t *testing.T) *routedNode {
 		if os.Getenv("TOWTANK_ROOT") == "1" {
 			t.Fatal(err)
 		}
-		t.Skip(err) // a developer's machine; CI fails above
+		t.Skip(err) // Network namespaces need root. CI sets TOWTANK_ROOT, so there the test fails instead.
 	}
 	newSpace := func(role string) *space.Space {
 		s, err := space.New(fmt.Sprintf("towtank-witness-%d-%s", os.Getpid(), role))
