@@ -16,7 +16,8 @@ import (
 type Notice interface {
 	datapath.Object
 	// Plan returns the delays after which the notice should be sent when it replaces oldNotice, which is nil for a new
-	// notice. If oldNotice equals the notice, Open vSwitch may have lost its neighbour cache.
+	// notice. If oldNotice equals the notice, Open vSwitch may have lost its neighbour cache. A delay above zero means
+	// that the address may have moved, so the Sender adds its followUps.
 	Plan(oldNotice Notice) []time.Duration
 	// Every returns the interval at which the notice is also repeated, or 0 if it is not repeated.
 	Every() time.Duration

@@ -22,12 +22,18 @@ type Sender struct {
 // NewSender returns a sender that has sent nothing.
 func NewSender(env *tables.Env) *Sender { return &Sender{env: env, last: map[datapath.Key]*Notice{}} }
 
+// followUps are further delays after which a notice is sent if another node may have held its address. That node
+// normally releases the address within the notice's Plan. If its writes hang, it replies to ARP requests until they
+// time out, and a neighbour that asks meanwhile may learn the wrong MAC address.
+var followUps = []time.Duration{6 * time.Second, 18 * time.Second, 40 * time.Second}
+
 // Put adds, replaces or deletes the Sender's jobs, as the given operations specify. A job (see the type Notice) is a
 // gratuitous ARP or a lookup of a tunnel peer's MAC address. For each added or replaced job, Put sends what is due now,
 // and starts timers for the later sends. It does not report whether a send has succeeded.
 func (s *Sender) Put(ops []datapath.Op) {
 	planned := map[time.Duration][]datapath.Key{}
 	regular := map[time.Duration][]*Notice{}
+	var moved []datapath.Key
 	for _, op := range ops {
 		var last Notice
 		if at := s.last[op.Key()]; at != nil {
@@ -39,8 +45,13 @@ func (s *Sender) Put(ops []datapath.Op) {
 		}
 		n := op.New.(Notice)
 		s.last[op.Key()] = &n
-		for _, after := range n.Plan(last) {
+		plan := n.Plan(last)
+		for _, after := range plan {
 			planned[after] = append(planned[after], op.Key())
+		}
+		waitsForRelease := len(plan) > 0 && slices.Max(plan) > 0
+		if waitsForRelease {
+			moved = append(moved, op.Key())
 		}
 		if every := n.Every(); every > 0 {
 			regular[every] = append(regular[every], &n)
@@ -55,6 +66,11 @@ func (s *Sender) Put(ops []datapath.Op) {
 	}
 	for _, every := range slices.Sorted(maps.Keys(regular)) {
 		s.repeat(every, regular[every])
+	}
+	if len(moved) > 0 {
+		for _, after := range followUps {
+			s.env.Clock.AfterFunc(after, boundary.Background, func() { s.send(moved) })
+		}
 	}
 }
 
