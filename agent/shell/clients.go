@@ -53,25 +53,38 @@ func setHTTP2PingTimeouts() error {
 	return nil
 }
 
-// bufferedWatches is an http.RoundTripper that reads watch responses through a large buffer. client-go reads one event
+// watchTransport is an http.RoundTripper that reads watch responses through a large buffer. client-go reads one event
 // at a time, and HTTP/2 then sends a window update for every 4 KB: thousands of packets when an agent starts.
-type bufferedWatches struct{ next http.RoundTripper }
+//
+// If a watch request gets no response, the error is an unansweredWatch.
+type watchTransport struct{ next http.RoundTripper }
 
 const watchBufferBytes = 128 << 10
 
-func (t bufferedWatches) RoundTrip(req *http.Request) (*http.Response, error) {
+func (t watchTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	resp, err := t.next.RoundTrip(req)
-	if err == nil && req.URL.Query().Has("watch") {
-		resp.Body = struct {
-			io.Reader
-			io.Closer
-		}{bufio.NewReaderSize(resp.Body, watchBufferBytes), resp.Body}
+	if !req.URL.Query().Has("watch") || req.Context().Err() != nil {
+		return resp, err
 	}
-	return resp, err
+	if err != nil {
+		return nil, unansweredWatch{err}
+	}
+	resp.Body = struct {
+		io.Reader
+		io.Closer
+	}{bufio.NewReaderSize(resp.Body, watchBufferBytes), resp.Body}
+	return resp, nil
 }
 
 // WrappedRoundTripper returns the inner transport, so that client-go can reach its connections.
-func (t bufferedWatches) WrappedRoundTripper() http.RoundTripper { return t.next }
+func (t watchTransport) WrappedRoundTripper() http.RoundTripper { return t.next }
+
+// unansweredWatch hides the type and the text of a network error from client-go. If client-go recognises a timeout or a
+// closed connection, it retries silently and finally returns an empty watch without an error. An outage behind a load
+// balancer would then go unnoticed.
+type unansweredWatch struct{ cause error }
+
+func (unansweredWatch) Error() string { return "the watch request got no response" }
 
 // Clients holds the API clients and the Event recorder of a process.
 type Clients struct {
@@ -95,7 +108,7 @@ func Connect(kubeconfig, component, host string) (*Clients, error) {
 	c.Config.QPS = apiQPS
 	c.Config.Burst = apiBurst
 	c.Config.Dial = (&net.Dialer{Timeout: dialTimeout, KeepAlive: pingAfter}).DialContext
-	c.Config.Wrap(func(next http.RoundTripper) http.RoundTripper { return bufferedWatches{next} })
+	c.Config.Wrap(func(next http.RoundTripper) http.RoundTripper { return watchTransport{next} })
 	if err := setHTTP2PingTimeouts(); err != nil {
 		return nil, err
 	}

@@ -96,10 +96,21 @@ func (c *Cluster) WatchController(ctx context.Context, withGroups bool) error {
 // listerWatcher returns a ListerWatcher for the given kind of object, which retries while the API server is down. The
 // function tweak adjusts the options of each request, for example by adding a selector.
 func (c *Cluster) listerWatcher(kind string, k apiKind, tweak func(string, *metav1.ListOptions)) cache.ListerWatcher {
+	opener := &watchOpener{
+		kind: kind, outage: c.outage,
+		list: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+			return apiKinds[kindOf(k.example)].list(ctx, c, o) // k.list may ignore the limit; see listPeers
+		},
+		watch: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
+			tweak(kind, &o)
+			return k.watch(ctx, c, o)
+		},
+	}
 	lw := &cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
 			tweak(kind, &o)
-			list := func() (runtime.Object, error) { return k.list(ctx, c, o) }
+			opener.deadline = time.Time{}
+			list := func() (runtime.Object, error) { return k.list(ctx, c, withCurrentVersion(o)) }
 			objects, err := retryUntilAnswered(ctx, c.outage, kind, list)
 			switch {
 			case apierrors.IsNotFound(err):
@@ -110,14 +121,7 @@ func (c *Cluster) listerWatcher(kind string, k apiKind, tweak func(string, *meta
 			}
 			return objects, err
 		},
-		WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
-			tweak(kind, &o)
-			startWatch := func() (watch.Interface, error) { return k.watch(ctx, c, o) }
-			return retryUntilAnswered(ctx, c.outage, kind, startWatch)
-		},
-	}
-	if kind == boundary.KindNode { // one kind is enough, because the process then restarts
-		lw.WatchFuncWithContext = resumeIfCurrent(lw.ListWithContextFunc, lw.WatchFuncWithContext)
+		WatchFuncWithContext: opener.open,
 	}
 	// This lets the reflector detect a client that cannot stream lists, such as a fake one.
 	return cache.ToListWatcherWithWatchListSemantics(lw, c.kube)

@@ -54,6 +54,9 @@ func (o *outageTracker) markDown(kind string, err error) (recovered <-chan struc
 	if _, known := o.byKind[kind]; known {
 		return o.recovered
 	}
+	if hidden, ok := errors.AsType[unansweredWatch](err); ok {
+		err = hidden.cause
+	}
 	if len(o.byKind) == 0 {
 		o.log.Error(err, "The API server does not answer; continuing with cached cluster state")
 		o.report(true)

@@ -78,7 +78,7 @@ type clusterPolicySource struct {
 	c      *Cluster
 	ctx    context.Context
 	client dynamic.Interface
-	served dynamic.ResourceInterface // the version found by the last List; nil if none
+	served *watchOpener // for the version found by the last List; nil if none
 }
 
 func (p *clusterPolicySource) List(o metav1.ListOptions) (runtime.Object, error) {
@@ -90,12 +90,15 @@ func (p *clusterPolicySource) List(o metav1.ListOptions) (runtime.Object, error)
 		r := p.client.Resource(schema.GroupVersionResource{
 			Group: policyv1beta1.GroupName, Version: version, Resource: "clusternetworkpolicies"})
 		list, err := retryUntilAnswered(p.ctx, p.c.outage, boundary.KindClusterNetworkPolicy,
-			func() (runtime.Object, error) { return r.List(p.ctx, o) })
+			func() (runtime.Object, error) { return r.List(p.ctx, withCurrentVersion(o)) })
 		if apierrors.IsForbidden(err) {
 			p.c.Lacks.Say("RightsMissing", err.Error())
 		}
 		if !apierrors.IsNotFound(err) {
-			p.served = r
+			p.served = &watchOpener{
+				kind: boundary.KindClusterNetworkPolicy, outage: p.c.outage, watch: r.Watch,
+				list: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) { return r.List(ctx, o) },
+			}
 			return list, err
 		}
 	}
@@ -104,8 +107,7 @@ func (p *clusterPolicySource) List(o metav1.ListOptions) (runtime.Object, error)
 
 func (p *clusterPolicySource) Watch(o metav1.ListOptions) (watch.Interface, error) {
 	if p.served != nil {
-		return retryUntilAnswered(p.ctx, p.c.outage, boundary.KindClusterNetworkPolicy,
-			func() (watch.Interface, error) { return p.served.Watch(p.ctx, o) })
+		return p.served.open(p.ctx, o)
 	}
 	select {
 	case <-p.ctx.Done():

@@ -4,37 +4,93 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/tools/cache"
+	"k8s.io/utils/ptr"
 )
 
-// resumeIfCurrent wraps watchFn to detect an API server that was restored from a backup. Such a server accepts a watch
-// from a resource version that it has not reached, and then sends nothing.
+// watchOpener opens the watches of one reflector, and makes the reflector list again if etcd may have been restored
+// from a backup. A restored API server accepts a watch from a resource version of the lost history, and never reports
+// what the restore has changed.
 //
-// After a failed attempt to watch, the wrapper therefore first calls listFn to read the server's resource version. If
-// that version is older than the version from which the watch resumes, the wrapper returns a ResourceExpired error. The
-// error makes the reflector list again.
-func resumeIfCurrent(listFn cache.ListWithContextFunc, watchFn cache.WatchFuncWithContext) cache.WatchFuncWithContext {
-	lastFailed := false
-	return func(ctx context.Context, o metav1.ListOptions) (w watch.Interface, err error) {
-		defer func() { lastFailed = err != nil }()
-		from, _ := strconv.ParseUint(o.ResourceVersion, 10, 64) // 0 for a watch that does not resume
-		if !lastFailed || from == 0 || o.SendInitialEvents != nil {
-			return watchFn(ctx, o)
-		}
-		page, err := listFn(ctx, metav1.ListOptions{Limit: 1})
-		if err != nil {
-			return nil, err
-		}
-		text, _ := meta.NewAccessor().ResourceVersion(page)
-		if now, err := strconv.ParseUint(text, 10, 64); err == nil && now < from {
-			return nil, apierrors.NewResourceExpired(fmt.Sprintf("the API server's resourceVersion %d is older than %d",
-				now, from))
-		}
-		return watchFn(ctx, o)
+//   - If a request to resume a watch gets no answer, the reflector always lists again. Comparing resource versions is
+//     not enough, because new writes may have raised the server's version by the time that the server is reachable.
+//   - If a watch was interrupted and the next request succeeds, a load balancer may have hidden an outage. The watch
+//     resumes only if the server has reached the watch's resource version.
+//   - A watch that has reached its timeout resumes without a further request.
+type watchOpener struct {
+	kind   string
+	outage *outageTracker
+	// list and watch each make one request. list adds no selector, so the server need not search for a match.
+	list  cache.ListWithContextFunc
+	watch cache.WatchFuncWithContext
+
+	deadline time.Time // when the server should end the last watch; zero after a list
+}
+
+// deadlineTolerance is how close to its deadline a watch must end to count as not interrupted.
+const deadlineTolerance = 2 * time.Second
+
+// open starts a watch. It returns a ResourceExpired error if the reflector must list again.
+func (o *watchOpener) open(ctx context.Context, options metav1.ListOptions) (w watch.Interface, err error) {
+	if ptr.Deref(options.SendInitialEvents, false) { // such a watch starts with a list
+		start := func() (watch.Interface, error) { return o.watch(ctx, withCurrentVersion(options)) }
+		w, err = retryUntilAnswered(ctx, o.outage, o.kind, start)
+	} else {
+		w, err = o.resume(ctx, options)
 	}
+	switch {
+	case err == nil:
+		o.deadline = time.Now().Add(time.Duration(ptr.Deref(options.TimeoutSeconds, 0)) * time.Second)
+	case ctx.Err() == nil && !isDefinitiveError(err):
+		o.outage.markDown(o.kind, err) // the next list ends the outage
+		return nil, apierrors.NewResourceExpired("a watch is not resumed after an outage of the API server")
+	}
+	return w, err
+}
+
+// resume makes one attempt to watch from options.ResourceVersion. It checks the server's version after the watch has
+// opened, so that no restore can fall between the check and the watch.
+func (o *watchOpener) resume(ctx context.Context, options metav1.ListOptions) (watch.Interface, error) {
+	w, err := o.watch(ctx, options)
+	wasInterrupted := !o.deadline.IsZero() && time.Since(o.deadline).Abs() > deadlineTolerance
+	if err != nil || !wasInterrupted {
+		return w, err
+	}
+	if err := o.checkServerHasReached(ctx, options.ResourceVersion); err != nil {
+		w.Stop()
+		return nil, err
+	}
+	return w, nil
+}
+
+// checkServerHasReached returns a ResourceExpired error if the API server's resource version is older than version.
+// Versions that are not numbers are not compared.
+func (o *watchOpener) checkServerHasReached(ctx context.Context, version string) error {
+	page, err := o.list(ctx, metav1.ListOptions{Limit: 1})
+	if err != nil {
+		return err
+	}
+	wanted, _ := strconv.ParseUint(version, 10, 64)
+	text, _ := meta.NewAccessor().ResourceVersion(page)
+	if current, err := strconv.ParseUint(text, 10, 64); err == nil && current < wanted {
+		message := fmt.Sprintf("the API server's resourceVersion %d is older than %d", current, wanted)
+		return apierrors.NewResourceExpired(message)
+	}
+	return nil
+}
+
+// withCurrentVersion makes a repeated list ask for the current state, instead of a state at least as new as the last
+// one. A restored server would wait for that version, and client-go would retry for 40 s. A first list, which has the
+// version "0", is not changed.
+func withCurrentVersion(options metav1.ListOptions) metav1.ListOptions {
+	if options.ResourceVersion != "0" {
+		options.ResourceVersion = ""
+	}
+	return options
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	. "github.com/onsi/gomega"
 	corev1 "k8s.io/api/core/v1"
@@ -11,32 +13,53 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/utils/ptr"
 )
 
-func TestWatchIsNotResumedAfterARestore(t *testing.T) {
-	g := NewWithT(t)
-	lists := 0
-	version := "100"
-	var down error
-	start := resumeIfCurrent(func(context.Context, metav1.ListOptions) (runtime.Object, error) {
-		lists++
-		return &corev1.NodeList{ListMeta: metav1.ListMeta{ResourceVersion: version}}, down
-	}, func(context.Context, metav1.ListOptions) (watch.Interface, error) { return watch.NewFake(), down })
-	resume := func() error {
-		_, err := start(t.Context(), metav1.ListOptions{ResourceVersion: "100"})
-		return err
+// A watch from version 100 with a timeout of five minutes ends, and the reflector asks for the next one. e2e/serve
+// tests a restore of a real etcd.
+func TestWhenAWatchIsResumed(t *testing.T) {
+	expired := Satisfy(apierrors.IsResourceExpired)
+	for name, c := range map[string]struct {
+		endsAfter time.Duration
+		version   string
+		watchErr  error
+		want      OmegaMatcher
+		lists     int
+		isOutage  bool
+	}{
+		"timeout":        {endsAfter: 5 * time.Minute, want: Succeed()},
+		"another server": {endsAfter: time.Minute, version: "100", want: Succeed(), lists: 1},
+		"hidden restore": {endsAfter: time.Minute, version: "40", want: expired, lists: 1},
+		"paused agent":   {endsAfter: time.Hour, version: "40", want: expired, lists: 1},
+		"refused":        {watchErr: syscall.ECONNREFUSED, want: expired, isOutage: true},
+		"HTTP proxy":     {watchErr: apierrors.NewServiceUnavailable("no server"), want: expired, isOutage: true},
+		"overload": {
+			watchErr: apierrors.NewTooManyRequests("busy", 1), want: Satisfy(apierrors.IsTooManyRequests),
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			g := NewWithT(t)
+			lists := 0
+			var watchErr error
+			opener := &watchOpener{
+				kind: "Node", outage: &outageTracker{},
+				list: func(context.Context, metav1.ListOptions) (runtime.Object, error) {
+					lists++
+					return &corev1.NodeList{ListMeta: metav1.ListMeta{ResourceVersion: c.version}}, nil
+				},
+				watch: func(context.Context, metav1.ListOptions) (watch.Interface, error) {
+					return watch.NewFake(), watchErr
+				},
+			}
+			options := metav1.ListOptions{ResourceVersion: "100", TimeoutSeconds: ptr.To[int64](300)}
+			g.Expect(opener.open(t.Context(), options)).NotTo(BeNil())
+			time.Sleep(c.endsAfter) // on virtual time
+			watchErr = c.watchErr
+			_, err := opener.open(t.Context(), options)
+			g.Expect(err).To(c.want, name)
+			g.Expect(lists).To(Equal(c.lists), name)
+			g.Expect(opener.outage.oldest() != nil).To(Equal(c.isOutage), name)
+		})
 	}
-	g.Expect(resume()).To(Succeed())
-	g.Expect(lists).To(BeZero())
-
-	down = syscall.ECONNREFUSED
-	g.Expect(resume()).To(MatchError(down))
-	down = nil
-	g.Expect(resume()).To(Succeed())
-
-	down = syscall.ECONNREFUSED
-	g.Expect(resume()).To(MatchError(down))
-	down = nil
-	version = "40"
-	g.Expect(resume()).To(Satisfy(apierrors.IsResourceExpired))
 }

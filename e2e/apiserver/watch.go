@@ -95,6 +95,14 @@ func (s *Server) list(r *request) {
 	var version uint64
 	ok := s.await(r, func() bool {
 		h, visibleVersion := s.visibleHistory(r)
+		// An agent reads the server's version with such a list. It discards the objects, so they count neither as
+		// delivered nor as events of a held watch.
+		if r.http.URL.Query().Get("limit") == "1" {
+			items = h.selected(q.selection)
+			version = visibleVersion
+			err = q.checkVersion(version)
+			return !r.client.unreachable
+		}
 		// As in the simulator, each object counts as one event, and the end of the list as one more.
 		n, g := len(h.objectsByKey)+1, r.client.gate(r.kind)
 		if r.client.unreachable || g.allowed(n) < n {
