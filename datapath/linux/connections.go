@@ -76,8 +76,27 @@ func (h *Host) OpenConnectionsAs(natAddrs []netip.Addr, done func([]datapath.Ope
 				return err
 			}
 		}
+		if len(list) == 0 && mayLoseReplyFilter(kernelRelease()) {
+			return eachEntry(unix.AF_INET, add)
+		}
 		return nil
 	}, func(err error) { done(list, err) })
+}
+
+// mayLoseReplyFilter reports whether a conntrack filter for the reply tuple may match nothing in the given release of
+// Linux. The bug is fixed in 5.16, and in updates of 5.10 and 5.15. A distribution's release does not show which
+// updates it has, so all releases before 5.16 count.
+func mayLoseReplyFilter(release string) bool {
+	var major, minor int
+	_, err := fmt.Sscanf(release, "%d.%d", &major, &minor)
+	return err != nil || major < 5 || (major == 5 && minor < 16)
+}
+
+// kernelRelease returns what uname -r prints, or "" on an error. Tests replace it.
+var kernelRelease = func() string {
+	var u unix.Utsname
+	_ = unix.Uname(&u)
+	return unix.ByteSliceToString(u.Release[:])
 }
 
 // openConnectionOf converts a conntrack entry to an OpenConnection. It reads the connection's state and timeout from
@@ -101,8 +120,8 @@ func openConnectionOf(e datapath.ConntrackEntry, attrs []byte) (c datapath.OpenC
 }
 
 // eachEntryWithReplyDst calls visit for each conntrack entry whose reply destination is ip. Kernels before 5.8 ignore
-// the filter in the request, so the address is also compared here.
-func eachEntryWithReplyDst(ip netip.Addr, visit func(e datapath.ConntrackEntry, attrs []byte)) error {
+// the filter in the request, so the address is also compared here. Tests replace it.
+var eachEntryWithReplyDst = func(ip netip.Addr, visit func(e datapath.ConntrackEntry, attrs []byte)) error {
 	const ctaFilter, ctaFilterReplyFlags, byDestination = 25, 2, 1 << 1
 	var b conntrackBatch
 	b.nest(nl.CTA_TUPLE_REPLY, func() {

@@ -9,6 +9,7 @@ import (
 	. "github.com/onsi/gomega"
 
 	"towtank/datapath"
+	"towtank/datapath/linux"
 )
 
 // Restored entries read back unchanged, in both families and in any zone. In the second round, each entry uses the
@@ -50,4 +51,39 @@ func TestRestoreConnections(t *testing.T) {
 		g.Expect(got).To(ConsistOf(want))
 	}
 	g.Expect(n.NATUsage()).To(HaveField("Connections", HaveKeyWithValue(netip.MustParseAddr("172.18.0.50"), count)))
+}
+
+// The connections of an Egress IP are found even if the kernel's filter is broken. Newer kernels need no full dump.
+func TestOpenConnectionsWithABrokenFilter(t *testing.T) {
+	n := withConntrack(t)
+	g := NewWithT(t)
+	server := netip.MustParseAddrPort("192.0.2.1:443")
+	entry := datapath.ConntrackEntry{
+		Proto: 6, OrigSrc: netip.MustParseAddrPort("10.10.1.2:3000"), OrigDst: server,
+		ReplySrc: server, ReplyDst: netip.MustParseAddrPort("172.18.0.50:3000"),
+	}
+	restored := false
+	n.RestoreConnections([]datapath.OpenConnection{{Seconds: 1000, ConntrackEntry: entry}}, func(err error) {
+		g.Expect(err).NotTo(HaveOccurred())
+		restored = true
+	})
+	n.until("the entry is created", func() bool { return restored })
+	list := func() (got []datapath.OpenConnection) {
+		done := false
+		n.OpenConnectionsAs([]netip.Addr{entry.ReplyDst.Addr()}, func(list []datapath.OpenConnection, err error) {
+			g.Expect(err).NotTo(HaveOccurred())
+			got = list
+			done = true
+		})
+		n.until("the entries are read", func() bool { return done })
+		return got
+	}
+	found := ConsistOf(HaveField("ConntrackEntry", entry))
+	g.Expect(list()).To(found)
+	for release, want := range map[string]OmegaMatcher{
+		"5.10.0-9-amd64": found, "5.13.19": found, "5.15.2": found, "5.16.0": BeEmpty(), "6.1.0": BeEmpty(),
+	} {
+		t.Cleanup(linux.WithEmptyReplyFilter(release))
+		g.Expect(list()).To(want, release)
+	}
 }

@@ -3,7 +3,11 @@
 package linux
 
 import (
+	"net/netip"
+
 	"golang.org/x/sys/unix"
+
+	"towtank/datapath"
 )
 
 // WithoutIPv6 simulates a kernel without IPv6 until undo is called.
@@ -18,4 +22,13 @@ func Before518() (undo func()) {
 	was := attrAddressProto
 	attrAddressProto = 200 // an attribute that no kernel knows
 	return func() { attrAddressProto = was }
+}
+
+// WithEmptyReplyFilter simulates the given release of Linux, in which a conntrack filter for the reply tuple matches
+// nothing, until undo is called.
+func WithEmptyReplyFilter(release string) (undo func()) {
+	realRelease, realDump := kernelRelease, eachEntryWithReplyDst
+	kernelRelease = func() string { return release }
+	eachEntryWithReplyDst = func(netip.Addr, func(datapath.ConntrackEntry, []byte)) error { return nil }
+	return func() { kernelRelease, eachEntryWithReplyDst = realRelease, realDump }
 }
