@@ -34,6 +34,9 @@ type incompatiblePeer struct {
 	// hasMetadata is set if the peer's greeting has its protocol level and its readiness. isLasting is set once the
 	// peer has been incompatible for incompatibleGrace.
 	hasMetadata, isLasting bool
+	// since is when the peer got its kind. isLogged is set once the default log has reported that kind.
+	since    time.Time
+	isLogged bool
 }
 
 // peerKind classifies another node's agent by the reason why it cannot join this agent's memberlist. See
@@ -49,8 +52,8 @@ const (
 
 var peerKindMessages = map[peerKind]string{
 	// The greeting is not encrypted, so it does not show whether the keys differ.
-	greetingPeer: "A peer agent answers over TCP but not over gossip, and is treated as alive. This is normal for a " +
-		"moment after a stall; if it lasts, compare the agents' gossip keys",
+	greetingPeer: "A peer agent answers over TCP but not over gossip, and is treated as alive. If this lasts, " +
+		"compare the agents' gossip keys",
 	cleartextPeer: "A peer agent gossips in clear text; reporting this node as alive to it, but ignoring its messages",
 	legacyKeyPeer: "An agent of an earlier release does not share a gossip key with this agent, and treats this node " +
 		"as dead; this node will hold no pool addresses until the keys match",
@@ -63,6 +66,9 @@ const (
 	maxConcurrentIdentifyJoins = 2                      // joins that test the key of an earlier release's agent
 	// peerCheckDelay gives a peer time to become a member before it is greeted.
 	peerCheckDelay = 100 * time.Millisecond
+	// greetingLogDelay is how long a greetingPeer stays out of the default log. Healthy agents have that kind for a
+	// moment after a stall, and in a new cluster until kubelet has delivered the first gossip key.
+	greetingLogDelay = 2 * time.Minute
 )
 
 // identify finds out whether the agent of the named node runs but cannot gossip with this agent, and why. It sends
@@ -127,10 +133,18 @@ func (m *Members) checkPeer(name string, addr netip.Addr) {
 		}
 		return
 	}
+	needsLog := false
 	if kind != notIncompatible {
-		hasMetadata := strings.Contains(metadata, ":")
-		m.incompatible[name] = incompatiblePeer{addr, kind, hasMetadata, m.incompatible[name].isLasting}
-		if hasMetadata {
+		peer := m.incompatible[name]
+		if kind != previous {
+			peer = incompatiblePeer{kind: kind, since: time.Now(), isLasting: peer.isLasting}
+		}
+		peer.addr = addr
+		peer.hasMetadata = strings.Contains(metadata, ":")
+		needsLog = !peer.isLogged && (kind != greetingPeer || time.Since(peer.since) >= greetingLogDelay)
+		peer.isLogged = peer.isLogged || needsLog
+		m.incompatible[name] = peer
+		if peer.hasMetadata {
 			m.recordReadiness(name, metadata)
 			m.signalChange()
 		}
@@ -145,8 +159,11 @@ func (m *Members) checkPeer(name string, addr netip.Addr) {
 		m.detector.Lost(name)
 	}
 	m.mu.Unlock()
-	if kind != notIncompatible && (kind != previous || watched) {
+	if needsLog {
 		m.log.Info(peerKindMessages[kind], "peer", name)
+	}
+	if kind != notIncompatible && (kind != previous || watched) {
+		m.log.V(2).Info(peerKindMessages[kind], "peer", name)
 		m.markLastingSoon(name)
 		m.signalChange()
 	}

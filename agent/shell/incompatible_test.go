@@ -187,7 +187,8 @@ func TestGossipYieldsToLegacyAgentsWithAnotherKey(t *testing.T) {
 	})
 }
 
-// After a stall, an agent answers over TCP before it is a member again. That says nothing about its key.
+// After a stall, an agent answers over TCP before it is a member again. That says nothing about its key, and
+// stays out of the default log.
 func TestGossipDoesNotBlameKeysAfterAStall(t *testing.T) {
 	onNetwork(t, 4, func(w *network) {
 		var met atomic.Int32
@@ -195,10 +196,10 @@ func TestGossipDoesNotBlameKeysAfterAStall(t *testing.T) {
 			if strings.Contains(line, "answers over TCP") {
 				met.Add(1)
 			}
-			if strings.Contains(line, "does not share") {
+			if strings.Contains(line, "does not share") || !strings.Contains(line, `"level"=2`) {
 				w.t.Error(line)
 			}
-		}, funcr.Options{})
+		}, funcr.Options{Verbosity: 2})
 		for name := range strings.FieldsSeq(allFourNodes) {
 			w.start(name, shell.MembersConfig{Key: key(1)})
 		}
@@ -217,6 +218,25 @@ func TestGossipDoesNotBlameKeysAfterAStall(t *testing.T) {
 		}
 		if met.Load() == 0 {
 			w.t.Error("no agent was met over TCP, so the test shows nothing")
+		}
+	})
+}
+
+func TestGossipLogsDifferentKeysOnce(t *testing.T) {
+	onNetwork(t, 2, func(w *network) {
+		w.start("n2", shell.MembersConfig{Key: key(2)})
+		var lines atomic.Int32
+		w.log = funcr.New(func(_, line string) {
+			if strings.Contains(line, "gossip keys") {
+				lines.Add(1)
+			}
+		}, funcr.Options{})
+		w.start("n1", shell.MembersConfig{Key: key(1)})
+		for _, want := range []int32{0, 1, 1} {
+			time.Sleep(90 * time.Second) // on virtual time
+			if got := lines.Load(); got != want {
+				w.t.Errorf("the log has %d warnings, want %d", got, want)
+			}
 		}
 	})
 }
