@@ -153,3 +153,30 @@ func within20s(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	gomega.NewWithT(t).Eventually(ok, "20s", "10ms").Should(gomega.BeTrue(), what)
 }
+
+// Without the module, the container fails with the cause and the remedy, and leaves the datapath type for the agent.
+func TestOVSScriptWithoutTheModule(t *testing.T) {
+	if err := ovsAvailable(); err != nil {
+		t.Skip(err) // TestOVSScript fails if skipping is not allowed
+	}
+	if err := exec.Command("unshare", "--net", "ovs-dpctl", "dump-dps").Run(); err == nil {
+		t.Skip("this kernel has the module openvswitch") // a test must not unload it
+	}
+	g := gomega.NewWithT(t)
+	dir, err := os.MkdirTemp("", "ovs")
+	g.Expect(err).NotTo(gomega.HaveOccurred())
+	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+	g.Expect(os.Symlink("/bin/false", filepath.Join(dir, "modprobe"))).To(gomega.Succeed())
+	serve(t, dir, "db")
+	c := script(dir, "switch")
+	c.Env = append(c.Env, "OVS_DATAPATH=system", "PATH="+dir+":"+os.Getenv("PATH"))
+	var stderr strings.Builder
+	c.Stderr = &stderr
+	g.Expect(c.Start()).To(gomega.Succeed())
+	t.Cleanup(func() { _ = c.Process.Kill() }) // it should have ended
+	ended := make(chan error, 1)
+	go func() { ended <- c.Wait() }()
+	g.Eventually(ended, "1m").Should(gomega.Receive(gomega.MatchError("exit status 1")))
+	g.Expect(stderr.String()).To(gomega.MatchRegexp("openvswitch is missing.*ovs.datapath=netdev"))
+	g.Expect(vsctl(dir, "--timeout=20", "wait-until", "bridge", "br-int", "datapath_type=system")).To(gomega.Succeed())
+}

@@ -203,12 +203,13 @@ func (f *clusterState) nodeProblem(node string) string {
 	if i < 0 {
 		return ""
 	}
-	if why := whyNotReady(&f.nodes[i]); why != "" {
-		return why
-	}
+	notReady := whyNotReady(&f.nodes[i])
 	agent := f.agents[node]
 	if agent == nil {
-		return fmt.Sprintf("no agent of Towtank runs on %s", node)
+		return cmp.Or(notReady, "no agent of Towtank runs on "+node)
+	}
+	if why := initFailure(agent); why != "" {
+		return fmt.Sprintf("the agent on %s cannot start: %s", node, why)
 	}
 	ready := false
 	since := time.Time{}
@@ -221,12 +222,16 @@ func (f *clusterState) nodeProblem(node string) string {
 	var warnings []corev1.Event
 	for _, e := range f.events {
 		ours := e.InvolvedObject.Name == node && strings.HasPrefix(e.Source.Component, "towtank")
-		if ours && !(ready && isResolved(&e, since)) {
+		if ours && !(ready && notReady == "" && isResolved(&e, since)) {
 			warnings = append(warnings, e)
 		}
 	}
 	e := newestWarning(warnings)
 	switch {
+	case notReady != "" && e != nil:
+		return fmt.Sprintf("%s; its agent says %s: %s", notReady, e.Reason, e.Message)
+	case notReady != "":
+		return notReady
 	case ready && e == nil:
 		return ""
 	case e != nil:

@@ -95,6 +95,11 @@ const retryInterval = time.Second
 // Run returns early with an error if the agent cannot start or must restart, for example because the node's address has
 // changed. The caller should then start the agent again.
 func Run(ctx context.Context, o Options) error {
+	stopStartupProbes, err := serveStartupProbes(o.MetricsAddress)
+	if err != nil {
+		return err
+	}
+	defer stopStartupProbes()
 	lacks := shell.NewLacks(o.Recorder, o.Node)
 	if o.CNIConfDir != "" {
 		go reportCNIConfigProblems(ctx, o, lacks)
@@ -134,6 +139,7 @@ func Run(ctx context.Context, o Options) error {
 	if err := n.assemble(ctx, cfg); err != nil {
 		return err
 	}
+	stopStartupProbes()
 	closeServers, err := n.serve(ctx)
 	if err != nil {
 		return err
@@ -436,6 +442,9 @@ func (n *node) connect(ctx context.Context, uplink string) (*ovs.Switch, error) 
 		if err == nil {
 			n.sharedSwitch.Store(sw)
 			return sw, nil
+		}
+		if lacksSwitchModule(ctx, *o) {
+			err = errNoSwitchModule
 		}
 		if err.Error() != lastError { // log each error once, not on every try
 			o.Log.Error(err, "Waiting for Open vSwitch", "bridge", o.Bridge)

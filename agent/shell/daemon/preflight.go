@@ -12,12 +12,13 @@ import (
 	"towtank/agent/shell"
 	"towtank/datapath"
 	"towtank/datapath/ovs"
+	"towtank/datapath/ovsdb/database"
 	"towtank/internal/lib/modes"
 )
 
 // Preflight returns an error if the node lacks a prerequisite of the agent, such as a kernel module. It does not change
 // the node's network configuration, but its checks may make the kernel load modules. It waits for Open vSwitch until
-// ctx ends.
+// ctx ends, unless the bridge needs a kernel module that is missing.
 func Preflight(ctx context.Context, o Options) error {
 	if err := checkKernel(); err != nil {
 		return err
@@ -30,6 +31,12 @@ func Preflight(ctx context.Context, o Options) error {
 			defer sw.Close()
 			return checkDatapath(o.Settings, sw.Features())
 		}
+		if lacksSwitchModule(ctx, o) {
+			return errNoSwitchModule
+		}
+		if lastErr == nil {
+			o.Log.Info("Waiting for Open vSwitch", "bridge", o.Bridge, "reason", err)
+		}
 		if lastErr == nil || ctx.Err() == nil {
 			lastErr = err
 		}
@@ -37,6 +44,25 @@ func Preflight(ctx context.Context, o Options) error {
 			return fmt.Errorf("bridge %s of Open vSwitch, which needs the module openvswitch: %w", o.Bridge, lastErr)
 		}
 	}
+}
+
+// errNoSwitchModule has the same text as the message of deploy/towtank-ovs.
+var errNoSwitchModule = errors.New("the kernel module openvswitch is missing: install it on the node, or set the " +
+	"chart value ovs.datapath=netdev and delete the towtank-ovs Pods (see docs/reference/nodes.md)")
+
+// lacksSwitchModule reports whether the bridge is configured for the kernel datapath, although the kernel has none. It
+// needs only the database of Open vSwitch, and returns false if that does not answer.
+func lacksSwitchModule(ctx context.Context, o Options) bool {
+	db, err := database.Open(ctx, database.Config{Network: "unix", Address: o.Database, Bridge: o.Bridge})
+	if err != nil {
+		return false
+	}
+	defer db.Close()
+	if db.DatapathType() != modes.KernelDatapath {
+		return false
+	}
+	_, err = netlink.GenlFamilyGet("ovs_datapath") // this request also loads the module
+	return errors.Is(err, unix.ENOENT)
 }
 
 // awaitKernel repeats the function check until it returns nil, because an administrator may still load a missing kernel
