@@ -90,7 +90,10 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
-      annotations: # agents read their settings when they start
+      annotations:
+        # The other Pods of a draining node need the network until they have stopped.
+        cluster-autoscaler.kubernetes.io/enable-ds-eviction: "false"
+        # Agents read their settings when they start.
         towtank.io/settings: "b806bcbc9df20d3381a7d63290ea5f4b229156c2"
     spec:
       serviceAccountName: towtank-agent
@@ -106,6 +109,7 @@ spec:
       - name: install-cni
         image: towtank:0.6.0
         imagePullPolicy: IfNotPresent
+        terminationMessagePolicy: FallbackToLogsOnError # towtank check reports the message
         command: [/bin/sh, -ec]
         args:
         - |

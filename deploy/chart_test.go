@@ -97,6 +97,14 @@ func TestChartKeepsThePinnedOVS(t *testing.T) {
 	g.Expect(template(t, "--show-only=templates/ovs.yaml", "--set=ovs.tag=v1,image.tag=v2")).To(Equal(before))
 }
 
+func TestChartOptsOutOfEviction(t *testing.T) {
+	g := NewWithT(t)
+	optsOut := ContainSubstring(`cluster-autoscaler.kubernetes.io/enable-ds-eviction: "false"`)
+	g.Expect(template(t, "--show-only=templates/agent.yaml")).To(optsOut)
+	g.Expect(template(t, "--show-only=templates/ovs.yaml")).To(optsOut)
+	g.Expect(template(t, "--show-only=templates/ovs.yaml", "--set=ovs.tag=0.5.0")).NotTo(optsOut)
+}
+
 func TestChartAcceptsDefaultsAndAgentGrace(t *testing.T) {
 	for _, value := range []string{"defaults=0.5", "defaults=0.6", "agentGrace=5m", "agentGrace=0s"} {
 		text, err := template(t, "--set=settings."+value)

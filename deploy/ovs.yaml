@@ -16,6 +16,9 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: ovs}
+      annotations:
+        # The other Pods of a draining node need the network until they have stopped.
+        cluster-autoscaler.kubernetes.io/enable-ds-eviction: "false"
     spec:
       automountServiceAccountToken: false
       priorityClassName: system-node-critical

@@ -44,17 +44,23 @@ func TestChartUpgradeLeavesOpenVSwitchAlone(t *testing.T) {
 	)
 	all := func(image string) OmegaMatcher { return MatchRegexp(`^(%s ?)+$`, image) }
 
-	s.run(wait + "image.tag=v1")
-	s.Expect(s.run(pods + "ovs" + images)).To(all("registry.example/towtank-ovs:v1"))
+	// Charts before 0.6 lack the autoscaler's annotation, and so does this chart with an image of that time.
+	const annotations = "kubectl -n kube-system get ds/towtank-ovs -o jsonpath={.spec.template.metadata.annotations}"
+	notes := s.run(wait + "image.tag=v1,ovs.tag=0.5.0")
+	s.Expect(notes).To(And(ContainSubstring("towtank check"), Not(ContainSubstring("Pods keep running"))))
+	s.Expect(s.run(pods + "ovs" + images)).To(all("registry.example/towtank-ovs:0.5.0"))
 	before := s.run(uids)
 
-	s.run(wait + "image.tag=v2")
+	s.Expect(s.run(wait + "image.tag=v2")).To(ContainSubstring("The towtank-ovs Pods keep running"))
+	s.Expect(s.run(annotations)).To(BeEmpty())
 	s.eventually(pods + "agent" + images).Should(all("registry.example/towtank:v2"))
 	s.Expect(s.run(uids)).To(Equal(before))
 
 	s.run(wait + "image.tag=v2,ovs.tag=v2,ovs.updateStrategy=RollingUpdate")
 	s.eventually(pods + "ovs" + images).Should(all("registry.example/towtank-ovs:v2"))
 	before = s.run(uids)
+	s.run(wait + "image.tag=v3")
+	s.Expect(s.run(annotations)).To(ContainSubstring("enable-ds-eviction"))
 
 	// Another registry may lack the installed tag.
 	s.run(helm + "--set image.registry=other.example,image.tag=v3")

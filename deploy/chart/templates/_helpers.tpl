@@ -25,6 +25,22 @@ it, or if Helm did not install it: the images of 0.1 do not fit this template.
 {{ $image }}
 {{- end -}}
 
+{{- /*
+Not empty if the Pod template of Open vSwitch must stay as charts before 0.6 wrote it, without the autoscaler's
+annotation. Adding it would restart Open vSwitch or stall Helm 4, so it comes with the next image. Without a cluster to
+look at, as in Argo CD, only ovs.tag shows that an earlier image is kept.
+*/ -}}
+{{- define "towtank.keepsOVSTemplate" -}}
+{{- $installed := dig "spec" "template" dict (lookup "apps/v1" "DaemonSet" "kube-system" "towtank-ovs") -}}
+{{- if $installed -}}
+  {{- $annotation := dig "metadata" "annotations" "cluster-autoscaler.kubernetes.io/enable-ds-eviction" "" $installed -}}
+  {{- $keepsImage := eq (first $installed.spec.containers).image (include "towtank.ovsImage" .) -}}
+  {{- if and $keepsImage (not $annotation) }}true{{ end -}}
+{{- else if regexMatch `^0\.[1-5]\.` (toString .Values.ovs.tag) -}}
+  true
+{{- end -}}
+{{- end -}}
+
 {{- define "towtank.pullSecrets" -}}
 {{- with .Values.image.pullSecrets }}
       imagePullSecrets:

@@ -93,7 +93,10 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
-      annotations: # agents read their settings when they start
+      annotations:
+        # The other Pods of a draining node need the network until they have stopped.
+        cluster-autoscaler.kubernetes.io/enable-ds-eviction: "false"
+        # Agents read their settings when they start.
         towtank.io/settings: {{ list .Values.settings .Values.cni.plugins | toJson | sha1sum | quote }}
     spec:
       serviceAccountName: towtank-agent
@@ -110,6 +113,7 @@ spec:
       - name: install-cni
         image: {{ include "towtank.image" (list . "towtank") }}
         imagePullPolicy: {{ .Values.image.pullPolicy }}
+        terminationMessagePolicy: FallbackToLogsOnError # towtank check reports the message
         command: [/bin/sh, -ec]
         args:
         - |

@@ -17,6 +17,11 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: ovs}
+      {{- if not (include "towtank.keepsOVSTemplate" .) }}
+      annotations:
+        # The other Pods of a draining node need the network until they have stopped.
+        cluster-autoscaler.kubernetes.io/enable-ds-eviction: "false"
+      {{- end }}
     spec:
       automountServiceAccountToken: false
       priorityClassName: system-node-critical
