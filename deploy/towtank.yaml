@@ -506,6 +506,9 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: ovs}
+      annotations:
+        # The other Pods of a draining node need the network until they have stopped.
+        cluster-autoscaler.kubernetes.io/enable-ds-eviction: "false"
     spec:
       automountServiceAccountToken: false
       priorityClassName: system-node-critical
@@ -657,7 +660,10 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
-      annotations: # agents read their settings when they start
+      annotations:
+        # The other Pods of a draining node need the network until they have stopped.
+        cluster-autoscaler.kubernetes.io/enable-ds-eviction: "false"
+        # Agents read their settings when they start.
         towtank.io/settings: "b806bcbc9df20d3381a7d63290ea5f4b229156c2"
     spec:
       serviceAccountName: towtank-agent
@@ -673,6 +679,7 @@ spec:
       - name: install-cni
         image: towtank:0.6.0
         imagePullPolicy: IfNotPresent
+        terminationMessagePolicy: FallbackToLogsOnError # towtank check reports the message
         command: [/bin/sh, -ec]
         args:
         - |
@@ -1030,6 +1037,9 @@ metadata:
   labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}
 spec:
   replicas: 2
+  strategy:
+    type: RollingUpdate
+    rollingUpdate: {maxUnavailable: 50%} # a replica that waits for a node does not keep an old one running
   selector:
     matchLabels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}
   template:
@@ -1041,14 +1051,17 @@ spec:
       nodeSelector: {kubernetes.io/os: linux}
       tolerations:
       - {key: node-role.kubernetes.io/control-plane, operator: Exists, effect: NoSchedule}
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-          - weight: 100
-            podAffinityTerm:
-              topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}
+      # Replicas that were placed before other nodes joined share a node. Replace them soon if that node fails.
+      - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 10}
+      - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
+      # Nodes that are not ready count too, so the second replica waits for a second node, if the cluster has one.
+      topologySpreadConstraints:
+      - topologyKey: kubernetes.io/hostname
+        maxSkew: 1
+        whenUnsatisfiable: DoNotSchedule
+        matchLabelKeys: [pod-template-hash]
+        labelSelector:
+          matchLabels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}
       containers:
       - name: controller
         image: towtank:0.6.0
