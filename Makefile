@@ -369,7 +369,7 @@ test-dist: helm ## Test the command line from its archive, outside the checkout
 
 manifests: ## Regenerate the manifests in deploy/ from the chart
 	TOWTANK_CHART=1 $(GO) test -count=1 ./deploy -run ChartMakes -update
-	$(GO) test -count=1 ./deploy -run AllIs -update
+	$(GO) test -count=1 ./deploy -run CombinedManifest -update
 
 helm:
 	@command -v helm >/dev/null || GOBIN="$(CURDIR)/bin/tools" $(GO) install $(HELM)
