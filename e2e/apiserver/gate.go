@@ -135,20 +135,3 @@ func (s *Server) Faulted(client string) bool {
 	}
 	return false
 }
-
-// SetReachable simulates or ends a network partition between a client and the server. While the client is unreachable,
-// requests for single objects are aborted without a response, and new lists and watches wait. Open watches deliver
-// nothing, and continue from the same position afterwards.
-func (s *Server) SetReachable(client string, reachable bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.client(client).unreachable = !reachable
-	s.wakeWaiters()
-}
-
-// Reachable reports whether a client can reach the server. See SetReachable.
-func (s *Server) Reachable(client string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return !s.client(client).unreachable
-}

@@ -66,6 +66,9 @@ func (s *Server) serve(w http.ResponseWriter, hr *http.Request) {
 		writeError(w, apierrors.NewUnauthorized("no bearer token of a client of this server"))
 		return
 	}
+	if s.hasTimedOut(c) {
+		panic(http.ErrAbortHandler) // aborts the request without a response
+	}
 	if s.serveEffects(c, w, hr) || s.serveDiscovery(w, hr) {
 		return
 	}

@@ -45,6 +45,9 @@ type Config struct {
 	// Unanswered is how long a request hangs before it gets 504 Timeout, under a fault of mode timeout or lost-reply.
 	// The default is 2 s, as in the simulator.
 	Unanswered time.Duration
+	// PartitionTimeout, if set, is how long the connections of an unreachable client last. After that, all its requests
+	// fail. It stands in for the timeout of the client's HTTP/2 pings, which the server answers even in a partition.
+	PartitionTimeout time.Duration
 	// Kill, if set, stops a client's process. Faults of the modes die and die-after call it before they abort the
 	// connection.
 	Kill func(client string)
@@ -90,7 +93,8 @@ type Server struct {
 type client struct {
 	name, token  string
 	gates        map[kube.Kind]*gate
-	unreachable  bool // see Server.SetReachable
+	unreachable  bool      // see Server.SetReachable
+	timesOutAt   time.Time // when the last partition reaches Config.PartitionTimeout
 	conns        map[net.Conn]bool
 	faults       effects.Faults
 	hungRequests int // number of requests that a fault is blocking

@@ -123,7 +123,8 @@ func (c *cluster) start() (err error) {
 	}
 	c.api, err = apiserver.New(apiserver.Config{
 		IPv4: c.opts.IPv4(), IPv6: c.opts.IPv6(), ServiceCIDRs: c.opts.ServiceCIDRs, NodePorts: c.opts.NodePorts,
-		Kill: c.killClient,
+		Kill:             c.killClient,
+		PartitionTimeout: 15 * time.Second, // as long as an agent needs to notice that its pings get no reply
 	})
 	if err != nil {
 		return err
