@@ -17,6 +17,8 @@ import (
 type Sender struct {
 	env  *tables.Env
 	last map[datapath.Key]*Notice // Timers compare the pointers to detect that their notice was replaced.
+	// resumedAt is when a late timer last showed that the agent had been frozen.
+	resumedAt time.Time
 }
 
 // NewSender returns a sender that has sent nothing.
@@ -61,7 +63,7 @@ func (s *Sender) Put(ops []datapath.Op) {
 		if after == 0 {
 			s.send(planned[after])
 		} else {
-			s.env.Clock.AfterFunc(after, boundary.Work, func() { s.send(planned[after]) })
+			s.schedule(after, boundary.Work, func() { s.send(planned[after]) })
 		}
 	}
 	for _, every := range slices.Sorted(maps.Keys(regular)) {
@@ -69,13 +71,37 @@ func (s *Sender) Put(ops []datapath.Op) {
 	}
 	if len(moved) > 0 {
 		for _, after := range followUps {
-			s.env.Clock.AfterFunc(after, boundary.Background, func() { s.send(moved) })
+			s.schedule(after, boundary.Background, func() { s.send(moved) })
 		}
 	}
 }
 
+// A timer that fires more than maxLateness too late shows that the agent was frozen. The agent then gets catchUpDelay
+// to learn from the gossip whether another node has taken its addresses.
+const (
+	maxLateness  = 200 * time.Millisecond
+	catchUpDelay = time.Second
+)
+
+// schedule calls send after the delay, or later if the agent has just been frozen.
+func (s *Sender) schedule(delay time.Duration, class boundary.TimerClass, send func()) {
+	clock := s.env.Clock
+	due := clock.Now().Add(delay)
+	clock.AfterFunc(delay, class, func() {
+		now := clock.Now()
+		if now.Sub(due) > maxLateness {
+			s.resumedAt = now
+		}
+		if now.Sub(s.resumedAt).Abs() < catchUpDelay {
+			clock.AfterFunc(catchUpDelay, class, send)
+			return
+		}
+		send()
+	})
+}
+
 func (s *Sender) repeat(every time.Duration, list []*Notice) {
-	s.env.Clock.AfterFunc(every, boundary.Background, func() {
+	s.schedule(every, boundary.Background, func() {
 		list = slices.DeleteFunc(list, func(n *Notice) bool { return s.last[(*n).Key()] != n })
 		var keys []datapath.Key
 		for _, n := range list {
