@@ -120,3 +120,15 @@ func (v *view) seemsToHaveRoom(node string, g *group) bool {
 	}
 	return left >= 0
 }
+
+// awaitsRoom reports whether this node lacks capacity for the address ip only because of addresses that it is still
+// taking. Their present holder may have room for ip afterwards, so Pods must not fall back to the node's address yet.
+// Other nodes wait too, because seemsToHaveRoom is still true of this node.
+func (v *view) awaitsRoom(ip netip.Addr) bool {
+	g := v.groupOf(ip)
+	if g == nil {
+		return false
+	}
+	answer, hasAsked := v.room.grants.Lookup(g.ips[0])
+	return hasAsked && !answer.fits && v.seemsToHaveRoom(v.Cfg.NodeName, g)
+}

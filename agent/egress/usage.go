@@ -51,7 +51,7 @@ func (v *view) updateUsersOf(ip netip.Addr) {
 		if isPlaced {
 			placed = append(placed, u.name)
 		}
-		if isPlaced || v.awaitsHolder(v.Egresses.Get(u.name)) {
+		if isPlaced || v.awaitsHolder(v.Egresses.Get(u.name)) || v.awaitsRoom(ip) {
 			using = append(using, u.name)
 		}
 		isServiceHere = isServiceHere || (isService(u.name) && v.phaseOf(ip) != standby)
