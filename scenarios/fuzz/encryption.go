@@ -2,6 +2,7 @@ package fuzz
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"towtank/agent/config"
@@ -48,6 +49,7 @@ func (g *generator) addEncryption() {
 		mode = pick(g, config.EncryptionOff, config.EncryptionOff,
 			config.EncryptionPreferred, config.EncryptionRequired)
 	}
+	initialMode := mode
 	original := g.lines
 	hasExt := false
 	g.lines = nil
@@ -94,6 +96,28 @@ func (g *generator) addEncryption() {
 	}
 	if g.chance(60) {
 		g.slowRollout(mode)
+	}
+	g.prepareReturnTo(initialMode)
+}
+
+// prepareReturnTo rolls out the mode "preferred" if an agent may be two steps away from initialMode. The final checks
+// restart all agents with initialMode, and a direct change between "off" and "required" is not supported.
+func (g *generator) prepareReturnTo(initialMode string) {
+	previous, last := initialMode, initialMode // the last change may not have reached all agents
+	for _, line := range g.lines {
+		if change, ok := line.Step.(lang.Encryption); ok {
+			previous, last = last, change.Mode
+		}
+	}
+	modes := []string{initialMode, previous, last}
+	isTwoStepsAway := slices.Contains(modes, config.EncryptionOff) && slices.Contains(modes, config.EncryptionRequired)
+	if !isTwoStepsAway {
+		return
+	}
+	g.addSimOnly("encryption * %s", config.EncryptionPreferred)
+	for _, n := range g.nodes {
+		g.addSimOnly("agent %s restart", n)
+		g.addSimOnly("settle within=15m")
 	}
 }
 
