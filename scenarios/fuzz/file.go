@@ -21,6 +21,9 @@ func Text(f *lang.File, seed uint64, finding *Finding, originSeed uint64, args s
 	if finding != nil {
 		lines := strings.Split(finding.String(), "\n")
 		head = append(head, comment("%s", lines[0]), comment("at: %s", stepAt(f, finding.Line)))
+		if why, _, _ := strings.Cut(finding.Why, "\n"); why != "" {
+			head = append(head, comment("why: %s", why))
+		}
 	}
 	if originSeed > 0 {
 		head = append(head, comment("drawn by: towtank replay --seed %d%s", originSeed, args))

@@ -20,6 +20,10 @@ type Finding struct {
 	Detail string `json:"detail"`
 	// Want is, for a probe, the reference model's expectation in the syntax of scenarios.
 	Want string `json:"want,omitempty"`
+	// Why explains a failed expectation in terms of Kubernetes objects. It may be empty.
+	Why string `json:"why,omitempty"`
+
+	cause cause
 }
 
 // Same reports whether f and o are the same failure apart from names and numbers, that is, whether their keys are
@@ -52,8 +56,15 @@ func stepFinding(s scenarios.Step) Finding {
 		f.What = "model"
 	case word == "settle" || word == "advance":
 		f.What = word
-	case s.Got.String() != "":
-		f.Detail += "\ngot " + s.Got.String()
+	default:
+		f.Why = s.Why
+		f.cause = causeOf(s)
+		if word == "expect-status" { // its detail has the field's value, which About leaves out
+			f.cause.explanation = maskAllocations(s.Detail)
+		}
+		if got := s.Got.String(); got != "" {
+			f.Detail += "\ngot " + got
+		}
 	}
 	return f
 }

@@ -40,8 +40,9 @@ type Shrunk struct {
 }
 
 // Shrink makes a failing scenario smaller. It removes steps, and then options of steps and parts of manifests, as long
-// as the same failure remains (see Finding.Same). It returns an error if f does not fail, or does not have the failure
-// o.Target.
+// as the same failure remains (see Finding.Same). A failed expectation must also keep its reason, the objects on the
+// packet's path, and the place where the packet ends. Shrink returns an error if f does not fail, or does not have the
+// failure o.Target.
 func Shrink(f *lang.File, o ShrinkOptions) (*Shrunk, error) {
 	if o.Within <= 0 {
 		o.Within = DefaultShrink
@@ -63,6 +64,7 @@ func Shrink(f *lang.File, o ShrinkOptions) (*Shrunk, error) {
 	if o.Target != nil && !s.finding.Same(o.Target) {
 		return nil, fmt.Errorf("%s: with seed %d there is no finding %q", f.Name, o.Seed, o.Target.Key())
 	}
+	s.temporary = s.passesLater(flat, s.finding)
 	out := &Shrunk{Seed: o.Seed}
 	s.truncate()
 	out.From = len(s.best.Lines)
@@ -84,11 +86,17 @@ func Shrink(f *lang.File, o ShrinkOptions) (*Shrunk, error) {
 
 // shrinker holds the state of a search for a smaller failing scenario.
 type shrinker struct {
-	opts     ShrinkOptions
-	deadline time.Time
-	best     *lang.File
-	finding  Finding // the failure of best
-	runs     int
+	opts      ShrinkOptions
+	deadline  time.Time
+	best      *lang.File
+	finding   Finding // the failure of best
+	temporary bool    // the original failure ends by itself; see passesLater
+	runs      int
+}
+
+// isOriginal reports whether x is the failure that is being shrunk, with the same cause.
+func (s *shrinker) isOriginal(x *Finding) bool {
+	return x.Same(&s.finding) && x.cause == s.finding.cause
 }
 
 func (s *shrinker) timedOut() bool { return time.Now().After(s.deadline) }
@@ -188,7 +196,7 @@ func (s *shrinker) try(f *lang.File) bool {
 			return false
 		}
 		s.runs++
-		run := s.run(f, s.opts.Seed, func(x *Finding) bool { return x.Same(&s.finding) })
+		run := s.run(f, s.opts.Seed, s.isOriginal)
 		if s.opts.Progress != nil {
 			s.opts.Progress(s.runs, len(s.best.Lines))
 		}
@@ -217,7 +225,7 @@ func (s *shrinker) accept(f *lang.File, run *Run) bool {
 		return false
 	}
 	last := run.Findings[len(run.Findings)-1]
-	if !last.Same(&s.finding) {
+	if !s.isOriginal(&last) || s.passesLater(f, last) != s.temporary {
 		return false
 	}
 	s.best = f
@@ -299,8 +307,8 @@ const maxLowSeed = 8
 // People and tests usually run with low seeds.
 func (s *shrinker) tryLowSeeds() {
 	for seed := uint64(1); seed <= maxLowSeed && seed < s.opts.Seed; seed++ {
-		run := s.run(s.best, seed, func(x *Finding) bool { return x.Same(&s.finding) })
-		if n := len(run.Findings); n > 0 && run.Findings[n-1].Same(&s.finding) {
+		run := s.run(s.best, seed, s.isOriginal)
+		if n := len(run.Findings); n > 0 && s.isOriginal(&run.Findings[n-1]) {
 			s.opts.Seed = seed
 			return
 		}

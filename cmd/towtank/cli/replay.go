@@ -269,8 +269,9 @@ func newShrink(t *terminal) *cobra.Command {
 		Use:   "shrink FILE|--seed N",
 		Short: "Reduce a failing scenario to a minimal one",
 		Long: `Remove steps from a failing scenario, then arguments, nodes and parts of manifests, as long as it
-still fails in the same way: the same invariant or expectation, for the same kind of object. Loops
-are unrolled. The result is a scenario file with a comment that describes the failure.
+still fails in the same way. An invariant must fail for the same kind of object. An expectation must
+fail for the same reason, with the same objects on the packet's path. Loops are unrolled. The result
+is a scenario file with a comment that describes the failure.
 
 Exit status: 0 the scenario was shrunk; 1 it does not fail; 2 invalid file or arguments.`,
 		Example: `  towtank shrink --seed SEED -o small.scenario        a seed that towtank fuzz reported
@@ -306,6 +307,9 @@ Exit status: 0 the scenario was shrunk; 1 it does not fail; 2 invalid file or ar
 			}
 			fmt.Fprintf(t.err, "%d steps, of %d up to the failure, after %d runs%s\n%s\n", small.Steps, small.From,
 				small.Runs, how, strings.TrimSpace(small.Finding.String()))
+			if why := small.Finding.Why; why != "" {
+				fmt.Fprintln(t.err, report.Sentence(why))
+			}
 			if out != "" {
 				return writeFile(out, text)
 			}

@@ -1,0 +1,83 @@
+package fuzz
+
+import (
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+	"towtank/sim"
+	"towtank/sim/packet"
+)
+
+// cause describes why an expectation failed. Almost any broken cluster fails "expect ok", so a reduced scenario must
+// have an equal cause, and not only fail at the same step. A violated invariant has the zero cause, because it is a bug
+// in any cluster.
+type cause struct {
+	want        string
+	verdict     string
+	senderCause sim.Cause
+	// dropEvent is the type of the packet.Event that ended the packet, and dropAt is its table, chain or link.
+	dropEvent reflect.Type
+	dropAt    string
+	// owners lists the Kubernetes objects whose flows the packet matched.
+	owners string
+	// explanation is the reason that the report prints. It distinguishes mistakes in objects that lead a packet along
+	// the same path, such as a wrong selector and a Pod that is not ready.
+	explanation string
+}
+
+// causeOf returns the cause of a step's failed expectation.
+func causeOf(s scenarios.Step) cause {
+	c := cause{want: s.Want["expect"], verdict: s.Got.Verdict, senderCause: s.Got.Cause}
+	c.explanation = maskAllocations(s.Why)
+	if sim.Verdict(s.Got.Verdict) != sim.OK {
+		drop := scenarios.LastDrop(s.Trace)
+		c.dropEvent = reflect.TypeOf(drop.Event)
+		c.dropAt = drop.Where
+	}
+	var owners []string
+	for _, line := range s.Trace {
+		if _, isFlow := line.Event.(packet.Matched); isFlow {
+			owners = append(owners, maskAllocations(line.Owner))
+		}
+	}
+	slices.Sort(owners)
+	c.owners = strings.Join(slices.Compact(owners), "\n")
+	return c
+}
+
+var lineNumberPattern = regexp.MustCompile(`\bline \d+`)
+
+// maskAllocations removes from a text the values that change when an unrelated step is removed: addresses, cookies and
+// line numbers.
+func maskAllocations(text string) string {
+	for _, pattern := range []*regexp.Regexp{macPattern, ipv6Pattern, ipv4Pattern, hexPattern, lineNumberPattern} {
+		text = pattern.ReplaceAllString(text, "")
+	}
+	return text
+}
+
+// recoveryTime is long enough for agents and Kubernetes to detect a dead node.
+const recoveryTime = time.Minute
+
+// passesLater reports whether the expectation that failed in scenario f passes if it is checked recoveryTime later.
+// This distinguishes a test that does not wait for a failover from a cluster that cannot fail over. It is false for
+// other findings, and outside the simulator, where waiting is expensive.
+func (s *shrinker) passesLater(f *lang.File, failure Finding) bool {
+	if failure.cause == (cause{}) || s.opts.On != nil {
+		return false
+	}
+	failed := f.Lines[failure.Line-1]
+	if _, isStream := failed.Step.(lang.StreamStop); isStream { // waiting cannot undo a loss
+		return false
+	}
+	wait := lang.Line{Step: lang.Advance{Duration: recoveryTime}}
+	lines := append(slices.Clone(f.Lines[:failure.Line-1]), wait, failed)
+	delayed := renumberAndPrune(&lang.File{Name: f.Name, Lines: lines, Files: f.Files})
+	run := Do(delayed, RunOptions{Without: s.opts.Without, Seed: s.opts.Seed, Stop: len(lines)})
+	return run.Wrong == nil && !slices.ContainsFunc(run.Findings, func(x Finding) bool { return x.Line == len(lines) })
+}
