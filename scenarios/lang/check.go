@@ -68,11 +68,10 @@ func (c *checker) checkManifests() {
 				m.Name)
 		}
 		seen[m.Name] = true
-		for line := range strings.Lines(string(m.Data)) {
-			line = strings.TrimRight(line, "\r\n")
-			if strings.HasPrefix(line, "-- ") && strings.HasSuffix(line, " --") && len(line) > 6 {
+		for line := range bytes.Lines(m.Data) {
+			if marker, ok := fileMarker(line); ok {
 				c.errors.add(c.file.Name, 0, "-- %s --: the file has a line %q, which would begin another file", m.Name,
-					line)
+					marker)
 			}
 		}
 	}

@@ -22,7 +22,8 @@ func Parse(name string, data []byte) (*File, error) { return ParseBeside(name, d
 // ParseBeside is like Parse, but also allows manifests that are not embedded in the scenario file. To load such a
 // manifest, it calls the given function with the manifest's name.
 func ParseBeside(name string, data []byte, read func(name string) ([]byte, error)) (*File, error) {
-	a := txtar.Parse(bytes.ReplaceAll(bytes.TrimPrefix(data, []byte("\ufeff")), []byte("\r\n"), []byte("\n")))
+	data = bytes.ReplaceAll(bytes.TrimPrefix(data, []byte("\ufeff")), []byte("\r\n"), []byte("\n"))
+	a := txtar.Parse(trimMarkers(data))
 	if i := bytes.IndexByte(a.Comment, 0); i >= 0 {
 		// It is a binary file: report that once, and not for each line.
 		return nil,
@@ -47,6 +48,26 @@ func ParseBeside(name string, data []byte, read func(name string) ([]byte, error
 		return nil, err
 	}
 	return f, nil
+}
+
+// trimMarkers removes the spaces after each line "-- NAME --", because txtar would not treat such a line as a marker.
+func trimMarkers(data []byte) []byte {
+	out := make([]byte, 0, len(data))
+	for line := range bytes.Lines(data) {
+		if marker, ok := fileMarker(line); ok {
+			out = append(append(out, marker...), '\n')
+		} else {
+			out = append(out, line...)
+		}
+	}
+	return out
+}
+
+// fileMarker returns the line without trailing white space, and reports whether it has the form "-- NAME --".
+func fileMarker(line []byte) (marker []byte, ok bool) {
+	marker = bytes.TrimRight(line, " \t\r\n")
+	hasName := len(marker) > len("--  --")
+	return marker, hasName && bytes.HasPrefix(marker, []byte("-- ")) && bytes.HasSuffix(marker, []byte(" --"))
 }
 
 // FilesIn returns a read function for ParseBeside that reads from disk, and resolves relative names against dir.

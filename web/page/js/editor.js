@@ -2,7 +2,7 @@
 import { el, byId } from "./dom.js";
 import { showHint, completion } from "./hint.js";
 
-const head = /^-- (.+) --$/;
+const head = /^-- (.+) --[ \t]*$/;
 
 // split returns [{name, text}], the scenario first with the name "".
 export function split(source) {
