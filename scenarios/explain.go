@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -31,6 +32,11 @@ func (r *Runner) explainConnection(from lang.Address, to lang.Target, e *lang.Ex
 	if _, ok := from.Pod(); ok && !f.From.Addr(f.To.Is6()).IsValid() {
 		return r.addUnsettledNote(r.explainMissingAddress(from))
 	}
+	if e != nil && res.Verdict == sim.OK {
+		if why := r.explainSource(f, e.Source, res); why != "" {
+			return why
+		}
+	}
 	x := r.connectionOf(from, to, f, trace)
 	x.Answered, x.Wanted = res.Verdict == sim.OK, r.wantedPods(e)
 	if e != nil && x.Answered && e.Want() != "" && e.Want() != lang.OK {
@@ -45,13 +51,52 @@ func (r *Runner) explainConnection(from lang.Address, to lang.Target, e *lang.Ex
 			x.ClusterCIDRs = sim.ClusterCIDRsWith(n.Encryption(), r.fileOpts.ClusterCIDRs)
 		}
 	}
+	lacksKubeProxy := !x.Answered && r.lacksKubeProxy()
 	var why string
 	r.tank.API(func(k *kube.Cluster) {
 		c := reason.Cluster{Objects: k, ServiceCIDRs: r.fileOpts.ServiceCIDRs, NetworkPolicy: r.fileOpts.NetworkPolicy,
-			StrictEgress: r.fileOpts.StrictEgress}
+			StrictEgress: r.fileOpts.StrictEgress, LacksKubeProxy: lacksKubeProxy}
 		why = c.WhyWithNames(x, r.domains.received.Maybe)
 	})
 	return r.addUnsettledNote(why)
+}
+
+// explainSource explains why a packet of the flow f arrived with another source than the Egress IP that want names. It
+// returns "" if want is nil, is met, or names no Egress IP.
+func (r *Runner) explainSource(f Flow, want *lang.Match[lang.Address], res sim.Result) (why string) {
+	if want == nil || want.Not || !res.Arrived {
+		return ""
+	}
+	var wanted []netip.Addr
+	for _, a := range want.Of {
+		ips, _ := r.addresses(a) // an expression without an address matches no source
+		wanted = append(wanted, ips...)
+	}
+	if slices.Contains(wanted, res.Source) {
+		return ""
+	}
+	x := reason.Connection{From: f.From.Name, To: netip.AddrPortFrom(f.To, f.Port), Seen: res.Source}
+	for _, ip := range wanted {
+		r.tank.API(func(k *kube.Cluster) {
+			why = (&reason.Cluster{Objects: k, StrictEgress: r.fileOpts.StrictEgress}).WhyNotFrom(x, ip)
+		})
+		if why != "" {
+			return r.addUnsettledNote(why)
+		}
+	}
+	return ""
+}
+
+// lacksKubeProxy reports whether the agents leave some connections to kube-proxy, although no node has its iptables
+// chains. A real cluster is assumed to run kube-proxy.
+func (r *Runner) lacksKubeProxy() bool {
+	if r.fileOpts.ProxyAll || r.opts.Backend == "cluster" {
+		return false
+	}
+	return !slices.ContainsFunc(r.tank.Nodes(), func(n Machine) bool {
+		rules, err := r.tank.Dump(n.Name, "host")
+		return err == nil && strings.Contains(rules, "KUBE-SERVICES")
+	})
 }
 
 // connectionOf converts the flow f and its packet trace to a reason.Connection, from which package reason derives
@@ -104,17 +149,27 @@ func (r *Runner) explainMissingAddress(addr lang.Address) string {
 	return addr.String() + " " + why
 }
 
+// apiChange is a step that has changed API objects.
+type apiChange struct {
+	line int
+	at   time.Duration
+}
+
+// propagationTime is how long after a change of API objects a missing settle step can explain a failure.
+const propagationTime = 3 * time.Second
+
 // addUnsettledNote returns the given explanation, with a warning appended if a step has changed API objects since the
-// last settle step. Nodes may not have seen such a change yet.
+// last settle step, and less than propagationTime ago. Nodes may not have seen such a change yet.
 func (r *Runner) addUnsettledNote(explanation string) string {
-	if r.unsettledLine == 0 {
+	recent := slices.IndexFunc(r.unsettled, func(c apiChange) bool { return r.tank.Now()-c.at < propagationTime })
+	if recent < 0 {
 		return explanation
 	}
 	if explanation != "" {
 		explanation += ". "
 	}
 	return explanation + fmt.Sprintf("Nothing has settled since line %d: nodes may not know yet what changed there",
-		r.unsettledLine)
+		r.unsettled[recent].line)
 }
 
 // explainHolders explains why the address ip is configured on the nodes that have it now, and not on other nodes.

@@ -356,6 +356,9 @@ func (r *Runner) expectEvent(t lang.ExpectEvent, s *Step) error {
 	}
 	if bad {
 		s.fail("want %s Event %s, got %d (others: %s)", want, t.Reason, n, strings.Join(others, ", "))
+		if len(r.objectsNamed(k, t.Object)) == 0 {
+			s.Why = fmt.Sprintf("%s %s does not exist", k, t.Object)
+		}
 	}
 	return nil
 }

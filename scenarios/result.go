@@ -63,6 +63,8 @@ type Got struct {
 	Cause sim.Cause `json:"-"`
 	// Verdicts counts the connections by their verdicts.
 	Verdicts map[string]int `json:"-"`
+	// LostBetween has the times of a stream's first and last loss, since the start of the run.
+	LostBetween [2]time.Duration `json:"-"`
 }
 
 // MarshalJSON implements json.Marshaler. If g.Sent is not zero, the output includes the field "lost" even if no packet

@@ -58,8 +58,8 @@ type Options struct {
 	Judge *invariant.Judge
 	// Hook, if set, is called with the simulated world as soon as that world exists.
 	Hook func(*sim.World)
-	// Sent, if set, is called with the result and the trace of each new connection in the simulator. It does not affect
-	// the run.
+	// Sent, if set, is called with the result and the trace of each new connection in the simulator, and of the packet
+	// that fails a send or stream-stop step. It does not affect the run.
 	Sent func(Sent)
 	// Live, if set together with NoEnd, is called after the last step. The callback can use its argument to run more
 	// steps and probes.
@@ -81,8 +81,8 @@ type Runner struct {
 	tank          Tank                   // nil until the first step runs on this backend
 	keep          bool                   // set by the keep step, which disables the cleanup at the end
 	lastBackends  map[string]*backendRef // keyed by the name of a probe or connection
-	conns         map[string]Conn
-	streamsByName map[string]Stream
+	conns         map[string]*trackedConn
+	streamsByName map[string]*trackedStream
 	// skipReasons maps the name of a skipped probe, connection or stream to the reason. Later steps that use the name
 	// are skipped too.
 	skipReasons map[string]string
@@ -91,8 +91,8 @@ type Runner struct {
 	steps       int
 	ended       bool
 	line        int // line number of the current step
-	// unsettledLine is the line of the first change since the last settle, or 0 if there is none.
-	unsettledLine int
+	// unsettled lists the changes since the last settle, oldest first.
+	unsettled []apiChange
 	// rejections holds the errors of changes that the API server rejected. The run continues after them, but ends with
 	// an error.
 	rejections []error
@@ -171,8 +171,8 @@ func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 		observer:      obs,
 		prefixBackend: cmp.Or(opts.Backend, "sim"),
 		lastBackends:  map[string]*backendRef{},
-		conns:         map[string]Conn{},
-		streamsByName: map[string]Stream{},
+		conns:         map[string]*trackedConn{},
+		streamsByName: map[string]*trackedStream{},
 		skipReasons:   map[string]string{},
 		reported:      map[reportedFailure]bool{},
 	}
@@ -337,11 +337,11 @@ func (r *Runner) runInstance(index int, in *lang.Instance) error {
 		r.failed++
 	}
 	r.observer.Step(s)
-	if r.unsettledLine == 0 && changesAPIObjects(in.Step) {
-		r.unsettledLine = in.Line.Number
+	if changesAPIObjects(in.Step) {
+		r.unsettled = append(r.unsettled, apiChange{in.Line.Number, s.Time})
 	}
 	if _, ok := in.Step.(lang.Settle); ok {
-		r.unsettledLine = 0
+		r.unsettled = nil
 		if !r.opts.NoInvariants {
 			r.checkInvariants()
 		}

@@ -32,6 +32,14 @@ func (r *Runner) connectAndReport(
 	return res, err
 }
 
+// reportFailedPacket passes the trace of the failed step s to Options.Sent. It is for packets that connectAndReport has
+// not reported.
+func (r *Runner) reportFailedPacket(from lang.Address, to lang.Target, res sim.Result, s *Step) {
+	if _, simulated := r.tank.(simulator); simulated && r.opts.Sent != nil && len(s.Trace) > 0 {
+		r.opts.Sent(Sent{From: from.String(), To: to.String(), Result: res, Why: s.Why, Way: s.Trace})
+	}
+}
+
 func (r *Runner) newSent(from lang.Address, to lang.Target, f Flow, res sim.Result, trace []TraceLine) Sent {
 	s := Sent{From: from.String(), To: to.String(), Result: res, Way: trace}
 	if res.Verdict != sim.OK {

@@ -243,8 +243,10 @@ func (s simulator) Inject(from Machine, fields []sim.Field) (sim.Injected, error
 	return s.World.Inject(src, fields)
 }
 
-func (s simulator) Traced(do func()) []TraceLine {
-	steps := s.World.Traced(do)
+func (s simulator) Traced(do func()) []TraceLine { return s.traceLines(s.World.Traced(do)) }
+
+// traceLines converts the steps of a trace, and adds the owner of each flow.
+func (s simulator) traceLines(steps []packet.TraceStep) []TraceLine {
 	out := make([]TraceLine, 0, len(steps))
 	for _, t := range steps {
 		out = append(out, TraceLine{Node: t.Node, Where: t.Where, Text: t.Text, Owner: s.owner(t), Drop: t.Drop,

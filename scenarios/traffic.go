@@ -426,7 +426,7 @@ func (r *Runner) runConnectionStep(st lang.Step, s *Step) error {
 		if old := r.conns[c.Name]; old != nil {
 			old.Close()
 		}
-		r.conns[c.Name] = conn
+		r.conns[c.Name] = &trackedConn{Conn: conn, step: c, flow: f}
 		res := conn.Last()
 		r.lastBackends[c.Name] = &backendRef{res.Backend, res.Port}
 		e := c.Expect
@@ -457,11 +457,18 @@ func (r *Runner) runConnectionStep(st lang.Step, s *Step) error {
 	return nil
 }
 
-func (r *Runner) send(c lang.Send, conn Conn, s *Step) error {
+// trackedConn is a Conn with the step that opened it.
+type trackedConn struct {
+	Conn
+	step lang.Open
+	flow Flow
+}
+
+func (r *Runner) send(c lang.Send, conn *trackedConn, s *Step) error {
 	var results []sim.Result
 	send := func() (sim.Result, error) { return conn.Send(c.Size, c.DF), nil }
 	if c.FromServer {
-		simulated, ok := conn.(simConn)
+		simulated, ok := conn.Conn.(simConn)
 		if !ok {
 			s.skip("servers here only reply")
 			return nil
@@ -488,9 +495,13 @@ func (r *Runner) send(c lang.Send, conn Conn, s *Step) error {
 		}
 		return nil
 	}
-	r.checkResults(s, e, results)
+	bad := results[r.checkResults(s, e, results)]
 	if s.Outcome == Fail {
 		s.Trace = r.tank.Traced(func() { _, _ = send() })
+		if e != nil && !c.FromServer {
+			s.Why = r.explainSource(conn.flow, e.Source, bad)
+			r.reportFailedPacket(conn.step.From, conn.step.To, bad, s)
+		}
 	}
 	return nil
 }
@@ -508,7 +519,8 @@ func (r *Runner) startOrStopStream(st lang.Step, s *Step) error {
 		}
 		f.EveryEndpoint = r.mayBeService(c.To)
 		f.Unbound = r.opts.Live != nil && r.hasSessionAffinity(c.To)
-		x := &trackedStream{Stream: r.tank.Stream(c.Name, f, c.Every, c.OneFlow)}
+		x := &trackedStream{step: c, flow: f, began: r.tank.Now()}
+		x.Stream = r.tank.Stream(c.Name, f, c.Every, c.OneFlow)
 		r.streamsByName[c.Name] = x
 		if s, ok := x.Stream.(simStream); ok {
 			// If the packet was lost by chance, the new attempt succeeds and there is nothing to explain.
@@ -524,11 +536,7 @@ func (r *Runner) startOrStopStream(st lang.Step, s *Step) error {
 			return callErrorf("no stream %q runs", c.Name)
 		}
 		delete(r.streamsByName, c.Name)
-		r.checkStream(c, x.Stop(), s)
-		if x, ok := x.(*trackedStream); ok && s.Outcome == Fail && s.Got.Lost > 0 {
-			s.Why = x.loss.Why
-			s.Trace = x.loss.Way
-		}
+		r.checkStream(c, x, s)
 	}
 	return nil
 }
@@ -538,12 +546,31 @@ func (r *Runner) startOrStopStream(st lang.Step, s *Step) error {
 // are stored in the field loss.
 type trackedStream struct {
 	Stream
-	loss Sent
+	step  lang.Stream
+	flow  Flow
+	began time.Duration
+	loss  Sent
 }
 
-// checkStream records the results of a stopped stream in s, and checks them against the expectations of the stream-stop
+// explainLoss stores the reason and the trace of the stream's first loss in the failed step s.
+func (r *Runner) explainLoss(x *trackedStream, s *Step) {
+	s.Why = x.loss.Why
+	s.Trace = x.loss.Way
+	res := x.loss.Result
+	if stream, simulated := x.Stream.(simStream); simulated && len(s.Trace) == 0 {
+		if lost, trace := stream.TracedLoss(); len(trace) > 0 {
+			s.Why = "the stream's open connection lost packets"
+			s.Trace = r.tank.(simulator).traceLines(trace)
+			res = lost
+		}
+	}
+	r.reportFailedPacket(x.step.From, x.step.To, res, s)
+}
+
+// checkStream stops the stream x, records its results in s, and checks them against the expectations of the stream-stop
 // step c.
-func (r *Runner) checkStream(c lang.StreamStop, results []sim.Result, s *Step) {
+func (r *Runner) checkStream(c lang.StreamStop, x *trackedStream, s *Step) {
+	results := x.Stop()
 	lost := 0
 	var first, last time.Duration
 	s.Want = expectationOf(c)
@@ -560,6 +587,9 @@ func (r *Runner) checkStream(c lang.StreamStop, results []sim.Result, s *Step) {
 		}
 	}
 	s.Got.Lost = lost
+	if lost > 0 {
+		s.Got.LostBetween = [2]time.Duration{x.began + first, x.began + last}
+	}
 	if len(results) > 0 && !slices.ContainsFunc(results, func(b sim.Result) bool { return !b.Cause.Unsent() }) {
 		s.Got.Cause = results[0].Cause
 		s.Got.Note = results[0].Note
@@ -583,6 +613,9 @@ func (r *Runner) checkStream(c lang.StreamStop, results []sim.Result, s *Step) {
 	if e.Arrived != nil && !e.Arrived.Holds(len(arrived)) {
 		s.fail("want %s, got arrived=%d of %d", formatBound("arrived", e.Arrived), len(arrived), len(results))
 	}
+	if s.Outcome == Fail && lost > 0 {
+		r.explainLoss(x, s)
+	}
 	for i, b := range results {
 		if !b.Arrived {
 			continue
@@ -591,6 +624,9 @@ func (r *Runner) checkStream(c lang.StreamStop, results []sim.Result, s *Step) {
 		why := r.compare(&lang.Expect{Source: e.Source, Backend: e.Backend}, b)
 		if why != "" {
 			s.fail("packet %d: %s", i+1, why)
+			if s.Why == "" {
+				s.Why = r.explainSource(x.flow, e.Source, b)
+			}
 			return
 		}
 	}

@@ -66,7 +66,7 @@ func (w *World) Traced(fn func()) []packet.TraceStep {
 	steps := w.tracer.steps
 	w.tracer = nil
 	w.setTracers(w.activeTracer())
-	return steps
+	return w.keepStaleNeighbours(steps)
 }
 
 func (w *World) setTracers(t packet.Tracer) {

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 
 	"towtank/internal/lib/modes"
+	"towtank/internal/sim/cached"
 	"towtank/sim/ovs"
 	"towtank/sim/packet"
 )
@@ -103,6 +104,9 @@ func (t *tunnels) send(port *ovs.PortState, p *packet.Packet, dst, src netip.Add
 		n.world.resolving = hop
 		n.ns.Solicit(Uplink, hop)
 		return
+	}
+	if n.world.tracer != nil {
+		n.world.trace(packet.StepOf(n.name, "tunnel neigh", cached.Neighbour{Addr: hop, MAC: mac}, false))
 	}
 	if gateway := n.Gateway(dst.Is6()); !src.IsValid() && n.ns.SourceTo(dst) != gateway {
 		src = n.transport(dst.Is6()) // else the route leads into the bridge, and the host picks its gateway's address

@@ -20,6 +20,8 @@ type Example struct {
 	Title  string `json:"title"`
 	Text   string `json:"text"`
 	Source string `json:"source"`
+	// Seed is the seed with which the page runs Source; nil means 1.
+	Seed *uint64 `json:"seed,omitempty"`
 	// Bug is set for the results of Bugs. It is the number, in the museum of planted bugs, of the bug that makes this
 	// scenario fail.
 	Bug int `json:"bug,omitempty"`

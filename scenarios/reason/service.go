@@ -93,6 +93,10 @@ func (c *Cluster) explainService(svc *corev1.Service, port *corev1.ServicePort, 
 	if f := svc.Spec.IPFamilies; len(f) > 0 && !slices.Contains(f, family(x.To.Addr())) {
 		return fmt.Sprintf("%s has no %s: its ipFamilies are %v", what, family(x.To.Addr()), f)
 	}
+	if c.LacksKubeProxy && !x.Answered && c.needsProxyAll(svc, x) {
+		return fmt.Sprintf("the agents leave this connection to %s to kube-proxy, which does not run here. "+
+			`Add "option proxyAll=true" to a scenario, or tank.With("proxyAll=true") to a Go test`, what)
+	}
 	if r := svc.Spec.LoadBalancerSourceRanges; len(r) > 0 && !x.Answered &&
 		slices.ContainsFunc(svc.Status.LoadBalancer.Ingress,
 			func(in corev1.LoadBalancerIngress) bool { return equalsIP(in.IP, x.To.Addr()) }) && !inAnyCIDR(r, x.Addr) {
@@ -126,13 +130,36 @@ func (c *Cluster) explainService(svc *corev1.Service, port *corev1.ServicePort, 
 	return ""
 }
 
-// whyNotBackend explains why a Pod that was expected to answer is not a ready endpoint of the Service: the Pod is not
-// selected, or not ready. expectedPods lists the Pods to check, as NAMESPACE/NAME. The result is "" if none of them has
-// such a problem.
-func (c *Cluster) whyNotBackend(svc *corev1.Service, expectedPods []string) string {
+// needsProxyAll reports whether agents serve the connection x to svc only with the setting proxyAll. Without it, they
+// serve only ClusterIPs, and load-balancer IPs for clients in the Pod network.
+func (c *Cluster) needsProxyAll(svc *corev1.Service, x Connection) bool {
+	isTarget := func(ip string) bool { return equalsIP(ip, x.To.Addr()) }
+	if slices.ContainsFunc(svc.Spec.ClusterIPs, isTarget) {
+		return false
+	}
+	client := c.pod(x.From)
+	toExternalIP := slices.ContainsFunc(svc.Spec.ExternalIPs, isTarget)
+	return client == nil || client.Spec.HostNetwork || toExternalIP || c.isNodeIP(x.To.Addr())
+}
+
+// pod returns the Pod whose NAMESPACE/NAME is key, or nil.
+func (c *Cluster) pod(key string) *corev1.Pod {
 	for _, pod := range list[corev1.Pod](c.Objects, kube.KindPod) {
-		if !slices.Contains(expectedPods, objectKey(pod)) {
-			continue
+		if objectKey(pod) == key {
+			return pod
+		}
+	}
+	return nil
+}
+
+// whyNotBackend explains why a Pod that was expected to answer is not a ready endpoint of the Service: the Pod does not
+// exist, is not selected, or is not ready. expectedPods lists the Pods to check, as NAMESPACE/NAME. The result is "" if
+// none of them has such a problem.
+func (c *Cluster) whyNotBackend(svc *corev1.Service, expectedPods []string) string {
+	for _, key := range slices.Sorted(slices.Values(expectedPods)) {
+		pod := c.pod(key)
+		if pod == nil {
+			return "Pod " + key + " does not exist"
 		}
 		if !labels.SelectorFromSet(svc.Spec.Selector).Matches(labels.Set(pod.Labels)) ||
 			pod.Namespace != svc.Namespace {

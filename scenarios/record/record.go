@@ -61,6 +61,8 @@ type Step struct {
 	Got    scenarios.Got     `json:"got"`
 	Detail string            `json:"detail,omitempty"`
 	Why    string            `json:"why,omitempty"`
+	// Lost has the times of the first and the last loss of a stream. Only run records have this key.
+	Lost [2]int64 `json:"lost_ns,omitzero"`
 }
 
 // Moment is an incremental snapshot of the cluster at one point in virtual time. It lists only the changes since the

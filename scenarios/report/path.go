@@ -8,6 +8,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"towtank/internal/sim/cached"
 	"towtank/scenarios"
 	"towtank/sim/packet"
 )
@@ -135,8 +136,11 @@ func continuesAfterFlow(l, nextLine scenarios.TraceLine) bool {
 	if !ok || len(m.Flow.Actions()) > 0 || nextLine.Node != l.Node {
 		return false
 	}
-	_, matched := nextLine.Event.(packet.Matched)
-	return matched || nextLine.Event == packet.Missed{}
+	switch nextLine.Event.(type) {
+	case packet.Matched, packet.Missed, cached.Flow:
+		return true
+	}
+	return false
 }
 
 func hasDrop(lines []scenarios.TraceLine) bool {
@@ -188,10 +192,11 @@ func decisiveLines(lines []scenarios.TraceLine) []scenarios.TraceLine {
 }
 
 // isDecision reports whether a trace line decides where the packet goes, or rewrites the packet. Such a line shows a
-// tunnel, NAT, a drop, a delivery, an action of the agent, or a flow or rule that belongs to a Kubernetes object.
+// tunnel, NAT, a drop, a delivery, state from earlier packets, an action of the agent, or a flow or rule that belongs
+// to a Kubernetes object.
 func isDecision(l scenarios.TraceLine) bool {
 	switch l.Event.(type) {
-	case packet.Tunnelled, packet.Translated:
+	case packet.Tunnelled, packet.Translated, cached.Connection, cached.Flow, cached.Neighbour:
 		return true
 	}
 	ownedByObject := l.Owner != "" && l.Owner != "host"

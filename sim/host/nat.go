@@ -5,6 +5,7 @@ import (
 	"net/netip"
 
 	"towtank/datapath/host"
+	"towtank/internal/sim/cached"
 	"towtank/sim/packet"
 )
 
@@ -25,12 +26,14 @@ func (n *Netns) nat(skb *skBuff, hook string, m manip) bool {
 	if e == nil {
 		return true
 	}
+	decidedEarlier := true
 	if skb.state == ctNew && !skb.reply {
 		done := e.dstDone
 		if m == manipSrc {
 			done = e.srcDone
 		}
 		if !done {
+			decidedEarlier = false
 			if !n.runTable(n.ip[skb.family].iptables["nat"], skb, hook) {
 				return false
 			}
@@ -60,6 +63,9 @@ func (n *Netns) nat(skb *skBuff, hook string, m manip) bool {
 	before := ""
 	if n.tracer != nil {
 		before = skb.p.String()
+		if decidedEarlier && !skb.reply {
+			n.record("conntrack", cached.Connection(e.text(n.now())), false)
+		}
 	}
 	n.translate(skb, m)
 	if n.tracer != nil {

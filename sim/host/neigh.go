@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"towtank/datapath/host"
+	"towtank/internal/sim/cached"
 	"towtank/sim/packet"
 )
 
@@ -216,6 +217,9 @@ func (n *Netns) resolve(skb *skBuff, hop netip.Addr) {
 		switch {
 		case e.state == nudReachable && now.Sub(e.confirmed) >= reachableTime, e.state == nudStale:
 			n.neigh.setState(e, nudDelay, now.Add(delayTime))
+		}
+		if n.tracer != nil && e.state != nudPermanent {
+			n.record("neigh", cached.Neighbour{Addr: hop, MAC: e.mac}, false)
 		}
 		n.sendTo(skb, e.mac)
 		return

@@ -236,6 +236,9 @@ func (r *packetRun) trackInZone(a openflow.CT, zone uint16, rl *rule, t uint8) b
 		c.mark = c.mark&^uint32(setMark.Mask.Lo) | uint32(setMark.Value.Lo&setMark.Mask.Lo)
 		c.label = c.label.AndNot(setLabel.Mask).Or(setLabel.Value.And(setLabel.Mask))
 	}
+	if s.tracer != nil && meta.conn != r.ct.conn {
+		s.traceOldConnection(meta.conn, zone)
+	}
 	meta.state |= openflow.CTTrk
 	r.ct = meta
 	r.exposeCT(setMark, setLabel)

@@ -107,6 +107,7 @@ func (s *Switch) forwarder() *Switch {
 	s.Tick()
 	f := s.cache.frozen
 	f.tracer = s.tracer
+	f.traceStart = s.traceStart
 	f.node = s.node
 	f.peek = s.peek
 	return f

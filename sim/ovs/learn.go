@@ -66,7 +66,12 @@ func (r *packetRun) endPass() {
 		}
 		if err := s.putFlow(l.flow, true); err != nil {
 			r.drop(s.tableName(l.table), cookieOf(l.learner), "learn: %v", err)
-		} else if s.peek != nil {
+			continue
+		}
+		if s.tracer != nil {
+			s.findRule(l.flow).learnedIn = s.traceStart.generation
+		}
+		if s.peek != nil {
 			s.peek.learned = append(s.peek.learned, learnedRule{s.findRule(l.flow), existing})
 		}
 	}

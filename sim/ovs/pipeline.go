@@ -224,6 +224,7 @@ func (r *packetRun) lookup(t uint8) {
 		rl.packets++
 		rl.lastUsed = s.now()
 		if s.tracer != nil {
+			s.traceLearnedFlow(rl)
 			s.traceEvent(s.tableName(t), packet.Matched{Flow: rl.flow}, rl.flow.Cookie(), false)
 			if len(rl.flow.Actions()) == 0 {
 				r.outcome.dropRule = rl

@@ -123,6 +123,7 @@ type Switch struct {
 	timers        timers
 	stopped       bool
 	tracer        packet.Tracer
+	traceStart    traceStart
 	node          string
 	muteTrace     bool // set after a meter drops the packet, to hide its remaining steps
 	counters      Counters
@@ -204,6 +205,7 @@ func (s *Switch) Counters() Counters { return s.counters }
 // tracing off.
 func (s *Switch) SetTracer(t packet.Tracer, node string) {
 	s.tracer = t
+	s.traceStart = traceStart{s.traceStart.generation + 1, s.ct.seq}
 	s.node = node
 }
 

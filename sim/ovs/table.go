@@ -18,6 +18,7 @@ type rule struct {
 	clause       bool // its actions are conjunctions
 	learned      bool
 	removed      bool
+	learnedIn    uint32 // the traceStart.generation in which a traced packet learned the flow, or 0
 	packets      uint64
 	created      int64 // Unix nanoseconds; reset when a learned flow is learned again
 	lastUsed     int64 // Unix nanoseconds of the last matching packet

@@ -1,0 +1,97 @@
+package scenarios_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/onsi/gomega"
+
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+	"towtank/scenarios/report"
+)
+
+const shopCluster = `nodes n1 n2 n3
+label node/n2 egress=yes
+external ext
+pod default/billing node=n1 app=billing
+pod default/web node=n2 app=web
+apply shop.yaml
+settle
+`
+
+// The marker of shopManifests has trailing spaces, which the parser must accept.
+const shopManifests = "\n-- shop.yaml -- \t\n" + `apiVersion: crd.antrea.io/v1beta1
+kind: ExternalIPPool
+metadata: {name: pool}
+spec: {ipRanges: [{start: 172.18.0.50, end: 172.18.0.59}], nodeSelector: {matchLabels: {egress: "yes"}}}
+---
+apiVersion: crd.antrea.io/v1beta1
+kind: Egress
+metadata: {name: billing}
+spec: {appliedTo: {podSelector: {matchLabels: {app: billing}}}, externalIPPool: pool}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: web}
+spec:
+  type: NodePort
+  sessionAffinity: ClientIP
+  selector: {app: web}
+  ports: [{name: tcp, port: 80, targetPort: 8080}, {name: udp, port: 53, targetPort: 8080, protocol: UDP}]
+`
+
+// The default report of a failed step names its cause or remedy, and nothing that did not contribute.
+func TestFailureReportShowsTheCause(t *testing.T) {
+	const toWeb = "probe default/billing -> svc/default/web:80 expect "
+	const remedy = `Add "option proxyAll=true"`
+	for name, c := range map[string]struct{ options, steps, has, lacks string }{
+		"node port": {options: "proxyAll=false", has: remedy,
+			steps: "probe ext -> nodeport/n1/default/web:80 expect ok"},
+		"Pod to node port": {options: "proxyAll=false", has: remedy,
+			steps: "probe default/billing -> nodeport/n2/default/web:80 expect ok"},
+		"Pod to ClusterIP": {options: "proxyAll=false", has: "n2 is off", lacks: "proxyAll|stale",
+			steps: "node-down n2\n" + toWeb + "ok"},
+		"not selected": {has: "podSelector is app=billing, and the Pod's labels are app=web. Label the Pod",
+			steps: "probe default/web -> ext expect ok source=egress/billing"},
+		"stream not selected": {has: "does not select Pod default/web",
+			steps: "stream s default/web -> ext every=1s\nadvance 1s\nstream-stop s expect source=172.18.0.50"},
+		"old change": {has: "FAIL", lacks: "settled",
+			steps: "pod-delete default/web\nadvance 5s\n" + toWeb + "ok"},
+		"recent change": {has: "Nothing has settled since line 11",
+			steps: "pod-delete default/web\nadvance 5s\nnamespace new\n" + toWeb + "ok"},
+		"new connection": {has: "ServiceLB", lacks: "existing entry|learned from|neigh .* is at",
+			steps: "trace default/billing -> svc/default/web:53/udp"},
+		"learned flow": {has: "learned from an earlier packet", steps: toWeb + "ok\n" + toWeb + "reject"},
+		"conntrack of the switch": {has: `existing entry: zone \d+, udp .*:53, translated to udp .*:8080`,
+			steps: "open c default/billing -> svc/default/web:53/udp\nsend c expect drop"},
+		"conntrack of the host": {has: `existing entry: tcp .* dst=172.18.0.50`,
+			steps: "open c default/billing -> ext\nsend c expect ok source=node/n1"},
+		"conntrack of a stream": {has: `(?s)open connection lost.*existing entry.*n2 has no power`,
+			steps: `stream s default/billing -> svc/default/web:80 every=1s flow=one
+				pod default/new node=n3 app=web
+				pod-ready default/web false
+				settle
+				node-down n2
+				advance 3s
+				stream-stop s expect lost=0`},
+		"neighbour": {has: `stale entry: 172.18.0.50 is at \S+, but that is n2`,
+			steps: "probe default/billing -> ext expect ok\nnode-down n2\ntrace ext -> 172.18.0.50:80"},
+	} {
+		for _, datapath := range []string{lang.Kernel, lang.Userspace} {
+			t.Run(name+"/"+datapath, func(t *testing.T) {
+				g := gomega.NewWithT(t)
+				options := "option datapath=" + datapath + " " + c.options + "\n"
+				f, err := lang.Parse("shop.scenario", []byte(options+shopCluster+c.steps+shopManifests))
+				g.Expect(err).NotTo(gomega.HaveOccurred())
+				var text strings.Builder
+				_, err = scenarios.Run(f, scenarios.Options{Seed: 1, NoEnd: true}, &report.Text{W: &text})
+				g.Expect(err).NotTo(gomega.HaveOccurred())
+				g.Expect(text.String()).To(gomega.MatchRegexp(c.has))
+				if c.lacks != "" {
+					g.Expect(text.String()).NotTo(gomega.MatchRegexp(c.lacks))
+				}
+			})
+		}
+	}
+}
