@@ -431,6 +431,29 @@ func TestPageShowsMovesAndLongLines(t *testing.T) {
 	g.Expect(p.text(difference + " < 5")).To(gomega.Equal("true"))
 }
 
+// The timeline shows when a failed stream lost packets. A click shows the cluster at that time, and the packet's path.
+func TestPageShowsTheLossOfAStream(t *testing.T) {
+	g := gomega.NewWithT(t)
+	p := openScenario(t, "x.scenario", `nodes n1 n2
+pod default/a node=n1
+pod default/b node=n2
+settle
+stream s default/a -> default/b every=500ms
+advance 2s
+node-down n2
+advance 2s
+node-up n2
+settle
+stream-stop s expect lost=0
+`)
+	const loss = "document.querySelector('#moves .loss')"
+	g.Expect(p.text(loss + ".textContent")).To(gomega.MatchRegexp(`s to .*s · stream s lost \d+ of \d+: n2 is off`))
+	p.do(loss + ".click()")
+	g.Expect(p.text("towtankPage.things.get('node/n2').wrong")).To(gomega.Equal("off"))
+	g.Expect(p.text("document.querySelector('#details .bad b').textContent")).To(gomega.Equal("n2"))
+	g.Expect(p.text("document.getElementById('answer').textContent")).To(gomega.ContainSubstring("the first 2.5s"))
+}
+
 const failingScenario = `nodes n1 n2
 pod default/client node=n1
 pod default/web node=n2 app=web

@@ -17,10 +17,13 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/tools/txtar"
 
 	"towtank/internal/app/try/plan"
 	"towtank/internal/app/try/reach"
+	"towtank/internal/lib/dedent"
 	"towtank/scenarios/gallery"
+	"towtank/scenarios/lang"
 	"towtank/web"
 )
 
@@ -28,6 +31,7 @@ import (
 func newView(t *terminal) *cobra.Command {
 	port := 0
 	quiet := false
+	var seed uint64
 	var against []string
 	c := &cobra.Command{
 		Use:   "view [FILE]",
@@ -58,13 +62,20 @@ The page is served to this machine only, until you press Ctrl-C.`,
 				if p != nil {
 					start.Source, start.Table, err = scenarioAndTable(p)
 				} else if err == nil {
-					var text []byte
-					_, text, err = t.read(args[0])
-					start.Source = string(text)
+					start, err = t.scenarioExample(args[0])
 				}
 				if err != nil {
 					return &exitError{exitInvalid, err}
 				}
+			}
+			if cmd.Flags().Changed("seed") {
+				if start == nil || start.Table != "" {
+					return invalidf("--seed needs a scenario: towtank view --seed N FILE.scenario")
+				}
+				start.Seed = &seed
+			}
+			if start != nil && start.Seed != nil && *start.Seed > maxPageSeed {
+				return invalidf("seed: found %d, allowed on the page: 0 to %d", *start.Seed, maxPageSeed)
 			}
 			return t.view(start, port, !quiet)
 		},
@@ -72,9 +83,40 @@ The page is served to this machine only, until you press Ctrl-C.`,
 	c.Flags().StringArrayVar(&against, "against", nil,
 		"compare with the earlier manifests in this `file`, directory or git revision")
 	t.input.chartFlags(c)
+	c.Flags().Uint64Var(&seed, "seed", 1, `seed to run the scenario with, instead of its "# seed=N" comment`)
 	c.Flags().IntVar(&port, "port", 0, "port to listen on (default: any free port)")
 	c.Flags().BoolVar(&quiet, "no-browser", false, "print the address without opening a browser")
 	return c
+}
+
+// maxPageSeed is the largest integer that JavaScript represents exactly.
+const maxPageSeed uint64 = 1<<53 - 1
+
+// scenarioExample returns the initial content of the web page for the scenario at path. The page cannot read files, so
+// the manifests beside the scenario are appended to its text.
+func (t *terminal) scenarioExample(path string) (*gallery.Example, error) {
+	name, text, err := t.read(path)
+	if err != nil {
+		return nil, err
+	}
+	archive := &txtar.Archive{Comment: dedent.Spaces(text)}
+	f, mistakes := lang.ParseBeside(name, archive.Comment, func(manifest string) ([]byte, error) {
+		data, err := lang.FilesIn(dirOf(path))(manifest)
+		isAdded := slices.ContainsFunc(archive.Files, func(f txtar.File) bool { return f.Name == manifest })
+		if err == nil && !isAdded {
+			archive.Files = append(archive.Files, txtar.File{Name: manifest, Data: data})
+		}
+		return data, err
+	})
+	example := &gallery.Example{Name: filepath.Base(name), Source: string(txtar.Format(archive))}
+	if mistakes != nil {
+		return example, nil // the page shows each mistake at its line
+	}
+	seed, hasSeed, err := f.Seed()
+	if hasSeed {
+		example.Seed = &seed
+	}
+	return example, err
 }
 
 // comparisonExample returns the initial content of the web page for view --against: the cluster of the newer manifests,

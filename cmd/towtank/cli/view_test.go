@@ -29,11 +29,17 @@ func TestView(t *testing.T) {
 	}
 	t.Setenv("PATH", bin+string(os.PathListSeparator)+os.Getenv("PATH"))
 	t.Setenv("TOWTANK_TEST_VIEW", "1")
+	if err := os.WriteFile(filepath.Join(bin, "beside.yaml"), []byte(pod), 0o644); err != nil {
+		t.Fatal(err)
+	}
 	for text, want := range map[string]string{
-		"nodes one two\n": `nodes one two\n`,
-		pod:               `apply pasted.yaml\n`,
+		"nodes n1\napply beside.yaml\n": `\n-- beside.yaml --\n`,
+		"# seed=7\nnodes n1\n":          `"seed":7`,
+		"nodes one two\n":               `nodes one two\n`,
+		pod:                             `apply pasted.yaml\n`,
 	} {
 		view := exec.Command(os.Args[0], "-test.run=^TestView$")
+		view.Dir = bin
 		view.Stdin = strings.NewReader(text)
 		out, err := view.StdoutPipe()
 		if err != nil {

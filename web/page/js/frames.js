@@ -78,6 +78,13 @@ export function movesOf(run, frames) {
   return moves;
 }
 
+// lossesOf returns the streams that lost packets, each with the frames of its first and its last loss.
+export function lossesOf(run, frames) {
+  const frameAt = (time) => Math.max(0, frames.findLastIndex((f) => f.time <= time));
+  return run.steps.flatMap((step, i) => step.lost_ns
+    ? [{ step, between: step.lost_ns.map(frameAt), packet: run.packets.find((p) => p.step === i) }] : []);
+}
+
 const faults = /^(agent|ovs|node-[a-z]+|api-restore|conntrack-fill|partition|heal|loss|clock|watch|fail|host|address|inject)\b/;
 
 // sortOf says what a step is to the eye: fail, fault, packet, or "".

@@ -2,7 +2,7 @@
 import { el, byId, fill, clock } from "./dom.js";
 import { openTank, recorded } from "./tank.js";
 import { toLink, fromLink } from "./link.js";
-import { framesOf, movesOf, thingsAt, sortOf } from "./frames.js";
+import { framesOf, lossesOf, movesOf, thingsAt, sortOf } from "./frames.js";
 import { stopsOf } from "./way.js";
 import { drawBoard, showWay, clearWay, mark, reveal, onResize } from "./board.js";
 import { Editor } from "./editor.js";
@@ -190,10 +190,10 @@ function annotate() {
 // sentence makes one of a reason. Names of Pods and nodes stay as they are, and a flow is shown on the packet's way.
 const sentence = (s) => s.replace(/ \((table|end|group)\b[^]*\)$/, "").replace(/^(no|the|want|connection) /, (w) => w[0].toUpperCase() + w.slice(1)).replace(/[^.?!]$/, "$&.");
 
-// reasonOf says why a step failed: what was wanted, if the packet arrived, and why it went as it did.
+// reasonOf says why a step failed: what was wanted, unless one packet was lost, and why it went as it did.
 function reasonOf(step) {
   const detail = (step.detail ?? "").split("\n")[0];
-  return [(!step.why || step.got.verdict === "ok") && detail, step.why].filter(Boolean).map(sentence).join(" ");
+  return [(!step.why || step.got.verdict === "ok" || !step.got.verdict) && detail, step.why].filter(Boolean).map(sentence).join(" ");
 }
 
 function problems(list, lines = new Map()) {
@@ -218,7 +218,23 @@ function ticks() {
   const steps = page.frames.map((f, i) => [sortOf(page.run, f), i]).filter(([sort]) => sort);
   fill(byId("ticks"), [...steps, ...moves.map((move) => ["move", move.frame])]
     .map(([sort, i]) => el("i", { class: sort, style: `left:${(100 * i) / last}%` })));
-  fill(byId("moves"), moves.map((move) => el("li", {}, moveButton(move))));
+  const losses = page.run ? lossesOf(page.run, page.frames) : [];
+  byId("ticks").prepend(...losses.map(({ between: [from, to] }) =>
+    el("i", { class: "loss", style: `left:${(100 * from) / last}%;width:${(100 * (to - from)) / last}%` })));
+  fill(byId("moves"), [...losses.map(lossButton), ...moves.map(moveButton)].map((button) => el("li", {}, button)));
+}
+
+// lossButton says when a stream lost packets. It goes to the first loss, and shows the path if the stream failed.
+function lossButton({ step, between, packet }) {
+  const onclick = () => {
+    pause();
+    goTo(between[0]);
+    if (packet) follow(packet);
+  };
+  const name = step.text.split(" ")[1];
+  return el("button", { onclick, class: "loss", title: `line ${step.line}: ${step.text}` },
+    `${step.lost_ns.map(clock).join(" to ")} · `,
+    el("b", {}, `stream ${name} lost ${step.got.lost} of ${step.got.sent}`), packet ? `: ${packet.reason}` : "");
 }
 
 // moveButton describes the move of an address, and goes to the moment at which it ended.
@@ -472,7 +488,7 @@ function act(...lines) {
   reach.open("cluster");
   earlier.push(page.source);
   byId("undo").hidden = false;
-  const [first, ...files] = page.source.split(/^(?=-- .+ --$)/m);
+  const [first, ...files] = page.source.split(/^(?=-- .+ --[ \t]*$)/m);
   const commands = first.replace(/\n*$/, "\n");
   const line = commands.split("\n").length;
   page.source = commands + lines.join("\n") + "\n" + files.join("");
