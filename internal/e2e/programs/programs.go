@@ -21,10 +21,14 @@ var Names = []string{"towtank-agent", "towtank-agent-faults", "towtank-controlle
 // installed in that directory, such as tests.
 const DirVariable = "TOWTANK_PROGRAMS"
 
-// Dir returns the directory that contains all binaries in Names. It uses the directory in the environment variable
-// TOWTANK_PROGRAMS if that is set, and otherwise the directory of the running executable. If the binaries are not next
-// to the executable, Dir builds them from the source tree, once per process.
-var Dir = sync.OnceValues(func() (string, error) {
+// Dir returns the directory that contains all binaries in Names. It is the first of these:
+//   - the directory in the environment variable TOWTANK_PROGRAMS;
+//   - the directory of the running executable;
+//   - a temporary directory, into which Dir builds the Towtank that the current Go module uses, once per process;
+//   - a directory in the PATH. This comes last, because it may have another version.
+var Dir = sync.OnceValues(find)
+
+func find() (string, error) {
 	if dir := os.Getenv(DirVariable); dir != "" {
 		if !hasAllPrograms(dir) {
 			return "", fmt.Errorf("%s=%s: %s are not all there", DirVariable, dir, strings.Join(Names, ", "))
@@ -38,14 +42,19 @@ var Dir = sync.OnceValues(func() (string, error) {
 	if dir := filepath.Dir(self); hasAllPrograms(dir) {
 		return dir, nil
 	}
-	out, err := exec.Command("go", "list", "-m", "-f", "{{.Path}} {{.Dir}}").Output()
-	module, source, _ := strings.Cut(strings.TrimSpace(string(out)), " ")
-	if err != nil || module != "towtank" {
-		return "", fmt.Errorf("%s are not all beside %s, and cannot be built: "+
-			"this is not towtank's source tree (make build)", strings.Join(Names, ", "), self)
+	out, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "towtank").Output()
+	if source := strings.TrimSpace(string(out)); err == nil && source != "" {
+		return build(source)
 	}
-	return build(source)
-})
+	for _, dir := range filepath.SplitList(os.Getenv("PATH")) {
+		if filepath.IsAbs(dir) && hasAllPrograms(dir) {
+			return dir, nil
+		}
+	}
+	return "", fmt.Errorf("%s are not all beside %s or in one directory of the PATH, and cannot be built here. "+
+		"Run in a module that requires towtank, with go in the PATH; or run make build in a checkout, and set %s to "+
+		"its directory bin", strings.Join(Names, ", "), self, DirVariable)
+}
 
 // build compiles the binaries from the module at source into a temporary directory, and returns that directory.
 func build(source string) (string, error) {
@@ -56,11 +65,13 @@ func build(source string) (string, error) {
 	if _, err := cleanup.OnSignal(func() { os.RemoveAll(to) }); err != nil {
 		return "", errors.Join(err, os.RemoveAll(to))
 	}
-	build := exec.Command("go", "build", "-o", to)
+	build := exec.Command("go", "build", "-buildvcs=false", "-o", to)
 	for _, name := range Names {
 		build.Args = append(build.Args, "./cmd/"+name)
 	}
+	// Towtank must be the main module, because a user's go.sum lacks the dependencies of the binaries.
 	build.Dir = source
+	build.Env = append(build.Environ(), "GOWORK=off")
 	if text, err := build.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("go build: %w: %s", err, text)
 	}
