@@ -29,8 +29,24 @@ func TestKustomization(t *testing.T) {
 }
 `
 
-// The commands in go.md must work outside the checkout. Git is configured to fetch their repository from the local
-// disk.
+// programsTest needs the programs of real nodes, which a test builds from the module cache.
+const programsTest = `package network
+
+import (
+	"testing"
+
+	"towtank/e2e/netns"
+)
+
+func TestPrograms(t *testing.T) {
+	if err := netns.Programs(); err != nil {
+		t.Fatal(err)
+	}
+}
+`
+
+// The commands in go.md and suites.md must work outside the checkout. Git is configured to fetch their repository from
+// the local disk.
 func TestReadmeInstallsFromGit(t *testing.T) {
 	if os.Getenv("TOWTANK_README") == "" {
 		t.Skip("part of make readme: it compiles Towtank again")
@@ -80,4 +96,13 @@ func TestReadmeInstallsFromGit(t *testing.T) {
 	g.Expect(out).To(gomega.MatchRegexp(`(?m)^ok\s+example.com/shop\s`))
 	g.Expect(out).To(gomega.MatchRegexp(`\d{3,} passed, 0 failed`))
 	g.Expect(filepath.Join(bin, "towtank")).To(gomega.BeARegularFile())
+
+	t.Setenv("TOWTANK_PROGRAMS", "")
+	guide := readPage(t, "simulator/suites.md")
+	follow(t, module, guide)
+	followOnRealNodes(t, module, guide)
+	file := filepath.Join(module, "network", "programs_test.go")
+	g.Expect(os.WriteFile(file, []byte(programsTest), 0o644)).To(gomega.Succeed())
+	t.Setenv("TMPDIR", t.TempDir()) // for the programs
+	g.Expect(shell(module, "go test -v -run Programs ./network")).To(gomega.ContainSubstring("PASS: TestPrograms"))
 }

@@ -4,6 +4,8 @@ package docs_test
 
 import (
 	"bufio"
+	"encoding/json"
+	"io"
 	"net/http"
 	"os"
 	"os/exec"
@@ -63,16 +65,37 @@ func TestReadmeAndTutorial(t *testing.T) {
 		})
 	}
 	t.Run("examples of the README", func(t *testing.T) { follow(t, t.TempDir(), readme) })
-	t.Run("tutorial", func(t *testing.T) { follow(t, dirInCheckout(t), readPage(t, "simulator/tutorial.md")) })
+	t.Run("tutorial", func(t *testing.T) {
+		dir := dirInCheckout(t)
+		page := readPage(t, "simulator/tutorial.md")
+		follow(t, dir, page)
+		followOnRealNodes(t, dir, page)
+	})
 }
 
-// dirInCheckout returns an empty directory in Towtank's module. Git and the pattern ./... both ignore it.
+// followOnRealNodes runs the sh blocks of a page in dir, as a subtest. They start real nodes.
+func followOnRealNodes(t *testing.T, dir, page string) {
+	t.Run("real nodes", func(t *testing.T) {
+		if os.Getenv("TOWTANK_E2E") == "" {
+			t.Skip("needs root and an idle machine: set TOWTANK_E2E=1")
+		}
+		script := "sudo() { env \"$@\"; }\n" // the test is root already
+		for _, block := range shellBlock.FindAllStringSubmatch(page, -1) {
+			script += block[1]
+		}
+		c := exec.Command("sh", "-ec", script)
+		c.Dir = dir
+		out, err := c.CombinedOutput()
+		if err != nil || !regexp.MustCompile(`(?s)because netns has no kernel datapath.*\D0 Skipped`).Match(out) {
+			t.Errorf("%s: want all specs to pass on netns, found the error %v and\n%s", script, err, out)
+		}
+	})
+}
+
+// dirInCheckout returns an empty directory at the top of the checkout. Git and the pattern ./... both ignore it.
 func dirInCheckout(t *testing.T) string {
 	t.Helper()
-	if err := os.MkdirAll("../bin", 0o755); err != nil {
-		t.Fatal(err)
-	}
-	dir, err := os.MkdirTemp("../bin", "_tutorial")
+	dir, err := os.MkdirTemp("..", "_tutorial")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -112,6 +135,10 @@ func follow(t *testing.T, dir, page string) {
 			continue
 		}
 		ran++
+		if strings.HasPrefix(command, serverCommand) {
+			viewScenario(t, dir, command)
+			continue
+		}
 		c := exec.Command("sh", "-c", command)
 		c.Dir = dir
 		out, err := c.CombinedOutput()
@@ -157,8 +184,27 @@ func TestOutputPattern(t *testing.T) {
 	}
 }
 
-// visit starts a server, gets the address that it prints, and stops it as Ctrl-C does.
-func visit(t *testing.T, c *exec.Cmd) {
+// pageScenario matches the scenario with which towtank view opens its page.
+var pageScenario = regexp.MustCompile(`towtankFile = (.*?)</script>`)
+
+// viewScenario runs a towtank view command in dir, and checks that the page's scenario passes without the files there.
+func viewScenario(t *testing.T, dir, command string) {
+	view := exec.Command("sh", "-c", "exec "+command+" --no-browser")
+	view.Dir = dir
+	var scenario struct{ Source string }
+	if m := pageScenario.FindSubmatch(visit(t, view)); m == nil || json.Unmarshal(m[1], &scenario) != nil {
+		t.Fatalf("%s: the page has no scenario", command)
+	}
+	run := exec.Command("towtank", "run", "-")
+	run.Dir = t.TempDir()
+	run.Stdin = strings.NewReader(scenario.Source)
+	if out, err := run.CombinedOutput(); err != nil {
+		t.Errorf("%s: the page's scenario: %v\n%s", command, err, out)
+	}
+}
+
+// visit starts a server, returns the page at the address that it prints, and stops it as Ctrl-C does.
+func visit(t *testing.T, c *exec.Cmd) []byte {
 	out, err := c.StdoutPipe()
 	if err == nil {
 		err = c.Start()
@@ -181,4 +227,9 @@ func visit(t *testing.T, c *exec.Cmd) {
 	if page.StatusCode != http.StatusOK {
 		t.Errorf("%s: %s", address, page.Status)
 	}
+	body, err := io.ReadAll(page.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return body
 }

@@ -51,8 +51,8 @@
 // # Repeating a failure
 //
 // A test behaves the same on every run with the same [Seed]. Each call is recorded as a command of the scenario
-// language, and a failed test prints these commands as a file. Use that file with towtank run, towtank trace or towtank
-// view. [Tank.AgentLog] returns the log of the agents, whose errors a failed test prints too.
+// language, and a failed test saves these commands as a file. Use that file with towtank view, towtank shrink or
+// towtank trace. [Tank.AgentLog] returns the log of the agents, whose errors a failed test prints too.
 //
 // Package [towtank/tank/suite] adds what a Ginkgo suite needs.
 //

@@ -9,8 +9,10 @@ import (
 
 	"github.com/onsi/gomega/types"
 
+	"towtank/agent/apis/crd/v1beta1"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
+	"towtank/sim/kube"
 )
 
 // Holders returns the names of the running nodes that have the address ip, such as an Egress IP, on an interface or in
@@ -43,14 +45,50 @@ type Address struct {
 	ip netip.Addr
 }
 
-// Address parses ip into an [Address] for [BeHeldBy]. It does not inspect the nodes.
+// Address returns an [Address] for [BeHeldBy]. It does not inspect the nodes. The argument is an IP address, or a name
+// such as egress/NAME or lb/NAMESPACE/NAME. A name stands for the address that the object has now; with [AutoSettle],
+// the cluster settles first. The test fails unless the object has exactly one address. [Tank.Holder] and [Tank.Holders]
+// accept the same names.
 func (k *Tank) Address(ip string) Address {
 	k.t.Helper()
-	address, err := netip.ParseAddr(ip)
-	if err != nil {
-		k.t.Fatalf("%v", err)
+	if address, err := netip.ParseAddr(ip); err == nil {
+		return Address{k, address}
 	}
-	return Address{k, address}
+	name, err := lang.ParseAddress(ip)
+	if err != nil {
+		k.t.Fatalf("tank: Address: found %q, allowed: an IP address, egress/NAME or lb/NAMESPACE/NAME", ip)
+	}
+	k.settleOrWarn()
+	k.lock.Lock()
+	addresses, err := k.live.Addresses(name)
+	if err != nil && name.Kind == lang.AddrEgress {
+		addresses = k.requestedIPs(name.Name)
+	}
+	k.lock.Unlock()
+	switch {
+	case len(addresses) == 0 && err != nil:
+		k.t.Fatalf("tank: %s has no address: %v", ip, err)
+	case len(addresses) != 1:
+		k.t.Fatalf("tank: %s has the addresses %v, but needs exactly one: pass an IP address instead", ip, addresses)
+	}
+	return Address{k, addresses[0]}
+}
+
+// requestedIPs returns the addresses in the spec of the named Egress. Its status has none while no node holds them. The
+// caller must hold k.lock.
+func (k *Tank) requestedIPs(egress string) (ips []netip.Addr) {
+	k.live.API(func(c *kube.Cluster) {
+		o, err := c.Get(kube.KindEgress, "", egress)
+		if err != nil {
+			return
+		}
+		for _, a := range o.(*v1beta1.Egress).Spec.Addresses() {
+			if ip, err := netip.ParseAddr(a.IP); err == nil {
+				ips = append(ips, ip)
+			}
+		}
+	})
+	return ips
 }
 
 // GomegaString returns the short description that Gomega prints in failure messages.

@@ -2,11 +2,12 @@ package tank
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 
+	"towtank/internal/lib/escape"
 	"towtank/scenarios/report"
 )
 
@@ -25,15 +26,20 @@ func (k *Tank) AgentLog(nodes ...string) string {
 	return k.log.Text(nodes...)
 }
 
-// Report returns a failure report with the errors that agents have logged, and the test's steps as a scenario file. A
-// failed test logs the report when it ends, unless the test has called Report itself. Package [towtank/tank/suite]
-// appends the report to the message of a failed assertion.
+// Report returns a failure report with the errors that agents have logged, and the test's steps as a scenario file. It
+// also saves that file in a temporary directory, and names the command that opens it in a browser. A failed test logs
+// the report when it ends, unless the test has called Report itself. Package [towtank/tank/suite] appends the report to
+// the message of a failed assertion.
 func (k *Tank) Report() string {
 	k.lock.Lock()
 	defer k.lock.Unlock()
 	k.reported = true
-	return fmt.Sprintf("%sTo replay, save the text below as %s and run: towtank run --seed %d %[2]s\n\n%[4]s",
-		k.failureContext(), fileName, k.seed, k.file.Format())
+	replay, err := k.saveScenario()
+	if err != nil {
+		replay = fmt.Sprintf("To replay, save the text below as %s (%v) and run: towtank view --seed %d %[1]s",
+			fileName, err, k.seed)
+	}
+	return k.failureContext() + replay + "\n\n" + k.scenarioText()
 }
 
 // failureContext returns the first part of a failure report, which lists the errors that agents have logged. If the
@@ -53,26 +59,34 @@ type ginkgoT interface {
 	AddReportEntryVisibilityAlways(name string, args ...any)
 }
 
-// logFailure logs the report of a failed test. Under Ginkgo, it saves the scenario to a temporary file instead of
-// logging it. Ginkgo prints the log first, so a long scenario would bury the failed assertion.
+// logFailure logs the report of a failed test. Under Ginkgo, it omits the text of the saved scenario. Ginkgo prints the
+// log first, so a long scenario would bury the failed assertion.
 func (k *Tank) logFailure() {
 	k.t.Helper()
 	if _, is := k.t.(ginkgoT); is {
-		if path, err := saveScenario(k.Scenario()); err == nil {
-			k.lock.Lock()
-			defer k.lock.Unlock()
-			k.t.Logf("%sTo replay, run: towtank run --seed %d %s", k.failureContext(), k.seed, path)
+		k.lock.Lock()
+		replay, err := k.saveScenario()
+		report := k.failureContext() + replay
+		k.lock.Unlock()
+		if err == nil {
+			k.t.Logf("%s", report)
 			return
 		}
 	}
 	k.t.Logf("%s", k.Report())
 }
 
-func saveScenario(text string) (path string, err error) {
-	f, err := os.CreateTemp("", "towtank-*.scenario")
-	if err != nil {
+// saveScenario writes the recorded scenario to a temporary directory that outlives the test. It returns a sentence with
+// the command that opens the file. The caller must hold k.lock.
+func (k *Tank) saveScenario() (replay string, err error) {
+	if k.savedIn == "" {
+		if k.savedIn, err = os.MkdirTemp("", "towtank-failed-"); err != nil {
+			return "", err
+		}
+	}
+	path := filepath.Join(k.savedIn, fileName)
+	if err := os.WriteFile(path, []byte(k.scenarioText()), 0o600); err != nil {
 		return "", err
 	}
-	_, err = f.WriteString(text)
-	return f.Name(), errors.Join(err, f.Close())
+	return fmt.Sprintf("To replay, run: towtank view --seed %d %s", k.seed, escape.Word(path)), nil
 }

@@ -101,13 +101,17 @@ func (k *Tank) AdvanceUntil(limit time.Duration, condition func() bool) bool {
 	k.t.Helper()
 	defer func(was bool) { k.inAdvanceUntil = was }(k.inAdvanceUntil)
 	k.inAdvanceUntil = true
-	for ; !condition(); limit -= pollInterval {
+	for ; ; limit -= pollInterval {
+		start, _ := k.progress()
+		if condition() {
+			return true
+		}
 		if limit <= 0 {
 			return false
 		}
 		k.Advance(min(pollInterval, limit))
+		k.extendLoop(start)
 	}
-	return true
 }
 
 // settleIfAuto is called before the test inspects the cluster. With AutoSettle, it settles the cluster if something may

@@ -77,6 +77,7 @@ type Tank struct {
 	live    *scenarios.Live
 	results *resultCollector
 	file    lang.File // the scenario recorded so far
+	loops   []loop    // the repeated parts of file, in order
 	client  kubernetes.Interface
 	crds    clientset.Interface
 	remote  *remoteAPI // nil unless the tank has joined an API server
@@ -91,6 +92,7 @@ type Tank struct {
 	log              agentlog.Log
 	lastHoldersQuery netip.Addr // the address passed to Holders since the last step, if any
 	reported         bool       // the test has called Report
+	savedIn          string     // the directory in which the scenario was saved, if any
 }
 
 // fileName is the name that reports give to the recorded scenario.
@@ -251,7 +253,7 @@ func (k *Tank) Read(line string) string {
 func (k *Tank) Scenario() string {
 	k.lock.Lock()
 	defer k.lock.Unlock()
-	return string(k.file.Format())
+	return k.scenarioText()
 }
 
 // mustRunStep runs one scenario command. It fails the test if the step fails, and skips the test if the backend does
@@ -303,13 +305,13 @@ func (k *Tank) runStep(text string) (stepResult, error) {
 	if broken {
 		k.violations++
 	}
-	return stepResult{k.results.last, k.results.takeFailures(), broken, line.Number - 1}, nil
+	return stepResult{k.results.last, k.results.takeFailures(), broken, len(k.file.Lines) - 1}, nil
 }
 
 // recordStep appends step to the test's recorded scenario, without running it. It also notes whether the cluster now
 // needs to settle. The caller must hold k.lock.
 func (k *Tank) recordStep(step lang.Step) lang.Line {
-	line := lang.Line{Number: len(k.file.Lines) + 1, Step: step}
+	line := lang.Line{Number: k.nextLineNumber(), Step: step}
 	k.file.Lines = append(k.file.Lines, line)
 	k.settleState.observe(step)
 	k.lastHoldersQuery = netip.Addr{}

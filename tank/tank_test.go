@@ -132,12 +132,14 @@ func (e *failingT) Logf(format string, args ...any)   { e.output += fmt.Sprintf(
 func (e *failingT) Fatalf(format string, args ...any) { e.Logf(format, args...); panic(e) }
 
 func TestMistakesEndTheTest(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir()) // for the saved scenario
 	bad := service()
 	bad.Spec.Ports[0].Port = 70000
 	for want, do := range map[string]func(*tank.Tank){
 		"spec.ports[0].port": func(k *tank.Tank) { k.Apply(bad) },
 		"found v1.Service":   func(k *tank.Tank) { k.Apply(*service()) },
 		"agent":              func(k *tank.Tank) { k.Do("agnet n1 kill") },
+		"egress/none has no": func(k *tank.Tank) { k.Address("egress/none") },
 		"n7":                 func(k *tank.Tank) { k.Do("agent n7 kill") },
 	} {
 		e, g := &failingT{T: t}, NewWithT(t)

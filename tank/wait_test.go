@@ -62,6 +62,7 @@ func TestThroughoutRefusesASnapshot(t *testing.T) {
 }
 
 func TestFailuresExplainTheHolder(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir()) // for the saved scenario
 	g := NewWithT(t)
 	k := withEgress(t)
 	g.Expect(failureOf(k.Address(egressIP), tank.BeHeldBy("n3"))).To(ContainSubstring("present holder keeps"))
@@ -76,6 +77,7 @@ func TestFailuresExplainTheHolder(t *testing.T) {
 }
 
 func TestAgentLog(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir()) // for the saved scenario
 	g := NewWithT(t)
 	k := tank.Start(t, tank.AutoSettle())
 	k.InjectFault("n2", tank.Fault{Operation: "switch"}).CreatePod("default/a", "n2").Settle()

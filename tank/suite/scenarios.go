@@ -7,6 +7,7 @@ import (
 
 	"github.com/onsi/ginkgo/v2"
 
+	"towtank/internal/lib/escape"
 	"towtank/internal/scenarios/backend"
 	"towtank/scenarios"
 	"towtank/scenarios/report"
@@ -72,6 +73,6 @@ func runFile(t fileT, name string, seed uint64) {
 	case end.Outcome == scenarios.Skip:
 		t.Skipf("%s", end.Why)
 	case end.Outcome == scenarios.Fail:
-		t.Fatalf("%s\n%s", &text, log.Errors())
+		t.Fatalf("%sin a browser: towtank view --seed %d %s\n\n%s", &text, seed, escape.Word(name), log.Errors())
 	}
 }

@@ -82,8 +82,8 @@ func TestFailures(t *testing.T) {
 		"call":    `(?s)\[FAILED\] [^\n]*n9.*To replay.*In \[It\] at: [^\n]*suite_test.go`,
 		"matcher": `(?s)\[FAILED\] Eventually and Consistently.*In \[It\] at: [^\n]*suite_test.go`,
 		"status":  `\[FAILED\] .*suite_test.go:\d+: Eventually and Consistently`,
-		"plain":   `(?s)agents logged.*towtank run --seed 1 \S+\.scenario\n.*\[FAILED\] test.scenario:\d+ FAIL probe`,
-		"wrong":   `(?s)wrong.scenario:4 FAIL probe.*--seed 7`,
+		"plain":   `(?s)agents logged.*towtank view --seed 1 \S+\.scenario\n.*\[FAILED\] test.scenario:\d+ FAIL probe`,
+		"wrong":   `(?s)wrong.scenario:4 FAIL probe.*towtank view --seed 7`,
 		"nothing": `nothing: no file matches`,
 	} {
 		test := exec.Command(os.Args[0], "-test.run=TestSuite", "-ginkgo.no-color", "-ginkgo.focus=Failing .*"+focus)
