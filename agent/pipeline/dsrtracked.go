@@ -1,11 +1,6 @@
 package pipeline
 
-import (
-	"hash/fnv"
-	"slices"
-
-	of "towtank/datapath/openflow"
-)
+import of "towtank/datapath/openflow"
 
 // On the kernel datapath, a learned flow would cost three upcalls for every TCP connection with direct server return.
 // So conntrack records the chosen node instead, in a separate zone. Linux treats a one-way connection as invalid only
@@ -14,13 +9,7 @@ import (
 //	20 ──ct(zoneDSR)──▶ 24 DSRConnection ──it names a node──▶ 36 DSR ──▶ tunnel
 //	                        └──▶ 21 … 33 ──▶ 34: pick by slot ──▶ 35 ──▶ 36 DSR ──▶ 38 DSRCommit, unless it is a SYN
 //
-// Both packets must pick the same node, which dp_hash does not guarantee, and a group that hashes fields needs a
-// megaflow for each connection. So some bits of the client's port select a slot, and each slot has a flow.
-
-// maxSlottedEndpoints is the largest number of endpoints for which direct server return picks a node by flows that
-// match bits of the client's port (see addDSRSlotFlows). That many endpoints already need 4,096 flows, so for more
-// endpoints an OpenFlow group picks the node.
-const maxSlottedEndpoints = 400
+// Both packets must pick the same node; dsrslots.go describes how.
 
 // ctHasNode is the ct_mark bit that is set in a conntrack entry of zoneDSR if the entry's ct_label identifies the node
 // that serves the connection.
@@ -39,6 +28,9 @@ func (n *Node) addDSRConntrackFlows(l *List, c uint64, v6 bool) {
 	flow(l, c, tableDSRConnection, 210, terms(tcp, ctHasNode.Is(1), tcpSYN.Is(1)), write(ctHasNode.Set(0)), unknown)
 	flow(l, c, tableDSRConnection, 200, terms(tcp, ctHasNode.Is(1)), of.Move(label, endpoint), regDSRKnown.Set(1),
 		of.Resubmit(TableDSR))
+	// A connection that this node translates itself gets an entry too, which names no node. Otherwise Linux would
+	// allocate an entry for each of its packets, and drop the packet if the table is full.
+	flow(l, c, tableDSRConnection, 100, terms(tcp, tcpSYN.Is(0)), write(), unknown)
 	flow(l, c, tableDSRConnection, 0, terms(tcp), unknown)
 	// The recorded node has left the cluster.
 	flow(l, c, TableDSR, 1, terms(tcp, regLB.Is(0)), regDSRKnown.Set(0), unknown)
@@ -60,50 +52,4 @@ func (s *Service) addDSRLookupFlows(l *List, c uint64, base []of.Term) {
 		flow(l, c, table, 206, match, regDSRZone.Set(1),
 			of.CT{Zone: zoneDSR(s.V6), Table: of.ToTable(tableDSRConnection)})
 	}
-}
-
-// hasSlots reports whether direct server return picks the node by flows that match bits of the client's port (see
-// addDSRSlotFlows), instead of by an OpenFlow group.
-func (s *Service) hasSlots() bool {
-	return s.tracksDSR && !s.ByClient && len(s.Cluster) > 0 && len(s.Cluster) <= maxSlottedEndpoints
-}
-
-// addDSRSlotFlows adds the flows that pick the node for direct server return by some bits of the client's source port,
-// with one flow for each value of these bits. The caller passes the endpoints of ClusterGroup. The flows ignore the
-// lowest bit of the port, because Linux gives even ports to clients.
-func (s *Service) addDSRSlotFlows(l *List, c uint64, endpoints []endpoint) {
-	const minSlots = 64
-	count := max(slotCount(len(endpoints)), minSlots)
-	if len(endpoints) == 1 {
-		count = 1
-	}
-	match := terms(of.L4(s.V6, s.Proto), regService.Is(uint64(s.ClusterGroup)), regDSR.Is(1))
-	for slot, i := range assignSlots(s.Cluster, count) {
-		port := of.TCPSrc.IsMasked(of.Num(uint64(slot)<<1), of.Num(uint64(count-1)<<1))
-		flow(l, c, tableServicePart, 210, append(slices.Clip(match), port), s.pickNodeActions(i, endpoints)...)
-	}
-}
-
-// assignSlots builds a Maglev hash table with numSlots slots, and returns the index of the backend for each slot.
-// numSlots must be a power of two. The backends take turns, each with its own order of preference. So their shares
-// differ by at most one slot, and most slots keep their backend when another backend is added.
-func assignSlots(backends []Backend, numSlots int) []int {
-	type preference struct{ next, step int }
-	preferences := make([]preference, len(backends))
-	for i, b := range backends {
-		h := fnv.New64a()
-		_, _ = h.Write([]byte(b.String()))
-		sum := h.Sum64() * 0x9e3779b97f4a7c15 // spreads the last bytes, in which addresses differ, to the high bits
-		preferences[i] = preference{int(sum>>48) % numSlots, int(sum>>32&0xffff) | 1}
-	}
-	owners := slices.Repeat([]int{-1}, numSlots)
-	for turn := range numSlots {
-		i := turn % len(backends)
-		w := &preferences[i]
-		for owners[w.next] >= 0 {
-			w.next = (w.next + w.step) % numSlots
-		}
-		owners[w.next] = i
-	}
-	return owners
 }
