@@ -130,6 +130,7 @@ func (n *Node) config() *config.Config {
 	c.Resolvers = o.Resolvers
 	c.MinDomainTTL = o.MinDomainTTL
 	c.ResolveNames = o.ResolveNames
+	c.LeaveOnStop = !o.NoLeaveOnStop
 	c.NoFailback = o.NoFailback
 	c.StrictEgress = o.StrictEgress
 	c.HostRulesFirst = o.HostRulesFirst

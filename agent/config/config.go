@@ -50,6 +50,8 @@ type Config struct {
 	MTU                  int            // the MTU of Pods, in bytes
 	AuditEvery           time.Duration
 	GossipPort           uint16 // the TCP and UDP port of the membership, or 0 for none
+	// LeaveOnStop is set if agents leave the gossip when they stop, even if their nodes keep forwarding.
+	LeaveOnStop bool `json:",omitempty"`
 	// NoFailback keeps an address from a pool on its current, healthy holder, even if another node would be preferred.
 	NoFailback bool `json:",omitempty"`
 	// StrictEgress prevents the Pods of an Egress from using another source address while no node holds the Egress IP.

@@ -27,7 +27,7 @@ type base = concern.Concern
 func New(env *tables.Env) *Nodes {
 	c := concern.New(env, concern.Hooks{})
 	v := state.Of(env).View
-	r := renderer{v, concern.Pipeline(env)}
+	r := renderer{v, concern.Pipeline(env), concern.OnNode(env)}
 	concern.Bind(c, unit.Host, concern.Units[string]{
 		Keys: concern.Only(env), Needs: []string{state.Ports, state.Links}, Render: r.host,
 	})

@@ -15,6 +15,7 @@ import (
 type renderer struct {
 	*state.View
 	pipeline func() *pipeline.Node
+	onNode   func(datapath.Object) bool
 }
 
 // host renders the node's basic setup: the gateway and tunnel ports, netfilter rules and static flows.
@@ -82,9 +83,31 @@ func (r renderer) peer(l *pipeline.List, name string) (rank datapath.Precedence)
 		if peer.IsValid() && peer != last && r.Cfg.HasTunnel() && r.Cfg.NeedsTunnel(peer) && !r.InKernel() {
 			pipeline.Add(l, announce.TunnelNeighbour{IP: peer, Node: name, Away: !r.IsAlive(name)}, nil)
 		}
+		if peer.IsValid() && r.pipeline().HasDSR() {
+			r.avoidIfDown(l, name, cidr)
+		}
 		last = peer
 	}
 	return datapath.Precedence{Age: node.Created}
+}
+
+// avoidIfDown adds the flows that steer direct server return away from the named node and its Pod CIDR pods, if that
+// node is down. A starting agent keeps the flows that it finds, until it has joined the gossip.
+func (r renderer) avoidIfDown(l *pipeline.List, name string, pods netip.Prefix) {
+	if r.IsDown(name) {
+		r.pipeline().PeerDown(l, unit.Node.Of(name), pods)
+		return
+	}
+	if r.Synced(state.Gossip) {
+		return
+	}
+	var flows pipeline.List
+	r.pipeline().PeerDown(&flows, unit.Node.Of(name), pods)
+	for _, flow := range flows.Objects() {
+		if r.onNode(flow) {
+			pipeline.Add(l, flow, nil)
+		}
+	}
 }
 
 // podIP renders the flows and routes to the Pod that has the given IPPool address. It renders nothing unless that Pod

@@ -24,7 +24,8 @@ type Search struct {
 	Next netip.Addr
 	// Member is set if this node is itself in the ring, so that a packet can return to it.
 	Member bool
-	// Down has the Pod CIDRs of the nodes that are down, but still have endpoints that are not serving.
+	// Down has the Pod CIDRs of nodes that are down. The agent leaves it empty, and calls Node.PeerDown once for all
+	// Services instead.
 	Down []netip.Prefix
 }
 
@@ -66,12 +67,8 @@ func (n *Node) addSearchStaticFlows(l *List, c uint64, v6 bool) {
 //
 // Further flows pick a new node for connections that were sent to a node in s.Down.
 func (n *Node) addSearchFlows(l *List, c uint64, s Search, base []of.Term) {
-	// A connection may have been sent to a node before it was known to be down. Retransmissions would keep that choice
-	// from expiring.
 	for _, pods := range s.Down {
-		chosen := append(terms(regDSRKnown.Is(1), regDestination(pods.Addr().Is6()).IsPrefix(pods)), base...)
-		flow(l, c, TableDSR, 213, append(slices.Clip(chosen), regLB.Is(0)), regDSRKnown.Set(0), of.Resubmit(TableZone))
-		flow(l, c, TableDSR, 212, chosen, regDSRKnown.Set(0), regLB.Set(lbSelect), of.Resubmit(TableServiceLB))
+		addPickAgainFlows(l, c, pods, base)
 	}
 	if !s.Next.IsValid() {
 		return
@@ -96,4 +93,23 @@ func (n *Node) addSearchFlows(l *List, c uint64, s Search, base []of.Term) {
 	flow(l, c, TableServiceLB, 216, unknown(tunnelled...), begin(fromTunnel)...)
 	flow(l, c, TableEndpointDNAT, 203, unknown(regSource.Is(fromGateway), regFromLocal.Is(0), regLB.Is(lbSelected)),
 		begin(fromGateway)...)
+}
+
+// PeerDown adds the flows that steer TCP connections with direct server return away from a node that is down, and whose
+// Pod CIDR is pods. The flows apply to all Services, because a node may only have passed a connection on to another
+// node (see Search), and keeps doing so after its last endpoint has left.
+func (n *Node) PeerDown(l *List, unit string, pods netip.Prefix) {
+	addPickAgainFlows(l, Cookie(CookieNode, unit), pods, terms(of.L4(pods.Addr().Is6(), of.ProtoTCP)))
+}
+
+// addPickAgainFlows adds the flows that pick a node anew for the connections that match base, if the node with the Pod
+// CIDR pods is recorded for them. The record would never expire while the client retransmits.
+//
+// One flow is for records in conntrack, and the other for learned flows. Neither matches a node that has just been
+// picked, so a packet does not loop if it gets the same node again.
+func addPickAgainFlows(l *List, c uint64, pods netip.Prefix, base []of.Term) {
+	recorded := append(terms(regDSRKnown.Is(1), regDestination(pods.Addr().Is6()).IsPrefix(pods)), base...)
+	flow(l, c, TableDSR, 213, append(slices.Clip(recorded), regLB.Is(0)), regDSRKnown.Set(0), of.Resubmit(TableZone))
+	flow(l, c, TableEndpointDNAT, 207, append(slices.Clip(recorded), regDSR.Is(1)),
+		regDSR.Set(0), regDSRKnown.Set(0), regLB.Set(lbSelect), of.Resubmit(TableServiceLB))
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/internal/agent/unit"
@@ -38,14 +37,6 @@ func (r *renderer) dsrNodeOf(endpoint netip.Addr) (netip.Prefix, netip.Addr) {
 		return via, peer
 	}
 	return netip.Prefix{}, netip.Addr{}
-}
-
-// isDown reports whether gossip shows that the given node does not forward traffic. It is false if only the node's
-// agent is down, and while this node is itself cut off from the gossip.
-func (r *renderer) isDown(node string) bool {
-	hears := r.Synced(state.Gossip) && r.IsAlive(r.Cfg.NodeName) && !r.Gossip().Isolated
-	member := r.Member(node)
-	return hears && !member.Alive && !member.Unattended
 }
 
 // searchRing returns this node's position in a ring of nodes, for direct server return. A packet of an unknown TCP
@@ -82,10 +73,7 @@ func (r *renderer) searchRing(all []Endpoint, v6 bool) (s pipeline.Search) {
 		if !peer.IsValid() {
 			continue
 		}
-		if !serves[node] && r.isDown(node) {
-			if !slices.Contains(s.Down, via) {
-				s.Down = append(s.Down, via)
-			}
+		if !serves[node] && r.IsDown(node) {
 			continue
 		}
 		tunnelled = tunnelled || r.Cfg.NeedsTunnel(peer)
@@ -95,7 +83,7 @@ func (r *renderer) searchRing(all []Endpoint, v6 bool) (s pipeline.Search) {
 		}
 	}
 	if !tunnelled {
-		return pipeline.Search{Down: s.Down}
+		return pipeline.Search{}
 	}
 	return s
 }

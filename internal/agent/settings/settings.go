@@ -166,7 +166,7 @@ func (s *File[M]) Config() (*config.Config, error) {
 		DropAntreaProtection: s.DropAntreaProtection, FlowLog: string(s.FlowLog), RecordsPerSecond: s.RecordsPerSecond,
 		Encryption: string(s.Encryption), ClusterCIDRs: s.ClusterCIDRs, Resolvers: s.Resolvers,
 		NoFailback: s.Failback != nil && !*s.Failback, StrictEgress: s.StrictEgress, HostRulesFirst: s.HostRulesFirst,
-		FastPath: s.FastPath, UntrackedGossip: s.UntrackedGossip,
+		FastPath: s.FastPath, UntrackedGossip: s.UntrackedGossip, LeaveOnStop: s.LeaveOnStop,
 		DomainRepliesPerSecond: s.DomainRepliesPerSecond, ResolveNames: s.ResolveNames,
 	}
 	if c.Encrypts() && s.HardwareOffload {
