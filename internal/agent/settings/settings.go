@@ -2,8 +2,6 @@
 package settings
 
 import (
-	"encoding/json"
-	"errors"
 	"fmt"
 	"net/netip"
 	"reflect"
@@ -108,14 +106,14 @@ func (m *Mode) UnmarshalJSON(data []byte) error {
 // Parse decodes the YAML of an agent configuration file. If the file has the key "defaults", the recommended settings
 // of that version are applied first, and explicit settings override them. An unknown key is an error.
 func Parse[M ~string](data []byte) (*File[M], error) {
+	if err := findWrongType(data); err != nil {
+		return nil, err
+	}
 	s := &File[M]{}
 	Preset(data, s)
 	if err := yaml.UnmarshalStrict(data, s); err != nil {
 		if m := unknownField.FindStringSubmatch(err.Error()); m != nil {
 			err = fmt.Errorf("unknown setting %q%s", m[1], spelling.Hint(m[1], settingNames()))
-		}
-		if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && wrong.Type.Kind() == reflect.Bool {
-			err = fmt.Errorf("setting %s: allowed are true, false", wrong.Field)
 		}
 		return nil, err
 	}
@@ -194,11 +192,9 @@ func parseDuration(name, text string) (time.Duration, error) {
 		return 0, nil
 	}
 	d, err := time.ParseDuration(text)
-	if err == nil && d < time.Second {
-		err = errors.New("allowed is 1s and more")
-	}
-	if err != nil {
-		return 0, fmt.Errorf("settings: %s %q: %w", name, text, err)
+	if err != nil || d < time.Second {
+		const format = "settings: %s %q: want a duration of 1s or more, for example %[1]s: %[3]s"
+		return 0, fmt.Errorf(format, name, text, examples[name])
 	}
 	return d, nil
 }
@@ -220,11 +216,9 @@ func (s *File[M]) Grace() (time.Duration, error) {
 		return 0, nil
 	}
 	grace, err := time.ParseDuration(s.AgentGrace)
-	if err == nil && grace != 0 && grace < time.Second {
-		err = errors.New("allowed are 0s, and 1s and more")
-	}
-	if err != nil {
-		return 0, fmt.Errorf("settings: agentGrace %q: %w", s.AgentGrace, err)
+	if err != nil || (grace != 0 && grace < time.Second) {
+		const format = "settings: agentGrace %q: want 0s, or a duration of 1s or more, for example agentGrace: %s"
+		return 0, fmt.Errorf(format, s.AgentGrace, examples["agentGrace"])
 	}
 	return grace, nil
 }
