@@ -232,6 +232,7 @@ metadata: {name: shop, labels: {team: shop}}
 `
 	const missed = "Service default/a:80/tcp   ✓                  ✗ (1)\n"
 	edge := "apiVersion: v1\nkind: Node\nmetadata: {name: n1, labels: {role: edge}}\n---\n"
+	worker := strings.Replace(edge, "edge", "worker", 1)
 	egress := func(appliedTo string) string {
 		return "apiVersion: crd.antrea.io/v1beta1\nkind: Egress\nmetadata: {name: out}\nspec: {appliedTo: {" +
 			appliedTo + "}, externalIPPool: pool}\n---\n"
@@ -253,20 +254,20 @@ metadata: {name: a}
 spec: {type: LoadBalancer, loadBalancerIP: 172.18.0.200, selector: {app: a}, ports: [{port: 80}]}
 `, 1, missed + "|(1) Service default/a asks for the address 172.18.0.200, and nothing " +
 			"gives it one: it names no ExternalIPPool"},
-		{"no node for it", pool + pod + service, 1,
+		{"no node for it", worker + pool + pod + service, 1,
 			missed + "|(1) No node holds 172.18.0.150, the address of Service default/a: " +
 				"no Node can take 172.18.0.150: the nodeSelector of pool pool, role=edge, selects none.\n"},
 		{"a node for it", edge + pool + pod + service, 0, "Service default/a:80/tcp   ✓                  ✓\n"},
 		{"an address from a cluster whose pool is not here", pod + strings.Replace(service, "---\n",
 			"status: {loadBalancer: {ingress: [{ip: 172.18.0.150, hostname: n1}]}}\n---\n", 1), 0,
 			"Service default/a:80/tcp   ✓                  ✓\n"},
-		{"an Egress without a node", pool + pod + egress("podSelector: {matchLabels: {app: a}}"), 1,
+		{"an Egress without a node", worker + pool + pod + egress("podSelector: {matchLabels: {app: a}}"), 1,
 			"(1) default/a leaves the cluster with the address of its node, not by Egress out: no node has its " +
 				"address 172.18.0.150: no Node available: the nodeSelector of pool pool, role=edge, selects none.\n"},
 		{"an Egress without a pool", pod + egress("podSelector: {matchLabels: {app: a}}"), 1,
 			"(1) default/a leaves the cluster with the address of its node, not by Egress out: that has no address: " +
 				"pool pool does not exist.\n"},
-		{"an Egress with an address of no node", pod +
+		{"an Egress with an address of no node", worker + pod +
 			strings.Replace(egress("podSelector: {matchLabels: {app: a}}"), "externalIPPool: pool",
 				"egressIP: 172.18.0.77", 1), 1,
 			"outside the cluster   ✗ (1)       -\n|\n(1) default/a leaves the cluster by Egress out, and no node has " +

@@ -2,6 +2,8 @@ package checks
 
 import (
 	"fmt"
+	"net"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -12,6 +14,7 @@ import (
 	"towtank/internal/app/try/finding"
 	"towtank/internal/app/try/lists"
 	"towtank/internal/app/try/model"
+	"towtank/internal/app/try/plan"
 	"towtank/internal/app/try/policy"
 )
 
@@ -53,37 +56,59 @@ var configuredBlocked = &Check{
 }
 
 // reportBlockedHosts adds a finding for each host outside the cluster that a workload is configured to connect to, if
-// egress policies block the host's port for every outside address. It skips the hosts in p.Needs, because connections
+// egress policies block the host's port at all possible addresses. It skips the hosts in p.Needs, because connections
 // to their domain names were tested, and the caller checks those results.
 func reportBlockedHosts(p *Pass) {
 	if p.Plan == nil || len(p.Plan.Hosts) == 0 || len(p.Regions) == 0 {
 		return
 	}
 	workloads := p.ByObject()
+	inside := p.InsideAddresses()
 	for _, n := range p.Plan.Hosts {
 		w := workloads[n.WorkloadID]
 		isDialled := func(other facts.Need) bool { return other.Need == n }
-		if w == nil || w.Rank() > 0 || n.Port == 0 || !p.IsOutsideName(n.Host) || p.Plan.ServedNames[n.Host] != "" ||
-			slices.ContainsFunc(p.Needs, isDialled) {
+		if w == nil || w.Rank() > 0 || n.Port == 0 || slices.ContainsFunc(p.Needs, isDialled) {
 			continue
 		}
 		from := w.Clients[0]
-		isOpen := func(r *model.Region) bool {
-			host := policy.Endpoint{Address: policy.Exactly(r.Addr)}
+		isOpen := func(host policy.Endpoint) bool {
 			ports := policy.Evaluate(policy.Egress, from.View, host).Possible
 			return ports.Has(uint16(n.Port), corev1.ProtocolTCP) || ports.Has(uint16(n.Port), corev1.ProtocolUDP)
 		}
-		if slices.ContainsFunc(p.Regions, isOpen) {
+		hosts := p.outsideEndpoints(n, inside)
+		if len(hosts) == 0 || slices.ContainsFunc(hosts, isOpen) {
 			continue
 		}
 		var blocking []string
 		for _, q := range from.Policies(policy.Egress) {
 			blocking = lists.Union(blocking, p.InputID(q.ID))
 		}
-		name := fmt.Sprint(n.Host, ":", n.Port)
+		name := net.JoinHostPort(n.Host, fmt.Sprint(n.Port))
 		p.Report(n.WorkloadID, n.Field, name, "%s is configured to dial %s (%s), which is blocked by %s",
 			w.ID, name, n.Source, strings.Join(blocking, " and "))
 	}
+}
+
+// outsideEndpoints returns the places at which a configured host may be: its IP address or, for a name, every outside
+// network. It returns nil if the host may be part of the cluster, whose known addresses are in the list inside.
+func (p *Pass) outsideEndpoints(n plan.Need, inside []netip.Prefix) (out []policy.Endpoint) {
+	ip, err := netip.ParseAddr(n.Host)
+	if err != nil {
+		if p.IsOutsideName(n.Host) && p.Plan.ServedNames[n.Host] == "" {
+			for _, r := range p.Regions {
+				out = append(out, policy.Endpoint{Address: policy.Exactly(r.Addr)})
+			}
+		}
+		return out
+	}
+	ip = ip.Unmap().WithZone("")
+	isInside := slices.ContainsFunc(inside, func(network netip.Prefix) bool { return network.Contains(ip) })
+	// Programs name the cluster's DNS by its ClusterIP, which the input rarely shows.
+	mayBeClusterDNS := ip.IsPrivate() && n.Port == int(model.DNSPorts[0].First)
+	if isInside || mayBeClusterDNS || !ip.IsGlobalUnicast() {
+		return nil
+	}
+	return []policy.Endpoint{{Address: policy.Exactly(ip), MayBeNode: ip.IsPrivate()}}
 }
 
 // policiesBlockingAbsentPods returns the IDs of the ingress policies that would block connections from the Pod "from"

@@ -1,6 +1,7 @@
 package checks
 
 import (
+	"cmp"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -35,7 +36,7 @@ func (p *Pass) selectsAbsentNamespace(m netpol.Mistake) bool {
 	names := p.Plan.Namespaces()
 	for _, name := range names {
 		if peer.InNamespace(name, p.Namespaces[name]) {
-			return false
+			return selectsOtherNamespace(peer.Namespaces, names) && !p.resemblesPod(peer.Pods)
 		}
 	}
 	// Another namespace of the input may only lack the label.
@@ -51,4 +52,38 @@ func (p *Pass) selectsAbsentNamespace(m netpol.Mistake) bool {
 	return peer.Pods.Empty() || !slices.ContainsFunc(p.EveryPod, func(pod *model.Pod) bool {
 		return pod.Of.Assumed == nil && peer.Pods.Matches(labels.Set(pod.Labels))
 	})
+}
+
+// selectsOtherNamespace reports whether a namespaceSelector also matches a namespace that has no special labels, and is
+// not among the given names.
+func selectsOtherNamespace(selector labels.Selector, names []string) bool {
+	candidates := []string{"any other name"}
+	requirements, _ := selector.Requirements()
+	for _, r := range requirements {
+		candidates = append(candidates, r.ValuesUnsorted()...)
+	}
+	return slices.ContainsFunc(candidates, func(name string) bool {
+		return !slices.Contains(names, name) && selector.Matches(labels.Set{corev1.LabelMetadataName: name})
+	})
+}
+
+// resemblesPod reports whether a podSelector matches a Pod of the input, or would match one without a spelling mistake.
+func (p *Pass) resemblesPod(selector labels.Selector) bool {
+	requirements, _ := selector.Requirements()
+	return len(requirements) > 0 && slices.ContainsFunc(p.EveryPod, func(pod *model.Pod) bool {
+		excludes := func(r labels.Requirement) bool { return !nearlyMatches(r, pod.Labels) }
+		return pod.Of.Assumed == nil && !slices.ContainsFunc(requirements, excludes)
+	})
+}
+
+// nearlyMatches reports whether the labels meet the requirement r, apart from a spelling mistake in a key or a value.
+func nearlyMatches(r labels.Requirement, set labels.Set) bool {
+	for key, value := range set {
+		corrected := labels.Set{r.Key(): cmp.Or(spelling.Closest(value, r.Values().List()), value)}
+		// A common prefix would make unrelated keys look alike, so allow only one edit.
+		if spelling.Distance(key, r.Key()) <= 1 && r.Matches(corrected) {
+			return true
+		}
+	}
+	return r.Matches(set)
 }

@@ -204,7 +204,7 @@ func (c *view) cell(o *facts.Outcome, client *model.Client, alreadyCited []int) 
 		cell.Failed = o.Failed
 		cell.Of = o.Tried
 	}
-	if cell.Verdict == facts.Unknown && o.Doubtful() {
+	if cell.Verdict == facts.Unknown && (o.Doubtful() || len(o.Sources) == 0) {
 		cell.As = nil
 	}
 	numbered := map[int]bool{}

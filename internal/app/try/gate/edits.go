@@ -44,7 +44,13 @@ func findEdits(before, after *facts.Facts) *edits {
 	e := &edits{summary: map[string]string{}, field: map[string]string{}, relabelled: map[string]bool{}}
 	old := objectsOf(before)
 	now := objectsOf(after)
-	for _, id := range sortedKeys(old, now) {
+	ids := sortedKeys(old, now)
+	selectors := selectorWords{}
+	for _, id := range ids {
+		selectors.collect(old[id], false)
+		selectors.collect(now[id], false)
+	}
+	for _, id := range ids {
 		switch was, is := old[id], now[id]; {
 		case was == nil:
 			e.summary[id] = id + " is new"
@@ -52,6 +58,7 @@ func findEdits(before, after *facts.Facts) *edits {
 			e.summary[id] = id + " is gone"
 		default:
 			fields := differences("", map[string]any(was), map[string]any(is))
+			fields = slices.DeleteFunc(fields, func(path string) bool { return selectors.isUnreadLabel(is, path) })
 			if len(fields) == 0 {
 				continue
 			}

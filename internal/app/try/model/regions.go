@@ -89,6 +89,19 @@ func (c *Cluster) internalPrefixes() []netip.Prefix {
 	return out
 }
 
+// InsideAddresses returns the addresses that are known to lead to a Pod, a Service or an Egress IP.
+func (c *Cluster) InsideAddresses() []netip.Prefix {
+	out := slices.Concat(c.internalPrefixes(), c.ServiceNetworks)
+	for _, p := range c.EveryPod {
+		for _, ip := range p.InputAddresses {
+			if !p.Network.HostNetwork {
+				out = append(out, policy.Host(ip))
+			}
+		}
+	}
+	return out
+}
+
 // UsedAddresses returns the addresses that the simulation must not give to the outside hosts which it invents. These
 // are the addresses of Pods, Services, Egresses, nodes and the existing external host, and unroutable networks.
 func (c *Cluster) UsedAddresses() []netip.Prefix {

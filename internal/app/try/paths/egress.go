@@ -180,6 +180,9 @@ func (c *Dialler) DialOutside(o *facts.Outcome, p *model.Pod, d model.Destinatio
 		// A machine that refuses the connection counts as reached, because only the made-up host listens on every port.
 		if b.Verdict != sim.OK && (b.Verdict != sim.Reject || b.At != d.At()) {
 			a.cause = c.dropCause(f, b)
+			if a.cause == nil {
+				c.recordGatewaySources(o, to, applied)
+			}
 			if a.cause == nil && (usual || c.gatewayCause(applied) == nil) {
 				a.cause = cmp.Or(c.gatewayCause(applied), c.tracedCause(p.Of.ID+" leaves", probe, b))
 			}
@@ -324,15 +327,39 @@ func (c *Dialler) describeSource(source netip.Addr, applied []model.AppliedEgres
 func (c *Dialler) gatewayCause(applied []model.AppliedEgress) *facts.Cause {
 	for _, e := range applied {
 		for _, a := range e.Spec.Addresses() {
-			o, _ := c.World.Kube.Get(kube.KindExternalIPPool, "", a.Pool)
-			if pool, ok := o.(*v1beta1.ExternalIPPool); ok && pool.Spec.SubnetInfo != nil && c.Plan != nil &&
-				len(e.Status.Holders()) > 0 {
+			if gateway := c.gatewayOf(e, a); gateway != "" {
 				return facts.Because(facts.Unknown,
 					"The Pods of Egress %s leave as %s by the gateway %s, which is outside the "+
 						"simulation",
-					e.Name, a.IP, pool.Spec.SubnetInfo.Gateway)
+					e.Name, a.IP, gateway)
 			}
 		}
 	}
 	return nil
+}
+
+// gatewayOf returns the gateway in the subnetInfo of the pool from which the Egress e has the address a. It returns ""
+// if there is no such gateway, or if no node holds the Egress.
+func (c *Dialler) gatewayOf(e model.AppliedEgress, a v1beta1.EgressAddress) string {
+	o, _ := c.World.Kube.Get(kube.KindExternalIPPool, "", a.Pool)
+	pool, ok := o.(*v1beta1.ExternalIPPool)
+	if !ok || pool.Spec.SubnetInfo == nil || c.Plan == nil || len(e.Status.Holders()) == 0 {
+		return ""
+	}
+	return pool.Spec.SubnetInfo.Gateway
+}
+
+// recordGatewaySources adds to o.Seen the Egress IPs with which packets to the destination leave by a gateway that is
+// not simulated. No packet arrives, but a comparison must still show a change of those addresses.
+func (c *Dialler) recordGatewaySources(o *facts.Outcome, destination netip.Addr, applied []model.AppliedEgress) {
+	for _, e := range applied {
+		for _, a := range e.Spec.Addresses() {
+			ip, err := netip.ParseAddr(a.IP)
+			if err == nil && ip.Is6() == destination.Is6() && c.gatewayOf(e, a) != "" {
+				seen, _ := c.describeSource(ip, applied)
+				o.Seen = lists.Union(o.Seen, seen)
+				o.As = lists.Union(o.As, ip.String())
+			}
+		}
+	}
 }

@@ -117,10 +117,7 @@ func (p *Plan) assignAddresses() {
 	used := slices.Concat(machines, pools, p.poolRanges(kube.KindIPPool))
 	used = append(used, p.chooseServiceCIDRs(families, used, p.referencedAddresses())...)
 	used = append(used, p.referencedAddresses()...)
-	needsExplicitAddresses := len(machines) > 0 || slices.ContainsFunc(p.nodes, func(n *node) bool {
-		return n.object != nil ||
-			len(n.labels) > 0
-	})
+	needsExplicitAddresses := len(machines) > 0 || p.hasNodeObjects()
 	p.externalHost.Name = "ext"
 	for slices.ContainsFunc(p.nodes, func(n *node) bool { return n.name == p.externalHost.Name }) {
 		p.externalHost.Name += "-host"
@@ -160,14 +157,15 @@ func (p *Plan) assignAddresses() {
 	}
 	p.usedAddresses = used
 	p.externalHostIPs = outside
-	if needsExplicitAddresses {
+	if needsExplicitAddresses || slices.ContainsFunc(p.nodes, func(n *node) bool { return len(n.labels) > 0 }) {
 		p.externalHost.IPs = outside
 		for _, n := range p.nodes {
 			p.keepPodAddresses(n)
 			p.writeNodeObject(n)
 		}
 	}
-	p.addPoolNetworks(outside)
+	p.placeStaticAddresses()
+	p.addPoolNetworks(outside, !needsExplicitAddresses)
 	p.widenNodePortRange()
 }
 
@@ -404,13 +402,18 @@ func clusterIPs(o *object) []netip.Addr {
 }
 
 // addPoolNetworks configures the simulated network so that the nodes and the host outside the cluster can reach the
-// addresses of ExternalIPPools. The argument externalHostIPs has the addresses of that host.
+// addresses of ExternalIPPools, and static Egress IPs. The argument externalHostIPs has the addresses of that host.
 //
 // The addresses of a pool without subnetInfo become directly reachable on the nodes' network. A pool with subnetInfo
 // gets a VLAN with a router at the pool's gateway, if the simulator supports the pool's subnet, gateway and VLAN ID in
-// this cluster.
-func (p *Plan) addPoolNetworks(externalHostIPs []netip.Addr) {
+// this cluster. VLANs need hasDefaultAddresses, which means that all machines have the simulator's default addresses.
+func (p *Plan) addPoolNetworks(externalHostIPs []netip.Addr, hasDefaultAddresses bool) {
 	var onLink []string
+	for _, static := range p.staticAddresses {
+		if !slices.ContainsFunc(externalHostIPs, func(a netip.Addr) bool { return sim.Subnet(a).Contains(static.IP) }) {
+			onLink = append(onLink, policy.Host(static.IP).String())
+		}
+	}
 	for _, o := range p.kept {
 		if !o.is(kube.KindExternalIPPool) {
 			continue
@@ -422,7 +425,7 @@ func (p *Plan) addPoolNetworks(externalHostIPs []netip.Addr) {
 			isSupported := n.CIDR.Addr().Next() == gateway && n.VLAN >= 1 && n.VLAN <= 4094
 			hasSameFamily := func(a netip.Addr) bool { return a.Is6() == gateway.Is6() }
 			conflicts := func(o lang.Network) bool { return o.VLAN == n.VLAN || o.CIDR.Overlaps(n.CIDR) }
-			if isSupported && p.externalHost.IPs == nil &&
+			if isSupported && hasDefaultAddresses &&
 				!n.CIDR.Overlaps(sim.Subnet(firstNodeIP[policy.Family(gateway)])) &&
 				slices.ContainsFunc(externalHostIPs, hasSameFamily) && !slices.ContainsFunc(p.networks, conflicts) {
 				p.networks = append(p.networks, n)

@@ -1,6 +1,8 @@
 package plan
 
 import (
+	"iter"
+	"net/netip"
 	"regexp"
 	"slices"
 	"strconv"
@@ -127,7 +129,7 @@ func (h *hostFinder) find(namespace, name, text string) (out []dialTarget) {
 			continue
 		}
 		setting := outer
-		for word := range strings.FieldsFuncSeq(line, isWordSeparator) {
+		for word := range words(line) {
 			// The items of a list share their setting, also if a space follows the comma.
 			for item := range strings.SplitSeq(word, ",") {
 				if d, ok := h.parseTarget(namespace, item, setting); ok && !seen[d] {
@@ -149,6 +151,38 @@ func (h *hostFinder) find(namespace, name, text string) (out []dialTarget) {
 // wordSeparators are the characters that separate a host or a URL from the surrounding text.
 const wordSeparators = " \t\r=\"'`;()[]{}<>|&"
 
+// wordWithIPv6 matches a word that may contain IPv6 addresses in brackets, as in a URL.
+var wordWithIPv6 = regexp.MustCompile(
+	`(\[([[:xdigit:]]*:){2,7}[[:xdigit:]]*\]|[^` + regexp.QuoteMeta(wordSeparators) + `])+`)
+
+// words splits a line at wordSeparators, except for the brackets around an IPv6 address.
+func words(line string) iter.Seq[string] {
+	if strings.Contains(line, "]:") || strings.Contains(line, "/[") || strings.Contains(line, "@[") {
+		return slices.Values(wordWithIPv6.FindAllString(line, -1))
+	}
+	return strings.FieldsFuncSeq(line, isWordSeparator) // much faster
+}
+
+// schemePorts has the default ports of URL schemes.
+var schemePorts = map[string]int{
+	"http": 80, "https": 443, "ws": 80, "wss": 443, "postgres": 5432, "postgresql": 5432, "mysql": 3306,
+	"mariadb": 3306, "mongodb": 27017, "redis": 6379, "amqp": 5672, "amqps": 5671, "nats": 4222, "ldap": 389,
+	"ldaps": 636,
+}
+
+// parseIPTarget parses a word of the form IP or IP:PORT, and reports whether it has that form. The scheme of the word's
+// URL, if any, gives the default port.
+func parseIPTarget(scheme, word string) (dialTarget, bool) {
+	if !strings.ContainsAny(word, ".:") {
+		return dialTarget{}, false
+	}
+	if at, err := netip.ParseAddrPort(word); err == nil {
+		return dialTarget{host: at.Addr().String(), port: int(at.Port())}, true
+	}
+	ip, err := netip.ParseAddr(strings.Trim(word, "[]"))
+	return dialTarget{host: ip.String(), port: schemePorts[strings.TrimPrefix(scheme, "jdbc:")]}, err == nil
+}
+
 // parseTarget parses the string "word" as HOST, HOST:PORT or a URL, each with an optional user and path. It resolves
 // the host as for a Pod in the given namespace. The boolean result reports whether a program is likely to connect to
 // the returned target. That depends in part on the argument role, which says whether the name of the enclosing variable
@@ -162,6 +196,10 @@ func (h *hostFinder) parseTarget(namespace, word string, role settingRole) (dial
 	if lookup, name, ok := strings.Cut(word, "+"); ok && strings.HasPrefix(lookup, "dns") { // as Thanos writes it
 		word = name
 		role = hostValue
+	}
+	expectsHost := isURL || role == hostValue
+	if d, isIP := parseIPTarget(scheme, word); isIP {
+		return d, expectsHost && h.includeExternal
 	}
 	host, number, hasPort := strings.Cut(word, ":")
 	port, err := strconv.ParseUint(number, 10, 16)
@@ -184,7 +222,6 @@ func (h *hostFinder) parseTarget(namespace, word string, role settingRole) (dial
 	if malformed {
 		return dialTarget{}, false
 	}
-	expectsHost := isURL || role == hostValue
 	if svc == nil {
 		d := dialTarget{host: strings.TrimSuffix(strings.ToLower(host), "."), port: int(port)}
 		if isURL && !hasPort {

@@ -81,7 +81,7 @@ func (f *needFinder) record(d dialTarget, field, source string) {
 	f.seen[d] = true
 	if d.service == nil {
 		need := Need{WorkloadID: f.workload.id(), Field: field, Host: d.host, Port: d.port, Source: escape.Line(source)}
-		if f.hosts.includeExternal && strings.Contains(d.host, ".") {
+		if f.hosts.includeExternal && strings.ContainsAny(d.host, ".:") {
 			f.Hosts = append(f.Hosts, need)
 		}
 		if d.dangling {

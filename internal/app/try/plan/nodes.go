@@ -67,7 +67,7 @@ func (p *Plan) findNodes() {
 			add(name)
 		}
 	}
-	if !slices.ContainsFunc(p.nodes, func(n *node) bool { return n.object != nil }) {
+	if !p.hasNodeObjects() {
 		p.generateNodes(unplaced, func(name string) *node {
 			for k := len(p.nodes) + 1; name == ""; k++ {
 				if byName[fmt.Sprint("n", k)] == nil {
@@ -91,6 +91,11 @@ func (p *Plan) findNodes() {
 			p.errs = append(p.errs, fmt.Errorf("%s: found %d Pods, allowed: %d", file, pods, MaxPods))
 		}
 	}
+}
+
+// hasNodeObjects reports whether the input has a Node object.
+func (p *Plan) hasNodeObjects() bool {
+	return slices.ContainsFunc(p.nodes, func(n *node) bool { return n.object != nil })
 }
 
 // generateNodes creates enough nodes for the Pods and workloads in the list unplaced, which have no nodeName. The nodes
@@ -129,13 +134,6 @@ func (p *Plan) generateNodes(unplaced []*object, addNode func(name string) *node
 			}
 		}
 	}
-	for _, o := range p.kept {
-		selector := o.Map("spec", "nodeSelector", "matchLabels")
-		if o.is(kube.KindExternalIPPool) && selector[corev1.LabelTopologyZone] != nil {
-			nodeLabels := requiredNodeLabels(Fields{"nodeSelector": map[string]any(selector)})
-			needs[nodeLabels.String()] = cmp.Or(needs[nodeLabels.String()], &need{labels: nodeLabels, pods: 1})
-		}
-	}
 	named := len(p.nodes)
 	for _, labelText := range slices.Sorted(maps.Keys(needs)) {
 		n := needs[labelText]
@@ -167,6 +165,7 @@ func (p *Plan) generateNodes(unplaced []*object, addNode func(name string) *node
 			p.assume("the input has no Nodes: %s is assumed to have %s", strings.Join(names, ", "), labelText)
 		}
 	}
+	p.generatePoolNodes(addNode)
 	if p.rollout && topology[corev1.LabelTopologyZone] {
 		delete(topology, corev1.LabelTopologyZone)
 		p.assignZones()

@@ -68,6 +68,7 @@ func compareUnchecked(oldList, newList []Unchecked) (f finding.Finding, differs 
 	f = finding.Finding{Check: u.Check, Object: u.Object, Key: u.Key, File: u.File, Line: u.Line, NotChecked: true}
 	switch {
 	case len(oldList) > 0 && len(newList) > 0 && u.whole != nil && reflect.DeepEqual(u.whole, oldList[0].whole):
+	case len(oldList) > 0 && u.isHarmless != nil && u.isHarmless(oldList[0].Content.(Fields), u.Content.(Fields)):
 	case len(oldList) > 0 && len(newList) > 0:
 		fields := changedFields(oldList[0].Content, u.Content, oldList[0].live && !u.live)
 		how = "has changed"

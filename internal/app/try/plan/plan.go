@@ -90,6 +90,8 @@ type Plan struct {
 	options       []lang.Setting
 	externalHost  lang.External
 	networks      []lang.Network
+	// staticAddresses are the scenario steps that add static Egress IPs to nodes.
+	staticAddresses []lang.HostAddress
 	// operatorResources are custom resources whose Pods an operator creates. unreadReferences are objects, such as
 	// HelmReleases, that refer to manifests which the input lacks.
 	operatorResources, unreadReferences []*object
@@ -188,6 +190,7 @@ func buildPlan(real Real, podLimit int, rollout bool, namespace string, files []
 		p.findNodes,
 		p.observe,
 		p.findUnchecked,
+		p.findUncheckedInEgresses,
 		p.assignAddresses,
 		p.clean,
 		func() { p.fold(podLimit) },
@@ -343,12 +346,15 @@ func (p *Plan) warn(check string, o *object, field, format string, a ...any) {
 //
 // If o is a Service without a ClusterIP, and not of type ExternalName, it gets the ClusterIP of earlierCopy. Any wrong
 // flows that real nodes have for the object are dropped from p.Real.Differences, because the agents would rewrite those
-// flows.
+// flows. An Egress keeps its status, which names the node that has a static address.
 func (p *Plan) applyOverLive(o, earlierCopy *object) {
 	if o.live || !earlierCopy.live {
 		return
 	}
 	p.Real.Differences = slices.DeleteFunc(p.Real.Differences, func(d Difference) bool { return d.OwnerID == o.id() })
+	if o.is(kube.KindEgress) {
+		o.Fields["status"] = earlierCopy.Fields["status"]
+	}
 	if spec := o.Map("spec"); spec != nil && len(clusterIPs(earlierCopy)) > 0 && spec["clusterIP"] == nil &&
 		spec["clusterIPs"] == nil && spec.Text("type") != "ExternalName" {
 		spec["clusterIP"] = clusterIPs(earlierCopy)[0].String()

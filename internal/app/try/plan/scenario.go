@@ -124,6 +124,9 @@ func (p *Plan) writeScenario(name string, originalText []byte) {
 		do(n)
 	}
 	do(p.externalHost)
+	for _, step := range p.staticAddresses {
+		do(step)
+	}
 	namespaceExists := map[string]bool{"": true, "default": true, "kube-system": true}
 	for _, o := range p.kept {
 		if !namespaceExists[o.namespace] && p.byID["Namespace "+o.namespace] == nil &&

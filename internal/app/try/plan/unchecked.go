@@ -44,6 +44,9 @@ type Unchecked struct {
 	live        bool
 	// whole is the complete object. It is set if other objects determine which of its fields are unchecked.
 	whole Fields
+	// isHarmless, if set, reports whether a change between two values of Content needs no review. Content then has the
+	// type Fields.
+	isHarmless func(before, after Fields) bool
 }
 
 func setOf(words string) map[string]bool {
@@ -168,7 +171,7 @@ func (p *Plan) uncheckedFields(o *object, u *Unchecked) Fields {
 		_ = yaml.Unmarshal([]byte(o.Text("data", settingsFile)), &settings) // checkSettings reports the mistake
 		u.onlyEdits = true
 		return withoutPaths(settings, knownSettings)
-	case o.is("ConfigMap") && networkConfigName.MatchString(o.name):
+	case o.is("ConfigMap") && configuresNetwork(o):
 		return body
 	case p.isTranslatedForeign(o):
 		return nilIfEmpty(untranslatedRules(body))

@@ -20,7 +20,7 @@ type World struct {
 	Foreign []Foreign
 	// Needs are the Services that containers are configured to dial.
 	Needs []Need
-	// Hosts are the other host names with a dot that containers are configured to dial.
+	// Hosts are the other host names with a dot, and the IP addresses, that containers are configured to dial.
 	Hosts []Need
 	// Dangling are the dialled names that look like Service names, but match no Service in the input.
 	Dangling []Need

@@ -1,0 +1,159 @@
+package plan
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/serviceip"
+	"towtank/internal/app/try/finding"
+	"towtank/internal/app/try/policy"
+	"towtank/scenarios/lang"
+	"towtank/sim/kube"
+)
+
+// Egresses and pools depend on work that an administrator does outside the manifests: labelling nodes, adding static
+// addresses, and setting up subnets. The simulation assumes that this work matches the manifests. It therefore cannot
+// test a change of the fields from which it takes those assumptions, and reports such a change as not checked.
+
+// usedPools returns the ExternalIPPools that an Egress or a Service of the input names.
+func (p *Plan) usedPools() (out []*object) {
+	used := map[string]bool{}
+	for _, o := range p.kept {
+		used[o.Text("metadata", "annotations", serviceip.PoolAnnotation)] = true
+		if o.is(kube.KindEgress) {
+			for _, a := range decodeAs[v1beta1.EgressSpec](o.Map("spec")).Addresses() {
+				used[a.Pool] = true
+			}
+		}
+	}
+	for _, o := range p.kept {
+		if o.is(kube.KindExternalIPPool) && used[o.name] {
+			out = append(out, o)
+		}
+	}
+	return out
+}
+
+// generatePoolNodes adds a node for each used ExternalIPPool that selects none of the generated nodes. The callback
+// addNode is described at generateNodes.
+func (p *Plan) generatePoolNodes(addNode func(name string) *node) {
+	for _, pool := range p.usedPools() {
+		selector := nodeSelectorOf(pool.Fields)
+		required, isPossible := selector.requiredLabels()
+		name := required[corev1.LabelHostname]
+		isValidName := name == "" || len(validation.IsDNS1123Subdomain(name)) == 0
+		if !isPossible || !isValidName || slices.ContainsFunc(p.nodes, selector.selects) {
+			continue
+		}
+		n := addNode(name)
+		maps.Copy(n.labels, required)
+		p.assume("the input has no Nodes: %s is assumed to match %s, the nodeSelector of %s",
+			n.name, labels.NewSelector().Add(selector...), pool.id())
+	}
+}
+
+// placeStaticAddresses fills in p.staticAddresses with the steps that add the static Egress IPs to their nodes.
+func (p *Plan) placeStaticAddresses() {
+	placed := map[netip.Addr]bool{}
+	for _, n := range p.nodes {
+		placed[n.addresses[v4]] = true
+		placed[n.addresses[v6]] = true
+	}
+	for _, o := range p.kept {
+		if !o.is(kube.KindEgress) {
+			continue
+		}
+		for _, a := range decodeAs[v1beta1.EgressSpec](o.Map("spec")).Addresses() {
+			ips := parseAddrs(a.IP)
+			if a.Pool != "" || len(ips) == 0 || placed[ips[0]] || !ips[0].IsGlobalUnicast() {
+				continue
+			}
+			ip := ips[0]
+			holder := p.staticHolder(o, ip)
+			if holder == nil || !holder.addresses[policy.Family(ip)].IsValid() {
+				continue
+			}
+			placed[ip] = true
+			step := lang.HostAddress{Node: lang.NodeRef{Name: holder.name}, Op: "add", IP: ip}
+			p.staticAddresses = append(p.staticAddresses, step)
+			p.assume("an administrator has added %s, the static address of %s, to %s", ip, o.id(), holder.name)
+		}
+	}
+}
+
+// staticHolder returns the node that has a static IP of the given Egress, or nil. If the input has Nodes, or the Egress
+// comes from a cluster, the status of the Egress must confirm the address. Otherwise the first node gets it.
+func (p *Plan) staticHolder(egress *object, ip netip.Addr) *node {
+	status := decodeAs[v1beta1.EgressStatus](egress.Map("status"))
+	isHeld := status.EgressNode != "" && slices.Contains(parseAddrs(status.IPs()...), ip)
+	for _, n := range p.nodes {
+		if isHeld && n.name == status.EgressNode {
+			return n
+		}
+	}
+	if p.hasNodeObjects() || (egress.live && !isHeld) {
+		return nil
+	}
+	return p.nodes[0]
+}
+
+// findUncheckedInEgresses adds to p.Unchecked the fields of pools and Egresses whose effect no tested connection shows.
+func (p *Plan) findUncheckedInEgresses() {
+	add := func(o *object, field, why string, isHarmless func(before, after Fields) bool) {
+		spec := maps.Clone(o.Map("spec"))
+		spec.keepOnly(field)
+		p.Unchecked = append(p.Unchecked, Unchecked{
+			Key: o.id() + " " + field, Check: finding.ChangeNotChecked, Object: o.id(), File: o.manifest.File,
+			Why: o.id() + " " + why, Content: Fields{"spec": map[string]any(spec)},
+			onlyEdits: true, live: o.live, isHarmless: isHarmless,
+		})
+	}
+	for _, o := range p.kept {
+		if o.is(kube.KindExternalIPPool, kube.KindIPPool) {
+			add(o, "subnetInfo", "depends on routers and VLANs that the input does not show", keepsSubnet)
+		} else if o.is(kube.KindEgress) {
+			add(o, "bandwidth", "has a rate limit, which is not evaluated", keepsBandwidth)
+		}
+	}
+	if !p.hasNodeObjects() {
+		for _, pool := range p.usedPools() {
+			add(pool, "nodeSelector", "selects Nodes that the input lacks", keepsNodes)
+		}
+	}
+}
+
+// keepsSubnet reports whether two versions of a pool describe the same subnet. An omitted VLAN equals VLAN 0.
+func keepsSubnet(before, after Fields) bool {
+	was := decodeAs[v1beta1.SubnetInfo](before.Map("spec", "subnetInfo"))
+	is := decodeAs[v1beta1.SubnetInfo](after.Map("spec", "subnetInfo"))
+	return *was == *is
+}
+
+// keepsBandwidth reports whether the later version of an Egress allows at least the earlier rate and burst.
+func keepsBandwidth(before, after Fields) bool {
+	if after.Map("spec", "bandwidth") == nil {
+		return true
+	}
+	for _, field := range []string{"rate", "burst"} {
+		was, oldErr := resource.ParseQuantity(before.Text("spec", "bandwidth", field))
+		is, newErr := resource.ParseQuantity(after.Text("spec", "bandwidth", field))
+		if oldErr != nil || newErr != nil || is.Cmp(was) < 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// keepsNodes reports whether the later version of a pool needs no new assumption about nodes: it selects all nodes that
+// the earlier version selects, or a node without special labels.
+func keepsNodes(before, after Fields) bool {
+	selector := nodeSelectorOf(after)
+	return selector.includes(nodeSelectorOf(before)) || selector.selects(&node{})
+}
