@@ -165,6 +165,9 @@ func TestSchemas(t *testing.T) {
 	}
 }
 
+// keptFromAntrea matches the fields that a schema has only so that the API server keeps them in Antrea's objects.
+var keptFromAntrea = regexp.MustCompile(`^IPPool \w+\.spec\.ipRanges\[\]\.(gateway|prefixLength|vlan)$`)
+
 // compare compares a type with a schema, field by field.
 func compare(t *testing.T, path string, typ reflect.Type, s crdSchema) {
 	t.Helper()
@@ -201,7 +204,7 @@ func compare(t *testing.T, path string, typ reflect.Type, s crdSchema) {
 			compare(t, path+"."+name, f, p)
 		}
 		for name := range s.Properties {
-			if fields[name] == nil {
+			if fields[name] == nil && !keptFromAntrea.MatchString(path+"."+name) {
 				t.Errorf("%s.%s is in the schema only", path, name)
 			}
 		}

@@ -347,6 +347,8 @@ spec:
   group: crd.antrea.io
   scope: Cluster
   names: {kind: IPPool, plural: ippools, singular: ippool, shortNames: [ipp]}
+  # The null makes kubectl apply remove Antrea's conversion webhook, also if Helm has installed it.
+  conversion: {strategy: None, webhook: null}
   versions:
   - name: v1beta1
     served: true
@@ -356,7 +358,7 @@ spec:
     - {name: Total, type: integer, jsonPath: .status.usage.total, description: Addresses that it has.}
     - {name: Used, type: integer, jsonPath: .status.usage.used, description: Addresses that are not free.}
     - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
-    schema:
+    schema: &poolSchema
       openAPIV3Schema:
         type: object
         description: IPPool is a set of addresses for Pods.
@@ -375,8 +377,12 @@ spec:
                 maxItems: 100
                 x-kubernetes-validations:
                 # A reversed range may go. The rule of ExternalIPPool explains how addresses are compared.
+                # A range may also lose the fields of v1alpha2.
                 - rule: >-
-                    oldSelf.all(r, r in self || has(r.start) && (
+                    oldSelf.all(r, r in self ||
+                    has(r.gateway) && self.exists(n, has(r.cidr) ? has(n.cidr) && n.cidr == r.cidr :
+                      has(n.start) && n.start == r.start && n.end == r.end) ||
+                    has(r.start) && (
                     r.start.contains(':') != r.end.contains(':') || (r.start.contains(':') ?
                       ip.isCanonical(r.start) && ip.isCanonical(r.end) && r.start.find('.*:') == r.end.find('.*:') &&
                       (size(r.start) == size(r.end) ? r.start > r.end : size(r.start) > size(r.end)) :
@@ -397,6 +403,14 @@ spec:
                       type: string
                       maxLength: 45
                       anyOf: [{format: ipv4}, {format: ipv6}]
+                    # The API server would drop these fields from the pools that Antrea has stored as v1alpha2.
+                    gateway:
+                      type: string
+                      description: Kept from v1alpha2 and ignored; use subnetInfo.
+                      maxLength: 45
+                      anyOf: [{format: ipv4}, {format: ipv6}]
+                    prefixLength: {type: integer, description: Kept from v1alpha2 and ignored; use subnetInfo.}
+                    vlan: {type: integer, description: Kept from v1alpha2 and ignored; use subnetInfo.}
                   oneOf:
                   - required: [cidr]
                     not: {anyOf: [{required: [start]}, {required: [end]}]}
@@ -433,7 +447,7 @@ spec:
                       properties:
                         pod:
                           type: object
-                          required: [name, namespace, containerID, node]
+                          required: [name, namespace, containerID]  # Antrea records no node
                           properties:
                             name: {type: string}
                             namespace: {type: string}
@@ -452,6 +466,11 @@ spec:
                 properties:
                   total: {type: integer}
                   used: {type: integer}
+  # Antrea 1 stored pools in this version, and a definition must list every version that was ever stored.
+  - name: v1alpha2
+    served: false
+    storage: false
+    schema: *poolSchema
 ---
 # Written by the controller, read by agents with membership=egressgroup.
 apiVersion: apiextensions.k8s.io/v1

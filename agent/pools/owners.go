@@ -106,7 +106,9 @@ func (o owner) key() string {
 	return o.namespace + "/" + o.name
 }
 
-func (c *Owners) has(o owner) bool { return c.existing[o.kind][o.key()] }
+// has reports whether the owner may still exist. Antrea records no node in its allocations. Their Pods may still run,
+// so an owner without a name counts as existing.
+func (c *Owners) has(o owner) bool { return o.name == "" || c.existing[o.kind][o.key()] }
 
 // missing returns the Nodes and StatefulSets that the named IPPool's status refers to, and that are not in the
 // controller's cache.

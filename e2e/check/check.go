@@ -127,6 +127,8 @@ func (c *cluster) check(ctx context.Context, o Options) (*Report, error) {
 	case err != nil:
 		return nil, fmt.Errorf("%w: %w", ErrNoCluster, err)
 	}
+	record(c.antreaSettings(ctx, state)...)
+	record(c.oldPoolChecks(ctx)...)
 	record(c.antreaProtections(ctx, state)...)
 	if state.noAgent != nil && o.Image == "" { // with an explicit image, the test Pods can start without agents
 		if len(r.Checks) == 0 {

@@ -1,0 +1,177 @@
+// Package migration translates Antrea's configuration into Towtank's settings, and lists what has no translation. The
+// tables in keys.go decide what happens to each key.
+package migration
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"sigs.k8s.io/yaml"
+
+	"towtank/agent/config"
+	"towtank/internal/agent/settings"
+)
+
+// The keys of the ConfigMap antrea-config.
+const (
+	agentFile      = "antrea-agent.conf"
+	controllerFile = "antrea-controller.conf"
+	cniFile        = "antrea-cni.conflist"
+)
+
+// Translation is the result of Translate.
+type Translation struct {
+	// Settings is a complete and valid settings file for Towtank's agents, by the names of the settings.
+	Settings map[string]any
+	Losses   []Loss
+}
+
+// Loss is a part of Antrea's configuration that Translation.Settings does not reproduce.
+type Loss struct {
+	// Key is a dotted path, and Value is JSON.
+	Key, Value string
+	// Why describes the consequence, and the remedy if there is one.
+	Why string
+}
+
+// Translate translates the data of the ConfigMap antrea-config. It returns an error if a file cannot be parsed.
+func Translate(data map[string]string) (*Translation, error) {
+	if _, found := data[agentFile]; !found {
+		return nil, fmt.Errorf("%s is missing", agentFile)
+	}
+	// Antrea always enforces policies. With the empty list, agents read the Service CIDRs from the cluster.
+	t := &Translation{Settings: map[string]any{"networkPolicy": config.PolicyEnforce, "serviceCIDRs": []any{}}}
+	for _, file := range []string{agentFile, controllerFile} {
+		var document any
+		if err := yaml.Unmarshal([]byte(data[file]), &document); err != nil {
+			return nil, fmt.Errorf("%s: %w", file, err)
+		}
+		section, isMap := document.(map[string]any)
+		if document != nil && !isMap {
+			return nil, fmt.Errorf("%s: found no keys, allowed: lines such as trafficEncapMode: encap", file)
+		}
+		t.addSection("", section)
+	}
+	var cni struct{ Plugins []struct{ Type string } }
+	if err := yaml.Unmarshal([]byte(data[cniFile]), &cni); err != nil {
+		return nil, fmt.Errorf("%s: %w", cniFile, err)
+	}
+	for _, plugin := range cni.Plugins {
+		if plugin.Type != "antrea" && plugin.Type != "portmap" {
+			t.lose("CNI plugin", plugin.Type, "if Pods need it, add it to the chart value cni.plugins")
+		}
+	}
+	return t, nil
+}
+
+// Lines returns the settings as the sorted lines of a YAML file.
+func (t *Translation) Lines() []string {
+	text, _ := yaml.Marshal(t.Settings) // the values came from YAML
+	return strings.Split(strings.TrimSpace(string(text)), "\n")
+}
+
+// addSection translates the keys of a map in Antrea's configuration. prefix is the map's path and a dot, or "".
+func (t *Translation) addSection(prefix string, section map[string]any) {
+	for _, name := range slices.Sorted(maps.Keys(section)) {
+		key := prefix + name
+		value := section[name]
+		r, hasRule := rules[key]
+		inner, isSection := value.(map[string]any)
+		switch {
+		case slices.Contains([]string{"null", `""`, "[]"}, asJSON(value)):
+		case hasRule:
+			t.apply(r, key, value)
+		case isSection:
+			t.addSection(key+".", inner)
+		case !isIgnored(key):
+			// The default of an unknown key is unknown too, so even false or 0 may be a choice.
+			t.lose(key, value, "Towtank does not know this key")
+		}
+	}
+}
+
+func isIgnored(key string) bool {
+	if gate, isGate := strings.CutPrefix(key, "featureGates."); isGate {
+		return slices.Contains(ignoredGates, gate)
+	}
+	return slices.ContainsFunc(ignoredKeys, func(k string) bool { return strings.HasPrefix(key+".", k+".") })
+}
+
+// apply follows the rule r for one key. A value that Towtank's agents would reject becomes a loss.
+func (t *Translation) apply(r rule, key string, value any) {
+	if strings.EqualFold(fmt.Sprint(value), r.usual) {
+		return
+	}
+	if r.setting == "" {
+		t.lose(key, value, r.loss)
+		return
+	}
+	converted := value
+	if r.convert != nil {
+		converted = r.convert(value)
+	}
+	if list, isList := converted.([]any); isList { // several keys may fill one list
+		earlier, _ := t.Settings[r.setting].([]any)
+		converted = slices.Concat(earlier, list)
+	}
+	next := maps.Clone(t.Settings)
+	next[r.setting] = converted
+	parsed, err := settings.Parse[settings.Mode]([]byte(asJSON(next)))
+	if err == nil {
+		err = parsed.Validate()
+	}
+	if err != nil {
+		t.lose(key, value, fmt.Sprintf("Towtank rejects this value (%v)", err))
+		return
+	}
+	t.Settings = next
+}
+
+func (t *Translation) lose(key string, value any, why string) {
+	loss := Loss{Key: key, Value: asJSON(value), Why: why}
+	if !slices.Contains(t.Losses, loss) { // the agent and the controller share some keys
+		t.Losses = append(t.Losses, loss)
+	}
+}
+
+func asJSON(value any) string {
+	text, _ := json.Marshal(value) // the value came from YAML
+	return string(text)
+}
+
+// oneOf returns a conversion to the given spellings of a mode, because Antrea ignores the case of modes.
+func oneOf(spellings ...string) func(any) any {
+	return func(value any) any {
+		for _, s := range spellings {
+			if strings.EqualFold(fmt.Sprint(value), s) {
+				return s
+			}
+		}
+		return value
+	}
+}
+
+func asList(value any) any { return []any{value} }
+
+func asSeconds(value any) any { return asJSON(value) + "s" }
+
+// asResolvers converts a DNS server, which may have a port, to a list of addresses. A port other than 53 stays, so that
+// the value is rejected.
+func asResolvers(value any) any {
+	if at, err := netip.ParseAddrPort(fmt.Sprint(value)); err == nil && at.Port() == 53 {
+		return asList(at.Addr().String())
+	}
+	return asList(value)
+}
+
+// asAddressLimit converts maxEgressIPsPerNode. To Antrea 0 means the default, and to Towtank it means no addresses.
+func asAddressLimit(value any) any {
+	if value == float64(0) {
+		return 255
+	}
+	return value
+}
