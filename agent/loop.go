@@ -100,6 +100,7 @@ type Loop struct {
 	hostDumpDeferred bool
 	firstSync        firstSync
 	readiness        readiness
+	conntrackAudit   conntrackAudit
 
 	wiring         map[string]bool             // sandbox units with a link op in flight
 	change         *change                     // the Change in flight on the datapath lane
@@ -193,6 +194,7 @@ func (l *Loop) Start() {
 	l.state.SetFeatures(l.seams.Switch.Features())
 	l.readiness.reported = boundary.Recovering
 	l.setForwarding(forwardingInterrupted)
+	l.conntrackAudit.due = true // the previous agent may have died before its audit
 	l.readBack()
 	l.scheduleAudit()
 }
@@ -309,6 +311,7 @@ func (l *Loop) turn() {
 	l.checkRestored()
 	l.advanceFirstSync()
 	l.dispatch()
+	l.auditConntrack()
 	for _, c := range l.concerns {
 		c.Advance()
 	}

@@ -125,8 +125,13 @@ func flush(tuples []datapath.Tuple) error {
 }
 
 // DumpConntrack implements datapath.Host. It passes the IPv4 and IPv6 entries of conntrack zone 0 to the callback done.
+// It reads on a separate thread, so that a large table does not delay writes.
 func (h *Host) DumpConntrack(done func([]datapath.ConntrackEntry, error)) {
-	h.enqueue(func() {
+	go func() {
+		if err := h.enterNodeNetns(); err != nil {
+			h.cfg.Post(func() { done(nil, err) })
+			return
+		}
 		var out []datapath.ConntrackEntry
 		var errs []error
 		for _, fam := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
@@ -140,5 +145,5 @@ func (h *Host) DumpConntrack(done func([]datapath.ConntrackEntry, error)) {
 			}
 		}
 		h.cfg.Post(func() { done(out, errors.Join(errs...)) })
-	})
+	}()
 }

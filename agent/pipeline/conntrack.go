@@ -1,0 +1,135 @@
+package pipeline
+
+import (
+	"net/netip"
+	"slices"
+
+	"towtank/datapath"
+	of "towtank/datapath/openflow"
+)
+
+// The first packet of a connection decides whether its source is translated, and conntrack repeats that decision for
+// all later packets. This file predicts the decision of the current flows (TableSNATMark, TableSNAT) and iptables rules
+// (masquerade), so that the agent can find the entries that an earlier state has created.
+
+// location says where this node sends the packets for an address.
+type location int
+
+const (
+	atOutside      location = iota // another machine, including the other nodes
+	atHost                         // an address of this node
+	atBridge                       // a ClusterIP or a virtual address
+	atLocalPod                     // a Pod of this node
+	atTunnelledPod                 // a Pod of another node, through the tunnel
+	atRoutedPod                    // a Pod of another node, through the host's routes
+)
+
+func (l location) isPod() bool { return l >= atLocalPod }
+
+// The masks of ctSource, ctSNAT and ctHairpin in the mark of a conntrack entry.
+const (
+	ctSourceMask  = 0x0f
+	ctSNATMask    = 0x20
+	ctHairpinMask = 0x40
+)
+
+// sourceCheck compares conntrack entries with the desired state of a node.
+type sourceCheck struct {
+	node *Node
+	// wanted returns the desired object for a key, or nil.
+	wanted func(datapath.Key) datapath.Object
+}
+
+// HasStaleSource reports whether the node would translate the source of a new connection differently than the conntrack
+// entry e does. It does not check which Egress IP a connection has. The function wanted must return the desired object
+// for a key, or nil. The Node must come from Of.
+func (n *Node) HasStaleSource(e datapath.ConntrackEntry, wanted func(datapath.Key) datapath.Object) bool {
+	c := sourceCheck{n, wanted}
+	if e.Zone == 0 {
+		return c.isStaleOnHost(e)
+	}
+	canFlush := e.Proto == of.ProtoUDP || e.Proto == of.ProtoSCTP // see datapath.Tuple.Proto
+	return canFlush && c.isStaleInSwitch(e)
+}
+
+func (c sourceCheck) locate(a netip.Addr) location {
+	v := c.node.view
+	contains := func(p netip.Prefix) bool { return p.Contains(a) }
+	switch {
+	case v.Addresses.Has(a) || a.IsLoopback():
+		return atHost
+	case slices.ContainsFunc(v.Cfg.ServiceCIDRs, contains) || a == NodePortVIP(a.Is6()):
+		return atBridge
+	case v.Cfg.IsPodAddress(a) || c.wanted(datapath.SourceKey(a)) != nil:
+		return atLocalPod
+	}
+	name := v.NodeOfPooled(a)
+	if name == "" {
+		name = v.NodeOfPods(a)
+	}
+	home := v.Nodes.Get(name)
+	if home == nil || name == v.Cfg.NodeName {
+		return atOutside
+	}
+	switch peer := v.WayTo(home, a.Is6()); {
+	case !peer.IsValid():
+		return atOutside
+	case v.Cfg.NeedsTunnel(peer):
+		return atTunnelledPod
+	}
+	return atRoutedPod
+}
+
+// isStaleOnHost checks an entry of the host. It accepts every entry whose client is another machine, because only other
+// software translates those.
+func (c sourceCheck) isStaleOnHost(e datapath.ConntrackEntry) bool {
+	client, source := e.OrigSrc.Addr(), e.ReplyDst.Addr()
+	from, to := c.locate(client), c.locate(e.ReplySrc.Addr())
+	redirected := e.OrigDst != e.ReplySrc
+	if redirected && IsVirtual(e.ReplySrc.Addr()) {
+		to = atBridge
+	}
+	gateway, _ := c.node.Cfg.Gateway(client.Is6())
+	switch {
+	case to == atHost || e.OrigDst.Addr().IsMulticast():
+		return false
+	case from == atHost:
+		entersBridge := to == atBridge || to == atLocalPod || to == atTunnelledPod
+		return entersBridge && source == client && client != gateway
+	case client == ServiceVIP(client.Is6()):
+		return !c.isNodeSource(source)
+	case !from.isPod() || to == atBridge:
+		return false
+	case to.isPod():
+		return source != client && !redirected // portmap and kube-proxy may masquerade what they redirect
+	case source == client:
+		served := c.wanted(datapath.DestinationKey(zoneMain(client.Is6()), e)) != nil
+		return !served
+	}
+	return e.Mark&MarkMask == 0 && !c.isNodeSource(source)
+}
+
+// isNodeSource reports whether the host's rules can give the source address a to a connection without an Egress. On the
+// uplink, that is only the transport address.
+func (c sourceCheck) isNodeSource(a netip.Addr) bool {
+	own, hasTransport := c.node.Cfg.Transport(a.Is6())
+	masquerades := func(link string) bool { return link != c.node.Cfg.Uplink || !hasTransport }
+	return a == own || a == NodePortVIP(a.Is6()) || slices.ContainsFunc(c.node.view.Addresses.Get(a), masquerades)
+}
+
+// isStaleInSwitch checks an entry of the main zone or the SNAT zone. A connection from the host is a hairpin if it
+// returns to the host, and gets the gateway's address if it enters the tunnel. Both depend on where the server is,
+// which can change only for a Pod.
+func (c sourceCheck) isStaleInSwitch(e datapath.ConntrackEntry) bool {
+	server := e.ReplySrc.Addr()
+	to := c.locate(server)
+	if !to.isPod() || server == e.OrigSrc.Addr() {
+		return false
+	}
+	if e.Zone == zoneMain(server.Is6()) && e.Mark&ctSourceMask != fromGateway {
+		return false
+	}
+	hairpin := e.Mark&ctHairpinMask != 0
+	lacksSNAT := to == atTunnelledPod && e.Mark&ctSNATMask == 0
+	return hairpin != (to == atRoutedPod) || lacksSNAT
+}
