@@ -42,6 +42,8 @@ type Conn struct {
 	requestData, replyData string
 	// established is set once the other end has accepted a TCP connection.
 	established bool
+	// lostSocket is set if the connection belongs to a stream, and its client is a node that has rebooted.
+	lostSocket bool
 	// Reset is set once the connection was refused or reset.
 	Reset bool
 }

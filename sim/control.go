@@ -207,6 +207,7 @@ func (w *World) NodeUp(n *Node, ips []netip.Addr) error {
 		n.downTimer.Stop()
 	}
 	n.ns.Reboot()
+	w.noteLostSockets(n)
 	n.applyEncryptionSetting(true)
 	if n.world.opts.SecondNIC {
 		n.spareDown()

@@ -15,6 +15,7 @@
 //	edits.go                   edits of Egresses and pools that must not take an address away
 //	lastingfaults.go           addresses and Pods that must work while one node has a fault
 //	chains.go, dsr.go          Services whose endpoint is external or another Service; direct server return
+//	standing.go                connections that stay open, and flows that could keep a wrong conntrack entry
 //	lifecycle.go               nodes that join, leave and change, and a restore of the API server
 //	thresholds.go, sweep.go    lowering the agent's thresholds, and killing the agent at each write
 //	run.go, finding.go         running a scenario, and the failures that a run finds
@@ -65,6 +66,8 @@ const (
 	dsrStream
 	editStream
 	lastingFaultStream
+	standingStream
+	flowIncidentStream
 )
 
 // generator builds one scenario.
@@ -120,7 +123,9 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	g.addDSRConnections()
 	g.addHostFirewall()
 	g.addLastingFaults()
+	g.addFlowIncidents()
 	g.addLifecycleEvents()
+	g.addStandingFlows()
 	if g.err != nil {
 		return nil, fmt.Errorf("seed %d: %w", seed, g.err)
 	}

@@ -73,6 +73,8 @@ type Checker struct {
 	exchanges           map[exchangeKey]exchange
 	// lastReplies holds the endpoint that last replied to each UDP or SCTP flow with a fixed source port.
 	lastReplies map[exchangeKey]lastReply
+	// workingConnections holds the standing TCP connections that worked at the last check.
+	workingConnections map[*sim.Conn]workingConnection
 }
 
 // New returns a Checker that reports to j.
@@ -81,10 +83,11 @@ func New(c *history.Cluster, s *trials.Sender, j *invariant.Judge, p *policy.Che
 		exchanges: map[exchangeKey]exchange{}, lastReplies: map[exchangeKey]lastReply{}}
 }
 
-// AfterSettle must be called after the cluster has settled. It checks the source addresses of open flows. It then tests
+// AfterSettle must be called after the cluster has settled. It checks the flows that are still open. It then tests
 // a sample of new connections: to external hosts, to Services, and for the isolation of namespaces.
 func (c *Checker) AfterSettle() {
 	c.checkFlushedFlows()
+	c.checkStandingFlows()
 	c.tryEgress()
 	c.tryServices()
 	c.CheckTenants()

@@ -5,6 +5,7 @@ import (
 
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/addresses"
+	"towtank/internal/scenarios/invariant/history"
 	"towtank/internal/scenarios/invariant/policy"
 )
 
@@ -160,7 +161,7 @@ var (
 		excuse(capturedHost, (*Attempt).metCapturedHost))
 	dsrSourceCheck = invariant.Allow(directRule, excuse(unsettledNode, (*Attempt).metUnsettledNode))
 	sourceCheck    = invariant.Allow(sourceRule, excuse(behindServices, (*Attempt).wasMasqueradedBehindServices),
-		excuse(capturedHost, (*Attempt).metCapturedHost))
+		excuse(capturedHost, (*Attempt).metCapturedHost), excuse(history.NATRulesRemoved, (*Attempt).missedSourceNAT))
 	pathCheck = invariant.Allow(pathRule, invariant.When(addresses.TwoHolders, tunnelHop.wentToSecondHolder),
 		invariant.When(unannounced, tunnelHop.missedUnannounced))
 )

@@ -50,7 +50,8 @@ func (c *Checker) checkEstablished(f frame) bool {
 		return true
 	}
 	e, ok := c.world.Exchange(f.Packet)
-	if !ok || e.Peek || e.From.Pod == "" || e.From.Node == nil {
+	isTrial := e.Peek && f.TCPFlags&packet.PSH == 0 // the checks also send data on the scenario's own connections
+	if !ok || isTrial || e.From.Pod == "" || e.From.Node == nil {
 		return true
 	}
 	if f.Dst != e.Dialled || c.cluster.PodNetwork(e.Src) == nil || c.cluster.IsTransport(f.Dst) {

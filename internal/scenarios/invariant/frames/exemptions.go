@@ -50,6 +50,7 @@ var (
 	sourceCheck = invariant.Allow(SourceRule,
 		invariant.When(deletedPod, frame.goesToDeletedPod),
 		invariant.When(addresses.Removed, frame.hasRemovedSource),
+		invariant.When(history.NATRulesRemoved, frame.missedSourceNAT),
 		invariant.When(kernelSource, frame.hasKernelChosenSource))
 	encryptionCheck = invariant.Allow(EncryptionRule,
 		invariant.When(queuedInClear, func(f frame) bool {
@@ -83,6 +84,12 @@ func (f frame) hasRemovedSource() bool {
 	forwardedTunnel := f.isTunnel() && f.TTL < sentTTL && !f.node.Netns().HasAddress(f.Src) &&
 		!invariant.Unroutable(f.Src) && !(f.Inner.IsIP() && invariant.Unroutable(f.Inner.Src))
 	return (f.hasMachineSource() || forwardedTunnel) && f.cluster.MayUseRemovedAddress(f.node, f.Src)
+}
+
+// missedSourceNAT reports whether the packet has a source that the node would have translated, had a command not
+// removed its rules.
+func (f frame) missedSourceNAT() bool {
+	return f.IsIP() && !f.isTunnel() && !f.hasMachineSource() && f.cluster.LostNATRules(f.node)
 }
 
 // goesToDeletedPod reports whether the packet may belong to an existing connection from a Pod to a Pod that is now

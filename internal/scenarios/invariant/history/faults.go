@@ -34,6 +34,7 @@ type nodeFaults struct {
 	changedAt time.Duration
 	// backoffEndsAt is the time by which the agent has repeated all writes that an injected fault has made fail.
 	backoffEndsAt time.Duration
+	lostNATRules  bool // see Cluster.LostNATRules
 }
 
 // faultState is a comparable value that changes whenever a fault of a node begins or ends.
@@ -66,6 +67,7 @@ func (c *Cluster) RecordFaults() {
 		if state.writesFail || record.state.writesFail {
 			record.backoffEndsAt = now + maxBackoff
 		}
+		record.lostNATRules = c.LostNATRules(n) || (state.commands != record.state.commands && !hasNATRules(n))
 		if state != record.state {
 			record.state = state
 			record.changedAt = now

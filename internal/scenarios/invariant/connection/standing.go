@@ -1,0 +1,203 @@
+package connection
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"towtank/internal/agent/unit"
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/trials"
+	"towtank/internal/sim/journey"
+	"towtank/scenarios/reference"
+	"towtank/sim"
+	"towtank/sim/kube"
+	"towtank/sim/packet"
+)
+
+// This file checks standing flows: the streams of a generated scenario that stay on one connection. It compares them
+// with new connections between the same ends, which the other rules compare with the reference model.
+
+var (
+	standingUDPRule = invariant.NewRule(5, "standing-udp",
+		"A UDP or SCTP flow that keeps sending works if new flows do, has their source, and has a serving endpoint.")
+	standingTCPRule = invariant.NewRule(5, "standing-tcp",
+		"An open TCP connection keeps its endpoint and source while its Pods, its Service and the nodes stay the same.")
+
+	standingUDPCheck = invariant.Allow(standingUDPRule, excuse(capturedHost, (*Attempt).metCapturedHost),
+		excuse(overBandwidth, (*Attempt).wasOverBandwidth))
+	standingTCPCheck = invariant.Allow(standingTCPRule, excuse(capturedHost, (*Attempt).metCapturedHost),
+		excuse(overBandwidth, (*Attempt).wasOverBandwidth))
+)
+
+// workingConnection records the last check at which a standing TCP connection worked as a new one did.
+type workingConnection struct {
+	result      sim.Result
+	fingerprint string // see connectionFingerprint
+}
+
+// checkStandingFlows sends a packet on each standing flow, and judges it if all nodes have settled.
+func (c *Checker) checkStandingFlows() {
+	runsKubeProxy := func(n *sim.Node) bool { return n.Process() != nil } // e2e/kubeproxy judges those flows
+	if !c.Thorough || !c.world.CanPeek() || slices.ContainsFunc(c.world.Nodes(), runsKubeProxy) {
+		return
+	}
+	unsettled := func(n *sim.Node) bool { return !c.cluster.SettledAndConnected(n) }
+	settled := c.cluster.AnnouncementsArrived() && !slices.ContainsFunc(c.world.Nodes(), unsettled)
+	working := c.workingConnections
+	c.workingConnections = map[*sim.Conn]workingConnection{}
+	c.trials.PeekStreams(standingUDPRule, func(conn *sim.Conn, f sim.Flow, r sim.Result, path journey.Journey) {
+		rule := standingUDPRule
+		if f.Proto == packet.ProtoTCP {
+			rule = standingTCPRule
+		}
+		a := c.attempt(trials.Observation{Flow: f, Result: r, Journey: path})
+		if !settled || a.LacksNeighbour() {
+			c.judge.Skip(rule, invariant.Unsettled)
+			return
+		}
+		fresh, err := c.world.Branches(f)
+		switch {
+		case err != nil:
+			c.judge.Decide(rule, invariant.Failf("", "a trial could not be sent: %v", err))
+		case f.Proto == packet.ProtoTCP:
+			c.judgeStandingTCP(conn, a, fresh, working[conn])
+		default:
+			c.judgeStandingUDP(a, fresh)
+		}
+	})
+}
+
+// judgeStandingUDP compares the packet a of a standing flow with fresh, the results of a new flow at each endpoint.
+func (c *Checker) judgeStandingUDP(a *Attempt, fresh []sim.Branch) {
+	r := a.Result
+	endpoint := a.destination()
+	peers := slices.DeleteFunc(slices.Clone(fresh), func(b sim.Branch) bool {
+		return cmp.Or(b.Endpoint, a.way.Dialled) != endpoint
+	})
+	if len(peers) == 0 && endpoint != a.way.Dialled && !invariant.Unroutable(endpoint.Addr()) {
+		c.judgeFormerEndpoint(a, endpoint)
+		return
+	}
+	if len(peers) == 0 {
+		peers = fresh // the flow has reached no endpoint
+	}
+	fails := func(b sim.Branch) bool { return b.Verdict != sim.OK }
+	hasSource := func(b sim.Branch) bool { return b.Source == r.Source }
+	var failure *invariant.Failure
+	switch {
+	case slices.ContainsFunc(peers, fails): // For example, a policy denies only new flows.
+		if r.Verdict == sim.OK {
+			c.judge.Skip(standingUDPRule, invariant.NoExpectation)
+			return
+		}
+	case r.Arrived && !slices.ContainsFunc(peers, hasSource):
+		failure = a.standingFailure("has the source %s, but a new flow has %s", r.Source, peers[0].Source)
+	case r.Verdict != sim.OK:
+		failure = a.standingFailure("has the result %s%s, but a new flow is answered", r.Verdict, noteSuffix(r))
+	}
+	standingUDPCheck.Decide(c.judge, a, failure)
+}
+
+// judgeFormerEndpoint checks a standing flow that goes to an endpoint which no new flow would get. The endpoint must
+// still serve the Service.
+func (c *Checker) judgeFormerEndpoint(a *Attempt, endpoint netip.AddrPort) {
+	var serving []netip.AddrPort
+	if t, ok := c.targetOf(a.Flow); ok {
+		_, d, why := c.expect(a.Flow.From, t, a.Flow.Next)
+		// The model lists no endpoints for a client that it drops, and only the first Service's for a chain.
+		if why != "" || d.Answer.Nested || d.Answer.Allows(reference.Drop) {
+			c.judge.Skip(standingUDPRule, cmp.Or(why, invariant.NoExpectation))
+			return
+		}
+		serving = slices.Concat(d.Answer.Serving, d.Answer.Backends)
+	}
+	var failure *invariant.Failure
+	if !slices.Contains(serving, endpoint) {
+		failure = a.standingFailure("goes to %s, but the serving endpoints are %v", endpoint, serving)
+	}
+	standingUDPCheck.Decide(c.judge, a, failure)
+}
+
+// judgeStandingTCP compares the packet a of the connection conn with the result at the previous check, before. fresh
+// has the results of a new connection at each endpoint.
+func (c *Checker) judgeStandingTCP(conn *sim.Conn, a *Attempt, fresh []sim.Branch, before workingConnection) {
+	same := func(x, y sim.Result) bool {
+		return x.Verdict == sim.OK && y.Verdict == sim.OK && x.To == y.To && x.Port == y.Port && x.Source == y.Source
+	}
+	isPossible := func(r sim.Result) bool {
+		return slices.ContainsFunc(fresh, func(b sim.Branch) bool { return same(b.Result, r) })
+	}
+	r, was := a.Result, before.result
+	// Other probes change the route of an external client to any address but a node's.
+	keepsRoute := a.Flow.From.Ext == nil || c.cluster.IsTransport(a.Flow.To)
+	if keepsRoute && isPossible(r) {
+		c.workingConnections[conn] = workingConnection{r, c.connectionFingerprint(a.Flow, r)}
+	}
+	if !isPossible(was) || before.fingerprint != c.connectionFingerprint(a.Flow, was) {
+		return
+	}
+	var failure *invariant.Failure
+	switch {
+	case r.Verdict != sim.OK:
+		failure = a.standingFailure("has the result %s%s, but %s still answers", r.Verdict, noteSuffix(r), was.Backend)
+	case !same(r, was):
+		failure = a.standingFailure("reaches %s from %s, not %s from %s", r.To, r.Source, was.To, was.Source)
+	}
+	standingTCPCheck.Decide(c.judge, a, failure)
+}
+
+// connectionFingerprint summarises the state whose change may end the TCP connection f, which had the result r.
+// Restarts of agents, and changes to other Pods, to endpoints and to policies are not part of it.
+func (c *Checker) connectionFingerprint(f sim.Flow, r sim.Result) string {
+	var facts []any
+	for _, pod := range []string{f.From.Pod, r.Backend} {
+		namespace, name, _ := strings.Cut(pod, "/")
+		if o, ok := invariant.Get(c.cluster, kube.KindPod, namespace, name).(metav1.Object); ok {
+			facts = append(facts, o.GetResourceVersion())
+		}
+	}
+	kinds := []kube.Kind{kube.KindNode}
+	if r.To != f.To {
+		kinds = append(kinds, kube.KindService)
+	}
+	if c.cluster.PodAt(r.To) == "" {
+		// Even an Egress that has come and gone may have ended a connection to the outside.
+		for _, n := range c.world.Nodes() {
+			facts = append(facts, n.Writes(concernsEgress)["switch"])
+		}
+	}
+	for _, kind := range kinds {
+		for _, o := range c.world.Kube.List(kind) {
+			facts = append(facts, o.(metav1.Object).GetResourceVersion())
+		}
+	}
+	for _, n := range c.world.Nodes() {
+		facts = append(facts, n.HandVersion())
+	}
+	return fmt.Sprintln(facts...)
+}
+
+func concernsEgress(units []string) bool {
+	return slices.ContainsFunc(units, func(name string) bool {
+		kind := unit.KindOf(name)
+		return kind == unit.PodEgress.Kind || kind == unit.EgressIP.Kind
+	})
+}
+
+func (a *Attempt) standingFailure(format string, args ...any) *invariant.Failure {
+	failure := invariant.Failf("", "the standing flow %s %s\n  path: %s", a, fmt.Sprintf(format, args...), &a.Journey)
+	failure.Cause = a.String()
+	return failure
+}
+
+// missedSourceNAT reports whether the connection has arrived with a Pod's address from a node on which a command has
+// removed the rules for source NAT.
+func (a *Attempt) missedSourceNAT() bool {
+	exit := a.cluster.World.Node(a.Result.Via)
+	return exit != nil && a.cluster.PodNetwork(a.Result.Source) != nil && a.cluster.LostNATRules(exit)
+}
