@@ -129,7 +129,13 @@ seeds: ## Run every scenario twice with each of 20 seeds, and compare the event 
 
 FUZZ ?= 1..100
 fuzz: ## Run generated scenarios (FUZZ=A..B selects the seeds)
-	$(GO) run $(TAGS) ./cmd/towtank fuzz --seeds $(FUZZ)
+	@mkdir -p bin
+	$(GO) run $(TAGS) ./cmd/towtank fuzz --seeds $(FUZZ) --json bin/fuzz.jsonl
+	$(GO) run ./tools/exemptions $(UPDATE_EXEMPTIONS) scenarios/fuzz/testdata/exemptions.json bin/fuzz.jsonl
+
+.PHONY: exemptions
+exemptions: ## Record how often generated scenarios need each exemption of the invariants
+	$(MAKE) fuzz UPDATE_EXEMPTIONS=-update
 
 SOAK ?= $(FRESH)0000..$(FRESH)4999
 soak: ## Run 5,000 fresh seeds, save shrunk failures in soak/, and list what they did not test
