@@ -17,7 +17,7 @@ import (
 var layers = [][]string{
 	{"internal/lib"},
 	{".", "deploy"},
-	{"datapath"},
+	{"datapath", "internal/datapath"},
 	{"agent", "internal/agent"},
 	{"cmd/internal", "cmd/towtank-agent", "cmd/towtank-cni", "cmd/towtank-controller"},
 	{"sim/kube", "sim/packet", "internal/sim/reactors"},

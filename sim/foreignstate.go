@@ -84,8 +84,52 @@ func Dirt(k int, podCIDRs, serviceCIDRs []netip.Prefix) []string {
 		add("%s -A FORWARD -m conntrack --ctstate INVALID -j DROP", iptables)
 		add("%s -P INPUT DROP", iptables)
 		add("%s -P FORWARD DROP", iptables)
+		for _, args := range kubeProxyFilters(v6, serviceCIDRs) {
+			add("%s %s", iptables, args)
+		}
 	}
 	return out
+}
+
+// kubeProxyFilters returns the arguments of the iptables commands that create the filter rules of kube-proxy's iptables
+// mode, without their comments. The rules are for a Service without endpoints, a load balancer with source ranges, and
+// a load balancer with the policy Local. They have addresses and ports that scenarios often give to their Services.
+func kubeProxyFilters(v6 bool, serviceCIDRs []netip.Prefix) (out []string) {
+	const onlyNew = "-m conntrack --ctstate NEW "
+	for _, c := range []struct {
+		name, match string
+		from        []string
+	}{
+		{"KUBE-EXTERNAL-SERVICES", onlyNew, []string{"INPUT", "FORWARD"}},
+		{"KUBE-NODEPORTS", "", []string{"INPUT"}},
+		{"KUBE-SERVICES", onlyNew, []string{"FORWARD", "OUTPUT"}},
+		{"KUBE-FORWARD", "", []string{"FORWARD"}},
+		{"KUBE-PROXY-FIREWALL", onlyNew, []string{"INPUT", "OUTPUT", "FORWARD"}},
+	} {
+		out = append(out, "-N "+c.name)
+		for _, builtin := range c.from {
+			out = append(out, fmt.Sprintf("-I %s %s-j %s", builtin, c.match, c.name))
+		}
+	}
+	const web = " -p tcp -m tcp --dport 80"
+	for _, s := range serviceCIDRs {
+		if s.Addr().Is6() == v6 {
+			secondService := s.Addr().Next().Next().Next()
+			out = append(out, "-A KUBE-SERVICES -d "+secondService.String()+web+" -j REJECT")
+		}
+	}
+	withRanges, local := "192.0.2.10", "192.0.2.11"
+	if v6 {
+		withRanges, local = "2001:db8::10", "2001:db8::11"
+	}
+	return append(out,
+		"-A KUBE-PROXY-FIREWALL -d "+withRanges+web+" -j DROP",
+		"-A KUBE-EXTERNAL-SERVICES -d "+local+web+" -j DROP",
+		"-A KUBE-EXTERNAL-SERVICES -p tcp -m addrtype --dst-type LOCAL -m tcp --dport 30001 -j REJECT",
+		"-A KUBE-FORWARD -m conntrack --ctstate INVALID -j DROP",
+		"-A KUBE-FORWARD -m mark --mark 0x4000/0x4000 -j ACCEPT",
+		"-A KUBE-FORWARD -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT",
+	)
 }
 
 // addForeignState puts the leftovers of other software on a booting node, by running the commands of Dirt. It does

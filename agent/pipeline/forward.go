@@ -1,6 +1,10 @@
 package pipeline
 
-import "towtank/datapath/host"
+import (
+	"towtank/datapath/host"
+	"towtank/internal/agent/virtual"
+	"towtank/internal/datapath/kubechains"
+)
 
 // chainAccept is the iptables chain that accepts forwarded Pod traffic after the host's own rules have run. It is used
 // only with the setting hostRulesFirst.
@@ -21,6 +25,10 @@ func (n *Node) addForwardRules(l *List, v6 bool) {
 		accepting = chainAccept
 		early = "RETURN"
 		hookAt(l, family(v6), "filter", "FORWARD", chainAccept, host.Last)
+		// The host's rules have allowed the connection, and must not mistake its replies for packets to a real
+		// link-local address.
+		rule(l, v6, "filter", chainForward, bandFrequent-1,
+			"-d %s -o %s -m conntrack --ctstate RELATED,ESTABLISHED --ctdir REPLY -j ACCEPT", virtualNet(v6), gateway)
 	}
 	// Every rule that a packet passes costs time, so the most frequent packets leave the chain at its top. A rule that
 	// may drop one of these packets needs a priority before bandFrequent.
@@ -28,7 +36,11 @@ func (n *Node) addForwardRules(l *List, v6 bool) {
 	rule(l, v6, "filter", chainForward, bandFrequent, "! -i %s -o %[1]s -j %s", gateway, early)
 	// The kernel does not translate packets that conntrack finds invalid. They would leave with a Pod's address, or
 	// with a virtual address that exists only between the bridge and the host.
-	for _, src := range podSourceMatches(v6) {
+	sources := podSourceMatches(v6)
+	if n.Cfg.HostRulesFirst && !v6 {
+		sources = append(sources, "-s "+virtual.Reserved.String())
+	}
+	for _, src := range sources {
 		rule(l, v6, "filter", chainForward, bandFailClosed-bandMasquerade,
 			"-i %s -m conntrack --ctstate INVALID %s -m set ! --match-set %s dst -j DROP", gateway, src, pods)
 	}
@@ -37,4 +49,13 @@ func (n *Node) addForwardRules(l *List, v6 bool) {
 	// Without a tunnel, the host forwards replies to the Pods of other nodes without passing them through the bridge.
 	rule(l, v6, "filter", accepting, bandMasquerade, "-m set --match-set %s src -j ACCEPT", pods)
 	rule(l, v6, "filter", accepting, bandMasquerade, "-m set --match-set %s dst -j ACCEPT", pods)
+}
+
+// skipKubeProxyFilters exempts the packets that the host routes to the bridge from kube-proxy's filter rules. These
+// rules describe the Services as they were when kube-proxy was removed. The bridge itself enforces source ranges, and
+// rejects connections to a Service without endpoints.
+func (n *Node) skipKubeProxyFilters(l *List, v6 bool) {
+	c, err := host.NewChain(family(v6), "filter", kubechains.Template)
+	Add(l, c, err)
+	rule(l, v6, "filter", kubechains.Template, bandOurs, "-o %s -j RETURN", n.Cfg.ToHost.Name)
 }

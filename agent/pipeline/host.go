@@ -151,7 +151,7 @@ func (n *Node) Gateway(l *List) {
 		rule, err := host.NewRule(host.Rule{Family: family(v6), Priority: priorityHost, Table: hostTable})
 		Add(l, rule, err)
 		n.route(l, host.Route{Dst: hostPrefix(ServiceVIP(v6)), Dev: gateway})
-		n.routeViaBridge(l, hostPrefix(NodePortVIP(v6)))
+		n.routeVirtual(l, n.nodePortTarget(v6))
 		for _, c := range n.Cfg.ServiceCIDRs {
 			if c.Addr().Is6() == v6 {
 				n.routeViaBridge(l, c)
@@ -239,6 +239,7 @@ func (n *Node) netfilter(l *List, v6 bool) {
 		rule(l, v6, "raw", chainRawIn, bandForged, "-d 127.0.0.0/8 ! -i lo -j DROP")
 	}
 	if n.Cfg.ProxyAll {
+		n.skipKubeProxyFilters(l, v6)
 		for _, c := range n.Cfg.ServiceCIDRs {
 			if c.Addr().Is6() == v6 {
 				n.addToServiceSet(l, c)
@@ -246,7 +247,7 @@ func (n *Node) netfilter(l *List, v6 bool) {
 		}
 		for _, chain := range []string{chainPrerouting, chainOutput} {
 			rule(l, v6, "nat", chain, bandMasquerade, "-m set --match-set %s dst,dst -j DNAT --to-destination %s",
-				setName(setNodePorts, v6), NodePortVIP(v6))
+				setName(setNodePorts, v6), n.nodePortTarget(v6))
 			rule(l, v6, "nat", chain, bandOurs, "-m set --match-set %s dst -j ACCEPT", setName(setServices, v6))
 		}
 	}
@@ -574,7 +575,7 @@ func (n *Node) OwnExternal(l *List, ip, virtual netip.Addr, proto uint8, port ui
 
 // StandInRoute adds the host's route to the bridge for a virtual address, to which the host DNATs the ports of a
 // Service's external address. See OwnExternal.
-func (n *Node) StandInRoute(l *List, virtual netip.Addr) { n.routeViaBridge(l, hostPrefix(virtual)) }
+func (n *Node) StandInRoute(l *List, virtual netip.Addr) { n.routeVirtual(l, virtual) }
 
 // VirtualIPOf recognises the DNAT rules that OwnExternal builds. If the iptables rule t is such a rule, it returns the
 // Service's external address, the virtual address to which the rule translates, and true.

@@ -14,6 +14,7 @@ import (
 	"towtank/agent/tables"
 	"towtank/datapath/host"
 	"towtank/datapath/openflow"
+	"towtank/internal/agent/virtual"
 	"towtank/internal/lib/modes"
 )
 
@@ -45,12 +46,24 @@ func ServiceVIP(v6 bool) netip.Addr {
 }
 
 // NodePortVIP returns the virtual address to which the host DNATs NodePort traffic, so that the traffic is routed to
-// the bridge.
+// the bridge. With the setting hostRulesFirst, the host uses another IPv4 address, which is not link-local.
 func NodePortVIP(v6 bool) netip.Addr {
 	if v6 {
 		return nodePortVIP6
 	}
 	return nodePortVIP4
+}
+
+// nodePortTarget returns the form of NodePortVIP to which this node DNATs new connections.
+func (n *Node) nodePortTarget(v6 bool) netip.Addr {
+	return virtual.Target(NodePortVIP(v6), n.Cfg.HostRulesFirst)
+}
+
+// routeVirtual adds the host's routes to the bridge for all forms of the virtual address a.
+func (n *Node) routeVirtual(l *List, a netip.Addr) {
+	for _, form := range virtual.Forms(a) {
+		n.routeViaBridge(l, hostPrefix(form))
+	}
 }
 
 // virtualNet returns the network of the addresses that exist only between the host and the bridge: ServiceVIP,

@@ -6,6 +6,7 @@ import (
 
 	policy "towtank/agent/internal/rule"
 	of "towtank/datapath/openflow"
+	"towtank/internal/agent/virtual"
 )
 
 // While a node is observed, the first packet of each connection is copied to the agent. A meter limits the copies, and
@@ -214,7 +215,9 @@ func readDestination(in *of.PacketIn, v6 bool) netip.Addr {
 
 // IsVirtual reports whether the given address is in the network of virtual addresses that are used between the host and
 // the bridge, such as ServiceVIP.
-func IsVirtual(a netip.Addr) bool { return virtualNet(a.Is6()).Contains(a) }
+func IsVirtual(a netip.Addr) bool {
+	return virtualNet(a.Is6()).Contains(a) || virtual.Reserved.Contains(a)
+}
 
 // ReportMeters returns the IDs of the meters that limit the packet-ins for denied and for refused connections.
 func ReportMeters() []uint32 {

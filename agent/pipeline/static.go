@@ -5,6 +5,7 @@ import (
 
 	"towtank/agent/config"
 	of "towtank/datapath/openflow"
+	"towtank/internal/agent/virtual"
 )
 
 // flow builds one flow and adds it to the list.
@@ -193,7 +194,9 @@ func (n *Node) addFamilyFlows(l *List, c uint64, v6 bool) {
 	flow(l, c, TablePreRouting, 199, terms(ip), regLB.Set(lbSelect),
 		of.Resubmit(TableNodePortMark), of.Resubmit(TableServiceLB))
 	if n.Cfg.ProxyAll {
-		flow(l, c, TableNodePortMark, 200, terms(ip, of.DstAddr(NodePortVIP(v6))), regNodePort.Set(1))
+		for _, vip := range virtual.Forms(n.nodePortTarget(v6)) {
+			flow(l, c, TableNodePortMark, 200, terms(ip, of.DstAddr(vip)), regNodePort.Set(1))
+		}
 		// Egress traffic from the tunnel counts as an external client. It goes to the host first, and returns by the
 		// gateway.
 		flow(l, c, TableNodePortMark, 210, terms(ip, regSource.Is(fromTunnel)))

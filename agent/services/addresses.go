@@ -27,7 +27,7 @@ func (r *renderer) addFrontends(l *pipeline.List, sp *servicePort, svc *corev1.S
 	if hasNodePort(r.Cfg, svc, port) && r.nodePortFree(l, svc, port, sp.V6) {
 		sp.nodePort = uint16(port.NodePort)
 		sp.Frontends = append(sp.Frontends, pipeline.Frontend{
-			Addr: pipeline.NodePortVIP(sp.V6), Port: sp.nodePort, NodePort: true, External: true, Local: externalLocal,
+			Addr: nodePortTarget(r.Cfg, sp.V6), Port: sp.nodePort, NodePort: true, External: true, Local: externalLocal,
 		})
 	}
 	sp.port = n

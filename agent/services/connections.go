@@ -10,6 +10,7 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/conntrack"
 	"towtank/datapath/openflow"
+	"towtank/internal/agent/virtual"
 )
 
 // renderConntrack adds objects that list the valid backends of a UDP or SCTP Service port, for the switch's conntrack
@@ -86,6 +87,9 @@ func (r *renderer) renderRest(l *pipeline.List, _ string) (rank datapath.Precede
 		pipeline.Add(l, conntrack.NewRest(pipeline.ServiceZone(v6), pipeline.ServiceMark), nil)
 		vip := pipeline.NodePortVIP(v6)
 		ours = append(ours, netip.PrefixFrom(vip, vip.BitLen()))
+	}
+	if r.Cfg.HostRulesFirst {
+		ours = append(ours, virtual.Reserved)
 	}
 	pipeline.Add(l, conntrack.NewRest(0, 0, ours...), nil)
 	return rank

@@ -14,6 +14,7 @@ import (
 	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/datapath/openflow"
+	"towtank/internal/agent/virtual"
 )
 
 // Any user who may create a Service can write any address into externalIPs. So an external IP is served only if the
@@ -49,7 +50,7 @@ func ownedBy(svc *corev1.Service) (list []netip.Addr) {
 func (r *renderer) otherOwner(namespace string, cl claim) string {
 	ip := cl.Addr()
 	if virtualNet4.Contains(ip) || virtualNet6.Contains(ip) || ip == pipeline.ServiceVIP(ip.Is6()) ||
-		ip == pipeline.NodePortVIP(ip.Is6()) {
+		ip == pipeline.NodePortVIP(ip.Is6()) || virtual.Reserved.Contains(ip) {
 		return "the agent"
 	}
 	// Any address may become an Egress IP, and its first tunnel packets would arrive before the Service has released

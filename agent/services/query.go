@@ -69,7 +69,7 @@ func (s *Services) Dialled(group uint32, bridgeAddr netip.Addr) (service string,
 		return "", 0, bridgeAddr
 	}
 	dialled = bridgeAddr
-	if own, ok := s.view.Cfg.Transport(key.V6); ok && bridgeAddr == pipeline.NodePortVIP(key.V6) {
+	if own, ok := s.view.Cfg.Transport(key.V6); ok && bridgeAddr == nodePortTarget(s.view.Cfg, key.V6) {
 		dialled = own
 	} else if pipeline.IsVirtual(bridgeAddr) {
 		for _, a := range servedAddresses(s.view.Cfg, svc) {

@@ -48,6 +48,7 @@ func New(env *tables.Env) *Services {
 	claims := newClaimIndex(v.Cfg, v.Services)
 	s := &Services{env: env, view: v, virtualIPs: newVirtualIPs(g, claims.byExternalIP)}
 	s.virtualIPs.limit = cmp.Or(v.Cfg.Thresholds.StandIns, maxVirtualIPs)
+	s.virtualIPs.hostRulesFirst = v.Cfg.HostRulesFirst
 	s.health = newHealthChecks(env)
 	r := &renderer{
 		View: v, claims: claims, standIn: s.virtualIPs.standIns.Get, group: env.Groups.Of, onNode: concern.OnNode(env),

@@ -9,10 +9,12 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"towtank/agent/config"
 	"towtank/agent/internal/reads"
 	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/datapath/host"
+	"towtank/internal/agent/virtual"
 )
 
 // virtualIPs allocates a virtual address, called a stand-in, for each external address of a Service. If the external
@@ -28,6 +30,8 @@ type virtualIPs struct {
 	// overQuota contains the wanted addresses that exceed their namespace's share (see applyQuotas).
 	overQuota reads.Mutable[netip.Addr, bool]
 	limit     int // maxVirtualIPs, unless a test has lowered it
+	// hostRulesFirst is the agent setting. It decides the network of IPv4 stand-ins (see package virtual).
+	hostRulesFirst bool
 }
 
 func newVirtualIPs(g *reads.Graph, wanted *reads.Table[netip.Addr, []string]) *virtualIPs {
@@ -44,6 +48,11 @@ var (
 	virtualNet4 = netip.MustParsePrefix("169.254.64.0/18")
 	virtualNet6 = netip.MustParsePrefix("fc01:0:0:1::/64")
 )
+
+// nodePortTarget returns the virtual address to which the host translates new connections to node ports.
+func nodePortTarget(cfg *config.Config, v6 bool) netip.Addr {
+	return virtual.Target(pipeline.NodePortVIP(v6), cfg.HostRulesFirst)
+}
 
 // maxVirtualIPs is the number of virtual IPv4 addresses to which the host can translate the external addresses of
 // Services. IPv6 has enough for all addresses.
@@ -104,7 +113,7 @@ func (s *virtualIPs) applyQuotas(services *reads.Table[string, *corev1.Service])
 func (s *virtualIPs) allocate(ip netip.Addr) {
 	for !s.standIns.Has(ip) && s.wanted.Has(ip) && !s.overQuota.Has(ip) {
 		for n, first := uint64(0), hashOf(ip); n < maxVirtualIPs; n++ {
-			if a := nthStandIn(ip.Is6(), first+n); !s.taken[a] {
+			if a := virtual.Target(nthStandIn(ip.Is6(), first+n), s.hostRulesFirst); !s.taken[a] {
 				s.assign(ip, a)
 				return
 			}
@@ -160,7 +169,9 @@ func (s *virtualIPs) restore(dump []datapath.Object) {
 		if !ok {
 			continue
 		}
-		if ip, a, ok := pipeline.VirtualIPOf(r); ok && !s.taken[a] {
+		ip, a, ok := pipeline.VirtualIPOf(r)
+		a = virtual.Target(a, s.hostRulesFirst)
+		if ok && !s.taken[a] {
 			s.assign(ip, a)
 		}
 	}

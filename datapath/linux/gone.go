@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"slices"
 	"syscall"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/host"
+	"towtank/internal/datapath/kubechains"
 )
 
 // watchGone subscribes to kernel notifications, to detect when Towtank's configuration is undone. Until Close, it
@@ -234,6 +236,10 @@ func (h *Host) goneFromNftables(m syscall.NetlinkMessage, sawRemoval *bool) (dat
 	has := func(text string) bool { return bytes.Contains(m.Data, []byte(text)) }
 	switch m.Header.Type & 0xff {
 	case unix.NFT_MSG_DELRULE, unix.NFT_MSG_DELCHAIN:
+		// A running kube-proxy rewrites its chains at every sync, which must not cause a dump of the node each time.
+		if slices.ContainsFunc(kubechains.Names, has) {
+			break
+		}
 		*sawRemoval = *sawRemoval || has(host.SetPrefix) || (has("towtank-") && !has(guardTablePrefix))
 	case unix.NFT_MSG_NEWGEN: // ends a transaction
 		was := *sawRemoval

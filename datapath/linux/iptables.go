@@ -11,6 +11,7 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/host"
+	"towtank/internal/datapath/kubechains"
 )
 
 // iptablesProgram returns "iptables" or "ip6tables" for the family f. Callers may append "-save" or "-restore".
@@ -107,7 +108,7 @@ func dumpTables() ([]datapath.Object, error) {
 	return out, nil
 }
 
-// objects returns Towtank's chains and rules in the table, ordered by chain name.
+// objects returns Towtank's chains and rules in the table, in a fixed order.
 func (t liveTable) objects(f host.Family, table string) (out []host.IPTables) {
 	for _, chain := range slices.Sorted(maps.Keys(t)) {
 		if strings.HasPrefix(chain, host.SetPrefix) {
@@ -119,8 +120,10 @@ func (t liveTable) objects(f host.Family, table string) (out []host.IPTables) {
 		}
 		out = append(out, host.DumpChain(table, chain, specs)...)
 	}
-	return out
+	return kubechains.Fold(out, t.hasRules)
 }
+
+func (t liveTable) hasRules(chain string) bool { return len(t[chain]) > 0 }
 
 // tableBatch groups the operations of one Host.Apply call that affect the same iptables table. The field ops holds
 // their indexes in that call's list of operations.
@@ -253,26 +256,26 @@ func (b *tableBatch) write(program string, oldTable liveTable, ops []datapath.Op
 			if !ok || o.Rule == "" {
 				continue
 			}
-			if !exists[o.Chain] {
-				if !ops[i].Delete() && x == ops[i].New {
-					errs[i] = fmt.Errorf("chain %s is not declared", o.Chain)
-				}
+			install := x == ops[i].New
+			if install && !exists[o.Chain] {
+				errs[i] = fmt.Errorf("chain %s is not declared", o.Chain)
 				continue
 			}
-			c := changes[o.Chain]
-			if c == nil {
-				c = &change{del: map[string]bool{}}
-				changes[o.Chain] = c
-			}
-			c.del[o.Key().Name] = true
-			if x != ops[i].New {
-				continue
-			}
-			if o.Spec() == nil || o.Priority == host.Unmarked || o.Behind != "" {
+			if install && (o.Spec() == nil || o.Priority == host.Unmarked || o.Behind != "") {
 				errs[i] = errors.New("this rule can only be deleted, not installed")
-				continue
+				install = false
 			}
-			c.add = append(c.add, o)
+			for _, r := range kubechains.Expand(o, oldTable.hasRules) {
+				c := changes[r.Chain]
+				if c == nil {
+					c = &change{del: map[string]bool{}}
+					changes[r.Chain] = c
+				}
+				c.del[r.Key().Name] = true
+				if install {
+					c.add = append(c.add, r)
+				}
+			}
 		}
 	}
 	var removals [][]byte

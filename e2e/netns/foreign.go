@@ -11,6 +11,7 @@ import (
 	"towtank/agent/inspect"
 	"towtank/datapath"
 	"towtank/datapath/ovsdb"
+	"towtank/internal/datapath/kubechains"
 	"towtank/sim"
 )
 
@@ -138,7 +139,11 @@ func classifyHost(listing string, units []inspect.Unit) *hostDump {
 			}
 			mine = strings.HasPrefix(words[1], ourNamePrefix) || strings.Contains(rest, "--comment "+ourMark+"-")
 			line = kind + " -t " + table + " " + rest
-			owned = has(datapath.KindIPTables, func(t string) bool { return t == line })
+			original := line
+			if slices.Contains(kubechains.Names, words[1]) {
+				original = strings.Replace(line, words[1], kubechains.Template, 1)
+			}
+			owned = has(datapath.KindIPTables, func(t string) bool { return t == original })
 		case "ipset":
 			mine = strings.HasPrefix(words[1], ourNamePrefix)
 			kind := datapath.KindIPSet

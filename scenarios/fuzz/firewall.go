@@ -29,5 +29,21 @@ func (g *generator) addHostFirewall() {
 	g.add("probe %s -> ext", pod)
 	g.add("host %s : %s -D %s", n, iptables, blocked)
 	g.add("settle")
+	if g.opts.ProxyAll && !file.Sets("nodePortAddresses") && !g.usesClusterPolicies {
+		g.addLinkLocalRule(n)
+	}
 	g.endEpisode()
+}
+
+// addLinkLocalRule makes the node drop forwarded packets for link-local addresses, and expects that a node port still
+// leads to the Pod of addHostFirewall.
+func (g *generator) addLinkLocalRule(node string) {
+	const rule = "FORWARD -d 169.254.0.0/16 -j DROP"
+	g.tempObject("Service", episodeNS+"/walled", "",
+		"spec: {type: NodePort, selector: {app: walled}, ports: [{port: 80, targetPort: 8080}]}")
+	g.add("host %s : iptables -I %s", node, rule)
+	g.addCleanup("host %s : iptables -D %s", node, rule)
+	g.add("agent %s restart", node)
+	g.add("settle")
+	g.add("probe ext -> nodeport/%s/%s/walled expect ok", node, episodeNS)
 }

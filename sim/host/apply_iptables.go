@@ -9,6 +9,7 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/host"
+	"towtank/internal/datapath/kubechains"
 )
 
 var (
@@ -73,22 +74,20 @@ func (n *Netns) tableTransaction(t *nfTable, ops []datapath.Op, opIndexes []int,
 	}
 	bound := map[string]*rule{} // by key
 	for _, j := range opIndexes {
-		for _, o := range []datapath.Object{ops[j].Old, ops[j].New} {
-			if o, ok := o.(host.IPTables); ok && o.Rule != "" && e.exists(o.Chain) {
+		for _, o := range slices.Concat(t.withCopies(ops[j].Old), t.withCopies(ops[j].New)) {
+			if e.exists(o.Chain) {
 				changeOf(o.Chain).del[o.Key().Name] = true
 			}
 		}
-		o, ok := ops[j].New.(host.IPTables)
-		if !ok || o.Rule == "" {
-			continue
+		for _, o := range t.withCopies(ops[j].New) {
+			r, err := n.bindOp(e, t, o)
+			if err != nil {
+				fail(j, err)
+				break
+			}
+			bound[o.Key().Name] = r
+			changeOf(o.Chain).add = append(changeOf(o.Chain).add, o)
 		}
-		r, err := n.bindOp(e, t, o)
-		if err != nil {
-			fail(j, err)
-			continue
-		}
-		bound[o.Key().Name] = r
-		changeOf(o.Chain).add = append(changeOf(o.Chain).add, o)
 	}
 	for _, chain := range slices.Sorted(maps.Keys(changes)) {
 		c := changes[chain]
@@ -111,6 +110,19 @@ func (n *Netns) tableTransaction(t *nfTable, ops []datapath.Op, opIndexes []int,
 		}
 	}
 	return e.commit()
+}
+
+// withCopies returns the iptables rule o and its copies in kube-proxy's chains, or nil if o is not a rule.
+func (t *nfTable) withCopies(o datapath.Object) []host.IPTables {
+	r, ok := o.(host.IPTables)
+	if !ok || r.Rule == "" {
+		return nil
+	}
+	return kubechains.Expand(r, t.hasRules)
+}
+
+func (t *nfTable) hasRules(chain string) bool {
+	return t.chains[chain] != nil && len(t.chains[chain].rules) > 0
 }
 
 // bindOp converts the agent's iptables rule o into a rule for the table t, and looks up the ipsets that the rule names.
@@ -159,6 +171,7 @@ func rebuild(t *nfTable, chain string, oldRules []*rule, deleteKeys map[string]b
 // dump appends the agent's chains and rules in this iptables table to the given slice, and returns the result. A rule
 // that is out of order is dumped with its Behind field set, so that it differs from the desired rule.
 func (t *nfTable) dump(objects []datapath.Object) []datapath.Object {
+	var copied []host.IPTables
 	for _, c := range t.ordered() {
 		if strings.HasPrefix(c.name, host.SetPrefix) {
 			objects = append(objects, host.IPTables{Family: t.fam, Table: t.name, Chain: c.name})
@@ -173,7 +186,16 @@ func (t *nfTable) dump(objects []datapath.Object) []datapath.Object {
 				c.dumped = append(c.dumped, o)
 			}
 		}
-		objects = append(objects, c.dumped...)
+		for _, o := range c.dumped {
+			if r := o.(host.IPTables); kubechains.Involves(r) {
+				copied = append(copied, r)
+			} else {
+				objects = append(objects, o)
+			}
+		}
+	}
+	for _, r := range kubechains.Fold(copied, t.hasRules) {
+		objects = append(objects, r)
 	}
 	return objects
 }

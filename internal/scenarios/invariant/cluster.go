@@ -77,7 +77,11 @@ func ParseAddresses(texts []string) (out []netip.Addr) {
 }
 
 // hostOnlyPrefixes contain the addresses that are used only between a node's bridge and its host network stack.
-var hostOnlyPrefixes = []netip.Prefix{netip.MustParsePrefix("169.254.0.0/16"), netip.MustParsePrefix("fc01::/16")}
+var hostOnlyPrefixes = []netip.Prefix{
+	netip.MustParsePrefix("169.254.0.0/16"),
+	netip.MustParsePrefix("253.254.0.0/16"),
+	netip.MustParsePrefix("fc01::/16"),
+}
 
 // Unroutable reports whether the address a is in a range that is used only between a node's bridge and its host network
 // stack. Such an address must not appear on the network.

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -151,9 +152,11 @@ func (a *Attempt) endedAtTypedCommand() bool {
 		(!a.thorough && last != nil && last.Commands() > 0))
 }
 
+// endedAtBlocklist reports whether an administrator's rule for certain addresses has rightly stopped the connection.
+// The rules that kube-proxy has left are not the administrator's.
 func (a *Attempt) endedAtBlocklist() bool {
 	end, _ := a.Journey.End.(packet.Filtered)
-	return end.Blocklist && a.cluster.World.Options().HostRulesFirst
+	return end.Blocklist && !strings.HasPrefix(end.Chain, "KUBE-") && a.cluster.World.Options().HostRulesFirst
 }
 
 func (a *Attempt) metTypedCommand() bool {
