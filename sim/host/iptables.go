@@ -230,7 +230,11 @@ func (e *chainEdit) walk(name, hook string, visitStates map[string]int) error {
 	}
 	visitStates[name] = 1
 	for _, r := range e.rulesOf(name) {
-		if err := host.CheckPlace(r.spec, e.t.name, hook); err != nil {
+		spec := *r.spec
+		if name != hook { // iptables checks -i and -o only in built-in chains, and the kernel never does
+			spec.In, spec.Out = host.LinkMatch{}, host.LinkMatch{}
+		}
+		if err := host.CheckPlace(&spec, e.t.name, hook); err != nil {
 			return fmt.Errorf("chain %s: rule %q: %w", name, r.text, err)
 		}
 		if to := r.spec.JumpsTo(); to != "" {
