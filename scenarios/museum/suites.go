@@ -43,6 +43,9 @@ var suiteCases = []suiteCase{
 	{"services", 50, "while its internal policy is Local"},
 	{"services", 901, "Replay: a Service loses no connection"},
 	{"services", 61, "moves a UDP flow off an endpoint"},
+	{"services", 3341, "ignores the rules of a removed kube-proxy"},
+	{"services", 3342, "ignores the rules of a removed kube-proxy"},
+	{"services", 3343, "is not stopped by a rule against link-local"},
 }
 
 // runSuites checks that the Ginkgo suites catch the planted bugs in selectedMutants. It compiles allMutants into the

@@ -10,3 +10,5 @@ import (
 )
 
 func TestEgressMigration(t *testing.T) { harness.Run(t, "Egress migration") }
+
+var _ = harness.Scenarios("egress")

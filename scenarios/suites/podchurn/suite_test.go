@@ -9,3 +9,5 @@ import (
 )
 
 func TestPodChurn(t *testing.T) { harness.Run(t, "Pod churn") }
+
+var _ = harness.Scenarios("pods", "policies", "lifecycle", "restart")

@@ -171,7 +171,7 @@ var _ = suite.Describe("The endpoints of a Service", func() {
 
 		k.Delete(other)
 		expectInside(k, vip+":80", reachBoth(), many)
-		patch(k, `{"spec":{"ports":[{"name":"udp","port":53,"protocol":"UDP","targetPort":8080}]}}`)
+		patch(k, `{"spec":{"ports":[{"name":"udp","port":53,"protocol":"UDP","targetPort":5353}]}}`)
 		expectInside(k, vip+":53/udp", reachBoth(), many)
 		Expect(flow).To(tank.LoseNothing())
 	})

@@ -21,8 +21,8 @@ var variants = []struct{ name, spec, status string }{
 	{name: "another target", spec: selector + ", ports: [{port: 80, targetPort: 9090}]"},
 	{name: "two ports",
 		spec: selector +
-			", ports: [{name: a, port: 80, targetPort: 8080}, {name: b, protocol: UDP, port: 80, targetPort: 8080}]"},
-	{name: "UDP", spec: selector + ", ports: [{port: 80, protocol: UDP, targetPort: 8080}]"},
+			", ports: [{name: a, port: 80, targetPort: 8080}, {name: b, protocol: UDP, port: 80, targetPort: 5353}]"},
+	{name: "UDP", spec: selector + ", ports: [{port: 80, protocol: UDP, targetPort: 5353}]"},
 	{name: "no endpoint", spec: "selector: {app: none}, " + port80},
 	{name: "affinity", spec: "sessionAffinity: ClientIP, " + selector + ", " + port80},
 	{name: "short affinity",

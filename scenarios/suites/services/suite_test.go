@@ -9,3 +9,5 @@ import (
 )
 
 func TestServiceUpdates(t *testing.T) { harness.Run(t, "Service updates") }
+
+var _ = harness.Scenarios("services", "foreign")

@@ -13,7 +13,7 @@ import (
 
 // dns is the format of a UDP Service with every kind of address. Its argument is the externalTrafficPolicy.
 var dns = service("type: LoadBalancer, externalTrafficPolicy: %s, externalIPs: [192.0.2.20], "+selector+
-	", ports: [{port: 53, protocol: UDP, targetPort: 8080, nodePort: 30053}]") +
+	", ports: [{port: 53, protocol: UDP, targetPort: 5353, nodePort: 30053}]") +
 	"status: {loadBalancer: {ingress: [{ip: 192.0.2.10}]}}\n"
 
 // senders returns UDP senders that cover all addresses of the Service dns. Each has a fixed source port, so conntrack
@@ -75,7 +75,7 @@ var _ = suite.Describe("A UDP flow to any address of a Service", func() {
 		all := senders(k)
 		suite.ExpectEach(all, tank.BeAnswered())
 
-		k.Apply(service(selector + ", ports: [{port: 53, protocol: UDP, targetPort: 8080}]"))
+		k.Apply(service(selector + ", ports: [{port: 53, protocol: UDP, targetPort: 5353}]"))
 		suite.ExpectEach(all[:2], tank.BeAnswered())
 		suite.ExpectEach(all[2:], Not(tank.BeAnswered()))
 	})

@@ -17,8 +17,8 @@ import (
 const (
 	selector  = "selector: {app: web}"
 	port80    = "ports: [{port: 80, targetPort: 8080}]"
-	udp80     = "ports: [{port: 80, protocol: UDP, targetPort: 8080}]"
-	tcpAndUDP = "[{name: tcp, port: 80, targetPort: 8080}, {name: udp, port: 53, protocol: UDP, targetPort: 8080}]"
+	udp80     = "ports: [{port: 80, protocol: UDP, targetPort: 5353}]"
+	tcpAndUDP = "[{name: tcp, port: 80, targetPort: 8080}, {name: udp, port: 53, protocol: UDP, targetPort: 5353}]"
 	// proxyAll is the setting for specs whose clients are nodes or external hosts. By default, the documented
 	// installation leaves such clients to kube-proxy.
 	proxyAll = "proxyAll=true"
@@ -27,7 +27,8 @@ const (
 	many = "count=30"
 )
 
-var server = []tank.PodOption{tank.Labels{"app": "web"}, tank.TCP(8080), tank.UDP(8080), tank.TCP(9090)}
+// server listens only on the usual target ports, which differ between TCP and UDP.
+var server = []tank.PodOption{tank.Labels{"app": "web"}, tank.TCP(8080), tank.UDP(5353)}
 
 // cluster starts three nodes and an external host, with the server Pods a and b, and a client Pod on each node.
 //
@@ -37,11 +38,13 @@ var server = []tank.PodOption{tank.Labels{"app": "web"}, tank.TCP(8080), tank.UD
 //	a,c1   b,c2   c3
 func cluster(settings ...string) *tank.Tank {
 	GinkgoHelper()
-	return populate(harness.Start(tank.Nodes("n1", "n2", "n3"), tank.With(settings...)))
+	return clusterWith(server, settings...)
 }
 
-func populate(k *tank.Tank) *tank.Tank {
+// clusterWith is like cluster, with other options for the server Pods.
+func clusterWith(server []tank.PodOption, settings ...string) *tank.Tank {
 	GinkgoHelper()
+	k := harness.Start(tank.Nodes("n1", "n2", "n3"), tank.With(settings...))
 	k.AddExternal("ext").CreatePod("default/a", "n1", server...).CreatePod("default/b", "n2", server...)
 	return k.CreatePod("default/c1", "n1").CreatePod("default/c2", "n2").CreatePod("default/c3", "n3")
 }
@@ -79,13 +82,13 @@ var _ = suite.Describe("A Service", func() {
 		k.Apply(service(selector + ", ports: [{port: 81, targetPort: 8080}]"))
 		expectInside(k, vip+":81", reachBoth(), many)
 		expectInside(k, vip+":80", tank.BeRejected())
-		k.Apply(service(selector + ", ports: [{port: 81, protocol: UDP, targetPort: 8080}]"))
+		k.Apply(service(selector + ", ports: [{port: 81, protocol: UDP, targetPort: 5353}]"))
 		expectInside(k, vip+":81/udp", reachBoth(), many)
 		expectInside(k, vip+":81/tcp", tank.BeRejected())
 	})
 
 	It("moves to a changed target port without losing a connection", func() {
-		k := cluster().Apply(service(selector + ", " + port80))
+		k := clusterWith(append([]tank.PodOption{tank.TCP(9090)}, server...)).Apply(service(selector + ", " + port80))
 		stream := k.Connection("default/c3", vip+":80").Stream("every=100ms")
 		k.Apply(service(selector + ", ports: [{port: 80, targetPort: 9090}]"))
 		expectInside(k, vip+":80", tank.BeSpreadOver("default/a:9090", "default/b:9090"), many)

@@ -1,0 +1,123 @@
+package harness
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/onsi/ginkgo/v2"
+
+	"towtank/tank"
+	"towtank/tank/suite"
+)
+
+// A Feature is a set of optional properties of a cluster. A replay ignores those that do not concern its subject.
+type Feature uint
+
+const (
+	// IPPools gives some Pods addresses outside the Pod CIDRs.
+	IPPools Feature = 1 << iota
+	// VLANs puts the addresses of ExternalIPPools in VLANs.
+	VLANs
+	// Bandwidth limits the rate of Egresses.
+	Bandwidth
+	// NamedPorts makes Services and policies refer to ports by name. The numbers differ between Pods.
+	NamedPorts
+	// released selects the defaults of scenarios, which include the userspace datapath.
+	released
+)
+
+var featureNames = []string{"IPPools", "VLANs", "bandwidth", "named ports", "the released defaults"}
+
+// A Variant is a kind of cluster on which the replays run. IP and Traffic are values of the cluster options ip and
+// traffic.
+type Variant struct {
+	IP, Traffic string
+	features    Feature
+}
+
+// variants is a pairwise table: any two choices, such as IPv6 and VLANs, occur together in some row.
+var variants = []Variant{
+	{"v4", "encap", 0},
+	{"v4", "noEncap", IPPools | Bandwidth | released},
+	{"v4", "hybrid", VLANs | NamedPorts},
+	{"v6", "encap", VLANs | Bandwidth | released},
+	{"v6", "noEncap", IPPools | NamedPorts},
+	{"v6", "hybrid", IPPools | Bandwidth},
+	{"dual", "encap", IPPools | VLANs | Bandwidth | NamedPorts},
+	{"dual", "noEncap", VLANs},
+	{"dual", "hybrid", NamedPorts | released},
+}
+
+// Has reports whether the cluster has the feature f.
+func (v Variant) Has(f Feature) bool { return v.features&f != 0 }
+
+func (v Variant) String() string {
+	words := []string{"ip=" + v.IP, "traffic=" + v.Traffic}
+	for i, name := range featureNames {
+		if v.Has(1 << i) {
+			words = append(words, name)
+		}
+	}
+	return strings.Join(words, ", ")
+}
+
+// Replays adds a spec for each Variant, which calls body. Real backends and go test -short run only the first.
+func Replays(title string, body func(Variant)) bool {
+	replay := ginkgo.Label("replay")
+	ginkgo.It("Replay: "+title, ginkgo.Offset(1), Core, replay, ginkgo.SpecPriority(1), func() { body(variants[0]) })
+	if !suite.Simulated() {
+		return true
+	}
+	for _, v := range variants[1:] {
+		labels := replay
+		if v.Has(released) {
+			labels = ginkgo.Label("replay", suite.ReleasedDefaults)
+		}
+		ginkgo.It(fmt.Sprintf("Replay with %s: %s", v, title), ginkgo.Offset(1), labels, func() {
+			if testing.Short() {
+				ginkgo.Skip("replays run on other kinds of clusters only without -short")
+			}
+			body(v)
+		})
+	}
+	return true
+}
+
+// Nodes returns the names of the cluster's nodes. Only the first Variant has more than three.
+func (v Variant) Nodes() []string {
+	if v == variants[0] {
+		return suite.Nodes()
+	}
+	return suite.Nodes()[:3]
+}
+
+// Start starts the cluster with additional settings, and returns it with its Replay. In hybrid mode, n1 is in another
+// subnet, so that some nodes need a tunnel and others do not.
+func (v Variant) Start(settings ...string) (*tank.Tank, *suite.Replay) {
+	ginkgo.GinkgoHelper()
+	k := Start(tank.Nodes(v.Nodes()...), tank.With("ip="+v.IP, "traffic="+v.Traffic), tank.With(settings...))
+	if v.Traffic == "hybrid" {
+		k.PowerOff("n1").Do("node-up n1 ip=" + strings.Join(v.Each("172.19.0.11", "fd00:19::11"), ",")).Settle()
+	}
+	if v.Has(VLANs) {
+		k.Do(v.Each("network v4 cidr=172.20.0.0/24 vlan=20", "network v6 cidr=fd00:20::/64 vlan=21")...)
+	}
+	replay := suite.NewReplay(k)
+	if v != variants[0] {
+		// Each row plays one round, in its own order.
+		replay.Rounds = 1
+		replay.Rand = rand.New(rand.NewPCG(replay.Uint64(), uint64(slices.Index(variants, v))))
+	}
+	return k, replay
+}
+
+// Each returns the values for the IP families that the cluster has, with IPv4 first.
+func (v Variant) Each(v4, v6 string) []string {
+	return map[string][]string{"v4": {v4}, "v6": {v6}, "dual": {v4, v6}}[v.IP]
+}
+
+// Families returns the option of a Connection for each IP family of the cluster.
+func (v Variant) Families() []string { return v.Each("family=v4", "family=v6") }
