@@ -124,6 +124,7 @@ func (w *World) AddNetwork(name string, cidr netip.Prefix, vlan int) error {
 	// Machines on the nodes' subnet reach the network through its router.
 	for _, n := range w.nodeOrder {
 		w.addRouteTo(n.ns, w.nets[name], Uplink)
+		n.ByHand()
 	}
 	for _, x := range w.extOrder {
 		w.addRouteTo(x.ns, w.nets[name], Uplink)
