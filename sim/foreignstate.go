@@ -118,9 +118,9 @@ func kubeProxyFilters(v6 bool, serviceCIDRs []netip.Prefix) (out []string) {
 			out = append(out, "-A KUBE-SERVICES -d "+secondService.String()+web+" -j REJECT")
 		}
 	}
-	withRanges, local := "192.0.2.10", "192.0.2.11"
+	withRanges, local := "192.0.2.12", "192.0.2.11"
 	if v6 {
-		withRanges, local = "2001:db8::10", "2001:db8::11"
+		withRanges, local = "2001:db8::12", "2001:db8::11"
 	}
 	return append(out,
 		"-A KUBE-PROXY-FIREWALL -d "+withRanges+web+" -j DROP",

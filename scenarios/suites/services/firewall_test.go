@@ -10,18 +10,20 @@ import (
 var _ = Describe("Behind the node's firewall, a Service", func() {
 	// ban is an administrator's rule against ext. It comes after all other rules.
 	const ban = "host n1 : iptables -A FORWARD -s 172.18.0.101 -j DROP"
+	const unban = "host n1 : iptables -D FORWARD -s 172.18.0.101 -j DROP"
 
 	It("ignores the rules of a removed kube-proxy, but not its source ranges or a ban", func() {
 		// On dirty nodes, kube-proxy's rules drop both addresses.
 		k := cluster(proxyAll, "dirty=true").Do("external far ip=172.18.5.5")
 		k.Apply(service("type: LoadBalancer, loadBalancerSourceRanges: [172.18.0.0/24], "+selector+", "+port80) +
-			"status: {loadBalancer: {ingress: [{ip: 192.0.2.10}, {ip: 192.0.2.11}]}}\n")
-		for _, to := range []string{"192.0.2.10:80", "192.0.2.11:80"} {
+			"status: {loadBalancer: {ingress: [{ip: 192.0.2.12}, {ip: 192.0.2.11}]}}\n")
+		for _, to := range []string{"192.0.2.12:80", "192.0.2.11:80"} {
 			Expect(k.Connection("ext", to)).To(tank.BeAnswered())
 			Expect(k.Connection("far", to)).To(tank.BeDropped())
 		}
 		k.Do(ban).RestartAgent("n1")
-		Expect(k.Connection("ext", "192.0.2.10:80")).To(tank.BeDropped())
+		Expect(k.Connection("ext", "192.0.2.12:80")).To(tank.BeDropped())
+		Expect(k.Do(unban).Connection("ext", "192.0.2.12:80")).To(tank.BeAnswered())
 	})
 
 	It("is not stopped by a rule against link-local addresses, but by a ban", func() {
@@ -34,5 +36,7 @@ var _ = Describe("Behind the node's firewall, a Service", func() {
 		k.Do(ban).RestartAgent("n1")
 		Expect(toNodePort).To(tank.BeDropped())
 		Expect(toExternalIP).To(tank.BeDropped())
+		k.Do(unban)
+		Expect(toNodePort).To(tank.BeAnswered())
 	})
 })
