@@ -11,6 +11,8 @@ var _ = Describe("Behind the node's firewall, a Service", func() {
 	// ban is an administrator's rule against ext. It comes after all other rules.
 	const ban = "host n1 : iptables -A FORWARD -s 172.18.0.101 -j DROP"
 	const unban = "host n1 : iptables -D FORWARD -s 172.18.0.101 -j DROP"
+	// fixedPort keeps real nodes from comparing a connection with the reference model, which knows no bans.
+	const fixedPort = "sport=3000"
 
 	It("ignores the rules of a removed kube-proxy, but not its source ranges or a ban", func() {
 		// On dirty nodes, kube-proxy's rules drop both addresses.
@@ -22,7 +24,7 @@ var _ = Describe("Behind the node's firewall, a Service", func() {
 			Expect(k.Connection("far", to)).To(tank.BeDropped())
 		}
 		k.Do(ban).RestartAgent("n1")
-		Expect(k.Connection("ext", "192.0.2.12:80")).To(tank.BeDropped())
+		Expect(k.Connection("ext", "192.0.2.12:80", fixedPort)).To(tank.BeDropped())
 		Expect(k.Do(unban).Connection("ext", "192.0.2.12:80")).To(tank.BeAnswered())
 	})
 
@@ -34,8 +36,8 @@ var _ = Describe("Behind the node's firewall, a Service", func() {
 		Expect(toNodePort).To(tank.BeAnswered())
 		Expect(toExternalIP).To(tank.BeAnswered())
 		k.Do(ban).RestartAgent("n1")
-		Expect(toNodePort).To(tank.BeDropped())
-		Expect(toExternalIP).To(tank.BeDropped())
+		Expect(k.Connection("ext", "nodeport/n1/default/web", fixedPort)).To(tank.BeDropped())
+		Expect(k.Connection("ext", "192.0.2.20:80", fixedPort)).To(tank.BeDropped())
 		k.Do(unban)
 		Expect(toNodePort).To(tank.BeAnswered())
 	})
