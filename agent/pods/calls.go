@@ -53,6 +53,8 @@ type call struct {
 	// age becomes the Age of an ADD's sandbox. It is assigned before the IPAM request, because IPAM may answer in any
 	// order.
 	age int64
+	// predecessors are the units of the Pod's vanished sandboxes, whose removal an ADD waits for.
+	predecessors []string
 }
 
 // HandleCNI validates and starts a CNI request from the container runtime. It answers through req.Reply, possibly
@@ -237,6 +239,8 @@ func (c *call) waitReason() string {
 		return "the node's network is not ready"
 	case c.sandbox() != nil && !p.renderer.uplinkReady(c.sandbox()):
 		return "its uplink " + c.sandbox().Wire.Uplink + " has no OpenFlow port number"
+	case c.phase == waiting && (p.leaks.inFlight > 0 || len(c.predecessors) > 0):
+		return "waiting for the release of unused IP addresses"
 	case (c.phase == waiting || c.phase == checking) && c.pod() != nil && c.namespace() != nil:
 		return "waiting for IPPools to sync"
 	case c.phase == waiting || c.phase == checking:
@@ -280,7 +284,7 @@ func (c *call) advanceAdd() {
 			return // The sandbox of an earlier DEL is still being removed.
 		}
 	}
-	if c.phase == waiting && p.networkReady() && (!c.req.First() || (c.podKnown() && c.poolsKnown())) {
+	if c.phase == waiting && p.networkReady() && (!c.req.First() || (c.podKnown() && c.poolsKnown() && c.reclaimed())) {
 		c.phase, c.age = allocating, p.nextAge()
 		if c.req.PrevResult != nil {
 			if s, err := p.chainedSandbox(c.req); err != nil {
@@ -318,9 +322,7 @@ func (c *call) advanceAdd() {
 	if c.phase == removing && !p.terminating.Has(unit) && c.sandbox() == nil {
 		c.phase = freeing
 		p.env.IPAM.Del(c.req.Attachment, func(err error) {
-			if err != nil {
-				p.env.Log.Error(err, "Failed to release the IP address after rolling back a CNI ADD", "unit", unit)
-			}
+			p.released(err)
 			c.answer(boundary.CNIReply{Err: c.failure})
 			p.advanceAll()
 			p.env.Wake()
@@ -435,6 +437,7 @@ func (c *call) advanceDel() {
 func (c *call) releaseAndAnswer() {
 	p := c.p
 	p.env.IPAM.Del(c.req.Attachment, func(err error) {
+		p.released(err)
 		c.answer(ipamReply(err))
 		p.advanceAll()
 		p.env.Wake()

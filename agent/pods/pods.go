@@ -56,6 +56,7 @@ type Pods struct {
 	// allocations queues the requests for each IPPool. Only the first request of a queue reads and writes the pool.
 	allocations map[string][]*pendingAllocation
 	cleanedUp   bool // cleanUpAtStart has run
+	leaks       leaks
 }
 
 type base = concern.Concern
@@ -137,15 +138,8 @@ func (p *Pods) event(ev any, _ runtime.Object) {
 func (p *Pods) advance() {
 	p.cleanUpAtStart()
 	p.finishRemovals()
+	p.collectLeaks()
 	p.advanceAll()
-}
-
-func (p *Pods) logError(msg, unit string) func(error) {
-	return func(err error) {
-		if err != nil {
-			p.env.Log.Error(err, msg, "unit", unit)
-		}
-	}
 }
 
 // removeSandbox starts the removal of a sandbox. The sandbox counts as terminating until its link, port and flows are
@@ -166,7 +160,7 @@ func (p *Pods) finishRemovals() {
 		}
 		p.terminating.Delete(name)
 		if len(p.calls[s.Attachment]) == 0 && s.First() {
-			p.env.IPAM.Del(s.Attachment, p.logError("Failed to release the IP address of a deleted Pod", name))
+			p.env.IPAM.Del(s.Attachment, p.beginRelease())
 		}
 		if s.Pooled {
 			p.delayRelease(name)

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/agent/internal/reads"
@@ -22,8 +24,8 @@ const (
 	linkLost // the agent may have created it again
 )
 
-// removeIfVanished removes a sandbox that has lost both its interface and its Pod. A runtime that has lost a container
-// sends no DEL for it, and some runtimes never send a GC.
+// removeIfVanished removes a sandbox that has lost its interface, once its Pod is gone, has finished, or has a newer
+// container. A runtime that has lost a container sends no DEL for it, and some runtimes never send a GC.
 func (p *Pods) removeIfVanished(unit string) {
 	s := p.wanted.Get(unit)
 	if s == nil {
@@ -36,10 +38,52 @@ func (p *Pods) removeIfVanished(unit string) {
 	case !has && p.links[unit] == linkSeen:
 		p.links[unit] = linkLost
 	}
-	if p.links[unit] == linkLost && s.PodName != "" && p.view.Synced(needs...) && !p.hasCalls.Has(s.Attachment) &&
-		!p.view.IsOfItsPod(s) {
+	if !p.hasVanished(s) || !p.view.Synced(needs...) {
+		return
+	}
+	pod := p.state.Pods.Get(s.PodKey())
+	switch {
+	case p.isSuperseded(s):
+		p.removeSandbox(s)
+	case pod == nil || !p.view.IsOfItsPod(s) || hasFinished(pod):
 		p.removeIfPodGone(s)
 	}
+}
+
+// hasVanished reports whether a Pod's sandbox has lost its interface, and no CNI call for it is in progress.
+func (p *Pods) hasVanished(s *state.Sandbox) bool {
+	return p.links[s.Unit()] == linkLost && s.PodName != "" && !p.hasCalls.Has(s.Attachment)
+}
+
+// isSuperseded reports whether the Pod of the sandbox s has a newer container.
+func (p *Pods) isSuperseded(s *state.Sandbox) bool {
+	all := p.view.SandboxesOf.Get(s.PodKey())
+	return len(all) > 0 && all[0].ContainerID != s.ContainerID && all[0].Age > s.Age
+}
+
+// isAbandoned reports whether the sandbox s has vanished, and the given Pod of its name has no more use for it. That is
+// so if the Pod has finished, or is a successor of the sandbox's Pod.
+func (p *Pods) isAbandoned(s *state.Sandbox, pod *corev1.Pod) bool {
+	isStatic := pod.Annotations[corev1.MirrorPodAnnotationKey] != "" // Its mirror Pod may be out of date.
+	isSuccessor := !isStatic && s.PodUID != "" && s.PodUID != string(pod.UID)
+	return p.hasVanished(s) && (isSuccessor || hasFinished(pod))
+}
+
+// reclaimed frees the addresses that the Pod of a CNI ADD had in containers that have vanished, and reports whether
+// that is complete. On a full node, the new container needs these addresses.
+func (c *call) reclaimed() bool {
+	p := c.p
+	podKey := c.req.PodNamespace + "/" + c.req.PodName
+	for _, s := range slices.Clone(p.view.SandboxesOf.Get(podKey)) {
+		if p.wanted.Get(s.Unit()) == s && p.hasVanished(s) {
+			c.predecessors = append(c.predecessors, s.Unit())
+			p.removeSandbox(s)
+			p.env.Wake()
+		}
+	}
+	p.leaks.endReservation(podKey)
+	p.collectLeaks()
+	return p.leaks.inFlight == 0 && !slices.ContainsFunc(c.predecessors, p.terminating.Has)
 }
 
 // keepRecorded registers a writer that adds the addresses of this node's running Pods back to an IPPool's status if

@@ -1,10 +1,6 @@
 package pods
 
 import (
-	"net/netip"
-	"slices"
-	"strings"
-
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -12,7 +8,6 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
-	"towtank/agent/tables"
 	"towtank/datapath"
 	"towtank/datapath/host"
 	"towtank/datapath/openflow"
@@ -76,39 +71,31 @@ func (p *Pods) lostAlias(s *state.Sandbox) bool {
 	return p.view.Links.Has(s.HostIf) && (s.Chained || s.Device != "") && !p.view.Links.Has(s.Device)
 }
 
-// cleanUpAtStart removes the sandboxes whose Pod is gone, and frees unused addresses in IPAM. It acts only once, when
-// the node's Pods have synced. An address in a Pod's status counts as used even without a sandbox. An agent process may
-// have answered that Pod's ADD, and been killed before it wrote the OVS port.
+// cleanUpAtStart removes the sandboxes whose Pod is gone, and requests the collection of leaked addresses. It acts only
+// once, when the node's Pods have synced.
 func (p *Pods) cleanUpAtStart() {
 	if p.cleanedUp || !p.Ready("") || !p.isRestored() {
 		return
 	}
 	p.cleanedUp = true
-	keep := []boundary.Attachment{}
 	for _, s := range p.sandboxes() {
 		if s.PodName != "" && !p.view.IsOfItsPod(s) {
 			p.removeIfPodGone(s)
 		}
-		keep = append(keep, s.Attachment)
 	}
-	for a := range p.calls {
-		keep = append(keep, a)
-	}
-	slices.SortFunc(keep, func(a, b boundary.Attachment) int {
-		return strings.Compare(tables.SandboxUnit(a), tables.SandboxUnit(b))
-	})
-	p.env.IPAM.GC(keep, p.statusIPs(), p.logError("Failed to release unused IP addresses", ""))
+	p.reserveStatusIPs()
+	p.leaks.due = true
 }
 
-// removeIfPodGone removes a sandbox if the API server confirms that its Pod is not on this node. The cache is not
-// enough, because the first list of Pods may have come from a partitioned API server. If the request fails, the sandbox
-// stays and the request is retried.
+// removeIfPodGone removes a sandbox if the API server confirms that its Pod is not on this node, or has abandoned the
+// sandbox. The cache is not enough, because the first list of Pods may have come from a partitioned API server. If the
+// request fails, the sandbox stays and the request is retried.
 func (p *Pods) removeIfPodGone(s *state.Sandbox) {
 	p.env.Cluster.Get(boundary.KindPod, s.PodNamespace, s.PodName, func(o runtime.Object, err error) {
 		pod, _ := o.(*corev1.Pod)
 		switch {
 		case p.wanted.Get(s.Unit()) != s: // A DEL has removed it.
-		case err == nil && pod != nil && pod.Spec.NodeName == p.env.Cfg.NodeName:
+		case err == nil && pod != nil && pod.Spec.NodeName == p.env.Cfg.NodeName && !p.isAbandoned(s, pod):
 		case err == nil || apierrors.IsNotFound(err):
 			p.removeSandbox(s)
 			p.env.Wake()
@@ -116,23 +103,4 @@ func (p *Pods) removeIfPodGone(s *state.Sandbox) {
 			p.env.Clock.AfterFunc(podTimeout, boundary.Background, func() { p.removeIfPodGone(s) })
 		}
 	})
-}
-
-// statusIPs returns the sorted addresses in the statuses of Pods that have not terminated and do not use the host
-// network.
-func (p *Pods) statusIPs() []netip.Addr {
-	var ips []netip.Addr
-	//determinism:ignore addresses are only read
-	for _, pod := range p.state.Pods.All() {
-		if pod.Spec.HostNetwork || pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed {
-			continue
-		}
-		for _, i := range pod.Status.PodIPs {
-			if ip, err := boundary.ParseAddr(i.IP); err == nil {
-				ips = append(ips, ip)
-			}
-		}
-	}
-	slices.SortFunc(ips, netip.Addr.Compare)
-	return ips
 }
