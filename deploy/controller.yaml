@@ -33,6 +33,8 @@ rules:
 - {apiGroups: [crd.antrea.io], resources: [ippools/status], verbs: [update]}
 - {apiGroups: [""], resources: [nodes], verbs: [get, list, watch]}
 - {apiGroups: [apps], resources: [statefulsets], verbs: [get, list, watch]}
+# With the setting releaseOutOfService only.
+- {apiGroups: [""], resources: [pods], verbs: [get]}
 # With --membership=egressgroup only.
 - {apiGroups: [crd.antrea.io], resources: [egressgroups], verbs: [create, list, watch, update]}
 - {apiGroups: [""], resources: [pods, namespaces], verbs: [list, watch]}
@@ -85,6 +87,8 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}
+      annotations: # the controller reads the settings when it starts
+        towtank.io/settings: "f87059f9e8cc020b86f8eb0a55a2032ba5a3bc66"
     spec:
       serviceAccountName: towtank-controller
       priorityClassName: system-cluster-critical
@@ -135,3 +139,8 @@ spec:
           runAsUser: 65532
           capabilities: {drop: [ALL]}
           seccompProfile: {type: RuntimeDefault}
+        volumeMounts:
+        - {name: settings, mountPath: /etc/towtank, readOnly: true}
+      volumes:
+      - name: settings
+        configMap: {name: towtank-agent, optional: true}

@@ -396,6 +396,13 @@ status:
   ipAddresses:
   - {ipAddress: 10.50.0.1, phase: Allocated, owner: {pod: {name: a, namespace: default, containerID: a, node: gone}}}
   - {ipAddress: 10.50.0.2, phase: Reserved, owner: {statefulSet: {name: gone, namespace: default, index: 0}}}
+  - {ipAddress: 10.50.0.3, phase: Allocated, owner: {pod: {name: b, namespace: default, containerID: b, node: dead}}}
+---
+apiVersion: v1
+kind: Node
+metadata: {name: dead}
+spec: {taints: [{key: node.kubernetes.io/out-of-service, effect: NoExecute}]}
+status: {conditions: [{type: Ready, status: Unknown}]}
 ---
 apiVersion: crd.antrea.io/v1beta1
 kind: Egress
@@ -415,7 +422,7 @@ spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}
 	go func() {
 		ended <- controller.Run(ctx, controller.Options{
 			Kube: k, CRD: crd, Recorder: recorder, Log: klog.Background(), Groups: true, Elect: true,
-			Identity: "one", Namespace: "kube-system",
+			Identity: "one", Namespace: "kube-system", ReleaseOutOfService: true,
 			LeaseDuration: 3 * time.Second, RenewDeadline: 2 * time.Second, RetryPeriod: 100 * time.Millisecond,
 		})
 	}()

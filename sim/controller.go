@@ -39,6 +39,7 @@ func (w *World) startController() {
 	}
 	allocation := pools.New(seams)
 	owners := pools.NewOwners(seams)
+	owners.ReleaseOutOfService = w.opts.ReleaseOutOfService
 	p.handle = func(ev any) {
 		allocation.Handle(ev)
 		owners.Handle(ev)

@@ -67,6 +67,8 @@ type Options struct {
 	MemberRejoin         time.Duration
 	AuditEvery           time.Duration
 	Thresholds           config.Thresholds
+	// ReleaseOutOfService makes the controller free the IPPool addresses of deleted Pods whose node is out of service.
+	ReleaseOutOfService bool
 	// AgentGrace is how long a node keeps its addresses from pools while its agent is silent but its switch still
 	// forwards. It has no effect unless it is longer than MemberTimeout.
 	AgentGrace time.Duration

@@ -16,6 +16,11 @@ import (
 // Nodes, and the addresses reserved for deleted StatefulSets. The agents free all other addresses. Owners also
 // reports mistakes in the ranges of IPPools.
 type Owners struct {
+	// ReleaseOutOfService also frees the addresses of deleted Pods whose Node has the taint out-of-service and is not
+	// Ready. Set it before the first call of Handle.
+	ReleaseOutOfService bool
+	outOfService        outOfService
+
 	pools    map[string]*v1beta1.IPPool
 	existing map[string]map[string]bool // the keys of the Nodes and StatefulSets, by kind
 	synced   map[string]bool
@@ -31,6 +36,7 @@ func NewOwners(s Seams) *Owners {
 		cluster: s.Cluster, problems: reportedProblems{},
 		existing: map[string]map[string]bool{boundary.KindNode: {}, boundary.KindStatefulSet: {}}}
 	c.turns = boundary.NewTurns(s.Post, c.reconcile)
+	c.outOfService = outOfService{seams: s, wake: c.turns.Wake, nodes: map[string]bool{}}
 	c.free = Freeing{Cluster: liveOwnerCheck{s.Cluster, c.missing}, Clock: s.Clock, Log: s.Log, Again: c.turns.Wake}
 	return c
 }
@@ -59,6 +65,9 @@ func (c *Owners) Idle() bool { return c.Ready() && !c.turns.Due() && len(c.Writi
 func (c *Owners) Handle(ev any) {
 	switch e := ev.(type) {
 	case boundary.ObjectEvent:
+		if c.ReleaseOutOfService && e.Kind == boundary.KindNode {
+			c.outOfService.nodeChanged(e)
+		}
 		owners := c.existing[e.Kind]
 		switch p, isPool := e.Object.(*v1beta1.IPPool); {
 		case isPool:
@@ -85,8 +94,9 @@ func (c *Owners) reconcile() {
 	if !c.Ready() {
 		return
 	}
+	c.outOfService.update(c.pools)
 	c.free.Free(c.pools,
-		func(o *v1beta1.PodOwner) bool { return !c.has(nodeOf(o)) },
+		func(o *v1beta1.PodOwner) bool { return !c.has(nodeOf(o)) || c.outOfService.isGone(o) },
 		func(o *v1beta1.StatefulSetOwner) bool { return !c.has(setOf(o)) })
 }
 

@@ -27,6 +27,7 @@ type flags struct {
 	kubeconfig, namespace, socket string
 	elect                         bool
 	membership, metrics           string
+	settings                      string
 }
 
 func main() {
@@ -60,6 +61,8 @@ func command() *cobra.Command {
 		"Namespace of the Lease (default: $POD_NAMESPACE)")
 	p.StringVar(&f.membership, "membership", config.MembershipLocal,
 		"who selects an Egress's Pods: local (agents) or egressgroup (this controller); must match the agents")
+	p.StringVar(&f.settings, "settings", "",
+		"the agents' settings file, for releaseOutOfService (default: "+defaultSettings+", if it exists)")
 	p.StringVar(&f.socket, "status-socket", "",
 		"socket for towtank-agent status (default: not served)")
 	return c
@@ -81,6 +84,10 @@ func run(ctx context.Context, f flags) error {
 		return fmt.Errorf("--membership: found %q, allowed: %s, %s", f.membership, config.MembershipLocal,
 			config.MembershipGroups)
 	}
+	s, err := readSettings(f.settings)
+	if err != nil {
+		return err
+	}
 	host, err := os.Hostname()
 	if err != nil {
 		return fmt.Errorf("get hostname: %w", err)
@@ -94,5 +101,6 @@ func run(ctx context.Context, f flags) error {
 		Kube: api.Kube, CRD: api.CRD, Recorder: api.Recorder, Log: klog.Background(),
 		Groups: f.membership == config.MembershipGroups, Elect: f.elect, Identity: host + "_" + uuid.NewString(),
 		Namespace: f.namespace, StatusSocket: f.socket, MetricsAddress: f.metrics,
+		ReleaseOutOfService: s.ReleaseOutOfService,
 	})
 }

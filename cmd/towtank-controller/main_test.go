@@ -91,6 +91,7 @@ func TestBadFlags(t *testing.T) {
 	for want, args := range map[string][]string{
 		"allowed: local, egressgroup": {"--membership", "remote"},
 		"--leader-elect-namespace":    {"--leader-elect-namespace", ""},
+		"settings: open /nowhere":     {"--settings", "/nowhere"},
 		"unknown command":             {"now"},
 		"API server":                  {"--kubeconfig", "/nowhere"},
 	} {

@@ -231,10 +231,16 @@ func (o *controller) run() (err error) {
 		return nil
 	}
 	o.paused = false
-	o.proc, err = o.space.Start(nil, nil, nil, o.c.programs.controller, "--kubeconfig", o.kubeconfig(),
-		"--status-socket",
-		o.statusSocket(),
-		"--leader-elect=false", "--membership", o.c.opts.Membership)
+	args := []string{o.c.programs.controller, "--kubeconfig", o.kubeconfig(), "--status-socket", o.statusSocket(),
+		"--leader-elect=false", "--membership", o.c.opts.Membership}
+	if o.c.opts.ReleaseOutOfService { // Older controllers do not know the flag.
+		file := filepath.Join(o.dir, "settings.yaml")
+		if err := os.WriteFile(file, []byte("releaseOutOfService: true\n"), 0o644); err != nil {
+			return err
+		}
+		args = append(args, "--settings", file)
+	}
+	o.proc, err = o.space.Start(nil, nil, nil, args...)
 	return err
 }
 

@@ -77,6 +77,8 @@ type Options struct {
 	// AgentGrace is how long a node keeps its addresses from pools while its agent is silent but its switch still
 	// forwards. It has no effect unless it is longer than MemberTimeout.
 	AgentGrace time.Duration
+	// ReleaseOutOfService makes the controller free the IPPool addresses of deleted Pods whose node is out of service.
+	ReleaseOutOfService bool
 	// OpenVSwitch is the oldest OVS version that the file runs on, such as 3.3, or "" for any. The simulator has the
 	// features of the newest version.
 	OpenVSwitch string
@@ -161,6 +163,7 @@ func (o *Options) parts() []part {
 		duration("memberTimeout", "15s", &o.MemberTimeout, time.Second),
 		duration("memberRejoin", "60s", &o.MemberRejoin, time.Second),
 		field("agentGrace", "5m", &o.AgentGrace, parseAgentGrace, formatDuration),
+		boolChoice("releaseOutOfService", &o.ReleaseOutOfService, true, "true", "false"),
 		duration("auditEvery", "60s", &o.AuditEvery, time.Second),
 		boolChoice("dirty", &o.Dirty, true, "true", "false"),
 		choice("datapath", &o.Datapath, Kernel, Userspace),

@@ -20,6 +20,8 @@ rules:
 - {apiGroups: [crd.antrea.io], resources: [ippools/status], verbs: [update]}
 - {apiGroups: [""], resources: [nodes], verbs: [get, list, watch]}
 - {apiGroups: [apps], resources: [statefulsets], verbs: [get, list, watch]}
+# With the setting releaseOutOfService only.
+- {apiGroups: [""], resources: [pods], verbs: [get]}
 # With --membership=egressgroup only.
 - {apiGroups: [crd.antrea.io], resources: [egressgroups], verbs: [create, list, watch, update]}
 - {apiGroups: [""], resources: [pods, namespaces], verbs: [list, watch]}
@@ -72,6 +74,8 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}
+      annotations: # the controller reads the settings when it starts
+        towtank.io/settings: {{ toJson .Values.settings | sha1sum | quote }}
     spec:
       serviceAccountName: towtank-controller
       priorityClassName: system-cluster-critical
@@ -121,6 +125,11 @@ spec:
           runAsUser: 65532
           capabilities: {drop: [ALL]}
           seccompProfile: {type: RuntimeDefault}
+        volumeMounts:
+        - {name: settings, mountPath: /etc/towtank, readOnly: true}
+      volumes:
+      - name: settings
+        configMap: {name: towtank-agent, optional: true}
 ---
 # Without it the cluster autoscaler removes no node that has one of them.
 apiVersion: policy/v1

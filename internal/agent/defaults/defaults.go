@@ -27,7 +27,7 @@ func Of(version string) []Setting {
 			{"fastPath", true}, {"untrackedGossip", true},
 		}
 	case "0.6":
-		return append(Of("0.5"), Setting{"agentGrace", "5m"})
+		return append(Of("0.5"), Setting{"agentGrace", "5m"}, Setting{"releaseOutOfService", true})
 	}
 	return nil
 }

@@ -20,6 +20,7 @@ var changedSettings = map[string]string{
 
 // daemonSettings are read by the agent's daemon, and are not part of a node's configuration.
 var daemonSettings = []string{
+	"releaseOutOfService", // read by the controller
 	"memberTimeout", "memberRejoin", "agentGrace", "hardwareOffload", "tuneConntrack",
 }
 
