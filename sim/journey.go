@@ -3,6 +3,7 @@ package sim
 import (
 	"net/netip"
 
+	"towtank/datapath/openflow"
 	"towtank/internal/sim/journey"
 	"towtank/sim/packet"
 )
@@ -48,6 +49,14 @@ func (n *Node) lostInSwitch(p *packet.Packet, why packet.Event) {
 	if f := n.world.traffic.flightOf(p); f != nil {
 		f.noteDestination(n.name, p)
 		f.journey.End = why
+	}
+}
+
+// charged records that the node's switch has charged packet p to meter m, if m limits a bandwidth and p is the request
+// of the probe that is being sent.
+func (n *Node) charged(p *packet.Packet, m openflow.Meter) {
+	if f := n.world.traffic.flightOf(p); f != nil && !f.delivered && !m.PktPS {
+		f.journey.Meters = append(f.journey.Meters, journey.Meter{Node: n.name, Meter: m})
 	}
 }
 

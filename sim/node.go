@@ -256,7 +256,7 @@ func (n *Node) build() {
 	w.addRoutes(n.ns)
 	n.sw = w.newSwitch(n, ovs.Config{
 		Name: Bridge, Now: w.queue.Now, Datapath: w.opts.Datapath, Output: n.output, Tunnel: n.tunnels.send,
-		PacketIn: n.packetIn, Lost: n.lostInSwitch, ConntrackFull: n.ns.ConntrackFull,
+		PacketIn: n.packetIn, Lost: n.lostInSwitch, Charged: n.charged, ConntrackFull: n.ns.ConntrackFull,
 		PortChanged: n.portChanged, Device: func(name string) bool { return n.ns.Link(name) != nil },
 		Late: func(string) bool { return n.withholdPorts }, HashSeed: w.opts.Seed<<8 | uint64(n.index),
 		TableName: pipeline.TableName, Numbers: requestedPortNumbers(w.nodeObject(n.name)),

@@ -16,6 +16,7 @@
 //	lastingfaults.go           addresses and Pods that must work while one node has a fault
 //	chains.go, dsr.go          Services whose endpoint is external or another Service; direct server return
 //	standing.go                connections that stay open, and flows that could keep a wrong conntrack entry
+//	quantities.go, runtime.go  bandwidths, capacities and timeouts; CNI DELs that are late, repeated or lost
 //	lifecycle.go               nodes that join, leave and change, and a restore of the API server
 //	thresholds.go, sweep.go    lowering the agent's thresholds, and killing the agent at each write
 //	run.go, finding.go         running a scenario, and the failures that a run finds
@@ -123,6 +124,8 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	g.addDSRConnections()
 	g.addHostFirewall()
 	g.addLastingFaults()
+	g.addQuantities()
+	g.addRuntimeFaults()
 	g.addFlowIncidents()
 	g.addLifecycleEvents()
 	g.addStandingFlows()

@@ -4,6 +4,7 @@ package hostlocal
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -121,6 +122,11 @@ func (s *Store) Unused(keepAttachments []boundary.Attachment, keepIPs []netip.Ad
 		return cmp.Or(strings.Compare(a.ContainerID, b.ContainerID), strings.Compare(a.Ifname, b.Ifname))
 	})
 	return out
+}
+
+// Addresses returns all allocated addresses, sorted.
+func (s *Store) Addresses() []netip.Addr {
+	return slices.SortedFunc(maps.Keys(s.ownerByIP), netip.Addr.Compare)
 }
 
 // Len returns the number of allocated addresses.

@@ -374,7 +374,13 @@ func (r *packetRun) decTTL(rl *rule, t uint8) bool {
 // before the datapath applies the meter.
 func (r *packetRun) meter(id uint32, rl *rule, t uint8) {
 	m := r.s.meters[id]
-	if r.outcome.metered || m == nil || r.meterAllows(m) {
+	if r.outcome.metered || m == nil {
+		return
+	}
+	if r.s.cfg.Charged != nil {
+		r.s.cfg.Charged(r.pkt, *m.m)
+	}
+	if r.meterAllows(m) {
 		return
 	}
 	r.s.counters.Metered++

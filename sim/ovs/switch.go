@@ -53,6 +53,8 @@ type Config struct {
 	// Lost is called for a probe packet that leaves through no port, with p as it was at its last table lookup. It is
 	// also called for any packet that is dropped because the switch is stopped.
 	Lost func(p *packet.Packet, why packet.Event)
+	// Charged, if set, is called when the action meter applies meter m to packet p, whether or not p passes.
+	Charged func(p *packet.Packet, m openflow.Meter)
 	// TableName returns the name of a table for traces. If it is nil, traces show only the table number.
 	TableName func(table uint8) string
 	// LocalMAC is the Ethernet address of the local port.

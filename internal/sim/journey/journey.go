@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"time"
 
+	"towtank/datapath/openflow"
 	"towtank/sim/packet"
 )
 
@@ -17,9 +18,17 @@ type Journey struct {
 	Hops  []Hop
 	// Translations lists the destination NATs that were applied to the request, in order.
 	Translations []Translation
+	// Meters lists the bandwidth meters that the request was charged to, including one that dropped it.
+	Meters []Meter
 	// End is the reason why the last packet went no further. It is nil if the packet ended in a host's routes, rules or
 	// sockets.
 	End packet.Event
+}
+
+// Meter is a meter in the switch of the named node.
+type Meter struct {
+	Node string
+	openflow.Meter
 }
 
 // Hop is a frame that one machine has sent to the MAC address of another.

@@ -38,6 +38,10 @@ type Checker struct {
 	records  *records.Checker
 	liveness *addresses.Liveness
 
+	bandwidth    *connection.Bandwidth
+	healthChecks *connection.HealthChecks
+	podStarts    *connection.PodStarts
+
 	effectCounts   map[*sim.Node]int // each node's number of effects at the last AtStep
 	maxDryRestarts int               // the number of dry restarts that the next AfterSettle may try, if more than one
 	lastChecked    worldVersion      // the version that the last AfterSettle has checked
@@ -71,6 +75,9 @@ func New(w *sim.World, j *invariant.Judge) *Checker {
 	c.liveness = addresses.NewLiveness(h, j)
 	c.answers = dns.New(h, sender, j, c.Policies)
 	c.Connections = connection.New(h, sender, j, c.Policies)
+	c.bandwidth = connection.NewBandwidth(c.Connections)
+	c.healthChecks = connection.NewHealthChecks(c.Connections)
+	c.podStarts = connection.NewPodStarts(c.Connections)
 	c.Nodes = node.New(h, sender, j, c.Connections)
 
 	w.BeforeTold = func(n *sim.Node, ev any) {
@@ -80,6 +87,7 @@ func New(w *sim.World, j *invariant.Judge) *Checker {
 		c.moves.BeforeTold(n, ev)
 		c.owners.BeforeTold(n, ev)
 		c.liveness.BeforeTold(n, ev)
+		c.podStarts.BeforeTold(n, ev)
 		h.BeforeTold(n, ev)
 	}
 	w.Kube.AddObserver(func(e kube.Event) {
@@ -128,6 +136,7 @@ func (c *Checker) AtStep() []invariant.Result {
 		}
 	}
 	c.Policies.AtPodStart()
+	c.podStarts.AtStep()
 	return c.takeWithoutWant()
 }
 
@@ -198,6 +207,11 @@ func (c *Checker) AfterSettle() []invariant.Result {
 		c.tenants.AfterSettle()
 		c.Connections.AfterSettle()
 		c.Policies.AfterSettle()
+		c.Nodes.CheckLeaks()
+		addresses.CheckCapacity(c.Cluster, c.Judge, c.liveness.Lag())
+		c.bandwidth.AfterSettle()
+		c.healthChecks.AfterSettle()
+		c.podStarts.AfterSettle()
 	}
 	return c.takeWithoutWant()
 }

@@ -1,0 +1,170 @@
+package connection
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
+
+	"towtank/datapath/host"
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/trials"
+	"towtank/scenarios/reference"
+	"towtank/sim"
+	"towtank/sim/kube"
+	"towtank/sim/packet"
+)
+
+var (
+	healthRule = invariant.NewRule(5, "health-check",
+		"A health check port reports the node's ready endpoints, with status 503 if it has none, and else 200.")
+	healthCheck = Allow(healthRule, externalExcuses...)
+)
+
+// healthNodesPerSettle is the number of nodes whose health check ports are tried each time that the cluster settles.
+const healthNodesPerSettle = 4
+
+// HealthChecks checks the field healthCheckNodePort of Services. It queries the ports as a load balancer does.
+type HealthChecks struct {
+	checker  *Checker
+	inUse    bool // a Service has had a health check port
+	rotation int
+}
+
+// NewHealthChecks returns a HealthChecks that sends its requests through c.
+func NewHealthChecks(c *Checker) *HealthChecks { return &HealthChecks{checker: c} }
+
+// AfterSettle checks the health check ports of some nodes. Call it after the cluster has settled.
+func (h *HealthChecks) AfterSettle() {
+	c := h.checker
+	for _, o := range c.world.Kube.List(kube.KindService) {
+		h.inUse = h.inUse || o.(*corev1.Service).Spec.HealthCheckNodePort != 0
+	}
+	if !h.inUse || !c.cluster.Options.ProxyAll {
+		return
+	}
+	nodes := c.world.Nodes()
+	for range min(len(nodes), healthNodesPerSettle) {
+		h.rotation++
+		if n := nodes[h.rotation%len(nodes)]; c.cluster.Settled(n) {
+			h.checkNode(n)
+		} else {
+			c.judge.Skip(healthRule, invariant.Unsettled)
+		}
+	}
+}
+
+// checkNode checks that node n answers on the health check port of each Service that it proxies, and on no other.
+func (h *HealthChecks) checkNode(n *sim.Node) {
+	c := h.checker
+	view := c.cluster.View(n)
+	listeners := map[string]host.Health{}
+	for _, o := range n.Netns().Dump() {
+		if l, ok := o.(host.Health); ok {
+			listeners[l.Service] = l
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(view.Services)) {
+		if !hasHealthCheck(view, key) {
+			continue
+		}
+		listener, listens := listeners[key]
+		delete(listeners, key)
+		want, certain := countLocalEndpoints(view, key)
+		switch got := listener.LocalEndpoints; {
+		case !certain:
+			c.judge.Skip(healthRule, invariant.NoExpectation)
+		case listens && got != want:
+			const format = "the health check of Service %s reports %d local endpoints; want %d"
+			c.judge.Decide(healthRule, invariant.Failf(n.Name(), format, key, got, want))
+		default:
+			h.query(n, view.Services[key], want > 0)
+		}
+	}
+	if left := slices.Sorted(maps.Keys(listeners)); len(left) > 0 {
+		c.judge.Decide(healthRule, invariant.ListFailure(n.Name(), "these Services must have no health check", left))
+	}
+}
+
+// query sends a health check for the Service svc to node n in each of the Service's IP families, and checks the status.
+// The client is an external host on the nodes' network, or else the node itself.
+func (h *HealthChecks) query(n *sim.Node, svc *corev1.Service, hasEndpoints bool) {
+	c := h.checker
+	want := 503
+	if hasEndpoints {
+		want = 200
+	}
+	flow := sim.Flow{
+		From: c.world.NodeSource(n), Port: uint16(svc.Spec.HealthCheckNodePort), Proto: packet.ProtoTCP, HTTP: true,
+	}
+	if hosts := c.world.Externals(); len(hosts) > 0 && hosts[0].Net() == "" {
+		flow.From = c.world.ExternalSource(hosts[0])
+		flow.Next = n
+	}
+	networks := c.cluster.Options.NodePortAddresses
+	c.trials.Peek(healthRule, func(p trials.Prober) {
+		for _, clusterIP := range invariant.ParseAddresses(svc.Spec.ClusterIPs) {
+			flow.To = n.Transport(clusterIP.Is6())
+			served := flow.To.IsValid() && (len(networks) == 0 || invariant.InPrefixes(networks, flow.To))
+			if !served || !flow.From.Addr(clusterIP.Is6()).IsValid() {
+				continue
+			}
+			o, ok := p.Send(flow)
+			if !ok {
+				return
+			}
+			a := c.attempt(o)
+			var failure *invariant.Failure
+			if o.Result.HTTP != want {
+				failure = invariant.Failf(n.Name(), "%s, the health check of Service %s/%s: got %s, status %d; want %d",
+					a, svc.Namespace, svc.Name, o.Result.Verdict, o.Result.HTTP, want)
+			}
+			c.decide(healthCheck, a, failure)
+		}
+	})
+}
+
+// hasHealthCheck reports whether the Service with the given namespace/name has a health check port, and is not left to
+// another proxy.
+func hasHealthCheck(v *reference.View, key string) bool {
+	svc := v.Services[key]
+	_, headless := svc.Labels[corev1.IsHeadlessService]
+	_, otherProxy := svc.Labels["service.kubernetes.io/service-proxy-name"]
+	isSkipped := func(entry string) bool { return entry == key || slices.Contains(svc.Spec.ClusterIPs, entry) }
+	return svc.Spec.HealthCheckNodePort != 0 && !headless && !otherProxy &&
+		!slices.ContainsFunc(v.Options.SkipServices, isSkipped)
+}
+
+// countLocalEndpoints counts the addresses of a Service's ready endpoints on the view's node. The count is not certain
+// if an address is ready on two nodes.
+func countLocalEndpoints(v *reference.View, key string) (count int, certain bool) {
+	isLocal := map[netip.Addr]bool{}
+	for _, name := range slices.Sorted(maps.Keys(v.Slices[key])) {
+		slice := v.Slices[key][name]
+		hasPort := false
+		for _, offered := range slice.Ports {
+			hasPort = hasPort || slices.ContainsFunc(v.Services[key].Spec.Ports, func(p corev1.ServicePort) bool {
+				return offered.Port != nil && p.Name == ptr.Deref(offered.Name, "") &&
+					p.Protocol == ptr.Deref(offered.Protocol, corev1.ProtocolTCP)
+			})
+		}
+		for _, e := range slice.Endpoints {
+			ips := invariant.ParseAddresses(e.Addresses)
+			if !hasPort || len(ips) == 0 || !ptr.Deref(e.Conditions.Ready, true) {
+				continue
+			}
+			local := ptr.Deref(e.NodeName, "") == v.Node
+			wasLocal, seen := isLocal[ips[0]]
+			if seen && wasLocal != local {
+				return 0, false
+			}
+			if !seen && local {
+				count++
+			}
+			isLocal[ips[0]] = local
+		}
+	}
+	return count, true
+}

@@ -1,0 +1,9 @@
+package sim
+
+import "net/netip"
+
+// AllocatedAddresses returns the sorted addresses that the node's IPAM has allocated from its Pod CIDRs. The result
+// stable is false while the agent is handling a CNI call, which may change them.
+func (n *Node) AllocatedAddresses() (addresses []netip.Addr, stable bool) {
+	return n.ipam.Addresses(), n.agent == nil || len(n.agent.calls) == 0
+}
