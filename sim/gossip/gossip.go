@@ -78,6 +78,7 @@ type view struct {
 	claims   membership.Claims
 	members  map[string]bool           // the members of memberlist, without this node
 	peers    map[string]netip.Addr     // the cluster's nodes, according to the API server
+	deleted  map[string]bool           // nodes that were in peers once
 	missing  map[string]boundary.Timer // the timeout of each member that has stopped responding
 	rejoin   boundary.Timer
 	// started is set once the peers are known, and joined once the first attempt to join them has finished.
@@ -101,7 +102,7 @@ func (m *Members) Start(node string) { m.StartAs(node, boundary.Ready) }
 // StartAs is like Start, with r as the agent's initial readiness.
 func (m *Members) StartAs(node string, r boundary.Readiness) {
 	v := &view{node: node, members: map[string]bool{}, missing: map[string]boundary.Timer{},
-		readiness: map[string]boundary.Readiness{}, changed: true}
+		readiness: map[string]boundary.Readiness{}, deleted: map[string]bool{}, changed: true}
 	v.detector = membership.NewDetector(node, max(m.Timeout-memberlistTimeout, 0), m.seams(v))
 	v.detector.SetGrace(m.Grace - memberlistTimeout)
 	v.setReadiness(node, r)
@@ -226,6 +227,7 @@ func (m *Members) SetPeers(node string, peers map[string]netip.Addr) {
 		if _, known := peers[name]; !known && name != v.node {
 			v.removeMember(name)
 			v.claims.Forget(name)
+			v.deleted[name] = true
 		}
 	}
 	v.peers = peers
@@ -286,7 +288,7 @@ func (m *Members) initialSync(v *view) {
 }
 
 // join makes the agent with view v try to join every peer that is not yet its member. A peer that responds adds the
-// agent in return, if the agent's node is in the peer's own list of nodes.
+// agent in return, unless the peer has seen the deletion of the agent's Node.
 func (m *Members) join(v *view) {
 	const exchanges = 3 // the further peers are learned by gossip
 	joined := 0
@@ -304,7 +306,7 @@ func (m *Members) join(v *view) {
 
 func (m *Members) addEachOther(v, o *view) {
 	v.addMember(o.node, o.readiness[o.node])
-	if _, known := o.peers[v.node]; known {
+	if o.admits(v.node) {
 		o.addMember(v.node, v.readiness[v.node])
 	}
 }
@@ -407,9 +409,13 @@ func (m *Members) changedMembers(v *view) (out []string) {
 	return out
 }
 
-func (v *view) hasDropped(name string) bool {
+func (v *view) hasDropped(name string) bool { return v.admits(name) && !v.members[name] }
+
+// admits reports whether the view's agent accepts the named node as a member. Like memberlist, it accepts a node whose
+// Node object it has not received yet.
+func (v *view) admits(name string) bool {
 	_, known := v.peers[name]
-	return known && !v.members[name]
+	return known || (v.started && !v.deleted[name])
 }
 
 // startMemberTimeout starts a timer for the named member of view v, which has stopped responding. If the member is
