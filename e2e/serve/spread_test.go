@@ -24,8 +24,13 @@ func TestControllersAreSpread(t *testing.T) {
 	s.Expect(scheduler.Start()).To(Succeed())
 	t.Cleanup(func() { _ = scheduler.Wait() }) // it was killed
 
-	s.run("kubectl apply -f ../../deploy/controller.yaml")
-	template := s.run("kubectl -n kube-system get deployment/towtank-controller -o jsonpath={.spec.template}")
+	// install applies the controller's manifest for the given defaults, and returns its Pod template.
+	install := func(defaults string) string {
+		s.apply(t, s.run("helm template towtank ../../deploy/chart -n kube-system -s templates/controller.yaml "+
+			"--set settings.defaults="+defaults))
+		return s.run("kubectl -n kube-system get deployment/towtank-controller -o jsonpath={.spec.template}")
+	}
+	template := install("0.6")
 	// addPod returns an assertion about the new Pod's node, or about the reason why it has none.
 	addPod := func(name, revision string) AsyncAssertion {
 		pod := corev1.Pod{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Pod"}}
@@ -53,4 +58,10 @@ func TestControllersAreSpread(t *testing.T) {
 	second.Should(Equal("Unschedulable"))
 	s.run("kubectl taint node n2 node.kubernetes.io/not-ready-")
 	second.Should(Equal("n2"))
+
+	// With earlier defaults, no replica waits.
+	template = install("0.5")
+	s.run("kubectl cordon n2")
+	addPod("e", "earlier").Should(Equal("n1"))
+	addPod("f", "earlier").Should(Equal("n1"))
 }

@@ -86,11 +86,15 @@ spec:
       # Replicas that were placed before other nodes joined share a node. Replace them soon if that node fails.
       - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 10}
       - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
-      # Nodes that are not ready count too, so the second replica waits for a second node, if the cluster has one.
+      # With DoNotSchedule, the second replica waits for a second node, even if that node is not ready yet.
       topologySpreadConstraints:
       - topologyKey: kubernetes.io/hostname
         maxSkew: 1
+        {{- if has (toString (.Values.settings.defaults | default "")) (list "" "0.5") }}
+        whenUnsatisfiable: ScheduleAnyway
+        {{- else }}
         whenUnsatisfiable: DoNotSchedule
+        {{- end }}
         matchLabelKeys: [pod-template-hash]
         labelSelector:
           matchLabels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}
