@@ -18,7 +18,7 @@ import (
 // from a backup. A restored API server accepts a watch from a resource version of the lost history, and never reports
 // what the restore has changed.
 //
-//   - If a request to resume a watch gets no answer, the reflector always lists again. Comparing resource versions is
+//   - If a watch cannot be resumed within shortOutage, the reflector always lists again. Comparing resource versions is
 //     not enough, because new writes may have raised the server's version by the time that the server is reachable.
 //   - If a watch was interrupted and the next request succeeds, a load balancer may have hidden an outage. The watch
 //     resumes only if the server has reached the watch's resource version.
@@ -42,7 +42,7 @@ func (o *watchOpener) open(ctx context.Context, options metav1.ListOptions) (w w
 		start := func() (watch.Interface, error) { return o.watch(ctx, withCurrentVersion(options)) }
 		w, err = retryUntilAnswered(ctx, o.outage, o.kind, start)
 	} else {
-		w, err = o.resume(ctx, options)
+		w, err = o.resumeWithRetries(ctx, options)
 	}
 	switch {
 	case err == nil:
@@ -54,11 +54,37 @@ func (o *watchOpener) open(ctx context.Context, options metav1.ListOptions) (w w
 	return w, err
 }
 
+// shortOutage is less than the time that a restore takes. A load balancer may fail a few requests when one of several
+// API servers restarts, and that must not make all agents list everything.
+const (
+	shortOutage = 2 * time.Second
+	resumeRetry = 250 * time.Millisecond
+)
+
+// resumeWithRetries repeats resume until it gets an answer, or until shortOutage has passed.
+func (o *watchOpener) resumeWithRetries(ctx context.Context, options metav1.ListOptions) (watch.Interface, error) {
+	began := time.Now()
+	wasInterrupted := !o.deadline.IsZero() && time.Since(o.deadline).Abs() > deadlineTolerance
+	for {
+		w, err := o.resume(ctx, options, wasInterrupted)
+		if err == nil || isDefinitiveError(err) || time.Since(began) >= shortOutage {
+			return w, err
+		}
+		wasInterrupted = true
+		select {
+		case <-ctx.Done():
+			return nil, err
+		case <-time.After(resumeRetry):
+		}
+	}
+}
+
 // resume makes one attempt to watch from options.ResourceVersion. It checks the server's version after the watch has
 // opened, so that no restore can fall between the check and the watch.
-func (o *watchOpener) resume(ctx context.Context, options metav1.ListOptions) (watch.Interface, error) {
+func (o *watchOpener) resume(
+	ctx context.Context, options metav1.ListOptions, wasInterrupted bool,
+) (watch.Interface, error) {
 	w, err := o.watch(ctx, options)
-	wasInterrupted := !o.deadline.IsZero() && time.Since(o.deadline).Abs() > deadlineTolerance
 	if err != nil || !wasInterrupted {
 		return w, err
 	}

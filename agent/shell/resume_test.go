@@ -24,6 +24,7 @@ func TestWhenAWatchIsResumed(t *testing.T) {
 		endsAfter time.Duration
 		version   string
 		watchErr  error
+		failsOnce bool
 		want      OmegaMatcher
 		lists     int
 		isOutage  bool
@@ -34,6 +35,7 @@ func TestWhenAWatchIsResumed(t *testing.T) {
 		"paused agent":   {endsAfter: time.Hour, version: "40", want: expired, lists: 1},
 		"refused":        {watchErr: syscall.ECONNREFUSED, want: expired, isOutage: true},
 		"HTTP proxy":     {watchErr: apierrors.NewServiceUnavailable("no server"), want: expired, isOutage: true},
+		"one refusal":    {watchErr: syscall.ECONNREFUSED, failsOnce: true, version: "100", want: Succeed(), lists: 1},
 		"overload": {
 			watchErr: apierrors.NewTooManyRequests("busy", 1), want: Satisfy(apierrors.IsTooManyRequests),
 		},
@@ -49,7 +51,11 @@ func TestWhenAWatchIsResumed(t *testing.T) {
 					return &corev1.NodeList{ListMeta: metav1.ListMeta{ResourceVersion: c.version}}, nil
 				},
 				watch: func(context.Context, metav1.ListOptions) (watch.Interface, error) {
-					return watch.NewFake(), watchErr
+					err := watchErr
+					if c.failsOnce {
+						watchErr = nil
+					}
+					return watch.NewFake(), err
 				},
 			}
 			options := metav1.ListOptions{ResourceVersion: "100", TimeoutSeconds: ptr.To[int64](300)}
