@@ -6,6 +6,7 @@ import (
 
 	"towtank/datapath"
 	of "towtank/datapath/openflow"
+	"towtank/internal/agent/virtual"
 )
 
 // The first packet of a connection decides whether its source is translated, and conntrack repeats that decision for
@@ -41,15 +42,27 @@ type sourceCheck struct {
 }
 
 // HasStaleSource reports whether the node would translate the source of a new connection differently than the conntrack
-// entry e does. It does not check which Egress IP a connection has. The function wanted must return the desired object
-// for a key, or nil. The Node must come from Of.
+// entry e does. An entry for a former virtual address is stale too. It does not check which Egress IP a connection has.
+// The function wanted must return the desired object for a key, or nil. The Node must come from Of.
 func (n *Node) HasStaleSource(e datapath.ConntrackEntry, wanted func(datapath.Key) datapath.Object) bool {
 	c := sourceCheck{n, wanted}
 	if e.Zone == 0 {
-		return c.isStaleOnHost(e)
+		return n.hasFormerTarget(e) || c.isStaleOnHost(e)
 	}
 	canFlush := e.Proto == of.ProtoUDP || e.Proto == of.ProtoSCTP // see datapath.Tuple.Proto
 	return canFlush && c.isStaleInSwitch(e)
+}
+
+// hasFormerTarget reports whether the host's entry e translates a node port or an external IP to a virtual address that
+// belongs to the other value of hostRulesFirst. Such entries remain after an upgrade, or a change of that setting.
+func (n *Node) hasFormerTarget(e datapath.ConntrackEntry) bool {
+	target := e.ReplySrc.Addr()
+	if e.OrigDst == e.ReplySrc || !IsVirtual(target) {
+		return false
+	}
+	linkLocalForm := virtual.Target(target, false)
+	isOurs := linkLocalForm == nodePortVIP4 || virtual.StandIns.Contains(linkLocalForm)
+	return isOurs && target != virtual.Target(target, n.Cfg.HostRulesFirst)
 }
 
 func (c sourceCheck) locate(a netip.Addr) location {

@@ -45,7 +45,7 @@ func newVirtualIPs(g *reads.Graph, wanted *reads.Table[netip.Addr, []string]) *v
 // IPv4 network is link-local (RFC 3927), and no cloud has its metadata server there. The IPv6 network has unique local
 // addresses that Towtank uses for nothing else.
 var (
-	virtualNet4 = netip.MustParsePrefix("169.254.64.0/18")
+	virtualNet4 = virtual.StandIns
 	virtualNet6 = netip.MustParsePrefix("fc01:0:0:1::/64")
 )
 

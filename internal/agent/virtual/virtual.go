@@ -12,6 +12,9 @@ import "net/netip"
 // clusters use for Pods or a service mesh.
 var Reserved = netip.MustParsePrefix("253.254.0.0/16")
 
+// StandIns is the link-local form of the IPv4 addresses to which the host translates external IPs.
+var StandIns = netip.MustParsePrefix("169.254.64.0/18")
+
 // Target returns the form of the virtual address a that the host uses under the given value of hostRulesFirst. The
 // address may be given in either form. An IPv6 address has only one form.
 func Target(a netip.Addr, hostRulesFirst bool) netip.Addr {
