@@ -91,7 +91,8 @@ func (c *Checker) judgeStandingUDP(a *Attempt, fresh []sim.Branch) {
 	var failure *invariant.Failure
 	switch {
 	case slices.ContainsFunc(peers, fails): // For example, a policy denies only new flows.
-		if r.Verdict == sim.OK {
+		works := func(b sim.Branch) bool { return !fails(b) }
+		if r.Verdict == sim.OK || slices.ContainsFunc(peers, works) {
 			c.judge.Skip(standingUDPRule, invariant.NoExpectation)
 			return
 		}
