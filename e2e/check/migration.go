@@ -25,7 +25,8 @@ func (c *cluster) antreaSettings(ctx context.Context, f *clusterState) (out []Ch
 	namespace := c.antreaNamespace(ctx)
 	name := "ConfigMap " + namespace + "/antrea-config"
 	configMap, err := c.Kube.CoreV1().ConfigMaps(namespace).Get(ctx, "antrea-config", metav1.GetOptions{})
-	if apierrors.IsNotFound(err) {
+	isEmpty := err == nil && len(configMap.Data) == 0
+	if apierrors.IsNotFound(err) || isEmpty {
 		return nil
 	}
 	var translation *migration.Translation
