@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"net/netip"
 	"strconv"
@@ -21,6 +20,7 @@ import (
 	"towtank/agent/serviceip"
 	"towtank/internal/agent/unit"
 	"towtank/internal/lib/httplimit"
+	"towtank/internal/lib/listen"
 	"towtank/internal/lib/version"
 )
 
@@ -33,7 +33,7 @@ const (
 // ServeMetrics serves the Prometheus endpoint /metrics and the probes /healthz and /readyz on the TCP address
 // HOST:PORT. The names of Towtank's own metrics begin with the given prefix. The returned function stops the server.
 func ServeMetrics(address, prefix string, i *Inspector) (closeServer func() error, err error) {
-	l, err := net.Listen("tcp", address)
+	l, err := listen.TCP(address)
 	if err != nil {
 		return nil, fmt.Errorf("metrics: %w", err)
 	}

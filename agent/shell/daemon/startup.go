@@ -5,10 +5,10 @@ package daemon
 import (
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 
 	"towtank/internal/lib/httplimit"
+	"towtank/internal/lib/listen"
 )
 
 // serveStartupProbes answers kubelet's probes on a TCP address while the agent waits for its prerequisites: /healthz
@@ -20,7 +20,7 @@ func serveStartupProbes(address string) (stop func(), err error) {
 	if address == "" {
 		return func() {}, nil
 	}
-	listener, err := net.Listen("tcp", address)
+	listener, err := listen.TCP(address)
 	if err != nil {
 		return nil, fmt.Errorf("metrics: %w", err)
 	}
