@@ -114,6 +114,10 @@ func (a *adapter) addWithoutAgent(l lang.Line) {
 		if a.neverCreated(s.Object.Name) {
 			return
 		}
+	case lang.PodReady:
+		if s.Pod.Backend != "" { // it refers to the result of a probe, and probes are dropped
+			return
+		}
 	case lang.OVS, lang.Probe, lang.Stream, lang.StreamStop, lang.Open, lang.Send, lang.Close, lang.Inject,
 		lang.Clock, lang.ExpectOwner, lang.ExpectStatus, lang.ExpectEvent, lang.ExpectWrites, lang.ExpectClean,
 		lang.ExpectObjects, lang.ExpectDump, lang.Observe:
