@@ -44,6 +44,7 @@ func recordBugs(dir string) (web.Group, error) {
 		if err := os.WriteFile(filepath.Join(dir, x.Record), data, 0o644); err != nil {
 			return group, err
 		}
+		x.Source = "" // The record has the scenario, so the page loads it only on demand.
 		group.Examples = append(group.Examples, x)
 	}
 	return group, nil

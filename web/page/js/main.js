@@ -569,16 +569,22 @@ offerPasting((asked) => tank.ask(asked), load);
 // replay shows a recorded run of an agent with a bug. Typing, or a deed, runs the scenario with ours.
 async function replay(x) {
   const run = await recorded(x.record);
-  start(x);
+  start({ ...x, source: run.source });
   show(run, () => goTo(Math.max(0, page.frames.findIndex((f) => f.last && run.steps[f.step].result === "fail"))));
   verdict(run);
   history.replaceState(null, "", `#bug=${x.bug}`);
   toast("This is a recording of an agent with the bug. What you do runs with the one that is mended.");
 }
 
+// loadExample runs an example of the gallery. The scenario of a recorded bug is stored only in its record.
+async function loadExample(x) {
+  const source = x.source || (await recorded(x.record)).source;
+  load({ ...x, source });
+}
+
 async function gallery() {
   const groups = await (await fetch("examples.json")).json();
-  const show = (x, withBug) => () => { byId("gallery").close(); withBug ? replay(x) : load(x); };
+  const show = (x, withBug) => () => { byId("gallery").close(); withBug ? replay(x) : loadExample(x); };
   fill(byId("examples"), groups.flatMap((g) => [g.title && el("h3", {}, g.title), ...g.examples.map((x) => (x.bug
     ? el("div", { class: "card" }, el("b", {}, x.title), el("span", {}, x.text), el("p", {}, x.record && el("button", { onclick: show(x, true) }, "With the bug"), el("button", { onclick: show(x) }, "Mended")))
     : el("button", { class: "card", onclick: show(x) }, el("b", {}, x.title), el("span", {}, x.text))))]));
