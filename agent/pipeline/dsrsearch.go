@@ -102,7 +102,7 @@ func (n *Node) PeerDown(l *List, unit string, pods netip.Prefix) {
 	addPickAgainFlows(l, Cookie(CookieNode, unit), pods, terms(of.L4(pods.Addr().Is6(), of.ProtoTCP)))
 }
 
-// addPickAgainFlows adds the flows that pick a node anew for the connections that match base, if the node with the Pod
+// addPickAgainFlows adds the flows that pick another node for the connections that match base, if the node with the Pod
 // CIDR pods is recorded for them. The record would never expire while the client retransmits.
 //
 // One flow is for records in conntrack, and the other for learned flows. Neither matches a node that has just been

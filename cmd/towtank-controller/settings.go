@@ -15,7 +15,7 @@ import (
 // defaultSettings is the path at which the manifests mount the agents' settings.
 const defaultSettings = "/etc/towtank/settings.yaml"
 
-// controllerSettings holds those of the agents' settings that the controller carries out.
+// controllerSettings holds the settings from the agents' ConfigMap that the controller uses.
 type controllerSettings struct {
 	ReleaseOutOfService bool `json:"releaseOutOfService"`
 }
