@@ -17,7 +17,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/klauspost/compress/zstd"
+	"github.com/andybalholm/brotli"
 
 	"towtank/scenarios"
 	"towtank/scenarios/gallery"
@@ -116,7 +116,7 @@ func write(dir string, withBugs bool) error {
 	if err != nil {
 		return err
 	}
-	if err := put("towtank.wasm.zst", program); err != nil {
+	if err := put("towtank.wasm.br", program); err != nil {
 		return err
 	}
 	fmt.Printf("%s: %.2f MB to load, of which the simulator is %.2f MB; %d kB are left below the limit\n", dir,
@@ -135,7 +135,7 @@ var removableLines = regexp.MustCompile(`(?m)^[ \t]*(//.*|/\*([^*]|\*+[^*/])*\*+
 // removableInStyles matches CSS comments, and the space around braces and after semicolons and colons.
 var removableInStyles = regexp.MustCompile(`(?s)/\*.*?\*/|\s*([{}])\s*|([;:])\s+`)
 
-// buildWasm compiles the simulator to WebAssembly, and returns the program compressed with Zstandard. The program is
+// buildWasm compiles the simulator to WebAssembly, and returns the program compressed with Brotli. The program is
 // compressed in advance because not every file server compresses responses.
 func buildWasm() ([]byte, error) {
 	tmp, err := os.MkdirTemp("", "towtank-site-")
@@ -154,14 +154,16 @@ func buildWasm() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Zstandard finds repetitions that are megabytes apart, which makes the program a sixth smaller than gzip does.
-	// With a single segment, the decoder unpacks straight into its result and needs no window.
-	z, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedBestCompression), zstd.WithSingleSegment(true),
-		zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(64<<20))
-	if err != nil {
+	// With its largest window, Brotli finds repetitions that are megabytes apart. The qualities above 9 take minutes.
+	var packed bytes.Buffer
+	writer := brotli.NewWriterOptions(&packed, brotli.WriterOptions{Quality: 9, LGWin: 24})
+	if _, err := writer.Write(data); err != nil {
 		return nil, err
 	}
-	return z.EncodeAll(data, nil), nil
+	if err := writer.Close(); err != nil {
+		return nil, err
+	}
+	return packed.Bytes(), nil
 }
 
 // gzipRecord compresses the record of a run with gzip, which browsers can decompress natively.

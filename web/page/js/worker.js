@@ -1,12 +1,14 @@
 // The simulator in a worker, so that the page never stalls. It is sent {program} once, then {request}.
-importScripts("wasm_exec.js", "../third_party/fzstd.js");
+importScripts("wasm_exec.js");
 
 async function load() {
-  const file = await fetch("../towtank.wasm.zst");
-  if (!file.ok) throw new Error(`towtank.wasm.zst: ${file.status} ${file.statusText}`);
+  const file = await fetch("../towtank.wasm.br");
+  if (!file.ok) throw new Error(`towtank.wasm.br: ${file.status} ${file.statusText}`);
   const bytes = new Uint8Array(await file.arrayBuffer());
-  // A server that knows .zst has the browser unpack it. WebAssembly begins with a zero, and Zstandard does not.
-  return WebAssembly.compile(bytes[0] === 0 ? bytes : fzstd.decompress(bytes));
+  // A server that knows .br has the browser unpack it. WebAssembly begins with a zero, and this packed file does not.
+  if (bytes[0] === 0) return WebAssembly.compile(bytes);
+  const { decompress } = await import("../third_party/brotli.js");
+  return WebAssembly.compile(decompress(bytes));
 }
 
 let started;
