@@ -234,7 +234,7 @@ func (l *Loop) Handle(ev any) {
 		return
 	}
 	if req, ok := ev.(*boundary.CNIRequest); ok {
-		l.handleCNI(req)
+		l.handleCNI(l.withLoggedReply(req))
 		return
 	}
 	if d, ok := ev.(datapath.DisconnectEvent); ok {
@@ -246,6 +246,7 @@ func (l *Loop) Handle(ev any) {
 	if e, ok := ev.(datapath.LinkEvent); ok {
 		l.linkChanged(e)
 	}
+	l.logMembers(ev)
 	l.reportIsolation(ev)
 	l.apply(ev)
 	if o, ok := ev.(boundary.ObjectEvent); ok && o.Kind == boundary.KindService {

@@ -23,7 +23,7 @@ import (
 func (w *statusUpdater) isOutdated(eg *v1beta1.Egress, st *v1beta1.EgressStatus, c v1beta1.EgressCondition) bool {
 	me := w.Cfg.NodeName
 	if c.Type == v1beta1.TunnelAvailable {
-		return (st.EgressNode == "" && w.isReporter(eg)) || (st.EgressNode == me && w.Cfg.HasTunnel())
+		return (st.EgressNode == "" && w.isReporter(eg)) || (st.EgressNode == me && w.whyNoTunnel() == "")
 	}
 	if isAddressCondition(c) {
 		current := func(ip netip.Addr) bool { return addressCondition(ip) == c.Type }
@@ -85,7 +85,7 @@ func (w *statusUpdater) assignmentStatus(eg, newest *v1beta1.Egress) (v1beta1.Eg
 		if len(newest.Status.EgressIPs) > 0 {
 			was = strings.Join(newest.Status.EgressIPs, " and ")
 		}
-		w.recordEvent(eg.Name, "Normal", eventUnassigned, unassignedMessage(was, me))
+		w.recordUnassignedFrom(eg.Name, was, "")
 	case otherFamily:
 		st.EgressNode = ""
 		setIPs(&st, nil)
@@ -128,15 +128,15 @@ func (w *statusUpdater) reportHeld(st *v1beta1.EgressStatus, a *statusInput) {
 	if a.notUsed != "" {
 		rest = notUsedPrefix + a.notUsed
 	}
+	outside := w.subnetObstacle(a.eg)
 	if a.pooled || rest != "" || hasAssignedCondition(a.base) {
-		w.setAssigned(st, a.base, why, rest)
+		w.setAssigned(st, a.base, why, outside, rest)
 	}
-	if !w.Cfg.HasTunnel() && !serviceip.IsService(a.eg) {
+	if o := w.tunnelObstacle(a.ips); o.reason != "" && !serviceip.IsService(a.eg) {
 		w.setCondition(st, v1beta1.EgressCondition{Type: v1beta1.TunnelAvailable, Status: corev1.ConditionFalse,
-			Reason: reasonNoTunnel, Message: "Pods of other nodes than " + me + " cannot leave with " +
-				join(a.ips) + ", and are silent towards the outside: " + noTunnel})
+			Reason: o.reason, Message: o.message})
 	}
-	w.recordAssigned(a.eg.Name, a.ips, why+rest)
+	w.recordAssigned(a.eg.Name, a.ips, why+outside.suffix()+rest)
 }
 
 // nowhereMessage returns the message of the condition and the Event for static Egress IPs that no node has.
@@ -154,32 +154,15 @@ func (w *statusUpdater) nowhereMessage(ips []netip.Addr) string {
 // moved to this node. It reads the previous node from the status of the argument newest, the newest known version of
 // the Egress. It returns "" if that status names no other node.
 func (w *statusUpdater) whyMoved(eg, newest *v1beta1.Egress) string {
-	t := w.view
 	was := newest.Status.EgressNode
 	if was == "" {
 		// The previous holder has already removed its name from egressNode.
 		was = holderOf(assignedCondition(&newest.Status))
 	}
-	rank, _ := nodeRank(newest.Status.Conditions, poolIPs(t.View, eg), was)
-	switch {
-	case was == "" || was == t.Cfg.NodeName:
+	if was == "" || was == w.Cfg.NodeName {
 		return ""
-	case t.NodeTraits.Get(was) == nil:
-		return "; node " + was + " was deleted"
-	case !t.IsAlive(was):
-		return "; node " + was + " does not answer"
-	case t.cannotForward(was):
-		return "; node " + was + " cannot forward"
-	case rank == rankRefused:
-		return "; node " + was + " could not hold it"
-	case len(poolIPs(t.View, eg)) > 0 && !slices.Contains(t.eligible(eg), was):
-		return "; its pool does not select node " + was
-	case len(poolIPs(t.View, eg)) > 0 && t.NodeTraits.Get(was).Cordoned:
-		return "; node " + was + " is cordoned"
-	case len(poolIPs(t.View, eg)) > 0 && t.NodeTraits.Get(was).ShuttingDown:
-		return "; node " + was + " is shutting down"
-	case len(poolIPs(t.View, eg)) > 0 && t.IsCordoned(was):
-		return "; an autoscaler is removing node " + was
 	}
-	return "; it was on node " + was
+	current := *eg
+	current.Status = newest.Status
+	return clause(w.whyTakenFrom(&current, was))
 }

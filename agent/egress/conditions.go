@@ -1,6 +1,7 @@
 package egress
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
@@ -23,17 +24,21 @@ const holderPrefix = "the address is on node "
 const notUsedPrefix = "; not used: "
 
 // setAssigned sets the IPAssigned condition in the status st to say that this node holds the Egress's addresses. It
-// appends two suffixes to the message: moveReason explains a new move, and unusedSuffix describes unused addresses.
+// appends to the message moveReason, which explains a new move, the obstacle o, and unusedSuffix, which describes
+// unused addresses.
 //
 // The argument newest is the newest known version of the Egress. If its status already names this node, the transition
 // time and the explanation of the last move are kept.
-func (w *statusUpdater) setAssigned(st *v1beta1.EgressStatus, newest *v1beta1.Egress, moveReason, unusedSuffix string) {
+func (w *statusUpdater) setAssigned(st *v1beta1.EgressStatus, newest *v1beta1.Egress, moveReason string, o obstacle,
+	unusedSuffix string) {
 	message, was := holderPrefix+w.Cfg.NodeName, assignedCondition(&newest.Status)
 	if newest.Status.EgressNode == st.EgressNode && holderOf(was) == st.EgressNode {
 		message, _, _ = strings.Cut(was.Message, notUsedPrefix)
+		message, _, _ = strings.Cut(message, obstaclePrefix)
 	}
+	message += moveReason + o.suffix() + unusedSuffix
 	w.setCondition(st, v1beta1.EgressCondition{Type: v1beta1.IPAssigned, Status: corev1.ConditionTrue,
-		Reason: v1beta1.ReasonAssigned, Message: message + moveReason + unusedSuffix, Node: st.EgressNode})
+		Reason: cmp.Or(o.reason, v1beta1.ReasonAssigned), Message: message, Node: st.EgressNode})
 	if newest.Status.EgressNode != st.EgressNode && holderOf(was) != st.EgressNode {
 		i := slices.IndexFunc(st.Conditions,
 			func(c v1beta1.EgressCondition) bool { return c.Type == v1beta1.IPAssigned })

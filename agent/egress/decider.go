@@ -53,6 +53,7 @@ func (d *decider) inherit(ip netip.Addr) {
 	wasNamed := d.observedHolder.Peek(ip) == d.Cfg.NodeName
 	if d.Addresses.Holds(ip) && (d.installed.Holds(ip) || wasNamed) {
 		d.roles.Set(ip, role{phase: holding})
+		d.env.Log.Info("Kept address", "address", ip, "reason", "the node already had it")
 	}
 }
 
@@ -123,15 +124,17 @@ func (d *decider) apply(next outcome, decision ownership.Decision) {
 		d.first.wasInStatus = false
 	}
 	if d.phase == holding && next.phase == standby {
-		d.status.recordUnassigned(d.group.ips)
+		d.status.recordUnassigned(d.group.ips, d.whyReleased())
 	}
 	d.limitTake(d.group, d.first, next.phase == preparing || next.phase == configuring)
 	node := d.expectedNode(next.phase, decision)
 	for _, ip := range d.group.ips {
 		if next.phase == standby || slices.Contains(next.ips, ip) {
+			d.reportPhase(ip, next.phase)
 			d.setRole(ip, next.role)
 			d.assignedNode.Set(ip, node)
 		} else {
+			d.reportPhase(ip, standby)
 			d.setRole(ip, role{})
 			d.assignedNode.Set(ip, cmp.Or(d.first.departure.successor, d.claimHolder.Get(ip)))
 		}

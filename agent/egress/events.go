@@ -3,6 +3,7 @@ package egress
 import (
 	"net/netip"
 
+	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 )
 
@@ -54,38 +55,35 @@ func (w *statusUpdater) recordAssigned(name string, ips []netip.Addr, suffix str
 
 // recordUnassigned records a Kubernetes Event that says that this node has dropped the addresses ips. It does so on
 // each Egress that has the first of them from a pool, unless that Egress's addresses go to separate nodes (see
-// isSplit).
-func (w *statusUpdater) recordUnassigned(ips []netip.Addr) {
+// isSplit). The argument why is the reason.
+func (w *statusUpdater) recordUnassigned(ips []netip.Addr, why string) {
 	for _, u := range w.users.Get(ips[0]) {
 		if eg := w.Egresses.Get(u.name); u.fromPool && !w.isSplit(eg) {
-			message := unassignedMessage(join(poolIPs(w.View, eg)), w.Cfg.NodeName)
-			w.recordEvent(u.name, "Normal", eventUnassigned, message)
+			w.recordUnassignedFrom(u.name, join(poolIPs(w.View, eg)), why)
 		}
 	}
 }
 
-func unassignedMessage(addresses, node string) string {
-	return "Unassigned address " + addresses + " from Node " + node
+// recordUnassignedFrom records on the named Egress that this node has dropped the addresses, unless the previous Event
+// said so. The reason why may be empty.
+func (w *statusUpdater) recordUnassignedFrom(name, addresses, why string) {
+	message := "Unassigned address " + addresses + " from Node " + w.Cfg.NodeName
+	w.recordEventOnce(name, topicAssignment, message, "Normal", eventUnassigned, message+clause(why))
 }
-
-// The reason and the message text for an Egress whose address is on a different node than a Pod, when there is no
-// tunnel between the nodes.
-const (
-	reasonNoTunnel = "NoTunnel"
-	noTunnel       = "with trafficMode noEncap there are no tunnels"
-)
 
 // recordNoTunnel records a warning Event on an Egress if the given local Pod cannot reach its Egress IP. That happens
 // when another node holds the address and there are no tunnels. Only the first affected Pod of each Egress is reported.
 func (w *statusUpdater) recordNoTunnel(pod string) {
-	if w.Cfg.HasTunnel() || !w.isSynced() || !w.SandboxesOf.Has(pod) {
+	why := w.whyNoTunnel()
+	if why == "" || !w.isSynced() || !w.SandboxesOf.Has(pod) {
 		return
 	}
 	for _, x := range w.exitsOf(pod) {
 		if holder := w.statusHolder.Get(x.ip); holder != "" && holder != w.Cfg.NodeName {
-			w.recordEventOnce(x.egress, topicTunnel, join(w.ipsByEgress.Get(x.egress)), "Warning", reasonNoTunnel,
+			key := join(w.ipsByEgress.Get(x.egress))
+			w.recordEventOnce(x.egress, topicTunnel, key, "Warning", v1beta1.ReasonNoTunnel,
 				"Pod "+pod+" on node "+w.Cfg.NodeName+" cannot use Egress IP "+x.ip.String()+
-					", which is on another node, and has no connectivity outside the cluster: "+noTunnel)
+					", which is on another node, and has no connectivity outside the cluster: "+why)
 		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 func TestReadsTheConditionsOfReleasedAgents(t *testing.T) {
 	for _, message := range []string{
 		"the address is on node n2",
+		"the address is on node n2" + obstacle{message: "192.0.2.50 is outside the subnet"}.suffix(),
 		"the address is on node n2; node n1 does not answer",
 		"the address is on node n2; not used: fd00::50: Pods have no IPv6 addresses",
 	} {

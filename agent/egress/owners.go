@@ -74,6 +74,10 @@ func (o *owners) forget(ip netip.Addr) {
 	if a == nil {
 		return
 	}
+	if o.roles.Peek(ip).phase == holding {
+		o.env.Log.Info("Released address", "address", ip, "reason", "no Egress or Service has it from a pool any more")
+	}
+	delete(o.status.moveReasons, ip)
 	o.setRole(ip, role{})
 	o.assignedNode.Delete(ip)
 	o.room.demands.Delete(ip)

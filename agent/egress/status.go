@@ -26,6 +26,8 @@ type statusUpdater struct {
 	epoch     int
 	epochEnds *reads.Watch[int]
 	histories map[string]*statusHistory
+	// moveReasons has the reason for each pool address that this node has taken over from another node.
+	moveReasons map[netip.Addr]string
 }
 
 // statusHistory records this node's status writes, Events and timers for one Egress.
@@ -58,6 +60,7 @@ func newStatusUpdater(env *tables.Env, v *view) *statusUpdater {
 	s := state.Of(env)
 	w := &statusUpdater{
 		view: v, env: env, epoch: 1, epochEnds: reads.NewWatch[int](s.Graph), histories: map[string]*statusHistory{},
+		moveReasons: map[netip.Addr]string{},
 	}
 	startEpochOnChange(w, v.Egresses)
 	startEpochOnChange(w, v.Pools)

@@ -159,13 +159,14 @@ func (w *statusUpdater) desiredAddressCondition(part *v1beta1.Egress, ip netip.A
 	switch placed := w.assignedNode.Get(ip); {
 	case placed == me && w.holds(ips):
 		c.Status = corev1.ConditionTrue
-		c.Reason = v1beta1.ReasonAssigned
-		c.Message = holderPrefix + me
+		o := cmp.Or(w.tunnelObstacle(ips), w.subnetObstacle(part))
+		c.Reason = cmp.Or(o.reason, v1beta1.ReasonAssigned)
+		c.Message = holderPrefix + me + o.suffix()
 		c.Node = me
 		w.refusals.problems.Delete(ip)
 		if oldCondition.Node != me {
 			w.foundAtStart.Delete(ip)
-			w.recordAssigned(part.Name, ips, "")
+			w.recordAssigned(part.Name, ips, clause(w.moveReasons[ip])+o.suffix())
 		}
 	case placed == me && w.refusals.problems.Has(ip):
 		c.Message = blockedPrefix + me + ": " + w.refusals.problems.Get(ip)

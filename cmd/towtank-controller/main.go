@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+	"time"
 
 	"github.com/google/uuid"
 	"github.com/spf13/cobra"
@@ -28,6 +29,7 @@ type flags struct {
 	elect                         bool
 	membership, metrics           string
 	settings                      string
+	unusedPeriod                  time.Duration
 }
 
 func main() {
@@ -65,6 +67,8 @@ func command() *cobra.Command {
 		"the agents' settings file, for releaseOutOfService (default: "+defaultSettings+", if it exists)")
 	p.StringVar(&f.socket, "status-socket", "",
 		"socket for towtank-agent status (default: not served)")
+	p.DurationVar(&f.unusedPeriod, "unused-egress-period", 30*time.Second,
+		"pause between two searches for Egresses that no Pod uses; 0 turns them off")
 	return c
 }
 
@@ -88,6 +92,8 @@ func run(ctx context.Context, f flags) error {
 	if err != nil {
 		return err
 	}
+	klog.InfoS("Starting the controller", "version", version.Source(), "membership", f.membership,
+		"releaseOutOfService", s.ReleaseOutOfService)
 	host, err := os.Hostname()
 	if err != nil {
 		return fmt.Errorf("get hostname: %w", err)
@@ -101,6 +107,6 @@ func run(ctx context.Context, f flags) error {
 		Kube: api.Kube, CRD: api.CRD, Recorder: api.Recorder, Log: klog.Background(),
 		Groups: f.membership == config.MembershipGroups, Elect: f.elect, Identity: host + "_" + uuid.NewString(),
 		Namespace: f.namespace, StatusSocket: f.socket, MetricsAddress: f.metrics,
-		ReleaseOutOfService: s.ReleaseOutOfService,
+		ReleaseOutOfService: s.ReleaseOutOfService, UnusedPeriod: f.unusedPeriod,
 	})
 }

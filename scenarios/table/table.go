@@ -206,7 +206,8 @@ func nodeRow(n *corev1.Node) []any {
 func egressRow(e *v1beta1.Egress) []any {
 	message := ""
 	for _, c := range e.Status.Conditions {
-		if c.Status != corev1.ConditionTrue {
+		hasObstacle := c.Reason == v1beta1.ReasonOutsideSubnet || c.Reason == v1beta1.ReasonNoTunnel
+		if c.Status != corev1.ConditionTrue || hasObstacle {
 			message = c.Message
 		}
 	}

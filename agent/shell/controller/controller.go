@@ -36,6 +36,8 @@ type Options struct {
 
 	// Groups makes the controller also compute EgressGroups.
 	Groups bool
+	// UnusedPeriod is the shortest pause between two searches for Egresses that no Pod uses. Zero turns them off.
+	UnusedPeriod time.Duration
 	// ReleaseOutOfService makes the controller free the IPPool addresses of deleted Pods whose node is out of service.
 	ReleaseOutOfService bool
 
@@ -147,6 +149,7 @@ func (c *controller) elect(electionCtx, workCtx context.Context, stop context.Ca
 		c.o.Log.Info("Starting to allocate addresses from pools", "identity", c.o.Identity)
 		c.q.Post(func() { c.leading = true })
 		go c.ensureGossipKeyLoop(workCtx)
+		go c.reportUnusedLoop(workCtx)
 		if err := c.cluster.WatchController(workCtx, c.o.Groups); err != nil {
 			stop(err)
 		}

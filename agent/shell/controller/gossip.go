@@ -19,7 +19,7 @@ func (c *controller) ensureGossipKeyLoop(ctx context.Context) {
 	wait.UntilWithContext(ctx, func(ctx context.Context) {
 		err := c.ensureGossipKey(ctx)
 		switch {
-		case err == nil || apierrors.IsNotFound(err):
+		case err == nil || apierrors.IsNotFound(err) || apierrors.IsConflict(err):
 			lastError = ""
 		case ctx.Err() == nil && err.Error() != lastError:
 			lastError = err.Error()

@@ -422,7 +422,7 @@ func sleep(ctx context.Context, length time.Duration) bool {
 // connect connects to Open vSwitch, retrying until it succeeds or ctx ends.
 func (n *node) connect(ctx context.Context, uplink string) (*ovs.Switch, error) {
 	o := &n.o
-	lastError := ""
+	waiting := waitLog{log: o.Log.WithValues("bridge", o.Bridge), message: "Waiting for Open vSwitch"}
 	for {
 		sw, err := ovs.ConnectContext(ctx, ovs.Config{
 			Bridge: o.Bridge, Database: o.Database, OpenFlow: o.OpenFlow, Control: o.Control, Post: n.q.Post,
@@ -446,10 +446,7 @@ func (n *node) connect(ctx context.Context, uplink string) (*ovs.Switch, error) 
 		if lacksSwitchModule(ctx, *o) {
 			err = errNoSwitchModule
 		}
-		if err.Error() != lastError { // log each error once, not on every try
-			o.Log.Error(err, "Waiting for Open vSwitch", "bridge", o.Bridge)
-			lastError = err.Error()
-		}
+		waiting.failed(err, time.Now())
 		n.lacks.Say("OpenVSwitchMissing", "Open vSwitch does not answer, or has no bridge "+o.Bridge+": "+err.Error())
 		if !waitToRetry(ctx) {
 			return nil, err

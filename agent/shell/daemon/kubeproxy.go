@@ -20,7 +20,8 @@ func reportKubeProxy(ctx context.Context, listTables func() ([]byte, error), lac
 	for {
 		text, err := listTables()
 		if err != nil {
-			log.Error(err, "Could not look for the nftables tables of kube-proxy")
+			// The agent itself does not need nft.
+			log.Info("Could not look for the nftables tables of kube-proxy", "reason", err)
 			return
 		}
 		var commands []string

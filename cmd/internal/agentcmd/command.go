@@ -203,6 +203,8 @@ func run(ctx context.Context, f flags, inject Injector) error {
 	if err != nil {
 		return err
 	}
+	log := klog.Background()
+	log.Info("Starting the agent", "version", version.Source(), "node", f.node, "settings", klog.Format(settings))
 	key, err := readGossipKey(f.keyFile)
 	if err != nil {
 		return err
@@ -212,7 +214,6 @@ func run(ctx context.Context, f flags, inject Injector) error {
 		return err
 	}
 	defer api.Close()
-	log := klog.Background()
 	o := f.daemonOptions()
 	if server, err := url.Parse(api.Config.Host); err == nil {
 		o.APIServer, _ = netip.ParseAddrPort(server.Host) // stays invalid if the host is a DNS name

@@ -191,6 +191,8 @@ const (
 	// TunnelAvailable is false if only Pods on the holder's own node can use the address, because other nodes cannot
 	// tunnel to it. The holder writes it.
 	TunnelAvailable EgressConditionType = "TunnelAvailable"
+	// Unused is present, and true, while no Pod uses the Egress. The controller writes it.
+	Unused EgressConditionType = "Unused"
 	// NodeCondition is the prefix of the condition type Node/NAME, in which that node reports its own state as a holder
 	// of the address.
 	NodeCondition = "Node/"
@@ -202,6 +204,14 @@ const (
 	ReasonAllocationError = "AllocationError"
 	ReasonAssigned        = "Assigned"
 	ReasonAssignmentError = "AssignmentError"
+)
+
+// The values of EgressCondition.Reason for an Egress that may have no effect although a node holds its address.
+const (
+	ReasonOutsideSubnet = "OutsideSubnet" // the address is outside the holder's subnet
+	ReasonNoTunnel      = "NoTunnel"      // only the holder's own Pods can use the address
+	ReasonNoPods        = "NoPods"        // the Egress selects no Pod
+	ReasonOverridden    = "Overridden"    // all selected Pods use other Egresses
 )
 
 // EgressCondition is the state of one aspect of an Egress.

@@ -1,0 +1,107 @@
+package egress
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+
+	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/serviceip"
+)
+
+// whyUnfit returns the reason why the named node should not hold the addresses of the Egress, such as "node n1 is
+// cordoned". It returns "" if it finds nothing wrong with the node.
+func (v *view) whyUnfit(eg *v1beta1.Egress, node string) string {
+	ips := poolIPs(v.View, eg)
+	rank, _ := nodeRank(eg.Status.Conditions, ips, node)
+	traits := v.NodeTraits.Get(node)
+	switch {
+	case traits == nil:
+		return "node " + node + " was deleted"
+	case !v.IsAlive(node) && node == v.Cfg.NodeName:
+		return "node " + node + " has left the gossip"
+	case !v.IsAlive(node):
+		return "node " + node + " does not answer"
+	case v.cannotForward(node):
+		return "node " + node + " cannot forward"
+	case rank == rankRefused:
+		return "node " + node + " could not hold it"
+	case len(ips) == 0:
+		return ""
+	case !slices.Contains(v.eligible(eg), node):
+		return "its pool does not select node " + node
+	case traits.Cordoned:
+		return "node " + node + " is cordoned"
+	case traits.ShuttingDown:
+		return "node " + node + " is shutting down"
+	case v.IsCordoned(node):
+		return "an autoscaler is removing node " + node
+	case serviceip.IsService(eg) && len(v.Balancing(eg.Name, []string{node})) == 0:
+		return "node " + node + " has no endpoint of the Service"
+	case !v.seemsToHaveRoom(node, &group{egress: eg, ips: ips}):
+		return "node " + node + " has no room for it"
+	}
+	return ""
+}
+
+// whyTakenFrom returns the reason why the addresses of the Egress have moved from the named node to this node.
+func (v *view) whyTakenFrom(eg *v1beta1.Egress, node string) string {
+	if why := v.whyUnfit(eg, node); why != "" {
+		return why
+	}
+	why := "it was on node " + node
+	switch ips := poolIPs(v.View, eg); {
+	case len(ips) == 0, slices.ContainsFunc(ips, v.isUnmanaged):
+		return why + ", and node " + v.Cfg.NodeName + " has it from an administrator"
+	case !v.Cfg.NoFailback:
+		return why + ", and failback prefers node " + v.Cfg.NodeName
+	}
+	return why + ", which gave it up or was out of contact"
+}
+
+// otherHolder returns the other node that the claim or else the status names as the group's holder, or "".
+func (d *decider) otherHolder() string {
+	for _, node := range []string{d.claim.Holder, d.statusNode} {
+		if node != "" && node != d.Cfg.NodeName {
+			return node
+		}
+	}
+	return ""
+}
+
+// whyReleased returns the reason why this node is dropping addresses of the group.
+func (d *decider) whyReleased() string {
+	if why := d.whyUnfit(d.group.egress, d.Cfg.NodeName); why != "" {
+		return why
+	}
+	if node := d.otherHolder(); node != "" {
+		return "node " + node + " has taken it over"
+	}
+	return "node " + d.Cfg.NodeName + " may no longer hold it"
+}
+
+// reportPhase logs the reason if this node begins or ceases to hold the address ip by entering the phase next.
+func (d *decider) reportPhase(ip netip.Addr, next phase) {
+	if wasHeld := d.roles.Peek(ip).phase == holding; wasHeld == (next == holding) {
+		return
+	}
+	object := objectsOf([]string{d.group.egress.Name})[0]
+	delete(d.status.moveReasons, ip)
+	if next != holding {
+		d.env.Log.Info("Released address", "address", ip, "object", object, "reason", d.whyReleased())
+		return
+	}
+	if node := d.otherHolder(); node != "" {
+		d.status.moveReasons[ip] = d.whyTakenFrom(d.group.egress, node)
+	}
+	why := cmp.Or(d.status.moveReasons[ip], "no node held it")
+	d.env.Log.Info("Took address", "address", ip, "object", object, "reason", why)
+}
+
+// clause returns the text with a leading semicolon, for appending to a message. It returns "" for an empty text.
+func clause(text string) string {
+	if text == "" {
+		return ""
+	}
+	return "; " + text
+}
