@@ -46,13 +46,20 @@ func (l *Loop) Audit() {
 	r := l.env.Store.BeginReading()
 	l.auditing = r
 	l.seams.Switch.Dump(l.compareThen(r, func() {
-		l.seams.Host.Dump(l.compareThen(r, func() {
-			l.auditing = nil
-			l.orphansReleased = false
-			l.countAudit(r.End(func(k datapath.Kind) bool { return datapath.OnSwitch(k) || datapath.OnHost(k) }))
-			l.turns.Wake()
-		}))
+		l.seams.Host.Dump(func(hostDump []datapath.Object, err error) {
+			compare := l.compareThen(r, func() { l.endAudit(r, hostDump) })
+			compare(hostDump, err)
+		})
 	}))
+}
+
+// endAudit stores the differences that the audit r has found, so that the next turn repairs them.
+func (l *Loop) endAudit(r *datapath.Reading, hostDump []datapath.Object) {
+	l.auditing = nil
+	l.orphansReleased = false
+	onNode := func(k datapath.Kind) bool { return datapath.OnSwitch(k) || datapath.OnHost(k) }
+	l.countAudit(l.countRepairs(hostDump, func() int { return r.End(onNode) }))
+	l.turns.Wake()
 }
 
 // compareThen returns the callback that receives a dump of the switch or the host during the audit r. The callback

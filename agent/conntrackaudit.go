@@ -24,7 +24,26 @@ type conntrackAudit struct {
 	// notBefore is the end of the pause after the last audit. waiting is set while a timer runs until then.
 	notBefore time.Time
 	waiting   bool
+	pools     poolAuditLimit
 }
+
+// isPending reports whether an audit is running, or will start without a further change.
+func (a *conntrackAudit) isPending() bool { return a.due || a.running || a.pools.waiting }
+
+// poolAuditLimit is a token bucket for the audits that IPPools cause. Every node adds a route for each new Pod with an
+// IPPool address, so the nodes of a busy cluster would otherwise never stop reading conntrack.
+type poolAuditLimit struct {
+	// credit grows with the time since updated. Each audit costs poolAuditInterval.
+	credit  time.Duration
+	updated time.Time
+	waiting bool // a timer will request the next audit
+}
+
+// After a burst of poolAuditBurst audits, IPPools cause at most one audit in each poolAuditInterval.
+const (
+	poolAuditBurst    = 10
+	poolAuditInterval = 5 * time.Second
+)
 
 // Reading conntrack takes seconds on a busy node. So the pause after an audit is conntrackPauseFactor times as long as
 // the audit, up to maxConntrackPause.
@@ -36,13 +55,44 @@ const (
 // conntrackAuditName is the key in Loop.quarantined of the backoff after a failed audit.
 var conntrackAuditName = state.EffectName(datapath.Key{Kind: datapath.KindConntrack, Name: "audit"})
 
-// needsConntrackAudit reports whether op, a successful write, may have made conntrack entries stale that no effect
-// flushes. That is so if it changes the node's basic setup or a route to Pods, or if its unit had failed before.
-func (l *Loop) needsConntrackAudit(op datapath.Op) bool {
-	return op.Leftover || slices.ContainsFunc(op.Units, func(name string) bool {
+// requestConntrackAudit requests an audit if op, a successful write, may have made conntrack entries stale that no
+// effect flushes. That is so if op changes the node's basic setup or a route to Pods, or if its unit had failed before.
+func (l *Loop) requestConntrackAudit(op datapath.Op) {
+	needsAudit := func(name string) bool {
 		kind := unit.KindOf(name)
-		routesPods := kind == unit.Node.Kind || (kind == unit.PodIP.Kind && !op.Delete())
-		return routesPods || kind == unit.Host.Kind || l.quarantined[name] != nil
+		return kind == unit.Node.Kind || kind == unit.Host.Kind || l.quarantined[name] != nil
+	}
+	isPoolRoute := func(name string) bool { return unit.KindOf(name) == unit.PodIP.Kind }
+	switch {
+	case l.conntrackAudit.due:
+	case isKubeProxyBypass(op.New): // a packet that kube-proxy's rules have dropped leaves no entry
+	case op.Leftover || slices.ContainsFunc(op.Units, needsAudit):
+		l.conntrackAudit.due = true
+	case !op.Delete() && slices.ContainsFunc(op.Units, isPoolRoute):
+		l.requestPoolAudit()
+	}
+}
+
+// requestPoolAudit requests an audit for a new route to an IPPool address, as soon as the rate limit allows.
+func (l *Loop) requestPoolAudit() {
+	const maxCredit = poolAuditBurst * poolAuditInterval
+	limit := &l.conntrackAudit.pools
+	if limit.waiting {
+		return
+	}
+	now := l.seams.Clock.Now()
+	earned := min(max(now.Sub(limit.updated), 0), maxCredit-limit.credit)
+	limit.credit += earned - poolAuditInterval
+	limit.updated = now
+	if limit.credit >= 0 {
+		l.conntrackAudit.due = true
+		return
+	}
+	limit.waiting = true
+	l.seams.Clock.AfterFunc(-limit.credit, boundary.Work, func() {
+		*limit = poolAuditLimit{updated: l.seams.Clock.Now()}
+		l.conntrackAudit.due = true
+		l.turns.Wake()
 	})
 }
 
@@ -62,12 +112,12 @@ func (l *Loop) auditConntrack() {
 	if pause := a.notBefore.Sub(began); pause > 0 {
 		a.waiting = true
 		l.seams.Clock.AfterFunc(min(pause, maxConntrackPause), boundary.Work, func() {
-			*a = conntrackAudit{due: true}
+			*a = conntrackAudit{due: true, pools: a.pools}
 			l.turns.Wake()
 		})
 		return
 	}
-	*a = conntrackAudit{running: true}
+	*a = conntrackAudit{running: true, pools: a.pools}
 	// The switch comes first, because its stale entries create entries on the host.
 	zones := pipeline.Zones(l.env.Cfg.Families())
 	l.seams.Switch.DumpConntrack(zones, l.flushStale(l.seams.Switch.FlushConntrack, func(switchErr error) {

@@ -343,7 +343,7 @@ func (l *Loop) stageDone(stage datapath.Stage, ops []datapath.Op, r []datapath.O
 	for i := range r {
 		if r[i].Outcome == datapath.Done {
 			c.deletedLeftover = c.deletedLeftover || (ops[i].Leftover && ops[i].Delete())
-			l.conntrackAudit.due = l.conntrackAudit.due || l.needsConntrackAudit(ops[i])
+			l.requestConntrackAudit(ops[i])
 			continue
 		}
 		if r[i].Outcome == datapath.Skipped && releasesAddress(ops[i]) {

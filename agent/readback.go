@@ -12,6 +12,7 @@ import (
 	"towtank/agent/tables"
 	"towtank/datapath"
 	"towtank/datapath/host"
+	"towtank/internal/datapath/kubechains"
 )
 
 // errNotRead marks an error as a failure to dump the switch or the host.
@@ -50,7 +51,7 @@ func (l *Loop) readBack() {
 				return
 			}
 			l.dumping = false
-			l.countAudit(l.env.Store.Load(h, datapath.OnHost))
+			l.countAudit(l.loadHost(h))
 			l.turns.Wake()
 		})
 		return
@@ -98,7 +99,7 @@ func (l *Loop) loadDumps(switchDump, hostDump, allObjects []datapath.Object) {
 	l.dumping = false
 	l.orphansReleased = false
 	l.hasAntreaFlows = slices.ContainsFunc(switchDump, isRound)
-	n := l.env.Store.Load(switchDump, datapath.OnSwitch) + l.env.Store.Load(hostDump, datapath.OnHost)
+	n := l.env.Store.Load(switchDump, datapath.OnSwitch) + l.loadHost(hostDump)
 	if !l.dumped {
 		l.dumped = true
 		l.initForwarding(switchDump, hostDump)
@@ -109,6 +110,36 @@ func (l *Loop) loadDumps(switchDump, hostDump, allObjects []datapath.Object) {
 	}
 	l.countAudit(n)
 	l.turns.Wake()
+}
+
+// loadHost stores hostDump as the known state of the host, and returns the number of repairs that the host needs.
+func (l *Loop) loadHost(hostDump []datapath.Object) int {
+	return l.countRepairs(hostDump, func() int { return l.env.Store.Load(hostDump, datapath.OnHost) })
+}
+
+// countRepairs calls load, which must store hostDump and return the number of changed objects. It returns that number
+// without the agent's rules in kube-proxy's chains, because a running kube-proxy removes those rules at each sync.
+func (l *Loop) countRepairs(hostDump []datapath.Object, load func() int) int {
+	isKnown := func(o datapath.Object) bool { return datapath.Equal(o, l.env.Store.Known(o.Key())) }
+	var displaced []datapath.Object
+	for _, o := range hostDump {
+		if isKubeProxyBypass(o) && !isKnown(o) {
+			displaced = append(displaced, o)
+		}
+	}
+	repairs := load()
+	for _, o := range displaced {
+		if isKnown(o) { // the Store ignores an object that was written during the dump
+			repairs--
+		}
+	}
+	return repairs
+}
+
+// isKubeProxyBypass reports whether o is a rule that the agent keeps in kube-proxy's filter chains.
+func isKubeProxyBypass(o datapath.Object) bool {
+	rule, ok := o.(host.IPTables)
+	return ok && kubechains.Involves(rule)
 }
 
 // countAudit counts a successful dump of the node in the statistics, and clears the last read error. The parameter n is

@@ -1,0 +1,99 @@
+package sim
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+)
+
+// conntrackDumps is an event log that counts how often the agent of n1 reads the host's conntrack table.
+type conntrackDumps struct{ count int }
+
+func (d *conntrackDumps) Write(line []byte) (int, error) {
+	if bytes.Contains(line, []byte("n1/host")) && bytes.Contains(line, []byte("dump conntrack")) {
+		d.count++
+	}
+	return len(line), nil
+}
+
+// dumpCountingWorld returns a settled world with the nodes n1 and n2, and a count that starts then.
+func dumpCountingWorld(t *testing.T, manifest string) (*World, *conntrackDumps) {
+	t.Helper()
+	dumps := &conntrackDumps{}
+	w, err := New(Options{Seed: 1, LogTo: dumps})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"n1", "n2"} {
+		if _, err := w.AddNode(name); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if manifest != "" {
+		if _, err := w.Kube.Apply([]byte(manifest), "objects.yaml"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	settle(t, w)
+	dumps.count = 0
+	return w, dumps
+}
+
+func TestKubeProxySyncIsNoRepair(t *testing.T) {
+	w, dumps := dumpCountingWorld(t, "")
+	n := w.Node("n1")
+	iptablesThenAudit := func(commands ...string) (repairs uint64) {
+		t.Helper()
+		before := loopOf(n.agent).Stats().Repairs
+		for _, args := range commands {
+			if _, err := w.Exec(n, "iptables "+args); err != nil {
+				t.Fatal(err)
+			}
+		}
+		loopOf(n.agent).Audit()
+		settle(t, w)
+		return loopOf(n.agent).Stats().Repairs - before
+	}
+	const reject = "-A KUBE-SERVICES -d 10.96.0.9 -j REJECT"
+	for _, first := range []string{"-N KUBE-SERVICES", "-F KUBE-SERVICES"} {
+		if repairs := iptablesThenAudit(first, reject); repairs != 0 || dumps.count != 0 {
+			t.Errorf("%s: got %d repairs and %d conntrack dumps, want none", first, repairs, dumps.count)
+		}
+		if strings.Contains(fmt.Sprint(n.Dump()), "# behind") {
+			t.Errorf("%s: the agent has not restored its rule", first)
+		}
+	}
+	repairs := iptablesThenAudit("-F KUBE-SERVICES", reject, "-t nat -F POSTROUTING")
+	if repairs != 2 || dumps.count == 0 {
+		t.Errorf("without both nat hooks: got %d repairs and %d conntrack dumps, want 2 and some", repairs, dumps.count)
+	}
+}
+
+func TestIPPoolChurnCausesFewConntrackDumps(t *testing.T) {
+	w, dumps := dumpCountingWorld(t, `
+apiVersion: crd.antrea.io/v1beta1
+kind: IPPool
+metadata: {name: jobs}
+spec: {ipRanges: [{start: 10.50.0.10, end: 10.50.0.99}]}
+---
+apiVersion: v1
+kind: Namespace
+metadata: {name: jobs, annotations: {ipam.antrea.io/ippools: jobs}}
+`)
+	for i := range 44 {
+		pod(t, w, "jobs", fmt.Sprint("job", i), "n2", nil)
+		if err := w.Advance(500 * time.Millisecond); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if dumps.count != 14 {
+		t.Errorf("got %d dumps in 22 s, want a burst of 10 and one in each 5 s", dumps.count)
+	}
+	dumps.count = 0
+	settle(t, w)
+	if dumps.count != 1 {
+		t.Errorf("got %d dumps after the last Pod, want 1", dumps.count)
+	}
+}
