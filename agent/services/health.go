@@ -132,17 +132,21 @@ func (r *renderer) healthCheckAddresses(svc *corev1.Service) []netip.Addr {
 
 // countLocalReady counts the distinct addresses of the ready endpoints of svc on this node. An endpoint that is serving
 // but not ready does not count, because a node that is only draining should get no new traffic.
+//
+// kube-proxy counts each IP family separately. One listener serves both families here, and reports the larger count.
 func countLocalReady(v *state.View, svc *corev1.Service) int {
 	key := svc.Namespace + "/" + svc.Name
-	seen := map[netip.Addr]bool{}
-	for _, port := range svc.Spec.Ports {
-		for _, v6 := range v.Cfg.Families() {
+	count := 0
+	for _, v6 := range v.Cfg.Families() {
+		seen := map[netip.Addr]bool{}
+		for _, port := range svc.Spec.Ports {
 			for _, e := range collectEndpoints(v, key, port.Name, protocolOf(&port), v6) {
 				if e.Local && e.Ready {
 					seen[e.Addr()] = true
 				}
 			}
 		}
+		count = max(count, len(seen))
 	}
-	return len(seen)
+	return count
 }

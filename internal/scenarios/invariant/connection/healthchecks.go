@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/utils/ptr"
 
 	"towtank/datapath/host"
@@ -137,10 +138,11 @@ func hasHealthCheck(v *reference.View, key string) bool {
 		!slices.ContainsFunc(v.Options.SkipServices, isSkipped)
 }
 
-// countLocalEndpoints counts the addresses of a Service's ready endpoints on the view's node. The count is not certain
-// if an address is ready on two nodes.
+// countLocalEndpoints counts the addresses of a Service's ready endpoints on the view's node, in the IP family that has
+// more of them. The count is not certain if an address is ready on two nodes.
 func countLocalEndpoints(v *reference.View, key string) (count int, certain bool) {
 	isLocal := map[netip.Addr]bool{}
+	byFamily := map[discoveryv1.AddressType]int{}
 	for _, name := range slices.Sorted(maps.Keys(v.Slices[key])) {
 		slice := v.Slices[key][name]
 		hasPort := false
@@ -161,7 +163,8 @@ func countLocalEndpoints(v *reference.View, key string) (count int, certain bool
 				return 0, false
 			}
 			if !seen && local {
-				count++
+				byFamily[slice.AddressType]++
+				count = max(count, byFamily[slice.AddressType])
 			}
 			isLocal[ips[0]] = local
 		}
