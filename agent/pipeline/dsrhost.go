@@ -47,6 +47,18 @@ func (n *Node) DirectAddress(l *List, ip netip.Addr) {
 	Add(l, e, err)
 }
 
+// DirectReplies lets the replies from the direct server return address ip pass a firewall that drops invalid packets.
+// It is for an address that this node has, and so must track and translate. Conntrack finds a reply invalid if the
+// request has entered the cluster at another node. The firewall of that node has already allowed the connection.
+func (n *Node) DirectReplies(l *List, ip netip.Addr) {
+	if !n.Cfg.HostRulesFirst { // the host accepts all packets from the bridge early
+		return
+	}
+	hook(l, family(ip.Is6()), "filter", "FORWARD", chainForward)
+	rule(l, ip.Is6(), "filter", chainForward, bandMasquerade, "-s %s -i %s -m conntrack --ctstate INVALID -j ACCEPT",
+		hostPrefix(ip), n.Cfg.ToHost.Name)
+}
+
 // ProxyNeighbour returns the proxy neighbour entry with which the node answers ARP requests or neighbour solicitations
 // for the address ip on the uplink. The address is a Service's address from an ExternalIPPool.
 func (n *Node) ProxyNeighbour(ip netip.Addr) host.Neighbour {

@@ -206,6 +206,9 @@ func (r *renderer) renderAddresses(l *pipeline.List, p *pipeline.Node, sp *servi
 				p.DirectAddress(l, x.Addr)
 			}
 		}
+		if x.oneWay && x.perPort && !r.NodesAt.Has(x.Addr) { // a Node's address is always translated
+			p.DirectReplies(l, x.Addr)
+		}
 		if x.perPort {
 			p.ServiceAddress(l, x.standIn) // for fragments, which have no ports
 			p.OwnExternal(l, x.Addr, x.standIn, sp.Proto, sp.port)
