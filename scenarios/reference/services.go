@@ -457,8 +457,14 @@ func (v *View) dialServicePort(
 	svc *corev1.Service, key string, p *corev1.ServicePort, r role, c Client, dialledIP netip.Addr,
 ) Answer {
 	what := fmt.Sprintf("Service %s port %d/%s", key, p.Port, protocolOrTCP(p.Protocol))
+	all := v.endpoints(key, p, dialledIP.Is6())
+	var serving []netip.AddrPort
+	for _, e := range filterEndpoints(all, func(e endpoint) bool { return isReady(e) || isDraining(e) }) {
+		serving = append(serving, e.addr)
+	}
 	if r == roleBalancer && len(svc.Spec.LoadBalancerSourceRanges) > 0 {
 		if answer, admitted := v.checkSourceRanges(svc, c, what); !admitted {
+			answer.Serving = serving
 			return answer
 		}
 	}
@@ -469,7 +475,6 @@ func (v *View) dialServicePort(
 		// Clients inside the cluster are not subject to the external policy.
 		local = svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
 	}
-	all := v.endpoints(key, p, dialledIP.Is6())
 	use, exists := v.usable(all, local)
 	model := "reference.View.usable"
 	if !local && len(use) < len(readyElseDraining(all)) {
@@ -481,16 +486,13 @@ func (v *View) dialServicePort(
 	}
 	switch {
 	case len(use) == 0 && exists:
-		return Answer{Known: true, Verdicts: []Verdict{Drop},
+		return Answer{Known: true, Verdicts: []Verdict{Drop}, Serving: serving,
 			Why: what + ": the policy is Local, and there are endpoints elsewhere only", Model: model}
 	case len(use) == 0:
 		return Answer{Known: true, Verdicts: []Verdict{Reject}, Why: what + " has no endpoint", Model: model}
 	}
-	out := Answer{Known: true, Local: local && r != roleCluster, Why: what, Direct: v.IsDirect(svc),
+	out := Answer{Known: true, Local: local && r != roleCluster, Why: what, Direct: v.IsDirect(svc), Serving: serving,
 		Sticky: svc.Spec.SessionAffinity == corev1.ServiceAffinityClientIP, Model: model, Masquerades: true}
-	for _, e := range filterEndpoints(all, func(e endpoint) bool { return isReady(e) || isDraining(e) }) {
-		out.Serving = append(out.Serving, e.addr)
-	}
 	for _, e := range use {
 		if next, nested := v.leadsOn(c, out.Local, e.addr, protocolNumber(p.Protocol)); nested {
 			if !next.Known {

@@ -24,7 +24,8 @@ import (
 
 var (
 	standingUDPRule = invariant.NewRule(5, "standing-udp",
-		"A UDP or SCTP flow that keeps sending works if new flows do, has their source, and has a serving endpoint.")
+		"A UDP or SCTP flow that keeps sending works if new flows do, has their source, and has a serving endpoint. "+
+			"It stops if they do, unless a network policy, a traffic policy or source ranges stop them.")
 	standingTCPRule = invariant.NewRule(5, "standing-tcp",
 		"An open TCP connection keeps its endpoint and source while its Pods, its Service and the nodes stay the same.")
 
@@ -87,10 +88,15 @@ func (c *Checker) judgeStandingUDP(a *Attempt, fresh []sim.Branch) {
 		peers = fresh // the flow has reached no endpoint
 	}
 	fails := func(b sim.Branch) bool { return b.Verdict != sim.OK }
+	// A policy denies only new flows, as docs/reference/policies.md says.
+	allowsOpenFlow := func(b sim.Branch) bool { return b.Arrived || b.Denied != nil }
 	hasSource := func(b sim.Branch) bool { return b.Source == r.Source }
 	var failure *invariant.Failure
 	switch {
-	case slices.ContainsFunc(peers, fails): // For example, a policy denies only new flows.
+	case r.Arrived && !slices.ContainsFunc(peers, allowsOpenFlow):
+		failure = a.standingFailure("arrives, but a new flow has the result %s%s", peers[0].Verdict,
+			noteSuffix(peers[0].Result))
+	case slices.ContainsFunc(peers, fails):
 		works := func(b sim.Branch) bool { return !fails(b) }
 		if r.Verdict == sim.OK || slices.ContainsFunc(peers, works) {
 			c.judge.Skip(standingUDPRule, invariant.NoExpectation)
@@ -110,8 +116,7 @@ func (c *Checker) judgeFormerEndpoint(a *Attempt, endpoint netip.AddrPort) {
 	var serving []netip.AddrPort
 	if t, ok := c.targetOf(a.Flow); ok {
 		_, d, why := c.expect(a.Flow.From, t, a.Flow.Next)
-		// The model lists no endpoints for a client that it drops, and only the first Service's for a chain.
-		if why != "" || d.Answer.Nested || d.Answer.Allows(reference.Drop) {
+		if why != "" || c.mayBeChain(d.Answer) { // the model lists only the endpoints of a chain's first Service
 			c.judge.Skip(standingUDPRule, cmp.Or(why, invariant.NoExpectation))
 			return
 		}
@@ -122,6 +127,13 @@ func (c *Checker) judgeFormerEndpoint(a *Attempt, endpoint netip.AddrPort) {
 		failure = a.standingFailure("goes to %s, but the serving endpoints are %v", endpoint, serving)
 	}
 	standingUDPCheck.Decide(c.judge, a, failure)
+}
+
+// mayBeChain reports whether an endpoint in the answer may be another Service. The model follows no chain for a client
+// that it drops, so any endpoint that is not a Pod counts then.
+func (c *Checker) mayBeChain(answer *reference.Answer) bool {
+	isNoPod := func(e netip.AddrPort) bool { return c.cluster.PodAt(e.Addr()) == "" }
+	return answer.Nested || (answer.Allows(reference.Drop) && slices.ContainsFunc(answer.Serving, isNoPod))
 }
 
 // judgeStandingTCP compares the packet a of the connection conn with the result at the previous check, before. fresh
