@@ -61,6 +61,7 @@ func worldOptions(o lang.Options, run Options) sim.Options {
 		Resolvers: o.Resolvers, MinDomainTTL: o.MinDomainTTL, ClusterCIDRs: o.ClusterCIDRs,
 		NoFailback: o.NoFailback, StrictEgress: o.StrictEgress, ResolveNames: o.ResolveNames,
 		HostRulesFirst: o.HostRulesFirst, FastPath: o.FastPath, UntrackedGossip: o.UntrackedGossip,
+		RecordsPerSecond: o.RecordsPerSecond, DomainRepliesPerSecond: o.DomainRepliesPerSecond,
 		NoLeaveOnStop: o.NoLeaveOnStop, NoTuneConntrack: o.NoTuneConntrack, AgentLog: run.AgentLog,
 	}
 }

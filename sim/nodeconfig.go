@@ -130,6 +130,8 @@ func (n *Node) config() *config.Config {
 	c.Resolvers = o.Resolvers
 	c.MinDomainTTL = o.MinDomainTTL
 	c.ResolveNames = o.ResolveNames
+	c.RecordsPerSecond = o.RecordsPerSecond
+	c.DomainRepliesPerSecond = o.DomainRepliesPerSecond
 	c.LeaveOnStop = !o.NoLeaveOnStop
 	c.NoFailback = o.NoFailback
 	c.StrictEgress = o.StrictEgress

@@ -40,6 +40,7 @@ func settings(o lang.Options) ([]byte, error) {
 		Failback: falseIf(o.NoFailback), TuneConntrack: falseIf(o.NoTuneConntrack),
 		StrictEgress: o.StrictEgress, ResolveNames: o.ResolveNames, HostRulesFirst: o.HostRulesFirst,
 		FastPath: o.FastPath, UntrackedGossip: o.UntrackedGossip,
+		RecordsPerSecond: o.RecordsPerSecond, DomainRepliesPerSecond: o.DomainRepliesPerSecond,
 		LeaveOnStop: !o.NoLeaveOnStop, // for agent N stop; agent N restart kills
 	})
 }

@@ -77,6 +77,9 @@ type Options struct {
 	// AgentGrace is how long a node keeps its addresses from pools while its agent is silent but its switch still
 	// forwards. It has no effect unless it is longer than MemberTimeout.
 	AgentGrace time.Duration
+	// RecordsPerSecond limits the allowed connections that a node records, and DomainRepliesPerSecond the DNS replies
+	// that it reads for one Pod. 0 means the agent's default.
+	RecordsPerSecond, DomainRepliesPerSecond int
 	// ReleaseOutOfService makes the controller free the IPPool addresses of deleted Pods whose node is out of service.
 	ReleaseOutOfService bool
 	// OpenVSwitch is the oldest OVS version that the file runs on, such as 3.3, or "" for any. The simulator has the
@@ -160,6 +163,8 @@ func (o *Options) parts() []part {
 		servicesOrIPs("resolvers", "NS/NAME|IP,…", &o.Resolvers),
 		duration("minDomainTTL", "60s", &o.MinDomainTTL, time.Second),
 		boolChoice("resolveNames", &o.ResolveNames, true, "true", "false"),
+		number("domainRepliesPerSecond", &o.DomainRepliesPerSecond, 1, 50_000),
+		number("recordsPerSecond", &o.RecordsPerSecond, 1, 10_000),
 		duration("memberTimeout", "15s", &o.MemberTimeout, time.Second),
 		duration("memberRejoin", "60s", &o.MemberRejoin, time.Second),
 		field("agentGrace", "5m", &o.AgentGrace, parseAgentGrace, formatDuration),

@@ -56,6 +56,7 @@ var canonicalSteps = []string{
 	"option fastPath=true untrackedGossip=true",
 	"option defaults=0.6 agentGrace=0s",
 	"option releaseOutOfService=true",
+	"option domainRepliesPerSecond=10 recordsPerSecond=20",
 	"probe default/client -> ext",
 	"probe default/client -> ext expect ok source=172.18.0.50",
 	"probe default/client -> svc/default/web:http/tcp sport=40000 size=1400 df family=v6 " +

@@ -168,7 +168,11 @@ func (c *Checker) mayCopy(f sim.Flow, r sim.Result) bool {
 
 func (c *Checker) recordAnswer(f sim.Flow, x simdns.Exchange, r sim.Result, arrived bool) {
 	n, o := f.From.Node, c.world.Options()
-	if !c.policies.Enforced() || f.From.Pod == "" || len(x.Addresses) == 0 {
+	if !c.policies.Enforced() || f.From.Pod == "" {
+		return
+	}
+	overRate := c.countReply(f.From, x)
+	if len(x.Addresses) == 0 {
 		return
 	}
 	may, must := c.trusts(n, f, r)
@@ -183,6 +187,7 @@ func (c *Checker) recordAnswer(f sim.Flow, x simdns.Exchange, r sim.Result, arri
 	settled := n.Unquiet() == "" && c.settledAt == c.world.Events() && c.connectedAtSettle[n]
 	a.doubtIf(!settled || c.baselines[n].life != n.Life(), policy.Unread)
 	a.doubtIf(x.Cached != nil && c.world.Lossy(), policy.Unread) // over TCP, the agent must repeat the query
+	a.doubtIf(overRate, policy.Unread)
 	all := c.received[a.sandbox]
 	if all.pairs == nil {
 		all.pairs = map[string]bool{}
@@ -197,7 +202,7 @@ func (c *Checker) recordAnswer(f sim.Flow, x simdns.Exchange, r sim.Result, arri
 	}
 	c.received[a.sandbox] = all
 	c.answers = append(c.answers, a)
-	if a.trusted && !a.mustBeAllowed() {
+	if a.trusted && !a.mustBeAllowed() && !overRate {
 		c.beginDelay(a, f, x, r)
 		c.evictEarly(a)
 	}

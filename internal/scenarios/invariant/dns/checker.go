@@ -40,6 +40,8 @@ type Checker struct {
 	answers []*answer
 	// received summarises all answers that each sandbox has received.
 	received map[*host.Netns]answerSummary
+	// recentReplies holds the replies that each sandbox has received in the last second.
+	recentReplies map[*host.Netns][]reply
 	// everTrusted holds the ClusterIPs that any node may ever have treated as a trusted resolver.
 	everTrusted map[netip.Addr]bool
 	// connectedAtSettle holds the nodes that were settled and not partitioned after the last settle. settledAt is the
@@ -63,6 +65,7 @@ func New(c *history.Cluster, s *trials.Sender, j *invariant.Judge, p *policy.Che
 	checker := &Checker{
 		world: c.World, cluster: c, trials: s, judge: j, policies: p,
 		received:          map[*host.Netns]answerSummary{},
+		recentReplies:     map[*host.Netns][]reply{},
 		everTrusted:       map[netip.Addr]bool{},
 		connectedAtSettle: map[*sim.Node]bool{},
 		podEdits:          map[string]int{},

@@ -46,8 +46,8 @@ var (
 	unreadAnswer = invariant.NewExemption(invariant.Exemption{
 		Name: "dns-answer-unread", Kind: invariant.Fault,
 		Scenario: "domains/agent-down", Mutant: 2235,
-		Accepts: "The address is from an answer of DNS that the agent has not judged yet, or that a fault kept from " +
-			"it.",
+		Accepts: "The address is from an answer of DNS that the agent has not judged yet, or that a fault or the " +
+			"rate limit kept from it.",
 	})
 	answerBeforeRule = invariant.NewExemption(invariant.Exemption{
 		Name: "dns-answer-before-rule", Kind: invariant.Limit, Doc: "reference/policies.md#domain-names",
