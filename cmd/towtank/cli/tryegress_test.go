@@ -68,3 +68,11 @@ func TestTryWarnsOfAnEgressThatNeverApplies(t *testing.T) {
 	expectOf(t, api+egressOf("podSelector: {matchLabels: {app: none}}", "172.18.0.60"), "--strict", 1,
 		"[egress-never-applies]")
 }
+
+func TestTryAgainstWarnsOfAnEgressThatLosesItsNode(t *testing.T) {
+	working := api + egressOf("podSelector: {}", "172.18.0.60")
+	misspelt := strings.Replace(working, "externalIPPool: ", "externalIPPool: x", 1)
+	expectOf(t, misspelt, "--strict --against "+write(t, "old.yaml", working), 1,
+		"no node holds its address", "does not exist", "[egress-never-applies]")
+	expectOf(t, misspelt, "--strict --against "+write(t, "old.yaml", misspelt), 0)
+}

@@ -168,7 +168,7 @@ func Run(newInput, oldInput Input, o Options) []finding.Finding {
 //   - an error of a check with Check.Acceptable set, other than a lost connection;
 //   - a finding which says that Towtank could not evaluate a change (Finding.NotChecked).
 func (in Input) findings(o Options, oldPlan *plan.Plan) (out []finding.Finding) {
-	p := &Pass{Facts: in.Facts, earlier: oldPlan}
+	p := &Pass{Facts: in.Facts, earlier: oldPlan, failuresAreErrors: oldPlan == nil && !o.OnlyWarnings}
 	var ignored map[string][]string
 	if in.Plan != nil {
 		p.findings = slices.Clone(in.Plan.Findings)

@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"towtank/internal/app/try/finding"
 	"towtank/internal/app/try/model"
 	"towtank/internal/app/try/policy"
@@ -13,14 +15,17 @@ import (
 var egressNeverApplies = &Check{
 	ID:     "egress-never-applies",
 	Level:  finding.Warning,
-	Doc:    "An Egress selects no Pod, or one of its destinations can match no packet.",
-	Remedy: "Correct appliedTo or to. Until then, these connections leave with another address.",
+	Doc:    "An Egress selects no Pod, no node can hold its address, or one of its destinations can match no packet.",
+	Remedy: "Correct what the message names. Until then, these connections leave with another address.",
 	Run: func(p *Pass) {
 		for _, e := range p.Egresses {
 			id, ips := "Egress "+e.Name, model.Addresses(e.IPs())
 			selected := func(pod *model.Pod) bool { return e.Pods.Has(pod.Index) }
 			if p.Namespace == "" && !slices.ContainsFunc(p.EveryPod, selected) {
 				p.Report(id, "spec.appliedTo", "", "%s: spec.appliedTo selects no Pod of the input", id)
+			}
+			if !p.failuresAreErrors {
+				reportEgressWithoutNode(p, e)
 			}
 			for i, d := range e.Spec.To {
 				field := fmt.Sprintf("spec.to[%d]", i)
@@ -36,4 +41,22 @@ var egressNeverApplies = &Check{
 			}
 		}
 	},
+}
+
+// reportEgressWithoutNode adds a finding if the Egress selects a tested Pod, and no node holds its address. Its Pods
+// may still reach the outside with their node's address, so a comparison would find no lost connection.
+func reportEgressWithoutNode(p *Pass, e model.AppliedEgress) {
+	isTested := func(pod *model.Pod) bool { return e.Pods.Has(pod.Index) && p.TestsNamespace(pod.Namespace) }
+	if len(e.Status.Holders()) > 0 || !slices.ContainsFunc(p.EveryPod, isTested) {
+		return
+	}
+	text := "no node holds its address"
+	for _, condition := range e.Status.Conditions {
+		if condition.Status == corev1.ConditionFalse && condition.Message != "" {
+			text += ": " + condition.Message
+			break
+		}
+	}
+	id := "Egress " + e.Name
+	p.Report(id, "spec", "no node", "%s: %s", id, text)
 }

@@ -20,6 +20,8 @@ type Pass struct {
 	earlier  *plan.Plan
 	check    *Check
 	findings []finding.Finding
+	// failuresAreErrors is set if the findings of connection-fails count. They do not in a comparison or a replay.
+	failuresAreErrors bool
 	// policyMistakes caches the mistakes that the reference model finds. It is nil until a check needs them.
 	policyMistakes *[]netpol.Mistake
 }
