@@ -295,13 +295,13 @@ spec:
   - message: the token is not bound to a Pod on a node
     reason: Forbidden
     expression: variables.node != ''
-  - message: an agent may not change metadata, except for the WireGuard public key of a Node
+  - message: an agent may not change metadata, except for the WireGuard public key and transport addresses of a Node
     reason: Forbidden
     expression: >-
       variables.resource == 'events' || ['labels', 'finalizers', 'ownerReferences', 'generateName'].all(
         field, variables.new.metadata[?field] == variables.old.metadata[?field]) &&
       [variables.annotations, variables.oldAnnotations].all(annotations, annotations.all(key,
-        variables.resource == 'nodes' && key == 'towtank.io/wireguard-public-key' ||
+        variables.resource == 'nodes' && key in ['towtank.io/wireguard-public-key', 'towtank.io/transport-addresses'] ||
         variables.annotations[?key] == variables.oldAnnotations[?key]))
   - message: an agent may change only its own Node
     reason: Forbidden

@@ -132,6 +132,8 @@ func TestChartRefuses(t *testing.T) {
 		"settings.resolvers={a/b,fd00::a,10.0.0.1,10.0.0.1/32}":      "settings.resolvers[3]",
 		"settings.minDomainTTL=0s":                                   "settings.minDomainTTL",
 		"settings.minDomainTTL=10081m":                               "168h and less",
+		"settings.noSNAT=true":                                       "needs settings.trafficMode noEncap",
+		"settings.transportInterface=eth*":                           "transportInterface",
 		"settings.encryption=yes":                                    "encryption",
 		"settings.encryption=required,settings.trafficMode=hybrid":   "needs settings.trafficMode encap",
 		"settings.encryption=preferred,ovs.datapath=netdev":          "needs ovs.datapath system",

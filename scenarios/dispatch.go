@@ -12,6 +12,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
+	"towtank/internal/sim/underlay"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/reason"
 	"towtank/sim"
@@ -126,6 +127,17 @@ func (r *Runner) validateStep(st lang.Step) error {
 			return err
 		}
 		return r.checkUnused(t.IPs, t.Node.Name)
+	case lang.Nodes:
+		if o := r.fileOpts; o.NoSNAT && config.Traffic(o.Traffic) != config.NoEncap {
+			return callErrorf("the option noSNAT needs traffic=noEncap, found %s", o.Traffic)
+		}
+	case lang.NodeSetting:
+		isSet := map[string]bool{
+			underlay.NoSNAT: r.fileOpts.NoSNAT, underlay.TransportInterface: r.fileOpts.TransportInterface != "",
+		}
+		if !isSet[t.Name] {
+			return callErrorf("%s needs the option of that name, which builds the network for it", t.Name)
+		}
 	case lang.NodeJoin:
 		return r.checkJoin(t)
 	case lang.NodeChange:

@@ -55,7 +55,7 @@ func (r *Runner) explainConnection(from lang.Address, to lang.Target, e *lang.Ex
 	var why string
 	r.tank.API(func(k *kube.Cluster) {
 		c := reason.Cluster{Objects: k, ServiceCIDRs: r.fileOpts.ServiceCIDRs, NetworkPolicy: r.fileOpts.NetworkPolicy,
-			StrictEgress: r.fileOpts.StrictEgress, LacksKubeProxy: lacksKubeProxy}
+			StrictEgress: r.fileOpts.StrictEgress, LacksKubeProxy: lacksKubeProxy, NoSNAT: r.fileOpts.NoSNAT}
 		why = c.WhyWithNames(x, r.domains.received.Maybe)
 	})
 	return r.addUnsettledNote(why)
@@ -78,7 +78,8 @@ func (r *Runner) explainSource(f Flow, want *lang.Match[lang.Address], res sim.R
 	x := reason.Connection{From: f.From.Name, To: netip.AddrPortFrom(f.To, f.Port), Seen: res.Source}
 	for _, ip := range wanted {
 		r.tank.API(func(k *kube.Cluster) {
-			why = (&reason.Cluster{Objects: k, StrictEgress: r.fileOpts.StrictEgress}).WhyNotFrom(x, ip)
+			c := reason.Cluster{Objects: k, StrictEgress: r.fileOpts.StrictEgress, NoSNAT: r.fileOpts.NoSNAT}
+			why = c.WhyNotFrom(x, ip)
 		})
 		if why != "" {
 			return r.addUnsettledNote(why)

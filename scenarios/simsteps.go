@@ -48,6 +48,10 @@ var simulatorSteps = NewSteps(
 
 	Does(func(s simulator, t lang.Agent) error { return s.AgentOp(s.node(t.Node.Name), t.Op) }),
 	Does(func(s simulator, t lang.Encryption) error { return s.SetEncryption(s.node(t.Node.Name), t.Mode) }),
+	Does(func(s simulator, t lang.NodeSetting) error {
+		s.node(t.Node.Name).SwitchSetting(t.Name, t.State == "on")
+		return nil
+	}),
 	Does(func(s simulator, t lang.OVS) error { return s.OVSOp(s.node(t.Node.Name), t.Op) }),
 	Does(func(s simulator, t lang.NodeDown) error {
 		s.NodeDown(s.node(t.Node.Name), t.Silent)

@@ -62,6 +62,7 @@ func worldOptions(o lang.Options, run Options) sim.Options {
 		NoFailback: o.NoFailback, StrictEgress: o.StrictEgress, ResolveNames: o.ResolveNames,
 		HostRulesFirst: o.HostRulesFirst, FastPath: o.FastPath, UntrackedGossip: o.UntrackedGossip,
 		RecordsPerSecond: o.RecordsPerSecond, DomainRepliesPerSecond: o.DomainRepliesPerSecond,
+		TransportInterface: o.TransportInterface, NoSNAT: o.NoSNAT,
 		NoLeaveOnStop: o.NoLeaveOnStop, NoTuneConntrack: o.NoTuneConntrack, AgentLog: run.AgentLog,
 	}
 }

@@ -25,7 +25,7 @@ var ForTank = []lang.Step{
 // optional lists the types of steps that a backend's Tank.Do may omit. An omitted type counts as unsupported. These
 // types cannot be added to the mandatory list ForTank, because that would break existing backends.
 var optional = []lang.Step{
-	lang.NodeJoin{}, lang.NodeRemove{}, lang.NodeChange{}, lang.APIRestore{}, lang.ConntrackFill{},
+	lang.NodeJoin{}, lang.NodeRemove{}, lang.NodeChange{}, lang.APIRestore{}, lang.ConntrackFill{}, lang.NodeSetting{},
 }
 
 // UnableError is the error of a step that the backend cannot do.

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"towtank/internal/sim/underlay"
 	"towtank/sim/packet"
 )
 
@@ -44,7 +45,7 @@ func (w *World) captureHook(name string) func(string, bool, *packet.Packet) {
 	return func(link string, in bool, p *packet.Packet) {
 		// A Pod's link is captured in the Pod, and not a second time on its node.
 		n := w.nodes[name]
-		isPodLink := n != nil && link != Uplink && !slices.Contains(n.internal, link)
+		isPodLink := n != nil && link != Uplink && link != underlay.ManagementLink && !slices.Contains(n.internal, link)
 		if w.peek != nil || isPodLink {
 			return
 		}

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -179,7 +180,7 @@ func (w *World) NodeDown(n *Node, silent bool) {
 	n.up = false
 	n.ovsUp = false
 	n.powerOff()
-	if err := w.fabric.SetDown(n.name, true); err != nil {
+	if err := errors.Join(w.fabric.SetDown(n.name, true), n.powerManagement()); err != nil {
 		w.reportProblem(err.Error())
 	}
 	kubeletOf(w).NodeDown(n.name)
@@ -216,7 +217,7 @@ func (w *World) NodeUp(n *Node, ips []netip.Addr) error {
 	for _, ip := range ips {
 		n.setTransport(ip)
 	}
-	if err := w.fabric.SetDown(n.name, false); err != nil {
+	if err := errors.Join(w.fabric.SetDown(n.name, false), n.powerManagement()); err != nil {
 		return err
 	}
 	for _, a := range n.addresses() {

@@ -31,7 +31,7 @@ func (w *World) JoinNode(c kube.NodeConfig) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.IPs = n.addresses()
+	c.IPs = n.InternalIPs()
 	c.PodCIDRs = n.podCIDRs
 	if err := errors.Join(w.Kube.RegisterNode(c), n.announce()); err != nil {
 		return nil, err

@@ -139,6 +139,7 @@ func (w *World) AddNetwork(name string, cidr netip.Prefix, vlan int) error {
 	if ns := w.traffic.endpointNS; ns != nil && w.traffic.endpointCount > 0 {
 		w.addRouteTo(ns, w.nets[name], Uplink)
 	}
+	w.routePods()
 	return nil
 }
 
@@ -228,6 +229,7 @@ func (w *World) AddExternal(c ExternalConfig) (*External, error) {
 	}
 	w.externals[c.Name] = x
 	w.extOrder = append(w.extOrder, x)
+	w.routePods()
 	return x, nil
 }
 
@@ -405,6 +407,7 @@ func (x *External) prepare(dst netip.Addr, viaNode *Node) error {
 	if x.net != "" {
 		return nil // its router has the routes, and no node is on its link
 	}
+	hasPodRoute := viaNode == nil && x.world.opts.NoSNAT && x.world.isPodSource(dst)
 	if viaNode == nil {
 		viaNode = x.nextHop()
 	}
@@ -420,6 +423,9 @@ func (x *External) prepare(dst netip.Addr, viaNode *Node) error {
 		if !x.onLink(dst) && !x.world.inNetwork(dst) {
 			via = dst
 		}
+	}
+	if hasPodRoute {
+		via = netip.Addr{}
 	}
 	if p := x.world.peek; p != nil {
 		if _, noted := p.via[externalDst{x, dst}]; !noted {
@@ -540,6 +546,7 @@ func (w *World) updateSubnetRoutes() {
 			w.addSubnetRoutes(x.ns)
 		}
 	}
+	w.routePods()
 }
 
 // addSubnetRoutes gives namespace ns an on-link route to each node subnet in which ns has no address. That works

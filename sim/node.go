@@ -84,6 +84,8 @@ type Node struct {
 	antreaPorts       map[string]bool // ports that Antrea's agent left
 	ptpLinks          map[string]bool // links that the plugin ptp made
 	encryption        encryption
+	managementIPs     []netip.Addr    // see InternalIPs
+	settingsOff       map[string]bool // see SwitchSetting
 }
 
 // Name returns the node's name.
@@ -192,6 +194,9 @@ func (w *World) addMachine(name string, ips [2]netip.Addr, cidrs [2]netip.Prefix
 	}
 	n.applyEncryptionSetting(true)
 	n.build()
+	if err := n.plugManagement(); err != nil {
+		return nil, err
+	}
 	if err := n.addForeignState(); err != nil {
 		return nil, err
 	}
@@ -204,6 +209,7 @@ func (w *World) addMachine(name string, ips [2]netip.Addr, cidrs [2]netip.Prefix
 	if slices.ContainsFunc(n.addresses(), w.isInNewSubnet) {
 		w.updateSubnetRoutes()
 	}
+	w.routePods()
 	return n, nil
 }
 
@@ -222,7 +228,7 @@ func (w *World) OnNode(name string, f func(*Node)) {
 
 // registration returns the configuration with which the kubelet registers the Node.
 func (n *Node) registration() kube.NodeConfig {
-	return kube.NodeConfig{Name: n.name, IPs: n.addresses(), PodCIDRs: n.podCIDRs}
+	return kube.NodeConfig{Name: n.name, IPs: n.InternalIPs(), PodCIDRs: n.podCIDRs}
 }
 
 func (n *Node) addresses() []netip.Addr {

@@ -9,6 +9,7 @@ import (
 	"towtank/internal/agent/conntrack"
 	"towtank/internal/agent/nodeconfig"
 	"towtank/internal/agent/restart"
+	"towtank/internal/sim/underlay"
 )
 
 // gossipPort is the default gossip port of real agents. The simulated membership does not listen on it.
@@ -33,6 +34,13 @@ func (n *Node) readNodeConfig() error {
 	}
 	l := &learnedConfig{version: boundary.VersionOf(node)}
 	if err := nodeconfig.Learn(&l.Config, node, n.findAddress); err != nil {
+		return err
+	}
+	l.NoSNAT = n.world.opts.NoSNAT && !n.settingsOff[underlay.NoSNAT]
+	if !n.settingsOff[underlay.TransportInterface] {
+		l.TransportInterface = n.world.opts.TransportInterface
+	}
+	if err := nodeconfig.UseTransportInterface(&l.Config, node, n.listAddresses); err != nil {
 		return err
 	}
 	n.nodeConfig = l
@@ -122,7 +130,7 @@ func (n *Node) config() *config.Config {
 		NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs, LoadBalancerMode: o.LoadBalancerMode,
 		MaxEgressIPsPerNode: max(o.MaxEgressIPsPerNode, 0),
 		Membership:          o.Membership, AuditEvery: o.AuditEvery, GossipPort: gossipPort,
-		NetworkPolicy: o.NetworkPolicy,
+		NetworkPolicy: o.NetworkPolicy, NoSNAT: l.NoSNAT, TransportInterface: l.TransportInterface, Internal: l.Internal,
 	}
 	c.Thresholds = o.Thresholds
 	c.FlowLog = o.FlowLog

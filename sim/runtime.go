@@ -54,7 +54,7 @@ func (c containerRuntime) Node(name string) (there, up, online bool) {
 	return n != nil && !n.removed, n != nil && n.up, c.w.apiReachable(name)
 }
 
-func (c containerRuntime) Addresses(node string) []netip.Addr { return c.w.nodes[node].addresses() }
+func (c containerRuntime) Addresses(node string) []netip.Addr { return c.w.nodes[node].InternalIPs() }
 
 // serve starts the servers of the named Pod on the given ports of namespace ns. If the Pod's name is empty, serve
 // closes those ports instead.

@@ -30,9 +30,11 @@ func (s *Source) Addr(v6 bool) netip.Addr {
 }
 
 // AddrTo returns the source address for packets to dst. If the source is a Pod with several addresses, or if dst is a
-// loopback address, the routing table decides. Otherwise the result is the source's address of the same IP family.
+// loopback or management address, the routing table decides. Otherwise the result is the source's address of the same
+// IP family.
 func (s *Source) AddrTo(dst netip.Addr) netip.Addr {
-	if s.NS != nil && ((s.Pod != "" && len(s.addrs) > 1) || dst.IsLoopback()) {
+	toManagement := s.Node != nil && s.Node.world.isManagement(dst)
+	if s.NS != nil && ((s.Pod != "" && len(s.addrs) > 1) || dst.IsLoopback() || toManagement) {
 		if a := s.NS.SourceTo(dst); a.IsValid() {
 			return a
 		}

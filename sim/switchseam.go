@@ -14,7 +14,7 @@ type switchSeam struct{ p *proc }
 func (s switchSeam) Features() datapath.Features {
 	f := s.p.node.features()
 	if s.p.node.tunnels.unavailable() {
-		f.NoTunnels = Uplink + " is no bridge of Open vSwitch"
+		f.NoTunnels = s.p.node.nodeConfig.Uplink + " is no bridge of Open vSwitch"
 	}
 	return f
 }

@@ -81,6 +81,7 @@ func (w *World) setTracers(t packet.Tracer) {
 		s.Net.SetTracer(t, s.Pod)
 	}
 	w.fabric.SetTracer(t)
+	w.management.SetTracer(t)
 }
 
 // Owner describes what the node's OpenFlow flows with the given cookie are for, such as "Pod default/a". It returns ""

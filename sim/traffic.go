@@ -358,6 +358,7 @@ func (t *traffic) addEndpoints(namespace, service string, count int, on []*Node)
 	}
 	if t.endpointCount == 0 && count > 0 {
 		w.addRoutes(t.endpointNS) // a gateway is reachable only once there is an address
+		w.routePods()
 	}
 	t.endpointCount += count
 	for _, p := range svc.Spec.Ports {

@@ -7,6 +7,7 @@ import (
 
 	"towtank/internal/lib/modes"
 	"towtank/internal/sim/cached"
+	"towtank/internal/sim/underlay"
 	"towtank/sim/ovs"
 	"towtank/sim/packet"
 )
@@ -85,7 +86,7 @@ func (t *tunnels) send(port *ovs.PortState, p *packet.Packet, dst, src netip.Add
 	if !dst.IsValid() || dst.IsUnspecified() {
 		return // flooded to a port without a fixed end: it goes nowhere
 	}
-	if t.unavailable() {
+	if t.unavailable() || (n.world.isManagement(dst) && !n.world.usesKernelDatapath()) {
 		n.world.trace(packet.TraceStep{Node: n.name, Where: "tunnel",
 			Text: "no bridge of Open vSwitch leads to " + dst.String(), Drop: true})
 		return
@@ -142,7 +143,11 @@ func (t *tunnels) transmit(outer *packet.Packet, send func(*packet.Packet) error
 func (t *tunnels) sendByKernel(port *ovs.PortState, p *packet.Packet, dst, src netip.Addr, id uint64) {
 	n := t.n
 	outer := t.encapsulate(p, dst, src, id)
-	over := outer.Length() - n.ns.Link(Uplink).MTU()
+	link := Uplink
+	if n.world.isManagement(dst) {
+		link = underlay.ManagementLink
+	}
+	over := outer.Length() - n.ns.Link(link).MTU()
 	mayFragment := p.EthType != packet.EthIPv6 && !p.DF
 	if over <= 0 || p.IsICMPError() || mayFragment {
 		n.world.resolving = dst
@@ -166,9 +171,10 @@ func (t *tunnels) sendByKernel(port *ovs.PortState, p *packet.Packet, dst, src n
 }
 
 // unavailable reports whether the node cannot send tunnel packets. The userspace datapath can send them only through an
-// OVS bridge, and with Options.PlainUplinks the uplink is in none.
+// OVS bridge, and with Options.PlainUplinks the uplink is in none. Nor is the management card.
 func (t *tunnels) unavailable() bool {
-	return t.n.world.opts.PlainUplinks && !t.n.world.usesKernelDatapath()
+	onManagement := t.n.nodeConfig != nil && t.n.nodeConfig.Uplink == underlay.ManagementLink
+	return (t.n.world.opts.PlainUplinks || onManagement) && !t.n.world.usesKernelDatapath()
 }
 
 // endsInBridge reports whether the switch takes packet p from the uplink before the host's IP stack sees it. The

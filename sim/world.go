@@ -75,6 +75,11 @@ type Options struct {
 	// AgentGrace is how long a node keeps its addresses from pools while its agent is silent but its switch still
 	// forwards. It has no effect unless it is longer than MemberTimeout.
 	AgentGrace time.Duration
+	// TransportInterface is the agents' setting: Uplink, or empty. If it is set, the nodes have their InternalIPs on a
+	// separate management network, which partitions and loss do not affect.
+	TransportInterface string
+	// NoSNAT is the agents' setting. If it is set, external hosts have routes to the Pod CIDRs.
+	NoSNAT bool
 	// Dirty makes every node boot with state that other software has left, see Dirt.
 	Dirty bool
 	// LogTo, if set, gets every line of the event log.
@@ -164,6 +169,9 @@ type World struct {
 	// AfterEffect, if set, is called after every effect that an agent has performed and every reply to a CNI ADD, to
 	// check invariants that must always hold.
 	AfterEffect func()
+	// management is the network with the InternalIPs. It has no ports without Options.TransportInterface.
+	management *fabric.Fabric
+
 	// OnFrame, if set, sees every frame that a machine sends on the fabric. It must neither keep nor
 	// change it.
 	OnFrame func(from string, p *packet.Packet)
@@ -225,6 +233,7 @@ func New(opts Options) (*World, error) {
 		Rand: w.chance.Network, Queue: w.packets, OnFrame: w.onFrame, Owner: w.tunnelPeer,
 		OnUnicast: w.traffic.recordHop, SwitchDown: w.uplinkDown,
 	})
+	w.management = fabric.New(fabric.Config{Queue: w.packets, OnFrame: w.onFrame, OnUnicast: w.traffic.recordHop})
 	w.members = newMembers(w)
 	w.kubelet = kubelet.New[*host.Netns](containerRuntime{w})
 	var err error

@@ -138,6 +138,11 @@ type WatchesEvent struct{ Stale bool }
 // along with the Node's status.
 const PublicKeyAnnotation = "towtank.io/wireguard-public-key"
 
+// TransportAnnotation is the Node annotation that lists the addresses of the node's transportInterface, separated by
+// commas. Cluster.UpdateStatus writes it along with the Node's status. It is not Antrea's annotation, because a Node
+// that was migrated from Antrea keeps that one, even if its agent does not use the addresses.
+const TransportAnnotation = "towtank.io/transport-addresses"
+
 // Ref identifies the object that a Kubernetes Event is about.
 type Ref struct{ Kind, Namespace, Name string }
 

@@ -62,6 +62,12 @@ type Config struct {
 	FastPath bool `json:",omitempty"`
 	// UntrackedGossip exempts the gossip port from conntrack, so that no proxy can translate it.
 	UntrackedGossip bool `json:",omitempty"`
+	// NoSNAT lets Pods without an Egress leave the cluster with their own address. It needs the traffic mode NoEncap.
+	NoSNAT bool `json:",omitempty"`
+	// TransportInterface names the uplink. If it is empty, the uplink is the device with the Node's InternalIP.
+	TransportInterface string `json:",omitempty"`
+	// Internal is the device with the Node's InternalIPs, if that device is not the uplink.
+	Internal Interface `json:",omitzero"`
 	// DropAntreaProtection lets the agent replace Antrea's flows even if that turns off policies or encryption.
 	DropAntreaProtection bool `json:",omitempty"`
 	// FlowLog selects the connections to log: off, dropped or all. The empty value means off.
@@ -220,7 +226,7 @@ func (c *Config) ValidateSettings() error {
 	if c.MaxEgressIPsPerNode < 0 || c.MaxEgressIPsPerNode > MaxMarks {
 		return fmt.Errorf("config: maxEgressIPsPerNode %d: allowed are 0 to %d", c.MaxEgressIPsPerNode, MaxMarks)
 	}
-	return cmp.Or(c.validateEncryption(), c.validateDomains())
+	return cmp.Or(c.validateTransport(), c.validateEncryption(), c.validateDomains())
 }
 
 // Validate checks the cluster-wide settings and the node's name, Pod CIDRs and transport addresses. It returns an error

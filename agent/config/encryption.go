@@ -54,7 +54,8 @@ func (c *Config) ValidateClusterCIDRs() error {
 		}
 	}
 	for _, cidr := range c.ClusterCIDRs {
-		for _, own := range []netip.Addr{c.TransportV4.Addr(), c.TransportV6.Addr()} {
+		for _, address := range []netip.Prefix{c.TransportV4, c.TransportV6, c.Internal.V4, c.Internal.V6} {
+			own := address.Addr()
 			if cidr.Contains(own) {
 				return fmt.Errorf("config: clusterCIDRs: %s contains %s, the address of node %s", cidr, own, c.NodeName)
 			}

@@ -23,7 +23,7 @@ type Nodes struct{ *base }
 type base = concern.Concern
 
 // New creates the part of the agent that handles node-level networking. It also starts passing the Nodes' addresses to
-// the gossip layer, and maintaining this Node's NetworkUnavailable condition and WireGuard key annotation.
+// the gossip layer, and maintaining this Node's NetworkUnavailable condition and annotations.
 func New(env *tables.Env) *Nodes {
 	c := concern.New(env, concern.Hooks{})
 	v := state.Of(env).View
@@ -44,6 +44,7 @@ func New(env *tables.Env) *Nodes {
 		func(name string, n *corev1.Node) (*corev1.Node, bool) { return n, name == env.Cfg.NodeName })
 	clearUnavailable(env, own)
 	publishKey(env, own)
+	publishTransport(env, own)
 	return &Nodes{c}
 }
 

@@ -2,7 +2,6 @@ package nodes
 
 import (
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"towtank/agent/boundary"
 	"towtank/agent/internal/concern"
@@ -44,13 +43,7 @@ func publishKey(env *tables.Env, own *reads.Table[string, *corev1.Node]) {
 			!v.Synced(state.Restored, state.Links, state.OwnPorts) || !concern.Settled(env, tables.HostUnit) {
 			return nil, nil
 		}
-		node = node.DeepCopy()
-		if key == "" {
-			delete(node.Annotations, boundary.PublicKeyAnnotation)
-		} else {
-			metav1.SetMetaDataAnnotation(&node.ObjectMeta, boundary.PublicKeyAnnotation, key)
-		}
-		return node, nil
+		return withAnnotation(node, boundary.PublicKeyAnnotation, key), nil
 	}
 	status.NewWriter(env, status.Statuses[*corev1.Node]{Kind: boundary.KindNode, Objects: own, Want: want})
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"towtank/datapath"
+	"towtank/datapath/conntrack"
 	of "towtank/datapath/openflow"
 	"towtank/internal/agent/virtual"
 )
@@ -117,17 +118,36 @@ func (c sourceCheck) isStaleOnHost(e datapath.ConntrackEntry) bool {
 		return source != client && !redirected // portmap and kube-proxy may masquerade what they redirect
 	case source == client:
 		served := c.wanted(datapath.DestinationKey(zoneMain(client.Is6()), e)) != nil
-		return !served
+		return !served && !c.mayKeepPodSource(e)
 	}
 	return e.Mark&MarkMask == 0 && !c.isNodeSource(source)
 }
 
+// mayKeepPodSource reports whether the host's entry e, for a Pod's connection to the outside, needs no translation.
+// That is so with noSNAT, unless an Egress applies. A TCP connection keeps its source when its Pod gets an Egress.
+func (c sourceCheck) mayKeepPodSource(e datapath.ConntrackEntry) bool {
+	if !c.node.Cfg.NoSNAT {
+		return false
+	}
+	pod, isLocal := c.wanted(datapath.SourceKey(e.OrigSrc.Addr())).(*conntrack.Source)
+	return !isLocal || e.Proto == of.ProtoTCP || !pod.Towards(e.OrigDst.Addr()).IsValid()
+}
+
 // isNodeSource reports whether the host's rules can give the source address a to a connection without an Egress. On the
-// uplink, that is only the transport address.
+// uplink, that is only the transport address. On the device with the Node's InternalIP, it is only that address.
 func (c sourceCheck) isNodeSource(a netip.Addr) bool {
-	own, hasTransport := c.node.Cfg.Transport(a.Is6())
-	masquerades := func(link string) bool { return link != c.node.Cfg.Uplink || !hasTransport }
-	return a == own || a == NodePortVIP(a.Is6()) || slices.ContainsFunc(c.node.view.Addresses.Get(a), masquerades)
+	var withFixedSource []string
+	for _, device := range c.node.Cfg.Interfaces() {
+		own := device.Address(a.Is6())
+		if own.Addr() == a {
+			return true
+		}
+		if own.IsValid() {
+			withFixedSource = append(withFixedSource, device.Name)
+		}
+	}
+	masquerades := func(link string) bool { return !slices.Contains(withFixedSource, link) }
+	return a == NodePortVIP(a.Is6()) || slices.ContainsFunc(c.node.view.Addresses.Get(a), masquerades)
 }
 
 // isStaleInSwitch checks an entry of the main zone or the SNAT zone. A connection from the host is a hairpin if it

@@ -17,7 +17,7 @@ const setDirect = "TOWTANK-DIRECT"
 // The following traffic stays tracked:
 //
 //   - UDP, which has no such problem,
-//   - clients on links other than the uplink, because the node may masquerade them,
+//   - clients on links other than the uplink and that of the InternalIP, because the node may masquerade them,
 //   - the node's own connections, and
 //   - connections from a Pod or a virtual address that a Service sends to a direct server return address.
 func (n *Node) addDSRHostRules(l *List, v6 bool) {
@@ -26,8 +26,10 @@ func (n *Node) addDSRHostRules(l *List, v6 bool) {
 	}
 	set := n.addDirectSet(l, v6)
 	hook(l, family(v6), "raw", "PREROUTING", chainRawIn)
-	rule(l, v6, "raw", chainRawIn, bandDirect, "-i %s ! -p udp -m set --match-set %s dst -j CT --notrack",
-		n.Cfg.Uplink, set)
+	for _, device := range n.Cfg.Interfaces() {
+		rule(l, v6, "raw", chainRawIn, bandDirect, "-i %s ! -p udp -m set --match-set %s dst -j CT --notrack",
+			device.Name, set)
+	}
 	rule(l, v6, "raw", chainRawIn, bandDirect,
 		"! -d %s -i %s ! -p udp -m set --match-set %s src -m set ! --match-set %s dst "+
 			"-m addrtype ! --dst-type LOCAL -j CT --notrack",

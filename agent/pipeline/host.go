@@ -421,8 +421,11 @@ func (n *Node) masquerade(l *List, v6 bool, podCIDR netip.Prefix) {
 }
 
 // masqueradePods adds the rules that SNAT packets from the given Pod network to an address of the node, unless their
-// destination is a Pod.
+// destination is a Pod. With noSNAT it adds no rule, so the rules of other software, such as ip-masq-agent, decide.
 func (n *Node) masqueradePods(l *List, from netip.Prefix) {
+	if n.Cfg.NoSNAT {
+		return
+	}
 	v6 := from.Addr().Is6()
 	notToPods := fmt.Sprintf("-m set ! --match-set %s dst ", setName(setPods, v6))
 	n.snatOnUplink(l, v6, 0, from, notToPods)
@@ -432,15 +435,22 @@ func (n *Node) masqueradePods(l *List, from netip.Prefix) {
 
 // snatOnUplink adds the iptables rules that SNAT packets to the node's transport address as they leave by the uplink.
 // Packets whose source port is the tunnel or gossip port also get another source port. Nothing is added if the node has
-// no transport address in this IP family.
+// no transport address in this IP family. If another device has the Node's InternalIP, that device gets the same rules
+// for the InternalIP.
 //
 // The rules apply to packets from src, which is an address or a prefix. The parameter match restricts them further: it
 // is iptables match text that ends in a space, or "". The parameter offset is added to the rules' priorities.
 func (n *Node) snatOnUplink(l *List, v6 bool, offset int, src any, match string) {
-	own, ok := n.Cfg.Transport(v6)
-	if !ok {
-		return
+	for _, device := range n.Cfg.Interfaces() {
+		if own := device.Address(v6); own.IsValid() {
+			n.snatOnDevice(l, device.Name, own.Addr(), offset, src, match)
+		}
 	}
+}
+
+// snatOnDevice adds the rules of snatOnUplink for one device, on which the node has the address own.
+func (n *Node) snatOnDevice(l *List, device string, own netip.Addr, offset int, src any, match string) {
+	v6 := own.Is6()
 	var ports []string // replies to these source ports would not be translated back
 	if port := n.fromTunnelPort(); port != "" {
 		ports = append(ports, port)
@@ -450,10 +460,10 @@ func (n *Node) snatOnUplink(l *List, v6 bool, offset int, src any, match string)
 	}
 	for _, port := range ports {
 		rule(l, v6, "nat", chainPostrouting, bandMasquerade-40+offset, "-s %s -o %s %s %s-j SNAT --to-source %s", src,
-			n.Cfg.Uplink, port, match, withEphemeralPorts(own))
+			device, port, match, withEphemeralPorts(own))
 	}
 	rule(l, v6, "nat", chainPostrouting, bandMasquerade-20+offset, "-s %s -o %s %s-j SNAT --to-source %s", src,
-		n.Cfg.Uplink, match, own)
+		device, match, own)
 }
 
 // PodAddress adds the route, the ipset entry and the masquerade rules for a local Pod whose address ip is outside the
@@ -498,11 +508,13 @@ func (n *Node) PeerRoutes(l *List, cidr netip.Prefix, peer netip.Addr) {
 			Table: replyTable})
 		Add(l, r, err)
 	}
-	if peer.Is6() != v6 || !n.Cfg.TransportSubnet(v6).Contains(peer) {
-		return // only the network between the nodes can have a route
+	// For a peer in another subnet, only the network between the nodes can have a route.
+	for _, device := range n.Cfg.Interfaces() {
+		if own := device.Address(v6); own.Contains(peer) {
+			n.route(l, host.Route{Dst: cidr, Via: peer, Dev: device.Name, Src: own.Addr()})
+			return
+		}
 	}
-	own, _ := n.Cfg.Transport(v6)
-	n.route(l, host.Route{Dst: cidr, Via: peer, Dev: n.Cfg.Uplink, Src: own})
 }
 
 // ExternalAddress adds the host's route to the bridge for a load-balancer or external address of a Service. With the

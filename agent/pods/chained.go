@@ -22,7 +22,8 @@ func (p *Pods) chainedSandbox(req *boundary.CNIRequest) (*state.Sandbox, error) 
 	if !req.First() {
 		return bad("found interface %s, allowed: %s", req.Ifname, boundary.FirstInterface)
 	}
-	if h := prev.HostInterface; !p.view.Links.Has(h) || h == p.env.Cfg.Uplink || h == p.env.Cfg.ToHost.Name {
+	if h := prev.HostInterface; !p.view.Links.Has(h) || h == p.env.Cfg.Uplink || h == p.env.Cfg.ToHost.Name ||
+		h == p.env.Cfg.Internal.Name {
 		return bad("found %q as the host's end of %s, allowed: a device on the node that is dedicated to the Pod", h,
 			req.Ifname)
 	}

@@ -50,7 +50,7 @@ func (r *renderer) addFrontends(l *pipeline.List, sp *servicePort, svc *corev1.S
 		// Such an address may belong to a machine whose other ports the nodes need. For example, kube-vip and
 		// keepalived put a load balancer's address on a node, and the other nodes know only that it is in their subnet.
 		foreign := !a.balancer || !serviceip.IsGiven(svc)
-		near := r.Cfg.TransportSubnet(sp.V6).Contains(a.Addr)
+		near := r.Cfg.TransportSubnet(sp.V6).Contains(a.Addr) || r.Cfg.Internal.Address(sp.V6).Contains(a.Addr)
 		// A tenant's external IP never takes over a whole Egress IP: the host route would send tunnel packets into the
 		// bridge.
 		needed := r.APIServers.Has(a.Addr) || (!a.balancer && r.isEgressIP(a.Addr))

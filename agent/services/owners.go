@@ -125,11 +125,10 @@ func namespaceOf(key string) string {
 
 // belongsToNode reports whether ip is a Node's own address. An address that a Node lists normally counts. The exception
 // is an address that an Egress uses, or that a Service has from an ExternalIPPool, because some cloud providers list
-// these in the Node that holds them. Such an address counts only if it is the Node's transport address.
+// these in the Node that holds them. Such an address counts only if it is one of the Node's primary addresses.
 func (r *renderer) belongsToNode(ip netip.Addr) bool {
 	return slices.ContainsFunc(r.NodesAt.Get(ip), func(name string) bool {
-		transport, _ := r.Nodes.Get(name).Transport(ip.Is6())
-		return transport == ip || !r.EgressesAt.Has(ip)
+		return r.Nodes.Get(name).IsPrimary(ip) || !r.EgressesAt.Has(ip)
 	})
 }
 

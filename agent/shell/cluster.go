@@ -363,7 +363,7 @@ func (c *Cluster) runRequest(call func(ctx context.Context) (runtime.Object, err
 func (c *Cluster) Wait() { c.inFlight.Wait() }
 
 // UpdateStatus writes the status of obj in the background, and calls done on the queue's goroutine. For a Node, it
-// writes only the conditions and the public key annotation.
+// writes only the conditions and the agent's annotations.
 func (c *Cluster) UpdateStatus(obj runtime.Object, done func(runtime.Object, error)) {
 	c.requestForKind(kindOf(obj), func(ctx context.Context, k apiKind) (runtime.Object, error) {
 		return k.updateStatus(ctx, c, obj)

@@ -59,7 +59,7 @@ var apiKinds = map[string]apiKind{
 	}, &appsv1.StatefulSet{}),
 }
 
-// nodeKind returns the apiKind for Nodes. Its updateStatus patches only the conditions and the public key annotation,
+// nodeKind returns the apiKind for Nodes. Its updateStatus patches only the conditions and the agent's annotations,
 // because a full update would drop the fields that newer Kubernetes versions have added.
 func nodeKind() apiKind {
 	k := newAPIKind(func(c *Cluster, _ string) typedcorev1.NodeInterface {
@@ -67,9 +67,12 @@ func nodeKind() apiKind {
 	}, &corev1.Node{})
 	k.updateStatus = func(ctx context.Context, c *Cluster, o runtime.Object) (runtime.Object, error) {
 		node := o.(*corev1.Node)
-		annotations := map[string]any{boundary.PublicKeyAnnotation: nil} // null removes it
-		if key, ok := node.Annotations[boundary.PublicKeyAnnotation]; ok {
-			annotations[boundary.PublicKeyAnnotation] = key
+		annotations := map[string]any{}
+		for _, name := range []string{boundary.PublicKeyAnnotation, boundary.TransportAnnotation} {
+			annotations[name] = nil // null removes it
+			if value, ok := node.Annotations[name]; ok {
+				annotations[name] = value
+			}
 		}
 		patch, err := json.Marshal(map[string]map[string]any{
 			"metadata": {"resourceVersion": node.ResourceVersion, "annotations": annotations},

@@ -74,11 +74,11 @@ func ServiceOfSlice(s *discoveryv1.EndpointSlice) string { return state.ServiceO
 // address that only its conditions still record. It returns nil for a nil Egress.
 func EgressAddresses(e *v1beta1.Egress) []netip.Addr { return state.EgressAddresses(e) }
 
-// NodeAddresses returns the InternalIP and ExternalIP addresses in the status of n.
+// NodeAddresses returns the InternalIP and ExternalIP addresses in the status of n, and its transport addresses.
 func NodeAddresses(n *corev1.Node) []netip.Addr { return state.NodeOf(n).Addresses }
 
-// NodeTransport returns the Node's first InternalIP of one IP family: IPv6 if v6 is true, or else IPv4. It returns
-// false if there is none.
+// NodeTransport returns the Node's transport address of one IP family: IPv6 if v6 is true, or else IPv4. That is
+// the address of its transportInterface, or else its first InternalIP. It returns false if there is none.
 func NodeTransport(n *corev1.Node, v6 bool) (netip.Addr, bool) { return state.NodeOf(n).Transport(v6) }
 
 // NodePodCIDRs returns the Pod CIDRs of a node.

@@ -100,7 +100,8 @@ func (s *Source) Ended() []datapath.Tuple {
 // Allows reports whether the conntrack entry e is valid for the Pod. The first case that applies decides:
 //
 //   - A TCP entry is valid.
-//   - An entry whose source is not translated is valid, because its traffic does not leave the cluster.
+//   - An entry whose source is not translated is valid. Its traffic stays in the cluster, unless noSNAT is set,
+//     and the agent's audit of conntrack checks that case.
 //   - If an Egress applies to the entry's destination, the source must be translated to that Egress IP.
 //   - If no Egress applies, the entry's ct_mark must have no bit of the field Mark.
 func (s *Source) Allows(e datapath.ConntrackEntry) bool {

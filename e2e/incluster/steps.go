@@ -54,6 +54,7 @@ var steps = scenarios.NewSteps(
 	scenarios.Cannot[*tank, lang.Agent](reasonNoDisruption),
 	scenarios.Cannot[*tank, lang.OVS](reasonNoDisruption),
 	scenarios.Cannot[*tank, lang.Encryption](reasonNoDisruption),
+	scenarios.Cannot[*tank, lang.NodeSetting](reasonNoDisruption),
 	scenarios.Cannot[*tank, lang.NodeDown](reasonNoDisruption),
 	scenarios.Cannot[*tank, lang.NodeUp](reasonNoDisruption),
 	scenarios.Cannot[*tank, lang.NodeJoin](reasonNoDisruption),

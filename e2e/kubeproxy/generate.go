@@ -49,6 +49,8 @@ func generate(seed uint64, alone bool) (*lang.File, error) {
 		switch {
 		case isOption && slices.Contains([]string{"proxyAll", "dirty"}, option.Settings[0].Key):
 			// Drop these options. "dirty" would install leftover rules of an earlier kube-proxy.
+		case isOption && slices.Contains([]string{"transportInterface", "noSNAT"}, option.Settings[0].Key):
+			// The checks of kube-proxy expect nodes with one address, which masquerade their Pods.
 		case alone && len(l.Only) > 0 && !(isOption && option.Settings[0].Key == "datapath"):
 			// These are the steps of encryption, which needs the agent.
 		case alone:

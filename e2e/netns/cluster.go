@@ -59,6 +59,7 @@ type cluster struct {
 	began         time.Time
 	api           *apiserver.Server
 	fabric        *fabric.Fabric
+	management    *fabric.Fabric // the network with the InternalIPs; nil without the option transportInterface
 	wire          *wireChecker
 	egressSources *egressSources
 	invariants    *invariant.Judge
@@ -129,6 +130,11 @@ func (c *cluster) start() (err error) {
 	if err != nil {
 		return err
 	}
+	if c.opts.TransportInterface != "" {
+		if c.management, err = fabric.New(c.prefix + "management"); err != nil {
+			return err
+		}
+	}
 	if c.fabric, err = fabric.New(c.prefix + "fabric"); err != nil {
 		return err
 	}
@@ -171,6 +177,9 @@ func (c *cluster) tearDown() {
 		}
 		if c.wire != nil {
 			close(c.wire.stop)
+		}
+		if c.management != nil {
+			c.management.Close()
 		}
 		if c.fabric != nil {
 			c.fabric.Close()
@@ -291,7 +300,7 @@ func (c *cluster) addNode(n kube.NodeConfig) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
 	}
-	n.IPs = m.addresses()
+	n.IPs = m.internalIPs()
 	n.PodCIDRs = m.podCIDRs
 	if err := c.do(func(k *kube.Cluster) error { return k.RegisterNode(n) }); err != nil {
 		return err

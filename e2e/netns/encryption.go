@@ -15,6 +15,7 @@ import (
 	"towtank/agent"
 	"towtank/agent/config"
 	"towtank/internal/lib/modes"
+	"towtank/internal/sim/underlay"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -30,11 +31,15 @@ func (c *cluster) setEncryption(t lang.Encryption) error {
 	})
 }
 
-// options returns the scenario options for the node's next agent process, with the node's own encryption mode. The
+// options returns the scenario options for the node's next agent process, with the node's own settings. The
 // caller holds m.mu.
 func (m *machine) options() lang.Options {
 	o := m.c.opts
 	o.Encryption = cmp.Or(m.encryption, o.Encryption)
+	o.NoSNAT = o.NoSNAT && !m.settingsOff[underlay.NoSNAT]
+	if m.settingsOff[underlay.TransportInterface] {
+		o.TransportInterface = ""
+	}
 	return o
 }
 

@@ -88,7 +88,7 @@ func (x *external) plug() error {
 		return errors.Join(space.Command("", "ethtool", "-K", uplink, "tx", "off"),
 			link.SetUp(uplink, onSubnet(x.addrs)...))
 	})
-	return errors.Join(err, x.c.routeToNetworks(x.space, nil))
+	return errors.Join(err, x.c.routeToNetworks(x.space, nil), x.c.routePodsFrom(x.space, x.addrs...))
 }
 
 func (x *external) start(serve []sim.Port) error {
@@ -118,7 +118,8 @@ func (x *external) start(serve []sim.Port) error {
 // one. Each next hop has its own fwmark and routing table, so that connections through different nodes do not
 // interfere.
 func (x *external) prepareRoute(dst netip.Addr, nextHop *machine) (mark int, err error) {
-	if x.network != nil || x.c.routed(dst) {
+	hasPodRoute := nextHop == nil && x.c.opts.NoSNAT && containsAddr(x.c.wire.opts.pods, dst)
+	if x.network != nil || x.c.routed(dst) || hasPodRoute {
 		return 0, nil
 	}
 	if x.c.isOnSegment(x, dst) {

@@ -179,7 +179,7 @@ func (k *containers) Node(name string) (exists, up, online bool) {
 	return m != nil, m != nil && m.isUp(), k.c.api.Reachable(name)
 }
 
-func (k *containers) Addresses(node string) []netip.Addr { return k.c.machine(node).addresses() }
+func (k *containers) Addresses(node string) []netip.Addr { return k.c.machine(node).internalIPs() }
 
 func (k *containers) Make(s *sandbox, ports []kube.PodPort) {
 	b := &podNetns{ready: make(chan struct{})}

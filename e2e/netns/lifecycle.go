@@ -113,7 +113,7 @@ func (c *cluster) changeNode(t lang.NodeChange) error {
 		}
 		err := c.do(func(k *kube.Cluster) error { return k.RegisterNode(m.registration()) })
 		c.containers.do(func(k *kubelet.Kubelet[*podNetns]) { k.NodeMoved(m.name) })
-		return errors.Join(err, m.announce())
+		return errors.Join(err, m.announce(), c.routePods())
 	})
 }
 

@@ -89,8 +89,9 @@ type machine struct {
 	// namespace.
 	antreaLinks []string
 	writeLog    writeLog
-	encryption  string     // the mode set by an encryption step, or "" for the scenario's option
-	flowLog     space.Tail // the end of the agents' standard output
+	encryption  string          // the mode set by an encryption step, or "" for the scenario's option
+	settingsOff map[string]bool // the options that a setting step has turned off
+	flowLog     space.Tail      // the end of the agents' standard output
 }
 
 func (m *machine) isUp() bool {
@@ -125,7 +126,7 @@ func (m *machine) setTransport(ips ...netip.Addr) {
 
 // registration returns the name, addresses and Pod CIDRs with which the kubelet registers the Node.
 func (m *machine) registration() kube.NodeConfig {
-	return kube.NodeConfig{Name: m.name, IPs: m.addresses(), PodCIDRs: m.podCIDRs}
+	return kube.NodeConfig{Name: m.name, IPs: m.internalIPs(), PodCIDRs: m.podCIDRs}
 }
 
 func (m *machine) addresses() []netip.Addr {
@@ -208,6 +209,9 @@ func (m *machine) boot() error {
 	}
 	mac := m.mac
 	if err := m.c.fabric.Plug(m.name, s, uplinkDevice(), mac); err != nil {
+		return err
+	}
+	if err := errors.Join(m.plugManagement(s), m.c.routePods()); err != nil {
 		return err
 	}
 	if m.c.opts.NICs > 1 {

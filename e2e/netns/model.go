@@ -14,6 +14,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/config"
 	"towtank/internal/lib/modes"
+	"towtank/internal/sim/underlay"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/reference"
 	"towtank/sim/kube"
@@ -24,7 +25,7 @@ func referenceOptions(o lang.Options) *reference.Options {
 	r := &reference.Options{
 		ProxyAll: o.ProxyAll, ProxyLoadBalancerIPs: o.ProxyLoadBalancerIPs, SkipServices: o.SkipServices,
 		NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs,
-		NoFailback: o.NoFailback, StrictEgress: o.StrictEgress,
+		NoFailback: o.NoFailback, StrictEgress: o.StrictEgress, NoSNAT: o.NoSNAT,
 		MaxEgressIPsPerNode: max(o.MaxEgressIPsPerNode, 0),
 		Tunnelled:           config.Traffic(o.Traffic) == config.Encap,
 		DSR:                 o.LoadBalancerMode == modes.LoadBalancerDSR,
@@ -166,8 +167,13 @@ func (l *egressSources) addForPod(v *reference.View, f podFamily) {
 		set[ip] = true
 	}
 	if a.Plain || len(v.Options.ExceptCIDRs) > 0 {
+		for _, own := range v.Pods[f.pod].Status.PodIPs {
+			if ip, err := netip.ParseAddr(own.IP); err == nil && l.opts.NoSNAT {
+				set[ip] = true
+			}
+		}
 		if n := v.Nodes[v.Node]; n != nil {
-			for _, at := range n.Status.Addresses {
+			for _, at := range underlay.Addresses(n) {
 				if ip, err := netip.ParseAddr(at.Address); err == nil && at.Type == corev1.NodeInternalIP &&
 					ip.Is6() == f.v6 {
 					set[ip] = true

@@ -69,7 +69,7 @@ func (c *cluster) startRouter(n *network) error {
 			n.join(uplink, "vlan", n.CIDR.Addr().Next()),
 			space.Sysctl("net/ipv4/ip_forward", "1"), space.Sysctl("net/ipv6/conf/all/forwarding", "1"),
 			space.Sysctl("net/ipv4/conf/"+uplink+"/proxy_arp", "1"))
-	}), c.routeToNetworks(n.space, n)}
+	}), c.routeToNetworks(n.space, n), c.routePodsFrom(n.space, n.router)}
 	for _, m := range c.nodes() {
 		if s := m.netns(); s != nil {
 			errs = append(errs, n.routeFrom(s))

@@ -28,6 +28,7 @@ func (c *cluster) wayOf(f scenarios.Flow, from *source, entryNode *machine) netp
 		Dialled: netip.AddrPortFrom(f.To, f.Port), Proto: netpol.Protocol(f.Proto), KeepsClientIP: true}
 	if from.m != nil {
 		w.ClientNode = from.m.name
+		w.NoSNAT = from.m.hasNoSNAT()
 	}
 	if entryNode != nil {
 		w.Entry = entryNode.name

@@ -41,6 +41,7 @@ func settings(o lang.Options) ([]byte, error) {
 		StrictEgress: o.StrictEgress, ResolveNames: o.ResolveNames, HostRulesFirst: o.HostRulesFirst,
 		FastPath: o.FastPath, UntrackedGossip: o.UntrackedGossip,
 		RecordsPerSecond: o.RecordsPerSecond, DomainRepliesPerSecond: o.DomainRepliesPerSecond,
+		TransportInterface: o.TransportInterface, NoSNAT: o.NoSNAT,
 		LeaveOnStop: !o.NoLeaveOnStop, // for agent N stop; agent N restart kills
 	})
 }

@@ -44,7 +44,7 @@ var supportedOptions = []string{
 	"networkPolicy", "nics", "nodePortAddresses", "nodePortRange", "openvswitch", "podCIDRSize", "proxyAll",
 	"proxyLoadBalancerIPs", "resolveNames", "resolvers", "serviceCIDR", "skipServices", "strictEgress", "thresholds",
 	"traffic", "tunnel", "leaveOnStop", "tuneConntrack", "defaults", "hostRulesFirst", "fastPath", "untrackedGossip",
-	"agentGrace", "releaseOutOfService", "recordsPerSecond", "domainRepliesPerSecond",
+	"agentGrace", "releaseOutOfService", "transportInterface", "noSNAT", "recordsPerSecond", "domainRepliesPerSecond",
 }
 
 var (

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"towtank/internal/scenarios/invariant/connection"
+	"towtank/internal/sim/underlay"
 	"towtank/scenarios"
 	"towtank/scenarios/check"
 	"towtank/scenarios/reference"
@@ -58,12 +59,18 @@ func (c *cluster) decidingNode(f scenarios.Flow, from *source) (*machine, refere
 			at = m.name
 		}
 	}
+	if c.management != nil && underlay.IsManagement(f.To) {
+		return nil, reference.Client{} // only the simulator judges node ports on the management network
+	}
 	if at == "" && len(clusterView{c}.Holders(f.To)) > 0 {
 		return nil, reference.Client{} // an Egress or Service IP on a node: the deciding node depends on the client
 	}
 	switch {
 	case from.m != nil:
 		caller.Node, caller.NodeAddr = from.m.name, from.m.transport(v6)
+		if caller.Pod && from.m.hasNoSNAT() {
+			caller.NodeAddr = caller.Addr
+		}
 	case containsAddr(referenceOptions(c.opts).ServiceCIDRs, f.To) || !c.opts.ProxyAll || len(c.nodes()) == 0:
 		return nil, reference.Client{}
 	case next == "" && from.x.next != nil:

@@ -64,6 +64,7 @@ var steps = scenarios.NewSteps(
 
 	scenarios.Does(func(c *cluster, t lang.Agent) error { return c.agentOp(t.Node.Name, t.Op) }),
 	scenarios.Does((*cluster).setEncryption),
+	scenarios.Does((*cluster).switchSetting),
 	scenarios.Does((*cluster).switchOp),
 	scenarios.Does((*cluster).nodeDown),
 	scenarios.Does((*cluster).nodeUp),

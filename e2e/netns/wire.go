@@ -108,6 +108,9 @@ func newWireChecker(c *cluster) *wireChecker {
 		tunnelled: c.opts.Traffic == string(config.Encap),
 	}
 	c.fabric.Listen(w.checkFrame)
+	if c.management != nil {
+		c.management.Listen(w.checkFrame)
+	}
 	return w
 }
 
@@ -254,7 +257,7 @@ func (w *wireChecker) checkUntunnelled(sender string, p *packet.Packet, frame []
 	case pod && w.opts.tunnelled:
 		w.recordViolation(sender, "an address of a Pod network leaves the node outside the tunnel", p)
 		return
-	case pod && first && !containsAddr(w.opts.pods, p.Dst) && !w.isTransport(p.Dst):
+	case pod && first && !w.c.opts.NoSNAT && !containsAddr(w.opts.pods, p.Dst) && !w.isTransport(p.Dst):
 		w.recordViolation(sender, "an address of a Pod network leaves the cluster", p)
 		return
 	case first && w.hadAddress(sender, p.Src, time.Now()):

@@ -151,6 +151,8 @@ func (s *server) attempt(t *testing.T, token *server, r request) error {
 
 const publicKey = `{"metadata":{"annotations":{"` + boundary.PublicKeyAnnotation + `":"a"}}}`
 
+const transportAddress = `{"metadata":{"annotations":{"` + boundary.TransportAnnotation + `":"192.0.2.1"}}}`
+
 func TestNodeToken(t *testing.T) {
 	s := startWithAgentManifests(t)
 	s.apply(t, statusObjects)
@@ -174,11 +176,14 @@ func TestNodeToken(t *testing.T) {
 	s.Eventually(func() error { return s.attempt(t, n1, status("node/n2", available)) }, "1m", "200ms").
 		Should(MatchError(ContainSubstring("only its own Node")))
 
+	s.Expect(s.attempt(t, n1, patch("node/n1", transportAddress))).To(Succeed())
+
 	balancer := func(fields string) request { return status("svc/pooled", `"loadBalancer":{"ingress":[`+fields+`]}`) }
 	for r, why := range map[request]string{
 		patch("node/n1", `{"metadata":{"labels":{"pool":"b"}}}`):                 "metadata",
 		patch("node/n1", `{"metadata":{"labels":null}}`):                         "metadata",
 		patch("node/n1", `{"metadata":{"annotations":{"a":"b"}}}`):               "metadata",
+		patch("node/n2", transportAddress):                                       "only its own Node",
 		patch("node/n2", publicKey):                                              "only its own Node",
 		patch("svc/pooled", publicKey):                                           "metadata",
 		patch("svc/pooled", `{"metadata":{"annotations":null}}`):                 "metadata",

@@ -31,6 +31,10 @@ type Options struct {
 	HostRulesFirst bool
 	// FastPath and UntrackedGossip are the agent settings of these names.
 	FastPath, UntrackedGossip bool
+	// TransportInterface is the agent setting: eth0, or empty. With it, the InternalIPs are on another network card.
+	TransportInterface string
+	// NoSNAT is the agent setting. With it, external hosts have routes to the Pod CIDRs.
+	NoSNAT bool
 	// NoLeaveOnStop stands for leaveOnStop=false, and NoTuneConntrack for tuneConntrack=false.
 	NoLeaveOnStop, NoTuneConntrack bool
 	// SkipServices are Services that the agents leave alone, as NS/NAME or ClusterIP.
@@ -141,6 +145,8 @@ func (o *Options) parts() []part {
 		boolChoice("hostRulesFirst", &o.HostRulesFirst, true, "true", "false"),
 		boolChoice("fastPath", &o.FastPath, true, "true", "false"),
 		boolChoice("untrackedGossip", &o.UntrackedGossip, true, "true", "false"),
+		choice("transportInterface", &o.TransportInterface, "eth0"),
+		boolChoice("noSNAT", &o.NoSNAT, true, "true", "false"),
 		boolChoice("leaveOnStop", &o.NoLeaveOnStop, false, "true", "false"),
 		boolChoice("tuneConntrack", &o.NoTuneConntrack, false, "true", "false"),
 		servicesOrIPs("skipServices", "NS/NAME,…", &o.SkipServices),

@@ -58,7 +58,11 @@ func (c *Cluster) explainUnassignedEgress(eg *v1beta1.Egress, pod *corev1.Pod) s
 		missing = "that has no address"
 	}
 	if !c.StrictEgress && (len(ips) == 0 || eg.Spec.FromPool(ips[0])) {
-		return fmt.Sprintf("%s leaves the cluster with the address of its node, not by Egress %s: %s%s", objectKey(pod),
+		source := "the address of its node"
+		if c.NoSNAT {
+			source = "its own address"
+		}
+		return fmt.Sprintf("%s leaves the cluster with %s, not by Egress %s: %s%s", objectKey(pod), source,
 			eg.Name, missing, why)
 	}
 	return fmt.Sprintf("%s leaves the cluster by Egress %s, and %s%s", objectKey(pod), eg.Name, missing, why)

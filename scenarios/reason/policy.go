@@ -10,6 +10,7 @@ import (
 
 	"towtank/agent/config"
 	"towtank/internal/sim/netpol"
+	"towtank/internal/sim/underlay"
 	"towtank/sim/kube"
 )
 
@@ -45,7 +46,7 @@ func (c *Cluster) explainPolicyDrop(x Connection, d netpol.Drop) string {
 // clientPath converts a connection to the netpol.Path that policy evaluation needs. It fills in the client, and the
 // node at which the connection enters the cluster. The caller must add the endpoint that receives the connection.
 func (c *Cluster) clientPath(s *netpol.State, x Connection) netpol.Path {
-	w := netpol.Path{Client: netpol.End{Addr: x.Addr}, Dialled: x.To, Proto: x.Proto, Entry: x.Node}
+	w := netpol.Path{Client: netpol.End{Addr: x.Addr}, Dialled: x.To, Proto: x.Proto, Entry: x.Node, NoSNAT: c.NoSNAT}
 	if pod := s.Pods[x.From]; pod != nil {
 		w.ClientNode = pod.Spec.NodeName
 		if !pod.Spec.HostNetwork {
@@ -53,7 +54,7 @@ func (c *Cluster) clientPath(s *netpol.State, x Connection) netpol.Path {
 		}
 	}
 	for _, n := range list[corev1.Node](c.Objects, kube.KindNode) {
-		for _, a := range n.Status.Addresses {
+		for _, a := range underlay.Addresses(n) {
 			if equalsIP(a.Address, x.Addr) {
 				w.ClientNode = n.Name
 			}

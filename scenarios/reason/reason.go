@@ -67,6 +67,8 @@ type Cluster struct {
 	NetworkPolicy string
 	// StrictEgress is the agents' strictEgress setting.
 	StrictEgress bool
+	// NoSNAT is the agents' noSNAT setting.
+	NoSNAT bool
 	// LacksKubeProxy is set if the agents have proxyAll=false, but no kube-proxy runs.
 	LacksKubeProxy bool
 

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"towtank/internal/lib/spelling"
+	"towtank/internal/sim/underlay"
 	"towtank/sim/kube"
 )
 
@@ -50,7 +51,7 @@ func serviceIPs(svc *corev1.Service) []string {
 
 func (c *Cluster) isNodeIP(ip netip.Addr) bool {
 	return slices.ContainsFunc(list[corev1.Node](c.Objects, kube.KindNode), func(n *corev1.Node) bool {
-		return slices.ContainsFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool {
+		return slices.ContainsFunc(underlay.Addresses(n), func(a corev1.NodeAddress) bool {
 			return equalsIP(a.Address, ip)
 		})
 	})

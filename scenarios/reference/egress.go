@@ -23,7 +23,8 @@ type Leaving struct {
 	IPs []netip.Addr
 	// Undecided is set if the model cannot tell which Egress is effective for a connection.
 	Undecided bool
-	// Plain is set if the connections may leave without an Egress, with the address of the Pod's node.
+	// Plain is set if the connections may leave without an Egress, with the address of the Pod's node, or with
+	// the Pod's own address under Options.NoSNAT.
 	Plain bool
 	// Egress is the name of the first Egress that may be effective, or "" if there is none.
 	Egress string
@@ -442,12 +443,12 @@ func (v *View) Schedule() map[netip.Addr]Place {
 }
 
 // Belongs reports whether the cluster already uses the address ip, so that the named node must not take it for an
-// Egress or a Service. That is so if ip is another node's transport address (its first InternalIP), or lies in a Pod
+// Egress or a Service. That is so if ip is another node's transport address or first InternalIP, or lies in a Pod
 // CIDR or a Service CIDR. It returns false for the named node's own transport address.
 func (v *View) Belongs(ip netip.Addr, node string) bool {
 	other := false
 	for name, n := range v.Nodes { //determinism:ignore it is an or
-		if transport(n, ip.Is6()) == ip {
+		if transport(n, ip.Is6()) == ip || internalIP(n, ip.Is6()) == ip {
 			if name == node {
 				return false
 			}

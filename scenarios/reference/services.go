@@ -12,6 +12,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"towtank/internal/lib/modes"
+	"towtank/internal/sim/underlay"
 )
 
 // IP protocol numbers.
@@ -201,7 +202,7 @@ func (v *View) clusterComponentAt(to netip.AddrPort, proto uint8) string {
 	for _, n := range v.Nodes { //determinism:ignore it is an or
 		has := func(a corev1.NodeAddress) bool { return containsIP([]string{a.Address}, to.Addr()) }
 		port := n.Status.DaemonEndpoints.KubeletEndpoint.Port
-		if port == int32(to.Port()) && slices.ContainsFunc(n.Status.Addresses, has) {
+		if port == int32(to.Port()) && slices.ContainsFunc(underlay.Addresses(n), has) {
 			return "a kubelet"
 		}
 	}
@@ -212,7 +213,7 @@ func (v *View) clusterComponentAt(to netip.AddrPort, proto uint8) string {
 // served as a node port on any of the node's addresses.
 func (v *View) isNodePortReserved(port uint16, proto uint8) bool {
 	n := v.Nodes[v.Node]
-	return n != nil && slices.ContainsFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool {
+	return n != nil && slices.ContainsFunc(underlay.Addresses(n), func(a corev1.NodeAddress) bool {
 		ip, err := netip.ParseAddr(a.Address)
 		return err == nil && v.clusterComponentAt(netip.AddrPortFrom(ip, port), proto) != ""
 	})
@@ -626,7 +627,7 @@ func (v *View) SourceAt(c Client, endpoint netip.AddrPort, sourceIP netip.Addr, 
 	e := endpoint.Addr()
 	v6 := e.Is6()
 	gw := gateway(v.Nodes[v.Node], v6)
-	own := []netip.Addr{gw, transport(v.Nodes[v.Node], v6)}
+	own := []netip.Addr{gw, transport(v.Nodes[v.Node], v6), internalIP(v.Nodes[v.Node], v6)}
 	endpointNode := cmp.Or(v.nodeOfPodAddress(e), v.nodeOfIPPoolAddress(e))
 	onNode := slices.Contains(nodeAddresses(v.Nodes[v.Node]), e)
 	switch {
@@ -644,8 +645,8 @@ func (v *View) SourceAt(c Client, endpoint netip.AddrPort, sourceIP netip.Addr, 
 		return slices.Contains(own, sourceIP)
 	case endpointNode == "":
 		// The endpoint is outside the Pod networks. The source may be translated to any address that is not a Pod's,
-		// and an outside client may keep its own.
-		return (sourceIP == c.Addr && c.Kind == Outside) || !v.isPodAddress(sourceIP)
+		// and an outside client may keep its own. With noSNAT, so may a Pod.
+		return (sourceIP == c.Addr && (c.Kind == Outside || v.Options.NoSNAT)) || !v.isPodAddress(sourceIP)
 	case policyLocal || endpointNode == v.Node:
 		return sourceIP == c.Addr
 	}

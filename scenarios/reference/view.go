@@ -15,6 +15,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/sim/underlay"
 )
 
 // Verdict is the outcome of a new connection or packet: it is delivered, silently dropped, or rejected.
@@ -40,6 +41,8 @@ type Options struct {
 	// Tunnelled is set if all Pod traffic between nodes is tunnelled. A Pod address then never appears on the nodes'
 	// network outside a tunnel.
 	Tunnelled bool
+	// NoSNAT is set if a Pod without an Egress may leave its node with its own address.
+	NoSNAT bool
 	// DSR is set if direct server return is the default load balancer mode.
 	DSR bool
 	// Machines are the networks in which nodes and other hosts may have addresses: the nodes' subnets, and any other
@@ -81,13 +84,13 @@ type View struct {
 	nestingDepth int          // how many Services have forwarded the current connection to another Service
 }
 
-// nodeAddresses returns the InternalIP and ExternalIP addresses of a node.
+// nodeAddresses returns the transport, InternalIP and ExternalIP addresses of a node.
 func nodeAddresses(n *corev1.Node) []netip.Addr {
 	var out []netip.Addr
 	if n == nil {
 		return nil
 	}
-	for _, a := range n.Status.Addresses {
+	for _, a := range underlay.Addresses(n) {
 		if a.Type == corev1.NodeInternalIP || a.Type == corev1.NodeExternalIP {
 			if ip, err := netip.ParseAddr(a.Address); err == nil {
 				out = append(out, ip)
@@ -97,20 +100,24 @@ func nodeAddresses(n *corev1.Node) []netip.Addr {
 	return out
 }
 
-// Transport returns the first InternalIP of this node in the IPv6 family if v6 is set, or else in IPv4. It returns the
-// zero Addr if there is none.
+// Transport returns the transport address of this node in the IPv6 family if v6 is set, or else in IPv4. It returns
+// the zero Addr if there is none.
 func (v *View) Transport(v6 bool) netip.Addr { return transport(v.Nodes[v.Node], v6) }
 
-// transport returns the first InternalIP of n in the given IP family, or the zero Addr if there is none.
+// transport returns the published transport address of n in the given IP family, or else its first InternalIP.
 func transport(n *corev1.Node, v6 bool) netip.Addr {
-	if n != nil {
-		for _, a := range n.Status.Addresses {
-			if ip, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeInternalIP && ip.Is6() == v6 {
-				return ip
-			}
-		}
+	if n == nil {
+		return netip.Addr{}
 	}
-	return netip.Addr{}
+	return underlay.FirstInternalIP(underlay.Addresses(n), v6)
+}
+
+// internalIP returns the first InternalIP of n in the given IP family, or the zero Addr if there is none.
+func internalIP(n *corev1.Node, v6 bool) netip.Addr {
+	if n == nil {
+		return netip.Addr{}
+	}
+	return underlay.FirstInternalIP(n.Status.Addresses, v6)
 }
 
 // podNetworks returns the Pod CIDRs of a node.
@@ -202,11 +209,11 @@ func gateway(n *corev1.Node, v6 bool) netip.Addr {
 	return netip.Addr{}
 }
 
-// HasItself reports whether ip is the named node's transport address (its first InternalIP) or the gateway address of
+// HasItself reports whether ip is the named node's transport address, its first InternalIP, or the gateway address of
 // its Pod CIDR. A node has these addresses regardless of any Egress or Service.
 func (v *View) HasItself(node string, ip netip.Addr) bool {
 	n := v.Nodes[node]
-	return transport(n, ip.Is6()) == ip || gateway(n, ip.Is6()) == ip
+	return transport(n, ip.Is6()) == ip || internalIP(n, ip.Is6()) == ip || gateway(n, ip.Is6()) == ip
 }
 
 // podsHaveFamily reports whether some node has a Pod CIDR of the given IP family. It also returns true if no node has

@@ -110,7 +110,7 @@ var onLink = []netip.Prefix{
 // extraNodeDestinations returns the destinations, besides the nodes' own addresses, at which a Pod can reach processes
 // on the given nodes. The caller must sort nodeNames. The result has the Egress and Service IPs that these nodes hold.
 // If nodeNames includes this node, the result also has the networks in onLink, and the broadcast address of the node's
-// IPv4 subnet. Only Deny rules match these destinations.
+// IPv4 subnets. Only Deny rules match these destinations.
 func (e *enforcer) extraNodeDestinations(nodeNames []string) (list []netip.Prefix) {
 	selected := func(node string) bool {
 		_, found := slices.BinarySearch(nodeNames, node)
@@ -125,8 +125,10 @@ func (e *enforcer) extraNodeDestinations(nodeNames []string) (list []netip.Prefi
 	}
 	if selected(e.View.Cfg.NodeName) {
 		list = append(list, onLink...)
-		if subnet := e.View.Cfg.TransportV4; subnet.IsValid() && subnet.Bits() < 31 {
-			list = append(list, hostPrefix(broadcastOf(subnet)))
+		for _, device := range e.View.Cfg.Interfaces() {
+			if device.V4.IsValid() && device.V4.Bits() < 31 {
+				list = append(list, hostPrefix(broadcastOf(device.V4)))
+			}
 		}
 	}
 	return list

@@ -16,10 +16,31 @@ import (
 // Node has the fields of a Kubernetes Node that are needed to reach it and its Pods.
 type Node struct {
 	Created     int64        // Unix time in seconds
-	Addresses   []netip.Addr // InternalIP and ExternalIP
+	Addresses   []netip.Addr // InternalIP, ExternalIP and transport addresses
 	PodCIDRs    []netip.Prefix
 	KubeletPort int32 // 0 if the Node does not report it
-	v4, v6      netip.Addr
+	// internal has the first InternalIPs. transport has the addresses in boundary.TransportAnnotation, or else the
+	// same addresses as internal.
+	internal, transport addressPair
+}
+
+// addressPair has at most one address of each IP family.
+type addressPair struct{ v4, v6 netip.Addr }
+
+// add stores ip, unless the pair already has an address of its family.
+func (p *addressPair) add(ip netip.Addr) {
+	if ip.Is6() {
+		p.v6 = cmp.Or(p.v6, ip)
+	} else {
+		p.v4 = cmp.Or(p.v4, ip)
+	}
+}
+
+func (p addressPair) get(v6 bool) (netip.Addr, bool) {
+	if v6 {
+		return p.v6, p.v6.IsValid()
+	}
+	return p.v4, p.v4.IsValid()
 }
 
 // Traits has the properties of a Node that affect the placement of Egress IPs.
@@ -54,8 +75,8 @@ func traitsOf(n *corev1.Node) *Traits {
 	return t
 }
 
-// GossipAddress returns the address that the agent on the Node n uses for gossip: the first InternalIP, preferably
-// IPv4. It returns false if the Node has no InternalIP or runs Windows.
+// GossipAddress returns the address that the agent on the Node n uses for gossip: its transport address, preferably
+// IPv4. It returns false if the Node has no such address or runs Windows.
 func GossipAddress(n *corev1.Node) (netip.Addr, bool) {
 	node := NodeOf(n)
 	a, ok := node.Transport(false)
@@ -96,10 +117,14 @@ func NodeOf(n *corev1.Node) *Node {
 			continue
 		}
 		out.Addresses = append(out.Addresses, ip)
-		if a.Type == corev1.NodeInternalIP && ip.Is6() {
-			out.v6 = cmp.Or(out.v6, ip)
-		} else if a.Type == corev1.NodeInternalIP {
-			out.v4 = cmp.Or(out.v4, ip)
+		if a.Type == corev1.NodeInternalIP {
+			out.internal.add(ip)
+		}
+	}
+	out.transport = cmp.Or(publishedTransport(n), out.internal)
+	for _, ip := range []netip.Addr{out.transport.v4, out.transport.v6} {
+		if ip.IsValid() && !slices.Contains(out.Addresses, ip) {
+			out.Addresses = append(out.Addresses, ip)
 		}
 	}
 	cidrs := n.Spec.PodCIDRs
@@ -114,12 +139,29 @@ func NodeOf(n *corev1.Node) *Node {
 	return out
 }
 
-// Transport returns the node's first InternalIP in the given IP family, and whether it has one.
-func (n *Node) Transport(v6 bool) (netip.Addr, bool) {
-	if v6 {
-		return n.v6, n.v6.IsValid()
+// publishedTransport returns the usable addresses in the Node's boundary.TransportAnnotation.
+func publishedTransport(n *corev1.Node) (pair addressPair) {
+	list, isPublished := n.Annotations[boundary.TransportAnnotation]
+	if !isPublished {
+		return pair
 	}
-	return n.v4, n.v4.IsValid()
+	for text := range strings.SplitSeq(list, ",") {
+		if ip, err := boundary.ParseAddr(text); err == nil && ip.IsGlobalUnicast() {
+			pair.add(ip)
+		}
+	}
+	return pair
+}
+
+// Transport returns the node's address for traffic between nodes in the given IP family, and whether it has one. That
+// is the address of its transportInterface, or else its first InternalIP.
+func (n *Node) Transport(v6 bool) (netip.Addr, bool) { return n.transport.get(v6) }
+
+// IsPrimary reports whether ip is the node's transport address or its first InternalIP of an IP family.
+func (n *Node) IsPrimary(ip netip.Addr) bool {
+	transport, _ := n.transport.get(ip.Is6())
+	internal, _ := n.internal.get(ip.Is6())
+	return ip == transport || ip == internal
 }
 
 // Windows reports whether the node's OS label is windows. Such a node runs no agent.
@@ -149,7 +191,7 @@ func (s *State) indexNodes() {
 		}
 	})
 	v.tunnelled = reads.Index(v.Nodes, strings.Compare, func(name string, n *Node, add func(bool, string)) {
-		for _, a := range []netip.Addr{n.v4, n.v6} {
+		for _, a := range []netip.Addr{n.transport.v4, n.transport.v6} {
 			if a.IsValid() && name != v.Cfg.NodeName && v.Cfg.NeedsTunnel(a) {
 				add(true, name)
 			}
@@ -160,7 +202,7 @@ func (s *State) indexNodes() {
 // Zone returns the topology zone of this node, "" if it has none.
 func (v *View) Zone() string { return v.zones.Get(v.Cfg.NodeName) }
 
-// OwnAddresses returns the InternalIP and ExternalIP addresses in this node's Node object.
+// OwnAddresses returns the InternalIP, ExternalIP and transport addresses in this node's Node object.
 func (v *View) OwnAddresses() []netip.Addr {
 	if n := v.Nodes.Get(v.Cfg.NodeName); n != nil {
 		return n.Addresses
@@ -187,14 +229,19 @@ func (v *View) PodNetworkOf(a netip.Addr) (netip.Prefix, bool) {
 }
 
 // WayTo returns the address to which this node sends the traffic for the Pods of the given Node: one of that Node's
-// InternalIPs. The parameter v6 gives the Pods' IP family. WayTo prefers an address of that family, and falls back to
+// addresses. The parameter v6 gives the Pods' IP family. WayTo prefers an address of that family, and falls back to
 // the other family if either node lacks one; a tunnel carries both. The result is invalid if the nodes share no family,
 // or if this node has no Pod network in the Pods' family.
 func (v *View) WayTo(node *Node, v6 bool) netip.Addr {
+	addresses := node.transport
+	if !v.Cfg.HasTunnel() && v.Cfg.TransportInterface == "" {
+		// A route needs a next hop on the uplink, so two nodes use their InternalIPs until both have the setting.
+		addresses = node.internal
+	}
 	_, family := v.Cfg.Gateway(v6)
 	for _, f := range []bool{v6, !v6} {
 		_, own := v.Cfg.Transport(f)
-		if peer, ok := node.Transport(f); ok && own && family {
+		if peer, ok := addresses.get(f); ok && own && family {
 			return peer
 		}
 	}
@@ -207,13 +254,13 @@ func (v *View) CutOff() bool { return v.Features().NoTunnels != "" && v.tunnelle
 // OwnAddress checks whether the given node may hold the address ip for an Egress or a load balancer, and returns "" if
 // it may. If it may not, the result describes how the cluster already uses the address, as in "the address of Node n2".
 //
-// A node may always hold its own first InternalIP of an IP family. It may not hold the first InternalIP of another
+// A node may always hold its own primary addresses (see Node.IsPrimary). It may not hold those of another
 // Node, or an address in a Pod CIDR or a Service CIDR. The further addresses of a Node do not count as used, because
 // some cloud providers list the node's Egress IPs there.
 func (v *View) OwnAddress(ip netip.Addr, node string) string {
 	other := ""
 	for _, n := range v.NodesAt.Get(ip) {
-		if a, _ := v.Nodes.Get(n).Transport(ip.Is6()); a != ip {
+		if !v.Nodes.Get(n).IsPrimary(ip) {
 			continue
 		}
 		if n == node {

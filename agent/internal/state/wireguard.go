@@ -102,7 +102,7 @@ func (v *View) WireGuardPeer(name string) (WireGuardPeer, bool) {
 	return WireGuardPeer{}, false
 }
 
-// NodeAtTransport returns the name of the Node whose first InternalIP in its IP family is the address a, or "" if there
+// NodeAtTransport returns the name of the Node whose transport address is the address a, or "" if there
 // is none. If several Nodes have the address, it returns a name only if exactly one of them is alive. This restriction
 // keeps a node that claims another node's address from decrypting that node's traffic.
 func (v *View) NodeAtTransport(a netip.Addr) string {

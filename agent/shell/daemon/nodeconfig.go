@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -37,7 +38,7 @@ func nodeConfig(ctx context.Context, o Options, lacks *shell.Lacks) (*config.Con
 		}
 		if err == nil {
 			var c *config.Config
-			if c, err = configOf(o.Settings, node, o.findAddress); err == nil {
+			if c, err = configOf(o.Settings, node, o.findAddress, o.listAddresses); err == nil {
 				c.ServiceCIDRs = cidrs
 				c.Thresholds = o.Thresholds
 				return c, boundary.VersionOf(node), nil
@@ -60,14 +61,17 @@ func nodeConfig(ctx context.Context, o Options, lacks *shell.Lacks) (*config.Con
 	}
 }
 
-// configOf builds and validates the agent's configuration from the given settings and Node. The function findAddress
-// returns the local links that have one of the Node's addresses.
-func configOf(s *Settings, node *corev1.Node, findAddress nodeconfig.Find) (*config.Config, error) {
+// configOf builds and validates the agent's configuration from the given settings and Node. The function find
+// returns the local links that have one of the Node's addresses, and list returns the addresses of a link.
+func configOf(s *Settings, node *corev1.Node, find nodeconfig.Find, list nodeconfig.List) (*config.Config, error) {
 	c, err := s.file().Config()
 	if err != nil {
 		return nil, err
 	}
-	if err := nodeconfig.Learn(c, node, findAddress); err != nil {
+	if err := nodeconfig.Learn(c, node, find); err != nil {
+		return nil, err
+	}
+	if err := nodeconfig.UseTransportInterface(c, node, list); err != nil {
 		return nil, err
 	}
 	c.Defaults()
@@ -99,6 +103,37 @@ func (o *Options) findAddress(ip netip.Addr) ([]nodeconfig.Place, error) {
 		ones, _ := a.Mask.Size()
 		places = append(places,
 			nodeconfig.Place{Subnet: netip.PrefixFrom(ip, ones), Link: l.Attrs().Name, MTU: l.Attrs().MTU})
+	}
+	return places, nil
+}
+
+// listAddresses returns the addresses of the named link in the node's network namespace. It implements nodeconfig.List.
+func (o *Options) listAddresses(name string) ([]nodeconfig.Place, error) {
+	h, err := netlinkHandle(o.Netns)
+	if err != nil {
+		return nil, err
+	}
+	defer h.Close()
+	link, err := h.LinkByName(name)
+	if errors.As(err, new(netlink.LinkNotFoundError)) {
+		return nil, nodeconfig.ErrNoLink
+	}
+	if err != nil {
+		return nil, err
+	}
+	addresses, err := h.AddrList(link, netlink.FAMILY_ALL)
+	if err != nil {
+		return nil, fmt.Errorf("addresses: %w", err)
+	}
+	const unfit = unix.IFA_F_DEPRECATED | unix.IFA_F_TEMPORARY | unix.IFA_F_DADFAILED
+	var places []nodeconfig.Place
+	for _, a := range addresses {
+		ip, _ := netip.AddrFromSlice(a.IP)
+		ones, _ := a.Mask.Size()
+		subnet := netip.PrefixFrom(ip.Unmap(), ones)
+		if subnet.Addr().Is4() || a.Flags&unfit == 0 {
+			places = append(places, nodeconfig.Place{Subnet: subnet, Link: link.Attrs().Name, MTU: link.Attrs().MTU})
+		}
 	}
 	return places, nil
 }

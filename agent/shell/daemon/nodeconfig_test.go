@@ -82,7 +82,7 @@ func TestUplinkAndMTU(t *testing.T) {
 		{name: "no Pod CIDR", ips: "172.18.0.11", err: "no spec.podCIDRs"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			got, err := configOf(&Settings{TrafficMode: c.mode}, nodeOf(c.cidrs, c.ips), machine)
+			got, err := configOf(&Settings{TrafficMode: c.mode}, nodeOf(c.cidrs, c.ips), machine, nil)
 			if c.err != "" {
 				if err == nil || !strings.Contains(err.Error(), c.err) {
 					t.Fatalf("%v, want %q", err, c.err)

@@ -27,6 +27,8 @@ import (
 type witnesses struct {
 	netns, uplink string
 	serviceCIDRs  []netip.Prefix
+	// separateUplink is set if the Node's InternalIP is on another link than the uplink.
+	separateUplink bool
 
 	mu sync.Mutex
 	// servers are the endpoints of the Service default/kubernetes. clientServer is the address that the agent's API
@@ -50,7 +52,7 @@ const (
 
 func newWitnesses(o Options, cfg *config.Config) *witnesses {
 	return &witnesses{netns: o.Netns, uplink: cfg.Uplink, serviceCIDRs: cfg.ServiceCIDRs, clientServer: o.APIServer,
-		addressesByNode: map[string][]netip.Addr{}}
+		addressesByNode: map[string][]netip.Addr{}, separateUplink: cfg.Internal.Name != ""}
 }
 
 // watchRouters probes the node's default routers periodically until ctx ends, and records in routerReplies whether one
@@ -143,8 +145,21 @@ func (w *witnesses) outsideServers() []netip.AddrPort {
 			}
 		}
 		here, _ := (&Options{Netns: w.netns}).findAddress(ip)
-		return !ip.IsGlobalUnicast() || len(here) > 0 ||
+		return !ip.IsGlobalUnicast() || len(here) > 0 || w.bypassesUplink(ip) ||
 			slices.ContainsFunc(w.serviceCIDRs, func(p netip.Prefix) bool { return p.Contains(ip) })
+	})
+}
+
+// bypassesUplink reports whether the node has a separate transportInterface, and does not route the address ip through
+// it. A reply from that address does not show that the network between the nodes works.
+func (w *witnesses) bypassesUplink(ip netip.Addr) bool {
+	return w.separateUplink && !w.inNetns(func() bool {
+		uplink, err := netlink.LinkByName(w.uplink)
+		if err != nil {
+			return false
+		}
+		routes, _ := netlink.RouteGet(ip.AsSlice()) // an error means that there is no route
+		return len(routes) > 0 && routes[0].LinkIndex == uplink.Attrs().Index
 	})
 }
 

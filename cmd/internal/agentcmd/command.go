@@ -87,7 +87,7 @@ func command(inject Injector) *cobra.Command {
 			"by name encrypts (default: gossip is not encrypted)")
 	p.StringVar(&f.keyFile, "gossip-key", "",
 		"file with one gossip key of 16, 24 or 32 bytes; it encrypts, and --gossip-keys still decrypt")
-	p.Uint16Var(&f.gossipPort, "gossip-port", 10351, "TCP and UDP port of the gossip, on the node's InternalIP")
+	p.Uint16Var(&f.gossipPort, "gossip-port", 10351, "TCP and UDP port of the gossip, on the node's uplink")
 	p.BoolVar(&f.faults, "faults", false,
 		"ask the API server of a scenario before each effect whether it is to fail; needs "+faultsProgram)
 	if err := p.MarkHidden("faults"); err != nil {

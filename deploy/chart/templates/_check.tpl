@@ -6,6 +6,9 @@
 {{- if not (regexMatch `^([-.0-9a-zA-Z]*|[0-9a-fA-F]*:[0-9a-fA-F]*:[0-9a-fA-F:.]*)$` .Values.apiServer.host) -}}
   {{- fail (printf "apiServer.host: found %q, allowed: a name or an address, without a port" .Values.apiServer.host) -}}
 {{- end -}}
+{{- if and .Values.settings.noSNAT (ne (toString .Values.settings.trafficMode) "noEncap") -}}
+  {{- fail "settings.noSNAT: needs settings.trafficMode noEncap" -}}
+{{- end -}}
 {{- if has .Values.settings.encryption (list "preferred" "required") -}}
   {{- if ne (.Values.settings.trafficMode | default "encap") "encap" -}}
     {{- fail "settings.encryption: needs settings.trafficMode encap, as only tunnels are encrypted" -}}

@@ -84,14 +84,19 @@ func useAddress(c *config.Config, ip netip.Addr, find Find) error {
 	if c.UplinkMTU != 0 && at.Link != c.Uplink {
 		return fmt.Errorf("the address is on link %s, but the first InternalIP is on %s", at.Link, c.Uplink)
 	}
+	setUplink(c, at)
+	return nil
+}
+
+// setUplink stores the link of the given place as the uplink, and its address as a transport address.
+func setUplink(c *config.Config, at Place) {
 	c.Uplink = at.Link
 	c.UplinkMTU = at.MTU
-	if ip.Is6() {
+	if at.Subnet.Addr().Is6() {
 		c.TransportV6 = at.Subnet
 	} else {
 		c.TransportV4 = at.Subnet
 	}
-	return nil
 }
 
 // InternalIPs returns the valid addresses of type InternalIP in the status of node.

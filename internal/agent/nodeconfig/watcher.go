@@ -129,18 +129,20 @@ func (w *Watcher) nodeChange(node *corev1.Node) string {
 		return fmt.Sprintf("spec.podCIDRs changed to %v from %v", now, was)
 	}
 	ips := InternalIPs(node)
+	devices := c.Interfaces()
+	internal := devices[len(devices)-1]
 	for _, v6 := range []bool{false, true} {
-		if ip, has := c.Transport(v6); has && hasFamily(ips, v6) && !slices.Contains(ips, ip) {
+		if ip := internal.Address(v6).Addr(); ip.IsValid() && hasFamily(ips, v6) && !slices.Contains(ips, ip) {
 			return fmt.Sprintf("the node's InternalIPs changed to %v and no longer include %s", ips, ip)
 		}
 	}
 	// A cloud's controller may add the address of the second family after the agent has started.
 	for _, ip := range ips {
-		_, has := c.Transport(ip.Is6())
+		has := internal.Address(ip.Is6()).IsValid()
 		if _, needed := c.Gateway(ip.Is6()); has || !needed {
 			continue
 		}
-		if places, _ := w.Find(ip); len(places) > 0 && places[0].Link == c.Uplink {
+		if places, _ := w.Find(ip); len(places) > 0 && places[0].Link == internal.Name {
 			return fmt.Sprintf("the node gained the InternalIP %s for its Pod CIDRs %v", ip, c.PodCIDRs)
 		}
 	}

@@ -15,7 +15,8 @@ var changedSettings = map[string]string{
 	"recordsPerSecond": "7", "encryption": "preferred", "clusterCIDRs": "[10.10.0.0/16]", "resolvers": "[a/b]",
 	"minDomainTTL": "1m", "domainRepliesPerSecond": "7", "resolveNames": "true", "failback": "false",
 	"strictEgress": "true", "hostRulesFirst": "true", "dropAntreaProtection": "true", "defaults": `"0.5"`,
-	"fastPath": "true", "untrackedGossip": "true", "leaveOnStop": "true",
+	"fastPath": "true", "untrackedGossip": "true", "leaveOnStop": "true", "noSNAT": "true",
+	"transportInterface": "eth1",
 }
 
 // daemonSettings are read by the agent's daemon, and are not part of a node's configuration.

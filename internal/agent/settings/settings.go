@@ -84,6 +84,10 @@ type File[M ~string] struct {
 	FastPath bool `json:"fastPath,omitempty"`
 	// UntrackedGossip exempts the gossip port from conntrack, so that no proxy can translate it.
 	UntrackedGossip bool `json:"untrackedGossip,omitempty"`
+	// TransportInterface names the interface for traffic between nodes. The default is the one with the InternalIP.
+	TransportInterface string `json:"transportInterface,omitempty"`
+	// NoSNAT lets Pods without an Egress leave the cluster with their own address. It needs the traffic mode noEncap.
+	NoSNAT bool `json:"noSNAT,omitempty"`
 	// TuneConntrack makes an agent with ProxyAll set conntrack's size and timeouts. It is true if left out.
 	TuneConntrack *bool `json:"tuneConntrack,omitempty"`
 	// DropAntreaProtection lets an agent take over a node from Antrea even if that turns off policies or encryption.
@@ -168,6 +172,7 @@ func (s *File[M]) Config() (*config.Config, error) {
 		NoFailback: s.Failback != nil && !*s.Failback, StrictEgress: s.StrictEgress, HostRulesFirst: s.HostRulesFirst,
 		FastPath: s.FastPath, UntrackedGossip: s.UntrackedGossip, LeaveOnStop: s.LeaveOnStop,
 		DomainRepliesPerSecond: s.DomainRepliesPerSecond, ResolveNames: s.ResolveNames,
+		TransportInterface: s.TransportInterface, NoSNAT: s.NoSNAT,
 	}
 	if c.Encrypts() && s.HardwareOffload {
 		return nil, fmt.Errorf("settings: encryption %s and hardwareOffload exclude each other: "+

@@ -17,6 +17,7 @@ var examples = map[string]string{
 	"mtu": "1400", "serviceCIDRs": "[10.96.0.0/12]", "clusterCIDRs": "[10.244.0.0/16]",
 	"skipServices": "[kube-system/kube-dns]", "resolvers": "[kube-system/kube-dns]",
 	"auditEvery": "5m", "minDomainTTL": "1m", "memberTimeout": "15s", "memberRejoin": "1m", "agentGrace": "5m",
+	"transportInterface": "eth1", "noSNAT": "false",
 }
 
 // findWrongType returns an error with an example for the first setting in the YAML data that has a value of the wrong

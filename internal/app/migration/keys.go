@@ -30,15 +30,14 @@ var rules = map[string]rule{
 	"antreaProxy.proxyLoadBalancerIPs":    {usual: "true", setting: "proxyLoadBalancerIPs"},
 	"antreaProxy.defaultLoadBalancerMode": {usual: "nat", setting: "loadBalancerMode", convert: oneOf("dsr")},
 
-	"transportInterface": {loss: "traffic between nodes uses the interface with the Node's InternalIP"},
-
-	"noSNAT": {usual: "false", loss: "Pods leave the cluster with their node's address"},
+	"transportInterface": {setting: "transportInterface"},
+	"noSNAT":             {usual: "false", setting: "noSNAT"},
 
 	"kubeAPIServerOverride": {loss: "set the chart values apiServer.host and apiServer.port, or the variables " +
 		"KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT of the agent"},
 	"nodeIPAM.enableNodeIPAM": {usual: "false", loss: "without NodeIPAM, new nodes get no Pod CIDR; " +
 		"run kube-controller-manager with --allocate-node-cidrs and --cluster-cidr"},
-	"transportInterfaceCIDRs": {loss: "Towtank cannot select the interface between nodes by its network"},
+	"transportInterfaceCIDRs": {loss: "name the interface in the setting transportInterface"},
 
 	"ovsBridge":   {usual: "br-int", loss: "pass the name to the agent's flag --bridge"},
 	"ovsRunDir":   {usual: "/var/run/openvswitch", loss: "point the agent's volume ovs-run at the sockets of OVS"},

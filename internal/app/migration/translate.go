@@ -76,7 +76,11 @@ func (t *Translation) Lines() []string {
 
 // addSection translates the keys of a map in Antrea's configuration. prefix is the map's path and a dot, or "".
 func (t *Translation) addSection(prefix string, section map[string]any) {
-	for _, name := range slices.Sorted(maps.Keys(section)) {
+	names := slices.Sorted(maps.Keys(section))
+	if i := slices.Index(names, "noSNAT"); i >= 0 { // it is valid only once trafficEncapMode is translated
+		names = append(slices.Delete(names, i, i+1), "noSNAT")
+	}
+	for _, name := range names {
 		key := prefix + name
 		value := section[name]
 		r, hasRule := rules[key]

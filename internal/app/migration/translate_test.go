@@ -28,13 +28,22 @@ antreaProxy: {proxyAll: yes, proxyLoadBalancerIPs: false, defaultLoadBalancerMod
   loadBalancerMode: dsr, skipServices: [a/b], nodePortAddresses: [10.1.0.0/16]}`))
 }
 
+func TestRoutablePodsOnASecondInterface(t *testing.T) {
+	g := NewWithT(t)
+	const text = "{noSNAT: true, trafficEncapMode: noEncap, transportInterface: eth1}"
+	got, err := Translate(map[string]string{agentFile: text})
+	g.Expect(err).NotTo(HaveOccurred())
+	g.Expect(got.Losses).To(BeEmpty())
+	g.Expect(got.Lines()).To(ContainElements("noSNAT: true", "transportInterface: eth1"))
+}
+
 func TestLossesAreNamed(t *testing.T) {
 	for text, want := range map[string]string{
 		"{noSNAT: false, tunnelPort: 0, apiPort: 1, egress: {exceptCIDRs: }, future: ''}": "",
 
 		"nodePortLocal: {enable: false, portRange: 1-2}":   "",
 		"nodePortLocal: {enable: true, portRange: 1-2}":    "nodePortLocal.enable",
-		"{noSNAT: true, transportInterface: eth1}":         "noSNAT transportInterface",
+		"{noSNAT: true, transportInterface: a/b}":          "transportInterface noSNAT",
 		"featureGates: {BGPPolicy: true, Egress: true}":    "featureGates.BGPPolicy",
 		"{egress: {future: 1}, featureGates: {New: true}}": "egress.future featureGates.New",
 		"{tunnelType: gre, defaultMTU: 900}":               "defaultMTU tunnelType",

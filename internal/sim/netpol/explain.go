@@ -7,6 +7,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"towtank/internal/sim/underlay"
 )
 
 // Reason explains why a connection is denied or allowed in one direction.
@@ -192,7 +194,7 @@ func (s *State) describeEnd(e End) string {
 	}
 	node := ""
 	for name, n := range s.Nodes {
-		for _, a := range n.Status.Addresses {
+		for _, a := range underlay.Addresses(n) {
 			if a.Address == e.Addr.String() {
 				node = max(node, name)
 			}

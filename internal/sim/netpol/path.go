@@ -4,6 +4,8 @@ import (
 	"net/netip"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/sim/underlay"
 )
 
 // Path describes the route of a connection from its client to its endpoint. It holds only the facts that determine
@@ -21,6 +23,8 @@ type Path struct {
 	Server        End // invalid if there is no endpoint
 	ServerNode    string
 	Port          uint16 // of the endpoint
+	// NoSNAT is set if a client Pod keeps its address on the way to another node's node port.
+	NoSNAT bool
 }
 
 // Egress returns the connection that the client's node checks against egress policies. Its destination is normally the
@@ -50,8 +54,12 @@ func (w Path) Ingress(nodes map[string]*corev1.Node) []Connection {
 		}
 	}
 	client := w.Client
-	if w.ClientNode != "" && w.ClientNode != entry {
+	keepsAddress := w.NoSNAT && client.Pod != ""
+	if w.ClientNode != "" && w.ClientNode != entry && !keepsAddress {
 		client = End{Addr: transport(nodes[w.ClientNode], v6)}
+		if w.Dialled.Addr() == internalIP(nodes[entry], v6) {
+			client = End{Addr: internalIP(nodes[w.ClientNode], v6)}
+		}
 	}
 	switch inside := w.ClientNode == entry; {
 	case inside && client.Pod != "":
@@ -153,12 +161,16 @@ func Gateway(n *corev1.Node, v6 bool) netip.Addr {
 }
 
 func transport(n *corev1.Node, v6 bool) netip.Addr {
-	if n != nil {
-		for _, a := range n.Status.Addresses {
-			if ip, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeInternalIP && ip.Is6() == v6 {
-				return ip
-			}
-		}
+	if n == nil {
+		return netip.Addr{}
 	}
-	return netip.Addr{}
+	return underlay.FirstInternalIP(underlay.Addresses(n), v6)
+}
+
+// internalIP returns the first InternalIP of n in the given IP family, or the zero Addr if there is none.
+func internalIP(n *corev1.Node, v6 bool) netip.Addr {
+	if n == nil {
+		return netip.Addr{}
+	}
+	return underlay.FirstInternalIP(n.Status.Addresses, v6)
 }

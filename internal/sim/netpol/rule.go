@@ -10,6 +10,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
+
+	"towtank/internal/sim/underlay"
 )
 
 // rule is a rule of a NetworkPolicy or a ClusterNetworkPolicy. It matches a connection if one of its peers and one of
@@ -273,9 +275,9 @@ func (j *evaluation) peerMatches(r *rule, pod *corev1.Pod) match {
 	return m
 }
 
-// isAddressOf reports whether addr is listed in the status of the node n, or is that node's gateway address.
+// isAddressOf reports whether addr is listed in the Node n, or is that node's gateway address.
 func isAddressOf(n *corev1.Node, addr netip.Addr) bool {
-	for _, a := range n.Status.Addresses {
+	for _, a := range underlay.Addresses(n) {
 		if ip, err := netip.ParseAddr(a.Address); err == nil && ip == addr {
 			return true
 		}

@@ -59,6 +59,10 @@ func scenarioSettings(c *config.Config) (list []lang.Setting, assumed []string) 
 	set("untrackedGossip", fmt.Sprint(c.UntrackedGossip), "false")
 	set("exceptCIDRs", joinPrefixes(c.ExceptCIDRs), "")
 	set("nodePortAddresses", joinPrefixes(c.NodePortAddresses), "")
+	set("noSNAT", fmt.Sprint(c.NoSNAT), "false")
+	if c.TransportInterface != "" {
+		assumed = append(assumed, "nodes reach each other at their InternalIPs: transportInterface is not simulated")
+	}
 	if c.Encrypts() {
 		assumed = append(assumed, "WireGuard carries the tunnels between all nodes: encryption is not simulated")
 	}

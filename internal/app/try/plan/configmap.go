@@ -42,6 +42,12 @@ func (p *Plan) checkSettings(o *object) {
 	if s.Encryption == config.EncryptionPreferred || s.Encryption == config.EncryptionRequired {
 		p.assume("WireGuard carries the tunnels between all nodes: encryption is not simulated")
 	}
+	if s.TransportInterface != "" {
+		p.assume("nodes reach each other at their InternalIPs: transportInterface is not simulated")
+	}
+	if s.NoSNAT {
+		p.assume("Pods without an Egress leave with their node's address: noSNAT is not simulated")
+	}
 	for _, network := range slices.Concat(s.ServiceCIDRs, s.ClusterCIDRs) {
 		p.configuredFamilies[policy.Family(network.Addr())] = true
 	}

@@ -10,6 +10,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/internal/scenarios/invariant/history"
+	"towtank/internal/sim/underlay"
 	"towtank/scenarios/reference"
 	"towtank/sim/kube"
 )
@@ -63,7 +64,7 @@ func (c *objectChanges) record(api *kube.Cluster, e kube.Event, now time.Duratio
 func inputsOf(api *kube.Cluster, e kube.Event) objectInputs {
 	switch o := e.Object.(type) {
 	case *corev1.Node:
-		wiring := []any{o.UID, o.Spec.PodCIDRs, o.Status.Addresses, o.Annotations[boundary.PublicKeyAnnotation]}
+		wiring := []any{o.UID, o.Spec.PodCIDRs, underlay.Addresses(o), o.Annotations[boundary.PublicKeyAnnotation]}
 		return objectInputs{[]any{wiring, o.Labels, o.Annotations[maxIPsAnnotation], isCordoned(o)}, wiring}
 	case *v1beta1.Egress:
 		spec := []any{o.UID, o.Spec}

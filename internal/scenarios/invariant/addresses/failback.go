@@ -14,6 +14,7 @@ import (
 	"towtank/datapath"
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/history"
+	"towtank/internal/sim/underlay"
 	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -272,7 +273,7 @@ func (c *Owners) ObjectChanged(e kube.Event) {
 	switch o := e.Object.(type) {
 	case *corev1.Node:
 		maxEgressIPs := o.Annotations[maxIPsAnnotation]
-		inputs = []any{o.UID, o.Labels, maxEgressIPs, isCordoned(o), o.Status.Addresses}
+		inputs = []any{o.UID, o.Labels, maxEgressIPs, isCordoned(o), underlay.Addresses(o)}
 	case *v1beta1.Egress:
 		hasNodeCondition := slices.ContainsFunc(o.Status.Conditions, isNodeCondition)
 		inputs = []any{o.UID, o.Spec, reference.Allocations(o), hasNodeCondition}

@@ -10,6 +10,7 @@ import (
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/addresses"
 	"towtank/internal/scenarios/invariant/trials"
+	"towtank/internal/sim/underlay"
 	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/effects"
@@ -196,6 +197,12 @@ func (c *Checker) judgeSource(a *Attempt) {
 	allowed := func(v *reference.View) bool {
 		l := v.LeavesFor(from.Pod, r.To)
 		own := r.Source == n.Transport(r.To.Is6()) || r.Source == v.Transport(r.To.Is6()) // it may have just changed
+		noSNAT, switched := n.HasSetting(underlay.NoSNAT)
+		if switching := switched && !c.cluster.Settled(n); noSNAT || switching {
+			// The host translates a connection that one Service passes on to another.
+			mayTranslate := switching || len(a.Journey.Translations) > 1
+			own = r.Source == from.Addr(r.To.Is6()) || (own && mayTranslate)
+		}
 		return slices.Contains(l.IPs, r.Source) || (l.Plain && (own || (proxied && a.leftAsNodeOnPath())))
 	}
 	if c.cluster.Ever(n, allowed) {
@@ -268,7 +275,7 @@ func (c *Checker) egressFailure(a *Attempt, hostAddr netip.Addr, problem string)
 		sources = append(sources, ip.String())
 	}
 	if l.Plain {
-		sources = append(sources, from.Node.Transport(hostAddr.Is6()).String())
+		sources = append(sources, plainSource(from, hostAddr).String())
 	}
 	failure.Flow = &a.Flow
 	failure.Model = "reference.View.LeavesFor"
@@ -276,9 +283,22 @@ func (c *Checker) egressFailure(a *Attempt, hostAddr netip.Addr, problem string)
 	return failure
 }
 
+// plainSource returns the source address with which a Pod without an Egress reaches an address on another machine.
+func plainSource(pod *sim.Source, to netip.Addr) netip.Addr {
+	if noSNAT, _ := pod.Node.HasSetting(underlay.NoSNAT); noSNAT {
+		return pod.Addr(to.Is6())
+	}
+	for _, ip := range pod.Node.InternalIPs() {
+		if underlay.IsManagement(to) && ip.Is6() == to.Is6() {
+			return ip
+		}
+	}
+	return pod.Node.Transport(to.Is6())
+}
+
 func (c *Checker) wantSource(pod *sim.Source, to netip.Addr) string {
 	l := c.cluster.View(pod.Node).LeavesFor(pod.Pod, to)
-	own := pod.Node.Transport(to.Is6())
+	own := plainSource(pod, to)
 	switch {
 	case l.Egress == "":
 		return fmt.Sprintf("no Egress applies: want %s", own)

@@ -60,6 +60,9 @@ func (c *Checker) planOf(src *sim.Source, t trials.Target, nextHop *sim.Node) (p
 	holders := c.reachableHolders(src, to)
 	if src.Node != nil {
 		caller.Node, caller.NodeAddr = src.Node.Name(), src.Node.Transport(to.Is6())
+		if caller.Pod {
+			caller.NodeAddr = plainSource(src, to)
+		}
 	}
 	switch {
 	case at != "" && src.Ext != nil:

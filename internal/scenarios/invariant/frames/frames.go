@@ -7,6 +7,7 @@ import (
 
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/history"
+	"towtank/internal/sim/underlay"
 	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/packet"
@@ -67,7 +68,7 @@ func (c *Checker) Frame(sender string, p *packet.Packet) {
 	if p.IsIP() && p.Inner == nil && !c.checkEstablished(f) {
 		return
 	}
-	has := func(a netip.Addr) bool { return a == n.Transport(a.Is6()) }
+	has := func(a netip.Addr) bool { return history.IsPrimary(n, a) }
 	why := BadSource(p, has, c.cluster.IsTransport)
 	judged := true
 	switch {
@@ -100,6 +101,8 @@ func (c *Checker) badPlainSource(n *sim.Node, p *packet.Packet) (why string, ok 
 		return "", true
 	}
 	e, known := c.world.Exchange(p)
+	noSNAT, switched := n.HasSetting(underlay.NoSNAT)
+	noSNAT = noSNAT || (switched && !c.cluster.Settled(n))
 	// The agent may not have received the deletion of the destination Pod's IPPool or Node yet.
 	isPodDestination := func(v *reference.View) bool { return v.IsPooled(p.Dst) || v.NodeOf(p.Dst) != "" }
 	switch {
@@ -112,7 +115,7 @@ func (c *Checker) badPlainSource(n *sim.Node, p *packet.Packet) (why string, ok 
 		return "", false
 	case isPodSource && isRejection(p):
 	case isPodSource && c.cluster.PodNetwork(p.Dst) == nil && !c.cluster.IsTransport(p.Dst) &&
-		!c.cluster.Ever(n, isPodDestination):
+		!noSNAT && !c.cluster.Ever(n, isPodDestination):
 		return "an address of a Pod network leaves the cluster", true
 	case isPodSource && p.Src != e.Src && p.Src != n.Gateway(p.Src.Is6()):
 		return "it is another Pod's address than the client's", true

@@ -7,6 +7,7 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/internal/scenarios/invariant"
+	"towtank/internal/sim/underlay"
 	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/fabric"
@@ -149,10 +150,15 @@ func (c *Cluster) PodNetwork(a netip.Addr) *sim.Node {
 // EverPooled reports whether any node has ever received an IPPool whose status lists the address a as allocated.
 func (c *Cluster) EverPooled(a netip.Addr) bool { return c.everPooled[a.String()] }
 
-// IsTransport reports whether the address a is the transport address of a node. That is the address at which the other
+// IsTransport reports whether the address a is the transport address or InternalIP of a node. At those, the other
 // nodes reach the node.
 func (c *Cluster) IsTransport(a netip.Addr) bool {
-	return slices.ContainsFunc(c.World.Nodes(), func(n *sim.Node) bool { return n.Transport(a.Is6()) == a })
+	return slices.ContainsFunc(c.World.Nodes(), func(n *sim.Node) bool { return IsPrimary(n, a) })
+}
+
+// IsPrimary reports whether the address a is a transport address or an InternalIP of the node n.
+func IsPrimary(n *sim.Node, a netip.Addr) bool {
+	return n.Transport(a.Is6()) == a || (underlay.IsManagement(a) && slices.Contains(n.InternalIPs(), a))
 }
 
 // IsEgressIP reports whether ip is an address of an Egress whose status names a node.

@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/internal/scenarios/invariant"
+	"towtank/internal/sim/underlay"
 	"towtank/sim"
 	"towtank/sim/kube"
 )
@@ -86,6 +87,9 @@ func (c *Cluster) recordBalancer(svc *corev1.Service) {
 // recordMachineNetworks stores the subnets of the nodes' uplinks in the options of the reference model.
 func (c *Cluster) recordMachineNetworks() {
 	c.Options.Machines = nil
+	if c.World.Options().TransportInterface != "" {
+		c.Options.Machines = []netip.Prefix{underlay.Management4, underlay.Management6}
+	}
 	for _, n := range c.World.Nodes() {
 		for _, p := range n.Netns().Link(sim.Uplink).Addresses() {
 			if !invariant.InPrefixes(c.Options.Machines, p.Addr()) {

@@ -58,6 +58,7 @@ func optionsOf(w *sim.World) *reference.Options {
 		Tunnelled:           config.Traffic(o.Traffic) == config.Encap,
 		DSR:                 o.LoadBalancerMode == modes.LoadBalancerDSR,
 		MostAddresses:       o.Thresholds.StandIns, NoFailback: o.NoFailback, StrictEgress: o.StrictEgress,
+		NoSNAT: o.NoSNAT,
 	}
 	for _, p := range o.ServiceCIDRs {
 		if (p.Addr().Is6() && o.V6) || (!p.Addr().Is6() && o.V4) {

@@ -11,6 +11,7 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/host"
 	"towtank/internal/scenarios/invariant"
+	"towtank/internal/sim/underlay"
 	"towtank/sim"
 	"towtank/sim/kube"
 )
@@ -122,6 +123,7 @@ func (c *Checker) freshWorldDumps() ([][]keyedObject, error) {
 	for _, n := range c.world.Nodes() {
 		key += fmt.Sprintf(" %s %s %s %v %t %v %d", n.Name(), n.Transport(false), n.Transport(true),
 			c.extraNodePortAddresses(n), n.TakenOver(), n.PodCIDRs(), n.UplinkMTU())
+		key += fmt.Sprint(n.InternalIPs(), settingsOff(n))
 	}
 	freshDumps.Lock()
 	defer freshDumps.Unlock()
@@ -135,8 +137,12 @@ func (c *Checker) freshWorldDumps() ([][]keyedObject, error) {
 	for _, n := range c.world.Nodes() {
 		// Copy the Pod CIDRs, because a Node object that the scenario applied before adding the machine has custom
 		// ones.
-		if err := w.Kube.CreateNode(kube.NodeConfig{Name: n.Name(), PodCIDRs: n.PodCIDRs()}); err != nil {
+		registration := kube.NodeConfig{Name: n.Name(), IPs: n.InternalIPs(), PodCIDRs: n.PodCIDRs()}
+		if err := w.Kube.CreateNode(registration); err != nil {
 			return nil, err
+		}
+		for _, name := range settingsOff(n) {
+			w.OnNode(n.Name(), func(added *sim.Node) { added.SwitchSetting(name, false) })
 		}
 		added, err := w.AddNodeAt(n.Name(), n.Transport(false), n.Transport(true))
 		if err != nil {
@@ -178,6 +184,14 @@ func (c *Checker) freshWorldDumps() ([][]keyedObject, error) {
 	}
 	freshDumps.byConfig[key] = dumps
 	return dumps, nil
+}
+
+// settingsOff returns the settings that a scenario can switch for one node, and that the agent of n runs without.
+func settingsOff(n *sim.Node) []string {
+	return slices.DeleteFunc([]string{underlay.NoSNAT, underlay.TransportInterface}, func(name string) bool {
+		on, _ := n.HasSetting(name)
+		return on
+	})
 }
 
 // extraNodePortAddresses returns the addresses on the uplink of node n, except its transport and link-local addresses.

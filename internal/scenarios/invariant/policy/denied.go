@@ -10,6 +10,7 @@ import (
 	"towtank/internal/scenarios/invariant/trials"
 	"towtank/internal/sim/journey"
 	"towtank/internal/sim/netpol"
+	"towtank/internal/sim/underlay"
 	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -22,6 +23,7 @@ func PathOf(f sim.Flow) netpol.Path {
 		Dialled: netip.AddrPortFrom(f.To, f.Port), Proto: netpol.Protocol(f.Proto)}
 	if f.From.Node != nil {
 		w.ClientNode = f.From.Node.Name()
+		w.NoSNAT, _ = f.From.Node.HasSetting(underlay.NoSNAT)
 	}
 	return w
 }

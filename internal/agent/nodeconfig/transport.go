@@ -1,0 +1,77 @@
+package nodeconfig
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/agent/config"
+	"towtank/agent/tables"
+)
+
+// ErrNoLink is the error of a List function for a link that does not exist.
+var ErrNoLink = errors.New("the node has no interface of this name")
+
+// List is a function that returns the addresses of the named link, in the kernel's order. It leaves out the IPv6
+// addresses that are unfit as a lasting source: deprecated ones, such as Egress IPs, and temporary ones.
+type List func(link string) ([]Place, error)
+
+// UseTransportInterface makes c.TransportInterface the uplink, if it is set. Call it after Learn. The interface needs
+// an address of each IP family in which the node has both a Pod CIDR and an InternalIP. After an error, the caller
+// should wait and try again.
+func UseTransportInterface(c *config.Config, node *corev1.Node, list List) error {
+	name := c.TransportInterface
+	if name == "" || name == c.Uplink {
+		return nil
+	}
+	places, err := list(name)
+	if err != nil {
+		return fmt.Errorf("node %s: transportInterface %s: %w", node.Name, name, err)
+	}
+	c.Internal = c.Interfaces()[0]
+	c.TransportV4, c.TransportV6 = netip.Prefix{}, netip.Prefix{}
+	for _, v6 := range []bool{false, true} {
+		if !c.Internal.Address(v6).IsValid() {
+			continue
+		}
+		at, found := chooseAddress(places, node, v6)
+		_, hasPods := c.Gateway(v6)
+		isOnlyFamily := !c.Internal.Address(!v6).IsValid()
+		if found {
+			setUplink(c, at)
+		} else if hasPods || isOnlyFamily {
+			return fmt.Errorf("node %s: transportInterface %s: the interface has no %s "+
+				"(if it is a port of a bridge, name the bridge)", node.Name, name, usable(v6))
+		}
+	}
+	return nil
+}
+
+// usable describes the addresses that chooseAddress accepts.
+func usable(v6 bool) string {
+	if v6 {
+		return "global IPv6 address that is neither deprecated nor temporary"
+	}
+	return "IPv4 address with a subnet; a /32 counts only if the Node lists it"
+}
+
+// chooseAddress picks the transport address of one IP family among the addresses of a link. It prefers the address that
+// the Node already names, so that a restart changes nothing. Otherwise it takes the first global address. It skips an
+// IPv4 /32 that the Node does not list, because Egress IPs and the virtual addresses of other software have that form.
+func chooseAddress(places []Place, node *corev1.Node, v6 bool) (first Place, found bool) {
+	published, _ := tables.NodeTransport(node, v6)
+	for _, at := range places {
+		ip := at.Subnet.Addr()
+		if ip == published {
+			return at, true
+		}
+		mayMove := ip.Is4() && at.Subnet.IsSingleIP() && !slices.Contains(InternalIPs(node), ip)
+		if !found && ip.Is6() == v6 && ip.IsGlobalUnicast() && !mayMove {
+			first, found = at, true
+		}
+	}
+	return first, found
+}

@@ -1,0 +1,78 @@
+// Package underlay describes the network that the scenario options transportInterface and noSNAT build, for the
+// simulator, real nodes and the code that judges them.
+//
+//	  ┌──────────┐       management network: the InternalIPs (only with transportInterface)
+//	mgmt0      mgmt0
+//	 n1         n2        ext
+//	eth0       eth0      eth0
+//	  └──────────┴─────────┘   transport network; with noSNAT, ext has routes to the Pod CIDRs
+package underlay
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+// The names of the settings that a scenario can turn off for single nodes.
+const (
+	NoSNAT             = "noSNAT"
+	TransportInterface = "transportInterface"
+)
+
+// ManagementLink is the name of the network card that has a node's InternalIPs.
+const ManagementLink = "mgmt0"
+
+// The subnets of the management network.
+var (
+	Management4 = netip.MustParsePrefix("172.31.0.0/16")
+	Management6 = netip.MustParsePrefix("fd00:31::/64")
+)
+
+// IsManagement reports whether an address is in the management network.
+func IsManagement(a netip.Addr) bool { return Management4.Contains(a) || Management6.Contains(a) }
+
+// InternalIP returns the management address of the k-th node, counted from 1.
+func InternalIP(k int, v6 bool) netip.Addr {
+	host := 10 + k
+	if v6 {
+		return netip.MustParseAddr(fmt.Sprintf("fd00:31::%d", host))
+	}
+	return netip.AddrFrom4([4]byte{172, 31, byte(host >> 8), byte(host)})
+}
+
+// Addresses returns the addresses in a Node's status, after the transport addresses that its agent has published. The
+// latter get the type InternalIP, so the first InternalIP of a family is always the transport address.
+func Addresses(n *corev1.Node) []corev1.NodeAddress {
+	list := n.Annotations["towtank.io/transport-addresses"]
+	if list == "" {
+		return n.Status.Addresses
+	}
+	var published []corev1.NodeAddress
+	for text := range strings.SplitSeq(list, ",") {
+		published = append(published, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: text})
+	}
+	return slices.Concat(published, n.Status.Addresses)
+}
+
+// FirstInternalIP returns the first InternalIP of an IP family in the list, or the zero Addr.
+func FirstInternalIP(list []corev1.NodeAddress, v6 bool) netip.Addr {
+	for _, a := range list {
+		if ip, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeInternalIP && ip.Is6() == v6 {
+			return ip
+		}
+	}
+	return netip.Addr{}
+}
+
+// PodRoute returns the command with which an external host routes a Pod CIDR through its node, on the given link.
+func PodRoute(cidr netip.Prefix, node netip.Addr, link string) string {
+	ip := "ip"
+	if node.Is6() {
+		ip = "ip -6"
+	}
+	return fmt.Sprintf("%s route replace %s via %s dev %s", ip, cidr, node, link)
+}

@@ -1,0 +1,21 @@
+package lang
+
+// NodeSetting is the step that turns one of the file's options off, or on again, for the agent of one node. The change
+// takes effect when that agent next starts. The network stays as the option has built it.
+type NodeSetting struct {
+	// Node may also be AllNodes.
+	Node NodeRef
+	// Name is noSNAT or transportInterface.
+	Name string
+	// State is on or off.
+	State string
+}
+
+func (s NodeSetting) String() string { return text(s) }
+
+func (s NodeSetting) syntax(x *syntax) Step {
+	x.command("setting", "turns an option of the file off or on for a node; its agent reads it at the next start")
+	x.arg(node("N", &s.Node, AllNodes), choice("", &s.Name, "noSNAT", "transportInterface"),
+		choice("", &s.State, "on", "off"))
+	return s
+}

@@ -1,0 +1,126 @@
+package sim
+
+import (
+	"errors"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"towtank/internal/agent/nodeconfig"
+	"towtank/internal/sim/underlay"
+	"towtank/sim/fabric"
+	"towtank/sim/host"
+)
+
+// This file builds the networks for Options.TransportInterface and Options.NoSNAT; see the package underlay.
+
+// SwitchSetting turns the setting noSNAT or transportInterface of the World's Options off, or on again, for the node's
+// next agent.
+func (n *Node) SwitchSetting(name string, on bool) {
+	if n.settingsOff == nil {
+		n.settingsOff = map[string]bool{}
+	}
+	n.settingsOff[name] = !on
+}
+
+// HasSetting reports whether the node's latest agent has started with the setting noSNAT or transportInterface.
+// switched is true if SwitchSetting was ever called for it, so that the node may have state from the other value.
+func (n *Node) HasSetting(name string) (on, switched bool) {
+	_, switched = n.settingsOff[name]
+	switch {
+	case n.nodeConfig == nil:
+	case name == underlay.NoSNAT:
+		on = n.nodeConfig.NoSNAT
+	case name == underlay.TransportInterface:
+		on = n.nodeConfig.TransportInterface != ""
+	}
+	return on, switched
+}
+
+// InternalIPs returns the addresses that the node's kubelet reports. They differ from the node's transport addresses
+// only with Options.TransportInterface.
+func (n *Node) InternalIPs() []netip.Addr {
+	if n.managementIPs != nil {
+		return n.managementIPs
+	}
+	return n.addresses()
+}
+
+// plugManagement connects the node to the management network, if there is one. The node keeps the management addresses
+// of an existing Node object.
+func (n *Node) plugManagement() error {
+	w := n.world
+	if w.opts.TransportInterface == "" {
+		return nil
+	}
+	for _, transport := range n.addresses() {
+		ip := internalIP(w.nodeObject(n.name), transport.Is6())
+		if !underlay.IsManagement(ip) {
+			ip = underlay.InternalIP(n.index, transport.Is6())
+		}
+		n.managementIPs = append(n.managementIPs, ip)
+	}
+	_ = w.management.Detach(n.name) // fails unless a removed machine had this name
+	n.ns.AddLink(underlay.ManagementLink, macOf(n.name+"/"+underlay.ManagementLink), 1500, nil)
+	return errors.Join(w.management.Attach(n.name, 0, n.ns, underlay.ManagementLink), n.powerManagement())
+}
+
+// powerManagement updates the node's management card, if it has one, after the node was powered on or off.
+func (n *Node) powerManagement() error {
+	if n.managementIPs == nil {
+		return nil
+	}
+	err := n.world.management.SetDown(n.name, !n.up)
+	if !n.up {
+		return err
+	}
+	for _, ip := range n.managementIPs {
+		err = errors.Join(err, n.ns.AddAddress(underlay.ManagementLink, netip.PrefixFrom(ip, Subnet(ip).Bits())))
+	}
+	return err
+}
+
+// isManagement reports whether the World has a management network, and the address is in it.
+func (w *World) isManagement(a netip.Addr) bool {
+	return w.opts.TransportInterface != "" && underlay.IsManagement(a)
+}
+
+// listAddresses is the simulator's version of nodeconfig.List.
+func (n *Node) listAddresses(name string) (places []nodeconfig.Place, _ error) {
+	link := n.ns.Link(name)
+	if link == nil {
+		return nil, nodeconfig.ErrNoLink
+	}
+	for _, p := range link.Addresses() {
+		if !link.IsDeprecated(p.Addr()) {
+			places = append(places, nodeconfig.Place{Subnet: p, Link: name, MTU: link.MTU()})
+		}
+	}
+	return places, nil
+}
+
+// routePods gives the external hosts and routers on the nodes' subnet a route to each Pod CIDR, if Options.NoSNAT is
+// set. Call it when such a machine is added, or a node gets an address.
+func (w *World) routePods() {
+	if !w.opts.NoSNAT {
+		return
+	}
+	for _, x := range w.extOrder {
+		w.routePodsFrom(x.ns, Uplink)
+	}
+	for _, name := range slices.Sorted(maps.Keys(w.nets)) {
+		w.routePodsFrom(w.nets[name].ns, fabric.NativeLink)
+	}
+	if ns := w.traffic.endpointNS; ns != nil {
+		w.routePodsFrom(ns, Uplink)
+	}
+}
+
+func (w *World) routePodsFrom(ns *host.Netns, link string) {
+	for _, n := range w.nodeOrder {
+		for _, cidr := range n.podCIDRs {
+			// This fails on a machine that is behind a router or lacks the IP family, and so needs no route.
+			_, _ = ns.Exec(underlay.PodRoute(cidr, n.transport(cidr.Addr().Is6()), link))
+		}
+	}
+}
