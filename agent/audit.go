@@ -58,7 +58,7 @@ func (l *Loop) endAudit(r *datapath.Reading, hostDump []datapath.Object) {
 	l.auditing = nil
 	l.orphansReleased = false
 	onNode := func(k datapath.Kind) bool { return datapath.OnSwitch(k) || datapath.OnHost(k) }
-	l.countAudit(l.countRepairs(hostDump, func() int { return r.End(onNode) }))
+	l.countAudit(l.loadAndCountRepairs(hostDump, func() int { return r.End(onNode) }))
 	l.turns.Wake()
 }
 

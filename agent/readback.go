@@ -114,12 +114,12 @@ func (l *Loop) loadDumps(switchDump, hostDump, allObjects []datapath.Object) {
 
 // loadHost stores hostDump as the known state of the host, and returns the number of repairs that the host needs.
 func (l *Loop) loadHost(hostDump []datapath.Object) int {
-	return l.countRepairs(hostDump, func() int { return l.env.Store.Load(hostDump, datapath.OnHost) })
+	return l.loadAndCountRepairs(hostDump, func() int { return l.env.Store.Load(hostDump, datapath.OnHost) })
 }
 
-// countRepairs calls load, which must store hostDump and return the number of changed objects. It returns that number
-// without the agent's rules in kube-proxy's chains, because a running kube-proxy removes those rules at each sync.
-func (l *Loop) countRepairs(hostDump []datapath.Object, load func() int) int {
+// loadAndCountRepairs calls load, which must store hostDump and return the number of changed objects. It returns that
+// number without the agent's rules in kube-proxy's chains, because a running kube-proxy removes those at each sync.
+func (l *Loop) loadAndCountRepairs(hostDump []datapath.Object, load func() int) int {
 	isKnown := func(o datapath.Object) bool { return datapath.Equal(o, l.env.Store.Known(o.Key())) }
 	var displaced []datapath.Object
 	for _, o := range hostDump {

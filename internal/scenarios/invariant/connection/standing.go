@@ -31,6 +31,7 @@ var (
 
 	standingUDPCheck = invariant.Allow(standingUDPRule, excuse(capturedHost, (*Attempt).metCapturedHost),
 		excuse(overBandwidth, (*Attempt).wasOverBandwidth))
+	outlastingCheck  = Allow(standingUDPRule, externalExcuses...)
 	standingTCPCheck = invariant.Allow(standingTCPRule, excuse(capturedHost, (*Attempt).metCapturedHost),
 		excuse(overBandwidth, (*Attempt).wasOverBandwidth))
 )
@@ -93,9 +94,9 @@ func (c *Checker) judgeStandingUDP(a *Attempt, fresh []sim.Branch) {
 	hasSource := func(b sim.Branch) bool { return b.Source == r.Source }
 	var failure *invariant.Failure
 	switch {
-	case r.Arrived && !slices.ContainsFunc(peers, allowsOpenFlow):
-		failure = a.standingFailure("arrives, but a new flow has the result %s%s", peers[0].Verdict,
-			noteSuffix(peers[0].Result))
+	case r.Arrived && !slices.ContainsFunc(fresh, allowsOpenFlow):
+		c.judgeOutlastingFlow(a)
+		return
 	case slices.ContainsFunc(peers, fails):
 		works := func(b sim.Branch) bool { return !fails(b) }
 		if r.Verdict == sim.OK || slices.ContainsFunc(peers, works) {
@@ -108,6 +109,28 @@ func (c *Checker) judgeStandingUDP(a *Attempt, fresh []sim.Branch) {
 		failure = a.standingFailure("has the result %s%s, but a new flow is answered", r.Verdict, noteSuffix(r))
 	}
 	standingUDPCheck.Decide(c.judge, a, failure)
+}
+
+// judgeOutlastingFlow reports the standing flow a, which arrives although no new flow does, unless an exemption
+// explains the loss of a new flow.
+func (c *Checker) judgeOutlastingFlow(a *Attempt) {
+	fresh := trials.Observation{Flow: a.Flow}
+	fresh.Flow.SPort = 0
+	var sendErr error
+	peekErr := c.world.Peek(func(probe func(sim.Flow) (sim.Result, error)) {
+		fresh.Result, sendErr = probe(fresh.Flow)
+		fresh.Journey = c.world.LastJourney()
+	})
+	if err := cmp.Or(sendErr, peekErr); err != nil {
+		c.judge.Decide(standingUDPRule, invariant.Failf("", "a trial could not be sent: %v", err))
+		return
+	}
+	if fresh.LacksNeighbour() {
+		c.judge.Skip(standingUDPRule, invariant.Unsettled)
+		return
+	}
+	failure := a.standingFailure("arrives, but a new flow does not (%s)", &fresh.Journey)
+	outlastingCheck.Decide(c.judge, c.attempt(fresh), failure)
 }
 
 // judgeFormerEndpoint checks a standing flow that goes to an endpoint which no new flow would get. The endpoint must

@@ -171,12 +171,12 @@ func (c *Checker) recordAnswer(f sim.Flow, x simdns.Exchange, r sim.Result, arri
 	if !c.policies.Enforced() || f.From.Pod == "" {
 		return
 	}
-	overRate := c.countReply(f.From, x)
-	if len(x.Addresses) == 0 {
-		return
-	}
 	may, must := c.trusts(n, f, r)
 	if !may {
+		return
+	}
+	overRate := c.countReply(f.From, x)
+	if len(x.Addresses) == 0 {
 		return
 	}
 	a := &answer{node: n, sandbox: f.From.NS, name: x.Name, at: c.world.Now(), skew: n.Clock() - c.world.Now(),

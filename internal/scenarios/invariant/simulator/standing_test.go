@@ -35,13 +35,21 @@ metadata: {name: deny}
 spec: {podSelector: {}}
 `
 
+// blockOnlyNewFlows imitates an agent that blocks a Pod's way to the outside, but forgets its open flow.
+const blockOnlyNewFlows = `stream out default/dns -> ext:8080/udp every=5s flow=one sport=3000
+advance 6s
+host n2 : iptables -t mangle -A FORWARD -p udp --dport 8080 ! --sport 3000 -j DROP
+settle
+stream-stop out`
+
 // A flow may outlast new flows only for a documented reason.
 func TestStandingFlowThatOutlastsNewFlows(t *testing.T) {
 	for step, want := range map[string]string{
 		`patch service default/dns {"spec":{"loadBalancerSourceRanges":["203.0.113.0/24"]}}`: "passed",
 		`patch service default/dns {"spec":{"externalTrafficPolicy":"Local"}}`:               "passed",
 		"apply deny.yaml": "no-expectation",
-		"host default/dns : iptables -A INPUT -p udp ! --sport 3000 -j DROP": "failed",
+		"host default/dns : iptables -A INPUT -p udp ! --sport 3000 -j DROP": "typed-command",
+		blockOnlyNewFlows: "failed",
 	} {
 		f, err := lang.Parse("open.scenario", fmt.Appendf(nil, openFlowScenario, step))
 		if err != nil {
@@ -54,6 +62,7 @@ func TestStandingFlowThatOutlastsNewFlows(t *testing.T) {
 		}
 		outcomes := map[string]int{"passed": count.Passed, "failed": count.Failed}
 		maps.Copy(outcomes, count.Unjudged)
+		maps.Copy(outcomes, count.Exempt)
 		if outcomes[want] == 0 || (want != "failed" && len(run.Findings) > 0) {
 			t.Errorf("%s: got %+v and %v, want %s", step, *count, run.Findings, want)
 		}
