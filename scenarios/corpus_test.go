@@ -49,6 +49,7 @@ var (
 
 func shapeOf(o datapath.Object) string {
 	text := lists.ReplaceAllString(strings.ReplaceAll(o.String(), "antrea-", ""), ",buckets")
+	text = strings.ReplaceAll(text, "mgmt0", sim.Uplink) // both cards get the same kinds of rules and routes
 	text = keys.ReplaceAllString(text, "peer KEY")
 	text = conjunctions.ReplaceAllString(text, ",conjunctions")
 	if o.Kind() == datapath.KindPort || o.Kind() == datapath.KindLink {
