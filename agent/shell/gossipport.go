@@ -3,7 +3,6 @@ package shell
 import (
 	"bytes"
 	"io"
-	"log"
 	"net"
 	"net/netip"
 	"sync/atomic"
@@ -51,22 +50,19 @@ func (l *listener) StreamCh() <-chan net.Conn           { return l.streams }
 // Shutdown does nothing, because the shared port outlives both memberlists. gossipPort.close closes it.
 func (l *listener) Shutdown() error { return nil }
 
-// openGossipPort binds the gossip port, or uses MembersConfig.Transport if that is set. Incoming traffic is not
-// dispatched until serve is called.
+// openGossipPort binds the gossip port, or uses MembersConfig.Transport if that is set. The caller must then run
+// serve.
 func openGossipPort(m *Members) (*gossipPort, error) {
 	p := &gossipPort{Transport: m.cfg.Transport, m: m, closed: make(chan struct{})}
+	for _, l := range []**listener{&p.members, &p.cleartext} {
+		*l = &listener{gossipPort: p, packets: make(chan *memberlist.Packet), streams: make(chan net.Conn)}
+	}
 	if p.Transport == nil {
-		var err error
-		p.Transport, err = memberlist.NewNetTransport(&memberlist.NetTransportConfig{
-			BindAddrs: []string{m.cfg.Bind.Addr().String()}, BindPort: int(m.cfg.Bind.Port()),
-			Logger: log.New(io.Discard, "", 0),
-		})
+		sockets, err := openGossipSockets(m.cfg.Bind, p.deliver)
 		if err != nil {
 			return nil, err
 		}
-	}
-	for _, l := range []**listener{&p.members, &p.cleartext} {
-		*l = &listener{gossipPort: p, packets: make(chan *memberlist.Packet), streams: make(chan net.Conn)}
+		p.Transport = sockets
 	}
 	return p, nil
 }
@@ -76,20 +72,25 @@ func (p *gossipPort) serve() {
 	for {
 		select {
 		case packet := <-p.PacketCh():
-			p.hasReceived.Store(true)
-			to := p.members
-			if p.m.isCleartextPeer(hostOf(packet.From.String())) {
-				to = p.cleartext
-			}
-			select {
-			case to.packets <- packet:
-			case <-p.m.down:
-			}
+			p.deliver(packet)
 		case c := <-p.StreamCh():
 			go p.accept(c)
 		case <-p.closed:
 			return
 		}
+	}
+}
+
+// deliver hands an incoming packet to the encrypted or the clear-text memberlist.
+func (p *gossipPort) deliver(packet *memberlist.Packet) {
+	p.hasReceived.Store(true)
+	to := p.members
+	if p.m.isCleartextPeer(hostOf(packet.From.String())) {
+		to = p.cleartext
+	}
+	select {
+	case to.packets <- packet:
+	case <-p.m.down:
 	}
 }
 

@@ -144,6 +144,10 @@ func (m *Members) checkPeer(name string, addr netip.Addr) {
 		needsLog = !peer.isLogged && (kind != greetingPeer || time.Since(peer.since) >= greetingLogDelay)
 		peer.isLogged = peer.isLogged || needsLog
 		m.incompatible[name] = peer
+		select {
+		case m.peerFound <- struct{}{}:
+		default:
+		}
 		if peer.hasMetadata {
 			m.recordReadiness(name, metadata)
 			m.signalChange()
@@ -237,6 +241,14 @@ func (m *Members) watchIncompatiblePeers() {
 		m.mu.Lock()
 		peers := maps.Clone(m.incompatible)
 		m.mu.Unlock()
+		if len(peers) == 0 {
+			select {
+			case <-m.peerFound:
+				continue
+			case <-m.stop:
+				return
+			}
+		}
 		for name, s := range peers {
 			go func() {
 				if s.kind == greetingPeer {

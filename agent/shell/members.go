@@ -76,6 +76,7 @@ type Members struct {
 
 	changed        chan struct{} // wakes postEvents
 	rejoinRequests chan struct{} // wakes rejoinLoop
+	peerFound      chan struct{} // wakes watchIncompatiblePeers
 	pingSlots      chan struct{} // semaphore for pings
 	handoverSlots  chan struct{} // semaphore for SendHandover
 	identifySlots  chan struct{} // semaphore for the joins of identify
@@ -123,6 +124,7 @@ func NewMembers(q *Queue, cfg MembersConfig, handle func(any), log klog.Logger) 
 		log:            log,
 		changed:        make(chan struct{}, 1),
 		rejoinRequests: make(chan struct{}, 1),
+		peerFound:      make(chan struct{}, 1),
 		pingSlots:      make(chan struct{}, maxConcurrentPings),
 		handoverSlots:  make(chan struct{}, maxConcurrentHandovers),
 		identifySlots:  make(chan struct{}, maxConcurrentIdentifyJoins),
@@ -208,6 +210,9 @@ func (m *Members) baseConfig(t memberlist.Transport) *memberlist.Config {
 	c.LogOutput = io.Discard
 	c.Transport = t
 	c.TCPTimeout = streamTimeout
+	// memberlist would allocate a 64 KiB compression table for each probe and each reply. The setting covers TCP too,
+	// so state exchanges are larger without it. Every release reads both compressed and uncompressed messages.
+	c.EnableCompression = false
 	return c
 }
 
@@ -280,6 +285,10 @@ func (n eventDelegate) record(node *memberlist.Node, isMember bool) {
 		delete(m.levelless, node.Name)
 	}
 	m.recordReadiness(node.Name, string(node.Meta))
+	hasLeft := !isMember && string(node.Meta) == leavingMetadata && node.Name != m.cfg.Node
+	if _, isPeer := m.peers[node.Name]; hasLeft && !isPeer {
+		m.forget(node.Name) // The Node was deleted while its agent was still a member.
+	}
 	n.c.SuspicionMult = 1
 	for name := range m.levelless {
 		if m.members[name] {
