@@ -40,6 +40,7 @@ func (w *World) startController() {
 	allocation := pools.New(seams)
 	owners := pools.NewOwners(seams)
 	owners.ReleaseOutOfService = w.opts.ReleaseOutOfService
+	parts := []any{allocation, owners}
 	p.handle = func(ev any) {
 		allocation.Handle(ev)
 		owners.Handle(ev)
@@ -54,6 +55,7 @@ func (w *World) startController() {
 		g := groups.New(groups.Seams{
 			Cluster: clusterSeam{p}, Clock: clockSeam{p}, Post: func(f func()) { p.post("groups", f) }, Log: n.logger(),
 		})
+		parts = append(parts, g)
 		p.handle = func(ev any) {
 			handle(ev)
 			g.Handle(ev)
@@ -63,6 +65,7 @@ func (w *World) startController() {
 			g.Stop()
 		}
 	}
+	n.controllers = parts
 	p.restartWhenOutdated(nil)
 	n.agent = p
 	p.resumeLanes()

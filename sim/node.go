@@ -51,7 +51,9 @@ type Node struct {
 	// networks holds the allocations of host-local as a delegated IPAM plugin, by CNI network name.
 	networks map[string]*hostlocal.Store
 	agent    *proc
-	process  *Process // see World.SetProgram
+	// controllers has the state machines of World.Controller, for tests that inspect them.
+	controllers []any
+	process     *Process // see World.SetProgram
 
 	// lostObjects are the flows, groups and meters that the switch had when it was killed.
 	lostObjects []datapath.Object

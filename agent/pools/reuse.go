@@ -28,6 +28,9 @@ type releasedAddress struct {
 // maxReleased is the number of released addresses that the controller remembers for each pool.
 const maxReleased = 256
 
+// maxReleasedOfDeleted is the same limit for all deleted pools together. Such a pool may be created again.
+const maxReleasedOfDeleted = 16 * maxReleased
+
 // noteReleases updates c.released, the list of released addresses. The argument has the addresses that are in use now.
 // An address counts as released if it was in use at the previous call and no longer is.
 //
@@ -54,9 +57,15 @@ func (c *Controller) noteReleases(used map[netip.Addr]addressUser) {
 		c.last[name] = last
 	}
 	newer := map[string]int{}
+	ofDeleted := 0
 	for i, r := range slices.Backward(c.released) {
 		newer[r.pool]++
-		if newer[r.pool] > maxReleased {
+		isExcess := newer[r.pool] > maxReleased
+		if !isExcess && c.pools[r.pool] == nil {
+			ofDeleted++
+			isExcess = ofDeleted > maxReleasedOfDeleted
+		}
+		if isExcess {
 			c.released = slices.Delete(c.released, i, i+1)
 		}
 	}

@@ -25,7 +25,7 @@ type virtualIPs struct {
 	standIns reads.Mutable[netip.Addr, netip.Addr]
 	taken    map[netip.Addr]bool
 	// wanted contains the external addresses that Services use. The stand-ins of other addresses are reclaimed only
-	// when none is free.
+	// when none is free, or when there are maxVirtualIPs of them.
 	wanted *reads.Table[netip.Addr, []string]
 	// overQuota contains the wanted addresses that exceed their namespace's share (see applyQuotas).
 	overQuota reads.Mutable[netip.Addr, bool]
@@ -112,6 +112,9 @@ func (s *virtualIPs) applyQuotas(services *reads.Table[string, *corev1.Service])
 // has one, is not in use, or exceeds its namespace's quota, or if no virtual address is free.
 func (s *virtualIPs) allocate(ip netip.Addr) {
 	for !s.standIns.Has(ip) && s.wanted.Has(ip) && !s.overQuota.Has(ip) {
+		if excess := len(s.taken) - maxVirtualIPs; excess > 0 && excess >= s.wanted.Len() {
+			s.freeUnused() // IPv6 never runs out, so nothing else limits the memory.
+		}
 		for n, first := uint64(0), hashOf(ip); n < maxVirtualIPs; n++ {
 			if a := virtual.Target(nthStandIn(ip.Is6(), first+n), s.hostRulesFirst); !s.taken[a] {
 				s.assign(ip, a)

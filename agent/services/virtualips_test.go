@@ -36,6 +36,25 @@ func TestMoreAddressesThanStandIns(t *testing.T) {
 	}
 }
 
+func TestUnusedIPv6StandInsAreLimited(t *testing.T) {
+	g := &reads.Graph{}
+	wanted := reads.NewTable[netip.Addr, []string](g)
+	v := newVirtualIPs(g, wanted.Table)
+	reads.Each(wanted.Table, netip.Addr.Compare, v.allocate)
+	lasting := netip.MustParseAddr("2001:db8::1")
+	wanted.Set(lasting, []string{"default/lasting"})
+	ip := lasting
+	for range maxVirtualIPs + 10 {
+		ip = ip.Next()
+		wanted.Set(ip, []string{"default/passing"})
+		g.Settle()
+		wanted.Delete(ip)
+	}
+	if len(v.taken) > maxVirtualIPs || !v.standIns.Has(lasting) {
+		t.Errorf("%d stand-ins are taken, and the address in use has %s", len(v.taken), v.standIns.Get(lasting))
+	}
+}
+
 // Namespaces that want more stand-ins than there are do not keep a later namespace from getting its own. They share
 // the rest evenly, and get the stand-ins back when the later one leaves.
 func TestNamespacesShareStandIns(t *testing.T) {

@@ -41,6 +41,7 @@ type Drop struct {
 	Last     time.Time `json:"last"`
 
 	explainedAt time.Time
+	firstPolicy rule.PolicyRef
 }
 
 // Print writes d to w in human-readable form.
@@ -77,19 +78,14 @@ type Drops struct {
 	// The drops are kept in two generations. When the map recent is full, the map older is discarded and recent takes
 	// its place.
 	recent, older map[rule.Drop]*Drop
-	counts        map[dropCount]uint64
+	counts        *dropCounts // nil until the first packet, because the loop is created later
 	total         uint64
-}
-
-type dropCount struct {
-	direction rule.Direction
-	policy    string
 }
 
 // NewDrops returns an empty Drops. The function loop returns the agent's loop, and is called only on the goroutine of
 // the queue q.
 func NewDrops(q *Queue, loop func() *agent.Loop) *Drops {
-	return &Drops{q: q, loop: loop, recent: map[rule.Drop]*Drop{}, counts: map[dropCount]uint64{}}
+	return &Drops{q: q, loop: loop, recent: map[rule.Drop]*Drop{}}
 }
 
 // PacketIn reports whether network policies denied the given packet. If so, it queues the packet to be recorded, unless
@@ -110,8 +106,8 @@ func (d *Drops) PacketIn(in *openflow.PacketIn) bool {
 }
 
 // record counts one packet that network policies denied. It also updates the stored explanation of why such packets are
-// denied, at most once per explainInterval. It ignores the packet if policies are off, or if
-// state.Judge.IsPrematureDenial is true for the packet.
+// denied, once per explainInterval and after the deletion of the policy. It ignores the packet if policies are off, or
+// if state.Judge.IsPrematureDenial is true for the packet.
 func (d *Drops) record(key rule.Drop, now time.Time) {
 	env := d.loop().Env()
 	judge := state.Of(env).Judge
@@ -120,6 +116,9 @@ func (d *Drops) record(key rule.Drop, now time.Time) {
 	}
 	if judge.IsPrematureDenial(key) {
 		return
+	}
+	if d.counts == nil {
+		d.counts = newDropCounts(state.Of(env))
 	}
 	drop := cmp.Or(d.recent[key], d.older[key], &Drop{
 		Direction: key.Direction.String(), From: key.From, To: key.To, Protocol: rule.ProtocolName(key.Proto),
@@ -132,11 +131,12 @@ func (d *Drops) record(key rule.Drop, now time.Time) {
 	d.recent[key] = drop
 	drop.Last = now
 	drop.Packets++
-	if now.Sub(drop.explainedAt) >= explainInterval {
+	if now.Sub(drop.explainedAt) >= explainInterval || d.counts.isDeleted(drop.firstPolicy) {
 		reason := judge.Explain(key)
 		drop.FromPod = reason.From
 		drop.ToPod = reason.To
 		drop.Policies = reason.Policies
+		drop.firstPolicy = reason.First
 		drop.Why = reason.Why
 		drop.explainedAt = now
 		drop.Name = reason.Name
@@ -144,14 +144,7 @@ func (d *Drops) record(key rule.Drop, now time.Time) {
 			"from", drop.From, "to", drop.To, "protocol", drop.Protocol, "port", drop.Port,
 			"policies", drop.Policies, "why", drop.Why)
 	}
-	count := dropCount{direction: key.Direction}
-	if len(drop.Policies) > 0 {
-		count.policy = drop.Policies[0]
-	}
-	if d.counts[count] == 0 && len(d.counts) >= maxDrops {
-		count.policy = ""
-	}
-	d.counts[count]++
+	d.counts.add(dropSeries{key.Direction, drop.firstPolicy})
 	d.total++
 }
 
@@ -167,10 +160,4 @@ func (d *Drops) list() []Drop {
 	return list
 }
 
-func (d *Drops) sample(s *sample, mode string) {
-	for k, n := range d.counts {
-		s.counter("policy_denied_packets_total",
-			"Packets that policies have dropped, or would have with audit: at most 1,000 a second are counted.", n,
-			"direction", k.direction.String(), "policy", k.policy, "mode", mode)
-	}
-}
+func (d *Drops) sample(s *sample, mode string) { d.counts.sample(s, mode) }

@@ -45,9 +45,14 @@ type Write struct {
 	About []string `json:"about,omitempty"`
 }
 
-// maxWrites is the number of recent writes that the Journal keeps when it trims its list of writes. The list is trimmed
-// when its length reaches 2*maxWrites.
-const maxWrites = 10_000
+// The Journal keeps the latest maxWrites writes. It keeps fewer if they have more than maxNames entries in Write.Units
+// and Write.About together, because one write can name every Service of the cluster.
+const (
+	maxWrites = 10_000
+	maxNames  = 500_000
+)
+
+func (w *Write) nameCount() int { return len(w.Units) + len(w.About) }
 
 // Journal counts the agent's writes to the switch, the host and the API server, as well as its API requests and CNI
 // calls. It also keeps a list of the most recent writes. It observes the writes by wrapping the agent's interfaces,
@@ -57,6 +62,7 @@ const maxWrites = 10_000
 type Journal struct {
 	about       func(unit string) []string
 	writes      []Write
+	nameCount   int // of all writes
 	lastNumber  uint64
 	writeCounts map[writeKey]uint64
 	opCounts    map[opKey]uint64
@@ -133,10 +139,13 @@ func (j *Journal) recordWrite(seam string, class datapath.Class, units []string)
 	}
 	slices.Sort(w.About)
 	w.About = slices.Compact(w.About)
-	if len(j.writes) >= 2*maxWrites {
-		j.writes = slices.Clone(j.writes[len(j.writes)-maxWrites:])
-	}
 	j.writes = append(j.writes, w)
+	j.nameCount += w.nameCount()
+	for len(j.writes) > maxWrites || (j.nameCount > maxNames && len(j.writes) > 1) {
+		j.nameCount -= j.writes[0].nameCount()
+		j.writes[0] = Write{}
+		j.writes = j.writes[1:]
+	}
 }
 
 // recordOps records the given operations as writes, one for each batch into which datapath.Part splits them. It returns
@@ -167,7 +176,7 @@ func unitsOf(ops []datapath.Op) []string {
 		}
 	}
 	slices.Sort(out)
-	return slices.Compact(out)
+	return slices.Clone(slices.Compact(out)) // The journal must not keep the space of the duplicates.
 }
 
 // Switch wraps the given switch so that the journal counts the writes to it.

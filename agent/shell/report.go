@@ -143,8 +143,8 @@ func (i *Inspector) Unready(ctx context.Context) (why string, err error) {
 }
 
 // Handler returns the HTTP handler of the status socket. It serves GET /status and /writes?after=NUMBER as JSON, and
-// /healthz and /readyz. For an agent it also serves GET /store, /service?of=…, /drops, /connections and /node, and POST
-// /audit, which makes the agent read and repair the node now.
+// /heap, /healthz and /readyz. For an agent it also serves GET /store, /service?of=…, /drops, /connections and /node,
+// and POST /audit, which makes the agent read and repair the node now.
 func (i *Inspector) Handler() http.Handler {
 	mux := http.NewServeMux()
 	i.Probes(mux)
@@ -162,6 +162,7 @@ func (i *Inspector) Handler() http.Handler {
 		err = i.runOnLoop(r.Context(), func() { list.Writes, list.Complete = i.Journal.After(after) })
 		writeJSON(w, list, err)
 	})
+	mux.HandleFunc("GET /heap", serveHeap)
 	if i.Snapshot != nil {
 		mux.Handle("GET /node", i.Snapshot)
 	}

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -24,6 +25,7 @@ func (e *enforcer) Explain(d rule.Drop) rule.Reason {
 			if !e.scopes.Get(name).isolates[d.Direction] {
 				continue
 			}
+			r.First = cmp.Or(r.First, refOf(name))
 			r.Policies = append(r.Policies, displayName(name))
 			if p := e.compiled.Get(name); p != nil {
 				rules = append(rules, describeRules(name, p, d.Direction)...)
@@ -42,6 +44,7 @@ func (e *enforcer) Explain(d rule.Drop) rule.Reason {
 		}
 	default:
 		for _, by := range e.byID.Get(d.By) {
+			r.First = refOf(by.policy)
 			r.Policies, r.Why = []string{displayName(by.policy)}, "it is denied by "+by.String()
 		}
 	}
@@ -74,6 +77,11 @@ func (e *enforcer) DecidingPolicies(ruleID uint32, d rule.Direction, podAddr net
 		}
 	}
 	return policies
+}
+
+func refOf(policy string) rule.PolicyRef {
+	kind, key, _ := strings.Cut(policy, "/")
+	return rule.PolicyRef{Kind: kind, Key: key}
 }
 
 func displayName(policy string) string { return strings.Replace(policy, "/", " ", 1) }

@@ -19,6 +19,9 @@ type Drop struct {
 	Port      uint16
 }
 
+// PolicyRef identifies a NetworkPolicy or a ClusterNetworkPolicy by its kind and its key in the API.
+type PolicyRef struct{ Kind, Key string }
+
 // Reason explains to a user why policies have denied a connection (see Drop).
 type Reason struct {
 	// From and To are the namespace/name of the client and server Pods, or "" if unknown.
@@ -27,6 +30,8 @@ type Reason struct {
 	Name string
 	// Policies has the kind and name of each policy that caused the drop.
 	Policies []string
+	// First identifies the first of Policies, and is zero if there is none.
+	First PolicyRef
 	// Why is a human-readable explanation, such as the rules that the connection failed to match.
 	Why string
 }

@@ -4,6 +4,7 @@ package daemon_test
 
 import (
 	"net"
+	"net/http"
 	"strings"
 	"testing"
 
@@ -105,4 +106,23 @@ spec:
 	}, "1m").Should(gomega.MatchError(gomega.ContainSubstring("timeout")))
 	expectDrops("TCP 8080: dropped ")
 	scrape(t, node.options.MetricsAddress, "towtank_agent_network_policies_not_enforced 0")
+
+	// A series ends with its policy, and other series stay.
+	_, _, _ = pods["client"].dial("172.18.0.11:9090")
+	g := gomega.NewWithT(t)
+	metrics := func() (*http.Response, error) { return http.Get("http://" + node.options.MetricsAddress + "/metrics") }
+	for _, p := range []struct {
+		kind                   kube.Kind
+		namespace, name, label string
+	}{
+		{kube.KindNetworkPolicy, "default", "web", "NetworkPolicy default/web"},
+		{kube.KindClusterNetworkPolicy, "", "no-node", "ClusterNetworkPolicy no-node"},
+	} {
+		g.Expect(metrics()).To(gomega.HaveHTTPBody(gomega.ContainSubstring(p.label)))
+		var err error
+		node.api.Do(func(c *kube.Cluster) { err = c.Delete(p.kind, p.namespace, p.name) })
+		g.Expect(err).To(gomega.Succeed())
+		settled(t, node.options.StatusSocket, node.api)
+		g.Expect(metrics()).NotTo(gomega.HaveHTTPBody(gomega.ContainSubstring(p.label)))
+	}
 }
