@@ -99,6 +99,6 @@ spec: {appliedTo: {podSelector: {}}, externalIPPools: [pool, far]}
 `), "zones.yaml")).Error().NotTo(HaveOccurred())
 	settle(t, w)
 	g.Expect(egressStatus(w).Conditions).To(ContainElements(
-		And(HaveField("Type", BeEquivalentTo("Address/172.18.0.51")), HaveField("Reason", "Assigned")),
-		And(HaveField("Type", BeEquivalentTo("Address/192.0.2.50")), HaveField("Reason", "OutsideSubnet"))))
+		And(HaveField("Type", BeEquivalentTo("Address/172.18.0.51")), HaveField("Warning", "")),
+		And(HaveField("Type", BeEquivalentTo("Address/192.0.2.50")), HaveField("Warning", "OutsideSubnet"))))
 }

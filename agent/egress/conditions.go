@@ -1,7 +1,6 @@
 package egress
 
 import (
-	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
@@ -38,7 +37,7 @@ func (w *statusUpdater) setAssigned(st *v1beta1.EgressStatus, newest *v1beta1.Eg
 	}
 	message += moveReason + o.suffix() + unusedSuffix
 	w.setCondition(st, v1beta1.EgressCondition{Type: v1beta1.IPAssigned, Status: corev1.ConditionTrue,
-		Reason: cmp.Or(o.reason, v1beta1.ReasonAssigned), Message: message, Node: st.EgressNode})
+		Reason: v1beta1.ReasonAssigned, Warning: o.reason, Message: message, Node: st.EgressNode})
 	if newest.Status.EgressNode != st.EgressNode && holderOf(was) != st.EgressNode {
 		i := slices.IndexFunc(st.Conditions,
 			func(c v1beta1.EgressCondition) bool { return c.Type == v1beta1.IPAssigned })

@@ -160,7 +160,8 @@ func (w *statusUpdater) desiredAddressCondition(part *v1beta1.Egress, ip netip.A
 	case placed == me && w.holds(ips):
 		c.Status = corev1.ConditionTrue
 		o := cmp.Or(w.tunnelObstacle(ips), w.subnetObstacle(part))
-		c.Reason = cmp.Or(o.reason, v1beta1.ReasonAssigned)
+		c.Reason = v1beta1.ReasonAssigned
+		c.Warning = o.reason
 		c.Message = holderPrefix + me + o.suffix()
 		c.Node = me
 		w.refusals.problems.Delete(ip)

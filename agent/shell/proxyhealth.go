@@ -51,7 +51,7 @@ func (i *Inspector) ServeProxyHealth(ctx context.Context, address string, retryD
 			return
 		}
 		if !logged {
-			log.Error(err, "Failed to listen on kube-proxy's health port; load balancers cannot check this agent yet")
+			log.Info("Waiting for kube-proxy's health port; load balancers cannot check this agent yet", "reason", err)
 		}
 		select {
 		case <-ctx.Done():

@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
-	"time"
 
 	"github.com/google/uuid"
 	"github.com/spf13/cobra"
@@ -29,7 +28,6 @@ type flags struct {
 	elect                         bool
 	membership, metrics           string
 	settings                      string
-	unusedPeriod                  time.Duration
 }
 
 func main() {
@@ -64,11 +62,9 @@ func command() *cobra.Command {
 	p.StringVar(&f.membership, "membership", config.MembershipLocal,
 		"who selects an Egress's Pods: local (agents) or egressgroup (this controller); must match the agents")
 	p.StringVar(&f.settings, "settings", "",
-		"the agents' settings file, for releaseOutOfService (default: "+defaultSettings+", if it exists)")
+		"the agents' settings file (default: "+defaultSettings+", if it exists)")
 	p.StringVar(&f.socket, "status-socket", "",
 		"socket for towtank-agent status (default: not served)")
-	p.DurationVar(&f.unusedPeriod, "unused-egress-period", 30*time.Second,
-		"pause between two searches for Egresses that no Pod uses; 0 turns them off")
 	return c
 }
 
@@ -107,6 +103,6 @@ func run(ctx context.Context, f flags) error {
 		Kube: api.Kube, CRD: api.CRD, Recorder: api.Recorder, Log: klog.Background(),
 		Groups: f.membership == config.MembershipGroups, Elect: f.elect, Identity: host + "_" + uuid.NewString(),
 		Namespace: f.namespace, StatusSocket: f.socket, MetricsAddress: f.metrics,
-		ReleaseOutOfService: s.ReleaseOutOfService, UnusedPeriod: f.unusedPeriod,
+		ReleaseOutOfService: s.ReleaseOutOfService, StrictEgress: s.StrictEgress == true,
 	})
 }

@@ -18,6 +18,8 @@ const defaultSettings = "/etc/towtank/settings.yaml"
 // controllerSettings holds the settings from the agents' ConfigMap that the controller uses.
 type controllerSettings struct {
 	ReleaseOutOfService bool `json:"releaseOutOfService"`
+	// StrictEgress only affects a report, so a value of the wrong type is no error.
+	StrictEgress any `json:"strictEgress"`
 }
 
 // readSettings reads the settings file at path. An empty path stands for defaultSettings, which need not exist. The

@@ -206,8 +206,7 @@ func nodeRow(n *corev1.Node) []any {
 func egressRow(e *v1beta1.Egress) []any {
 	message := ""
 	for _, c := range e.Status.Conditions {
-		hasObstacle := c.Reason == v1beta1.ReasonOutsideSubnet || c.Reason == v1beta1.ReasonNoTunnel
-		if c.Status != corev1.ConditionTrue || hasObstacle {
+		if c.Status != corev1.ConditionTrue || c.Warning != "" {
 			message = c.Message
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/tools/leaderelection"
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
 	"k8s.io/client-go/tools/record"
@@ -36,8 +37,8 @@ type Options struct {
 
 	// Groups makes the controller also compute EgressGroups.
 	Groups bool
-	// UnusedPeriod is the shortest pause between two searches for Egresses that no Pod uses. Zero turns them off.
-	UnusedPeriod time.Duration
+	// StrictEgress is the agents' setting, which decides whether an Egress without a holder overrides others.
+	StrictEgress bool
 	// ReleaseOutOfService makes the controller free the IPPool addresses of deleted Pods whose node is out of service.
 	ReleaseOutOfService bool
 
@@ -80,14 +81,15 @@ type controller struct {
 	pools   *pools.Controller
 	owners  *pools.Owners
 	groups  *groups.Controller // nil unless Options.Groups is set
-	leading bool               // used only on the queue's goroutine
+	usage   usage
+	leading bool // used only on the queue's goroutine
 }
 
 // Run runs the controller until ctx ends, and then returns nil. It returns an error earlier if the controller cannot
 // start or loses the leadership, if the API server was restored from a backup, or if the event queue overflows.
 func Run(ctx context.Context, o Options) error {
 	o.defaults()
-	c := &controller{o: o, q: shell.NewQueue()}
+	c := &controller{o: o, usage: usage{objects: map[objectKey]runtime.Object{}}, q: shell.NewQueue()}
 	work, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	var versions restart.Versions
@@ -214,6 +216,7 @@ func (c *controller) handle(ev any) {
 	if c.groups != nil {
 		c.groups.Handle(ev)
 	}
+	c.usage.handle(ev, c.hasSynced())
 }
 
 func (c *controller) stop() {

@@ -2,67 +2,122 @@ package controller
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"maps"
+	"reflect"
 	"slices"
+	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/boundary"
 	"towtank/internal/agent/egressuse"
 )
 
 const (
-	// unusedPauseFactor is the minimum pause after a search for unused Egresses, as a multiple of the search's
-	// duration. It limits the load on the API server of a large cluster.
-	unusedPauseFactor = 20
-	unusedTimeout     = 5 * time.Minute
+	// The pause after a search for unused Egresses is at least unusedPause, and unusedPauseFactor times the duration of
+	// the search.
+	unusedPause        = 5 * time.Second
+	unusedPauseFactor  = 20
+	unusedWriteTimeout = time.Minute
 )
 
-// reportUnusedLoop calls reportUnused periodically until ctx ends. It polls, so that the controller need not keep all
-// Pods of the cluster in memory.
+type objectKey struct{ kind, key string }
+
+// usage collects the Egresses, Namespaces and Pods from the controller's watches, for the search for unused Egresses.
+// The search has its own goroutine, so that it does not delay the allocation of addresses.
+type usage struct {
+	mu                sync.Mutex
+	objects           map[objectKey]runtime.Object
+	isSynced, isDirty bool
+}
+
+// handle records the event ev. The argument isSynced says whether all watches have synced.
+func (u *usage) handle(ev any, isSynced bool) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.isSynced = isSynced
+	e, _ := ev.(boundary.ObjectEvent)
+	if e.Kind != boundary.KindEgress && e.Kind != boundary.KindNamespace && e.Kind != boundary.KindPod {
+		return
+	}
+	key := objectKey{e.Kind, e.Key}
+	if pod, ok := e.Object.(*corev1.Pod); ok {
+		e.Object = egressuse.Trim(pod)
+	}
+	u.isDirty = u.isDirty || !reflect.DeepEqual(u.objects[key], e.Object)
+	if e.Object == nil {
+		delete(u.objects, key)
+	} else {
+		u.objects[key] = e.Object
+	}
+}
+
+// takeIfChanged returns all objects if any has changed since the last call, or if force is set. Otherwise, and until
+// the watches have synced, it returns nil.
+func (u *usage) takeIfChanged(force bool) []runtime.Object {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if !u.isSynced || !(u.isDirty || force) {
+		return nil
+	}
+	u.isDirty = false
+	return slices.Collect(maps.Values(u.objects))
+}
+
+// reportUnusedLoop keeps the condition Unused up to date until ctx ends. Without Options.Groups the controller watches
+// no Pods, and only removes conditions that are left over.
 func (c *controller) reportUnusedLoop(ctx context.Context) {
-	for pause := c.o.UnusedPeriod; pause > 0; {
+	var err error
+	for pause := unusedPause; ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(pause):
 		}
 		began := time.Now()
-		if err := c.reportUnused(ctx); err != nil && ctx.Err() == nil {
-			c.o.Log.Error(err, "Failed to look for unused Egresses; will retry")
+		objects := c.usage.takeIfChanged(err != nil)
+		var findings map[string]egressuse.Finding
+		if c.o.Groups {
+			findings = egressuse.FindAmong(objects, c.o.StrictEgress)
 		}
-		pause = max(c.o.UnusedPeriod, unusedPauseFactor*time.Since(began))
+		pause = max(unusedPause, unusedPauseFactor*time.Since(began))
+		err = c.writeUnused(ctx, objects, findings)
+		if err != nil && ctx.Err() == nil {
+			c.o.Log.Error(err, "Failed to report unused Egresses; will retry")
+		}
 	}
 }
 
-// reportUnused adds the condition Unused to each Egress that no Pod uses, and removes it from the others.
-func (c *controller) reportUnused(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, unusedTimeout)
+// writeUnused updates the status of each Egress among the objects whose condition Unused differs from its finding.
+func (c *controller) writeUnused(ctx context.Context, objects []runtime.Object,
+	findings map[string]egressuse.Finding) error {
+	ctx, cancel := context.WithTimeout(ctx, unusedWriteTimeout)
 	defer cancel()
-	list, err := c.o.CRD.Egresses().List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return fmt.Errorf("list Egresses: %w", err)
-	}
-	findings, err := egressuse.Find(ctx, c.o.Kube.CoreV1(), list.Items)
-	if err != nil {
-		return err
-	}
-	for i := range list.Items {
-		e := &list.Items[i]
+	var errs []error
+	for _, o := range objects {
+		e, ok := o.(*v1beta1.Egress)
+		if !ok {
+			continue
+		}
+		e = e.DeepCopy()
 		changed := setUnused(&e.Status, findings[e.Name])
 		if !changed {
 			continue
 		}
-		// After a conflict the finding may be out of date, so it waits for the next search.
+		// After a conflict, the newer version from the watch starts another search.
 		_, err := c.o.CRD.Egresses().UpdateStatus(ctx, e, metav1.UpdateOptions{})
 		if err != nil && !apierrors.IsConflict(err) && !apierrors.IsNotFound(err) {
-			return fmt.Errorf("update the status of Egress %s: %w", e.Name, err)
+			errs = append(errs, fmt.Errorf("update the status of Egress %s: %w", e.Name, err))
 		}
 	}
-	return nil
+	return errors.Join(errs...)
 }
 
 // setUnused makes the condition Unused in the status agree with the finding, and reports whether that changed it.

@@ -20,6 +20,11 @@ spec:
     - {name: Pool, type: string, jsonPath: ".spec['externalIPPool','externalIPPools']", description: The pool that it comes from.}
     - {name: EgressIPs, type: string, jsonPath: .spec.egressIPs, priority: 1, description: The source addresses of an Egress with several.}
     - {name: Node, type: string, jsonPath: .status.egressNode, description: The node that holds it.}
+    # The column shows the first match. Without the space after the bracket, the path would be read as a single filter.
+    - name: Problem
+      type: string
+      jsonPath: .status.conditions[ ?(@.warning),?(@.status=="False"),?(@.type=="Unused")]['warning','reason']
+      description: Why the Egress may not work. Its conditions have the details.
     - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
     schema: &schema
       openAPIV3Schema:
@@ -173,6 +178,7 @@ spec:
                     message: {type: string}
                     node: {type: string, description: In IPAssigned the node that has the address or cannot hold it.}
                     address: {type: string, description: The address that a node's own condition is about.}
+                    warning: {type: string, description: Why the address may not work although a node holds it.}
   # What old manifests say. It has the same fields, so that the API server needs no help to convert objects.
   - name: v1alpha2
     served: true

@@ -25,6 +25,15 @@ func Selects(e *v1beta1.Egress, pod *corev1.Pod, namespaceLabels labels.Set) boo
 		selectorOf(to.NamespaceSelector).Matches(namespaceLabels)
 }
 
+// Trim returns a copy of the Pod with only the fields that this package reads.
+func Trim(pod *corev1.Pod) *corev1.Pod {
+	return &corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Labels: pod.Labels},
+		Spec:       corev1.PodSpec{HostNetwork: pod.Spec.HostNetwork},
+		Status:     corev1.PodStatus{Phase: pod.Status.Phase},
+	}
+}
+
 // selectorOf converts a selector of spec.appliedTo. A missing selector matches everything, and an invalid one nothing.
 func selectorOf(s *metav1.LabelSelector) labels.Selector {
 	if s == nil {
@@ -90,16 +99,23 @@ func CompareAge(a, b *v1beta1.Egress) int {
 	return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), cmp.Compare(a.Name, b.Name))
 }
 
+// KeepsPods reports whether the Egress takes its Pods' traffic, if only to drop it. Without the setting strictEgress,
+// Pods pass over an Egress whose pool addresses have no holder.
+func KeepsPods(e *v1beta1.Egress, strictEgress bool) bool {
+	isStatic := func(a v1beta1.EgressAddress) bool { return a.Pool == "" }
+	return strictEgress || len(e.Status.Holders()) > 0 || slices.ContainsFunc(e.Spec.Addresses(), isStatic)
+}
+
 // overriders returns the names of the rivals that take all destinations away from the Egress e, or nil if e keeps any.
-// The rivals are the Egresses that select the same Pod. Only older rivals with a holder and the same prefix count.
-func overriders(e *v1beta1.Egress, rivals []*v1beta1.Egress) (names []string) {
+// The rivals are the Egresses that select the same Pod. Only older rivals with the same prefix count.
+func overriders(e *v1beta1.Egress, rivals []*v1beta1.Egress, strictEgress bool) (names []string) {
 	for _, own := range destinationsOf(e) {
 		isLeftOver := func(network netip.Prefix) bool { return !own.excludes(network) }
 		covers := func(d destination) bool {
 			return d.network == own.network && !slices.ContainsFunc(d.except, isLeftOver)
 		}
 		i := slices.IndexFunc(rivals, func(r *v1beta1.Egress) bool {
-			return CompareAge(r, e) < 0 && r.Status.Assigned() && slices.ContainsFunc(destinationsOf(r), covers)
+			return CompareAge(r, e) < 0 && KeepsPods(r, strictEgress) && slices.ContainsFunc(destinationsOf(r), covers)
 		})
 		if i < 0 {
 			return nil

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/runtime"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
 	"towtank/agent/apis/crd/v1beta1"
@@ -24,26 +25,63 @@ type Finding struct{ Reason, Message string }
 const pageSize = 20
 
 // Find returns a Finding for each Egress, by name. The list must have all Egresses of the cluster. For each Egress,
-// Find reads the selected Pods from the API server, until it finds one that uses the Egress.
-func Find(ctx context.Context, api coreclient.CoreV1Interface, egresses []v1beta1.Egress) (map[string]Finding, error) {
+// Find reads the selected Pods from the API server, until it finds one that uses the Egress. strictEgress is the
+// agents' setting.
+func Find(ctx context.Context, api coreclient.CoreV1Interface, egresses []v1beta1.Egress,
+	strictEgress bool) (map[string]Finding, error) {
 	if len(egresses) == 0 {
 		return nil, nil
 	}
-	namespaces, err := api.Namespaces().List(ctx, metav1.ListOptions{})
+	namespaces, err := api.Namespaces().List(ctx, metav1.ListOptions{ResourceVersion: "0"})
 	if err != nil {
 		return nil, fmt.Errorf("list Namespaces: %w", err)
 	}
-	s := search{api: api, namespaceLabels: map[string]labels.Set{}}
+	s := search{strictEgress: strictEgress, namespaceLabels: map[string]labels.Set{}}
 	for i := range namespaces.Items {
 		s.namespaceLabels[namespaces.Items[i].Name] = namespaces.Items[i].Labels
 	}
 	for i := range egresses {
 		s.egresses = append(s.egresses, &egresses[i])
 	}
+	s.pods = func(namespaces []string, with labels.Selector) podSeq { return listPods(ctx, api, namespaces, with) }
+	return s.run()
+}
+
+// FindAmong is like Find for a list of all Egresses, Namespaces and Pods of a cluster.
+func FindAmong(objects []runtime.Object, strictEgress bool) map[string]Finding {
+	s := search{strictEgress: strictEgress, namespaceLabels: map[string]labels.Set{}}
+	podsIn := map[string][]*corev1.Pod{}
+	for _, object := range objects {
+		switch o := object.(type) {
+		case *v1beta1.Egress:
+			s.egresses = append(s.egresses, o)
+		case *corev1.Namespace:
+			s.namespaceLabels[o.Name] = o.Labels
+		case *corev1.Pod:
+			podsIn[o.Namespace] = append(podsIn[o.Namespace], o)
+			podsIn[metav1.NamespaceAll] = append(podsIn[metav1.NamespaceAll], o)
+		}
+	}
+	s.pods = func(namespaces []string, with labels.Selector) podSeq {
+		return func(yield func(*corev1.Pod, error) bool) {
+			for _, namespace := range namespaces {
+				for _, pod := range podsIn[namespace] {
+					if with.Matches(labels.Set(pod.Labels)) && !yield(pod, nil) {
+						return
+					}
+				}
+			}
+		}
+	}
+	findings, _ := s.run() // Only a request to the API server can fail.
+	return findings
+}
+
+func (s *search) run() (findings map[string]Finding, err error) {
 	slices.SortFunc(s.egresses, CompareAge)
-	findings := map[string]Finding{}
+	findings = map[string]Finding{}
 	for _, e := range s.egresses {
-		findings[e.Name], err = s.examine(ctx, e)
+		findings[e.Name], err = s.examine(e)
 		if err != nil {
 			return nil, fmt.Errorf("list the Pods of Egress %s: %w", e.Name, err)
 		}
@@ -51,14 +89,18 @@ func Find(ctx context.Context, api coreclient.CoreV1Interface, egresses []v1beta
 	return findings, nil
 }
 
-// search holds the inputs of one call to Find.
+type podSeq = iter.Seq2[*corev1.Pod, error]
+
+// search holds the inputs of one call to Find or FindAmong.
 type search struct {
-	api             coreclient.CoreV1Interface
+	// pods yields the Pods of the given Namespaces that match the selector.
+	pods            func(namespaces []string, with labels.Selector) podSeq
 	namespaceLabels map[string]labels.Set
 	egresses        []*v1beta1.Egress // the oldest first
+	strictEgress    bool
 }
 
-func (s *search) examine(ctx context.Context, e *v1beta1.Egress) (Finding, error) {
+func (s *search) examine(e *v1beta1.Egress) (Finding, error) {
 	to := e.Spec.AppliedTo
 	if to == (v1beta1.AppliedTo{}) {
 		return noPods("it has neither a podSelector nor a namespaceSelector"), nil
@@ -68,7 +110,7 @@ func (s *search) examine(ctx context.Context, e *v1beta1.Egress) (Finding, error
 		return noPods("no Namespace matches " + metav1.FormatLabelSelector(to.NamespaceSelector)), nil
 	}
 	var winners []string
-	for pod, err := range s.pods(ctx, namespaces, selectorOf(to.PodSelector)) {
+	for pod, err := range s.pods(namespaces, selectorOf(to.PodSelector)) {
 		if err != nil {
 			return Finding{}, err
 		}
@@ -76,7 +118,7 @@ func (s *search) examine(ctx context.Context, e *v1beta1.Egress) (Finding, error
 		if ignoresPod(e) {
 			continue
 		}
-		names := overriders(e, slices.DeleteFunc(slices.Clone(s.egresses), ignoresPod))
+		names := overriders(e, slices.DeleteFunc(slices.Clone(s.egresses), ignoresPod), s.strictEgress)
 		if len(names) == 0 {
 			return Finding{}, nil
 		}
@@ -108,12 +150,17 @@ func (s *search) namespacesOf(namespaceSelector *metav1.LabelSelector) []string 
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(s.namespaceLabels)), isOther)
 }
 
-// pods yields the Pods of the given Namespaces that match the selector. It reads a page only when it is needed.
-func (s *search) pods(ctx context.Context, namespaces []string, with labels.Selector) iter.Seq2[*corev1.Pod, error] {
+// listPods yields the Pods of the given Namespaces that match the selector. It reads a page only when it is needed.
+func listPods(ctx context.Context, api coreclient.CoreV1Interface, namespaces []string, with labels.Selector) podSeq {
 	return func(yield func(*corev1.Pod, error) bool) {
 		options := metav1.ListOptions{LabelSelector: with.String(), Limit: pageSize}
+		if !with.Empty() {
+			// To fill a page, etcd may have to read all Pods. The API server's cache filters them cheaply.
+			options.ResourceVersion = "0"
+			options.Limit = 0
+		}
 		for rest := namespaces; len(rest) > 0; {
-			page, err := s.api.Pods(rest[0]).List(ctx, options)
+			page, err := api.Pods(rest[0]).List(ctx, options)
 			if err != nil {
 				yield(nil, err)
 				return

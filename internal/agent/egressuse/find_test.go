@@ -33,6 +33,7 @@ func TestFind(t *testing.T) {
 		{web, "n1", "appliedTo: {podSelector: {matchLabels: {app: host}}}", "^NoPods .*app=host"},
 		{team, "n1", web, overridden},
 		{team, "", web, used},
+		{team + ", egressIP: 192.0.2.1", "", web + ", egressIP: 192.0.2.2", overridden},
 		{web, "n1", team, used},
 		{web, "n1", web + network, used},
 		{web + network, "n1", web + half, overridden},
@@ -45,9 +46,13 @@ func TestFind(t *testing.T) {
 		older.Status.EgressNode = c.olderNode
 		g.Expect(yaml.UnmarshalStrict([]byte("{"+c.older+"}"), &older.Spec)).To(Succeed())
 		g.Expect(yaml.UnmarshalStrict([]byte("{"+c.newer+"}"), &newer.Spec)).To(Succeed())
-		found, err := Find(t.Context(), api.CoreV1(), []v1beta1.Egress{newer, older})
+		found, err := Find(t.Context(), api.CoreV1(), []v1beta1.Egress{newer, older}, false)
 		g.Expect(err).NotTo(HaveOccurred())
 		g.Expect(found["old"]).To(BeZero(), "%+v", c)
 		g.Expect(found["new"].Reason+" "+found["new"].Message).To(MatchRegexp(c.want), "%+v", c)
+		if c.olderNode == "" { // With strictEgress, the older Egress drops the traffic.
+			g.Expect(Find(t.Context(), api.CoreV1(), []v1beta1.Egress{newer, older}, true)).
+				To(HaveKeyWithValue("new", HaveField("Reason", "Overridden")))
+		}
 	}
 }

@@ -206,7 +206,7 @@ const (
 	ReasonAssignmentError = "AssignmentError"
 )
 
-// The values of EgressCondition.Reason for an Egress that may have no effect although a node holds its address.
+// The values of EgressCondition.Reason or Warning for an Egress that may have no effect although it has a holder.
 const (
 	ReasonOutsideSubnet = "OutsideSubnet" // the address is outside the holder's subnet
 	ReasonNoTunnel      = "NoTunnel"      // only the holder's own Pods can use the address
@@ -226,6 +226,9 @@ type EgressCondition struct {
 	// information only in Message.
 	Node    string `json:"node,omitempty"`
 	Address string `json:"address,omitempty"`
+	// Warning may be ReasonOutsideSubnet or ReasonNoTunnel in an IPAssigned or Address/IP condition that is true.
+	// Message has the details. Older programs drop the field, so its absence never causes a write.
+	Warning string `json:"warning,omitempty"`
 }
 
 // EgressList is a list of Egresses.
