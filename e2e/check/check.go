@@ -90,7 +90,7 @@ type timeouts struct {
 
 func splitTimeout(timeout time.Duration) timeouts {
 	share := func(seconds time.Duration) time.Duration { return timeout / (DefaultTimeout / time.Second) * seconds }
-	return timeouts{api: share(10), podStart: share(25), retry: share(6)}
+	return timeouts{api: share(10), podStart: share(30), retry: share(6)}
 }
 
 // Run checks the cluster once, and returns the results. It deletes its test Namespace at the end, also on an error or a
@@ -140,6 +140,7 @@ func (c *cluster) check(ctx context.Context, o Options) (*Report, error) {
 	}
 	record(state.agentChecks()...)
 	record(state.versionCheck())
+	unused := c.unusedEgresses(ctx, state, limits.api/2) // before an Egress can select the test Pods
 
 	s, err := c.newTestNamespace(ctx, limits, began.Add(o.Timeout))
 	if apierrors.IsForbidden(err) {
@@ -162,6 +163,10 @@ func (c *cluster) check(ctx context.Context, o Options) (*Report, error) {
 
 	probes := s.planProbes(clients, nodes, state, o.Outside)
 	runProbes(ctx, probes, limits.retry)
+	if slices.ContainsFunc(probes, func(t *probe) bool { return !t.ok && t.service != "" }) {
+		s.awaitEndpoints(ctx, clients)
+	}
+	recheck(ctx, probes)
 	reportsSource := func(t *probe) bool { return t.row == rowOutside && t.observedSource() != "" }
 	if i := slices.IndexFunc(probes, reportsSource); i >= 0 {
 		more, err := s.probeEgresses(ctx, clients, state, probes[i])
@@ -171,6 +176,8 @@ func (c *cluster) check(ctx context.Context, o Options) (*Report, error) {
 		}
 	}
 	record(state.egressChecks(probes)...)
+	record(unused...)
+	record(loadAdvice(probes)...)
 
 	// Read the state again, because the latest state explains failures best. Do so even if the run has timed out, and
 	// fall back to the earlier state on an error.

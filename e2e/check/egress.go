@@ -1,17 +1,20 @@
 package check
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/e2e/cleanup"
+	"towtank/internal/agent/egressuse"
 )
 
 // rowEgress starts the title of an Egress's row in the printed result table. The name of the Egress follows it.
@@ -52,6 +55,7 @@ func (s *testNamespace) probeEgresses(
 			return out, fmt.Errorf("cannot test Egress %s: %w", e.Name, err)
 		}
 		runProbes(ctx, list, s.timeouts.retry)
+		recheck(ctx, list)
 		out = append(out, list...)
 		if err := s.CRD.Egresses().Delete(ctx, s.name, metav1.DeleteOptions{}); err != nil {
 			return out, fmt.Errorf("cannot delete the temporary Egress: %w", err)
@@ -71,9 +75,13 @@ func (f *clusterState) egressChecks(probes []*probe) (out []Check) {
 
 func egressCheck(e *v1beta1.Egress, probes []*probe) Check {
 	c := Check{What: "Egress", To: e.Name}
+	doubt := "" // a problem that only packets can confirm
 	for _, cond := range e.Status.Conditions {
+		text := fmt.Sprintf("Egress %s: %s: %s", e.Name, cmp.Or(cond.Warning, cond.Reason), cond.Message)
 		if cond.Status == corev1.ConditionFalse {
-			c.Why = fmt.Sprintf("Egress %s: %s: %s", e.Name, cond.Reason, cond.Message)
+			c.Why = text
+		} else if cond.Warning != "" {
+			doubt = text
 		}
 	}
 	var sent, failed, outside, reported bool
@@ -94,6 +102,8 @@ func egressCheck(e *v1beta1.Egress, probes []*probe) Check {
 	case c.Why != "":
 	case node == "":
 		c.Why = fmt.Sprintf("Egress %s: no node has its address %s", e.Name, ip)
+	case failed && doubt != "":
+		c.Why = doubt
 	case failed:
 		c.Why = fmt.Sprintf("Egress %s: not every Pod leaves with its address %s", e.Name, source)
 	case sent:
@@ -110,7 +120,30 @@ func egressCheck(e *v1beta1.Egress, probes []*probe) Check {
 		c.Untested = true
 		c.To = fmt.Sprintf("%s; only %d addresses in the family of --outside are tested", status, maxEgresses)
 	}
+	if c.Untested && doubt != "" {
+		c.Advice = true
+		c.To = doubt
+	}
 	return c
+}
+
+// unusedEgresses returns a line of advice for each Egress that selects no Pod, or that other Egresses override. That is
+// no failure, because the Egress may be a standby, or belong to a Job.
+func (c *cluster) unusedEgresses(ctx context.Context, f *clusterState, limit time.Duration) (out []Check) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	findings, err := egressuse.Find(ctx, c.Kube.CoreV1(), f.egress, f.settings.StrictEgress)
+	if err != nil {
+		return []Check{{What: "Egress", To: "cannot tell which are in use: " + err.Error(), OK: true, Untested: true}}
+	}
+	for i := range f.egress {
+		name := f.egress[i].Name
+		if found := findings[name]; found.Reason != "" {
+			text := fmt.Sprintf("Egress %s: %s: %s", name, found.Reason, found.Message)
+			out = append(out, Check{What: "Advice", To: text, OK: true, Advice: true})
+		}
+	}
+	return out
 }
 
 // createEgress creates a temporary Egress that makes the test Pods leave the cluster with the given source IP. The

@@ -89,7 +89,13 @@ func (s *testNamespace) startClients(ctx context.Context, f *clusterState, sampl
 		if image == "" {
 			image = f.agentOrAny(nodes[i/2]).Spec.Containers[0].Image
 		}
-		wait.Go(func() { all[i], errs[i] = s.startClient(ctx, s.podOn(nodes[i/2], image, i%2 == 1)) })
+		wait.Go(func() {
+			pod := s.podOn(nodes[i/2], image, i%2 == 1)
+			all[i], errs[i] = s.startClient(ctx, pod)
+			if errs[i] != nil && !pod.Spec.HostNetwork {
+				s.withdraw(pod)
+			}
+		})
 	}
 	wait.Wait()
 	for i, c := range all {
@@ -113,6 +119,14 @@ func (s *testNamespace) startClients(ctx context.Context, f *clusterState, sampl
 	return clients, checks, nil
 }
 
+// withdraw deletes a test Pod in which no server was started. The Pod could otherwise become an endpoint of the test
+// Service, and refuse its share of every client's connections.
+func (s *testNamespace) withdraw(pod *corev1.Pod) {
+	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
+	defer cancel()
+	_ = s.Kube.CoreV1().Pods(s.name).Delete(ctx, pod.Name, metav1.DeleteOptions{}) // The run fails in any case.
+}
+
 // startClient creates the given test Pod, waits until the Pod is running, and starts the test program (towtank-peer) in
 // it.
 func (s *testNamespace) startClient(ctx context.Context, pod *corev1.Pod) (*client, error) {
@@ -125,7 +139,7 @@ func (s *testNamespace) startClient(ctx context.Context, pod *corev1.Pod) (*clie
 		select {
 		case <-ctx.Done():
 			limit := s.timeouts.podStart.Round(time.Second)
-			return nil, fmt.Errorf("no Pod started within %s: %s", limit, s.diagnosePod(got))
+			return nil, fmt.Errorf("no Pod started within %s (see --timeout): %s", limit, s.diagnosePod(got))
 		case <-time.After(250 * time.Millisecond):
 		}
 		if now, err := pods.Get(ctx, pod.Name, metav1.GetOptions{}); err == nil {
@@ -142,7 +156,7 @@ func (s *testNamespace) startClient(ctx context.Context, pod *corev1.Pod) (*clie
 	err, answered := unlessDone(ctx, func() error { return s.connect(c, pod.Name) })
 	if !answered {
 		limit := s.timeouts.podStart.Round(time.Second)
-		return nil, fmt.Errorf("a Pod runs, but no command has started in it within %s", limit)
+		return nil, fmt.Errorf("a Pod runs, but no command has started in it within %s (see --timeout)", limit)
 	}
 	return c, err
 }

@@ -52,6 +52,8 @@ type probe struct {
 	skipped bool // the run timed out before it had a result
 	result  peer.Result
 	err     error // an error from the peer or from DNS, or a wrong reply
+	// passedAlone is set if the probe failed among the others, and passed in recheck.
+	passedAlone bool
 }
 
 // planProbes returns the connectivity probes that the given test Pods should run, sorted in the order of the result
