@@ -182,7 +182,7 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 	if err != nil {
 		return &exitError{exitUnavailable, err}
 	}
-	handler, err := servedPage(nodes, cluster, key)
+	handler, err := servedPage(nodes, cluster, o.settings, key)
 	if err != nil {
 		return err
 	}

@@ -40,11 +40,19 @@ func withSteps(scenario string, lines []string) string {
 
 // servedPage returns the HTTP handler of towtank serve. The web page, towtank try and towtank trace download the
 // cluster's objects from this handler, and build their own simulations. Only scenario steps that are posted to
-// faultPath change the served cluster.
+// faultPath change the served cluster. The argument options has the values of --option.
 //
 // Every request, except for the page's static files, must carry the given access key. The key keeps out other users of
 // the machine.
-func servedPage(nodes *join.Nodes, cluster *remote.Cluster, key string) (http.Handler, error) {
+func servedPage(nodes *join.Nodes, cluster *remote.Cluster, options []string, key string) (http.Handler, error) {
+	var given lang.Option
+	for _, text := range options {
+		if err := inputs.AddOption(&given, text); err != nil {
+			return nil, err
+		}
+	}
+	var served plan.Real
+	served.SetServed(given)
 	manifests := func(r *http.Request) (list []byte, changed <-chan struct{}, err error) {
 		callers, err := inputs.Callers(r.Context(), cluster, addons.AsWritten)
 		if err != nil {
@@ -60,6 +68,7 @@ func servedPage(nodes *join.Nodes, cluster *remote.Cluster, key string) (http.Ha
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
+		w.Header()[inputs.OptionHeader] = options
 		_, _ = w.Write(list) // a client that went away needs no answer
 	})
 	mux.HandleFunc("POST "+faultPath, func(w http.ResponseWriter, r *http.Request) {
@@ -100,7 +109,7 @@ func servedPage(nodes *join.Nodes, cluster *remote.Cluster, key string) (http.Ha
 			}{gallery.Example{Name: "the cluster"}, tag, faults}
 			var p *plan.Plan
 			if err == nil {
-				p, err = plan.New("", lang.Manifest{Name: "cluster.json", Data: list})
+				p, err = plan.NewForReal(served, "", lang.Manifest{Name: "cluster.json", Data: list})
 			}
 			if err == nil {
 				answer.Source, answer.Table, err = scenarioAndTable(p)

@@ -195,6 +195,9 @@ func (t *terminal) planner(args []string, namespace string, layout layoutFunc) (
 	build := func(files ...lang.Manifest) (*plan.Plan, error) {
 		real := plan.Real{AllPolicies: found.AllPolicies, Mode: mode, Referred: found.Referred,
 			Incomplete: incompleteNamespaces(found), NamespaceLabels: found.NamespaceLabels}
+		if found.Served != nil {
+			real.SetServed(*found.Served)
+		}
 		return layout(real, namespace, files...)
 	}
 	if len(bundles) > 0 {

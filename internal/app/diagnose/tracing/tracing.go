@@ -86,7 +86,7 @@ type preparation struct {
 // the names in r, and may change the simulation, for example by adding an outside host or the rules of kube-proxy.
 //
 // The plan p describes the manifests or the real cluster that the simulation was built from. It is nil if the
-// simulation was built from a scenario file (a script for the simulator), and then Prepare only resolves names.
+// simulation was built from a scenario file (a script for the simulator), and then Prepare leaves it unchanged.
 //
 // A name that cannot be resolved may cause an error. Syntax errors are left for the trace itself to report.
 func Prepare(live *scenarios.Live, p *plan.Plan, r Request) (Prepared, error) {
@@ -96,11 +96,15 @@ func Prepare(live *scenarios.Live, p *plan.Plan, r Request) (Prepared, error) {
 	}
 	step, _ := lang.ParseStep(x.Command())
 	trace, ok := step.(lang.Trace)
-	if p == nil || !ok || p.IsAPIServer(trace.To.Address) {
+	if !ok || (p != nil && p.IsAPIServer(trace.To.Address)) {
 		return x.Prepared, nil
 	}
 	x.probe = lang.Probe{From: trace.From, To: trace.To, Flow: trace.Flow}
 	x.probe.Flow.SPort = cmp.Or(x.probe.Flow.SPort, FirstPort)
+	if p == nil {
+		x.explainEgresses()
+		return x.Prepared, nil
+	}
 	if err := x.lookUpTarget(); err != nil {
 		return x.Prepared, fmt.Errorf("%s: %w", r.Command(), err)
 	}
@@ -120,6 +124,7 @@ func Prepare(live *scenarios.Live, p *plan.Plan, r Request) (Prepared, error) {
 		}
 		x.Unknown = cmp.Or(x.Unknown, x.lookup.Doubt(f))
 	}
+	x.explainEgresses()
 	if sent, err := live.Try(x.probe); err == nil {
 		x.Nodes = append(x.Nodes, Nodes(live, x.probe, sent.Way, sent.Result.Verdict == sim.OK)...)
 		x.Nodes = slices.Compact(slices.Sorted(slices.Values(x.Nodes)))

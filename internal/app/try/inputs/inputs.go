@@ -57,6 +57,8 @@ type Set struct {
 	Unchecked []plan.Unchecked
 	// AllPolicies is set if the files have all NetworkPolicies of the cluster that their Pods come from.
 	AllPolicies bool
+	// Served has the options of towtank serve, or is nil if no input comes from there.
+	Served *lang.Option
 
 	// Charts is the number of Helm charts to which Options.Release applies.
 	Charts int

@@ -9,13 +9,25 @@ import (
 	"time"
 
 	"towtank/internal/lib/manifest"
+	"towtank/scenarios/lang"
 )
 
 // ServedPath is the URL path at which towtank serve returns the objects of its cluster.
 const ServedPath = "/manifests.json"
 
+// OptionHeader is the HTTP header in the response for ServedPath that has the values of towtank serve --option.
+const OptionHeader = "Towtank-Option"
+
 // IsServed reports whether arg is an http:// URL, which is treated as the address of towtank serve.
 func IsServed(arg string) bool { return strings.HasPrefix(arg, "http://") }
+
+// AddOption parses one value of towtank serve --option, and appends its settings to the given step.
+func AddOption(to *lang.Option, text string) error {
+	step, err := lang.ParseStep("option " + text)
+	parsed, _ := step.(lang.Option)
+	to.Settings = append(to.Settings, parsed.Settings...)
+	return err
+}
 
 func (s *Set) readFromServe(address string) error {
 	u, err := url.Parse(address)
@@ -35,6 +47,12 @@ func (s *Set) readFromServe(address string) error {
 	data, err := manifest.All(response.Body)
 	if err != nil {
 		return fmt.Errorf("%s: %w", address, err)
+	}
+	s.Served = &lang.Option{}
+	for _, text := range response.Header.Values(OptionHeader) {
+		if err := AddOption(s.Served, text); err != nil {
+			return fmt.Errorf("towtank serve has an option that this version lacks: %w", err)
+		}
 	}
 	s.AllPolicies = true
 	return s.add("cluster.json", data)

@@ -431,6 +431,9 @@ func (p *Plan) addPoolNetworks(externalHostIPs []netip.Addr, hasDefaultAddresses
 				p.networks = append(p.networks, n)
 			}
 		}
+		if p.Real.Served {
+			continue
+		}
 		for _, r := range rangesOf(o) {
 			if info == nil && slices.ContainsFunc(externalHostIPs, func(a netip.Addr) bool {
 				return a.Is6() == r.first.Is6() && !(sim.Subnet(a).Contains(r.first) && sim.Subnet(a).Contains(r.last))
@@ -440,7 +443,7 @@ func (p *Plan) addPoolNetworks(externalHostIPs []netip.Addr, hasDefaultAddresses
 			}
 		}
 	}
-	if len(onLink) > 0 {
+	if len(onLink) > 0 && !p.Real.Served {
 		p.options = append(p.options, lang.Setting{Key: "onLink", Value: strings.Join(onLink, ",")})
 	}
 }

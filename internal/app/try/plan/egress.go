@@ -104,6 +104,21 @@ func (p *Plan) staticHolder(egress *object, ip netip.Addr) *node {
 	return p.nodes[0]
 }
 
+// keepEgressStatuses fills in p.EgressStatuses. It keeps none if the input changes a pool or a Node, because that may
+// correct what the statuses report.
+func (p *Plan) keepEgressStatuses() {
+	isChange := func(o *object) bool { return o.is(kube.KindExternalIPPool, kube.KindNode) && !o.live }
+	if slices.ContainsFunc(p.all, isChange) {
+		return
+	}
+	p.EgressStatuses = map[string]*v1beta1.EgressStatus{}
+	for _, o := range p.kept {
+		if o.is(kube.KindEgress) && o.live && o.Map("status") != nil {
+			p.EgressStatuses[o.name] = decodeAs[v1beta1.EgressStatus](o.Map("status"))
+		}
+	}
+}
+
 // findUncheckedInEgresses adds to p.Unchecked the fields of pools and Egresses whose effect no tested connection shows.
 func (p *Plan) findUncheckedInEgresses() {
 	add := func(o *object, field, why string, isHarmless func(before, after Fields) bool) {

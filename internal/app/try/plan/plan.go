@@ -19,6 +19,7 @@ import (
 	"strings"
 	"unicode"
 
+	"towtank/agent/apis/crd/v1beta1"
 	"towtank/internal/app/try/finding"
 	"towtank/internal/lib/escape"
 	"towtank/internal/lib/manifest"
@@ -50,6 +51,8 @@ type Plan struct {
 
 	// Objects holds the objects that affect the result, by ID. Most fields that have no effect are removed.
 	Objects map[string]Fields
+	// EgressStatuses has the statuses of the Egresses that come from a cluster, by name.
+	EgressStatuses map[string]*v1beta1.EgressStatus
 	// InputIDs maps the ID of a simulated object to the ID of the input object that it represents, if the two differ.
 	// For example, it maps a ReplicaSet to the Job that it replaces, and a dumped Pod to its top-level owner.
 	InputIDs map[string]string
@@ -122,6 +125,8 @@ type object struct {
 	live bool
 	// isPart is set if another object of the input owns this one, or if a Rollout uses its Pod template.
 	isPart bool
+	// created is the creationTimestamp in the cluster, or "" if the object is not in one.
+	created string
 }
 
 func (o *object) key() string { return strings.TrimPrefix(o.namespace+"/"+o.name, "/") }
@@ -191,6 +196,7 @@ func buildPlan(real Real, podLimit int, rollout bool, namespace string, files []
 		p.observe,
 		p.findUnchecked,
 		p.findUncheckedInEgresses,
+		p.keepEgressStatuses,
 		p.assignAddresses,
 		p.clean,
 		func() { p.fold(podLimit) },
@@ -272,7 +278,8 @@ func (p *Plan) add(m *kube.Manifest, namespace string) {
 	o.kind = o.Text("kind")
 	o.namespace = meta.Text("namespace")
 	o.name = meta.Text("name")
-	o.live = meta.Text("uid")+meta.Text("resourceVersion")+meta.Text("creationTimestamp") != ""
+	o.created = meta.Text("creationTimestamp")
+	o.live = meta.Text("uid")+meta.Text("resourceVersion")+o.created != ""
 	for _, field := range []string{"apiVersion", "kind"} {
 		if problem := typeFieldProblem(o, field); problem != "" {
 			p.errs = append(p.errs, &kube.InvalidError{File: m.File, Object: o.key(),
@@ -346,7 +353,7 @@ func (p *Plan) warn(check string, o *object, field, format string, a ...any) {
 //
 // If o is a Service without a ClusterIP, and not of type ExternalName, it gets the ClusterIP of earlierCopy. Any wrong
 // flows that real nodes have for the object are dropped from p.Real.Differences, because the agents would rewrite those
-// flows. An Egress keeps its status, which names the node that has a static address.
+// flows. An Egress keeps its age and its status, which names the node that has a static address.
 func (p *Plan) applyOverLive(o, earlierCopy *object) {
 	if o.live || !earlierCopy.live {
 		return
@@ -354,6 +361,7 @@ func (p *Plan) applyOverLive(o, earlierCopy *object) {
 	p.Real.Differences = slices.DeleteFunc(p.Real.Differences, func(d Difference) bool { return d.OwnerID == o.id() })
 	if o.is(kube.KindEgress) {
 		o.Fields["status"] = earlierCopy.Fields["status"]
+		o.created = earlierCopy.created
 	}
 	if spec := o.Map("spec"); spec != nil && len(clusterIPs(earlierCopy)) > 0 && spec["clusterIP"] == nil &&
 		spec["clusterIPs"] == nil && spec.Text("type") != "ExternalName" {

@@ -22,6 +22,8 @@ type Real struct {
 	// SkipServices is the agents' setting. None of these is in Settings: the simulated agents serve every Service.
 	KubeProxy, IPVS bool
 	SkipServices    []string
+	// Served is set if the cluster is that of towtank serve. Settings then also describes the network between nodes.
+	Served bool
 	// Compared are the nodes whose state was read and compared, and Unread are the other nodes.
 	Compared, Unread []string
 	// Differences are the datapath objects on real nodes that differ from what their agents should have written.

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"time"
 
 	"k8s.io/apimachinery/pkg/util/validation"
 	"sigs.k8s.io/yaml"
@@ -144,6 +145,11 @@ func (p *Plan) writeScenario(name string, originalText []byte) {
 	start("workloads", workloads)
 	if len(workloads) > 0 {
 		states()
+	}
+	older, rest := splitOffOlderEgresses(rest)
+	for i, batch := range older {
+		apply(fmt.Sprint("egresses-", i+1, ".yaml"), batch)
+		do(lang.Advance{Duration: time.Second})
 	}
 	apply("pasted.yaml", rest)
 	if originalText != nil && len(f.Files) == 1 {
