@@ -44,6 +44,13 @@ type Controller struct {
 	inFlight map[string]bool
 	backoff  map[string]time.Duration // the retry delay after a failed write, by Egress name
 	turns    *boundary.Turns
+
+	// See batch.go for these fields.
+	cause       cause                    // of the event that is being handled
+	randomNames map[string]bool          // hasRandomName of each Pod in members
+	batches     map[string]*batch        // by Egress name
+	waitingIn   map[string][]string      // the batches in which each Pod waits
+	untimed     map[string]time.Duration // the delay of each batch that the current event has begun
 }
 
 // New returns a Controller. It writes nothing until Handle has received a SyncedEvent for each of Kinds.
@@ -51,10 +58,12 @@ func New(s Seams) *Controller {
 	c := &Controller{
 		s: s, egresses: map[string]*v1beta1.Egress{},
 		groups: map[string]*v1beta1.EgressGroup{}, synced: map[string]bool{}, dirty: map[string]bool{},
-		inFlight: map[string]bool{},
-		backoff:  map[string]time.Duration{},
+		inFlight:    map[string]bool{},
+		backoff:     map[string]time.Duration{},
+		randomNames: map[string]bool{}, batches: map[string]*batch{}, waitingIn: map[string][]string{},
+		untimed: map[string]time.Duration{},
 	}
-	c.members = selection.New(func(name, _ string, _ bool) { c.dirty[name] = true })
+	c.members = selection.New(c.memberChanged)
 	c.turns = boundary.NewTurns(s.Post, c.turn)
 	return c
 }
@@ -83,6 +92,12 @@ func (c *Controller) Ready() bool {
 func (c *Controller) Writing() []string {
 	out := slices.Concat(slices.Sorted(maps.Keys(c.dirty)), slices.Sorted(maps.Keys(c.inFlight)),
 		slices.Sorted(maps.Keys(c.backoff)))
+	//determinism:ignore the list is sorted below
+	for name, b := range c.batches {
+		if b.timer != nil {
+			out = append(out, name)
+		}
+	}
 	slices.Sort(out)
 	out = slices.Compact(out)
 	for i, name := range out {
@@ -103,6 +118,9 @@ func (c *Controller) handleObject(e boundary.ObjectEvent) {
 			c.egresses[e.Key] = eg
 			c.dirty[e.Key] = true
 			to = eg.Spec.AppliedTo
+		} else {
+			c.flush(e.Key)
+			delete(c.batches, e.Key)
 		}
 		c.members.SetSelector(e.Key, to.PodSelector, to.NamespaceSelector)
 	case boundary.KindEgressGroup:
@@ -113,10 +131,10 @@ func (c *Controller) handleObject(e boundary.ObjectEvent) {
 		c.dirty[e.Key] = true
 	case boundary.KindPod:
 		pod, _ := e.Object.(*corev1.Pod)
-		if pod != nil && pod.Spec.NodeName == "" {
-			pod = nil // the Pod is not scheduled yet
+		if !selection.Selectable(pod) || pod.Spec.NodeName == "" {
+			pod = nil
 		}
-		c.members.SetPod(e.Key, pod)
+		c.setPod(e.Key, pod)
 	case boundary.KindNamespace:
 		ns, _ := e.Object.(*corev1.Namespace)
 		c.members.SetNamespace(e.Key, ns)
@@ -142,7 +160,8 @@ func (c *Controller) turn() {
 	}
 }
 
-// write creates or updates the EgressGroup of an Egress, unless the group is already correct.
+// write creates or updates the EgressGroup of an Egress, unless the group is already correct apart from the changes
+// that wait in its batch.
 func (c *Controller) write(name string, e *v1beta1.Egress) {
 	want := groupOf(e, c.members.Pods(name))
 	old := c.groups[name]
@@ -150,7 +169,8 @@ func (c *Controller) write(name string, e *v1beta1.Egress) {
 		c.send(name, func(done func(runtime.Object, error)) { c.s.Cluster.Create(want, done) })
 		return
 	}
-	if old.Of(e) && slices.Equal(old.GroupMembers, want.GroupMembers) {
+	b := c.batches[name]
+	if old.Of(e) && slices.Equal(b.withoutWaiting(old), b.withoutWaiting(want)) {
 		delete(c.backoff, name)
 		return
 	}
