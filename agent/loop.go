@@ -40,6 +40,11 @@ type Seams struct {
 	// WatchPeers starts or stops the watch for boundary.KindPeerPod. Each start must deliver all Pods and then a
 	// SyncedEvent, and no event may follow a stop. It is required if Config.HasPolicies is true.
 	WatchPeers func(on bool)
+	// WatchPeersIn, if set, is used instead of WatchPeers. It stops and starts watches, so that there is one for the
+	// Pods of each given Namespace. The single name "" means all Namespaces. A new watch must deliver the current Pods,
+	// the deletions of those that an earlier watch delivered and that are gone, and then a boundary.PeersSyncedEvent
+	// (for "", a SyncedEvent). The agent forgets the Pods that no watch covers.
+	WatchPeersIn func(namespaces []string)
 	// AntreaProtections lists the cluster's policies and settings that Antrea enforces and this agent does not, and
 	// calls done on the loop. It is used only when taking over a node from Antrea. If it is nil, the agent assumes that
 	// there are none.
@@ -164,7 +169,7 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 	l.state, l.notices = state.Of(l.env), announce.NewSender(l.env)
 	l.state.Flows = seams.Flows
 	l.state.Claim = seams.Claim
-	l.state.PeersWanted.Follow(func(_ string, _, _, _, wanted bool) { seams.WatchPeers(wanted) })
+	l.connectPeerWatches()
 	if seams.SendHandover != nil && seams.Connections != nil && seams.PacketOut != nil && seams.Random != nil {
 		l.state.Handover = &state.HandoverSeams{KernelConnections: seams.Connections, Send: seams.SendHandover,
 			PacketOut: seams.PacketOut, Random: seams.Random}

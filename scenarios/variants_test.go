@@ -34,7 +34,7 @@ var keepsClientAddress = []string{"host-keeps-the-client-address", "host-port-ke
 //
 // The behaviour of a Service must not depend on the traffic mode, the tunnel type, a second IP family or the load
 // balancer mode. The behaviour of an Egress must not depend on whether the agents or the controller select its Pods.
-// Almost no behaviour may depend on fastPath.
+// A policy must not depend on which Pods are watched. Almost no behaviour may depend on fastPath.
 func otherOptions(f *lang.File) []lang.Setting {
 	name := strings.TrimSuffix(path.Base(f.Name), ".scenario")
 	var out []lang.Setting
@@ -48,6 +48,8 @@ func otherOptions(f *lang.File) []lang.Setting {
 		if name != handoverScenario {
 			out = append(out, lang.Setting{Key: "loadBalancerMode", Value: "dsr"})
 		}
+	case "policies", "domains":
+		out = append(out, lang.Setting{Key: "watchByNamespace", Value: "true"})
 	case "egress":
 		switch {
 		case strings.HasPrefix(name, "E-010-"): // it counts writes: the Egress and its group may go in two Changes

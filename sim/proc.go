@@ -29,7 +29,7 @@ type proc struct {
 	stop        func()
 	kinds       []kube.Kind
 	stream      *kube.Stream
-	peers       *kube.Stream // the watch of all Pods, while the agent needs it
+	peers       []*peerWatch
 	lane        string
 	dead        bool
 	paused      bool
@@ -102,6 +102,7 @@ func (w *World) startAgent(n *Node) {
 		Post: func(f func()) { p.post("turn", f) }, Log: n.logger(), Decision: w.decisionHook(),
 		SetReadiness: membersSeam{p}.setReadiness, SendHandover: p.sendHandover, Connections: connectionsSeam{p},
 		Rejoin: membersSeam{p}.rejoin, Claim: membersSeam{p}.claim, Flows: &w.flows,
+		WatchPeersIn: p.namespaceWatchSeam(),
 	})
 	if err != nil {
 		w.reportProblem(fmt.Sprintf("agent of %s: %v", n.name, err))
@@ -279,7 +280,7 @@ func (p *proc) pump() {
 	for _, k := range p.stream.Pending() {
 		p.pumpKind(k)
 	}
-	if p.peers != nil && len(p.peers.Pending()) > 0 {
+	if slices.ContainsFunc(p.peers, (*peerWatch).hasEvents) {
 		p.pumpKind(boundary.KindPeerPod)
 	}
 }
@@ -304,10 +305,14 @@ func (p *proc) watchLane(k kube.Kind) string { return p.node.name + "/watch/" + 
 // deliver passes the next pending watch event of kind k to the process. For the kind Pod, an agent gets only the Pods
 // of its own node. It gets the Pods of all nodes under the separate kind boundary.KindPeerPod.
 func (p *proc) deliver(k kube.Kind) {
-	e, ok := p.next(k)
-	if !ok {
-		return
+	if k == boundary.KindPeerPod {
+		p.deliverPeer()
+	} else if e, ok := p.stream.Next(k); ok {
+		p.deliverEvent(k, e)
 	}
+}
+
+func (p *proc) deliverEvent(k kube.Kind, e kube.Event) {
 	if e.Type == kube.Synced {
 		p.receive(boundary.SyncedEvent{Kind: string(k)})
 		return

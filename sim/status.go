@@ -14,6 +14,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/datapath"
+	"towtank/internal/sim/belief"
 	"towtank/sim/effects"
 	"towtank/sim/host"
 	"towtank/sim/kubelet"
@@ -33,11 +34,12 @@ type Told struct {
 	Pools      map[string]*v1beta1.ExternalIPPool
 	IPPools    map[string]*v1beta1.IPPool
 	Groups     map[string]*v1beta1.EgressGroup // by Egress
-	// Policies and ClusterPolicies are the NetworkPolicies and ClusterNetworkPolicies. Peers are the Pods of all nodes,
-	// and is nil while the agent does not watch them.
+	// Policies and ClusterPolicies are the NetworkPolicies and ClusterNetworkPolicies. Peers are the Pods of all nodes
+	// in the watched Namespaces, and is nil while there are none. Peers is a new map whenever PeerLists changes.
 	Policies        map[string]*networkingv1.NetworkPolicy
 	ClusterPolicies map[string]*policyv1beta1.ClusterNetworkPolicy
 	Peers           map[string]*corev1.Pod
+	PeerLists       *belief.PeerLists
 	Alive           []string
 	Readiness       map[string]boundary.Readiness // of the members that are not ready
 	Claimed         []netip.Addr                  // the addresses that, according to the gossip, a node holds

@@ -70,6 +70,8 @@ type Options struct {
 	// RecordsPerSecond limits the allowed connections that a node records, and DomainRepliesPerSecond the DNS replies
 	// that it reads for one Pod. 0 means the agent's default.
 	RecordsPerSecond, DomainRepliesPerSecond int
+	// WatchByNamespace makes agents watch Pods only in the Namespaces that their policies can select.
+	WatchByNamespace bool
 	// ReleaseOutOfService makes the controller free the IPPool addresses of deleted Pods whose node is out of service.
 	ReleaseOutOfService bool
 	// AgentGrace is how long a node keeps its addresses from pools while its agent is silent but its switch still

@@ -127,14 +127,14 @@ func TestWhichChangesWait(t *testing.T) {
 }
 
 // scaleUp schedules 1,000 Pods at the given interval. Each gets its address a second later.
-func scaleUp(b *testing.B, interval time.Duration) *testCluster {
-	c := newTestCluster(b)
+func scaleUp(tb testing.TB, interval time.Duration) *testCluster {
+	c := newTestCluster(tb)
 	for i := range 1000 {
 		name := fmt.Sprintf("web-6d4cf56db6-%05d", i)
 		c.setPod(name, "ReplicaSet", "web", "")
 		c.AfterFunc(time.Second, boundary.Work, func() {
 			if !c.group.Has("shop", name) {
-				b.Errorf("%s starts before it is in the group", name)
+				tb.Errorf("%s starts before it is in the group", name)
 			}
 			c.setPod(name, "ReplicaSet", "web", "10.0.0.1")
 		})
@@ -142,6 +142,12 @@ func scaleUp(b *testing.B, interval time.Duration) *testCluster {
 	}
 	c.advance(time.Second)
 	return c
+}
+
+func TestScaleUpIsBatched(t *testing.T) {
+	if writes := scaleUp(t, 20*time.Millisecond).writes; writes > 100 {
+		t.Errorf("1,000 Pods took %d writes, want at most 100", writes)
+	}
 }
 
 // BenchmarkGroupBytes counts the JSON that each agent receives while 50 Pods a second join a group. In the baseline,

@@ -52,6 +52,9 @@ type Cluster struct {
 	known    map[string]map[string]knownObject
 	inFlight sync.WaitGroup
 	outage   *outageTracker
+	// peerWatches has the function that stops each watch for boundary.KindPeerPod, by Namespace. It is used only on the
+	// queue's goroutine.
+	peerWatches map[string]context.CancelFunc
 	// Lacks, if set, records an Event when the API server does not know a kind, or forbids the agent to list it.
 	Lacks *Lacks
 }
@@ -62,7 +65,7 @@ func NewCluster(q *Queue, kube kubernetes.Interface, crd clientset.Interface, re
 	handle func(any), log klog.Logger) *Cluster {
 	return &Cluster{q: q, kube: kube, crd: crd, recorder: recorder, handle: handle,
 		requestSlots: make(chan struct{}, maxConcurrentRequests), log: log, known: map[string]map[string]knownObject{},
-		outage: &outageTracker{log: log}}
+		outage: &outageTracker{log: log}, peerWatches: map[string]context.CancelFunc{}}
 }
 
 // WatchAgent starts the reflectors that the agent of the given node needs. If byGroup is set, it also watches
@@ -99,7 +102,7 @@ func (c *Cluster) listerWatcher(kind string, k apiKind, tweak func(string, *meta
 	opener := &watchOpener{
 		kind: kind, outage: c.outage,
 		list: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
-			return apiKinds[kindOf(k.example)].list(ctx, c, o) // k.list may ignore the limit; see listPeers
+			return k.list(ctx, c, o)
 		},
 		watch: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
 			tweak(kind, &o)
@@ -143,43 +146,50 @@ func (c *Cluster) startReflectors(ctx context.Context, kinds []string, narrow fu
 // startReflector starts a reflector that posts the watch events for one kind of object to the agent's loop. Once ctx
 // has ended, the loop receives no more events from that reflector.
 func (c *Cluster) startReflector(ctx context.Context, kind string, source cache.ListerWatcher, example runtime.Object) {
-	r := cache.NewReflectorWithOptions(source, example, eventStore{c, kind, ctx}, cache.ReflectorOptions{})
+	store := &eventStore{c: c, kind: kind, ctx: ctx}
+	store.startReflector(source, example)
+}
+
+func (t *eventStore) startReflector(source cache.ListerWatcher, example runtime.Object) {
+	r := cache.NewReflectorWithOptions(source, example, t, cache.ReflectorOptions{})
 	go func() {
-		r.RunWithContext(ctx)
-		c.outage.markUp(kind)
+		r.RunWithContext(t.ctx)
+		t.c.outage.markUp(watchName(t.kind, t.namespace))
 	}()
 }
 
 // eventStore is a cache.ReflectorStore that posts the watch events of one kind to the agent's loop. It stores nothing,
 // because the loop's tables hold the objects.
 type eventStore struct {
-	c    *Cluster
-	kind string
-	ctx  context.Context
+	c         *Cluster
+	kind      string
+	namespace string // "" for all
+	ctx       context.Context
+	synced    bool // used only on the queue's goroutine
 }
 
-func (t eventStore) Add(o any) error    { return t.postChange(o, false) }
-func (t eventStore) Update(o any) error { return t.postChange(o, false) }
-func (t eventStore) Delete(o any) error { return t.postChange(o, true) }
-func (t eventStore) Resync() error      { return nil }
+func (t *eventStore) Add(o any) error    { return t.postChange(o, false) }
+func (t *eventStore) Update(o any) error { return t.postChange(o, false) }
+func (t *eventStore) Delete(o any) error { return t.postChange(o, true) }
+func (t *eventStore) Resync() error      { return nil }
 
 // Transformer returns a function that strips unused fields from Pods as they arrive, if the store watches the Pods of
 // all nodes (KindPeerPod). The reflector then does not hold whole Pods while it streams its first list. For other
 // kinds, Transformer returns nil.
-func (t eventStore) Transformer() cache.TransformFunc {
+func (t *eventStore) Transformer() cache.TransformFunc {
 	if t.kind != boundary.KindPeerPod {
 		return nil
 	}
 	return func(o any) (any, error) { return t.slim(o), nil }
 }
 
-func (t eventStore) postChange(o any, deleted bool) error {
+func (t *eventStore) postChange(o any, deleted bool) error {
 	slimmed := t.slim(o)
 	t.post(func() { t.c.deliver(t.kind, slimmed, deleted) })
 	return nil
 }
 
-func (t eventStore) post(f func()) {
+func (t *eventStore) post(f func()) {
 	t.c.q.Post(func() {
 		if t.ctx.Err() == nil {
 			f()
@@ -190,20 +200,21 @@ func (t eventStore) post(f func()) {
 // Replace receives the complete list of objects from the reflector, at the start and after a watch that could not be
 // resumed. It sends the loop events only for the objects that are new, changed or deleted. A ListedEvent with the
 // list's version follows, and after the first list also a SyncedEvent.
-func (t eventStore) Replace(list []any, resourceVersion string) error {
+func (t *eventStore) Replace(list []any, resourceVersion string) error {
 	c := t.c
 	for i, o := range list {
 		list[i] = t.slim(o)
 	}
 	t.post(func() {
-		first := c.known[t.kind] == nil
-		if first {
+		if c.known[t.kind] == nil {
 			c.known[t.kind] = make(map[string]knownObject, len(list))
 		}
 		known := c.known[t.kind]
 		missing := map[string]bool{}
 		for key := range known {
-			missing[key] = true
+			if t.namespace == "" || t.namespace == namespaceOfKey(key) {
+				missing[key] = true
+			}
 		}
 		for _, o := range list {
 			obj := o.(object)
@@ -220,9 +231,14 @@ func (t eventStore) Replace(list []any, resourceVersion string) error {
 		if version, err := strconv.ParseUint(resourceVersion, 10, 64); err == nil {
 			c.handle(boundary.ListedEvent{Kind: t.kind, Version: version})
 		}
-		if first {
+		switch {
+		case t.synced:
+		case t.namespace == "":
 			c.handle(boundary.SyncedEvent{Kind: t.kind})
+		default:
+			c.handle(boundary.PeersSyncedEvent{Namespace: t.namespace})
 		}
+		t.synced = true
 	})
 	return nil
 }
@@ -233,7 +249,7 @@ func (t eventStore) Replace(list []any, resourceVersion string) error {
 //
 // The agent's writes of such objects do not erase the removed fields. An update without managedFields leaves them
 // unchanged, and a Node's status is written with a patch.
-func (t eventStore) slim(whole any) object {
+func (t *eventStore) slim(whole any) object {
 	o := whole.(object) // the reflector passes on nothing else
 	switch x := o.(type) {
 	case *corev1.Node:

@@ -31,7 +31,7 @@ func TestRelistDeliversOnlyChanges(t *testing.T) {
 		}}
 	}
 	go q.Run(t.Context())
-	services := eventStore{c, boundary.KindService, t.Context()}
+	services := &eventStore{c: c, kind: boundary.KindService, ctx: t.Context()}
 	for _, x := range []struct {
 		list    []any
 		version string

@@ -69,7 +69,7 @@ func TestPeersAreListedInPages(t *testing.T) {
 		}
 
 		// The reflector holds the result until the list is complete, so it must be slim already.
-		list, err := listPeers(ctx, c, metav1.ListOptions{})
+		list, err := listPeers(ctx, c, metav1.NamespaceAll)
 		if err != nil {
 			t.Fatal(err)
 		}

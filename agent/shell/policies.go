@@ -25,19 +25,11 @@ import (
 func (c *Cluster) WatchPolicies(ctx context.Context, client dynamic.Interface) (watchPeers func(on bool)) {
 	c.startReflector(ctx, boundary.KindClusterNetworkPolicy, &clusterPolicySource{c: c, ctx: ctx, client: client},
 		&unstructured.Unstructured{})
-	stop := func() {}
 	return func(on bool) {
-		stop()
-		delete(c.known, boundary.KindPeerPod)
-		if !on {
-			return
+		c.WatchPeersIn(ctx, nil)
+		if on {
+			c.WatchPeersIn(ctx, []string{metav1.NamespaceAll})
 		}
-		var watching context.Context
-		watching, stop = context.WithCancel(ctx)
-		pods := apiKinds[boundary.KindPod]
-		pods.list = listPeers
-		all := c.listerWatcher(boundary.KindPeerPod, pods, func(string, *metav1.ListOptions) {})
-		c.startReflector(watching, boundary.KindPeerPod, all, &corev1.Pod{})
 	}
 }
 
@@ -45,15 +37,15 @@ func (c *Cluster) WatchPolicies(ctx context.Context, client dynamic.Interface) (
 // memory at once.
 const peersPerPage = 500
 
-// listPeers lists the Pods of all nodes, page by page. It is used if the API server cannot stream lists. To save
+// listPeers lists the Pods of a namespace, page by page. It is used if the API server cannot stream lists. To save
 // memory, it strips the unused fields from the Pods of each page before it reads the next page.
 //
-// It ignores the list options, and always requests the newest resource version. With the version "0", which the
-// reflector may request, the API server would ignore the page size.
-func listPeers(ctx context.Context, c *Cluster, _ metav1.ListOptions) (runtime.Object, error) {
+// It always requests the newest resource version. With the version "0", which the reflector may request, the API
+// server would ignore the page size.
+func listPeers(ctx context.Context, c *Cluster, namespace string) (runtime.Object, error) {
 	all := &metainternalversion.List{}
 	for next := (metav1.ListOptions{Limit: peersPerPage}); ; {
-		page, err := c.kube.CoreV1().Pods("").List(ctx, next)
+		page, err := c.kube.CoreV1().Pods(namespace).List(ctx, next)
 		if err != nil {
 			return nil, err
 		}

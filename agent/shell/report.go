@@ -116,7 +116,7 @@ func (i *Inspector) runOnLoop(ctx context.Context, f func()) error {
 func (i *Inspector) Report(ctx context.Context) (r Report, err error) {
 	err = i.runOnLoop(ctx, func() {
 		r = Report{
-			Node: i.Node, Status: i.Subject.Status(), Kinds: i.Cluster.Known(), Calls: i.Journal.openCalls,
+			Node: i.Node, Status: i.Subject.Status(), Kinds: i.Cluster.knownByWatch(), Calls: i.Journal.openCalls,
 			Requests: i.Journal.openRequests,
 			Due:      i.Clock.Due(), Writes: i.Journal.Writes(), LastWrite: i.Journal.lastNumber,
 		}

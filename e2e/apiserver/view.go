@@ -3,7 +3,9 @@ package apiserver
 import (
 	"fmt"
 	"maps"
+	"path"
 	"slices"
+	"strings"
 
 	"towtank/agent/boundary"
 	"towtank/agent/shell"
@@ -27,11 +29,11 @@ type view struct {
 // view returns the record of the client's lists and watches of kind k, and creates the record if needed. The caller
 // must hold Server.mu.
 //
-// Pods can have two records, because an agent can watch them twice. A selection with a field selector (the node's own
-// Pods) uses the key KindPod. A selection without a field selector (all Pods) uses the key KindPeerPod.
+// Pods can have several records, because an agent has several watches of them. A selection with a field selector (the
+// node's own Pods) uses the key Pod. Other selections use the key PeerPod, or PeerPod/NAMESPACE for one Namespace.
 func (c *client) view(k kube.Kind, sel kube.Selection) *view {
 	if k == kube.KindPod && (sel.Fields == nil || sel.Fields.Empty()) {
-		k = boundary.KindPeerPod
+		k = kube.Kind(path.Join(boundary.KindPeerPod, sel.Namespace))
 	}
 	v := c.views[k]
 	if v == nil {
@@ -41,8 +43,8 @@ func (c *client) view(k kube.Kind, sel kube.Selection) *view {
 	return v
 }
 
-// viewName converts a key of c.views to the kind name that Server.Wanted and Server.Delivered report. Only the key
-// PeerPod, which stands for a watch of all Pods, can change. It becomes Pod if the client has never listed or watched
+// viewName converts a key of c.views to the kind name that Server.Wanted and Server.Delivered report. Only the keys
+// that start with PeerPod can change. They become Pod if the client has never listed or watched
 // Pods with a field selector.
 func (c *client) viewName(view kube.Kind) kube.Kind {
 	if c.views[kube.KindPod] == nil {
@@ -51,8 +53,10 @@ func (c *client) viewName(view kube.Kind) kube.Kind {
 	return view
 }
 
+func isPeerView(name string) bool { return strings.HasPrefix(name, boundary.KindPeerPod) }
+
 func kindOfView(view kube.Kind) kube.Kind {
-	if view == boundary.KindPeerPod {
+	if isPeerView(string(view)) {
 		return kube.KindPod
 	}
 	return view
@@ -122,7 +126,7 @@ func (s *Server) Delivered(client string) map[kube.Kind]uint64 {
 // of its object count and highest resourceVersion per kind (for an agent, shell.Report.Kinds).
 //
 // Behind ignores writes that the client cannot receive. It skips kinds that are under a watch fault (see Watch), and
-// returns nil while the client is unreachable. It also skips the watch of all Pods (PeerPod) if the client no longer
+// returns nil while the client is unreachable. It also skips a watch of peers (PeerPod) if the client no longer
 // reports that watch.
 func (s *Server) Behind(client string, appliedByKind map[string]shell.Known) []string {
 	if !s.Reachable(client) {
@@ -133,8 +137,8 @@ func (s *Server) Behind(client string, appliedByKind map[string]shell.Known) []s
 	var out []string
 	for _, k := range slices.Sorted(maps.Keys(wanted)) {
 		got, reported := appliedByKind[k]
-		if k == boundary.KindPeerPod && !reported {
-			continue // the agent has stopped watching all Pods
+		if isPeerView(k) && !reported {
+			continue // the agent has stopped this watch
 		}
 		switch g := s.gateOf(client, kindOfView(kube.Kind(k))); {
 		case g.held || g.closed:

@@ -39,7 +39,7 @@ func settings(o lang.Options) ([]byte, error) {
 		Resolvers:     o.Resolvers, MinDomainTTL: unlessZero(o.MinDomainTTL),
 		Failback: falseIf(o.NoFailback), TuneConntrack: falseIf(o.NoTuneConntrack),
 		StrictEgress: o.StrictEgress, ResolveNames: o.ResolveNames, HostRulesFirst: o.HostRulesFirst,
-		FastPath: o.FastPath, UntrackedGossip: o.UntrackedGossip,
+		FastPath: o.FastPath, UntrackedGossip: o.UntrackedGossip, WatchByNamespace: o.WatchByNamespace,
 		RecordsPerSecond: o.RecordsPerSecond, DomainRepliesPerSecond: o.DomainRepliesPerSecond,
 		TransportInterface: o.TransportInterface, NoSNAT: o.NoSNAT,
 		LeaveOnStop: !o.NoLeaveOnStop, // for agent N stop; agent N restart kills

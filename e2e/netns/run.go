@@ -45,6 +45,7 @@ var supportedOptions = []string{
 	"proxyLoadBalancerIPs", "resolveNames", "resolvers", "serviceCIDR", "skipServices", "strictEgress", "thresholds",
 	"traffic", "tunnel", "leaveOnStop", "tuneConntrack", "defaults", "hostRulesFirst", "fastPath", "untrackedGossip",
 	"agentGrace", "releaseOutOfService", "transportInterface", "noSNAT", "recordsPerSecond", "domainRepliesPerSecond",
+	"watchByNamespace",
 }
 
 var (

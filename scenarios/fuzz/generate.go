@@ -128,6 +128,7 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	g.addQuantities()
 	g.addRuntimeFaults()
 	g.addFlowIncidents()
+	g.addPeerWatches()
 	g.addLifecycleEvents()
 	g.addStandingFlows()
 	g.addUnderlayOptions()

@@ -84,6 +84,8 @@ type Options struct {
 	// RecordsPerSecond limits the allowed connections that a node records, and DomainRepliesPerSecond the DNS replies
 	// that it reads for one Pod. 0 means the agent's default.
 	RecordsPerSecond, DomainRepliesPerSecond int
+	// WatchByNamespace makes agents watch Pods only in the Namespaces that their policies can select.
+	WatchByNamespace bool
 	// ReleaseOutOfService makes the controller free the IPPool addresses of deleted Pods whose node is out of service.
 	ReleaseOutOfService bool
 	// OpenVSwitch is the oldest OVS version that the file runs on, such as 3.3, or "" for any. The simulator has the
@@ -174,6 +176,7 @@ func (o *Options) parts() []part {
 		duration("memberTimeout", "15s", &o.MemberTimeout, time.Second),
 		duration("memberRejoin", "60s", &o.MemberRejoin, time.Second),
 		field("agentGrace", "5m", &o.AgentGrace, parseAgentGrace, formatDuration),
+		boolChoice("watchByNamespace", &o.WatchByNamespace, true, "true", "false"),
 		boolChoice("releaseOutOfService", &o.ReleaseOutOfService, true, "true", "false"),
 		duration("auditEvery", "60s", &o.AuditEvery, time.Second),
 		boolChoice("dirty", &o.Dirty, true, "true", "false"),

@@ -55,6 +55,7 @@ var canonicalSteps = []string{
 	"option resolvers=a/b,169.254.20.10 minDomainTTL=5s resolveNames=true",
 	"option fastPath=true untrackedGossip=true",
 	"option defaults=0.6 agentGrace=0s",
+	"option watchByNamespace=true",
 	"option releaseOutOfService=true",
 	"option domainRepliesPerSecond=10 recordsPerSecond=20",
 	"probe default/client -> ext",

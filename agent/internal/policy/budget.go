@@ -6,7 +6,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"towtank/agent/boundary"
 	"towtank/agent/internal/reads"
 	"towtank/agent/internal/rule"
 	"towtank/agent/internal/selection"
@@ -185,6 +184,7 @@ func (e *enforcer) exceededLimit(
 	case u.subjects > maxSubjects:
 		return fmt.Sprintf("%d pairs of a rule and a selected Pod", maxSubjects)
 	case u.selectorUses <= peersPerPod || u.selectorUses*e.members.Len() <= maxPeers:
+		e.needsPodCount.Delete(namespace)
 		return ""
 	}
 	limit := max(maxPeers, peersPerPod*len(e.members.All()))
@@ -197,6 +197,7 @@ func (e *enforcer) exceededLimit(
 		covered += e.coveredBy(costs.Peek(policies[i]))
 	}
 	if covered > limit {
+		e.needsPodCount.Set(namespace, true) // the limit may rise once all Pods are known
 		return fmt.Sprintf("%d Pods in peer selectors (or %d per Pod of the cluster)", maxPeers, peersPerPod)
 	}
 	e.covered[namespace] = coverageBound{covered, e.podChanges}
@@ -217,12 +218,22 @@ func (e *enforcer) coveredBy(c *policyCost) (pods int) {
 
 // isAdmitted reports whether the rules of the named policy should be enforced. That is always true for a
 // ClusterNetworkPolicy. For a NetworkPolicy, the policies of its namespace must not exceed their size limits. If the
-// NetworkPolicy selects Pods as peers, the watch on all Pods must also have synced, because the policy's size is
+// NetworkPolicy selects Pods as peers, these Pods must also have been listed, because the policy's size is
 // unknown until then.
 func (e *enforcer) isAdmitted(name string) bool {
 	key, isNamespaced := strings.CutPrefix(name, namespacedPrefix)
 	if !isNamespaced {
 		return true
 	}
-	return !e.overBudget.Has(namespaceOf(key)) && (!e.withPodPeers.Has(name) || e.View.Synced(boundary.KindPeerPod))
+	return !e.overBudget.Has(namespaceOf(key)) && (!e.withPodPeers.Has(name) || e.isSized(name, key))
+}
+
+// isSized reports whether the peers of a NetworkPolicy have been listed since it last changed. The policy is given by
+// its name and by its namespace/name key. The result stays true while other policies wait for further Pods.
+func (e *enforcer) isSized(name, key string) bool {
+	current := e.NetworkPolicies.Get(key)
+	if e.sized[name] != current && !e.awaitsPeers.Get() {
+		e.sized[name] = current
+	}
+	return e.sized[name] == current
 }

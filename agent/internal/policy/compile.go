@@ -16,9 +16,9 @@ import (
 // policySummary has the facts that are kept about every policy that applies to a Pod on this node, even if the policy's
 // rules are not enforced. It omits the compiled rules, because they can be a hundred times larger than the API object.
 type policySummary struct {
-	scope       policyScope
-	hasPodPeers bool
-	cost        *policyCost // nil for a ClusterNetworkPolicy
+	scope         policyScope
+	peerLocations []peerLocation
+	cost          *policyCost // nil for a ClusterNetworkPolicy
 }
 
 // deriveCompiled keeps e.compiled up to date with the rules of the policies that apply to a Pod on this node. It leaves
@@ -28,13 +28,13 @@ func (e *enforcer) deriveCompiled() {
 	reads.Each(e.applied.Table, strings.Compare, func(name string) {
 		if !e.applied.Has(name) {
 			summaries.Delete(name)
+			delete(e.sized, name)
 			return
 		}
 		p := e.compile(name)
-		s := &policySummary{scope: policyScope{p.Isolates, p.Isolates}}
+		s := &policySummary{scope: policyScope{p.Isolates, p.Isolates}, peerLocations: peerLocationsOf(name, p)}
 		for i := range p.Rules {
 			s.scope.checks[p.Rules[i].Direction] = true
-			s.hasPodPeers = s.hasPodPeers || len(selectorsOf(&p.Rules[i])) > 0
 		}
 		if strings.HasPrefix(name, namespacedPrefix) {
 			s.cost = costOf(p)
@@ -45,10 +45,14 @@ func (e *enforcer) deriveCompiled() {
 		return s.scope, true
 	})
 	e.withPodPeers = reads.Project(summaries.Table, func(_ string, s *policySummary) (bool, bool) {
-		return true, s.hasPodPeers
+		return true, len(s.peerLocations) > 0
 	})
 	e.deriveBudgets(reads.Project(summaries.Table,
 		func(_ string, s *policySummary) (*policyCost, bool) { return s.cost, s.cost != nil }))
+	e.deriveNeededNamespaces(summaries.Table)
+	e.watchPeers()
+	e.awaitsPeers = reads.NewValue(e.Graph, new(bool))
+	e.Graph.Rule(func() { e.awaitsPeers.Set(!e.hasListedPeers()) })
 	reads.Each(e.applied.Table, strings.Compare, func(name string) {
 		var p *rule.Policy
 		if e.applied.Has(name) && e.isAdmitted(name) {

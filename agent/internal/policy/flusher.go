@@ -18,7 +18,7 @@ import (
 // the old Pod's connections.
 type peerFlusher struct {
 	*enforcer
-	generations reads.Mutable[netip.Addr, int] // changes whenever a new Pod gets the address
+	generations reads.Mutable[netip.Addr, *peerConnections] // replaced whenever a new Pod gets the address
 	last        int
 	// A flush reads all of conntrack, so flushes are batched: while paused is set, released addresses collect in free.
 	free   []netip.Addr
@@ -28,9 +28,9 @@ type peerFlusher struct {
 const flushEvery = time.Second
 
 func newPeerFlusher(e *enforcer) *peerFlusher {
-	d := &peerFlusher{enforcer: e, generations: reads.NewTable[netip.Addr, int](e.Graph)}
+	d := &peerFlusher{enforcer: e, generations: reads.NewTable[netip.Addr, *peerConnections](e.Graph)}
 	e.members.Follow(func(name string, was, is *member, _, _ bool) {
-		d.addressesChanged(was.addresses(), is.addresses())
+		d.addressesChanged(name, was.addresses(), is.addresses())
 		d.track(name)
 	})
 	e.selectedBy.OnKey(d.track)
@@ -50,10 +50,10 @@ func (d *peerFlusher) track(name string) {
 
 func (d *peerFlusher) nextGeneration(a netip.Addr) {
 	d.last++
-	d.generations.Set(a, d.last)
+	d.generations.Set(a, &peerConnections{address: a, generation: d.last})
 }
 
-func (d *peerFlusher) addressesChanged(from, to []netip.Addr) {
+func (d *peerFlusher) addressesChanged(name string, from, to []netip.Addr) {
 	for _, a := range to {
 		if d.generations.Holds(a) && !slices.Contains(from, a) {
 			d.nextGeneration(a)
@@ -62,7 +62,8 @@ func (d *peerFlusher) addressesChanged(from, to []netip.Addr) {
 	for _, a := range from {
 		switch {
 		case !d.generations.Holds(a) || d.owners.Holds(a):
-		case !d.Synced.Holds(boundary.KindPeerPod):
+		case !isLocal(name) && !d.isWatched(namespaceOf(name)):
+			d.generations.Peek(a).unwatched = true
 			d.generations.Delete(a)
 		default:
 			d.free = append(d.free, a)
@@ -89,8 +90,8 @@ func (d *peerFlusher) release() {
 }
 
 func (d *peerFlusher) render(l *pipeline.List, a netip.Addr) (rank datapath.Precedence) {
-	if generation, has := d.generations.Lookup(a); has {
-		pipeline.Add(l, &peerConnections{a, generation, d.enforcer}, nil)
+	if connections, has := d.generations.Lookup(a); has {
+		pipeline.Add(l, connections, nil)
 	}
 	return rank
 }
@@ -101,7 +102,7 @@ func (d *peerFlusher) render(l *pipeline.List, a netip.Addr) (rank datapath.Prec
 type peerConnections struct {
 	address    netip.Addr
 	generation int
-	e          *enforcer
+	unwatched  bool // the Pod may still exist, but its watch has stopped
 }
 
 func (c *peerConnections) Kind() datapath.Kind { return datapath.KindConntrack }
@@ -128,9 +129,9 @@ func (c *peerConnections) Outdated(old datapath.Object) []datapath.Tuple {
 func (c *peerConnections) Allows(datapath.ConntrackEntry) bool { return true }
 
 // Ended returns the conntrack tuples to flush when the Pod no longer has the address: TCP, UDP and SCTP connections
-// from and to that address. It returns none if the agent has merely stopped watching the Pods of other nodes.
+// from and to that address. It returns none if the agent has merely stopped watching the Pod.
 func (c *peerConnections) Ended() (tuples []datapath.Tuple) {
-	if !c.e.Synced.Holds(boundary.KindPeerPod) {
+	if c.unwatched {
 		return nil
 	}
 	for _, proto := range []uint8{openflow.ProtoTCP, openflow.ProtoUDP, openflow.ProtoSCTP} {

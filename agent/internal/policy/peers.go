@@ -4,7 +4,6 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"time"
 
 	"towtank/agent/boundary"
 	"towtank/agent/internal/reads"
@@ -12,10 +11,6 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/internal/agent/unit"
 )
-
-// peerWatchLinger is how long the agent keeps watching the Pods of other nodes after the last rule that needs them is
-// gone. Listing all Pods is expensive, and the local Pod that needed them may be replaced soon.
-const peerWatchLinger = 5 * time.Minute
 
 // derivePeers keeps the index e.peers up to date with the peer selectors of all policy rules. It returns a table whose
 // keys are the addresses of all Pods that a policy applies to or selects as peers.
@@ -27,7 +22,6 @@ func (e *enforcer) derivePeers() reads.Keyed[netip.Prefix] {
 			e.peers.SetSelector(text, nil, nil)
 		}
 	})
-	e.watchPeers()
 
 	picked := reads.Over(e.Graph, map[string]*member{}, reads.Identical)
 	update := func(name string) {
@@ -43,42 +37,17 @@ func (e *enforcer) derivePeers() reads.Keyed[netip.Prefix] {
 	}).Keyed
 }
 
-// watchPeers requests the watch on the Pods of all nodes while any policy rule selects Pods as peers. It keeps the
-// watch for the duration peerWatchLinger after the last such rule is gone.
-func (e *enforcer) watchPeers() {
-	watching := false
-	var end boundary.Timer
-	e.Graph.Rule(func() {
-		switch needed := e.withPodPeers.Len() > 0; {
-		case needed && !watching:
-			watching = true
-			e.PeersWanted.Set(unit.Only, true)
-		case needed && end != nil:
-			end.Stop()
-			end = nil
-		case !needed && watching && end == nil:
-			end = e.env.Clock.AfterFunc(peerWatchLinger, boundary.Background, func() {
-				watching = false
-				end = nil
-				e.PeersWanted.Delete(unit.Only)
-				e.Synced.Delete(boundary.KindPeerPod)
-				reads.Replace(e.Peers, nil)
-			})
-		}
-	})
-}
-
-// missingPeerSource returns boundary.KindPeerPod if policy rules need the watch on the Pods of all nodes, and that
-// watch has not synced. In all other cases it returns "".
+// missingPeerSource returns boundary.KindPeerPod if policy rules need Pods of other nodes that have not been listed.
+// In all other cases it returns "".
 func (e *enforcer) missingPeerSource() string {
-	if e.withPodPeers.Len() == 0 {
+	if !e.awaitsPeers.Get() {
 		return ""
 	}
-	return e.View.Missing(boundary.KindPeerPod)
+	return boundary.KindPeerPod
 }
 
-// canStartWithoutPeers reports whether the named sandbox may get its flows while the policy flows still wait for the
-// watch on all Pods to sync. That is safe if three conditions hold:
+// canStartWithoutPeers reports whether the named sandbox may get its flows while the policy flows still wait for a
+// watch of Pods to sync. That is safe if three conditions hold:
 //
 //   - No policy applies to the sandbox's Pod.
 //   - No Deny or Pass rule selects the Pod as a peer.

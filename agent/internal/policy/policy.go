@@ -10,12 +10,14 @@
 //	   ruleClause: by selector, network and port ──▶ render.go: one flow for each match
 //
 // A subject is a Pod that a policy applies to. The policy flows are written to the switch all together or not at all;
-// see unit.Kind.Guard.
+// see unit.Kind.Guard. scope.go and watches.go decide which Pods of other nodes the agent receives.
 package policy
 
 import (
 	"net/netip"
 	"slices"
+
+	networkingv1 "k8s.io/api/networking/v1"
 
 	"towtank/agent/boundary"
 	"towtank/agent/internal/concern"
@@ -58,6 +60,14 @@ type enforcer struct {
 	scopes        *reads.Table[string, policyScope]
 	// withPodPeers has the policies whose rules select Pods as peers.
 	withPodPeers *reads.Table[string, bool]
+	// neededNamespaces has the Namespaces in which these rules can select Pods, or only metav1.NamespaceAll.
+	neededNamespaces reads.Mutable[string, bool]
+	// awaitsPeers is set until the Pods of all these Namespaces have been listed.
+	awaitsPeers *reads.Value[bool]
+	// sized has the version of each NetworkPolicy whose peers have been listed, so that its size is known.
+	sized map[string]*networkingv1.NetworkPolicy
+	// needsPodCount has the namespaces whose budget depends on the number of all Pods in the cluster.
+	needsPodCount reads.Mutable[string, bool]
 	// overBudget has the namespaces that are over their budget. Their policies are not in compiled.
 	overBudget reads.Mutable[string, budgetExcess]
 	// covered caches, by namespace, an upper bound on the Pods that its peer selectors cover. It is cleared when a
@@ -108,7 +118,9 @@ func Bind(c *concern.Concern, env *tables.Env) {
 		compiled: reads.NewTable[string, *rule.Policy](s.Graph), subjectPods: reads.NewTable[string, bool](s.Graph),
 		overBudget: reads.NewTable[string, budgetExcess](s.Graph), subjectCounts: reads.NewTable[string, int](s.Graph),
 		podMatched: map[netip.Prefix]bool{}, covered: map[string]coverageBound{},
-		domainMatches: reads.NewTable[unit.Way, domainMatch](s.Graph),
+		domainMatches:    reads.NewTable[unit.Way, domainMatch](s.Graph),
+		neededNamespaces: reads.NewTable[string, bool](s.Graph), needsPodCount: reads.NewTable[string, bool](s.Graph),
+		sized: map[string]*networkingv1.NetworkPolicy{},
 	}
 	// The order matters: each step reads tables that the earlier steps derive.
 	e.deriveMembers()

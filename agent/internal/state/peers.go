@@ -27,7 +27,7 @@ type NamedPort struct {
 	Number uint16
 }
 
-// applyPeer updates State.Peers with an event from the watch on all Pods. It stores a Pod that is on another node, has
+// applyPeer updates State.Peers with an event from a watch of peers. It stores a Pod that is on another node, has
 // an address, and can be matched by selectors. It removes any other Pod from the table.
 func (s *State) applyPeer(e boundary.ObjectEvent) {
 	pod, _ := e.Object.(*corev1.Pod)

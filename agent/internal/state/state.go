@@ -59,8 +59,12 @@ type State struct {
 	Refusals reads.Mutable[string, string]
 	Units    *reads.Watch[string]
 
-	// PeersWanted has the key unit.Only while the Pods of all nodes have to be watched.
-	PeersWanted reads.Mutable[string, bool]
+	// PeersWanted has, under the key unit.Only, the sorted Namespaces whose Pods have to be watched on all nodes.
+	// PeersListed has the Namespaces whose Pods are all in Peers. In both, "" stands for all Namespaces, and it is the
+	// only name unless WatchesByNamespace is set.
+	PeersWanted        reads.Mutable[string, []string]
+	PeersListed        reads.Mutable[string, bool]
+	WatchesByNamespace bool
 
 	// Judge is nil unless policies are enforced or audited.
 	Judge     Judge
@@ -136,7 +140,8 @@ func New(cfg *config.Config, features *datapath.Features) *State {
 		Answers: reads.Over(g, map[unit.Way][]Answer{}, slices.Equal), Opened: reads.NewTable[unit.Way, bool](g),
 		alive: reads.NewTable[string, bool](g), reached: reads.NewTable[string, bool](g),
 		unusualMembers: reads.Over(g, map[string]Member{}, reads.Identical),
-		PeersWanted:    reads.NewTable[string, bool](g),
+		PeersWanted:    reads.NewTable[string, []string](g),
+		PeersListed:    reads.NewTable[string, bool](g),
 		StrictPods:     reads.NewTable[string, []netip.Addr](g),
 		claims:         reads.Over(g, map[netip.Addr]boundary.Claim{}, reads.Identical),
 	}
@@ -187,7 +192,13 @@ func (s *State) Apply(ev any) (old runtime.Object) {
 	case boundary.ListedEvent:
 		s.applyListed(e)
 	case boundary.SyncedEvent:
-		s.Synced.Set(e.Kind, true)
+		if e.Kind == boundary.KindPeerPod {
+			s.PeersListed.Set(corev1.NamespaceAll, true)
+		} else {
+			s.Synced.Set(e.Kind, true)
+		}
+	case boundary.PeersSyncedEvent:
+		s.PeersListed.Set(e.Namespace, true)
 	case boundary.MembersEvent:
 		s.applyMembers(e)
 	case boundary.WatchesEvent:

@@ -342,6 +342,9 @@ func (n *node) assemble(ctx context.Context, cfg *config.Config) (err error) {
 	if cfg.HasPolicies() {
 		seams.WatchPeers = n.cluster.WatchPolicies(ctx, n.o.Dynamic)
 	}
+	if n.o.Settings.WatchByNamespace {
+		seams.WatchPeersIn = func(namespaces []string) { n.cluster.WatchPeersIn(ctx, namespaces) }
+	}
 	n.dispatch = func(ev any) { n.loop.Handle(ev) }
 	if n.o.Wrap != nil {
 		seams, n.dispatch = n.o.Wrap(ctx, n.q, seams, n.dispatch)

@@ -22,7 +22,7 @@ var changedSettings = map[string]string{
 // daemonSettings are read by the agent's daemon, and are not part of a node's configuration.
 var daemonSettings = []string{
 	"releaseOutOfService", // read by the controller
-	"memberTimeout", "memberRejoin", "agentGrace", "hardwareOffload", "tuneConntrack",
+	"memberTimeout", "memberRejoin", "agentGrace", "hardwareOffload", "tuneConntrack", "watchByNamespace",
 }
 
 func TestConfigKeepsEverySetting(t *testing.T) {

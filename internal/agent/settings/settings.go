@@ -67,6 +67,8 @@ type File[M ~string] struct {
 	// AgentGrace is how long a node keeps its addresses from pools while its agent is silent but its switch still
 	// forwards. It has no effect without tunnels, or unless it is longer than MemberTimeout. "0s" turns it off.
 	AgentGrace string `json:"agentGrace,omitempty"`
+	// WatchByNamespace makes agents watch Pods only in the Namespaces that their policies can select.
+	WatchByNamespace bool `json:"watchByNamespace,omitempty"`
 	// ReleaseOutOfService makes the controller free the IPPool addresses of deleted Pods whose node is out of service.
 	ReleaseOutOfService bool `json:"releaseOutOfService,omitempty"`
 	// HardwareOffload makes Open vSwitch offload flows to network cards that support it.

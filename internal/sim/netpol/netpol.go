@@ -29,7 +29,9 @@ type State struct {
 	Namespaces      map[string]*corev1.Namespace
 	Nodes           map[string]*corev1.Node
 	Pods            map[string]*corev1.Pod // the Pods that End.Pod can refer to
-	Peers           map[string]*corev1.Pod // the Pods that are looked up by address; nil if they are unknown
+	Peers           map[string]*corev1.Pod // the Pods that are looked up by address
+	// LacksPeers reports whether Pods of a namespace may be missing from Peers. If it is nil, Peers is complete.
+	LacksPeers func(namespace string) bool
 	// Names returns what a client has received from DNS. If it is nil, rules with domainNames match nothing.
 	Names func(client, server netip.Addr) Names
 
@@ -93,6 +95,8 @@ type End struct {
 	UID string // UID of the Pod that the sandbox was created for; "" accepts any Pod with the name
 	// Holder is the node that holds the address for an Egress or a load balancer. A Deny rule for that node covers it.
 	Holder string
+	// Namespace is that of the Pod on another node that really has the address, if any. It affects only NeedsPeers.
+	Namespace string
 }
 
 func (e End) isHeldBy(node string) bool { return e.Holder != "" && e.Holder == node }
@@ -141,7 +145,7 @@ func (c *Connection) ends(d Direction) (subject, peer End) {
 // Both are set if the outcome is uncertain, for example because the API leaves it undefined. A node may then do either.
 type Verdict struct {
 	Allow, Deny bool
-	// NeedsPeers is set if the verdict depends on Pods of other nodes, and State.Peers is nil.
+	// NeedsPeers is set if a rule depends on the Pods in the peer's End.Namespace, and the State lacks them.
 	NeedsPeers bool
 	// AllowedByDefault is set if the connection is allowed by default, because no policy decides on it.
 	AllowedByDefault bool
@@ -363,13 +367,11 @@ func (j *evaluation) evalClusterPolicy(name string, p *policyv1beta1.ClusterNetw
 }
 
 // peerPods returns the Pods at the connection's remote end: the server for egress, and the client for ingress. Several
-// Pods can have that end's address. The first call looks them up, and later calls reuse the result. If the lookup needs
-// the Pods of other nodes and the State lacks them, peerPods sets NeedsPeers in the verdict.
+// Pods can have that end's address. The first call looks them up, and later calls reuse the result.
 func (j *evaluation) peerPods() []*corev1.Pod {
 	if !j.peersFound {
 		j.peersFound = true
 		j.peers = j.s.podsAt(j.peer)
-		j.NeedsPeers = j.peer.Pod == "" && j.s.Peers == nil
 	}
 	return j.peers
 }

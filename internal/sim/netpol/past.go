@@ -71,7 +71,7 @@ func (s *State) Past(d Direction, c Connection) *Past {
 	}
 	p.SetPod(c.From.Pod, s.Pods[c.From.Pod])
 	p.SetPod(c.To.Pod, s.Pods[c.To.Pod])
-	p.SetPeers(s.Peers)
+	p.SetPeers(s.Peers, s.LacksPeers)
 	return p
 }
 
@@ -118,14 +118,12 @@ func (p *Past) SetPod(key string, pod *corev1.Pod) {
 	}
 }
 
-// SetPeers replaces the whole set of Pods in which the address of the connection's remote end is looked up. The map
-// peers has the Pods of all nodes, by namespace/name. A nil map means that these Pods are not known.
-func (p *Past) SetPeers(peers map[string]*corev1.Pod) {
-	p.ends.Peers = nil
+// SetPeers replaces the whole set of Pods in which the address of the connection's remote end is looked up. The
+// arguments are the new values of State.Peers and State.LacksPeers.
+func (p *Past) SetPeers(peers map[string]*corev1.Pod, lacks func(namespace string) bool) {
+	p.ends.Peers = map[string]*corev1.Pod{}
+	p.ends.LacksPeers = lacks
 	p.regroup = true
-	if peers != nil {
-		p.ends.Peers = map[string]*corev1.Pod{}
-	}
 	for key, pod := range peers {
 		p.SetPeer(key, pod)
 	}
@@ -133,7 +131,7 @@ func (p *Past) SetPeers(peers map[string]*corev1.Pod) {
 
 // SetPeer updates one Pod, given by its namespace/name key, in the set in which the address of the connection's remote
 // end is looked up. It stores pod only if pod has that address. If pod is nil or lacks the address, SetPeer deletes the
-// key. Call it only if the set is known, that is, if the last map from SetPeers or State.Peers was not nil.
+// key.
 func (p *Past) SetPeer(key string, pod *corev1.Pod) {
 	_, peer := p.c.ends(p.d)
 	has := func(ip corev1.PodIP) bool {
@@ -159,6 +157,7 @@ func (p *Past) SetNode(name string, node *corev1.Node) {
 func (p *Past) SetNamespace(name string, namespace *corev1.Namespace) {
 	put(p.ends.Namespaces, name, namespace)
 	p.regroup = p.regroup || name == namespaceOf(p.c.From.Pod) || name == namespaceOf(p.c.To.Pod)
+	p.regroup = p.regroup || name == p.c.From.Namespace || name == p.c.To.Namespace
 	for key := range p.ends.Peers {
 		p.regroup = p.regroup || name == namespaceOf(key)
 	}

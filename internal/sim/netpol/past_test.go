@@ -78,6 +78,9 @@ func TestPastAgreesWithJudge(t *testing.T) {
 			ClusterPolicies: map[string]*policyv1beta1.ClusterNetworkPolicy{}}
 		c := netpol.Connection{From: netpol.End{Addr: netip.MustParseAddr("10.0.0.2"), Pod: "a/p"},
 			To: netpol.End{Addr: netip.MustParseAddr("10.0.1.2"), Pod: oneOf(d, "", "", "b/q")}}
+		if c.To.Pod == "" {
+			c.To.Namespace = oneOf(d, "a", "b")
+		}
 		past := s.Past(netpol.Egress, c)
 		for step := range 200 {
 			namespace := oneOf(d, "a", "b")
@@ -95,7 +98,8 @@ func TestPastAgreesWithJudge(t *testing.T) {
 				change(d, s.Nodes, past.SetNode, name, node)
 			case 3:
 				s.Peers = oneOf(d, nil, map[string]*corev1.Pod{key: d.pod(namespace, name, "n2")})
-				past.SetPeers(s.Peers)
+				s.LacksPeers = func(ns string) bool { return ns == namespace }
+				past.SetPeers(s.Peers, s.LacksPeers)
 			case 4:
 				if s.Peers != nil {
 					change(d, s.Peers, past.SetPeer, key, d.pod(namespace, name, "n2"))

@@ -205,6 +205,7 @@ func (j *evaluation) matches(r *rule) match {
 	if m == yes || !r.needsPods(j.d) || (!r.selectsPods() && j.peerMatches(r, nil) == no) {
 		return m
 	}
+	j.NeedsPeers = j.NeedsPeers || j.lacksPeersOf(r)
 	for i, pod := range j.peerPods() {
 		switch each := j.matchesAs(r, pod); {
 		case i == 0:
@@ -216,6 +217,22 @@ func (j *evaluation) matches(r *rule) match {
 		}
 	}
 	return m
+}
+
+// lacksPeersOf reports whether the rule r depends on the Pods in the remote end's Namespace, and the State lacks them.
+func (j *evaluation) lacksPeersOf(r *rule) bool {
+	name := j.peer.Namespace
+	if name == "" || j.s.LacksPeers == nil || !j.s.LacksPeers(name) {
+		return false
+	}
+	isNamed := func(p port) bool { return p.name != "" }
+	if j.d == Egress && slices.ContainsFunc(r.ports, isNamed) && j.peerMatches(r, nil) == yes {
+		return true
+	}
+	ns := j.s.Namespaces[name]
+	return slices.ContainsFunc(r.peers, func(p peer) bool {
+		return p.namespace == name || (p.namespaces != nil && ns != nil && selects(p.namespaces, ns.Labels) == yes)
+	})
 }
 
 func (r *rule) selectsPods() bool {

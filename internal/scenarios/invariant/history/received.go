@@ -53,7 +53,7 @@ type undoRecord struct {
 // replaces, so that the method Ever can examine that state later.
 func (c *Cluster) BeforeTold(n *sim.Node, ev any) {
 	switch ev.(type) {
-	case boundary.SyncedEvent, *boundary.CNIRequest, runtime.Object:
+	case boundary.SyncedEvent, boundary.PeersSyncedEvent, *boundary.CNIRequest, runtime.Object:
 		return
 	}
 	h := c.logOf(n)

@@ -10,6 +10,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/history"
+	"towtank/internal/sim/belief"
 	"towtank/internal/sim/netpol"
 	"towtank/sim"
 )
@@ -29,7 +30,7 @@ type stateHistory struct {
 	lives      []*agentLife // the runs of the agent, the current one last
 	life       int
 	endedCount int // the number of states that have ended
-	// peersSyncedAt is the value of endedCount when the watch of all Pods last synced.
+	// peersSyncedAt is the value of endedCount when a watch of peers last started, synced or stopped.
 	peersSyncedAt int
 	// sandboxByNetns is keyed by network namespace, because two sandboxes may have the same Pod name.
 	sandboxByNetns map[string]sandbox
@@ -58,17 +59,19 @@ type agentLife struct {
 	readReceived  func() sim.Told
 	names         func(client, server netip.Addr) netpol.Names
 	unsyncedKinds []string               // kinds that have not synced
-	peers         map[string]*corev1.Pod // the Pods of all nodes; nil until their watch has synced
-	undo          []undoRecord           // the newest last
-	end           int                    // the number of the run's last state, or 0 for the current run
+	peers         map[string]*corev1.Pod // the watched Pods of all nodes
+	peerLists     *belief.PeerLists
+	undo          []undoRecord // the newest last
+	end           int          // the number of the run's last state, or 0 for the current run
 }
 
 // undoRecord holds a policy-related object, or the set of all Pods, as a node knew it before an event changed it. The
 // record is used to restore an earlier version of the node's policies.
 type undoRecord struct {
-	kind, key string         // an empty kind means that the watch of peers has synced or ended
+	kind, key string         // an empty kind means that a watch of peers has started, synced or stopped
 	before    runtime.Object // nil if the object did not exist
 	peers     map[string]*corev1.Pod
+	peerLists *belief.PeerLists
 	end       int // the number of the state that the event ended
 }
 
@@ -86,6 +89,9 @@ func (c *Checker) statesOf(n *sim.Node) *stateHistory {
 		h = &stateHistory{life: -1, sandboxByNetns: map[string]sandbox{}}
 		c.nodes[n] = h
 	}
+	if len(h.lives) > 0 {
+		h.followPeerWatches()
+	}
 	if h.life != n.Life() {
 		h.endedCount++
 		if len(h.lives) > 0 {
@@ -99,12 +105,9 @@ func (c *Checker) statesOf(n *sim.Node) *stateHistory {
 		}
 		h.lives = append(h.lives, next)
 		h.mayHaveOtherFlows = h.mayHaveOtherFlows || n.TakenOver()
+		h.followPeerWatches()
 	}
 	l := h.lives[len(h.lives)-1]
-	if l.peers != nil && l.readReceived().Peers == nil {
-		h.endState(undoRecord{peers: l.peers})
-		l.peers = nil
-	}
 	hasEarlierStates := len(h.lives) > 1 || len(l.undo) > 0 || h.mayHaveOtherFlows
 	if hasEarlierStates && n.Idle() && len(l.unsyncedKinds) == 0 && !awaitsPeers(l) {
 		h.lives = append(h.lives[:0], l)
@@ -114,9 +117,19 @@ func (c *Checker) statesOf(n *sim.Node) *stateHistory {
 	return h
 }
 
-// awaitsPeers reports whether an agent has started to watch the Pods of all nodes, and that watch has not synced yet. l
-// is the record of one run of the agent.
-func awaitsPeers(l *agentLife) bool { return l.peers == nil && l.readReceived().Peers != nil }
+// followPeerWatches ends the current state if a watch of peers has started, synced or stopped since the last call.
+func (h *stateHistory) followPeerWatches() {
+	l := h.currentLife()
+	if t := l.readReceived(); t.PeerLists != l.peerLists {
+		h.endState(undoRecord{peers: l.peers, peerLists: l.peerLists})
+		l.peers, l.peerLists = t.Peers, t.PeerLists
+		h.peersSyncedAt = h.endedCount
+	}
+}
+
+// awaitsPeers reports whether an agent waits for a list of Pods on other nodes. l is the record of one run of the
+// agent.
+func awaitsPeers(l *agentLife) bool { return l.peerLists.IsWaiting() }
 
 // endState adds the undo record u to the history, so that the current version of the node's policies can be restored
 // later. It must be called when the agent receives a change of a policy-related object. It adds nothing in two cases:
@@ -150,11 +163,6 @@ func (c *Checker) BeforeTold(n *sim.Node, ev any) {
 	l := h.lives[len(h.lives)-1]
 	switch e := ev.(type) {
 	case boundary.SyncedEvent:
-		if e.Kind == boundary.KindPeerPod && l.peers == nil {
-			h.endState(undoRecord{})
-			l.peers = l.readReceived().Peers
-			h.peersSyncedAt = h.endedCount
-		}
 		l.unsyncedKinds = slices.DeleteFunc(l.unsyncedKinds, func(kind string) bool { return kind == e.Kind })
 	case *boundary.CNIRequest:
 		pod := e.PodNamespace + "/" + e.PodName
@@ -195,9 +203,6 @@ func (c *Checker) recordObjectChange(h *stateHistory, kind, key string) {
 	case boundary.KindPod, boundary.KindNamespace, boundary.KindNode:
 		u.before, _ = history.ReplacedObject(t, boundary.ObjectEvent{Kind: kind, Key: key})
 	case boundary.KindPeerPod:
-		if l.peers == nil {
-			return
-		}
 		u.before = history.Lookup(l.peers, key)
 	default:
 		return
@@ -210,7 +215,7 @@ func (c *Checker) recordObjectChange(h *stateHistory, kind, key string) {
 func (l *agentLife) state(node string) *netpol.State {
 	t := l.readReceived()
 	return &netpol.State{Node: node, Policies: t.Policies, ClusterPolicies: t.ClusterPolicies, Namespaces: t.Namespaces,
-		Nodes: t.Nodes, Pods: t.Pods, Peers: l.peers, Names: l.names}
+		Nodes: t.Nodes, Pods: t.Pods, Peers: l.peers, LacksPeers: l.peerLists.Lacks, Names: l.names}
 }
 
 // changesSince returns the undo records that restore the versions of the node's policies after version number

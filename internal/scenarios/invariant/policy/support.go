@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -21,7 +22,7 @@ func rewind(evaluator *netpol.Past, undo []undoRecord, predicate func(netpol.Ver
 	for _, u := range slices.Backward(undo) {
 		switch u.kind {
 		case "":
-			evaluator.SetPeers(u.peers)
+			evaluator.SetPeers(u.peers, u.peerLists.Lacks)
 		case boundary.KindNetworkPolicy:
 			undoWith(evaluator.SetPolicy, u)
 		case boundary.KindClusterNetworkPolicy:
@@ -121,13 +122,17 @@ func (c *Checker) findSupport(q supportQuery) supportResult {
 	for _, e := range []*netpol.End{&q.From, &q.To} {
 		*e = netpol.End{Addr: e.Addr, Holder: e.Holder}
 		pod := c.cluster.SourceAt(e.Addr)
-		if pod == nil || pod.Node != n {
+		if pod == nil {
+			continue
+		}
+		if pod.Node != n {
+			e.Namespace, _, _ = strings.Cut(pod.Pod, "/")
 			continue
 		}
 		added := h.sandboxOf(pod)
 		e.Pod = pod.Pod
 		e.UID = added.uid
-		// A Pod may start while the node waits for the list of all Pods. As a peer, it is then subject to the earlier
+		// A Pod may start while the node waits for a list of Pods. As a peer, it is then subject to the earlier
 		// states, like a Pod of another node.
 		isSubject := (e == &q.From) == (q.direction == netpol.Egress)
 		if isSubject || (!awaitsPeers(h.currentLife()) && added.after >= h.peersSyncedAt) {
@@ -173,8 +178,9 @@ func (c *Checker) searchStates(q supportQuery, stateNumber int) supportResult {
 			continue
 		}
 		s := l.state(n.Name())
-		if i == len(h.lives)-1 && l.readReceived().Peers == nil && n.Idle() && s.Judge(d, x).NeedsPeers {
-			s.Peers = c.allPods() // the agent has decided that it does not need the Pods of other nodes
+		if i == len(h.lives)-1 && !awaitsPeers(l) && n.Idle() && s.Judge(d, x).NeedsPeers {
+			s.Peers = c.allPods() // the agent has decided that it does not need these Pods
+			s.LacksPeers = nil
 		}
 		if found.newest == nil {
 			found.newest = s
