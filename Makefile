@@ -22,8 +22,8 @@ RELEASED = 013b43f8
 # The scripts of this commit are older than lint-scripts, and are left out of it.
 LINT_BASELINE = 3c1e34c
 
-# Separate Go modules: upstream's policy tests, kube-proxy, the examples, and the packaging tool.
-SUITES = e2e/cyclonus e2e/kubeproxy e2e/cluster/policyapi examples tools/dist
+# Separate Go modules: upstream's policy tests, kube-proxy, the examples, the packaging tool, and make kind.
+SUITES = e2e/cyclonus e2e/kubeproxy e2e/cluster/policyapi examples tools/dist tools/kind
 
 # Targets that search for bugs start from this number, which changes every hour. They print their seeds.
 FRESH := $(shell echo $$(($$(date +%s) / 3600)))
@@ -36,6 +36,7 @@ FRESH := $(shell echo $$(($$(date +%s) / 3600)))
 .PHONY: try-museum test-encryption kube-proxy kube-proxy-old soak-kube-proxy test-resolvers
 .PHONY: test-handover test-load test-changed race-core release-check test-fresh test-all
 .PHONY: kernel-tools bench bench-real bench-kernel bench-paths dist push test-dist manifests helm
+.PHONY: kind kind-down test-kind
 
 ##@ Build and run
 
@@ -55,8 +56,19 @@ install: ## Install towtank and kubectl-towtank into BINDIR
 site: ## Write the web page and the simulator to site/, for any file server
 	$(GO) run ./web/site -o site -bugs
 
+# docs/plugin/kind.md describes KIND_IMAGE and KIND_DATAPATH. The first step fails at once if Docker is missing.
+KIND = $(GO) run -C tools/kind . -root "$(CURDIR)" -node-image "$(KIND_IMAGE)" -datapath "$(KIND_DATAPATH)"
+kind: ## Start a three-node cluster with Towtank in Docker, or update it
+	@$(KIND) preflight
+	@$(MAKE) --no-print-directory helm
+	$(QUICK_GO) build $(TAGS) -o bin/ ./cmd/towtank
+	@$(KIND) up
+
+kind-down: ## Delete that cluster and its images
+	@$(KIND) down
+
 # "##@" starts a group of targets, and "##" describes a target. The help begins with the targets in COMMON.
-COMMON = install build run test suites fmt check fuzz test-ovs e2e
+COMMON = install build run kind test suites fmt check fuzz test-ovs e2e
 .PHONY: help
 help: ## List the targets
 	@awk -F ':.*## ' -v common='$(COMMON)' '/^##@ / { all = all sprintf("\n%s:\n", substr($$0, 5)) } \
@@ -372,6 +384,11 @@ push: helm ## Push the images and the chart in dist/ to REGISTRY
 DIST_TESTS ?= Archive|Refuses|CNIPlugins
 test-dist: helm ## Test the command line from its archive, outside the checkout
 	$(GO) test -C tools/dist -count=1 -timeout 1h -run '$(DIST_TESTS)' .
+	$(GO) test -C tools/kind .
+
+test-kind: helm ## Test make kind and its failovers, with a Docker engine in namespaces of its own (root)
+	$(KUBEADM) TOWTANK_KIND=1 $(GO) test -C tools/kind -count=1 -timeout 2h -v \
+		-exec "bash '$(CURDIR)/e2e/kind/engine.sh'"
 
 manifests: ## Regenerate the manifests in deploy/ from the chart
 	TOWTANK_CHART=1 $(GO) test -count=1 ./deploy -run ChartMakes -update

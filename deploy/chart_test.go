@@ -126,6 +126,9 @@ func TestChartRefuses(t *testing.T) {
 		"apiServer.host=https://api:6443":          "without a port",
 		"ovs.datapath=kernel":                      "datapath",
 
+		"ovs.bridgedUplink=eth0":                                   "needs ovs.datapath netdev",
+		"ovs.bridgedUplink=eth0,ovs.datapath=netdev,ovs.tag=0.5.0": "too old",
+
 		"settings.encryption=required":                               "needs settings.clusterCIDRs",
 		"settings.clusterCIDRs={10.244.0.0}":                         "settings.clusterCIDRs[0]",
 		"settings.resolvers={kube-dns}":                              "settings.resolvers[0]",

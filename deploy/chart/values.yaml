@@ -51,6 +51,9 @@ ovs:
   enabled: true
   # Where Open vSwitch forwards packets: "system" in the kernel, or "netdev" in userspace.
   datapath: system
+  # With netdev, the interface that has the node's static address, such as eth0. It is put on a bridge, which tunnels
+  # need in userspace; see "The userspace datapath" in docs/reference/nodes.md.
+  bridgedUplink: ""
   # The tag of the image towtank-ovs. If empty, an installation uses image.tag, and an upgrade keeps the installed tag.
   # Set it with Argo CD, which cannot see the installed tag.
   tag: ""

@@ -29,22 +29,8 @@ done
 mount --rbind "$cache" "$root$cache"
 mount --bind "$state" "$root$state"
 
-# cgroups: the node sees its own as the root.
-if [ -f /sys/fs/cgroup/cgroup.controllers ]; then
-  mount -t cgroup2 cgroup2 "$root/sys/fs/cgroup"
-  # A group with processes cannot share out its controllers: they move into one below.
-  mkdir -p "$root/sys/fs/cgroup/init"
-  xargs -rn1 <"$root/sys/fs/cgroup/cgroup.procs" >"$root/sys/fs/cgroup/init/cgroup.procs" 2>/dev/null || true
-  sed 's/\(^\| \)/\1+/g' "$root/sys/fs/cgroup/cgroup.controllers" >"$root/sys/fs/cgroup/cgroup.subtree_control"
-else
-  mount -t tmpfs tmpfs "$root/sys/fs/cgroup"
-  while IFS=: read -r _ controllers _; do
-    d=$root/sys/fs/cgroup/${controllers#name=}
-    [ -n "$controllers" ] && mkdir -p "$d" || continue
-    case $controllers in name=*) controllers=none,$controllers ;; esac
-    mount -t cgroup -o "$controllers" cgroup "$d"
-  done </proc/self/cgroup
-fi
+bash "$(dirname "$0")/mount-cgroups.sh" "$root/sys/fs/cgroup"
+bash "$(dirname "$0")/cover-sysctls.sh" "$root"
 
 cd "$root"
 mkdir -p old
@@ -53,21 +39,6 @@ umount -l /old
 rmdir /old
 mount --make-rshared /
 hostname "$name"
-
-# The kubelet writes settings of the whole machine: it finds the values that it wants, and leaves them.
-mkdir -p /run/sysctl
-while read -r file value; do
-  f=/run/sysctl/${file//\//-}
-  echo "$value" >"$f"
-  mount --bind "$f" "/proc/sys/$file"
-done <<'S'
-vm/overcommit_memory 1
-vm/panic_on_oom 0
-kernel/panic 10
-kernel/panic_on_oops 1
-kernel/keys/root_maxkeys 1000000
-kernel/keys/root_maxbytes 25000000
-S
 
 mkdir -p /run/openvswitch /var/lib/openvswitch /run/netns /etc/cni/net.d /opt/cni/bin
 if [ "$new" ]; then

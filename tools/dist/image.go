@@ -94,7 +94,14 @@ func (r *release) imageFor(target string, p platform) (v1.Image, error) {
 	}
 	if target == "towtank-ovs" {
 		config.Entrypoint = []string{target}
-		own = append(own, entry{name: bin + target, from: filepath.Join(r.source, "deploy", target), mode: 0o755})
+		// The source may be an earlier release, which has fewer scripts.
+		scripts, err := fs.Glob(os.DirFS(filepath.Join(r.source, "deploy")), "towtank-*")
+		if err != nil {
+			return nil, err
+		}
+		for _, name := range scripts {
+			own = append(own, entry{name: bin + name, from: filepath.Join(r.source, "deploy", name), mode: 0o755})
+		}
 	} else {
 		dir, err := r.build(p, programs...)
 		if err != nil {

@@ -1,5 +1,12 @@
 {{- if .Values.ovs.enabled }}
 {{- $image := include "towtank.ovsImage" . }}
+{{- if .Values.ovs.bridgedUplink }}
+  {{- if ne .Values.ovs.datapath "netdev" }}
+    {{- fail "ovs.bridgedUplink: needs ovs.datapath netdev, as the kernel datapath sends tunnels without a bridge" }}
+  {{- else if regexMatch `:0\.[1-5]\.[^/]*$` $image }}
+    {{- fail (printf "ovs.bridgedUplink: the image %s is too old; set ovs.tag to %s" $image .Chart.AppVersion) }}
+  {{- end }}
+{{- end }}
 # Open vSwitch on every node, apart from the agent, so that a new agent leaves it running. Nodes with an Open vSwitch of
 # their own do without: its sockets must be in /run/openvswitch, and the bridge must exist (docs/reference/nodes.md).
 #
@@ -54,6 +61,9 @@ spec:
         env:
         # system: the kernel's datapath (module openvswitch); netdev: in userspace.
         - {name: OVS_DATAPATH, value: {{ .Values.ovs.datapath }}}
+        {{- with .Values.ovs.bridgedUplink }}
+        - {name: OVS_UPLINK, value: {{ quote . }}}
+        {{- end }}
         startupProbe:
           exec: {command: [towtank-ovs, ready]}
           periodSeconds: 1
@@ -71,6 +81,22 @@ spec:
         volumeMounts:
         - {name: run, mountPath: /run/openvswitch}
         - {name: modules, mountPath: /lib/modules, readOnly: true}
+      {{- with .Values.ovs.bridgedUplink }}
+      # Moves the node's addresses to the uplink's bridge, and back whenever ovs-vswitchd is down.
+      - name: uplink
+        image: {{ $image }}
+        imagePullPolicy: {{ $.Values.image.pullPolicy }}
+        command: [towtank-uplink]
+        terminationMessagePolicy: FallbackToLogsOnError
+        env:
+        - {name: OVS_UPLINK, value: {{ quote . }}}
+        resources:
+          requests: {cpu: 50m, memory: 8Mi}
+        securityContext:
+          privileged: true # it changes addresses, netfilter and a sysctl
+        volumeMounts:
+        - {name: run, mountPath: /run/openvswitch}
+      {{- end }}
       volumes:
       - name: run
         hostPath: {path: /run/openvswitch, type: DirectoryOrCreate}

@@ -1,0 +1,21 @@
+package main
+
+import (
+	"net/netip"
+	"testing"
+)
+
+func TestPoolIn(t *testing.T) {
+	for subnet, want := range map[string]string{
+		"172.18.0.5/16":   "172.18.128.0/28",
+		"192.168.16.5/20": "192.168.24.0/28",
+		"10.0.0.69/26":    "10.0.0.96/28",
+		"10.0.0.5/27":     "",
+		"fd00::5/16":      "",
+	} {
+		got, err := poolIn(netip.MustParsePrefix(subnet))
+		if (err != nil) != (want == "") || (err == nil && got.String() != want) {
+			t.Errorf("%s: got %s, %v, want %q", subnet, got, err, want)
+		}
+	}
+}
