@@ -271,7 +271,8 @@ func (c *conn) httpGet() Result {
 	}
 	if c.flow.Path != "" {
 		rest, _ := io.ReadAll(io.LimitReader(c.lines, maxBody)) // a partial body is still useful
-		_, r.Body, _ = strings.Cut(string(rest), "\r\n\r\n")
+		// If there are no headers, the empty line follows the end of the status line, which is already read.
+		_, r.Body, _ = strings.Cut("\r\n"+string(rest), "\r\n\r\n")
 	}
 	return r
 }
