@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"io"
 	"os"
 	"slices"
 	"strings"
@@ -45,44 +46,55 @@ func build(name string, args ...string) (image, error) {
 	return built, run(docker("tag", latest, built.String()))
 }
 
-// loadImages copies each image to the nodes that lack it.
+// loadImages copies the images that any node lacks to all nodes.
 func loadImages(built images) error {
 	all, err := provider().ListNodes(clusterName)
 	if err != nil {
+		return withOutput(err)
+	}
+	missing, err := missingImages(all, built)
+	if err != nil || len(missing) == 0 {
 		return err
 	}
+	archive, err := os.CreateTemp("bin", clusterName)
+	if err != nil {
+		return err
+	}
+	defer archive.Close()
+	if err := os.Remove(archive.Name()); err != nil { // so that an interrupted run leaves nothing behind
+		return err
+	}
+	save := docker(append([]string{"save"}, missing...)...)
+	save.Stdout = archive
+	save.Stderr = os.Stderr
+	if err := save.Run(); err != nil {
+		return fmt.Errorf("docker save: %w", err)
+	}
 	for _, node := range all {
-		present, err := output(docker("exec", node.String(), "ctr", "--namespace=k8s.io", "images", "list", "--quiet"))
-		if err != nil {
+		if _, err := archive.Seek(0, io.SeekStart); err != nil {
 			return err
 		}
-		missing := []string{built.towtank.String(), built.ovs.String(), built.example.String()}
-		missing = slices.DeleteFunc(missing, func(name string) bool { return strings.Contains(present, name) })
-		if len(missing) == 0 {
-			continue
-		}
-		if err := load(node, missing); err != nil {
+		if err := nodeutils.LoadImageArchive(node, archive); err != nil {
 			return fmt.Errorf("loading images on %s: %w", node, withOutput(err))
 		}
 	}
 	return nil
 }
 
-// load pipes the named images from Docker to the node's containerd.
-func load(node nodes.Node, names []string) error {
-	save := docker(append([]string{"save"}, names...)...)
-	save.Stderr = os.Stderr
-	archive, err := save.StdoutPipe()
-	if err != nil {
-		return err
+// missingImages returns the names of the built images that at least one of the nodes lacks.
+func missingImages(all []nodes.Node, built images) (missing []string, err error) {
+	for _, node := range all {
+		present, err := output(docker("exec", node.String(), "ctr", "--namespace=k8s.io", "images", "list", "--quiet"))
+		if err != nil {
+			return nil, err
+		}
+		for _, name := range []string{built.towtank.String(), built.ovs.String(), built.example.String()} {
+			if !strings.Contains(present, name) && !slices.Contains(missing, name) {
+				missing = append(missing, name)
+			}
+		}
 	}
-	if err := save.Start(); err != nil {
-		return err
-	}
-	err = nodeutils.LoadImageArchive(node, archive)
-	archive.Close()
-	_ = save.Wait() // the import fails on an incomplete archive, but need not read the padding of a complete one
-	return err
+	return missing, nil
 }
 
 // removeImages removes the tags of all builds. Docker keeps an image that has another tag.
