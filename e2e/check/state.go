@@ -163,7 +163,7 @@ func eventTime(e *corev1.Event) time.Time {
 // ready.
 func isResolved(e *corev1.Event, agentReadyAt time.Time) bool {
 	switch e.Reason {
-	case "CNIConfigNotFound", "KernelUnfit", "NodeNotReady": // the Node or its agent would be unready
+	case "CNIConfigNotFound", "KernelUnfit", "NodeNotReady", "NoTunnels": // the Node or its agent would be unready
 		return true
 	case "KindNotInstalled", "OpenVSwitchMissing", "RightsMissing": // these can also begin after the start
 		return eventTime(e).Before(agentReadyAt)

@@ -49,7 +49,7 @@ func TestEventsOfAReadyAgent(t *testing.T) {
 	}{
 		{"CNIConfigNotFound", 10 * time.Second, false}, {"OpenVSwitchMissing", -time.Second, false},
 		{"RightsMissing", -time.Second, false}, {"RightsMissing", 10 * time.Second, true},
-		{"OtherCNIPlugin", -time.Second, true},
+		{"OtherCNIPlugin", -time.Second, true}, {"NoTunnels", 10 * time.Second, false},
 	} {
 		f := healthy()
 		f.agents["n1"].Status.Conditions[0].LastTransitionTime = metav1.NewTime(ready)
