@@ -158,6 +158,7 @@ func testLeaderStops(t *testing.T) {
 	must(t, create)
 	must(t, kubectl("wait", "--timeout=1m", "--for=condition=IPAssigned", "egress/second"))
 	t.Logf("%s after %s stopped:\n%s", time.Since(stopped), node, must(t, kubectl("get", "egress")))
+	must(t, kubectl("delete", "egress/second"))
 }
 
 // make kind-down removes all that make kind created, but no container or image with a similar name.
