@@ -32,6 +32,13 @@ var (
 		Accepts: "In IPv6, the kernel has given a tunnel packet an address that other software has added to the " +
 			"node.",
 	})
+	failingFormerHolder = invariant.NewExemption(invariant.Exemption{
+		Name: "former-holder-cannot-write", Kind: invariant.Fault,
+		Scenario: "egress/pod-on-a-hanging-former-holder", Mutant: 3202,
+		NotGenerated: "Seeds rarely send from such a node.",
+		Accepts: "The node has given up the source address, and its own failing writes keep it from removing the " +
+			"flows and rules that use it.",
+	})
 	queuedInClear = invariant.NewExemption(invariant.Exemption{
 		Name: "queued-before-encryption", Kind: invariant.Limit, Doc: "reference/encryption.md#limits",
 		Scenario: "encryption/queued-before-required", Mutant: 2104,
@@ -50,6 +57,7 @@ var (
 	sourceCheck = invariant.Allow(SourceRule,
 		invariant.When(deletedPod, frame.goesToDeletedPod),
 		invariant.When(addresses.Removed, frame.hasRemovedSource),
+		invariant.When(failingFormerHolder, frame.hasAbandonedSource),
 		invariant.When(history.NATRulesRemoved, frame.missedSourceNAT),
 		invariant.When(kernelSource, frame.hasKernelChosenSource))
 	encryptionCheck = invariant.Allow(EncryptionRule,
@@ -84,6 +92,12 @@ func (f frame) hasRemovedSource() bool {
 	forwardedTunnel := f.isTunnel() && f.TTL < sentTTL && !f.node.Netns().HasAddress(f.Src) &&
 		!invariant.Unroutable(f.Src) && !(f.Inner.IsIP() && invariant.Unroutable(f.Inner.Src))
 	return (f.hasMachineSource() || forwardedTunnel) && f.cluster.MayUseRemovedAddress(f.node, f.Src)
+}
+
+// hasAbandonedSource reports whether the node has removed the packet's source address, and failed writes keep its agent
+// from finishing that change.
+func (f frame) hasAbandonedSource() bool {
+	return f.hasMachineSource() && f.cluster.MayBackOff(f.node) && f.cluster.HadSinceIdle(f.node, f.Src)
 }
 
 // missedSourceNAT reports whether the packet has a source that the node would have translated, had a command not

@@ -164,7 +164,13 @@ func (c *Cluster) MayUseRemovedAddress(n *sim.Node, a netip.Addr) bool {
 		}
 	}
 	wasOwn := func(v *reference.View) bool { return v.Transport(a.Is6()) == a }
-	return len(h.received.Addresses[a]) > 0 || slices.Contains(h.lostAddresses, a) || c.Ever(n, wasOwn)
+	return c.HadSinceIdle(n, a) || c.Ever(n, wasOwn)
+}
+
+// HadSinceIdle reports whether the agent of node n has seen the address a on its node since it last had nothing to do.
+func (c *Cluster) HadSinceIdle(n *sim.Node, a netip.Addr) bool {
+	h := c.logOf(n)
+	return len(h.received.Addresses[a]) > 0 || slices.Contains(h.lostAddresses, a)
 }
 
 // ReplacedObject returns the version of an object that the event e replaces, and whether the event can affect an
