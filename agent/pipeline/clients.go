@@ -3,6 +3,7 @@ package pipeline
 import (
 	"fmt"
 
+	"towtank/agent/config"
 	of "towtank/datapath/openflow"
 )
 
@@ -41,6 +42,11 @@ func (n *Node) addClientRules(l *List, v6 bool) {
 	if n.nodeMark() == 0 {
 		rule(l, v6, "nat", chainPostrouting, bandMasquerade+15, "-s %s -o %s -j SNAT --to-source %s", ServiceVIP(v6),
 			gateway, NodePortVIP(v6))
+		if n.Cfg.Traffic == config.Hybrid {
+			// When a route replaces a tunnel, connections keep that source until their entries are flushed.
+			rule(l, v6, "filter", chainForward, bandForged, "-s %s ! -o %s -m conntrack --ctrepldst %s -j DROP",
+				ServiceVIP(v6), gateway, NodePortVIP(v6))
+		}
 		n.preserveClientIPs(l, v6, "")
 	} else if !n.Cfg.FastPath {
 		n.addClientMarkRules(l, v6)

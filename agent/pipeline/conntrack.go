@@ -94,8 +94,8 @@ func (c sourceCheck) locate(a netip.Addr) location {
 	return atRoutedPod
 }
 
-// isStaleOnHost checks an entry of the host. It accepts every entry whose client is another machine, because only other
-// software translates those.
+// isStaleOnHost checks an entry of the host. If the client is another machine, only other software translates its
+// source, so the entry is stale only if the way to the server has left the bridge.
 func (c sourceCheck) isStaleOnHost(e datapath.ConntrackEntry) bool {
 	client, source := e.OrigSrc.Addr(), e.ReplyDst.Addr()
 	from, to := c.locate(client), c.locate(e.ReplySrc.Addr())
@@ -104,9 +104,12 @@ func (c sourceCheck) isStaleOnHost(e datapath.ConntrackEntry) bool {
 		to = atBridge
 	}
 	gateway, _ := c.node.Cfg.Gateway(client.Is6())
+	translatedForBridge := source != client && (source == gateway || source == NodePortVIP(client.Is6()))
 	switch {
 	case to == atHost || e.OrigDst.Addr().IsMulticast():
 		return false
+	case to == atRoutedPod && translatedForBridge: // the server's node was behind a tunnel when the flow began
+		return true
 	case from == atHost:
 		entersBridge := to == atBridge || to == atLocalPod || to == atTunnelledPod
 		return entersBridge && source == client && client != gateway
