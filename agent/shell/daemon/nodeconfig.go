@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -30,6 +31,7 @@ func nodeConfig(ctx context.Context, o Options, lacks *shell.Lacks) (*config.Con
 		return nil, 0, err
 	}
 	var cidrs []netip.Prefix
+	waiting := waitLog{log: o.Log.WithValues("node", o.Node), message: "Cannot configure the node's network yet"}
 	for failures, haveCIDRs := 0, false; ; {
 		node, err := o.Kube.CoreV1().Nodes().Get(ctx, o.Node, metav1.GetOptions{})
 		if err == nil && !haveCIDRs {
@@ -46,7 +48,7 @@ func nodeConfig(ctx context.Context, o Options, lacks *shell.Lacks) (*config.Con
 		} else if apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err) {
 			return nil, 0, err
 		}
-		o.Log.Error(err, "Cannot configure the node's network yet", "node", o.Node)
+		waiting.failed(err, time.Now())
 		lacks.Say("NodeNotReady", "The node's network cannot be configured: "+err.Error())
 		if status := apierrors.APIStatus(nil); errors.As(err, &status) && status.Status().Code >= 500 {
 			failures = min(failures+1, 5) // back off from a failing server, up to 32 s
