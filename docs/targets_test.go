@@ -13,7 +13,7 @@ import (
 // onlyOptions are the environment variables and test flags that do not enable a test. They only change a test's
 // duration, output or configuration.
 var onlyOptions = []string{
-	"TOWTANK_HOURS", "TOWTANK_SCENARIOS", "TOWTANK_TEST_VIEW", "TOWTANK_CACHE",
+	"TOWTANK_HOURS", "TOWTANK_SCENARIOS", "TOWTANK_TEST_VIEW", "TOWTANK_CACHE", "TOWTANK_OTHER_AGENT",
 	"before-sctp", "churn", "datapath", "ipv6", "picture", "results", "seeds", "shots", "soak", "soak-first",
 	"update", "update-corpus", "update-docs",
 }
