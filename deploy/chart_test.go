@@ -129,6 +129,9 @@ func TestChartRefuses(t *testing.T) {
 		"ovs.bridgedUplink=eth0":                                   "needs ovs.datapath netdev",
 		"ovs.bridgedUplink=eth0,ovs.datapath=netdev,ovs.tag=0.5.0": "too old",
 
+		"ovs.bridgedUplink=eth1,ovs.enabled=false":                                    "needs ovs.enabled",
+		"ovs.bridgedUplink=eth1,ovs.datapath=netdev,settings.transportInterface=eth1": "name the bridge br-towtank",
+
 		"settings.encryption=required":                               "needs settings.clusterCIDRs",
 		"settings.clusterCIDRs={10.244.0.0}":                         "settings.clusterCIDRs[0]",
 		"settings.resolvers={kube-dns}":                              "settings.resolvers[0]",
@@ -179,7 +182,8 @@ func TestChartKnowsEachSetting(t *testing.T) {
 
 func TestChartQueriesMetricsThatExist(t *testing.T) {
 	source := read(t, "../agent/shell/metrics.go") + read(t, "../agent/shell/drops.go") +
-		read(t, "../agent/shell/encryption.go") + read(t, "../agent/shell/egressmetrics.go")
+		read(t, "../agent/shell/encryption.go") + read(t, "../agent/shell/egressmetrics.go") +
+		read(t, "../agent/shell/dropcounts.go")
 	metric := regexp.MustCompile(`towtank_(?:agent|controller)_(\w+)`)
 	for _, file := range []string{"chart/files/rules.yaml", "chart/files/dashboard.json"} {
 		found := metric.FindAllStringSubmatch(read(t, file), -1)

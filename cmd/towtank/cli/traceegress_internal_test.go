@@ -37,6 +37,12 @@ kind: Egress
 metadata: {name: cut, creationTimestamp: "2026-03-01T00:00:00Z"}
 spec: {appliedTo: {podSelector: {}}, externalIPPool: pool, egressIP: 192.168.7.164, to: [{cidr: 203.0.113.2/32}]}
 status: {egressNode: n2, conditions: [{type: TunnelAvailable, status: "False", reason: NoTunnel}]}
+---
+apiVersion: crd.antrea.io/v1beta1
+kind: Egress
+metadata: {name: moved, creationTimestamp: "2026-03-01T00:00:00Z"}
+spec: {appliedTo: {podSelector: {}}, externalIPPool: pool, egressIP: 192.168.7.165, to: [{cidr: 203.0.113.3/32}]}
+status: {egressNode: n9}
 `
 
 func TestTraceAgreesWithTheEgressesOfACluster(t *testing.T) {
@@ -47,5 +53,6 @@ func TestTraceAgreesWithTheEgressesOfACluster(t *testing.T) {
 		"default/client ext":            `new is overridden by the older Egress old.* verdict: ok source=192.168.7.162 `,
 		"default/client 203.0.113.1:80": `far reports OutsideSubnet.* is routed.* longer prefix.* verdict: ok `,
 		"default/client 203.0.113.2:80": `cut reports NoTunnel.* verdict: unknown$`,
+		"default/client 203.0.113.3:80": `In the cluster, Egress moved is on n9.* verdict: ok source=192.168.7.165 `,
 	})
 }

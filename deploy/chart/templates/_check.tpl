@@ -9,6 +9,13 @@
 {{- if and .Values.settings.noSNAT (ne (toString .Values.settings.trafficMode) "noEncap") -}}
   {{- fail "settings.noSNAT: needs settings.trafficMode noEncap" -}}
 {{- end -}}
+{{- with .Values.ovs.bridgedUplink -}}
+  {{- if not $.Values.ovs.enabled -}}
+    {{- fail "ovs.bridgedUplink: needs ovs.enabled, as the chart's own Open vSwitch creates the bridge" -}}
+  {{- else if eq . (toString $.Values.settings.transportInterface) -}}
+    {{- fail (printf "settings.transportInterface: name the bridge br-towtank, which takes the addresses of %s" .) -}}
+  {{- end -}}
+{{- end -}}
 {{- if has .Values.settings.encryption (list "preferred" "required") -}}
   {{- if ne (.Values.settings.trafficMode | default "encap") "encap" -}}
     {{- fail "settings.encryption: needs settings.trafficMode encap, as only tunnels are encrypted" -}}

@@ -86,6 +86,11 @@ func (x *preparation) checkEgress(e *v1beta1.Egress, pod *corev1.Pod, works bool
 		real = x.plan.EgressStatuses[e.Name]
 	}
 	status := cmp.Or(real, &e.Status)
+	holders := status.Holders()
+	if works && len(holders) > 0 && !slices.Equal(holders, e.Status.Holders()) {
+		x.note("In the cluster, Egress %s is on %s, so its packets leave from there. The simulation chose %s.",
+			e.Name, escape.Line(strings.Join(holders, ", ")), strings.Join(e.Status.Holders(), ", "))
+	}
 	problem, found := problemOf(status, pod.Spec.NodeName)
 	text := escape.Line(fmt.Sprintf("Egress %s reports %s: %s", e.Name, problem.Reason, problem.Message))
 	simulated, _ := problemOf(&e.Status, pod.Spec.NodeName)
