@@ -130,5 +130,14 @@ func (v *view) awaitsRoom(ip netip.Addr) bool {
 		return false
 	}
 	answer, hasAsked := v.room.grants.Lookup(g.ips[0])
-	return hasAsked && !answer.fits && v.seemsToHaveRoom(v.Cfg.NodeName, g)
+	return hasAsked && !answer.fits && v.seemsToHaveRoom(v.Cfg.NodeName, g) && v.takesFromAnotherNode()
+}
+
+// takesFromAnotherNode reports whether this node has granted capacity to an address that another node claims. An agent
+// that has restarted may have yet to claim its own addresses, which makes no room anywhere.
+func (v *view) takesFromAnotherNode() bool {
+	return slices.ContainsFunc(v.room.grants.Keys(netip.Addr.Compare), func(ip netip.Addr) bool {
+		holder := v.Claims.Get(ip).Holder
+		return v.room.grants.Get(ip).fits && holder != "" && holder != v.Cfg.NodeName
+	})
 }

@@ -6,6 +6,7 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/conntrack"
+	"towtank/datapath/host"
 	of "towtank/datapath/openflow"
 	"towtank/internal/agent/virtual"
 )
@@ -120,10 +121,18 @@ func (c sourceCheck) isStaleOnHost(e datapath.ConntrackEntry) bool {
 	case to.isPod():
 		return source != client && !redirected // portmap and kube-proxy may masquerade what they redirect
 	case source == client:
-		served := c.wanted(datapath.DestinationKey(zoneMain(client.Is6()), e)) != nil
+		served := c.wanted(datapath.DestinationKey(zoneMain(client.Is6()), e)) != nil ||
+			c.isRoutedToBridge(e.ReplySrc.Addr())
 		return !served && !c.mayKeepPodSource(e)
 	}
 	return e.Mark&MarkMask == 0 && !c.isNodeSource(source)
+}
+
+// isRoutedToBridge reports whether the host has Towtank's route for the single address a, as for an external IP.
+// Packets to such an address are not masqueraded, even if no Service has their port.
+func (c sourceCheck) isRoutedToBridge(a netip.Addr) bool {
+	route, err := host.NewRoute(host.Route{Dst: hostPrefix(a), Dev: c.node.Cfg.ToHost.Name, Table: hostTable})
+	return err == nil && c.wanted(route.Key()) != nil
 }
 
 // mayKeepPodSource reports whether the host's entry e, for a Pod's connection to the outside, needs no translation.

@@ -69,6 +69,7 @@ var checks = []check{
 	{name: "test-load", lane: background},
 	{name: "bench-kernel", lane: background},
 	{name: "cluster-kubeadm", needs: []string{"etcd", "kube-apiserver", "kubeadm", "kubelet"}},
+	{name: "test-kind", needs: []string{"kube-apiserver", "kubeadm", "kubelet", "coredns"}},
 
 	{name: "cluster-upgrade", makeArgs: []string{"cluster-upgrade", "conformance", "cluster-uninstall"}, cluster: true},
 	inCluster("cluster-run", "cluster-run"),
