@@ -4,6 +4,7 @@ package frames
 
 import (
 	"net/netip"
+	"slices"
 
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/history"
@@ -158,7 +159,9 @@ func (c *Checker) badInnerSource(n *sim.Node, p *packet.Packet) string {
 	if c.cluster.PodNetwork(p.Src) != nil {
 		return "the source inside the tunnel is another Pod's address than the client's"
 	}
-	if n.Netns().HasAddress(p.Src) {
+	// If the client's node has masqueraded it, this node knows the client only by that node's address.
+	cameFromAnotherNode := func(s sourceUse) bool { return s.src == p.Src && s.node != nil && s.node != n }
+	if n.Netns().HasAddress(p.Src) || (p.Trace == c.trace && slices.ContainsFunc(c.sourceUses, cameFromAnotherNode)) {
 		return ""
 	}
 	return "the source inside the tunnel is neither the client's nor the node's"
