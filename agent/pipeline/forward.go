@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"towtank/agent/config"
 	"towtank/datapath/host"
 	"towtank/internal/agent/virtual"
 	"towtank/internal/datapath/kubechains"
@@ -43,6 +44,10 @@ func (n *Node) addForwardRules(l *List, v6 bool) {
 	for _, src := range sources {
 		rule(l, v6, "filter", chainForward, bandFailClosed-bandMasquerade,
 			"-i %s -m conntrack --ctstate INVALID %s -m set ! --match-set %s dst -j DROP", gateway, src, pods)
+	}
+	if n.Cfg.Traffic != config.Encap { // the host's own connections to routed endpoints need translation too
+		rule(l, v6, "filter", chainForward, bandFailClosed-bandMasquerade,
+			"-s %s ! -o %s -m conntrack --ctstate INVALID -j DROP", ServiceVIP(v6), gateway)
 	}
 	rule(l, v6, "filter", accepting, bandMasquerade, "-i %s -j ACCEPT", gateway)
 	rule(l, v6, "filter", accepting, bandMasquerade, "-o %s -j ACCEPT", gateway)
