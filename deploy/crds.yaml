@@ -1,3 +1,4 @@
+# Made of deploy/chart by make manifests.
 # The custom resources of Towtank, under the names of Antrea's, so that its manifests work unchanged.
 # What a schema cannot say (an ExternalIPPool that is not there, ranges that overlap, an end before its start) the
 # controller reports in the conditions of the Egresses.

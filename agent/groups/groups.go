@@ -92,7 +92,7 @@ func (c *Controller) Ready() bool {
 func (c *Controller) Writing() []string {
 	out := slices.Concat(slices.Sorted(maps.Keys(c.dirty)), slices.Sorted(maps.Keys(c.inFlight)),
 		slices.Sorted(maps.Keys(c.backoff)))
-	//determinism:ignore the list is sorted below
+	// The order does not matter, because the list is sorted below.
 	for name, b := range c.batches {
 		if b.timer != nil {
 			out = append(out, name)

@@ -105,7 +105,7 @@ func (e *enforcer) selectNamespaces(s *metav1.LabelSelector) map[string]bool {
 		}
 		return selected
 	}
-	//determinism:ignore the result is a set
+	// The order does not matter, because the result is a set.
 	for name, set := range e.View.Namespaces.All() {
 		if selector.Matches(labels.Set(set)) {
 			selected[name] = true
