@@ -122,17 +122,23 @@ func (c sourceCheck) isStaleOnHost(e datapath.ConntrackEntry) bool {
 		return source != client && !redirected // portmap and kube-proxy may masquerade what they redirect
 	case source == client:
 		served := c.wanted(datapath.DestinationKey(zoneMain(client.Is6()), e)) != nil ||
-			c.isRoutedToBridge(e.ReplySrc.Addr())
+			c.hasRouteToBridge(e.ReplySrc.Addr())
 		return !served && !c.mayKeepPodSource(e)
 	}
 	return e.Mark&MarkMask == 0 && !c.isNodeSource(source)
 }
 
-// isRoutedToBridge reports whether the host has Towtank's route for the single address a, as for an external IP.
-// Packets to such an address are not masqueraded, even if no Service has their port.
-func (c sourceCheck) isRoutedToBridge(a netip.Addr) bool {
-	route, err := host.NewRoute(host.Route{Dst: hostPrefix(a), Dev: c.node.Cfg.ToHost.Name, Table: hostTable})
-	return err == nil && c.wanted(route.Key()) != nil
+// hasRouteToBridge reports whether Towtank has a route for the single address a, as for an external IP. Packets that
+// take this route are not masqueraded, even if no Service has their port. A route in fallbackTable counts too, because
+// the agent cannot tell whether one of the host's own routes comes first.
+func (c sourceCheck) hasRouteToBridge(a netip.Addr) bool {
+	isWanted := func(r host.Route) bool {
+		r.Dst = hostPrefix(a)
+		r.Dev = c.node.Cfg.ToHost.Name
+		route, err := host.NewRoute(r)
+		return err == nil && c.wanted(route.Key()) != nil
+	}
+	return isWanted(host.Route{Table: hostTable}) || isWanted(host.Route{Table: fallbackTable})
 }
 
 // mayKeepPodSource reports whether the host's entry e, for a Pod's connection to the outside, needs no translation.
