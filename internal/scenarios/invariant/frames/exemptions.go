@@ -36,8 +36,8 @@ var (
 		Name: "former-holder-cannot-write", Kind: invariant.Fault,
 		Scenario: "egress/pod-on-a-hanging-former-holder", Mutant: 3202,
 		NotGenerated: "Seeds rarely send from such a node.",
-		Accepts: "The node has given up the source address, and its own failing writes keep it from removing the " +
-			"flows and rules that use it.",
+		Accepts: "The node has given up the source address, and its own failing writes or stopped switch keep " +
+			"it from removing the flows, rules and conntrack entries that use it.",
 	})
 	queuedInClear = invariant.NewExemption(invariant.Exemption{
 		Name: "queued-before-encryption", Kind: invariant.Limit, Doc: "reference/encryption.md#limits",
@@ -94,10 +94,11 @@ func (f frame) hasRemovedSource() bool {
 	return (f.hasMachineSource() || forwardedTunnel) && f.cluster.MayUseRemovedAddress(f.node, f.Src)
 }
 
-// hasAbandonedSource reports whether the node has removed the packet's source address, and failed writes keep its agent
-// from finishing that change.
+// hasAbandonedSource reports whether the node has removed the packet's source address, and failed writes or a stopped
+// switch keep its agent from finishing that change.
 func (f frame) hasAbandonedSource() bool {
-	return f.hasMachineSource() && f.cluster.MayBackOff(f.node) && f.cluster.HadSinceIdle(f.node, f.Src)
+	cannotWrite := f.cluster.MayBackOff(f.node) || f.node.Told().SwitchDown
+	return f.hasMachineSource() && cannotWrite && f.cluster.HadSinceIdle(f.node, f.Src)
 }
 
 // missedSourceNAT reports whether the packet has a source that the node would have translated, had a command not
