@@ -53,7 +53,7 @@ func (s *gossipSockets) acceptStreams() {
 		case errors.Is(err, net.ErrClosed):
 			return
 		case err != nil:
-			time.Sleep(socketRetryDelay)
+			time.Sleep(socketRetryDelay) // sleep, so that a lasting error does not spin
 		default:
 			s.streams <- c
 		}
@@ -67,7 +67,7 @@ func (s *gossipSockets) readPackets(deliver func(*memberlist.Packet)) {
 		case errors.Is(err, net.ErrClosed):
 			return
 		case err != nil:
-			time.Sleep(socketRetryDelay)
+			time.Sleep(socketRetryDelay) // sleep, so that a lasting error does not spin
 		case n > 0:
 			sender := net.UDPAddrFromAddrPort(from)
 			deliver(&memberlist.Packet{Buf: bytes.Clone(buffer[:n]), From: sender, Timestamp: time.Now()})

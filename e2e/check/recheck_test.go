@@ -31,10 +31,10 @@ func busyProbes(dropEvery int64) (probes []*probe) {
 		defer running.Add(-1)
 		n := total.Add(1)
 		if latency > peer.AnswerWithin || (dropEvery > 0 && n%dropEvery == 0) {
-			time.Sleep(peer.AnswerWithin)
+			time.Sleep(peer.AnswerWithin) // sleep in virtual time, as a probe that times out
 			return peer.Result{Verdict: peer.Drop}
 		}
-		time.Sleep(latency)
+		time.Sleep(latency) // sleep in virtual time, as a slow probe
 		return peer.Result{Verdict: peer.OK, Name: fmt.Sprint(n)}
 	})
 	for range 6 {

@@ -131,7 +131,7 @@ func pingForever(peer netip.Addr) error {
 	}
 }
 
-// processUsage is what the threads of a process have used, without its child processes.
+// processUsage is the CPU time and the wakeups of a process, without its child processes.
 type processUsage struct {
 	cpu     time.Duration
 	wakeups int // how often a thread got a processor

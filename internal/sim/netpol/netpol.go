@@ -95,7 +95,7 @@ type End struct {
 	UID string // UID of the Pod that the sandbox was created for; "" accepts any Pod with the name
 	// Holder is the node that holds the address for an Egress or a load balancer. A Deny rule for that node covers it.
 	Holder string
-	// Namespace is that of the Pod on another node that really has the address, if any. It affects only NeedsPeers.
+	// Namespace is the Namespace of the remote Pod that has this address, or "". Only NeedsPeers reads it.
 	Namespace string
 }
 

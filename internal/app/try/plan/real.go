@@ -22,7 +22,7 @@ type Real struct {
 	// SkipServices is the agents' setting. None of these is in Settings: the simulated agents serve every Service.
 	KubeProxy, IPVS bool
 	SkipServices    []string
-	// Served is set if the cluster is that of towtank serve. Settings then also describes the network between nodes.
+	// Served is set if the objects come from towtank serve. Its network is known, so none is assumed for pools.
 	Served bool
 	// Compared are the nodes whose state was read and compared, and Unread are the other nodes.
 	Compared, Unread []string
