@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
+	"towtank/agent/internal/state"
 	"towtank/datapath"
 )
 
@@ -79,7 +80,7 @@ func (l *Loop) reportReadiness() {
 		now = boundary.Unable
 	case !l.connected || !l.firstSync.done || l.env.CutOff():
 		now = boundary.Recovering
-	case l.state.View.IsStale():
+	case state.IsStale(l.state.View):
 		now = boundary.Stale
 	}
 	if now != r.reported && l.seams.SetReadiness != nil {

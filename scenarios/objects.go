@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"towtank/internal/lib/private"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 )
@@ -79,7 +80,7 @@ func (r *Runner) runObjectStep(in *lang.Instance, st lang.Step, s *Step) error {
 		err := r.withAPI(func(k *kube.Cluster) (err error) {
 			apply := k.Apply
 			if t.Expect != nil && t.Expect.Fail {
-				apply = k.ApplyWithWebhooks
+				apply = private.Of(k).ApplyWithWebhooks
 			}
 			results, err = apply(data, t.File)
 			return err

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
+	"towtank/internal/lib/private"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 	"towtank/sim/kubelet"
@@ -49,7 +50,7 @@ var simulatorSteps = NewSteps(
 	Does(func(s simulator, t lang.Agent) error { return s.AgentOp(s.node(t.Node.Name), t.Op) }),
 	Does(func(s simulator, t lang.Encryption) error { return s.SetEncryption(s.node(t.Node.Name), t.Mode) }),
 	Does(func(s simulator, t lang.NodeSetting) error {
-		s.node(t.Node.Name).SwitchSetting(t.Name, t.State == "on")
+		private.Of(s.node(t.Node.Name)).SwitchSetting(t.Name, t.State == "on")
 		return nil
 	}),
 	Does(func(s simulator, t lang.OVS) error { return s.OVSOp(s.node(t.Node.Name), t.Op) }),

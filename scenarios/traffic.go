@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"towtank/internal/lib/private"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 )
@@ -558,10 +559,10 @@ func (r *Runner) explainLoss(x *trackedStream, s *Step) {
 	s.Trace = x.loss.Way
 	res := x.loss.Result
 	if stream, simulated := x.Stream.(simStream); simulated && len(s.Trace) == 0 {
-		if lost, trace := stream.TracedLoss(); len(trace) > 0 {
+		if traced := private.Of(stream.Stream); len(traced.LossTrace) > 0 {
 			s.Why = "the stream's open connection lost packets"
-			s.Trace = r.tank.(simulator).traceLines(trace)
-			res = lost
+			s.Trace = r.tank.(simulator).traceLines(traced.LossTrace)
+			res = traced.Loss
 		}
 	}
 	r.reportFailedPacket(x.step.From, x.step.To, res, s)

@@ -4,6 +4,7 @@ import "net/netip"
 
 // AllocatedAddresses returns the sorted addresses that the node's IPAM has allocated from its Pod CIDRs. The result
 // stable is false while the agent is handling a CNI call, which may change them.
-func (n *Node) AllocatedAddresses() (addresses []netip.Addr, stable bool) {
+func (p privateNode) AllocatedAddresses() (addresses []netip.Addr, stable bool) {
+	n := p.node
 	return n.ipam.Addresses(), n.agent == nil || len(n.agent.calls) == 0
 }

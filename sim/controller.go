@@ -4,6 +4,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/groups"
 	"towtank/agent/pools"
+	"towtank/internal/lib/private"
 	"towtank/sim/kube"
 )
 
@@ -22,6 +23,7 @@ func (w *World) Controller() *Node {
 		w.controllerNode = &Node{
 			world: w, name: ControllerName, up: true, ovsUp: true, objectsByUnit: map[string][]string{},
 		}
+		private.Of(w.controllerNode).node = w.controllerNode
 	}
 	return w.controllerNode
 }

@@ -14,6 +14,7 @@ import (
 	"towtank/agent/tables"
 	"towtank/datapath"
 	"towtank/internal/agent/unit"
+	"towtank/internal/lib/private"
 	"towtank/internal/lib/spelling"
 	"towtank/sim/dryrun"
 	"towtank/sim/effects"
@@ -231,19 +232,18 @@ func (n *Node) DryRestart() ([]datapath.Op, error) {
 	if loopOf(n.agent).Observed() { // a client that watches connections would also watch the new agent
 		cfg.FlowLog = config.FlowLogAll
 	}
+	received := &tables.Tables{
+		Cfg: cfg, Services: t.Services, Slices: t.Slices, Nodes: t.Nodes, Pods: t.Pods, Namespaces: t.Namespaces,
+		Egresses: t.Egresses, Pools: t.Pools, IPPools: t.IPPools, EgressGroups: t.Groups,
+		NetworkPolicies: t.Policies, Alive: t.Alive, MembersKnown: t.members.Joined,
+		EarlierRelease: t.members.EarlierRelease, FirstRelease: t.members.FirstRelease, Readiness: t.Readiness,
+		Claims: t.members.Claims, Isolated: t.members.Isolated, Unattended: t.members.Unattended,
+		WithoutClaims: t.members.WithoutClaims, HashOnly: t.members.HashOnly,
+	}
+	private.Of(received).LastMembers = t.members
 	return dryrun.Restart(dryrun.Node{
 		Config: cfg, Features: n.features(), Now: n.world.queue.Now, Switch: n.sw.Dump(), Host: n.ns.Dump(),
-		Facts: n.sendFacts, ClusterPolicies: t.ClusterPolicies, Peers: t.Peers,
-		Tables: &tables.Tables{
-			Cfg: cfg, Services: t.Services, Slices: t.Slices, Nodes: t.Nodes, Pods: t.Pods, Namespaces: t.Namespaces,
-			Egresses: t.Egresses, Pools: t.Pools, IPPools: t.IPPools, EgressGroups: t.Groups,
-			NetworkPolicies: t.Policies, Alive: t.Alive, MembersKnown: t.members.Joined,
-			EarlierRelease: t.members.EarlierRelease, FirstRelease: t.members.FirstRelease, Readiness: t.Readiness,
-			Claims: t.members.Claims, Isolated: t.members.Isolated, Unattended: t.members.Unattended,
-			WithoutClaims: t.members.WithoutClaims, HashOnly: t.members.HashOnly,
-			WithoutGrades: t.members.WithoutGrades, Silent: t.members.Silent, Forwarding: t.members.Forwarding,
-			Unreachable: t.members.Unreachable,
-		},
+		Facts: n.sendFacts, ClusterPolicies: t.ClusterPolicies, Peers: t.Peers, Tables: received,
 	})
 }
 

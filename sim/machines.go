@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
+	"towtank/internal/lib/private"
 	"towtank/sim/kube"
 )
 
@@ -92,7 +93,9 @@ func (w *World) newOrReusedNode(name string) (*Node, error) {
 	n := w.nodes[name]
 	switch {
 	case n == nil:
-		return &Node{world: w, name: name, mac: macOf(name)}, nil
+		n := &Node{world: w, name: name, mac: macOf(name)}
+		private.Of(n).node = n
+		return n, nil
 	case !n.removed:
 		return nil, fmt.Errorf("node %s exists", name)
 	}
@@ -117,6 +120,7 @@ func (w *World) newOrReusedNode(name string) (*Node, error) {
 		nodeConfig:      n.nodeConfig,
 		encryption:      encryption{ticking: n.encryption.ticking},
 	}
+	private.Of(n).node = n
 	if spare := name + "/" + Spare; slices.Contains(w.fabric.Ports(), spare) {
 		if err := w.fabric.Detach(spare); err != nil {
 			return nil, err

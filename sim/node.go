@@ -88,6 +88,8 @@ type Node struct {
 	encryption        encryption
 	managementIPs     []netip.Addr    // see InternalIPs
 	settingsOff       map[string]bool // see SwitchSetting
+
+	nodePart
 }
 
 // Name returns the node's name.

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/boundary"
+	"towtank/internal/lib/private"
 	"towtank/sim/kube"
 )
 
@@ -70,14 +71,15 @@ func (p *proc) watchPeersIn(namespaces []string) {
 
 // setPeerWatches records that the agent watches the Pods of the given Namespaces, and forgets all other peers.
 func (t *Told) setPeerWatches(namespaces []string) {
-	t.PeerLists = t.PeerLists.WithWatches(namespaces)
+	lists := private.Of(t).PeerLists.WithWatches(namespaces)
+	private.Of(t).PeerLists = lists
 	if len(namespaces) == 0 {
 		t.Peers = nil
 		return
 	}
 	peers := map[string]*corev1.Pod{}
 	maps.Copy(peers, t.Peers)
-	maps.DeleteFunc(peers, func(_ string, pod *corev1.Pod) bool { return !t.PeerLists.Watches(pod.Namespace) })
+	maps.DeleteFunc(peers, func(_ string, pod *corev1.Pod) bool { return !lists.Watches(pod.Namespace) })
 	t.Peers = peers
 }
 
@@ -133,7 +135,8 @@ func (p *proc) finishPeerList(namespace string) {
 		synced = boundary.SyncedEvent{Kind: boundary.KindPeerPod}
 	}
 	p.record(synced)
-	p.received.PeerLists = p.received.PeerLists.WithList(namespace)
+	received := private.Of(p.received)
+	received.PeerLists = received.PeerLists.WithList(namespace)
 	p.received.Peers = maps.Clone(p.received.Peers)
 	p.handle(synced)
 }

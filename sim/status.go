@@ -14,7 +14,6 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/datapath"
-	"towtank/internal/sim/belief"
 	"towtank/sim/effects"
 	"towtank/sim/host"
 	"towtank/sim/kubelet"
@@ -35,17 +34,18 @@ type Told struct {
 	IPPools    map[string]*v1beta1.IPPool
 	Groups     map[string]*v1beta1.EgressGroup // by Egress
 	// Policies and ClusterPolicies are the NetworkPolicies and ClusterNetworkPolicies. Peers are the Pods of all nodes
-	// in the watched Namespaces, and is nil while there are none. Peers is a new map whenever PeerLists changes.
+	// in the watched Namespaces, and is nil while there are none.
 	Policies        map[string]*networkingv1.NetworkPolicy
 	ClusterPolicies map[string]*policyv1beta1.ClusterNetworkPolicy
 	Peers           map[string]*corev1.Pod
-	PeerLists       *belief.PeerLists
 	Alive           []string
 	Readiness       map[string]boundary.Readiness // of the members that are not ready
 	Claimed         []netip.Addr                  // the addresses that, according to the gossip, a node holds
 	Addresses       map[netip.Addr][]string
 	SwitchDown      bool                  // the connection to Open vSwitch is lost
 	members         boundary.MembersEvent // the last one, with Joined set if any had it
+
+	toldPart
 }
 
 // Told returns the input that the node's latest agent has received, even if that agent has since died. It returns the
@@ -179,7 +179,8 @@ func (n *Node) HasFault() bool { return !n.ovsUp || n.hasActiveFault() || n.awai
 
 // WritesFail reports whether an injected fault can still make a write of the node's agent fail. If classes of effects
 // are given, it considers only writes of these classes.
-func (n *Node) WritesFail(classes ...string) bool {
+func (p privateNode) WritesFail(classes ...string) bool {
+	n := p.node
 	if len(classes) == 0 {
 		return n.hasActiveFault()
 	}

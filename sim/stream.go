@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/sim/packet"
+	"towtank/internal/lib/private"
 )
 
 // Stream sends traffic at a fixed interval: either a new connection each time, or one more packet of a single
@@ -27,9 +27,6 @@ type Stream struct {
 	began  time.Duration
 	lost   bool   // set once a packet has been lost
 	onLost func() // called at the first loss
-	// tracedLoss and lossTrace are the results of TracedLoss.
-	tracedLoss Result
-	lossTrace  []packet.TraceStep
 
 	arrived map[arrival]bool
 	gaps    map[string]bool // the fields that would have prevented the losses so far
@@ -37,6 +34,8 @@ type Stream struct {
 	// endpoints were last tried.
 	everyEndpoint   bool
 	lastTriedChange uint64
+
+	streamPart
 }
 
 // arrival holds the properties of a delivered packet that a stream's expectations can check.
@@ -166,20 +165,16 @@ func (s *Stream) add(r Result) {
 	}
 }
 
-// TracedLoss returns the result and the trace of a packet that a stream with a single connection has lost. The trace is
-// nil unless the stream has lost two packets in a row.
-func (s *Stream) TracedLoss() (Result, []packet.TraceStep) { return s.tracedLoss, s.lossTrace }
-
 // sendOnConn sends the next packet of the stream's single connection. Tracing is slow, so it traces a packet only if
 // the previous packet was lost, and until it has the trace of a loss.
 func (s *Stream) sendOnConn() (r Result) {
-	if s.conn.last.Verdict == OK || s.conn.Reset || s.lossTrace != nil || s.w.tracer != nil {
+	if s.conn.last.Verdict == OK || s.conn.Reset || private.Of(s).LossTrace != nil || s.w.tracer != nil {
 		return s.conn.Send()
 	}
 	trace := s.w.Traced(func() { r = s.conn.Send() })
 	if r.Verdict != OK {
-		s.tracedLoss = r
-		s.lossTrace = trace
+		private.Of(s).Loss = r
+		private.Of(s).LossTrace = trace
 	}
 	return r
 }

@@ -16,7 +16,8 @@ import (
 
 // SwitchSetting turns the setting noSNAT or transportInterface of the World's Options off, or on again, for the node's
 // next agent.
-func (n *Node) SwitchSetting(name string, on bool) {
+func (p privateNode) SwitchSetting(name string, on bool) {
+	n := p.node
 	if n.settingsOff == nil {
 		n.settingsOff = map[string]bool{}
 	}
@@ -25,7 +26,8 @@ func (n *Node) SwitchSetting(name string, on bool) {
 
 // HasSetting reports whether the node's latest agent has started with the setting noSNAT or transportInterface.
 // switched is true if SwitchSetting was ever called for it, so that the node may have state from the other value.
-func (n *Node) HasSetting(name string) (on, switched bool) {
+func (p privateNode) HasSetting(name string) (on, switched bool) {
+	n := p.node
 	_, switched = n.settingsOff[name]
 	switch {
 	case n.nodeConfig == nil:

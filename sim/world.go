@@ -15,6 +15,7 @@ import (
 	"towtank/agent/config"
 	"towtank/internal/agent/flowcache"
 	"towtank/internal/lib/modes"
+	"towtank/internal/lib/private"
 	"towtank/sim/dns"
 	"towtank/sim/fabric"
 	"towtank/sim/gossip"
@@ -209,6 +210,8 @@ type World struct {
 	unusedFaults    []string                 // see UnusedFaults; these have already been removed
 	// resolving is the tunnel neighbour that a node is resolving, or last tried to send to. See tunnelPeer.
 	resolving netip.Addr
+
+	worldPart
 }
 
 // New returns a world without nodes.
@@ -224,6 +227,7 @@ func New(opts Options) (*World, error) {
 		namespaces: map[string]*host.Netns{}, onNode: map[string][]func(*Node){}, isChanged: map[string]bool{},
 		chance: schedule.NewChance(opts.Seed),
 	}
+	private.Of(w).world = w
 	w.queue = schedule.NewQueue(epoch, w.chance.Order)
 	w.queue.Limit = w.maxEvents
 	w.log = schedule.NewLog(epoch, opts.LogTo)

@@ -47,9 +47,3 @@ const (
 func (c Claim) Compare(other Claim) int {
 	return cmp.Or(cmp.Compare(c.Term, other.Term), cmp.Compare(c.Holder, other.Holder))
 }
-
-// Supersedes reports whether c replaces the other claim for the same address. That is so if c wins by Compare. If the
-// two claims tie, c must have the higher Revision, or the same Revision and the higher Grade.
-func (c Claim) Supersedes(other Claim) bool {
-	return cmp.Or(c.Compare(other), cmp.Compare(c.Revision, other.Revision), cmp.Compare(c.Grade, other.Grade)) > 0
-}

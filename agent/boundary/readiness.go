@@ -16,6 +16,3 @@ const (
 	// Unable members cannot forward: they are booting, or their switch stays down. They hold no address.
 	Unable Readiness = "unable"
 )
-
-// HasSwitch reports whether a member with this readiness is known to have a working switch.
-func (r Readiness) HasSwitch() bool { return r == Ready || r == Stale }

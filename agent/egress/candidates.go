@@ -48,7 +48,7 @@ func (r *ranking) restrictToEndpoints() {
 	services := r.servicesOf(r.group)
 	isServed := len(services) == 0
 	for _, name := range services {
-		nodes, isLocal := r.EndpointNodes(name)
+		nodes, isLocal := state.EndpointNodes(r.View, name)
 		if !isLocal {
 			isServed = true
 			continue
@@ -83,7 +83,7 @@ func (v *view) contactWith(node string) ownership.Contact {
 	if node == v.Cfg.NodeName {
 		return ownership.Self
 	}
-	m := v.Member(node)
+	m := v.member(node)
 	switch {
 	case m.Readiness == boundary.Unable:
 		return ownership.Gone
@@ -103,7 +103,7 @@ func (v *view) contactWith(node string) ownership.Contact {
 
 func (v *view) isShuttingDown(node string) bool {
 	traits := v.NodeTraits.Get(node)
-	return traits != nil && traits.ShuttingDown && !v.Gossip().WithoutGrades
+	return traits != nil && traits.ShuttingDown && !v.gossip().WithoutGrades
 }
 
 func (v *view) hasLiveKubelet(node string) bool {

@@ -8,6 +8,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/internal/ownership"
 	"towtank/agent/internal/reads"
+	"towtank/internal/agent/membership"
 )
 
 // A node claims a pool address once it forwards traffic for it. Claims reach all agents by gossip, and the one with the
@@ -22,7 +23,7 @@ func (v *view) deriveHolders() {
 		claim := v.Claims.Get(ip)
 		holder := claim.Holder
 		isHeld := holder != "" && claim.Grade != boundary.GradeVacant && v.mayBeHolding(holder)
-		if !isHeld || v.Gossip().WithoutClaims {
+		if !isHeld || v.gossip().WithoutClaims {
 			holder = ""
 		}
 		v.claimHolder.Put(ip, holder, holder != "")
@@ -37,7 +38,7 @@ func (v *view) deriveHolders() {
 // member, or is assumed to forward although no gossip arrives from it. The second case does not count while any agent
 // may be older than version 0.6, because those agents do not know it.
 func (v *view) mayBeHolding(node string) bool {
-	return v.IsAlive(node) || (v.contactWith(node) == ownership.Silent && !v.Gossip().WithoutGrades)
+	return v.IsAlive(node) || (v.contactWith(node) == ownership.Silent && !v.gossip().WithoutGrades)
 }
 
 // reclaimAfter is how long a holder waits, after overriding another node's claim for an address, before it does so
@@ -58,7 +59,7 @@ func (o *owners) latestClaim(ip netip.Addr) boundary.Claim {
 	switch {
 	case a.sent.Released && a.sent.Compare(known) >= 0:
 		return boundary.Claim{}
-	case !a.sent.Released && a.sent.Supersedes(known):
+	case !a.sent.Released && membership.Supersedes(a.sent, known):
 		return a.sent
 	}
 	a.sent = boundary.Claim{}
@@ -69,7 +70,7 @@ func (o *owners) latestClaim(ip netip.Addr) boundary.Claim {
 // the node's existing claims. A new claim waits until all the addresses are configured, and until reclaimAfter and
 // awaitsRival allow it. Nothing is sent while this node is isolated.
 func (d *decider) claimAll(ips []netip.Addr, grade boundary.Grade) {
-	if d.Gossip().Isolated {
+	if d.gossip().Isolated {
 		return
 	}
 	for _, ip := range ips {

@@ -7,6 +7,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/internal/ownership"
+	"towtank/agent/internal/state"
 )
 
 // decider makes and carries out a single decision on whether this node takes, keeps or drops one group of addresses. A
@@ -165,7 +166,7 @@ func (d *decider) situation() ownership.Situation {
 		Holds:    d.phase == holding,
 		Grade:    d.ownGrade(),
 		Unable:   !d.IsAlive(me) || d.cannotForward(me),
-		Isolated: d.Gossip().Isolated,
+		Isolated: d.gossip().Isolated,
 		Claimant: d.describe(d.claim.Holder),
 		Claimed:  d.claim.Grade,
 		Ungraded: d.claim.Revision == 0,
@@ -187,9 +188,9 @@ func (d *decider) situation() ownership.Situation {
 	if !s.Holds && d.isPartlyClaimed() {
 		s.Claimed = boundary.GradeBarred
 	}
-	s.Restarting = d.Member(me).Readiness == boundary.Recovering
-	s.Stale = d.IsStale()
-	s.Alone = d.Gossip().Alone
+	s.Restarting = d.member(me).Readiness == boundary.Recovering
+	s.Stale = state.IsStale(d.View)
+	s.Alone = d.gossip().Alone
 	return s
 }
 
@@ -217,7 +218,7 @@ func (d *decider) describe(node string) ownership.Named {
 		n.Grade = d.ranking.gradeOf(node)
 		n.LosesTie = !d.hasRefused() && d.ranking.winsTie(d.Cfg.NodeName, node)
 		// An agent that runs removes its name from the status when it drops the address.
-		n.CannotDrop = d.Member(node).Forwarding && d.statusNode == node && d.ranking.hasEndpoints(node)
+		n.CannotDrop = d.member(node).Forwarding && d.statusNode == node && d.ranking.hasEndpoints(node)
 	}
 	return n
 }

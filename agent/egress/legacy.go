@@ -23,7 +23,7 @@ import (
 // followsSchedule reports whether this agent must compute the node of every address with the function schedule, as
 // releases before 0.6 do, instead of deciding only for itself. That is so while any agent may run such a release, or if
 // this agent cannot publish claims.
-func (o *owners) followsSchedule() bool { return o.publish == nil || o.Gossip().WithoutGrades }
+func (o *owners) followsSchedule() bool { return o.publish == nil || o.gossip().WithoutGrades }
 
 // deriveSchedule registers a rule in g that keeps the result of the function schedule, a node for each pool address, in
 // the table o.scheduled. The table is empty unless followsSchedule is true.
@@ -107,7 +107,7 @@ func schedule(t *view, sorted []*v1beta1.Egress, holderOf func(netip.Addr) strin
 
 // isSticky reports whether an Egress IP stays on its current node as long as no other node has a better rank. That
 // requires failback to be off, and all agents to be known to run version 0.4 or later.
-func (v *view) isSticky() bool { return v.Cfg.NoFailback && !v.Gossip().HashOnly }
+func (v *view) isSticky() bool { return v.Cfg.NoFailback && !v.gossip().HashOnly }
 
 // placementRequests groups the pool addresses of the given Egresses into requests, each of which must be placed on one
 // node. The Egresses must be sorted oldest first, and the requests keep that order. An address that several Egresses

@@ -91,7 +91,7 @@ func (v *view) eligible(e *v1beta1.Egress) []string {
 	return slices.DeleteFunc(v.membersOf(e), v.cannotForward)
 }
 
-func (v *view) cannotForward(node string) bool { return v.Member(node).Readiness == boundary.Unable }
+func (v *view) cannotForward(node string) bool { return v.member(node).Readiness == boundary.Unable }
 
 // capacity returns the maximum number of pool addresses on the named node. An annotation on the Node overrides the
 // configured MaxEgressIPsPerNode, if it is a number from 0 to config.MaxMarks.

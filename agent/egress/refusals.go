@@ -59,7 +59,7 @@ func (o *owners) limitTake(g *group, a *address, isTaking bool) {
 		a.takeTimer.stop()
 	case !a.takeTimer.hasRung && !a.takeTimer.isRunning():
 		o.start(&a.takeTimer, first, takeTimeout, boundary.Background)
-	case a.takeTimer.hasRung && !o.Gossip().Isolated:
+	case a.takeTimer.hasRung && !o.gossip().Isolated:
 		a.takeTimer.stop()
 		if !o.refusals.problems.Holds(first) {
 			o.refusals.problems.Set(first, "the node has not completed its writes within "+takeTimeout.String())

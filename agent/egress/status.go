@@ -113,7 +113,7 @@ func (w *statusUpdater) setProblem(ip netip.Addr, err error) {
 // desiredStatus returns a copy of the given Egress with the status that this node should write, and a function to call
 // once the write has succeeded. It returns nil if this node has nothing to write.
 func (w *statusUpdater) desiredStatus(base *v1beta1.Egress) (next *v1beta1.Egress, written func()) {
-	if !w.isSynced() || (w.Gossip().Isolated && len(poolIPs(w.View, base)) > 0) {
+	if !w.isSynced() || (w.gossip().Isolated && len(poolIPs(w.View, base)) > 0) {
 		return nil, nil
 	}
 	eg := w.Egresses.Get(base.Name)
@@ -156,7 +156,7 @@ func (w *statusUpdater) desiredStatus(base *v1beta1.Egress) (next *v1beta1.Egres
 // the node in the newest known status, and watched is the node in the status from the watch. While any agent may be
 // older than version 0.6, the result is false unless isSticky is true.
 func (w *statusUpdater) lagsBehind(newest, watched string) bool {
-	holderMatters := w.isSticky() || !w.Gossip().WithoutGrades
+	holderMatters := w.isSticky() || !w.gossip().WithoutGrades
 	return holderMatters && newest != watched && newest != w.Cfg.NodeName && w.IsAlive(newest)
 }
 

@@ -93,7 +93,7 @@ func (v *view) awaitsHolder(eg *v1beta1.Egress) bool {
 	}
 	isHindered := func(node string) bool { return v.cannotForward(node) || v.contactWith(node) == ownership.Gone }
 	return slices.ContainsFunc(v.partsOf(eg), func(part *v1beta1.Egress) bool {
-		lacksKey := v.Gossip().Keyless && v.isSelected(part, v.Cfg.NodeName)
+		lacksKey := v.gossip().Keyless && v.isSelected(part, v.Cfg.NodeName)
 		return lacksKey || slices.ContainsFunc(v.membersOf(part), isHindered)
 	})
 }

@@ -190,3 +190,7 @@ func (v *view) holdersInStatuses(ip netip.Addr) (nodes []string) {
 	}
 	return nodes
 }
+
+func (v *view) gossip() state.GossipState { return state.GossipOf(v.View) }
+
+func (v *view) member(node string) state.Member { return state.MemberOf(v.View, node) }

@@ -16,7 +16,7 @@ import (
 // agent may be older than version 0.4.
 func (v *view) isSplit(e *v1beta1.Egress) bool {
 	pools := e.Spec.ExternalIPPools
-	return slices.ContainsFunc(pools, func(p string) bool { return p != pools[0] }) && !v.Gossip().HashOnly &&
+	return slices.ContainsFunc(pools, func(p string) bool { return p != pools[0] }) && !v.gossip().HashOnly &&
 		len(poolIPs(v.View, e)) > 1 && len(v.selectedNodes(e)) == 0
 }
 
@@ -82,7 +82,7 @@ func (v *view) isInOwnZone(node string) bool {
 // agent is down. Otherwise it returns "". Pods keep using such a node as long as no other node can take the address.
 func (v *view) unattendedHolder(ip netip.Addr) string {
 	holder := cmp.Or(v.Claims.Get(ip).Holder, v.statusHolder.Get(ip))
-	if v.Cfg.StrictEgress && v.NodeTraits.Has(holder) && v.Member(holder).Unattended {
+	if v.Cfg.StrictEgress && v.NodeTraits.Has(holder) && v.member(holder).Unattended {
 		return holder
 	}
 	return ""

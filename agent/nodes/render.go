@@ -94,7 +94,7 @@ func (r renderer) peer(l *pipeline.List, name string) (rank datapath.Precedence)
 // avoidIfDown adds the flows that steer direct server return away from the named node and its Pod CIDR pods, if that
 // node is down. A starting agent keeps the flows that it finds, until it has joined the gossip.
 func (r renderer) avoidIfDown(l *pipeline.List, name string, pods netip.Prefix) {
-	if r.IsDown(name) {
+	if state.IsDown(r.View, name) {
 		r.pipeline().PeerDown(l, unit.Node.Of(name), pods)
 		return
 	}

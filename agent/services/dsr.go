@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"towtank/agent/boundary"
+	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/internal/agent/unit"
@@ -73,7 +74,7 @@ func (r *renderer) searchRing(all []Endpoint, v6 bool) (s pipeline.Search) {
 		if !peer.IsValid() {
 			continue
 		}
-		if !serves[node] && r.IsDown(node) {
+		if !serves[node] && state.IsDown(r.View, node) {
 			continue
 		}
 		tunnelled = tunnelled || r.Cfg.NeedsTunnel(peer)

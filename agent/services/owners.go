@@ -128,7 +128,7 @@ func namespaceOf(key string) string {
 // these in the Node that holds them. Such an address counts only if it is one of the Node's primary addresses.
 func (r *renderer) belongsToNode(ip netip.Addr) bool {
 	return slices.ContainsFunc(r.NodesAt.Get(ip), func(name string) bool {
-		return r.Nodes.Get(name).IsPrimary(ip) || !r.EgressesAt.Has(ip)
+		return state.IsPrimary(r.Nodes.Get(name), ip) || !r.EgressesAt.Has(ip)
 	})
 }
 

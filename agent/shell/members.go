@@ -142,7 +142,7 @@ func NewMembers(q *Queue, cfg MembersConfig, handle func(any), log klog.Logger) 
 	}
 	m.detector = membership.NewDetector(cfg.Node, cfg.timeout(), m.detectorSeams())
 	m.detector.SetGrace(cfg.Grace)
-	m.detector.SetOwnSwitch(cfg.Readiness.HasSwitch())
+	m.detector.SetOwnReadiness(cfg.Readiness)
 	m.broadcasts = &memberlist.TransmitLimitedQueue{RetransmitMult: claimRetransmits, NumNodes: func() int {
 		m.mu.Lock()
 		defer m.mu.Unlock()

@@ -46,7 +46,7 @@ func (w gossipDelegate) NodeMeta(int) []byte {
 func (m *Members) SetReadiness(r boundary.Readiness) {
 	m.mu.Lock()
 	m.ownReadiness = r
-	m.detector.SetOwnSwitch(r.HasSwitch())
+	m.detector.SetOwnReadiness(r)
 	m.mu.Unlock()
 	if !m.stopped() {
 		_ = m.list.UpdateNode(time.Nanosecond) // the only error is that the broadcast is still under way

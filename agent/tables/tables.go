@@ -22,6 +22,7 @@ import (
 	"towtank/agent/internal/state"
 	"towtank/datapath"
 	"towtank/internal/agent/unit"
+	"towtank/internal/lib/private"
 )
 
 // Tables holds the agent's state: cached API objects, the node's observed ports, links and addresses, and the allocated
@@ -59,9 +60,6 @@ type Tables struct {
 	Claims                       []boundary.Claim
 	WithoutClaims, Isolated      bool
 	Unattended                   []string
-	WithoutGrades                bool
-	Silent, Forwarding           []string
-	Unreachable                  []string
 
 	// Sandboxes is keyed by unit name.
 	Sandboxes map[string]*Sandbox
@@ -70,10 +68,19 @@ type Tables struct {
 	Marks  *Marks
 
 	handle
+	tablesPart
 	nodePortsChanged bool
 }
 
 type handle = state.Handle
+
+type tablesPart = private.Part[privateTables]
+
+// privateTables has the fields of Tables that are not for users. Other packages reach them with private.Of.
+type privateTables struct {
+	// LastMembers is the last MembersEvent. Tables.Members takes from it the fields that Tables does not export.
+	LastMembers boundary.MembersEvent
+}
 
 // New returns empty tables.
 func New(cfg *config.Config) *Tables {
@@ -167,21 +174,20 @@ func (t *Tables) Apply(ev any) (old runtime.Object) {
 		t.WithoutClaims = e.WithoutClaims
 		t.Isolated = e.Isolated
 		t.Unattended = e.Unattended
-		t.WithoutGrades = e.WithoutGrades
-		t.Silent = e.Silent
-		t.Forwarding = e.Forwarding
-		t.Unreachable = e.Unreachable
+		private.Of(t).LastMembers = e
 	}
 	return old
 }
 
 // Members returns the current membership state as a MembersEvent, which can be replayed to another agent.
 func (t *Tables) Members() boundary.MembersEvent {
+	last := private.Of(t).LastMembers
 	return boundary.MembersEvent{
 		Alive: slices.Clone(t.Alive), Joined: t.MembersKnown, EarlierRelease: t.EarlierRelease,
 		FirstRelease: t.FirstRelease, HashOnly: t.HashOnly, Readiness: t.Readiness, Claims: t.Claims,
 		WithoutClaims: t.WithoutClaims, Isolated: t.Isolated, Unattended: t.Unattended,
-		WithoutGrades: t.WithoutGrades, Silent: t.Silent, Forwarding: t.Forwarding, Unreachable: t.Unreachable,
+		WithoutGrades: last.WithoutGrades, Silent: last.Silent, Forwarding: last.Forwarding,
+		Unreachable: last.Unreachable,
 	}
 }
 

@@ -304,7 +304,7 @@ func outlastDeadline(t *testing.T, w *sim.World, c *Checker) {
 	c.AfterStep()
 	advance(t, w, time.Minute)
 	c.AfterStep()
-	expectNoFailures(t, "after the deadline", c.AfterAdvance())
+	expectNoFailures(t, "after the deadline", c.rules.AfterAdvance())
 }
 
 // pauseWorker gives n1, which is outside the pool, a fault that lasts.
@@ -336,7 +336,7 @@ func TestAddressIsUnservedWhileAFaultLasts(t *testing.T) {
 	outlastDeadline(t, w, c)
 	holder, _ := gateways(w)
 	holder.Netns().Apply([]datapath.Op{deleteOp(t, holder, datapath.KindAddress, "172.18.0.50")})
-	expectFailure(t, c.AfterAdvance(), 19, "", "172.18.0.50 is on no node that can forward")
+	expectFailure(t, c.rules.AfterAdvance(), 19, "", "172.18.0.50 is on no node that can forward")
 }
 
 func TestSecondCopyWhileAFaultLasts(t *testing.T) {
@@ -345,7 +345,7 @@ func TestSecondCopyWhileAFaultLasts(t *testing.T) {
 	outlastDeadline(t, w, c)
 	holder, standby := gateways(w)
 	copyEgressIP(t, holder, standby)
-	expectFailure(t, c.AfterAdvance(), 19, "", "172.18.0.50 is still on n2 and n3")
+	expectFailure(t, c.rules.AfterAdvance(), 19, "", "172.18.0.50 is still on n2 and n3")
 }
 
 func TestFaultyStandbyTakesTheAddress(t *testing.T) {
@@ -361,7 +361,7 @@ func TestFaultyStandbyTakesTheAddress(t *testing.T) {
 	if err := w.Advance(time.Second); err != nil {
 		t.Fatal(err)
 	}
-	expectFailure(t, c.AfterAdvance(), 19, standby.Name(),
+	expectFailure(t, c.rules.AfterAdvance(), 19, standby.Name(),
 		"has taken 172.18.0.50 while its holder "+holder.Name()+" was healthy")
 }
 
@@ -383,5 +383,5 @@ func TestHealthyNodeIsUnreadyWhileAFaultLasts(t *testing.T) {
 	if n.Unready() == "" {
 		t.Fatal("the agent is ready: the test shows nothing")
 	}
-	expectFailure(t, c.AfterAdvance(), 19, "n2", "it has no fault, but its agent is not ready")
+	expectFailure(t, c.rules.AfterAdvance(), 19, "n2", "it has no fault, but its agent is not ready")
 }

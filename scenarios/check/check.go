@@ -43,10 +43,6 @@ func (c *Checker) AfterStep() { c.rules.AfterStep() }
 // happened since the last call.
 func (c *Checker) AfterSettle() []Result { return c.rules.AfterSettle() }
 
-// AfterAdvance checks the invariants that must hold while a fault lasts, and returns the violations. Call it after time
-// has advanced, and after AfterStep. It checks nothing until the faults have been unchanged for a deadline.
-func (c *Checker) AfterAdvance() []Result { return c.rules.AfterAdvance() }
-
 // Recording prepares to check that the agents keep correct records of the connection f. Call it before opening the
 // connection. Afterwards, call the returned function with the connection's result.
 func (c *Checker) Recording(f sim.Flow) func(sim.Result) { return c.rules.Recording(f) }
@@ -59,8 +55,7 @@ func (c *Checker) Recording(f sim.Flow) func(sim.Result) { return c.rules.Record
 func (c *Checker) Awaited(f sim.Flow, r sim.Result) { c.rules.Awaited(f, r) }
 
 // Probed checks the world's last connection f and its result r, and returns the violations. It compares the result with
-// the prediction of package reference only if nothing has happened since the last AfterSettle, or since an
-// AfterAdvance after the deadline.
+// the prediction of package reference only if nothing has happened since the last AfterSettle.
 func (c *Checker) Probed(f sim.Flow, r sim.Result) []Result { return c.rules.Probed(f, r) }
 
 // Clean returns a message for each way in which node n is not clean. A clean node has exactly its agent's desired

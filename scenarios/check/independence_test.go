@@ -21,7 +21,7 @@ import (
 // package.
 var oracleFilesByPackage = map[string][]string{
 	"internal/sim/belief": nil, "internal/sim/netpol": nil, "scenarios/check": nil, "scenarios/reference": nil,
-	"internal/scenarios/invariant": nil, "internal/sim/journey": nil,
+	"internal/scenarios/egressips": nil, "internal/scenarios/invariant": nil, "internal/sim/journey": nil,
 	"sim": {"versionfilter.go", "received.go"},
 }
 

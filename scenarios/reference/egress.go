@@ -14,6 +14,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/scenarios/egressips"
 )
 
 // Leaving describes the source addresses with which new connections of a Pod may leave the cluster.
@@ -98,8 +99,8 @@ func (v *View) leavingByFirstMatch(egresses []*v1beta1.Egress, pod string, v6 bo
 			continue
 		}
 		ips := slices.DeleteFunc(v.AddressesOf(e), func(ip netip.Addr) bool { return ip.Is6() != v6 })
-		awaitsAllocation := func(w requestedIP) bool { return w.ip == "" && w.pool != "" }
-		unallocated := slices.ContainsFunc(requestedIPs(e), awaitsAllocation)
+		awaitsAllocation := func(w v1beta1.EgressAddress) bool { return w.IP == "" && w.Pool != "" }
+		unallocated := slices.ContainsFunc(egressips.Requested(e), awaitsAllocation)
 		if v.Options.StrictEgress && unallocated && len(ips) == 0 {
 			return Leaving{Egress: e.Name, Awaited: true}
 		}
@@ -140,8 +141,8 @@ func (v *View) leavingByFirstMatch(egresses []*v1beta1.Egress, pod string, v6 bo
 func (v *View) waitsForUnableNode(e *v1beta1.Egress) bool {
 	return slices.ContainsFunc(v.Unable, func(name string) bool {
 		n := v.Nodes[name]
-		selects := func(w requestedIP) bool { return v.allPoolsSelect([]string{w.pool}, n) }
-		return n != nil && slices.ContainsFunc(requestedIPs(e), selects)
+		selects := func(w v1beta1.EgressAddress) bool { return v.allPoolsSelect([]string{w.Pool}, n) }
+		return n != nil && slices.ContainsFunc(egressips.Requested(e), selects)
 	})
 }
 
@@ -156,8 +157,8 @@ func (v *View) egressesByAge() []*v1beta1.Egress {
 // addresses of an IP family that Pods do not have, because no Pod can use them.
 func (v *View) AddressesOf(e *v1beta1.Egress) []netip.Addr {
 	var out []netip.Addr
-	for _, a := range requestedIPs(e) {
-		if ip, err := netip.ParseAddr(a.ip); err == nil && v.podsHaveFamily(ip.Is6()) {
+	for _, a := range egressips.Requested(e) {
+		if ip, err := netip.ParseAddr(a.IP); err == nil && v.podsHaveFamily(ip.Is6()) {
 			out = append(out, ip)
 		}
 	}
@@ -255,10 +256,10 @@ func (v *View) placementRequests() []placementRequest {
 	var out []placementRequest
 	for _, e := range v.Egresses { //determinism:ignore the claims are sorted below
 		c := placementRequest{created: e.CreationTimestamp, name: e.Name}
-		for _, a := range requestedIPs(e) {
-			if ip, err := netip.ParseAddr(a.ip); err == nil && a.pool != "" && v.podsHaveFamily(ip.Is6()) {
+		for _, a := range egressips.Requested(e) {
+			if ip, err := netip.ParseAddr(a.IP); err == nil && a.Pool != "" && v.podsHaveFamily(ip.Is6()) {
 				c.ips = append(c.ips, ip)
-				c.pools = append(c.pools, a.pool)
+				c.pools = append(c.pools, a.Pool)
 			}
 		}
 		if v.poolsShareNode(c.pools) {
@@ -304,9 +305,9 @@ func (v *View) allPoolsSelect(pools []string, n *corev1.Node) bool {
 // of such an Egress is assigned to a node separately.
 func (v *View) IsSplit(e *v1beta1.Egress) bool {
 	var pools []string
-	for _, w := range requestedIPs(e) {
-		if ip, err := netip.ParseAddr(w.ip); err == nil && w.pool != "" && v.podsHaveFamily(ip.Is6()) {
-			pools = append(pools, w.pool)
+	for _, w := range egressips.Requested(e) {
+		if ip, err := netip.ParseAddr(w.IP); err == nil && w.Pool != "" && v.podsHaveFamily(ip.Is6()) {
+			pools = append(pools, w.Pool)
 		}
 	}
 	return !v.poolsShareNode(slices.Compact(pools))

@@ -31,7 +31,8 @@ type Node struct {
 	Switch, Host []datapath.Object
 	// Facts calls handle with the events for the node's ports, links and addresses.
 	Facts func(handle func(any))
-	// Tables holds the Kubernetes objects and members that the agent receives. Only its exported fields are read.
+	// Tables holds the Kubernetes objects and members that the agent receives. Only its exported fields and the result
+	// of its method Members are read.
 	Tables *tables.Tables
 	// ClusterPolicies and Peers are further objects that the agent receives, by key. For Peers, see
 	// boundary.KindPeerPod.

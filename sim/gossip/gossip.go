@@ -130,7 +130,7 @@ func (v *view) setReadiness(name string, r boundary.Readiness) {
 	v.readiness[name] = r
 	v.changed = true
 	if name == v.node {
-		v.detector.SetOwnSwitch(r.HasSwitch())
+		v.detector.SetOwnReadiness(r)
 	}
 	if r == boundary.Ready {
 		delete(v.readiness, name)

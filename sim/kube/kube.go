@@ -23,6 +23,8 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/runtime"
+
+	"towtank/internal/lib/private"
 )
 
 // Config configures a Cluster.
@@ -73,6 +75,8 @@ type Cluster struct {
 	needsWake      bool // a stream has a new event since the last call of Config.Wake
 	// imitatesWebhooks is set during ApplyWithWebhooks.
 	imitatesWebhooks bool
+
+	clusterPart
 }
 
 // New returns a cluster that contains only the Namespaces default and kube-system.
@@ -92,6 +96,7 @@ func New(cfg Config) (*Cluster, error) {
 		index: newIndex(), dirty: newWorkQueue(), watchers: make(map[Kind][]*Stream),
 		watchFaults: make(map[string]map[Kind]*watchFault), eventIndex: make(map[recordedKey]int),
 	}
+	private.Of(c).cluster = c
 	if r := cfg.NodePorts; r != [2]uint16{} {
 		first := c.nodePorts.from
 		// If the range includes port 30000, start automatic allocation there. The allocated ports then match those of a

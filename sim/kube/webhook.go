@@ -6,15 +6,22 @@ import (
 	"slices"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/lib/private"
 )
 
-// ApplyWithWebhooks is like Apply, but also rejects what Antrea's validating webhooks reject:
+type clusterPart = private.Part[privateCluster]
+
+// privateCluster has the methods of a Cluster that are not for users. Other packages reach them with private.Of.
+type privateCluster struct{ cluster *Cluster }
+
+// ApplyWithWebhooks is like Cluster.Apply, but also rejects what Antrea's validating webhooks reject:
 //   - an Egress IP that is not in its pool, or whose pool does not exist
 //   - pool ranges that are reversed, overlap, or lie outside their subnet
 //
 // Towtank has no webhooks, so a real cluster accepts these objects. The method exists for scenario steps that expect
 // such a rejection.
-func (c *Cluster) ApplyWithWebhooks(data []byte, filename string) ([]Result, error) {
+func (p privateCluster) ApplyWithWebhooks(data []byte, filename string) ([]Result, error) {
+	c := p.cluster
 	c.imitatesWebhooks = true
 	defer func() { c.imitatesWebhooks = false }()
 	return c.Apply(data, filename)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
+	"towtank/agent/internal/state"
 	"towtank/datapath"
 	"towtank/datapath/conntrack"
 	"towtank/datapath/openflow"
@@ -71,7 +72,7 @@ func (h *Handovers) sendFlushRequests() {
 		if messages[holder] == nil {
 			messages[holder] = &boundary.Handover{Step: boundary.Forget, ID: h.seams.Random() | 1}
 		}
-		if h.view.Gossip().WithoutClaims { // Agents older than 0.5 never reply.
+		if state.GossipOf(h.view).WithoutClaims { // Agents older than 0.5 never reply.
 			delete(h.flushRequests, x)
 		}
 		m := messages[holder]

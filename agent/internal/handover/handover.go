@@ -93,7 +93,7 @@ func New(env *tables.Env, addresses Addresses, pipeline func() *pipeline.Node) *
 //   - This node has a tunnel.
 //   - All live agents are known to support handovers, as they do from version 0.4 (see MembersEvent.HashOnly).
 func (h *Handovers) Possible() bool {
-	return h.seams != nil && h.view.InKernel() && h.view.Cfg.HasTunnel() && !h.view.Gossip().HashOnly
+	return h.seams != nil && h.view.InKernel() && h.view.Cfg.HasTunnel() && !state.GossipOf(h.view).HashOnly
 }
 
 // Phase returns the current step in the handover of the Egress IP ip to this node, or None if there is no such

@@ -38,23 +38,23 @@ type GossipState struct {
 }
 
 // Members returns the whole gossip membership. A reads.Reader that calls Members runs again after a change to any
-// member, so prefer Member, IsAlive and Gossip.
+// member, so prefer MemberOf, IsAlive and GossipOf.
 func (v *View) Members() Members { return v.members.Get() }
 
 // IsAlive reports whether node is a live gossip member.
 func (v *View) IsAlive(node string) bool { return v.alive.Get(node) }
 
-// Member returns the state of the named node according to the gossip between agents, such as whether it is alive and
+// MemberOf returns the state of the named node according to the gossip between agents, such as whether it is alive and
 // ready.
-func (v *View) Member(node string) Member {
+func MemberOf(v *View, node string) Member {
 	m := v.unusualMembers.Get(node)
 	m.Alive = v.IsAlive(node)
 	return m
 }
 
-// Gossip returns the results of the gossip between agents that apply to the whole cluster or to this agent, such as
+// GossipOf returns the results of the gossip between agents that apply to the whole cluster or to this agent, such as
 // whether an older release is running.
-func (v *View) Gossip() GossipState { return v.gossip.Get() }
+func GossipOf(v *View) GossipState { return v.gossip.Get() }
 
 func (s *State) applyMembers(e boundary.MembersEvent) {
 	s.applyAlive(e.Alive)

@@ -99,7 +99,7 @@ func announcesRemoval(t corev1.Taint) bool {
 // address.
 func (v *View) IsCordoned(node string) bool {
 	t := v.NodeTraits.Get(node)
-	return t.Cordoned || (t.Doomed && !v.Gossip().WithoutClaims) || (t.ShuttingDown && !v.Gossip().WithoutGrades)
+	return t.Cordoned || (t.Doomed && !GossipOf(v).WithoutClaims) || (t.ShuttingDown && !GossipOf(v).WithoutGrades)
 }
 
 // MaxEgressIPsAnnotation overrides maxEgressIPsPerNode on one node; the name is Antrea's.
@@ -158,7 +158,7 @@ func publishedTransport(n *corev1.Node) (pair addressPair) {
 func (n *Node) Transport(v6 bool) (netip.Addr, bool) { return n.transport.get(v6) }
 
 // IsPrimary reports whether ip is the node's transport address or its first InternalIP of an IP family.
-func (n *Node) IsPrimary(ip netip.Addr) bool {
+func IsPrimary(n *Node, ip netip.Addr) bool {
 	transport, _ := n.transport.get(ip.Is6())
 	internal, _ := n.internal.get(ip.Is6())
 	return ip == transport || ip == internal
@@ -254,13 +254,13 @@ func (v *View) CutOff() bool { return v.Features().NoTunnels != "" && v.tunnelle
 // OwnAddress checks whether the given node may hold the address ip for an Egress or a load balancer, and returns "" if
 // it may. If it may not, the result describes how the cluster already uses the address, as in "the address of Node n2".
 //
-// A node may always hold its own primary addresses (see Node.IsPrimary). It may not hold those of another
+// A node may always hold its own primary addresses (see IsPrimary). It may not hold those of another
 // Node, or an address in a Pod CIDR or a Service CIDR. The further addresses of a Node do not count as used, because
 // some cloud providers list the node's Egress IPs there.
 func (v *View) OwnAddress(ip netip.Addr, node string) string {
 	other := ""
 	for _, n := range v.NodesAt.Get(ip) {
-		if !v.Nodes.Get(n).IsPrimary(ip) {
+		if !IsPrimary(v.Nodes.Get(n), ip) {
 			continue
 		}
 		if n == node {

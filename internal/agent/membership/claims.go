@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"maps"
 	"net/netip"
 	"slices"
@@ -47,7 +48,7 @@ func (c *Claims) Own(list []boundary.Claim, now time.Time) []boundary.Claim {
 }
 
 // Merge records the given address claims and releases. It ignores duplicates, and any entry that is outranked by a
-// known entry for the same address (see boundary.Claim.Supersedes).
+// known entry for the same address (see Supersedes).
 //
 // It returns the entries that the caller must pass on by gossip. These are the entries that it has just recorded. If a
 // given claim has already been released, the result also includes that release.
@@ -70,7 +71,7 @@ func (c *Claims) Merge(list []boundary.Claim, now time.Time) (toGossip []boundar
 			c.releases[claim.IP] = release{claim, now}
 			toGossip = append(toGossip, claim)
 			c.sorted = nil
-		case !claim.Released && claim.Supersedes(have):
+		case !claim.Released && Supersedes(claim, have):
 			delete(c.releases, claim.IP)
 			c.byIP[claim.IP] = claim
 			toGossip = append(toGossip, claim)
@@ -93,4 +94,10 @@ func (c *Claims) All() []boundary.Claim {
 		c.sorted = slices.SortedFunc(maps.Values(c.byIP), func(a, b boundary.Claim) int { return a.IP.Compare(b.IP) })
 	}
 	return c.sorted
+}
+
+// Supersedes reports whether the claim c replaces the other claim for the same address. That is so if c wins by
+// Claim.Compare. If the two claims tie, c must have the higher Revision, or the same Revision and the higher Grade.
+func Supersedes(c, other boundary.Claim) bool {
+	return cmp.Or(c.Compare(other), cmp.Compare(c.Revision, other.Revision), cmp.Compare(c.Grade, other.Grade)) > 0
 }

@@ -118,7 +118,7 @@ type Detector struct {
 	missed   bool
 	// rejoiningUntil is the time until which isRejoining is true.
 	rejoiningUntil time.Time
-	// isOwnSwitchDown and ownSwitchTrustedAt are set by SetOwnSwitch.
+	// isOwnSwitchDown and ownSwitchTrustedAt are set by SetOwnReadiness.
 	isOwnSwitchDown    bool
 	ownSwitchTrustedAt time.Time
 }

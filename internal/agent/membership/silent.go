@@ -1,6 +1,10 @@
 package membership
 
-import "time"
+import (
+	"time"
+
+	"towtank/agent/boundary"
+)
 
 // A node whose agent is down goes on forwarding, but cannot remove its addresses. If another node takes them, two nodes
 // answer for each. This file decides when such a node should keep its addresses instead.
@@ -21,9 +25,11 @@ const (
 // that its Open vSwitch still forwards. A period that is not longer than the Detector's timeout has no effect.
 func (d *Detector) SetGrace(grace time.Duration) { d.grace = grace }
 
-// SetOwnSwitch records whether this node's own Open vSwitch works. A ping through another node's switch passes through
-// this node's switch too, so a missing reply proves nothing while this node's switch is down.
-func (d *Detector) SetOwnSwitch(works bool) {
+// SetOwnReadiness records whether this node's own Open vSwitch works, according to the node's readiness r. A ping
+// through another node's switch passes through this node's switch too, so a missing reply proves nothing while this
+// node's switch is down.
+func (d *Detector) SetOwnReadiness(r boundary.Readiness) {
+	works := r == boundary.Ready || r == boundary.Stale
 	if works && d.isOwnSwitchDown {
 		d.ownSwitchTrustedAt = d.seams.Now().Add(recoveryPeriod)
 	}

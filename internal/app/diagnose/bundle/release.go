@@ -6,6 +6,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/tables"
+	"towtank/internal/lib/private"
 )
 
 // These patterns match the versions of old agents, which assign IP addresses to nodes by older rules. A flag in
@@ -50,8 +51,5 @@ func setMembers(t *tables.Tables, e boundary.MembersEvent) {
 	t.WithoutClaims = e.WithoutClaims
 	t.Isolated = e.Isolated
 	t.Unattended = e.Unattended
-	t.WithoutGrades = e.WithoutGrades
-	t.Silent = e.Silent
-	t.Forwarding = e.Forwarding
-	t.Unreachable = e.Unreachable
+	private.Of(t).LastMembers = e
 }

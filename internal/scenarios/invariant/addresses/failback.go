@@ -12,6 +12,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/datapath"
+	"towtank/internal/scenarios/egressips"
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/history"
 	"towtank/internal/sim/underlay"
@@ -276,7 +277,7 @@ func (c *Owners) ObjectChanged(e kube.Event) {
 		inputs = []any{o.UID, o.Labels, maxEgressIPs, isCordoned(o), underlay.Addresses(o)}
 	case *v1beta1.Egress:
 		hasNodeCondition := slices.ContainsFunc(o.Status.Conditions, isNodeCondition)
-		inputs = []any{o.UID, o.Spec, reference.Allocations(o), hasNodeCondition}
+		inputs = []any{o.UID, o.Spec, egressips.Allocations(o), hasNodeCondition}
 	case *v1beta1.ExternalIPPool:
 		inputs = []any{o.UID, o.Spec}
 	case *corev1.Pod:

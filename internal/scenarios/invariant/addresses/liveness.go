@@ -9,6 +9,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/datapath"
+	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/history"
 	"towtank/scenarios/reference"
@@ -303,7 +304,7 @@ func (l *Liveness) takenByStandby(ip netip.Addr, holders []*sim.Node) *invariant
 func (l *Liveness) checkSecondCopy(ip netip.Addr, holders []*sim.Node) {
 	able := 0
 	for _, n := range holders {
-		if !CannotRemove(l.cluster, n) && !n.WritesFail() {
+		if !CannotRemove(l.cluster, n) && !private.Of(n).WritesFail() {
 			able++
 		}
 	}
@@ -319,5 +320,5 @@ func (l *Liveness) checkSecondCopy(ip netip.Addr, holders []*sim.Node) {
 // not finished starting, does not hear the others, or fails to change addresses.
 func CannotRemove(c *history.Cluster, n *sim.Node) bool {
 	starting := !n.Heard() && (!n.SwitchUp() || !hasCurrentWatches(n))
-	return !n.AgentRuns() || starting || c.CutOff(n) || !c.Trusted(n) || n.WritesFail(effects.Address)
+	return !n.AgentRuns() || starting || c.CutOff(n) || !c.Trusted(n) || private.Of(n).WritesFail(effects.Address)
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"towtank/internal/agent/unit"
+	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/addresses"
 	"towtank/internal/scenarios/invariant/trials"
@@ -197,7 +198,7 @@ func (c *Checker) judgeSource(a *Attempt) {
 	allowed := func(v *reference.View) bool {
 		l := v.LeavesFor(from.Pod, r.To)
 		own := r.Source == n.Transport(r.To.Is6()) || r.Source == v.Transport(r.To.Is6()) // it may have just changed
-		noSNAT, switched := n.HasSetting(underlay.NoSNAT)
+		noSNAT, switched := private.Of(n).HasSetting(underlay.NoSNAT)
 		if switching := switched && !c.cluster.Settled(n); noSNAT || switching {
 			// The host translates a connection that one Service passes on to another.
 			mayTranslate := switching || len(a.Journey.Translations) > 1
@@ -285,7 +286,7 @@ func (c *Checker) egressFailure(a *Attempt, hostAddr netip.Addr, problem string)
 
 // plainSource returns the source address with which a Pod without an Egress reaches an address on another machine.
 func plainSource(pod *sim.Source, to netip.Addr) netip.Addr {
-	if noSNAT, _ := pod.Node.HasSetting(underlay.NoSNAT); noSNAT {
+	if noSNAT, _ := private.Of(pod.Node).HasSetting(underlay.NoSNAT); noSNAT {
 		return pod.Addr(to.Is6())
 	}
 	for _, ip := range pod.Node.InternalIPs() {

@@ -1,11 +1,15 @@
 package connection
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/lib/private"
+	"towtank/internal/scenarios/egressips"
 	"towtank/internal/scenarios/invariant/history"
+	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/packet"
 )
@@ -32,7 +36,7 @@ func (a *Attempt) endedAtWrongVLAN() bool {
 	w := a.cluster.World
 	return slices.ContainsFunc(w.Holders(ip), func(holder string) bool {
 		vlan, known := a.configuredVLAN(w.Node(holder), ip)
-		return known && !slices.Contains(w.VLANsOf(ip), vlan)
+		return known && !slices.Contains(private.Of(w).VLANsOf(ip), vlan)
 	})
 }
 
@@ -40,7 +44,7 @@ func (a *Attempt) endedAtWrongVLAN() bool {
 // agent has put the address. For an address from a pool, this is the VLAN in the pool's subnetInfo, or 0 if there is
 // none. For an address that the scenario has added to the uplink, it is 0. For any other address, ok is false.
 func (a *Attempt) configuredVLAN(n *sim.Node, ip netip.Addr) (vlan int, ok bool) {
-	pool := a.cluster.View(n).PoolOf(ip)
+	pool := poolOf(a.cluster.View(n), ip)
 	switch {
 	case pool == nil:
 		return 0, isOnUplink(n, ip) && !history.AgentConfigured(n, ip)
@@ -68,7 +72,7 @@ func (a *Attempt) endedOnPoolLink() bool {
 		return slices.ContainsFunc(a.subnetsHeldBy(path.At()), func(s *v1beta1.SubnetInfo) bool {
 			gateway, _ := netip.ParseAddr(s.Gateway)
 			return netip.PrefixFrom(gateway, int(s.PrefixLength)).Contains(awaited) &&
-				!slices.Contains(w.VLANsOf(awaited), int(s.VLAN))
+				!slices.Contains(private.Of(w).VLANsOf(awaited), int(s.VLAN))
 		})
 	}
 	if path.End != nil || len(path.Hops) == 0 {
@@ -90,9 +94,26 @@ func (a *Attempt) subnetsHeldBy(machine string) (subnets []*v1beta1.SubnetInfo) 
 		return nil
 	}
 	for _, own := range n.Netns().Addresses() {
-		if pool := a.cluster.View(n).PoolOf(own.Addr()); pool != nil && pool.Spec.SubnetInfo != nil {
+		if pool := poolOf(a.cluster.View(n), own.Addr()); pool != nil && pool.Spec.SubnetInfo != nil {
 			subnets = append(subnets, pool.Spec.SubnetInfo)
 		}
 	}
 	return subnets
+}
+
+// poolOf returns the ExternalIPPool from which an Egress or a Service in the view v got address a, or nil.
+func poolOf(v *reference.View, a netip.Addr) *v1beta1.ExternalIPPool {
+	for _, name := range slices.Sorted(maps.Keys(v.Egresses)) {
+		for _, requested := range egressips.Requested(v.Egresses[name]) {
+			if ip, err := netip.ParseAddr(requested.IP); err == nil && ip == a && requested.Pool != "" {
+				return v.Pools[requested.Pool]
+			}
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(v.Services)) {
+		if ip, pool := reference.BalancerOf(v.Services[key]); ip == a {
+			return v.Pools[pool]
+		}
+	}
+	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/history"
 	"towtank/internal/sim/underlay"
@@ -102,7 +103,7 @@ func (c *Checker) badPlainSource(n *sim.Node, p *packet.Packet) (why string, ok 
 		return "", true
 	}
 	e, known := c.world.Exchange(p)
-	noSNAT, switched := n.HasSetting(underlay.NoSNAT)
+	noSNAT, switched := private.Of(n).HasSetting(underlay.NoSNAT)
 	noSNAT = noSNAT || (switched && !c.cluster.Settled(n))
 	// The agent may not have received the deletion of the destination Pod's IPPool or Node yet.
 	isPodDestination := func(v *reference.View) bool { return v.IsPooled(p.Dst) || v.NodeOf(p.Dst) != "" }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"towtank/internal/lib/modes"
+	"towtank/internal/lib/private"
 	"towtank/sim"
 )
 
@@ -62,7 +63,7 @@ func (c *Cluster) RecordFaults() {
 	for _, n := range w.Nodes() {
 		record := c.faultsOf(n)
 		state := faultState{up: n.Up(), agentRuns: n.AgentRuns(), switchUp: n.SwitchUp(), watchHeld: n.WatchHeld(),
-			writesFail: n.WritesFail(), faulty: n.Faulty(), life: n.Life(), handVersion: n.HandVersion(),
+			writesFail: private.Of(n).WritesFail(), faulty: n.Faulty(), life: n.Life(), handVersion: n.HandVersion(),
 			commands: n.Commands(), skew: n.Clock() - now}
 		if state.writesFail || record.state.writesFail {
 			record.backoffEndsAt = now + maxBackoff

@@ -6,6 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/invariant"
 	"towtank/sim"
 )
@@ -16,7 +17,7 @@ var leakRule = invariant.NewRule(6, "no-leaked-address",
 // CheckLeaks checks that no node has allocated an address that nothing uses. Call it after the cluster has settled.
 func (c *Checker) CheckLeaks() {
 	for _, n := range c.world.Nodes() {
-		allocated, stable := n.AllocatedAddresses()
+		allocated, stable := private.Of(n).AllocatedAddresses()
 		if !stable || !c.cluster.Settled(n) || c.cluster.MayBackOff(n) {
 			c.judge.Skip(leakRule, invariant.Unsettled)
 			continue

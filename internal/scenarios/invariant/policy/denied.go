@@ -6,6 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/trials"
 	"towtank/internal/sim/journey"
@@ -23,7 +24,7 @@ func PathOf(f sim.Flow) netpol.Path {
 		Dialled: netip.AddrPortFrom(f.To, f.Port), Proto: netpol.Protocol(f.Proto)}
 	if f.From.Node != nil {
 		w.ClientNode = f.From.Node.Name()
-		w.NoSNAT, _ = f.From.Node.HasSetting(underlay.NoSNAT)
+		w.NoSNAT, _ = private.Of(f.From.Node).HasSetting(underlay.NoSNAT)
 	}
 	return w
 }

@@ -8,6 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/boundary"
+	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/history"
 	"towtank/internal/sim/belief"
@@ -120,9 +121,9 @@ func (c *Checker) statesOf(n *sim.Node) *stateHistory {
 // followPeerWatches ends the current state if a watch of peers has started, synced or stopped since the last call.
 func (h *stateHistory) followPeerWatches() {
 	l := h.currentLife()
-	if t := l.readReceived(); t.PeerLists != l.peerLists {
+	if t := l.readReceived(); private.Of(&t).PeerLists != l.peerLists {
 		h.endState(undoRecord{peers: l.peers, peerLists: l.peerLists})
-		l.peers, l.peerLists = t.Peers, t.PeerLists
+		l.peers, l.peerLists = t.Peers, private.Of(&t).PeerLists
 		h.peersSyncedAt = h.endedCount
 	}
 }

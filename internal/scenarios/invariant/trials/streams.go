@@ -1,16 +1,17 @@
 package trials
 
 import (
+	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/sim/journey"
 	"towtank/sim"
 )
 
-// PeekStreams calls sim.World.PeekStreams. The connections that visit opens count as trials. An error in sending counts
-// as a failure of the given rule.
+// PeekStreams calls the World's private method PeekStreams. The connections that visit opens count as trials. An error
+// in sending counts as a failure of the given rule.
 func (s *Sender) PeekStreams(rule *invariant.Rule, visit func(*sim.Conn, sim.Flow, sim.Result, journey.Journey)) {
 	s.sending = true
-	err := s.cluster.World.PeekStreams(visit)
+	err := private.Of(s.cluster.World).PeekStreams(visit)
 	s.sending = false
 	if err != nil {
 		s.judge.Decide(rule, invariant.Failf("", "a trial could not be sent: %v", err))

@@ -1,0 +1,35 @@
+package sim
+
+import (
+	"towtank/internal/lib/private"
+	"towtank/internal/sim/belief"
+	"towtank/sim/packet"
+)
+
+// The scenario runner and the invariant checks reach these parts with private.Of.
+type (
+	worldPart  = private.Part[privateWorld]
+	nodePart   = private.Part[privateNode]
+	streamPart = private.Part[privateStream]
+	toldPart   = private.Part[privateTold]
+)
+
+// privateWorld has the methods of a World that are not for users.
+type privateWorld struct{ world *World }
+
+// privateNode has the methods of a Node that are not for users.
+type privateNode struct{ node *Node }
+
+// privateStream has the fields of a Stream that are not for users.
+type privateStream struct {
+	// Loss and LossTrace describe a packet that a stream with a single connection has lost. LossTrace is nil unless the
+	// stream has lost two packets in a row.
+	Loss      Result
+	LossTrace []packet.TraceStep
+}
+
+// privateTold has the fields of Told that are not for users.
+type privateTold struct {
+	// PeerLists says which Namespaces Told.Peers covers. Told.Peers is a new map whenever PeerLists changes.
+	PeerLists *belief.PeerLists
+}
