@@ -155,12 +155,8 @@ func (i *Inspector) serveConnections(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	page := make(chan flowrecord.Page, 1)
-	if err := i.runOnLoop(r.Context(), func() { page <- i.Connections.loop().Connections(q) }); err != nil {
-		writeJSON(w, nil, err)
-		return
-	}
-	writeJSON(w, <-page, nil)
+	page, err := queryLoop(r.Context(), i, func() flowrecord.Page { return i.Connections.loop().Connections(q) })
+	writeJSON(w, page, err)
 }
 
 // sample adds the metrics about connection records and DNS answers to the scrape s.

@@ -62,22 +62,21 @@ func (i *Inspector) ServeProxyHealth(ctx context.Context, address string, retryD
 
 // notServing returns the reason why this node should not receive new connections to Services, or "" if it can serve
 // them. If checkTaint is set, the cluster autoscaler's removal taint on the Node also counts as a reason.
-func (i *Inspector) notServing(ctx context.Context, checkTaint bool) (why string, err error) {
-	err = i.runOnLoop(ctx, func() {
+func (i *Inspector) notServing(ctx context.Context, checkTaint bool) (string, error) {
+	return queryLoop(ctx, i, func() string {
 		loop, ok := i.Subject.(*agent.Loop)
 		if !ok {
-			why = i.Subject.Unready()
-			return
+			return i.Subject.Unready()
 		}
-		why = loop.NotServing()
+		why := loop.NotServing()
 		if why != "" || !checkTaint {
-			return
+			return why
 		}
 		node := loop.Env().ThisNode()
 		isRemoval := func(t corev1.Taint) bool { return t.Key == autoscalerRemovalTaint }
 		if node != nil && slices.ContainsFunc(node.Spec.Taints, isRemoval) {
-			why = "the cluster autoscaler is about to remove this node"
+			return "the cluster autoscaler is about to remove this node"
 		}
+		return ""
 	})
-	return why, err
 }

@@ -101,7 +101,7 @@ const queryTimeout = 5 * time.Second
 var errBusy = fmt.Errorf("the event loop did not respond within %s", queryTimeout)
 
 // runOnLoop runs f on the loop's goroutine, and waits until f has returned. It returns errBusy if ctx ends or
-// queryTimeout passes first.
+// queryTimeout passes first. f may then still run, so use queryLoop to get a result.
 func (i *Inspector) runOnLoop(ctx context.Context, f func()) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
@@ -111,11 +111,21 @@ func (i *Inspector) runOnLoop(ctx context.Context, f func()) error {
 	return nil
 }
 
+// queryLoop runs query as runOnLoop does, and returns its result. A result that comes too late is discarded.
+func queryLoop[T any](ctx context.Context, i *Inspector, query func() T) (T, error) {
+	result := make(chan T, 1)
+	if err := i.runOnLoop(ctx, func() { result <- query() }); err != nil {
+		var zero T
+		return zero, err
+	}
+	return <-result, nil
+}
+
 // Report returns the current status of the inspected agent or controller. It returns an error if the loop does not
 // respond in time.
 func (i *Inspector) Report(ctx context.Context) (r Report, err error) {
-	err = i.runOnLoop(ctx, func() {
-		r = Report{
+	r, err = queryLoop(ctx, i, func() Report {
+		r := Report{
 			Node: i.Node, Status: i.Subject.Status(), Kinds: i.Cluster.knownByWatch(), Calls: i.Journal.openCalls,
 			Requests: i.Journal.openRequests,
 			Due:      i.Clock.Due(), Writes: i.Journal.Writes(), LastWrite: i.Journal.lastNumber,
@@ -128,6 +138,7 @@ func (i *Inspector) Report(ctx context.Context) (r Report, err error) {
 		}
 		r.Outdated = i.Cluster.outage.oldest()
 		r.Settled = r.Idle && r.Calls == 0 && r.Requests == 0
+		return r
 	})
 	if err == nil && i.Offloaded != nil {
 		r.Offload = i.Offloaded()
@@ -138,8 +149,7 @@ func (i *Inspector) Report(ctx context.Context) (r Report, err error) {
 // Unready returns the reason why the inspected agent or controller is not ready, or "" if it is ready. It returns an
 // error if the loop does not respond in time.
 func (i *Inspector) Unready(ctx context.Context) (why string, err error) {
-	err = i.runOnLoop(ctx, func() { why = i.Subject.Unready() })
-	return why, err
+	return queryLoop(ctx, i, func() string { return i.Subject.Unready() })
 }
 
 // Handler returns the HTTP handler of the status socket. It serves GET /status and /writes?after=NUMBER as JSON, and
@@ -158,8 +168,10 @@ func (i *Inspector) Handler() http.Handler {
 			http.Error(w, "after: want the number of a write, 0 for all: "+err.Error(), http.StatusBadRequest)
 			return
 		}
-		var list WriteList
-		err = i.runOnLoop(r.Context(), func() { list.Writes, list.Complete = i.Journal.After(after) })
+		list, err := queryLoop(r.Context(), i, func() WriteList {
+			writes, complete := i.Journal.After(after)
+			return WriteList{Writes: writes, Complete: complete}
+		})
 		writeJSON(w, list, err)
 	})
 	mux.HandleFunc("GET /heap", serveHeap)
@@ -178,8 +190,7 @@ func (i *Inspector) Handler() http.Handler {
 // addAgentRoutes registers with mux the HTTP routes that the agent has but the controller does not.
 func (i *Inspector) addAgentRoutes(mux *http.ServeMux, loop *agent.Loop) {
 	mux.HandleFunc("GET /store", func(w http.ResponseWriter, r *http.Request) {
-		var v []inspect.Unit
-		err := i.runOnLoop(r.Context(), func() { v = inspect.Units(loop) })
+		v, err := queryLoop(r.Context(), i, func() []inspect.Unit { return inspect.Units(loop) })
 		writeJSON(w, v, err)
 	})
 	mux.HandleFunc("GET /service", func(w http.ResponseWriter, r *http.Request) {
@@ -195,13 +206,11 @@ func (i *Inspector) addAgentRoutes(mux *http.ServeMux, loop *agent.Loop) {
 				return
 			}
 		}
-		var v inspect.Service
-		err = i.runOnLoop(r.Context(), func() { v = question.Ask(loop, client) })
+		v, err := queryLoop(r.Context(), i, func() inspect.Service { return question.Ask(loop, client) })
 		writeJSON(w, v, err)
 	})
 	mux.HandleFunc("GET /drops", func(w http.ResponseWriter, r *http.Request) {
-		var v []Drop
-		err := i.runOnLoop(r.Context(), func() { v = cmp.Or(i.Drops, &Drops{}).list() })
+		v, err := queryLoop(r.Context(), i, func() []Drop { return cmp.Or(i.Drops, &Drops{}).list() })
 		writeJSON(w, v, err)
 	})
 	mux.HandleFunc("POST /audit", func(w http.ResponseWriter, r *http.Request) {

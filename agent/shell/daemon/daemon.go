@@ -233,8 +233,10 @@ func (n *node) awaitRelease() {
 	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
 	// Poll, because only the loop receives the events that confirm the removal of an address.
-	for left := false; ctx.Err() == nil && !left; time.Sleep(5 * time.Millisecond) {
-		n.q.Do(ctx, func() { left = n.loop.Left() })
+	var left atomic.Bool // the loop may still answer after the timeout
+	for ctx.Err() == nil && !left.Load() {
+		n.q.Do(ctx, func() { left.Store(n.loop.Left()) })
+		time.Sleep(5 * time.Millisecond)
 	}
 }
 
