@@ -275,7 +275,7 @@ func parseFlags(s string, names []string, width uint) (v, mask Value, err error)
 	}
 	mask = Ones(width)
 	val, m, masked := strings.Cut(s, "/")
-	if val[0] >= '0' && val[0] <= '9' {
+	if val != "" && val[0] >= '0' && val[0] <= '9' {
 		if v, err = parseNum(val); err != nil {
 			return v, mask, err
 		}
