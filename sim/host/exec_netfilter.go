@@ -300,7 +300,8 @@ func (n *Netns) execIpset(a *args) (string, error) {
 	exist := a.takeFlag("-exist", "-!", "--exist")
 	op := a.next()
 	name := a.next()
-	switch expandAbbreviation(op, "create", "add", "del", "destroy", "flush", "list", "save", "test") {
+	command := expandAbbreviation(op, "create", "add", "del", "destroy", "flush", "list", "save", "test")
+	switch command {
 	case "create":
 		return "", n.execIpsetCreate(name, exist, a)
 	case "add", "del", "test":
@@ -317,14 +318,14 @@ func (n *Netns) execIpset(a *args) (string, error) {
 		}
 		_, present := s.elems[e]
 		switch {
-		case expandAbbreviation(op, "test") != "":
+		case command == "test":
 			if !present {
 				return "", fmt.Errorf("%s is NOT in set %s", e, name)
 			}
 			return fmt.Sprintf("%s is in set %s.\n", e, name), nil
-		case op == "add" && !(exist && present):
+		case command == "add" && !(exist && present):
 			return "", s.add(e)
-		case op == "del" && !(exist && !present):
+		case command == "del" && !(exist && !present):
 			return "", s.del(e)
 		}
 		return "", nil
@@ -341,7 +342,7 @@ func (n *Netns) execIpset(a *args) (string, error) {
 			switch {
 			case s == nil:
 				return "", fmt.Errorf("ipset %s: %w", name, errNoSet)
-			case op == "flush":
+			case command == "flush":
 				s.elems = map[host.Element]struct{}{}
 				s.countByPrefixLen = [129]int{}
 			default:

@@ -199,3 +199,23 @@ func TestConntrackCommands(t *testing.T) {
 	g.exec(g.node, "conntrack -F")
 	want(t, "after -F", g.node.ConntrackText(), "")
 }
+
+func TestIpsetAbbreviations(t *testing.T) {
+	w, n := newBareNode(t)
+	for _, step := range []struct {
+		command  string
+		elements int
+	}{
+		{"ipset c X hash:ip", 0},
+		{"ipset a X 10.0.0.1", 1},
+		{"ipset a X 10.0.0.2", 2},
+		{"ipset d X 10.0.0.1", 1},
+		{"ipset f X", 0},
+	} {
+		w.exec(n, step.command)
+		saved := w.exec(n, "ipset s X")
+		if strings.Count(saved, "add X ") != step.elements {
+			t.Errorf("after %q, want %d elements, got:\n%s", step.command, step.elements, saved)
+		}
+	}
+}
