@@ -82,7 +82,7 @@ type cluster struct {
 	problems       []string
 	violations     []check.Result    // invariant violations since the last check
 	settledVersion uint64            // API version at the last settle, or 0 if a node was not quiet then
-	networkFaulted bool              // set by a partition, heal or loss step
+	networkFaulted bool              // set by a partition or loss step
 	lastSourcePort map[string]uint16 // by client name
 	tokens         uint64
 	answers        netpol.Answers

@@ -221,7 +221,9 @@ func (c *cluster) setPartition(groups [][]string) error {
 func (c *cluster) partition(groups [][]string) error {
 	c.mu.Lock()
 	c.groups = groups
-	c.networkFaulted = true
+	if len(groups) > 0 {
+		c.networkFaulted = true
+	}
 	c.mu.Unlock()
 	var machines [][]string // the API server has no port on the fabric
 	for _, g := range groups {
@@ -236,7 +238,7 @@ func (c *cluster) partition(groups [][]string) error {
 	return nil
 }
 
-// hadNetworkFault reports whether the scenario has run a "partition", "heal" or "loss" step since it began, or since
+// hadNetworkFault reports whether the scenario has run a "partition" or "loss" step since it began, or since
 // the last call of endFaults. Healing a partition does not reset the result.
 func (c *cluster) hadNetworkFault() bool {
 	c.mu.Lock()
