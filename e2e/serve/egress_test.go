@@ -73,8 +73,8 @@ func TestUnusedEgresses(t *testing.T) {
 	go func() { ended <- controller.Run(t.Context(), o) }()
 	t.Cleanup(func() { s.Expect(<-ended).To(Succeed()) })
 
-	s.eventually("kubectl get egress").Should(MatchRegexp(`first .* NoPods .*\nsecond .* NoPods `))
+	s.eventually("kubectl get egress").Should(MatchRegexp(`first .* NoPods\nsecond .* NoPods\b`))
 	s.run("kubectl run web --image=web")
-	s.eventually("kubectl get egress").Should(MatchRegexp(`first .* n1 +\d\w+\nsecond .* Overridden `))
+	s.eventually("kubectl get egress").Should(MatchRegexp(`first .* n1 +\d\w+ *\nsecond .* Overridden\b`))
 	s.Expect(s.run("kubectl describe egress second")).To(ContainSubstring("all its Pods use the older Egress first"))
 }

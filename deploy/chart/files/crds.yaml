@@ -20,12 +20,13 @@ spec:
     - {name: Pool, type: string, jsonPath: ".spec['externalIPPool','externalIPPools']", description: The pool that it comes from.}
     - {name: EgressIPs, type: string, jsonPath: .spec.egressIPs, priority: 1, description: The source addresses of an Egress with several.}
     - {name: Node, type: string, jsonPath: .status.egressNode, description: The node that holds it.}
+    - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
+    # New columns come last, because scripts read columns by position.
     # The column shows the first match. Without the space after the bracket, the path would be read as a single filter.
     - name: Problem
       type: string
       jsonPath: .status.conditions[ ?(@.warning),?(@.status=="False"),?(@.type=="Unused")]['warning','reason']
       description: Why the Egress may not work. Its conditions have the details.
-    - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
     schema: &schema
       openAPIV3Schema:
         type: object
