@@ -96,11 +96,24 @@ func (g *generator) secondaryAdd() {
 		`{"name": "static", "vlan": %d, "uplink": %q, "ipam": {"type": "static", "addresses": [{"address": %q}]}}`+"\n",
 		pick(g, 7, 8, 8, 8), pick(g, "", "eth1", "eth1"), prefix)})
 	first := fmt.Sprintf("c%d %s node=%s", g.counter, s.pod, g.anyNode())
-	for _, c := range []string{first, first + " ifname=net1 conf=" + file} {
-		g.containers = append(g.containers, c)
-		g.add("cni add %s", c)
-	}
+	g.containers = append(g.containers, first)
+	g.add("cni add %s", first)
+	g.addSecondary(first+" ifname=net1", " conf="+file)
 	g.secondaries = append(g.secondaries, s)
+}
+
+// addSecondary adds a CNI ADD for the secondary interface that the arguments name. If confOption is empty, the
+// interface keeps the configuration of its previous ADD, as the scenario language defines.
+func (g *generator) addSecondary(arguments, confOption string) {
+	if g.secondaryConfs == nil {
+		g.secondaryConfs = map[string]string{}
+	}
+	if confOption != "" {
+		g.secondaryConfs[arguments] = confOption
+	}
+	arguments += g.secondaryConfs[arguments]
+	g.containers = append(g.containers, arguments)
+	g.add("cni add %s", arguments)
 }
 
 // secondaryProbes adds probes between the four newest secondary interfaces. Older ones are likely to be deleted

@@ -34,9 +34,11 @@ type clusterState struct {
 	counter                      int
 	workloads                    []string // KIND NS/NAME of Deployments and StatefulSets
 	// containers from cni steps: "ID NS/NAME node=NODE", and any further options
-	containers                   []string
-	hostPortNodes                []string // nodes that have had a Pod with a host port
-	secondaries                  []secondaryInterface
+	containers    []string
+	hostPortNodes []string // nodes that have had a Pod with a host port
+	secondaries   []secondaryInterface
+	// secondaryConfs maps a secondary interface to its last conf option. See addSecondary.
+	secondaryConfs               map[string]string
 	hasCanaries, canariesUnready bool
 	canaryStreams                []string
 	harmlessFaultsOnly           bool // no fault in this scenario may cause packet loss for untouched Pods
@@ -194,9 +196,7 @@ func (g *generator) cniCall() {
 		w := strings.Fields(pick(g, g.containers...))
 		secondary := strings.Join(w[:3], " ") + " ifname=net1"
 		if !slices.ContainsFunc(g.containers, func(c string) bool { return strings.HasPrefix(c, secondary) }) {
-			secondary += g.networkOption(strings.TrimPrefix(w[2], "node="), "net1")
-			g.containers = append(g.containers, secondary)
-			g.add("cni add %s", secondary)
+			g.addSecondary(secondary, g.networkOption(strings.TrimPrefix(w[2], "node="), "net1"))
 			return
 		}
 	}
