@@ -351,9 +351,16 @@ func (h *Host) configureLink(l netlink.Link, o host.Link) error {
 // or route of the node changes. To avoid such changes, bringUpPort disables IPv6 on the veth. For the userspace
 // datapath, bringUpPort also sets promiscuous mode in the same request, because ovs-vswitchd would otherwise set it
 // later.
+//
+// While the veth is not in the switch, the node's IP stack receives its packets, and would forward them past all
+// policies. The reverse path filter drops them, because no route leads back through the veth. On a link without an
+// address, that is so even if net.ipv4.conf.all.rp_filter selects the loose filter.
 func bringUpPort(a *netlink.LinkAttrs, userspace bool) error {
-	err := writeSysctl("net.ipv6.conf."+strings.ReplaceAll(a.Name, ".", "/")+".disable_ipv6", "1")
+	err := writeSysctl(host.SysctlName("ipv6", a.Name, "disable_ipv6"), "1")
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // no IPv6 in this kernel
+		return err
+	}
+	if err := writeSysctl(host.SysctlName("ipv4", a.Name, "rp_filter"), "1"); err != nil {
 		return err
 	}
 	msg := nl.NewIfInfomsg(unix.AF_UNSPEC)

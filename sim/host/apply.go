@@ -260,10 +260,13 @@ func (n *Netns) createLink(o host.Link, peer host.Peer, peerNS *Netns) (*Link, e
 
 // configure updates the link l to match the desired link o. It sets the alias, the Guard flag and the up state, and
 // also the MTU and MAC address if o gives them. It sets checksum offload only on a device that the agent did not
-// create.
+// create. A veth gets the strict reverse path filter, as in the Linux driver.
 func (n *Netns) configure(l *Link, o host.Link) {
 	l.alias = o.Alias
 	l.guard = o.Guard
+	if o.Type == host.LinkVeth {
+		l.conf[ipv4]["rp_filter"] = 1
+	}
 	if o.MTU != 0 {
 		l.mtu = o.MTU
 	}

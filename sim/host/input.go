@@ -260,8 +260,8 @@ func (n *Netns) sendUnreachable(skb *skBuff, err error) {
 // reason for dropping the packet, or "" to accept it. dstRoute is the route to the packet's destination.
 //
 // A local source address is accepted only with accept_local. With rp_filter 1, the route back to the source must use
-// the incoming link. With rp_filter 2, a unicast route back through any link is enough. A WireGuard link without an
-// IPv4 address treats rp_filter 2 as 1.
+// the incoming link. With rp_filter 2, a unicast route back through any link is enough. A link without an IPv4 address
+// treats rp_filter 2 as 1.
 //
 // In the reverse lookup, policy rules with iif see the packet's outgoing link, or lo if the packet is delivered
 // locally.
@@ -286,9 +286,7 @@ func (n *Netns) badSourceReason(skb *skBuff, dstRoute *route) string {
 	if err != nil || (r.Type != host.RouteUnicast && !own) {
 		return fmt.Sprintf("rp_filter %d on %s: no route back to %s", mode, skb.in.name, src)
 	}
-	// On a link without an address, Linux treats the loose filter as a strict one. This is modelled only for WireGuard
-	// links.
-	strict := mode == 1 || (skb.in.wireGuard != nil && len(skb.in.addrs[ipv4]) == 0)
+	strict := mode == 1 || len(skb.in.addrs[ipv4]) == 0
 	if strict && r.link != skb.in {
 		return fmt.Sprintf("rp_filter 1 on %s: the route back to %s is %s", skb.in.name, src, routeText(r))
 	}
