@@ -17,6 +17,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"towtank/internal/lib/escape"
 	"towtank/scenarios/fuzz"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
@@ -55,8 +56,9 @@ work.
 The summary shows for each rule of the invariants how many observations passed, how many an
 exemption accepted, and how many could not be judged.
 
-With --out, each failing seed is saved as a scenario file. --shrink also reduces it to the fewest
-steps that still fail. See docs/development/fuzzing.md for what to do next.
+With --out, each failing seed is saved as a scenario file, which towtank replay repeats. --shrink
+also reduces it to the fewest steps that still fail. See docs/development/fuzzing.md for what to do
+next.
 
 Exit status: 0 no failures; 1 a seed failed, or a signal interrupted the run; 2 invalid arguments.`,
 		Example: `  towtank fuzz --seeds 1..1000
@@ -131,6 +133,9 @@ func (o *fuzzOptions) campaign() (*fuzz.Campaign, error) {
 	}
 	if info, err := os.Stat(o.out); o.out != "" && err == nil && !info.IsDir() {
 		return nil, invalidf("--out: found the file %s, allowed: a directory, or a name that is free", o.out)
+	}
+	if err := errors.Join(checkOutput("--json", o.json), checkOutput("--corpus", o.corpus)); err != nil {
+		return nil, err
 	}
 	b, err := lookupBackend(o.backend)
 	if err != nil {
@@ -217,6 +222,8 @@ func (t *terminal) reportFailedSeed(o *fuzzOptions, s *fuzz.Seed, shrunkKinds ma
 	}
 	if o.backend == "sim" {
 		fmt.Fprintf(t.out, "  replay: towtank replay --seed %d%s\n", s.Seed, s.Args)
+	} else {
+		fmt.Fprintf(t.out, "  replay: towtank fuzz --backend %s --seeds %d%s\n", o.backend, s.Seed, s.Args)
 	}
 	if o.out == "" || len(s.Findings) == 0 {
 		return
@@ -250,7 +257,12 @@ func (t *terminal) saveFailedSeed(o *fuzzOptions, s *fuzz.Seed, shrunkKinds map[
 	if o.backend != "sim" { // the HTML report can only show a run in the simulator
 		return nil
 	}
-	if err := writeFindingPage(path, text, s.Seed); err != nil {
+	command := "towtank replay " + escape.Word(path)
+	if cfg.Without != "" {
+		command += " --without " + cfg.Without
+	}
+	fmt.Fprintf(t.out, "  saved: %s\n", command)
+	if err := writeFindingPage(path, text, s.Seed, cfg.Without); err != nil {
 		return err
 	}
 	if !o.shrink || shrunkKinds[first.Key()] {
@@ -267,7 +279,7 @@ func (t *terminal) saveFailedSeed(o *fuzzOptions, s *fuzz.Seed, shrunkKinds map[
 	if err := os.WriteFile(path, text, 0o644); err != nil {
 		return err
 	}
-	return writeFindingPage(path, text, small.Seed)
+	return writeFindingPage(path, text, small.Seed, cfg.Without)
 }
 
 // resultWriter writes the result files of towtank fuzz. Each seed's result becomes one JSON line in the file of --json.

@@ -71,13 +71,13 @@ func (o *runOptions) writeReport(paths []string, outcomes []*fileResult) error {
 }
 
 // writeFindingPage reruns a failing scenario of towtank fuzz, and writes its HTML report next to the scenario file at
-// path.
-func writeFindingPage(path string, text []byte, seed uint64) error {
+// path. without is the value of --without.
+func writeFindingPage(path string, text []byte, seed uint64, without string) error {
 	f, err := lang.Parse(path, text)
 	if err != nil {
 		return err
 	}
 	r := record.New(f, string(text))
-	fuzz.Do(f, fuzz.RunOptions{Seed: seed, Observer: r, With: r.Watch})
+	fuzz.Do(f, fuzz.RunOptions{Seed: seed, Without: without, Observer: r, With: r.Watch})
 	return writePage(strings.TrimSuffix(path, ".scenario")+".html", path, r.Run)
 }

@@ -109,6 +109,7 @@ func (t *terminal) inspectFile(o *inspectOptions, path string, p *plan.Plan, f *
 	if p != nil && errors.As(err, &invalid) {
 		return &exitError{exitInvalid, p.Locate(err)}
 	}
+	fmt.Fprint(t.err, replayNote(f, path))
 	last.printFailures(t.err, path, o.seed)
 	answered := last.index == len(list)-1
 	switch {

@@ -108,6 +108,9 @@ func (o *observeOptions) check(args []string) error {
 	if o.duration < 0 {
 		return invalidf("--for: found %s, allowed: a positive duration", o.duration)
 	}
+	if err := checkOutput("--save", o.save, o.kubeconfig); err != nil {
+		return err
+	}
 	if o.save == stdin {
 		return invalidf("--save: found %s, allowed: the name of a file", escape.Word(o.save))
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"towtank/internal/lib/escape"
 	"towtank/internal/scenarios/invariant"
 	"towtank/scenarios"
 	"towtank/scenarios/fuzz"
@@ -53,6 +54,9 @@ Exit status: 0 everything passed; 1 something failed; 2 invalid file or argument
 		RunE: func(cmd *cobra.Command, args []string) error {
 			o.seedSet = cmd.Flags().Changed("seed")
 			if err := checkGeneratorFlags(cmd, args); err != nil {
+				return err
+			}
+			if err := checkOutput("--report", o.report, args...); err != nil {
 				return err
 			}
 			return t.replay(&o, args)
@@ -115,6 +119,17 @@ func (t *terminal) loadScenario(o *replayOptions, args []string) (f *lang.File, 
 		seed = own
 	}
 	return f, seed, 0, nil
+}
+
+// replayNote returns a line for a user who runs a file from towtank fuzz or shrink with another command than replay. It
+// returns "" for other files, which have no "# seed=N" comment.
+func replayNote(f *lang.File, path string) string {
+	seed, isSaved, _ := f.Seed() // for these commands, an invalid seed is only a comment
+	if !isSaved {
+		return ""
+	}
+	return fmt.Sprintf("note: to repeat the saved run, with seed %d and the fuzzer's checks: towtank replay %s\n",
+		seed, escape.Word(path))
 }
 
 func (t *terminal) replay(o *replayOptions, args []string) error {
@@ -207,7 +222,9 @@ func (t *terminal) replayAndInspect(o *replayOptions, f *lang.File, seed uint64)
 	}
 	list, _ = f.Expand()
 	obs := &tailObserver{text: &report.Text{W: t.out, Verbose: true, Color: t.color}, from: len(list) - added}
-	_, err = scenarios.Run(f, scenarios.Options{Seed: seed, NoEnd: true, AgentLog: agentLog(o.agentLog, t.err)}, obs)
+	// CheckProbes affects which packets are sent, so it must be set as in fuzz.Do.
+	opts := scenarios.Options{Seed: seed, NoEnd: true, CheckProbes: true, AgentLog: agentLog(o.agentLog, t.err)}
+	_, err = scenarios.Run(f, opts, obs)
 	if errors.Is(err, scenarios.ErrCall) {
 		return invalidScenario(err)
 	}
@@ -280,6 +297,9 @@ Exit status: 0 the scenario was shrunk; 1 it does not fail; 2 invalid file or ar
 		RunE: func(cmd *cobra.Command, args []string) error {
 			o.seedSet = cmd.Flags().Changed("seed")
 			if err := checkGeneratorFlags(cmd, args); err != nil {
+				return err
+			}
+			if err := checkNotInput("--output", out, args...); err != nil {
 				return err
 			}
 			if within <= 0 {

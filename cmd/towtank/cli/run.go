@@ -133,6 +133,7 @@ type fileResult struct {
 	text       bytes.Buffer // buffered output, if several files run
 	junitText  bytes.Buffer // the failures as text, for --junit
 	run        *record.Run  // the recording, for --report
+	note       string       // advice for standard error
 	done       chan struct{}
 }
 
@@ -154,6 +155,11 @@ func (t *terminal) run(o *runOptions, args []string) error {
 		return err
 	}
 	if err := t.checkSingleFileFlags(o, paths); err != nil {
+		return err
+	}
+	err = cmp.Or(checkOutput("--events", o.events, paths...), checkOutput("--junit", o.junit, paths...),
+		checkOutput("--pcap", o.pcap, paths...), checkOutput("--report", o.report, paths...))
+	if err != nil {
 		return err
 	}
 	// Check the output files first, so that the results of a long run are not lost.
@@ -191,12 +197,13 @@ func (t *terminal) run(o *runOptions, args []string) error {
 	}()
 	for _, x := range outcomes {
 		<-x.done
-		if x.text.Len() > 0 || x.invalidErr != nil || x.runErr != nil {
+		if x.text.Len() > 0 || x.note != "" || x.invalidErr != nil || x.runErr != nil {
 			p.clear()
 		}
 		if _, err := x.text.WriteTo(t.out); err != nil {
 			return &exitError{exitInvalid, fmt.Errorf("writing results: %w", err)}
 		}
+		fmt.Fprint(t.err, x.note)
 		for _, err := range []error{x.invalidErr, x.runErr} {
 			if err != nil {
 				fmt.Fprintln(t.err, err)
@@ -225,9 +232,6 @@ func (t *terminal) checkSingleFileFlags(o *runOptions, paths []string) error {
 	if o.events != "" && len(paths) != 1 {
 		return invalidf("--events: want one scenario file, found %d", len(paths))
 	}
-	if o.events != "" && sameFile(o.events, paths[0]) {
-		return invalidf("--events: %s is the scenario itself, and would be overwritten", o.events)
-	}
 	if o.events != "" && inRealTime(o.backend) {
 		fmt.Fprintf(t.err, "--events: the backend %s has no event log, so %s will be empty\n", o.backend, o.events)
 	}
@@ -239,26 +243,6 @@ func (t *terminal) checkSingleFileFlags(o *runOptions, paths []string) error {
 		return invalidf("--pcap: want one scenario file and the backend sim, found %d and %s", len(paths), o.backend)
 	}
 	return nil
-}
-
-// checkWritable returns an error if the file cannot be opened for writing. The error starts with the given flag name.
-// The check creates a missing file, but does not truncate an existing one. An empty file name is accepted.
-func checkWritable(flag, file string) error {
-	if file == "" {
-		return nil
-	}
-	f, err := os.OpenFile(file, os.O_CREATE|os.O_WRONLY, 0o644)
-	if err != nil {
-		return invalidf("%s: %v", flag, err)
-	}
-	return f.Close()
-}
-
-// sameFile reports whether the paths a and b refer to the same existing file.
-func sameFile(a, b string) bool {
-	x, err1 := os.Stat(a)
-	y, err2 := os.Stat(b)
-	return err1 == nil && err2 == nil && os.SameFile(x, y)
 }
 
 const agentLogUsage = "print the agents' log to standard error, with node and virtual time"
@@ -297,6 +281,9 @@ func (t *terminal) runFile(b backend, o *runOptions, path string, x *fileResult,
 	if err != nil {
 		x.invalidErr = err
 		return
+	}
+	if o.backend == "sim" {
+		x.note = replayNote(f, path)
 	}
 	text := &report.Text{W: w, Verbose: o.verbose, Color: t.color, OneOfMany: !isOnlyFile}
 	if !o.verbose {

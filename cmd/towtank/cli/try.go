@@ -153,6 +153,10 @@ func (t *terminal) try(args []string, o *tryOptions) error {
 	if err := o.check(args); err != nil {
 		return err
 	}
+	read := slices.Concat(args, o.against, o.seen, t.input.render.ValueFiles, []string{o.expect, t.input.kubeconfig})
+	if err := checkOutput("--report", o.report, read...); err != nil {
+		return err
+	}
 	t.input.failOnBrokenRefs = true
 	if t.input.mode.Enforce {
 		if err := rejectScenarios(slices.Concat(args, o.against), "--enforce"); err != nil {
