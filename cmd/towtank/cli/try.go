@@ -201,8 +201,22 @@ func (t *terminal) tryConnections(args []string, o *tryOptions) error {
 	}
 	source := representativeFile(args, now.file.Name)
 	r := tryResult{file: now.file, source: source, input: t.input.last, revision: t.input.revision}
-	options := reach.Options{Plan: now.plan, Namespace: o.namespace, Expect: expect, Checks: o.checks}
 	var before builtCluster
+	if len(o.against) > 0 {
+		if before, err = t.buildAgainst(o); err != nil {
+			return err
+		}
+		if t.input.inheritAddresses(now.plan, before.plan) {
+			if now, err = o.buildPlan(now.planner); err != nil {
+				return err
+			}
+			r.file = now.file
+		}
+		if before, err = t.resolveEarlierMode(before, now.plan, o); err != nil {
+			return err
+		}
+	}
+	options := reach.Options{Plan: now.plan, Namespace: o.namespace, Expect: expect, Checks: o.checks}
 	if now.plan != nil && now.plan.NeedsBothModes() {
 		options.Enforced = func() (was, is reach.Cluster, err error) { return t.buildEnforced(before, now, o) }
 		if o.format == "expect" {
@@ -214,9 +228,6 @@ func (t *terminal) tryConnections(args []string, o *tryOptions) error {
 		options.Checks.Incomplete = len(t.input.failures) > 0
 		r.table, err = reach.Find(now.live, options)
 	} else {
-		if before, err = t.buildEarlier(now.plan, o); err != nil {
-			return err
-		}
 		hasBothPlans := now.plan != nil && before.plan != nil
 		if hasBothPlans && before.plan.CheckTestable() != nil && now.plan.CheckTestable() != nil {
 			return &exitError{exitInvalid, now.plan.CheckTestable()}

@@ -59,6 +59,43 @@ func TestTryComparesEgressesWithoutNodes(t *testing.T) {
 	})
 }
 
+func TestTryKeepsAnOmittedPoolAddress(t *testing.T) {
+	pool := func(name, cidr string) string {
+		return object("ExternalIPPool", name, "spec: {nodeSelector: {}, ipRanges: [{cidr: "+cidr+"}]}")
+	}
+	egress := func(meta, spec string) string {
+		return object("Egress", meta, "spec: {appliedTo: {podSelector: {}}, "+spec+"}")
+	}
+	const omitted, pinned = "externalIPPool: p", "externalIPPool: p, egressIP: 198.51.100.12"
+	const moved = `ADDRESS.*was 198.51.100.12`
+	pools := api + pool("p", "198.51.100.8/29") + pool("q", "198.51.100.16/29")
+	before := pools + egress("e", pinned)
+	rival := object("Egress", "f", "spec: {appliedTo: {}, "+pinned+"}")
+	expectEdits(t, []edit{
+		{"omitted", pools + egress("e", "___"), pinned, omitted, 0, quiet},
+		{"a list", pools + egress("e", "externalIPPools: [p], ___"), "egressIPs: [198.51.100.12]", "", 0, quiet},
+		{"another pool", pools + egress("e", "___"), pinned, "externalIPPool: q", 0, moved},
+		{"another name", "___", before, pools + egress("f", omitted), 0, moved},
+		{"another range", "___", before, api + pool("p", "198.51.100.32/29") + egress("e", omitted), 0, moved},
+		{"another tenant", "___", before, pools + egress("e", omitted) + rival, 1, moved},
+	})
+	expectOf(t, pools+egress("e, uid: e", pinned)+egress("e", omitted), "", 0, "as 198.51.100.12", "updated in place")
+}
+
+func TestTryReportsEditsThatNoTestedPodUses(t *testing.T) {
+	noPool := api + object("Egress", "e", "spec: {appliedTo: {podSelector: {}}, externalIPPool: p, egressIP: ___}")
+	noPods := api + object("Egress", "e", "spec: {appliedTo: {podSelector: {matchLabels: {a: b}}}, egressIP: ___}")
+	ranges := api + object("ExternalIPPool", "p", "spec: {nodeSelector: {}, ipRanges: [{cidr: 192.0.2.___}]}")
+	nodes := api + object("ExternalIPPool", "p", "spec: {ipRanges: [{cidr: 192.0.2.8/29}], ___}")
+	expectEdits(t, []edit{
+		{"no pool", noPool, "192.0.2.9", "192.0.2.10", 1, `spec.egressIP.* 1 not checked`},
+		{"no Pods", noPods, "192.0.2.9", "192.0.2.10", 1, `spec.egressIP.* 1 not checked`},
+		{"another range", ranges, "8/29", "16/29", 1, `spec.ipRanges.* 1 not checked`},
+		{"a larger range", ranges, "8/29", "0/28", 0, quiet},
+		{"fewer nodes", nodes, "nodeSelector: {}", onEdge, 1, `spec.nodeSelector.* 1 not checked`},
+	})
+}
+
 func TestTryRecognizesTheSettingsOfTheNetwork(t *testing.T) {
 	file := func(name, key string) string { return api + object("ConfigMap", name, "data: {"+key+`: "___\n"}`) }
 	expectEdits(t, []edit{
@@ -82,6 +119,10 @@ func TestTryChecksConfiguredAddresses(t *testing.T) {
 		{"a default port", url, "10.7.0.1", "10.8.0.1", 1, `Nobody.*dial 10.8.0.1:6379`},
 		{"IPv6", url, "10.7.0.1", "[2001:db8::7]:7000", 1, `Nobody.*dial \[2001:db8::7\]:7000`},
 		{"a separate port", pair, "10.7.0.1", "203.0.113.5", 1, `Nobody.*dial 203.0.113.5:3306`},
+		{"any name", client("{name: DB, value: 'u@tcp(___:3306)/d'}"), "10.7.0.1", "10.8.0.1", 1, `dial 10.8.0.1:3306`},
+		{"keywords", client("{name: DB, value: 'host=___ port=99'}"), "10.7.0.1", "10.8.0.1", 1, `dial 10.8.0.1:99`},
+		{"_IP", strings.Replace(pair, "DB_HOST", "DB_IP", 1), "10.7.0.1", "10.8.0.1", 1, `dial 10.8.0.1:3306`},
+		{"a listener", client("{name: LISTEN, value: '___:80'}"), "10.7.0.1", "10.8.0.1", 0, quiet},
 		{"an allowed address", url, "10.7.0.1", "10.7.0.2", 0, quiet},
 		{"a sidecar", url, "10.7.0.1", "127.0.0.1", 0, quiet},
 		{"a ClusterIP", url, "10.7.0.1", "10.96.0.20", 0, quiet},

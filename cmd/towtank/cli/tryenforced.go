@@ -37,17 +37,16 @@ func (t *terminal) buildAgainst(o *tryOptions) (builtCluster, error) {
 	return t.build(o.against, o)
 }
 
-// buildEarlier simulates the earlier version of the input, which --against names. newerPlan describes the newer
-// version, and is nil if that version is a scenario.
+// resolveEarlierMode returns the earlier cluster of a comparison, which it builds again if necessary. newerPlan
+// describes the newer version, and is nil if that version is a scenario.
 //
 // The input may leave it uncertain whether the earlier version enforces network policies. There are then two cases:
 //   - If the newer version is uncertain for the same reason, both versions are simulated with enforcement.
 //   - If not, the earlier version is simulated without enforcement. With enforcement, the simulation could block a
 //     connection that real nodes delivered, and the comparison would miss the loss of that connection.
-func (t *terminal) buildEarlier(newerPlan *plan.Plan, o *tryOptions) (builtCluster, error) {
-	before, err := t.buildAgainst(o)
-	if err != nil || before.plan == nil || before.plan.Enforcement.State != plan.AssumedEnforced {
-		return before, err
+func (t *terminal) resolveEarlierMode(before builtCluster, newerPlan *plan.Plan, o *tryOptions) (builtCluster, error) {
+	if before.plan == nil || before.plan.Enforcement.State != plan.AssumedEnforced {
+		return before, nil
 	}
 	why := before.plan.Enforcement.Reason
 	if newerPlan != nil && newerPlan.Enforcement.Reason == why {

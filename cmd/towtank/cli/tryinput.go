@@ -212,6 +212,7 @@ func (t *terminal) planner(args []string, namespace string, layout layoutFunc) (
 	}
 	return func(more ...lang.Manifest) (*plan.Plan, error) {
 		mode.Simulate = t.input.mode.Simulate
+		mode.EarlierAddresses = t.input.mode.EarlierAddresses
 		p, err := build(slices.Concat(found.Files, more)...)
 		if err != nil {
 			return nil, &exitError{exitInvalid, err}
@@ -222,6 +223,16 @@ func (t *terminal) planner(args []string, namespace string, layout layoutFunc) (
 		p.Unchecked = append(p.Unchecked, found.Unchecked...)
 		return p, nil
 	}, nil
+}
+
+// inheritAddresses lets the Egresses of later plans keep the pool addresses that they have in the earlier version. It
+// reports whether that may change the newer version, which must then be planned again. A plan is nil for a scenario.
+func (in *tryInput) inheritAddresses(newer, earlier *plan.Plan) bool {
+	if newer == nil || earlier == nil {
+		return false
+	}
+	in.mode.EarlierAddresses = newer.OmittedAddresses(earlier)
+	return len(in.mode.EarlierAddresses) > 0
 }
 
 // readInputs reads and renders the files, directories or git revision that the arguments name. The first call reads the

@@ -136,11 +136,18 @@ func (t *terminal) comparisonExample(cmd *cobra.Command, args, against []string)
 	if err != nil {
 		return nil, err
 	}
-	after, err := t.plan(args, "", plan.NewForReal)
+	planNewer, err := t.planner(args, "", plan.NewForReal)
+	if err != nil {
+		return nil, err
+	}
+	after, err := planNewer()
 	if err != nil {
 		return nil, err
 	}
 	before, err := t.plan(against, "", plan.NewForReal)
+	if err == nil && t.input.inheritAddresses(after, before) {
+		after, err = planNewer()
+	}
 	if err != nil {
 		return nil, err
 	}

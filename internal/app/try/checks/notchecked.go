@@ -17,7 +17,12 @@ var changeNotChecked = &Check{
 		if p.Plan == nil || p.earlier == nil {
 			return
 		}
-		for _, f := range p.Plan.NotCheckedSince(p.earlier) {
+		tested := map[string]bool{}
+		for _, e := range p.Egresses {
+			tested[e.Name] = !e.Pods.Empty() && len(e.Status.Holders()) > 0
+		}
+		changes := slices.Concat(p.Plan.NotCheckedSince(p.earlier), p.Plan.UntestedEgressEdits(p.earlier, tested))
+		for _, f := range changes {
 			// f repeats the text of the input-not-read warning about the same object, so remove that warning.
 			p.findings = slices.DeleteFunc(p.findings, func(g finding.Finding) bool {
 				return g.Check == f.Check && g.Key == "" && g.Object == f.Object && g.Check == finding.InputNotRead

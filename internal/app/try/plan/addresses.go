@@ -60,6 +60,12 @@ func (s addrRange) coveringPrefix() netip.Prefix {
 // addrRanges is a list of address ranges, usually those that are in use.
 type addrRanges []addrRange
 
+// covers reports whether one range of the list contains all of inner.
+func (list addrRanges) covers(inner addrRange) bool {
+	contains := func(r addrRange) bool { return !inner.first.Less(r.first) && !r.last.Less(inner.last) }
+	return slices.ContainsFunc(list, contains)
+}
+
 // overlapEnd finds the first range in the list that overlaps the prefix p, and returns the last address of that range.
 // It returns an invalid address if no range overlaps.
 func (list addrRanges) overlapEnd(p netip.Prefix) netip.Addr {

@@ -23,11 +23,14 @@ import (
 // test a change of the fields from which it takes those assumptions, and reports such a change as not checked.
 
 // usedPools returns the ExternalIPPools that an Egress or a Service of the input names.
-func (p *Plan) usedPools() (out []*object) {
+func (p *Plan) usedPools() []*object { return p.poolsOf(func(*object) bool { return true }) }
+
+// poolsOf returns the ExternalIPPools that a Service names, or an Egress for which counts returns true.
+func (p *Plan) poolsOf(counts func(egress *object) bool) (out []*object) {
 	used := map[string]bool{}
 	for _, o := range p.kept {
 		used[o.Text("metadata", "annotations", serviceip.PoolAnnotation)] = true
-		if o.is(kube.KindEgress) {
+		if o.is(kube.KindEgress) && counts(o) {
 			for _, a := range decodeAs[v1beta1.EgressSpec](o.Map("spec")).Addresses() {
 				used[a.Pool] = true
 			}
@@ -142,6 +145,50 @@ func (p *Plan) findUncheckedInEgresses() {
 			add(pool, "nodeSelector", "selects Nodes that the input lacks", keepsNodes)
 		}
 	}
+}
+
+// UntestedEgressEdits returns a finding for each Egress and ExternalIPPool whose spec has changed since the earlier
+// plan, although no tested connection uses the object. Its Pods, its pool or its Egresses may be in another repository.
+// tested has the names of the Egresses through which a simulated Pod leaves the cluster.
+func (p *Plan) UntestedEgressEdits(earlier *Plan, tested map[string]bool) (out []finding.Finding) {
+	compare := func(o *object, isHarmless func(before, after Fields) bool, fields ...string) {
+		old := earlier.byID[o.id()]
+		if old == nil {
+			return
+		}
+		partOf := func(version *object) []Unchecked {
+			spec := maps.Clone(version.Map("spec"))
+			spec.keepOnly(fields...)
+			return []Unchecked{{
+				Key: o.id() + " " + fields[0], Check: finding.ChangeNotChecked, Object: o.id(), File: o.manifest.File,
+				Why: "No tested connection uses " + o.id(), Content: Fields{"spec": map[string]any(spec)},
+				live: version.live, isHarmless: isHarmless,
+			}}
+		}
+		if f, differs := compareUnchecked(partOf(old), partOf(o)); differs {
+			out = append(out, f)
+		}
+	}
+	testedPools := p.poolsOf(func(egress *object) bool { return tested[egress.name] })
+	usedPools := p.usedPools()
+	for _, o := range p.kept {
+		switch {
+		case o.is(kube.KindEgress) && !tested[o.name]:
+			compare(o, nil, "egressIP", "egressIPs", "externalIPPool", "externalIPPools", "appliedTo", "to")
+		case o.is(kube.KindExternalIPPool) && !slices.Contains(testedPools, o):
+			compare(o, keepsRanges, "ipRanges")
+			if p.hasNodeObjects() || !slices.Contains(usedPools, o) { // otherwise see findUncheckedInEgresses
+				compare(o, keepsNodes, "nodeSelector")
+			}
+		}
+	}
+	return out
+}
+
+// keepsRanges reports whether the later version of a pool contains each range of the earlier version.
+func keepsRanges(before, after Fields) bool {
+	now := rangesOf(&object{Fields: after})
+	return !slices.ContainsFunc(rangesOf(&object{Fields: before}), func(r addrRange) bool { return !now.covers(r) })
 }
 
 // keepsSubnet reports whether two versions of a pool describe the same subnet. An omitted VLAN equals VLAN 0.

@@ -57,7 +57,7 @@ const (
 var (
 	hostSuffixes = []string{
 		"HOST", "HOSTS", "HOSTNAME", "ADDR", "ADDRS", "ADDRESS", "ADDRESSES", "URL", "URLS", "URI", "SERVER", "SERVERS",
-		"ENDPOINT", "ENDPOINTS", "BROKER", "BROKERS",
+		"ENDPOINT", "ENDPOINTS", "BROKER", "BROKERS", "_IP",
 	}
 	notDialedWords = []string{
 		"LISTEN", "BIND_", "ADVERTISE", "ALLOWED", "ORIGIN", "NO_PROXY", "IMAGE", "SERVER_NAME", "PASSWORD", "SECRET",
@@ -81,7 +81,7 @@ func roleOf(name string) settingRole {
 
 // hostSettingPattern matches the name of an environment variable or flag that holds a host, such as DB_HOST or
 // --db-host. It does not match a plain HOST, which is usually the address on which the program itself listens.
-var hostSettingPattern = regexp.MustCompile(`(?i)^(.*[a-z0-9].*?)(host|hostname|addr|address|server)$`)
+var hostSettingPattern = regexp.MustCompile(`(?i)^(.*[a-z0-9].*?)(host|hostname|addr|address|server|ip)$`)
 
 // portSetting takes the name of a variable or flag that holds a host, and returns the name of the matching port
 // variable or flag. For example, DB_HOST gives DB_PORT. It returns "" if the name does not match hostSettingPattern.
@@ -129,10 +129,15 @@ func (h *hostFinder) find(namespace, name, text string) (out []dialTarget) {
 			continue
 		}
 		setting := outer
+		port := keywordPort(line)
 		for word := range words(line) {
 			// The items of a list share their setting, also if a space follows the comma.
 			for item := range strings.SplitSeq(word, ",") {
-				if d, ok := h.parseTarget(namespace, item, setting); ok && !seen[d] {
+				d, ok := h.parseTarget(namespace, item, setting)
+				if ok && setting == hostValue {
+					d = d.withPort(port)
+				}
+				if ok && !seen[d] {
 					seen[d] = true
 					out = append(out, d)
 				}
@@ -146,6 +151,24 @@ func (h *hostFinder) find(namespace, name, text string) (out []dialTarget) {
 		}
 	}
 	return out
+}
+
+// keywordPort returns the port of a connection string such as "host=db port=5432", or "" for any other line.
+func keywordPort(line string) (port string) {
+	if strings.Count(line, "host=") != 1 {
+		return ""
+	}
+	hasHost := false
+	for word := range strings.FieldsFuncSeq(line, func(r rune) bool { return strings.ContainsRune(` ;"'`, r) }) {
+		hasHost = hasHost || strings.HasPrefix(word, "host=")
+		if value, isPort := strings.CutPrefix(word, "port="); isPort {
+			port = value
+		}
+	}
+	if !hasHost {
+		return ""
+	}
+	return port
 }
 
 // wordSeparators are the characters that separate a host or a URL from the surrounding text.
@@ -199,7 +222,7 @@ func (h *hostFinder) parseTarget(namespace, word string, role settingRole) (dial
 	}
 	expectsHost := isURL || role == hostValue
 	if d, isIP := parseIPTarget(scheme, word); isIP {
-		return d, expectsHost && h.includeExternal
+		return d, (expectsHost || d.port != 0) && h.includeExternal
 	}
 	host, number, hasPort := strings.Cut(word, ":")
 	port, err := strconv.ParseUint(number, 10, 16)

@@ -127,6 +127,8 @@ type object struct {
 	isPart bool
 	// created is the creationTimestamp in the cluster, or "" if the object is not in one.
 	created string
+	// liveSpec is the spec of the Egress in the cluster that this manifest is applied over, or nil.
+	liveSpec Fields
 }
 
 func (o *object) key() string { return strings.TrimPrefix(o.namespace+"/"+o.name, "/") }
@@ -186,6 +188,7 @@ func buildPlan(real Real, podLimit int, rollout bool, namespace string, files []
 		func() { p.read(cmp.Or(namespace, "default"), files) },
 		p.assumeNoPolicies,
 		func() { verbatim = p.verbatimText(files) },
+		p.keepPoolAddresses,
 		p.filterForRollout,
 		p.resolveWorkloadRefs,
 		p.labelJobs,
@@ -362,6 +365,7 @@ func (p *Plan) applyOverLive(o, earlierCopy *object) {
 	if o.is(kube.KindEgress) {
 		o.Fields["status"] = earlierCopy.Fields["status"]
 		o.created = earlierCopy.created
+		o.liveSpec = earlierCopy.Map("spec")
 	}
 	if spec := o.Map("spec"); spec != nil && len(clusterIPs(earlierCopy)) > 0 && spec["clusterIP"] == nil &&
 		spec["clusterIPs"] == nil && spec.Text("type") != "ExternalName" {

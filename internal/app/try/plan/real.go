@@ -55,6 +55,8 @@ type Mode struct {
 	// Earlier is set for the earlier version in a comparison. Invalid settings are then only a warning, so that they do
 	// not block the change that fixes them.
 	Earlier bool
+	// EarlierAddresses has the addresses of Egresses in the earlier version of a comparison.
+	EarlierAddresses EgressAddresses
 }
 
 // Simulation selects when the simulated agents enforce policies. With any value, Plan.Enforcement still describes
