@@ -140,7 +140,7 @@ func (r *Runner) lookup(st lang.Lookup, s *Step) error {
 	r.checkResults(s, st.Expect, []sim.Result{res})
 	if s.Outcome == Fail {
 		r.traceFailure(s, f, res)
-		s.Why = r.explainConnection(st.From, serverOf(st, overTCP(st)), st.Expect, f, res, s.Trace)
+		s.setReason(r.explainConnection(st.From, serverOf(st, overTCP(st)), st.Expect, f, res, s.Trace))
 	}
 	return nil
 }
@@ -266,7 +266,7 @@ func (r *Runner) lookUpTarget(st lang.Step, s *Step) (proceed bool, err error) {
 	if expects {
 		s.Outcome = Fail
 		r.traceFailure(s, f, res)
-		s.Why = r.explainConnection(from, serverOf(question, false), nil, f, res, s.Trace)
+		s.setReason(r.explainConnection(from, serverOf(question, false), nil, f, res, s.Trace))
 	}
 	return false, nil
 }

@@ -97,7 +97,7 @@ func (r *Runner) checkBranches(s *Step, p lang.Probe, f Flow, b flowBranches) bo
 	s.Outcome = Fail
 	s.Detail = fmt.Sprintf("at endpoint %s: %s (%d of %d endpoints fail the expectation)", r.endpointOf(failed[0]),
 		first, len(failed), len(b.all))
-	s.Why = r.explainConnection(p.From, p.To, p.Expect, f, res, trace)
+	s.setReason(r.explainConnection(p.From, p.To, p.Expect, f, res, trace))
 	return true
 }
 

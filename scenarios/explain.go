@@ -8,9 +8,13 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 
+	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/lib/private"
+	"towtank/internal/scenarios/explain"
+	"towtank/internal/scenarios/failure"
 	"towtank/scenarios/lang"
-	"towtank/scenarios/reason"
 	"towtank/sim"
 	"towtank/sim/kube"
 	"towtank/sim/packet"
@@ -19,12 +23,12 @@ import (
 // explainConnection explains a connection's unexpected result in a sentence or two, in terms of Kubernetes objects. The
 // connection either got no answer, or got an answer that the expectation e does not allow. The expectation may be nil.
 func (r *Runner) explainConnection(from lang.Address, to lang.Target, e *lang.Expect, f Flow, res sim.Result,
-	trace []TraceLine) string {
+	trace []TraceLine) failure.Reason {
 	if res.Verdict == sim.Unclosed {
-		return r.addUnsettledNote(res.Backend + " answered, but " + res.Note)
+		return r.addUnsettledNote(failure.Unclosed.Of().Textf("%s answered, but %s", res.Backend, res.Note))
 	}
 	if res.Gap != nil {
-		return res.Gap.String()
+		return failure.PortClosed.Of(res.Gap.Kind, res.Gap.Field()).Textf("%s", res.Gap)
 	}
 	if !f.To.IsValid() {
 		return r.addUnsettledNote(r.explainMissingAddress(to.Address))
@@ -33,7 +37,7 @@ func (r *Runner) explainConnection(from lang.Address, to lang.Target, e *lang.Ex
 		return r.addUnsettledNote(r.explainMissingAddress(from))
 	}
 	if e != nil && res.Verdict == sim.OK {
-		if why := r.explainSource(f, e.Source, res); why != "" {
+		if why := r.explainSource(f, e.Source, res); why.Found() {
 			return why
 		}
 	}
@@ -47,25 +51,94 @@ func (r *Runner) explainConnection(from lang.Address, to lang.Target, e *lang.Ex
 		}
 	}
 	if tank, ok := r.tank.(simulator); ok {
+		x.ToNoMachine = len(tank.Holders(f.To)) == 0 &&
+			!slices.ContainsFunc(tank.World.Externals(), func(h *sim.External) bool { return h.Netns().Holds(f.To) })
 		if n := tank.World.Node(x.End.Node); n != nil && n.EnforcesEncryption() {
 			x.ClusterCIDRs = sim.ClusterCIDRsWith(n.Encryption(), r.fileOpts.ClusterCIDRs)
 		}
 	}
 	lacksKubeProxy := !x.Answered && r.lacksKubeProxy()
-	var why string
+	var why failure.Reason
 	r.tank.API(func(k *kube.Cluster) {
-		c := reason.Cluster{Objects: k, ServiceCIDRs: r.fileOpts.ServiceCIDRs, NetworkPolicy: r.fileOpts.NetworkPolicy,
+		c := explain.Cluster{Objects: k, ServiceCIDRs: r.fileOpts.ServiceCIDRs, NetworkPolicy: r.fileOpts.NetworkPolicy,
 			StrictEgress: r.fileOpts.StrictEgress, LacksKubeProxy: lacksKubeProxy, NoSNAT: r.fileOpts.NoSNAT}
 		why = c.WhyWithNames(x, r.domains.received.Maybe)
 	})
 	return r.addUnsettledNote(why)
 }
 
+// noteUnserved sets failure.Details.Unserved in the step s, if the flow f failed for lack of kube-proxy. Only Go tests
+// need that, to reject a negative assertion that proves nothing.
+func (r *Runner) noteUnserved(s *Step, from lang.Address, to lang.Target, f Flow, res sim.Result) {
+	if r.opts.Live == nil || r.fileOpts.ProxyAll || res.Verdict == sim.OK || res.Cause == sim.CauseDenied {
+		return
+	}
+	x := r.connectionOf(from, to, f, nil)
+	var why failure.Reason
+	r.tank.API(func(k *kube.Cluster) { why = (&explain.Cluster{Objects: k}).WhyUnserved(x) })
+	if why.Found() && r.lacksKubeProxy() {
+		private.Of(s).Unserved = why
+	}
+}
+
+// explainReset explains why the open TCP connection conn was reset.
+func explainReset(conn *trackedConn) failure.Reason {
+	end := LastDrop(conn.resetTrace)
+	opened := conn.opened
+	if _, byServer := end.Event.(packet.NoListener); !byServer {
+		return failure.Reset.Of().Textf("the connection has been reset, so the client must open a new one")
+	}
+	if end.Node != strings.TrimPrefix(opened.Backend, "node/") {
+		return failure.BackendChanged.Of().Textf(
+			"the connection was opened to %s, but a later packet reached %s, which reset it", opened.Backend, end.Node)
+	}
+	return failure.UnknownConnection.Of(end.Node).Textf(
+		"%s reset the connection, because it has no socket for the packet. Either the source address or port has "+
+			"changed (the connection came from %s), or the server has stopped or restarted", end.Node, opened.Source)
+}
+
+// explainWrongPacket explains why the packet bad of the stream x had another source or backend than e expects.
+// metBefore is set if earlier packets met the expectation, so that the cause is a change while the stream ran.
+func (r *Runner) explainWrongPacket(x *trackedStream, e *lang.Expect, bad sim.Result, metBefore bool) failure.Reason {
+	why := r.explainSource(x.flow, e.Source, bad)
+	if !why.Found() && e.Backend != nil {
+		why = r.explainConnection(x.step.From, x.step.To, e, x.flow, bad, nil)
+	}
+	if !metBefore || bad.At == 0 { // at the start, a stream tries every endpoint
+		return why
+	}
+	changed := failure.StreamChanged.Of(why.Cause).Textf(
+		"packets met the expectation until %s after the stream began", bad.At.Round(time.Millisecond))
+	if why.Text != "" {
+		changed.Text += ". " + why.Text
+	}
+	return changed
+}
+
+// explainField explains why the field at path of the object o has the unexpected value got. An empty status field
+// occurs in any broken cluster, so the cause includes the conditions of an Egress.
+func (r *Runner) explainField(o runtime.Object, path, got string) failure.Reason {
+	why := failure.Reason{Cause: failure.FieldMismatch.Of(path, got)}
+	if eg, isEgress := o.(*v1beta1.Egress); isEgress {
+		problems := r.addressProblems(eg)
+		why.Cause = failure.FieldMismatch.Of(path, got, problems.Cause)
+		if problems.Text != "" {
+			why.Text = "Egress " + eg.Name + " reports" + problems.Text
+		}
+	}
+	return r.addUnsettledNote(why)
+}
+
+func (r *Runner) addressProblems(eg *v1beta1.Egress) (why failure.Reason) {
+	r.tank.API(func(k *kube.Cluster) { why = (&explain.Cluster{Objects: k}).AddressProblems(eg) })
+	return why
+}
+
 // explainSource explains why a packet of the flow f arrived with another source than the Egress IP that want names. It
-// returns "" if want is nil, is met, or names no Egress IP.
-func (r *Runner) explainSource(f Flow, want *lang.Match[lang.Address], res sim.Result) (why string) {
+// returns no reason if want is nil, is met, or names no Egress IP.
+func (r *Runner) explainSource(f Flow, want *lang.Match[lang.Address], res sim.Result) (why failure.Reason) {
 	if want == nil || want.Not || !res.Arrived {
-		return ""
+		return failure.Reason{}
 	}
 	var wanted []netip.Addr
 	for _, a := range want.Of {
@@ -73,19 +146,19 @@ func (r *Runner) explainSource(f Flow, want *lang.Match[lang.Address], res sim.R
 		wanted = append(wanted, ips...)
 	}
 	if slices.Contains(wanted, res.Source) {
-		return ""
+		return failure.Reason{}
 	}
-	x := reason.Connection{From: f.From.Name, To: netip.AddrPortFrom(f.To, f.Port), Seen: res.Source}
+	x := explain.Connection{From: f.From.Name, To: netip.AddrPortFrom(f.To, f.Port), Seen: res.Source}
 	for _, ip := range wanted {
 		r.tank.API(func(k *kube.Cluster) {
-			c := reason.Cluster{Objects: k, StrictEgress: r.fileOpts.StrictEgress, NoSNAT: r.fileOpts.NoSNAT}
+			c := explain.Cluster{Objects: k, StrictEgress: r.fileOpts.StrictEgress, NoSNAT: r.fileOpts.NoSNAT}
 			why = c.WhyNotFrom(x, ip)
 		})
-		if why != "" {
+		if why.Found() {
 			return r.addUnsettledNote(why)
 		}
 	}
-	return ""
+	return failure.Reason{}
 }
 
 // lacksKubeProxy reports whether the agents leave some connections to kube-proxy, although no node has its iptables
@@ -100,16 +173,16 @@ func (r *Runner) lacksKubeProxy() bool {
 	})
 }
 
-// connectionOf converts the flow f and its packet trace to a reason.Connection, from which package reason derives
+// connectionOf converts the flow f and its packet trace to an explain.Connection, from which package explain derives
 // explanations. The trace may be empty.
-func (r *Runner) connectionOf(from lang.Address, to lang.Target, f Flow, trace []TraceLine) reason.Connection {
-	x := reason.Connection{
+func (r *Runner) connectionOf(from lang.Address, to lang.Target, f Flow, trace []TraceLine) explain.Connection {
+	x := explain.Connection{
 		From: from.String(), Addr: f.From.Addr(f.To.Is6()), To: netip.AddrPortFrom(f.To, f.Port),
-		Proto: reason.Protocol(to.Proto), End: endOf(trace),
+		Proto: explain.Protocol(to.Proto), End: endOf(trace),
 	}
 	if to.IsService() {
 		if _, proto, err := r.servicePort(to); err == nil {
-			x.Proto = reason.Protocol(proto)
+			x.Proto = explain.Protocol(proto)
 		}
 	}
 	if to.Proto == lang.ProtoICMP {
@@ -135,19 +208,19 @@ func (r *Runner) connectionOf(from lang.Address, to lang.Target, f Flow, trace [
 
 // explainMissingAddress returns a sentence that says that the address expression addr resolves to no IP address. For a
 // Pod without an IP, the sentence gives the reason.
-func (r *Runner) explainMissingAddress(addr lang.Address) string {
-	why := "has no address"
+func (r *Runner) explainMissingAddress(addr lang.Address) failure.Reason {
+	why := failure.NoAddress.Of().Textf("has no address")
 	if ref, ok := addr.Pod(); ok {
 		key, _ := r.podKey(ref)
 		ns, name, _ := strings.Cut(key, "/")
 		r.tank.API(func(k *kube.Cluster) {
 			o, _ := k.Get(kube.KindPod, ns, name)
 			if pod, ok := o.(*corev1.Pod); ok && pod.Status.PodIP == "" {
-				why = (&reason.Cluster{Objects: k}).Unready(pod)
+				why = (&explain.Cluster{Objects: k}).Unready(pod)
 			}
 		})
 	}
-	return addr.String() + " " + why
+	return why.Cause.Textf("%s %s", addr, why.Text)
 }
 
 // apiChange is a step that has changed API objects.
@@ -161,21 +234,23 @@ const propagationTime = 3 * time.Second
 
 // addUnsettledNote returns the given explanation, with a warning appended if a step has changed API objects since the
 // last settle step, and less than propagationTime ago. Nodes may not have seen such a change yet.
-func (r *Runner) addUnsettledNote(explanation string) string {
+func (r *Runner) addUnsettledNote(explanation failure.Reason) failure.Reason {
 	recent := slices.IndexFunc(r.unsettled, func(c apiChange) bool { return r.tank.Now()-c.at < propagationTime })
 	if recent < 0 {
 		return explanation
 	}
-	if explanation != "" {
-		explanation += ". "
+	if explanation.Text != "" {
+		explanation.Text += ". "
 	}
-	return explanation + fmt.Sprintf("Nothing has settled since line %d: nodes may not know yet what changed there",
+	explanation.Cause.Unsettled = true
+	explanation.Text += fmt.Sprintf("Nothing has settled since line %d: nodes may not know yet what changed there",
 		r.unsettled[recent].line)
+	return explanation
 }
 
 // explainHolders explains why the address ip is configured on the nodes that have it now, and not on other nodes.
-func (r *Runner) explainHolders(ip netip.Addr) (why string) {
-	held := reason.Held{IP: ip, By: r.tank.Holders(ip), Failback: !r.fileOpts.NoFailback}
+func (r *Runner) explainHolders(ip netip.Addr) (why failure.Reason) {
+	held := explain.Held{IP: ip, By: r.tank.Holders(ip), Failback: !r.fileOpts.NoFailback}
 	if tank, ok := r.tank.(simulator); ok {
 		for _, n := range tank.World.Nodes() {
 			if !n.AgentRuns() {
@@ -183,7 +258,7 @@ func (r *Runner) explainHolders(ip netip.Addr) (why string) {
 			}
 		}
 	}
-	r.tank.API(func(k *kube.Cluster) { why = (&reason.Cluster{Objects: k}).WhyHeld(held) })
+	r.tank.API(func(k *kube.Cluster) { why = (&explain.Cluster{Objects: k}).WhyHeld(held) })
 	return r.addUnsettledNote(why)
 }
 
@@ -229,10 +304,10 @@ func (r *Runner) nodeOf(key string) string {
 	return ""
 }
 
-// endOf converts the last drop in trace to a reason.End.
-func endOf(trace []TraceLine) reason.End {
+// endOf converts the last drop in trace to an explain.End.
+func endOf(trace []TraceLine) explain.End {
 	l := LastDrop(trace)
-	return reason.End{Node: l.Node, Where: l.Where, Text: l.Text, Event: l.Event}
+	return explain.End{Node: l.Node, Where: l.Where, Text: l.Text, Event: l.Event}
 }
 
 // LastDrop returns the line of trace that explains where the packet was finally dropped, or the zero TraceLine if it

@@ -170,6 +170,48 @@ probe default/b -> default/a # n1 requires encryption, and n2 has no WireGuard k
 `)
 }
 
+func TestWhyAnOutsideAddressDoesNotAnswer(t *testing.T) {
+	expectReasons(t, `option onLink=198.51.100.0/24
+nodes n1
+external far ip=198.51.100.9
+pod default/a node=n1
+settle
+trace default/a -> 203.0.113.9 # no simulated host has the address 203.0.113.9. In a scenario, add "option onLink=203.0.113.0/24" and "external NAME ip=203.0.113.9"
+probe default/a -> 172.18.0.200 # no simulated host has the address 172.18.0.200. In a scenario, add "external NAME ip=172.18.0.200"
+trace default/a -> 198.51.100.9:81 # far was reached, and no process listens on port 81 there
+`)
+}
+
+func TestWhyASendFailed(t *testing.T) {
+	const reset = "ext reset the connection, because it has no socket for the packet. Either the source address or " +
+		"port has changed (the connection came from 172.18.0.60), or the server has stopped or restarted"
+	expectReasons(t, `nodes n1 n2
+external ext
+pod default/a node=n1
+pod default/b node=n2
+host n1 : ip addr add 172.18.0.60/32 dev eth0
+apply egress.yaml
+settle
+open out default/a -> ext
+open in default/a -> default/b
+stream s default/a -> ext every=100ms flow=one
+advance 1s
+delete egress.yaml
+settle
+advance 1s
+stream-stop s expect lost=0 # the stream's open connection was reset or refused
+send out # `+reset+`
+send out expect ok # `+reset+`
+node-down n2
+send in expect ok # n2 is off
+-- egress.yaml --
+apiVersion: crd.antrea.io/v1beta1
+kind: Egress
+metadata: {name: out}
+spec: {appliedTo: {podSelector: {}}, egressIP: 172.18.0.60}
+`)
+}
+
 // expectReasons runs scenario, and checks that the Step.Why of each step with a trailing comment equals that comment.
 func expectReasons(t *testing.T, scenario string) {
 	t.Helper()

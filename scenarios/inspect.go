@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"sigs.k8s.io/yaml"
 
+	"towtank/internal/scenarios/failure"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/table"
 	"towtank/sim"
@@ -75,7 +76,7 @@ func (r *Runner) runInspectionStep(st lang.Step, s *Step) error {
 		s.Outcome = Info
 		s.Got, s.Trace = r.trace(f)
 		if verdict := sim.Verdict(s.Got.Verdict); verdict != "" && verdict != sim.OK {
-			s.Why = r.explainConnection(t.From, t.To, nil, f, sim.Result{Verdict: verdict}, s.Trace)
+			s.setReason(r.explainConnection(t.From, t.To, nil, f, sim.Result{Verdict: verdict}, s.Trace))
 		}
 		return nil
 	case lang.Get:
@@ -254,7 +255,7 @@ func (r *Runner) expectOwner(t lang.ExpectOwner, s *Step) error {
 		return invalidStepError{unresolved}
 	}
 	s.fail("want %s to hold %s, got: %s", strings.Join(names, " or "), t.IP, orNobody(holders))
-	s.Why = r.explainHolders(t.IP)
+	s.setReason(r.explainHolders(t.IP))
 	return nil
 }
 
@@ -281,6 +282,7 @@ func (r *Runner) expectStatus(t lang.ExpectStatus, s *Step) error {
 	objs := r.objectsNamed(k, t.Object)
 	matching := 0
 	var firstWhy string
+	var reason failure.Reason
 	for _, o := range objs {
 		why := ""
 		for _, f := range t.Fields {
@@ -295,6 +297,9 @@ func (r *Runner) expectStatus(t lang.ExpectStatus, s *Step) error {
 					op = "!="
 				}
 				why = fmt.Sprintf("want %s%s%s, got %q", f.Path, op, strings.Join(f.Of, "|"), got)
+				if !reason.Found() {
+					reason = r.explainField(o, f.Path, got)
+				}
 				break
 			}
 		}
@@ -313,6 +318,10 @@ func (r *Runner) expectStatus(t lang.ExpectStatus, s *Step) error {
 			firstWhy = fmt.Sprintf("there is no %s %s", t.Object.Kind, t.Object)
 		}
 		s.fail("%s", firstWhy)
+	}
+	if s.Outcome == Fail {
+		reason.Cause = failure.FieldMismatch.Of(matching, reason.Cause)
+		s.setReason(reason)
 	}
 	return nil
 }
@@ -357,7 +366,7 @@ func (r *Runner) expectEvent(t lang.ExpectEvent, s *Step) error {
 	if bad {
 		s.fail("want %s Event %s, got %d (others: %s)", want, t.Reason, n, strings.Join(others, ", "))
 		if len(r.objectsNamed(k, t.Object)) == 0 {
-			s.Why = fmt.Sprintf("%s %s does not exist", k, t.Object)
+			s.setReason(failure.NoObject.Of().Textf("%s %s does not exist", k, t.Object))
 		}
 	}
 	return nil

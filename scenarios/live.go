@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"towtank/internal/scenarios/explain"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/reason"
 	"towtank/sim/kube"
@@ -34,7 +35,7 @@ func (l *Live) Machines() []Machine { return slices.Concat(l.r.tank.Nodes(), l.r
 func (l *Live) Holders(ip netip.Addr) []string { return l.r.tank.Holders(ip) }
 
 // WhyHeld explains, in terms of Kubernetes objects, why the address ip is on the nodes that have it now.
-func (l *Live) WhyHeld(ip netip.Addr) string { return l.r.explainHolders(ip) }
+func (l *Live) WhyHeld(ip netip.Addr) string { return l.r.explainHolders(ip).Text }
 
 // Addresses resolves an address expression, such as svc/default/web, to its current IP addresses.
 func (l *Live) Addresses(a lang.Address) ([]netip.Addr, error) { return l.r.addresses(a) }
@@ -48,7 +49,8 @@ func (l *Live) Denial(p lang.Probe) (d reason.Denial, err error) {
 	}
 	x := l.r.connectionOf(p.From, p.To, f, nil)
 	l.API(func(k *kube.Cluster) {
-		d = reason.Cluster{Objects: k, NetworkPolicy: l.r.fileOpts.NetworkPolicy}.Denial(x, l.r.domains.received.Maybe)
+		c := explain.Cluster{Objects: k, NetworkPolicy: l.r.fileOpts.NetworkPolicy}
+		d = reason.Denial(c.Denial(x, l.r.domains.received.Maybe))
 	})
 	return d, nil
 }

@@ -258,6 +258,9 @@ func (r *Runner) addresses(a lang.Address) ([]netip.Addr, error) {
 		if list := r.addressesOfDomain(a.Name); len(list) > 0 {
 			return list, nil
 		}
+		if _, err := r.node(lang.NodeRef{Name: a.Name}); err == nil {
+			return nil, callErrorf("external %q does not exist; for the node, write node/%[1]s", a.Name)
+		}
 		return nil, callErrorf("external %q does not exist", a.Name)
 	case lang.AddrNode:
 		n, err := r.node(a.Node)
@@ -300,7 +303,8 @@ func (r *Runner) addresses(a lang.Address) ([]netip.Addr, error) {
 			out = append(out, ip)
 		}
 		if len(out) == 0 {
-			return nil, fmt.Errorf("egress/%s: status.egressIP is %q", a.Name, eg.Status.EgressIP)
+			return nil, fmt.Errorf("egress/%s: status.egressIP is %q%s", a.Name, eg.Status.EgressIP,
+				r.addressProblems(eg).Text)
 		}
 		return out, nil
 	}

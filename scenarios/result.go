@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"towtank/internal/lib/private"
+	"towtank/internal/scenarios/failure"
 	"towtank/sim"
 	"towtank/sim/packet"
 )
@@ -42,6 +44,16 @@ type Step struct {
 	// Partly is set if only some of the step's connections failed, or only some of the endpoints that they can be sent
 	// to.
 	Partly bool
+
+	stepPart
+}
+
+type stepPart = private.Part[failure.Details]
+
+// setReason records why the step had an unexpected result.
+func (s *Step) setReason(why failure.Reason) {
+	s.Why = why.Text
+	private.Of(s).Reason = why
 }
 
 // Got holds the values that a step observed. The --json flag prints it.
@@ -63,8 +75,6 @@ type Got struct {
 	Cause sim.Cause `json:"-"`
 	// Verdicts counts the connections by their verdicts.
 	Verdicts map[string]int `json:"-"`
-	// LostBetween has the times of a stream's first and last loss, since the start of the run.
-	LostBetween [2]time.Duration `json:"-"`
 }
 
 // MarshalJSON implements json.Marshaler. If g.Sent is not zero, the output includes the field "lost" even if no packet

@@ -3,6 +3,7 @@ package scenarios
 import (
 	"errors"
 
+	"towtank/internal/scenarios/failure"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 )
@@ -13,6 +14,8 @@ type Sent struct {
 	Result   sim.Result
 	Why      string // explains a missing answer, like Step.Why; "" if the verdict is ok
 	Way      []TraceLine
+
+	reason failure.Reason // the typed form of Why
 }
 
 // connectAndReport opens a connection by calling the function connect, and returns the result. If Options.Sent is set
@@ -43,7 +46,8 @@ func (r *Runner) reportFailedPacket(from lang.Address, to lang.Target, res sim.R
 func (r *Runner) newSent(from lang.Address, to lang.Target, f Flow, res sim.Result, trace []TraceLine) Sent {
 	s := Sent{From: from.String(), To: to.String(), Result: res, Way: trace}
 	if res.Verdict != sim.OK {
-		s.Why = r.explainConnection(from, to, nil, f, res, trace)
+		s.reason = r.explainConnection(from, to, nil, f, res, trace)
+		s.Why = s.reason.Text
 	}
 	return s
 }

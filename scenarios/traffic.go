@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"towtank/internal/lib/private"
+	"towtank/internal/scenarios/failure"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 )
@@ -55,6 +56,7 @@ func (r *Runner) probe(st lang.Step, s *Step) error {
 		r.lastBackends[p.As] = &backendRef{final.Backend, final.Port}
 	}
 	bad := r.checkResults(s, p.Expect, results)
+	r.noteUnserved(s, p.From, p.To, last, results[bad])
 	s.Got.Verdicts = map[string]int{}
 	for _, res := range results {
 		s.Got.Verdicts[string(res.Verdict)]++
@@ -65,7 +67,7 @@ func (r *Runner) probe(st lang.Step, s *Step) error {
 	failedUnchecked := p.Expect == nil && results[bad].Verdict != sim.OK && !r.opts.CheckProbes
 	if s.Outcome == Fail || failedUnchecked {
 		r.traceFailure(s, last, results[bad])
-		s.Why = r.explainConnection(p.From, p.To, p.Expect, last, results[bad], s.Trace)
+		s.setReason(r.explainConnection(p.From, p.To, p.Expect, last, results[bad], s.Trace))
 	}
 	return nil
 }
@@ -427,7 +429,7 @@ func (r *Runner) runConnectionStep(st lang.Step, s *Step) error {
 		if old := r.conns[c.Name]; old != nil {
 			old.Close()
 		}
-		r.conns[c.Name] = &trackedConn{Conn: conn, step: c, flow: f}
+		r.conns[c.Name] = &trackedConn{Conn: conn, step: c, flow: f, opened: conn.Last()}
 		res := conn.Last()
 		r.lastBackends[c.Name] = &backendRef{res.Backend, res.Port}
 		e := c.Expect
@@ -437,7 +439,7 @@ func (r *Runner) runConnectionStep(st lang.Step, s *Step) error {
 		r.checkResults(s, e, []sim.Result{res})
 		if s.Outcome == Fail {
 			r.traceFailure(s, f, res)
-			s.Why = r.explainConnection(c.From, c.To, e, f, res, s.Trace)
+			s.setReason(r.explainConnection(c.From, c.To, e, f, res, s.Trace))
 		}
 	case lang.Close:
 		if conn := r.conns[c.Name]; conn != nil {
@@ -463,11 +465,28 @@ type trackedConn struct {
 	Conn
 	step lang.Open
 	flow Flow
+	// opened is the result of the first packet.
+	opened sim.Result
+	// resetTrace is the path of the packet that was answered with a reset, if that is known.
+	resetTrace []TraceLine
+}
+
+// sendFromClient sends one packet on conn. A connection sends nothing after a reset, so the packet that causes the
+// reset cannot be repeated for a trace. The simulator therefore traces each packet at once.
+func (r *Runner) sendFromClient(c lang.Send, conn *trackedConn) (res sim.Result) {
+	if _, simulated := r.tank.(simulator); !simulated || conn.WasReset() {
+		return conn.Send(c.Size, c.DF)
+	}
+	trace := r.tank.Traced(func() { res = conn.Send(c.Size, c.DF) })
+	if conn.WasReset() {
+		conn.resetTrace = trace
+	}
+	return res
 }
 
 func (r *Runner) send(c lang.Send, conn *trackedConn, s *Step) error {
 	var results []sim.Result
-	send := func() (sim.Result, error) { return conn.Send(c.Size, c.DF), nil }
+	send := func() (sim.Result, error) { return r.sendFromClient(c, conn), nil }
 	if c.FromServer {
 		simulated, ok := conn.Conn.(simConn)
 		if !ok {
@@ -497,13 +516,28 @@ func (r *Runner) send(c lang.Send, conn *trackedConn, s *Step) error {
 		return nil
 	}
 	bad := results[r.checkResults(s, e, results)]
-	if s.Outcome == Fail {
+	wasReset := bad.Verdict == sim.Reject && conn.WasReset()
+	switch {
+	case s.Outcome != Fail:
+		if wasReset && e == nil {
+			s.setReason(explainReset(conn))
+		}
+		return nil
+	case wasReset:
+		s.Trace = conn.resetTrace
+		s.setReason(explainReset(conn))
+	case c.FromServer:
 		s.Trace = r.tank.Traced(func() { _, _ = send() })
-		if e != nil && !c.FromServer {
-			s.Why = r.explainSource(conn.flow, e.Source, bad)
-			r.reportFailedPacket(conn.step.From, conn.step.To, bad, s)
+		return nil
+	default:
+		s.Trace = r.tank.Traced(func() { conn.Send(c.Size, c.DF) })
+		if bad.Verdict == sim.OK { // Services and policies explain only where a new connection goes
+			s.setReason(r.explainSource(conn.flow, e.Source, bad))
+		} else {
+			s.setReason(r.explainConnection(conn.step.From, conn.step.To, e, conn.flow, bad, s.Trace))
 		}
 	}
+	r.reportFailedPacket(conn.step.From, conn.step.To, bad, s)
 	return nil
 }
 
@@ -555,12 +589,12 @@ type trackedStream struct {
 
 // explainLoss stores the reason and the trace of the stream's first loss in the failed step s.
 func (r *Runner) explainLoss(x *trackedStream, s *Step) {
-	s.Why = x.loss.Why
+	s.setReason(x.loss.reason)
 	s.Trace = x.loss.Way
 	res := x.loss.Result
 	if stream, simulated := x.Stream.(simStream); simulated && len(s.Trace) == 0 {
 		if traced := private.Of(stream.Stream); len(traced.LossTrace) > 0 {
-			s.Why = "the stream's open connection lost packets"
+			s.setReason(failure.StreamLoss.Of().Textf("the stream's open connection lost packets"))
 			s.Trace = r.tank.(simulator).traceLines(traced.LossTrace)
 			res = traced.Loss
 		}
@@ -589,7 +623,8 @@ func (r *Runner) checkStream(c lang.StreamStop, x *trackedStream, s *Step) {
 	}
 	s.Got.Lost = lost
 	if lost > 0 {
-		s.Got.LostBetween = [2]time.Duration{x.began + first, x.began + last}
+		private.Of(s).FirstLoss = x.began + first
+		private.Of(s).LastLoss = x.began + last
 	}
 	if len(results) > 0 && !slices.ContainsFunc(results, func(b sim.Result) bool { return !b.Cause.Unsent() }) {
 		s.Got.Cause = results[0].Cause
@@ -598,6 +633,9 @@ func (r *Runner) checkStream(c lang.StreamStop, x *trackedStream, s *Step) {
 	if len(results) == 0 {
 		s.fail("the stream sent nothing")
 		return
+	}
+	if lost == len(results) {
+		r.noteUnserved(s, x.step.From, x.step.To, x.flow, results[0])
 	}
 	e := c.Expect
 	if e == nil {
@@ -616,19 +654,26 @@ func (r *Runner) checkStream(c lang.StreamStop, x *trackedStream, s *Step) {
 	}
 	if s.Outcome == Fail && lost > 0 {
 		r.explainLoss(x, s)
+		wasRejected := x.step.OneFlow && results[len(results)-1].Verdict == sim.Reject
+		if s.Why == "" && wasRejected {
+			s.setReason(failure.Reset.Of().Textf("the stream's open connection was reset or refused"))
+		}
 	}
+	ofEach := &lang.Expect{Source: e.Source, Backend: e.Backend}
+	metBefore := false
 	for i, b := range results {
 		if !b.Arrived {
 			continue
 		}
 		b.Verdict = sim.OK // a lost reply was already counted above
-		why := r.compare(&lang.Expect{Source: e.Source, Backend: e.Backend}, b)
+		why := r.compare(ofEach, b)
 		if why != "" {
 			s.fail("packet %d: %s", i+1, why)
 			if s.Why == "" {
-				s.Why = r.explainSource(x.flow, e.Source, b)
+				s.setReason(r.explainWrongPacket(x, ofEach, b, metBefore))
 			}
 			return
 		}
+		metBefore = true
 	}
 }

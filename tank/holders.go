@@ -150,6 +150,7 @@ func (m *holderMatcher) FailureMessage(actual any) string {
 	}
 	a.k.lock.Lock()
 	a.k.recordStep(step)
+	a.k.noteFailedStep()
 	a.k.lock.Unlock()
 	return m.explain(a, "")
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/onsi/gomega/types"
 
+	"towtank/internal/lib/private"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
@@ -134,6 +135,7 @@ func (m *matcher) send(line string) (bool, error) {
 		return false, errors.New(m.last.report)
 	}
 	if err := errors.Join(m.k.checkNames(expect, met), m.checkConclusive()); err != nil {
+		m.k.replaceStep(m.last.index, m.step) // the error fails the test, so a replay must fail too
 		return false, fmt.Errorf("%s: %w", m.probe.args(), err)
 	}
 	if met && m.denied {
@@ -145,8 +147,8 @@ func (m *matcher) send(line string) (bool, error) {
 // checkConclusive returns an error if the matcher's last result proves nothing. That is so in these cases:
 //   - A policy of another network plugin may apply.
 //   - The connection failed, and the test did not say which of the target's several ports to use.
-//   - The connection failed, and checkTarget finds that nothing has ever had the target address. This check is skipped
-//     if m.anyAddress is set.
+//   - The connection failed, and checkTarget finds that nothing has ever had the target address, or the connection needs
+//     kube-proxy. These checks are skipped if m.anyAddress is set.
 func (m *matcher) checkConclusive() error {
 	if err := m.k.checkForeignPolicies(m.probe.Probe); err != nil || m.last.Got.Verdict == string(lang.OK) {
 		return err
@@ -154,10 +156,24 @@ func (m *matcher) checkConclusive() error {
 	if m.probe.ambiguousPort != nil || m.anyAddress {
 		return m.probe.ambiguousPort
 	}
+	if err := m.last.checkServed(); err != nil {
+		if m.expect != "reject" || m.last.Outcome == scenarios.Fail {
+			return err
+		}
+		m.k.t.Logf("tank: %s: %v", m.probe.args(), err) // the test may be about exactly this refusal
+	}
 	if m.expect != "reject" {
 		m.k.warnIfUnknownPort(m.probe.Probe)
 	}
 	return m.k.checkTarget(m.probe.Probe)
+}
+
+// checkServed returns an error if the step's connections failed only because no kube-proxy runs.
+func (s *stepResult) checkServed() error {
+	if why := private.Of(&s.Step).Unserved; why.Found() {
+		return errors.New(why.Text)
+	}
+	return nil
 }
 
 // isDenied is called for a connection that got no reply. It reports whether network policies deny the connection at

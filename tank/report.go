@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"towtank/internal/lib/escape"
+	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
 )
 
@@ -39,7 +41,7 @@ func (k *Tank) Report() string {
 		replay = fmt.Sprintf("To replay, save the text below as %s (%v) and run: towtank view --seed %d %[1]s",
 			fileName, err, k.seed)
 	}
-	return k.failureContext() + replay + "\n\n" + k.scenarioText()
+	return k.failureContext() + replay + k.hints() + "\n\n" + k.scenarioText()
 }
 
 // failureContext returns the first part of a failure report, which lists the errors that agents have logged. If the
@@ -54,6 +56,48 @@ func (k *Tank) failureContext() string {
 	return fmt.Sprintf("%s is on %s. %s\n\n%s", k.lastHoldersQuery, holders, why, k.log.Errors())
 }
 
+// failedStep is the text of a step that failed, and its index in Tank.file.Lines.
+type failedStep struct {
+	index int
+	text  string
+}
+
+// noteFailedStep records that the last step of the scenario fails. The caller must hold k.lock.
+func (k *Tank) noteFailedStep() {
+	last := len(k.file.Lines) - 1
+	k.failedSteps = append(k.failedSteps, failedStep{last, k.file.Lines[last].Step.String()})
+}
+
+// hints returns advice about the recorded scenario, with a newline before each sentence. The caller must hold k.lock.
+func (k *Tank) hints() (text string) {
+	isRecorded := func(s failedStep) bool {
+		step := k.file.Lines[s.index].Step
+		return step != nil && step.String() == s.text
+	}
+	if k.violations == 0 && !slices.ContainsFunc(k.failedSteps, isRecorded) {
+		text = "\nNo step of this scenario has failed: it does not record NotTo, or assertions on Go values. " +
+			"Add an expectation before you shrink or keep it."
+	}
+	if node := k.justPoweredOff(); node != "" {
+		text += "\nThe test has not waited since " + node + " was powered off, and settling does not wait for a " +
+			"failover. If the test needs one, use k.Within or k.Advance."
+	}
+	return text
+}
+
+// justPoweredOff returns the name of a node that was powered off after the test last advanced the clock, or "".
+func (k *Tank) justPoweredOff() string {
+	for _, line := range slices.Backward(k.file.Lines) {
+		switch step := line.Step.(type) {
+		case lang.Advance, lang.NodeUp:
+			return ""
+		case lang.NodeDown:
+			return step.Node.String()
+		}
+	}
+	return ""
+}
+
 // ginkgoT distinguishes the result of GinkgoT() from a *testing.T, which lacks this method.
 type ginkgoT interface {
 	AddReportEntryVisibilityAlways(name string, args ...any)
@@ -66,7 +110,7 @@ func (k *Tank) logFailure() {
 	if _, is := k.t.(ginkgoT); is {
 		k.lock.Lock()
 		replay, err := k.saveScenario()
-		report := k.failureContext() + replay
+		report := k.failureContext() + replay + k.hints()
 		k.lock.Unlock()
 		if err == nil {
 			k.t.Logf("%s", report)

@@ -38,3 +38,49 @@ func TestAddressOfAnEgress(t *testing.T) {
 	k.UnlabelNode("n2", "egress").UnlabelNode("n3", "egress")
 	g.Expect(k.Address("egress/all")).To(tank.BeHeldBy())
 }
+
+func TestReportSaysIfTheScenarioLacksTheFailure(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir())
+	const hint = "No step of this scenario has failed"
+	g := NewWithT(t)
+	k := withEgress(t)
+	c := k.Connection("default/a", "ext")
+	g.Expect(c).NotTo(tank.BeRejected())
+	g.Expect(failureOf(c, Not(tank.BeAnswered()))).NotTo(BeEmpty())
+	g.Expect(k.Report()).To(ContainSubstring(hint))
+	g.Expect(failureOf(c, tank.BeRejected())).NotTo(BeEmpty())
+	g.Expect(k.Report()).NotTo(ContainSubstring(hint))
+}
+
+func TestReportAdvisesToWaitForAFailover(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir())
+	g := NewWithT(t)
+	k := withEgress(t).Settle().PowerOff("n2")
+	g.Expect(k.Report()).To(ContainSubstring("has not waited since n2"))
+	g.Expect(k.Advance(time.Second).Report()).NotTo(ContainSubstring("has not waited"))
+}
+
+func TestNodePortWithoutKubeProxyProvesNothing(t *testing.T) {
+	k := withEgress(t).CreatePod("default/web", "n1", tank.Labels{"app": "web"}).Apply(`
+apiVersion: v1
+kind: Service
+metadata: {name: web}
+spec: {type: NodePort, selector: {app: web}, ports: [{port: 8080}]}`)
+	c := k.Connection("ext", "nodeport/n1/default/web")
+	expectError(t, tank.BeAnswered(), c, "proxyAll=true")
+	expectError(t, tank.BeDropped(), c, "proxyAll=true")
+	stream := c.Stream("every=200ms")
+	k.Advance(time.Second)
+	expectError(t, tank.NeverArrive(), stream, "proxyAll=true")
+	NewWithT(t).Expect(c).To(tank.BeRejected())
+	expectError(t, tank.BeAnswered(), k.Connection("ext", "n1:30080"), "write node/n1")
+}
+
+func TestEgressWithoutAnAddressGivesTheReason(t *testing.T) {
+	k := withEgress(t).Apply(`
+apiVersion: crd.antrea.io/v1beta1
+kind: Egress
+metadata: {name: typo}
+spec: {appliedTo: {}, externalIPPool: pol}`)
+	expectError(t, tank.ArriveFrom("egress/typo"), k.Connection("default/a", "ext"), "pool pol does not exist")
+}

@@ -88,6 +88,9 @@ type Tank struct {
 	polling    pollTracker
 	violations int // number of steps that have violated an invariant
 
+	// failedSteps has the lines of file that failed, as they were then. A matcher may remove an expectation later.
+	failedSteps []failedStep
+
 	seed             uint64
 	log              agentlog.Log
 	lastHoldersQuery netip.Addr // the address passed to Holders since the last step, if any
@@ -298,12 +301,16 @@ func (k *Tank) runStep(text string) (stepResult, error) {
 	defer k.lock.Unlock()
 	line := k.recordStep(step)
 	if err := k.live.Do(line, k.file.Files...); err != nil {
+		k.noteFailedStep()
 		return stepResult{}, fmt.Errorf("%s: %w", text, err)
 	}
 	k.history.update(k.live)
 	broken := k.results.violated || k.results.last.ModelFailed
 	if broken {
 		k.violations++
+	}
+	if k.results.last.Outcome == scenarios.Fail {
+		k.noteFailedStep()
 	}
 	return stepResult{k.results.last, k.results.takeFailures(), broken, len(k.file.Lines) - 1}, nil
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"towtank/internal/lib/private"
+	"towtank/internal/scenarios/failure"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -25,15 +27,16 @@ type cause struct {
 	dropAt    string
 	// owners lists the Kubernetes objects whose flows the packet matched.
 	owners string
-	// explanation is the reason that the report prints. It distinguishes mistakes in objects that lead a packet along
-	// the same path, such as a wrong selector and a Pod that is not ready.
-	explanation string
+	// reason distinguishes mistakes in objects that lead a packet along the same path, such as a wrong selector and a
+	// Pod that is not ready.
+	reason failure.Cause
 }
 
 // causeOf returns the cause of a step's failed expectation.
 func causeOf(s scenarios.Step) cause {
 	c := cause{want: s.Want["expect"], verdict: s.Got.Verdict, senderCause: s.Got.Cause}
-	c.explanation = maskAllocations(s.Why)
+	c.reason = private.Of(&s).Reason.Cause
+	c.reason.Values = maskAllocations(c.reason.Values) // a field of a status may be an allocated address
 	if sim.Verdict(s.Got.Verdict) != sim.OK {
 		drop := scenarios.LastDrop(s.Trace)
 		c.dropEvent = reflect.TypeOf(drop.Event)
@@ -50,12 +53,10 @@ func causeOf(s scenarios.Step) cause {
 	return c
 }
 
-var lineNumberPattern = regexp.MustCompile(`\bline \d+`)
-
-// maskAllocations removes from a text the values that change when an unrelated step is removed: addresses, cookies and
-// line numbers.
+// maskAllocations removes addresses and cookies from a name or a field value, because they change when an unrelated
+// step is removed.
 func maskAllocations(text string) string {
-	for _, pattern := range []*regexp.Regexp{macPattern, ipv6Pattern, ipv4Pattern, hexPattern, lineNumberPattern} {
+	for _, pattern := range []*regexp.Regexp{macPattern, ipv6Pattern, ipv4Pattern, hexPattern} {
 		text = pattern.ReplaceAllString(text, "")
 	}
 	return text
@@ -67,16 +68,16 @@ const recoveryTime = time.Minute
 // passesLater reports whether the expectation that failed in scenario f passes if it is checked recoveryTime later.
 // This distinguishes a test that does not wait for a failover from a cluster that cannot fail over. It is false for
 // other findings, and outside the simulator, where waiting is expensive.
-func (s *shrinker) passesLater(f *lang.File, failure Finding) bool {
-	if failure.cause == (cause{}) || s.opts.On != nil {
+func (s *shrinker) passesLater(f *lang.File, finding Finding) bool {
+	if finding.cause == (cause{}) || s.opts.On != nil {
 		return false
 	}
-	failed := f.Lines[failure.Line-1]
+	failed := f.Lines[finding.Line-1]
 	if _, isStream := failed.Step.(lang.StreamStop); isStream { // waiting cannot undo a loss
 		return false
 	}
 	wait := lang.Line{Step: lang.Advance{Duration: recoveryTime}}
-	lines := append(slices.Clone(f.Lines[:failure.Line-1]), wait, failed)
+	lines := append(slices.Clone(f.Lines[:finding.Line-1]), wait, failed)
 	delayed := renumberAndPrune(&lang.File{Name: f.Name, Lines: lines, Files: f.Files})
 	run := Do(delayed, RunOptions{Without: s.opts.Without, Seed: s.opts.Seed, Stop: len(lines)})
 	return run.Wrong == nil && !slices.ContainsFunc(run.Findings, func(x Finding) bool { return x.Line == len(lines) })

@@ -6,6 +6,7 @@ import (
 
 	"github.com/onsi/gomega"
 
+	"towtank/internal/lib/private"
 	"towtank/internal/lib/slow"
 	"towtank/scenarios/fuzz"
 	"towtank/scenarios/lang"
@@ -39,6 +40,11 @@ apiVersion: v1
 kind: Service
 metadata: {name: web}
 spec: {selector: {app: web}, ports: [{port: 80, targetPort: 9090}]}
+-- typo.yaml --
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: typo}
+spec: {podSelector: {}, ingress: [{from: [{podSelector: {matchLabels: {app: biling}}}]}]}
 -- deny.yaml --
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -62,7 +68,10 @@ func TestShrinkKeepsTheCause(t *testing.T) {
 			"stream s default/billing -> firewall every=500ms\n" + powerOff + "advance 3s\nstream-stop s expect lost=0",
 			"n3 is off", []string{powerOff, "kind: Egress"},
 		},
-		"targetPort": {toWeb, "no process listens on port 9090", []string{"targetPort: 9090", "pod default/web"}},
+		"targetPort": {
+			toWeb, "no process listens on port 9090 there. Service default/web has targetPort 9090",
+			[]string{"targetPort: 9090", "pod default/web"},
+		},
 		"not ready": {
 			"pod-ready default/web false\nsettle\n" + toWeb,
 			"default/web is not ready", []string{"pod-ready"},
@@ -75,6 +84,28 @@ func TestShrinkKeepsTheCause(t *testing.T) {
 			"probe default/web -> firewall expect ok source=172.18.0.50",
 			"does not select Pod default/web", []string{"app: billing", "app=web"},
 		},
+		"label": {
+			"pod-delete default/web\npod default/w node=n1 app=wbe\nsettle\n" + toWeb,
+			"default/w has app=wbe", []string{"app=wbe"},
+		},
+		"policy rule": {
+			"apply typo.yaml\nsettle\nprobe default/billing -> default/web expect ok",
+			"default/typo denies", []string{"app: biling", "app=billing"},
+		},
+		// The explanation names both Pods, but one shows the cause.
+		"two not ready": {
+			"pod default/z-unrelated node=n1 app=web ready=false\npod-ready default/web false\nsettle\n" + toWeb,
+			"default/web is not ready", []string{"pod-ready"},
+		},
+		"source of a stream": {
+			"stream s default/billing -> firewall every=500ms\nadvance 1s\ndelete egress billing\nadvance 1s\n" +
+				"stream-stop s expect source=172.18.0.50",
+			"met the expectation until", []string{"kind: ExternalIPPool", "delete egress"},
+		},
+		"status": {
+			"label node/n2 egress-\nlabel node/n3 egress-\nsettle\nexpect-status egress billing status.egressNode=n2",
+			"Egress billing reports", []string{"kind: ExternalIPPool", "matchLabels"},
+		},
 		"holder": {"expect-owner 172.18.0.50 node=n1", "nodes of the pool are n2, n3", []string{"label node/n2"}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -85,7 +116,7 @@ func TestShrinkKeepsTheCause(t *testing.T) {
 			g.Expect(err).NotTo(gomega.HaveOccurred())
 			text := string(small.File.Format())
 			t.Log(text)
-			g.Expect(small.Finding.Why).To(gomega.ContainSubstring(c.why))
+			g.Expect(private.Of(&small.Finding).Text).To(gomega.ContainSubstring(c.why))
 			g.Expect(text).NotTo(gomega.ContainSubstring("unrelated"))
 			for _, part := range c.keeps {
 				g.Expect(text).To(gomega.ContainSubstring(part))

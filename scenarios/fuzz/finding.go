@@ -5,6 +5,8 @@ import (
 	"regexp"
 	"strings"
 
+	"towtank/internal/lib/private"
+	"towtank/internal/scenarios/failure"
 	"towtank/scenarios"
 )
 
@@ -20,11 +22,13 @@ type Finding struct {
 	Detail string `json:"detail"`
 	// Want is, for a probe, the reference model's expectation in the syntax of scenarios.
 	Want string `json:"want,omitempty"`
-	// Why explains a failed expectation in terms of Kubernetes objects. It may be empty.
-	Why string `json:"why,omitempty"`
 
 	cause cause
+	findingPart
 }
+
+// findingPart holds the reason for a failed expectation.
+type findingPart = private.Part[failure.Reason]
 
 // Same reports whether f and o are the same failure apart from names and numbers, that is, whether their keys are
 // equal.
@@ -57,11 +61,8 @@ func stepFinding(s scenarios.Step) Finding {
 	case word == "settle" || word == "advance":
 		f.What = word
 	default:
-		f.Why = s.Why
+		*private.Of(&f) = private.Of(&s).Reason
 		f.cause = causeOf(s)
-		if word == "expect-status" { // its detail has the field's value, which About leaves out
-			f.cause.explanation = maskAllocations(s.Detail)
-		}
 		if got := s.Got.String(); got != "" {
 			f.Detail += "\ngot " + got
 		}

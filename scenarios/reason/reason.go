@@ -4,18 +4,13 @@
 package reason
 
 import (
-	"fmt"
 	"net/netip"
-	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"towtank/agent/pipeline"
-	"towtank/datapath/openflow"
+	"towtank/internal/scenarios/explain"
 	"towtank/internal/sim/netpol"
-	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 	"towtank/sim/packet"
 )
@@ -52,6 +47,13 @@ type Connection struct {
 	ClusterCIDRs []netip.Prefix
 }
 
+func (x Connection) internal() explain.Connection {
+	return explain.Connection{
+		From: x.From, Addr: x.Addr, To: x.To, Proto: x.Proto, Node: x.Node, Answered: x.Answered, Backend: x.Backend,
+		At: x.At, Seen: x.Seen, Wanted: x.Wanted, End: explain.End(x.End), ClusterCIDRs: x.ClusterCIDRs,
+	}
+}
+
 // End describes where a packet's journey ended: the last relevant line of its trace.
 type End struct {
 	Node, Where, Text string
@@ -67,212 +69,98 @@ type Cluster struct {
 	NetworkPolicy string
 	// StrictEgress is the agents' strictEgress setting.
 	StrictEgress bool
-	// NoSNAT is the agents' noSNAT setting.
-	NoSNAT bool
-	// LacksKubeProxy is set if the agents have proxyAll=false, but no kube-proxy runs.
-	LacksKubeProxy bool
-
-	names func(client, server netip.Addr) netpol.Names
 }
 
-// WhyWithNames is like Why, but also evaluates policy rules with domain names. The caller supplies resolvedNames, which
-// must return the domain names for which a client has received a server's address from DNS.
-func (c Cluster) WhyWithNames(x Connection, resolvedNames func(client, server netip.Addr) netpol.Names) string {
-	c.names = resolvedNames
-	return c.Why(x)
+func (c *Cluster) internal() *explain.Cluster {
+	return &explain.Cluster{
+		Objects: c.Objects, ServiceCIDRs: c.ServiceCIDRs, NetworkPolicy: c.NetworkPolicy, StrictEgress: c.StrictEgress,
+	}
 }
 
 // Why explains the outcome of the connection x in a sentence without a final full stop. It returns "" if it finds no
 // explanation.
 func (c *Cluster) Why(x Connection) string {
-	if x.Backend != "" {
-		return c.explainPermitted(x)
-	}
-	if d, ok := x.End.Event.(netpol.Drop); ok && !x.Answered {
-		return c.explainPolicyDrop(x, d)
-	}
-	if svc, port := c.serviceAt(x); svc != nil {
-		if why := c.explainService(svc, port, x); why != "" {
-			return why
-		}
-	} else if slices.ContainsFunc(c.ServiceCIDRs, func(p netip.Prefix) bool { return p.Contains(x.To.Addr()) }) {
-		return fmt.Sprintf("no Service has the address %s", x.To.Addr())
-	}
-	if x.Answered {
-		return ""
-	}
-	if why := c.explainLastStep(x); why != "" {
-		return why
-	}
-	if mayHideDenial(x.End) {
-		if why := c.explainPossibleDenial(x); why != "" {
-			return why
-		}
-	}
-	if why := c.explainMissingPod(x.To.Addr()); why != "" {
-		return why
-	}
-	if why := c.explainEgress(x); why != "" {
-		return why
-	}
-	if why := c.explainEncryptionDrop(x); why != "" {
-		return why
-	}
-	return explainSwitchDrop(x.End)
+	return c.internal().Why(x.internal()).Text
 }
 
-// mayHideDenial reports whether network policies may have dropped a packet although the end of its trace names no
-// policy. This happens because traces from real nodes never name policies, and because a meter limits how many denials
-// OVS reports.
-func mayHideDenial(end End) bool {
-	switch e := end.Event.(type) {
-	case packet.Observed:
-		return true
-	case packet.Unreported:
-		return e.Table == pipeline.TablePolicyDenied
-	case packet.Matched:
-		return e.Flow.Table() == pipeline.TablePolicyDenied
-	}
-	return end.Where == ""
+// WhyWithNames is like Why, but also evaluates policy rules with domain names. The caller supplies resolvedNames, which
+// must return the domain names for which a client has received a server's address from DNS.
+func (c Cluster) WhyWithNames(x Connection, resolvedNames func(client, server netip.Addr) netpol.Names) string {
+	return c.internal().WhyWithNames(x.internal(), resolvedNames).Text
 }
 
-// explainSwitchDrop explains a dropped packet using only the last step of its trace. It has specific explanations for
-// an OVS that is down, and for the common drop flows. For any other step, it quotes the step's text. It returns "" if
-// the step has no text.
-func explainSwitchDrop(end End) string {
-	if end.Text == "" {
-		return ""
-	}
-	switch e := end.Event.(type) {
-	case packet.SwitchDown, packet.NoOutput:
-		return fmt.Sprintf("Open vSwitch on %s is down, or has lost its flows", end.Node)
-	case packet.Matched:
-		if why := dropFlowPurpose(e.Flow); why != "" {
-			return fmt.Sprintf("%s drops the packet: %s", end.Node, why)
-		}
-	}
-	return fmt.Sprintf("%s drops the packet (%s: %s)", end.Node, end.Where, end.Text)
+// Denial is the result of evaluating network policies for a connection. It counts the endpoints that the connection
+// could reach, and how many of them the policies deny.
+type Denial struct {
+	// Endpoints is the number of possible endpoints, or 0 if no policy is enforced.
+	Endpoints int
+	// Sure counts the endpoints that policies always deny. Maybe also includes the endpoints whose denial depends on
+	// the packet's path.
+	Sure, Maybe int
 }
 
-// dropFlowPurpose explains why the pipeline has the drop flow f. It returns "" if f is not one of the common drop
-// flows.
-func dropFlowPurpose(f *openflow.Flow) string {
-	switch m := f.Match(); {
-	case len(f.Actions()) > 0:
-		return ""
-	case m.Get(openflow.CTState).Value.Lo&uint64(openflow.CTInv) != 0:
-		return "it belongs to a connection that did not begin there"
-	case f.Table() == pipeline.TableServiceLB && slices.ContainsFunc(m.Fields(), isDstPort):
-		return "the Service's source ranges or traffic policy, or strictEgress, leave this client no endpoint"
-	case slices.ContainsFunc(m.Fields(), isDstPort):
-		return "the nodes' tunnels end at this port, and Pods may not send to it"
-	case f.Table() == pipeline.TableL3Forwarding:
-		return "no Pod there has the address to which it was sent"
-	}
-	return ""
+// Denial evaluates the network policies in the API for every endpoint that the connection could reach, and counts the
+// denials. The caller supplies resolvedNames, which must return the domain names for which a client has received a
+// server's address from DNS.
+func (c Cluster) Denial(x Connection, resolvedNames func(client, server netip.Addr) netpol.Names) Denial {
+	return Denial(c.internal().Denial(x.internal(), resolvedNames))
 }
 
-func isDstPort(m openflow.FieldMatch) bool {
-	return m.Field == openflow.DstPortField(packet.ProtoTCP) || m.Field == openflow.DstPortField(packet.ProtoUDP)
+// Held describes which nodes currently hold an Egress IP or a load-balancer IP. It is the input of WhyHeld.
+type Held struct {
+	IP netip.Addr
+	// By lists the nodes that have IP on an interface.
+	By []string
+	// WithoutAgent lists the nodes whose agent is known to be down.
+	WithoutAgent []string
+	// Failback is the agents' failback setting.
+	Failback bool
 }
 
-// explainLastStep explains a packet that found no listener, exceeded an MTU, or hit a partition or a powered-off
-// machine. It returns "" in all other cases.
-func (c *Cluster) explainLastStep(x Connection) string {
-	switch e := x.End.Event.(type) {
-	case packet.NoListener:
-		return fmt.Sprintf("%s was reached, and no process listens on port %d there%s", x.End.Node, e.Port,
-			c.declaredPortsHint(x.End.Node, e.Port))
-	case packet.OverMTU:
-		return fmt.Sprintf("a packet of %d bytes does not fit: %s of %s takes %d", e.Bytes, e.Link, x.End.Node, e.MTU)
-	case packet.Partitioned:
-		return fmt.Sprintf("the network between %s and %s is cut", e.From, e.To)
-	case packet.PoweredOff:
-		return e.Machine + " is off"
-	}
-	return ""
+// WhyHeld explains why an Egress IP or load-balancer IP (h.IP) is configured on the nodes in h.By, and not on other
+// nodes. It returns one or more sentences, without the final full stop.
+func (c *Cluster) WhyHeld(h Held) string {
+	return c.internal().WhyHeld(explain.Held(h)).Text
 }
 
-// declaredPortsHint returns a sentence suffix that lists the container ports of the Pod whose NAMESPACE/NAME is key.
-// The list helps a user to distinguish a wrong targetPort from a port that is open but not declared. The result is ""
-// if the Pod declares no ports, or only the simulator's default ports.
-func (c *Cluster) declaredPortsHint(key string, dialled uint16) string {
-	for _, pod := range list[corev1.Pod](c.Objects, kube.KindPod) {
-		if objectKey(pod) != key {
-			continue
-		}
-		var out []string
-		for _, p := range kube.ServedPorts(pod) {
-			out = append(out, fmt.Sprintf("%d/%s", p.Port, p.Protocol))
-		}
-		// The scenario command "pod" declares the default ports implicitly.
-		if len(out) > 0 && !slices.Equal(kube.ServedPorts(pod), kube.DefaultPorts()) {
-			return fmt.Sprintf("; it declares %s (if a process does listen on %d, declare that, too)",
-				strings.Join(out, ", "), dialled)
-		}
-	}
-	return ""
+// NoAddress explains why a Service of type LoadBalancer has no load-balancer IP. It returns "" if the Service has such
+// an IP, is of another type, or names neither a pool nor an address.
+func (c *Cluster) NoAddress(svc *corev1.Service) string {
+	return c.internal().NoAddress(svc)
 }
 
-// explainMissingPod explains a dropped packet whose destination address has no running Pod. The address either belongs
-// to a Pod that is not running, or is unused in a node's Pod CIDR. For any other address it returns "".
-func (c *Cluster) explainMissingPod(ip netip.Addr) string {
-	for _, pod := range list[corev1.Pod](c.Objects, kube.KindPod) {
-		if !slices.ContainsFunc(pod.Status.PodIPs, func(p corev1.PodIP) bool { return equalsIP(p.IP, ip) }) {
-			continue
-		}
-		if why := c.Unready(pod); why != "" && pod.Status.Phase != corev1.PodRunning {
-			return fmt.Sprintf("Pod %s %s", objectKey(pod), why)
-		}
-		return ""
-	}
-	for _, node := range list[corev1.Node](c.Objects, kube.KindNode) {
-		for _, cidr := range node.Spec.PodCIDRs {
-			if p, err := netip.ParsePrefix(cidr); err == nil && p.Contains(ip) && p.Masked().Addr().Next() != ip {
-				return fmt.Sprintf("no Pod has the address %s", ip)
-			}
-		}
-	}
-	return ""
+// NotHeld returns a sentence that states that no node has configured the given load-balancer IP of the Service. The
+// sentence ends with the cause, if a Warning Event or a condition of the Service gives one.
+func (c *Cluster) NotHeld(svc *corev1.Service, ip string) string {
+	return c.internal().NotHeld(svc, ip)
 }
 
-// list returns all objects of a kind, typed as *T.
-func list[T any, P interface {
-	*T
-	runtime.Object
-}](o Objects, kind kube.Kind) []P {
-	var out []P
-	for _, x := range o.List(kind) {
-		if v, ok := x.(P); ok {
-			out = append(out, v)
-		}
-	}
-	return out
+// Egresses explains the Egresses that have no effect or no node, with one sentence for each. withoutANode covers the
+// Egresses that select a Pod but are not assigned to a node. withoutAPod covers the Egresses that select no Pod, and
+// names any selector that matches nothing.
+func (c *Cluster) Egresses() (withoutANode, withoutAPod []string) {
+	return c.internal().Egresses()
 }
 
-func equalsIP(text string, ip netip.Addr) bool {
-	a, err := netip.ParseAddr(text)
-	return err == nil && a == ip
+// WithoutEndpoint explains why the given port of svc has no ready endpoint.
+func (c *Cluster) WithoutEndpoint(svc *corev1.Service, port *corev1.ServicePort) string {
+	return c.internal().WithoutEndpoint(svc, port).Text
 }
 
-// objectKey returns NAMESPACE/NAME, or NAME for a cluster-scoped object.
-func objectKey(o interface {
-	GetNamespace() string
-	GetName() string
-}) string {
-	return strings.TrimPrefix(o.GetNamespace()+"/"+o.GetName(), "/")
+// Unready explains why pod cannot be a ready endpoint, in a phrase that follows the Pod's name, such as "is being
+// deleted". It returns "" if the Pod is ready.
+func (c *Cluster) Unready(pod *corev1.Pod) string {
+	return c.internal().Unready(pod).Text
+}
+
+// NotStarted explains why pending Pods have no address. It returns one message for each distinct reason. The message
+// names the first Pod with that reason, and counts the other such Pods.
+func (c *Cluster) NotStarted() []string {
+	return c.internal().NotStarted()
 }
 
 // Protocol converts a protocol of the scenario language to its Kubernetes name. It treats "" and HTTP as TCP, and
 // returns "" for ICMP.
 func Protocol(p string) corev1.Protocol {
-	switch p {
-	case "", lang.ProtoTCP, lang.ProtoHTTP:
-		return corev1.ProtocolTCP
-	case lang.ProtoUDP:
-		return corev1.ProtocolUDP
-	case lang.ProtoSCTP:
-		return corev1.ProtocolSCTP
-	}
-	return ""
+	return explain.Protocol(p)
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"towtank/internal/lib/private"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
@@ -155,7 +156,7 @@ func (r *Recorder) Step(s scenarios.Step) {
 	r.Run.Steps = append(r.Run.Steps, Step{
 		Line: s.Line, Index: s.Index, Iter: s.Iter, Text: s.Text, Time: int64(s.Time), Result: s.Outcome, Want: s.Want,
 		Got: s.Got, Detail: s.Detail, Why: s.Why,
-		Lost: [2]int64{int64(s.Got.LostBetween[0]), int64(s.Got.LostBetween[1])},
+		Lost: [2]int64{int64(private.Of(&s).FirstLoss), int64(private.Of(&s).LastLoss)},
 	})
 	if s.Outcome == scenarios.Info && len(s.Trace) > 0 {
 		from, to, _ := strings.Cut(strings.TrimPrefix(s.Text, "trace "), " -> ")

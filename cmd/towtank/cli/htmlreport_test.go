@@ -69,7 +69,7 @@ func TestPageOfAFinding(t *testing.T) {
 	if err := os.WriteFile(file, []byte(unanswered), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if err := writeFindingPage(file, []byte(unanswered), 7); err != nil {
+	if err := writeFindingPage(file, []byte(unanswered), 7, ""); err != nil {
 		t.Fatal(err)
 	}
 	other := filepath.Join(t.TempDir(), "other.html")

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"towtank/internal/lib/escape"
+	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/invariant"
 	"towtank/scenarios"
 	"towtank/scenarios/fuzz"
@@ -327,7 +328,7 @@ Exit status: 0 the scenario was shrunk; 1 it does not fail; 2 invalid file or ar
 			}
 			fmt.Fprintf(t.err, "%d steps, of %d up to the failure, after %d runs%s\n%s\n", small.Steps, small.From,
 				small.Runs, how, strings.TrimSpace(small.Finding.String()))
-			if why := small.Finding.Why; why != "" {
+			if why := private.Of(&small.Finding).Text; why != "" {
 				fmt.Fprintln(t.err, report.Sentence(why))
 			}
 			if out != "" {

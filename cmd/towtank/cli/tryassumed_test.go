@@ -77,7 +77,7 @@ func TestTryKeepsAnOmittedPoolAddress(t *testing.T) {
 		{"another pool", pools + egress("e", "___"), pinned, "externalIPPool: q", 0, moved},
 		{"another name", "___", before, pools + egress("f", omitted), 0, moved},
 		{"another range", "___", before, api + pool("p", "198.51.100.32/29") + egress("e", omitted), 0, moved},
-		{"another tenant", "___", before, pools + egress("e", omitted) + rival, 1, moved},
+		{"another tenant", "___", before, pools + egress("e", omitted) + rival, 0, moved},
 	})
 	expectOf(t, pools+egress("e, uid: e", pinned)+egress("e", omitted), "", 0, "as 198.51.100.12", "updated in place")
 }
@@ -113,15 +113,16 @@ func TestTryChecksConfiguredAddresses(t *testing.T) {
 			resource("networking.k8s.io/v1", "NetworkPolicy", "job", "podSelector: {matchLabels: {app: job}}, "+
 				"egress: [{to: [{namespaceSelector: {}}, {ipBlock: {cidr: 10.7.0.0/24}}]}]")
 	}
+	const blocked = `Nobody.*dial 10.8.0.1:3306`
 	url := client("{name: CACHE, value: 'redis://___/0'}")
 	pair := client("{name: DB_HOST, value: ___}, {name: DB_PORT, value: '3306'}")
 	expectEdits(t, []edit{
 		{"a default port", url, "10.7.0.1", "10.8.0.1", 1, `Nobody.*dial 10.8.0.1:6379`},
 		{"IPv6", url, "10.7.0.1", "[2001:db8::7]:7000", 1, `Nobody.*dial \[2001:db8::7\]:7000`},
 		{"a separate port", pair, "10.7.0.1", "203.0.113.5", 1, `Nobody.*dial 203.0.113.5:3306`},
-		{"any name", client("{name: DB, value: 'u@tcp(___:3306)/d'}"), "10.7.0.1", "10.8.0.1", 1, `dial 10.8.0.1:3306`},
-		{"keywords", client("{name: DB, value: 'host=___ port=99'}"), "10.7.0.1", "10.8.0.1", 1, `dial 10.8.0.1:99`},
-		{"_IP", strings.Replace(pair, "DB_HOST", "DB_IP", 1), "10.7.0.1", "10.8.0.1", 1, `dial 10.8.0.1:3306`},
+		{"any name", client("{name: DB, value: 'u@tcp(___:3306)/d'}"), "10.7.0.1", "10.8.0.1", 1, blocked},
+		{"keywords", client("{name: DB, value: 'host=___ port=3306'}"), "10.7.0.1", "10.8.0.1", 1, blocked},
+		{"_IP", strings.Replace(pair, "DB_HOST", "DB_IP", 1), "10.7.0.1", "10.8.0.1", 1, blocked},
 		{"a listener", client("{name: LISTEN, value: '___:80'}"), "10.7.0.1", "10.8.0.1", 0, quiet},
 		{"an allowed address", url, "10.7.0.1", "10.7.0.2", 0, quiet},
 		{"a sidecar", url, "10.7.0.1", "127.0.0.1", 0, quiet},

@@ -16,6 +16,9 @@ type Reason struct {
 	Direction Direction
 	// Text is a sentence without its full stop.
 	Text string
+	// Basis identifies what decided: the names of the policies, their rules, and the labels of a peer that no rule
+	// allows.
+	Basis []string
 }
 
 // maxNamed is the maximum number of policies, rules, peers or ports that an explanation lists by name.
@@ -35,12 +38,23 @@ func (s *State) Denial(d Direction, c Connection) *Reason {
 			j.describeConnection(), subject.Pod)
 	case byClusterRule:
 		rule := clusterRulesOf(s.ClusterPolicies[g.policy], d)[g.rule]
+		r.Basis = []string{g.policy, rule.text(true, true)}
 		r.Text = fmt.Sprintf("%s denies %s: %s is a Deny for %s; an Accept or a Pass before it would have to match",
 			s.describeClusterPolicy(g.policy), j.describeConnection(),
 			rulePath(d, g.rule, rule.name), rule.text(true, true))
 	default:
 		keys := j.isolatingPolicies()
 		r.Text = fmt.Sprintf("%s %s: %s", denyPhrase(keys), j.describeConnection(), j.describeMismatches(keys))
+		for _, key := range keys {
+			r.Basis = append(r.Basis, key)
+			for _, rule := range rulesOf(s.Policies[key], d) {
+				r.Basis = append(r.Basis, rule.text(true, true))
+			}
+		}
+		hasRules := len(r.Basis) > len(keys)
+		if peers := j.peerPods(); hasRules && len(peers) == 1 {
+			r.Basis = append(r.Basis, fmt.Sprint(peers[0].Labels))
+		}
 	}
 	r.Text += j.dnsExplanation()
 	return r
@@ -145,10 +159,13 @@ func (s *State) Permit(d Direction, c Connection) *Reason {
 	case fromOwnNode:
 		r.Text = "a Pod's own node always reaches it"
 	case byRule:
+		rule := rulesOf(s.Policies[g.policy], d)[g.rule]
+		r.Basis = []string{g.policy, rule.text(true, true)}
 		r.Text = fmt.Sprintf("NetworkPolicy %s allows %s: %s is for %s", g.policy, j.describeConnection(),
-			rulePath(d, g.rule, ""), rulesOf(s.Policies[g.policy], d)[g.rule].text(true, true))
+			rulePath(d, g.rule, ""), rule.text(true, true))
 	case byClusterRule:
 		rule := clusterRulesOf(s.ClusterPolicies[g.policy], d)[g.rule]
+		r.Basis = []string{g.policy, rule.text(true, true)}
 		r.Text = fmt.Sprintf("%s allows %s: %s is an Accept for %s",
 			s.describeClusterPolicy(g.policy), j.describeConnection(),
 			rulePath(d, g.rule, rule.name), rule.text(true, true))

@@ -1,4 +1,4 @@
-package reason
+package explain
 
 import (
 	"fmt"
@@ -10,33 +10,40 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/scenarios/failure"
 	"towtank/sim/kube"
 )
 
 // WhyNotFrom explains why the server of the connection x saw the source x.Seen, and not the given Egress IP. It returns
-// "" if the client is not a Pod, or if no Egress has that IP.
-func (c *Cluster) WhyNotFrom(x Connection, egressIP netip.Addr) string {
+// no reason if the client is not a Pod, or if no Egress has that IP.
+func (c *Cluster) WhyNotFrom(x Connection, egressIP netip.Addr) failure.Reason {
 	pod := c.pod(x.From)
 	if pod == nil {
-		return ""
+		return failure.Reason{}
 	}
 	eg := c.egressWith(egressIP, pod)
 	actual := c.egressWith(x.Seen, pod)
 	switch {
 	case eg == nil:
-		return ""
+		return failure.Reason{}
 	case pod.Spec.HostNetwork:
-		return fmt.Sprintf("Egress %s does not apply to Pod %s, which has hostNetwork", eg.Name, x.From)
+		return failure.HostNetwork.Of(eg.Name).Textf(
+			"Egress %s does not apply to Pod %s, which has hostNetwork", eg.Name, x.From)
 	case !c.selects(eg, pod):
-		return fmt.Sprintf("Egress %s does not select Pod %s: %s", eg.Name, x.From, selectionRemedy(eg, pod))
+		to := eg.Spec.AppliedTo
+		cause := failure.EgressNotSelecting.Of(eg.Name, to.PodSelector, to.NamespaceSelector, pod.Labels)
+		return cause.Textf("Egress %s does not select Pod %s: %s", eg.Name, x.From, selectionRemedy(eg, pod))
 	case !coversDestination(eg, x.To.Addr()):
-		return fmt.Sprintf("Egress %s does not apply to the destination %s. Add it to spec.to", eg.Name, x.To.Addr())
+		return failure.EgressNotCovering.Of(eg.Name).Textf(
+			"Egress %s does not apply to the destination %s. Add it to spec.to", eg.Name, x.To.Addr())
 	case len(eg.Status.Holders()) == 0:
 		return c.explainUnassignedEgress(eg, pod)
 	case actual != nil && actual.Name != eg.Name && c.selects(actual, pod):
-		return fmt.Sprintf("Egresses %s and %s both select Pod %s, and %[2]s was used", eg.Name, actual.Name, x.From)
+		return failure.EgressOverlap.Of(eg.Name, actual.Name).Textf(
+			"Egresses %s and %s both select Pod %s, and %[2]s was used", eg.Name, actual.Name, x.From)
 	}
-	return fmt.Sprintf("Egress %s selects Pod %s now, but this connection did not use %s", eg.Name, x.From, egressIP)
+	return failure.EgressNotUsed.Of(eg.Name).Textf(
+		"Egress %s selects Pod %s now, but this connection did not use %s", eg.Name, x.From, egressIP)
 }
 
 // egressWith returns an Egress that has the address ip, or nil. If several share the address, it prefers an Egress that

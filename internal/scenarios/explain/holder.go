@@ -1,4 +1,4 @@
-package reason
+package explain
 
 import (
 	"fmt"
@@ -11,6 +11,7 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/serviceip"
+	"towtank/internal/scenarios/failure"
 	"towtank/sim/kube"
 )
 
@@ -31,13 +32,18 @@ type Held struct {
 
 // WhyHeld explains why an Egress IP or load-balancer IP (h.IP) is configured on the nodes in h.By, and not on other
 // nodes. It returns one or more sentences, without the final full stop.
-func (c *Cluster) WhyHeld(h Held) string {
+func (c *Cluster) WhyHeld(h Held) failure.Reason {
 	ip := h.IP.String()
 	var sentences []string
+	var causes []failure.Cause
+	add := func(why failure.Reason) {
+		sentences = append(sentences, why.Text)
+		causes = append(causes, why.Cause)
+	}
 	for _, eg := range list[v1beta1.Egress](c.Objects, kube.KindEgress) {
 		for _, a := range eg.Spec.Addresses() {
 			if a.IP == ip {
-				sentences = append(sentences, c.whyHeldFor(h, kube.KindEgress, eg, a.Pool)...)
+				add(c.whyHeldFor(h, kube.KindEgress, eg, a.Pool))
 			}
 		}
 	}
@@ -45,7 +51,7 @@ func (c *Cluster) WhyHeld(h Held) string {
 	for _, svc := range list[corev1.Service](c.Objects, kube.KindService) {
 		if slices.ContainsFunc(svc.Status.LoadBalancer.Ingress, isIP) {
 			pool := svc.Annotations[serviceip.PoolAnnotation]
-			sentences = append(sentences, c.whyHeldFor(h, kube.KindService, svc, pool)...)
+			add(c.whyHeldFor(h, kube.KindService, svc, pool))
 		}
 	}
 	if sentences == nil {
@@ -56,22 +62,22 @@ func (c *Cluster) WhyHeld(h Held) string {
 			sentences = append(sentences, "The agent of "+node+" does not run, so nothing removes the address there")
 		}
 	}
-	return strings.Join(sentences, ". ")
+	return failure.Placement.Of(h.By, h.WithoutAgent, causes).Textf("%s", strings.Join(sentences, ". "))
 }
 
 // whyHeldFor returns sentences that explain which nodes can have the address h.IP. owner is the Egress or Service that
 // uses the address. poolName is the ExternalIPPool that the address comes from, or "" for a static address.
-func (c *Cluster) whyHeldFor(h Held, kind kube.Kind, owner metav1.Object, poolName string) []string {
+func (c *Cluster) whyHeldFor(h Held, kind kube.Kind, owner metav1.Object, poolName string) failure.Reason {
 	has := fmt.Sprintf("%s %s has %s", kind, kube.Key(kind, owner.GetNamespace(), owner.GetName()), h.IP)
 	if poolName == "" {
-		return []string{has + " without a pool, so no agent adds or moves it"}
+		return failure.StaticAddress.Of(owner.GetName()).Textf("%s without a pool, so no agent adds or moves it", has)
 	}
-	pools := list[v1beta1.ExternalIPPool](c.Objects, kube.KindExternalIPPool)
-	i := slices.IndexFunc(pools, func(p *v1beta1.ExternalIPPool) bool { return p.Name == poolName })
-	if i < 0 {
-		return []string{has + " from pool " + poolName + ", which does not exist"}
+	pool := c.pool(poolName)
+	if pool == nil {
+		return failure.NoPool.Of(poolName).Textf("%s from pool %s, which does not exist", has, poolName)
 	}
-	sentences := slices.Concat([]string{has + " from pool " + poolName}, c.describeCandidates(h, pools[i]))
+	candidates, aboutNodes := c.describeCandidates(h, pool)
+	sentences := slices.Concat([]string{has + " from pool " + poolName}, aboutNodes)
 	var last kube.RecordedEvent
 	for _, e := range c.Objects.Events(kind, owner.GetNamespace(), owner.GetName()) {
 		if !e.Last.Before(last.Last) {
@@ -80,16 +86,28 @@ func (c *Cluster) whyHeldFor(h Held, kind kube.Kind, owner metav1.Object, poolNa
 	}
 	if last.Reason != "" {
 		message := strings.TrimSuffix(last.Message, ".")
-		sentences = append(sentences, fmt.Sprintf("Its last Event is %s: %s", last.Reason, message))
+		sentences = append(sentences, fmt.Sprintf("The %s's last Event is %s: %s", kind, last.Reason, message))
 	}
-	return sentences
+	return failure.Placement.Of(owner.GetName(), candidates).Textf("%s", strings.Join(sentences, ". "))
 }
 
-// describeCandidates returns sentences about the nodes that could hold an address from the pool. The sentences list the
-// healthy nodes that the pool selects. They also name each selected node that has no running agent, may hold no
-// addresses, or is cordoned, and each node in h.By that the pool does not select.
-func (c *Cluster) describeCandidates(h Held, pool *v1beta1.ExternalIPPool) (sentences []string) {
-	var healthy []string
+// pool returns the ExternalIPPool with the given name, or nil.
+func (c *Cluster) pool(name string) *v1beta1.ExternalIPPool {
+	for _, pool := range list[v1beta1.ExternalIPPool](c.Objects, kube.KindExternalIPPool) {
+		if pool.Name == name {
+			return pool
+		}
+	}
+	return nil
+}
+
+// poolNodes has the names of the nodes that a pool selects, by their state.
+type poolNodes struct{ healthy, withoutAgent, drained, cordoned []string }
+
+// describeCandidates returns the nodes that could hold an address from the pool, and sentences about them. The
+// sentences list the healthy nodes that the pool selects. They also name each selected node that has no running agent,
+// may hold no addresses, or is cordoned, and each node in h.By that the pool does not select.
+func (c *Cluster) describeCandidates(h Held, pool *v1beta1.ExternalIPPool) (nodes poolNodes, sentences []string) {
 	for _, n := range list[corev1.Node](c.Objects, kube.KindNode) {
 		switch {
 		case !matches(&pool.Spec.NodeSelector, n.Labels):
@@ -97,25 +115,30 @@ func (c *Cluster) describeCandidates(h Held, pool *v1beta1.ExternalIPPool) (sent
 				sentences = append(sentences, "The pool does not select "+n.Name)
 			}
 		case slices.Contains(h.WithoutAgent, n.Name):
+			nodes.withoutAgent = append(nodes.withoutAgent, n.Name)
 			sentences = append(sentences, "Node "+n.Name+" has no running agent")
 		case n.Annotations[drainAnnotation] == "0":
+			nodes.drained = append(nodes.drained, n.Name)
 			sentences = append(sentences, "Node "+n.Name+" has the annotation "+drainAnnotation+"=0")
 		case n.Spec.Unschedulable:
+			nodes.cordoned = append(nodes.cordoned, n.Name)
 			sentences = append(sentences,
 				"Node "+n.Name+" is cordoned, so it holds the address only if no other node can")
 		default:
-			healthy = append(healthy, n.Name)
+			nodes.healthy = append(nodes.healthy, n.Name)
 		}
 	}
+	healthy := nodes.healthy
 	switch {
 	case len(healthy) == 0:
-		return append(sentences, "The pool selects no healthy node")
+		return nodes, append(sentences, "The pool selects no healthy node")
 	case len(healthy) == 1:
-		return append(sentences, "The only healthy node of the pool is "+healthy[0])
+		return nodes, append(sentences, "The only healthy node of the pool is "+healthy[0])
 	}
 	rule := "the present holder keeps the address (failback=false), and otherwise a hash decides"
 	if h.Failback {
 		rule = "a hash decides"
 	}
-	return append(sentences, "The healthy nodes of the pool are "+strings.Join(healthy, ", ")+"; among them "+rule)
+	return nodes, append(sentences,
+		"The healthy nodes of the pool are "+strings.Join(healthy, ", ")+"; among them "+rule)
 }

@@ -1,4 +1,4 @@
-package reason
+package explain
 
 import (
 	"fmt"
@@ -11,16 +11,17 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/scenarios/failure"
 	"towtank/sim/kube"
 )
 
-// explainEgress explains a failed connection from a Pod whose Egress is not assigned to any node. It returns "" if no
-// such Egress applies to the connection.
-func (c *Cluster) explainEgress(x Connection) string {
+// explainEgress explains a failed connection from a Pod whose Egress is not assigned to any node. It returns no reason
+// if no such Egress applies to the connection.
+func (c *Cluster) explainEgress(x Connection) failure.Reason {
 	pods := list[corev1.Pod](c.Objects, kube.KindPod)
 	i := slices.IndexFunc(pods, func(p *corev1.Pod) bool { return objectKey(p) == x.From })
 	if i < 0 || c.isNodeIP(x.To.Addr()) {
-		return ""
+		return failure.Reason{}
 	}
 	for _, eg := range list[v1beta1.Egress](c.Objects, kube.KindEgress) {
 		if len(eg.Status.Holders()) > 0 || !coversDestination(eg, x.To.Addr()) || !c.selects(eg, pods[i]) {
@@ -28,7 +29,7 @@ func (c *Cluster) explainEgress(x Connection) string {
 		}
 		return c.explainUnassignedEgress(eg, pods[i])
 	}
-	return ""
+	return failure.Reason{}
 }
 
 // coversDestination reports whether the Egress's spec.to includes the given destination address. An empty spec.to
@@ -44,15 +45,9 @@ func coversDestination(eg *v1beta1.Egress, to netip.Addr) bool {
 
 // explainUnassignedEgress returns a sentence about an Egress that is not assigned to a node. The sentence gives the
 // cause from the Egress's conditions, and the effect on the given Pod, which the Egress selects.
-func (c *Cluster) explainUnassignedEgress(eg *v1beta1.Egress, pod *corev1.Pod) string {
+func (c *Cluster) explainUnassignedEgress(eg *v1beta1.Egress, pod *corev1.Pod) failure.Reason {
 	ips := eg.IPs()
-	why := ""
-	for _, cond := range eg.Status.Conditions {
-		aboutAddress := cond.Type == v1beta1.IPAssigned || cond.Type == v1beta1.IPAllocated
-		if aboutAddress && cond.Status == corev1.ConditionFalse && !strings.HasPrefix(cond.Message, "no Node has") {
-			why += ": " + cond.Message
-		}
-	}
+	why := c.AddressProblems(eg)
 	missing := "no node has its address " + strings.Join(ips, " and ")
 	if len(ips) == 0 {
 		missing = "that has no address"
@@ -62,10 +57,34 @@ func (c *Cluster) explainUnassignedEgress(eg *v1beta1.Egress, pod *corev1.Pod) s
 		if c.NoSNAT {
 			source = "its own address"
 		}
-		return fmt.Sprintf("%s leaves the cluster with %s, not by Egress %s: %s%s", objectKey(pod), source,
-			eg.Name, missing, why)
+		return why.Cause.Textf("%s leaves the cluster with %s, not by Egress %s: %s%s", objectKey(pod), source,
+			eg.Name, missing, why.Text)
 	}
-	return fmt.Sprintf("%s leaves the cluster by Egress %s, and %s%s", objectKey(pod), eg.Name, missing, why)
+	return why.Cause.Textf("%s leaves the cluster by Egress %s, and %s%s", objectKey(pod), eg.Name, missing, why.Text)
+}
+
+// AddressProblems returns what the conditions of an Egress report about a missing address or node. The text is a
+// sentence suffix that starts with ": ", or is empty.
+func (c *Cluster) AddressProblems(eg *v1beta1.Egress) failure.Reason {
+	text := ""
+	var reasons []string
+	for _, cond := range eg.Status.Conditions {
+		aboutAddress := cond.Type == v1beta1.IPAssigned || cond.Type == v1beta1.IPAllocated
+		if !aboutAddress || cond.Status != corev1.ConditionFalse {
+			continue
+		}
+		reasons = append(reasons, cond.Reason)
+		if !strings.HasPrefix(cond.Message, "no Node has") {
+			text += ": " + cond.Message
+		}
+	}
+	rangeCounts := map[string]int{} // a missing, an empty and a full pool have the same condition reason
+	for _, a := range eg.Spec.Addresses() {
+		if pool := c.pool(a.Pool); pool != nil {
+			rangeCounts[a.Pool] = len(pool.Spec.IPRanges)
+		}
+	}
+	return failure.EgressUnassigned.Of(eg.Name, len(eg.IPs()), rangeCounts, reasons).Textf("%s", text)
 }
 
 // Egresses explains the Egresses that have no effect or no node, with one sentence for each. withoutANode covers the
@@ -80,7 +99,7 @@ func (c *Cluster) Egresses() (withoutANode, withoutAPod []string) {
 			why := c.explainUnmatchedSelector(eg)
 			withoutAPod = append(withoutAPod, fmt.Sprintf("Egress %s applies to no Pod%s", eg.Name, why))
 		case len(eg.Status.Holders()) == 0:
-			withoutANode = append(withoutANode, c.explainUnassignedEgress(eg, pods[i]))
+			withoutANode = append(withoutANode, c.explainUnassignedEgress(eg, pods[i]).Text)
 		}
 	}
 	return withoutANode, withoutAPod
@@ -99,7 +118,7 @@ func (c *Cluster) explainUnmatchedSelector(eg *v1beta1.Egress) string {
 	if s := to.NamespaceSelector; s != nil {
 		if !slices.ContainsFunc(namespaces, func(ns *corev1.Namespace) bool { return matches(s, ns.Labels) }) {
 			return fmt.Sprintf(": namespaceSelector %s matches no Namespace%s", metav1.FormatLabelSelector(s),
-				closestLabelHint(s.MatchLabels, namespaces))
+				closestLabelHint(s.MatchLabels, namespaces).Text)
 		}
 		if to.PodSelector == nil {
 			return fmt.Sprintf(": the Namespaces with %s have none", metav1.FormatLabelSelector(s))
@@ -107,7 +126,7 @@ func (c *Cluster) explainUnmatchedSelector(eg *v1beta1.Egress) string {
 		scope = " in the Namespaces with " + metav1.FormatLabelSelector(s)
 	}
 	return fmt.Sprintf(": podSelector %s matches none%s%s", metav1.FormatLabelSelector(to.PodSelector), scope,
-		closestLabelHint(to.PodSelector.MatchLabels, list[corev1.Pod](c.Objects, kube.KindPod)))
+		closestLabelHint(to.PodSelector.MatchLabels, list[corev1.Pod](c.Objects, kube.KindPod)).Text)
 }
 
 func (c *Cluster) selects(eg *v1beta1.Egress, pod *corev1.Pod) bool {

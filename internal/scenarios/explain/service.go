@@ -1,4 +1,4 @@
-package reason
+package explain
 
 import (
 	"fmt"
@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"towtank/internal/lib/spelling"
+	"towtank/internal/scenarios/failure"
 	"towtank/internal/sim/underlay"
 	"towtank/sim/kube"
 )
@@ -81,31 +82,34 @@ func protocolOrTCP(p corev1.Protocol) corev1.Protocol {
 }
 
 // explainService looks in a Service's configuration and endpoints for the cause of a connection's unexpected outcome.
-// port is the Service port to which the client connected, or nil if the Service has no such port. The result is "" if
+// port is the Service port to which the client connected, or nil if the Service has no such port. The result is zero if
 // no cause is found, and always for ICMP.
-func (c *Cluster) explainService(svc *corev1.Service, port *corev1.ServicePort, x Connection) string {
+func (c *Cluster) explainService(svc *corev1.Service, port *corev1.ServicePort, x Connection) failure.Reason {
 	what := "Service " + objectKey(svc)
 	if x.Proto == "" {
-		return ""
+		return failure.Reason{}
 	}
 	if port == nil {
-		return fmt.Sprintf("%s has no port %d/%s; it has %s", what, x.To.Port(), x.Proto, formatPorts(svc))
+		return failure.NoServicePort.Of(svc.Name).Textf(
+			"%s has no port %d/%s; it has %s", what, x.To.Port(), x.Proto, formatPorts(svc))
 	}
 	if f := svc.Spec.IPFamilies; len(f) > 0 && !slices.Contains(f, family(x.To.Addr())) {
-		return fmt.Sprintf("%s has no %s: its ipFamilies are %v", what, family(x.To.Addr()), f)
+		return failure.WrongFamily.Of(svc.Name).Textf(
+			"%s has no %s: its ipFamilies are %v", what, family(x.To.Addr()), f)
 	}
 	if c.LacksKubeProxy && !x.Answered && c.needsProxyAll(svc, x) {
-		return fmt.Sprintf("the agents leave this connection to %s to kube-proxy, which does not run here. "+
-			`Add "option proxyAll=true" to a scenario, or tank.With("proxyAll=true") to a Go test`, what)
+		return c.WhyUnserved(x)
 	}
 	if r := svc.Spec.LoadBalancerSourceRanges; len(r) > 0 && !x.Answered &&
 		slices.ContainsFunc(svc.Status.LoadBalancer.Ingress,
 			func(in corev1.LoadBalancerIngress) bool { return equalsIP(in.IP, x.To.Addr()) }) && !inAnyCIDR(r, x.Addr) {
-		return fmt.Sprintf("%s is not in loadBalancerSourceRanges of %s: %s", x.Addr, what, strings.Join(r, ", "))
+		return failure.OutsideSourceRanges.Of(svc.Name).Textf(
+			"%s is not in loadBalancerSourceRanges of %s: %s", x.Addr, what, strings.Join(r, ", "))
 	}
 	ready := c.usableEndpointNodes(svc, port, x.To.Addr().Is6())
 	if len(ready) == 0 {
-		return fmt.Sprintf("%s has no ready endpoint: %s", what, c.WithoutEndpoint(svc, port))
+		why := c.WithoutEndpoint(svc, port)
+		return failure.NoEndpoint.Of(svc.Name, why.Cause).Textf("%s has no ready endpoint: %s", what, why.Text)
 	}
 	if x.Answered {
 		return c.whyNotBackend(svc, x.Wanted)
@@ -125,10 +129,23 @@ func (c *Cluster) explainService(svc *corev1.Service, port *corev1.ServicePort, 
 		if len(ready) > 5 {
 			ready = append(ready[:4], fmt.Sprintf("and %d more", len(ready)-4))
 		}
-		return fmt.Sprintf("%s has %s: Local, and %s has no endpoint of its own; the endpoints are on %s",
+		return failure.NoLocalEndpoint.Of(svc.Name, policy).Textf(
+			"%s has %s: Local, and %s has no endpoint of its own; the endpoints are on %s",
 			what, policy, x.Node, strings.Join(ready, ", "))
 	}
-	return ""
+	return failure.Reason{}
+}
+
+// WhyUnserved explains that nothing serves the connection x in a cluster with neither proxyAll nor kube-proxy. It
+// returns no reason if the connection needs neither.
+func (c *Cluster) WhyUnserved(x Connection) failure.Reason {
+	svc, port := c.serviceAt(x)
+	if port == nil || !c.needsProxyAll(svc, x) {
+		return failure.Reason{}
+	}
+	return failure.NoKubeProxy.Of(svc.Name).Textf(
+		"the agents leave this connection to Service %s to kube-proxy, which does not run here. "+
+			`Add "option proxyAll=true" to a scenario, or tank.With("proxyAll=true") to a Go test`, objectKey(svc))
 }
 
 // needsProxyAll reports whether agents serve the connection x to svc only with the setting proxyAll. Without it, they
@@ -154,23 +171,24 @@ func (c *Cluster) pod(key string) *corev1.Pod {
 }
 
 // whyNotBackend explains why a Pod that was expected to answer is not a ready endpoint of the Service: the Pod does not
-// exist, is not selected, or is not ready. expectedPods lists the Pods to check, as NAMESPACE/NAME. The result is "" if
-// none of them has such a problem.
-func (c *Cluster) whyNotBackend(svc *corev1.Service, expectedPods []string) string {
+// exist, is not selected, or is not ready. expectedPods lists the Pods to check, as NAMESPACE/NAME. The result is zero
+// if none of them has such a problem.
+func (c *Cluster) whyNotBackend(svc *corev1.Service, expectedPods []string) failure.Reason {
 	for _, key := range slices.Sorted(slices.Values(expectedPods)) {
 		pod := c.pod(key)
 		if pod == nil {
-			return "Pod " + key + " does not exist"
+			return failure.NoPod.Of(key).Textf("Pod %s does not exist", key)
 		}
 		if !labels.SelectorFromSet(svc.Spec.Selector).Matches(labels.Set(pod.Labels)) ||
 			pod.Namespace != svc.Namespace {
-			return fmt.Sprintf("Service %s does not select Pod %s", objectKey(svc), objectKey(pod))
+			return failure.SelectorMismatch.Of(svc.Name, key).Textf(
+				"Service %s does not select Pod %s", objectKey(svc), objectKey(pod))
 		}
-		if why := c.Unready(pod); why != "" {
-			return fmt.Sprintf("Pod %s %s", objectKey(pod), why)
+		if why := c.Unready(pod); why.Found() {
+			return why.Cause.Textf("Pod %s %s", objectKey(pod), why.Text)
 		}
 	}
-	return ""
+	return failure.Reason{}
 }
 
 func formatPorts(svc *corev1.Service) string {
@@ -224,9 +242,10 @@ func deref[T any](p *T) (v T) {
 }
 
 // WithoutEndpoint explains why the given port of svc has no ready endpoint.
-func (c *Cluster) WithoutEndpoint(svc *corev1.Service, port *corev1.ServicePort) string {
+func (c *Cluster) WithoutEndpoint(svc *corev1.Service, port *corev1.ServicePort) failure.Reason {
 	if len(svc.Spec.Selector) == 0 {
-		return "it has no selector, and no EndpointSlice has a ready endpoint for this port"
+		return failure.NoSelector.Of().Textf(
+			"it has no selector, and no EndpointSlice has a ready endpoint for this port")
 	}
 	selector := labels.SelectorFromSet(svc.Spec.Selector)
 	var selected, others []*corev1.Pod
@@ -245,38 +264,43 @@ func (c *Cluster) WithoutEndpoint(svc *corev1.Service, port *corev1.ServicePort)
 		}
 	}
 	if len(selected) == 0 && elsewhere != "" {
-		return fmt.Sprintf("selector %s matches no Pod%s", selector, elsewhere)
+		return failure.WrongNamespace.Of(selector).Textf("selector %s matches no Pod%s", selector, elsewhere)
 	}
 	if len(selected) == 0 {
-		return fmt.Sprintf("selector %s matches no Pod%s", selector, closestLabelHint(svc.Spec.Selector, others))
+		hint := closestLabelHint(svc.Spec.Selector, others)
+		return failure.SelectorMismatch.Of(selector, hint.Cause).Textf(
+			"selector %s matches no Pod%s", selector, hint.Text)
 	}
 	for _, pod := range selected {
-		if c.Unready(pod) == "" && port.TargetPort.StrVal != "" {
-			return fmt.Sprintf("targetPort is %q, and %s has no container port of that name%s", port.TargetPort.StrVal,
+		if !c.Unready(pod).Found() && port.TargetPort.StrVal != "" {
+			return failure.NoNamedPort.Of(port.TargetPort.StrVal).Textf(
+				"targetPort is %q, and %s has no container port of that name%s", port.TargetPort.StrVal,
 				objectKey(pod), portNamesHint(pod))
 		}
 	}
 	var why []string
+	var causes []failure.Cause
 	for _, pod := range selected[:min(len(selected), 3)] {
-		if u := c.Unready(pod); u != "" {
-			why = append(why, objectKey(pod)+" "+u)
+		if u := c.Unready(pod); u.Found() {
+			why = append(why, objectKey(pod)+" "+u.Text)
+			causes = append(causes, u.Cause)
 		}
 	}
 	if more := len(selected) - 3; more > 0 && len(why) > 0 {
 		why = append(why, fmt.Sprintf("and %d more", more))
 	}
 	if len(why) == 0 {
-		return "its EndpointSlices do not have the Pods that it selects yet"
+		return failure.StaleEndpointSlices.Of().Textf("its EndpointSlices do not have the Pods that it selects yet")
 	}
-	return strings.Join(why, ", ")
+	return causes[0].Textf("%s", strings.Join(why, ", "))
 }
 
 // closestLabelHint suggests a possible typo when a selector matches nothing. It searches the labels of the given
 // objects for the label that is most similar to the selector: the same key with another value, or a similarly spelled
-// key. It returns a sentence suffix such as "; default/a has app=wbe", or "" if no label is similar.
-func closestLabelHint[T metav1.Object](selector map[string]string, objects []T) string {
+// key. It returns a sentence suffix such as "; default/a has app=wbe", or no reason if no label is similar.
+func closestLabelHint[T metav1.Object](selector map[string]string, objects []T) failure.Reason {
 	best := 1 << 10
-	text := ""
+	var hint failure.Reason
 	seen := map[[2]string]bool{} // if several objects have a label, name only the first
 	missed := func(o T) (n int) {
 		for key, want := range selector { //determinism:ignore it counts
@@ -307,14 +331,14 @@ func closestLabelHint[T metav1.Object](selector map[string]string, objects []T) 
 				if unrelated || alreadyMatches || d > best {
 					continue
 				}
-				if t := fmt.Sprintf("; %s has %s=%s", objectKey(o), k, v); d < best || (d == best && t < text) {
+				if t := fmt.Sprintf("; %s has %s=%s", objectKey(o), k, v); d < best || (d == best && t < hint.Text) {
 					best = d
-					text = t
+					hint = failure.Reason{Cause: failure.SelectorMismatch.Of(k, v), Text: t}
 				}
 			}
 		}
 	}
-	return text
+	return hint
 }
 
 func portNamesHint(pod *corev1.Pod) string {
@@ -331,37 +355,42 @@ func portNamesHint(pod *corev1.Pod) string {
 }
 
 // Unready explains why pod cannot be a ready endpoint, in a phrase that follows the Pod's name, such as "is being
-// deleted". It returns "" if the Pod is ready.
-func (c *Cluster) Unready(pod *corev1.Pod) string {
+// deleted". It returns no reason if the Pod is ready.
+func (c *Cluster) Unready(pod *corev1.Pod) failure.Reason {
 	switch {
 	case pod.DeletionTimestamp != nil:
-		return "is being deleted"
+		return failure.PodDeleted.Of(pod.Name).Textf("is being deleted")
 	case pod.Status.Phase == corev1.PodFailed || pod.Status.Phase == corev1.PodSucceeded:
-		return "has ended"
+		return failure.PodEnded.Of(pod.Name).Textf("has ended")
 	case pod.Spec.NodeName == "" && len(pod.Spec.SchedulingGates) > 0:
-		return "waits for a node"
+		return failure.PodUnscheduled.Of(pod.Name, pod.Spec.SchedulingGates).Textf("waits for a node")
 	case pod.Spec.NodeName == "" && schedulerMessage(pod) != "":
-		return "is on no node: " + schedulerMessage(pod)
+		return failure.PodUnscheduled.Of(pod.Name, schedulerMessage(pod)).Textf(
+			"is on no node: %s", schedulerMessage(pod))
 	case pod.Spec.NodeName == "" && len(pod.Spec.NodeSelector) > 0:
-		return fmt.Sprintf("is on no node: none that is ready has the label %s of its nodeSelector",
+		return failure.PodUnscheduled.Of(pod.Name, pod.Spec.NodeSelector).Textf(
+			"is on no node: none that is ready has the label %s of its nodeSelector",
 			labels.FormatLabels(pod.Spec.NodeSelector))
 	case pod.Spec.NodeName == "" && pod.Spec.Affinity != nil && pod.Spec.Affinity.NodeAffinity != nil:
-		return "is on no node: none that is ready fits its nodeAffinity"
+		return failure.PodUnscheduled.Of(pod.Name, pod.Spec.Affinity.NodeAffinity).Textf(
+			"is on no node: none that is ready fits its nodeAffinity")
 	case pod.Spec.NodeName == "":
-		return "is on no node"
+		return failure.PodUnscheduled.Of(pod.Name).Textf("is on no node")
 	case pod.Status.PodIP == "":
 		why := c.lastWarning(kube.KindPod, pod)
+		// Only the message of the Event distinguishes the errors of a sandbox.
+		cause := failure.NoAddress.Of(pod.Name, why, c.isNodeReady(pod.Spec.NodeName))
 		if why == "" && !c.isNodeReady(pod.Spec.NodeName) {
 			why = ": node " + pod.Spec.NodeName + " is not ready"
 		}
-		return "has no address yet" + why
+		return cause.Textf("has no address yet%s", why)
 	}
 	for _, c := range pod.Status.Conditions {
 		if c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue {
-			return ""
+			return failure.Reason{}
 		}
 	}
-	return "is not ready"
+	return failure.PodNotReady.Of(pod.Name).Textf("is not ready")
 }
 
 // schedulerMessage returns the message of the Pod's PodScheduled condition, which explains why no node fits the Pod.
@@ -398,7 +427,7 @@ func (c *Cluster) NotStarted() []string {
 		if pod.Status.Phase != corev1.PodPending || pod.Status.PodIP != "" || pod.DeletionTimestamp != nil {
 			continue
 		}
-		why := c.Unready(pod)
+		why := c.Unready(pod).Text
 		if first[why] == "" {
 			first[why] = objectKey(pod)
 			out = append(out, why)

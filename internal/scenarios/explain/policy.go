@@ -1,4 +1,4 @@
-package reason
+package explain
 
 import (
 	"fmt"
@@ -9,6 +9,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"towtank/agent/config"
+	"towtank/internal/scenarios/failure"
 	"towtank/internal/sim/netpol"
 	"towtank/internal/sim/underlay"
 	"towtank/sim/kube"
@@ -21,16 +22,17 @@ func (c *Cluster) enforces() bool {
 // explainPolicyDrop explains a connection that network policies dropped, usually by naming the policy that denies it.
 // If the policies in the API allow the connection, it gives one of two other causes: the namespace's policies may
 // exceed their size limit, or the node has not caught up with the API.
-func (c *Cluster) explainPolicyDrop(x Connection, d netpol.Drop) string {
+func (c *Cluster) explainPolicyDrop(x Connection, d netpol.Drop) failure.Reason {
 	s := netpol.Read(c.Objects).WithNames(c.names)
 	seen := s.Connection(d)
 	r := s.Denial(d.Direction, seen)
 	if r == nil && s.MayExceedBudget(d.Direction, seen) {
-		return d.String() + ", although a rule allows it: the NetworkPolicies of the Pod's namespace may be over " +
-			"their budget. The Event OverBudget confirms that"
+		return failure.OverBudget.Of(d.Direction).Textf(
+			"%s, although a rule allows it: the NetworkPolicies of the Pod's namespace may be over "+
+				"their budget. The Event OverBudget confirms that", d)
 	}
 	if r == nil {
-		return d.String() + ", and those in the API do not: the node lags behind"
+		return failure.StalePolicies.Of(d.Direction).Textf("%s, and those in the API do not: the node lags behind", d)
 	}
 	why := r.Text
 	if d.Direction == netpol.Ingress && d.From != x.Addr && x.Addr.IsValid() {
@@ -40,7 +42,7 @@ func (c *Cluster) explainPolicyDrop(x Connection, d netpol.Drop) string {
 	if seen.Port != d.To.Port() && !s.Judge(d.Direction, seen).Deny {
 		why += fmt.Sprintf(". Policies see the Pod's port %d, not the Service's %d", d.To.Port(), x.To.Port())
 	}
-	return why
+	return failure.Denied.Of(r.Direction, r.Basis, d.To.Port()).Textf("%s", why)
 }
 
 // clientPath converts a connection to the netpol.Path that policy evaluation needs. It fills in the client, and the
@@ -67,16 +69,16 @@ func (c *Cluster) clientPath(s *netpol.State, x Connection) netpol.Path {
 }
 
 // explainPossibleDenial explains a dropped connection whose trace names no policy. It evaluates the policies for each
-// endpoint that the connection could reach, and returns the reason for the first possible denial. It returns "" if no
-// policy could deny the connection.
-func (c *Cluster) explainPossibleDenial(x Connection) string {
+// endpoint that the connection could reach, and returns the reason for the first possible denial. It returns no reason
+// if no policy could deny the connection.
+func (c *Cluster) explainPossibleDenial(x Connection) failure.Reason {
 	s, paths := c.endpointPaths(x)
 	for _, w := range paths {
 		if r := s.Denials(w); r != nil {
-			return r.Text
+			return failure.Denied.Of(r.Direction, r.Basis).Textf("%s", r.Text)
 		}
 	}
-	return ""
+	return failure.Reason{}
 }
 
 // Denial is the result of evaluating network policies for a connection. It counts the endpoints that the connection
@@ -146,28 +148,31 @@ func (c *Cluster) endpoints(svc *corev1.Service, port *corev1.ServicePort, v6 bo
 }
 
 // explainPermitted explains a connection that was answered although it was expected to be dropped. It names the policy
-// rules that allow the connection, or the rule that should have denied it. It returns "" if it finds no such rule.
-func (c *Cluster) explainPermitted(x Connection) string {
+// rules that allow the connection, or the rule that should have denied it. It returns no reason if it finds no such
+// rule.
+func (c *Cluster) explainPermitted(x Connection) failure.Reason {
 	s := netpol.Read(c.Objects).WithNames(c.names)
 	if s == nil || !x.At.IsValid() {
-		return ""
+		return failure.Reason{}
 	}
 	w := s.To(c.clientPath(s, x), x.At)
 	w.KeepsClientIP = x.Seen == x.Addr
 	if r := s.Forbids(w); r != nil && !c.enforces() {
-		return fmt.Sprintf("networkPolicy is %s, or else: %s", c.NetworkPolicy, r.Text)
+		return failure.NotEnforced.Of(r.Basis).Textf("networkPolicy is %s, or else: %s", c.NetworkPolicy, r.Text)
 	} else if r != nil {
-		return "it should not have passed: " + r.Text
+		return failure.WronglyAllowed.Of(r.Basis).Textf("it should not have passed: %s", r.Text)
 	}
-	var why []string
+	var why, basis []string
 	if r := s.Permit(netpol.Egress, w.Egress()); r != nil && r.Text != "" && w.Client.Addr != w.Server.Addr {
 		why = append(why, r.Text)
+		basis = append(basis, r.Basis...)
 	}
 	for _, seen := range w.Ingress(s.Nodes) {
 		if r := s.Permit(netpol.Ingress, seen); r != nil && r.Text != "" {
 			why = append(why, r.Text)
+			basis = append(basis, r.Basis...)
 			break
 		}
 	}
-	return strings.Join(why, "; and ")
+	return failure.Allowed.Of(basis).Textf("%s", strings.Join(why, "; and "))
 }
