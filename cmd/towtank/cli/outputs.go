@@ -1,41 +1,43 @@
 package cli
 
 import (
-	"bytes"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
 	"towtank/internal/lib/manifest"
 )
 
-// checkOutput is like checkNotInput, but protects all scenario files. In "run --junit *.scenario", the flag takes the
-// first scenario as its value, so that file is not among the inputs.
+// checkOutput returns an error if the output file of a flag is one of the command's inputs.
+//
+// It protects all scenarios and manifests too. In "run --junit *.scenario", the flag takes the first scenario as its
+// value, and scenarios, directories and kustomizations refer to manifests that the command line does not name.
 func checkOutput(flag, file string, inputs ...string) error {
-	if strings.HasSuffix(file, scenarioSuffix) && isRegularFile(file) {
-		return invalidf("%s: %s is a scenario, and would be overwritten", flag, file)
-	}
-	return checkNotInput(flag, file, inputs...)
-}
-
-// checkNotInput returns an error if the output file of a flag is one of the command's inputs. It treats every manifest
-// as an input, because scenarios, directories and kustomizations refer to manifests that the command line does not
-// name.
-func checkNotInput(flag, file string, inputs ...string) error {
-	if !isRegularFile(file) {
+	switch {
+	case !isRegularFile(file):
 		return nil
-	}
-	if slices.ContainsFunc(inputs, func(input string) bool { return sameFile(file, input) }) {
+	case strings.HasSuffix(file, scenarioSuffix):
+		return invalidf("%s: %s is a scenario, and would be overwritten", flag, file)
+	case slices.ContainsFunc(inputs, func(input string) bool { return sameFile(file, input) }):
 		return invalidf("%s: %s is an input, and would be overwritten", flag, file)
-	}
-	if slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(file)) {
-		data, err := manifest.ReadFile(file)
-		if err == nil && bytes.Contains(data, []byte("apiVersion")) {
-			return invalidf("%s: %s is a manifest, and would be overwritten", flag, file)
-		}
+	case looksLikeManifest(file):
+		return invalidf("%s: %s is a manifest, and would be overwritten", flag, file)
 	}
 	return nil
+}
+
+// apiVersionKey matches the key apiVersion at the start of a line. Logs and results only quote it within a line.
+var apiVersionKey = regexp.MustCompile(`(?m)^[ \t{]*"?apiVersion"?:`)
+
+// looksLikeManifest reports whether the file has the extension of a manifest, and a Kubernetes object in it.
+func looksLikeManifest(file string) bool {
+	if !slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(file)) {
+		return false
+	}
+	data, err := manifest.ReadFile(file)
+	return err == nil && apiVersionKey.Match(data)
 }
 
 func isRegularFile(path string) bool {

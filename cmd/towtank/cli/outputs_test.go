@@ -23,7 +23,6 @@ func TestOutputsDoNotOverwriteInputs(t *testing.T) {
 		"run --report link .",
 		"run --events api.yaml a.scenario",
 		"replay --report link a.scenario",
-		"shrink -o a.scenario a.scenario",
 		"fuzz --seeds 1 --json a.scenario",
 		"fuzz --seeds 1 --corpus a.scenario",
 		"try --report api.yaml .",
@@ -45,6 +44,17 @@ func TestOutputsDoNotOverwriteInputs(t *testing.T) {
 	for range 2 { // an earlier output may be replaced
 		if code, _, errs := call(t, "", "run", "--junit", "out.xml", "b.scenario"); code != 0 {
 			t.Errorf("exit status %d\n%s", code, errs)
+		}
+	}
+}
+
+func TestOutputsThatMayBeReplaced(t *testing.T) {
+	t.Chdir(dir(t, map[string]string{
+		"a.scenario": unmet, "b.scenario": good, "log.json": `{"text": "apiVersion: not served"}`,
+	}))
+	for _, command := range []string{"shrink -o a.scenario a.scenario", "run --events log.json b.scenario"} {
+		if code, _, errs := call(t, "", strings.Fields(command)...); code != 0 {
+			t.Errorf("%s: exit status %d\n%s", command, code, errs)
 		}
 	}
 }

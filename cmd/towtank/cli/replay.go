@@ -300,9 +300,6 @@ Exit status: 0 the scenario was shrunk; 1 it does not fail; 2 invalid file or ar
 			if err := checkGeneratorFlags(cmd, args); err != nil {
 				return err
 			}
-			if err := checkNotInput("--output", out, args...); err != nil {
-				return err
-			}
 			if within <= 0 {
 				return invalidf("--within: found %s, allowed: more than 0", within)
 			}
