@@ -9,6 +9,7 @@ import (
 	"towtank/agent/tables"
 	"towtank/datapath"
 	"towtank/datapath/host"
+	"towtank/datapath/openflow"
 	"towtank/internal/agent/unit"
 )
 
@@ -42,9 +43,9 @@ func (m marks) free(ip netip.Addr) {
 	}
 }
 
-// adoptMarks restores the packet marks of Egress IPs from the iptables rules in a dump of the node. Rules of an earlier
-// agent or of Antrea may compare fewer bits, and so match other marks too. Those marks are withheld from allocation
-// until the rules are gone.
+// adoptMarks restores the packet marks of Egress IPs from the rules and flows in a dump of the node. Rules of an
+// earlier agent or of Antrea may compare fewer bits, and so match other marks too. Those marks are withheld from
+// allocation until the rules are gone.
 func (e *Egress) adoptMarks(dump []datapath.Object) {
 	for _, o := range dump {
 		rule, ok := o.(host.IPTables)
@@ -61,9 +62,47 @@ func (e *Egress) adoptMarks(dump []datapath.Object) {
 			}
 		}
 	}
+	e.adoptMarksOfFlows(dump)
 	if slices.ContainsFunc(dump, isLeftover) {
 		e.env.Marks.Hold(isAntreaMark)
 	}
+}
+
+// adoptMarksOfFlows handles the marks that flows still set although their iptables rules are gone, for example after a
+// reload of the node's firewall. Such a mark must not go to another address, because the new rules are written before
+// the flows. It returns to its address if a flow names that address, and is withheld from allocation otherwise.
+func (e *Egress) adoptMarksOfFlows(dump []datapath.Object) {
+	inFlows := map[uint16]bool{}
+	for _, o := range dump {
+		flow, isFlow := o.(*openflow.Flow)
+		if !isFlow || !slices.Contains(markingCookies, flow.Cookie()>>56) {
+			continue
+		}
+		mark, setsMark := pipeline.MarkOf(flow)
+		if !setsMark {
+			continue
+		}
+		inFlows[mark.Value] = true
+		if ip := tunnelDestination(flow); !ip.IsUnspecified() {
+			e.env.Marks.Adopt(ip, mark.Value)
+			e.adopted.Set(ip, true)
+		}
+	}
+	e.env.Marks.Hold(func(mark uint16) bool {
+		_, isAdopted := e.env.Marks.IP(mark)
+		return inFlows[mark] && !isAdopted
+	})
+}
+
+// markingCookies are the cookie categories of the flows that set the mark of an Egress IP.
+var markingCookies = []uint64{unit.EgressIP.Cookie, unit.PodEgress.Cookie}
+
+// tunnelDestination returns the tunnel destination that the flow matches, or the unspecified address.
+func tunnelDestination(flow *openflow.Flow) netip.Addr {
+	if ip := flow.Match().Get(openflow.TunDst).Value.Addr4(); !ip.IsUnspecified() {
+		return ip
+	}
+	return flow.Match().Get(openflow.TunIPv6Dst).Value.Addr6()
 }
 
 // isLeftover reports whether the object o was left by Antrea's agent. Until Antrea's rules are removed, they translate
