@@ -37,7 +37,7 @@ const reusedPort invariant.Reason = "reused-port"
 
 // New returns a Checker that reports to j.
 func New(c *history.Cluster, s *trials.Sender, j *invariant.Judge) *Checker {
-	return &Checker{world: c.World, cluster: c, trials: s, judge: j}
+	return &Checker{world: c.World, cluster: c, trials: s, judge: j, onWire: map[tuple]int{}}
 }
 
 // Checker checks the connection records (the flow log) of the agents in one simulated cluster.
@@ -49,6 +49,25 @@ type Checker struct {
 	// portLastUsed holds the time at which each client address and port was last used. A node may treat a later
 	// connection from that port as the same connection, even if a new Pod has the address.
 	portLastUsed map[clientPort]time.Duration
+	// onWire numbers the tuples of the frames that nodes have sent, from 1, in the order of their first frames.
+	onWire map[tuple]int
+}
+
+type tuple struct {
+	proto    uint8
+	from, to netip.AddrPort
+}
+
+// Frame must be called for each frame that a machine sends. A node that masquerades a Pod's connection uses a port that
+// one of its own processes may get later. The server's node then treats both as one connection.
+func (c *Checker) Frame(from string, p *packet.Packet) {
+	if c.trials.Sending() || c.world.Node(from) == nil {
+		return
+	}
+	t := tuple{p.Proto, netip.AddrPortFrom(p.Src, p.SrcPort), netip.AddrPortFrom(p.Dst, p.DstPort)}
+	if c.onWire[t] == 0 {
+		c.onWire[t] = len(c.onWire) + 1
+	}
 }
 
 type clientPort struct {
@@ -61,6 +80,7 @@ type clientPort struct {
 // result. That function checks the records that the nodes have created between the two calls.
 func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
 	events := c.world.Events()
+	earlierTuples := len(c.onWire)
 	before := map[string]flowrecord.Page{}
 	metered := map[string]uint64{}
 	for _, n := range c.world.Nodes() {
@@ -79,7 +99,10 @@ func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
 			recordsDenials: map[string]bool{},
 		}
 		x.client = cmp.Or(f.Bind, f.From.AddrTo(f.To))
-		x.fresh = c.usePort(clientPort{f.Proto, netip.AddrPortFrom(x.client, r.SPort)}) && f.SPort == 0
+		from := netip.AddrPortFrom(x.client, r.SPort)
+		number, isOnWire := c.onWire[tuple{f.Proto, from, netip.AddrPortFrom(f.To, f.Port)}]
+		wasOnWire := isOnWire && number <= earlierTuples
+		x.fresh = c.usePort(clientPort{f.Proto, from}) && f.SPort == 0 && !wasOnWire
 		for _, n := range c.world.Nodes() {
 			first, known := before[n.Name()]
 			if !known {

@@ -101,6 +101,7 @@ func New(w *sim.World, j *invariant.Judge) *Checker {
 	w.OnFrame = func(from string, p *packet.Packet) {
 		c.frames.Frame(from, p)
 		c.owners.Frame(from, p)
+		c.records.Frame(from, p)
 	}
 	w.OnUnauthenticated = c.frames.Unauthenticated
 	w.OnArrival = c.arrived
