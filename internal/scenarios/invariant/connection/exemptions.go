@@ -162,7 +162,8 @@ var (
 		excuse(capturedHost, (*Attempt).metCapturedHost))
 	dsrSourceCheck = invariant.Allow(directRule, excuse(unsettledNode, (*Attempt).metUnsettledNode))
 	sourceCheck    = invariant.Allow(sourceRule, excuse(behindServices, (*Attempt).wasMasqueradedBehindServices),
-		excuse(capturedHost, (*Attempt).metCapturedHost), excuse(history.NATRulesRemoved, (*Attempt).missedSourceNAT))
+		excuse(capturedHost, (*Attempt).metCapturedHost), excuse(history.NATRulesRemoved, (*Attempt).missedSourceNAT),
+		excuse(holderWithoutClaim, (*Attempt).leftByUnclaimedHolder))
 	pathCheck = invariant.Allow(pathRule, invariant.When(addresses.TwoHolders, tunnelHop.wentToSecondHolder),
 		invariant.When(unannounced, tunnelHop.missedUnannounced))
 )

@@ -1,0 +1,27 @@
+package connection
+
+import (
+	"slices"
+
+	"towtank/internal/scenarios/invariant"
+)
+
+var holderWithoutClaim = invariant.NewExemption(invariant.Exemption{
+	Name: "holder-without-claim", Kind: invariant.Gap,
+	Scenario: "egress/client-goes-by-the-status", Mutant: 2505,
+	NotGenerated: "The claim is missing only for moments, which few seeds meet.",
+	Accepts: "A Pod has used the address of its own Egress, on a node that holds it. The Pod's node has no claim for " +
+		"the address, so the reference model expects no node to hold it.",
+})
+
+// leftByUnclaimedHolder reports whether the connection has left from a node that holds its source address, and would
+// have the right source if the client's node had that node's claim.
+func (a *Attempt) leftByUnclaimedHolder() bool {
+	source := a.Result.Source
+	if !slices.Contains(a.cluster.World.Holders(source), a.Result.Via) {
+		return false
+	}
+	view := a.cluster.View(a.Flow.From.Node)
+	view.Claimed = append(slices.Clone(view.Claimed), source)
+	return slices.Contains(view.LeavesFor(a.Flow.From.Pod, a.Result.To).IPs, source)
+}
