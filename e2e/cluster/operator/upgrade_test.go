@@ -90,11 +90,11 @@ func TestUpgrade(t *testing.T) {
 	end()
 	retries := 0
 	for _, s := range streams {
-		t.Logf("%s: %d new connections with %d retries, and as many requests on an open one", s.name, s.rounds,
+		t.Logf("%s: %d new connections with retries at %v, and as many requests on an open one", s.name, s.rounds,
 			s.retries)
 		c.Expect(s.rounds).To(BeNumerically(">", 0))
 		c.Expect(s.lost).To(BeEmpty(), s.name)
-		retries += s.retries
+		retries += len(s.retries)
 	}
 	c.Expect(retries).To(BeNumerically("<=", maxRetries), "retries")
 }
@@ -106,7 +106,7 @@ type stream struct {
 	port           uint16
 
 	rounds  int
-	retries int
+	retries []string // the times of the dropped SYNs
 	lost    []error
 }
 
@@ -138,7 +138,7 @@ func (s *stream) dialWithRetry(links *link.Changes) error {
 	began := time.Now()
 	r, err := s.from.Dial(s.flow())
 	if err == nil && r.Verdict == peer.Drop && links.MayHaveDropped(began, began.Add(dialInterval)) {
-		s.retries++
+		s.retries = append(s.retries, began.Format("15:04:05.000"))
 		return s.dial()
 	}
 	return s.checkResult(r, err)
