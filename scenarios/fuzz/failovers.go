@@ -15,19 +15,37 @@ func (g *generator) addFailovers() {
 		return
 	}
 	g.useNamespace(episodeNS)
-	g.tempPool()
-	g.tempEgress("")
-	f := failoverEpisode{generator: g, order: slices.Clone(g.nodes), podByNode: map[string]string{}}
-	g.rng.Shuffle(len(f.order), func(i, j int) { f.order[i], f.order[j] = f.order[j], f.order[i] })
-	for _, n := range g.nodes {
-		f.podByNode[n] = g.tempPod(episodeNS, n, "app=victim")
-		g.addCleanup(`patch node %s {"spec":{"unschedulable":null}}`, n)
-	}
+	f := g.newFailoverEpisode()
 	incidents := []func(){f.agentDies, f.holderIsCutOff, f.nodeMissesMove, f.switchReturns}
 	for _, i := range g.rng.Perm(len(incidents))[:2] {
 		incidents[i]()
 	}
 	g.endEpisode()
+}
+
+// addFormerHolder appends a test to some scenarios in which a node without an agent still has an Egress IP, long after
+// another node has taken it. Both reply when the remaining nodes ask for the address.
+func (g *generator) addFormerHolder() {
+	g.rng = rand.New(rand.NewPCG(g.seed, uint64(formerHolderStream)<<32))
+	isPossible := g.brokenNode == "" && len(g.nodes) >= 3 && g.profileAllows(topicEgress, topicAgents, topicNetwork)
+	g.maybeEpisode(12, isPossible && g.cfg.Profile != realProfile, func() {
+		f := g.newFailoverEpisode()
+		// The last node replies last, so a userspace switch believes it.
+		last := len(g.nodes) - 1
+		former := g.nodes[last]
+		f.moveTo(former)
+		g.add("agent %s kill", former)
+		g.add("advance 3m")
+		address, _ := g.poolAddresses()
+		for _, n := range g.nodes[:last] {
+			g.add("host %s : ip neigh flush dev eth0", n)
+			g.add("probe node/%s -> %s/icmp", n, g.inFamily(address, "["+address+"]"))
+		}
+		g.add("advance 15s")
+		g.add("settle")
+		g.add("agent %s start", former)
+		g.add("advance %s", gossipTime)
+	})
 }
 
 // failoverEpisode generates the steps for Egress IP failovers (see addFailovers). It keeps the nodes in a shuffled
@@ -36,6 +54,19 @@ type failoverEpisode struct {
 	*generator
 	order     []string
 	podByNode map[string]string // the client Pod of each node
+}
+
+// newFailoverEpisode creates an Egress, and a Pod on each node that uses it.
+func (g *generator) newFailoverEpisode() failoverEpisode {
+	g.tempPool()
+	g.tempEgress("")
+	f := failoverEpisode{generator: g, order: slices.Clone(g.nodes), podByNode: map[string]string{}}
+	g.rng.Shuffle(len(f.order), func(i, j int) { f.order[i], f.order[j] = f.order[j], f.order[i] })
+	for _, n := range g.nodes {
+		f.podByNode[n] = g.tempPod(episodeNS, n, "app=victim")
+		g.addCleanup(`patch node %s {"spec":{"unschedulable":null}}`, n)
+	}
+	return f
 }
 
 // moveTo moves the Egress IP to the given node, by uncordoning that node and cordoning all others.

@@ -70,6 +70,8 @@ const (
 	lastingFaultStream
 	standingStream
 	flowIncidentStream
+	formerHolderStream
+	translatedPortStream
 )
 
 // generator builds one scenario.
@@ -129,6 +131,8 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	g.addRuntimeFaults()
 	g.addFlowIncidents()
 	g.addPeerWatches()
+	g.addFormerHolder()
+	g.addTranslatedPort()
 	g.addLifecycleEvents()
 	g.addStandingFlows()
 	g.addUnderlayOptions()

@@ -2,6 +2,7 @@ package fuzz
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"slices"
 
 	"towtank/internal/agent/defaults"
@@ -77,6 +78,26 @@ func (g *generator) addEgressMoves() {
 	}
 	g.add("settle")
 	g.endEpisode()
+}
+
+// addTranslatedPort appends a test to some scenarios that moves an Egress IP with a connection whose source port is
+// translated. The original port is free again by then, so the next holder cannot get the same translation by chance.
+func (g *generator) addTranslatedPort() {
+	g.rng = rand.New(rand.NewPCG(g.seed, uint64(translatedPortStream)<<32))
+	isPossible := g.brokenNode == "" && len(g.nodes) >= 2 && g.profileAllows(topicEgress, topicNetwork)
+	g.maybeEpisode(10, isPossible && g.cfg.Profile != realProfile, func() {
+		f := g.newFailoverEpisode()
+		f.moveTo(f.order[0])
+		for i, name := range []string{"original", "translated"} {
+			g.add("stream %s %s -> ext every=1m flow=one sport=3101", name, f.podByNode[f.order[i]])
+			g.add("advance 1m")
+		}
+		g.add("stream-stop original")
+		g.add("advance 3m")
+		g.add("settle")
+		f.moveTo(f.order[1])
+		g.add("stream-stop translated")
+	})
 }
 
 // evictAddresses adds steps that move Egress IPs off node n, by cordoning the node, powering it off or killing its OVS.
