@@ -45,6 +45,7 @@ type Step struct {
 	// to.
 	Partly bool
 
+	//lint:ignore U1000 private.Of uses it
 	stepPart
 }
 

@@ -89,6 +89,7 @@ type Node struct {
 	managementIPs     []netip.Addr    // see InternalIPs
 	settingsOff       map[string]bool // see SwitchSetting
 
+	//lint:ignore U1000 private.Of uses it
 	nodePart
 }
 

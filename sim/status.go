@@ -45,6 +45,7 @@ type Told struct {
 	SwitchDown      bool                  // the connection to Open vSwitch is lost
 	members         boundary.MembersEvent // the last one, with Joined set if any had it
 
+	//lint:ignore U1000 private.Of uses it
 	toldPart
 }
 

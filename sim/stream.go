@@ -35,6 +35,7 @@ type Stream struct {
 	everyEndpoint   bool
 	lastTriedChange uint64
 
+	//lint:ignore U1000 private.Of uses it
 	streamPart
 }
 

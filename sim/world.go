@@ -211,6 +211,7 @@ type World struct {
 	// resolving is the tunnel neighbour that a node is resolving, or last tried to send to. See tunnelPeer.
 	resolving netip.Addr
 
+	//lint:ignore U1000 private.Of uses it
 	worldPart
 }
 

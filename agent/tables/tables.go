@@ -68,6 +68,7 @@ type Tables struct {
 	Marks  *Marks
 
 	handle
+	//lint:ignore U1000 private.Of uses it
 	tablesPart
 	nodePortsChanged bool
 }

@@ -24,6 +24,7 @@ type Finding struct {
 	Want string `json:"want,omitempty"`
 
 	cause cause
+	//lint:ignore U1000 private.Of uses it
 	findingPart
 }
 

@@ -76,6 +76,7 @@ type Cluster struct {
 	// imitatesWebhooks is set during ApplyWithWebhooks.
 	imitatesWebhooks bool
 
+	//lint:ignore U1000 private.Of uses it
 	clusterPart
 }
 
