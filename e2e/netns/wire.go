@@ -58,8 +58,12 @@ type wireOptions struct {
 // addressSpan is the period in which a node had an address. to is zero while the node still has it.
 type addressSpan struct {
 	from, to time.Time
-	links    map[int]bool // indexes of the links that have the address, which can be on several at once
+	entries  map[addressEntry]bool
 }
+
+// addressEntry identifies one of the kernel's entries for an address. A node can have an address on several links at
+// once, and an IPv4 address with several prefix lengths on one link.
+type addressEntry struct{ linkIndex, prefixLength int }
 
 // egressProbe is a new connection from a Pod to an external host.
 type egressProbe struct {
@@ -139,7 +143,8 @@ func (w *wireChecker) watchAddresses(node string, s *space.Space) error {
 					return
 				}
 				if a, is := netip.AddrFromSlice(u.LinkAddress.IP); is {
-					w.updateAddress(node, a.Unmap(), u.LinkIndex, u.NewAddr)
+					length, _ := u.LinkAddress.Mask.Size()
+					w.updateAddress(node, a.Unmap(), addressEntry{u.LinkIndex, length}, u.NewAddr)
 				}
 			case <-w.stop:
 				return
@@ -152,21 +157,20 @@ func (w *wireChecker) watchAddresses(node string, s *space.Space) error {
 }
 
 // updateAddress records that address a was added to a link of the named node, or removed if the flag added is false.
-// The argument link is the interface index.
-func (w *wireChecker) updateAddress(node string, a netip.Addr, link int, added bool) {
+func (w *wireChecker) updateAddress(node string, a netip.Addr, entry addressEntry, added bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	s := w.addressSpans[node][a]
 	if added && (s == nil || !s.to.IsZero()) {
-		s = &addressSpan{from: time.Now(), links: map[int]bool{}}
+		s = &addressSpan{from: time.Now(), entries: map[addressEntry]bool{}}
 		w.addressSpans[node][a] = s
 	}
 	switch {
 	case added:
-		s.links[link] = true
+		s.entries[entry] = true
 	case s != nil:
-		delete(s.links, link)
-		if len(s.links) == 0 && s.to.IsZero() {
+		delete(s.entries, entry)
+		if len(s.entries) == 0 && s.to.IsZero() {
 			s.to = time.Now()
 		}
 	}
