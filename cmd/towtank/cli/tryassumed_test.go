@@ -86,12 +86,16 @@ func TestTryReportsEditsThatNoTestedPodUses(t *testing.T) {
 	noPool := api + object("Egress", "e", "spec: {appliedTo: {podSelector: {}}, externalIPPool: p, egressIP: ___}")
 	noPods := api + object("Egress", "e", "spec: {appliedTo: {podSelector: {matchLabels: {a: b}}}, egressIP: ___}")
 	ranges := api + object("ExternalIPPool", "p", "spec: {nodeSelector: {}, ipRanges: [{cidr: 192.0.2.___}]}")
+	split := api + object("ExternalIPPool", "p",
+		"spec: {nodeSelector: {}, ipRanges: [{start: 192.0.2.10, end: 192.0.2.___}]}")
 	nodes := api + object("ExternalIPPool", "p", "spec: {ipRanges: [{cidr: 192.0.2.8/29}], ___}")
 	expectEdits(t, []edit{
 		{"no pool", noPool, "192.0.2.9", "192.0.2.10", 1, `spec.egressIP.* 1 not checked`},
 		{"no Pods", noPods, "192.0.2.9", "192.0.2.10", 1, `spec.egressIP.* 1 not checked`},
 		{"another range", ranges, "8/29", "16/29", 1, `spec.ipRanges.* 1 not checked`},
 		{"a larger range", ranges, "8/29", "0/28", 0, quiet},
+		{"a split range", split, "20", "15}, {start: 192.0.2.16, end: 192.0.2.30", 0, quiet},
+		{"a gap", split, "20", "15}, {start: 192.0.2.17, end: 192.0.2.30", 1, `spec.ipRanges.* 1 not checked`},
 		{"fewer nodes", nodes, "nodeSelector: {}", onEdge, 1, `spec.nodeSelector.* 1 not checked`},
 	})
 }
@@ -123,6 +127,9 @@ func TestTryChecksConfiguredAddresses(t *testing.T) {
 		{"any name", client("{name: DB, value: 'u@tcp(___:3306)/d'}"), "10.7.0.1", "10.8.0.1", 1, blocked},
 		{"keywords", client("{name: DB, value: 'host=___ port=3306'}"), "10.7.0.1", "10.8.0.1", 1, blocked},
 		{"_IP", strings.Replace(pair, "DB_HOST", "DB_IP", 1), "10.7.0.1", "10.8.0.1", 1, blocked},
+		{"its own address", strings.NewReplacer("DB_HOST", "PUBLIC_IP", "DB_PORT", "PUBLIC_PORT").Replace(pair),
+			"10.7.0.1", "10.8.0.1", 0, quiet},
+		{"no address", client("{name: USE_REAL_IP, value: ___}"), "never", "always", 0, quiet},
 		{"a listener", client("{name: LISTEN, value: '___:80'}"), "10.7.0.1", "10.8.0.1", 0, quiet},
 		{"an allowed address", url, "10.7.0.1", "10.7.0.2", 0, quiet},
 		{"a sidecar", url, "10.7.0.1", "127.0.0.1", 0, quiet},

@@ -60,10 +60,15 @@ func (s addrRange) coveringPrefix() netip.Prefix {
 // addrRanges is a list of address ranges, usually those that are in use.
 type addrRanges []addrRange
 
-// covers reports whether one range of the list contains all of inner.
+// covers reports whether the ranges of the list together contain all of inner.
 func (list addrRanges) covers(inner addrRange) bool {
-	contains := func(r addrRange) bool { return !inner.first.Less(r.first) && !r.last.Less(inner.last) }
-	return slices.ContainsFunc(list, contains)
+	hasFirst := func(r addrRange) bool { return !inner.first.Less(r.first) && !r.last.Less(inner.first) }
+	i := slices.IndexFunc(list, hasFirst)
+	if i < 0 {
+		return false
+	}
+	end := list[i].last
+	return !end.Less(inner.last) || list.covers(addrRange{end.Next(), inner.last})
 }
 
 // overlapEnd finds the first range in the list that overlaps the prefix p, and returns the last address of that range.

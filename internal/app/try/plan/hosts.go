@@ -51,13 +51,14 @@ type settingRole int
 const (
 	anyValue  settingRole = iota
 	hostValue             // the value is a host to dial
+	ipValue               // the value is a host to dial, if it is an IP address
 	notDialed             // the value may name a host, but the program does not dial it
 )
 
 var (
 	hostSuffixes = []string{
 		"HOST", "HOSTS", "HOSTNAME", "ADDR", "ADDRS", "ADDRESS", "ADDRESSES", "URL", "URLS", "URI", "SERVER", "SERVERS",
-		"ENDPOINT", "ENDPOINTS", "BROKER", "BROKERS", "_IP",
+		"ENDPOINT", "ENDPOINTS", "BROKER", "BROKERS",
 	}
 	notDialedWords = []string{
 		"LISTEN", "BIND_", "ADVERTISE", "ALLOWED", "ORIGIN", "NO_PROXY", "IMAGE", "SERVER_NAME", "PASSWORD", "SECRET",
@@ -75,8 +76,24 @@ func roleOf(name string) settingRole {
 	case name == "HOSTNAME": // the Pod's own name
 	case slices.ContainsFunc(hostSuffixes, func(suffix string) bool { return strings.HasSuffix(name, suffix) }):
 		return hostValue
+	case strings.HasSuffix(name, "_IP") && !ownAddressPattern.MatchString(name):
+		return ipValue
 	}
 	return anyValue
+}
+
+// ownAddressPattern matches the names of settings with an address at which others reach the program.
+var ownAddressPattern = regexp.MustCompile(`(PUBLIC|EXTERNAL|ANNOUNCED?)_IP$`)
+
+// forValue resolves the role ipValue for one value of the setting, such as "true" in USE_REAL_IP=true.
+func (r settingRole) forValue(value string) settingRole {
+	if r != ipValue {
+		return r
+	}
+	if _, err := netip.ParseAddr(value); err != nil {
+		return anyValue
+	}
+	return hostValue
 }
 
 // hostSettingPattern matches the name of an environment variable or flag that holds a host, such as DB_HOST or
@@ -133,7 +150,7 @@ func (h *hostFinder) find(namespace, name, text string) (out []dialTarget) {
 		for word := range words(line) {
 			// The items of a list share their setting, also if a space follows the comma.
 			for item := range strings.SplitSeq(word, ",") {
-				d, ok := h.parseTarget(namespace, item, setting)
+				d, ok := h.parseTarget(namespace, item, setting.forValue(item))
 				if ok && setting == hostValue {
 					d = d.withPort(port)
 				}
