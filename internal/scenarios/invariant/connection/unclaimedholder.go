@@ -10,15 +10,15 @@ var holderWithoutClaim = invariant.NewExemption(invariant.Exemption{
 	Name: "holder-without-claim", Kind: invariant.Gap,
 	Scenario: "egress/client-goes-by-the-status", Mutant: 2505,
 	NotGenerated: "The claim is missing only for moments, which few seeds meet.",
-	Accepts: "A Pod has used the address of its own Egress, on a node that holds it. The Pod's node has no claim for " +
-		"the address, so the reference model expects no node to hold it.",
+	Accepts: "A Pod has used the address of its own Egress, on a node that holds it. The gossip has not settled, " +
+		"and the Pod's node has no claim for the address, so the reference model expects no holder.",
 })
 
 // leftByUnclaimedHolder reports whether the connection has left from a node that holds its source address, and would
-// have the right source if the client's node had that node's claim.
+// have the right source if the client's node had that node's claim. It is false once the gossip has settled.
 func (a *Attempt) leftByUnclaimedHolder() bool {
 	source := a.Result.Source
-	if !slices.Contains(a.cluster.World.Holders(source), a.Result.Via) {
+	if a.cluster.World.GossipSettled() || !slices.Contains(a.cluster.World.Holders(source), a.Result.Via) {
 		return false
 	}
 	view := a.cluster.View(a.Flow.From.Node)
