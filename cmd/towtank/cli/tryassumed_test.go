@@ -76,7 +76,7 @@ func TestTryKeepsAnOmittedPoolAddress(t *testing.T) {
 		{"a list", pools + egress("e", "externalIPPools: [p], ___"), "egressIPs: [198.51.100.12]", "", 0, quiet},
 		{"another pool", pools + egress("e", "___"), pinned, "externalIPPool: q", 0, moved},
 		{"another name", "___", before, pools + egress("f", omitted), 0, moved},
-		{"another range", "___", before, api + pool("p", "198.51.100.32/29") + egress("e", omitted), 0, moved},
+		{"another range", "___", before, strings.Replace(pools, ".8/29", ".32/29", 1) + egress("e", omitted), 0, moved},
 		{"another tenant", "___", before, pools + egress("e", omitted) + rival, 0, moved},
 	})
 	expectOf(t, pools+egress("e, uid: e", pinned)+egress("e", omitted), "", 0, "as 198.51.100.12", "updated in place")
@@ -92,6 +92,8 @@ func TestTryReportsEditsThatNoTestedPodUses(t *testing.T) {
 	expectEdits(t, []edit{
 		{"no pool", noPool, "192.0.2.9", "192.0.2.10", 1, `spec.egressIP.* 1 not checked`},
 		{"no Pods", noPods, "192.0.2.9", "192.0.2.10", 1, `spec.egressIP.* 1 not checked`},
+		{"a removed Egress", "___", strings.Replace(noPods, "___", "192.0.2.9", 1), api, 1, `is gone.* 1 not checked`},
+		{"a removed pool", "___", strings.Replace(ranges, "___", "8/29", 1), api, 1, `is gone.* 1 not checked`},
 		{"another range", ranges, "8/29", "16/29", 1, `spec.ipRanges.* 1 not checked`},
 		{"a larger range", ranges, "8/29", "0/28", 0, quiet},
 		{"a split range", split, "20", "15}, {start: 192.0.2.16, end: 192.0.2.30", 0, quiet},

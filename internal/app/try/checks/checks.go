@@ -117,7 +117,7 @@ type Input struct {
 // that the previous version also has.
 func Run(newInput, oldInput Input, o Options) []finding.Finding {
 	old := map[string]bool{}
-	for _, f := range oldInput.findings(Options{Disabled: o.Disabled, OnlyWarnings: true}, nil) {
+	for _, f := range oldInput.findings(Options{Disabled: o.Disabled, OnlyWarnings: true}, Input{}) {
 		old[f.ID()] = f.Level != finding.Error
 	}
 	var out []finding.Finding
@@ -127,7 +127,7 @@ func Run(newInput, oldInput Input, o Options) []finding.Finding {
 	}
 	mergedIndex := map[string]int{}
 	seen := map[string]bool{}
-	for _, f := range newInput.findings(o, oldInput.Plan) {
+	for _, f := range newInput.findings(o, oldInput) {
 		// The same problem may be found in several Pods of a workload.
 		id := f.ID() + f.Text
 		if seen[id] {
@@ -159,16 +159,19 @@ func Run(newInput, oldInput Input, o Options) []finding.Finding {
 }
 
 // findings runs the checks on the manifests in the receiver. It returns the findings of the checks and the findings
-// that other packages have reported, with the level, file and line filled in. oldPlan describes the previous version of
-// the manifests, and may be nil.
+// that other packages have reported, with the level, file and line filled in. old is the previous version of the
+// manifests, or the zero Input.
 //
 // The user can turn off a check with o.Disabled or with a towtank/ignore annotation. Its warnings and notes are then
 // dropped. Two kinds of findings become notes instead, so that they stay visible:
 //
 //   - an error of a check with Check.Acceptable set, other than a lost connection;
 //   - a finding which says that Towtank could not evaluate a change (Finding.NotChecked).
-func (in Input) findings(o Options, oldPlan *plan.Plan) (out []finding.Finding) {
-	p := &Pass{Facts: in.Facts, earlier: oldPlan, failuresAreErrors: oldPlan == nil && !o.OnlyWarnings}
+func (in Input) findings(o Options, old Input) (out []finding.Finding) {
+	p := &Pass{
+		Facts: in.Facts, earlier: old.Plan, earlierFacts: old.Facts,
+		failuresAreErrors: old.Plan == nil && !o.OnlyWarnings,
+	}
 	var ignored map[string][]string
 	if in.Plan != nil {
 		p.findings = slices.Clone(in.Plan.Findings)

@@ -17,11 +17,11 @@ var changeNotChecked = &Check{
 		if p.Plan == nil || p.earlier == nil {
 			return
 		}
-		tested := map[string]bool{}
-		for _, e := range p.Egresses {
-			tested[e.Name] = !e.Pods.Empty() && len(e.Status.Holders()) > 0
-		}
-		changes := slices.Concat(p.Plan.NotCheckedSince(p.earlier), p.Plan.UntestedEgressEdits(p.earlier, tested))
+		changes := slices.Concat(
+			p.Plan.NotCheckedSince(p.earlier),
+			p.Plan.UntestedEgressEdits(p.earlier, testedEgresses(p.Facts)),
+			p.Plan.UntestedEgressRemovals(p.earlier, testedEgresses(p.earlierFacts)),
+		)
 		for _, f := range changes {
 			// f repeats the text of the input-not-read warning about the same object, so remove that warning.
 			p.findings = slices.DeleteFunc(p.findings, func(g finding.Finding) bool {
@@ -62,4 +62,16 @@ var nothingReached = &Check{
 			p.Report("", "", "", "no target is known to be reached, so this run confirms nothing")
 		}
 	},
+}
+
+// testedEgresses returns the names of the Egresses through which a simulated Pod leaves the cluster. f may be nil.
+func testedEgresses(f *facts.Facts) map[string]bool {
+	if f == nil {
+		return nil
+	}
+	tested := map[string]bool{}
+	for _, e := range f.Egresses {
+		tested[e.Name] = !e.Pods.Empty() && len(e.Status.Holders()) > 0
+	}
+	return tested
 }

@@ -17,9 +17,11 @@ import (
 type Pass struct {
 	*facts.Facts
 	// earlier is the plan of the earlier version. It is nil unless two versions are compared.
-	earlier  *plan.Plan
-	check    *Check
-	findings []finding.Finding
+	earlier *plan.Plan
+	// earlierFacts are the results of that version. They are nil if it was not simulated.
+	earlierFacts *facts.Facts
+	check        *Check
+	findings     []finding.Finding
 	// failuresAreErrors is set if the findings of connection-fails count. They do not in a comparison or a replay.
 	failuresAreErrors bool
 	// policyMistakes caches the mistakes that the reference model finds. It is nil until a check needs them.

@@ -185,6 +185,25 @@ func (p *Plan) UntestedEgressEdits(earlier *Plan, tested map[string]bool) (out [
 	return out
 }
 
+// UntestedEgressRemovals is like UntestedEgressEdits, for the Egresses and pools that only the earlier plan has. That
+// includes renamed objects. tested has the names of the Egresses that a simulated Pod of the earlier plan has used.
+func (p *Plan) UntestedEgressRemovals(earlier *Plan, tested map[string]bool) (out []finding.Finding) {
+	testedPools := earlier.poolsOf(func(egress *object) bool { return tested[egress.name] })
+	for _, o := range earlier.kept {
+		isUntestedEgress := o.is(kube.KindEgress) && !tested[o.name]
+		isUntestedPool := o.is(kube.KindExternalIPPool) && !slices.Contains(testedPools, o)
+		if p.byID[o.id()] != nil || !(isUntestedEgress || isUntestedPool) {
+			continue
+		}
+		was := Unchecked{
+			Key: o.id(), Check: finding.ChangeNotChecked, Object: o.id(), Why: "No tested connection uses " + o.id(),
+		}
+		removal, _ := compareUnchecked([]Unchecked{was}, nil)
+		out = append(out, removal)
+	}
+	return out
+}
+
 // keepsRanges reports whether the later version of a pool contains each range of the earlier version.
 func keepsRanges(before, after Fields) bool {
 	now := rangesOf(&object{Fields: after})
