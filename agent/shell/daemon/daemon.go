@@ -236,7 +236,7 @@ func (n *node) awaitRelease() {
 	var left atomic.Bool // the loop may still answer after the timeout
 	for ctx.Err() == nil && !left.Load() {
 		n.q.Do(ctx, func() { left.Store(n.loop.Left()) })
-		time.Sleep(5 * time.Millisecond)
+		time.Sleep(5 * time.Millisecond) // sleep, so that polling leaves the loop time for those events
 	}
 }
 
