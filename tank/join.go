@@ -50,6 +50,7 @@ func Join(t T, config *rest.Config, options ...Option) *Tank {
 	}
 	k := &Tank{t: t, results: &resultCollector{}, file: lang.File{Name: fileName}, client: client}
 	k.auto = s.autoSettle
+	k.declinesProxyAll = s.declinesProxyAll
 	if k.crds, err = clientset.NewForConfig(config); err != nil {
 		t.Fatalf("%v", err)
 	}

@@ -156,7 +156,7 @@ func (m *matcher) checkConclusive() error {
 	if m.probe.ambiguousPort != nil || m.anyAddress {
 		return m.probe.ambiguousPort
 	}
-	if err := m.last.checkServed(); err != nil {
+	if err := m.k.checkServed(&m.last); err != nil {
 		if m.expect != "reject" || m.last.Outcome == scenarios.Fail {
 			return err
 		}
@@ -168,12 +168,18 @@ func (m *matcher) checkConclusive() error {
 	return m.k.checkTarget(m.probe.Probe)
 }
 
-// checkServed returns an error if the step's connections failed only because no kube-proxy runs.
-func (s *stepResult) checkServed() error {
-	if why := private.Of(&s.Step).Unserved; why.Found() {
-		return errors.New(why.Text)
+// checkServed returns an error if the step's connections failed only because no kube-proxy runs. A test that sets
+// proxyAll=false itself may be about exactly that failure, so it only gets a note in its log.
+func (k *Tank) checkServed(s *stepResult) error {
+	why := private.Of(&s.Step).Unserved
+	if !why.Found() {
+		return nil
 	}
-	return nil
+	if k.declinesProxyAll {
+		k.t.Logf("tank: %s", why.Text)
+		return nil
+	}
+	return errors.New(why.Text)
 }
 
 // isDenied is called for a connection that got no reply. It reports whether network policies deny the connection at

@@ -60,12 +60,27 @@ func TestReportAdvisesToWaitForAFailover(t *testing.T) {
 	g.Expect(k.Advance(time.Second).Report()).NotTo(ContainSubstring("has not waited"))
 }
 
-func TestNodePortWithoutKubeProxyProvesNothing(t *testing.T) {
-	k := withEgress(t).CreatePod("default/web", "n1", tank.Labels{"app": "web"}).Apply(`
+func withNodePort(t *testing.T, options ...tank.Option) *tank.Tank {
+	return withEgress(t, options...).CreatePod("default/web", "n1", tank.Labels{"app": "web"}).Apply(`
 apiVersion: v1
 kind: Service
 metadata: {name: web}
 spec: {type: NodePort, selector: {app: web}, ports: [{port: 8080}]}`)
+}
+
+func TestNodePortIsClosedIfTheTestTurnsProxyAllOff(t *testing.T) {
+	g := NewWithT(t)
+	k := withNodePort(t, tank.With("proxyAll=false"))
+	c := k.Connection("ext", "nodeport/n1/default/web")
+	g.Expect(c).NotTo(tank.BeAnswered())
+	g.Expect(failureOf(c, tank.BeAnswered())).To(ContainSubstring("proxyAll=true"))
+	stream := c.Stream("every=200ms")
+	k.Advance(time.Second)
+	g.Expect(stream).To(tank.NeverArrive())
+}
+
+func TestNodePortWithoutKubeProxyProvesNothing(t *testing.T) {
+	k := withNodePort(t)
 	c := k.Connection("ext", "nodeport/n1/default/web")
 	expectError(t, tank.BeAnswered(), c, "proxyAll=true")
 	expectError(t, tank.BeDropped(), c, "proxyAll=true")

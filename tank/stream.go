@@ -109,7 +109,7 @@ func (m *streamMatcher) Match(actual any) (bool, error) {
 	case m.strict && got.Lost == got.Sent:
 		return false, fmt.Errorf("%s: none of %d connections was answered", s.text, got.Sent)
 	}
-	if err := errors.Join(s.checkConclusive(got), m.last.checkServed()); err != nil {
+	if err := errors.Join(s.checkConclusive(got), s.k.checkServed(&m.last)); err != nil {
 		return false, fmt.Errorf("%s: %w", s.text, err)
 	}
 	return met, nil

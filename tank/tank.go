@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 
@@ -43,6 +44,7 @@ type startConfig struct {
 	autoSettle             bool
 	strictPolling          bool
 	installed              bool
+	declinesProxyAll       bool // the test itself has set proxyAll=false
 }
 
 // Nodes sets the names of the nodes. The default is two nodes, n1 and n2.
@@ -63,6 +65,7 @@ func applyOptions(t T, options []Option) startConfig {
 	for _, o := range options {
 		o(&s)
 	}
+	s.declinesProxyAll = slices.Contains(strings.Fields(strings.Join(s.settings, " ")), "proxyAll=false")
 	if s.installed {
 		s.addInstallation(t)
 	}
@@ -87,6 +90,8 @@ type Tank struct {
 
 	polling    pollTracker
 	violations int // number of steps that have violated an invariant
+
+	declinesProxyAll bool // the test itself has set proxyAll=false
 
 	// failedSteps has the lines of file that failed, as they were then. A matcher may remove an expectation later.
 	failedSteps []failedStep
@@ -128,6 +133,7 @@ func Start(t T, options ...Option) *Tank {
 		settleState: settleState{auto: s.autoSettle},
 	}
 	k.seed = s.seed
+	k.declinesProxyAll = s.declinesProxyAll
 	k.polling = pollTracker{strict: s.strictPolling, byStack: map[string]*poll{}}
 	run := backend.Run
 	if run == nil {
