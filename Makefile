@@ -180,8 +180,8 @@ cyclonus-core: ## Run the 112 default cases of Cyclonus
 # The gossip tests on virtual time are skipped: with their many goroutines (testing/synctest), Go 1.26's runtime
 # sometimes crashes under the race detector.
 race: ## Run the race detector on packages that use goroutines
-	CGO_ENABLED=1 $(GO) test -race ./scenarios/fuzz -run SameHash -long
-	CGO_ENABLED=1 $(GO) test -race -tags towtank_real -skip ^TestGossip ./cmd/... ./agent/shell/... ./deploy \
+	CGO_ENABLED=1 $(GO) test -race -timeout 1h ./scenarios/fuzz -run SameHash -long
+	CGO_ENABLED=1 $(GO) test -race -timeout 1h -tags towtank_real -skip ^TestGossip ./cmd/... ./agent/shell/... ./deploy \
 		./e2e/apiserver ./e2e/faults ./internal/app/serve/join ./sim/kube/clients ./sim/fabric ./scenarios/spec ./datapath/...
 
 race-core: ## Run it only on the agent's shell and the drivers, which have the most goroutines
@@ -331,7 +331,7 @@ kernel-tools:
 ##@ Benchmarks
 
 bench: ## Run the Go benchmarks
-	$(GO) test -run '^$$' -bench . -benchmem ./...
+	$(GO) test -run '^$$' -timeout 1h -bench . -benchmem ./...
 
 # It fails if a ratio is 25% worse than in docs/reference/benchmarks.md.
 BENCH = $(GO) test -run '^$$' -timeout 1h -bench

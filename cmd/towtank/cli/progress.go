@@ -62,13 +62,11 @@ func (p *progress) step(s scenarios.Step) {
 
 // finished counts a finished file, and prints its result if fileResults is set.
 func (p *progress) finished(e scenarios.End) {
-	if p.fileResults != nil {
-		p.clear()
-	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.done++
 	if p.fileResults != nil {
+		p.clearLocked()
 		fmt.Fprintf(p.fileResults, "[%d/%d] %s %s (%s)\n", p.done, p.files, e.Outcome, e.File, report.Short(e.Wall))
 	}
 }
@@ -76,13 +74,19 @@ func (p *progress) finished(e scenarios.End) {
 func (p *progress) clear() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.clearLocked()
+}
+
+// clearLocked erases the progress line. The caller holds p.mu.
+func (p *progress) clearLocked() {
 	if p.shown {
 		fmt.Fprint(p.w, "\r\x1b[K")
 		p.shown = false
 	}
 }
 
-// clearBefore returns a writer that erases the progress line before each write to w.
+// clearBefore returns a writer that erases the progress line before each write to w. The line cannot come back until
+// the write has ended, so all output must go through such a writer while files are running.
 func (p *progress) clearBefore(w io.Writer) io.Writer { return &clearingWriter{w, p} }
 
 type clearingWriter struct {
@@ -91,7 +95,12 @@ type clearingWriter struct {
 }
 
 func (c *clearingWriter) Write(b []byte) (int, error) {
-	c.p.clear()
+	if len(b) == 0 {
+		return 0, nil
+	}
+	c.p.mu.Lock()
+	defer c.p.mu.Unlock()
+	c.p.clearLocked()
 	return c.w.Write(b)
 }
 

@@ -195,18 +195,17 @@ func (t *terminal) run(o *runOptions, args []string) error {
 		}
 		close(work)
 	}()
+	stdout := p.clearBefore(t.out)
+	stderr := p.clearBefore(t.err)
 	for _, x := range outcomes {
 		<-x.done
-		if x.text.Len() > 0 || x.note != "" || x.invalidErr != nil || x.runErr != nil {
-			p.clear()
-		}
-		if _, err := x.text.WriteTo(t.out); err != nil {
+		if _, err := x.text.WriteTo(stdout); err != nil {
 			return &exitError{exitInvalid, fmt.Errorf("writing results: %w", err)}
 		}
-		fmt.Fprint(t.err, x.note)
+		fmt.Fprint(stderr, x.note)
 		for _, err := range []error{x.invalidErr, x.runErr} {
 			if err != nil {
-				fmt.Fprintln(t.err, err)
+				fmt.Fprintln(stderr, err)
 			}
 		}
 	}
