@@ -3,7 +3,6 @@
 package netns
 
 import (
-	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -11,15 +10,10 @@ import (
 	"sync"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
-
 	"towtank/agent/boundary"
-	"towtank/e2e/peer"
 	"towtank/e2e/space"
-	"towtank/scenarios"
 	"towtank/sim/kube"
 	"towtank/sim/kubelet"
-	"towtank/sim/packet"
 )
 
 // containers is the container runtime of all real nodes. It gives each Pod a real network namespace, and runs the CNI
@@ -50,6 +44,10 @@ type podNetns struct {
 	space      *space.Space
 	err        error
 	rawResults sync.Map // the plugin's output for the ADD, by interface name
+
+	// The kubelet's lock guards these fields.
+	openPorts      []kube.PodPort
+	serversStopped bool
 }
 
 // spaceIfReady returns the namespace without blocking, or nil if it has not been created.
@@ -71,8 +69,11 @@ func newContainers(c *cluster) *containers {
 	k.kubelet = kubelet.New[*podNetns](k)
 	c.api.Do(func(cl *kube.Cluster) {
 		cl.AddObserver(func(e kube.Event) {
-			if e.Kind == kube.KindPod {
+			switch e.Kind {
+			case kube.KindPod:
 				k.enqueue(e.Key)
+			case kube.KindService:
+				k.enqueue(servicesKey)
 			}
 		})
 	})
@@ -88,6 +89,9 @@ func (k *containers) do(f func(k *kubelet.Kubelet[*podNetns])) {
 		f(k.kubelet)
 	}
 }
+
+// servicesKey stands in the queue of Pods for a change of any Service. It is no Pod's key, because it has no slash.
+const servicesKey = "services"
 
 // enqueue queues the Pods with the given keys for the kubelet to sync.
 func (k *containers) enqueue(keys ...string) {
@@ -128,7 +132,16 @@ func (k *containers) processNext() bool {
 	k.work = k.work[1:]
 	k.busy++
 	k.queueMu.Unlock()
-	k.do(func(l *kubelet.Kubelet[*podNetns]) { l.Look(key) })
+	k.do(func(l *kubelet.Kubelet[*podNetns]) {
+		if key != servicesKey {
+			l.Look(key)
+		}
+		for _, s := range l.Sandboxes() {
+			if key == servicesKey || key == s.Pod {
+				k.followServices(s)
+			}
+		}
+	})
 	k.count(-1, 0)
 	return true
 }
@@ -182,11 +195,13 @@ func (k *containers) Node(name string) (exists, up, online bool) {
 func (k *containers) Addresses(node string) []netip.Addr { return k.c.machine(node).internalIPs() }
 
 func (k *containers) Make(s *sandbox, ports []kube.PodPort) {
-	b := &podNetns{ready: make(chan struct{})}
+	b := &podNetns{ready: make(chan struct{}), openPorts: ports}
 	s.Net = b
 	id := s.ID
 	pod := s.Pod
 	k.async(func() {
+		// Services may change while the namespace is being created.
+		defer k.do(func(*kubelet.Kubelet[*podNetns]) { k.followServices(s) })
 		defer close(b.ready)
 		sp, err := space.New(k.c.prefix + id)
 		if err == nil {
@@ -208,6 +223,7 @@ func (k *containers) Make(s *sandbox, ports []kube.PodPort) {
 
 func (k *containers) Drop(s *sandbox) {
 	b := s.Net
+	b.serversStopped = true
 	k.async(b.close)
 }
 
@@ -216,38 +232,6 @@ func (b *podNetns) close() {
 	if b.space != nil {
 		b.space.Close()
 	}
-}
-
-// serve starts a server on each of the given ports in namespace s. The servers identify themselves in their replies by
-// the given Pod name. If the name is "", serve stops the servers on those ports instead.
-func (c *cluster) serve(s *space.Space, pod string, ports []kube.PodPort) error {
-	for _, p := range ports {
-		port := peer.Port{Proto: packet.ProtoName(kube.ProtocolNumber(p.Protocol)), Port: p.Port, Name: pod,
-			ZoneFile: c.zoneFile()}
-		do := s.Peer.Serve
-		switch {
-		case p.Protocol == corev1.ProtocolSCTP && !onKernel():
-			continue // SCTP is only available with the kernel datapath
-		case pod == "":
-			do = s.Peer.Stop
-		}
-		if err := do(port); err != nil {
-			return fmt.Errorf("%s: %w", pod, err)
-		}
-	}
-	return nil
-}
-
-func (k *containers) Serve(node, pod string, ports []kube.PodPort) {
-	m := k.c.machine(node)
-	if m == nil || m.netns() == nil {
-		return
-	}
-	err := k.c.serve(m.netns(), pod, ports)
-	if pod == "" {
-		err = errors.Join(err, m.listen())
-	}
-	k.c.recordProblem(err)
 }
 
 // kubeletTimer implements boundary.Timer for the kubelet with the real clock.
@@ -369,31 +353,6 @@ func (k *containers) exec(key, command string) (string, error) {
 		return "", fmt.Errorf("pod %s does not run", key)
 	}
 	return s.Run("sh", "-c", strings.TrimSpace(command))
-}
-
-// StopServers stops the servers on the given ports in sandbox s. The kubelet calls it when the containers of a deleted
-// Pod have stopped.
-func (k *containers) StopServers(s *sandbox, ports []kube.PodPort) {
-	if sp := s.Net.spaceIfReady(); sp != nil {
-		k.c.recordProblem(k.c.serve(sp, "", ports))
-	}
-}
-
-// endServers stops the servers of a Pod but keeps its network, so connections to its ports are refused.
-func (k *containers) endServers(key string) error {
-	var errs []error
-	ports := kubelet.Served(k.kubelet.Pod(key))
-	k.do(func(l *kubelet.Kubelet[*podNetns]) {
-		for _, s := range l.EndServers(key) {
-			if sp := s.Net.spaceIfReady(); sp != nil {
-				errs = append(errs, k.c.serve(sp, "", ports))
-			}
-		}
-	})
-	if err := errors.Join(errs...); err != nil {
-		return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
-	}
-	return nil
 }
 
 // close stops the kubelet and deletes the namespaces of all sandboxes.
