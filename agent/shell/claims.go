@@ -69,6 +69,46 @@ func (m *Members) receiveClaims(text string) {
 		m.log.Error(err, "Failed to decode the claims of another agent")
 		return
 	}
+	m.mergeClaims(m.claims.Merge, m.holdBackEarlyClaims(claims))
+}
+
+// maxClaimDelay is how long a claim waits for its holder to become a member.
+const maxClaimDelay = 3 * time.Second
+
+// holdBackEarlyClaims sets aside the new claims of nodes that do not count as alive, and returns the other claims.
+//
+// When a partition ends, claims cross it with the first exchange. Their holders become members only later, once they
+// have refuted their deaths. In between, this agent would see the claim of a dead node, and would override it.
+func (m *Members) holdBackEarlyClaims(claims []boundary.Claim) (others []boundary.Claim) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.joined || m.detector.IsIsolated() {
+		return claims // The agent waits for this exchange, and must know all claims before it acts.
+	}
+	suspected := m.detector.Suspected()
+	for _, claim := range claims {
+		holder := claim.Holder
+		_, isIncompatible := m.incompatible[holder]
+		isAlive := m.members[holder] || isIncompatible || slices.Contains(suspected, holder)
+		isWithdrawal := claim.Released || claim.Grade == boundary.GradeVacant
+		if isAlive || isWithdrawal || !m.claims.IsNew(claim) {
+			others = append(others, claim)
+			continue
+		}
+		if len(m.earlyClaims[holder]) == 0 {
+			time.AfterFunc(maxClaimDelay, func() { m.mergeEarlyClaims(holder) })
+		}
+		m.earlyClaims[holder] = append(m.earlyClaims[holder], claim)
+	}
+	return others
+}
+
+// mergeEarlyClaims merges the claims of the given node that holdBackEarlyClaims has set aside.
+func (m *Members) mergeEarlyClaims(holder string) {
+	m.mu.Lock()
+	claims := m.earlyClaims[holder]
+	delete(m.earlyClaims, holder)
+	m.mu.Unlock()
 	m.mergeClaims(m.claims.Merge, claims)
 }
 

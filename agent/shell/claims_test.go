@@ -2,6 +2,7 @@ package shell_test
 
 import (
 	"net/netip"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -52,6 +53,51 @@ func TestGossipOfAnIsolatedNode(t *testing.T) {
 		n2.Claim([]boundary.Claim{second})
 		time.Sleep(time.Second) // virtual time, so this cannot flake: the release spreads
 		g.Expect(n1.last().Claims).To(BeEmpty())
+	})
+}
+
+// After a partition, an agent must not see the claim of a returning node while it still counts that node as dead.
+func TestGossipReportsAClaimAfterItsHolder(t *testing.T) {
+	onNetwork(t, 3, func(w *network) {
+		g := NewWithT(w.t)
+		n1 := w.start("n1", shell.MembersConfig{})
+		n2 := w.start("n2", shell.MembersConfig{})
+		w.start("n3", shell.MembersConfig{})
+		time.Sleep(time.Second) // virtual time, so this cannot flake: the agents join
+		claim := boundary.Claim{IP: netip.MustParseAddr("10.0.0.50"), Holder: "n1"}
+		for range 10 {
+			w.setConnected("n1", false)
+			time.Sleep(10 * time.Second) // virtual time, so this cannot flake: the others declare n1 dead
+			n2.expectAlive("n2 n3")
+			claim.Term++
+			n1.Claim([]boundary.Claim{claim})
+			before := len(n2.joinedEvents)
+
+			w.setConnected("n1", true)
+			time.Sleep(10 * time.Second) // virtual time, so this cannot flake: n1 rejoins
+			g.Expect(n2.last().Claims).To(ConsistOf(claim))
+			for _, e := range n2.joinedEvents[before:] {
+				if slices.Contains(e.Claims, claim) {
+					g.Expect(e.Alive).To(ContainElement("n1"))
+				}
+			}
+		}
+	})
+}
+
+// The last claim of a node that has died may have reached only one agent. The others still get it.
+func TestGossipReportsTheClaimOfADeadNode(t *testing.T) {
+	onNetwork(t, 3, func(w *network) {
+		w.start("n1", shell.MembersConfig{})
+		n2 := w.start("n2", shell.MembersConfig{})
+		n3 := w.start("n3", shell.MembersConfig{})
+		time.Sleep(time.Second) // virtual time, so this cannot flake: the agents join
+		w.setConnected("n1", false)
+		time.Sleep(time.Minute) // virtual time, so this cannot flake: the others stop gossiping to n1
+		claim := boundary.Claim{IP: netip.MustParseAddr("10.0.0.50"), Holder: "n1", Term: 1}
+		n2.Claim([]boundary.Claim{claim})
+		time.Sleep(4 * time.Second) // virtual time, so this cannot flake: n3 stops waiting for n1
+		NewWithT(w.t).Expect(n3.last().Claims).To(ConsistOf(claim))
 	})
 }
 

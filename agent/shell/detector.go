@@ -104,6 +104,7 @@ func (m *Members) forget(name string) {
 	delete(m.levels, name)
 	delete(m.lastAddr, name)
 	m.claims.Forget(name)
+	delete(m.earlyClaims, name)
 }
 
 // probeWitnesses tests whether this node can reach its router or the API server, by calling MembersConfig.Witness. It

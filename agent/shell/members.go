@@ -87,6 +87,8 @@ type Members struct {
 	joined      bool                    // the initial join has finished
 	leaving     bool
 	isDeaf      bool // no gossip packets arrive, although the memberlist has other members
+	// earlyClaims has the claims that wait for their holders to become members, by holder.
+	earlyClaims map[string][]boundary.Claim
 	// forceEvent is set if the next MembersEvent must be posted even if it equals the previous one.
 	forceEvent  bool
 	detector    *membership.Detector
@@ -129,6 +131,7 @@ func NewMembers(q *Queue, cfg MembersConfig, handle func(any), log klog.Logger) 
 		handoverSlots:  make(chan struct{}, maxConcurrentHandovers),
 		identifySlots:  make(chan struct{}, maxConcurrentIdentifyJoins),
 		lastAddr:       map[string]netip.Addr{},
+		earlyClaims:    map[string][]boundary.Claim{},
 		levels:         map[string]string{},
 		members:        map[string]bool{},
 		sharesPings:    map[string]bool{},
@@ -276,6 +279,9 @@ func (n eventDelegate) record(node *memberlist.Node, isMember bool) {
 	if isMember {
 		m.members[node.Name] = true
 		delete(m.incompatible, node.Name)
+		if len(m.earlyClaims[node.Name]) > 0 {
+			go m.mergeEarlyClaims(node.Name) // It needs mu.
+		}
 	} else {
 		delete(m.members, node.Name)
 	}

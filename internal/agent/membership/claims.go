@@ -81,6 +81,9 @@ func (c *Claims) Merge(list []boundary.Claim, now time.Time) (toGossip []boundar
 	return toGossip
 }
 
+// IsNew reports whether the given claim supersedes the stored claim for its address.
+func (c *Claims) IsNew(claim boundary.Claim) bool { return Supersedes(claim, c.byIP[claim.IP]) }
+
 // Forget drops all address claims that the given node holds. Call it when a node has left the cluster, and so cannot
 // release its claims itself.
 func (c *Claims) Forget(node string) {
