@@ -87,6 +87,8 @@ type Members struct {
 	joined      bool                    // the initial join has finished
 	leaving     bool
 	isDeaf      bool // no gossip packets arrive, although the memberlist has other members
+	// advertisedMetadata is this node's metadata according to memberlist.
+	advertisedMetadata string
 	// earlyClaims has the claims that wait for their holders to become members, by holder.
 	earlyClaims map[string][]boundary.Claim
 	// forceEvent is set if the next MembersEvent must be posted even if it equals the previous one.
@@ -262,6 +264,9 @@ func (n eventDelegate) record(node *memberlist.Node, isMember bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	defer m.signalChange()
+	if node.Name == m.cfg.Node {
+		m.advertisedMetadata = string(node.Meta)
+	}
 	switch {
 	case isMember:
 		m.lastAddr[node.Name] = addrOf(node)
@@ -413,7 +418,8 @@ func (m *Members) Leave() {
 		m.mu.Lock()
 		m.leaving = true
 		m.mu.Unlock()
-		if err := errors.Join(m.list.UpdateNode(leaveTimeout), m.list.Leave(leaveTimeout), m.shutdown()); err != nil {
+		err := errors.Join(m.advertiseMetadata(leaveTimeout), m.list.Leave(leaveTimeout), m.shutdown())
+		if err != nil {
 			m.log.Error(err, "Failed to leave the gossip cluster")
 		}
 	})

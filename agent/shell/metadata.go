@@ -49,7 +49,29 @@ func (m *Members) SetReadiness(r boundary.Readiness) {
 	m.detector.SetOwnReadiness(r)
 	m.mu.Unlock()
 	if !m.stopped() {
-		_ = m.list.UpdateNode(time.Nanosecond) // the only error is that the broadcast is still under way
+		_ = m.advertiseMetadata(time.Nanosecond) // the only error is that the broadcast is still under way
+	}
+}
+
+// advertiseMetadata makes memberlist broadcast this node's current metadata, and waits for that until the timeout.
+//
+// memberlist silently discards the update if this node refutes a suspicion at the same moment, which is likely at the
+// end of a partition. The update is therefore repeated until memberlist reports the new metadata.
+func (m *Members) advertiseMetadata(timeout time.Duration) error {
+	for {
+		err := m.list.UpdateNode(timeout)
+		wanted := string(gossipDelegate{m}.NodeMeta(0))
+		m.mu.Lock()
+		isAdvertised := m.advertisedMetadata == wanted
+		m.mu.Unlock()
+		if isAdvertised {
+			return err
+		}
+		select {
+		case <-m.down: // After Leave, memberlist ignores all updates.
+			return err
+		default:
+		}
 	}
 }
 
