@@ -111,10 +111,11 @@ func (c *corpus) load(t *testing.T) map[string]string {
 
 // write rewrites the corpus file. Shapes that are already in have keep their lines, because the file's routes and
 // addresses must match its links, and because the first object of a shape varies between runs.
-func (c *corpus) write(t *testing.T, have map[string]string) map[string]string {
+// Shapes that no file has used are removed only if all files have passed.
+func (c *corpus) write(t *testing.T, have map[string]string, allFilesPassed bool) map[string]string {
 	t.Helper()
 	all := map[string]string{}
-	if testing.Short() { // the slow files have not run
+	if !allFilesPassed {
 		all = maps.Clone(have)
 	}
 	for shape, line := range c.shapes {
@@ -129,11 +130,11 @@ func (c *corpus) write(t *testing.T, have map[string]string) map[string]string {
 
 // check fails if a collected shape is missing from the corpus file; -update-corpus adds it. The tests of each backend
 // use that file to check that every object is dumped as it was written.
-func (c *corpus) check(t *testing.T) {
+func (c *corpus) check(t *testing.T, allFilesPassed bool) {
 	t.Helper()
 	have := c.load(t)
 	if *updateCorpus {
-		have = c.write(t, have)
+		have = c.write(t, have, allFilesPassed)
 	}
 	for _, shape := range slices.Sorted(maps.Keys(c.shapes)) {
 		if have[shape] == "" {

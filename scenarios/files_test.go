@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"towtank/internal/lib/slow"
@@ -47,7 +48,8 @@ func TestFiles(t *testing.T) {
 		t.Fatal("there are no scenario files")
 	}
 	wanted := &corpus{shapes: map[string]string{}, seen: map[string]bool{}}
-	t.Run("files", func(t *testing.T) {
+	var filesRun atomic.Int64
+	passed := t.Run("files", func(t *testing.T) {
 		for _, name := range files {
 			t.Run(strings.TrimSuffix(name, ".scenario"), func(t *testing.T) {
 				t.Parallel()
@@ -56,6 +58,7 @@ func TestFiles(t *testing.T) {
 					slow.Test(t)
 				}
 				run(t, f, scenarios.Options{Seed: 1}, wanted)
+				filesRun.Add(1)
 				if *allOptions {
 					for _, variant := range variants(f) {
 						for _, datapath := range []string{lang.Userspace, lang.Kernel} {
@@ -71,7 +74,7 @@ func TestFiles(t *testing.T) {
 			})
 		}
 	})
-	wanted.check(t)
+	wanted.check(t, passed && filesRun.Load() == int64(len(files)))
 }
 
 // variants returns f itself, and a copy for each other option with which it must also pass.
