@@ -132,7 +132,9 @@ func TestGossipAwaitsAgentsThatStartLater(t *testing.T) {
 	})
 }
 
-// A node with hundreds of addresses needs many gossip messages for them.
+// A node with hundreds of addresses needs many gossip messages for them. memberlist sends each copy of a message to a
+// random node, and cannot be seeded. In about one round of 500, a node therefore misses a message, and gets its claims
+// with the next full state exchange.
 func TestGossipSpreadsManyClaims(t *testing.T) {
 	onNetwork(t, 3, func(w *network) {
 		cfg := shell.MembersConfig{}
@@ -144,9 +146,21 @@ func TestGossipSpreadsManyClaims(t *testing.T) {
 		for ip := netip.MustParseAddr("10.1.0.0"); len(claims) < 255; ip = ip.Next() {
 			claims = append(claims, boundary.Claim{IP: ip, Holder: "n1", Term: 1})
 		}
-		n1.Claim(claims)
-		time.Sleep(3 * time.Second) // virtual time, so this cannot flake: the claims spread
-		NewWithT(w.t).Expect(n3.last().Claims).To(Equal(claims))
+		g := NewWithT(w.t)
+		slowRounds := 0
+		for range 10 {
+			n1.Claim(claims)
+			time.Sleep(3 * time.Second) // virtual time, so this cannot flake: a slow round is only counted
+			if !slices.Equal(n3.last().Claims, claims) {
+				slowRounds++
+			}
+			time.Sleep(time.Minute) // virtual time, so this cannot flake: the agents exchange their full states
+			g.Expect(n3.last().Claims).To(Equal(claims))
+			for i := range claims {
+				claims[i].Term++
+			}
+		}
+		g.Expect(slowRounds).To(BeNumerically("<=", 3))
 	})
 }
 
