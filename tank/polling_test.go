@@ -17,7 +17,7 @@ func TestStrictPollingFailsForAStillCluster(t *testing.T) {
 			g.Eventually(k.Connection("default/a", "ext"), time.Hour).Should(tank.BeDropped())
 		},
 		"Consistently": func(g Gomega, k *tank.Tank) {
-			g.Consistently(k.Holders).WithArguments(egressIP).Should(HaveLen(1))
+			g.Consistently(k.Holders, time.Hour).WithArguments(egressIP).Should(HaveLen(1))
 		},
 		"a client": func(g Gomega, k *tank.Tank) {
 			g.Eventually(func() error {
