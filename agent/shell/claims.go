@@ -2,6 +2,7 @@ package shell
 
 import (
 	"encoding/json"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -10,7 +11,7 @@ import (
 	"towtank/agent/boundary"
 )
 
-// claimsPrefix marks a JSON list of boundary.Claim values that is sent to other agents. The list is either a gossip
+// claimsPrefix marks a JSON list of boundary.Claim values that is sent to other agents. The list is either a UDP or TCP
 // message of its own, or one word in the result of LocalState. Releases that do not know claims ignore both forms.
 const claimsPrefix = "claims:"
 
@@ -24,22 +25,81 @@ const claimsPerMessage = 6
 const claimRetransmits = 8
 
 // Claim records this node's claims, which announce that it holds or has released addresses from ExternalIPPools. It
-// gossips the new claims to the other agents. It implements agent.Seams.Claim.
-func (m *Members) Claim(claims []boundary.Claim) { m.mergeClaims(m.claims.Own, claims) }
+// gossips the new claims to the other agents, and collects them for repeatClaims. It implements agent.Seams.Claim.
+func (m *Members) Claim(claims []boundary.Claim) {
+	news := m.mergeClaims(m.claims.Own, claims)
+	if len(news) == 0 {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(m.recentClaims) == 0 {
+		time.AfterFunc(repeatDelay, m.repeatClaims)
+	}
+	m.recentClaims = append(m.recentClaims, news...)
+}
+
+const (
+	// repeatDelay is how long claims are collected for repeatClaims. It limits the rate of connections, and gives the
+	// gossip time to tell the other agents that the holder is ready.
+	repeatDelay = time.Second
+	// maxRepeatRecipients covers all members of a cluster with fewer than ten nodes. In larger clusters, memberlist
+	// sends at least twice as many copies of each gossip message, which is enough to reach the remaining members.
+	maxRepeatRecipients = 8
+)
+
+// repeatClaims sends this node's recent claims to other members over TCP, unless one gossip message can hold them. A
+// member of a small cluster could otherwise miss one of many messages until the next full state exchange.
+func (m *Members) repeatClaims() {
+	m.mu.Lock()
+	claims := m.recentClaims
+	m.recentClaims = nil
+	m.mu.Unlock()
+	if len(claims) <= claimsPerMessage || m.stopped() {
+		return
+	}
+	message := []byte(encodeClaims(claims))
+	for name, addr := range m.someOtherMembers(maxRepeatRecipients) {
+		go func() {
+			if err := m.sendOverTCP(name, addr, message); err != nil {
+				m.log.V(2).Info("Failed to repeat address claims", "peer", name, "err", err)
+			}
+		}()
+	}
+}
+
+// someOtherMembers returns the addresses of up to limit members other than this node, by name.
+func (m *Members) someOtherMembers(limit int) map[string]netip.Addr {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	chosen := map[string]netip.Addr{}
+	for name := range m.members {
+		if len(chosen) == limit {
+			break
+		}
+		if addr, known := m.peers[name]; known && name != m.cfg.Node {
+			chosen[name] = addr
+		}
+	}
+	return chosen
+}
 
 // mergeClaims passes the given address claims to the function merge, while holding mu. That function returns the claims
-// that have changed. If there are any, mergeClaims notifies the loop and queues the changed claims for gossip.
-func (m *Members) mergeClaims(merge func([]boundary.Claim, time.Time) []boundary.Claim, claims []boundary.Claim) {
+// that have changed. If there are any, mergeClaims notifies the loop, queues them for gossip, and returns them.
+func (m *Members) mergeClaims(
+	merge func([]boundary.Claim, time.Time) []boundary.Claim, claims []boundary.Claim,
+) []boundary.Claim {
 	m.mu.Lock()
 	news := merge(claims, time.Now())
 	m.mu.Unlock()
 	if len(news) == 0 {
-		return
+		return nil
 	}
 	m.signalChange()
 	for some := range slices.Chunk(news, claimsPerMessage) {
 		m.queueClaims(some)
 	}
+	return news
 }
 
 // queueClaims queues the given address claims for broadcast to the other agents. It splits the list until each message

@@ -132,36 +132,39 @@ func TestGossipAwaitsAgentsThatStartLater(t *testing.T) {
 	})
 }
 
-// A node with hundreds of addresses needs many gossip messages for them. memberlist sends each copy of a message to a
-// random node, and cannot be seeded. In about one round of 500, a node therefore misses a message, and gets its claims
-// with the next full state exchange.
+// A node with hundreds of addresses needs many gossip messages for them.
 func TestGossipSpreadsManyClaims(t *testing.T) {
-	onNetwork(t, 3, func(w *network) {
-		cfg := shell.MembersConfig{}
-		n1 := w.start("n1", cfg)
-		w.start("n2", cfg)
-		n3 := w.start("n3", cfg)
-		time.Sleep(time.Second) // virtual time, so this cannot flake: the agents join
-		var claims []boundary.Claim
-		for ip := netip.MustParseAddr("10.1.0.0"); len(claims) < 255; ip = ip.Next() {
-			claims = append(claims, boundary.Claim{IP: ip, Holder: "n1", Term: 1})
-		}
-		g := NewWithT(w.t)
-		slowRounds := 0
-		for range 10 {
-			n1.Claim(claims)
-			time.Sleep(3 * time.Second) // virtual time, so this cannot flake: a slow round is only counted
-			if !slices.Equal(n3.last().Claims, claims) {
-				slowRounds++
+	for _, size := range []struct {
+		nodes, claims, perCall int
+		within                 time.Duration
+	}{
+		{nodes: 3, claims: 255, perCall: 255, within: 3 * time.Second},
+		{nodes: 9, claims: 255, perCall: 255, within: 3 * time.Second},
+		// Gossip alone is too slow for this many claims.
+		{nodes: 3, claims: 2000, perCall: 5, within: 3 * time.Second},
+		// These cases depend on gossip, because TCP comes too late or does not reach all nodes.
+		{nodes: 2, claims: 36, perCall: 36, within: 900 * time.Millisecond},
+		{nodes: 12, claims: 36, perCall: 36, within: 3 * time.Second},
+	} {
+		onNetwork(t, size.nodes, func(w *network) {
+			members := map[string]*member{}
+			for name := range w.peers {
+				members[name] = w.start(name, shell.MembersConfig{})
 			}
-			time.Sleep(time.Minute) // virtual time, so this cannot flake: the agents exchange their full states
-			g.Expect(n3.last().Claims).To(Equal(claims))
-			for i := range claims {
-				claims[i].Term++
+			time.Sleep(5 * time.Second) // virtual time, so this cannot flake: the agents join
+			var claims []boundary.Claim
+			for ip := netip.MustParseAddr("10.1.0.0"); len(claims) < size.claims; ip = ip.Next() {
+				claims = append(claims, boundary.Claim{IP: ip, Holder: "n1", Term: 1})
 			}
-		}
-		g.Expect(slowRounds).To(BeNumerically("<=", 3))
-	})
+			for some := range slices.Chunk(claims, size.perCall) {
+				members["n1"].Claim(some)
+			}
+			time.Sleep(size.within) // virtual time, so this cannot flake: the claims spread
+			for name, m := range members {
+				NewWithT(w.t).Expect(m.last().Claims).To(Equal(claims), "on %s, with %+v", name, size)
+			}
+		})
+	}
 }
 
 // After an outage, the neighbours become reachable one by one. A node that reaches its router first must not declare

@@ -6,8 +6,6 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/hashicorp/memberlist"
-
 	"towtank/agent/boundary"
 )
 
@@ -42,8 +40,7 @@ func (m *Members) SendHandover(node string, h boundary.Handover) {
 		defer func() { <-m.handoverSlots }()
 		b, err := encodeHandover(h)
 		if err == nil {
-			to := &memberlist.Node{Name: node, Addr: addr.AsSlice(), Port: m.cfg.Bind.Port()}
-			err = m.list.SendReliable(to, b)
+			err = m.sendOverTCP(node, addr, b)
 		}
 		if err != nil {
 			m.log.Error(err, "Failed to send an Egress IP connection handover message", "peer", node)

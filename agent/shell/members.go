@@ -91,6 +91,8 @@ type Members struct {
 	advertisedMetadata string
 	// earlyClaims has the claims that wait for their holders to become members, by holder.
 	earlyClaims map[string][]boundary.Claim
+	// recentClaims has the claims of this node that wait for repeatClaims.
+	recentClaims []boundary.Claim
 	// forceEvent is set if the next MembersEvent must be posted even if it equals the previous one.
 	forceEvent  bool
 	detector    *membership.Detector
@@ -204,6 +206,12 @@ func (m *Members) start() (err error) {
 // streamTimeout bounds a TCP exchange with another agent, such as a join. It allows for one lost SYN, which Linux
 // retransmits after 1 s.
 const streamTimeout = 2 * time.Second
+
+// sendOverTCP sends a message to the agent of the named node, which receives it in NotifyMsg.
+func (m *Members) sendOverTCP(node string, addr netip.Addr, message []byte) error {
+	to := &memberlist.Node{Name: node, Addr: addr.AsSlice(), Port: m.cfg.Bind.Port()}
+	return m.list.SendReliable(to, message)
+}
 
 // baseConfig returns the settings that the encrypted and the clear-text memberlist share, with t as the transport.
 func (m *Members) baseConfig(t memberlist.Transport) *memberlist.Config {
