@@ -225,6 +225,7 @@ func TestNodeToken(t *testing.T) {
 		To(MatchError(ContainSubstring("not bound to a Pod")))
 
 	agentWrites(t, s, n1)
+	agentWritesLargePool(t, s, n1)
 }
 
 // agentWrites sends each kind of write with the agent's own client code.
@@ -279,27 +280,8 @@ func agentWrites(t *testing.T, admin, s *server) {
 		}
 	}
 
-	// The pool is nearly as large as an object may be: the policy must stay within the API server's cost limits.
-	crd, err := shell.Connect(admin.kubeconfig, "", "")
-	s.Expect(err).NotTo(HaveOccurred())
-	defer crd.Close()
 	pool := get(boundary.KindIPPool, "pods").(*v1beta1.IPPool)
-	for i, ip := 0, netip.MustParseAddr("10.50.1.0"); i < 8000; i, ip = i+1, ip.Next() {
-		owner := &v1beta1.PodOwner{Namespace: "default", Name: fmt.Sprint("p", i), Node: fmt.Sprint("n", i%32)}
-		pool.Status.IPAddresses = append(pool.Status.IPAddresses, v1beta1.IPAddressState{IPAddress: ip.String(),
-			Phase: v1beta1.IPAddressAllocated, Owner: v1beta1.IPAddressOwner{Pod: owner}})
-	}
-	pool, err = crd.CRD.IPPools().UpdateStatus(ctx, pool, metav1.UpdateOptions{})
-	s.Expect(err).NotTo(HaveOccurred())
-	for _, pod := range []string{"new", "db"} { // db was on n2
-		owner := v1beta1.IPAddressOwner{Pod: &v1beta1.PodOwner{Namespace: "default", Name: pod, Node: "n1"},
-			StatefulSet: &v1beta1.StatefulSetOwner{Namespace: "default", Name: pod}}
-		next, _, err := pools.Take(pool, pools.Claim{Owner: owner, Usable: func(netip.Addr) error { return nil }})
-		s.Expect(err).NotTo(HaveOccurred())
-		pool = write(next).(*v1beta1.IPPool)
-	}
-	write(pools.Release(pool, func(o *v1beta1.PodOwner) bool { return o.Node == "n1" },
-		func(*v1beta1.StatefulSetOwner) bool { return false }))
+	s.takeAndRelease(pool, func(next *v1beta1.IPPool) *v1beta1.IPPool { return write(next).(*v1beta1.IPPool) })
 
 	for range 2 { // the second is a patch
 		cluster.Record(boundary.Ref{Kind: boundary.KindNode, Name: "n1"}, "Warning", "Twice", "of its Node")
@@ -307,4 +289,48 @@ func agentWrites(t *testing.T, admin, s *server) {
 			"of a Pod")
 	}
 	admin.eventually("kubectl get events -A --field-selector=reason=Twice -o jsonpath={..count}").Should(Equal("2 2"))
+}
+
+// agentWritesLargePool checks that the policy stays within the API server's cost limits for a pool that is nearly as
+// large as an object may be. Each write costs the server seconds of CPU time, so these requests do not have the agent's
+// deadline, which would make the result depend on the load of the machine.
+func agentWritesLargePool(t *testing.T, admin, s *server) {
+	adminAPI, err := shell.Connect(admin.kubeconfig, "", "")
+	s.Expect(err).NotTo(HaveOccurred())
+	defer adminAPI.Close()
+	agentAPI, err := shell.Connect(s.kubeconfig, "towtank-agent", "n1")
+	s.Expect(err).NotTo(HaveOccurred())
+	defer agentAPI.Close()
+
+	onlyDB := status("ippool/pods", addresses(address("10.50.0.2", "db", "n2")))
+	s.Expect(admin.send(t, onlyDB, false)).Error().NotTo(HaveOccurred())
+	pool, err := adminAPI.CRD.IPPools().Get(t.Context(), "pods", metav1.GetOptions{})
+	s.Expect(err).NotTo(HaveOccurred())
+	for i, ip := 0, netip.MustParseAddr("10.50.1.0"); i < 8000; i, ip = i+1, ip.Next() {
+		owner := &v1beta1.PodOwner{Namespace: "default", Name: fmt.Sprint("p", i), Node: fmt.Sprint("n", i%32)}
+		pool.Status.IPAddresses = append(pool.Status.IPAddresses, v1beta1.IPAddressState{IPAddress: ip.String(),
+			Phase: v1beta1.IPAddressAllocated, Owner: v1beta1.IPAddressOwner{Pod: owner}})
+	}
+	pool, err = adminAPI.CRD.IPPools().UpdateStatus(t.Context(), pool, metav1.UpdateOptions{})
+	s.Expect(err).NotTo(HaveOccurred())
+
+	s.takeAndRelease(pool, func(next *v1beta1.IPPool) *v1beta1.IPPool {
+		written, err := agentAPI.CRD.IPPools().UpdateStatus(t.Context(), next, metav1.UpdateOptions{})
+		s.Expect(err).NotTo(HaveOccurred())
+		return written
+	})
+}
+
+// takeAndRelease takes addresses for a new Pod on n1, and for the Pod db, which moves there from n2. It then releases
+// all addresses of n1. It stores each step with the function write.
+func (s *server) takeAndRelease(pool *v1beta1.IPPool, write func(*v1beta1.IPPool) *v1beta1.IPPool) {
+	for _, pod := range []string{"new", "db"} {
+		owner := v1beta1.IPAddressOwner{Pod: &v1beta1.PodOwner{Namespace: "default", Name: pod, Node: "n1"},
+			StatefulSet: &v1beta1.StatefulSetOwner{Namespace: "default", Name: pod}}
+		next, _, err := pools.Take(pool, pools.Claim{Owner: owner, Usable: func(netip.Addr) error { return nil }})
+		s.Expect(err).NotTo(HaveOccurred())
+		pool = write(next)
+	}
+	write(pools.Release(pool, func(o *v1beta1.PodOwner) bool { return o.Node == "n1" },
+		func(*v1beta1.StatefulSetOwner) bool { return false }))
 }
