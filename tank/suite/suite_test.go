@@ -63,7 +63,7 @@ var _ = os.Getenv(failing) != "" && Describe("Failing", func() {
 	It("matcher", func() { Eventually(suite.Start().Address("192.0.2.1")).Should(tank.BeHeldBy("n1")) })
 	It("status", func() {
 		k := suite.Start().CreatePod("default/a", "n1")
-		Consistently(k.Client().CoreV1().Pods("default").Get, "1s", "50ms").
+		Eventually(k.Client().CoreV1().Pods("default").Get, "1m", "50ms").MustPassRepeatedly(20).
 			WithArguments(context.Background(), "a", metav1.GetOptions{}).Should(HaveField("Status.PodIP", ""))
 	})
 	It("plain", func() { fail(tank.Start(GinkgoT(), tank.AutoSettle())) })
