@@ -26,9 +26,16 @@ type fakeAPI struct {
 	version  int
 	objects  map[string]map[string]*unstructured.Unstructured // by resource, and namespace/name
 	watchers map[chan []byte]string
+	history  []pastEvent
 	// before is called for each request, without the lock. If it returns a non-zero HTTP status, the request fails with
 	// that status.
 	before func(r *http.Request) int
+}
+
+type pastEvent struct {
+	resource string
+	version  uint64
+	data     []byte
 }
 
 func newFakeAPI(t *testing.T) *fakeAPI {
@@ -45,6 +52,13 @@ func (f *fakeAPI) intercept(before func(*http.Request) int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.before = before
+}
+
+// dropHistory frees the memory of past events. All watches must have started.
+func (f *fakeAPI) dropHistory() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.history = nil
 }
 
 // must sends a request that bypasses before, and fails the test on an error.
@@ -104,19 +118,20 @@ func (f *fakeAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(answer)
 }
 
-// watch first sends the objects that are newer than the requested resourceVersion. It does not replay deletions,
-// because no test deletes an object between a list and its watch.
+// watch sends all events after the requested resourceVersion in order, as a real API server does.
 func (f *fakeAPI) watch(w http.ResponseWriter, r *http.Request) {
 	resource, _, _, _ := split(r.URL.Path)
 	events := make(chan []byte, 4096)
 	f.mu.Lock()
 	f.watchers[events] = resource
-	for _, o := range f.objects[resource] {
-		if versionOf(o) > parseVersion(r.URL.Query().Get("resourceVersion")) {
-			events <- event("ADDED", o)
+	history := f.history
+	f.mu.Unlock()
+	after := parseVersion(r.URL.Query().Get("resourceVersion"))
+	for _, e := range history {
+		if e.resource == resource && e.version > after {
+			_, _ = w.Write(e.data)
 		}
 	}
-	f.mu.Unlock()
 	for {
 		w.(http.Flusher).Flush()
 		select {
@@ -195,9 +210,11 @@ func (f *fakeAPI) do(method, path string, body []byte) (int, any) {
 	if what == "DELETED" {
 		delete(f.objects[resource], key)
 	}
+	data := event(what, o)
+	f.history = append(f.history, pastEvent{resource, versionOf(o), data})
 	for events, watched := range f.watchers {
 		if watched == resource {
-			events <- event(what, o)
+			events <- data
 		}
 	}
 	return http.StatusOK, o

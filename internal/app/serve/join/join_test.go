@@ -34,16 +34,20 @@ func joinFake(t *testing.T) *fixture {
 }
 
 func joinWith(t *testing.T, o Options) *fixture {
+	j := &fixture{WithT: NewWithT(t), fakeAPI: newFakeAPI(t), t: t}
+	j.join(o)
+	return j
+}
+
+func (j *fixture) join(o Options) {
 	o.Nodes = []string{"n1", "n2"}
 	o.Seed = 1
-	j := &fixture{WithT: NewWithT(t), fakeAPI: newFakeAPI(t), t: t}
 	j.SetDefaultEventuallyTimeout(time.Minute)
 	config := &rest.Config{Host: j.URL, ContentConfig: rest.ContentConfig{ContentType: "application/json"}}
 	var err error
-	j.nodes, err = Start(t.Context(), config, o)
+	j.nodes, err = Start(j.t.Context(), config, o)
 	j.Expect(err).NotTo(HaveOccurred())
-	t.Cleanup(j.nodes.Stop)
-	return j
+	j.t.Cleanup(j.nodes.Stop)
 }
 
 func (j *fixture) create(name string) {
@@ -81,6 +85,30 @@ func (j *fixture) queuedEventCount(key string) func() int {
 		defer j.nodes.mu.Unlock()
 		return len(j.nodes.pairs[objectID{"Pod", key}].queuedEvents)
 	}
+}
+
+// On a busy machine, objects can change between a list and the watch that follows it.
+func TestObjectsChangeBeforeTheWatchStarts(t *testing.T) {
+	j := &fixture{WithT: NewWithT(t), fakeAPI: newFakeAPI(t), t: t}
+	j.create("old")
+	changePods := sync.OnceFunc(func() {
+		j.must(t, "DELETE", pods+"/old", "")
+		for i := range 8 {
+			j.create(fmt.Sprint("p", i))
+		}
+	})
+	j.intercept(func(r *http.Request) int {
+		if r.URL.Path == "/api/v1/pods" && r.URL.Query().Has("watch") {
+			changePods()
+		}
+		return 0
+	})
+	j.join(Options{OwnsControlPlane: true})
+	j.Eventually(j.phase).WithArguments("p7").Should(Equal("Running"))
+	j.sync()
+	list, _, err := j.nodes.Manifests()
+	j.Expect(string(list), err).To(ContainSubstring(`"name": "p0"`))
+	j.Expect(string(list)).NotTo(ContainSubstring(`"name": "old"`))
 }
 
 func TestBothSidesChangeAPodDuringAWrite(t *testing.T) {
@@ -217,6 +245,7 @@ func TestDeletedPodsAreForgotten(t *testing.T) {
 			defer j.nodes.Unlock()
 			return len(j.nodes.world.Node("n1").MarkedJournal())
 		}).Should(BeZero())
+		j.dropHistory()
 		var m runtime.MemStats
 		runtime.GC()
 		runtime.GC() // the first collection only moves the contents of sync.Pools
