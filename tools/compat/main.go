@@ -23,6 +23,7 @@ var releases = []release{
 	{commit: "efb23363"},
 	{commit: "f31c1351"},
 	{commit: "013b43f8"},
+	{commit: "f793afca"},
 }
 
 // gnostic is the version of the module gnostic-models that the working tree uses. The first releases use 0.7.0, and are
