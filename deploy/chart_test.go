@@ -17,6 +17,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"towtank/agent/shell/daemon"
+	"towtank/internal/agent/defaults"
 	"towtank/internal/lib/version"
 )
 
@@ -106,9 +107,24 @@ func TestChartOptsOutOfEviction(t *testing.T) {
 }
 
 func TestChartAcceptsDefaultsAndAgentGrace(t *testing.T) {
-	for _, value := range []string{"defaults=0.5", "defaults=0.6", "agentGrace=5m", "agentGrace=0s"} {
+	values := []string{"agentGrace=5m", "agentGrace=0s"}
+	for _, v := range defaults.Versions() {
+		values = append(values, "defaults="+v)
+	}
+	for _, value := range values {
 		text, err := template(t, "--set=settings."+value)
 		NewWithT(t).Expect(err).NotTo(HaveOccurred(), text)
+	}
+}
+
+func TestChartSpreadsTheControllersFromDefaults06On(t *testing.T) {
+	g := NewWithT(t)
+	required := ContainSubstring("whenUnsatisfiable: DoNotSchedule")
+	const controller = "--show-only=templates/controller.yaml"
+	g.Expect(template(t, controller)).NotTo(required)
+	g.Expect(template(t, controller, "--set=settings.defaults=0.5")).NotTo(required)
+	for _, v := range defaults.Versions()[1:] {
+		g.Expect(template(t, controller, "--set=settings.defaults="+v)).To(required, v)
 	}
 }
 
@@ -121,7 +137,7 @@ func TestChartRefuses(t *testing.T) {
 		"settings.auditEvery=1.2.3s":               `settings.auditEvery: found "1.2.3s"`,
 		"settings.memberTimeout=500ms":             "allowed: 1s and more",
 		"settings.agentGrace=500ms":                "allowed: 0s, or 1s and more",
-		"settings.defaults=0.7":                    "defaults",
+		"settings.defaults=0.4":                    "defaults",
 		"settings.proxyAll=true":                   "apiServer.host: is required",
 		"apiServer.host=https://api:6443":          "without a port",
 		"ovs.datapath=kernel":                      "datapath",

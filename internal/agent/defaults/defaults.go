@@ -1,13 +1,6 @@
-// Package defaults lists the recommended settings of each version, which a settings file selects with a line such as
-// defaults: "0.6". The agent, the scenario language and the tools that read a cluster's settings share it.
+// Package defaults lists the recommended settings of each version, which a settings file selects with its key
+// "defaults". The agent, the scenario language and the tools that read a cluster's settings share it.
 package defaults
-
-// Latest is the newest version of the recommended agent settings. New installations select it with the key "defaults"
-// in their settings file.
-const Latest = "0.6"
-
-// Versions returns all versions that have recommended settings, oldest first.
-func Versions() []string { return []string{"0.5", "0.6"} }
 
 // Setting is an agent setting with its recommended value.
 type Setting struct {
@@ -16,18 +9,48 @@ type Setting struct {
 	Value any
 }
 
+// versions lists, oldest first, the settings that each version adds to those of the version before it. The entry of a
+// released version never changes. To raise Latest, append an entry: go test ./docs then names each file that is behind.
+var versions = []struct {
+	name string
+	adds []Setting
+}{
+	{"0.5", []Setting{
+		{"failback", false},
+		{"strictEgress", true},
+		{"hostRulesFirst", true},
+		{"fastPath", true},
+		{"untrackedGossip", true},
+	}},
+	{"0.6", []Setting{
+		{"agentGrace", "5m"},
+		{"releaseOutOfService", true},
+	}},
+	{"0.7", nil},
+}
+
+// Latest is the newest version of the recommended agent settings. New installations select it with the key "defaults"
+// in their settings file.
+var Latest = versions[len(versions)-1].name
+
+// Versions returns all versions that have recommended settings, oldest first.
+func Versions() []string {
+	var names []string
+	for _, v := range versions {
+		names = append(names, v.name)
+	}
+	return names
+}
+
 // Of returns the recommended agent settings of the given version, such as "0.6". It includes only the settings that
-// differ from the behaviour of an empty settings file. It returns nil for a version without recommended settings. The
-// behaviour that a released version selects never changes.
+// differ from the behaviour of an empty settings file. It returns nil for a version without recommended settings.
 func Of(version string) []Setting {
-	switch version {
-	case "0.5":
-		return []Setting{
-			{"failback", false}, {"strictEgress", true}, {"hostRulesFirst", true},
-			{"fastPath", true}, {"untrackedGossip", true},
+	var settings []Setting
+	for _, v := range versions {
+		settings = append(settings, v.adds...)
+		if v.name == version {
+			return settings
 		}
-	case "0.6":
-		return append(Of("0.5"), Setting{"agentGrace", "5m"}, Setting{"releaseOutOfService", true})
 	}
 	return nil
 }

@@ -27,8 +27,8 @@ func TestDefaults(t *testing.T) {
 }
 
 func TestDefaultsOfAnUnknownVersion(t *testing.T) {
-	_, err := Parse[Mode]([]byte("defaults: 0.9"))
-	NewWithT(t).Expect(err).To(MatchError(`setting defaults: found "0.9", allowed are 0.5, 0.6`))
+	_, err := Parse[Mode]([]byte("defaults: 0.4"))
+	NewWithT(t).Expect(err).To(MatchError(HavePrefix(`setting defaults: found "0.4", allowed are 0.5, 0.6, 0.7`)))
 }
 
 func TestAgentGrace(t *testing.T) {
