@@ -139,6 +139,20 @@ func TestTryChecksConfiguredAddresses(t *testing.T) {
 	})
 }
 
+// These addresses need no egress rule. make compat also gives this input to the releases, so a new check that takes
+// one of them for a server fails there too.
+func TestTryPassesAddressesThatAreNotDialled(t *testing.T) {
+	const container = `name: c, image: x, ports: [{containerPort: 8080}],
+    args: [--web.external-url=https://203.0.113.1, --bind, '203.0.113.2:8080'],
+    env: [{name: PUBLIC_URL, value: 'https://203.0.113.3'}, {name: OAUTH_CALLBACK_URL, value: 'https://203.0.113.4/cb'},
+      {name: ASPNETCORE_URLS, value: 'http://203.0.113.5:80;https://203.0.113.5'},
+      {name: ADDR, value: 'http://0.0.0.0:8080'}]`
+	input := workload("Deployment", "web", "", "containers: [{"+container+"}]") +
+		resource("networking.k8s.io/v1", "NetworkPolicy", "inside",
+			"podSelector: {}, policyTypes: [Egress], egress: [{to: [{namespaceSelector: {}}]}]")
+	expectOf(t, input, "--strict", 0)
+}
+
 func TestTryHasNotesAboutClientsInAnyNamespace(t *testing.T) {
 	const byName = "matchExpressions: [{key: kubernetes.io/metadata.name, operator: "
 	for _, c := range []struct {

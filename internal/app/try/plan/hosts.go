@@ -29,6 +29,8 @@ type dialTarget struct {
 	port    int
 	// dangling is set if host looks like the name of a Service, but the input has no such Service.
 	dangling bool
+	// announced is set if the name of the setting says that this is the program's own address.
+	announced bool
 }
 
 func newHostFinder(objects []*object) *hostFinder {
@@ -61,8 +63,8 @@ var (
 		"ENDPOINT", "ENDPOINTS", "BROKER", "BROKERS",
 	}
 	notDialedWords = []string{
-		"LISTEN", "BIND_", "ADVERTISE", "ALLOWED", "ORIGIN", "NO_PROXY", "IMAGE", "SERVER_NAME", "PASSWORD", "SECRET",
-		"KNOWN_HOSTS",
+		"LISTEN", "BIND_", "ADVERTISE", "ANNOUNCE_", "ANNOUNCED_", "ALLOWED", "ORIGIN", "NO_PROXY", "IMAGE",
+		"SERVER_NAME", "PASSWORD", "SECRET", "KNOWN_HOSTS",
 	}
 	// identifierHosts are in URLs that name an XML namespace, a schema or a licence, and that no program fetches.
 	identifierHosts = []string{"www.w3.org", "json-schema.org", "www.apache.org", "schemas.xmlsoap.org", "java.sun.com"}
@@ -71,19 +73,29 @@ var (
 func roleOf(name string) settingRole {
 	name = strings.ReplaceAll(strings.ToUpper(name), "-", "_")
 	switch {
+	case name == "BIND" || strings.HasSuffix(name, "_BIND") || strings.HasSuffix(name, ".BIND"):
+		return notDialed
 	case slices.ContainsFunc(notDialedWords, func(word string) bool { return strings.Contains(name, word) }):
 		return notDialed
 	case name == "HOSTNAME": // the Pod's own name
 	case slices.ContainsFunc(hostSuffixes, func(suffix string) bool { return strings.HasSuffix(name, suffix) }):
 		return hostValue
-	case strings.HasSuffix(name, "_IP") && !ownAddressPattern.MatchString(name):
+	case strings.HasSuffix(name, "_IP"):
 		return ipValue
 	}
 	return anyValue
 }
 
-// ownAddressPattern matches the names of settings with an address at which others reach the program.
-var ownAddressPattern = regexp.MustCompile(`(PUBLIC|EXTERNAL|ANNOUNCED?)_IP$`)
+// setting is what the name of a variable, a flag or a key implies about its value.
+type setting struct {
+	role      settingRole
+	announced bool // see namesOwnAddress
+}
+
+func settingNamed(name string) setting { return setting{roleOf(name), namesOwnAddress(name)} }
+
+// isOwn reports whether the setting's values are about the program itself, and not about its servers.
+func (s setting) isOwn() bool { return s.announced || s.role == notDialed }
 
 // forValue resolves the role ipValue for one value of the setting, such as "true" in USE_REAL_IP=true.
 func (r settingRole) forValue(value string) settingRole {
@@ -138,33 +150,64 @@ func isWordSeparator(r rune) bool { return strings.ContainsRune(wordSeparators, 
 // Pod in the given namespace.
 func (h *hostFinder) find(namespace, name, text string) (out []dialTarget) {
 	seen := map[dialTarget]bool{}
-	outer := roleOf(name)
+	outer := settingNamed(name)
+	var list setting // the key of the YAML list that the line may belong to
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
-		if outer == notDialed || strings.HasPrefix(line, "#") ||
-			strings.HasPrefix(line, "//") {
+		if outer.role == notDialed || strings.HasPrefix(line, "#") || strings.HasPrefix(line, "//") {
 			continue
 		}
-		setting := outer
-		port := keywordPort(line)
-		for word := range words(line) {
-			// The items of a list share their setting, also if a space follows the comma.
-			for item := range strings.SplitSeq(word, ",") {
-				d, ok := h.parseTarget(namespace, item, setting.forValue(item))
-				if ok && setting == hostValue {
-					d = d.withPort(port)
-				}
-				if ok && !seen[d] {
-					seen[d] = true
-					out = append(out, d)
-				}
+		first := outer
+		item, isItem := strings.CutPrefix(line, "- ")
+		if isItem && list.isOwn() && !strings.Contains(item+" ", ": ") {
+			first, line = list, item
+		} else {
+			list = listKey(line)
+		}
+		for _, d := range h.findInLine(namespace, first, line) {
+			if !seen[d] {
+				seen[d] = true
+				out = append(out, d)
 			}
-			if word != ":" && !strings.HasSuffix(word, ",") {
-				setting = anyValue
-				if key := strings.TrimSuffix(word, ":"); !strings.ContainsAny(key, ":/") {
-					setting = roleOf(key)
-				}
+		}
+	}
+	return out
+}
+
+// listKey returns the setting that a line of YAML names if its value follows on later lines, as in "redirectURIs:".
+func listKey(line string) setting {
+	key, isKey := strings.CutSuffix(line, ":")
+	if !isKey {
+		return setting{}
+	}
+	return settingNamed(strings.TrimPrefix(key, "- "))
+}
+
+// findInLine does the work of find for one line. The line's first word is a value of the setting "current".
+func (h *hostFinder) findInLine(namespace string, current setting, line string) (out []dialTarget) {
+	port := keywordPort(line)
+	for word := range words(line) {
+		// The items of a list share their setting, also if a space follows the comma.
+		for item := range strings.SplitSeq(word, ",") {
+			d, ok := h.parseTarget(namespace, item, current.role.forValue(item))
+			if !ok {
+				continue
 			}
+			if current.role == hostValue {
+				d = d.withPort(port)
+			}
+			// A hosted database has a public URL too, but only its clients have that in their settings.
+			scheme, _, isURL := strings.Cut(item, "://")
+			d.announced = current.announced && !(isURL && isDatabase(scheme))
+			out = append(out, d)
+		}
+		mayContinue := current.isOwn() && strings.Contains(word, "://") // URLs are also separated by ; or in quotes
+		if word == ":" || strings.HasSuffix(word, ",") || mayContinue {
+			continue
+		}
+		current = setting{}
+		if key := strings.TrimSuffix(word, ":"); !strings.ContainsAny(key, ":/") {
+			current = settingNamed(key)
 		}
 	}
 	return out

@@ -74,7 +74,19 @@ func (p *Plan) findNeeds() {
 	}
 }
 
+// servesWorkload reports whether the Service svc selects the Pods of the current workload.
+func (f *needFinder) servesWorkload(svc *object) bool {
+	selector := svc.Map("spec", "selector")
+	labels := f.workload.pod().Map("metadata", "labels")
+	return svc.namespace == f.workload.namespace && len(selector) > 0 && selects(selector, labels)
+}
+
 func (f *needFinder) record(d dialTarget, field, source string) {
+	// The Service of another workload cannot be the program's own address, whatever the setting is called.
+	if d.announced && (d.service == nil || f.servesWorkload(d.service)) {
+		return
+	}
+	d.announced = false
 	if f.seen[d] {
 		return
 	}
