@@ -66,6 +66,8 @@ func (c *cluster) decidingNode(f scenarios.Flow, from *source) (*machine, refere
 		return nil, reference.Client{} // an Egress or Service IP on a node: the deciding node depends on the client
 	}
 	switch {
+	case from.m != nil && !caller.Pod && at == "" && from.m.bypassesAgentRoutes(f.To):
+		return nil, reference.Client{} // only the simulator sees which node receives the request
 	case from.m != nil:
 		caller.Node, caller.NodeAddr = from.m.name, from.m.transport(v6)
 		if caller.Pod && from.m.hasNoSNAT() {

@@ -10,6 +10,7 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/host"
+	"towtank/internal/lib/private"
 	"towtank/sim/packet"
 )
 
@@ -74,6 +75,9 @@ type Netns struct {
 	health       map[uint16]*healthListener
 	healthPaused bool     // see PauseHealth
 	peek         *peekLog // set between BeginPeek and EndPeek
+
+	//lint:ignore U1000 private.Of uses it
+	netnsPart
 }
 
 // ipState holds the routing and iptables state of one address family.
@@ -88,6 +92,7 @@ type ipState struct {
 // New returns a namespace whose only link is lo.
 func New(cfg Config) *Netns {
 	n := &Netns{cfg: cfg, rand: cfg.Rand, q: cfg.Queue, node: cfg.Name}
+	private.Of(n).ns = n
 	if n.rand == nil {
 		h := fnv.New64a()
 		h.Write([]byte(cfg.Name))

@@ -65,6 +65,8 @@ const (
 	Unsettled Reason = "unsettled"
 	// NoExpectation means that the reference model does not predict a result.
 	NoExpectation Reason = "no-expectation"
+	// TypedCommand means that the scenario has run a command on a node, which may be meant to change the result.
+	TypedCommand Reason = "typed-command"
 )
 
 // Judge counts the outcomes of all checks in one run of a scenario, and collects the failures. It is safe for

@@ -228,7 +228,7 @@ func (c *Checker) judgeDelivery(a *Attempt) {
 	switch holders := c.world.Holders(r.Source); {
 	case !r.Arrived && !c.awaitsHolder(a):
 		failure = c.egressFailure(a, a.Flow.To, "does not arrive"+noteSuffix(r))
-	case r.Arrived && len(holders) > 0 && !slices.Contains(holders, r.Via):
+	case r.Arrived && len(holders) > 0 && !slices.Contains(holders, r.Via) && !c.wasRoutedOn(a, holders):
 		failure = c.egressFailure(a, a.Flow.To, fmt.Sprintf("leaves from node %s, though %s is on %s", r.Via, r.Source,
 			strings.Join(holders, " and ")))
 	case r.Arrived && r.Verdict != sim.OK && (c.Thorough || a.repliedToGuaranteedAddress()):

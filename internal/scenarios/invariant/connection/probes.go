@@ -124,7 +124,7 @@ func (c *Checker) targetOf(f sim.Flow) (t trials.Target, ok bool) {
 func (c *Checker) judgeServiceProbe(t trials.Target, o trials.Observation) {
 	p, d, why := c.expect(o.Flow.From, t, o.Flow.Next)
 	if why == "" {
-		p, d, why = c.followClient(p, d, o)
+		p, d, why = c.followRequest(p, d, o)
 	}
 	if why != "" {
 		c.judge.Skip(serviceRule, why)

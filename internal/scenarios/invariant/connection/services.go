@@ -159,6 +159,16 @@ func (c *Checker) expectAtDecider(p plan) (plan, *Dial, invariant.Reason) {
 	return p, d, ""
 }
 
+// followRequest corrects the plan p and the expected result d if other software has led the request of the observed
+// connection o to another node. It may return a non-empty Reason for skipping the connection.
+func (c *Checker) followRequest(p plan, d *Dial, o trials.Observation) (plan, *Dial, invariant.Reason) {
+	p, d, why := c.followClient(p, d, o)
+	if why != "" {
+		return p, d, why
+	}
+	return c.followRoute(p, d, o)
+}
+
 // followClient corrects the plan p and the expected result d if an external client has legitimately sent its request to
 // an unexpected node. o is the observed connection. followClient returns a plan and an expected result for the node
 // that received the request, or p and d unchanged if no correction applies.
@@ -221,7 +231,7 @@ func (c *Checker) tryService(prober trials.Prober, src *sim.Source, t trials.Tar
 	if !ok {
 		return
 	}
-	p, d, why = c.followClient(p, d, o)
+	p, d, why = c.followRequest(p, d, o)
 	if why != "" {
 		c.judge.Skip(serviceRule, why)
 		return

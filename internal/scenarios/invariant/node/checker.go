@@ -29,10 +29,6 @@ var (
 	forwardingCheck = connection.Allow(readyRule, connection.OnUnsettledNodes...)
 )
 
-// typedCommand is the reason for skipping a check after the scenario has run a command on the node. The command may be
-// meant to break the node.
-const typedCommand invariant.Reason = "typed-command"
-
 // Checker checks each node of one simulated cluster: the objects that are installed on it, and the readiness and CNI
 // STATUS that it reports.
 type Checker struct {

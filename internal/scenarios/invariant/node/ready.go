@@ -137,7 +137,7 @@ func (c *Checker) judgeReadiness(n *sim.Node, unreadyReason string, justSettled,
 		c.judge.Skip(readyRule, invariant.Unsettled)
 		return
 	case !c.cluster.Trusted(n):
-		c.judge.Skip(readyRule, typedCommand)
+		c.judge.Skip(readyRule, invariant.TypedCommand)
 		if quiet && c.reachesItsPods(n) {
 			c.cluster.Trust(n)
 		}

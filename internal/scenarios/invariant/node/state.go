@@ -123,7 +123,7 @@ func (c *Checker) checkForeign(n *sim.Node) {
 	switch {
 	case !s.known:
 	case s.handVersion != n.HandVersion():
-		c.judge.Skip(foreignRule, typedCommand)
+		c.judge.Skip(foreignRule, invariant.TypedCommand)
 	case slices.Equal(s.foreign, now):
 		c.judge.Pass(foreignRule)
 	default:
