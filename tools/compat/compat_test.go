@@ -1,6 +1,7 @@
 package main
 
 import (
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -166,6 +167,32 @@ func TestRecordsMayGainKeysOnly(t *testing.T) {
 	for _, read := range incomplete {
 		if includes(read, stored) {
 			t.Errorf("%v has all of %v", read, stored)
+		}
+	}
+}
+
+func TestVariantsLackOneOption(t *testing.T) {
+	const typed = "nodes n1\nhost n1 : ip rule add lookup 7\n"
+	want := map[string]string{
+		"a=1": "option b=2\noption c=3\n" + typed,
+		"b=2": "option a=1\noption c=3\n" + typed,
+		"c=3": "option a=1 b=2 # why\n\n" + typed,
+	}
+	if got := variantsOf("option a=1 b=2 # why\noption c=3\n" + typed); !maps.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	if got := variantsOf("option a=1\nnodes n1\n"); got != nil {
+		t.Errorf("a scenario without a command has the variants %q", got)
+	}
+}
+
+// An accepted scenario names its release, so that the line does not also accept the same file of a later release.
+func TestAcceptedLinesNameARelease(t *testing.T) {
+	for line := range strings.Lines(accepted) {
+		namesIt := func(r release) bool { return strings.Contains(line, " of "+r.commit+": ") }
+		needsOne := strings.HasPrefix(line, "scenario ") || strings.HasPrefix(line, "try ")
+		if needsOne && !slices.ContainsFunc(releases, namesIt) {
+			t.Errorf("accepted.txt: no release in the line %q", line)
 		}
 	}
 }

@@ -13,11 +13,13 @@ import (
 	"strings"
 )
 
-// builtTrees has the directories of a release's source, of its binaries, and of the working tree's binaries.
-type builtTrees struct{ releasedTree, releasedBin, currentBin string }
+// builtTrees has a release's commit, and the directories of its source, of its binaries, and of the working tree's
+// binaries.
+type builtTrees struct{ commit, releasedTree, releasedBin, currentBin string }
 
 // build builds the binaries of the release and of the working tree.
 func (r release) build() (p builtTrees, err error) {
+	p.commit = r.commit
 	if p.releasedTree, err = r.source(); err != nil {
 		return p, err
 	}
@@ -38,6 +40,9 @@ func comparePrograms(r release) (breaks []string, err error) {
 	}
 	comparisons := []func() ([]string, error){
 		p.compareCommandLines, p.runReleasedScenarios, p.compareRecords, p.comparePageLinks,
+	}
+	if r == releases[len(releases)-1] {
+		comparisons = append(comparisons, p.compareVariants)
 	}
 	for _, compare := range comparisons {
 		more, err := compare()
@@ -145,7 +150,7 @@ func (p builtTrees) runReleasedScenarios() (breaks []string, err error) {
 		if err := json.Unmarshal(line, &l); err != nil {
 			return nil, errors.Join(runErr, fmt.Errorf("towtank run --json: %w", err))
 		}
-		text := fmt.Sprintf("scenario %s: does not pass", l.File)
+		text := fmt.Sprintf("scenario of %s: %s does not pass", p.commit, l.File)
 		failed := l.Result == "broken" || (l.Kind == "end" && l.Result != "pass")
 		if failed && !slices.Contains(breaks, text) {
 			breaks = append(breaks, text)
