@@ -34,8 +34,8 @@ func (g *generator) destinations() (field string) {
 	return field
 }
 
-// addPlacementOptions may prepend three options to the scenario, each chosen independently: failback=false,
-// strictEgress=true, and the latest set of recommended defaults.
+// addPlacementOptions may prepend four options to the scenario, each chosen independently: failback=false,
+// strictEgress=true, agentGrace=90s and the latest recommended settings. Some of the later episodes depend on them.
 func (g *generator) addPlacementOptions() {
 	g.reseed(moveStream)
 	for _, s := range []lang.Setting{
