@@ -42,16 +42,32 @@ func read(t *testing.T, file string) string {
 	return string(data)
 }
 
-func TestChartMakesTheManifests(t *testing.T) {
-	source := regexp.MustCompile(`(?m)^# Source: .*\n`)
-	made := map[string]string{"crds.yaml": read(t, "chart/files/crds.yaml")}
-	for _, file := range []string{"ovs.yaml", "agent.yaml", "controller.yaml"} {
-		text, err := template(t, "--show-only=templates/"+file)
-		if err != nil {
-			t.Fatal(text, err)
-		}
-		made[file] = strings.TrimSpace(strings.TrimPrefix(source.ReplaceAllString(text, ""), "---\n")) + "\n"
+// manifestFiles are the separate manifests, in the order in which they are applied.
+var manifestFiles = []string{"crds.yaml", "ovs.yaml", "agent.yaml", "controller.yaml"}
+
+// renderManifest returns one of manifestFiles as the chart renders it with the given arguments of Helm.
+func renderManifest(t *testing.T, file string, args ...string) string {
+	if file == "crds.yaml" {
+		return read(t, "chart/files/crds.yaml")
 	}
+	text, err := template(t, append(args, "--show-only=templates/"+file)...)
+	if err != nil {
+		t.Fatal(text, err)
+	}
+	source := regexp.MustCompile(`(?m)^# Source: .*\n`)
+	return strings.TrimSpace(strings.TrimPrefix(source.ReplaceAllString(text, ""), "---\n")) + "\n"
+}
+
+func TestChartMakesTheManifests(t *testing.T) {
+	made := map[string]string{}
+	var recommended []string
+	for _, file := range manifestFiles {
+		made[file] = renderManifest(t, file)
+		recommended = append(recommended, renderManifest(t, file, "--set=settings.defaults="+defaults.Latest))
+	}
+	made["agent.yaml"] = notRecommended + made["agent.yaml"]
+	made[recommendedManifest] = "# All of Towtank with the recommended settings. See docs/plugin/install.md.\n" +
+		strings.Join(recommended, "---\n")
 	for file, text := range made {
 		text = "# Made of deploy/chart by make manifests.\n" + text
 		if *update {
@@ -177,7 +193,8 @@ func TestChartAlerts(t *testing.T) {
 func TestOneVersion(t *testing.T) {
 	g := NewWithT(t)
 	g.Expect(read(t, "chart/Chart.yaml")).To(ContainSubstring("\nversion: %s\nappVersion: %[1]q\n", version.Release))
-	for _, file := range []string{"towtank.yaml", "uninstall.yaml", "Dockerfile", "../docs/plugin/install.md"} {
+	files := []string{"towtank.yaml", recommendedManifest, "uninstall.yaml", "Dockerfile", "../docs/plugin/install.md"}
+	for _, file := range files {
 		tags := regexp.MustCompile(`towtank(?:-ovs)?[:_-](\d+(?:\.\d+)+)`).FindAllStringSubmatch(read(t, file), -1)
 		g.Expect(tags).To(HaveEach(ContainElement(version.Release)), file)
 	}

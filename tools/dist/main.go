@@ -206,10 +206,12 @@ func (r *release) chart() error {
 	if _, err := r.command(nil, "helm", "package", filepath.Join(r.root, "deploy/chart"), "-d", r.out); err != nil {
 		return err
 	}
-	for _, name := range []string{"towtank.yaml", "uninstall.yaml"} {
+	for _, name := range []string{
+		"towtank.yaml", "uninstall.yaml", "recommended/towtank-recommended.yaml", "recommended/kustomization.yaml",
+	} {
 		data, err := os.ReadFile(filepath.Join(r.root, "deploy", name))
 		if err == nil {
-			err = os.WriteFile(r.outputPath("%s", name), data, 0o644)
+			err = os.WriteFile(r.outputPath("%s", filepath.Base(name)), data, 0o644)
 		}
 		if err != nil {
 			return err
