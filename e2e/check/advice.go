@@ -13,7 +13,25 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/config"
+	"towtank/internal/agent/defaults"
 )
+
+// defaultsAdvice recommends the latest recommended settings to a cluster that selects none, or older ones. A version
+// that this program does not know is a newer one.
+func (f *clusterState) defaultsAdvice() []Check {
+	selected := f.settings.Defaults
+	isOld := selected != defaults.Latest && slices.Contains(defaults.Versions(), selected)
+	if !f.hasSettings || (selected != "" && !isOld) {
+		return nil
+	}
+	found := "the agents run without the recommended settings"
+	if isOld {
+		found = "the agents have the recommended settings of " + selected
+	}
+	text := fmt.Sprintf("%s; set defaults: %q once all agents run %[2]s.0 or later (see docs/reference/settings.md)",
+		found, defaults.Latest)
+	return []Check{{What: "Advice", To: text, OK: true, Advice: true}}
+}
 
 // egressAdvice returns recommendations about settings and upgrades for a cluster that uses Egresses or ExternalIPPools.
 func (c *cluster) egressAdvice(ctx context.Context, f *clusterState) (out []Check) {

@@ -1,6 +1,7 @@
 package check
 
 import (
+	"fmt"
 	"os"
 	"strings"
 	"testing"
@@ -11,7 +12,28 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/agent/defaults"
 )
+
+func TestDefaultsAdvice(t *testing.T) {
+	g := NewWithT(t)
+	adviceFor := func(version string) []Check {
+		f := &clusterState{hasSettings: true}
+		f.settings.Defaults = version
+		return f.defaultsAdvice()
+	}
+	advises := func(found string) OmegaMatcher {
+		prefix := fmt.Sprintf("! Advice: the agents %s; set defaults: %q once all agents run", found, defaults.Latest)
+		return ConsistOf(HaveField("Line()", HavePrefix(prefix)))
+	}
+	g.Expect(adviceFor("")).To(advises("run without the recommended settings"))
+	g.Expect(adviceFor("0.6")).To(advises("have the recommended settings of 0.6"))
+	g.Expect((&Report{Checks: adviceFor("")}).OK()).To(BeTrue())
+
+	g.Expect(adviceFor(defaults.Latest)).To(BeEmpty())
+	g.Expect(adviceFor("99.0")).To(BeEmpty(), "the cluster is newer than this program")
+	g.Expect((&clusterState{}).defaultsAdvice()).To(BeEmpty(), "the settings could not be read")
+}
 
 func TestEgressAdvice(t *testing.T) {
 	g := NewWithT(t)

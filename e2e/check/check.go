@@ -157,6 +157,7 @@ func (c *cluster) check(ctx context.Context, o Options) (*Report, error) {
 	record(started...)
 	apiCtx, cancelAPI := context.WithTimeout(ctx, limits.api)
 	record(c.encryptionChecks(apiCtx, state, nodes)...)
+	record(state.defaultsAdvice()...)
 	record(c.egressAdvice(apiCtx, state)...)
 	record(c.firewallAdvice(apiCtx, state, nodes)...)
 	cancelAPI()

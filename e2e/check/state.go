@@ -34,6 +34,7 @@ type clusterState struct {
 	noAgent           error                  // set if the cluster has no agent at all
 	events            []corev1.Event         // warnings about Nodes that are still current
 	settings          settings.Settings
+	hasSettings       bool // false if the agents' ConfigMap could not be read
 	egress            []v1beta1.Egress
 	apiAddrs          []netip.AddrPort            // addresses of the Service default/kubernetes
 	dns               *corev1.Service             // nil if none was found
@@ -88,7 +89,7 @@ func (c *cluster) readState(ctx context.Context) (*clusterState, error) {
 		if err == nil {
 			file := []byte(m.Data["settings.yaml"])
 			settings.Preset(file, &f.settings)
-			_ = yaml.Unmarshal(file, &f.settings)
+			f.hasSettings = yaml.Unmarshal(file, &f.settings) == nil
 		}
 	}
 	// Agents write Events about Nodes here. One in another namespace may be a tenant's.
