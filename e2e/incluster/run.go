@@ -189,7 +189,7 @@ func (t *Site) settingsMismatch(o lang.Option) string {
 	have := map[string]string{
 		"ip": "v4", "traffic": t.agents.TrafficMode, "tunnel": t.agents.TunnelType,
 		"proxyAll":         fmt.Sprint(t.agents.ProxyAll),
-		"loadBalancerMode": mode, "dirty": "false",
+		"loadBalancerMode": mode, "dirty": "false", "defaults": cmp.Or(t.agents.Defaults, "none"),
 	}
 	if have["traffic"] == "" {
 		have["traffic"] = string(config.Encap)

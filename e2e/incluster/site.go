@@ -94,6 +94,7 @@ type Site struct {
 
 // agentSettings is the part of the agents' settings.yaml that scenarios depend on.
 type agentSettings struct {
+	Defaults         string   `json:"defaults"`
 	ServiceCIDRs     []string `json:"serviceCIDRs"`
 	TrafficMode      string   `json:"trafficMode"`
 	TunnelType       string   `json:"tunnelType"`

@@ -70,7 +70,7 @@ func BenchmarkIdle(b *testing.B) {
 
 // idleCluster starts three nodes with the production agent, two Pods, a Service and an Egress.
 func idleCluster(b *testing.B) *cluster {
-	c := nodesOf(b, `nodes n1 n2 n3
+	c := nodesOf(b, withRecommended+`nodes n1 n2 n3
 label node/n2 egress=yes
 pod default/a node=n1 app=web
 pod default/b node=n3 app=b

@@ -33,11 +33,32 @@ import (
 	"towtank/agent/apis/kubernetes"
 	"towtank/agent/boundary"
 	"towtank/agent/shell"
+	"towtank/agent/shell/daemon"
 	"towtank/datapath"
 	"towtank/datapath/ovs"
 	"towtank/datapath/unixctl"
+	"towtank/internal/agent/defaults"
 	"towtank/sim/kube"
 )
+
+const benchServiceCIDRs = "serviceCIDRs: [10.96.0.0/16]"
+
+// recommendedFile writes a settings file with the latest recommended settings and the given lines, and returns its
+// path.
+func (node *realNode) recommendedFile(b *testing.B, lines string) string {
+	return node.file(b, "settings.yaml", fmt.Sprintf("defaults: %q\n%s", defaults.Latest, lines))
+}
+
+// newBenchNode is like newNode, but the agent has the latest recommended settings.
+func newBenchNode(b *testing.B, name string) *realNode {
+	node := newNode(b, name)
+	settings, err := daemon.ReadSettings(node.recommendedFile(b, benchServiceCIDRs))
+	if err != nil {
+		b.Fatal(err)
+	}
+	node.options.Settings = settings
+	return node
+}
 
 // bundleRecorder wraps the agent's switch, and records each OpenFlow bundle that it commits.
 type bundleRecorder struct {
@@ -120,7 +141,7 @@ func benchSlice(i, endpoints int) *discoveryv1.EndpointSlice {
 //
 // Run it with -benchtime 200x, because it waits for the agent's rate limit between changes.
 func BenchmarkServiceUpdate(b *testing.B) {
-	node := newNode(b, "bench")
+	node := newBenchNode(b, "bench")
 	createServices(b, node)
 	watched := &bundleRecorder{done: make(chan []datapath.Op, 1)}
 	audits := newAuditTrigger(node, watched.wrap)
@@ -297,7 +318,7 @@ func BenchmarkColdStart(b *testing.B) {
 		coldStart(b, "TOWTANK_AGENT", func(node *realNode, kubeconfig string) []string {
 			return []string{
 				"--node", "n1",
-				"--settings", node.file(b, "settings.yaml", "serviceCIDRs: [10.96.0.0/16]"),
+				"--settings", node.recommendedFile(b, benchServiceCIDRs),
 				"--kubeconfig", kubeconfig,
 				"--ovs-run-dir", filepath.Dir(node.options.Database),
 				"--cni-socket", node.options.Socket,
@@ -405,7 +426,7 @@ func coldStart(
 	var took, floor []time.Duration
 	for i := 0; b.Loop(); i++ {
 		b.StopTimer()
-		node := newNode(b, fmt.Sprint("cold", i))
+		node := newBenchNode(b, fmt.Sprint("cold", i))
 		createServices(b, node)
 		readServices(b, node)
 		kubeconfig := node.serveAPI(b)
@@ -436,7 +457,7 @@ func coldStart(
 		_ = c.Process.Signal(syscall.SIGTERM)
 		_ = c.Wait() // how it ends is not what is measured
 		if node.flows(b) > benchServices {
-			floor = append(floor, sameBundle(b, node, newNode(b, fmt.Sprint("floor", i))))
+			floor = append(floor, sameBundle(b, node, newBenchNode(b, fmt.Sprint("floor", i))))
 		}
 		b.StartTimer()
 	}

@@ -59,10 +59,10 @@ func BenchmarkNamespaceChurn(b *testing.B) {
 	if program == "" {
 		b.Skip("TOWTANK_AGENT does not say which program to measure")
 	}
-	node := newNode(b, "churn")
+	node := newBenchNode(b, "churn")
 	o := node.options
 	c := exec.Command(program, "--node", "n1", "--kubeconfig", node.serveAPI(b),
-		"--settings", node.file(b, "settings.yaml", "networkPolicy: enforce"),
+		"--settings", node.recommendedFile(b, "networkPolicy: enforce"),
 		"--ovs-run-dir", filepath.Dir(o.Database), "--cni-socket", o.Socket, "--status-socket", o.StatusSocket,
 		"--state-dir", o.StateDir, "--address-dir", o.AddressDir)
 	var err error

@@ -109,7 +109,7 @@ func (node *realNode) addPods(tb testing.TB) (pods []*thread, ips []string) {
 // bundle from an otherwise idle client. Then it counts the megaflows of 50 established connections, with and without
 // the policies. Run it with -benchtime 200x.
 func BenchmarkPolicyChange(b *testing.B) {
-	node := newNode(b, "policies")
+	node := newBenchNode(b, "policies")
 	node.createPolicies(b, 30000, 30000)
 	node.withPolicies("enforce")
 	watched := &bundleRecorder{done: make(chan []datapath.Op, 1)}
@@ -224,7 +224,7 @@ func BenchmarkPolicyColdStart(b *testing.B) {
 	}
 	for _, size := range [][2]int{{30000, 30000}, {100000, 75000}} {
 		b.Run(fmt.Sprintf("pods=%d", size[0]), func(b *testing.B) {
-			node := newNode(b, "cold")
+			node := newBenchNode(b, "cold")
 			node.withPolicies("off")
 			node.options.Recorder, node.options.Log = &record.FakeRecorder{}, logr.Discard()
 			node.createPolicies(b, size[0], size[1])
@@ -240,7 +240,7 @@ func BenchmarkPolicyColdStart(b *testing.B) {
 				node.run(b, "ovs-ofctl", "-O", "OpenFlow15", "del-flows", node.options.OpenFlow)
 				o := node.options
 				c := exec.Command(program, "--node", "n1", "--kubeconfig", kubeconfig, "--settings",
-					node.file(b, "settings.yaml", "networkPolicy: enforce"), "--ovs-run-dir", filepath.Dir(o.Database),
+					node.recommendedFile(b, "networkPolicy: enforce"), "--ovs-run-dir", filepath.Dir(o.Database),
 					"--cni-socket", o.Socket, "--status-socket", o.StatusSocket, "--state-dir", o.StateDir,
 					"--address-dir", o.AddressDir)
 				began := time.Now()

@@ -63,7 +63,7 @@ type startCost struct {
 }
 
 func startAmong(b *testing.B, nodes int) (cost startCost) {
-	node := newNode(b, fmt.Sprint("among", nodes))
+	node := newBenchNode(b, fmt.Sprint("among", nodes))
 	others := map[string]netip.Addr{}
 	node.api.Do(func(c *kube.Cluster) {
 		for i := range nodes - 1 {

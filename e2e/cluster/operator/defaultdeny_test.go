@@ -16,6 +16,7 @@ import (
 
 	"towtank/e2e/peer"
 	"towtank/e2e/remote"
+	"towtank/internal/agent/defaults"
 	"towtank/internal/lib/version"
 )
 
@@ -72,6 +73,7 @@ func TestDefaultDeny(t *testing.T) {
 func (c *cluster) applySettings(changed ...string) {
 	chart := cache + "/dist/towtank-" + version.Release + ".tgz"
 	line := "helm upgrade towtank " + chart + " -n kube-system -f ../values.yaml"
+	line += " --set settings.defaults=" + defaults.Latest
 	for _, setting := range changed {
 		line += " --set settings." + setting
 	}

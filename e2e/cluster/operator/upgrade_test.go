@@ -15,6 +15,7 @@ import (
 
 	"towtank/e2e/peer"
 	"towtank/e2e/remote"
+	"towtank/internal/agent/defaults"
 	"towtank/internal/e2e/link"
 	"towtank/internal/lib/version"
 )
@@ -71,7 +72,7 @@ func TestUpgrade(t *testing.T) {
 	defer end()
 
 	upgrade := "helm upgrade towtank " + cache + "/dist/towtank-" + version.Release + ".tgz -f ../values.yaml"
-	recommended := upgrade + " --set settings.defaults=0.6"
+	recommended := upgrade + " --set settings.defaults=" + defaults.Latest
 	for _, step := range []struct{ command, image string }{
 		{upgrade, version.Image},
 		{recommended, version.Image},

@@ -9,6 +9,7 @@ import (
 	. "github.com/onsi/ginkgo/v2"
 	. "github.com/onsi/gomega"
 
+	"towtank/internal/agent/defaults"
 	"towtank/tank"
 	"towtank/tank/suite"
 )
@@ -19,7 +20,7 @@ import (
 //	n1 (clients)   n2 (holder)   n3, n4 (standbys)   n5 (worker, not in the pool)
 
 // faultDefaults selects the recommended settings with which the table runs.
-const faultDefaults = "defaults=0.6"
+var faultDefaults = "defaults=" + defaults.Latest
 
 // everyFault is the label that selects the whole table. Without it, only faultSample runs.
 const everyFault = "every-fault"
