@@ -19,7 +19,7 @@ var installedOptions = []string{
 }
 
 // Installed configures the cluster like the documented installation: it uses the kernel datapath, the chart's settings,
-// and the recommended settings of defaults=0.5. [With] overrides individual options. Add
+// and the recommended settings of version 0.5. [With] overrides individual options. Add
 // With("defaults=0.7") for the settings that are recommended for a new installation.
 //
 // That installation leaves node ports, and connections from nodes to Services, to kube-proxy, which does not run here.

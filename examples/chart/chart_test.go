@@ -16,7 +16,8 @@ func install(t *testing.T, values ...string) *tank.Tank {
 	if err != nil {
 		t.Fatalf("helm template: %v", err)
 	}
-	return tank.Start(t, tank.AutoSettle()).Apply(manifests).CreatePod("default/stranger", "n1")
+	k := tank.Start(t, tank.AutoSettle(), tank.With("defaults=0.7"))
+	return k.Apply(manifests).CreatePod("default/stranger", "n1")
 }
 
 func TestOnlyWebReachesTheDatabase(t *testing.T) {
