@@ -34,19 +34,7 @@ var slowFiles = []string{
 // -all-options runs each variant of a file on dirty nodes, with both datapaths. -seeds runs each file with several
 // seeds, twice with each.
 func TestFiles(t *testing.T) {
-	var files []string
-	err := filepath.WalkDir(".", func(path string, _ fs.DirEntry, err error) error {
-		if strings.HasSuffix(path, ".scenario") {
-			files = append(files, filepath.ToSlash(path))
-		}
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if len(files) == 0 {
-		t.Fatal("there are no scenario files")
-	}
+	files := scenarioFiles(t)
 	wanted := &corpus{shapes: map[string]string{}, seen: map[string]bool{}}
 	var filesRun atomic.Int64
 	passed := t.Run("files", func(t *testing.T) {
@@ -61,9 +49,7 @@ func TestFiles(t *testing.T) {
 				filesRun.Add(1)
 				if *allOptions {
 					for _, variant := range variants(f) {
-						for _, datapath := range []string{lang.Userspace, lang.Kernel} {
-							run(t, variant, scenarios.Options{Seed: 1, Dirty: true, Datapath: datapath}, nil)
-						}
+						runVariant(t, variant)
 					}
 				}
 				for seed := uint64(1); seed <= *seeds && *seeds > 1; seed++ {
@@ -75,6 +61,32 @@ func TestFiles(t *testing.T) {
 		}
 	})
 	wanted.check(t, passed && filesRun.Load() == int64(len(files)))
+}
+
+// scenarioFiles returns the paths of all scenario files below this directory.
+func scenarioFiles(t *testing.T) []string {
+	var files []string
+	err := filepath.WalkDir(".", func(path string, _ fs.DirEntry, err error) error {
+		if strings.HasSuffix(path, ".scenario") {
+			files = append(files, filepath.ToSlash(path))
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(files) == 0 {
+		t.Fatal("there are no scenario files")
+	}
+	return files
+}
+
+// runVariant runs f on dirty nodes, with both datapaths.
+func runVariant(t *testing.T, f *lang.File) {
+	t.Helper()
+	for _, datapath := range []string{lang.Userspace, lang.Kernel} {
+		run(t, f, scenarios.Options{Seed: 1, Dirty: true, Datapath: datapath}, nil)
+	}
 }
 
 // variants returns f itself, and a copy for each other option with which it must also pass.

@@ -27,14 +27,11 @@ var tunnelOnly = []string{
 // two nodes serve the address, and packets between their two Changes are lost (docs/reference/services.md).
 const handoverScenario = "S-036-two-services-one-address"
 
-// keepsClientAddress lists the scenarios that expect what fastPath gives up.
-var keepsClientAddress = []string{"host-keeps-the-client-address", "host-port-keeps-a-local-client"}
-
 // otherOptions returns the additional options with which f must also pass, except those that f sets itself.
 //
 // The behaviour of a Service must not depend on the traffic mode, the tunnel type, a second IP family or the load
 // balancer mode. The behaviour of an Egress must not depend on whether the agents or the controller select its Pods.
-// A policy must not depend on which Pods are watched. Almost no behaviour may depend on fastPath.
+// A policy must not depend on which Pods are watched. A file that depends on fastPath must set it.
 func otherOptions(f *lang.File) []lang.Setting {
 	name := strings.TrimSuffix(path.Base(f.Name), ".scenario")
 	var out []lang.Setting
@@ -58,17 +55,22 @@ func otherOptions(f *lang.File) []lang.Setting {
 			out = append(out, lang.Setting{Key: "membership", Value: "egressgroup"})
 		}
 	}
-	if !slices.Contains(keepsClientAddress, name) {
-		out = append(out, lang.Setting{Key: "fastPath", Value: "true"})
-	}
+	out = append(out, lang.Setting{Key: "fastPath", Value: "true"})
 	return slices.DeleteFunc(out, func(s lang.Setting) bool { return f.Sets(s.Key) })
 }
 
-// withOption returns a copy of f that also sets the option s.
+// withOption returns a copy of f that sets the option s, in place of any value that f gives it.
 func withOption(f *lang.File, s lang.Setting) *lang.File {
 	nodes := slices.IndexFunc(f.Lines, func(l lang.Line) bool { _, ok := l.Step.(lang.Nodes); return ok })
 	changed := *f
+	changed.Lines = slices.Clone(f.Lines)
+	hasKey := func(own lang.Setting) bool { return own.Key == s.Key }
+	for i, line := range changed.Lines {
+		if own, isOption := line.Step.(lang.Option); isOption {
+			changed.Lines[i].Step = lang.Option{Settings: slices.DeleteFunc(slices.Clone(own.Settings), hasKey)}
+		}
+	}
 	option := lang.Line{Step: lang.Option{Settings: []lang.Setting{s}}}
-	changed.Lines = slices.Insert(slices.Clone(f.Lines), nodes, option)
+	changed.Lines = slices.Insert(changed.Lines, nodes, option)
 	return &changed
 }
