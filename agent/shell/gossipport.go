@@ -106,7 +106,7 @@ func (p *gossipPort) accept(c net.Conn) {
 	}
 	from := hostOf(c.RemoteAddr().String())
 	to := p.members
-	go p.m.checkCaller(from)
+	p.m.step(func(now time.Time) { p.m.gossip.Contacted(now, from) })
 	switch {
 	case first[0] == greetingByte:
 		if !p.m.stopped() {

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"towtank/agent/boundary"
+	"towtank/internal/agent/membership"
 )
 
 // handoverPrefix starts a memberlist message that carries a gob-encoded boundary.Handover. memberlist encrypts the
@@ -30,7 +31,7 @@ func (m *Members) SendHandover(node string, h boundary.Handover) {
 		return
 	}
 	m.mu.Lock()
-	addr, known := m.peers[node]
+	addr, known := m.gossip.NodeAddress(node)
 	m.mu.Unlock()
 	if !known {
 		return
@@ -40,7 +41,7 @@ func (m *Members) SendHandover(node string, h boundary.Handover) {
 		defer func() { <-m.handoverSlots }()
 		b, err := encodeHandover(h)
 		if err == nil {
-			err = m.sendOverTCP(node, addr, b)
+			err = m.sendOverTCP(membership.Target{Node: node, Addr: addr}, b)
 		}
 		if err != nil {
 			m.log.Error(err, "Failed to send an Egress IP connection handover message", "peer", node)

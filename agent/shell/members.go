@@ -4,9 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net/netip"
-	"reflect"
-	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -62,11 +61,13 @@ type Witnesses struct {
 // Members implements boundary.Members with hashicorp/memberlist. It finds out which nodes are alive, and posts them to
 // the agent's loop as MembersEvents. It also carries the boundary.Claim and boundary.Handover messages between agents.
 //
+// Members only does the I/O. A membership.Gossip makes the decisions; see step.
+//
 // A peer is any Node given to SetPeers. A member is a peer whose agent is in this agent's memberlist.
 type Members struct {
 	q      *Queue
 	cfg    MembersConfig
-	list   *memberlist.Memberlist // set under mu, before NewMembers returns
+	list   *memberlist.Memberlist // set before NewMembers returns
 	handle func(any)
 	log    klog.Logger
 	port   *gossipPort
@@ -74,44 +75,24 @@ type Members struct {
 	keys      *gossipKeys
 	cleartext *memberlist.Memberlist
 
-	changed        chan struct{} // wakes postEvents
-	rejoinRequests chan struct{} // wakes rejoinLoop
-	peerFound      chan struct{} // wakes watchIncompatiblePeers
-	pingSlots      chan struct{} // semaphore for pings
-	handoverSlots  chan struct{} // semaphore for SendHandover
-	identifySlots  chan struct{} // semaphore for the joins of identify
+	broadcasts *memberlist.TransmitLimitedQueue
 
-	mu          sync.Mutex
-	peers       map[string]netip.Addr
-	peersByAddr map[netip.Addr][]string // a Node and its replacement may share an address
-	joined      bool                    // the initial join has finished
-	leaving     bool
-	isDeaf      bool // no gossip packets arrive, although the memberlist has other members
-	// advertisedMetadata is this node's metadata according to memberlist.
-	advertisedMetadata string
-	// earlyClaims has the claims that wait for their holders to become members, by holder.
-	earlyClaims map[string][]boundary.Claim
-	// recentClaims has the claims of this node that wait for repeatClaims.
-	recentClaims []boundary.Claim
-	// forceEvent is set if the next MembersEvent must be posted even if it equals the previous one.
-	forceEvent  bool
-	detector    *membership.Detector
-	claims      membership.Claims
-	broadcasts  *memberlist.TransmitLimitedQueue
-	lastAddr    map[string]netip.Addr // where each member or incompatible peer last answered
-	levels      map[string]string     // the protocol level of each node that has advertised one with its readiness
-	members     map[string]bool       // the current members, according to memberlist
-	sharesPings map[string]bool       // members that take turns to ping; see membership.Detector
-	levelless   map[string]bool       // members, including silent ones, that advertise no level
-	// readiness is the last readiness that each member advertised, including silent members. Agents that advertise none
-	// have no entry.
-	readiness      map[string]boundary.Readiness
-	ownReadiness   boundary.Readiness
-	incompatible   map[string]incompatiblePeer
-	checkScheduled map[string]bool // peers with a pending schedulePeerCheck
-	stop           chan struct{}   // closed when shutdown begins
-	down           chan struct{}   // closed when the memberlists have shut down
-	stopOnce       sync.Once
+	changed       chan struct{} // wakes postEvents
+	pingSlots     chan struct{} // semaphore for pings
+	handoverSlots chan struct{} // semaphore for SendHandover
+	identifySlots chan struct{} // semaphore for the joins of identify
+
+	stop     chan struct{} // closed when shutdown begins
+	down     chan struct{} // closed when the memberlists have shut down
+	stopOnce sync.Once
+
+	// mu guards the fields below. memberlist and the queue broadcasts take it while they hold their own locks, so its
+	// holder must call neither.
+	mu     sync.Mutex
+	gossip *membership.Gossip
+	// timer calls tick at the time deadline. The timer is not running if deadline is zero.
+	timer    *time.Timer
+	deadline time.Time
 }
 
 // leaveTimeout bounds each of the two broadcasts with which Leave announces that this node leaves.
@@ -124,43 +105,31 @@ func NewMembers(q *Queue, cfg MembersConfig, handle func(any), log klog.Logger) 
 		cfg.Ping = Ping
 	}
 	m := &Members{
-		q:              q,
-		cfg:            cfg,
-		handle:         handle,
-		log:            log,
-		changed:        make(chan struct{}, 1),
-		rejoinRequests: make(chan struct{}, 1),
-		peerFound:      make(chan struct{}, 1),
-		pingSlots:      make(chan struct{}, maxConcurrentPings),
-		handoverSlots:  make(chan struct{}, maxConcurrentHandovers),
-		identifySlots:  make(chan struct{}, maxConcurrentIdentifyJoins),
-		lastAddr:       map[string]netip.Addr{},
-		earlyClaims:    map[string][]boundary.Claim{},
-		levels:         map[string]string{},
-		members:        map[string]bool{},
-		sharesPings:    map[string]bool{},
-		levelless:      map[string]bool{},
-		readiness:      map[string]boundary.Readiness{},
-		ownReadiness:   cfg.Readiness,
-		incompatible:   map[string]incompatiblePeer{},
-		checkScheduled: map[string]bool{},
-		stop:           make(chan struct{}),
-		down:           make(chan struct{}),
+		q:             q,
+		cfg:           cfg,
+		handle:        handle,
+		log:           log,
+		changed:       make(chan struct{}, 1),
+		pingSlots:     make(chan struct{}, maxConcurrentPings),
+		handoverSlots: make(chan struct{}, maxConcurrentHandovers),
+		identifySlots: make(chan struct{}, maxConcurrentIdentifyJoins),
+		stop:          make(chan struct{}),
+		down:          make(chan struct{}),
 	}
-	m.detector = membership.NewDetector(cfg.Node, cfg.timeout(), m.detectorSeams())
-	m.detector.SetGrace(cfg.Grace)
-	m.detector.SetOwnReadiness(cfg.Readiness)
-	m.broadcasts = &memberlist.TransmitLimitedQueue{RetransmitMult: claimRetransmits, NumNodes: func() int {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		return len(m.members)
-	}}
+	m.gossip = membership.NewGossip(time.Now(), membership.Config{
+		Node:      cfg.Node,
+		Timeout:   cfg.timeout(),
+		Grace:     cfg.Grace,
+		Rejoin:    cfg.rejoin(),
+		Readiness: cfg.Readiness,
+		Random:    rand.IntN,
+	})
+	m.broadcasts = &memberlist.TransmitLimitedQueue{RetransmitMult: claimRetransmits, NumNodes: m.numMembers}
 	if err := m.start(); err != nil {
+		m.step(m.gossip.Stop)
 		return nil, fmt.Errorf("membership on %s: %w", cfg.Bind, err)
 	}
 	go m.postEvents()
-	go m.rejoinLoop()
-	go m.watchIncompatiblePeers()
 	go m.watchForDeafness()
 	if cfg.Keys != "" {
 		go m.reloadKeysLoop()
@@ -190,27 +159,46 @@ func (m *Members) start() (err error) {
 		c.Keyring = m.keys.ring
 		m.cleartext, err = newCleartext(m)
 	}
-	var list *memberlist.Memberlist
 	if err == nil {
-		list, err = memberlist.Create(c)
+		m.list, err = memberlist.Create(c)
 	}
 	if err != nil {
 		return errors.Join(err, m.shutdown())
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.list = list
 	return nil
 }
+
+// SetPeers sets the cluster's nodes and their addresses, by node name. The first call starts joining the agents of
+// those nodes. Later calls contact the new nodes, and forget the removed nodes that are not in the memberlist. It
+// implements boundary.Members.
+func (m *Members) SetPeers(peers map[string]netip.Addr) {
+	m.step(func(now time.Time) { m.gossip.SetPeers(now, peers) })
+}
+
+// SetReadiness advertises to the other agents whether this node can hold addresses from pools. It does not wait for the
+// broadcast. It implements agent.Seams.SetReadiness.
+func (m *Members) SetReadiness(r boundary.Readiness) {
+	m.step(func(now time.Time) { m.gossip.SetReadiness(now, r) })
+}
+
+// Claim records this node's claims, which announce that it holds or has released addresses from ExternalIPPools, and
+// sends the new claims to the other agents. It implements agent.Seams.Claim.
+func (m *Members) Claim(claims []boundary.Claim) {
+	m.step(func(now time.Time) { m.gossip.Claim(now, claims) })
+}
+
+// Rejoin triggers an immediate attempt to join the agents that are missing from the memberlist, instead of waiting for
+// the next periodic attempt. It does not wait for the result.
+func (m *Members) Rejoin() { m.step(m.gossip.Rejoin) }
 
 // streamTimeout bounds a TCP exchange with another agent, such as a join. It allows for one lost SYN, which Linux
 // retransmits after 1 s.
 const streamTimeout = 2 * time.Second
 
-// sendOverTCP sends a message to the agent of the named node, which receives it in NotifyMsg.
-func (m *Members) sendOverTCP(node string, addr netip.Addr, message []byte) error {
-	to := &memberlist.Node{Name: node, Addr: addr.AsSlice(), Port: m.cfg.Bind.Port()}
-	return m.list.SendReliable(to, message)
+// sendOverTCP sends a message to another agent, which receives it in NotifyMsg.
+func (m *Members) sendOverTCP(to membership.Target, message []byte) error {
+	node := &memberlist.Node{Name: to.Node, Addr: to.Addr.AsSlice(), Port: m.cfg.Bind.Port()}
+	return m.list.SendReliable(node, message)
 }
 
 // baseConfig returns the settings that the encrypted and the clear-text memberlist share, with t as the transport.
@@ -239,6 +227,13 @@ func (cfg *MembersConfig) timeout() time.Duration {
 	return cfg.Timeout
 }
 
+func (cfg *MembersConfig) rejoin() time.Duration {
+	if cfg.Rejoin <= 0 {
+		return time.Minute
+	}
+	return cfg.Rejoin
+}
+
 // configureFastDetection tunes memberlist to declare an unresponsive member dead within about 0.6 s. Some agent probes
 // the member in each probe interval of 150 ms. A member that does not reply is suspected at the end of the next
 // interval, and then has one more interval to refute the suspicion. With more than ten nodes, the time to refute grows
@@ -252,93 +247,6 @@ func configureFastDetection(c *memberlist.Config) {
 	c.GossipInterval = probe / 3
 }
 
-// eventDelegate is the memberlist.EventDelegate that records joins, leaves and metadata updates in Members.
-type eventDelegate struct {
-	m *Members
-	c *memberlist.Config
-}
-
-// record updates Members and the failure detector after a memberlist event. isMember is true if the node has joined or
-// changed, and false if it has left.
-//
-// It also sets how long memberlist waits before it declares a suspected member dead. That wait is normally short. It is
-// the whole of MembersConfig.Timeout while any member's release is too old to advertise a protocol level. Such a member
-// may run the first release, which takes over the addresses of a node as soon as the node is declared dead, even if the
-// node's agent is only restarting.
-//
-// Writing SuspicionMult here is safe, because memberlist reads it under the lock that it holds during this call.
-func (n eventDelegate) record(node *memberlist.Node, isMember bool) {
-	m := n.m
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	defer m.signalChange()
-	if node.Name == m.cfg.Node {
-		m.advertisedMetadata = string(node.Meta)
-	}
-	switch {
-	case isMember:
-		m.lastAddr[node.Name] = addrOf(node)
-		m.detector.Heard(node.Name)
-	case string(node.Meta) == leavingMetadata:
-		m.detector.Left(node.Name)
-	default:
-		m.detector.Lost(node.Name)
-	}
-	if meta := string(node.Meta); isMember && meta != "" && meta != levelPingsAlone && meta != leavingMetadata {
-		m.sharesPings[node.Name] = true
-	} else {
-		delete(m.sharesPings, node.Name)
-	}
-	if isMember {
-		m.members[node.Name] = true
-		delete(m.incompatible, node.Name)
-		if len(m.earlyClaims[node.Name]) > 0 {
-			go m.mergeEarlyClaims(node.Name) // It needs mu.
-		}
-	} else {
-		delete(m.members, node.Name)
-	}
-	if len(node.Meta) == 0 {
-		m.levelless[node.Name] = true
-	} else {
-		delete(m.levelless, node.Name)
-	}
-	m.recordReadiness(node.Name, string(node.Meta))
-	hasLeft := !isMember && string(node.Meta) == leavingMetadata && node.Name != m.cfg.Node
-	if _, isPeer := m.peers[node.Name]; hasLeft && !isPeer {
-		m.forget(node.Name) // The Node was deleted while its agent was still a member.
-	}
-	n.c.SuspicionMult = 1
-	for name := range m.levelless {
-		if m.members[name] {
-			n.c.SuspicionMult = max(1, int(m.cfg.timeout()/n.c.ProbeInterval))
-			break
-		}
-	}
-}
-
-func (n eventDelegate) NotifyJoin(o *memberlist.Node) { n.record(o, true) }
-
-func (n eventDelegate) NotifyLeave(o *memberlist.Node) {
-	n.record(o, false)
-	if string(o.Meta) != leavingMetadata {
-		n.m.schedulePeerCheck(o.Name) // its agent may run with another key now
-	}
-}
-
-// NotifyUpdate records a member's new metadata. memberlist also calls it, instead of NotifyJoin, if a node's agent was
-// replaced by another release before any member noticed that the agent was down.
-func (n eventDelegate) NotifyUpdate(o *memberlist.Node) { n.record(o, true) }
-
-// signalChange wakes postEvents, which posts a MembersEvent if the membership has changed. It never blocks, because
-// memberlist holds its lock while it calls the delegates.
-func (m *Members) signalChange() {
-	select {
-	case m.changed <- struct{}{}:
-	default:
-	}
-}
-
 // eventDelayPerMember rate-limits MembersEvents. After each event, postEvents waits for this duration times the number
 // of live nodes, which is 0.1 s with 5,000 nodes. The limit is needed because the loop's cost for an event is
 // proportional to the number of nodes, and thousands may join at once.
@@ -346,44 +254,35 @@ const eventDelayPerMember = 20 * time.Microsecond
 
 // postEvents posts a MembersEvent to the loop whenever the membership changes, until the memberlists have shut down.
 func (m *Members) postEvents() {
-	var last boundary.MembersEvent
 	for {
 		select {
 		case <-m.changed:
 		case <-m.down:
 			return
 		}
-		e, force := m.takeEvent()
-		if force || e.Missed || !reflect.DeepEqual(e, last) {
-			last = e
-			last.Missed = false
+		m.mu.Lock()
+		e, isDue := m.gossip.TakeEvent()
+		m.mu.Unlock()
+		if isDue {
 			m.q.Post(func() { m.handle(e) })
 			time.Sleep(time.Duration(len(e.Alive)) * eventDelayPerMember)
 		}
 	}
 }
 
-// takeEvent builds a MembersEvent from the current state. The second result is true if the event must be posted even if
-// it equals the previous one. That result comes from m.forceEvent, which takeEvent clears.
-func (m *Members) takeEvent() (e boundary.MembersEvent, force bool) {
-	m.mu.Lock()
-	e = boundary.MembersEvent{Alive: m.incompatibleOf(legacyKeyPeer), Joined: m.joined, Claims: m.claims.All(),
-		FirstRelease: len(m.incompatibleOf(cleartextPeer)) > 0}
-	m.detector.Describe(&e)
-	if len(e.Alive) == 0 {
-		e.Alive = append(m.detector.Suspected(), m.incompatibleOf(greetingPeer, cleartextPeer)...)
-		e.Alive = append(e.Alive, m.responsiveMembers()...)
+// watchForDeafness periodically reports whether gossip packets still arrive, until this agent stops.
+func (m *Members) watchForDeafness() {
+	ticker := time.NewTicker(membership.DeafnessInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ticker.C:
+			hasReceived := m.port.hasReceived.Swap(false)
+			m.step(func(now time.Time) { m.gossip.CheckDeafness(now, hasReceived) })
+		case <-m.stop:
+			return
+		}
 	}
-	e.EarlierRelease = e.FirstRelease || slices.ContainsFunc(e.Alive, func(n string) bool { return m.levelless[n] })
-	m.describeLevels(&e)
-	e.Silent = append(e.Silent, m.incompatibleOf(greetingPeer)...) // Their claims do not arrive.
-	force, m.forceEvent = m.forceEvent, false
-	m.mu.Unlock()
-	slices.Sort(e.Alive)
-	e.Alive = slices.Compact(e.Alive)
-	slices.Sort(e.Silent)
-	e.Silent = slices.Compact(e.Silent)
-	return e, force
 }
 
 // reloadKeysLoop periodically reloads the gossip keys until the agent stops. When the primary key, which encrypts
@@ -398,14 +297,8 @@ func (m *Members) reloadKeysLoop() {
 	for {
 		select {
 		case <-t.C:
-			if !m.keys.reload() {
-				continue
-			}
-			m.mu.Lock()
-			known := m.peers != nil
-			m.mu.Unlock()
-			if known { // otherwise the first SetPeers starts the join
-				m.initialJoin()
+			if m.keys.reload() {
+				m.step(m.gossip.KeyChanged)
 			}
 		case <-m.stop:
 			return
@@ -423,10 +316,9 @@ func (m *Members) gossipAddress(addr netip.Addr) string {
 func (m *Members) Leave() {
 	m.stopOnce.Do(func() {
 		close(m.stop)
-		m.mu.Lock()
-		m.leaving = true
-		m.mu.Unlock()
-		err := errors.Join(m.advertiseMetadata(leaveTimeout), m.list.Leave(leaveTimeout), m.shutdown())
+		m.step(m.gossip.Leave)
+		// memberlist has the new metadata now. This update waits until the metadata has been broadcast.
+		err := errors.Join(m.list.UpdateNode(leaveTimeout), m.list.Leave(leaveTimeout), m.shutdown())
 		if err != nil {
 			m.log.Error(err, "Failed to leave the gossip cluster")
 		}
@@ -438,6 +330,7 @@ func (m *Members) Leave() {
 func (m *Members) Close() {
 	m.stopOnce.Do(func() {
 		close(m.stop)
+		m.step(m.gossip.Stop)
 		if err := m.shutdown(); err != nil {
 			m.log.Error(err, "Failed to shut down gossip")
 		}

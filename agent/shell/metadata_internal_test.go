@@ -46,7 +46,7 @@ func TestReadinessIsAdvertisedDuringRefutations(t *testing.T) {
 	for !isDone.Load() {
 		for _, readiness := range []boundary.Readiness{boundary.Stale, boundary.Ready} {
 			m.SetReadiness(readiness)
-			g.Expect(string(m.list.LocalNode().Meta)).To(Equal(metadataOf(readiness)))
+			g.Expect(string(m.list.LocalNode().Meta)).To(Equal("5:" + string(readiness)))
 		}
 	}
 	g.Eventually(m.list.GetHealthScore, "1m").Should(BeNumerically(">", 0), "the node has refuted nothing")

@@ -1,6 +1,6 @@
-// Package membership decides which nodes are alive ([Detector]), and stores the claims for addresses ([Claims]). Like
-// the agent's loop, it has no goroutine, clock or I/O of its own, so real agents (agent/shell) and simulated ones
-// (sim/gossip) run the same code.
+// Package membership decides which nodes are alive ([Detector]), and stores the claims for addresses ([Claims]).
+// [Gossip] combines both with all other decisions of an agent's gossip. Like the agent's loop, the package has no
+// goroutine, clock or I/O of its own. README.md describes its parts.
 //
 // The gossip library reports only that an agent does not respond. That agent may be restarting while its node still
 // forwards, its node may be down, or this node may have lost its network. Pings distinguish these cases:
@@ -285,6 +285,11 @@ func (d *Detector) IsIsolated() bool { return d.network.needsResync }
 // Suspected returns the sorted names of the nodes that still count as alive, although their agents do not respond to
 // gossip.
 func (d *Detector) Suspected() []string { return d.namesIn(suspected) }
+
+func (d *Detector) isSuspected(name string) bool {
+	m := d.watched[name]
+	return m != nil && m.state == suspected
+}
 
 // Unattended returns the sorted names of the nodes that reply to pings, but whose agents have been unresponsive for
 // longer than the timeout.

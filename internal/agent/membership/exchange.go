@@ -1,0 +1,70 @@
+package membership
+
+import (
+	"cmp"
+	"time"
+
+	"towtank/agent/boundary"
+)
+
+// State is what two agents exchange in addition to their memberlists, when one joins the other and periodically.
+type State struct {
+	// Claims has all known claims.
+	Claims []boundary.Claim
+	Silent []SilentNode
+}
+
+// SilentNode is a node whose agent does not respond, but which has not been declared dead.
+type SilentNode struct {
+	Name string
+	// Metadata is empty if the node's readiness is unknown, or if IsUnattended is set.
+	Metadata Metadata
+	// IsUnattended is set if the node no longer counts as alive, because its agent has been down for too long.
+	IsUnattended bool
+	// GraceLeft is how much longer an unattended node keeps its addresses.
+	GraceLeft time.Duration
+}
+
+// LocalState returns this agent's side of an exchange. The caller must not modify the claims.
+func (g *Gossip) LocalState(now time.Time) State {
+	g.now = now
+	state := State{Claims: g.claims.All()}
+	for _, name := range g.detector.Suspected() {
+		node := SilentNode{Name: name}
+		if p := g.peers[name]; p.hasReadiness {
+			node.Metadata = MetadataOf(cmp.Or(p.level, CurrentLevel), p.readiness)
+		}
+		state.Silent = append(state.Silent, node)
+	}
+	for _, name := range g.detector.Unattended() {
+		node := SilentNode{Name: name, IsUnattended: true, GraceLeft: g.detector.GraceLeft(name)}
+		state.Silent = append(state.Silent, node)
+	}
+	return state
+}
+
+// MergeState merges the result of another agent's LocalState. It accepts reports about silent nodes only until the
+// initial join has finished. After that, this agent detects such nodes itself.
+func (g *Gossip) MergeState(now time.Time, state State) {
+	g.ReceiveClaims(now, state.Claims)
+	if g.isStopped {
+		return
+	}
+	if !g.hasJoined {
+		for _, node := range state.Silent {
+			g.adopt(node)
+		}
+	}
+	g.detector.Exchanged()
+}
+
+// adopt passes another agent's report about a silent node to the failure detector.
+func (g *Gossip) adopt(node SilentNode) {
+	if g.isNode(node.Name) && !g.IsMember(node.Name) {
+		if node.Metadata != "" {
+			g.updatePeer(node.Name, func(p *peer) { p.readMetadata(node.Metadata) })
+		}
+		g.detector.Adopt(node.Name, node.IsUnattended)
+	}
+	g.detector.AdoptGrace(node.Name, node.GraceLeft)
+}
