@@ -124,6 +124,21 @@ func (p *gossipPort) accept(c net.Conn) {
 	}
 }
 
+// maxStreamTime bounds every TCP connection that this agent opens. It exceeds streamTimeout, after which the recipient
+// stops reading, because the recipient may accept the connection late.
+const maxStreamTime = 5 * streamTimeout
+
+// DialTimeout opens a TCP connection that has a deadline. memberlist sets none when it sends a message, so a peer that
+// does not read would block the sender for as long as the connection lasts.
+func (p *gossipPort) DialTimeout(address string, timeout time.Duration) (net.Conn, error) {
+	c, err := p.Transport.DialTimeout(address, timeout)
+	if err != nil {
+		return nil, err
+	}
+	_ = c.SetDeadline(time.Now().Add(maxStreamTime)) // It fails only if c is closed, and then so does a write.
+	return c, nil
+}
+
 // maxGreetingLength is the maximum number of bytes of gossip metadata that are read from another agent's reply to
 // greetingByte.
 const maxGreetingLength = 64

@@ -75,6 +75,39 @@ func TestGossipAuthenticatesHandovers(t *testing.T) {
 	})
 }
 
+// The agent of n2 hangs, so its node accepts connections that are never read. The messages to n2 use up all of n1's
+// connections for handovers, but must not hold them forever.
+func TestGossipGivesUpOnAPeerThatDoesNotRead(t *testing.T) {
+	onNetwork(t, 3, func(w *network) {
+		n1 := w.start("n1", shell.MembersConfig{})
+		n3 := w.start("n3", shell.MembersConfig{})
+		time.Sleep(5 * time.Second)
+		hung := w.listen("n2")
+		go func() {
+			for {
+				select {
+				case c := <-hung.streams:
+					defer c.Close()
+				case <-hung.done:
+					return
+				}
+			}
+		}()
+		defer hung.Shutdown()
+
+		message := boundary.Handover{Step: boundary.AskAll, From: "n1"}
+		for range 100 {
+			n1.SendHandover("n2", message)
+		}
+		time.Sleep(time.Second)
+		n1.SendHandover("n3", message)
+		time.Sleep(30 * time.Second)
+		n3.mu.Lock()
+		defer n3.mu.Unlock()
+		NewWithT(w.t).Expect(n3.handovers).To(HaveLen(1))
+	})
+}
+
 // An agent with another gossip key reports its level and readiness in its greeting, so the others keep using the
 // present rules. They know that its claims do not reach them.
 func TestGossipKeepsItsLevelBesideAnotherKey(t *testing.T) {
