@@ -29,6 +29,8 @@ type gossipKeys struct {
 	// keepPrimaryUntil delays the switch to a new encryption key after all keys were replaced at once, because other
 	// nodes may not have the new keys yet.
 	keepPrimaryUntil time.Time
+	// removals has the timer that takes a key out of the ring, for each key that has left the directory.
+	removals map[string]*time.Timer
 }
 
 const (
@@ -41,7 +43,7 @@ const (
 // fixed key may be nil, and dir may be empty. Until a key is available, the ring encrypts with a random key, so that no
 // other agent can gossip with this agent.
 func newGossipKeys(dir string, key []byte, log klog.Logger) (*gossipKeys, error) {
-	k := &gossipKeys{dir: dir, hasFixedKey: key != nil, log: log}
+	k := &gossipKeys{dir: dir, hasFixedKey: key != nil, log: log, removals: map[string]*time.Timer{}}
 	var err error
 	if !k.hasFixedKey {
 		key = make([]byte, 32)
@@ -83,9 +85,13 @@ func (k *gossipKeys) reload() bool {
 		k.keepPrimaryUntil = time.Now().Add(keyPropagationTime)
 	}
 	for _, key := range k.lastRead {
-		if !containsKey(current, key) {
-			time.AfterFunc(removedKeyGrace, func() { k.removeIfUnused(key) })
+		if containsKey(current, key) {
+			continue
 		}
+		if earlier := k.removals[string(key)]; earlier != nil {
+			earlier.Stop() // The key has been back since, so its grace starts again.
+		}
+		k.removals[string(key)] = time.AfterFunc(removedKeyGrace, func() { k.removeIfUnused(key) })
 	}
 	k.lastRead = current
 	if k.hasFixedKey || time.Now().Before(k.keepPrimaryUntil) {
