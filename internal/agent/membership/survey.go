@@ -235,7 +235,7 @@ func (d *Detector) reconnect() {
 func (d *Detector) endIsolation() {
 	d.network.isolated, d.network.resyncDeadline = false, d.seams.Now().Add(d.timeout)
 	d.network.recoveredAt = d.seams.Now().Add(recoveryPeriod)
-	for _, m := range d.watched { //determinism:ignore each is changed by itself
+	for _, m := range d.watched {
 		if m.state == suspected {
 			m.deadline = d.network.resyncDeadline
 			m.pingDue = true
