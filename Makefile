@@ -177,15 +177,13 @@ cyclonus: ## Run all 230 NetworkPolicy cases of Cyclonus
 cyclonus-core: ## Run the 112 default cases of Cyclonus
 	GOGC=400 $(GO) test -C e2e/cyclonus -count=1 -timeout 1h . $(CYCLONUS)
 
-# The gossip tests on virtual time are skipped: with their many goroutines (testing/synctest), Go 1.26's runtime
-# sometimes crashes under the race detector.
 race: ## Run the race detector on packages that use goroutines
 	CGO_ENABLED=1 $(GO) test -race -timeout 1h ./scenarios/fuzz -run SameHash -long
-	CGO_ENABLED=1 $(GO) test -race -timeout 1h -tags towtank_real -skip ^TestGossip ./cmd/... ./agent/shell/... ./deploy \
+	CGO_ENABLED=1 $(GO) test -race -timeout 1h -tags towtank_real ./cmd/... ./agent/shell/... ./deploy \
 		./e2e/apiserver ./e2e/faults ./internal/app/serve/join ./sim/kube/clients ./sim/fabric ./scenarios/spec ./datapath/...
 
 race-core: ## Run it only on the agent's shell and the drivers, which have the most goroutines
-	CGO_ENABLED=1 $(GO) test -race -short -skip ^TestGossip ./agent/shell ./datapath/jsonrpc ./datapath/linux \
+	CGO_ENABLED=1 $(GO) test -race -short ./agent/shell ./datapath/jsonrpc ./datapath/linux \
 		./datapath/ovs ./datapath/ovsdb/database ./datapath/stream
 
 ##@ Test tools, docs and compatibility

@@ -25,23 +25,23 @@ func TestGossipOfAnIsolatedNode(t *testing.T) {
 		n1 := w.start("n1", cfg)
 		n2 := w.start("n2", cfg)
 		n3 := w.start("n3", cfg)
-		time.Sleep(time.Second) // virtual time, so this cannot flake: the agents join
+		time.Sleep(time.Second) // the agents join
 		first := boundary.Claim{IP: netip.MustParseAddr("10.0.0.50"), Holder: "n1", Term: 1}
 		n1.Claim([]boundary.Claim{first})
-		time.Sleep(time.Second) // virtual time, so this cannot flake: the claim spreads
+		time.Sleep(time.Second) // the claim spreads
 		g.Expect(n3.last().Claims).To(ConsistOf(first))
 
 		w.setConnected("n1", false)
-		time.Sleep(2 * time.Second) // virtual time, so this cannot flake: the others declare n1 dead
+		time.Sleep(2 * time.Second) // the others declare n1 dead
 		n2.expectAlive("n2 n3")
 		second := boundary.Claim{IP: first.IP, Holder: "n2", Term: 2}
 		n2.Claim([]boundary.Claim{second})
-		time.Sleep(5 * time.Minute) // virtual time, so this cannot flake: far longer than the timeout
+		time.Sleep(5 * time.Minute) // far longer than the timeout
 		g.Expect(n1.last().Isolated).To(BeTrue())
 		before := len(n1.joinedEvents)
 
 		w.setConnected("n1", true)
-		time.Sleep(5 * time.Second) // virtual time, so this cannot flake: n1 rejoins and learns the claims
+		time.Sleep(5 * time.Second) // n1 rejoins and learns the claims
 		n1.expectAlwaysAlive("n1 n2 n3")
 		n3.expectAlive("n1 n2 n3")
 		g.Expect(n1.last().Isolated).To(BeFalse())
@@ -51,7 +51,7 @@ func TestGossipOfAnIsolatedNode(t *testing.T) {
 
 		second.Released = true
 		n2.Claim([]boundary.Claim{second})
-		time.Sleep(time.Second) // virtual time, so this cannot flake: the release spreads
+		time.Sleep(time.Second) // the release spreads
 		g.Expect(n1.last().Claims).To(BeEmpty())
 	})
 }
@@ -63,18 +63,18 @@ func TestGossipReportsAClaimAfterItsHolder(t *testing.T) {
 		n1 := w.start("n1", shell.MembersConfig{})
 		n2 := w.start("n2", shell.MembersConfig{})
 		w.start("n3", shell.MembersConfig{})
-		time.Sleep(time.Second) // virtual time, so this cannot flake: the agents join
+		time.Sleep(time.Second) // the agents join
 		claim := boundary.Claim{IP: netip.MustParseAddr("10.0.0.50"), Holder: "n1"}
 		for range 10 {
 			w.setConnected("n1", false)
-			time.Sleep(10 * time.Second) // virtual time, so this cannot flake: the others declare n1 dead
+			time.Sleep(10 * time.Second) // the others declare n1 dead
 			n2.expectAlive("n2 n3")
 			claim.Term++
 			n1.Claim([]boundary.Claim{claim})
 			before := len(n2.joinedEvents)
 
 			w.setConnected("n1", true)
-			time.Sleep(10 * time.Second) // virtual time, so this cannot flake: n1 rejoins
+			time.Sleep(10 * time.Second) // n1 rejoins
 			g.Expect(n2.last().Claims).To(ConsistOf(claim))
 			for _, e := range n2.joinedEvents[before:] {
 				if slices.Contains(e.Claims, claim) {
@@ -91,12 +91,12 @@ func TestGossipReportsTheClaimOfADeadNode(t *testing.T) {
 		w.start("n1", shell.MembersConfig{})
 		n2 := w.start("n2", shell.MembersConfig{})
 		n3 := w.start("n3", shell.MembersConfig{})
-		time.Sleep(time.Second) // virtual time, so this cannot flake: the agents join
+		time.Sleep(time.Second) // the agents join
 		w.setConnected("n1", false)
-		time.Sleep(time.Minute) // virtual time, so this cannot flake: the others stop gossiping to n1
+		time.Sleep(time.Minute) // the others stop gossiping to n1
 		claim := boundary.Claim{IP: netip.MustParseAddr("10.0.0.50"), Holder: "n1", Term: 1}
 		n2.Claim([]boundary.Claim{claim})
-		time.Sleep(4 * time.Second) // virtual time, so this cannot flake: n3 stops waiting for n1
+		time.Sleep(4 * time.Second) // n3 stops waiting for n1
 		NewWithT(w.t).Expect(n3.last().Claims).To(ConsistOf(claim))
 	})
 }
@@ -108,9 +108,9 @@ func TestGossipProbesAWitness(t *testing.T) {
 		replies.Store(true)
 		n1 := w.start("n1", shell.MembersConfig{Witness: router(new(atomic.Bool))})
 		n2 := w.start("n2", shell.MembersConfig{Witness: router(&replies)})
-		time.Sleep(time.Second) // virtual time, so this cannot flake: the agents join
+		time.Sleep(time.Second) // the agents join
 		w.setConnected("n1", false)
-		time.Sleep(time.Minute) // virtual time, so this cannot flake: far longer than the timeout
+		time.Sleep(time.Minute) // far longer than the timeout
 		n1.expectAlwaysAlive("n1 n2")
 		n2.expectAlive("n2")
 	})
@@ -122,11 +122,11 @@ func TestGossipAwaitsAgentsThatStartLater(t *testing.T) {
 	onNetwork(t, 3, func(w *network) {
 		w.setAnswersPings("n3", false)
 		n1 := w.start("n1", shell.MembersConfig{})
-		time.Sleep(10 * time.Second) // virtual time, so this cannot flake: less than the timeout
+		time.Sleep(10 * time.Second) // less than the timeout
 		n1.expectAlwaysAlive("n1 n2")
 		g := NewWithT(w.t)
 		g.Expect(n1.last()).To(And(HaveField("WithoutClaims", false), HaveField("Readiness", HaveKey("n2"))))
-		time.Sleep(10 * time.Second) // virtual time, so this cannot flake: the timeout passes
+		time.Sleep(10 * time.Second) // the timeout passes
 		n1.expectAlive("n1")
 		g.Expect(n1.last().Unattended).To(ConsistOf("n2"))
 	})
@@ -151,7 +151,7 @@ func TestGossipSpreadsManyClaims(t *testing.T) {
 			for name := range w.peers {
 				members[name] = w.start(name, shell.MembersConfig{})
 			}
-			time.Sleep(5 * time.Second) // virtual time, so this cannot flake: the agents join
+			time.Sleep(5 * time.Second) // the agents join
 			var claims []boundary.Claim
 			for ip := netip.MustParseAddr("10.1.0.0"); len(claims) < size.claims; ip = ip.Next() {
 				claims = append(claims, boundary.Claim{IP: ip, Holder: "n1", Term: 1})
@@ -159,7 +159,7 @@ func TestGossipSpreadsManyClaims(t *testing.T) {
 			for some := range slices.Chunk(claims, size.perCall) {
 				members["n1"].Claim(some)
 			}
-			time.Sleep(size.within) // virtual time, so this cannot flake: the claims spread
+			time.Sleep(size.within) // the claims spread
 			for name, m := range members {
 				NewWithT(w.t).Expect(m.last().Claims).To(Equal(claims), "on %s, with %+v", name, size)
 			}
@@ -174,13 +174,13 @@ func TestGossipWaitsWhileTheNetworkRecovers(t *testing.T) {
 		var replies atomic.Bool
 		n1 := w.start("n1", shell.MembersConfig{Witness: router(&replies)})
 		w.start("n2", shell.MembersConfig{})
-		time.Sleep(time.Second) // virtual time, so this cannot flake: the agents join
+		time.Sleep(time.Second) // the agents join
 		w.setConnected("n1", false)
-		time.Sleep(time.Minute) // virtual time, so this cannot flake: n1 becomes isolated
+		time.Sleep(time.Minute) // n1 becomes isolated
 		replies.Store(true)
-		time.Sleep(2 * time.Second) // virtual time, so this cannot flake: only the router replies so far
+		time.Sleep(2 * time.Second) // only the router replies so far
 		w.setConnected("n1", true)
-		time.Sleep(5 * time.Second) // virtual time, so this cannot flake: n1 rejoins
+		time.Sleep(5 * time.Second) // n1 rejoins
 		n1.expectAlwaysAlive("n1 n2")
 	})
 }
@@ -192,13 +192,13 @@ func TestGossipForgetsDeletedNodes(t *testing.T) {
 		for _, name := range []string{"n2", "n3"} {
 			w.start(name, shell.MembersConfig{})
 		}
-		time.Sleep(time.Second) // virtual time, so this cannot flake: the agents join
+		time.Sleep(time.Second) // the agents join
 		w.setConnected("n2", false)
 		w.setConnected("n3", false)
-		time.Sleep(time.Minute) // virtual time, so this cannot flake: far longer than the timeout
+		time.Sleep(time.Minute) // far longer than the timeout
 		n1.expectAlive("n1 n2 n3")
 		n1.SetPeers(map[string]netip.Addr{"n1": w.peers["n1"]})
-		time.Sleep(time.Minute) // virtual time, so this cannot flake: n1 surveys the nodes again
+		time.Sleep(time.Minute) // n1 surveys the nodes again
 		n1.expectAlive("n1")
 		NewWithT(w.t).Expect(n1.last().Isolated).To(BeFalse())
 	})

@@ -103,7 +103,7 @@ func TestGossipRejoinsOnRequest(t *testing.T) {
 	})
 }
 
-// Members and incompatible peers also find each other over real sockets. This test also runs under the race detector.
+// Members and incompatible peers also find each other over real sockets.
 func TestMembersOnLoopback(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -8,6 +8,8 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"runtime"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -26,6 +28,9 @@ import (
 
 // network is an in-memory network that carries the gossip of agents. It runs on virtual time, so sleeps are instant.
 // Node nK has the address 10.0.0.K.
+//
+// The load of the machine does not affect a test, but no two runs are the same: memberlist chooses its targets with
+// unseeded randomness, and goroutines run in any order. A test must therefore allow for the slowest order.
 type network struct {
 	t           *testing.T
 	peers       map[string]netip.Addr
@@ -45,10 +50,27 @@ type network struct {
 const (
 	gossipPort     = 10351
 	maxDelayMillis = 20 // ms
+	// maxShortRaceNodes is the size of the largest cluster that runs under the race detector with -short.
+	maxShortRaceNodes = 4
 )
+
+func hasRaceDetector() bool {
+	info, ok := debug.ReadBuildInfo()
+	return ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
+}
 
 // onNetwork runs test on a network with the given number of nodes. No agent runs on them yet.
 func onNetwork(t *testing.T, nodes int, test func(w *network)) {
+	if hasRaceDetector() {
+		if testing.Short() && nodes > maxShortRaceNodes {
+			t.Skip("a large cluster is slow under the race detector")
+		}
+		// Go 1.26 runs all timers of a synctest bubble in one context of the race detector. A goroutine that receives
+		// from a timer that is already due, such as one of memberlist's tickers, runs that timer on its own thread. If
+		// two threads do so at once, the race detector crashes. It finds races on one thread too, because it looks for
+		// missing synchronisation and not for simultaneous access.
+		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	}
 	synctest.Test(t, func(t *testing.T) {
 		w := &network{t: t, random: rand.New(rand.NewPCG(1, 2)), at: map[netip.Addr]*link{},
 			peers: map[string]netip.Addr{}, off: map[netip.Addr]bool{}, unplugged: map[string]bool{},
