@@ -12,16 +12,24 @@ import (
 	"towtank/agent/tables"
 )
 
+func newConcerns(env *tables.Env) []tables.Concern { return []tables.Concern{egress.New(env)} }
+
+// inBothPlacements runs test on a node that places addresses normally, and on a node that follows earlier releases.
+func inBothPlacements(t *testing.T, test func(t *testing.T, n *rendertest.Node)) {
+	t.Run("normal", func(t *testing.T) { test(t, rendertest.NewWithClaims(t, newConcerns)) })
+	t.Run("legacy", func(t *testing.T) { test(t, rendertest.New(t, newConcerns)) })
+}
+
 // TestRender compares the objects that this concern renders for a small node with a golden file.
 func TestRender(t *testing.T) {
-	n := rendertest.New(t, func(env *tables.Env) []tables.Concern { return []tables.Concern{egress.New(env)} })
-	rendertest.Check(t, "node.txt", n.Text())
+	inBothPlacements(t, func(t *testing.T, n *rendertest.Node) { rendertest.Check(t, "node.txt", n.Text()) })
 }
 
 // An Egress moves to another pool that has the same address and the same node, but another VLAN. Nothing prevents pools
 // from overlapping (see docs/plugin/egress.md).
-func TestOtherPoolOfTheSameAddress(t *testing.T) {
-	n := rendertest.New(t, func(env *tables.Env) []tables.Concern { return []tables.Concern{egress.New(env)} })
+func TestOtherPoolOfTheSameAddress(t *testing.T) { inBothPlacements(t, testOtherPoolOfTheSameAddress) }
+
+func testOtherPoolOfTheSameAddress(t *testing.T, n *rendertest.Node) {
 	n.Cfg.MaxEgressIPsPerNode = 1
 	n.Handle(boundary.MembersEvent{Alive: []string{"n1"}})
 	for _, vlan := range []int{20, 21} {
@@ -36,7 +44,7 @@ spec:
 		n.Apply(t, fmt.Sprintf(`kind: Egress
 metadata: {name: moves, generation: %d}
 spec: {appliedTo: {podSelector: {}}, externalIPPool: p%[1]d, egressIP: 192.168.20.50}`, vlan))
-		if text, want := n.Text(), fmt.Sprintf("192.168.20.50/24 dev ext.%d ", vlan); !strings.Contains(text, want) {
+		if text, want := n.Converge(t), fmt.Sprintf("192.168.20.50/24 dev ext.%d ", vlan); !strings.Contains(text, want) {
 			t.Errorf("in pool p%d, want %q, got:\n%s", vlan, want, text)
 		}
 	}
@@ -45,7 +53,7 @@ spec: {appliedTo: {podSelector: {}}, externalIPPool: p%[1]d, egressIP: 192.168.2
 // The kernel hands whole TCP packets to a meter, of up to 64 KB: four of them have to fit into the burst.
 func TestBurstFitsTheKernelsPackets(t *testing.T) {
 	for datapath, want := range map[string]string{"netdev": "burst_size=100", "system": "burst_size=2100"} {
-		n := rendertest.New(t, func(env *tables.Env) []tables.Concern { return []tables.Concern{egress.New(env)} })
+		n := rendertest.NewWithClaims(t, newConcerns)
 		n.Features.Datapath = datapath
 		n.Apply(t, `kind: Egress
 metadata: {name: slow}
@@ -58,7 +66,10 @@ spec: {appliedTo: {podSelector: {}}, egressIP: 172.18.0.50, bandwidth: {rate: 1M
 
 // The old holder drops the address as soon as the status names the new holder, whose claim may not have arrived yet.
 func TestStatusArrivesBeforeTheClaim(t *testing.T) {
-	n := rendertest.New(t, func(env *tables.Env) []tables.Concern { return []tables.Concern{egress.New(env)} })
+	inBothPlacements(t, testStatusArrivesBeforeTheClaim)
+}
+
+func testStatusArrivesBeforeTheClaim(t *testing.T, n *rendertest.Node) {
 	n.Cfg.MaxEgressIPsPerNode = 1
 	n.Apply(t, `kind: Node
 metadata: {name: n3, labels: {gateway: "yes"}}

@@ -44,10 +44,15 @@ type Node struct {
 	*tables.Env
 	concerns []tables.Concern
 	dirty    map[string]bool
+	// published has the claims that the node has published since Converge last reported them back.
+	published []boundary.Claim
 }
 
 // New returns the test node. The function newConcerns creates the parts of the agent under test, such as the part that
 // handles Services. Those parts receive all initial events before New returns, so the node is ready to render.
+//
+// The node cannot publish claims, so it places addresses from pools as it does among agents before version 0.6. See
+// NewWithClaims for the normal placement.
 func New(tb testing.TB, newConcerns func(*tables.Env) []tables.Concern) *Node {
 	tb.Helper()
 	cfg := &config.Config{
