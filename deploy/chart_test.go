@@ -2,13 +2,10 @@ package deploy_test
 
 import (
 	"encoding/json"
-	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"reflect"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
@@ -198,19 +195,6 @@ func TestOneVersion(t *testing.T) {
 		tags := regexp.MustCompile(`towtank(?:-ovs)?[:_-](\d+(?:\.\d+)+)`).FindAllStringSubmatch(read(t, file), -1)
 		g.Expect(tags).To(HaveEach(ContainElement(version.Release)), file)
 	}
-}
-
-func TestChartKnowsEachSetting(t *testing.T) {
-	type object struct{ Properties map[string]object }
-	var schema object
-	g := NewWithT(t)
-	g.Expect(json.Unmarshal([]byte(read(t, "chart/values.schema.json")), &schema)).To(Succeed())
-	var want []string
-	for field := range reflect.TypeFor[daemon.Settings]().Fields() {
-		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
-		want = append(want, name)
-	}
-	g.Expect(slices.Collect(maps.Keys(schema.Properties["settings"].Properties))).To(ConsistOf(want))
 }
 
 func TestChartQueriesMetricsThatExist(t *testing.T) {

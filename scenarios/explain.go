@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/agent/settings"
 	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/explain"
 	"towtank/internal/scenarios/failure"
@@ -60,8 +61,8 @@ func (r *Runner) explainConnection(from lang.Address, to lang.Target, e *lang.Ex
 	lacksKubeProxy := !x.Answered && r.lacksKubeProxy()
 	var why failure.Reason
 	r.tank.API(func(k *kube.Cluster) {
-		c := explain.Cluster{Objects: k, ServiceCIDRs: r.fileOpts.ServiceCIDRs, NetworkPolicy: r.fileOpts.NetworkPolicy,
-			StrictEgress: r.fileOpts.StrictEgress, LacksKubeProxy: lacksKubeProxy, NoSNAT: r.fileOpts.NoSNAT}
+		c := explain.Cluster{Objects: k, LacksKubeProxy: lacksKubeProxy}
+		settings.Copy(&c, &r.fileOpts)
 		why = c.WhyWithNames(x, r.domains.received.Maybe)
 	})
 	return r.addUnsettledNote(why)

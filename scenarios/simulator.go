@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"towtank/agent/inspect"
+	"towtank/internal/agent/settings"
 	"towtank/internal/lib/modes"
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/history"
@@ -40,31 +41,31 @@ func (r *Runner) newSimulator(o lang.Options, onViolation func([]check.Result)) 
 }
 
 func worldOptions(o lang.Options, run Options) sim.Options {
-	maxEgressIPs := o.MaxEgressIPsPerNode
-	if maxEgressIPs == 0 {
-		maxEgressIPs = -1
+	world := sim.Options{
+		Seed:              run.Seed,
+		V4:                o.IPv4(),
+		V6:                o.IPv6(),
+		Datapath:          modes.UserspaceDatapath,
+		PodCIDRSize:       o.PodCIDRSize,
+		SecondNIC:         o.NICs > 1,
+		Functions:         o.Functions,
+		NodePorts:         o.NodePorts,
+		OnLink:            o.OnLink,
+		Dirty:             o.Dirty,
+		Thresholds:        o.Thresholds,
+		LogTo:             run.LogTo,
+		AgentLog:          run.AgentLog,
+		NewSwitch:         run.NewSwitch,
+		RestartAfterDeath: run.RestartAfterDeath,
 	}
-	datapath := modes.UserspaceDatapath
 	if o.Datapath == lang.Kernel {
-		datapath = modes.KernelDatapath
+		world.Datapath = modes.KernelDatapath
 	}
-	return sim.Options{
-		Seed: run.Seed, V4: o.IPv4(), V6: o.IPv6(), Traffic: o.Traffic, Tunnel: o.Tunnel, NoProxyAll: !o.ProxyAll,
-		NoProxyLoadBalancers: !o.ProxyLoadBalancerIPs, MaxEgressIPsPerNode: maxEgressIPs, SkipServices: o.SkipServices,
-		LoadBalancerMode: o.LoadBalancerMode, NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs,
-		PodCIDRSize: o.PodCIDRSize, SecondNIC: o.NICs > 1, Functions: o.Functions, ServiceCIDRs: o.ServiceCIDRs,
-		Membership: o.Membership, MemberTimeout: o.MemberTimeout, MemberRejoin: o.MemberRejoin,
-		AgentGrace: o.AgentGrace, ReleaseOutOfService: o.ReleaseOutOfService, WatchByNamespace: o.WatchByNamespace,
-		AuditEvery: o.AuditEvery, Dirty: o.Dirty, NodePorts: o.NodePorts, OnLink: o.OnLink, Datapath: datapath,
-		LogTo: run.LogTo, RestartAfterDeath: run.RestartAfterDeath, NewSwitch: run.NewSwitch,
-		NetworkPolicy: o.NetworkPolicy, Thresholds: o.Thresholds, FlowLog: o.FlowLog, Encryption: o.Encryption,
-		Resolvers: o.Resolvers, MinDomainTTL: o.MinDomainTTL, ClusterCIDRs: o.ClusterCIDRs,
-		NoFailback: o.NoFailback, StrictEgress: o.StrictEgress, ResolveNames: o.ResolveNames,
-		HostRulesFirst: o.HostRulesFirst, FastPath: o.FastPath, UntrackedGossip: o.UntrackedGossip,
-		RecordsPerSecond: o.RecordsPerSecond, DomainRepliesPerSecond: o.DomainRepliesPerSecond,
-		TransportInterface: o.TransportInterface, NoSNAT: o.NoSNAT,
-		NoLeaveOnStop: o.NoLeaveOnStop, NoTuneConntrack: o.NoTuneConntrack, AgentLog: run.AgentLog,
+	settings.Copy(&world, &o)
+	if o.MaxEgressIPsPerNode == 0 {
+		world.MaxEgressIPsPerNode = -1 // in sim.Options, 0 selects the default
 	}
+	return world
 }
 
 // simulator adapts a sim.World to the Tank interface. The embedded World provides the methods that are not defined

@@ -9,6 +9,7 @@ import (
 	"towtank/internal/agent/conntrack"
 	"towtank/internal/agent/nodeconfig"
 	"towtank/internal/agent/restart"
+	"towtank/internal/agent/settings"
 	"towtank/internal/sim/underlay"
 )
 
@@ -124,28 +125,25 @@ func (n *Node) config() *config.Config {
 	o := n.world.opts
 	l := n.nodeConfig
 	c := &config.Config{
-		NodeName: n.name, PodCIDRs: l.PodCIDRs, TransportV4: l.TransportV4, TransportV6: l.TransportV6,
-		Uplink: l.Uplink, UplinkMTU: l.UplinkMTU, Traffic: config.Traffic(o.Traffic), Tunnel: o.Tunnel,
-		ProxyAll: !o.NoProxyAll, ProxyLoadBalancerIPs: !o.NoProxyLoadBalancers, SkipServices: o.SkipServices,
-		NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs, LoadBalancerMode: o.LoadBalancerMode,
-		MaxEgressIPsPerNode: max(o.MaxEgressIPsPerNode, 0),
-		Membership:          o.Membership, AuditEvery: o.AuditEvery, GossipPort: gossipPort,
-		NetworkPolicy: o.NetworkPolicy, NoSNAT: l.NoSNAT, TransportInterface: l.TransportInterface, Internal: l.Internal,
+		NodeName:    n.name,
+		PodCIDRs:    l.PodCIDRs,
+		TransportV4: l.TransportV4,
+		TransportV6: l.TransportV6,
+		Uplink:      l.Uplink,
+		UplinkMTU:   l.UplinkMTU,
+		Internal:    l.Internal,
+		GossipPort:  gossipPort,
+		Thresholds:  o.Thresholds,
 	}
-	c.Thresholds = o.Thresholds
-	c.FlowLog = o.FlowLog
-	c.Encryption, c.ClusterCIDRs = n.encryption.running, ClusterCIDRsWith(n.encryption.running, o.ClusterCIDRs)
-	c.Resolvers = o.Resolvers
-	c.MinDomainTTL = o.MinDomainTTL
-	c.ResolveNames = o.ResolveNames
-	c.RecordsPerSecond = o.RecordsPerSecond
-	c.DomainRepliesPerSecond = o.DomainRepliesPerSecond
-	c.LeaveOnStop = !o.NoLeaveOnStop
-	c.NoFailback = o.NoFailback
-	c.StrictEgress = o.StrictEgress
-	c.HostRulesFirst = o.HostRulesFirst
-	c.FastPath, c.UntrackedGossip = o.FastPath, o.UntrackedGossip
+	settings.Copy(c, &o)
+	c.MaxEgressIPsPerNode = max(o.MaxEgressIPsPerNode, 0)
+	// A scenario can change these settings on single nodes.
+	c.NoSNAT = l.NoSNAT
+	c.TransportInterface = l.TransportInterface
+	c.Encryption = n.encryption.running
+	c.ClusterCIDRs = ClusterCIDRsWith(n.encryption.running, o.ClusterCIDRs)
 	c.UsePorts(n.ports())
+	c.ServiceCIDRs = nil
 	for _, s := range o.ServiceCIDRs {
 		if (s.Addr().Is6() && o.V6) || (!s.Addr().Is6() && o.V4) {
 			c.ServiceCIDRs = append(c.ServiceCIDRs, s)

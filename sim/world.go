@@ -29,6 +29,8 @@ import (
 
 // Options configures a World. A zero field gets its default.
 type Options struct {
+	config.SharedSettings
+
 	Seed                 uint64
 	V4, V6               bool   // families; neither: IPv4
 	Traffic              string // encap, noEncap, hybrid
@@ -37,8 +39,8 @@ type Options struct {
 	KeepsPorts           bool   // see datapath.Features
 	PlainUplinks         bool   // uplinks are in no OVS bridge, so tunnels do not work with netdev
 	NoProxyAll           bool
-	NoProxyLoadBalancers bool
-	MaxEgressIPsPerNode  int // default 255; -1 for none
+	NoProxyLoadBalancers bool `setting:"noProxyLoadBalancerIPs"`
+	MaxEgressIPsPerNode  int  // default 255; -1 for none
 	NoFailback           bool
 	StrictEgress         bool
 	HostRulesFirst       bool

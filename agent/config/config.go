@@ -26,6 +26,8 @@ const (
 
 // Config is one node's configuration.
 type Config struct {
+	SharedSettings
+
 	NodeName string
 	// TransportV4 and TransportV6 are the node's own addresses with their subnet; invalid if the node
 	// has none of the family.

@@ -12,9 +12,9 @@ import (
 	"sync"
 	"time"
 
-	"towtank/agent/config"
 	"towtank/e2e/remote"
-	"towtank/internal/lib/modes"
+	"towtank/internal/agent/defaults"
+	"towtank/internal/agent/settings"
 	"towtank/scenarios"
 	"towtank/scenarios/check"
 	"towtank/scenarios/lang"
@@ -111,7 +111,7 @@ func (t *Site) whySkipFile(f *lang.File) (string, error) {
 		why := steps.Cannot(in.Step)
 		switch st := in.Step.(type) {
 		case lang.Option:
-			why = t.settingsMismatch(st)
+			why = t.settingsMismatch(f, st)
 		case lang.Advance:
 			totalAdvance += st.Duration
 			if totalAdvance > maxAdvance {
@@ -179,34 +179,33 @@ const reasonFixedPodIPs = "Pods get the addresses that the cluster gives them"
 
 const reasonNoFreeIPs = "no addresses are free for Egresses: --free-addresses says which are"
 
-// settingsMismatch compares the settings that a scenario's option step o requires with the settings of the cluster's
-// agents. It describes the first setting that differs or cannot be compared, or returns "" if all match.
-func (t *Site) settingsMismatch(o lang.Option) string {
-	mode := t.agents.LoadBalancerMode
-	if mode == "" {
-		mode = modes.LoadBalancerNAT
-	}
-	have := map[string]string{
-		"ip": "v4", "traffic": t.agents.TrafficMode, "tunnel": t.agents.TunnelType,
-		"proxyAll":         fmt.Sprint(t.agents.ProxyAll),
-		"loadBalancerMode": mode, "dirty": "false", "defaults": cmp.Or(t.agents.Defaults, "none"),
-	}
-	if have["traffic"] == "" {
-		have["traffic"] = string(config.Encap)
-	}
-	if have["tunnel"] == "" {
-		have["tunnel"] = modes.TunnelGeneve
-	}
-	for _, s := range o.Settings {
-		switch now, known := have[s.Key]; {
-		case s.Key == "ip":
-			if s.Value == "v6" {
+// settingsMismatch compares the option step o of the file f with the cluster. It describes the first option that
+// differs or cannot be compared, or returns "" if all match.
+func (t *Site) settingsMismatch(f *lang.File, o lang.Option) string {
+	var keys []string
+	for _, option := range o.Settings {
+		switch {
+		case option.Key == "defaults":
+			for _, recommended := range defaults.Of(option.Value) {
+				keys = append(keys, recommended.Name)
+			}
+		case settings.Lookup(option.Key) != nil:
+			keys = append(keys, option.Key)
+		case option.Key == "ip":
+			if option.Value == "v6" {
 				return reasonIPv4Only
 			}
-		case !known:
-			return fmt.Sprintf("it sets %s of the agents, which stay as they are in a real cluster", s.Key)
-		case s.Value != now:
-			return fmt.Sprintf("it is for %s=%s, and the agents have %s", s.Key, s.Value, now)
+		case option != lang.Setting{Key: "dirty", Value: "false"}:
+			return fmt.Sprintf("it sets %s, and a real cluster stays as it is", option.Key)
+		}
+	}
+	options := f.Options(backend)
+	wanted := settings.Of(&options)
+	for _, key := range keys {
+		s := settings.Lookup(key)
+		want := settings.Format(s.Value(wanted))
+		if have := settings.Format(s.Value(t.agents)); want != have {
+			return fmt.Sprintf("it is for %s=%s, and the agents have %s", key, want, cmp.Or(have, "none"))
 		}
 	}
 	return ""

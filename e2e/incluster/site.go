@@ -31,12 +31,12 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
-	"sigs.k8s.io/yaml"
 
 	"towtank/agent/shell"
 	"towtank/e2e/cleanup"
 	"towtank/e2e/peer"
 	"towtank/e2e/remote"
+	"towtank/internal/agent/settings"
 	"towtank/sim/kube"
 )
 
@@ -79,7 +79,7 @@ type Site struct {
 	run               string // the Namespace of the node peers, and their run label
 	unregisterCleanup func() // cancels the removal on a signal or at exit
 	nodes             []*node
-	agents            agentSettings
+	agents            *settings.Settings
 	serviceCIDR       netip.Prefix // the IPv4 network of Services
 	firstFreeIP       netip.Addr   // start of the range Settings.Free
 	numFreeIPs        int          // size of that range
@@ -90,16 +90,6 @@ type Site struct {
 	outside   *peer.Client
 	// whyNoOutside is the reason why this machine cannot be the external host, or "" if it can.
 	whyNoOutside string
-}
-
-// agentSettings is the part of the agents' settings.yaml that scenarios depend on.
-type agentSettings struct {
-	Defaults         string   `json:"defaults"`
-	ServiceCIDRs     []string `json:"serviceCIDRs"`
-	TrafficMode      string   `json:"trafficMode"`
-	TunnelType       string   `json:"tunnelType"`
-	ProxyAll         bool     `json:"proxyAll"`
-	LoadBalancerMode string   `json:"loadBalancerMode"`
 }
 
 // node is a node of the real cluster that scenarios can use.
@@ -259,9 +249,7 @@ func (t *Site) discoverNodes(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("the settings of the agents: %w", err)
 		}
-		if err := yaml.Unmarshal([]byte(m.Data["settings.yaml"]), &t.agents); err != nil {
-			return fmt.Errorf("the settings of the agents: %w", err)
-		}
+		t.agents, _ = settings.ParseLenient([]byte(m.Data["settings.yaml"])) // a later release has more settings
 	}
 	if len(t.nodes) == 0 {
 		return fmt.Errorf("none of %d nodes is ready and has an agent of Towtank that is: towtank check says why",
@@ -272,19 +260,22 @@ func (t *Site) discoverNodes(ctx context.Context) error {
 
 // findServiceCIDR sets serviceCIDR to the cluster's IPv4 Service CIDR, which must have at least 256 addresses.
 func (t *Site) findServiceCIDR(ctx context.Context) error {
-	if len(t.agents.ServiceCIDRs) == 0 { // the agents use the same fallback
+	cidrs := slices.Clone(t.agents.ServiceCIDRs)
+	if len(cidrs) == 0 { // the agents use the same fallback
 		if c, err := t.Kube.NetworkingV1().ServiceCIDRs().Get(ctx, "kubernetes", metav1.GetOptions{}); err == nil {
-			t.agents.ServiceCIDRs = c.Spec.CIDRs
+			for _, text := range c.Spec.CIDRs {
+				p, _ := netip.ParsePrefix(text) // the API server has validated it
+				cidrs = append(cidrs, p)
+			}
 		}
 	}
-	for _, text := range t.agents.ServiceCIDRs {
-		if p, err := netip.ParsePrefix(text); err == nil && p.Addr().Is4() {
+	for _, p := range cidrs {
+		if p.Addr().Is4() {
 			t.serviceCIDR = p.Masked()
 		}
 	}
 	if !t.serviceCIDR.IsValid() || t.serviceCIDR.Bits() > 24 {
-		return fmt.Errorf("the network of Services is %v: scenarios need an IPv4 network of 256 addresses",
-			t.agents.ServiceCIDRs)
+		return fmt.Errorf("the network of Services is %v: scenarios need an IPv4 network of 256 addresses", cidrs)
 	}
 	return nil
 }

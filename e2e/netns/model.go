@@ -13,7 +13,8 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/config"
-	"towtank/internal/lib/modes"
+	agentsettings "towtank/internal/agent/settings"
+	"towtank/internal/scenarios/invariant/history"
 	"towtank/internal/sim/underlay"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/reference"
@@ -22,20 +23,8 @@ import (
 
 // referenceOptions converts scenario options to the options of the reference model.
 func referenceOptions(o lang.Options) *reference.Options {
-	r := &reference.Options{
-		ProxyAll: o.ProxyAll, ProxyLoadBalancerIPs: o.ProxyLoadBalancerIPs, SkipServices: o.SkipServices,
-		NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs,
-		NoFailback: o.NoFailback, StrictEgress: o.StrictEgress, NoSNAT: o.NoSNAT,
-		MaxEgressIPsPerNode: max(o.MaxEgressIPsPerNode, 0),
-		Tunnelled:           config.Traffic(o.Traffic) == config.Encap,
-		DSR:                 o.LoadBalancerMode == modes.LoadBalancerDSR,
-	}
+	r := history.ReferenceOptions(agentsettings.Of(&o), o.IPv4(), o.IPv6())
 	r.Machines = []netip.Prefix{netip.MustParsePrefix("172.18.0.0/16"), netip.MustParsePrefix("fd00:18::/64")}
-	for _, p := range o.ServiceCIDRs {
-		if (p.Addr().Is6() && o.IPv6()) || (p.Addr().Is4() && o.IPv4()) {
-			r.ServiceCIDRs = append(r.ServiceCIDRs, p)
-		}
-	}
 	return r
 }
 

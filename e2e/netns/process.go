@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"towtank/agent/config"
-	"towtank/agent/shell/daemon"
 	"towtank/e2e/space"
 	agentsettings "towtank/internal/agent/settings"
 	"towtank/scenarios"
@@ -22,56 +21,9 @@ import (
 
 // settings converts scenario options to the contents of the agent's settings file.
 func settings(o lang.Options) ([]byte, error) {
-	maxIPs := o.MaxEgressIPsPerNode
-	proxy := o.ProxyLoadBalancerIPs
-	return json.Marshal(daemon.Settings{ // YAML reads JSON
-		ServiceCIDRs: o.ServiceCIDRs, TrafficMode: o.Traffic, TunnelType: o.Tunnel, ProxyAll: o.ProxyAll,
-		ProxyLoadBalancerIPs: &proxy,
-		SkipServices:         o.SkipServices, NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs,
-		LoadBalancerMode:    o.LoadBalancerMode,
-		MaxEgressIPsPerNode: &maxIPs, AuditEvery: o.AuditEvery.String(), Membership: o.Membership,
-		MemberTimeout: o.MemberTimeout.String(), MemberRejoin: o.MemberRejoin.String(),
-		AgentGrace:    unlessZero(o.AgentGrace),
-		NetworkPolicy: policyMode(o.NetworkPolicy),
-		FlowLog:       policyMode(o.FlowLog),
-		Encryption:    policyMode(o.Encryption),
-		ClusterCIDRs:  sim.ClusterCIDRsWith(o.Encryption, o.ClusterCIDRs),
-		Resolvers:     o.Resolvers, MinDomainTTL: unlessZero(o.MinDomainTTL),
-		Failback: falseIf(o.NoFailback), TuneConntrack: falseIf(o.NoTuneConntrack),
-		StrictEgress: o.StrictEgress, ResolveNames: o.ResolveNames, HostRulesFirst: o.HostRulesFirst,
-		FastPath: o.FastPath, UntrackedGossip: o.UntrackedGossip, WatchByNamespace: o.WatchByNamespace,
-		RecordsPerSecond: o.RecordsPerSecond, DomainRepliesPerSecond: o.DomainRepliesPerSecond,
-		TransportInterface: o.TransportInterface, NoSNAT: o.NoSNAT,
-		LeaveOnStop: !o.NoLeaveOnStop, // for agent N stop; agent N restart kills
-	})
-}
-
-// falseIf returns the value for an agent setting that is on by default. If off is true, it returns a pointer to false.
-// Otherwise it returns nil, which omits the key from the settings file, because older agents do not know the key.
-func falseIf(off bool) *bool {
-	if off {
-		return new(bool)
-	}
-	return nil
-}
-
-// unlessZero formats duration d for the agent's settings file. For 0 it returns "", which omits the key from the file,
-// because older agents do not know the key.
-func unlessZero(d time.Duration) string {
-	if d == 0 {
-		return ""
-	}
-	return d.String()
-}
-
-// policyMode converts the mode of a feature, such as network policy or encryption, to a value for the agent's settings
-// file. For "off" it returns "", which omits the key from the file. Off is the default, and agents of version 0.1
-// reject these keys.
-func policyMode(mode string) daemon.Mode {
-	if mode == config.PolicyOff {
-		return ""
-	}
-	return daemon.Mode(mode)
+	file := agentsettings.Of(&o)
+	file.ClusterCIDRs = sim.ClusterCIDRsWith(o.Encryption, o.ClusterCIDRs)
+	return json.Marshal(agentsettings.WithoutDefaults(file)) // YAML reads JSON
 }
 
 // startTimeout is how long to wait for a new agent to accept CNI calls.
@@ -237,7 +189,11 @@ func (o *controller) run() (err error) {
 		"--leader-elect=false", "--membership", o.c.opts.Membership}
 	if o.c.opts.ReleaseOutOfService { // Older controllers do not know the flag.
 		file := filepath.Join(o.dir, "settings.yaml")
-		if err := os.WriteFile(file, []byte("releaseOutOfService: true\n"), 0o644); err != nil {
+		text, err := settings(o.c.opts)
+		if err != nil {
+			return err
+		}
+		if err := os.WriteFile(file, text, 0o644); err != nil {
 			return err
 		}
 		args = append(args, "--settings", file)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"towtank/e2e/vswitchd"
+	agentsettings "towtank/internal/agent/settings"
 	"towtank/internal/e2e/prereq"
 	"towtank/internal/e2e/pressure"
 	"towtank/scenarios"
@@ -36,16 +37,10 @@ func (s Settings) maxAdvance(p platform) time.Duration {
 	return cmp.Or(s.MaxAdvance, time.Minute)
 }
 
-// supportedOptions are the scenario options that real nodes implement. A file that sets any other option is skipped, so
-// a new option is never ignored.
+// supportedOptions are the scenario options that real nodes implement, besides the agents' settings. A file that sets
+// any other option is skipped, so a new option is never ignored.
 var supportedOptions = []string{
-	"auditEvery", "clusterCIDRs", "datapath", "dirty", "encryption", "exceptCIDRs", "failback", "flowLog", "functions",
-	"ip", "loadBalancerMode", "maxEgressIPsPerNode", "memberRejoin", "memberTimeout", "membership", "minDomainTTL",
-	"networkPolicy", "nics", "nodePortAddresses", "nodePortRange", "openvswitch", "podCIDRSize", "proxyAll",
-	"proxyLoadBalancerIPs", "resolveNames", "resolvers", "serviceCIDR", "skipServices", "strictEgress", "thresholds",
-	"traffic", "tunnel", "leaveOnStop", "tuneConntrack", "defaults", "hostRulesFirst", "fastPath", "untrackedGossip",
-	"agentGrace", "releaseOutOfService", "transportInterface", "noSNAT", "recordsPerSecond", "domainRepliesPerSecond",
-	"watchByNamespace",
+	"datapath", "dirty", "functions", "ip", "nics", "nodePortRange", "openvswitch", "podCIDRSize", "thresholds",
 }
 
 var (
@@ -143,7 +138,7 @@ func (s Settings) skipReason(f *lang.File, p platform) (string, error) {
 		switch step := in.Step.(type) {
 		case lang.Option:
 			for _, setting := range step.Settings {
-				if !slices.Contains(supportedOptions, setting.Key) {
+				if agentsettings.Lookup(setting.Key) == nil && !slices.Contains(supportedOptions, setting.Key) {
 					why = fmt.Sprintf("real nodes do not have the option %s", setting.Key)
 				}
 			}

@@ -185,6 +185,9 @@ func unknownOption(word, key string, parts []part) error {
 func optionNames(parts []part) string {
 	var names []string
 	for _, p := range parts {
+		if p.unsupported {
+			continue
+		}
 		name := p.name + "=…"
 		if p.readUnknown != nil || p.ops == "" {
 			name = p.usage()
@@ -223,7 +226,7 @@ func optionsUsage(parts []part) string {
 		w := parts[i].usage()
 		last := len(words) - 1
 		switch {
-		case parts[i].hidden:
+		case parts[i].hidden, parts[i].unsupported:
 		case parts[i].usageText != "":
 			words = append(words, parts[i].usageText)
 		case parts[i].alternative && last >= 0:

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	agentsettings "towtank/internal/agent/settings"
 	"towtank/internal/lib/spelling"
 )
 
@@ -177,10 +178,11 @@ func (v *nameVisitor) declare() {
 			v.failf("must come before nodes")
 		}
 		for _, setting := range s.Settings {
-			if c.options[setting.Key] {
+			key := agentsettings.CanonicalOption(setting.Key)
+			if c.options[key] {
 				v.failf("%s is set twice", setting.Key)
 			}
-			c.options[setting.Key] = true
+			c.options[key] = true
 			var o Options
 			if err := o.set(setting); err != nil {
 				v.failf("%s: %v", setting.Key, err)

@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	agentsettings "towtank/internal/agent/settings"
 )
 
 var updateDocs = goflag.Bool("update-docs", false, "write the usage of the commands into docs/reference/scenarios.md")
@@ -55,6 +57,9 @@ func TestDocsHaveEveryCommand(t *testing.T) {
 		}
 	}
 	for _, o := range new(Options).parts() {
+		if s := agentsettings.Lookup(o.name); s != nil && s.Name == o.name && s.ScenarioDefault == nil {
+			continue // settings.md describes it
+		}
 		if !strings.Contains(docs, "`"+o.name+"`") {
 			t.Errorf("%s does not say what option %s does", name, o.usage())
 		}

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/tools/txtar"
 
 	"towtank/internal/agent/defaults"
+	agentsettings "towtank/internal/agent/settings"
 )
 
 // File is a parsed scenario.
@@ -122,12 +123,15 @@ func presets(list []Setting) (out []Setting) {
 }
 
 // Sets reports whether the file sets the option with the given key, for any backend. Options that defaults=VERSION
-// implies count as set.
+// implies count as set. An option with two names, such as traffic and trafficMode, is found under both.
 func (f *File) Sets(key string) bool {
+	hasKey := func(s Setting) bool {
+		return agentsettings.CanonicalOption(s.Key) == agentsettings.CanonicalOption(key)
+	}
 	for i := range f.Lines {
 		s, _ := f.Lines[i].Step.(Option)
 		all := append(presets(s.Settings), s.Settings...)
-		if slices.ContainsFunc(all, func(x Setting) bool { return x.Key == key }) {
+		if slices.ContainsFunc(all, hasKey) {
 			return true
 		}
 	}

@@ -9,12 +9,13 @@ import (
 	"time"
 
 	"towtank/agent/config"
-	"towtank/internal/agent/defaults"
-	"towtank/internal/lib/modes"
+	agentsettings "towtank/internal/agent/settings"
 )
 
 // Options are the settings of the cluster and its agents.
 type Options struct {
+	config.SharedSettings
+
 	// Defaults is the version whose recommended settings apply unless the file sets them itself; empty stands for none.
 	Defaults string
 	// IP is v4, v6 or dual.
@@ -101,13 +102,16 @@ type Options struct {
 
 // DefaultOptions returns the options of a file that sets none.
 func DefaultOptions() Options {
-	return Options{
-		IP: "v4", Traffic: string(config.Encap), Tunnel: modes.TunnelGeneve, ProxyAll: true, ProxyLoadBalancerIPs: true,
-		MaxEgressIPsPerNode: 255, LoadBalancerMode: modes.LoadBalancerNAT, PodCIDRSize: 24, NICs: 1,
-		ServiceCIDRs:  []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16"), netip.MustParsePrefix("fd00:96::/112")},
-		MemberTimeout: 15 * time.Second, MemberRejoin: 60 * time.Second, AuditEvery: 60 * time.Second,
-		Membership: config.MembershipLocal, NetworkPolicy: config.PolicyEnforce,
-	}
+	o := Options{IP: "v4", PodCIDRSize: 24, NICs: 1}
+	agentsettings.Copy(&o, agentsettings.TankDefaults())
+	o.ServiceCIDRs = []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16"), netip.MustParsePrefix("fd00:96::/112")}
+	// These fields are documented to be zero unless the file sets them.
+	o.FlowLog = ""
+	o.Encryption = ""
+	o.MinDomainTTL = 0
+	o.RecordsPerSecond = 0
+	o.DomainRepliesPerSecond = 0
+	return o
 }
 
 // IPv4 reports whether the cluster has IPv4.
@@ -116,83 +120,22 @@ func (o Options) IPv4() bool { return o.IP != "v6" }
 // IPv6 reports whether the cluster has IPv6.
 func (o Options) IPv6() bool { return o.IP != "v4" }
 
-// parts returns a parser and printer (a part) for each cluster option, in the order of the documentation. Each part
-// reads and writes its field in o.
+// parts returns a parser and printer (a part) for each cluster option: first for the agents' settings, and then for
+// the options that describe the cluster. Each part reads and writes its field in o.
 func (o *Options) parts() []part {
-	networks := func(name, value string, v *[]netip.Prefix) part {
-		parse := func(w string) ([]netip.Prefix, error) { return splitList(w, parsePrefix) }
-		return listField(name, value, ",", v, parse)
-	}
-	services := networks("serviceCIDR", "CIDR[,CIDR]", &o.ServiceCIDRs)
-	read := services.read
-	services.read = func(op, w string) error {
-		err := read(op, w)
-		cidrs := o.ServiceCIDRs
-		sameFamily := len(cidrs) == 2 && cidrs[0].Addr().Is4() == cidrs[1].Addr().Is4()
-		if err == nil && (len(cidrs) > 2 || sameFamily) {
-			err = fmt.Errorf("found %q, allowed: one network, or one of each family", w)
-		}
-		return err
-	}
-	return []part{
-		choice("defaults", &o.Defaults, defaults.Versions()...),
+	return append(o.settingParts(),
 		choice("ip", &o.IP, "v4", "v6", "dual"),
-		choice("traffic", &o.Traffic, string(config.Encap), string(config.NoEncap), string(config.Hybrid)),
-		choice("tunnel", &o.Tunnel, modes.TunnelGeneve, modes.TunnelVXLAN),
-		boolChoice("proxyAll", &o.ProxyAll, true, "true", "false"),
-		boolChoice("proxyLoadBalancerIPs", &o.ProxyLoadBalancerIPs, true, "true", "false"),
-		number("maxEgressIPsPerNode", &o.MaxEgressIPsPerNode, 0, 8191),
-		boolChoice("failback", &o.NoFailback, false, "true", "false"),
-		boolChoice("strictEgress", &o.StrictEgress, true, "true", "false"),
-		boolChoice("hostRulesFirst", &o.HostRulesFirst, true, "true", "false"),
-		boolChoice("fastPath", &o.FastPath, true, "true", "false"),
-		boolChoice("untrackedGossip", &o.UntrackedGossip, true, "true", "false"),
-		choice("transportInterface", &o.TransportInterface, "eth0"),
-		boolChoice("noSNAT", &o.NoSNAT, true, "true", "false"),
-		boolChoice("leaveOnStop", &o.NoLeaveOnStop, false, "true", "false"),
-		boolChoice("tuneConntrack", &o.NoTuneConntrack, false, "true", "false"),
-		servicesOrIPs("skipServices", "NS/NAME,…", &o.SkipServices),
-		choice("loadBalancerMode", &o.LoadBalancerMode, modes.LoadBalancerNAT, modes.LoadBalancerDSR),
-		networks("nodePortAddresses", "CIDR,…", &o.NodePortAddresses),
-		networks("exceptCIDRs", "CIDR,…", &o.ExceptCIDRs),
 		networks("onLink", "CIDR,…", &o.OnLink),
 		number("podCIDRSize", &o.PodCIDRSize, 24, 30),
-		services,
 		field("nodePortRange", "30000-32767", &o.NodePorts, parsePortRange,
 			func(r [2]uint16) string { return fmt.Sprintf("%d-%d", r[0], r[1]) }),
 		number("nics", &o.NICs, 1, 2),
 		number("functions", &o.Functions, 0, 7),
-		choice("membership", &o.Membership, config.MembershipLocal, config.MembershipGroups),
-		choice("networkPolicy", &o.NetworkPolicy, config.PolicyEnforce, config.PolicyAudit, config.PolicyOff),
-		choice("flowLog", &o.FlowLog, config.FlowLogOff, config.FlowLogDropped, config.FlowLogAll),
-		choice("encryption", &o.Encryption, config.EncryptionOff, config.EncryptionPreferred,
-			config.EncryptionRequired),
-		networks("clusterCIDRs", "CIDR,…", &o.ClusterCIDRs),
-		servicesOrIPs("resolvers", "NS/NAME|IP,…", &o.Resolvers),
-		duration("minDomainTTL", "60s", &o.MinDomainTTL, time.Second),
-		boolChoice("resolveNames", &o.ResolveNames, true, "true", "false"),
-		number("domainRepliesPerSecond", &o.DomainRepliesPerSecond, 1, 50_000),
-		number("recordsPerSecond", &o.RecordsPerSecond, 1, 10_000),
-		duration("memberTimeout", "15s", &o.MemberTimeout, time.Second),
-		duration("memberRejoin", "60s", &o.MemberRejoin, time.Second),
-		field("agentGrace", "5m", &o.AgentGrace, parseAgentGrace, formatDuration),
-		boolChoice("watchByNamespace", &o.WatchByNamespace, true, "true", "false"),
-		boolChoice("releaseOutOfService", &o.ReleaseOutOfService, true, "true", "false"),
-		duration("auditEvery", "60s", &o.AuditEvery, time.Second),
 		boolChoice("dirty", &o.Dirty, true, "true", "false"),
 		choice("datapath", &o.Datapath, Kernel, Userspace),
 		thresholds(&o.Thresholds),
 		field("openvswitch", "3.3", &o.OpenVSwitch, parseVersion, identity),
-	}
-}
-
-// parseAgentGrace parses a duration of at least a second, or 0s, which turns the grace off.
-func parseAgentGrace(w string) (time.Duration, error) {
-	grace, err := parseDuration(w, 0)
-	if err == nil && grace != 0 && grace < time.Second {
-		return 0, fmt.Errorf("found %q, allowed: 0s, or 1s and more", w)
-	}
-	return grace, err
+	)
 }
 
 // parsePortRange parses a range of ports written as FIRST-LAST, such as 30000-32767.
@@ -213,25 +156,6 @@ func parseVersion(w string) (string, error) {
 		return "", fmt.Errorf("found %q, allowed: MAJOR.MINOR, such as 3.3", w)
 	}
 	return w, nil
-}
-
-// servicesOrIPs describes how an option with a comma-separated list of Services (NS/NAME) and IP addresses is parsed
-// into *v and printed.
-func servicesOrIPs(name, value string, v *[]string) part {
-	return part{
-		name: name, value: value, ops: "=",
-		read: func(_, w string) (err error) {
-			*v, err = splitList(w, func(s string) (string, error) {
-				if ip, err := netip.ParseAddr(s); err == nil {
-					return ip.String(), nil
-				}
-				_, _, err := parseNamespaced(s)
-				return s, err
-			})
-			return err
-		},
-		text: func() string { return strings.Join(*v, ",") },
-	}
 }
 
 // set parses the value of one KEY=VALUE setting, and stores it in the matching field of o.

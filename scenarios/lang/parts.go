@@ -39,6 +39,8 @@ type part struct {
 	// usageText, if set, replaces the generated usage text of the part. hidden omits the option from the usage text.
 	usageText string
 	hidden    bool
+	// unsupported is set for an option that exists only to explain why it is refused. No list of options has it.
+	unsupported bool
 	// omitNameInErrors is set if the part's errors are clear without its name as a prefix.
 	omitNameInErrors bool
 	// readUnknown parses an option that no other part describes, such as a label. At most one part of a command can set

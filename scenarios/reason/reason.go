@@ -9,6 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"towtank/agent/config"
+	"towtank/internal/agent/settings"
 	"towtank/internal/scenarios/explain"
 	"towtank/internal/sim/netpol"
 	"towtank/sim/kube"
@@ -63,6 +65,8 @@ type End struct {
 
 // Cluster holds the API objects and the agent settings from which explanations are derived.
 type Cluster struct {
+	config.SharedSettings
+
 	Objects      Objects
 	ServiceCIDRs []netip.Prefix
 	// NetworkPolicy is the agents' networkPolicy setting; "" means enforce.
@@ -72,9 +76,9 @@ type Cluster struct {
 }
 
 func (c *Cluster) internal() *explain.Cluster {
-	return &explain.Cluster{
-		Objects: c.Objects, ServiceCIDRs: c.ServiceCIDRs, NetworkPolicy: c.NetworkPolicy, StrictEgress: c.StrictEgress,
-	}
+	cluster := &explain.Cluster{Objects: c.Objects}
+	settings.Copy(cluster, c)
+	return cluster
 }
 
 // Why explains the outcome of the connection x in a sentence without a final full stop. It returns "" if it finds no

@@ -100,7 +100,7 @@ func (v *View) Dial(c Client, to netip.AddrPort, proto uint8) Answer {
 	sharesWithMachine := false // some Service leaves the other ports of the address to a host
 	for _, key := range slices.Sorted(maps.Keys(v.Services)) {
 		svc := v.Services[key]
-		role := v.roleOf(svc, key, to.Addr())
+		role := v.roleOf(svc, to.Addr())
 		if role == roleNone {
 			continue
 		}
@@ -287,18 +287,32 @@ const (
 
 // Serves reports whether this node load-balances address a as a load balancer IP or an external IP of any Service.
 func (v *View) Serves(a netip.Addr) bool {
-	for key, svc := range v.Services { //determinism:ignore it is an or
-		if r := v.roleOf(svc, key, a); r == roleBalancer || r == roleExternal {
+	for _, svc := range v.Services { //determinism:ignore it is an or
+		if r := v.roleOf(svc, a); r == roleBalancer || r == roleExternal {
 			return true
 		}
 	}
 	return false
 }
 
-// roleOf returns how the Service svc uses address a, for example as a ClusterIP or an external IP. key is the Service's
-// namespace/name. Unlike addressRole, roleOf takes into account that nodes do not proxy some Services, such as headless
-// Services and those in Options.SkipServices.
-func (v *View) roleOf(svc *corev1.Service, key string, a netip.Addr) role {
+// Skips reports whether nodes with these options leave the Service to another proxy, or to none.
+func (o *Options) Skips(svc *corev1.Service) bool {
+	if _, headless := svc.Labels[corev1.IsHeadlessService]; headless {
+		return true
+	}
+	names := append([]string{svc.Namespace + "/" + svc.Name, svc.Spec.ClusterIP}, svc.Spec.ClusterIPs...)
+	for _, entry := range o.SkipServices {
+		if slices.Contains(names, entry) {
+			return true
+		}
+	}
+	_, hasProxyName := svc.Labels["service.kubernetes.io/service-proxy-name"]
+	return hasProxyName
+}
+
+// roleOf returns how the Service svc uses address a, for example as a ClusterIP or an external IP. Unlike
+// addressRole, roleOf takes into account that nodes do not proxy some Services.
+func (v *View) roleOf(svc *corev1.Service, a netip.Addr) role {
 	if svc.Spec.Type == corev1.ServiceTypeExternalName || svc.Spec.ClusterIP == corev1.ClusterIPNone ||
 		svc.Spec.ClusterIP == "" {
 		return roleNone
@@ -307,10 +321,7 @@ func (v *View) roleOf(svc *corev1.Service, key string, a netip.Addr) role {
 	if r == roleNone {
 		return r
 	}
-	_, headless := svc.Labels[corev1.IsHeadlessService]
-	_, proxied := svc.Labels["service.kubernetes.io/service-proxy-name"]
-	if headless || proxied || slices.Contains(v.Options.SkipServices, key) ||
-		slices.Contains(v.Options.SkipServices, svc.Spec.ClusterIP) {
+	if v.Options.Skips(svc) {
 		if r == roleNode {
 			return roleNone
 		}

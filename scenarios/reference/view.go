@@ -15,6 +15,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/config"
 	"towtank/internal/sim/underlay"
 )
 
@@ -30,6 +31,8 @@ const (
 
 // Options holds the cluster-wide settings that the model depends on. Most fields mirror settings of the agent.
 type Options struct {
+	config.SharedSettings
+
 	ProxyAll                 bool
 	ProxyLoadBalancerIPs     bool
 	SkipServices             []string       // Services that nodes do not proxy, as namespace/name or ClusterIP

@@ -1,13 +1,13 @@
 package state
 
 import (
-	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/config"
 	"towtank/agent/internal/reads"
+	"towtank/internal/agent/serviceproxy"
 	"towtank/internal/lib/modes"
 )
 
@@ -35,14 +35,7 @@ func (s *State) deriveDirect() {
 // AnyDirect reports whether any Service uses direct server return.
 func (v *View) AnyDirect() bool { return v.anyDirect() }
 
-// IsSkipped reports whether the agent should not proxy the Service svc. That is the case if the Service has a label for
-// which kube-proxy also skips it. It is also the case if cfg.SkipServices lists the Service's namespace/name or one of
-// its ClusterIPs.
+// IsSkipped reports whether the agent should not proxy the Service svc.
 func IsSkipped(cfg *config.Config, svc *corev1.Service) bool {
-	_, proxied := svc.Labels["service.kubernetes.io/service-proxy-name"]
-	_, headless := svc.Labels[corev1.IsHeadlessService]
-	return proxied || headless || slices.ContainsFunc(cfg.SkipServices, func(skip string) bool {
-		return skip == svc.Namespace+"/"+svc.Name || slices.Contains(svc.Spec.ClusterIPs, skip) ||
-			skip == svc.Spec.ClusterIP
-	})
+	return serviceproxy.Decide(cfg, svc).Proxy != serviceproxy.Agent
 }

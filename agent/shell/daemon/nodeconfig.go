@@ -66,10 +66,7 @@ func nodeConfig(ctx context.Context, o Options, lacks *shell.Lacks) (*config.Con
 // configOf builds and validates the agent's configuration from the given settings and Node. The function find
 // returns the local links that have one of the Node's addresses, and list returns the addresses of a link.
 func configOf(s *Settings, node *corev1.Node, find nodeconfig.Find, list nodeconfig.List) (*config.Config, error) {
-	c, err := s.file().Config()
-	if err != nil {
-		return nil, err
-	}
+	c := s.file().Config()
 	if err := nodeconfig.Learn(c, node, find); err != nil {
 		return nil, err
 	}

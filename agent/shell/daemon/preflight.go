@@ -120,10 +120,7 @@ func kernelChecksTCPWindows() bool {
 // use tunnels and Open vSwitch has the kernel datapath, it also returns an error if a kernel module for the tunnels is
 // missing. Nil settings mean the defaults.
 func checkDatapath(s *Settings, f datapath.Features) error {
-	c, err := cmp.Or(s, &Settings{}).file().Config()
-	if err != nil {
-		return err
-	}
+	c := cmp.Or(s, &Settings{}).file().Config()
 	if c.Encrypts() {
 		if err := checkEncryption(f); err != nil {
 			return fmt.Errorf("encryption %s: %w", c.Encryption, err)

@@ -19,8 +19,7 @@ func TestDefaults(t *testing.T) {
 		g := NewWithT(t)
 		s, err := Parse[Mode]([]byte(file))
 		g.Expect(err).NotTo(HaveOccurred())
-		c, err := s.Config()
-		g.Expect(err).NotTo(HaveOccurred())
+		c := s.Config()
 		got := [5]bool{c.NoFailback, c.StrictEgress, c.HostRulesFirst, c.FastPath, c.UntrackedGossip}
 		g.Expect(got).To(Equal(want), file)
 	}

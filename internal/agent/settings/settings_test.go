@@ -33,11 +33,11 @@ func TestWrongTypes(t *testing.T) {
 
 func TestEverySettingHasAValidExample(t *testing.T) {
 	g := NewWithT(t)
-	for _, name := range settingNames() {
+	for _, name := range names() {
 		err := parseAndValidate(name + ": {a: b}")
 		g.Expect(err).To(MatchError(HavePrefix("setting " + name + ": ")))
 		_, example, _ := strings.Cut(err.Error(), "for example ")
 		g.Expect(example).To(HavePrefix(name + ": "))
-		g.Expect(parseAndValidate(example)).To(Succeed(), "add %s to the examples", name)
+		g.Expect(parseAndValidate(example)).To(Succeed(), "correct the Example of %s", name)
 	}
 }

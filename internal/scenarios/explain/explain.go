@@ -13,8 +13,10 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/config"
 	"towtank/agent/pipeline"
 	"towtank/datapath/openflow"
+	"towtank/internal/agent/serviceproxy"
 	"towtank/internal/scenarios/failure"
 	"towtank/internal/sim/netpol"
 	"towtank/scenarios/lang"
@@ -65,12 +67,16 @@ type End struct {
 
 // Cluster holds the API objects and the agent settings from which explanations are derived.
 type Cluster struct {
+	config.SharedSettings
+
 	Objects      Objects
 	ServiceCIDRs []netip.Prefix
 	// NetworkPolicy is the agents' networkPolicy setting; "" means enforce.
 	NetworkPolicy string
 	// StrictEgress is the agents' strictEgress setting.
 	StrictEgress bool
+	// SkipServices is the agents' skipServices setting.
+	SkipServices []string
 	// NoSNAT is the agents' noSNAT setting.
 	NoSNAT bool
 	// LacksKubeProxy is set if the agents have proxyAll=false, but no kube-proxy runs.
@@ -121,6 +127,10 @@ func (c *Cluster) Why(x Connection) failure.Reason {
 	}
 	if why := c.explainEncryptionDrop(x); why.Found() {
 		return why
+	}
+	// This comes late, because kube-proxy may have handled the connection.
+	if svc, port := c.serviceAt(x); port != nil && c.proxyOf(svc).Proxy == serviceproxy.KubeProxy {
+		return c.explainSkipped(svc)
 	}
 	if c.lacksHost(x) {
 		return explainMissingHost(x)

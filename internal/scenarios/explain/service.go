@@ -12,6 +12,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"towtank/internal/agent/serviceproxy"
+	"towtank/internal/agent/settings"
 	"towtank/internal/lib/spelling"
 	"towtank/internal/scenarios/failure"
 	"towtank/internal/sim/underlay"
@@ -97,6 +99,9 @@ func (c *Cluster) explainService(svc *corev1.Service, port *corev1.ServicePort, 
 		return failure.WrongFamily.Of(svc.Name).Textf(
 			"%s has no %s: its ipFamilies are %v", what, family(x.To.Addr()), f)
 	}
+	if proxy := c.proxyOf(svc).Proxy; !x.Answered && (proxy == serviceproxy.Other || proxy == serviceproxy.None) {
+		return c.explainSkipped(svc)
+	}
 	if c.LacksKubeProxy && !x.Answered && c.needsProxyAll(svc, x) {
 		return c.WhyUnserved(x)
 	}
@@ -134,6 +139,16 @@ func (c *Cluster) explainService(svc *corev1.Service, port *corev1.ServicePort, 
 			what, policy, x.Node, strings.Join(ready, ", "))
 	}
 	return failure.Reason{}
+}
+
+func (c *Cluster) proxyOf(svc *corev1.Service) serviceproxy.Decision {
+	return serviceproxy.Decide(settings.Of(c).Config(), svc)
+}
+
+// explainSkipped explains that the agents do not serve the Service.
+func (c *Cluster) explainSkipped(svc *corev1.Service) failure.Reason {
+	return failure.SkippedService.Of(svc.Name).Textf(
+		"the agents skip Service %s, because it %s", objectKey(svc), c.proxyOf(svc))
 }
 
 // WhyUnserved explains that nothing serves the connection x in a cluster with neither proxyAll nor kube-proxy. It

@@ -22,6 +22,7 @@ const (
 	NoServicePort
 	WrongFamily
 	NoKubeProxy
+	SkippedService
 	OutsideSourceRanges
 	NoEndpoint
 	NoLocalEndpoint

@@ -39,7 +39,7 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 	doubt := func(format string, a ...any) {
 		real.Warnings = append(real.Warnings, escape.Line(fmt.Sprintf(format, a...)))
 	}
-	settings := b.configFromConfigMap()
+	var running *config.Config                            // of the first node that was read
 	annotationsByObject := map[string]map[string]string{} // by kind and key, as returned by idOf
 	versions := map[string][]string{}
 	for _, name := range slices.Sorted(maps.Keys(b.snapshotByNode)) {
@@ -53,7 +53,7 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 			continue
 		}
 		if real.Compared == nil {
-			settings = &n.Config
+			running = &n.Config
 			real.Datapath = lang.Userspace
 			if n.Features.Datapath == modes.KernelDatapath {
 				real.Datapath = lang.Kernel
@@ -85,10 +85,10 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 	}
 	real.Unread = slices.DeleteFunc(slices.Sorted(maps.Keys(cluster.Nodes)),
 		func(n string) bool { return slices.Contains(real.Compared, n) })
-	var assumed []string
 	if b.Mode.Simulate == plan.EnforceAlways {
 		real.Differences = nil
 	}
+	settings, ignored := b.agentSettings(running)
 	if len(real.NotEnforcing) == len(real.Compared) {
 		real.NotEnforcing = nil
 	} else { // some nodes enforce policies, as during a rollout of the setting
@@ -98,10 +98,16 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 		doubt("the agents' settings were not read: they are taken to be those of the manifests")
 		real.KubeProxy = true
 	} else {
-		real.Settings, assumed = scenarioSettings(settings)
+		real.Settings = settings
 		real.KubeProxy = !settings.ProxyAll
-		real.SkipServices = settings.SkipServices
-		real.Warnings = append(real.Warnings, hiddenNodeWarnings(cluster, settings)...)
+		serviceCIDRs := settings.ServiceCIDRs
+		if running != nil {
+			serviceCIDRs = running.ServiceCIDRs
+		}
+		real.Warnings = append(real.Warnings, hiddenNodeWarnings(cluster, serviceCIDRs)...)
+	}
+	if running == nil && len(ignored) > 0 {
+		doubt("these settings of the agents are unknown or invalid, and were not read: %s", strings.Join(ignored, ", "))
 	}
 	stale := cluster.staleSlices()
 	real.Warnings = append(real.Warnings, slices.Sorted(maps.Values(stale))...)
@@ -110,7 +116,10 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 	if err != nil {
 		return nil, err
 	}
-	p.Assumptions = append(assumed, p.Assumptions...)
+	if running != nil && len(ignored) > 0 {
+		const format = "these settings in the agents' ConfigMap are unknown or invalid, and have no effect: %s"
+		p.Assumptions = append(p.Assumptions, escape.Line(fmt.Sprintf(format, strings.Join(ignored, ", "))))
+	}
 	return p, reach.SimulateRealDifferences(p)
 }
 

@@ -5,6 +5,10 @@ import (
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/agent/serviceproxy"
+	"towtank/internal/agent/settings"
 	"towtank/internal/app/try/plan"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
@@ -12,28 +16,34 @@ import (
 )
 
 // AsInstalled returns a copy of the simulation plan p in which Towtank's agents leave the same Service traffic to
-// kube-proxy as they do in the real cluster. For this, it adds the real values of the agent settings proxyAll and
-// skipServices. Without them, the simulated agents handle all Service traffic themselves.
+// kube-proxy as they do in the real cluster. For this, it adds the real values of the agent settings proxyAll,
+// skipServices and proxyLoadBalancerIPs. Without them, the simulated agents handle all Service traffic themselves.
 //
 // If the real cluster leaves no traffic to kube-proxy, AsInstalled returns p itself.
 func AsInstalled(p *plan.Plan) *plan.Plan {
-	var settings []lang.Setting
+	var options []lang.Setting
 	if p.Real.KubeProxy {
-		settings = append(settings, lang.Setting{Key: "proxyAll", Value: "false"})
+		options = append(options, lang.Setting{Key: "proxyAll", Value: "false"})
 	}
-	if len(p.Real.SkipServices) > 0 {
-		settings = append(settings, lang.Setting{Key: "skipServices", Value: strings.Join(p.Real.SkipServices, ",")})
+	for _, name := range []string{"skipServices", "proxyLoadBalancerIPs"} {
+		s := settings.Lookup(name)
+		if real := p.Real.Settings; real != nil && !settings.SameValue(s.Value(real), s.TankDefault()) {
+			options = append(options, lang.Setting{Key: name, Value: settings.Format(s.Value(real))})
+		}
 	}
-	if settings == nil {
+	if options == nil {
 		return p
 	}
 	copied := *p
+	copied.Unsimulated = slices.DeleteFunc(slices.Clone(p.Unsimulated), func(s plan.UnsimulatedSetting) bool {
+		return slices.ContainsFunc(options, func(option lang.Setting) bool { return option.Key == s.Name })
+	})
 	file := *p.File
 	at := slices.IndexFunc(file.Lines, func(l lang.Line) bool {
 		_, is := l.Step.(lang.Option)
 		return is
 	})
-	line := lang.Line{Number: file.Lines[at].Number, Step: lang.Option{Settings: settings}}
+	line := lang.Line{Number: file.Lines[at].Number, Step: lang.Option{Settings: options}}
 	file.Lines = slices.Insert(slices.Clone(file.Lines), at, line)
 	copied.File = &file
 	return &copied
@@ -114,10 +124,10 @@ func (x *preparation) entryNodes(f sim.Flow, target frontend) []*sim.Node {
 func (x *preparation) whyUnpredictable(f sim.Flow, target frontend, entries []*sim.Node) string {
 	const nameIt = "name the node that receives it with next=NODE"
 	id := target.service.Namespace + "/" + target.service.Name
-	proxyName, foreign := target.service.Labels["service.kubernetes.io/service-proxy-name"]
+	proxy := x.proxyOf(target.service)
 	switch {
-	case foreign:
-		return fmt.Sprintf("Service %s is served by the proxy %q, which is not simulated", id, proxyName)
+	case proxy.Proxy == serviceproxy.Other:
+		return fmt.Sprintf("Service %s is served by the proxy %q, which is not simulated", id, proxy.Name)
 	case target.proxied:
 		return fmt.Sprintf("the load balancer of Service %s (ipMode Proxy) is not simulated; trace a node port", id)
 	case target.kind == clusterIP && f.From.Ext != nil && f.Next == nil:
@@ -126,6 +136,12 @@ func (x *preparation) whyUnpredictable(f sim.Flow, target frontend, entries []*s
 		return "there are too many nodes and endpoints to try each way of the connection; " + nameIt
 	}
 	return ""
+}
+
+// proxyOf returns the proxy that serves the Service in the simulated cluster.
+func (x *preparation) proxyOf(svc *corev1.Service) serviceproxy.Decision {
+	options := x.world.Options()
+	return serviceproxy.Decide(settings.Of(&options).Config(), svc)
 }
 
 func (x *preparation) ruleset(f sim.Flow, target frontend, n *sim.Node) *ruleset {
@@ -165,11 +181,9 @@ func (x *preparation) tryWithRules(s *ruleset, p proxyConfig) (sent scenarios.Se
 // If the real cluster leaves any traffic of this Service to kube-proxy, the function simulates the connection, and
 // checks whether it matches one of kube-proxy's Service rules.
 func (x *preparation) isHandledByKubeProxy(f sim.Flow, target frontend, entry *sim.Node) (bool, error) {
-	skipped := slices.ContainsFunc(x.plan.Real.SkipServices, func(s string) bool {
-		svc := target.service
-		return s == svc.Namespace+"/"+svc.Name || slices.Contains(svc.Spec.ClusterIPs, s)
-	})
-	if !x.plan.Real.KubeProxy && !skipped {
+	proxy := x.proxyOf(target.service).Proxy
+	leavesTraffic := proxy == serviceproxy.KubeProxy || (proxy == serviceproxy.Agent && x.plan.Real.KubeProxy)
+	if !leavesTraffic {
 		return false, nil
 	}
 	// A node looks up a route before kube-proxy translates or rejects the node's own connection, so a route must exist.

@@ -105,6 +105,9 @@ func Prepare(live *scenarios.Live, p *plan.Plan, r Request) (Prepared, error) {
 		x.explainEgresses()
 		return x.Prepared, nil
 	}
+	for _, setting := range p.Unsimulated {
+		x.note("Assumed: %s.", setting.Text)
+	}
 	if err := x.lookUpTarget(); err != nil {
 		return x.Prepared, fmt.Errorf("%s: %w", r.Command(), err)
 	}

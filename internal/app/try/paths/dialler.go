@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"towtank/agent/config"
+	"towtank/internal/agent/settings"
 	"towtank/internal/app/try/expect"
 	"towtank/internal/app/try/facts"
 	"towtank/internal/app/try/judge"
@@ -84,11 +85,12 @@ type Dialler struct {
 	scope *surveyScope
 	Err   error // the first error of the simulator itself
 
-	live      *scenarios.Live
-	World     *sim.World
-	explainer *reason.Cluster
-	Nodes     []*sim.Node // the nodes that can be dialled
-	sources   map[*model.Pod]*sim.Source
+	live        *scenarios.Live
+	World       *sim.World
+	explainer   *reason.Cluster
+	agentConfig *config.Config // the settings of the simulated agents
+	Nodes       []*sim.Node    // the nodes that can be dialled
+	sources     map[*model.Pod]*sim.Source
 	// Outside is the external host on the network of the nodes. internet is a host that has an address in each region.
 	// Either may be nil.
 	Outside, internet *sim.External
@@ -151,7 +153,9 @@ func (c *Dialler) Read(from model.Source) {
 	c.Judge = judge.New(c.Zones)
 	c.sources = map[*model.Pod]*sim.Source{}
 	c.Nodes = nil
-	c.explainer = &reason.Cluster{Objects: c.Cluster, StrictEgress: c.World.Options().StrictEgress}
+	options := c.World.Options()
+	c.agentConfig = settings.Of(&options).Config()
+	c.explainer = c.explainerOf(c.Cluster)
 	c.scratch = make([]*facts.Outcome, len(c.Cluster.EveryPod)+1)
 	for _, name := range c.Cluster.NodeNames {
 		c.Nodes = append(c.Nodes, c.World.Node(name))
@@ -188,4 +192,13 @@ type Listener struct {
 // accept, if an egress rule has domain names, or if a Pod uses TCP for DNS.
 func (c *Dialler) NeedsSwitches() bool {
 	return len(c.Cluster.OverBudget)+len(c.Cluster.ToDomains) > 0 || c.Plan.UsesTCPForDNS
+}
+
+// explainerOf returns an explainer for the given objects, with the settings of the simulated agents.
+func (c *Dialler) explainerOf(objects reason.Objects) *reason.Cluster {
+	return &reason.Cluster{
+		Objects:        objects,
+		SharedSettings: c.agentConfig.SharedSettings,
+		StrictEgress:   c.agentConfig.StrictEgress,
+	}
 }

@@ -17,7 +17,6 @@ import (
 	"towtank/internal/app/try/model"
 	"towtank/internal/app/try/policy"
 	"towtank/scenarios/lang"
-	"towtank/scenarios/reason"
 	"towtank/sim"
 	"towtank/sim/kube"
 )
@@ -263,7 +262,7 @@ func (c *Dialler) addAPIServerLine() {
 // findIdleEgresses adds a message to c.Facts.General for each Egress that selects a tested Pod but is assigned to no
 // node. If all namespaces are tested, it also adds a message for each Egress that selects no Pod.
 func (c *Dialler) findIdleEgresses() {
-	tested := &reason.Cluster{Objects: testedPods{c.Cluster}, StrictEgress: c.explainer.StrictEgress}
+	tested := c.explainerOf(testedPods{c.Cluster})
 	withoutNode, withoutPod := tested.Egresses()
 	for _, why := range withoutNode {
 		c.Facts.General = append(c.Facts.General, facts.Because(facts.Unreached, "%s", why))

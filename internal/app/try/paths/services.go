@@ -14,6 +14,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"towtank/agent/serviceip"
+	"towtank/internal/agent/serviceproxy"
 	"towtank/internal/app/try/bitset"
 	"towtank/internal/app/try/facts"
 	"towtank/internal/app/try/lists"
@@ -128,15 +129,13 @@ func (c *Dialler) relatedObjects(svc *facts.Service) []string {
 // withoutAddress returns the cause to report for a Service that has no address which Towtank serves: an ExternalName, a
 // headless Service, or a Service of another proxy. It returns nil for any other Service.
 func (c *Dialler) withoutAddress(svc *facts.Service) *facts.Cause {
-	const otherProxy = "service.kubernetes.io/service-proxy-name"
-	proxy, other := svc.Labels[otherProxy]
+	proxy := serviceproxy.Decide(c.agentConfig, svc.Service)
 	switch {
 	case svc.Spec.Type == corev1.ServiceTypeExternalName:
 		return facts.Because(facts.None, "%s is another name of %s: there is no DNS here", svc.ID,
 			svc.Spec.ExternalName)
-	case svc.Spec.ClusterIP != corev1.ClusterIPNone && other:
-		return facts.Because(facts.Unknown, "%s is served by the proxy %q (label %s): not tested", svc.ID, proxy,
-			otherProxy)
+	case svc.Spec.ClusterIP != corev1.ClusterIPNone && proxy.Proxy != serviceproxy.Agent:
+		return facts.Because(facts.Unknown, "%s %s: not tested", svc.ID, proxy)
 	case svc.Spec.ClusterIP != corev1.ClusterIPNone:
 		return nil
 	case slices.ContainsFunc(svc.Slices, func(s *discoveryv1.EndpointSlice) bool {

@@ -454,7 +454,10 @@ func (p *Plan) addPoolNetworks(externalHostIPs []netip.Addr, hasDefaultAddresses
 			}
 		}
 	}
-	if len(onLink) > 0 && !p.Real.Served {
+	for _, network := range p.Real.OnLink {
+		onLink = append(onLink, network.String())
+	}
+	if len(onLink) > 0 {
 		p.options = append(p.options, lang.Setting{Key: "onLink", Value: strings.Join(onLink, ",")})
 	}
 }

@@ -2,25 +2,20 @@ package plan
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	"sigs.k8s.io/yaml"
 
-	"towtank/agent/config"
 	"towtank/internal/agent/settings"
 	"towtank/internal/app/try/finding"
 	"towtank/internal/app/try/policy"
 	"towtank/sim/kube"
 )
 
-// checkSettings validates the settings in the agents' ConfigMap o. It also applies the settings that do not concern
-// policies, such as the IP families and the Egress options.
+// checkSettings validates the settings in the agents' ConfigMap o. It gives the valid ones to the
+// simulated agents, and takes the cluster's IP families from them.
 //
 // A setting that would keep an agent from starting is recorded as an error. It is only a warning if the user asked to
 // assume that policies are enforced (Mode.Enforce), or if the input is the earlier version in a comparison
@@ -38,41 +33,12 @@ func (p *Plan) checkSettings(o *object) {
 	default:
 		p.refuse(o, "data", "%s: %v", settingsFile, err)
 	}
-	p.applyEgressSettings(s, err == nil)
-	if s.Encryption == config.EncryptionPreferred || s.Encryption == config.EncryptionRequired {
-		p.assume("WireGuard carries the tunnels between all nodes: encryption is not simulated")
-	}
-	if s.TransportInterface != "" {
-		p.assume("nodes reach each other at their InternalIPs: transportInterface is not simulated")
-	}
-	if s.NoSNAT {
-		p.assume("Pods without an Egress leave with their node's address: noSNAT is not simulated")
-	}
+	p.useSettings(s)
 	for _, network := range slices.Concat(s.ServiceCIDRs, s.ClusterCIDRs) {
 		p.configuredFamilies[policy.Family(network.Addr())] = true
 	}
 	if len(s.ServiceCIDRs) > 0 && s.ServiceCIDRs[0].Addr().Is6() {
 		p.preferIPv6()
-	}
-}
-
-// applyEgressSettings copies the Egress options from the agents' settings s into the scenario's options. It always
-// copies strictEgress and failback. It copies exceptCIDRs, the traffic mode and maxEgressIPsPerNode only if the input
-// has an Egress and isValid is true. The flag isValid means that s passed validation.
-func (p *Plan) applyEgressSettings(s *settings.Settings, isValid bool) {
-	p.setOption("strictEgress", fmt.Sprint(s.StrictEgress), "false")
-	p.setOption("failback", fmt.Sprint(s.Failback == nil || *s.Failback), "true")
-	if !isValid || !slices.ContainsFunc(p.kept, func(o *object) bool { return o.is(kube.KindEgress) }) {
-		return
-	}
-	var except []string
-	for _, network := range s.ExceptCIDRs {
-		except = append(except, network.Masked().String())
-	}
-	p.setOption("exceptCIDRs", strings.Join(except, ","), "")
-	p.setOption("traffic", cmp.Or(s.TrafficMode, string(config.Encap)), string(config.Encap))
-	if s.MaxEgressIPsPerNode != nil {
-		p.setOption("maxEgressIPsPerNode", fmt.Sprint(*s.MaxEgressIPsPerNode), "255")
 	}
 }
 
@@ -97,20 +63,11 @@ func parseSettings(o *object) (*settings.Settings, error) {
 	}
 	s, err := settings.Parse[settings.Mode]([]byte(text))
 	if err == nil {
-		return s, s.Validate()
+		err = s.Validate()
 	}
-	var fields map[string]json.RawMessage
-	s = &settings.Settings{}
-	settings.Preset([]byte(text), s)
-	_ = yaml.Unmarshal([]byte(text), &fields) // err reports the mistake
-	for name, field := range map[string]any{"networkPolicy": &s.NetworkPolicy, "resolvers": &s.Resolvers,
-		"serviceCIDRs": &s.ServiceCIDRs, "clusterCIDRs": &s.ClusterCIDRs, "encryption": &s.Encryption,
-		"strictEgress": &s.StrictEgress, "failback": &s.Failback} {
-		_ = json.Unmarshal(fields[name], field)
+	if err != nil {
+		s, _ = settings.ParseLenient([]byte(text))
 	}
-	invalid := func(network netip.Prefix) bool { return !network.IsValid() }
-	s.ServiceCIDRs = slices.DeleteFunc(s.ServiceCIDRs, invalid)
-	s.ClusterCIDRs = slices.DeleteFunc(s.ClusterCIDRs, invalid)
 	return s, err
 }
 
@@ -118,10 +75,7 @@ func parseSettings(o *object) (*settings.Settings, error) {
 // run an agent, it checks the setting clusterCIDRs, which matters only with encryption. Those CIDRs must then contain
 // the Node's Pod CIDRs, and must not overlap the Node's addresses or the Service CIDRs.
 func (p *Plan) checkNodes(s *settings.Settings) error {
-	c, err := s.Config()
-	if err != nil {
-		return err
-	}
+	c := s.Config()
 	if err := c.ValidateClusterCIDRs(); err != nil {
 		return err
 	}

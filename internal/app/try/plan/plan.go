@@ -42,6 +42,8 @@ type Plan struct {
 	// These messages for the user list the differences between the input and the simulated cluster: first the objects
 	// that were omitted, with the consequences, and then the assumptions that were added.
 	Omitted, Assumptions []string
+	// Unsimulated are the agents' settings that Assumptions reports.
+	Unsimulated []UnsimulatedSetting
 	// Findings are the warnings about the input.
 	Findings []finding.Finding
 	// Unchecked are the parts of the input that may affect the network, and that are not evaluated.
@@ -174,7 +176,7 @@ func NewFolded(real Real, namespace string, files ...lang.Manifest) (*Plan, erro
 func buildPlan(real Real, podLimit int, rollout bool, namespace string, files []lang.Manifest) (*Plan, error) {
 	p := &Plan{
 		rollout: rollout,
-		Real:    real, options: slices.Clone(real.Settings), Ignored: map[string][]string{},
+		Real:    real, Ignored: map[string][]string{},
 		Objects: map[string]Fields{}, InputIDs: map[string]string{}, UnknownEndpoints: map[string]string{},
 		Routes: map[string]Route{}, workloads: map[string]*Workload{}, parentGateways: map[*object]bool{},
 		byID: map[string]*object{}, customObjects: map[string]*object{}, omittedCounts: map[string]int{},

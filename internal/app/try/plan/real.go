@@ -7,21 +7,21 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/openflow"
+	"towtank/internal/agent/settings"
 	"towtank/internal/lib/escape"
-	"towtank/scenarios/lang"
 	"towtank/sim"
 )
 
 // Real holds the facts about a real cluster or a repository that are not Kubernetes objects. Examples are the agents'
 // settings and the datapath state in a support bundle.
 type Real struct {
-	// Settings are the agents' settings, as scenario options. Datapath is lang.Kernel or lang.Userspace.
-	Settings []lang.Setting
+	// Settings are the agents' settings, or nil if they are unknown. Datapath is lang.Kernel or lang.Userspace.
+	Settings *settings.Settings
 	Datapath string
 	// KubeProxy is set if the agents run without proxyAll, and IPVS if a node has the link of kube-proxy's IPVS mode.
-	// SkipServices is the agents' setting. None of these is in Settings: the simulated agents serve every Service.
 	KubeProxy, IPVS bool
-	SkipServices    []string
+	// OnLink is the option onLink of towtank serve.
+	OnLink []netip.Prefix
 	// Served is set if the objects come from towtank serve. Its network is known, so none is assumed for pools.
 	Served bool
 	// Compared are the nodes whose state was read and compared, and Unread are the other nodes.

@@ -10,15 +10,13 @@ import (
 	"towtank/internal/agent/settings"
 	"towtank/internal/app/try/finding"
 	"towtank/internal/lib/escape"
-	"towtank/scenarios/lang"
 )
 
 const (
 	agentName    = "towtank-agent"
 	settingsFile = "settings.yaml"
-	// policyOption and resolversOption are the options of a scenario for the agents' settings of the same names.
-	policyOption    = "networkPolicy"
-	resolversOption = "resolvers"
+	// policyOption is the name of the agents' setting, and of its scenario option.
+	policyOption = "networkPolicy"
 )
 
 // Enforcement describes whether policies are enforced in the simulation, and why the agents of the user's real cluster
@@ -44,11 +42,18 @@ const (
 )
 
 // readSettings validates and applies the settings of Towtank's agents that it finds in the input. If the cluster has
-// policies, it also decides whether the simulated agents enforce them, and which DNS resolvers the agents trust.
+// policies, it also decides whether the simulated agents enforce them.
 //
 // The settings can come from the agents' ConfigMap, or from a support bundle (diagnostic data collected from a real
 // cluster). If the input has both, the ConfigMap wins, as it would if it were applied to that cluster.
 func (p *Plan) readSettings() {
+	policySetting := settings.Lookup(policyOption)
+	before := config.PolicyEnforce
+	if p.Real.Settings != nil {
+		p.useSettings(p.Real.Settings)
+		before = settings.Format(policySetting.Value(p.Real.Settings))
+		p.setOption(policySetting, before)
+	}
 	found := p.findSettings()
 	// selectObjects counted these ConfigMaps as omitted, but they have an effect.
 	p.omittedCounts["ConfigMap"] -= len(found.configMaps)
@@ -60,10 +65,6 @@ func (p *Plan) readSettings() {
 	}
 	if !p.HasPolicies() {
 		return
-	}
-	before := config.PolicyEnforce
-	if i := slices.IndexFunc(p.options, func(s lang.Setting) bool { return s.Key == policyOption }); i >= 0 {
-		before = p.options[i].Value
 	}
 	mode, where, doubts := p.chooseMode(found, before)
 	fact := strings.Join(doubts, "; ")
@@ -109,7 +110,7 @@ func (p *Plan) readSettings() {
 	}
 	if mode != before {
 		p.Real.Differences = nil // the agents would restart and rewrite their flows
-		p.setOption(policyOption, mode, config.PolicyEnforce)
+		p.setOption(policySetting, mode)
 	}
 }
 
@@ -134,7 +135,7 @@ func (p *Plan) chooseMode(found settingsSources, bundleMode string) (mode string
 		enforces = enforces || mode == config.PolicyEnforce
 	}
 	for _, o := range found.configMaps {
-		configMap, mode = o, p.applySettings(o)
+		configMap, mode = o, policyMode(o)
 		if mode != config.PolicyEnforce {
 			caveats = append(caveats, escape.Line(fmt.Sprintf(notEnforced, mode, o.id())))
 		}
@@ -155,7 +156,7 @@ func (p *Plan) chooseMode(found settingsSources, bundleMode string) (mode string
 // sources.
 type settingsSources struct {
 	// configMaps are the agents' ConfigMaps. Those that enforce policies come last, so that the simulation uses their
-	// resolvers.
+	// settings.
 	configMaps []*object
 	// missing names the ConfigMaps that agents mount and the input lacks.
 	missing []string
@@ -203,7 +204,7 @@ func (p *Plan) findSettings() (found settingsSources) {
 }
 
 func enforcingLast(o *object) int {
-	if s, _ := parseSettings(o); s.NetworkPolicy == config.PolicyEnforce {
+	if policyMode(o) == config.PolicyEnforce {
 		return 1
 	}
 	return 0
@@ -245,24 +246,8 @@ func mountedSettings(o *object) (names []string) {
 	return names
 }
 
-// applySettings copies the DNS resolvers from the agents' ConfigMap o into the scenario's options. It returns the
-// ConfigMap's networkPolicy setting: enforce, audit or off.
-func (p *Plan) applySettings(o *object) (mode string) {
+// policyMode returns the networkPolicy setting in the agents' ConfigMap o: enforce, audit or off.
+func policyMode(o *object) string {
 	s, _ := parseSettings(o) // checkSettings has reported the error
-	if (&settings.Settings{Resolvers: s.Resolvers}).Validate() == nil {
-		p.setOption(resolversOption, strings.Join(s.Resolvers, ","), "")
-	}
-	if s.NetworkPolicy == config.PolicyEnforce || s.NetworkPolicy == config.PolicyAudit {
-		return string(s.NetworkPolicy)
-	}
-	return config.PolicyOff
-}
-
-// setOption sets the scenario option key to value. If value equals defaultValue, which is the simulator's default for
-// that option, it removes the option instead.
-func (p *Plan) setOption(key, value, defaultValue string) {
-	p.options = slices.DeleteFunc(p.options, func(s lang.Setting) bool { return s.Key == key })
-	if value != defaultValue {
-		p.options = append(p.options, lang.Setting{Key: key, Value: value})
-	}
+	return cmp.Or(string(s.NetworkPolicy), config.PolicyOff)
 }

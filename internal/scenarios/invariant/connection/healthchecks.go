@@ -131,11 +131,7 @@ func (h *HealthChecks) query(n *sim.Node, svc *corev1.Service, hasEndpoints bool
 // another proxy.
 func hasHealthCheck(v *reference.View, key string) bool {
 	svc := v.Services[key]
-	_, headless := svc.Labels[corev1.IsHeadlessService]
-	_, otherProxy := svc.Labels["service.kubernetes.io/service-proxy-name"]
-	isSkipped := func(entry string) bool { return entry == key || slices.Contains(svc.Spec.ClusterIPs, entry) }
-	return svc.Spec.HealthCheckNodePort != 0 && !headless && !otherProxy &&
-		!slices.ContainsFunc(v.Options.SkipServices, isSkipped)
+	return svc.Spec.HealthCheckNodePort != 0 && !v.Options.Skips(svc)
 }
 
 // countLocalEndpoints counts the addresses of a Service's ready endpoints on the view's node, in the IP family that has

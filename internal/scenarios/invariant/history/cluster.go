@@ -12,6 +12,7 @@ import (
 	"towtank/agent/config"
 	"towtank/datapath"
 	"towtank/datapath/host"
+	"towtank/internal/agent/settings"
 	"towtank/internal/lib/modes"
 	"towtank/internal/scenarios/invariant"
 	"towtank/scenarios/reference"
@@ -51,17 +52,22 @@ func New(w *sim.World) *Cluster {
 
 func optionsOf(w *sim.World) *reference.Options {
 	o := w.Options()
+	r := ReferenceOptions(settings.Of(&o), o.V4, o.V6)
+	r.MostAddresses = o.Thresholds.StandIns
+	return r
+}
+
+// ReferenceOptions returns the options of the reference model for a cluster with the given settings and IP families.
+func ReferenceOptions(s *settings.Settings, v4, v6 bool) *reference.Options {
 	r := &reference.Options{
-		ProxyAll: !o.NoProxyAll, ProxyLoadBalancerIPs: !o.NoProxyLoadBalancers, SkipServices: o.SkipServices,
-		NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs,
-		MaxEgressIPsPerNode: max(o.MaxEgressIPsPerNode, 0),
-		Tunnelled:           config.Traffic(o.Traffic) == config.Encap,
-		DSR:                 o.LoadBalancerMode == modes.LoadBalancerDSR,
-		MostAddresses:       o.Thresholds.StandIns, NoFailback: o.NoFailback, StrictEgress: o.StrictEgress,
-		NoSNAT: o.NoSNAT,
+		Tunnelled: config.Traffic(s.TrafficMode) == config.Encap,
+		DSR:       s.LoadBalancerMode == modes.LoadBalancerDSR,
 	}
-	for _, p := range o.ServiceCIDRs {
-		if (p.Addr().Is6() && o.V6) || (!p.Addr().Is6() && o.V4) {
+	settings.Copy(r, s)
+	r.MaxEgressIPsPerNode = max(r.MaxEgressIPsPerNode, 0) // sim.Options has -1 for none
+	r.ServiceCIDRs = nil
+	for _, p := range s.ServiceCIDRs {
+		if (p.Addr().Is6() && v6) || (p.Addr().Is4() && v4) {
 			r.ServiceCIDRs = append(r.ServiceCIDRs, p)
 		}
 	}

@@ -75,7 +75,7 @@ type Checker struct {
 	starting []string // the Pods whose CNI ADD has not returned yet
 	// everExternal has the externalPorts of all Services that any node has received.
 	everExternal map[trials.Target]bool
-	// everOtherProxy holds the ClusterIPs of all Services that were ever labelled for another proxy.
+	// everOtherProxy holds the ClusterIPs of all Services that the agents have ever skipped.
 	everOtherProxy map[netip.Addr]bool
 }
 

@@ -180,7 +180,7 @@ func (c *Checker) BeforeTold(n *sim.Node, ev any) {
 			for _, t := range externalPorts(svc) {
 				c.everExternal[t] = true
 			}
-			if _, otherProxy := svc.Labels["service.kubernetes.io/service-proxy-name"]; otherProxy {
+			if c.cluster.Options.Skips(svc) {
 				for _, a := range invariant.ParseAddresses(svc.Spec.ClusterIPs) {
 					c.everOtherProxy[a] = true
 				}

@@ -1,0 +1,6 @@
+package config
+
+// SharedSettings holds the settings of version 0.7 and later. Config embeds it, and so do the settings file and the
+// options of scenarios, of the simulator and of the reference model. docs/reference/settings.md describes each field
+// under the name in its JSON tag.
+type SharedSettings struct{}

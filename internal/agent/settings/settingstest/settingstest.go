@@ -1,0 +1,31 @@
+// Package settingstest helps tests that set each of the agents' settings in turn.
+package settingstest
+
+import (
+	"fmt"
+	"testing"
+
+	"towtank/internal/agent/settings"
+)
+
+// Changed returns a valid settings file, and its text, in which the setting s has a value other than usual.
+func Changed(t *testing.T, s *settings.Setting, usual any) (*settings.Settings, string) {
+	t.Helper()
+	text := fmt.Sprintf("%s: %s\n", s.Name, s.Example)
+	switch {
+	case s.Name == "noSNAT":
+		text = "noSNAT: true\ntrafficMode: noEncap\n"
+	case s.Name == "transportInterface":
+		text = "transportInterface: eth0\n" // scenarios accept no other card
+	case s.Type.Kind == settings.Bool:
+		text = fmt.Sprintf("%s: %t\n", s.Name, usual == false)
+	}
+	file, err := settings.Parse[settings.Mode]([]byte(text))
+	if err == nil {
+		err = file.Validate()
+	}
+	if err != nil {
+		t.Fatalf("the Example of the setting %s is invalid: %v", s.Name, err)
+	}
+	return file, text
+}
