@@ -38,14 +38,14 @@ func TestGossipOfAnIsolatedNode(t *testing.T) {
 		n2.Claim([]boundary.Claim{second})
 		time.Sleep(5 * time.Minute) // far longer than the timeout
 		g.Expect(n1.last().Isolated).To(BeTrue())
-		before := len(n1.joinedEvents)
+		before := len(n1.history())
 
 		w.setConnected("n1", true)
 		time.Sleep(5 * time.Second) // n1 rejoins and learns the claims
 		n1.expectAlwaysAlive("n1 n2 n3")
 		n3.expectAlive("n1 n2 n3")
 		g.Expect(n1.last().Isolated).To(BeFalse())
-		for _, e := range n1.joinedEvents[before:] {
+		for _, e := range n1.history()[before:] {
 			g.Expect(e).To(Or(HaveField("Isolated", true), HaveField("Claims", ConsistOf(second))))
 		}
 
@@ -71,12 +71,12 @@ func TestGossipReportsAClaimAfterItsHolder(t *testing.T) {
 			n2.expectAlive("n2 n3")
 			claim.Term++
 			n1.Claim([]boundary.Claim{claim})
-			before := len(n2.joinedEvents)
+			before := len(n2.history())
 
 			w.setConnected("n1", true)
 			time.Sleep(10 * time.Second) // n1 rejoins
 			g.Expect(n2.last().Claims).To(ConsistOf(claim))
-			for _, e := range n2.joinedEvents[before:] {
+			for _, e := range n2.history()[before:] {
 				if slices.Contains(e.Claims, claim) {
 					g.Expect(e.Alive).To(ContainElement("n1"))
 				}

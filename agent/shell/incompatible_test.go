@@ -90,7 +90,9 @@ func TestGossipDoesNotBelieveClearText(t *testing.T) {
 		w.startFirstRelease("n3", nil)
 		time.Sleep(20 * time.Second)
 		n1.expectAlive("n1 n2 n3")
+		n1.mu.Lock()
 		n1.joinedEvents = nil
+		n1.mu.Unlock()
 		for _, claims := range []string{"n2", "n4"} {
 			c := memberlist.DefaultLANConfig()
 			c.Name = claims

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -24,8 +25,11 @@ type gossipKeys struct {
 	hasFixedKey bool
 	ring        *memberlist.Keyring
 	log         klog.Logger
-	lastRead    [][]byte // the keys last found in the directory
-	lastError   string   // so that the same error is logged only once
+
+	// mu guards the fields below, and keeps changes of the ring from overlapping.
+	mu        sync.Mutex
+	lastRead  [][]byte // the keys last found in the directory
+	lastError string   // so that the same error is logged only once
 	// keepPrimaryUntil delays the switch to a new encryption key after all keys were replaced at once, because other
 	// nodes may not have the new keys yet.
 	keepPrimaryUntil time.Time
@@ -65,6 +69,8 @@ func newGossipKeys(dir string, key []byte, log klog.Logger) (*gossipKeys, error)
 // encrypts outgoing messages, has changed. It skips invalid files, and logs a repeated error only once. If the
 // directory has no valid key, the keyring stays unchanged.
 func (k *gossipKeys) reload() bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
 	current, err := readKeys(k.dir)
 	errText := fmt.Sprint(err)
 	if err != nil && errText != k.lastError {
@@ -108,12 +114,33 @@ func (k *gossipKeys) reload() bool {
 // removeIfUnused removes the given key from the keyring. It does nothing if the key is back in the directory of keys,
 // or if that directory has no valid key.
 func (k *gossipKeys) removeIfUnused(key []byte) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
 	if current, _ := readKeys(k.dir); len(current) == 0 || containsKey(current, key) {
 		return
 	}
-	if err := k.ring.RemoveKey(key); err != nil {
+	if err := removeKey(k.ring, key); err != nil {
 		k.log.Error(err, "Failed to remove gossip key")
 	}
+}
+
+// removeKey removes a key from the ring. Keyring.RemoveKey alone would shift the later keys within the list that
+// memberlist reads without a lock while it decrypts. removeKey therefore only ever removes the last key, and then adds
+// the later keys again. At worst, a message that arrives in between is lost.
+func removeKey(ring *memberlist.Keyring, key []byte) (err error) {
+	keys := ring.GetKeys()
+	var later [][]byte
+	if i := slices.IndexFunc(keys, func(k []byte) bool { return bytes.Equal(k, key) }); i > 0 {
+		later = keys[i+1:]
+	}
+	for _, other := range slices.Backward(later) {
+		err = errors.Join(err, ring.RemoveKey(other))
+	}
+	err = errors.Join(err, ring.RemoveKey(key))
+	for _, other := range later {
+		err = errors.Join(err, ring.AddKey(other))
+	}
+	return err
 }
 
 func containsKey(keys [][]byte, key []byte) bool {

@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/hashicorp/memberlist"
 	. "github.com/onsi/gomega"
 	"k8s.io/klog/v2"
 )
@@ -34,4 +36,26 @@ func TestRestoredKeyGetsANewGrace(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		g.Expect(keys.ring.GetKeys()).NotTo(ContainElement(old))
 	})
+}
+
+// memberlist decrypts with the result of GetKeys after it has released the ring's lock, so that list must not change.
+func TestRemovalLeavesAnEarlierListOfKeysAlone(t *testing.T) {
+	g := NewWithT(t)
+	var keys [][]byte
+	for b := range byte(4) {
+		keys = append(keys, bytes.Repeat([]byte{b}, 32))
+	}
+	for i, key := range keys {
+		ring, err := memberlist.NewKeyring(keys, keys[0])
+		g.Expect(err).NotTo(HaveOccurred())
+		inUse := ring.GetKeys()
+		if isPrimary := i == 0; isPrimary {
+			g.Expect(removeKey(ring, key)).NotTo(Succeed())
+			g.Expect(ring.GetKeys()).To(Equal(keys))
+		} else {
+			g.Expect(removeKey(ring, key)).To(Succeed())
+			g.Expect(ring.GetKeys()).To(Equal(slices.Concat(keys[:i], keys[i+1:])))
+		}
+		g.Expect(inUse).To(Equal(keys))
+	}
 }

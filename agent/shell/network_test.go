@@ -161,6 +161,13 @@ func (w *network) startFirstRelease(name string, key []byte) *memberlist.Memberl
 	return list
 }
 
+// history returns joinedEvents.
+func (m *member) history() []boundary.MembersEvent {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Clone(m.joinedEvents)
+}
+
 func (m *member) last() boundary.MembersEvent {
 	m.mu.Lock()
 	defer m.mu.Unlock()
