@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 
+	"towtank/internal/lib/private"
 	"towtank/scenarios/check"
 )
 
@@ -48,6 +49,11 @@ func (r *Runner) reportInvariants(results []check.Result) {
 		i := Invariant{ID: c.ID, Node: c.Node, After: r.line, OK: c.OK, Detail: c.Detail, Want: c.Want}
 		if tank, ok := r.tank.(simulator); ok && c.Flow != nil {
 			_, i.Trace, _ = tank.peek(*c.Flow) // on an error, report the failure without a trace
+			if report := private.Of(&r.opts).ViolatedBy; report != nil {
+				if probe, ok := tank.asProbe(*c.Flow); ok {
+					report(probe)
+				}
+			}
 		}
 		r.observer.Invariant(i)
 	}

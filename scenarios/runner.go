@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"towtank/internal/lib/escape"
+	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/invariant"
 	"towtank/scenarios/check"
 	"towtank/scenarios/lang"
@@ -68,6 +69,22 @@ type Options struct {
 	// configure the simulator are then ignored. The backend must call onViolation when it detects a violated invariant.
 	// The Runner then reports the violation with the current step.
 	NewTank func(o lang.Options, onViolation func([]check.Result)) (Tank, error)
+
+	//lint:ignore U1000 private.Of uses it
+	optionsPart
+}
+
+type optionsPart = private.Part[shrinkerOptions]
+
+// shrinkerOptions are the Options with which package fuzz runs the candidates for a smaller scenario.
+type shrinkerOptions struct {
+	// AskModel sets failure.Reason.Opinion in each failed step.
+	AskModel bool
+	// SurviveInvalidSteps treats an invalid step as a failed one, so that one run finds all of them.
+	SurviveInvalidSteps bool
+	// ViolatedBy, if set, receives the connection that violates an invariant, just before the Observer receives the
+	// violation.
+	ViolatedBy func(lang.Probe)
 }
 
 // Runner runs one scenario file, step by step, on the simulator or on real nodes. It reports each step to an Observer.
@@ -317,6 +334,14 @@ func (r *Runner) runInstance(index int, in *lang.Instance) error {
 	var skipped skippedError
 	if errors.As(err, &skipped) {
 		s.skip(skipped.why)
+		err = nil
+	}
+	if s.Outcome == Fail && private.Of(&r.opts).AskModel {
+		private.Of(&s).Reason.Opinion = r.opinionOf(in.Step)
+	}
+	var invalid invalidStepError
+	if errors.As(err, &invalid) && r.tank != nil && private.Of(&r.opts).SurviveInvalidSteps {
+		s.fail("%v", invalid)
 		err = nil
 	}
 	var rejection rejectedError

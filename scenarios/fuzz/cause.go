@@ -30,12 +30,16 @@ type cause struct {
 	// reason distinguishes mistakes in objects that lead a packet along the same path, such as a wrong selector and a
 	// Pod that is not ready.
 	reason failure.Cause
+	// opinion is the reference model's. If the model agrees with the original expectation, a correct agent passes each
+	// smaller scenario with the same cause.
+	opinion failure.Opinion
 }
 
 // causeOf returns the cause of a step's failed expectation.
 func causeOf(s scenarios.Step) cause {
 	c := cause{want: s.Want["expect"], verdict: s.Got.Verdict, senderCause: s.Got.Cause}
 	c.reason = private.Of(&s).Reason.Cause
+	c.opinion = private.Of(&s).Reason.Opinion
 	c.reason.Values = maskAllocations(c.reason.Values) // a field of a status may be an allocated address
 	if sim.Verdict(s.Got.Verdict) != sim.OK {
 		drop := scenarios.LastDrop(s.Trace)

@@ -8,6 +8,7 @@ import (
 	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/failure"
 	"towtank/scenarios"
+	"towtank/scenarios/lang"
 )
 
 // Finding is a failure that a run has found.
@@ -23,7 +24,10 @@ type Finding struct {
 	// Want is, for a probe, the reference model's expectation in the syntax of scenarios.
 	Want string `json:"want,omitempty"`
 
-	cause cause
+	cause       cause
+	isViolation bool // the check that failed is an invariant
+	// connection repeats the connection that has violated the invariant, if the shrinker has asked for it.
+	connection *lang.Probe
 	//lint:ignore U1000 private.Of uses it
 	findingPart
 }

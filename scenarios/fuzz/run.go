@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/invariant"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
@@ -86,6 +87,9 @@ func Do(f *lang.File, o RunOptions) (run *Run) {
 	if o.With != nil {
 		opts = o.With(opts)
 	}
+	if private.Of(&opts).AskModel {
+		private.Of(&opts).ViolatedBy = func(p lang.Probe) { w.connection = &p }
+	}
 	on := o.On
 	if on == nil {
 		on = scenarios.Run
@@ -138,6 +142,8 @@ type findingCollector struct {
 	until func(*Finding) bool
 	line  int    // the line of the last step
 	step  string // the text of the last step
+	// connection belongs to the next violated invariant.
+	connection *lang.Probe
 }
 
 func (w *findingCollector) Step(s scenarios.Step) {
@@ -159,10 +165,12 @@ func (w *findingCollector) Invariant(i scenarios.Invariant) {
 	if w.next != nil {
 		w.next.Invariant(i)
 	}
+	connection := w.connection
+	w.connection = nil
 	if !i.OK {
 		w.record(Finding{
 			What: fmt.Sprintf("invariant %d", i.ID), About: normalizeDetail(i.Detail), Node: i.Node, Line: i.After,
-			Detail: i.Detail, Want: i.Want,
+			Detail: i.Detail, Want: i.Want, isViolation: true, connection: connection,
 		})
 	}
 }

@@ -1,10 +1,15 @@
 package fuzz
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"slices"
 	"time"
 
+	"towtank/internal/lib/private"
+	"towtank/internal/scenarios/failure"
+	"towtank/internal/scenarios/stepdeps"
+	"towtank/scenarios"
 	"towtank/scenarios/lang"
 )
 
@@ -40,20 +45,23 @@ type Shrunk struct {
 }
 
 // Shrink makes a failing scenario smaller. It removes steps, and then options of steps and parts of manifests, as long
-// as the same failure remains (see Finding.Same). A failed expectation must also keep its reason, the objects on the
-// packet's path, and the place where the packet ends. Shrink returns an error if f does not fail, or does not have the
-// failure o.Target.
+// as the same failure remains (see Finding.Same) and nothing fails before it. Shrink returns an error if f does not
+// fail, or does not have the failure o.Target.
+//
+// A failed expectation must also keep its reason, the objects on the packet's path, and the place where the packet
+// ends. If the reference model agrees with the expectation, it must still do so. If the model cannot tell, the steps
+// that the expectation depends on stay as they are.
 func Shrink(f *lang.File, o ShrinkOptions) (*Shrunk, error) {
 	if o.Within <= 0 {
 		o.Within = DefaultShrink
 	}
-	s := &shrinker{opts: o, deadline: time.Now().Add(o.Within)}
+	s := &shrinker{opts: o, deadline: time.Now().Add(o.Within), tried: map[[sha256.Size]byte]bool{}}
 	flat, err := flatten(f)
 	if err != nil {
 		return nil, err
 	}
 	s.best = flat
-	run := s.run(flat, o.Seed, func(x *Finding) bool { return o.Target == nil || x.Same(o.Target) })
+	run := Do(flat, s.runOptions(o.Seed, func(x *Finding) bool { return o.Target == nil || x.Same(o.Target) }))
 	if len(run.Findings) == 0 {
 		if run.Wrong != nil {
 			return nil, run.Wrong
@@ -64,16 +72,22 @@ func Shrink(f *lang.File, o ShrinkOptions) (*Shrunk, error) {
 	if o.Target != nil && !s.finding.Same(o.Target) {
 		return nil, fmt.Errorf("%s: with seed %d there is no finding %q", f.Name, o.Seed, o.Target.Key())
 	}
+	s.earlier = run.Findings[:len(run.Findings)-1]
 	s.temporary = s.passesLater(flat, s.finding)
 	out := &Shrunk{Seed: o.Seed}
 	s.truncate()
 	out.From = len(s.best.Lines)
-	s.tryTail()
+	if s.finding.cause.opinion.IsOpen() {
+		s.dependencies = stepdeps.OfLast(s.best)
+		s.witnessed = s.run(s.best, o.Seed).witnessed(s.best)
+	}
+	s.dropExpectations()
+	s.tryTails()
 	s.dropSteps()
 	s.simplify()
 	s.dropSteps()
-	s.addExpectation()
 	s.tryLowSeeds()
+	s.addExpectation()
 	out.File = s.best
 	out.Finding = s.finding
 	out.Steps = len(s.best.Lines)
@@ -89,9 +103,15 @@ type shrinker struct {
 	opts      ShrinkOptions
 	deadline  time.Time
 	best      *lang.File
-	finding   Finding // the failure of best
-	temporary bool    // the original failure ends by itself; see passesLater
-	runs      int
+	finding   Finding   // the failure of best
+	earlier   []Finding // the failures before ShrinkOptions.Target, which a candidate may have too
+	temporary bool      // the original failure ends by itself; see passesLater
+	// dependencies is set if the failure is an expectation that the reference model can neither confirm nor refute.
+	// witnessed then holds the results of its witnesses.
+	dependencies *stepdeps.Dependencies
+	witnessed    []string
+	tried        map[[sha256.Size]byte]bool // the digests of the candidates so far
+	runs         int
 }
 
 // isOriginal reports whether x is the failure that is being shrunk, with the same cause.
@@ -183,57 +203,6 @@ func (s *shrinker) withLines(lines []lang.Line) *lang.File {
 	return renumberAndPrune(&lang.File{Name: s.best.Name, Lines: slices.Clone(lines), Files: s.best.Files})
 }
 
-// maxRepairs limits how many times shrinker.try runs one reduced scenario. After each run that reports invalid steps,
-// shrinker.try removes those steps and runs the scenario again.
-const maxRepairs = 30
-
-// try runs the reduced scenario f, and reports whether it still has the original failure. If so, the scenario becomes
-// s.best. A step may have become invalid, such as the deletion of a Pod that is no longer created. try then removes the
-// step and runs the scenario again. It returns false once the time limit has passed.
-func (s *shrinker) try(f *lang.File) bool {
-	for range maxRepairs {
-		if s.timedOut() {
-			return false
-		}
-		s.runs++
-		run := s.run(f, s.opts.Seed, s.isOriginal)
-		if s.opts.Progress != nil {
-			s.opts.Progress(s.runs, len(s.best.Lines))
-		}
-		if run.Wrong == nil {
-			return s.accept(f, run)
-		}
-		lines := slices.Clone(f.Lines)
-		for i := range lines {
-			if slices.Contains(run.WrongLines, i+1) {
-				lines[i].Step = nil
-			}
-		}
-		lines = slices.DeleteFunc(lines, func(l lang.Line) bool { return l.Step == nil })
-		if len(lines) == len(f.Lines) || len(lines) == 0 {
-			return false
-		}
-		f = renumberAndPrune(&lang.File{Name: f.Name, Lines: lines, Files: f.Files})
-	}
-	return false
-}
-
-// accept reports whether the given run of the reduced scenario f ended with the original failure. If so, it stores the
-// scenario in s.best, without the steps after the failure.
-func (s *shrinker) accept(f *lang.File, run *Run) bool {
-	if len(run.Findings) == 0 {
-		return false
-	}
-	last := run.Findings[len(run.Findings)-1]
-	if !s.isOriginal(&last) || s.passesLater(f, last) != s.temporary {
-		return false
-	}
-	s.best = f
-	s.finding = last
-	s.truncate()
-	return true
-}
-
 // truncate removes the steps after the failing step from s.best, the smallest failing scenario so far.
 func (s *shrinker) truncate() {
 	if n := s.finding.Line; n > 0 && n < len(s.best.Lines) {
@@ -241,44 +210,9 @@ func (s *shrinker) truncate() {
 	}
 }
 
-// tryTail tries to drop the middle of the failing scenario. Each attempt keeps the steps up to the first settle, and
-// the last 4, 8, 16, … steps. Such short scenarios run fast, and often still reproduce the failure.
-func (s *shrinker) tryTail() {
-	lines := s.best.Lines
-	setup := slices.IndexFunc(lines, func(l lang.Line) bool { _, ok := l.Step.(lang.Settle); return ok }) + 1
-	for k := 4; setup+k < len(lines) && !s.timedOut(); k *= 2 {
-		if s.try(s.withLines(slices.Concat(lines[:setup], lines[len(lines)-k:]))) {
-			return
-		}
-	}
-}
-
-// dropSteps removes ranges of steps from the scenario, as long as the failure remains. It halves the size of the ranges
-// until no single step can be removed, or the time is up.
-func (s *shrinker) dropSteps() {
-	for size := max(len(s.best.Lines)/2, 1); ; {
-		changed := false
-		for end := len(s.best.Lines); end > 0 && !s.timedOut(); {
-			begin := max(end-size, 0)
-			lines := slices.Concat(s.best.Lines[:begin], s.best.Lines[end:])
-			if len(lines) > 0 && s.try(s.withLines(lines)) {
-				changed = true
-				end = min(begin, len(s.best.Lines))
-				continue
-			}
-			end = begin
-		}
-		switch {
-		case s.timedOut(), size == 1 && !changed:
-			return
-		case size > 1:
-			size = max(min(size, len(s.best.Lines))/2, 1)
-		}
-	}
-}
-
 // addExpectation appends an "expect" clause to the failing probe, with the result that the reference model predicted.
-// The scenario then also fails when it runs without the model. The change is kept only if the new clause does fail.
+// The scenario then also fails when it runs without the model. The change is kept only if the new clause does fail, and
+// the model allows no other result, such as a denial by a policy.
 func (s *shrinker) addExpectation() {
 	last := len(s.best.Lines) - 1
 	if s.finding.Want == "" || last < 0 {
@@ -290,11 +224,13 @@ func (s *shrinker) addExpectation() {
 	}
 	f := s.withLines(s.best.Lines)
 	f.Lines[last].Step = step
-	run := s.run(f, s.opts.Seed, nil)
-	for _, x := range run.Findings {
-		if x.Line == last+1 && x.What == "expectation of probe" {
+	for _, x := range Do(f, s.runOptions(s.opts.Seed, nil)).Findings {
+		opinion := x.cause.opinion
+		if x.Line == last+1 && x.What == "expectation of probe" && opinion != failure.Doubts &&
+			opinion != failure.Contradicts {
 			s.best = f
 			s.finding = x
+			private.Of(&s.finding).Opinion = failure.Agrees // the clause is the model's own
 			return
 		}
 	}
@@ -304,17 +240,21 @@ func (s *shrinker) addExpectation() {
 const maxLowSeed = 8
 
 // tryLowSeeds switches to the lowest seed, up to maxLowSeed, with which the shrunk scenario still has the same failure.
-// People and tests usually run with low seeds.
+// People and tests usually run with low seeds. The seed stays if the expectation may depend on it.
 func (s *shrinker) tryLowSeeds() {
-	for seed := uint64(1); seed <= maxLowSeed && seed < s.opts.Seed; seed++ {
-		run := s.run(s.best, seed, s.isOriginal)
-		if n := len(run.Findings); n > 0 && s.isOriginal(&run.Findings[n-1]) {
+	for seed := uint64(1); seed <= maxLowSeed && seed < s.opts.Seed && s.dependencies == nil; seed++ {
+		if t := s.run(s.best, seed); t.finding != nil && len(t.failedLines) == 0 {
 			s.opts.Seed = seed
 			return
 		}
 	}
 }
 
-func (s *shrinker) run(f *lang.File, seed uint64, until func(*Finding) bool) *Run {
-	return Do(f, RunOptions{On: s.opts.On, Without: s.opts.Without, Seed: seed, Until: until})
+// runOptions returns the options of a run that asks the reference model about each failed expectation.
+func (s *shrinker) runOptions(seed uint64, until func(*Finding) bool) RunOptions {
+	askModel := func(opts scenarios.Options) scenarios.Options {
+		private.Of(&opts).AskModel = true
+		return opts
+	}
+	return RunOptions{On: s.opts.On, Without: s.opts.Without, Seed: seed, Until: until, With: askModel}
 }

@@ -24,7 +24,7 @@ func (s *shrinker) simplify() {
 
 // fewerNodes removes nodes from the end of the list in the scenario's "nodes" step, as long as the failure remains.
 func (s *shrinker) fewerNodes() {
-	for i := range s.best.Lines {
+	for i := 0; i < len(s.best.Lines); i++ { // each success may remove lines
 		for {
 			st, ok := s.best.Lines[i].Step.(lang.Nodes)
 			if !ok || len(st.Names) < 2 || s.timedOut() {
@@ -43,7 +43,11 @@ func (s *shrinker) fewerNodes() {
 func (s *shrinker) simplifyStep(i int) {
 	for again := true; again && i < len(s.best.Lines) && !s.timedOut(); {
 		again = false
-		for _, text := range simplerSteps(s.best.Lines[i].Step) {
+		texts := simplerSteps(s.best.Lines[i].Step)
+		if !s.isFailingStep(i) {
+			texts = slices.Insert(texts, 0, withoutExpectation(s.best.Lines[i].Step).String())
+		}
+		for _, text := range texts {
 			step, err := lang.ParseStep(text)
 			if err != nil {
 				continue
@@ -56,6 +60,37 @@ func (s *shrinker) simplifyStep(i int) {
 			}
 		}
 	}
+}
+
+// dropExpectations tries to remove the expectations of all connections but the failing one. In a smaller scenario, they
+// might pass only because of the bug.
+func (s *shrinker) dropExpectations() {
+	f := s.withLines(s.best.Lines)
+	for i := range f.Lines {
+		if !s.isFailingStep(i) {
+			f.Lines[i].Step = withoutExpectation(f.Lines[i].Step)
+		}
+	}
+	s.try(f)
+}
+
+// isFailingStep reports whether the failure is that of the i-th step itself, and not of an invariant.
+func (s *shrinker) isFailingStep(i int) bool { return i == s.finding.Line-1 && !s.finding.isViolation }
+
+// withoutExpectation returns st without its expectation if st sends packets, and otherwise st itself.
+func withoutExpectation(st lang.Step) lang.Step {
+	switch st := st.(type) {
+	case lang.Probe:
+		st.Expect = nil
+		return st
+	case lang.Send:
+		st.Expect = nil
+		return st
+	case lang.StreamStop:
+		st.Expect = nil
+		return st
+	}
+	return st
 }
 
 // simplerSteps returns the texts of simpler variants of st: with a smaller patch, fewer events, a shorter duration or

@@ -10,6 +10,7 @@ import (
 
 	"towtank/internal/lib/escape"
 	"towtank/internal/lib/private"
+	"towtank/internal/scenarios/failure"
 	"towtank/internal/scenarios/invariant"
 	"towtank/scenarios"
 	"towtank/scenarios/fuzz"
@@ -287,9 +288,11 @@ func newShrink(t *terminal) *cobra.Command {
 		Use:   "shrink FILE|--seed N",
 		Short: "Reduce a failing scenario to a minimal one",
 		Long: `Remove steps from a failing scenario, then arguments, nodes and parts of manifests, as long as it
-still fails in the same way. An invariant must fail for the same kind of object. An expectation must
-fail for the same reason, with the same objects on the packet's path. Loops are unrolled. The result
-is a scenario file with a comment that describes the failure.
+still fails in the same way, and no earlier step fails. An invariant must fail for the same kind of
+object. An expectation must fail for the same reason, with the same objects on the packet's path,
+and the reference model must still agree with it. If the model cannot tell, the steps that the
+expectation depends on stay. Loops are unrolled. The result is a scenario file with a comment that
+describes the failure.
 
 Exit status: 0 the scenario was shrunk; 1 it does not fail; 2 invalid file or arguments.`,
 		Example: `  towtank shrink --seed SEED -o small.scenario        a seed that towtank fuzz reported
@@ -328,6 +331,7 @@ Exit status: 0 the scenario was shrunk; 1 it does not fail; 2 invalid file or ar
 			if why := private.Of(&small.Finding).Text; why != "" {
 				fmt.Fprintln(t.err, report.Sentence(why))
 			}
+			fmt.Fprint(t.err, opinionNotes[private.Of(&small.Finding).Opinion])
 			if out != "" {
 				return writeFile(out, text)
 			}
@@ -342,6 +346,15 @@ Exit status: 0 the scenario was shrunk; 1 it does not fail; 2 invalid file or ar
 	f.DurationVar(&within, "within", fuzz.DefaultShrink, "time limit for shrinking")
 	return c
 }
+
+// opinionNotes has a line for each case in which a correct agent may not pass the shrunk scenario.
+var opinionNotes = map[failure.Opinion]string{
+	failure.CannotTell:  keptDependencies,
+	failure.Doubts:      keptDependencies,
+	failure.Contradicts: "The reference model disagrees with this expectation, so a correct agent fails it too.\n",
+}
+
+const keptDependencies = "The reference model cannot confirm this expectation, so the steps that it depends on stay.\n"
 
 // shrinkProgress returns a callback that prints the progress of shrinking, or nil if standard error is not a terminal.
 func (t *terminal) shrinkProgress() func(runs, steps int) {

@@ -25,6 +25,8 @@ type Reason struct {
 	Cause Cause
 	// Text has no final full stop.
 	Text string
+	// Opinion is only set while a scenario is shrunk.
+	Opinion Opinion
 }
 
 // Textf returns the Reason that has the cause c and the formatted text.

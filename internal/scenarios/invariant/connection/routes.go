@@ -74,8 +74,8 @@ func (c *Checker) endedAtRoute(j *journey.Journey, dst netip.Addr) bool {
 		slices.ContainsFunc(c.routesPastSwitch(j.At(), dst), endsRequest)
 }
 
-// wasRoutedOn reports whether one of the given nodes has sent the request of a to another node, because a route of other
-// software names that node as the gateway to the destination.
+// wasRoutedOn reports whether one of the given nodes has sent the request of a to another node, because a route of
+// other software names that node as the gateway to the destination.
 func (c *Checker) wasRoutedOn(a *Attempt, nodes []string) bool {
 	return slices.ContainsFunc(a.Journey.Hops, func(hop journey.Hop) bool {
 		if !slices.Contains(nodes, hop.From) || c.world.Node(hop.To) == nil {

@@ -4,6 +4,7 @@ package simulator
 
 import (
 	"net/netip"
+	"slices"
 	"time"
 
 	"towtank/internal/scenarios/invariant"
@@ -264,6 +265,19 @@ func (c *Checker) Probed(f sim.Flow, r sim.Result) []invariant.Result {
 		c.Policies.CheckOrphans(f.From)
 	}
 	return c.Judge.Take()
+}
+
+// Predict returns every result that the reference model allows for a new connection f; see connection.Checker.Predict.
+// It returns nil if anything has happened since the last call of AfterSettle, while a fault lasts, and once a command
+// has been typed on a node.
+func (c *Checker) Predict(f sim.Flow) []sim.Result {
+	isPlain := !f.Bind.IsValid() && f.To.IsValid() && f.From.NS != nil && !f.HTTP && !dns.ResemblesAgentFlow(f)
+	isDisturbed := func(n *sim.Node) bool { return n.Commands() > 0 || !c.Cluster.Settled(n) }
+	if !isPlain || !c.world.CanPeek() || c.worldVersion() != c.lastChecked || c.Cluster.FaultLasts() ||
+		c.world.Lossy() || slices.ContainsFunc(c.world.Nodes(), isDisturbed) {
+		return nil
+	}
+	return c.Connections.Predict(f)
 }
 
 // End deletes the scenario's Kubernetes objects, checks that nothing is left on the nodes (invariant 6), and returns
