@@ -43,11 +43,11 @@ func main() {
 	flag.IntVar(&o.seeds, "seeds", 300, "how many seeds are tried for a mutant that seeds have to catch")
 	flag.IntVar(&o.fewSeeds, "few", 10, "how many seeds are tried for the other mutants")
 	flag.DurationVar(&o.seedPeriod, "for", 10*time.Minute, "how long seeds are tried for a mutant, unless required")
-	flag.DurationVar(&o.shrinkLimit, "within", time.Minute, "how long a seed is shrunk at the most")
+	flag.DurationVar(&o.shrinkLimit, "within", time.Minute, "how long a test is shrunk at the most")
 	flag.IntVar(&o.jobs, "jobs", runtime.GOMAXPROCS(0), "how many mutants are tried at once")
 	flag.BoolVar(&o.noSeeds, "no-seeds", false, "try the scenarios only")
 	flag.BoolVar(&o.noScenarios, "no-scenarios", false, "try the seeds only")
-	flag.StringVar(&o.out, "out", "", "shrink the seeds that catch mutants, into this `directory`")
+	flag.StringVar(&o.out, "out", "", "shrink the tests that catch mutants into this `directory`, and check them")
 	flag.BoolVar(&o.update, "update", false, "write what has caught each mutant to "+hintsFile)
 	flag.BoolVar(&o.suites, "suites", false, "try the specs of the Ginkgo suites, in place of scenarios and seeds")
 	isWorker := flag.Bool("worker", false, "run the trials on the standard input (used by the museum itself)")
@@ -155,6 +155,7 @@ type result struct {
 	hint
 	finding    string // the failure message of the trial that most recently caught the mutant
 	seedsTried int
+	shrinkErr  error // why a test that has caught the mutant could not be shrunk to a regression test
 }
 
 func (r *result) caught() bool { return r.scenario != "" || r.seed != 0 }
@@ -181,13 +182,18 @@ func (r *result) String() string {
 
 // printSummary prints how many planted bugs were caught, and reports whether the run passes. To pass, each bug must be
 // caught, unless it is marked as undetectable (Mutant.Survives). A bug with Mutant.BySeeds must be caught by a fuzzing
-// seed, unless the -no-seeds flag is set.
+// seed, unless the -no-seeds flag is set. With the flag -out, each shrunk test must pass its checks.
 func (o *options) printSummary(rows []*result) bool {
 	caught := 0
 	byScenario := 0
 	bySeed := 0
 	var missed []int
+	areShrunk := true
 	for _, r := range rows {
+		if r.shrinkErr != nil {
+			areShrunk = false
+			fmt.Printf("FAIL: shrinking for bug %d: %v\n", r.m.Bug, r.shrinkErr)
+		}
 		if r.caught() {
 			caught++
 		}
@@ -207,5 +213,5 @@ func (o *options) printSummary(rows []*result) bool {
 	if len(missed) > 0 {
 		fmt.Println("FAIL: not caught, or not by the seeds that have to catch them:", missed)
 	}
-	return len(missed) == 0
+	return len(missed) == 0 && areShrunk
 }

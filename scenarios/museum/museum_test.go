@@ -1,6 +1,7 @@
 package main
 
 import (
+	"os"
 	"slices"
 	"testing"
 
@@ -84,6 +85,7 @@ func TestSummary(t *testing.T) {
 		{result{m: &mutant.Mutant{}}, false},
 		{result{m: &mutant.Mutant{Survives: "no packet meets it"}}, true},
 		{result{m: &mutant.Mutant{}, hint: hint{scenario: "a"}}, true},
+		{result{m: &mutant.Mutant{}, hint: hint{scenario: "a"}, shrinkErr: os.ErrInvalid}, false},
 		{result{m: &mutant.Mutant{BySeeds: true}, hint: hint{scenario: "a"}}, false},
 		{result{m: &mutant.Mutant{BySeeds: true}, hint: hint{seed: 7}}, true},
 	} {

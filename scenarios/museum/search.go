@@ -84,7 +84,8 @@ func (s *search) try(ctx context.Context, m *mutant.Mutant) (*result, error) {
 		r.seed = cmp.Or(t.Seed, r.seed)
 		r.finding = found
 	}
-	return r, s.shrink(ctx, r)
+	r.shrinkErr = s.shrinkCatches(ctx, r)
+	return r, ctx.Err()
 }
 
 // firstCatch runs the given trials (scenarios or seeds) against the planted bug r.m. It returns the first trial that
@@ -147,28 +148,9 @@ func (s *search) runControl(ctx context.Context, t trial) error {
 	}
 	f, err := s.firstFailure(ctx, 0, []trial{t}, s.seedPeriod)
 	if f.finding != "" {
-		return fmt.Errorf("%s also fails without a mutant: %s",
-			cmp.Or(t.Scenario, fmt.Sprintf("seed %d of the profile %s", t.Seed, t.Profile)), f.finding)
+		return fmt.Errorf("%s also fails without a mutant: %s", t, f.finding)
 	}
 	s.passedControl.Store(t, true)
-	return err
-}
-
-// shrink reduces the scenario of the seed r.seed, which caught a planted bug, to a small scenario file. It writes the
-// file to the directory that the -out flag names. It does nothing without that flag, or if no seed caught the bug.
-func (s *search) shrink(ctx context.Context, r *result) error {
-	if s.out == "" || r.seed == 0 {
-		return nil
-	}
-	to, err := filepath.Abs(filepath.Join(s.out, fmt.Sprintf("bug-%03d.scenario", r.m.Bug)))
-	if err != nil {
-		return err
-	}
-	if err := os.MkdirAll(s.out, 0o755); err != nil {
-		return err
-	}
-	t := trial{Seed: r.seed, Profile: r.m.Profile, ShrinkTo: to, Within: s.shrinkLimit}
-	_, err = s.firstFailure(ctx, r.m.Bug, []trial{t}, s.seedPeriod)
 	return err
 }
 

@@ -61,6 +61,15 @@ func (o *options) runSuites(ctx context.Context, allMutants, selectedMutants []*
 	if err := mutant.BuildTests(o.root, allMutants, "./scenarios/suites/...", dir); err != nil {
 		return false, err
 	}
+	var shrinker *search
+	if o.out != "" {
+		if shrinker, err = newSearch(o); err != nil {
+			return false, err
+		}
+		if err := mutant.Build(o.root, allMutants, "./scenarios/museum", shrinker.program); err != nil {
+			return false, err
+		}
+	}
 	fmt.Println("| suite | bug | cause | spec | failed assertion |\n|---|---|---|---|---|")
 	tried := 0
 	caught := 0
@@ -89,9 +98,28 @@ func (o *options) runSuites(ctx context.Context, allMutants, selectedMutants []*
 			result = fmt.Sprintf("**none**: the spec %s %.200q", report.State, report.Failure.Message)
 		}
 		fmt.Printf("| %s | %d | %s | %s | %s |\n", c.suite, c.bug, selectedMutants[i].Cause, report.FullText(), result)
+		if shrinker != nil {
+			if err := c.shrink(ctx, shrinker, dir); err != nil {
+				return false, fmt.Errorf("bug %d: %w", c.bug, err)
+			}
+		}
 	}
 	fmt.Printf("\n%d bugs, %d caught by assertions\n", tried, caught)
 	return tried > 0 && caught == tried, nil
+}
+
+// tempDir returns the temporary directory of the spec's runs, below dir. A spec that fails saves its scenario there.
+func (c suiteCase) tempDir(dir string) string {
+	return filepath.Join(dir, fmt.Sprint(c.suite, "-", c.bug))
+}
+
+// shrink shrinks and checks the scenario that the spec has saved when it failed; see search.shrink.
+func (c suiteCase) shrink(ctx context.Context, s *search, dir string) error {
+	saved, _ := filepath.Glob(filepath.Join(c.tempDir(dir), "*", "*.scenario")) // the pattern is valid
+	if len(saved) != 1 {
+		return fmt.Errorf("the spec has saved %d scenarios, want 1", len(saved))
+	}
+	return s.shrink(ctx, c.bug, trial{Scenario: saved[0], Replay: true}, "-spec")
 }
 
 func failedByAssertion(r types.SpecReport) bool {
@@ -106,7 +134,10 @@ func (c suiteCase) run(ctx context.Context, dir string, bugNumber int) (types.Sp
 	test := exec.CommandContext(ctx, filepath.Join(dir, c.suite+".test"),
 		"-ginkgo.focus", regexp.QuoteMeta(c.spec), "-ginkgo.label-filter", "!released-defaults",
 		"-ginkgo.seed", "1", "-ginkgo.json-report", file)
-	test.Env = append(os.Environ(), fmt.Sprint(mutant.Variable, "=", bugNumber))
+	if err := os.MkdirAll(c.tempDir(dir), 0o755); err != nil {
+		return types.SpecReport{}, err
+	}
+	test.Env = append(os.Environ(), fmt.Sprint(mutant.Variable, "=", bugNumber), "TMPDIR="+c.tempDir(dir))
 	output, failed := test.CombinedOutput() // the JSON report shows whether the spec failed
 	var reports []types.Report
 	data, err := os.ReadFile(file)

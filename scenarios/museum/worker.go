@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -19,9 +20,15 @@ type trial struct {
 	Scenario string
 	Seed     uint64
 	Profile  string
-	// If ShrinkTo is set, a failing seed is shrunk and written to that file. Within is the time limit for shrinking.
+	// Replay runs the scenario file as towtank replay does, instead of as towtank run.
+	Replay bool
+	// If ShrinkTo is set, a failing trial is shrunk and written to that file. Within is the time limit for shrinking.
 	ShrinkTo string
 	Within   time.Duration
+}
+
+func (t trial) String() string {
+	return cmp.Or(t.Scenario, fmt.Sprintf("seed %d of the profile %s", t.Seed, t.Profile))
 }
 
 // runWorker is the main loop of a worker process. It reads a JSON list of trials (scenarios or seeds), and runs them in
@@ -44,7 +51,7 @@ func runWorker(in io.Reader, out io.Writer) error {
 	return nil
 }
 
-func (t *trial) run() (found string, err error) {
+func (t trial) run() (found string, err error) {
 	o := fuzz.RunOptions{Seed: t.Seed, Until: func(*fuzz.Finding) bool { return true }}
 	cfg := fuzz.DefaultConfig()
 	cfg.Profile = t.Profile
@@ -55,14 +62,20 @@ func (t *trial) run() (found string, err error) {
 		f, err = readScenario(t.Scenario)
 		o.Seed = 1
 		o.With = func(o scenarios.Options) scenarios.Options {
-			o.CheckProbes = false // as in towtank run
+			o.CheckProbes = t.Replay
 			return o
 		}
 	}
 	if err != nil {
 		return "", err
 	}
+	if seed, isSaved, _ := f.Seed(); isSaved && t.Replay {
+		o.Seed = seed
+	}
 	run := fuzz.Do(f, o)
+	if len(run.Findings) == 0 && t.Replay && run.Wrong != nil {
+		return "", run.Wrong
+	}
 	if len(run.Findings) == 0 {
 		return "", nil
 	}
@@ -70,9 +83,9 @@ func (t *trial) run() (found string, err error) {
 	if t.ShrinkTo == "" {
 		return first.String(), nil
 	}
-	small, err := fuzz.Shrink(f, fuzz.ShrinkOptions{Seed: t.Seed, Target: first, Within: t.Within})
+	small, err := fuzz.Shrink(f, fuzz.ShrinkOptions{Seed: o.Seed, Target: first, Within: t.Within})
 	if err != nil {
-		return "", fmt.Errorf("shrinking seed %d: %w", t.Seed, err)
+		return "", fmt.Errorf("shrinking %s: %w", t, err)
 	}
 	text := fuzz.Text(small.File, small.Seed, &small.Finding, t.Seed, cfg.Args())
 	return first.String(), os.WriteFile(t.ShrinkTo, text, 0o644)
