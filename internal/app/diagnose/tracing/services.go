@@ -54,14 +54,22 @@ func AsInstalled(p *plan.Plan) *plan.Plan {
 const maxPaths = 500
 
 // checkService checks whether the simulation can predict what happens to the connection f in the real cluster. If not,
-// it stores the reason in x.Unknown. It does nothing unless a real cluster is simulated and f goes to a Service.
+// it stores the reason in x.Unknown. It does nothing unless f goes to a Service.
 //
-// It tries each node at which the connection may arrive, each endpoint, and each likely kube-proxy configuration. A
-// prediction is possible only if all attempts get the same verdict. If kube-proxy handles the connection, checkService
-// also leaves kube-proxy's rules installed in the simulation, for the trace.
+// For a real cluster, it tries each node at which the connection may arrive, each endpoint, and each likely kube-proxy
+// configuration. A prediction is possible only if all attempts get the same verdict. If kube-proxy handles the
+// connection, checkService also leaves kube-proxy's rules installed in the simulation, for the trace.
 func (x *preparation) checkService(f sim.Flow) error {
 	target := frontendAt(x.world, f)
-	if !x.plan.Real.IsSet() || target.service == nil {
+	if target.service == nil {
+		return nil
+	}
+	if !x.plan.Real.IsSet() {
+		// A cluster of towtank serve has no other proxy, so there the simulated verdict is the real one.
+		if proxy := x.proxyOf(target.service); proxy.Proxy != serviceproxy.Agent && !x.plan.Real.Served {
+			const format = "Service %s/%s %s, and only the agents are simulated"
+			x.Unknown = fmt.Sprintf(format, target.service.Namespace, target.service.Name, proxy)
+		}
 		return nil
 	}
 	entries := x.entryNodes(f, target)
