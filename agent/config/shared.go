@@ -3,4 +3,8 @@ package config
 // SharedSettings holds the settings of version 0.7 and later. Config embeds it, and so do the settings file and the
 // options of scenarios, of the simulator and of the reference model. docs/reference/settings.md describes each field
 // under the name in its JSON tag.
-type SharedSettings struct{}
+type SharedSettings struct {
+	// ServiceProxyName makes the agent serve only the Services whose label service.kubernetes.io/service-proxy-name has
+	// this value. If it is empty, the agent serves only the Services without that label.
+	ServiceProxyName string `json:"serviceProxyName,omitempty"`
+}

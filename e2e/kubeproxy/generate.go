@@ -17,6 +17,9 @@ import (
 
 const flushNAT = "iptables -t nat -F"
 
+// proxyNameLabel is the label that some seeds give all their Services. kube-proxy would then serve none of them.
+const proxyNameLabel = "labels: {service.kubernetes.io/service-proxy-name: towtank}, "
+
 // externalIPs matches the externalIPs field in a manifest. The fuzzer creates some Services that try to hijack an
 // address through this field. The function generate empties the field in those Services, because kube-proxy lets a
 // Service take over any address (CVE-2020-8554).
@@ -37,6 +40,7 @@ func generate(seed uint64, alone bool) (*lang.File, error) {
 		if bytes.Contains(m.Data, []byte("namespace: intruder")) || bytes.Contains(m.Data, []byte("name: taken,")) {
 			f.Files[i].Data = externalIPs.ReplaceAll(m.Data, []byte("externalIPs: []"))
 		}
+		f.Files[i].Data = bytes.ReplaceAll(f.Files[i].Data, []byte(proxyNameLabel), nil)
 	}
 	a := &adapter{file: f, rand: rand.New(rand.NewPCG(seed, 0))}
 	lines := beforeLifecycle(f.Lines)
@@ -51,6 +55,8 @@ func generate(seed uint64, alone bool) (*lang.File, error) {
 			// Drop these options. "dirty" would install leftover rules of an earlier kube-proxy.
 		case isOption && slices.Contains([]string{"transportInterface", "noSNAT"}, option.Settings[0].Key):
 			// The checks of kube-proxy expect nodes with one address, which masquerade their Pods.
+		case isOption && option.Settings[0].Key == "serviceProxyName":
+			// Its label has been removed from the Services.
 		case alone && len(l.Only) > 0 && !(isOption && option.Settings[0].Key == "datapath"):
 			// These are the steps of encryption, which needs the agent.
 		case alone:

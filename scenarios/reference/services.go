@@ -306,8 +306,11 @@ func (o *Options) Skips(svc *corev1.Service) bool {
 			return true
 		}
 	}
-	_, hasProxyName := svc.Labels["service.kubernetes.io/service-proxy-name"]
-	return hasProxyName
+	proxyName, hasProxyName := svc.Labels["service.kubernetes.io/service-proxy-name"]
+	if o.ServiceProxyName == "" {
+		return hasProxyName
+	}
+	return proxyName != o.ServiceProxyName
 }
 
 // roleOf returns how the Service svc uses address a, for example as a ClusterIP or an external IP. Unlike

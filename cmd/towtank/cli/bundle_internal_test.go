@@ -160,7 +160,8 @@ func snapshotOf(w *sim.World, node string) *snapshot.Node {
 		Version: version.Source(), Features: datapath.Features{Datapath: "system"},
 		Members: boundary.MembersEvent{Alive: []string{"n1", "n2", "n3"}, Joined: true},
 		Config: config.Config{
-			NodeName: n.Name(), TransportV4: netip.PrefixFrom(n.Transport(false), 16), PodCIDRs: n.PodCIDRs(),
+			SharedSettings: w.Options().SharedSettings,
+			NodeName:       n.Name(), TransportV4: netip.PrefixFrom(n.Transport(false), 16), PodCIDRs: n.PodCIDRs(),
 			ServiceCIDRs: lang.DefaultOptions().ServiceCIDRs[:1], Tunnel: "vxlan", GossipPort: 10351,
 			ProxyAll: !w.Options().NoProxyAll, SkipServices: w.Options().SkipServices,
 			ProxyLoadBalancerIPs: true, MaxEgressIPsPerNode: 255, NetworkPolicy: config.PolicyEnforce,

@@ -30,7 +30,7 @@ type Decision struct {
 	Proxy Proxy
 	// Name is the value of Label, if Proxy is Other.
 	Name string
-	// Setting is the setting that makes the agent skip the Service, if Proxy is KubeProxy.
+	// Setting is the setting that makes the agent skip the Service, or "" if no setting is the reason.
 	Setting string
 }
 
@@ -42,13 +42,19 @@ func Decide(cfg *config.Config, svc *corev1.Service) Decision {
 		return entry == svc.Namespace+"/"+svc.Name || entry == svc.Spec.ClusterIP ||
 			slices.Contains(svc.Spec.ClusterIPs, entry)
 	}
+	isOurs := cfg.ServiceProxyName != "" && name == cfg.ServiceProxyName
+	isSkipped := slices.ContainsFunc(cfg.SkipServices, namesService)
 	switch {
-	case isLabelled:
+	case isLabelled && !isOurs:
 		return Decision{Proxy: Other, Name: name}
 	case isHeadless:
 		return Decision{Proxy: None}
-	case slices.ContainsFunc(cfg.SkipServices, namesService):
+	case isSkipped && isLabelled: // kube-proxy ignores it too
+		return Decision{Proxy: None, Setting: "skipServices"}
+	case isSkipped:
 		return Decision{Proxy: KubeProxy, Setting: "skipServices"}
+	case cfg.ServiceProxyName != "" && !isLabelled:
+		return Decision{Proxy: KubeProxy, Setting: "serviceProxyName"}
 	}
 	return Decision{Proxy: Agent}
 }
@@ -61,6 +67,9 @@ func (d Decision) String() string {
 	case Other:
 		return fmt.Sprintf("is served by the proxy %q (label %s)", d.Name, Label)
 	case None:
+		if d.Setting != "" {
+			return fmt.Sprintf("is served by no proxy (setting %s and label %s)", d.Setting, Label)
+		}
 		return fmt.Sprintf("is served by no proxy (label %s)", corev1.IsHeadlessService)
 	}
 	return "is served by the agents"

@@ -228,14 +228,24 @@ var Table = []Setting{
 			"are still served.",
 	},
 	{
-		Name:       "skipServices",
-		Type:       Type{Kind: ServicesOrIPs},
-		Example:    "[kube-system/kube-dns]",
-		Simulation: ScenariosOnly,
-		Assumption: "kube-proxy serves the skipped Services as the agent would",
+		Name:        "skipServices",
+		Type:        Type{Kind: ServicesOrIPs},
+		Example:     "[kube-system/kube-dns]",
+		Simulation:  ScenariosOnly,
+		Assumption:  "kube-proxy serves the skipped Services as the agent would",
+		Topic:       topicServices,
+		Description: "Services to ignore, by `namespace/name` or ClusterIP.",
+	},
+	{
+		Name:       "serviceProxyName",
+		Type:       text("the value of a label", `^(([A-Za-z0-9][-A-Za-z0-9_.]{0,61})?[A-Za-z0-9])?$`),
+		Example:    "towtank",
+		Simulation: Simulated,
 		Topic:      topicServices,
-		Description: "Services to ignore, by `namespace/name` or ClusterIP. Services labelled " +
-			"`service.kubernetes.io/service-proxy-name` are ignored too.",
+		Description: "Serve only the Services whose label `service.kubernetes.io/service-proxy-name` has this " +
+			"value. kube-proxy ignores them, so they need `proxyAll` for node ports and for clients on the " +
+			"nodes. Services without the label, such as `kube-dns`, are left to kube-proxy, which must keep " +
+			"running. Without the setting, the agent serves only the Services that lack the label.",
 	},
 	{
 		Name:        "nodePortAddresses",
