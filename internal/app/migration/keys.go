@@ -27,6 +27,7 @@ var rules = map[string]rule{
 	"antreaProxy.proxyAll":                {usual: "false", setting: "proxyAll"},
 	"antreaProxy.nodePortAddresses":       {setting: "nodePortAddresses"},
 	"antreaProxy.skipServices":            {setting: "skipServices"},
+	"antreaProxy.serviceProxyName":        {setting: "serviceProxyName"},
 	"antreaProxy.proxyLoadBalancerIPs":    {usual: "true", setting: "proxyLoadBalancerIPs"},
 	"antreaProxy.defaultLoadBalancerMode": {usual: "nat", setting: "loadBalancerMode", convert: oneOf("dsr")},
 
@@ -61,8 +62,7 @@ var rules = map[string]rule{
 	"multicluster.enablePodToPodConnectivity":   unsupported("Antrea Multi-cluster"),
 	"multicluster.enableStretchedNetworkPolicy": unsupported("Antrea Multi-cluster"),
 
-	"antreaProxy.enable":           alwaysOn("load-balances the Service traffic of Pods"),
-	"antreaProxy.serviceProxyName": {loss: "Towtank serves only the Services without a service-proxy-name label"},
+	"antreaProxy.enable": alwaysOn("load-balances the Service traffic of Pods"),
 
 	"antreaProxy.disableServiceHealthCheckServer":     unsupported("a setting that turns health checks off"),
 	"antreaProxy.serviceHealthCheckServerBindAddress": {usual: "0.0.0.0:10256", loss: "the agent listens on :10256"},

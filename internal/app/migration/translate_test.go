@@ -19,13 +19,13 @@ dnsServerOverride: 10.43.0.53:53
 fqdnCacheMinTTL: 90
 egress: {exceptCIDRs: [192.0.2.0/24], maxEgressIPsPerNode: 0}
 antreaProxy: {proxyAll: yes, proxyLoadBalancerIPs: false, defaultLoadBalancerMode: DSR, skipServices: [a/b],
-  nodePortAddresses: [10.1.0.0/16]}`})
+  nodePortAddresses: [10.1.0.0/16], serviceProxyName: antrea}`})
 	g.Expect(err).NotTo(HaveOccurred())
 	g.Expect(got.Losses).To(BeEmpty())
 	g.Expect(strings.Join(got.Lines(), "\n")).To(MatchYAML(`{networkPolicy: enforce, trafficMode: noEncap,
   tunnelType: vxlan, mtu: 8950, serviceCIDRs: [10.43.0.0/16, "fd43::/112"], resolvers: [10.43.0.53], minDomainTTL: 90s,
   exceptCIDRs: [192.0.2.0/24], maxEgressIPsPerNode: 255, proxyAll: true, proxyLoadBalancerIPs: false,
-  loadBalancerMode: dsr, skipServices: [a/b], nodePortAddresses: [10.1.0.0/16]}`))
+  loadBalancerMode: dsr, skipServices: [a/b], nodePortAddresses: [10.1.0.0/16], serviceProxyName: antrea}`))
 }
 
 func TestRoutablePodsOnASecondInterface(t *testing.T) {
