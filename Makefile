@@ -90,6 +90,11 @@ test: ## Run the unit tests and the scenarios, except the slow ones
 test-all: ## Run them with the slow ones
 	$(QUICK_GO) test $(TAGS) $(UNIT_TESTS)
 
+.PHONY: test-setting
+test-setting: ## Check the table of settings, regenerate the manual and the schema from it, and run SCENARIOS
+	$(QUICK_GO) test $(TAGS) -vet=off ./internal/agent/settings -update
+	@$(MAKE) --no-print-directory run
+
 test-fresh: ## Run make run, make test and go test ./... as a new user does: without root or settings (Debian)
 	$(GO) run ./tools/fresh -installed 'go test ./...' 'make run' 'make test'
 
