@@ -19,6 +19,7 @@ import (
 	"towtank/agent/tables"
 	"towtank/datapath"
 	"towtank/datapath/host"
+	"towtank/internal/agent/settings/settingstest"
 )
 
 // largeCluster runs the agent of the first of many nodes. All nodes but the last are in one pool, and each address is
@@ -38,6 +39,7 @@ func newLargeCluster(tb testing.TB, nodes, egresses int) *largeCluster {
 		PodCIDRs:            []netip.Prefix{netip.MustParsePrefix("10.0.0.0/24")},
 		MaxEgressIPsPerNode: 255,
 	}
+	settingstest.Recommend(cfg)
 	fake := fakeNode{cluster: c}
 	loop, err := New(cfg, Seams{
 		Switch: fake, Host: fakeHost{fake}, Cluster: fake, IPAM: fake, Members: fake, Clock: fake,

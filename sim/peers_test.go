@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/boundary"
+	"towtank/internal/agent/settings/settingstest"
 )
 
 func applyYAML(tb testing.TB, w *World, format string, args ...any) {
@@ -20,7 +21,9 @@ func applyYAML(tb testing.TB, w *World, format string, args ...any) {
 // tenantWorld has the Namespaces t0, t1 and so on, with podsEach Pods each. Only one Pod, in t0, is on the node n1.
 func tenantWorld(tb testing.TB, byNamespace bool, namespaces, podsEach int) *World {
 	tb.Helper()
-	w, err := New(Options{Seed: 1, WatchByNamespace: byNamespace})
+	options := Options{Seed: 1, WatchByNamespace: byNamespace}
+	settingstest.Recommend(&options)
+	w, err := New(options)
 	if err != nil {
 		tb.Fatal(err)
 	}

@@ -17,6 +17,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"towtank/internal/agent/flowcache"
+	"towtank/internal/agent/settings/settingstest"
 )
 
 const endpointsPerService = 10
@@ -64,7 +65,9 @@ func scaleWorld(tb testing.TB) *World {
 
 func auditedWorld(tb testing.TB, every time.Duration) *World {
 	tb.Helper()
-	w, err := New(Options{Seed: 1, AuditEvery: every})
+	options := Options{Seed: 1, AuditEvery: every}
+	settingstest.Recommend(&options)
+	w, err := New(options)
 	if err != nil {
 		tb.Fatal(err)
 	}

@@ -1,10 +1,12 @@
-// Package settingstest helps tests that set each of the agents' settings in turn.
+// Package settingstest gives tests and benchmarks the agents' settings.
 package settingstest
 
 import (
 	"fmt"
+	"strconv"
 	"testing"
 
+	"towtank/internal/agent/defaults"
 	"towtank/internal/agent/settings"
 )
 
@@ -28,4 +30,11 @@ func Changed(t *testing.T, s *settings.Setting, usual any) (*settings.Settings, 
 		t.Fatalf("the Example of the setting %s is invalid: %v", s.Name, err)
 	}
 	return file, text
+}
+
+// Recommend turns on the latest recommended settings in a struct that carries settings, such as a *sim.Options.
+func Recommend(carrier any) {
+	file := settings.Of(carrier)
+	settings.Preset([]byte("defaults: "+strconv.Quote(defaults.Latest)), file)
+	settings.Copy(carrier, file)
 }
