@@ -315,8 +315,8 @@ func (m *Members) gossipAddress(addr netip.Addr) string {
 // after an earlier Leave or Close.
 func (m *Members) Leave() {
 	m.stopOnce.Do(func() {
-		close(m.stop)
 		m.step(m.gossip.Leave)
+		close(m.stop) // this fails pings, whose results the stopped Gossip ignores
 		// memberlist has the new metadata now. This update waits until the metadata has been broadcast.
 		err := errors.Join(m.list.UpdateNode(leaveTimeout), m.list.Leave(leaveTimeout), m.shutdown())
 		if err != nil {
@@ -329,8 +329,8 @@ func (m *Members) Leave() {
 // node as alive for a while (see MembersConfig.Timeout), which lets its agent restart.
 func (m *Members) Close() {
 	m.stopOnce.Do(func() {
-		close(m.stop)
 		m.step(m.gossip.Stop)
+		close(m.stop)
 		if err := m.shutdown(); err != nil {
 			m.log.Error(err, "Failed to shut down gossip")
 		}
