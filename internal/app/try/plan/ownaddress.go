@@ -15,10 +15,12 @@ var (
 	}
 	// ownQualifiers stand just before the noun. Elsewhere they describe another party, as in EXTERNAL_API_URL.
 	ownQualifiers = []string{"PUBLIC", "EXTERNAL", "CANONICAL", "SELF", "OWN", "CALLBACK", "REDIRECT", "VIRTUAL"}
+	// ownPrefixes may precede the qualifier. Another word may name a server, as in DB_EXTERNAL_HOST.
+	ownPrefixes = []string{"APP", "SITE", "WEB", "HTTP", "HTTPS", "SERVER", "OAUTH", "OAUTH2", "OIDC", "SSO"}
 	// ownAddressNames count only as a whole: SITE_URL is the program's own site, but JIRA_SITE_URL is not.
 	ownAddressNames = []string{
 		"APP_URL", "SITE_URL", "ROOT_URL", "FRONTEND_URL", "GF_SERVER_ROOT_URL", "NEXTAUTH_URL", "KC_HOSTNAME",
-		"KC_HOSTNAME_URL", "ASPNETCORE_URLS", "DOTNET_URLS",
+		"KC_HOSTNAME_URL", "GITLAB_EXTERNAL_URL", "ASPNETCORE_URLS", "DOTNET_URLS",
 	}
 )
 
@@ -34,7 +36,14 @@ func namesOwnAddress(name string) bool {
 	}
 	words = slices.DeleteFunc(words, func(word string) bool { return word == "BASE" }) // as in PUBLIC_BASE_URL
 	n := len(words)
-	return n >= 2 && slices.Contains(addressNouns, words[n-1]) && slices.Contains(ownQualifiers, words[n-2])
+	if n < 2 || !slices.Contains(addressNouns, words[n-1]) || !slices.Contains(ownQualifiers, words[n-2]) {
+		return false
+	}
+	// Whatever precedes them, a public IP is the machine's own, and a browser follows a redirect.
+	if words[n-1] == "IP" || words[n-2] == "REDIRECT" {
+		return true
+	}
+	return !slices.ContainsFunc(words[:n-2], func(word string) bool { return !slices.Contains(ownPrefixes, word) })
 }
 
 // splitName returns the words of a name in upper case. Words are separated by punctuation, or as in camelCase.

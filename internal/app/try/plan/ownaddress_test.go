@@ -32,7 +32,7 @@ func TestAnnouncedURLsAreNotDialled(t *testing.T) {
 		SITE_URL GF_SERVER_ROOT_URL NEXTAUTH_URL OAUTH2_REDIRECT_URI OAuthCallbackURL CANONICAL_HOST ASPNETCORE_URLS
 		PUBLIC_DOMAIN ANNOUNCE_URL LISTEN_CLIENT_URLS HTTP_BIND`)
 	servers := strings.Fields(`API_URL BASE_URL OPENAI_BASE_URL EXTERNAL_API_URL PUBLIC_KEY_URL JIRA_SITE_URL
-		API_ROOT_URL SHUTDOWN_URL ANNOUNCEMENTS_URL WEBHOOK_URL REBIND`)
+		API_ROOT_URL SHUTDOWN_URL ANNOUNCEMENTS_URL WEBHOOK_URL REBIND PAYMENT_EXTERNAL_URL SLACK_CALLBACK_URL`)
 	for _, host := range []string{"203.0.113.9", "shop.example.com", "self"} {
 		env := func(name string) string { return fmt.Sprintf("env: [{name: %s, value: 'https://%s/'}]", name, host) }
 		for _, name := range own {
@@ -54,6 +54,8 @@ func TestAnnouncedAddressesInOtherForms(t *testing.T) {
 		{container: "env: [{name: S3_PUBLIC_URL, value: 'http://other'}], args: ['http://other']", want: "other"},
 		{container: "env: [{name: S3_PUBLIC_HOST, value: other}]", want: "other"},
 		{container: "env: [{name: DATABASE_PUBLIC_URL, value: 'postgres://db.org/x'}]", want: "db.org"},
+		{container: "env: [{name: DB_EXTERNAL_HOST, value: 'db.org:5432'}]", want: "db.org"},
+		{container: "env: [{name: REDIS_PUBLIC_ADDR, value: '203.0.113.7:6379'}]", want: "203.0.113.7"},
 		{config: "[server]\nroot_url = https://a.org\napi_url = https://b.org", want: "b.org"},
 		{config: `{"redirect_uris": ["https://a.org", "https://a.net"], "issuer": "https://b.org"}`, want: "b.org"},
 		{config: "redirectURIs:\n- https://a.org\n- 'https://a.net'\npeers:\n- https://b.org", want: "b.org"},
