@@ -284,3 +284,24 @@ func TestSettingsAreNotLeftOut(t *testing.T) {
 		gateCase{"with a canary", input + agentsIn("towtank-agent-canary", "enforce"), "", 0, "blocked", "ConfigMap"},
 		gateCase{"with another", input + agentSettings("other", "default", ""), "", 0, "1 ConfigMap (no effect", ""})
 }
+
+func TestTryTellsAPodsAddressFromItsNodes(t *testing.T) {
+	input := twoTiers + agentSettings("towtank-agent", "kube-system", "{trafficMode: noEncap, noSNAT: true}")
+	for source, want := range map[string]int{"pod": 0, "node": 1} {
+		files := dir(t, map[string]string{"e.txt": "allow default/web -> outside as " + source})
+		code, out, errs := call(t, input, "try", "-", "--expect", filepath.Join(files, "e.txt"))
+		if code != want {
+			t.Errorf("as %s: status %d, want %d: %s%s", source, code, want, out, errs)
+		}
+	}
+}
+
+// Agents accept these entries, which match no address. A chart renders the first from an empty list item.
+func TestTryAcceptsUnusualNetworksInSettings(t *testing.T) {
+	for _, entry := range []string{"null", `""`, `"::ffff:192.0.2.0/120"`} {
+		input := twoTiers + agentSettings("towtank-agent", "kube-system", "exceptCIDRs: ["+entry+"]")
+		if code, out, errs := call(t, input, "try", "-"); code != 0 {
+			t.Errorf("%s: status %d: %s%s", entry, code, out, errs)
+		}
+	}
+}

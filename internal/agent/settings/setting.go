@@ -191,7 +191,9 @@ func Format(value any) string {
 	case []netip.Prefix:
 		var words []string
 		for _, network := range value {
-			words = append(words, network.Masked().String())
+			if network.IsValid() && !network.Addr().Is4In6() { // the others match no packet
+				words = append(words, network.Masked().String())
+			}
 		}
 		return strings.Join(words, ",")
 	}

@@ -191,8 +191,9 @@ func parseSources(text string) (out []string, _ error) {
 		source = strings.TrimSpace(source)
 		if address, err := netip.ParseAddr(source); err == nil {
 			source = address.String()
-		} else if source != facts.NodeSource && !strings.HasPrefix(source, facts.EgressPrefix) {
-			return nil, fmt.Errorf("found the source %.40q, allowed: an address, egress/NAME or node", source)
+		} else if source != facts.NodeSource && source != facts.PodSource &&
+			!strings.HasPrefix(source, facts.EgressPrefix) {
+			return nil, fmt.Errorf("found the source %.40q, allowed: an address, egress/NAME, node or pod", source)
 		}
 		out = append(out, source)
 	}

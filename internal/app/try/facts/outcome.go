@@ -44,13 +44,15 @@ type Outcome struct {
 // Source tells where a connection that leaves the cluster gets its source address: from an Egress object, or from the
 // client's node. Its values are spelled as in the "as" clause of an expectations file.
 type Source struct {
-	// Name is NodeSource, or EgressPrefix followed by the name of an Egress. Address is "" unless the input has it.
+	// Name is NodeSource, PodSource, or EgressPrefix and an Egress's name. Address is "" unless the input has it.
 	Name, Address string
 }
 
 // NodeSource is the value of Source.Name if a connection leaves the cluster with the address of the client's node. If
-// an Egress provides the address, Source.Name is EgressPrefix followed by the name of that Egress.
+// an Egress provides the address, Source.Name is EgressPrefix followed by the name of that Egress. With the setting
+// noSNAT, a Pod that keeps its own address has PodSource.
 const (
+	PodSource    = "pod"
 	NodeSource   = "node"
 	EgressPrefix = "egress/"
 )

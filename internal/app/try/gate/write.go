@@ -153,7 +153,8 @@ func understates(e *expect.Expectation, l *facts.Line, o *facts.Outcome) bool {
 // spelled as in an expectations file. An entry is an IP address, "egress/NAME" or "node". The result is nil if no
 // Egress object provides any of the addresses.
 func egressSources(o *facts.Outcome) []string {
-	if !slices.ContainsFunc(o.Sources, func(s facts.Source) bool { return s.Name != facts.NodeSource }) {
+	isEgress := func(s facts.Source) bool { return strings.HasPrefix(s.Name, facts.EgressPrefix) }
+	if !slices.ContainsFunc(o.Sources, isEgress) {
 		return nil
 	}
 	return sourcesOf(o)
