@@ -22,7 +22,7 @@ import (
 // If the real cluster leaves no traffic to kube-proxy, AsInstalled returns p itself.
 func AsInstalled(p *plan.Plan) *plan.Plan {
 	var options []lang.Setting
-	if p.Real.KubeProxy {
+	if p.Real.KubeProxy && !p.File.Sets("proxyAll") {
 		options = append(options, lang.Setting{Key: "proxyAll", Value: "false"})
 	}
 	for _, name := range []string{"skipServices", "proxyLoadBalancerIPs"} {
@@ -190,7 +190,9 @@ func (x *preparation) tryWithRules(s *ruleset, p proxyConfig) (sent scenarios.Se
 // checks whether it matches one of kube-proxy's Service rules.
 func (x *preparation) isHandledByKubeProxy(f sim.Flow, target frontend, entry *sim.Node) (bool, error) {
 	proxy := x.proxyOf(target.service).Proxy
-	leavesTraffic := proxy == serviceproxy.KubeProxy || (proxy == serviceproxy.Agent && x.plan.Real.KubeProxy)
+	_, isLabelled := target.service.Labels[serviceproxy.Label] // kube-proxy ignores such a Service
+	leavesTraffic := proxy == serviceproxy.KubeProxy ||
+		(proxy == serviceproxy.Agent && x.plan.Real.KubeProxy && !isLabelled)
 	if !leavesTraffic {
 		return false, nil
 	}

@@ -3,9 +3,11 @@ package checks
 import (
 	"cmp"
 	"net/netip"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"towtank/internal/agent/serviceproxy"
 	"towtank/internal/app/try/facts"
 	"towtank/internal/app/try/finding"
 	"towtank/internal/app/try/model"
@@ -33,6 +35,10 @@ var dnsBlocked = &Check{
 					p.Report(w.ID, "", "", "DNS is cut off for %s, which uses the name server %s: %s", w.ID, servers[0],
 						block.Text)
 				}
+			} else if block := dnsClusterIPBlock(p, w.Clients[0]); block != nil {
+				p.ReportFor(w, append(block.Policies, "")[0], "DNS is cut off for ",
+					": "+block.Text+". kube-proxy serves the DNS Service, so egress rules see its ClusterIP. Allow "+
+						"that address, and add the Service with its clusterIP to the input")
 			} else if block := withoutDNS(w.Clients[0].Pod); block != nil {
 				p.ReportFor(w, append(block.Policies, "")[0], "DNS is cut off for ",
 					": "+block.Text+". Allow port 53, "+
@@ -40,6 +46,34 @@ var dnsBlocked = &Check{
 			}
 		}
 	},
+}
+
+// usualDNSAddress stands for the ClusterIP of a DNS Service that the input lacks.
+const usualDNSAddress = "10.96.0.10"
+
+// dnsClusterIPBlock returns the reason why egress policies keep the given Pod from the ClusterIP of the DNS Service. It
+// returns nil if they do not, or if the agents serve that Service, so that policies see its endpoints.
+func dnsClusterIPBlock(p *Pass, from *model.Pod) (block *netpol.Block) {
+	svc := &corev1.Service{Spec: corev1.ServiceSpec{ClusterIPs: []string{usualDNSAddress}}}
+	if given := p.ServiceAt[model.DNSService]; given != nil {
+		svc = given.Service
+	}
+	if from.View == nil || serviceproxy.Decide(p.AgentConfig, svc).Proxy != serviceproxy.KubeProxy {
+		return nil
+	}
+	for _, server := range model.Addresses(svc.Spec.ClusterIPs) {
+		i := slices.IndexFunc(from.Addresses, func(a netip.Addr) bool { return a.Is6() == server.Is6() })
+		if i < 0 {
+			continue
+		}
+		query := netpol.Connection{From: netpol.End{Addr: from.Addresses[i], Pod: from.Key},
+			To: netpol.End{Addr: server}, Proto: corev1.ProtocolUDP, Port: 53}
+		block = p.Policies.Block(netpol.Egress, query)
+		if block == nil {
+			return nil
+		}
+	}
+	return block
 }
 
 // nameServerBlock checks whether egress policies keep the given Pod from all the given name servers. If so, it returns

@@ -6,6 +6,7 @@ package facts
 import (
 	"slices"
 
+	"towtank/agent/config"
 	"towtank/internal/app/try/bitset"
 	"towtank/internal/app/try/model"
 	"towtank/internal/app/try/names"
@@ -25,6 +26,8 @@ type Facts struct {
 	// OutsideClient is the client that represents all outside hosts which no rule names. It is nil if the simulation
 	// has no external host.
 	OutsideClient *model.Client
+	// AgentConfig has the settings of the simulated agents.
+	AgentConfig *config.Config
 	// Exposed has the workloads that are exposed outside the cluster by a Service, a route or a host port.
 	Exposed map[*model.Workload]bool
 

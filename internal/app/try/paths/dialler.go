@@ -85,12 +85,11 @@ type Dialler struct {
 	scope *surveyScope
 	Err   error // the first error of the simulator itself
 
-	live        *scenarios.Live
-	World       *sim.World
-	explainer   *reason.Cluster
-	agentConfig *config.Config // the settings of the simulated agents
-	Nodes       []*sim.Node    // the nodes that can be dialled
-	sources     map[*model.Pod]*sim.Source
+	live      *scenarios.Live
+	World     *sim.World
+	explainer *reason.Cluster
+	Nodes     []*sim.Node // the nodes that can be dialled
+	sources   map[*model.Pod]*sim.Source
 	// Outside is the external host on the network of the nodes. internet is a host that has an address in each region.
 	// Either may be nil.
 	Outside, internet *sim.External
@@ -154,7 +153,7 @@ func (c *Dialler) Read(from model.Source) {
 	c.sources = map[*model.Pod]*sim.Source{}
 	c.Nodes = nil
 	options := c.World.Options()
-	c.agentConfig = settings.Of(&options).Config()
+	c.Facts.AgentConfig = settings.Of(&options).Config()
 	c.explainer = c.explainerOf(c.Cluster)
 	c.scratch = make([]*facts.Outcome, len(c.Cluster.EveryPod)+1)
 	for _, name := range c.Cluster.NodeNames {
@@ -198,7 +197,7 @@ func (c *Dialler) NeedsSwitches() bool {
 func (c *Dialler) explainerOf(objects reason.Objects) *reason.Cluster {
 	return &reason.Cluster{
 		Objects:        objects,
-		SharedSettings: c.agentConfig.SharedSettings,
-		StrictEgress:   c.agentConfig.StrictEgress,
+		SharedSettings: c.Facts.AgentConfig.SharedSettings,
+		StrictEgress:   c.Facts.AgentConfig.StrictEgress,
 	}
 }

@@ -316,7 +316,7 @@ func (c *Dialler) describeSource(source netip.Addr, applied []model.AppliedEgres
 	if c.Cluster.NodeNameAt[source] != "" {
 		return facts.NodesAddress, facts.Source{Name: facts.NodeSource}
 	}
-	if c.agentConfig.NoSNAT {
+	if c.Facts.AgentConfig.NoSNAT {
 		return "its own address", facts.Source{Name: facts.PodSource}
 	}
 	// a Pod's own address is not chosen by the user either

@@ -74,9 +74,9 @@ func (c *Dialler) query(p *model.Pod) *facts.Outcome {
 	case !ok:
 		o.Doubts = []*facts.Cause{facts.Because(facts.Unknown,
 			"The simulation has no DNS Service, so lookups are not simulated")}
-	case serviceproxy.Decide(c.agentConfig, r.service).Proxy != serviceproxy.Agent:
+	case serviceproxy.Decide(c.Facts.AgentConfig, r.service).Proxy != serviceproxy.Agent:
 		o.Doubts = []*facts.Cause{facts.Because(facts.Unknown, "Service %s %s, so lookups are not simulated",
-			model.Key(r.service), serviceproxy.Decide(c.agentConfig, r.service))}
+			model.Key(r.service), serviceproxy.Decide(c.Facts.AgentConfig, r.service))}
 	case c.blockedCacheDoubt(p) != nil:
 		o.Doubts = []*facts.Cause{c.blockedCacheDoubt(p)}
 	case c.lacksTCP(p):

@@ -129,12 +129,13 @@ func (c *Dialler) relatedObjects(svc *facts.Service) []string {
 // withoutAddress returns the cause to report for a Service that has no address which Towtank serves: an ExternalName, a
 // headless Service, or a Service of another proxy. It returns nil for any other Service.
 func (c *Dialler) withoutAddress(svc *facts.Service) *facts.Cause {
-	proxy := serviceproxy.Decide(c.agentConfig, svc.Service)
+	proxy := serviceproxy.Decide(c.Facts.AgentConfig, svc.Service)
+	hasNoUsualProxy := proxy.Proxy == serviceproxy.Other || proxy.Proxy == serviceproxy.None
 	switch {
 	case svc.Spec.Type == corev1.ServiceTypeExternalName:
 		return facts.Because(facts.None, "%s is another name of %s: there is no DNS here", svc.ID,
 			svc.Spec.ExternalName)
-	case svc.Spec.ClusterIP != corev1.ClusterIPNone && proxy.Proxy != serviceproxy.Agent:
+	case svc.Spec.ClusterIP != corev1.ClusterIPNone && hasNoUsualProxy:
 		return facts.Because(facts.Unknown, "%s %s: not tested", svc.ID, proxy)
 	case svc.Spec.ClusterIP != corev1.ClusterIPNone:
 		return nil
@@ -339,6 +340,9 @@ func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *fa
 	if sp.Unready != nil {
 		return facts.Only(sp.Unready)
 	}
+	if why := c.unservedCause(sp, a.flow); why != nil {
+		return facts.Only(why)
+	}
 	a.flow.Proto = kube.ProtocolNumber(sp.Port.Protocol)
 	f := a.flow
 	probe := a.probe
@@ -372,6 +376,22 @@ func (c *Dialler) dialService(sp *facts.ServicePort, a attempt, node string) *fa
 		o.Got = sim.OK + "|" + sim.Drop + "|" + sim.Reject
 	}
 	return o
+}
+
+// unservedCause returns the result of the flow f to Service port sp, if the agents do not serve it because of the
+// setting serviceProxyName or skipServices. Otherwise it returns nil.
+func (c *Dialler) unservedCause(sp *facts.ServicePort, f sim.Flow) *facts.Cause {
+	proxy := serviceproxy.Decide(c.Facts.AgentConfig, sp.Service.Service)
+	switch {
+	case proxy.Proxy == serviceproxy.KubeProxy && len(sp.At) == 0:
+		return c.withoutEndpoint(sp.Service, sp.Port, sp.Index, "has no ready endpoint")
+	case proxy.Proxy == serviceproxy.KubeProxy:
+		return facts.Because(facts.Unknown, "%s %s: not tested", sp.ID, proxy)
+	case f.From.Ext != nil && c.Facts.AgentConfig.ServiceProxyName != "" && !c.Facts.AgentConfig.ProxyAll:
+		return facts.Because(facts.Unreached, "kube-proxy ignores %s (label %s), and the agents serve outside "+
+			"clients only with the setting proxyAll", sp.ID, serviceproxy.Label)
+	}
+	return nil
 }
 
 // isAnswered reports whether a process behind Service port sp has answered the simulated connection b.

@@ -26,6 +26,8 @@ func (p *Plan) useSettings(file *settings.Settings) {
 		switch {
 		case s.Name == "defaults": // the recommended settings have been filled in
 		case s.Name == policyOption:
+		case s.Name == "proxyAll" && file.ServiceProxyName != "":
+			p.setOption(s, value) // kube-proxy serves no part of the agents' Services
 		case s.Simulation != settings.Simulated:
 			p.reportUnsimulated(s, value, s.Assumption)
 		case s.Name == "nodePortAddresses" && !p.knowsNodeAddresses():

@@ -10,6 +10,8 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/utils/ptr"
 
+	"towtank/internal/agent/serviceproxy"
+	"towtank/internal/agent/settings"
 	"towtank/internal/app/try/model"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -77,6 +79,17 @@ func (t *traffic) dial(svc *service, drained string) {
 		return // a headless Service is checked only for ready endpoints
 	}
 	w := t.r.world
+	options := w.Options()
+	if proxy := serviceproxy.Decide(settings.Of(&options).Config(), svc.Service); proxy.Proxy != serviceproxy.Agent {
+		t.r.addFinding(Finding{
+			Service: svc.key(),
+			Kind:    NotTested,
+			During:  Start,
+			Object:  "Service " + svc.key(),
+			Reason:  fmt.Sprintf("it %s, and only the agents are simulated", proxy),
+		})
+		return
+	}
 	var nodes []*sim.Node
 	for _, n := range w.Nodes() {
 		if n.Name() != drained && len(nodes) < maxClientNodes && (!svc.hasLocalPolicy() || t.runsOn(svc, n.Name())) {
