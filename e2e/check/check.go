@@ -142,7 +142,7 @@ func (c *cluster) check(ctx context.Context, o Options) (*Report, error) {
 	record(state.versionCheck())
 	unused := c.unusedEgresses(ctx, state, limits.api/2) // before an Egress can select the test Pods
 
-	s, err := c.newTestNamespace(ctx, limits, began.Add(o.Timeout))
+	s, err := c.newTestNamespace(ctx, limits, began.Add(o.Timeout), state.testServiceLabels())
 	if apierrors.IsForbidden(err) {
 		return nil, permissionError{err}
 	} else if err != nil {
@@ -158,6 +158,7 @@ func (c *cluster) check(ctx context.Context, o Options) (*Report, error) {
 	apiCtx, cancelAPI := context.WithTimeout(ctx, limits.api)
 	record(c.encryptionChecks(apiCtx, state, nodes)...)
 	record(state.defaultsAdvice()...)
+	record(state.proxyNameAdvice()...)
 	record(c.egressAdvice(apiCtx, state)...)
 	record(c.firewallAdvice(apiCtx, state, nodes)...)
 	cancelAPI()

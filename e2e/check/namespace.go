@@ -42,6 +42,7 @@ type testNamespace struct {
 	timeouts          timeouts
 	end               time.Time // of the run
 	service           *corev1.Service
+	serviceLabels     map[string]string
 	unregisterCleanup func() // cancels the removal on a signal
 
 	mu            sync.Mutex
@@ -51,10 +52,11 @@ type testNamespace struct {
 
 // newTestNamespace creates the test Namespace and the Service for its Pods. It first deletes stale Namespaces that
 // killed runs of towtank check left behind. The deadline is the time at which the current run must end.
-func (c *cluster) newTestNamespace(ctx context.Context, limits timeouts, deadline time.Time) (*testNamespace, error) {
+func (c *cluster) newTestNamespace(ctx context.Context, limits timeouts, deadline time.Time,
+	serviceLabels map[string]string) (*testNamespace, error) {
 	c.removeStaleNamespaces(ctx)
 	name := fmt.Sprintf("%s%d-%d", namespacePrefix, os.Getpid(), time.Now().Unix()%100000)
-	s := &testNamespace{cluster: c, name: name}
+	s := &testNamespace{cluster: c, name: name, serviceLabels: serviceLabels}
 	s.timeouts = limits
 	s.end = deadline
 	var err error
@@ -79,7 +81,7 @@ func (s *testNamespace) create(ctx context.Context) error {
 		return err
 	}
 	svc := &corev1.Service{
-		ObjectMeta: metav1.ObjectMeta{Name: serviceName},
+		ObjectMeta: metav1.ObjectMeta{Name: serviceName, Labels: s.serviceLabels},
 		Spec: corev1.ServiceSpec{
 			Type:           corev1.ServiceTypeNodePort,
 			IPFamilyPolicy: ptr.To(corev1.IPFamilyPolicyPreferDualStack),

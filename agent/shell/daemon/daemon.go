@@ -386,7 +386,7 @@ func (n *node) serve(ctx context.Context) (closeServers func() error, err error)
 	if err != nil {
 		return nil, err
 	}
-	if n.o.Settings.ProxyAll {
+	if n.o.Settings.file().ReplacesKubeProxy() {
 		go inspector.ServeProxyHealth(ctx, shell.ProxyHealthAddress, 10*time.Second, n.o.Log)
 		go reportKubeProxy(ctx, n.listTables, n.lacks, n.o.Log)
 	}

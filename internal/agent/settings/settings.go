@@ -152,6 +152,9 @@ func (s *File[M]) Config() *config.Config {
 	return c
 }
 
+// ReplacesKubeProxy reports whether the agents do all the work of kube-proxy, so that it should not run.
+func (s *File[M]) ReplacesKubeProxy() bool { return s.ProxyAll && s.ServiceProxyName == "" }
+
 // parseDuration parses the text of a setting of the kind Duration. It returns 0 if text is empty.
 func (s *Setting) parseDuration(text string) (time.Duration, error) {
 	if text == "" {

@@ -41,3 +41,11 @@ func TestEverySettingHasAValidExample(t *testing.T) {
 		g.Expect(parseAndValidate(example)).To(Succeed(), "correct the Example of %s", name)
 	}
 }
+
+func TestKubeProxyStaysBesideAServiceProxyName(t *testing.T) {
+	g := NewWithT(t)
+	s := &Settings{ProxyAll: true}
+	g.Expect(s.ReplacesKubeProxy()).To(BeTrue())
+	s.ServiceProxyName = "towtank"
+	g.Expect(s.ReplacesKubeProxy()).To(BeFalse())
+}
