@@ -243,9 +243,8 @@ var Table = []Setting{
 		Simulation: Simulated,
 		Topic:      topicServices,
 		Description: "Serve only the Services whose label `service.kubernetes.io/service-proxy-name` has this " +
-			"value. kube-proxy ignores them, so they need `proxyAll` for node ports and for clients on the " +
-			"nodes. Services without the label, such as `kube-dns`, are left to kube-proxy, which must keep " +
-			"running. Without the setting, the agent serves only the Services that lack the label.",
+			"value, and [leave the unlabelled ones to kube-proxy](../plugin/services.md#serving-only-some-services). " +
+			"Without the setting, the agent serves only the Services that lack the label.",
 	},
 	{
 		Name:        "nodePortAddresses",
