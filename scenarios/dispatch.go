@@ -122,6 +122,10 @@ func (r *Runner) validateStep(st lang.Step) error {
 	switch t := st.(type) {
 	case lang.External:
 		return r.checkUnused(t.IPs, "")
+	case lang.Network:
+		if t.Nodes != "" && r.fileOpts.NICs < 2 {
+			return callErrorf("nodes needs the option nics=2, which gives the nodes their card eth1")
+		}
 	case lang.NodeUp:
 		if err := r.checkSubnet(t.Node.Name, t.IPs); err != nil {
 			return err

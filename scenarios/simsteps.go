@@ -7,6 +7,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/internal/lib/private"
+	"towtank/internal/sim/underlay"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 	"towtank/sim/kubelet"
@@ -16,7 +17,7 @@ import (
 var simulatorSteps = NewSteps(
 	Does(simulator.nodes),
 	Does(simulator.external),
-	Does(func(s simulator, t lang.Network) error { return s.AddNetwork(t.Name, t.CIDR, t.VLAN) }),
+	Does(simulator.network),
 	Does(simulator.endpoints),
 
 	Does(func(s simulator, t lang.Pod) error {
@@ -108,6 +109,15 @@ func (s simulator) nodes(t lang.Nodes) error {
 		}
 	}
 	return nil
+}
+
+func (s simulator) network(t lang.Network) error {
+	if t.VLAN != 0 {
+		return s.AddNetwork(t.Name, t.CIDR, t.VLAN)
+	}
+	return private.Of(s.World).AddSeparateNetwork(underlay.Network{
+		Name: t.Name, CIDR: t.CIDR.Masked(), Nodes: t.NodeNames(), DefaultRoute: t.DefaultRoute,
+	})
 }
 
 func (s simulator) external(t lang.External) error {

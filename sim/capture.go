@@ -45,7 +45,8 @@ func (w *World) captureHook(name string) func(string, bool, *packet.Packet) {
 	return func(link string, in bool, p *packet.Packet) {
 		// A Pod's link is captured in the Pod, and not a second time on its node.
 		n := w.nodes[name]
-		isPodLink := n != nil && link != Uplink && link != underlay.ManagementLink && !slices.Contains(n.internal, link)
+		isCard := link == Uplink || link == underlay.ManagementLink || (link == Spare && w.separateNets.HasCard(name))
+		isPodLink := n != nil && !isCard && !slices.Contains(n.internal, link)
 		if w.peek != nil || isPodLink {
 			return
 		}

@@ -180,7 +180,7 @@ func (w *World) NodeDown(n *Node, silent bool) {
 	n.up = false
 	n.ovsUp = false
 	n.powerOff()
-	if err := errors.Join(w.fabric.SetDown(n.name, true), n.powerManagement()); err != nil {
+	if err := errors.Join(w.fabric.SetDown(n.name, true), n.powerManagement(), n.powerCard()); err != nil {
 		w.reportProblem(err.Error())
 	}
 	kubeletOf(w).NodeDown(n.name)
@@ -224,6 +224,9 @@ func (w *World) NodeUp(n *Node, ips []netip.Addr) error {
 		if err := n.ns.AddAddress(Uplink, netip.PrefixFrom(a, w.prefixLen(a))); err != nil {
 			return err
 		}
+	}
+	if err := n.powerCard(); err != nil {
+		return err
 	}
 	w.addRoutes(n.ns)
 	w.updateSubnetRoutes()

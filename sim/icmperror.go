@@ -43,5 +43,5 @@ func (w *World) Containers() []*kubelet.Sandbox[*host.Netns] { return kubeletOf(
 
 // SetOneWayLoss drops the given percentage of the frames from one machine to another.
 func (w *World) SetOneWayLoss(from, to string, percent int) error {
-	return w.fabric.OneWayLoss(from, to, percent)
+	return w.separateNets.EachPortPair(from, to, func(a, b string) error { return w.fabric.OneWayLoss(a, b, percent) })
 }

@@ -172,6 +172,11 @@ func (n *Node) replaceAddress(ip netip.Addr) error {
 		return err
 	}
 	// A link loses its routes with its last IPv4 address.
+	if nw, _ := w.separateNets.Of(n.name, ip.Is6()); nw.DefaultRoute == Uplink && Subnet(ip).Contains(nw.Router) {
+		if _, err := n.ns.Exec(nw.DefaultRouteCommand()); err != nil {
+			return err
+		}
+	}
 	for _, name := range slices.Sorted(maps.Keys(w.nets)) {
 		if nw := w.nets[name]; !n.ns.SourceTo(nw.cidr.Addr().Next()).IsValid() && ip.Is4() && nw.router.Is4() {
 			w.addRouteTo(n.ns, nw, Uplink)

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	datahost "towtank/datapath/host"
+	"towtank/internal/sim/underlay"
 	"towtank/sim/fabric"
 	"towtank/sim/host"
 	"towtank/sim/packet"
@@ -45,7 +46,7 @@ func (x *External) Addr(v6 bool) netip.Addr {
 	return netip.Addr{}
 }
 
-// network is a VLAN that is carried on the nodes' uplinks, with its own subnet and router.
+// network is a subnet with a router. It is a VLAN on the nodes' uplinks, or has a link of its own if vlan is 0.
 type network struct {
 	name string
 	cidr netip.Prefix
@@ -55,28 +56,15 @@ type network struct {
 	ns     *host.Netns // of the router
 }
 
-// addRouteTo adds a route in namespace ns to the VLAN network nw, through that network's router. dev is the link that
-// connects ns to the nodes' subnet.
+// addRouteTo adds a route in namespace ns to the network nw, through that network's router, unless ns is a node that
+// needs none. dev is the link that connects ns to the nodes' subnet.
 func (w *World) addRouteTo(ns *host.Netns, nw *network, dev string) {
+	if !w.separateNets.NeedsRoute(ns.Name(), nw.name) {
+		return
+	}
 	if err := ns.AddRoute(datahost.Route{Dst: nw.cidr, Via: nw.router, Dev: dev}); err != nil {
 		w.reportProblem(nw.name + ": " + err.Error())
 	}
-}
-
-// address returns the network's address with the given host number. For IPv6, the decimal digits of hostNumber become
-// the last group, so 101 gives ::101.
-func (nw *network) address(hostNumber int) netip.Addr {
-	if nw.cidr.Addr().Is6() {
-		b := nw.cidr.Addr().As16()
-		last := netip.MustParseAddr(fmt.Sprintf("::%d", hostNumber)).As16()
-		b[14], b[15] = b[14]|last[14], b[15]|last[15]
-		return netip.AddrFrom16(b)
-	}
-	a := nw.cidr.Addr()
-	for range hostNumber {
-		a = a.Next()
-	}
-	return a
 }
 
 // RouterAt reports whether the given address is the gateway of a network from AddNetwork, which is the network's first
@@ -122,26 +110,33 @@ func (w *World) AddNetwork(name string, cidr netip.Prefix, vlan int) error {
 		return err
 	}
 	w.nets[name].ns = router
+	w.routeToNetwork(w.nets[name])
+	return nil
+}
+
+// routeToNetwork adds the routes between the new network nw and the rest of the world.
+func (w *World) routeToNetwork(nw *network) {
 	// Machines on the nodes' subnet reach the network through its router.
 	for _, n := range w.nodeOrder {
-		w.addRouteTo(n.ns, w.nets[name], Uplink)
+		w.addRouteTo(n.ns, nw, Uplink)
 		n.ByHand()
 	}
 	for _, x := range w.extOrder {
-		w.addRouteTo(x.ns, w.nets[name], Uplink)
+		if x.net == "" {
+			w.addRouteTo(x.ns, nw, Uplink)
+		}
 	}
 	// So do the routers of the other networks.
-	for _, other := range slices.Sorted(maps.Keys(w.nets)) {
-		if o := w.nets[other]; other != name && o.cidr.Addr().Is6() == cidr.Addr().Is6() {
-			w.addRouteTo(o.ns, w.nets[name], fabric.NativeLink)
-			w.addRouteTo(router, o, fabric.NativeLink)
+	for _, name := range slices.Sorted(maps.Keys(w.nets)) {
+		if other := w.nets[name]; other != nw && other.router.Is6() == nw.router.Is6() {
+			w.addRouteTo(other.ns, nw, fabric.NativeLink)
+			w.addRouteTo(nw.ns, other, fabric.NativeLink)
 		}
 	}
 	if ns := w.traffic.endpointNS; ns != nil && w.traffic.endpointCount > 0 {
-		w.addRouteTo(ns, w.nets[name], Uplink)
+		w.addRouteTo(ns, nw, Uplink)
 	}
 	w.routePods()
-	return nil
 }
 
 // ExternalConfig configures an external host.
@@ -180,7 +175,7 @@ func (w *World) AddExternal(c ExternalConfig) (*External, error) {
 			if nw == nil {
 				return nil, fmt.Errorf("external %s: network %s does not exist", c.Name, c.Net)
 			}
-			a := nw.address(100 + k)
+			a := underlay.HostAddress(nw.cidr, 100+k)
 			if !nw.cidr.Contains(a) {
 				return nil, fmt.Errorf("external %s: %s has no address number %d: give it one with ip=", c.Name,
 					nw.cidr, 100+k)
@@ -210,6 +205,11 @@ func (w *World) AddExternal(c ExternalConfig) (*External, error) {
 		vlan = nw.vlan
 	}
 	w.attach(c.Name, x.ns, macOf(c.Name), vlan, x.addrs)
+	if nw, isSeparate := w.separateNets.Named(c.Net); isSeparate {
+		if err := w.fabric.SetSegment(c.Name, nw.Segment()); err != nil {
+			return nil, err
+		}
+	}
 	if nw := w.nets[c.Net]; nw != nil {
 		anywhere := netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 		if nw.cidr.Addr().Is6() {
@@ -273,46 +273,28 @@ func macOf(name string) packet.MAC {
 	return m
 }
 
-// partition is a network partition. Machines in different groups cannot reach each other. A machine that is in no group
-// reaches all others.
+// partition is a network partition. Switch ports in different groups cannot reach each other. A port that is in no
+// group reaches all others.
 type partition struct{ groups [][]string }
 
 // apiServer is the name of the API server in a network partition, and as an external host (see AddAPIServer).
 const apiServer = "api"
 
 // SetPartition replaces the current network partition. Machines in different groups cannot reach each other. In a
-// group, "api" stands for the API server, and "*" for the nodes, external hosts and API server that no group names.
+// group, "api" stands for the API server, and "*" for the nodes, external hosts and API server that no group names. The
+// name of a node stands for all its cards, and a name such as "n1/eth0" for one.
 func (w *World) SetPartition(groups [][]string) error {
-	p := &partition{}
-	named := map[string]bool{}
-	for _, g := range groups {
-		for _, m := range g {
-			named[m] = true
-		}
+	var all []string
+	for _, n := range w.nodeOrder {
+		all = append(all, n.name)
 	}
-	for _, g := range groups {
-		var members []string
-		for _, m := range g {
-			if m != "*" {
-				members = append(members, m)
-				continue
-			}
-			for _, n := range w.nodeOrder {
-				if !named[n.name] {
-					members = append(members, n.name)
-				}
-			}
-			for _, x := range w.extOrder {
-				if !named[x.name] {
-					members = append(members, x.name)
-				}
-			}
-			if !named[apiServer] && w.externals[apiServer] == nil {
-				members = append(members, apiServer)
-			}
-		}
-		p.groups = append(p.groups, members)
+	for _, x := range w.extOrder {
+		all = append(all, x.name)
 	}
+	if w.externals[apiServer] == nil {
+		all = append(all, apiServer)
+	}
+	p := &partition{groups: w.separateNets.PortGroups(groups, all)}
 	var machines [][]string // the API server has no port on the fabric, except after AddAPIServer
 	for _, g := range p.groups {
 		machines = append(machines, slices.DeleteFunc(slices.Clone(g), func(m string) bool {
@@ -363,8 +345,8 @@ func (p *partition) groupOf(name string) int {
 	return slices.IndexFunc(p.groups, func(g []string) bool { return slices.Contains(g, name) })
 }
 
-// reachable reports whether no network partition separates the machines a and b. Either name may be that of the API
-// server. It does not check that the machines are powered on.
+// reachable reports whether no network partition separates the switch ports a and b. The port of a machine's first card
+// has the machine's name. Either name may be that of the API server. It does not check that the machines are on.
 func (w *World) reachable(a, b string) bool {
 	if w.partition == nil {
 		return true
@@ -377,11 +359,14 @@ func (w *World) reachable(a, b string) bool {
 func (w *World) apiReachable(node string) bool { return w.reachable(node, apiServer) }
 
 // SetLoss drops the given percentage of the frames between two machines, in both directions.
-func (w *World) SetLoss(a, b string, percent int) error { return w.fabric.Loss(a, b, percent) }
+func (w *World) SetLoss(a, b string, percent int) error {
+	return w.separateNets.EachPortPair(a, b, func(a, b string) error { return w.fabric.Loss(a, b, percent) })
+}
 
 // onFrame is called for every frame that a machine sends on the simulated Ethernet network. It updates the Result of
 // the probe that is being sent, and calls World.OnFrame.
-func (w *World) onFrame(from string, p *packet.Packet) {
+func (w *World) onFrame(port string, p *packet.Packet) {
+	from := w.machineAt(port)
 	if p.Trace != 0 && p.IsIP() {
 		w.traffic.onTransmit(from, p)
 	}

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -14,6 +15,7 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/datapath/ovsdb"
+	"towtank/internal/sim/underlay"
 	"towtank/sim/effects"
 	"towtank/sim/host"
 	"towtank/sim/hostlocal"
@@ -26,7 +28,7 @@ import (
 const (
 	Bridge = "br-int"
 	Uplink = "eth0"
-	// Spare is a second network card that is down, if nodes have one.
+	// Spare is the second network card, if nodes have one. It is down until a scenario connects it to a network.
 	Spare = "eth1"
 )
 
@@ -199,7 +201,7 @@ func (w *World) addMachine(name string, ips [2]netip.Addr, cidrs [2]netip.Prefix
 	}
 	n.applyEncryptionSetting(true)
 	n.build()
-	if err := n.plugManagement(); err != nil {
+	if err := errors.Join(n.plugManagement(), n.powerCard()); err != nil {
 		return nil, err
 	}
 	if err := n.addForeignState(); err != nil {
@@ -303,7 +305,7 @@ func (n *Node) device(address string) (*boundary.Device, error) {
 
 // plugSpare adds the node's second network card, on the same network as the first.
 func (n *Node) plugSpare() {
-	port := n.name + "/" + Spare
+	port := underlay.CardPort(n.name)
 	n.ns.AddLink(Spare, macOf(port), 1500, nil)
 	if err := n.world.fabric.Attach(port, 0, n.ns, Spare); err != nil {
 		n.world.reportProblem(port + ": " + err.Error())

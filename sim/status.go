@@ -202,7 +202,14 @@ func (w *World) NetworkSettled() bool {
 
 // Reachable reports whether no network partition separates the machines a and b. The name "api" stands for the API
 // server. It does not check that the machines are powered on.
-func (w *World) Reachable(a, b string) bool { return w.reachable(a, b) }
+func (w *World) Reachable(a, b string) bool {
+	if w.partition == nil || len(w.separateNets) == 0 {
+		return w.reachable(a, b)
+	}
+	return !slices.ContainsFunc(w.portsBetween(a, b), func(ports [2]string) bool {
+		return !w.reachable(ports[0], ports[1])
+	})
+}
 
 // ByHand records that something other than an agent has changed the node, such as a manual command or a reboot. It
 // increments the counter that HandVersion returns.

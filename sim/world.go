@@ -16,6 +16,7 @@ import (
 	"towtank/internal/agent/flowcache"
 	"towtank/internal/lib/modes"
 	"towtank/internal/lib/private"
+	"towtank/internal/sim/underlay"
 	"towtank/sim/dns"
 	"towtank/sim/fabric"
 	"towtank/sim/gossip"
@@ -152,6 +153,7 @@ type World struct {
 	externals      map[string]*External
 	extOrder       []*External
 	nets           map[string]*network
+	separateNets   underlay.Networks      // the networks in nets that are not VLANs
 	namespaces     map[string]*host.Netns // the namespaces of containers, by container ID
 	controllerNode *Node                  // see Controller
 

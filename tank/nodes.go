@@ -1,10 +1,46 @@
 package tank
 
+import "strings"
+
 // AddExternal adds a host outside the cluster, which listens on TCP and UDP port 8080. Use its name as the client or
 // the target of a [Connection].
 func (k *Tank) AddExternal(name string) *Tank {
 	k.t.Helper()
 	return k.Do("external " + name)
+}
+
+// A Network is a subnet on a link of its own, with a router at its first address. See [Tank.AddNetwork].
+type Network struct {
+	// Name also stands for the router in a partition.
+	Name string
+	CIDR string
+	// Nodes lists the nodes whose second card, eth1, is in the network. The cluster needs the option nics=2 for that.
+	Nodes []string
+	// DefaultRoute is the card, "eth0" or "eth1", by which the default route of these nodes leads to the router. If it
+	// is empty, they get no default route.
+	DefaultRoute string
+	// Hosts names new hosts in the network, like those of [Tank.AddExternal].
+	Hosts []string
+}
+
+// AddNetwork adds a network with its router and hosts. Use [Tank.Isolate] with a name such as "n2/eth1" to disconnect
+// one card.
+//
+//	k.AddNetwork(tank.Network{Name: "public", CIDR: "172.20.0.0/24", Nodes: []string{"n2"}, Hosts: []string{"ext"}})
+func (k *Tank) AddNetwork(n Network) *Tank {
+	k.t.Helper()
+	line := "network " + n.Name + " cidr=" + n.CIDR
+	if len(n.Nodes) > 0 {
+		line += " nodes=" + strings.Join(n.Nodes, ",")
+	}
+	if n.DefaultRoute != "" {
+		line += " default-route=" + n.DefaultRoute
+	}
+	k.Do(line)
+	for _, host := range n.Hosts {
+		k.Do("external " + host + " net=" + n.Name)
+	}
+	return k
 }
 
 // LabelNode adds labels to a node, or changes their values.

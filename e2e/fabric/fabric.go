@@ -34,17 +34,18 @@ type Fabric struct {
 	quit      chan struct{}
 	ended     chan struct{} // closed when the capture goroutine has stopped reading captureFD
 
-	mu             sync.Mutex
-	machineByIndex map[int]string    // by interface index of the machine's port
-	portByMachine  map[string]string // name of each machine's bridge port
-	groups         [][]string
-	loss           map[[2]string]int
-	wayByToken     map[string]*Way // only for the tokens that Follow is tracking
-	listeners      []func(from string, frame []byte)
-	syncSeen       uint64 // highest number of a Sync frame that has been captured
-	syncSent       uint64
-	lost           uint64 // frames that did not fit into the socket's buffer
-	syncCond       *sync.Cond
+	mu              sync.Mutex
+	machineByIndex  map[int]string    // by interface index of the machine's port
+	portByMachine   map[string]string // name of each machine's bridge port
+	bridgeBySegment map[string]string
+	groups          [][]string
+	loss            map[[2]string]int
+	wayByToken      map[string]*Way // only for the tokens that Follow is tracking
+	listeners       []func(from string, frame []byte)
+	syncSeen        uint64 // highest number of a Sync frame that has been captured
+	syncSent        uint64
+	lost            uint64 // frames that did not fit into the socket's buffer
+	syncCond        *sync.Cond
 	// filtered is set by the first partition or loss. Until then, the nftables table is not written.
 	filtered bool
 }
@@ -63,25 +64,22 @@ func New(name string) (*Fabric, error) {
 		return nil, err
 	}
 	f := &Fabric{
-		space:          s,
-		captureFD:      -1,
-		quit:           make(chan struct{}),
-		ended:          make(chan struct{}),
-		machineByIndex: map[int]string{},
-		portByMachine:  map[string]string{},
-		loss:           map[[2]string]int{},
-		wayByToken:     map[string]*Way{},
+		space:           s,
+		captureFD:       -1,
+		quit:            make(chan struct{}),
+		ended:           make(chan struct{}),
+		machineByIndex:  map[int]string{},
+		portByMachine:   map[string]string{},
+		bridgeBySegment: map[string]string{"": bridge},
+		loss:            map[[2]string]int{},
+		wayByToken:      map[string]*Way{},
 	}
 	f.syncCond = sync.NewCond(&f.mu)
-	attributes := netlink.NewLinkAttrs()
-	attributes.Name = bridge
-	attributes.MTU = 1500
 	err = s.Do(func() error {
 		// The fabric acts as a plain wire, so it has no address of its own.
 		return errors.Join(
-			netlink.LinkAdd(&netlink.Bridge{LinkAttrs: attributes, MulticastSnooping: new(false)}),
 			space.Sysctl("net/ipv6/conf/all/disable_ipv6", "1"),
-			link.SetUp(bridge),
+			addBridge(bridge),
 			bypassIPTables(),
 			f.openCapture(),
 		)
@@ -107,34 +105,80 @@ func bypassIPTables() error {
 // Plug connects a machine to the fabric with a veth pair. The machine's end is created in namespace s, with the given
 // device name and MAC address.
 func (f *Fabric) Plug(machine string, s *space.Space, device, mac string) error {
-	f.mu.Lock()
-	port := fmt.Sprintf("p%d", len(f.portByMachine)+1)
-	if old := f.portByMachine[machine]; old != "" {
-		port = old // the machine boots again
-	}
-	f.mu.Unlock()
-	index, err := f.addPort(port, s, device, mac)
+	return f.PlugCard(Card{Port: machine, Machine: machine, Device: device, MAC: mac}, s)
+}
+
+// Card describes a network card for PlugCard.
+type Card struct {
+	// Port is the name of the card for Partition and SetLoss.
+	Port string
+	// Machine is the sender that Listen and Follow report for the card's frames. If it is empty, they ignore them.
+	Machine string
+	// Segment names the card's Ethernet link, which is a bridge of its own. The empty name is the nodes' subnet.
+	Segment     string
+	Device, MAC string
+}
+
+// PlugCard connects a card to the fabric with a veth pair. The machine's end is created in namespace s.
+func (f *Fabric) PlugCard(card Card, s *space.Space) error {
+	master, err := f.bridgeOf(card.Segment)
 	if err != nil {
 		return err
 	}
 	f.mu.Lock()
-	f.machineByIndex[index] = machine
-	f.portByMachine[machine] = port
+	port := fmt.Sprintf("p%d", len(f.portByMachine)+1)
+	if old := f.portByMachine[card.Port]; old != "" {
+		port = old // the machine boots again
+	}
+	f.mu.Unlock()
+	index, err := f.addPort(master, port, s, card.Device, card.MAC)
+	if err != nil {
+		return err
+	}
+	f.mu.Lock()
+	f.machineByIndex[index] = card.Machine
+	f.portByMachine[card.Port] = port
 	f.mu.Unlock()
 	return nil
+}
+
+// bridgeOf returns the name of the bridge for a Card.Segment. It creates the bridge on the first call.
+func (f *Fabric) bridgeOf(segment string) (string, error) {
+	f.mu.Lock()
+	name, exists := f.bridgeBySegment[segment]
+	if !exists {
+		name = fmt.Sprintf("br%d", len(f.bridgeBySegment))
+		f.bridgeBySegment[segment] = name
+	}
+	f.mu.Unlock()
+	if exists {
+		return name, nil
+	}
+	return name, f.space.Do(func() error { return addBridge(name) })
+}
+
+// addBridge creates a bridge and sets it up. It must run inside the fabric's namespace.
+func addBridge(name string) error {
+	attributes := netlink.NewLinkAttrs()
+	attributes.Name = name
+	attributes.MTU = 1500
+	if err := netlink.LinkAdd(&netlink.Bridge{LinkAttrs: attributes, MulticastSnooping: new(false)}); err != nil {
+		return err
+	}
+	return link.SetUp(name)
 }
 
 // PlugSpare connects an extra device in namespace s to the fabric, such as a node's second NIC. The number k becomes
 // part of the bridge port's name, so each extra device needs a different number. The device starts down. The methods
 // Listen and Follow ignore the frames that the device sends.
 func (f *Fabric) PlugSpare(k int, s *space.Space, device, mac string) error {
-	_, err := f.addPort(fmt.Sprintf("spare%d", k), s, device, mac)
+	_, err := f.addPort(bridge, fmt.Sprintf("spare%d", k), s, device, mac)
 	return err
 }
 
-// addPort creates a veth pair. One end becomes the named port of the fabric's bridge. The other end is put into
+// addPort creates a veth pair. One end becomes the named port of the named bridge. The other end is put into
 // namespace s, with the given device name and MAC address. addPort returns the interface index of the bridge port.
-func (f *Fabric) addPort(port string, s *space.Space, device, mac string) (index int, err error) {
+func (f *Fabric) addPort(bridge, port string, s *space.Space, device, mac string) (index int, err error) {
 	address, err := net.ParseMAC(mac)
 	if err != nil {
 		return 0, err
@@ -258,7 +302,8 @@ func (f *Fabric) writeFilter() error {
 	for _, pair := range slices.SortedFunc(maps.Keys(f.loss),
 		func(a, b [2]string) int { return slices.Compare(a[:], b[:]) }) {
 		if p := f.loss[pair]; p > 0 {
-			b.WriteString(rule(pair[0], pair[1], fmt.Sprintf("numgen random mod 100 < %d drop", p)))
+			// nft rejects "< 100", because the random number never has that value.
+			b.WriteString(rule(pair[0], pair[1], fmt.Sprintf("numgen random mod 100 <= %d drop", p-1)))
 		}
 	}
 	b.WriteString("}\n}\n")

@@ -31,7 +31,7 @@ type external struct {
 	next      *machine // default next hop; nil means the first node, unless noNextHop is set
 	noNextHop bool
 
-	network *network // the host's VLAN, or nil if it is in the nodes' subnet
+	network *network // the host's network, or nil if it is in the nodes' subnet
 
 	mu            sync.Mutex
 	onLinkRoutes  map[netip.Addr]bool // addresses outside the host's subnets that have an on-link route
@@ -77,6 +77,9 @@ func (x *external) plugIntoNetwork() error {
 }
 
 func (x *external) plug() error {
+	if x.network != nil && x.network.VLAN == 0 {
+		return x.plugIntoSegment()
+	}
 	if x.network != nil {
 		return x.plugIntoNetwork()
 	}

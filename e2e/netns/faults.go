@@ -181,13 +181,9 @@ func (c *cluster) nodeUp(t lang.NodeUp) error {
 // apiServer is the name that stands for the API server when a scenario lists the groups of a network partition.
 const apiServer = "api"
 
-// setPartition partitions the network into the given groups, which list the names of nodes, external hosts and the API
-// server. The name "*" stands for all parties that are not named in any group. An unknown name is an error.
+// setPartition partitions the network into the given groups, which list the names of nodes, external hosts, routers,
+// cards and the API server. The name "*" stands for all parties that no group names. An unknown name is an error.
 func (c *cluster) setPartition(groups [][]string) error {
-	var named, rest []string
-	for _, g := range groups {
-		named = append(named, g...)
-	}
 	allNames := []string{apiServer}
 	for _, m := range c.nodes() {
 		allNames = append(allNames, m.name)
@@ -195,27 +191,15 @@ func (c *cluster) setPartition(groups [][]string) error {
 	for _, x := range c.externals {
 		allNames = append(allNames, x.name)
 	}
-	for _, name := range allNames {
-		if !slices.Contains(named, name) {
-			rest = append(rest, name)
+	networks := c.separateNetworks()
+	allPorts := networks.PortGroups([][]string{{"*"}}, allNames)[0]
+	ports := networks.PortGroups(groups, allNames)
+	for _, port := range slices.Concat(ports...) {
+		if !slices.Contains(allPorts, port) {
+			return fmt.Errorf("partition: %s is not known", port)
 		}
 	}
-	var full [][]string
-	for _, g := range groups {
-		var members []string
-		for _, name := range g {
-			switch {
-			case name == "*":
-				members = append(members, rest...)
-			case !slices.Contains(allNames, name):
-				return fmt.Errorf("partition: %s is not known", name)
-			default:
-				members = append(members, name)
-			}
-		}
-		full = append(full, members)
-	}
-	return c.partition(full)
+	return c.partition(ports)
 }
 
 func (c *cluster) partition(groups [][]string) error {
@@ -263,7 +247,7 @@ func (c *cluster) setLoss(a, b string, percent int) error {
 	c.mu.Lock()
 	c.networkFaulted = true
 	c.mu.Unlock()
-	return c.fabric.SetLoss(a, b, percent)
+	return c.separateNetworks().EachPortPair(a, b, func(a, b string) error { return c.fabric.SetLoss(a, b, percent) })
 }
 
 // exec runs a scenario's shell command on the named node, and returns its output. It records that the node may have

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -149,7 +150,11 @@ func (m *machine) replaceAddress(address netip.Addr) error {
 		return err
 	}
 	for _, n := range m.c.networks {
-		_ = n.routeFrom(s) // fails if the route still exists; it is lost only with the link's last IPv4 address
+		_ = m.routeTo(s, n) // fails if the route still exists; it is lost only with the link's last IPv4 address
+	}
+	if nw, _ := m.c.separateNetworks().Of(m.name, address.Is6()); nw.DefaultRoute == uplink {
+		_, err := s.Run(strings.Fields(nw.DefaultRouteCommand())...)
+		return err
 	}
 	return nil
 }

@@ -215,7 +215,7 @@ func (m *machine) boot() error {
 		return err
 	}
 	if m.c.opts.NICs > 1 {
-		if err := m.c.fabric.PlugSpare(m.index, s, sim.Spare, macOf(m.name+"/"+sim.Spare)); err != nil {
+		if err := m.plugSecondCard(s); err != nil {
 			return err
 		}
 	}
@@ -249,7 +249,10 @@ func (m *machine) boot() error {
 	if err := s.Do(func() error { return link.SetUp(uplink, onSubnet(m.addresses())...) }); err != nil {
 		return fmt.Errorf("node %s: %w", m.name, err)
 	}
-	if err := errors.Join(m.c.routeToNetworks(s, nil), m.addForeignState(s)); err != nil {
+	if err := m.configureCard(s, m.c.separateNetworks()...); err != nil {
+		return err
+	}
+	if err := errors.Join(m.routeTo(s, m.c.networks...), m.addForeignState(s)); err != nil {
 		return err
 	}
 	if err := s.StartPeer(m.c.programs.peer); err != nil {

@@ -9,13 +9,14 @@ import (
 	"slices"
 
 	"towtank/e2e/space"
+	"towtank/internal/sim/underlay"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 )
 
-// network is a VLAN on the nodes' Ethernet segment, with a router in its own network namespace. Inside the VLAN, the
-// router has the first host address of the VLAN's CIDR. It also has an address in the nodes' subnet, which the machines
-// in that subnet use as their next hop to the VLAN.
+// network is a VLAN on the nodes' Ethernet segment, or a link of its own (see cards.go). Its router has a network
+// namespace, and the first host address of the CIDR. The router also has an address in the nodes' subnet, which the
+// machines in that subnet use as their next hop to the network.
 type network struct {
 	lang.Network
 	router netip.Addr // in the nodes' subnet
@@ -33,7 +34,7 @@ func (c *cluster) network(name string) *network {
 	return nil
 }
 
-// routed reports whether address a is in the CIDR of one of the scenario's VLANs.
+// routed reports whether address a is in the CIDR of one of the scenario's networks.
 func (c *cluster) routed(a netip.Addr) bool {
 	return slices.ContainsFunc(c.networks, func(n *network) bool { return n.CIDR.Contains(a) })
 }
@@ -55,13 +56,14 @@ func (c *cluster) addNetwork(t lang.Network) error {
 	return nil
 }
 
-func (c *cluster) startRouter(n *network) error {
+// plugVLANRouter connects the router of n to the nodes' subnet and to the VLAN.
+func (c *cluster) plugVLANRouter(n *network) error {
 	// The capture ignores spare ports, so via names the node that a packet came from, and not the router.
 	const firstPort = 10_000
 	if err := c.fabric.PlugSpare(firstPort+len(c.networks), n.space, uplink, macOf("network/"+n.Name)); err != nil {
 		return err
 	}
-	errs := []error{n.space.Do(func() error {
+	return n.space.Do(func() error {
 		return errors.Join(
 			space.Command("", "ip", "link", "set", uplink, "up"),
 			space.Command("", "ip", "addr", "add", netip.PrefixFrom(n.router, transportBits(n.router)).String(),
@@ -69,12 +71,29 @@ func (c *cluster) startRouter(n *network) error {
 			n.join(uplink, "vlan", n.CIDR.Addr().Next()),
 			space.Sysctl("net/ipv4/ip_forward", "1"), space.Sysctl("net/ipv6/conf/all/forwarding", "1"),
 			space.Sysctl("net/ipv4/conf/"+uplink+"/proxy_arp", "1"))
-	}), c.routeToNetworks(n.space, n), c.routePodsFrom(n.space, n.router)}
+	})
+}
+
+// startRouter connects the router of the new network n, and gives the other machines their routes and cards.
+func (c *cluster) startRouter(n *network) error {
+	plug := c.plugVLANRouter
+	if n.VLAN == 0 {
+		plug = c.plugRouter
+	}
+	if err := plug(n); err != nil {
+		return err
+	}
+	errs := []error{c.routeToNetworks(n.space, n), c.routePodsFrom(n.space, n.router)}
 	for _, m := range c.nodes() {
-		if s := m.netns(); s != nil {
-			errs = append(errs, n.routeFrom(s))
-			m.forgetForeign()
+		s := m.netns()
+		if s == nil {
+			continue
 		}
+		if slices.Contains(n.NodeNames(), m.name) {
+			errs = append(errs, m.joinNetwork(s))
+		}
+		errs = append(errs, m.routeTo(s, n))
+		m.forgetForeign()
 	}
 	for _, x := range c.externals {
 		if x.network == nil {
@@ -98,25 +117,40 @@ func (n *network) join(parent, device string, addrs ...netip.Addr) error {
 	errs := []error{space.Command("", "ip", "link", "add", device, "up", "link", parent, "type", "vlan", "id",
 		fmt.Sprint(n.VLAN))}
 	for _, a := range addrs {
-		bits := transportBits(a)
-		if n.CIDR.Contains(a) {
-			bits = n.CIDR.Bits()
-		}
-		errs = append(errs, space.Command("", "ip", "addr", "add", netip.PrefixFrom(a, bits).String(), "dev", device))
+		prefix := netip.PrefixFrom(a, n.prefixLen(a))
+		errs = append(errs, space.Command("", "ip", "addr", "add", prefix.String(), "dev", device))
 	}
 	return errors.Join(errs...)
 }
 
-// routeFrom adds a route to this VLAN in namespace s. The namespace must be attached to the nodes' subnet. If two VLANs
-// have the same CIDR, the route that was added first wins.
+// prefixLen returns the prefix length with which a host on this network has the address a.
+func (n *network) prefixLen(a netip.Addr) int {
+	if n.CIDR.Contains(a) {
+		return n.CIDR.Bits()
+	}
+	return transportBits(a)
+}
+
+// routeTo gives the node's namespace s a route to each of the given networks that it cannot reach otherwise.
+func (m *machine) routeTo(s *space.Space, networks ...*network) (err error) {
+	for _, n := range networks {
+		if m.c.separateNetworks().NeedsRoute(m.name, n.Name) {
+			err = errors.Join(err, n.routeFrom(s))
+		}
+	}
+	return err
+}
+
+// routeFrom adds a route to this network in namespace s. The namespace must be attached to the nodes' subnet. If two
+// networks have the same CIDR, the route that was added first wins.
 func (n *network) routeFrom(s *space.Space) error {
 	_, err := s.Run(ipCommand(n.router, "route", "append", n.CIDR.String(), "via", n.router.String(), "dev", uplink,
 		"onlink")...)
 	return err
 }
 
-// routeToNetworks gives namespace s a route to each VLAN except skipNetwork, which may be nil. A VLAN's router passes
-// its own VLAN as skipNetwork. The namespace must be attached to the nodes' subnet.
+// routeToNetworks gives namespace s a route to each network except skipNetwork, which may be nil. A router passes
+// its own network as skipNetwork. The namespace must be attached to the nodes' subnet.
 func (c *cluster) routeToNetworks(s *space.Space, skipNetwork *network) error {
 	var errs []error
 	for _, n := range c.networks {
@@ -127,16 +161,7 @@ func (c *cluster) routeToNetworks(s *space.Space, skipNetwork *network) error {
 	return errors.Join(errs...)
 }
 
-// address returns the default address in this VLAN for external host number k, counting from 1. The simulator assigns
-// the same address.
+// address returns the default address in this network for external host number k, counting from 1.
 func (n *network) address(k int) netip.Addr {
-	a := n.CIDR.Addr()
-	number := offsetExternals + k
-	if a.Is6() { // write the decimal digits as hexadecimal ones, so that 101 becomes ::101
-		number = number/100<<8 | number/10%10<<4 | number%10
-	}
-	for range number {
-		a = a.Next()
-	}
-	return a
+	return underlay.HostAddress(n.CIDR, offsetExternals+k)
 }

@@ -144,7 +144,9 @@ func (s Settings) skipReason(f *lang.File, p platform) (string, error) {
 			}
 			why = cmp.Or(why, p.missingWireGuard(f.Options(p.backend).Encryption))
 		case lang.Network:
-			why = p.missingFeature(prereq.VLAN)
+			if step.VLAN != 0 {
+				why = p.missingFeature(prereq.VLAN)
+			}
 		case lang.Encryption:
 			why = p.missingWireGuard(step.Mode)
 		case lang.Advance:

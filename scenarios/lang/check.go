@@ -197,6 +197,7 @@ func (v *nameVisitor) declare() {
 			if c.externals[n] {
 				v.failf("%s is the name of an external host", n)
 			}
+			v.checkNotRouter(n)
 			c.nodes[n] = true
 		}
 	case NodeJoin:
@@ -207,11 +208,13 @@ func (v *nameVisitor) declare() {
 		if c.externals[s.Name] {
 			v.failf("%s is the name of an external host", s.Name)
 		}
+		v.checkNotRouter(s.Name)
 		c.nodes[s.Name] = true
 	case External:
 		if c.externals[s.Name] || c.nodes[s.Name] {
 			v.failf("there is already a node or an external host %s", s.Name)
 		}
+		v.checkNotRouter(s.Name)
 		c.externals[s.Name] = true
 		if len(c.externals) > MaxExternals {
 			v.failf("found %d external hosts, allowed: at most %d, the addresses that the plan has for them",
@@ -230,13 +233,21 @@ func (v *nameVisitor) declare() {
 		if c.networks[s.Name] {
 			v.failf("there is already a network %s", s.Name)
 		}
+		if s.VLAN == 0 && (c.nodes[s.Name] || c.externals[s.Name]) {
+			v.failf("there is already a node or an external host %s", s.Name)
+		}
 		c.networks[s.Name] = true
 		for _, o := range c.networkSteps {
 			switch {
 			case o.CIDR.Overlaps(s.CIDR):
 				v.failf("cidr: found %s, which overlaps %s of network %s", s.CIDR, o.CIDR, o.Name)
-			case o.VLAN == s.VLAN:
+			case o.VLAN == s.VLAN && s.VLAN != 0:
 				v.failf("vlan: found %d, which is that of network %s", s.VLAN, o.Name)
+			}
+			for _, name := range s.NodeNames() {
+				if o.CIDR.Addr().Is6() == s.CIDR.Addr().Is6() && slices.Contains(o.NodeNames(), name) {
+					v.failf("nodes: %s is in network %s, allowed: one network of each IP family", name, o.Name)
+				}
 			}
 		}
 		c.networkSteps = append(c.networkSteps, s)
@@ -283,10 +294,28 @@ func (v *nameVisitor) node(n NodeRef) {
 	}
 }
 
-// machine checks that n is a declared node or external host.
+// machine checks that n is a declared node, external host or router, or a connected card of a node or a router.
 func (v *nameVisitor) machine(n NodeRef) {
-	if !v.c.externals[n.Name] {
-		v.node(n)
+	name, card, isCard := strings.Cut(n.Name, "/")
+	if v.c.isRouter(name) || (v.c.externals[name] && !isCard) {
+		return
+	}
+	v.node(NodeRef{Name: name})
+	hasNode := func(s Network) bool { return slices.Contains(s.NodeNames(), name) }
+	if card == cards[1] && !slices.ContainsFunc(v.c.networkSteps, hasNode) {
+		v.failf("%s is in no network; connect it with: network NET cidr=CIDR nodes=%s", n, name)
+	}
+}
+
+// isRouter reports whether name is that of a network that is not a VLAN. The name then also stands for its router.
+func (c *checker) isRouter(name string) bool {
+	return slices.ContainsFunc(c.networkSteps, func(s Network) bool { return s.Name == name && s.VLAN == 0 })
+}
+
+// checkNotRouter checks that no router has the name of a new node or external host.
+func (v *nameVisitor) checkNotRouter(name string) {
+	if v.c.isRouter(name) {
+		v.failf("%s is the name of a network and its router", name)
 	}
 }
 

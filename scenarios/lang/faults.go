@@ -74,7 +74,8 @@ func (s NodeUp) syntax(x *syntax) Step {
 
 // Partition is the step that splits the network into groups of machines that cannot reach each other.
 type Partition struct {
-	// Groups cannot reach each other. Their members are nodes, external hosts and API; AllNodes stands for all others.
+	// Groups cannot reach each other. Their members are nodes, external hosts, routers, cards such as n1/eth1, and API.
+	// AllNodes stands for all others.
 	Groups [][]NodeRef
 }
 
@@ -82,9 +83,10 @@ func (s Partition) String() string { return text(s) }
 
 func (s Partition) syntax(x *syntax) Step {
 	x.command("partition",
-		"splits the network into groups: comma-separated nodes, external hosts and api; * is all others")
+		"splits the network into groups: comma-separated nodes, external hosts, routers (NET), cards (N/eth1) and "+
+			"api; * is all others")
 	argList(x, &s.Groups, "|", func(g *[]NodeRef) part {
-		return nodes("G", "", ",", g, API, AllNodes).withCheck(func(v *nameVisitor) {
+		return listField("G", "", ",", g, parseGroup).withCheck(func(v *nameVisitor) {
 			for _, n := range *g {
 				v.machine(n)
 			}
@@ -97,8 +99,24 @@ func (s Partition) syntax(x *syntax) Step {
 			seen[n] = true
 		}
 	}
+	for _, n := range slices.Concat(s.Groups...) {
+		name, _, isCard := strings.Cut(n.Name, "/")
+		x.failIf(isCard && seen[NodeRef{Name: name}], "%s is named twice, because %s stands for all its cards", n, name)
+	}
 	x.require(len(s.Groups) > 1, "a second group after |")
 	return s
+}
+
+// parseGroup parses one group of a partition.
+func parseGroup(list string) (group []NodeRef, err error) {
+	for w := range strings.SplitSeq(list, ",") {
+		member, err := parseMachine(w, API, AllNodes)
+		if err != nil {
+			return nil, err
+		}
+		group = append(group, member)
+	}
+	return group, nil
 }
 
 // Heal is the step that ends a network partition.
@@ -123,7 +141,7 @@ type Loss struct {
 func (s Loss) String() string { return text(s) }
 
 func (s Loss) syntax(x *syntax) Step {
-	x.command("loss", "drops a share of the packets between two nodes or external hosts")
+	x.command("loss", "drops a share of the packets between two nodes, external hosts, routers or cards")
 	percent := number("PERCENT", &s.Percent, 0, 100)
 	read := percent.read
 	percent.read = func(op, w string) error { return read(op, strings.TrimSuffix(w, "%")) }

@@ -50,7 +50,8 @@ type Options struct {
 	OnLink []netip.Prefix
 	// PodCIDRSize is the length of the nodes' IPv4 Pod networks, 24 to 30.
 	PodCIDRSize int
-	// NICs is the number of network cards per node, 1 or 2. The second card, eth1, is unused.
+	// NICs is the number of network cards per node, 1 or 2. The second card, eth1, is down until a Network step
+	// connects it.
 	NICs int
 	// Functions is the number of SR-IOV virtual functions on an additional card of each node.
 	Functions int

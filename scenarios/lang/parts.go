@@ -240,9 +240,19 @@ func node(name string, v *NodeRef, extra ...string) part {
 // all nodes (*).
 func agentSelector(v *NodeRef) part { return node("N", v, Controller, AllNodes) }
 
-// machine describes an argument or option that names a node or an external host, and is stored in *v.
+// machine describes an argument that names a node, an external host, a router or one card, and is stored in *v.
 func machine(name string, v *NodeRef) part {
-	return node(name, v).withCheck(func(c *nameVisitor) { c.machine(*v) })
+	p := field(name, "N", v, func(w string) (NodeRef, error) { return parseMachine(w) }, NodeRef.String)
+	return p.withCheck(func(c *nameVisitor) { c.machine(*v) })
+}
+
+// parseMachine is like parseNode, but also accepts one card of a machine, such as n1/eth1.
+func parseMachine(w string, extra ...string) (NodeRef, error) {
+	name, card, _ := strings.Cut(w, "/")
+	if slices.Contains(cards, card) && checkHostName(name) == nil {
+		return NodeRef{Name: w}, nil
+	}
+	return parseNode(w, extra...)
 }
 
 // nodes describes an argument or option whose value is a list of nodes, stored in *v. The list may also contain the

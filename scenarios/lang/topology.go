@@ -74,21 +74,62 @@ func (s External) syntax(x *syntax) Step {
 	return s
 }
 
-// Network is the step that adds a VLAN to the nodes' uplinks.
+// Network is the step that adds a subnet with a router: a VLAN on the nodes' uplinks, or a link of its own.
 type Network struct {
 	Name string
 	CIDR netip.Prefix
-	// VLAN is 1 to 4094.
+	// VLAN is 1 to 4094, or 0 for a network on a link of its own.
 	VLAN int
+	// Nodes lists the nodes whose second card is in the network, separated by commas. It is a string so that a Network
+	// is comparable; see NodeNames.
+	Nodes string
+	// DefaultRoute is the card, eth0 or eth1, by which the default route of these nodes leads to the network's router.
+	// If it is empty, the nodes get no default route.
+	DefaultRoute string
+}
+
+// NodeNames returns the names of the nodes whose second card is in the network.
+func (s Network) NodeNames() []string {
+	if s.Nodes == "" {
+		return nil
+	}
+	return strings.Split(s.Nodes, ",")
 }
 
 func (s Network) String() string { return text(s) }
 
 func (s Network) syntax(x *syntax) Step {
-	x.command("network", "adds a VLAN to the nodes' uplinks, with a router at its first address")
+	x.command("network",
+		"adds a subnet with a router at its first address: a VLAN on the nodes' uplinks, or a link of its own, "+
+			"to which nodes connects their card eth1")
 	x.arg(hostName("NET", "", &s.Name))
-	x.options(required(network("cidr", &s.CIDR)), required(number("vlan", &s.VLAN, 1, 4094)))
+	members := word("nodes", "N,…", &s.Nodes, checkNodeList).withCheck(func(v *nameVisitor) {
+		for _, name := range s.NodeNames() {
+			v.node(NodeRef{Name: name})
+		}
+	})
+	x.options(required(network("cidr", &s.CIDR)), number("vlan", &s.VLAN, 1, 4094), members,
+		choice("default-route", &s.DefaultRoute, cards...))
+	x.failIf(s.VLAN != 0 && s.Nodes != "", "found vlan and nodes, allowed: one of them")
+	x.failIf(s.DefaultRoute != "" && s.Nodes == "", "default-route needs nodes=N,…")
 	return s
+}
+
+// cards are the names of the network cards of a node or a router.
+var cards = []string{"eth0", "eth1"}
+
+// checkNodeList returns an error unless list consists of the names of different nodes, separated by commas.
+func checkNodeList(list string) error {
+	names := strings.Split(list, ",")
+	for i, name := range names {
+		if err := checkHostName(name); err != nil {
+			return err
+		}
+		if slices.Contains(names[:i], name) {
+			return fmt.Errorf("%s is given twice", name)
+		}
+	}
+	return nil
 }
 
 // KeyChange describes one change to a node's labels or annotations: Key is set to Value, or removed if Remove is true.

@@ -52,11 +52,14 @@ type port struct {
 	ns   *host.Netns
 	link string
 	down bool
+	// segment names the Ethernet link of the port; see SetSegment.
+	segment string
 }
 
 type fdbKey struct {
-	vlan uint16
-	mac  packet.MAC
+	segment string
+	vlan    uint16
+	mac     packet.MAC
 }
 
 // New returns a fabric without ports.
@@ -102,6 +105,18 @@ func (f *Fabric) Attach(name string, vlan uint16, ns *host.Netns, link string) e
 	}
 	f.ports = append(f.ports, p)
 	f.byName[name] = p
+	return nil
+}
+
+// SetSegment moves a port to the named Ethernet link. Frames pass only between ports of the same link. A new port is on
+// the link with the empty name.
+func (f *Fabric) SetSegment(name, segment string) error {
+	p, err := f.port(name)
+	if err != nil {
+		return err
+	}
+	f.forget(p)
+	p.segment = segment
 	return nil
 }
 
@@ -303,9 +318,9 @@ func (f *Fabric) input(from *port, p *packet.Packet) {
 		vlan = from.vlan
 	}
 	if !p.EthSrc.IsMulticast() {
-		f.fdb[fdbKey{vlan, p.EthSrc}] = from
+		f.fdb[fdbKey{from.segment, vlan, p.EthSrc}] = from
 	}
-	if to := f.fdb[fdbKey{vlan, p.EthDst}]; to != nil && !p.EthDst.IsMulticast() {
+	if to := f.fdb[fdbKey{from.segment, vlan, p.EthDst}]; to != nil && !p.EthDst.IsMulticast() {
 		if to != from {
 			f.output(from, to, vlan, p)
 		}
@@ -313,7 +328,7 @@ func (f *Fabric) input(from *port, p *packet.Packet) {
 	}
 	ports := f.ports
 	if asked := neighbourTarget(p); asked.IsValid() && f.cfg.Owner != nil {
-		if to := f.byName[f.cfg.Owner(asked)]; to != nil {
+		if to := f.byName[f.cfg.Owner(asked)]; to != nil && to.segment == from.segment {
 			ports = []*port{to}
 		}
 	}
@@ -322,7 +337,7 @@ func (f *Fabric) input(from *port, p *packet.Packet) {
 		flood = slices.Backward(ports)
 	}
 	for _, to := range flood {
-		if to != from && (to.vlan == 0 || to.vlan == vlan) {
+		if to != from && to.segment == from.segment && (to.vlan == 0 || to.vlan == vlan) {
 			f.output(from, to, vlan, p)
 		}
 	}

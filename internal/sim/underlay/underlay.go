@@ -1,5 +1,5 @@
-// Package underlay describes the network that the scenario options transportInterface and noSNAT build, for the
-// simulator, real nodes and the code that judges them.
+// Package underlay describes the networks of a scenario, for the simulator, real nodes and the code that judges them.
+// The command network builds a [Network], and the options transportInterface and noSNAT build the following.
 //
 //	  ┌──────────┐       management network: the InternalIPs (only with transportInterface)
 //	mgmt0      mgmt0
@@ -70,9 +70,5 @@ func FirstInternalIP(list []corev1.NodeAddress, v6 bool) netip.Addr {
 
 // PodRoute returns the command with which an external host routes a Pod CIDR through its node, on the given link.
 func PodRoute(cidr netip.Prefix, node netip.Addr, link string) string {
-	ip := "ip"
-	if node.Is6() {
-		ip = "ip -6"
-	}
-	return fmt.Sprintf("%s route replace %s via %s dev %s", ip, cidr, node, link)
+	return fmt.Sprintf("%s route replace %s via %s dev %s", ipCommand(node), cidr, node, link)
 }
