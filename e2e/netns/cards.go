@@ -102,6 +102,7 @@ func (m *machine) configureCard(s *space.Space, networks ...underlay.Network) er
 		if err != nil {
 			return err
 		}
+		m.c.egressSources.addCardAddress(m.name, nw.CardAddress(m.index))
 		for _, command := range commands {
 			if _, err := s.Run(strings.Fields(command)...); err != nil {
 				return fmt.Errorf("node %s: %w", m.name, err)
@@ -127,4 +128,12 @@ func (m *machine) joinNetwork(s *space.Space) error {
 		_, _ = s.Run(strings.Fields(command)...) // the scenario may have deleted the route already
 	}
 	return m.configureCard(s, networks[newest])
+}
+
+// unplug cuts the links of all the node's cards, so that its kernel answers nothing while the node is powered off.
+func (m *machine) unplug() (err error) {
+	for _, port := range m.c.separateNetworks().Ports(m.name) {
+		err = errors.Join(err, m.c.fabric.SetUp(port, false))
+	}
+	return err
 }

@@ -145,7 +145,7 @@ func (c *cluster) nodeDown(t lang.NodeDown) error {
 		if !m.isUp() {
 			return nil
 		}
-		err := errors.Join(c.fabric.SetUp(m.name, false), m.powerOff())
+		err := errors.Join(m.unplug(), m.powerOff())
 		c.containers.do(func(k *kubelet.Kubelet[*podNetns]) { k.NodeDown(m.name) })
 		c.timers[m.name] = time.AfterFunc(notReadyAfter, func() {
 			c.recordProblem(c.do(func(k *kube.Cluster) error { return k.SetNodeReady(m.name, false) }))
@@ -259,6 +259,7 @@ func (c *cluster) exec(name, command string) (string, error) {
 			c.recordViolations(m.checkOwnership(true)) // check now, because later changes may be the command's
 		}
 		m.swapManualChange(true)
+		c.egressSources.addHostNAT(name, command)
 		out, err = m.exec(command)
 		m.forgetForeign()
 		return err

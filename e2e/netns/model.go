@@ -4,6 +4,7 @@ package netns
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"sync"
@@ -19,6 +20,7 @@ import (
 	"towtank/scenarios/lang"
 	"towtank/scenarios/reference"
 	"towtank/sim/kube"
+	"towtank/sim/packet"
 )
 
 // referenceOptions converts scenario options to the options of the reference model.
@@ -100,10 +102,14 @@ type podFamily struct {
 // cannot see which version of the API objects an agent has applied. So it allows the addresses of every version since
 // the cluster last settled with no node disturbed by a fault.
 type egressSources struct {
-	opts    lang.Options
-	state   string // API version and live nodes at the last updateEgressSources; guarded by the API server's lock
-	mu      sync.Mutex
+	opts  lang.Options
+	state string // API version and live nodes at the last updateEgressSources; guarded by the API server's lock
+	mu    sync.Mutex
+	// allowed has the Egress IPs of each Pod, and the Pod's own addresses with noSNAT.
 	allowed map[podFamily]map[netip.Addr]bool
+	// transport has the addresses of the Pod's node, for each Pod that may leave without an Egress.
+	transport   map[podFamily][]netip.Addr
+	hostsByNode map[string]hostSources
 }
 
 // egressKinds are the kinds of API objects that affect a Pod's egress source address. Services are included because
@@ -114,7 +120,12 @@ var egressKinds = []kube.Kind{
 }
 
 func newEgressSources(c *cluster) *egressSources {
-	l := &egressSources{opts: c.opts, allowed: map[podFamily]map[netip.Addr]bool{}}
+	l := &egressSources{
+		opts:        c.opts,
+		allowed:     map[podFamily]map[netip.Addr]bool{},
+		transport:   map[podFamily][]netip.Addr{},
+		hostsByNode: map[string]hostSources{},
+	}
 	c.api.Do(func(k *kube.Cluster) {
 		k.AddObserver(func(e kube.Event) {
 			if slices.Contains(egressKinds, e.Kind) {
@@ -133,6 +144,7 @@ func (l *egressSources) add(k *kube.Cluster, aliveNodes []string, reset bool) {
 	defer l.mu.Unlock()
 	if reset {
 		clear(l.allowed)
+		clear(l.transport)
 	}
 	for _, x := range k.List(kube.KindNode) {
 		name := x.(*corev1.Node).Name
@@ -164,26 +176,30 @@ func (l *egressSources) addForPod(v *reference.View, f podFamily) {
 		if n := v.Nodes[v.Node]; n != nil {
 			for _, at := range underlay.Addresses(n) {
 				if ip, err := netip.ParseAddr(at.Address); err == nil && at.Type == corev1.NodeInternalIP &&
-					ip.Is6() == f.v6 {
-					set[ip] = true
+					ip.Is6() == f.v6 && !slices.Contains(l.transport[f], ip) {
+					l.transport[f] = append(l.transport[f], ip)
 				}
 			}
 		}
 	}
 }
 
-// allows reports whether a connection may leave the cluster with source address src. The key f gives the connection's
-// Pod and IP family. If the address is not allowed, the second result lists the allowed addresses as text. An unknown
-// Pod may use any address.
-func (l *egressSources) allows(f podFamily, src netip.Addr) (bool, string) {
+// allows reports whether a connection may leave the cluster in the frame p. The key f gives the connection's Pod and IP
+// family, and node names the Pod's node. If the frame's source address is not allowed, the second result lists the
+// allowed addresses as text. An unknown Pod may use any address.
+func (l *egressSources) allows(f podFamily, node string, p *packet.Packet) (bool, string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	set := l.allowed[f]
-	if set == nil || set[src] {
+	sources := slices.Collect(maps.Keys(set))
+	if transport := l.transport[f]; transport != nil {
+		sources = append(sources, l.hostsByNode[node].plainSources(p, transport)...)
+	}
+	if set == nil || slices.Contains(sources, p.Src) {
 		return true, ""
 	}
 	var list []string
-	for a := range set {
+	for _, a := range sources {
 		list = append(list, a.String())
 	}
 	slices.Sort(list)

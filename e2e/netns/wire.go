@@ -277,7 +277,7 @@ func (w *wireChecker) checkUntunnelled(sender string, p *packet.Packet, frame []
 	if !ok || a.to != p.Dst || a.node == "" {
 		return
 	}
-	if ok, want := w.c.egressSources.allows(a.from, p.Src); !ok {
+	if ok, want := w.c.egressSources.allows(a.from, a.node, p); !ok {
 		why := fmt.Sprintf("a new connection of Pod %s to %s has source %s; it may have %s",
 			a.from.pod, a.to, p.Src, want)
 		w.recordViolation(sender, why, p)

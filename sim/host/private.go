@@ -2,6 +2,8 @@ package host
 
 import (
 	"net/netip"
+	"slices"
+	"strings"
 
 	"towtank/datapath/host"
 	"towtank/internal/lib/private"
@@ -30,4 +32,54 @@ func (p privateNetns) ForeignRoutes(dst netip.Addr, maxPriority uint32) (routes 
 		}
 	}
 	return routes
+}
+
+// ForeignSourceNAT returns the address of the first SNAT or MASQUERADE rule of other software that matches a packet from
+// src to dst which leaves by the named link. For MASQUERADE, the address is invalid. Only rules that match on addresses,
+// the protocol and the link count. The result does not depend on the rules of the agent.
+func (p privateNetns) ForeignSourceNAT(src, dst netip.Addr, proto uint8, link string) (to netip.Addr, found bool) {
+	table := p.ns.ip[famIndex(dst)].iptables["nat"]
+	applies := func(c *chain, r *rule) bool {
+		s := r.spec
+		if !s.Src.Contains(src) || !s.Dst.Contains(dst) || !s.Proto.Matches(proto) || !s.Out.Matches(link) {
+			return false
+		}
+		_, ours := host.FromSpec(table.name, c.name, s)
+		return !ours && !slices.ContainsFunc(s.Matches, isCondition)
+	}
+	target, _ := finalTarget(table.chains["POSTROUTING"], applies).(host.TargetNAT)
+	return target.Addr, target.Kind != ""
+}
+
+// isCondition reports whether the match extension m can fail.
+func isCondition(m host.Match) bool {
+	_, isComment := m.(host.MatchComment)
+	return !isComment
+}
+
+// finalTarget follows the rules of chain c for which applies is true, and returns the NAT target or the verdict that
+// ends the table. It returns nil if the chain returns, or belongs to the agent.
+func finalTarget(c *chain, applies func(*chain, *rule) bool) host.Target {
+	if c == nil || strings.HasPrefix(c.name, host.SetPrefix) {
+		return nil
+	}
+	for _, r := range c.rules {
+		if !applies(c, r) {
+			continue
+		}
+		switch target := r.spec.Target.(type) {
+		case host.TargetNAT:
+			return target
+		case host.TargetVerdict:
+			if target.Name == "RETURN" {
+				return nil
+			}
+			return target
+		case host.TargetJump:
+			if final := finalTarget(r.jump, applies); final != nil || target.Goto {
+				return final
+			}
+		}
+	}
+	return nil
 }

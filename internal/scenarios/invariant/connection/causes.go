@@ -363,10 +363,11 @@ func (a *Attempt) wasMasqueradedBehindServices() bool {
 	return !direct && a.leftAsNodeOnPath()
 }
 
-// leftAsNodeOnPath reports whether the server saw the transport address of the last node that the request has passed.
+// leftAsNodeOnPath reports whether the server saw an address of the device by which the request has left the last node
+// on its path.
 func (a *Attempt) leftAsNodeOnPath() bool {
 	n := a.cluster.World.Node(a.Result.Via)
-	return n != nil && n.Transport(a.Result.Source.Is6()) == a.Result.Source
+	return n != nil && slices.Contains(history.MasqueradeSources(n, a.Result.To), a.Result.Source)
 }
 
 // wasTooBigForPod reports whether a client other than a Pod sent an IPv6 packet that exceeds the Pod MTU, and got a

@@ -10,6 +10,7 @@ import (
 	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/addresses"
+	"towtank/internal/scenarios/invariant/history"
 	"towtank/internal/scenarios/invariant/trials"
 	"towtank/internal/sim/underlay"
 	"towtank/scenarios/reference"
@@ -195,16 +196,19 @@ func (c *Checker) judgeSource(a *Attempt) {
 	// Another node's NodePort acts as a proxy: without an Egress, the connection leaves with that node's address.
 	proxied := c.cluster.IsTransport(a.Flow.To) || (len(a.Journey.Translations) > 0 &&
 		a.Journey.Translations[len(a.Journey.Translations)-1].Node != n.Name())
+	masqueraded := slices.Contains(history.MasqueradeSources(n, r.To), r.Source)
+	byUplink := slices.Contains(history.ExitLinks(n, r.To), sim.Uplink)
+	byHostRule := slices.Contains(history.HostNATSources(n, from.Addr(r.To.Is6()), r.To, a.Flow.Proto), r.Source)
 	allowed := func(v *reference.View) bool {
 		l := v.LeavesFor(from.Pod, r.To)
-		own := r.Source == n.Transport(r.To.Is6()) || r.Source == v.Transport(r.To.Is6()) // it may have just changed
+		own := masqueraded || (byUplink && r.Source == v.Transport(r.To.Is6())) // the address may have just changed
 		noSNAT, switched := private.Of(n).HasSetting(underlay.NoSNAT)
 		if switching := switched && !c.cluster.Settled(n); noSNAT || switching {
 			// The host translates a connection that one Service passes on to another.
 			mayTranslate := switching || len(a.Journey.Translations) > 1
 			own = r.Source == from.Addr(r.To.Is6()) || (own && mayTranslate)
 		}
-		return slices.Contains(l.IPs, r.Source) || (l.Plain && (own || (proxied && a.leftAsNodeOnPath())))
+		return slices.Contains(l.IPs, r.Source) || (l.Plain && (own || byHostRule || (proxied && a.leftAsNodeOnPath())))
 	}
 	if c.cluster.Ever(n, allowed) {
 		c.judge.Pass(sourceRule)
@@ -269,14 +273,16 @@ func (c *Checker) egressFailure(a *Attempt, hostAddr netip.Addr, problem string)
 		server += " through " + a.way.Dialled.String()
 	}
 	failure := invariant.Failf(from.Node.Name(), "a new connection from Pod %s to %s %s; %s", from.Pod, server, problem,
-		c.wantSource(from, hostAddr))
+		c.wantSource(from, hostAddr, a.Flow.Proto))
 	l := c.cluster.View(from.Node).LeavesFor(from.Pod, hostAddr)
 	var sources []string
 	for _, ip := range l.IPs {
 		sources = append(sources, ip.String())
 	}
 	if l.Plain {
-		sources = append(sources, plainSource(from, hostAddr).String())
+		for _, ip := range plainSources(from, hostAddr, a.Flow.Proto) {
+			sources = append(sources, ip.String())
+		}
 	}
 	failure.Flow = &a.Flow
 	failure.Model = "reference.View.LeavesFor"
@@ -284,8 +290,18 @@ func (c *Checker) egressFailure(a *Attempt, hostAddr netip.Addr, problem string)
 	return failure
 }
 
-// plainSource returns the source address with which a Pod without an Egress reaches an address on another machine.
-func plainSource(pod *sim.Source, to netip.Addr) netip.Addr {
+// plainSources returns the source addresses with which a Pod without an Egress may reach a host outside the cluster, by
+// the IP protocol proto.
+func plainSources(pod *sim.Source, to netip.Addr, proto uint8) []netip.Addr {
+	sources := history.MasqueradeSources(pod.Node, to)
+	if noSNAT, _ := private.Of(pod.Node).HasSetting(underlay.NoSNAT); noSNAT {
+		sources = []netip.Addr{pod.Addr(to.Is6())}
+	}
+	return slices.Compact(append(sources, history.HostNATSources(pod.Node, pod.Addr(to.Is6()), to, proto)...))
+}
+
+// sourceAtNode returns the source address with which a Pod without an Egress reaches the address to of another node.
+func sourceAtNode(pod *sim.Source, to netip.Addr) netip.Addr {
 	if noSNAT, _ := private.Of(pod.Node).HasSetting(underlay.NoSNAT); noSNAT {
 		return pod.Addr(to.Is6())
 	}
@@ -297,9 +313,13 @@ func plainSource(pod *sim.Source, to netip.Addr) netip.Addr {
 	return pod.Node.Transport(to.Is6())
 }
 
-func (c *Checker) wantSource(pod *sim.Source, to netip.Addr) string {
+func (c *Checker) wantSource(pod *sim.Source, to netip.Addr, proto uint8) string {
 	l := c.cluster.View(pod.Node).LeavesFor(pod.Pod, to)
-	own := plainSource(pod, to)
+	var texts []string
+	for _, ip := range plainSources(pod, to, proto) {
+		texts = append(texts, ip.String())
+	}
+	own := strings.Join(texts, " or ")
 	switch {
 	case l.Egress == "":
 		return fmt.Sprintf("no Egress applies: want %s", own)

@@ -1,6 +1,7 @@
 package connection
 
 import (
+	"net/netip"
 	"slices"
 
 	"towtank/datapath"
@@ -41,14 +42,15 @@ func (c *Checker) judgeOpenFlow(at *sim.Node, pod *sim.Source, e datapath.Conntr
 		return // the Pod's packets do not pass this node
 	case at != n:
 	case l.Plain:
-		want = append(slices.Clone(want), n.Transport(to.Is6()))
+		// A flow keeps the transport address if its route has moved to another device since.
+		want = slices.Concat(want, plainSources(pod, to, e.Proto), []netip.Addr{n.Transport(to.Is6())})
 	case len(want) == 0, !n.Netns().HasAddress(want[0]):
 		return // the Pod's packets leave through another node
 	}
 	var failure *invariant.Failure
 	if got := e.ReplyDst.Addr(); got != e.OrigSrc.Addr() && !slices.Contains(want, got) {
 		failure = invariant.Failf(n.Name(), "a kept connection of Pod %s to %s (protocol %d) leaves with %s; %s",
-			pod.Pod, e.OrigDst, e.Proto, got, c.wantSource(pod, to))
+			pod.Pod, e.OrigDst, e.Proto, got, c.wantSource(pod, to, e.Proto))
 		failure.Model = "reference.View.LeavesFor"
 	}
 	c.judge.Decide(flushRule, failure)

@@ -101,7 +101,7 @@ func (c *Checker) egressSources(f sim.Flow) []netip.Addr {
 	}
 	switch {
 	case len(egresses) == 0 && l.Egress == "" && !l.Awaited:
-		return []netip.Addr{plainSource(f.From, f.To)}
+		return plainSources(f.From, f.To, f.Proto)
 	case len(egresses) != 1 || egresses[0].Spec.Bandwidth != nil:
 		return nil
 	case l.Plain || l.Awaited || slices.ContainsFunc(l.IPs, isUnheld):

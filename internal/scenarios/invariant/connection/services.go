@@ -61,7 +61,7 @@ func (c *Checker) planOf(src *sim.Source, t trials.Target, nextHop *sim.Node) (p
 	if src.Node != nil {
 		caller.Node, caller.NodeAddr = src.Node.Name(), src.Node.Transport(to.Is6())
 		if caller.Pod {
-			caller.NodeAddr = plainSource(src, to)
+			caller.NodeAddr = sourceAtNode(src, to)
 		}
 	}
 	switch {

@@ -4,13 +4,14 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/sim/underlay"
 	"towtank/scenarios/reference"
 	"towtank/sim"
-	"towtank/sim/fabric"
 	"towtank/sim/kube"
 )
 
@@ -109,8 +110,8 @@ func (c *Cluster) MachineWith(a netip.Addr) string {
 	return machine
 }
 
-// MachinesWith returns the names of the nodes and external hosts that would reply to an ARP request for the address a.
-// It includes machines that are down.
+// MachinesWith returns the names of the nodes, external hosts and routers that would reply to an ARP request for the
+// address a. It includes machines that are down.
 func (c *Cluster) MachinesWith(a netip.Addr) (out []string) {
 	for _, n := range c.World.Nodes() {
 		if n.Netns().Holds(a) {
@@ -119,6 +120,11 @@ func (c *Cluster) MachinesWith(a netip.Addr) (out []string) {
 	}
 	if x := c.ExternalAt(a); x != nil {
 		out = append(out, x.Name())
+	}
+	for _, nw := range private.Of(c.World).SeparateNetworks() {
+		if a == nw.Router || a == nw.Gateway() {
+			out = append(out, nw.Name)
+		}
 	}
 	return out
 }
@@ -184,9 +190,10 @@ func (c *Cluster) ExternalAt(a netip.Addr) *sim.External {
 // Loss returns the percentage of frames that are lost between the machines named a and b. If the two directions differ,
 // it returns the larger value.
 func (c *Cluster) Loss(a, b string) (percent int) {
-	connects := func(l fabric.LossyLink) bool { return (l.A == a && l.B == b) || (l.A == b && l.B == a) }
 	for _, l := range c.World.Losses() {
-		if connects(l) {
+		from, _, _ := strings.Cut(l.A, "/") // the loss may concern one card of a machine
+		to, _, _ := strings.Cut(l.B, "/")
+		if (from == a && to == b) || (from == b && to == a) {
 			percent = max(percent, l.Percent)
 		}
 	}

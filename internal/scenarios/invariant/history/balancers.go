@@ -6,6 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/sim/underlay"
 	"towtank/sim"
@@ -84,11 +85,16 @@ func (c *Cluster) recordBalancer(svc *corev1.Service) {
 	}
 }
 
-// recordMachineNetworks stores the subnets of the nodes' uplinks in the options of the reference model.
+// recordMachineNetworks stores the subnets of the nodes' cards in the options of the reference model.
 func (c *Cluster) recordMachineNetworks() {
 	c.Options.Machines = nil
 	if c.World.Options().TransportInterface != "" {
 		c.Options.Machines = []netip.Prefix{underlay.Management4, underlay.Management6}
+	}
+	for _, nw := range private.Of(c.World).SeparateNetworks() {
+		if len(nw.Nodes) > 0 {
+			c.Options.Machines = append(c.Options.Machines, nw.CIDR)
+		}
 	}
 	for _, n := range c.World.Nodes() {
 		for _, p := range n.Netns().Link(sim.Uplink).Addresses() {

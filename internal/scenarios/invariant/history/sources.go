@@ -1,0 +1,67 @@
+package history
+
+import (
+	"math"
+	"net/netip"
+	"slices"
+
+	"towtank/internal/lib/private"
+	"towtank/sim"
+)
+
+// This file derives from a node's own routes and NAT rules which source address a packet without an Egress leaves with.
+// It ignores the routes and rules of the agent, so a mistake in those cannot justify itself.
+
+// ExitLinks returns the names of the devices by which the routes of other software on node n lead to dst. There are
+// several only if policy rules select different routes. Without such a route, the result is the uplink.
+func ExitLinks(n *sim.Node, dst netip.Addr) (links []string) {
+	for _, r := range private.Of(n.Netns()).ForeignRoutes(dst, math.MaxUint32) {
+		if r.Dev != "" && !slices.Contains(links, r.Dev) {
+			links = append(links, r.Dev)
+		}
+	}
+	if links == nil {
+		return []string{sim.Uplink}
+	}
+	return links
+}
+
+// MasqueradeSources returns the addresses that node n may give a packet to dst if it masquerades it: the node's own
+// addresses on the device by which the packet leaves. The result is never empty.
+func MasqueradeSources(n *sim.Node, dst netip.Addr) (sources []netip.Addr) {
+	for _, link := range ExitLinks(n, dst) {
+		sources = append(sources, ownAddresses(n, link, dst.Is6())...)
+	}
+	return sources
+}
+
+// ownAddresses returns the global addresses of one IP family on a device of node n, without those of the agent. For the
+// uplink, and for a device without such an address, it returns the transport address.
+func ownAddresses(n *sim.Node, link string, v6 bool) (own []netip.Addr) {
+	if link != sim.Uplink {
+		for _, p := range n.Netns().Link(link).Addresses() {
+			if a := p.Addr(); a.Is6() == v6 && a.IsGlobalUnicast() && !AgentConfigured(n, a) {
+				own = append(own, a)
+			}
+		}
+	}
+	if own == nil {
+		return []netip.Addr{n.Transport(v6)}
+	}
+	return own
+}
+
+// HostNATSources returns the addresses to which a source NAT rule of other software on node n translates a packet of
+// the IP protocol proto from src to dst.
+func HostNATSources(n *sim.Node, src, dst netip.Addr, proto uint8) (sources []netip.Addr) {
+	for _, link := range ExitLinks(n, dst) {
+		switch to, found := private.Of(n.Netns()).ForeignSourceNAT(src, dst, proto, link); {
+		case !found:
+		case to.IsValid():
+			sources = append(sources, to)
+		default:
+			sources = append(sources, ownAddresses(n, link, dst.Is6())...)
+		}
+	}
+	return sources
+}
