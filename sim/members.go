@@ -19,7 +19,7 @@ func newMembers(w *World) *gossip.Members {
 		Starting: func(d time.Duration, label string, f func()) boundary.Timer {
 			return w.queue.After(d, boundary.Work, "gossip", label, f)
 		},
-		Now: w.queue.Now, Witness: w.reachesWitness, HasRouter: func() bool { return len(w.extOrder) > 0 },
+		Now: w.queue.Now, Witness: w.reachesWitness, HasWitnesses: w.hasWitnesses,
 		PingThroughSwitch: w.pingThroughSwitch,
 		Up:                func(node string) bool { n := w.nodes[node]; return n != nil && n.up },
 		Runs:              func(node string) bool { n := w.nodes[node]; return n != nil && n.AgentRuns() },
@@ -70,13 +70,6 @@ func (w *World) pingThroughSwitch(from, to string) (replied, isSent bool) {
 		return false, false
 	}
 	return w.connected(from, to) && a.ovsUp && b.ovsUp && len(b.sw.Flows()) > 0, true
-}
-
-// reachesWitness reports whether a node reaches the API server or any external host. The external hosts stand in for
-// the node's router. An agent pings these witnesses to find out whether its own node is the isolated one.
-func (w *World) reachesWitness(node string) bool {
-	return w.connected(node, apiServer) ||
-		slices.ContainsFunc(w.extOrder, func(x *External) bool { return w.connected(node, x.name) })
 }
 
 // unsettleGossip records that an agent or the network has changed. GossipSettled returns false until all agents have

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"towtank/internal/agent/nodeconfig"
+	"towtank/internal/lib/private"
 	"towtank/internal/sim/underlay"
 	"towtank/sim/fabric"
 	"towtank/sim/host"
@@ -93,7 +94,7 @@ func (n *Node) listAddresses(name string) (places []nodeconfig.Place, _ error) {
 	if link == nil {
 		return nil, nodeconfig.ErrNoLink
 	}
-	for _, p := range link.Addresses() {
+	for _, p := range private.Of(n.ns).ListAddresses(name) {
 		if !link.IsDeprecated(p.Addr()) {
 			places = append(places, nodeconfig.Place{Subnet: p, Link: name, MTU: link.MTU()})
 		}

@@ -53,6 +53,9 @@ type Config struct {
 	Witness func(node string) bool
 	// HasRouter reports whether the nodes have a router. If it is nil, they have none.
 	HasRouter func() bool
+	// HasWitnesses reports whether a node has a router, and whether the API server counts as its witness. If it is nil,
+	// HasRouter decides for all nodes, and the API server counts.
+	HasWitnesses func(node string) (hasRouter, hasServer bool)
 }
 
 const (

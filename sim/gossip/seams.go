@@ -21,7 +21,8 @@ func (m *Members) seams(v *view) membership.Seams {
 		},
 		PingThroughSwitch: func(node string, done func(membership.SwitchResult)) { m.pingThroughSwitch(v, node, done) },
 		Witness: func(done func(membership.UpstreamResult)) {
-			if m.Witness == nil {
+			hasRouter, hasServer := m.witnessesOf(v.node)
+			if !hasRouter && !hasServer {
 				m.soon(v, func() { done(membership.NoWitness) })
 				return
 			}
@@ -29,7 +30,7 @@ func (m *Members) seams(v *view) membership.Seams {
 				switch {
 				case replied:
 					done(membership.WitnessReplied)
-				case m.HasRouter != nil && m.HasRouter():
+				case hasRouter:
 					done(membership.RouterSilent)
 				default:
 					done(membership.WitnessSilent)
@@ -127,4 +128,15 @@ func (m *Members) after(v *view, d time.Duration, label string, f func()) bounda
 			m.notify(v)
 		}
 	})
+}
+
+// witnessesOf reports which kinds of witnesses the named node has.
+func (m *Members) witnessesOf(node string) (hasRouter, hasServer bool) {
+	switch {
+	case m.Witness == nil:
+		return false, false
+	case m.HasWitnesses != nil:
+		return m.HasWitnesses(node)
+	}
+	return m.HasRouter != nil && m.HasRouter(), true
 }

@@ -317,3 +317,17 @@ func (l *Link) Addresses() []netip.Prefix {
 	}
 	return out
 }
+
+// listedAddresses returns the link's addresses of one family in the order in which Linux lists them. In IPv4, that is
+// the oldest first, but primary before secondary ones. In IPv6, it is the newest first, but link-local ones last.
+func (l *Link) listedAddresses(family int) []*address {
+	if family == ipv4 {
+		return l.addrs[ipv4]
+	}
+	list := slices.Clone(l.addrs[ipv6])
+	slices.Reverse(list)
+	slices.SortStableFunc(list, func(a, b *address) int {
+		return btoi(a.Prefix.Addr().IsLinkLocalUnicast()) - btoi(b.Prefix.Addr().IsLinkLocalUnicast())
+	})
+	return list
+}

@@ -179,7 +179,7 @@ func (n *Netns) addrShow(f host.Family, link string) string {
 			if f != 0 && n.ip[i].fam != f {
 				continue
 			}
-			for _, a := range l.addrs[i] {
+			for _, a := range l.listedAddresses(i) {
 				b.WriteString("    " + a.show() + "\n")
 			}
 		}
