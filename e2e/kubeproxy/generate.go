@@ -29,6 +29,7 @@ var externalIPs = regexp.MustCompile(`externalIPs: \[[^\]]*\]`)
 // scenario is for nodes that run kube-proxy without Towtank's agent.
 func generate(seed uint64, alone bool) (*lang.File, error) {
 	cfg := fuzz.DefaultConfig()
+	cfg.OneCard = true // the checks of kube-proxy expect nodes with one address
 	if alone {
 		cfg.Profile = "services"
 	}

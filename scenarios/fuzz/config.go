@@ -23,6 +23,8 @@ type Config struct {
 	// Without is a comma-separated list of invariant exemptions to turn off. It does not change the generated
 	// scenarios.
 	Without string
+	// OneCard keeps the generator from connecting the nodes' second cards to a network.
+	OneCard bool `json:",omitempty"`
 }
 
 // Bounds of the fields of a Config.

@@ -19,6 +19,7 @@
 //	quantities.go, runtime.go  bandwidths, capacities and timeouts; CNI DELs that are late, repeated or lost
 //	lifecycle.go               nodes that join, leave and change, and a restore of the API server
 //	underlay.go                a separate interface for traffic between nodes, and routable Pods
+//	cards.go                   a second card on a second network
 //	recommended.go, tuning.go  the recommended settings, and other values for settings that no step depends on
 //	thresholds.go, sweep.go    lowering the agent's thresholds, and killing the agent at each write
 //	run.go, finding.go         running a scenario, and the failures that a run finds
@@ -139,6 +140,7 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	g.addUnderlayOptions()
 	g.addRecommendedSettings()
 	g.addTuning()
+	g.addSecondCards()
 	if g.err != nil {
 		return nil, fmt.Errorf("seed %d: %w", seed, g.err)
 	}

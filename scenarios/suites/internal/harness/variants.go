@@ -25,11 +25,13 @@ const (
 	Bandwidth
 	// NamedPorts makes Services and policies refer to ports by name. The numbers differ between Pods.
 	NamedPorts
+	// secondCard gives all nodes but n1 a second card on a network of its own; see Variant.addSecondCards.
+	secondCard
 	// released selects the defaults of scenarios, which include the userspace datapath.
 	released
 )
 
-var featureNames = []string{"IPPools", "VLANs", "bandwidth", "named ports", "the released defaults"}
+var featureNames = []string{"IPPools", "VLANs", "bandwidth", "named ports", "a second card", "the released defaults"}
 
 // A Variant is a kind of cluster on which the replays run. IP and Traffic are values of the cluster options ip and
 // traffic.
@@ -41,13 +43,13 @@ type Variant struct {
 // variants is a pairwise table: any two choices, such as IPv6 and VLANs, occur together in some row.
 var variants = []Variant{
 	{"v4", "encap", 0},
-	{"v4", "noEncap", IPPools | Bandwidth | released},
-	{"v4", "hybrid", VLANs | NamedPorts},
-	{"v6", "encap", VLANs | Bandwidth | released},
+	{"v4", "noEncap", IPPools | Bandwidth | secondCard | released},
+	{"v4", "hybrid", VLANs | NamedPorts | secondCard},
+	{"v6", "encap", VLANs | Bandwidth | secondCard | released},
 	{"v6", "noEncap", IPPools | NamedPorts},
 	{"v6", "hybrid", IPPools | Bandwidth},
 	{"dual", "encap", IPPools | VLANs | Bandwidth | NamedPorts},
-	{"dual", "noEncap", VLANs},
+	{"dual", "noEncap", VLANs | secondCard},
 	{"dual", "hybrid", NamedPorts | released},
 }
 
@@ -98,12 +100,18 @@ func (v Variant) Nodes() []string {
 // subnet, so that some nodes need a tunnel and others do not.
 func (v Variant) Start(settings ...string) (*tank.Tank, *suite.Replay) {
 	ginkgo.GinkgoHelper()
+	if v.Has(secondCard) {
+		settings = append(slices.Clone(settings), "nics=2")
+	}
 	k := Start(tank.Nodes(v.Nodes()...), tank.With("ip="+v.IP, "traffic="+v.Traffic), tank.With(settings...))
 	if v.Traffic == "hybrid" {
 		k.PowerOff("n1").Do("node-up n1 ip=" + strings.Join(v.Each("172.19.0.11", "fd00:19::11"), ",")).Settle()
 	}
 	if v.Has(VLANs) {
 		k.Do(v.Each("network v4 cidr=172.20.0.0/24 vlan=20", "network v6 cidr=fd00:20::/64 vlan=21")...)
+	}
+	if v.Has(secondCard) {
+		v.addSecondCards(k)
 	}
 	replay := suite.NewReplay(k)
 	if v != variants[0] {
@@ -112,6 +120,22 @@ func (v Variant) Start(settings ...string) (*tank.Tank, *suite.Replay) {
 		replay.Rand = rand.New(rand.NewPCG(replay.Uint64(), uint64(slices.Index(variants, v))))
 	}
 	return k, replay
+}
+
+// addSecondCards connects all nodes but n1 to a second network. In an IPv4 cluster, their default route uses the first
+// card, and rp_filter is 1. In the others, it uses the second card, and rp_filter is 2.
+func (v Variant) addSecondCards(k *tank.Tank) {
+	card, filter := "eth1", 2
+	if v.IP == "v4" {
+		card, filter = "eth0", 1
+	}
+	nodes := v.Nodes()[1:]
+	for i, cidr := range v.Each("100.64.1.0/24", "fd00:64::/64") {
+		k.AddNetwork(tank.Network{Name: fmt.Sprint("public", i), CIDR: cidr, Nodes: nodes, DefaultRoute: card})
+	}
+	for _, node := range nodes {
+		k.Do(fmt.Sprintf("host %s : sysctl -w net.ipv4.conf.all.rp_filter=%d", node, filter))
+	}
 }
 
 // Each returns the values for the IP families that the cluster has, with IPv4 first.
