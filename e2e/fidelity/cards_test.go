@@ -52,8 +52,8 @@ func TestAddressOrderMatchesLinux(t *testing.T) {
 	}
 }
 
-// A node has a private card r1, a public card r2, and Pods behind r3. Wherever the default route is, the model and Linux
-// must masquerade with the same address, and the reverse path filter must drop the same packets.
+// A node has a private card r1, a public card r2, and Pods behind r3. Wherever the default route is, the model and
+// Linux must masquerade with the same address, and the reverse path filter must drop the same packets.
 func TestTwoCardsMatchLinux(t *testing.T) {
 	needRoot(t)
 	for card := range 2 {

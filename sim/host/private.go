@@ -34,9 +34,9 @@ func (p privateNetns) ForeignRoutes(dst netip.Addr, maxPriority uint32) (routes 
 	return routes
 }
 
-// ForeignSourceNAT returns the address of the first SNAT or MASQUERADE rule of other software that matches a packet from
-// src to dst which leaves by the named link. For MASQUERADE, the address is invalid. Only rules that match on addresses,
-// the protocol and the link count. The result does not depend on the rules of the agent.
+// ForeignSourceNAT returns the address of the first SNAT or MASQUERADE rule of other software that matches a packet
+// from src to dst which leaves by the named link. For MASQUERADE, the address is invalid. Only rules that match on
+// addresses, the protocol and the link count. The result does not depend on the rules of the agent.
 func (p privateNetns) ForeignSourceNAT(src, dst netip.Addr, proto uint8, link string) (to netip.Addr, found bool) {
 	table := p.ns.ip[famIndex(dst)].iptables["nat"]
 	applies := func(c *chain, r *rule) bool {
