@@ -31,7 +31,8 @@ func (l *egressSources) addCardAddress(node string, a netip.Addr) {
 	l.hostsByNode[node] = own
 }
 
-// addHostNAT records the addresses of the SNAT rules in a shell command that a scenario runs on the named node.
+// addHostNAT records the addresses of the SNAT rules in a shell command that a scenario runs on the named node. It
+// forgets the address of a rule that the command deletes.
 func (l *egressSources) addHostNAT(node, command string) {
 	if strings.Contains(command, host.SetPrefix) {
 		return // it changes a chain of the agent
@@ -41,8 +42,14 @@ func (l *egressSources) addHostNAT(node, command string) {
 	own := l.hostsByNode[node]
 	words := strings.Fields(command)
 	for i := 1; i < len(words); i++ {
-		if a, err := netip.ParseAddr(words[i]); err == nil && words[i-1] == "--to-source" {
+		a, err := netip.ParseAddr(words[i])
+		if err != nil || words[i-1] != "--to-source" {
+			continue
+		}
+		if !slices.Contains(words, "-D") {
 			own.translated = append(own.translated, a)
+		} else if k := slices.Index(own.translated, a); k >= 0 {
+			own.translated = slices.Delete(own.translated, k, k+1)
 		}
 	}
 	l.hostsByNode[node] = own

@@ -155,8 +155,10 @@ func TestSourceIsWatchedAtEveryStep(t *testing.T) {
 	settle(t, w)
 	var got []Result
 	w.AfterEffect = func() {
-		// Insert the rule after every write, because the agent moves its own rules back to the top.
-		exec(t, w, "n1", "iptables -t nat -I POSTROUTING -s 10.10.1.0/24 -o eth0 -j SNAT --to-source 172.18.0.77")
+		// The rule is in the agent's chain, because a rule of the host would make its address correct. Insert it after
+		// every write, because the agent may rewrite that chain.
+		exec(t, w, "n1", "iptables -t nat -I TOWTANK-POSTROUTING -s 10.10.1.0/24 -o eth0 -j SNAT "+
+			"--to-source 172.18.0.77")
 		got = append(got, c.AtStep()...)
 	}
 	for _, name := range []string{"p", "q", "r"} {

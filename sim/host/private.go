@@ -45,7 +45,9 @@ func (p privateNetns) ForeignSourceNAT(src, dst netip.Addr, proto uint8, link st
 			return false
 		}
 		_, ours := host.FromSpec(table.name, c.name, s)
-		return !ours && !slices.ContainsFunc(s.Matches, isCondition)
+		// A verdict such as RETURN may apply whatever its conditions are, so the rules behind it justify no address.
+		_, isVerdict := s.Target.(host.TargetVerdict)
+		return !ours && (isVerdict || !slices.ContainsFunc(s.Matches, isCondition))
 	}
 	target, _ := finalTarget(table.chains["POSTROUTING"], applies).(host.TargetNAT)
 	return target.Addr, target.Kind != ""

@@ -35,13 +35,18 @@ func MasqueradeSources(n *sim.Node, dst netip.Addr) (sources []netip.Addr) {
 	return sources
 }
 
-// ownAddresses returns the global addresses of one IP family on a device of node n, without those of the agent. For the
-// uplink, and for a device without such an address, it returns the transport address.
+// ownAddresses returns the global addresses of one IP family on a device of node n, without those of the agent and
+// without secondary IPv4 addresses, which Linux never picks. For the uplink, and for a device without such an address,
+// it returns the transport address.
 func ownAddresses(n *sim.Node, link string, v6 bool) (own []netip.Addr) {
 	if link != sim.Uplink {
+		var subnets []netip.Prefix
 		for _, p := range n.Netns().Link(link).Addresses() {
-			if a := p.Addr(); a.Is6() == v6 && a.IsGlobalUnicast() && !AgentConfigured(n, a) {
+			a := p.Addr()
+			isSecondary := a.Is4() && slices.ContainsFunc(subnets, func(s netip.Prefix) bool { return s.Contains(a) })
+			if a.Is6() == v6 && a.IsGlobalUnicast() && !isSecondary && !AgentConfigured(n, a) {
 				own = append(own, a)
+				subnets = append(subnets, p)
 			}
 		}
 	}
