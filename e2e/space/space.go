@@ -17,6 +17,8 @@ import (
 	"sync"
 	"syscall"
 
+	"golang.org/x/sys/unix"
+
 	"towtank/e2e/cleanup"
 	"towtank/e2e/peer"
 	"towtank/internal/e2e/link"
@@ -190,12 +192,18 @@ func (s *Space) start(launch func(*exec.Cmd) error, env []string, in io.Reader, 
 // PID is the id of the process.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
-// Signal sends sig to the process. It does nothing if the process has exited.
+// Signal sends sig to the process. It does nothing if the process has exited. After SIGSTOP, it waits until all threads
+// have stopped, because on a busy machine some of them may otherwise still answer a request.
 func (p *Process) Signal(sig syscall.Signal) {
-	select {
-	case <-p.Ended:
-	default:
-		_ = p.cmd.Process.Signal(sig)
+	if !p.Running() || p.cmd.Process.Signal(sig) != nil || sig != syscall.SIGSTOP {
+		return
+	}
+	// WNOWAIT leaves the exit status to the goroutine that waits for the process.
+	const options = unix.WSTOPPED | unix.WEXITED | unix.WNOWAIT
+	for {
+		if err := unix.Waitid(unix.P_PID, p.PID(), &unix.Siginfo{}, options, nil); !errors.Is(err, unix.EINTR) {
+			return
+		}
 	}
 }
 
