@@ -145,6 +145,20 @@ func (c *cluster) start() (err error) {
 	return c.controller.start(c)
 }
 
+// mkdirAll creates a directory below the cluster's own. It fails if a signal has torn the cluster down meanwhile.
+// os.MkdirAll would create the cluster's directory again, without the marker that lets the guard remove it.
+func (c *cluster) mkdirAll(path string) error {
+	relative, err := filepath.Rel(c.dir, path)
+	if err != nil {
+		return err
+	}
+	root, err := os.OpenRoot(c.dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(root.MkdirAll(relative, 0o755), root.Close())
+}
+
 // close tears the cluster down and unregisters its signal cleanup.
 func (c *cluster) close() {
 	c.tearDown()
@@ -293,7 +307,7 @@ func (c *cluster) addNode(n kube.NodeConfig) error {
 	}
 	m.setTransport(n.IPs...)
 	c.setNodes(append(slices.Clip(c.nodes()), m))
-	err := errors.Join(os.MkdirAll(m.stateDir(), 0o755), os.MkdirAll(m.addressDir(), 0o755))
+	err := errors.Join(c.mkdirAll(m.stateDir()), c.mkdirAll(m.addressDir()))
 	if err == nil {
 		err = m.boot()
 	}

@@ -270,7 +270,7 @@ func (m *machine) reserveAddresses(ips []netip.Addr) (undo func(), err error) {
 			m.c.recordProblem(os.WriteFile(path, text, 0o644))
 		}
 	}
-	if err := os.MkdirAll(dir, 0o755); err != nil {
+	if err := m.c.mkdirAll(dir); err != nil {
 		return undo, err
 	}
 	for _, ip := range ips {

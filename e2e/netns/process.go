@@ -161,7 +161,7 @@ type controller struct {
 // start creates the controller's directory, network namespace and kubeconfig, and starts its process.
 func (o *controller) start(c *cluster) (err error) {
 	o.c, o.dir = c, filepath.Join(c.dir, "c")
-	if err := os.MkdirAll(o.dir, 0o755); err != nil {
+	if err := c.mkdirAll(o.dir); err != nil {
 		return err
 	}
 	if o.space, err = space.New(c.prefix + sim.ControllerName); err != nil {
