@@ -7,4 +7,6 @@ type SharedSettings struct {
 	// ServiceProxyName makes the agent serve only the Services whose label service.kubernetes.io/service-proxy-name has
 	// this value. If it is empty, the agent serves only the Services without that label.
 	ServiceProxyName string `json:"serviceProxyName,omitempty"`
+	// ReleaseUnhealthy makes a node that cannot serve a pool address give it up to a node that can.
+	ReleaseUnhealthy bool `json:"releaseUnhealthy,omitempty"`
 }

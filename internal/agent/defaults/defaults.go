@@ -26,7 +26,9 @@ var versions = []struct {
 		{"agentGrace", "5m"},
 		{"releaseOutOfService", true},
 	}},
-	{"0.7", nil},
+	{"0.7", []Setting{
+		{"releaseUnhealthy", true},
+	}},
 }
 
 // Latest is the newest version of the recommended agent settings. New installations select it with the key "defaults"

@@ -320,6 +320,14 @@ var Table = []Setting{
 			"`5m` is recommended, and `0s` turns it off.",
 	},
 	{
+		Name:       "releaseUnhealthy",
+		Type:       Type{Kind: Bool},
+		Simulation: Simulated,
+		Topic:      topicEgress,
+		Description: "A node that cannot serve a pool address [gives it up](../plugin/egress.md#failover) to a node " +
+			"that can. `true` is recommended.",
+	},
+	{
 		Name:        "memberRejoin",
 		Type:        Type{Kind: Duration},
 		Default:     time.Minute,
