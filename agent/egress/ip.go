@@ -121,9 +121,9 @@ func (v *view) announcement(ip netip.Addr) announce.Announcement {
 		Announcement: datapath.Announcement{IP: ip, Link: link}, Found: v.foundAtStart.Get(ip) == link,
 		Named: slices.Contains(v.reportedHolders(ip), v.Cfg.NodeName), Round: r.round, Contested: r.contested,
 	}
-	if info := v.subnetInfo(ip); info != nil && info.VLAN != 0 && link == v.Cfg.Uplink {
-		// The address was added to the uplink by hand, but the neighbours are on the VLAN.
-		a.Link = pipeline.VLANLink(uint16(info.VLAN))
+	if link == v.Cfg.Uplink {
+		// The address may have been added to the uplink by hand, although its neighbours are on a VLAN or another card.
+		a.Link = v.attachmentOf(ip).link
 	}
 	return a
 }
