@@ -1,12 +1,12 @@
 package check
 
 import (
-	"strings"
 	"testing"
 	"time"
 
 	"towtank/agent/boundary"
 	"towtank/datapath/openflow"
+	"towtank/internal/scenarios/invariant"
 	"towtank/sim"
 	"towtank/sim/kube"
 )
@@ -48,9 +48,9 @@ func TestWrongStatus(t *testing.T) {
 		t.Helper()
 		c.rules.Nodes.CheckHealth(n, true)
 		expectNoFailures(t, want, c.rules.Judge.Take())
-		if got := c.rules.Nodes.WrongStatus(n, planted); !strings.Contains(got, want) {
-			t.Errorf("%s: found %q, want %q", n.Name(), got, want)
-		}
+		j := &invariant.Judge{}
+		j.Record(&invariant.Rule{Number: 10}, c.rules.Nodes.JudgeStatus(n, planted))
+		expectFailure(t, j.Take(), 10, n.Name(), want)
 	}
 	both := func(do func(*sim.Node, string) error, op string) {
 		t.Helper()

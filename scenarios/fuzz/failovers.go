@@ -1,26 +1,72 @@
 package fuzz
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"slices"
 )
 
 // addFailovers appends two Egress IP failovers to some scenarios. Every node runs a Pod that uses the Egress. The
 // failovers test the state that each node caches about the node with the Egress IP: its MAC address, and whether it is
-// alive.
+// alive. In some scenarios, a zone then loses its only gateway.
 func (g *generator) addFailovers() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(failoverStream)<<32))
 	allowed := g.profileAllows(topicEgress, topicOVS, topicPower, topicNetwork, topicWatches)
-	if g.brokenNode != "" || len(g.nodes) < 3 || !allowed || !g.chance(40) {
+	if g.brokenNode != "" || len(g.nodes) < 3 || !allowed {
 		return
 	}
-	g.useNamespace(episodeNS)
+	g.maybeEpisode(40, true, g.holderFailsTwice)
+	g.maybeEpisode(20, true, g.zoneLosesGateway)
+}
+
+func (g *generator) holderFailsTwice() {
 	f := g.newFailoverEpisode()
 	incidents := []func(){f.agentDies, f.holderIsCutOff, f.nodeMissesMove, f.switchReturns}
 	for _, i := range g.rng.Perm(len(incidents))[:2] {
 		incidents[i]()
 	}
-	g.endEpisode()
+}
+
+// zoneLosesGateway gives an Egress one gateway in each of two zones, and takes one of them away for a while. The nodes
+// keep their new zones.
+func (g *generator) zoneLosesGateway() {
+	order := g.rng.Perm(len(g.nodes))
+	gateway := g.nodes[order[0]]
+	worker := g.nodes[order[1]]
+	remote := g.nodes[order[2]]
+	for _, label := range [][2]string{{gateway, "a"}, {worker, "a"}, {remote, "b"}} {
+		g.add("label node/%s topology.kubernetes.io/zone=%s", label[0], label[1])
+	}
+	first, second := g.poolAddresses()
+	for i, pool := range [][2]string{{first, gateway}, {second, remote}} {
+		g.tempObject("ExternalIPPool", fmt.Sprint("zone", i), "", fmt.Sprintf(
+			"spec: {ipRanges: [{start: %q, end: %[1]q}], nodeSelector: {matchLabels: {kubernetes.io/hostname: %s}}}",
+			pool[0], pool[1]))
+	}
+	g.tempObject("Egress", "stage", "",
+		"spec: {appliedTo: {podSelector: {matchLabels: {app: victim}}}, externalIPPools: [zone0, zone1]}")
+	pods := []string{g.tempPod(episodeNS, worker, "app=victim"), g.tempPod(episodeNS, remote, "app=victim")}
+	probeAll := func() {
+		g.settle()
+		for _, pod := range pods {
+			g.add("probe %s -> ext", pod)
+		}
+	}
+	probeAll()
+	selectNode := func(name string) string {
+		return fmt.Sprintf(
+			`patch externalippool zone0 {"spec":{"nodeSelector":{"matchLabels":{"kubernetes.io/hostname":%q}}}}`, name)
+	}
+	outages := [][2]string{
+		{selectNode("none"), selectNode(gateway)},
+		{"node-down " + gateway, "node-up " + gateway},
+		{"ovs " + gateway + " kill", "ovs " + gateway + " start"},
+	}
+	for _, step := range pick(g, outages...) {
+		g.add("%s", step)
+		g.add("advance %s", gossipTime)
+		probeAll()
+	}
 }
 
 // addFormerHolder appends a test to some scenarios in which a node without an agent still has an Egress IP, long after

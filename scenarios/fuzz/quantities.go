@@ -18,6 +18,7 @@ func (g *generator) addQuantities() {
 	g.maybeEpisode(30, g.profileAllows(topicEgress), g.egressLimits)
 	g.maybeEpisode(20, !g.fewClusterIPs, g.localEndpoints)
 	g.maybeEpisode(25, !g.fewClusterIPs && g.hasSpareAddresses() && !g.usesClusterPolicies, g.affinityTimeout)
+	g.maybeEpisode(35, !g.fewClusterIPs && g.hasSpareAddresses(), g.busyClients)
 }
 
 // maybeEpisode runs an episode and its cleanup with the given probability in percent, provided that it is possible.
@@ -114,4 +115,40 @@ func (g *generator) affinityTimeout() {
 	g.add("%s expect ok same-as=learned", probe)
 	g.add("advance %ds", 2*marginSeconds)
 	g.add("%s expect ok same-as=hashed", probe)
+}
+
+// busyClients lets three clients connect within the timeout of a Service's session affinity, while endpoints are added.
+// Their last connections come more than one timeout after their first.
+func (g *generator) busyClients() {
+	seconds := g.between(20, 60)
+	g.tempPod(episodeNS, g.anyNode(), "app=busy")
+	g.tempObject("Service", episodeNS+"/busy", "", fmt.Sprintf(`spec:
+  type: LoadBalancer
+  selector: {app: busy}
+  ports: [{name: tcp, port: 80, targetPort: 8080}, {name: udp, port: 53, protocol: UDP, targetPort: 8080}]
+  sessionAffinity: ClientIP
+  sessionAffinityConfig: {clientIP: {timeoutSeconds: %d}}
+status: {loadBalancer: {ingress: [{ip: %q}]}}`, seconds, g.inFamily("192.0.2.91", "2001:db8::91")))
+	target := func(kinds ...string) string {
+		return fmt.Sprintf("%s/%s/busy:%s", pick(g, kinds...), episodeNS, pick(g, "tcp", "udp"))
+	}
+	probes := []string{
+		fmt.Sprintf("probe %s -> %s", g.tempPod(episodeNS, g.anyNode(), ""), target("svc", "lb")),
+		fmt.Sprintf("probe node/%s -> %s", g.anyNode(), target("svc", "lb")),
+		fmt.Sprintf("probe ext -> %s next=%s", target("lb"), g.anyNode()),
+	}
+	for round := range 3 {
+		if round == 1 {
+			g.tempPod(episodeNS, g.anyNode(), "app=busy")
+			g.tempPod(episodeNS, g.anyNode(), "app=busy")
+		}
+		if round > 0 {
+			g.add("advance %ds", 2*seconds/3)
+		} else {
+			g.add("settle")
+		}
+		for _, probe := range probes {
+			g.add("%s", probe)
+		}
+	}
 }

@@ -56,19 +56,6 @@ func (f *Failure) Result(r *Rule) Result {
 	return Result{ID: r.Number, Node: f.Node, Detail: detail, Want: f.Want, Flow: f.Flow}
 }
 
-// Reason names the cause for which a check was skipped, so that it neither passed nor failed.
-type Reason string
-
-// The values of Reason that the rules of several packages use.
-const (
-	// Unsettled means that a node on which the result depends has a fault or unfinished work.
-	Unsettled Reason = "unsettled"
-	// NoExpectation means that the reference model does not predict a result.
-	NoExpectation Reason = "no-expectation"
-	// TypedCommand means that the scenario has run a command on a node, which may be meant to change the result.
-	TypedCommand Reason = "typed-command"
-)
-
 // Judge counts the outcomes of all checks in one run of a scenario, and collects the failures. It is safe for
 // concurrent use, and its zero value is ready.
 type Judge struct {
@@ -93,37 +80,33 @@ func (j *Judge) countFor(r *Rule) *Count {
 	return j.tally.countFor(r.Name)
 }
 
-// Pass counts an observation that satisfies a rule.
-func (j *Judge) Pass(r *Rule) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.countFor(r).Passed++
-}
-
-// Skip records that one check of the rule r was skipped, so that it neither passed nor failed. The parameter why names
-// the cause.
-func (j *Judge) Skip(r *Rule, why Reason) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.countFor(r).Unjudged.add(string(why), 1)
-}
-
-func (j *Judge) countExempt(r *Rule, e *Exemption) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.countFor(r).Exempt.add(e.Name, 1)
-}
-
-// Decide records the outcome of one check of the rule r: passed if the failure f is nil, and failed otherwise. It
-// considers no exemptions. It stores a failure for the method Take to return, unless the failure duplicates an earlier
-// one (see Failure.Cause).
-func (j *Judge) Decide(r *Rule, f *Failure) {
-	if f == nil {
-		j.Pass(r)
-		return
+// Record counts the verdict v on one observation of the rule r. It stores a failure that no exemption accepts for the
+// method Take to return, unless the failure duplicates an earlier one (see Failure.Cause).
+func (j *Judge) Record(r *Rule, v Verdict) {
+	var exemption *Exemption
+	if v.findExemption != nil {
+		exemption = v.findExemption(j.Without)
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
+	switch count := j.countFor(r); {
+	case exemption != nil:
+		count.Exempt.add(exemption.Name, 1)
+	case v.outcome == failed:
+		j.fail(r, v.failure)
+	case v.outcome == passed:
+		count.Passed++
+	case v.reason == "":
+		j.fail(r, Failf("", "the check has returned neither a result nor a reason"))
+	case v.outcome == passedForReason:
+		count.PassedBecause.add(string(v.reason), 1)
+	default:
+		count.Unjudged.add(string(v.reason), 1)
+	}
+}
+
+// fail counts and stores the failure f of the rule r. The caller must hold j.mu.
+func (j *Judge) fail(r *Rule, f *Failure) {
 	j.countFor(r).Failed++
 	if f.Cause != "" {
 		key := reportedCause{r, f.Node, f.Cause}

@@ -20,7 +20,7 @@ func judgeAll(j *Judge, numbers ...int) {
 		if n%2 != 0 {
 			failure = &Failure{Node: "n1", Detail: "it is odd", Cause: "odd", Model: "arithmetic"}
 		}
-		evens.Decide(j, n, failure)
+		j.Record(evenRule, evens.Decide(n, failure))
 	}
 }
 
@@ -28,7 +28,7 @@ func judgeAll(j *Judge, numbers ...int) {
 func TestStrictFirst(t *testing.T) {
 	j := &Judge{}
 	judgeAll(j, 2, 4, 3, 11, 13)
-	j.Skip(evenRule, Unsettled)
+	j.Record(evenRule, NotJudged(Unsettled))
 	c := j.Tally()["even"]
 	if c.Passed != 2 || c.Exempt["small"] != 1 || c.Failed != 2 || c.Unjudged["unsettled"] != 1 {
 		t.Errorf("counted %+v", c)
@@ -36,6 +36,25 @@ func TestStrictFirst(t *testing.T) {
 	got := j.Take()
 	if len(got) != 1 || got[0].Detail != "it is odd\n  checked by even; the expectation is from arithmetic" {
 		t.Errorf("reported %q", got)
+	}
+}
+
+// A pass with a reason must not make a rule look as if it had judged something.
+func TestPassWithAReasonIsNotJudged(t *testing.T) {
+	j := &Judge{}
+	j.Record(evenRule, PassBecause("no-number"))
+	if c := j.Tally()["even"]; c.Judged() != 0 || c.PassedBecause["no-number"] != 1 {
+		t.Errorf("counted %+v", c)
+	}
+}
+
+func TestVerdictWithoutAReasonFails(t *testing.T) {
+	for _, v := range []Verdict{{}, PassBecause(""), NotJudged("")} {
+		j := &Judge{}
+		j.Record(evenRule, v)
+		if len(j.Take()) != 1 {
+			t.Errorf("the verdict %+v is accepted", v)
+		}
 	}
 }
 

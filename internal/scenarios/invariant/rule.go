@@ -1,10 +1,10 @@
 // Package invariant is the framework for the rules that every scenario is checked against. Each observation, such as a
 // connection or a frame, is first checked strictly against a Rule. If it fails, a named Exemption may accept the
 // failure, but only if the exemption's cause is present. A Judge counts the outcomes, including the observations that
-// could not be judged. Start with Check.Decide.
+// could not be judged. Start with Verdict.
 //
 //	backend ─▶ history ─▶ expectation (reference, netpol) ─┐
-//	   └─────▶ observation ────────────────────────────────┴─▶ rule ─▶ pass │ fail ─▶ exemption? ─▶ tally
+//	   └─────▶ observation ────────────────────────────────┴─▶ rule ─▶ Verdict ─▶ exemption? ─▶ tally
 //
 // Each family of rules is a package below this one. scenarios/check/README.md lists the rules and exemptions.
 package invariant
@@ -150,24 +150,21 @@ func Allow[O any](r *Rule, excuses ...Excuse[O]) Check[O] {
 	return Check[O]{r, excuses}
 }
 
-// Decide records the outcome of one check in the Judge j. The failure f describes how the given observation violates
-// the rule, and is nil if it does not. The outcome is one of these:
-//   - passed, if f is nil
-//   - exempt, if one of the Check's exemptions applies to the observation and is not listed in j.Without
-//   - failed, in all other cases
-//
-// Decide returns true only if the outcome is passed.
-func (c Check[O]) Decide(j *Judge, observation O, f *Failure) bool {
-	if f == nil {
-		j.Pass(c.Rule)
-		return true
+// Decide is like the function Decide, but the Check's exemptions may accept the failure f. Their predicates examine the
+// given observation when the Verdict is recorded.
+func (c Check[O]) Decide(observation O, f *Failure) Verdict {
+	v := Decide(f)
+	if f != nil {
+		v.findExemption = func(disabled []string) *Exemption { return c.exemptionFor(observation, disabled) }
 	}
+	return v
+}
+
+func (c Check[O]) exemptionFor(observation O, disabled []string) *Exemption {
 	for _, x := range c.excuses {
-		if !slices.Contains(j.Without, x.exemption.Name) && x.applies(observation) {
-			j.countExempt(c.Rule, x.exemption)
-			return false
+		if !slices.Contains(disabled, x.exemption.Name) && x.applies(observation) {
+			return x.exemption
 		}
 	}
-	j.Decide(c.Rule, f)
-	return false
+	return nil
 }

@@ -20,6 +20,8 @@ type Count struct {
 	// Exempt is keyed by the name of the exemption, and Unjudged by the Reason.
 	Exempt   Counts `json:"exempt,omitempty"`
 	Unjudged Counts `json:"unjudged,omitempty"`
+	// PassedBecause counts, by Reason, the observations of which the rule demands nothing. They are not in Passed.
+	PassedBecause Counts `json:"passedBecause,omitempty"`
 }
 
 // Counts records how often each exemption was applied, or how often checks were skipped for each Reason. The key is the
@@ -70,6 +72,7 @@ func (c *Count) add(other *Count) {
 	c.Failed += other.Failed
 	c.Exempt.addAll(other.Exempt)
 	c.Unjudged.addAll(other.Unjudged)
+	c.PassedBecause.addAll(other.PassedBecause)
 }
 
 func (t Tally) countFor(rule string) *Count {
@@ -99,7 +102,8 @@ func (t Tally) Total() *Count {
 	return all
 }
 
-// Write prints a table with one row of counts for each rule, followed by how often each exemption was needed.
+// Write prints a table with one row of counts for each rule. It then prints the passes with a reason, which the table
+// leaves out, and how often each exemption was needed.
 func (t Tally) Write(w io.Writer) {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "RULE\tOBSERVED\tPASSED\tEXEMPT\tFAILED\tNOT JUDGED")
@@ -120,6 +124,11 @@ func (t Tally) Write(w io.Writer) {
 			r.Number, r.Name, all, share(c.Passed), share(c.Exempt.sum()), c.Failed, unjudged)
 	}
 	_ = table.Flush() // write errors are ignored, as for the other lines
+	for _, r := range Rules() {
+		if c := t[r.Name]; c != nil && len(c.PassedBecause) > 0 {
+			fmt.Fprintf(w, "Reasons to pass %s: %s\n", r.Name, c.PassedBecause)
+		}
+	}
 	if exempt := t.Total().Exempt; len(exempt) > 0 {
 		fmt.Fprintln(w, "Exemptions:", exempt)
 	}

@@ -19,14 +19,20 @@ var capacityRule = invariant.NewRule(3, "capacity",
 // It counts the addresses that each node has, so it applies whatever the order in which they were placed.
 func CheckCapacity(c *history.Cluster, j *invariant.Judge, lag Lag) {
 	nodes := c.World.Nodes()
-	if len(nodes) == 0 || len(invariant.List(c, kube.KindExternalIPPool)) == 0 {
-		return
-	}
 	isBusy := func(n *sim.Node) bool { return !c.Settled(n) }
-	if !invariant.Quiet(c) || slices.ContainsFunc(nodes, isBusy) || lag.Dropping {
-		j.Skip(capacityRule, invariant.Unsettled)
-		return
+	switch {
+	case len(nodes) == 0 || len(invariant.List(c, kube.KindExternalIPPool)) == 0:
+		j.Record(capacityRule, invariant.PassBecause("no-pool"))
+	case !invariant.Quiet(c) || slices.ContainsFunc(nodes, isBusy) || lag.Dropping:
+		j.Record(capacityRule, invariant.NotJudged(invariant.Unsettled))
+	default:
+		checkRoom(c, j, lag)
 	}
+}
+
+// checkRoom does the work of CheckCapacity in a cluster whose nodes are all settled.
+func checkRoom(c *history.Cluster, j *invariant.Judge, lag Lag) {
+	nodes := c.World.Nodes()
 	view := c.View(nodes[0])
 	places := view.Schedule()
 	held := map[string][]netip.Addr{}
@@ -41,7 +47,7 @@ func CheckCapacity(c *history.Cluster, j *invariant.Judge, lag Lag) {
 		}
 	}
 	for _, n := range nodes {
-		j.Decide(capacityRule, overCapacity(n, held[n.Name()], view.Capacity(n.Name())))
+		j.Record(capacityRule, invariant.Decide(overCapacity(n, held[n.Name()], view.Capacity(n.Name()))))
 	}
 	for _, ip := range waiting {
 		var failure *invariant.Failure
@@ -51,7 +57,7 @@ func CheckCapacity(c *history.Cluster, j *invariant.Judge, lag Lag) {
 					ip, len(held[name]), view.Capacity(name))
 			}
 		}
-		j.Decide(capacityRule, failure)
+		j.Record(capacityRule, invariant.Decide(failure))
 	}
 }
 

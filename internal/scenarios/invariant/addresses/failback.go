@@ -92,12 +92,20 @@ func NewOwners(c *history.Cluster, j *invariant.Judge) *Owners {
 // be called after the cluster has settled.
 func (c *Owners) AfterSettle() {
 	c.forgetUnhealthy()
-	if !c.world.GossipSettled() || len(c.world.Nodes()) == 0 {
-		return
+	verdict := invariant.NotJudged(invariant.Unsettled)
+	if c.world.GossipSettled() {
+		verdict = invariant.Decide(nil)
 	}
 	for range c.owners {
-		c.judge.Pass(failbackRule)
+		c.judge.Record(failbackRule, verdict)
 	}
+	if c.world.GossipSettled() && len(c.world.Nodes()) > 0 {
+		c.recordOwners()
+	}
+}
+
+// recordOwners starts to track the holder of each Egress IP from a pool, unless an address could still move.
+func (c *Owners) recordOwners() {
 	busy := func(n *sim.Node) bool { return !n.Idle() }
 	if invariant.Quiet(c.cluster) && !slices.ContainsFunc(c.world.Nodes(), busy) && c.cluster.AnnouncementsArrived() {
 		c.stable = true
@@ -336,21 +344,31 @@ func (c *Owners) BeforeTold(n *sim.Node, ev any) {
 		if e.Present && n.Heard() { // a new agent first receives events for the addresses that its node already has
 			c.configuredAt[e.Addr] = c.world.Now()
 		}
-		t := c.owners[e.Addr]
-		switch {
-		case t == nil:
-		case t.node == n && !e.Present:
-			delete(c.owners, e.Addr)
-			c.judge.Decide(failbackRule,
-				invariant.Failf(n.Name(), "it has given up %s, although it is healthy", e.Addr))
-		case t.node != n && e.Present && !history.AgentConfigured(n, e.Addr):
-			c.stable, c.owners = false, nil // the address was added by hand
-		case t.node != n && e.Present && slices.Contains(t.node.Told().Alive, t.node.Name()):
-			delete(c.owners, e.Addr)
-			c.judge.Decide(failbackRule,
-				invariant.Failf(n.Name(), "it has taken %s, although its holder %s is healthy", e.Addr, t.node.Name()))
+		if t := c.owners[e.Addr]; t != nil {
+			c.judge.Record(failbackRule, c.judgeAddressEvent(n, e, t))
 		}
 	}
+}
+
+// judgeAddressEvent checks the event e of node n, which concerns an Egress IP of the healthy holder t. It stops
+// tracking an address that has moved.
+func (c *Owners) judgeAddressEvent(n *sim.Node, e datapath.AddressEvent, t *owner) invariant.Verdict {
+	switch {
+	case (t.node == n) == e.Present:
+		return invariant.PassBecause("holder-is-the-same")
+	case t.node == n:
+		delete(c.owners, e.Addr)
+		return invariant.Decide(invariant.Failf(n.Name(), "it has given up %s, although it is healthy", e.Addr))
+	case !history.AgentConfigured(n, e.Addr):
+		c.stable = false
+		c.owners = nil
+		return invariant.NotJudged(invariant.TypedCommand) // the address was added by hand
+	case !slices.Contains(t.node.Told().Alive, t.node.Name()):
+		return invariant.PassBecause("holder-is-leaving")
+	}
+	delete(c.owners, e.Addr)
+	const format = "it has taken %s, although its holder %s is healthy"
+	return invariant.Decide(invariant.Failf(n.Name(), format, e.Addr, t.node.Name()))
 }
 
 // Frame checks that the packet p does not reset a TCP connection whose Egress IP is still on a healthy node. sender is
@@ -365,10 +383,15 @@ func (c *Owners) Frame(sender string, p *packet.Packet) {
 	if opens && known && !x.Peek {
 		c.lastActive[netip.AddrPortFrom(x.Src, x.SrcPort)] = c.world.Now()
 	}
-	if opens || len(c.owners) == 0 {
-		return
+	if !opens && len(c.owners) > 0 {
+		c.checkSegment(sender, p)
 	}
+}
+
+// checkSegment judges the TCP segment p for each recorded connection to which it belongs.
+func (c *Owners) checkSegment(sender string, p *packet.Packet) {
 	c.forgetUnhealthy()
+	x, known := c.world.Exchange(p)
 	src := netip.AddrPortFrom(p.Src, p.SrcPort)
 	dst := netip.AddrPortFrom(p.Dst, p.DstPort)
 	for _, ip := range slices.SortedFunc(maps.Keys(c.owners), netip.Addr.Compare) {
@@ -376,18 +399,29 @@ func (c *Owners) Frame(sender string, p *packet.Packet) {
 		for _, e := range t.open {
 			toServer := src == e.ReplyDst && dst == e.ReplySrc
 			fromServer := src == e.ReplySrc && known && !x.Peek && netip.AddrPortFrom(x.Src, x.SrcPort) == e.OrigSrc
-			switch {
-			case !toServer && !fromServer:
-			case p.TCPFlags&packet.RST == 0:
-				c.lastActive[e.OrigSrc] = c.world.Now()
-				c.judge.Pass(resetRule)
-			case toServer && c.world.Node(sender) == nil: // a router forwards what a node has sent
-			case toServer && sender != t.node.Name(), fromServer && dst != e.ReplyDst:
-				r := reset{c.cluster, e, t.node, p.Dst, c.movedSince(p.Dst, e.OrigSrc)}
-				noResetCheck.Decide(c.judge, r, invariant.Failf(t.node.Name(),
-					"%s has reset the connection from %s to %s, although its holder of %s is healthy", sender,
-					e.OrigSrc, e.OrigDst, ip))
+			if toServer || fromServer {
+				c.judge.Record(resetRule, c.judgeSegment(sender, p, t.node, e, toServer))
 			}
 		}
 	}
+}
+
+// judgeSegment checks that the segment p does not reset the connection e through the node holder. toServer is the
+// segment's direction.
+func (c *Owners) judgeSegment(
+	sender string, p *packet.Packet, holder *sim.Node, e datapath.OpenConnection, toServer bool,
+) invariant.Verdict {
+	switch {
+	case p.TCPFlags&packet.RST == 0:
+		c.lastActive[e.OrigSrc] = c.world.Now()
+		return invariant.Decide(nil)
+	case toServer && c.world.Node(sender) == nil:
+		return invariant.PassBecause("forwarded-by-a-router")
+	case toServer && sender == holder.Name(), !toServer && netip.AddrPortFrom(p.Dst, p.DstPort) == e.ReplyDst:
+		return invariant.PassBecause("reset-by-its-own-end")
+	}
+	r := reset{c.cluster, e, holder, p.Dst, c.movedSince(p.Dst, e.OrigSrc)}
+	return noResetCheck.Decide(r, invariant.Failf(holder.Name(),
+		"%s has reset the connection from %s to %s, although its holder of %s is healthy", sender,
+		e.OrigSrc, e.OrigDst, e.ReplyDst.Addr()))
 }

@@ -94,46 +94,16 @@ func (l Lag) isBackingOff(node string) bool { return l.BackingOff != nil && l.Ba
 // the right Pods. Check works on every backend.
 func Check(c invariant.Cluster, j *invariant.Judge, lag Lag) {
 	nodes := c.State()
-	if len(nodes) == 0 {
-		return
-	}
-	if !c.MembersSettled() {
-		if len(invariant.List(c, kube.KindExternalIPPool)) > 0 {
-			j.Skip(holderRule, invariant.Unsettled)
-			j.Skip(placeRule, invariant.Unsettled)
-		}
-		return
-	}
-	s := snapshot{cluster: c, judge: j, lag: lag, view: c.Told(nodes[0].Name), holders: Holders(c)}
-	s.places = s.view.Schedule()
-	allQuiet := invariant.Quiet(c)
-	survivorsQuiet := !nodes[0].Off &&
-		!slices.ContainsFunc(nodes, func(n invariant.NodeState) bool { return n.Unquiet != "" && !n.Off })
-	for _, ip := range slices.SortedFunc(maps.Keys(s.places), netip.Addr.Compare) {
-		if !s.checkOneHolder(ip, nodes) {
-			continue
-		}
-		switch {
-		case allQuiet && s.awaitsSuccessor(ip):
-			j.Skip(placeRule, invariant.Unsettled)
-		case allQuiet:
-			j.Decide(placeRule, s.misplaced(ip))
-		case survivorsQuiet && len(s.holders[ip]) == 0 && !s.survivorWaits(nodes):
-			j.Decide(placeRule, s.misplaced(ip))
-		default:
-			j.Skip(placeRule, invariant.Unsettled)
+	switch {
+	case len(nodes) > 0 && c.MembersSettled():
+		s := snapshot{cluster: c, judge: j, lag: lag, view: c.Told(nodes[0].Name), holders: Holders(c)}
+		s.places = s.view.Schedule()
+		s.check(nodes)
+	case len(invariant.List(c, kube.KindExternalIPPool)) > 0:
+		for _, rule := range []*invariant.Rule{holderRule, placeRule, statusRule} {
+			j.Record(rule, invariant.NotJudged(invariant.Unsettled))
 		}
 	}
-	if !allQuiet {
-		return
-	}
-	s.checkCordoned()
-	if !s.view.Options.NoFailback {
-		s.checkSpread()
-	}
-	s.checkEgressStatuses()
-	s.checkServiceStatuses()
-	s.checkGroups()
 }
 
 // snapshot holds, for one call of Check, the nodes that actually have each address and the nodes that the reference
@@ -147,8 +117,28 @@ type snapshot struct {
 	holders map[netip.Addr][]string
 }
 
-// checkOneHolder checks that at most one node holds ip, and reports whether that is so.
-func (s *snapshot) checkOneHolder(ip netip.Addr, nodes []invariant.NodeState) bool {
+func (s *snapshot) check(nodes []invariant.NodeState) {
+	for _, ip := range slices.SortedFunc(maps.Keys(s.places), netip.Addr.Compare) {
+		s.judge.Record(holderRule, s.judgeOneHolder(ip, nodes))
+		s.judge.Record(placeRule, s.judgePlacement(ip, nodes))
+	}
+	if invariant.Quiet(s.cluster) {
+		s.checkCordoned()
+		if !s.view.Options.NoFailback {
+			s.checkSpread()
+		}
+		s.checkEgressStatuses()
+		s.checkServiceStatuses()
+		if s.cluster.GroupsKept() {
+			s.checkGroups()
+		}
+	} else if len(s.places) > 0 {
+		s.judge.Record(statusRule, invariant.NotJudged(invariant.Unsettled))
+	}
+}
+
+// judgeOneHolder checks that at most one node holds ip.
+func (s *snapshot) judgeOneHolder(ip netip.Addr, nodes []invariant.NodeState) invariant.Verdict {
 	held := s.holders[ip]
 	quiet := 0
 	for _, n := range nodes {
@@ -160,7 +150,22 @@ func (s *snapshot) checkOneHolder(ip netip.Addr, nodes []invariant.NodeState) bo
 	if len(held) > 1 {
 		failure = invariant.Failf("", "Egress IP %s is on %s", ip, strings.Join(held, " and "))
 	}
-	return oneHolderCheck.Decide(s.judge, quiet, failure)
+	return oneHolderCheck.Decide(quiet, failure)
+}
+
+// judgePlacement checks that ip is on an eligible node if one has room.
+func (s *snapshot) judgePlacement(ip netip.Addr, nodes []invariant.NodeState) invariant.Verdict {
+	allQuiet := !slices.ContainsFunc(nodes, func(n invariant.NodeState) bool { return n.Unquiet != "" })
+	survivorsQuiet := !nodes[0].Off &&
+		!slices.ContainsFunc(nodes, func(n invariant.NodeState) bool { return n.Unquiet != "" && !n.Off })
+	switch {
+	case len(s.holders[ip]) > 1: // The rule one-holder judges this.
+	case allQuiet && !s.awaitsSuccessor(ip):
+		return invariant.Decide(s.misplaced(ip))
+	case !allQuiet && survivorsQuiet && len(s.holders[ip]) == 0 && !s.survivorWaits(nodes):
+		return invariant.Decide(s.misplaced(ip))
+	}
+	return invariant.NotJudged(invariant.Unsettled)
 }
 
 // awaitsSuccessor reports whether the holder of ip is no longer eligible, but may still keep the address because no
@@ -217,28 +222,31 @@ func (s *snapshot) checkCordoned() {
 		}
 	}
 	for _, o := range invariant.List(s.cluster, kube.KindEgress) {
-		eg := o.(*v1beta1.Egress)
-		ips := s.view.AddressesOf(eg)
-		if len(ips) == 0 || len(s.holders[ips[0]]) != 1 {
-			continue
-		}
-		holder := s.holders[ips[0]][0]
-		if n := s.view.Nodes[holder]; n == nil || !isCordoned(n) {
-			continue
-		}
-		if slices.ContainsFunc(eg.Status.Conditions, isNodeCondition) {
-			s.judge.Skip(placeRule, invariant.NoExpectation)
-			continue
-		}
-		var failure *invariant.Failure
-		for _, n := range s.places[ips[0]].Nodes {
-			hasRoom := held[n]+len(ips) <= s.view.Capacity(n)
-			if failure == nil && hasRoom && !isCordoned(s.view.Nodes[n]) && !s.lag.isBackingOff(n) {
-				failure = placementFailure("Egress IP %s is on %s, which is cordoned; %s has room", ips[0], holder, n)
-			}
-		}
-		s.judge.Decide(placeRule, failure)
+		s.judge.Record(placeRule, s.judgeCordon(o.(*v1beta1.Egress), held))
 	}
+}
+
+// judgeCordon does the work of checkCordoned for one Egress. held has the number of addresses on each node.
+func (s *snapshot) judgeCordon(eg *v1beta1.Egress, held map[string]int) invariant.Verdict {
+	ips := s.view.AddressesOf(eg)
+	if len(ips) == 0 || len(s.holders[ips[0]]) != 1 {
+		return invariant.PassBecause("no-cordoned-holder")
+	}
+	holder := s.holders[ips[0]][0]
+	if n := s.view.Nodes[holder]; n == nil || !isCordoned(n) {
+		return invariant.PassBecause("no-cordoned-holder")
+	}
+	if slices.ContainsFunc(eg.Status.Conditions, isNodeCondition) {
+		return invariant.NotJudged(invariant.NoExpectation)
+	}
+	var failure *invariant.Failure
+	for _, n := range s.places[ips[0]].Nodes {
+		hasRoom := held[n]+len(ips) <= s.view.Capacity(n)
+		if failure == nil && hasRoom && !isCordoned(s.view.Nodes[n]) && !s.lag.isBackingOff(n) {
+			failure = placementFailure("Egress IP %s is on %s, which is cordoned; %s has room", ips[0], holder, n)
+		}
+	}
+	return invariant.Decide(failure)
 }
 
 // isCordoned reports whether a Node is unschedulable, is shutting down, or has the taint with which an autoscaler
@@ -299,7 +307,7 @@ func (s *snapshot) checkSpread() {
 			if addresses[nodes] >= minAddressesPerNode*len(names) && held[n] == 0 && !s.lag.isBackingOff(n) {
 				failure := placementFailure("%s has none of the %d Egress IPs that are to spread over %s",
 					n, addresses[nodes], nodes)
-				s.judge.Decide(placeRule, failure)
+				s.judge.Record(placeRule, invariant.Decide(failure))
 			}
 		}
 	}

@@ -222,26 +222,36 @@ func (l *Liveness) Check() (guaranteed map[netip.Addr]bool) {
 	guaranteed = map[netip.Addr]bool{}
 	places := view.Schedule()
 	for _, ip := range slices.SortedFunc(maps.Keys(places), netip.Addr.Compare) {
-		if places[ip].Fate != reference.Placed {
-			continue
+		if places[ip].Fate == reference.Placed {
+			guaranteed[ip] = l.checkAddress(view, ip, places[ip])
 		}
-		holders := l.holdersOf(ip)
-		byHand := func(n *sim.Node) bool { return !history.AgentConfigured(n, ip) }
-		if slices.ContainsFunc(holders, byHand) || l.awaitsSilentHolder(view, ip) {
-			l.judge.Skip(servedRule, invariant.NoExpectation)
-			continue
-		}
-		forwarders := slices.DeleteFunc(slices.Clone(holders), l.cannotForward)
-		l.judge.Decide(servedRule, l.unserved(ip, forwarders, places[ip]))
-		l.judge.Decide(standbyRule, l.takenByStandby(ip, holders))
-		if l.world.Now()-l.lastTakenAt[ip] < moveTime {
-			l.judge.Skip(secondCopyRule, invariant.Unsettled)
-			continue
-		}
-		l.checkSecondCopy(ip, holders)
-		guaranteed[ip] = slices.ContainsFunc(forwarders, func(n *sim.Node) bool { return l.mustForward(n, ip) })
 	}
 	return guaranteed
+}
+
+// checkAddress judges the address ip, which a healthy node could hold. It reports whether connections that use the
+// address must work.
+func (l *Liveness) checkAddress(view *reference.View, ip netip.Addr, place reference.Place) bool {
+	holders := l.holdersOf(ip)
+	byHand := func(n *sim.Node) bool { return !history.AgentConfigured(n, ip) }
+	guaranteed := false
+	if slices.ContainsFunc(holders, byHand) || l.awaitsSilentHolder(view, ip) {
+		for _, rule := range []*invariant.Rule{servedRule, standbyRule, secondCopyRule} {
+			l.judge.Record(rule, invariant.NotJudged(invariant.NoExpectation))
+		}
+	} else {
+		forwarders := slices.DeleteFunc(slices.Clone(holders), l.cannotForward)
+		l.judge.Record(servedRule, invariant.Decide(l.unserved(ip, forwarders, place)))
+		l.judge.Record(standbyRule, invariant.Decide(l.takenByStandby(ip, holders)))
+		l.judge.Record(secondCopyRule, l.judgeSecondCopy(ip, holders))
+		mustForward := func(n *sim.Node) bool { return l.mustForward(n, ip) }
+		guaranteed = !l.hasJustMoved(ip) && slices.ContainsFunc(forwarders, mustForward)
+	}
+	return guaranteed
+}
+
+func (l *Liveness) hasJustMoved(ip netip.Addr) bool {
+	return l.world.Now()-l.lastTakenAt[ip] < moveTime
 }
 
 // cannotForward reports whether node n has a fault that the other agents can detect, and that stops all its forwarding.
@@ -301,7 +311,10 @@ func (l *Liveness) takenByStandby(ip netip.Addr, holders []*sim.Node) *invariant
 	return nil
 }
 
-func (l *Liveness) checkSecondCopy(ip netip.Addr, holders []*sim.Node) {
+func (l *Liveness) judgeSecondCopy(ip netip.Addr, holders []*sim.Node) invariant.Verdict {
+	if l.hasJustMoved(ip) {
+		return invariant.NotJudged(invariant.Unsettled)
+	}
 	able := 0
 	for _, n := range holders {
 		if !CannotRemove(l.cluster, n) && !private.Of(n).WritesFail() {
@@ -313,7 +326,7 @@ func (l *Liveness) checkSecondCopy(ip netip.Addr, holders []*sim.Node) {
 		failure = invariant.Failf("", "%s is still on %s", ip, strings.Join(l.world.Holders(ip), " and "))
 		failure.Cause = ip.String()
 	}
-	secondCopyCheck.Decide(l.judge, able, failure)
+	return secondCopyCheck.Decide(able, failure)
 }
 
 // CannotRemove reports whether node n cannot remove an address that another node has taken. Its agent does not run, has

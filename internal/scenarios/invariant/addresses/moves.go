@@ -70,20 +70,27 @@ const switchGracePeriod = 15*time.Second + 5*time.Second
 // (invariant 15).
 func (c *Moves) checkSwitchDown() {
 	for _, n := range c.world.Nodes() {
-		since, lost := c.switchLostAt[n]
-		if !lost || !n.Told().SwitchDown || n.UnquietHost() != "" || c.world.Now()-since < switchGracePeriod {
-			continue
-		}
-		for _, ip := range slices.SortedFunc(maps.Keys(c.cluster.View(n).Schedule()), netip.Addr.Compare) {
-			var failure *invariant.Failure
-			if history.AgentConfigured(n, ip) {
-				failure = invariant.Failf(n.Name(), "it holds %s, although its switch has been down for %s", ip,
-					c.world.Now()-since)
-				failure.Cause = ip.String()
+		if since, lost := c.switchLostAt[n]; lost && n.Told().SwitchDown {
+			for _, ip := range slices.SortedFunc(maps.Keys(c.cluster.View(n).Schedule()), netip.Addr.Compare) {
+				c.judge.Record(switchRule, judgeWithoutSwitch(n, ip, c.world.Now()-since))
 			}
-			c.judge.Decide(switchRule, failure)
 		}
 	}
+}
+
+// judgeWithoutSwitch checks that node n, whose switch has been down for the given time, does not hold ip.
+func judgeWithoutSwitch(n *sim.Node, ip netip.Addr, downFor time.Duration) invariant.Verdict {
+	var failure *invariant.Failure
+	switch {
+	case downFor < switchGracePeriod:
+		return invariant.PassBecause("within-the-grace-period")
+	case n.UnquietHost() != "":
+		return invariant.NotJudged(invariant.Unsettled)
+	case history.AgentConfigured(n, ip):
+		failure = invariant.Failf(n.Name(), "it holds %s, although its switch has been down for %s", ip, downFor)
+		failure.Cause = ip.String()
+	}
+	return invariant.Decide(failure)
 }
 
 // recordHoldings records each Egress IP from a pool that is on exactly one node and has open TCP connections. It skips
@@ -185,34 +192,31 @@ func (c *Moves) BeforeTold(n *sim.Node, ev any) {
 	case datapath.AddressEvent:
 		if t := c.holdings[e.Addr]; t != nil && t.holder == n && !e.Present {
 			delete(c.holdings, e.Addr)
-			c.judgeMove(e.Addr, t)
+			for _, connection := range t.open {
+				c.judge.Record(handoverRule, c.judgeMove(e.Addr, n, connection))
+			}
 		}
 	}
 }
 
-// judgeMove is called when the node t.holder has lost the Egress IP ip. It checks that the node which now has the IP
-// also has conntrack entries for the connections that are still open (invariant 17).
-func (c *Moves) judgeMove(ip netip.Addr, t *holding) {
-	next := c.world.Holders(ip)
-	if len(next) != 1 {
-		return
+// judgeMove is called when the node former has lost the Egress IP ip. It checks that the node which now has the IP also
+// has a conntrack entry for the connection e, if that is still open (invariant 17).
+func (c *Moves) judgeMove(ip netip.Addr, former *sim.Node, e datapath.OpenConnection) invariant.Verdict {
+	same := func(o datapath.ConntrackEntry) bool {
+		return o.OrigSrc == e.OrigSrc && o.OrigDst == e.OrigDst && o.ReplyDst == e.ReplyDst
 	}
-	here := t.holder.Netns().OpenConnections()
-	there := c.world.Node(next[0]).Netns().DumpConntrack()
-	for _, e := range t.open {
-		same := func(o datapath.ConntrackEntry) bool {
-			return o.OrigSrc == e.OrigSrc && o.OrigDst == e.OrigDst && o.ReplyDst == e.ReplyDst
-		}
-		open := slices.ContainsFunc(here,
-			func(o datapath.OpenConnection) bool { return !o.Closing && same(o.ConntrackEntry) })
-		if !open || c.cluster.PodAt(e.OrigSrc.Addr()) == "" {
-			continue
-		}
-		var failure *invariant.Failure
-		if !slices.ContainsFunc(there, same) {
-			failure = invariant.Failf(t.holder.Name(), "%s has moved to %s without the connection from %s to %s", ip,
-				next[0], e.OrigSrc, e.OrigDst)
-		}
-		c.judge.Decide(handoverRule, failure)
+	isOpen := func(o datapath.OpenConnection) bool { return !o.Closing && same(o.ConntrackEntry) }
+	var failure *invariant.Failure
+	switch next := c.world.Holders(ip); {
+	case len(next) == 0:
+		return invariant.PassBecause("no-successor")
+	case len(next) > 1:
+		return invariant.NotJudged(invariant.Unsettled)
+	case !slices.ContainsFunc(former.Netns().OpenConnections(), isOpen) || c.cluster.PodAt(e.OrigSrc.Addr()) == "":
+		return invariant.PassBecause("connection-has-ended")
+	case !slices.ContainsFunc(c.world.Node(next[0]).Netns().DumpConntrack(), same):
+		failure = invariant.Failf(former.Name(), "%s has moved to %s without the connection from %s to %s", ip,
+			next[0], e.OrigSrc, e.OrigDst)
 	}
+	return invariant.Decide(failure)
 }

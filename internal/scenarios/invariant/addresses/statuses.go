@@ -18,18 +18,21 @@ import (
 // an Egress that has no address, or that has an address on several nodes.
 func (s *snapshot) checkEgressStatuses() {
 	for _, o := range invariant.List(s.cluster, kube.KindEgress) {
-		eg := o.(*v1beta1.Egress)
-		ips := s.view.AddressesOf(eg)
-		switch {
-		case len(ips) == 0:
-		case slices.ContainsFunc(ips, func(ip netip.Addr) bool { return len(s.holders[ip]) > 1 }):
-			s.judge.Skip(statusRule, invariant.NoExpectation)
-		case s.view.IsSplit(eg):
-			s.judge.Decide(statusRule, s.wrongConditions(eg, ips))
-		default:
-			s.judge.Decide(statusRule, s.wrongStatus(eg, ips))
-		}
+		s.judge.Record(statusRule, s.judgeEgressStatus(o.(*v1beta1.Egress)))
 	}
+}
+
+func (s *snapshot) judgeEgressStatus(eg *v1beta1.Egress) invariant.Verdict {
+	ips := s.view.AddressesOf(eg)
+	switch {
+	case len(ips) == 0:
+		return invariant.PassBecause("no-address")
+	case slices.ContainsFunc(ips, func(ip netip.Addr) bool { return len(s.holders[ip]) > 1 }):
+		return invariant.NotJudged(invariant.NoExpectation)
+	case s.view.IsSplit(eg):
+		return invariant.Decide(s.wrongConditions(eg, ips))
+	}
+	return invariant.Decide(s.wrongStatus(eg, ips))
 }
 
 func (s *snapshot) wrongStatus(eg *v1beta1.Egress, ips []netip.Addr) *invariant.Failure {
@@ -77,27 +80,30 @@ func (s *snapshot) wrongConditions(eg *v1beta1.Egress, ips []netip.Addr) *invari
 
 func (s *snapshot) checkServiceStatuses() {
 	for _, o := range invariant.List(s.cluster, kube.KindService) {
-		svc := o.(*corev1.Service)
-		ip, _ := reference.BalancerOf(svc)
-		if !ip.IsValid() || len(s.holders[ip]) > 1 {
-			continue
-		}
-		var failure *invariant.Failure
-		named, on := svc.Status.LoadBalancer.Ingress[0].Hostname, strings.Join(s.holders[ip], "")
-		if named != on && named != "node-"+on { // hostname must not be an IP address, which a node name may be
-			failure = invariant.Failf("", "the status of Service %s/%s names node %q; %s is on %q", svc.Namespace,
-				svc.Name, named, ip, on)
-		}
-		s.judge.Decide(statusRule, failure)
+		s.judge.Record(statusRule, s.judgeServiceStatus(o.(*corev1.Service)))
 	}
+}
+
+func (s *snapshot) judgeServiceStatus(svc *corev1.Service) invariant.Verdict {
+	ip, _ := reference.BalancerOf(svc)
+	if !ip.IsValid() {
+		return invariant.PassBecause("no-address")
+	}
+	if len(s.holders[ip]) > 1 {
+		return invariant.NotJudged(invariant.NoExpectation)
+	}
+	var failure *invariant.Failure
+	named, on := svc.Status.LoadBalancer.Ingress[0].Hostname, strings.Join(s.holders[ip], "")
+	if named != on && named != "node-"+on { // hostname must not be an IP address, which a node name may be
+		failure = invariant.Failf("", "the status of Service %s/%s names node %q; %s is on %q", svc.Namespace,
+			svc.Name, named, ip, on)
+	}
+	return invariant.Decide(failure)
 }
 
 // checkGroups checks that every EgressGroup has exactly the Pods that its Egress selects.
 func (s *snapshot) checkGroups() {
 	c := s.cluster
-	if !c.GroupsKept() {
-		return
-	}
 	all := &reference.View{Pods: map[string]*corev1.Pod{}, Namespaces: map[string]*corev1.Namespace{}}
 	for _, o := range invariant.List(c, kube.KindPod) {
 		if pod := o.(*corev1.Pod); pod.Spec.NodeName != "" {
@@ -127,6 +133,6 @@ func (s *snapshot) checkGroups() {
 			failure = invariant.Failf("", "Egress %s picks %v; its EgressGroup has %v", eg.Name, want, got)
 			failure.Model = "reference.View.Picks"
 		}
-		s.judge.Decide(groupRule, failure)
+		s.judge.Record(groupRule, invariant.Decide(failure))
 	}
 }

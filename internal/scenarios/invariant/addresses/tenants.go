@@ -143,9 +143,18 @@ func (c *Tenants) endLease(ip netip.Addr, t tenant) {
 // records new allocations. It must be called after the cluster has settled.
 func (c *Tenants) AfterSettle() {
 	w := c.cluster.World
-	if len(w.Nodes()) == 0 || len(w.Kube.List(kube.KindExternalIPPool)) == 0 || w.Controller().Unquiet() != "" {
-		return
+	switch {
+	case len(w.Nodes()) == 0 || len(w.Kube.List(kube.KindExternalIPPool)) == 0:
+		c.judge.Record(tenantRule, invariant.PassBecause("no-pool"))
+	case w.Controller().Unquiet() != "":
+		c.judge.Record(tenantRule, invariant.NotJudged(invariant.Unsettled))
+	default:
+		c.checkLeases()
 	}
+}
+
+func (c *Tenants) checkLeases() {
+	w := c.cluster.World
 	cluster := &reference.View{Options: c.cluster.Options, Nodes: map[string]*corev1.Node{}}
 	for _, o := range w.Kube.List(kube.KindNode) {
 		cluster.Nodes[o.(*corev1.Node).Name] = o.(*corev1.Node)
@@ -166,18 +175,7 @@ func (c *Tenants) AfterSettle() {
 			l.replacements = nil
 			c.leases[ip] = l
 		}
-		has := tenants[l.uid].addresses[l.index].IP
-		switch {
-		case has == ip.String():
-			c.judge.Pass(tenantRule)
-		case slices.Contains(l.replacements, has):
-			delete(c.leases, ip)
-			c.judge.Pass(tenantRule)
-		case has != "":
-			delete(c.leases, ip)
-			failure := invariant.Failf("", "%s has %s in place of %s, which it has not given up", l.name, has, ip)
-			c.judge.Decide(tenantRule, failure)
-		}
+		c.judge.Record(tenantRule, c.judgeLease(ip, l, tenants[l.uid].addresses[l.index].IP))
 	}
 	for _, t := range all {
 		for i, a := range t.addresses {
@@ -186,6 +184,22 @@ func (c *Tenants) AfterSettle() {
 			}
 		}
 	}
+}
+
+// judgeLease checks that the tenant of the lease l still has the address ip. has is the address that the tenant has now
+// in its place, or "". judgeLease ends the lease if the tenant has another address.
+func (c *Tenants) judgeLease(ip netip.Addr, l lease, has string) invariant.Verdict {
+	switch has {
+	case ip.String():
+		return invariant.Decide(nil)
+	case "":
+		return invariant.NotJudged(invariant.Unsettled) // The tenant may still get the address back.
+	}
+	delete(c.leases, ip)
+	if slices.Contains(l.replacements, has) {
+		return invariant.PassBecause("another-of-its-addresses")
+	}
+	return invariant.Decide(invariant.Failf("", "%s has %s in place of %s, which it has not given up", l.name, has, ip))
 }
 
 func (c *Tenants) recordLease(ip netip.Addr, l lease, tenants map[types.UID]tenant) {
@@ -197,6 +211,7 @@ func (c *Tenants) recordLease(ip netip.Addr, l lease, tenants map[types.UID]tena
 		c.leases[ip] = l
 	case was.uid != l.uid && tenants[was.uid].addresses[was.index].IP != ip.String(): // Services may share an address
 		c.leases[ip] = l
-		c.judge.Decide(tenantRule, invariant.Failf("", "%s has %s, which %s has not given up", l.name, ip, was.name))
+		failure := invariant.Failf("", "%s has %s, which %s has not given up", l.name, ip, was.name)
+		c.judge.Record(tenantRule, invariant.Decide(failure))
 	}
 }

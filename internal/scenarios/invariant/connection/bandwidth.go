@@ -42,16 +42,20 @@ func (b *Bandwidth) AfterSettle() {
 	for _, o := range c.world.Kube.List(kube.KindEgress) {
 		b.inUse = b.inUse || o.(*v1beta1.Egress).Spec.Bandwidth != nil
 	}
-	if !b.inUse {
-		return
+	if b.inUse {
+		b.trySample()
 	}
+}
+
+func (b *Bandwidth) trySample() {
+	c := b.checker
 	flows := c.egressFlows(c.world.RunningPods())
 	sourceByMeter := map[journey.Meter]netip.Addr{}
 	c.trials.Peek(bandwidthRule, func(p trials.Prober) {
 		for range min(len(flows), 2*egressPerSettle) {
 			b.rotation++
 			if o, ok := p.SendWithRetry(flows[b.rotation%len(flows)]); ok {
-				b.judge(c.attempt(o), sourceByMeter)
+				c.judge.Record(bandwidthRule, b.judge(c.attempt(o), sourceByMeter))
 			}
 		}
 	})
@@ -59,7 +63,7 @@ func (b *Bandwidth) AfterSettle() {
 
 // judge checks the meters of the connection a. The map sourceByMeter has the source addresses of the earlier
 // connections in this sample, and judge adds to it.
-func (b *Bandwidth) judge(a *Attempt, sourceByMeter map[journey.Meter]netip.Addr) {
+func (b *Bandwidth) judge(a *Attempt, sourceByMeter map[journey.Meter]netip.Addr) invariant.Verdict {
 	c := b.checker
 	meters := a.Journey.Meters
 	exit := c.world.Node(a.Result.Via)
@@ -67,11 +71,10 @@ func (b *Bandwidth) judge(a *Attempt, sourceByMeter map[journey.Meter]netip.Addr
 		exit = c.world.Node(meters[0].Node)
 	}
 	if exit == nil || (!a.Result.Arrived && len(meters) == 0) {
-		return // The rule egress-delivery judges this loss.
+		return invariant.PassBecause("reached-no-exit") // The rule egress-delivery judges this loss.
 	}
 	if !c.cluster.Settled(a.Flow.From.Node) || !c.cluster.Settled(exit) {
-		c.judge.Skip(bandwidthRule, invariant.Unsettled)
-		return
+		return invariant.NotJudged(invariant.Unsettled)
 	}
 	var failure *invariant.Failure
 	got := limitOfMeters(meters)
@@ -89,7 +92,7 @@ func (b *Bandwidth) judge(a *Attempt, sourceByMeter map[journey.Meter]netip.Addr
 		failure.Flow = &a.Flow
 		failure.Cause = a.Flow.From.Pod
 	}
-	c.judge.Decide(bandwidthRule, failure)
+	return invariant.Decide(failure)
 }
 
 // rateLimit describes the meters on the path of a packet: their number, and the rate (kbit/s) and burst (kbit) of the

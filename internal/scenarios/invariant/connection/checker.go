@@ -49,6 +49,8 @@ const (
 	tooLarge     invariant.Reason = "larger-than-mtu"
 	unknownEntry invariant.Reason = "entry-node-unknown"
 	moving       invariant.Reason = "addresses-may-move"
+	changed      invariant.Reason = "objects-changed"
+	otherProxy   invariant.Reason = "other-proxy"
 )
 
 // Checker checks the results of connections in one simulated cluster. It checks the probes that the scenario sends, and
@@ -71,6 +73,8 @@ type Checker struct {
 	balancerCount       int                 // varies the load-balancer IPs that are tried
 	guaranteed          map[netip.Addr]bool // see Guarantee
 	exchanges           map[exchangeKey]exchange
+	// affinities describes each Service, by namespace/name, that has ever had session affinity.
+	affinities map[string]affinityHistory
 	// lastReplies holds the endpoint that last replied to each UDP or SCTP flow with a fixed source port.
 	lastReplies map[exchangeKey]lastReply
 	// workingConnections holds the standing TCP connections that worked at the last check.
@@ -80,7 +84,8 @@ type Checker struct {
 // New returns a Checker that reports to j.
 func New(c *history.Cluster, s *trials.Sender, j *invariant.Judge, p *policy.Checker) *Checker {
 	return &Checker{world: c.World, cluster: c, trials: s, judge: j, policies: p,
-		exchanges: map[exchangeKey]exchange{}, lastReplies: map[exchangeKey]lastReply{}}
+		exchanges: map[exchangeKey]exchange{}, lastReplies: map[exchangeKey]lastReply{},
+		affinities: map[string]affinityHistory{}}
 }
 
 // AfterSettle must be called after the cluster has settled. It checks the flows that are still open. It then tests
@@ -105,7 +110,9 @@ type Attempt struct {
 	// guaranteed holds the addresses from pools that must work although a fault lasts.
 	guaranteed map[netip.Addr]bool
 	// dial is nil unless the connection is to a Service.
-	dial     *Dial
+	dial *Dial
+	// affinity is set only when the connection is compared with the client's previous one under session affinity.
+	affinity *affinityHistory
 	way      netpol.Path
 	cluster  *history.Cluster
 	policies *policy.Checker
@@ -124,34 +131,34 @@ func (a *Attempt) String() string {
 	return fmt.Sprintf("%s -> %s/%s", a.Flow.From.Name, a.way.Dialled, packet.ProtoName(a.Flow.Proto))
 }
 
-// decide records whether the connection attempt a has passed the given check. failure describes what went wrong, and is
-// nil if the attempt had the expected result. decide returns true if failure is nil. There are two special cases:
-//   - If a network policy has dropped the connection, decide ignores failure and returns true. The policy checker
-//     judges the drop instead.
-//   - If only a retransmission had the expected result, decide returns true. It records the lost first packet as a
-//     failure, unless an exemption accepts the loss.
-func (c *Checker) decide(check invariant.Check[*Attempt], a *Attempt, failure *invariant.Failure) bool {
-	if a.Result.Verdict == sim.Drop && a.Result.Denied != nil {
+// decide returns the verdict of the given check on the connection attempt a. failure describes what went wrong, and is
+// nil if the attempt had the expected result. There are two special cases:
+//   - If a network policy has dropped the connection, decide ignores failure. The policy checker judges the drop.
+//   - If only a retransmission had the expected result, the lost first packet is the failure.
+func (c *Checker) decide(check invariant.Check[*Attempt], a *Attempt, failure *invariant.Failure) invariant.Verdict {
+	switch {
+	case a.wasDenied():
 		c.policies.Denied(&a.Observation, &a.way)
-		failure = nil
-	}
-	if failure != nil {
+		return invariant.PassBecause("denied-by-policy")
+	case failure != nil:
 		failure.Flow = &a.Flow
 		failure.Detail += "\n  path: " + a.Journey.String()
-	} else if a.Retries > 0 {
+	case a.Retries > 0:
 		lost := invariant.Failf(a.Journey.Start, "%s: its first packet is lost for lack of a tunnel neighbour", a)
-		check.Decide(c.judge, &Attempt{retried: true}, lost)
-		return true
+		return check.Decide(&Attempt{retried: true}, lost)
 	}
-	return check.Decide(c.judge, a, failure)
+	return check.Decide(a, failure)
 }
+
+// wasDenied reports whether a network policy has dropped the connection.
+func (a *Attempt) wasDenied() bool { return a.Result.Verdict == sim.Drop && a.Result.Denied != nil }
 
 // judgeTunnelHops checks that each tunnel packet of the connection attempt a was sent to the node that has the packet's
 // outer destination address. See judgeHop for the cases that are skipped.
 func (c *Checker) judgeTunnelHops(a *Attempt) {
 	for _, hop := range a.Journey.Hops {
 		if hop.Tunnel {
-			c.judgeHop(a, hop)
+			c.judge.Record(pathRule, c.judgeHop(a, hop))
 		}
 	}
 }
@@ -162,25 +169,22 @@ func (c *Checker) judgeTunnelHops(a *Attempt) {
 //   - The sender is busy or has a fault.
 //   - The address may be moving between nodes.
 //   - The number of reachable nodes without a fault that have the address is not exactly one.
-func (c *Checker) judgeHop(a *Attempt, hop journey.Hop) {
+func (c *Checker) judgeHop(a *Attempt, hop journey.Hop) invariant.Verdict {
 	from := c.world.Node(hop.From)
 	if from == nil {
-		return
+		return invariant.PassBecause("sender-is-no-node")
 	}
 	if c.cluster.StateOf(from) == history.Faulty || !from.Idle() {
-		c.judge.Skip(pathRule, invariant.Unsettled)
-		return
+		return invariant.NotJudged(invariant.Unsettled)
 	}
 	if !c.cluster.IsTransport(hop.Dst) && !c.cluster.AnnouncementsArrived() {
-		c.judge.Skip(pathRule, moving)
-		return
+		return invariant.NotJudged(moving)
 	}
 	owners := slices.DeleteFunc(c.world.Holders(hop.Dst), func(name string) bool {
 		return c.cluster.StateOf(c.world.Node(name)) == history.Faulty || !c.world.Reachable(hop.From, name)
 	})
 	if len(owners) != 1 || c.world.Node(hop.To) == nil {
-		c.judge.Skip(pathRule, invariant.Unsettled)
-		return
+		return invariant.NotJudged(invariant.Unsettled)
 	}
 	var failure *invariant.Failure
 	if hop.To != owners[0] {
@@ -188,5 +192,5 @@ func (c *Checker) judgeHop(a *Attempt, hop journey.Hop) {
 			hop.Dst, hop.To, owners[0])
 		failure.Flow, failure.Cause = &a.Flow, hop.Dst.String()
 	}
-	pathCheck.Decide(c.judge, tunnelHop{c.cluster, hop}, failure)
+	return pathCheck.Decide(tunnelHop{c.cluster, hop}, failure)
 }

@@ -77,7 +77,7 @@ func (c *Checker) AtEffect(e effects.Entry) {
 	c.trials.Peek(sourceRule, func(p trials.Prober) {
 		for _, f := range list {
 			if o, ok := p.Send(f); ok {
-				c.judgeSource(c.attempt(o))
+				c.checkSource(c.attempt(o))
 			}
 		}
 	})
@@ -148,19 +148,19 @@ func (c *Checker) tryEgress() {
 	if len(c.world.Externals()) == 0 {
 		return
 	}
-	list := c.sample(c.egressFlows(c.world.RunningPods()), egressPerSettle)
-	if len(list) == 0 {
-		return
+	if list := c.sample(c.egressFlows(c.world.RunningPods()), egressPerSettle); len(list) > 0 {
+		c.trials.Peek(egressRule, func(p trials.Prober) { c.tryEgressFlows(p, list) })
 	}
-	c.trials.Peek(egressRule, func(p trials.Prober) {
-		for _, f := range list {
-			if o, ok := p.SendWithRetry(f); ok {
-				a := c.attempt(o)
-				c.judgeSource(a)
-				c.judgeDelivery(a)
-			}
+}
+
+func (c *Checker) tryEgressFlows(p trials.Prober, flows []sim.Flow) {
+	for _, f := range flows {
+		if o, ok := p.SendWithRetry(f); ok {
+			a := c.attempt(o)
+			c.checkSource(a)
+			c.judge.Record(egressRule, c.judgeDelivery(a))
 		}
-	})
+	}
 }
 
 // Arrived checks the source address of the connection f, which the scenario has opened from a Pod. socket is the
@@ -177,20 +177,30 @@ func (c *Checker) Arrived(f sim.Flow, source netip.Addr, socket netip.AddrPort) 
 			o.Result.Via = h.From
 		}
 	}
-	c.judgeSource(c.attempt(o))
+	c.checkSource(c.attempt(o))
 }
+
+func (c *Checker) checkSource(a *Attempt) { c.judge.Record(sourceRule, c.judgeSource(a)) }
 
 // judgeSource checks the source address of a Pod's connection that has arrived at a server outside the cluster. The
 // check applies even if the Pod dialled a Service instead of the server's own address.
-func (c *Checker) judgeSource(a *Attempt) {
+func (c *Checker) judgeSource(a *Attempt) invariant.Verdict {
 	from := a.Flow.From
 	r := a.Result
-	if from.Pod == "" || !r.Arrived || !r.To.IsValid() {
-		return
+	switch {
+	case from.Pod == "":
+		return invariant.PassBecause("client-is-no-pod")
+	case !r.Arrived:
+		return invariant.PassBecause("did-not-arrive")
+	case !r.To.IsValid():
+		return invariant.NotJudged(invariant.NoExpectation)
 	}
 	inCluster := c.cluster.PodNetwork(r.To) != nil || c.world.Node(c.cluster.MachineWith(r.To)) != nil
-	if inCluster || from.AddrTo(a.Flow.To) != from.Addr(r.To.Is6()) {
-		return
+	if inCluster {
+		return invariant.PassBecause("stays-in-the-cluster")
+	}
+	if from.AddrTo(a.Flow.To) != from.Addr(r.To.Is6()) {
+		return invariant.PassBecause("secondary-interface")
 	}
 	n := from.Node
 	// Another node's NodePort acts as a proxy: without an Egress, the connection leaves with that node's address.
@@ -211,26 +221,27 @@ func (c *Checker) judgeSource(a *Attempt) {
 		return slices.Contains(l.IPs, r.Source) || (l.Plain && (own || byHostRule || (proxied && a.leftAsNodeOnPath())))
 	}
 	if c.cluster.Ever(n, allowed) {
-		c.judge.Pass(sourceRule)
-		return
+		return invariant.Decide(nil)
 	}
 	failure := c.egressFailure(a, r.To, "has source "+r.Source.String())
 	failure.Cause = from.Pod + " " + r.Source.String()
-	sourceCheck.Decide(c.judge, a, failure)
+	return sourceCheck.Decide(a, failure)
 }
 
 // judgeDelivery checks that a Pod's connection arrives at an external host, and leaves the cluster from the node that
 // holds its source address.
-func (c *Checker) judgeDelivery(a *Attempt) {
+func (c *Checker) judgeDelivery(a *Attempt) invariant.Verdict {
 	c.judgeTunnelHops(a)
+	c.judge.Record(failoverRule, c.judgeFailover(a))
 	if !c.cluster.Settled(a.Flow.From.Node) {
-		c.judge.Skip(egressRule, invariant.Unsettled)
-		return
+		return invariant.NotJudged(invariant.Unsettled)
 	}
 	var failure *invariant.Failure
 	r := a.Result
 	switch holders := c.world.Holders(r.Source); {
-	case !r.Arrived && !c.awaitsHolder(a):
+	case c.awaitsHolder(a) && !a.wasDenied():
+		return c.judgeDropWithoutHolder(a)
+	case !r.Arrived:
 		failure = c.egressFailure(a, a.Flow.To, "does not arrive"+noteSuffix(r))
 	case r.Arrived && len(holders) > 0 && !slices.Contains(holders, r.Via) && !c.wasRoutedOn(a, holders):
 		failure = c.egressFailure(a, a.Flow.To, fmt.Sprintf("leaves from node %s, though %s is on %s", r.Via, r.Source,
@@ -239,12 +250,12 @@ func (c *Checker) judgeDelivery(a *Attempt) {
 		what := fmt.Sprintf("arrives, but its result is %s%s", r.Verdict, noteSuffix(r))
 		failure = c.egressFailure(a, a.Flow.To, what)
 	}
-	c.decide(egressCheck, a, failure)
+	return c.decide(egressCheck, a, failure)
 }
 
-// awaitsHolder reports whether the connection attempt a was rightly dropped because the client Pod's Egress is not
-// usable yet. An Egress is not usable while it lacks an address or an EgressGroup, or while no node holds its address.
-// If the packet's path shows which of several Egress IPs it was sent to, awaitsHolder considers only that IP.
+// awaitsHolder reports whether the connection attempt a was dropped because the client Pod's Egress lacks an address or
+// an EgressGroup, or because no node holds the address. If the packet's path shows which of several Egress IPs it was
+// sent to, awaitsHolder considers only that IP. judgeDropWithoutHolder decides whether such a drop is right.
 func (c *Checker) awaitsHolder(a *Attempt) bool {
 	l := a.leaving()
 	if a.Result.Arrived || (!l.Awaited && len(l.IPs) == 0) {
@@ -252,11 +263,7 @@ func (c *Checker) awaitsHolder(a *Attempt) bool {
 	}
 	holders := addresses.Holders(c.cluster)
 	unheld := func(ip netip.Addr) bool { return len(holders[ip]) == 0 }
-	chosen := a.Journey.AwaitedNeighbour()
-	if len(a.Journey.Hops) > 0 {
-		chosen = a.Journey.Hops[0].Dst
-	}
-	if slices.Contains(l.IPs, chosen) {
+	if chosen := a.chosenEgressIP(); slices.Contains(l.IPs, chosen) {
 		return unheld(chosen)
 	}
 	return l.Awaited || slices.ContainsFunc(l.IPs, unheld)

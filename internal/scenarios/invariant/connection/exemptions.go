@@ -14,7 +14,7 @@ var (
 	// of a tunnel's next hop. It is used both in the simulator and on real nodes.
 	FirstPacket = invariant.NewExemption(invariant.Exemption{
 		Name: "first-packet", Kind: invariant.Limit, Doc: "reference/nodes.md#the-userspace-datapath",
-		Scenario: "egress/E-001-static-address", Mutant: 2701,
+		Scenario: "restart/first-packets-to-many-nodes", Mutant: 2701,
 		Accepts: "A userspace switch has dropped a packet to ask for a tunnel neighbour, and the retransmission " +
 			"passes.",
 	})
@@ -159,7 +159,7 @@ var (
 	podCheck       = Allow(podRule, excuse(pathMTU, (*Attempt).wasTooBigForPod))
 	icmpErrorCheck = Allow(errorRule)
 	stickyCheck    = invariant.Allow(stickyRule, excuse(unsettledNode, (*Attempt).metUnsettledNode),
-		excuse(capturedHost, (*Attempt).metCapturedHost))
+		excuse(capturedHost, (*Attempt).metCapturedHost), excuse(fixedAffinityTime, (*Attempt).mayHaveOutlastedBinding))
 	dsrSourceCheck = invariant.Allow(directRule, excuse(unsettledNode, (*Attempt).metUnsettledNode))
 	sourceCheck    = invariant.Allow(sourceRule, excuse(behindServices, (*Attempt).wasMasqueradedBehindServices),
 		excuse(capturedHost, (*Attempt).metCapturedHost), excuse(history.NATRulesRemoved, (*Attempt).missedSourceNAT),

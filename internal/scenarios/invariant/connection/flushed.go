@@ -19,33 +19,33 @@ import (
 func (c *Checker) checkFlushedFlows() {
 	quiet := invariant.Quiet(c.cluster) && c.world.GossipSettled()
 	for _, n := range c.world.Nodes() {
-		if n.Unquiet() != "" {
-			continue
-		}
 		for _, e := range n.Netns().DumpConntrack() {
-			if e.Proto == packet.ProtoTCP || c.cluster.ExternalAt(e.OrigDst.Addr()) == nil {
-				continue
-			}
-			if pod := c.cluster.SourceAt(e.OrigSrc.Addr()); pod != nil && (pod.Node == n || quiet) {
-				c.judgeOpenFlow(n, pod, e)
+			isCovered := e.Proto != packet.ProtoTCP && c.cluster.ExternalAt(e.OrigDst.Addr()) != nil
+			if pod := c.cluster.SourceAt(e.OrigSrc.Addr()); isCovered && pod != nil {
+				c.judge.Record(flushRule, c.judgeOpenFlow(n, pod, e, quiet))
 			}
 		}
 	}
 }
 
-func (c *Checker) judgeOpenFlow(at *sim.Node, pod *sim.Source, e datapath.ConntrackEntry) {
+// judgeOpenFlow checks the conntrack entry e, which the node at has for a flow of the given Pod. quiet is set if no node
+// has a fault or is partitioned.
+func (c *Checker) judgeOpenFlow(at *sim.Node, pod *sim.Source, e datapath.ConntrackEntry, quiet bool) invariant.Verdict {
+	if at.Unquiet() != "" || (at != pod.Node && !quiet) {
+		return invariant.NotJudged(invariant.Unsettled)
+	}
 	n, to := pod.Node, e.OrigDst.Addr()
 	l := c.cluster.View(n).LeavesFor(pod.Pod, to)
 	want := l.IPs
 	switch {
-	case at != n && (len(want) == 0 || !at.Netns().HasAddress(want[0])):
-		return // the Pod's packets do not pass this node
+	case at != n && !slices.ContainsFunc(want, at.Netns().HasAddress):
+		return invariant.PassBecause("leaves-by-another-node")
 	case at != n:
 	case l.Plain:
 		// A flow keeps the transport address if its route has moved to another device since.
 		want = slices.Concat(want, plainSources(pod, to, e.Proto), []netip.Addr{n.Transport(to.Is6())})
-	case len(want) == 0, !n.Netns().HasAddress(want[0]):
-		return // the Pod's packets leave through another node
+	case !slices.ContainsFunc(want, n.Netns().HasAddress):
+		return invariant.PassBecause("leaves-by-another-node")
 	}
 	var failure *invariant.Failure
 	if got := e.ReplyDst.Addr(); got != e.OrigSrc.Addr() && !slices.Contains(want, got) {
@@ -53,5 +53,5 @@ func (c *Checker) judgeOpenFlow(at *sim.Node, pod *sim.Source, e datapath.Conntr
 			pod.Pod, e.OrigDst, e.Proto, got, c.wantSource(pod, to, e.Proto))
 		failure.Model = "reference.View.LeavesFor"
 	}
-	c.judge.Decide(flushRule, failure)
+	return invariant.Decide(failure)
 }

@@ -43,16 +43,20 @@ func (h *HealthChecks) AfterSettle() {
 	for _, o := range c.world.Kube.List(kube.KindService) {
 		h.inUse = h.inUse || o.(*corev1.Service).Spec.HealthCheckNodePort != 0
 	}
-	if !h.inUse || !c.cluster.Options.ProxyAll {
-		return
+	if h.inUse && c.cluster.Options.ProxyAll {
+		h.checkSomeNodes()
 	}
+}
+
+func (h *HealthChecks) checkSomeNodes() {
+	c := h.checker
 	nodes := c.world.Nodes()
 	for range min(len(nodes), healthNodesPerSettle) {
 		h.rotation++
 		if n := nodes[h.rotation%len(nodes)]; c.cluster.Settled(n) {
 			h.checkNode(n)
 		} else {
-			c.judge.Skip(healthRule, invariant.Unsettled)
+			c.judge.Record(healthRule, invariant.NotJudged(invariant.Unsettled))
 		}
 	}
 }
@@ -67,25 +71,24 @@ func (h *HealthChecks) checkNode(n *sim.Node) {
 			listeners[l.Service] = l
 		}
 	}
-	for _, key := range slices.Sorted(maps.Keys(view.Services)) {
-		if !hasHealthCheck(view, key) {
-			continue
-		}
+	lacksHealthCheck := func(key string) bool { return !hasHealthCheck(view, key) }
+	for _, key := range slices.DeleteFunc(slices.Sorted(maps.Keys(view.Services)), lacksHealthCheck) {
 		listener, listens := listeners[key]
 		delete(listeners, key)
 		want, certain := countLocalEndpoints(view, key)
 		switch got := listener.LocalEndpoints; {
 		case !certain:
-			c.judge.Skip(healthRule, invariant.NoExpectation)
+			c.judge.Record(healthRule, invariant.NotJudged(invariant.NoExpectation))
 		case listens && got != want:
 			const format = "the health check of Service %s reports %d local endpoints; want %d"
-			c.judge.Decide(healthRule, invariant.Failf(n.Name(), format, key, got, want))
+			c.judge.Record(healthRule, invariant.Decide(invariant.Failf(n.Name(), format, key, got, want)))
 		default:
 			h.query(n, view.Services[key], want > 0)
 		}
 	}
 	if left := slices.Sorted(maps.Keys(listeners)); len(left) > 0 {
-		c.judge.Decide(healthRule, invariant.ListFailure(n.Name(), "these Services must have no health check", left))
+		failure := invariant.ListFailure(n.Name(), "these Services must have no health check", left)
+		c.judge.Record(healthRule, invariant.Decide(failure))
 	}
 }
 
@@ -104,27 +107,36 @@ func (h *HealthChecks) query(n *sim.Node, svc *corev1.Service, hasEndpoints bool
 		flow.From = c.world.ExternalSource(hosts[0])
 		flow.Next = n
 	}
-	networks := c.cluster.Options.NodePortAddresses
 	c.trials.Peek(healthRule, func(p trials.Prober) {
 		for _, clusterIP := range invariant.ParseAddresses(svc.Spec.ClusterIPs) {
 			flow.To = n.Transport(clusterIP.Is6())
-			served := flow.To.IsValid() && (len(networks) == 0 || invariant.InPrefixes(networks, flow.To))
-			if !served || !flow.From.Addr(clusterIP.Is6()).IsValid() {
-				continue
-			}
-			o, ok := p.Send(flow)
-			if !ok {
-				return
-			}
-			a := c.attempt(o)
-			var failure *invariant.Failure
-			if o.Result.HTTP != want {
-				failure = invariant.Failf(n.Name(), "%s, the health check of Service %s/%s: got %s, status %d; want %d",
-					a, svc.Namespace, svc.Name, o.Result.Verdict, o.Result.HTTP, want)
-			}
-			c.decide(healthCheck, a, failure)
+			c.judge.Record(healthRule, h.judgeStatus(p, n, flow, svc, want))
 		}
 	})
+}
+
+// judgeStatus sends the health check f for the Service svc to node n, and compares the HTTP status with want.
+func (h *HealthChecks) judgeStatus(
+	p trials.Prober, n *sim.Node, f sim.Flow, svc *corev1.Service, want int,
+) invariant.Verdict {
+	c := h.checker
+	if !f.To.IsValid() || !f.From.Addr(f.To.Is6()).IsValid() {
+		return invariant.NotJudged(invariant.NotSent)
+	}
+	if networks := c.cluster.Options.NodePortAddresses; len(networks) > 0 && !invariant.InPrefixes(networks, f.To) {
+		return invariant.PassBecause("no-node-port-address")
+	}
+	o, ok := p.Send(f)
+	if !ok {
+		return invariant.NotJudged(invariant.NotSent)
+	}
+	a := c.attempt(o)
+	var failure *invariant.Failure
+	if o.Result.HTTP != want {
+		failure = invariant.Failf(n.Name(), "%s, the health check of Service %s/%s: got %s, status %d; want %d",
+			a, svc.Namespace, svc.Name, o.Result.Verdict, o.Result.HTTP, want)
+	}
+	return c.decide(healthCheck, a, failure)
 }
 
 // hasHealthCheck reports whether the Service with the given namespace/name has a health check port, and is not left to

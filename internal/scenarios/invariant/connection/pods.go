@@ -17,11 +17,12 @@ import (
 	"towtank/sim/packet"
 )
 
-// JudgePod checks the observation o of a direct connection from a Pod or a node to the given Pod. The connection must
-// have reached that Pod. If the client is a Pod, the connection must also have kept its source address. JudgePod
-// records the outcome under the given check, and reports whether the result was correct. The message of a failure
-// begins with prefix.
-func (c *Checker) JudgePod(check invariant.Check[*Attempt], pod *sim.Source, o trials.Observation, prefix string) bool {
+// judgePod checks the observation o of a direct connection from a Pod or a node to the given Pod. The connection must
+// have reached that Pod. If the client is a Pod, the connection must also have kept its source address. The given check
+// provides the exemptions. The message of a failure begins with prefix.
+func (c *Checker) judgePod(
+	check invariant.Check[*Attempt], pod *sim.Source, o trials.Observation, prefix string,
+) invariant.Verdict {
 	a := c.attempt(o)
 	f := o.Flow
 	r := o.Result
@@ -64,13 +65,12 @@ func (c *Checker) hostPortOf(f sim.Flow) (*sim.Source, netip.AddrPort) {
 
 // judgeHostPortProbe checks that the observed connection o to a hostPort has reached the given Pod, unless a policy
 // denies the client. podAddr is the Pod's address and port behind the hostPort.
-func (c *Checker) judgeHostPortProbe(pod *sim.Source, podAddr netip.AddrPort, o trials.Observation) {
+func (c *Checker) judgeHostPortProbe(pod *sim.Source, podAddr netip.AddrPort, o trials.Observation) invariant.Verdict {
 	a := c.attempt(o)
 	f := o.Flow
 	r := o.Result
 	if c.isExternalIPOf(pod.Pod, f.To) {
-		c.judge.Skip(podRule, invariant.NoExpectation)
-		return
+		return invariant.NotJudged(invariant.NoExpectation)
 	}
 	a.way.Entry = pod.Node.Name()
 	if f.From.Node != nil && f.From.Node != pod.Node {
@@ -86,7 +86,7 @@ func (c *Checker) judgeHostPortProbe(pod *sim.Source, podAddr netip.AddrPort, o 
 			r.Backend, noteSuffix(r))
 		failure.Want = "expect ok backend=" + pod.Pod
 	}
-	c.decide(podCheck, a, failure)
+	return c.decide(podCheck, a, failure)
 }
 
 // isExternalIPOf reports whether the address a is an external IP or load-balancer IP of a Service in the given Pod's

@@ -1,6 +1,7 @@
 package connection
 
 import (
+	"net/netip"
 	"slices"
 
 	"towtank/agent/boundary"
@@ -79,48 +80,69 @@ func (s *PodStarts) check(pod *sim.Source) {
 	c := s.checker
 	n := pod.Node
 	if n.Faulty() || !n.Informed() || !n.Heard() || !c.cluster.Trusted(n) || !c.cluster.Intact(pod) {
-		c.judge.Skip(startRule, invariant.Unsettled)
-		return
+		c.judge.Record(startRule, invariant.NotJudged(invariant.Unsettled))
+	} else {
+		c.trials.Peek(startRule, func(p trials.Prober) { s.sendFirstPackets(p, pod) })
 	}
-	c.trials.Peek(startRule, func(p trials.Prober) {
-		for _, v6 := range []bool{false, true} {
-			if c.cluster.PodNetwork(pod.Addr(v6)) != n {
-				continue // The node may have no route to an address from another IPAM plugin.
-			}
-			if o, ok := p.Send(trials.Ping(c.world.NodeSource(n), pod.Addr(v6))); ok {
-				s.decide(c.attempt(o), o.Result.Verdict == sim.OK)
-			}
-		}
-		for _, f := range c.egressFlows([]string{pod.Pod}) {
-			if o, ok := p.Send(f); ok {
-				s.judgeOutbound(c.attempt(o))
-			}
-		}
-	})
 }
 
-// judgeOutbound checks a new Pod's first connection to an external host. The source address must be right. If no Egress
-// and no policy can be the cause, the Pod's own switch must not drop the connection.
-func (s *PodStarts) judgeOutbound(a *Attempt) {
+func (s *PodStarts) sendFirstPackets(p trials.Prober, pod *sim.Source) {
 	c := s.checker
-	c.judgeSource(a)
+	for _, v6 := range []bool{false, true} {
+		if address := pod.Addr(v6); address.IsValid() {
+			c.judge.Record(startRule, s.judgeInbound(p, pod.Node, address))
+		}
+	}
+	for _, f := range c.egressFlows([]string{pod.Pod}) {
+		if o, ok := p.Send(f); ok {
+			a := c.attempt(o)
+			c.checkSource(a)
+			c.judge.Record(startRule, s.judgeOutbound(a))
+		}
+	}
+}
+
+// judgeInbound checks that node n reaches the given address of its new Pod.
+func (s *PodStarts) judgeInbound(p trials.Prober, n *sim.Node, address netip.Addr) invariant.Verdict {
+	c := s.checker
+	if c.cluster.PodNetwork(address) != n {
+		return invariant.NotJudged(invariant.NoExpectation) // The node may have no route to another plugin's address.
+	}
+	o, ok := p.Send(trials.Ping(c.world.NodeSource(n), address))
+	if !ok {
+		return invariant.NotJudged(invariant.NotSent)
+	}
+	return s.decide(c.attempt(o), o.Result.Verdict == sim.OK)
+}
+
+// judgeOutbound checks a new Pod's first connection to an external host. If no Egress and no policy can be the cause,
+// the Pod's own switch must not drop the connection.
+func (s *PodStarts) judgeOutbound(a *Attempt) invariant.Verdict {
+	c := s.checker
 	pod := a.Flow.From
 	mayHaveEgress := c.cluster.Ever(pod.Node, func(v *reference.View) bool {
 		l := v.Leaves(pod.Pod, a.Flow.To.Is6())
 		return l.Awaited || len(l.IPs) > 0
 	})
-	if mayHaveEgress || a.Result.Denied != nil || a.metCapturedHost() || s.settledLife[pod.Node] != pod.Node.Life() {
-		return
+	switch {
+	case mayHaveEgress:
+		return invariant.PassBecause("has-an-egress")
+	case a.Result.Denied != nil:
+		return invariant.PassBecause("denied-by-policy")
+	case a.metCapturedHost():
+		return invariant.PassBecause("address-of-a-service")
+	case s.settledLife[pod.Node] != pod.Node.Life():
+		return invariant.NotJudged(invariant.Unsettled)
 	}
 	_, dropped := a.Journey.End.(packet.NoOutput)
-	s.decide(a, !dropped || !a.stayedOnNode())
+	return s.decide(a, !dropped || !a.stayedOnNode())
 }
 
-func (s *PodStarts) decide(a *Attempt, passed bool) {
+func (s *PodStarts) decide(a *Attempt, passed bool) invariant.Verdict {
 	var failure *invariant.Failure
 	if !passed {
 		const format = "CNI ADD has returned, but %s is lost\n  path: %s"
 		failure = invariant.Failf(a.Flow.From.Node.Name(), format, a, &a.Journey)
 	}
-	s.checker.judge.Decide(startRule, failure)
+	return invariant.Decide(failure)
 }

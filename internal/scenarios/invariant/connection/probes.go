@@ -19,52 +19,60 @@ func (c *Checker) Probed(o trials.Observation) {
 	switch {
 	case rule == nil:
 	case !c.fitsMTU(f):
-		c.judge.Skip(rule, tooLarge)
+		c.judge.Record(rule, invariant.NotJudged(tooLarge))
 	case f.From.Node != nil && !c.cluster.Settled(f.From.Node):
-		c.judge.Skip(rule, invariant.Unsettled)
+		c.judge.Record(rule, invariant.NotJudged(invariant.Unsettled))
 		c.judgeTunnelHops(c.attempt(o))
 	default:
-		judge(c.trials.Retry(rule, o))
+		c.judge.Record(rule, judge(c.trials.Retry(rule, o)))
 	}
 }
 
 // ProbedTooEarly counts a connection that the scenario has sent as not judged. It is called instead of Probed if
-// something has happened since the cluster last settled.
+// something has happened since the cluster last settled. A client must keep its endpoint at such a time too.
 func (c *Checker) ProbedTooEarly(o trials.Observation) {
-	if rule, _ := c.ruleFor(o); rule != nil {
-		c.judge.Skip(rule, invariant.Unsettled)
+	rule, _ := c.ruleFor(o)
+	if rule != nil {
+		c.judge.Record(rule, invariant.NotJudged(invariant.Unsettled))
+	}
+	if rule == serviceRule {
+		c.judge.Record(stickyRule, c.judgeEarlyExchange(o))
 	}
 }
 
 // ruleFor returns the rule that covers the destination of the observed connection o, and a function that checks an
 // observation against that rule. Both are nil if no rule covers the connection.
-func (c *Checker) ruleFor(o trials.Observation) (*invariant.Rule, func(trials.Observation)) {
+func (c *Checker) ruleFor(o trials.Observation) (*invariant.Rule, func(trials.Observation) invariant.Verdict) {
 	f := o.Flow
 	if t, ok := c.targetOf(f); ok && !isPing(f) && c.canDial(f.From, t) {
-		return serviceRule, func(o trials.Observation) { c.judgeServiceProbe(t, o) }
+		return serviceRule, func(o trials.Observation) invariant.Verdict { return c.judgeServiceProbe(t, o) }
 	}
 	if x := c.cluster.ExternalAt(f.To); x != nil && f.From.Pod != "" {
-		if !x.Netns().Listens(netip.AddrPortFrom(f.To, f.Port), f.Proto) {
-			return nil, nil
-		}
-		return egressRule, func(o trials.Observation) {
-			a := c.attempt(o)
-			if f.SPort != 0 { // Arrived has already checked the probes without a fixed source port
-				c.judgeSource(a)
-			}
-			c.judgeDelivery(a)
-		}
+		return egressRule, func(o trials.Observation) invariant.Verdict { return c.judgeEgressProbe(x, o) }
 	}
 	if to := c.secondaryAt(f.To); to != nil {
-		return segmentRule, func(o trials.Observation) { c.judgeSecondaryProbe(to, o) }
+		return segmentRule, func(o trials.Observation) invariant.Verdict { return c.judgeSecondaryProbe(to, o) }
 	}
 	if pod, at := c.hostPortOf(f); pod != nil {
-		return podRule, func(o trials.Observation) { c.judgeHostPortProbe(pod, at, o) }
+		return podRule, func(o trials.Observation) invariant.Verdict { return c.judgeHostPortProbe(pod, at, o) }
 	}
 	if pod := c.cluster.SourceAt(f.To); pod != nil && f.From.Node != nil {
-		return podRule, func(o trials.Observation) { c.JudgePod(podCheck, pod, o, "") }
+		return podRule, func(o trials.Observation) invariant.Verdict { return c.judgePod(podCheck, pod, o, "") }
 	}
 	return nil, nil
+}
+
+// judgeEgressProbe checks the observed connection o from a Pod to the external host x.
+func (c *Checker) judgeEgressProbe(x *sim.External, o trials.Observation) invariant.Verdict {
+	f := o.Flow
+	if !x.Netns().Listens(netip.AddrPortFrom(f.To, f.Port), f.Proto) {
+		return invariant.NotJudged(invariant.NoExpectation)
+	}
+	a := c.attempt(o)
+	if f.SPort != 0 { // Arrived has already checked the probes without a fixed source port
+		c.checkSource(a)
+	}
+	return c.judgeDelivery(a)
 }
 
 func isPing(f sim.Flow) bool { return f.Proto == packet.ProtoICMP || f.Proto == packet.ProtoICMPv6 }
@@ -121,27 +129,30 @@ func (c *Checker) targetOf(f sim.Flow) (t trials.Target, ok bool) {
 	return t, ok
 }
 
-func (c *Checker) judgeServiceProbe(t trials.Target, o trials.Observation) {
-	p, d, why := c.expect(o.Flow.From, t, o.Flow.Next)
-	if why == "" {
-		p, d, why = c.followRequest(p, d, o)
-	}
+// judgeServiceProbe checks the observed connection o to the Service target t. It also applies the rules that need
+// earlier or further connections.
+func (c *Checker) judgeServiceProbe(t trials.Target, o trials.Observation) invariant.Verdict {
+	p, d, why := c.expectObserved(t, o)
 	if why != "" {
-		c.judge.Skip(serviceRule, why)
-		return
+		return invariant.NotJudged(why)
 	}
 	c.allowFormerEndpoint(&p, d, o)
 	a := c.serviceAttempt(&p, d, o)
-	if !c.judgeDial(serviceCheck, a, "") || d.Answer.Nested {
-		return
-	}
-	c.checkSameEndpoint(&p, a)
-	if o.Result.Verdict != sim.OK || a.metCapturedHost() {
-		return
-	}
-	c.checkDSRSource(&p, a)
-	c.checkICMPError(&p, a)
+	verdict := c.judgeDial(serviceCheck, a, "")
+	c.judge.Record(stickyRule, c.judgeExchange(&p, a))
+	c.judge.Record(directRule, c.judgeDSRSource(&p, a))
+	c.judge.Record(errorRule, c.judgeICMPError(&p, a))
 	if d.Answer.Sticky {
-		c.checkParallelAffinity(t)
+		c.judge.Record(stickyRule, c.judgeParallelAffinity(t, a))
 	}
+	return verdict
+}
+
+// expectObserved is like expect, but for the connection o that the scenario has already sent to the target t.
+func (c *Checker) expectObserved(t trials.Target, o trials.Observation) (plan, *Dial, invariant.Reason) {
+	p, d, why := c.expect(o.Flow.From, t, o.Flow.Next)
+	if why != "" {
+		return p, d, why
+	}
+	return c.followRequest(p, d, o)
 }

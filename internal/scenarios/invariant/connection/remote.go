@@ -66,15 +66,17 @@ func (r *Remote) Unexplained() bool {
 // Judge checks the probe against the rules for network policies and Services, and records the outcomes in j. client is
 // the name of the probe's sender, for messages.
 func (r *Remote) Judge(j *invariant.Judge, client string) {
-	if r.Dial == nil || !r.Dial.Answer.Nested {
-		policy.ArrivedRemotely(j, r.Policies, r.Way, client, r.Result)
+	isChain := r.Dial != nil && r.Dial.Answer.Nested
+	policy.ArrivedRemotely(j, r.Policies, r.Way, client, r.Result, isChain)
+	if r.Dial != nil {
+		j.Record(serviceRule, r.judgeService(client))
 	}
-	if r.Dial == nil {
-		return
-	}
+}
+
+func (r *Remote) judgeService(client string) invariant.Verdict {
 	failure := r.failure()
 	if failure == nil && r.Retried {
 		failure = invariant.Failf(r.Dial.View.Node, "%s -> %s: its first packet is lost", client, r.Dial.At)
 	}
-	remoteServiceCheck.Decide(j, r, failure)
+	return remoteServiceCheck.Decide(r, failure)
 }

@@ -43,16 +43,18 @@ func segmentOf(s *secondaryInterface) (seg segment) {
 // judgeSecondaryProbe checks the observed connection o between the secondary interfaces of two Pods. dst is the
 // destination interface. The connection must succeed if both interfaces are on the same layer 2 network. If they are on
 // different networks, the connection must not arrive.
-func (c *Checker) judgeSecondaryProbe(dst *secondaryInterface, o trials.Observation) {
+func (c *Checker) judgeSecondaryProbe(dst *secondaryInterface, o trials.Observation) invariant.Verdict {
 	f := o.Flow
 	r := o.Result
 	from := c.secondaryAt(f.From.AddrTo(f.To))
-	if from == nil || from.Net == dst.Net || !dst.Net.Listens(netip.AddrPortFrom(f.To, f.Port), f.Proto) {
-		return
+	if from == nil || from.Net == dst.Net {
+		return invariant.PassBecause("not-between-two-interfaces")
+	}
+	if !dst.Net.Listens(netip.AddrPortFrom(f.To, f.Port), f.Proto) {
+		return invariant.NotJudged(invariant.NoExpectation)
 	}
 	if !c.cluster.SettledAndConnected(c.world.Node(dst.Node)) || !c.cluster.SettledAndConnected(f.From.Node) {
-		c.judge.Skip(segmentRule, invariant.Unsettled)
-		return
+		return invariant.NotJudged(invariant.Unsettled)
 	}
 	want := "drop"
 	ok := !r.Arrived
@@ -67,5 +69,5 @@ func (c *Checker) judgeSecondaryProbe(dst *secondaryInterface, o trials.Observat
 		failure.Flow = &f
 		failure.Want = "expect " + want
 	}
-	c.judge.Decide(segmentRule, failure)
+	return invariant.Decide(failure)
 }

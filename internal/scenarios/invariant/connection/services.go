@@ -216,32 +216,40 @@ func (c *Checker) tryServices() {
 	})
 }
 
-// tryService opens a connection from the client src to the target t, and compares its result with the reference model.
-// nextHop is the node that an external client uses as its gateway, or nil.
+// tryService opens a connection from the client src to the target t, if that is possible, and compares its result with
+// the reference model. nextHop is the node that an external client uses as its gateway, or nil.
 func (c *Checker) tryService(prober trials.Prober, src *sim.Source, t trials.Target, nextHop *sim.Node) {
-	if !c.canDial(src, t) {
-		return
+	if c.canDial(src, t) {
+		c.judge.Record(serviceRule, c.judgeServiceTrial(prober, src, t, nextHop))
 	}
+}
+
+func (c *Checker) judgeServiceTrial(
+	prober trials.Prober, src *sim.Source, t trials.Target, nextHop *sim.Node,
+) invariant.Verdict {
 	p, d, why := c.expect(src, t, nextHop)
 	if why != "" {
-		c.judge.Skip(serviceRule, why)
-		return
+		return invariant.NotJudged(why)
 	}
 	o, ok := prober.SendWithRetry(p.flow())
 	if !ok {
-		return
+		return invariant.NotJudged(invariant.NotSent)
 	}
 	p, d, why = c.followRequest(p, d, o)
 	if why != "" {
-		c.judge.Skip(serviceRule, why)
-		return
+		return invariant.NotJudged(why)
 	}
 	a := c.serviceAttempt(&p, d, o)
-	if c.judgeDial(serviceCheck, a, "") && o.Result.Verdict == sim.OK && d.Answer.Sticky && !d.Answer.Nested {
-		if again, ok := prober.SendWithRetry(p.flow()); ok {
-			c.judgeSecond(a, again, "answered by %s, and then by %s, though the Service has session affinity")
-		}
+	verdict := c.judgeDial(serviceCheck, a, "")
+	if d.Answer.Sticky && a.reachedEndpoint() {
+		c.judge.Record(stickyRule, judgeRepetition(prober, &p, a))
 	}
+	return verdict
+}
+
+// reachedEndpoint reports whether the connection to a Service has succeeded as the reference model expects.
+func (a *Attempt) reachedEndpoint() bool {
+	return a.Result.Verdict == sim.OK && a.dial.Judge(a.Result, netip.AddrPort{}) == nil
 }
 
 // serviceAttempt returns the Attempt for the observation o of a connection to a Service. p is the connection's plan,
@@ -262,23 +270,27 @@ func (c *Checker) serviceAttempt(p *plan, d *Dial, o trials.Observation) *Attemp
 	return a
 }
 
-// judgeDial compares the result of the attempt a, a connection to a Service, with the expected result. It records the
-// outcome under the given check, and reports whether the result was correct. The message of a failure begins with
-// prefix.
-func (c *Checker) judgeDial(check invariant.Check[*Attempt], a *Attempt, prefix string) bool {
-	var closed netip.AddrPort
-	if to := a.destination(); a.failed() && (!c.cluster.Listens(to, a.Flow.Proto) || c.awaitsHolder(a)) {
-		closed = to
-	}
-	failure := a.dial.Judge(a.Result, closed)
-	if failure != nil {
-		failure.Detail, failure.Want = prefix+failure.Detail, a.dial.expectation()
-	}
+// judgeDial compares the result of the attempt a, a connection to a Service, with the expected result. The given check
+// provides the exemptions. The message of a failure begins with prefix.
+func (c *Checker) judgeDial(check invariant.Check[*Attempt], a *Attempt, prefix string) invariant.Verdict {
 	c.judgeTunnelHops(a)
-	c.judgeSource(a)
-	if a.choseIneligible() {
+	c.checkSource(a)
+	failure := a.dial.Judge(a.Result, netip.AddrPort{})
+	if failure == nil {
+		return c.decide(check, a, nil)
+	}
+	endpoint := a.destination()
+	lostAfterChoice := a.failed() && !a.wasDenied() && a.dial.Judge(a.Result, endpoint) == nil
+	switch {
+	case lostAfterChoice && !c.cluster.Listens(endpoint, a.Flow.Proto):
+		return invariant.PassBecause("endpoint-is-closed")
+	case lostAfterChoice && c.awaitsHolder(a):
+		return c.judgeDropWithoutHolder(a)
+	case a.choseIneligible():
 		check = invariant.Allow[*Attempt](check.Rule) // nothing later on the path excuses a wrong endpoint
 	}
+	failure.Detail = prefix + failure.Detail
+	failure.Want = a.dial.expectation()
 	return c.decide(check, a, failure)
 }
 
@@ -295,21 +307,6 @@ func (a *Attempt) choseIneligible() bool {
 		a.cluster.Settled(a.cluster.World.Node(decider))
 }
 
-// judgeSecond checks that a client's second connection, if it succeeded, reached the same endpoint as the first. format
-// is the message of the failure, with a %s for each endpoint.
-func (c *Checker) judgeSecond(first *Attempt, second trials.Observation, format string) {
-	if second.Result.Verdict != sim.OK {
-		return
-	}
-	both := *first
-	both.Journey.Hops = slices.Concat(first.Journey.Hops, second.Journey.Hops)
-	var failure *invariant.Failure
-	if second.Result.Backend != first.Result.Backend {
-		failure = both.failf(format, first.Result.Backend, second.Result.Backend)
-	}
-	stickyCheck.Decide(c.judge, &both, failure)
-}
-
 // failf returns a failure with a formatted message for this connection to a Service. The failure names the node that
 // chose the endpoint.
 func (a *Attempt) failf(format string, args ...any) *invariant.Failure {
@@ -319,28 +316,29 @@ func (a *Attempt) failf(format string, args ...any) *invariant.Failure {
 }
 
 // TryClusterIP sends a test connection from the given Pod to the ClusterIP target t, and compares the result with the
-// reference model. prober sends the connection, check counts the outcome, and prefix starts the message of a failure.
-// The Pod's node need not have settled: it may have a fault or unfinished work.
+// reference model. prober sends the connection, check provides the exemptions, and prefix starts the message of a
+// failure. The Pod's node need not have settled: it may have a fault or unfinished work.
 func (c *Checker) TryClusterIP(check invariant.Check[*Attempt], prober trials.Prober, pod *sim.Source, t trials.Target,
 	prefix string,
-) {
+) invariant.Verdict {
 	p, why := c.planOf(pod, t, nil)
-	if !c.canDial(pod, t) || why != "" || pod.AddrTo(t.At.Addr()) != p.client.Addr {
-		return
+	if why != "" {
+		return invariant.NotJudged(why)
+	}
+	if !c.canDial(pod, t) || pod.AddrTo(t.At.Addr()) != p.client.Addr {
+		return invariant.NotJudged(invariant.NotSent)
 	}
 	d := c.dialOf(&p, c.cluster.View(pod.Node))
 	if !d.Answer.Known || d.Answer.Nested { // a nested Service may not be served yet
-		c.judge.Skip(check.Rule, invariant.NoExpectation)
-		return
+		return invariant.NotJudged(invariant.NoExpectation)
 	}
 	o, ok := prober.SendWithRetry(p.flow())
 	if !ok {
-		return
+		return invariant.NotJudged(invariant.NotSent)
 	}
 	a := c.serviceAttempt(&p, d, o)
 	if len(a.leaving().IPs) > 0 && !pod.Node.Idle() {
-		c.judge.Skip(check.Rule, moving) // the agent may be taking or giving up the Pod's Egress IP
-		return
+		return invariant.NotJudged(moving) // the agent may be taking or giving up the Pod's Egress IP
 	}
-	c.judgeDial(check, a, prefix)
+	return c.judgeDial(check, a, prefix)
 }

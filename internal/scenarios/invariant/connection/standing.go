@@ -45,9 +45,12 @@ type workingConnection struct {
 // checkStandingFlows sends a packet on each standing flow, and judges it if all nodes have settled.
 func (c *Checker) checkStandingFlows() {
 	runsKubeProxy := func(n *sim.Node) bool { return n.Process() != nil } // e2e/kubeproxy judges those flows
-	if !c.Thorough || !c.world.CanPeek() || slices.ContainsFunc(c.world.Nodes(), runsKubeProxy) {
-		return
+	if c.Thorough && c.world.CanPeek() && !slices.ContainsFunc(c.world.Nodes(), runsKubeProxy) {
+		c.sendOnStandingFlows()
 	}
+}
+
+func (c *Checker) sendOnStandingFlows() {
 	unsettled := func(n *sim.Node) bool { return !c.cluster.SettledAndConnected(n) }
 	settled := c.cluster.AnnouncementsArrived() && !slices.ContainsFunc(c.world.Nodes(), unsettled)
 	working := c.workingConnections
@@ -58,32 +61,36 @@ func (c *Checker) checkStandingFlows() {
 			rule = standingTCPRule
 		}
 		a := c.attempt(trials.Observation{Flow: f, Result: r, Journey: path})
-		if !settled || a.LacksNeighbour() {
-			c.judge.Skip(rule, invariant.Unsettled)
-			return
+		verdict := invariant.NotJudged(invariant.Unsettled)
+		if settled && !a.LacksNeighbour() {
+			verdict = c.judgeStandingFlow(conn, a, working[conn])
 		}
-		fresh, err := c.world.Branches(f)
-		switch {
-		case err != nil:
-			c.judge.Decide(rule, invariant.Failf("", "a trial could not be sent: %v", err))
-		case f.Proto == packet.ProtoTCP:
-			c.judgeStandingTCP(conn, a, fresh, working[conn])
-		default:
-			c.judgeStandingUDP(a, fresh)
-		}
+		c.judge.Record(rule, verdict)
 	})
 }
 
+// judgeStandingFlow compares the packet a of the connection conn with new connections between the same ends. before is
+// the record of the previous check, if the connection uses TCP.
+func (c *Checker) judgeStandingFlow(conn *sim.Conn, a *Attempt, before workingConnection) invariant.Verdict {
+	fresh, err := c.world.Branches(a.Flow)
+	switch {
+	case err != nil:
+		return trials.SendFailed(err)
+	case a.Flow.Proto == packet.ProtoTCP:
+		return c.judgeStandingTCP(conn, a, fresh, before)
+	}
+	return c.judgeStandingUDP(a, fresh)
+}
+
 // judgeStandingUDP compares the packet a of a standing flow with fresh, the results of a new flow at each endpoint.
-func (c *Checker) judgeStandingUDP(a *Attempt, fresh []sim.Branch) {
+func (c *Checker) judgeStandingUDP(a *Attempt, fresh []sim.Branch) invariant.Verdict {
 	r := a.Result
 	endpoint := a.destination()
 	peers := slices.DeleteFunc(slices.Clone(fresh), func(b sim.Branch) bool {
 		return cmp.Or(b.Endpoint, a.way.Dialled) != endpoint
 	})
 	if len(peers) == 0 && endpoint != a.way.Dialled && !invariant.Unroutable(endpoint.Addr()) {
-		c.judgeFormerEndpoint(a, endpoint)
-		return
+		return c.judgeFormerEndpoint(a, endpoint)
 	}
 	if len(peers) == 0 {
 		peers = fresh // the flow has reached no endpoint
@@ -95,25 +102,23 @@ func (c *Checker) judgeStandingUDP(a *Attempt, fresh []sim.Branch) {
 	var failure *invariant.Failure
 	switch {
 	case r.Arrived && !slices.ContainsFunc(fresh, allowsOpenFlow):
-		c.judgeOutlastingFlow(a)
-		return
+		return c.judgeOutlastingFlow(a)
 	case slices.ContainsFunc(peers, fails):
 		works := func(b sim.Branch) bool { return !fails(b) }
 		if r.Verdict == sim.OK || slices.ContainsFunc(peers, works) {
-			c.judge.Skip(standingUDPRule, invariant.NoExpectation)
-			return
+			return invariant.NotJudged(invariant.NoExpectation)
 		}
 	case r.Arrived && !slices.ContainsFunc(peers, hasSource):
 		failure = a.standingFailure("has the source %s, but a new flow has %s", r.Source, peers[0].Source)
 	case r.Verdict != sim.OK:
 		failure = a.standingFailure("has the result %s%s, but a new flow is answered", r.Verdict, noteSuffix(r))
 	}
-	standingUDPCheck.Decide(c.judge, a, failure)
+	return standingUDPCheck.Decide(a, failure)
 }
 
 // judgeOutlastingFlow reports the standing flow a, which arrives although no new flow does, unless an exemption
 // explains the loss of a new flow.
-func (c *Checker) judgeOutlastingFlow(a *Attempt) {
+func (c *Checker) judgeOutlastingFlow(a *Attempt) invariant.Verdict {
 	fresh := trials.Observation{Flow: a.Flow}
 	fresh.Flow.SPort = 0
 	var sendErr error
@@ -122,26 +127,23 @@ func (c *Checker) judgeOutlastingFlow(a *Attempt) {
 		fresh.Journey = c.world.LastJourney()
 	})
 	if err := cmp.Or(sendErr, peekErr); err != nil {
-		c.judge.Decide(standingUDPRule, invariant.Failf("", "a trial could not be sent: %v", err))
-		return
+		return trials.SendFailed(err)
 	}
 	if fresh.LacksNeighbour() {
-		c.judge.Skip(standingUDPRule, invariant.Unsettled)
-		return
+		return invariant.NotJudged(invariant.Unsettled)
 	}
 	failure := a.standingFailure("arrives, but a new flow does not (%s)", &fresh.Journey)
-	outlastingCheck.Decide(c.judge, c.attempt(fresh), failure)
+	return outlastingCheck.Decide(c.attempt(fresh), failure)
 }
 
 // judgeFormerEndpoint checks a standing flow that goes to an endpoint which no new flow would get. The endpoint must
 // still serve the Service.
-func (c *Checker) judgeFormerEndpoint(a *Attempt, endpoint netip.AddrPort) {
+func (c *Checker) judgeFormerEndpoint(a *Attempt, endpoint netip.AddrPort) invariant.Verdict {
 	var serving []netip.AddrPort
 	if t, ok := c.targetOf(a.Flow); ok {
 		_, d, why := c.expect(a.Flow.From, t, a.Flow.Next)
 		if why != "" || c.mayBeChain(d.Answer) { // the model lists only the endpoints of a chain's first Service
-			c.judge.Skip(standingUDPRule, cmp.Or(why, invariant.NoExpectation))
-			return
+			return invariant.NotJudged(cmp.Or(why, invariant.NoExpectation))
 		}
 		serving = slices.Concat(d.Answer.Serving, d.Answer.Backends)
 	}
@@ -149,7 +151,7 @@ func (c *Checker) judgeFormerEndpoint(a *Attempt, endpoint netip.AddrPort) {
 	if !slices.Contains(serving, endpoint) {
 		failure = a.standingFailure("goes to %s, but the serving endpoints are %v", endpoint, serving)
 	}
-	standingUDPCheck.Decide(c.judge, a, failure)
+	return standingUDPCheck.Decide(a, failure)
 }
 
 // mayBeChain reports whether an endpoint in the answer may be another Service. The model follows no chain for a client
@@ -161,7 +163,9 @@ func (c *Checker) mayBeChain(answer *reference.Answer) bool {
 
 // judgeStandingTCP compares the packet a of the connection conn with the result at the previous check, before. fresh
 // has the results of a new connection at each endpoint.
-func (c *Checker) judgeStandingTCP(conn *sim.Conn, a *Attempt, fresh []sim.Branch, before workingConnection) {
+func (c *Checker) judgeStandingTCP(
+	conn *sim.Conn, a *Attempt, fresh []sim.Branch, before workingConnection,
+) invariant.Verdict {
 	same := func(x, y sim.Result) bool {
 		return x.Verdict == sim.OK && y.Verdict == sim.OK && x.To == y.To && x.Port == y.Port && x.Source == y.Source
 	}
@@ -174,8 +178,13 @@ func (c *Checker) judgeStandingTCP(conn *sim.Conn, a *Attempt, fresh []sim.Branc
 	if keepsRoute && isPossible(r) {
 		c.workingConnections[conn] = workingConnection{r, c.connectionFingerprint(a.Flow, r)}
 	}
-	if !isPossible(was) || before.fingerprint != c.connectionFingerprint(a.Flow, was) {
-		return
+	switch {
+	case was.Verdict != sim.OK:
+		return invariant.PassBecause("not-working-before")
+	case !isPossible(was):
+		return invariant.PassBecause("endpoint-or-source-is-gone")
+	case before.fingerprint != c.connectionFingerprint(a.Flow, was):
+		return invariant.PassBecause(changed)
 	}
 	var failure *invariant.Failure
 	switch {
@@ -184,7 +193,7 @@ func (c *Checker) judgeStandingTCP(conn *sim.Conn, a *Attempt, fresh []sim.Branc
 	case !same(r, was):
 		failure = a.standingFailure("reaches %s from %s, not %s from %s", r.To, r.Source, was.To, was.Source)
 	}
-	standingTCPCheck.Decide(c.judge, a, failure)
+	return standingTCPCheck.Decide(a, failure)
 }
 
 // connectionFingerprint summarises the state whose change may end the TCP connection f, which had the result r.

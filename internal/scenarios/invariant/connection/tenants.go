@@ -140,13 +140,22 @@ func listenedPort(pod *sim.Source) uint16 {
 	return 0
 }
 
-// tryTenant sends a test connection, and checks that Services in unrelated namespaces do not affect its result. The
+func (c *Checker) tryTenant(prober trials.Prober, from *sim.Source, to tenantTarget, namespaces []string) {
+	c.judge.Record(tenantRule, c.judgeTenant(prober, from, to, namespaces))
+}
+
+// judgeTenant sends a test connection, and checks that Services in unrelated namespaces do not affect its result. The
 // parameter from is the client Pod, and the parameter to is the destination. namespaces lists the namespaces of these
 // two. The expected result is computed as if no Services existed in any other namespace.
-func (c *Checker) tryTenant(prober trials.Prober, from *sim.Source, to tenantTarget, namespaces []string) {
+func (c *Checker) judgeTenant(
+	prober trials.Prober, from *sim.Source, to tenantTarget, namespaces []string,
+) invariant.Verdict {
 	p, why := c.planOf(from, to.Target, nil)
-	if !c.canDial(from, to.Target) || why != "" || from == to.pod || from.AddrTo(to.At.Addr()) != p.client.Addr {
-		return
+	if why != "" {
+		return invariant.NotJudged(why)
+	}
+	if !c.canDial(from, to.Target) || from == to.pod || from.AddrTo(to.At.Addr()) != p.client.Addr {
+		return invariant.NotJudged(invariant.NotSent)
 	}
 	whole := c.cluster.View(from.Node)
 	v := *whole
@@ -157,23 +166,22 @@ func (c *Checker) tryTenant(prober trials.Prober, from *sim.Source, to tenantTar
 	d := c.dialOf(&p, &v)
 	switch {
 	case to.pod != nil && d.Answer.Known:
-		return // a Service in one of the namespaces has the Pod's address
+		return invariant.PassBecause("address-of-own-service")
 	case to.pod != nil:
 	case !d.Answer.Known:
-		c.judge.Skip(tenantRule, invariant.NoExpectation)
-		return
+		return invariant.NotJudged(invariant.NoExpectation)
 	case whole.Dial(p.client, to.At, to.Proto).Nested || leadsToOtherNamespace(whole, d.Answer.Backends, namespaces):
-		return // the owner has chosen an endpoint that is another Service's address
+		return invariant.PassBecause("endpoint-is-a-service")
 	}
 	o, ok := prober.SendWithRetry(p.flow())
 	prefix := "judged by the objects of " + strings.Join(namespaces, " and ") + " alone: "
 	switch {
 	case !ok:
+		return invariant.NotJudged(invariant.NotSent)
 	case to.pod != nil:
-		c.JudgePod(tenantCheck, to.pod, o, prefix)
-	default:
-		c.judgeDial(tenantCheck, c.serviceAttempt(&p, d, o), prefix)
+		return c.judgePod(tenantCheck, to.pod, o, prefix)
 	}
+	return c.judgeDial(tenantCheck, c.serviceAttempt(&p, d, o), prefix)
 }
 
 // leadsToOtherNamespace reports whether one of the endpoints is an external IP or load-balancer IP of a Service outside

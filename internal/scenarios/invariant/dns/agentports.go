@@ -31,14 +31,22 @@ func isReserved(port uint16) bool { return port >= firstAgentPort && port <= las
 // ports. It must not arrive in fragments either, because a fragment may belong to any connection. The check covers only
 // Pods that have policy rules for domain names.
 func (c *Checker) CheckAgentPorts(f sim.Flow, r sim.Result) {
-	n, own := f.From.Node, f.From.AddrTo(f.To)
-	if !c.policies.InUse() || !ResemblesAgentFlow(f) ||
-		c.cluster.PodAt(own) != f.From.Pod || own == f.To ||
-		!c.cluster.SettledAndConnected(n) || !c.hasResolver(n, own.Is6()) {
-		return
+	if c.policies.InUse() && ResemblesAgentFlow(f) {
+		c.judge.Record(agentPortRule, c.judgeAgentPorts(f, r))
 	}
-	if len(c.policies.Domains(n, c.policies.Client(f.From, own))) == 0 {
-		return
+}
+
+func (c *Checker) judgeAgentPorts(f sim.Flow, r sim.Result) invariant.Verdict {
+	n, own := f.From.Node, f.From.AddrTo(f.To)
+	switch {
+	case c.cluster.PodAt(own) != f.From.Pod || own == f.To:
+		return invariant.PassBecause("does-not-pass-the-policies")
+	case !c.cluster.SettledAndConnected(n):
+		return invariant.NotJudged(invariant.Unsettled)
+	case !c.hasResolver(n, own.Is6()):
+		return invariant.PassBecause("no-resolver")
+	case len(c.policies.Domains(n, c.policies.Client(f.From, own))) == 0:
+		return invariant.PassBecause("no-domain-names")
 	}
 	var failure *invariant.Failure
 	switch {
@@ -47,7 +55,7 @@ func (c *Checker) CheckAgentPorts(f sim.Flow, r sim.Result) {
 	case r.Arrived:
 		failure = policy.Failure(n, f, "arrives, though its fragments may be from a port of the agent")
 	}
-	c.judge.Decide(agentPortRule, failure)
+	return invariant.Decide(failure)
 }
 
 // hasResolver reports whether node n has received the Service of a trusted DNS resolver in the given IP family.

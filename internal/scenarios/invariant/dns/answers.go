@@ -144,7 +144,7 @@ func (c *Checker) Answered(f sim.Flow, x simdns.Exchange, r sim.Result) {
 			failure = policy.Failure(f.From.Node, f,
 				"has its answer read by the agent, though the server is not trusted")
 		}
-		c.judge.Decide(copyRule, failure)
+		c.judge.Record(copyRule, invariant.Decide(failure))
 	}
 	if x.Cached != nil {
 		c.recordReplacedReply(x, r)
@@ -349,38 +349,45 @@ func (c *Checker) Awaited(o trials.Observation) {
 		c.policies.Denied(&o, nil)
 		c.judgingFirstPacket = false
 	}
-	if r.Denied != nil || !c.mustDeliverFirstPacket(f) {
-		return
-	}
-	var failure *invariant.Failure
-	if r.Verdict == sim.Drop && !r.Arrived {
-		f.SPort = 0
-		c.trials.Peek(firstPacketRule, func(p trials.Prober) {
-			if again, _ := p.Send(f); again.Result.Arrived {
-				failure = policy.Failure(f.From.Node, f,
-					"loses its first packet after an answer of DNS, and not the next")
-			}
-		})
-	}
-	c.judge.Decide(firstPacketRule, failure)
+	c.checkFirstPacket(f, r)
 }
 
-// mustDeliverFirstPacket reports whether the first packet of the flow f must arrive. This is so if both of the
-// following hold:
-//   - The destination is an external host whose address the client Pod has received from DNS within the last second.
-//   - Only the agent could be to blame for a loss. This rules out faults and lossy links. It also rules out a Pod with
-//     an Egress, because the tunnel to the Egress node can lose the packet.
-func (c *Checker) mustDeliverFirstPacket(f sim.Flow) bool {
+func (c *Checker) checkFirstPacket(f sim.Flow, r sim.Result) {
+	c.judge.Record(firstPacketRule, c.judgeFirstPacket(f, r))
+}
+
+// judgeFirstPacket checks that the first packet of the flow f, which had the result r, was not lost. It applies if the
+// destination is an external host whose address the client Pod has received from DNS within the last second.
+func (c *Checker) judgeFirstPacket(f sim.Flow, r sim.Result) invariant.Verdict {
 	n, x := f.From.Node, c.cluster.ExternalAt(f.To)
-	if n == nil || x == nil || !c.world.CanPeek() {
-		return false
-	}
-	if n.Unquiet() != "" || c.world.Lossy() || !c.world.NetworkSettled() || c.cluster.IsBalancer(x) {
-		return false
+	switch {
+	case r.Denied != nil:
+		return invariant.PassBecause("denied-by-policy")
+	case n == nil || x == nil || !c.hasJustResolved(f):
+		return invariant.PassBecause("no-recent-answer")
+	case r.Verdict != sim.Drop || r.Arrived:
+		return invariant.Decide(nil)
+	case n.Unquiet() != "" || c.world.Lossy() || !c.world.NetworkSettled():
+		return invariant.NotJudged(invariant.Unsettled)
+	case !c.world.CanPeek() || c.cluster.IsBalancer(x):
+		return invariant.NotJudged(invariant.NoExpectation)
 	}
 	if leaves := c.cluster.View(n).Leaves(f.From.Pod, f.To.Is6()); leaves.Awaited || len(leaves.IPs) > 0 {
-		return false
+		return invariant.NotJudged(invariant.NoExpectation) // The tunnel to the Egress node can lose the packet.
 	}
+	f.SPort = 0
+	var again trials.Observation
+	c.trials.Peek(firstPacketRule, func(p trials.Prober) { again, _ = p.Send(f) })
+	if !again.Result.Arrived {
+		return invariant.PassBecause(invariant.NoAnswer)
+	}
+	return invariant.Decide(policy.Failure(n, f, "loses its first packet after an answer of DNS, and not the next"))
+}
+
+// hasJustResolved reports whether the client Pod of the flow f has received its destination from a trusted resolver
+// within the last second, in an answer that its node must allow.
+func (c *Checker) hasJustResolved(f sim.Flow) bool {
+	n := f.From.Node
 	return slices.ContainsFunc(c.answers, func(a *answer) bool {
 		has := slices.ContainsFunc(a.addresses, func(address simdns.Address) bool { return address.Addr == f.To })
 		required := a.mustBeAllowed() && a.delay == nil

@@ -12,6 +12,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/policy"
+	"towtank/internal/scenarios/invariant/trials"
 	"towtank/sim"
 	simdns "towtank/sim/dns"
 	"towtank/sim/effects"
@@ -271,7 +272,7 @@ func (c *Checker) sendsTo(f sim.Flow, endpoint netip.Addr) bool {
 	f.Patient = false
 	branches, err := c.world.Branches(f)
 	if err != nil {
-		c.judge.Decide(copyRule, invariant.Failf("", "a trial could not be sent: %v", err))
+		c.judge.Record(copyRule, trials.SendFailed(err))
 	}
 	return slices.ContainsFunc(branches, func(b sim.Branch) bool { return b.Endpoint.Addr() == endpoint })
 }

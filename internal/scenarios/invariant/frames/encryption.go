@@ -26,30 +26,33 @@ func readableTunnel(p *packet.Packet) *packet.Packet {
 // the machine that sends the frame. An unencrypted tunnel packet is blamed on the node that created it, because the
 // sender may only have decrypted and forwarded the packet.
 func (c *Checker) checkEncryption(sender string, p *packet.Packet) {
-	tunnel := readableTunnel(p)
-	if tunnel == nil {
-		c.checkTunnelBypass(c.world.Node(sender), p)
-		return
+	if tunnel := readableTunnel(p); tunnel != nil {
+		c.checkReadableTunnel(sender, p, tunnel)
+	} else if n := c.world.Node(sender); n != nil && p.IsIP() && n.EnforcesEncryption() {
+		c.judge.Record(EncryptionRule, c.judgeTunnelBypass(n, p))
 	}
+}
+
+// checkReadableTunnel reports a failure if the unencrypted tunnel packet in the frame p is from a node that enforces
+// encryption.
+func (c *Checker) checkReadableTunnel(sender string, p, tunnel *packet.Packet) {
 	for _, n := range c.world.Nodes() {
 		if n.Up() && n.Netns().HasAddress(tunnel.Src) && n.EnforcesEncryption() {
 			failure := ClearTextFailure(n.Name(), sender+" sends a tunnel packet of the node unencrypted", p)
-			encryptionCheck.Decide(c.judge, frame{Packet: tunnel, cluster: c.cluster, node: n}, failure)
+			f := frame{Packet: tunnel, cluster: c.cluster, node: n}
+			c.judge.Record(EncryptionRule, encryptionCheck.Decide(f, failure))
 		}
 	}
 }
 
-// checkTunnelBypass checks the packet p, which node n sends outside a tunnel. If the node enforces encryption, the
+// judgeTunnelBypass checks the IP packet p, which node n sends outside a tunnel while it enforces encryption. The
 // packet must not be addressed to a Pod. The check uses the actual Pod networks, not the setting clusterCIDRs.
-func (c *Checker) checkTunnelBypass(n *sim.Node, p *packet.Packet) {
-	if n == nil || !p.IsIP() || !n.EnforcesEncryption() {
-		return
-	}
+func (c *Checker) judgeTunnelBypass(n *sim.Node, p *packet.Packet) invariant.Verdict {
 	var failure *invariant.Failure
 	if c.cluster.PodNetwork(p.Dst) != nil {
 		failure = ClearTextFailure(n.Name(), "a packet for a Pod leaves the node outside the tunnel", p)
 	}
-	encryptionCheck.Decide(c.judge, frame{Packet: p, cluster: c.cluster, node: n}, failure)
+	return encryptionCheck.Decide(frame{Packet: p, cluster: c.cluster, node: n}, failure)
 }
 
 // Unauthenticated reports a failure if node n enforces encryption. It must be called when the node's switch delivers an
@@ -58,7 +61,7 @@ func (c *Checker) checkTunnelBypass(n *sim.Node, p *packet.Packet) {
 func (c *Checker) Unauthenticated(n *sim.Node, p *packet.Packet) {
 	const why = "the switch delivers what came unencrypted, in a tunnel packet or from a Pod's address"
 	if n.EnforcesEncryption() {
-		c.judge.Decide(EncryptionRule, ClearTextFailure(n.Name(), why, p))
+		c.judge.Record(EncryptionRule, invariant.Decide(ClearTextFailure(n.Name(), why, p)))
 	}
 }
 

@@ -42,20 +42,17 @@ type connection struct {
 	dst netip.AddrPort
 }
 
-// checkEstablished checks that a packet of a Pod's TCP connection leaves the cluster with the same source address as
-// the connection's SYN. It ignores UDP, SCTP and ICMP, because the agent flushes those flows on purpose. It reports
-// whether the caller should also apply the general check of source addresses, SourceRule, to the frame.
-func (c *Checker) checkEstablished(f frame) bool {
-	if f.Proto != packet.ProtoTCP {
-		return true
-	}
+// judgeEstablished checks that the TCP segment f of a Pod's connection leaves the cluster with the same source address
+// as the connection's SYN. The agent flushes UDP, SCTP and ICMP flows on purpose, so the rule does not cover those.
+// isStale is set if the segment may have a source that the node no longer has, because its connection has lost it.
+func (c *Checker) judgeEstablished(f frame) (verdict invariant.Verdict, isStale bool) {
 	e, ok := c.world.Exchange(f.Packet)
 	isTrial := e.Peek && f.TCPFlags&packet.PSH == 0 // the checks also send data on the scenario's own connections
 	if !ok || isTrial || e.From.Pod == "" || e.From.Node == nil {
-		return true
+		return invariant.PassBecause("no-connection-of-a-pod"), false
 	}
 	if f.Dst != e.Dialled || c.cluster.PodNetwork(e.Src) == nil || c.cluster.IsTransport(f.Dst) {
-		return true
+		return invariant.PassBecause("not-to-the-outside"), false
 	}
 	pod := history.PodFamily{Pod: e.From.Pod, V6: e.Src.Is6()}
 	k := connection{netip.AddrPortFrom(e.Src, e.SrcPort), netip.AddrPortFrom(f.Dst, f.DstPort)}
@@ -78,17 +75,16 @@ func (c *Checker) checkEstablished(f frame) bool {
 			delete(d.firstSource, k)
 			d.egressChanged[k] = true
 		}
+		return invariant.PassBecause("first-packet"), false
 	case d.egressChanged[k]:
-		c.judge.Skip(establishedRule, egressChanged)
-		return invariant.Unroutable(f.Src)
-	case known && first == f.Src:
-		c.judge.Pass(establishedRule)
-	case known:
-		why := fmt.Sprintf("an established connection changed its address from %s", first)
-		c.judge.Decide(establishedRule, SourceFailure(f.node.Name(), why, f.Packet))
-		return invariant.Unroutable(f.Src)
+		return invariant.NotJudged(egressChanged), true
+	case !known: // The agent was busy when the connection began.
+		return invariant.NotJudged(invariant.Unsettled), false
+	case first == f.Src:
+		return invariant.Decide(nil), false
 	}
-	return true
+	why := fmt.Sprintf("an established connection changed its address from %s", first)
+	return invariant.Decide(SourceFailure(f.node.Name(), why, f.Packet)), true
 }
 
 // isLosingEgressIP reports whether the Egress IP ip has ceased to apply to the Pod in f, but the agent of node n is

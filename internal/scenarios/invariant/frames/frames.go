@@ -55,20 +55,30 @@ func New(h *history.Cluster, j *invariant.Judge) *Checker {
 func (c *Checker) Frame(sender string, p *packet.Packet) {
 	c.checkEncryption(sender, p)
 	p = p.Unsealed()
-	n := c.world.Node(sender)
-	if n == nil {
-		if p.IsIP() {
-			c.isForwarded(nil, p) // record the source, so that a node that forwards the packet is not blamed for it
-		}
-		return
+	if n := c.world.Node(sender); n != nil {
+		c.judge.Record(SourceRule, c.judgeSource(n, p))
+	} else if p.IsIP() {
+		c.isForwarded(nil, p) // record the source, so that a node that forwards the packet is not blamed for it
 	}
-	linkLocalV6 := p.Src.IsLinkLocalUnicast() && p.Src.Is6()
-	if p.EthType != packet.EthARP && (!p.IsIP() || linkLocalV6 || c.isForwarded(n, p)) {
-		return
+}
+
+// judgeSource checks the source address of the frame p, which node n sends. It also applies the rule for established
+// connections.
+func (c *Checker) judgeSource(n *sim.Node, p *packet.Packet) invariant.Verdict {
+	switch {
+	case p.EthType == packet.EthARP:
+	case !p.IsIP() || (p.Src.IsLinkLocalUnicast() && p.Src.Is6()):
+		return invariant.PassBecause("link-local")
+	case c.isForwarded(n, p):
+		return invariant.PassBecause("forwarded")
 	}
 	f := frame{cluster: c.cluster, node: n, Packet: p}
-	if p.IsIP() && p.Inner == nil && !c.checkEstablished(f) {
-		return
+	if p.IsIP() && p.Inner == nil && p.Proto == packet.ProtoTCP {
+		verdict, isStale := c.judgeEstablished(f)
+		c.judge.Record(establishedRule, verdict)
+		if isStale && !invariant.Unroutable(p.Src) {
+			return invariant.NotJudged(egressChanged)
+		}
 	}
 	has := func(a netip.Addr) bool { return history.IsPrimary(n, a) }
 	why := BadSource(p, has, c.cluster.IsTransport)
@@ -81,10 +91,9 @@ func (c *Checker) Frame(sender string, p *packet.Packet) {
 		why = c.badInnerSource(n, p.Inner)
 	}
 	if !judged {
-		c.judge.Skip(SourceRule, noExchange)
-		return
+		return invariant.NotJudged(noExchange)
 	}
-	sourceCheck.Decide(c.judge, f, SourceFailure(sender, why, p))
+	return sourceCheck.Decide(f, SourceFailure(n.Name(), why, p))
 }
 
 // sourceUse records which machine first used a source address during the current request and its reply. node is nil for

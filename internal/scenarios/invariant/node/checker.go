@@ -104,7 +104,7 @@ func (c *Checker) AfterSettle(maxRestarts int) {
 		n := nodes[(i+c.rotation)%len(nodes)]
 		c.CheckHealth(n, true)
 		if c.cluster.StateOf(n) < history.Working {
-			c.judge.Skip(desiredRule, invariant.Unsettled)
+			c.judge.Record(desiredRule, invariant.NotJudged(invariant.Unsettled))
 		} else if c.checkState(n) && maxRestarts > 0 && c.checkRestart(n) {
 			maxRestarts--
 		}

@@ -57,10 +57,9 @@ func (c *Checker) Settle() error { return c.world.Settle(endSettleTimeout) }
 func (c *Checker) CheckEmpty() {
 	fresh, err := c.freshWorldDumps()
 	if err != nil {
-		c.judge.Decide(emptyRule, invariant.Failf("", "a fresh world could not be made: %v", err))
-		return
+		c.judge.Record(emptyRule, invariant.Decide(invariant.Failf("", "a fresh world could not be made: %v", err)))
 	}
-	for i, n := range c.world.Nodes() {
+	for i, n := range c.world.Nodes()[:len(fresh)] {
 		wrong := diffDumps(fresh[i], dumpWithoutKeys(n, c.world.Nodes()))
 		if groups, marks := n.Identifiers(); groups > 0 || len(marks) > 0 {
 			wrong = append(wrong, fmt.Sprintf("%d group ids are given out, marks of %v", groups, marks))
@@ -68,7 +67,7 @@ func (c *Checker) CheckEmpty() {
 		if k := n.IPAMCount(); k > 0 {
 			wrong = append(wrong, fmt.Sprintf("%d addresses are given out", k))
 		}
-		c.judge.Decide(emptyRule, invariant.ListFailure(n.Name(), "after everything was deleted", wrong))
+		c.judge.Record(emptyRule, invariant.Decide(invariant.ListFailure(n.Name(), "after everything was deleted", wrong)))
 	}
 }
 

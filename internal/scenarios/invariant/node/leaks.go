@@ -17,20 +17,23 @@ var leakRule = invariant.NewRule(6, "no-leaked-address",
 // CheckLeaks checks that no node has allocated an address that nothing uses. Call it after the cluster has settled.
 func (c *Checker) CheckLeaks() {
 	for _, n := range c.world.Nodes() {
-		allocated, stable := private.Of(n).AllocatedAddresses()
-		if !stable || !c.cluster.Settled(n) || c.cluster.MayBackOff(n) {
-			c.judge.Skip(leakRule, invariant.Unsettled)
-			continue
-		}
-		shown := statusAddresses(n)
-		var leaked []string
-		for _, ip := range allocated {
-			if !shown[ip.String()] && !n.HasContainerAt(ip) {
-				leaked = append(leaked, ip.String())
-			}
-		}
-		c.judge.Decide(leakRule, invariant.ListFailure(n.Name(), "these addresses of Pods have leaked", leaked))
+		c.judge.Record(leakRule, c.judgeLeaks(n))
 	}
+}
+
+func (c *Checker) judgeLeaks(n *sim.Node) invariant.Verdict {
+	allocated, stable := private.Of(n).AllocatedAddresses()
+	if !stable || !c.cluster.Settled(n) || c.cluster.MayBackOff(n) {
+		return invariant.NotJudged(invariant.Unsettled)
+	}
+	shown := statusAddresses(n)
+	var leaked []string
+	for _, ip := range allocated {
+		if !shown[ip.String()] && !n.HasContainerAt(ip) {
+			leaked = append(leaked, ip.String())
+		}
+	}
+	return invariant.Decide(invariant.ListFailure(n.Name(), "these addresses of Pods have leaked", leaked))
 }
 
 // statusAddresses returns the addresses in the statuses of the unfinished Pods that node n has received.

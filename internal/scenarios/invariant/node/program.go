@@ -57,9 +57,11 @@ func (c *Checker) checkProgramObjects(n *sim.Node, foreignObjects map[string]boo
 		}
 		return !foreignObjects[line]
 	})
-	if len(gone) > 0 && p.handVersion == n.HandVersion() {
+	if len(gone) > 0 && p.handVersion != n.HandVersion() {
+		c.judge.Record(foreignRule, invariant.NotJudged(invariant.TypedCommand))
+	} else if len(gone) > 0 {
 		slices.Sort(gone)
-		c.judge.Decide(foreignRule, invariant.ListFailure(n.Name(), "foreign objects changed", gone))
+		c.judge.Record(foreignRule, invariant.Decide(invariant.ListFailure(n.Name(), "foreign objects changed", gone)))
 	}
 	p.handVersion = n.HandVersion()
 }

@@ -89,9 +89,12 @@ func (c *Checker) BeforeEffect(n *sim.Node) {
 // true if the cluster has just settled; both are then checked. At other times, readiness is checked only if the agent
 // has just become ready, and CNI STATUS only if it has changed from success to failure or back.
 func (c *Checker) CheckHealth(n *sim.Node, justSettled bool) {
-	if n.Life() == 0 || !n.Up() {
-		return
+	if n.Life() > 0 && n.Up() {
+		c.checkBootedNode(n, justSettled)
 	}
+}
+
+func (c *Checker) checkBootedNode(n *sim.Node, justSettled bool) {
 	h := c.healthOf(n)
 	unready := n.Unready()
 	status := n.Status()
@@ -102,10 +105,10 @@ func (c *Checker) CheckHealth(n *sim.Node, justSettled bool) {
 	h.wasReady = h.wasReady || unready == ""
 	h.changePending = h.changePending && !n.Idle()
 	if justSettled || turnedReady {
-		c.judgeReadiness(n, unready, justSettled, turnedReady)
+		c.judge.Record(readyRule, c.judgeReadiness(n, unready, justSettled, turnedReady))
 	}
 	if justSettled || statusChanged {
-		c.judge.Decide(statusRule, c.healthFailure(n, c.WrongStatus(n, status)))
+		c.judge.Record(statusRule, c.JudgeStatus(n, status))
 	}
 }
 
@@ -121,7 +124,7 @@ func (c *Checker) healthFailure(n *sim.Node, problem string) *invariant.Failure 
 // judgeReadiness checks that /readyz on node n is truthful. unreadyReason is the agent's reason for not being ready, or
 // "" if the agent is ready. justSettled is true if the cluster has just settled. turnedReady is true if the agent has
 // just become ready.
-func (c *Checker) judgeReadiness(n *sim.Node, unreadyReason string, justSettled, turnedReady bool) {
+func (c *Checker) judgeReadiness(n *sim.Node, unreadyReason string, justSettled, turnedReady bool) invariant.Verdict {
 	h := c.healthOf(n)
 	quiet := n.Unquiet() == "" && n.Idle()
 	why := ""
@@ -129,24 +132,23 @@ func (c *Checker) judgeReadiness(n *sim.Node, unreadyReason string, justSettled,
 	case unreadyReason != "" && (quiet || (justSettled && c.hasReceivedAll(n))) && !c.world.Options().PlainUplinks:
 		why = "the agent has nothing left to do, and says that it is not ready: " + unreadyReason
 	case unreadyReason != "":
+		return invariant.NotJudged(invariant.Unsettled)
 	case len(h.unsyncedKinds) > 0:
 		why = "the agent says that it is ready, and has not received its list of kind " + h.unsyncedKinds[0]
 	case n.Told().SwitchDown:
 		why = "the agent says that it is ready, and has heard that Open vSwitch is down"
 	case !n.Informed():
-		c.judge.Skip(readyRule, invariant.Unsettled)
-		return
+		return invariant.NotJudged(invariant.Unsettled)
 	case !c.cluster.Trusted(n):
-		c.judge.Skip(readyRule, invariant.TypedCommand)
 		if quiet && c.reachesItsPods(n) {
 			c.cluster.Trust(n)
 		}
-		return
+		return invariant.NotJudged(invariant.TypedCommand)
 	case !quiet || turnedReady || h.effectsAtLastTrial != n.Effects():
 		h.effectsAtLastTrial = n.Effects()
-		c.tryForwarding(n)
+		why = c.tryForwarding(n)
 	}
-	c.judge.Decide(readyRule, c.healthFailure(n, why))
+	return invariant.Decide(c.healthFailure(n, why))
 }
 
 // hasReceivedAll reports whether node n has no fault and has received everything that its agent needs to become ready.
@@ -193,12 +195,11 @@ func (c *Checker) reachesItsPods(n *sim.Node) bool {
 }
 
 // tryForwarding tests a node that reports ready. It pings a sample of the node's Pods, and may also connect from these
-// Pods to ClusterIPs.
-func (c *Checker) tryForwarding(n *sim.Node) {
-	const prefix = "the agent says that it is ready, but "
+// Pods to ClusterIPs. It describes a ping that is lost, or returns "".
+func (c *Checker) tryForwarding(n *sim.Node) (problem string) {
 	pods := c.intactPodsOf(n)
 	if len(pods) == 0 {
-		return
+		return ""
 	}
 	var targets []trials.Target
 	if !c.cluster.Settled(n) && !c.healthOf(n).changePending { // on a settled node, invariant 5 tests Services
@@ -208,18 +209,26 @@ func (c *Checker) tryForwarding(n *sim.Node) {
 		for range readyTrials {
 			pod := pods[c.trials.Draw(len(pods))]
 			if o, sent := c.ping(p, pod); sent && o.Result.Verdict != sim.OK {
-				why := fmt.Sprintf("%sthe node does not reach its Pod %s (%s)", prefix, pod.Pod, &o.Journey)
-				c.judge.Decide(readyRule, c.healthFailure(n, why))
+				problem = fmt.Sprintf("%sthe node does not reach its Pod %s (%s)", readyPrefix, pod.Pod, &o.Journey)
 				return
 			}
-			if len(targets) == 0 {
-				continue
-			}
-			if t := targets[c.trials.Draw(len(targets))]; serves(n, t) {
-				c.connections.TryClusterIP(forwardingCheck, p, pod, t, prefix)
+			if len(targets) > 0 {
+				c.tryClusterIP(p, pod, targets[c.trials.Draw(len(targets))])
 			}
 		}
 	})
+	return problem
+}
+
+const readyPrefix = "the agent says that it is ready, but "
+
+// tryClusterIP connects from a Pod to the target t, if the Pod's node must already serve t.
+func (c *Checker) tryClusterIP(p trials.Prober, pod *sim.Source, t trials.Target) {
+	verdict := invariant.NotJudged(invariant.Unsettled)
+	if serves(pod.Node, t) {
+		verdict = c.connections.TryClusterIP(forwardingCheck, p, pod, t, readyPrefix)
+	}
+	c.judge.Record(readyRule, verdict)
 }
 
 // serves reports whether node n must already handle connections to the ClusterIP of the target t. The node must have
@@ -243,36 +252,39 @@ func stillSkips(n *sim.Node, service string) bool {
 		slices.ContainsFunc(n.Switch().Flows(), func(f *openflow.Flow) bool { return f.Cookie() == cookie })
 }
 
-// WrongStatus checks status, the result of CNI STATUS on node n, against the table in docs/reference/agent.md. A nil
-// status means success. WrongStatus describes the contradiction, or returns "" if the status is correct.
-func (c *Checker) WrongStatus(n *sim.Node, status *boundary.CNIError) string {
+// JudgeStatus checks status, the result of CNI STATUS on node n, against the table in docs/reference/agent.md. A nil
+// status means success.
+func (c *Checker) JudgeStatus(n *sim.Node, status *boundary.CNIError) invariant.Verdict {
 	h := c.healthOf(n)
 	down := n.AgentRuns() && n.Told().SwitchDown
 	overdue := down && n.Clock()-h.downSince >= statusGracePeriod
 	hasPods := len(c.intactPodsOf(n)) > 0
+	problem := ""
 	switch {
 	case status != nil && h.ready:
-		return "CNI STATUS fails, though the agent says that it is ready: " + status.Msg
+		problem = "CNI STATUS fails, though the agent says that it is ready: " + status.Msg
 	case status != nil && n.AgentRuns() && n.Heard():
-		return "CNI STATUS fails, though /livez succeeds: " + status.Msg
+		problem = "CNI STATUS fails, though /livez succeeds: " + status.Msg
 	case hasPods && !c.cluster.Trusted(n):
-		return "" // the ports of its Pods may have been removed by hand, or be Antrea's
+		// The ports of its Pods may have been removed by hand, or be Antrea's.
+		return invariant.NotJudged(invariant.TypedCommand)
 	case hasPods && status != nil && !overdue:
-		return "CNI STATUS fails on a node with Pods, which would be evicted: " + status.Msg
+		problem = "CNI STATUS fails on a node with Pods, which would be evicted: " + status.Msg
 	case hasPods && status == nil && overdue && h.wasReady:
-		return fmt.Sprintf("CNI STATUS succeeds, though Open vSwitch has been down for %s", statusGracePeriod)
-	case hasPods || status != nil || n.HasPodPorts():
-		return "" // while the first Pod starts or the last one stops, either row of the table may apply
+		problem = fmt.Sprintf("CNI STATUS succeeds, though Open vSwitch has been down for %s", statusGracePeriod)
+	case hasPods || status != nil:
+	case n.HasPodPorts(): // While the first Pod starts or the last one stops, either row of the table may apply.
+		return invariant.NotJudged(invariant.Unsettled)
 	case !n.AgentRuns():
-		return "CNI STATUS succeeds on a node without Pods, though the agent is down"
+		problem = "CNI STATUS succeeds on a node without Pods, though the agent is down"
 	case down:
-		return "CNI STATUS succeeds on a node without Pods, though Open vSwitch is down"
+		problem = "CNI STATUS succeeds on a node without Pods, though Open vSwitch is down"
 	case slices.Contains(h.unsyncedKinds, boundary.KindPod):
-		return "CNI STATUS succeeds on a node without Pods, though the agent has not received its list of Pods"
+		problem = "CNI STATUS succeeds on a node without Pods, though the agent has not received its list of Pods"
 	case !n.Idle() && n.Informed() && c.cluster.Trusted(n) && !slices.ContainsFunc(n.Switch().Dump(), isFlow):
-		return "CNI STATUS succeeds on a node without Pods, though its switch has no flows"
+		problem = "CNI STATUS succeeds on a node without Pods, though its switch has no flows"
 	}
-	return ""
+	return invariant.Decide(c.healthFailure(n, problem))
 }
 
 func isFlow(o datapath.Object) bool { return o.Kind() == datapath.KindFlow }

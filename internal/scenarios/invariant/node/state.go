@@ -43,18 +43,30 @@ func (c *Checker) checkState(n *sim.Node) bool {
 	s := c.recordOf(n)
 	now := nodeVersion{life: n.Life(), effects: n.Effects(), hand: n.HandVersion(), facts: s.factEvents,
 		pending: n.Store().PendingCount()}
+	matches := true
 	if s.known && now == s.comparedAt {
-		return true
+		c.judge.Record(desiredRule, invariant.PassBecause(unchanged))
+	} else {
+		s.comparedAt = now
+		matches = c.compareWithStore(n)
 	}
-	s.comparedAt = now
+	return matches
+}
+
+// unchanged is the reason to pass a node to which nothing has happened since it was last judged.
+const unchanged invariant.Reason = "unchanged"
+
+// compareWithStore does the work of checkState for a node that has changed.
+func (c *Checker) compareWithStore(n *sim.Node) bool {
 	have := dump(n)
-	name := n.Name()
 	differences, unowned := compare(n.Store(), have)
-	c.judge.Decide(desiredRule, invariant.ListFailure(name, "the dump is not what is wanted", differences))
-	c.judge.Decide(ownerRule, invariant.ListFailure(name, "objects of ours without an owner", unowned))
-	c.judge.Decide(ownerRule,
-		invariant.ListFailure(name, "flows and groups that name what is not there", dangling(n, have)))
-	c.checkForeign(n)
+	record := func(rule *invariant.Rule, heading string, wrong []string) {
+		c.judge.Record(rule, invariant.Decide(invariant.ListFailure(n.Name(), heading, wrong)))
+	}
+	record(desiredRule, "the dump is not what is wanted", differences)
+	record(ownerRule, "objects of ours without an owner", unowned)
+	record(ownerRule, "flows and groups that name what is not there", dangling(n, have))
+	c.judge.Record(foreignRule, c.judgeForeign(n))
 	return len(differences)+len(unowned) == 0
 }
 
@@ -115,27 +127,28 @@ func dangling(n *sim.Node, have []keyedObject) []string {
 	return Dangling(objs, ports)
 }
 
-// checkForeign checks that the objects of other software on node n have not changed since the last check. It skips the
-// check if the node was changed by hand in between.
-func (c *Checker) checkForeign(n *sim.Node) {
+// judgeForeign checks that the objects of other software on node n have not changed since the last check. It cannot
+// tell if the node was changed by hand in between.
+func (c *Checker) judgeForeign(n *sim.Node) invariant.Verdict {
 	s := c.recordOf(n)
 	now := c.withoutProgram(n, n.Foreign())
-	switch {
-	case !s.known:
-	case s.handVersion != n.HandVersion():
-		c.judge.Skip(foreignRule, invariant.TypedCommand)
-	case slices.Equal(s.foreign, now):
-		c.judge.Pass(foreignRule)
-	default:
-		changes := Changes(s.foreign, now)
-		if len(changes) == 0 {
-			changes = append(changes, "they are in another order")
-		}
-		c.judge.Decide(foreignRule, invariant.ListFailure(n.Name(), "foreign objects changed", changes))
-	}
+	before := *s
 	s.foreign = now
 	s.handVersion = n.HandVersion()
 	s.known = true
+	switch {
+	case !before.known:
+		return invariant.PassBecause("first-look")
+	case before.handVersion != n.HandVersion():
+		return invariant.NotJudged(invariant.TypedCommand)
+	case slices.Equal(before.foreign, now):
+		return invariant.Decide(nil)
+	}
+	changes := Changes(before.foreign, now)
+	if len(changes) == 0 {
+		changes = append(changes, "they are in another order")
+	}
+	return invariant.Decide(invariant.ListFailure(n.Name(), "foreign objects changed", changes))
 }
 
 // checkRestart checks by a dry run that a restart of the agent of node n would write nothing. It skips the check if the
@@ -147,12 +160,18 @@ func (c *Checker) checkRestart(n *sim.Node) bool {
 		apiVersion:  c.world.Kube.Version(),
 		alive:       strings.Join(n.Told().Alive, ","),
 	}
-	if now == s.dryRestartedAt || n.Unquiet() != "" {
-		return false
+	ran := false
+	switch {
+	case n.Unquiet() != "":
+		c.judge.Record(restartRule, invariant.NotJudged(invariant.Unsettled))
+	case now == s.dryRestartedAt:
+		c.judge.Record(restartRule, invariant.PassBecause(unchanged))
+	default:
+		s.dryRestartedAt = now
+		c.judge.Record(restartRule, invariant.Decide(c.restartFailure(n)))
+		ran = true
 	}
-	s.dryRestartedAt = now
-	c.judge.Decide(restartRule, c.restartFailure(n))
-	return true
+	return ran
 }
 
 func (c *Checker) restartFailure(n *sim.Node) *invariant.Failure {

@@ -19,27 +19,53 @@ import (
 // address and port, and source is the source address that the server saw. Arrived also checks the checkers' own test
 // connections.
 func (c *Checker) Arrived(f sim.Flow, source netip.Addr, socket netip.AddrPort) {
-	if !c.inUse || f.Bind.IsValid() {
-		return
+	if c.inUse {
+		path := c.world.LastJourney()
+		c.judge.Record(allowRule, c.judgeEgress(f, socket, &path))
+		c.judge.Record(allowRule, c.judgeIngress(f, source, socket, &path))
 	}
+}
+
+// isUnattributed reports whether the connection f has a source that policies may not attribute to its client. The
+// client has bound another address, has stopped, or uses a secondary interface.
+func (c *Checker) isUnattributed(f sim.Flow) bool {
+	return f.Bind.IsValid() || (f.From.Pod != "" && c.cluster.PodAt(f.From.AddrTo(f.To)) != f.From.Pod)
+}
+
+// judgeEgress does the work of Arrived for the client's node.
+func (c *Checker) judgeEgress(f sim.Flow, socket netip.AddrPort, path *journey.Journey) invariant.Verdict {
 	own := f.From.AddrTo(f.To)
-	path := c.world.LastJourney()
-	if f.From.Pod != "" && (c.cluster.PodAt(own) != f.From.Pod || own == socket.Addr()) {
-		return // the Pod has stopped, uses a secondary interface, or connects to itself
+	switch {
+	case f.From.Pod == "":
+		return invariant.PassBecause("client-is-no-pod")
+	case c.isUnattributed(f):
+		return invariant.NotJudged(invariant.NoExpectation)
+	case own == socket.Addr():
+		return invariant.PassBecause("to-itself")
+	case c.cluster.InTransit(f.From.Node, socket.Addr()):
+		return invariant.NotJudged(inTransit)
 	}
-	if f.From.Pod != "" && c.cluster.InTransit(f.From.Node, socket.Addr()) {
-		c.judge.Skip(allowRule, inTransit)
-	} else if f.From.Pod != "" {
-		c.judgePassage(f, f.From.Node, netpol.Egress, c.egressCandidates(f, own, socket, &path))
-	}
+	return c.judgePassage(f, f.From.Node, netpol.Egress, c.egressCandidates(f, own, socket, path))
+}
+
+// judgeIngress does the work of Arrived for the server's node.
+func (c *Checker) judgeIngress(
+	f sim.Flow, source netip.Addr, socket netip.AddrPort, path *journey.Journey,
+) invariant.Verdict {
 	n := c.cluster.NodeOfPodAt(socket.Addr())
 	switch {
-	case n == nil || (f.From.Pod == "" && f.From.Node == n):
-	case c.world.CanPeek() && receiver(&path) != n.Name():
-		c.judge.Skip(allowRule, inTransit) // a container on another node has the address too
-	default:
-		c.judgePassage(f, n, netpol.Ingress, c.ingressCandidates(f, n, source, socket))
+	case n == nil:
+		return invariant.PassBecause("server-is-no-pod")
+	case c.isUnattributed(f):
+		return invariant.NotJudged(invariant.NoExpectation)
+	case f.From.Pod != "" && f.From.AddrTo(f.To) == socket.Addr():
+		return invariant.PassBecause("to-itself")
+	case f.From.Pod == "" && f.From.Node == n:
+		return invariant.PassBecause("from-its-own-node")
+	case c.world.CanPeek() && receiver(path) != n.Name():
+		return invariant.NotJudged(inTransit) // a container on another node has the address too
 	}
+	return c.judgePassage(f, n, netpol.Ingress, c.ingressCandidates(f, n, source, socket))
 }
 
 // receiver returns the last machine that the request has reached.
@@ -144,7 +170,9 @@ func (c *Checker) ingressCandidates(
 // direction d. Because of NAT, the node may have seen other addresses than those in f. candidates has one entry for
 // each possible set of addresses. The check passes if some version of the policies that the node may be enforcing
 // allows one of the entries.
-func (c *Checker) judgePassage(f sim.Flow, n *sim.Node, d netpol.Direction, candidates []netpol.Connection) {
+func (c *Checker) judgePassage(
+	f sim.Flow, n *sim.Node, d netpol.Direction, candidates []netpol.Connection,
+) invariant.Verdict {
 	var first supportResult
 	best := unsupported
 	for i, x := range candidates {
@@ -155,11 +183,9 @@ func (c *Checker) judgePassage(f sim.Flow, n *sim.Node, d netpol.Direction, cand
 		best = max(best, found.support)
 		switch best {
 		case byState:
-			c.judge.Pass(allowRule)
-			return
+			return invariant.Decide(nil)
 		case byOtherFlows:
-			c.judge.Skip(allowRule, otherFlows)
-			return
+			return invariant.NotJudged(otherFlows)
 		}
 	}
 	why := "the node has not synced its policies"
@@ -168,23 +194,31 @@ func (c *Checker) judgePassage(f sim.Flow, n *sim.Node, d netpol.Direction, cand
 	}
 	failure := Failure(n, f, "passes, though no state that the node was told of allows it: "+why)
 	failure.Model = "netpol.State.Judge"
-	allowCheck.Decide(c.judge, verdict{support: best}, failure)
+	return allowCheck.Decide(verdict{support: best}, failure)
 }
 
 // ArrivedRemotely checks that network policies allow a connection that has reached its server on real nodes, rather
 // than in the simulator. It reports the outcome to j. The nodes must have settled.
 //
 // s holds the policies in the API server, or is nil if none are enforced. w is the connection's path, and r is its
-// result. client is the client's name, for messages.
-func ArrivedRemotely(j *invariant.Judge, s *netpol.State, w netpol.Path, client string, r sim.Result) {
-	if s == nil || !r.Arrived || !r.To.IsValid() || r.To == w.Client.Addr {
-		return
+// result. client is the client's name, for messages. isChain is set if one Service may have led to another.
+func ArrivedRemotely(j *invariant.Judge, s *netpol.State, w netpol.Path, client string, r sim.Result, isChain bool) {
+	if s != nil && r.Arrived {
+		j.Record(allowRule, judgeRemoteArrival(s, w, client, r, isChain))
+	}
+}
+
+func judgeRemoteArrival(s *netpol.State, w netpol.Path, client string, r sim.Result, isChain bool) invariant.Verdict {
+	if isChain || !r.To.IsValid() {
+		return invariant.NotJudged(invariant.NoExpectation)
+	}
+	if r.To == w.Client.Addr {
+		return invariant.PassBecause("to-itself")
 	}
 	w = s.To(w, netip.AddrPortFrom(r.To, r.Port))
 	why := s.Forbids(w)
 	if why == nil {
-		j.Pass(allowRule)
-		return
+		return invariant.Decide(nil)
 	}
 	node := w.ServerNode
 	if why.Direction == netpol.Egress {
@@ -192,5 +226,5 @@ func ArrivedRemotely(j *invariant.Judge, s *netpol.State, w netpol.Path, client 
 	}
 	failure := invariant.Failf(node, "%s -> %s passes, though %s", client, w.Dialled, why.Text)
 	failure.Model = "netpol.State.Forbids"
-	j.Decide(allowRule, failure)
+	return invariant.Decide(failure)
 }

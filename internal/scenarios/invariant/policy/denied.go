@@ -36,6 +36,10 @@ func PathOf(f sim.Flow) netpol.Path {
 // address that the client can legitimately have on that path. This detects a denial that was caused by wrong source
 // NAT.
 func (c *Checker) Denied(o *trials.Observation, path *netpol.Path) {
+	c.judge.Record(denyRule, c.judgeDenial(o, path))
+}
+
+func (c *Checker) judgeDenial(o *trials.Observation, path *netpol.Path) invariant.Verdict {
 	f := o.Flow
 	d := o.Result.Denied
 	denied := connectionOf(d.From, d.To, f.Proto)
@@ -48,20 +52,17 @@ func (c *Checker) Denied(o *trials.Observation, path *netpol.Path) {
 	switch {
 	case c.cluster.InTransit(q.node, q.To.Addr),
 		!own && (c.cluster.InTransit(q.node, subject) || c.cluster.LastPodAt(q.node, subject) != nil):
-		c.judge.Skip(denyRule, inTransit)
-		return
+		return invariant.NotJudged(inTransit)
 	case !own:
-		c.judge.Decide(denyRule, Failure(q.node, f, "is dropped by a node that has no Pod with the address "+
+		return invariant.Decide(Failure(q.node, f, "is dropped by a node that has no Pod with the address "+
 			subject.String()+": "+d.String()))
-		return
 	}
 	q.FromNode = f.From.Pod == "" && f.From.Node == q.node && f.To == q.To.Addr
 	if d.Direction == netpol.Egress && c.mayDenyHolder(q) {
-		c.judge.Pass(denyRule)
-		return
+		return invariant.Decide(nil)
 	}
 	found := c.findSupport(q)
-	c.checkExplanation(q.node, f, o.Result, found.Connection)
+	c.judge.Record(reasonRule, c.judgeExplanation(q.node, f, o.Result, found.Connection))
 	v := verdict{support: found.support}
 	if found.support == byState && d.Direction == netpol.Egress {
 		if doubt := c.Answers.Doubt(q.node, d.From, d.To.Addr()); doubt != NoDoubt {
@@ -76,17 +77,16 @@ func (c *Checker) Denied(o *trials.Observation, path *netpol.Path) {
 		!c.cluster.Settled(q.node)
 	switch v.support {
 	case byState:
-		c.judge.Pass(denyRule)
+		return invariant.Decide(nil)
 	case byOtherFlows:
-		c.judge.Skip(denyRule, otherFlows)
-	default:
-		failure := Failure(q.node, f, "is dropped, though every state that the node was told of allows it: "+d.String())
-		failure.Model = "netpol.State.Judge"
-		if found.support == byState && v.doubt == NoDoubt {
-			failure.Model = "netpol.Path.Ingress"
-		}
-		denyCheck.Decide(c.judge, v, failure)
+		return invariant.NotJudged(otherFlows)
 	}
+	failure := Failure(q.node, f, "is dropped, though every state that the node was told of allows it: "+d.String())
+	failure.Model = "netpol.State.Judge"
+	if found.support == byState && v.doubt == NoDoubt {
+		failure.Model = "netpol.Path.Ingress"
+	}
+	return denyCheck.Decide(v, failure)
 }
 
 // mayHideClient reports whether the flow f may lose its source address when it goes to a Service whose endpoint is

@@ -11,7 +11,9 @@ import (
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/trials"
 	"towtank/sim"
+	"towtank/sim/host"
 	"towtank/sim/kube"
+	"towtank/sim/kubelet"
 )
 
 // CheckOrphans checks that a container whose Pod was force-deleted accepts no new connection, if the Pod's namespace
@@ -22,18 +24,28 @@ func (c *Checker) CheckOrphans(client *sim.Source) {
 		return
 	}
 	for _, s := range c.world.Containers() {
-		// The deletion of a Pod may still be on its way to the node, since no time has passed.
-		n := c.world.Node(s.Node)
-		if !s.Runs() || s.UID == "" || s.Net == client.NS || !c.cluster.Settled(n) || !n.CaughtUp() {
-			continue
+		if s.Net != client.NS && c.isIsolatedOrphan(s) {
+			c.pingOrphan(client, s)
 		}
-		namespace, name, _ := strings.Cut(s.Pod, "/")
-		pod, _ := invariant.Get(c.cluster, kube.KindPod, namespace, name).(*corev1.Pod)
-		inNamespace := func(o runtime.Object) bool { return o.(*networkingv1.NetworkPolicy).Namespace == namespace }
-		hasPod := pod != nil && (pod.UID == s.UID || pod.Annotations[corev1.MirrorPodAnnotationKey] != "")
-		if hasPod || !slices.ContainsFunc(c.world.Kube.List(kube.KindNetworkPolicy), inNamespace) {
-			continue
-		}
+	}
+}
+
+// isIsolatedOrphan reports whether the container s runs although its Pod is gone, in a namespace with a NetworkPolicy.
+func (c *Checker) isIsolatedOrphan(s *kubelet.Sandbox[*host.Netns]) bool {
+	namespace, name, _ := strings.Cut(s.Pod, "/")
+	pod, _ := invariant.Get(c.cluster, kube.KindPod, namespace, name).(*corev1.Pod)
+	inNamespace := func(o runtime.Object) bool { return o.(*networkingv1.NetworkPolicy).Namespace == namespace }
+	hasPod := pod != nil && (pod.UID == s.UID || pod.Annotations[corev1.MirrorPodAnnotationKey] != "")
+	return s.Runs() && s.UID != "" && !hasPod &&
+		slices.ContainsFunc(c.world.Kube.List(kube.KindNetworkPolicy), inNamespace)
+}
+
+// pingOrphan checks that the client reaches no address of the container s.
+func (c *Checker) pingOrphan(client *sim.Source, s *kubelet.Sandbox[*host.Netns]) {
+	// The deletion of the Pod may still be on its way to the node, since no time has passed.
+	if n := c.world.Node(s.Node); !c.cluster.Settled(n) || !n.CaughtUp() {
+		c.judge.Record(orphanRule, invariant.NotJudged(invariant.Unsettled))
+	} else {
 		c.trials.Peek(orphanRule, func(p trials.Prober) {
 			for _, a := range s.Addresses() {
 				var failure *invariant.Failure
@@ -41,7 +53,7 @@ func (c *Checker) CheckOrphans(client *sim.Source) {
 					failure = invariant.Failf(s.Node, "%s -> %s passes, though it is a container whose Pod is gone: %s",
 						client.Name, a, s.Pod)
 				}
-				c.judge.Decide(orphanRule, failure)
+				c.judge.Record(orphanRule, invariant.Decide(failure))
 			}
 		})
 	}

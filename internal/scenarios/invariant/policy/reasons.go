@@ -9,26 +9,24 @@ import (
 	"towtank/sim"
 )
 
-// checkExplanation checks how the agent of node n explains a policy denial (invariant 11). The agent must name the same
+// judgeExplanation checks how the agent of node n explains a policy denial (invariant 11). The agent must name the same
 // Pod, policies and rule as the reference model. r is the result of the denied flow f, and x is the connection as the
 // policies saw it.
 //
 // The check is skipped while the node processes a change. The drop and the explanation may then come from different
 // versions of the policies.
-func (c *Checker) checkExplanation(n *sim.Node, f sim.Flow, r sim.Result, x netpol.Connection) {
+func (c *Checker) judgeExplanation(n *sim.Node, f sim.Flow, r sim.Result, x netpol.Connection) invariant.Verdict {
 	h := c.statesOf(n)
 	d := r.Denied.Direction
 	l := h.lives[len(h.lives)-1]
 	hasEarlierStates := len(h.lives) > 1 || len(l.undo) > 0
 	if !n.AgentRuns() || !n.Idle() || n.Unquiet() != "" || hasEarlierStates || awaitsPeers(l) {
-		c.judge.Skip(reasonRule, invariant.Unsettled)
-		return
+		return invariant.NotJudged(invariant.Unsettled)
 	}
 	s := l.state(n.Name())
 	causes := s.Causes(d, x)
 	if len(causes) == 0 || s.Judge(d, x).NeedsPeers || s.MayExceedBudget(d, x) {
-		c.judge.Skip(reasonRule, invariant.NoExpectation) // invariant 8 checks whether the drop itself is correct
-		return
+		return invariant.NotJudged(invariant.NoExpectation) // invariant 8 checks whether the drop itself is correct
 	}
 	stated, ok := n.Explain(r)
 	subject := x.To.Pod
@@ -50,8 +48,7 @@ func (c *Checker) checkExplanation(n *sim.Node, f sim.Flow, r sim.Result, x netp
 		return named == subject && strings.HasPrefix(stated.Why, subject+" is isolated")
 	}
 	if ok && slices.ContainsFunc(causes, agrees) {
-		c.judge.Pass(reasonRule)
-		return
+		return invariant.Decide(nil)
 	}
 	failure := invariant.Failf(n.Name(), "%s; the agent names Pod %q and %q, and says %q; want: %s", r.Denied, named,
 		stated.Policies, stated.Why, s.Denial(d, x).Text)
@@ -59,5 +56,5 @@ func (c *Checker) checkExplanation(n *sim.Node, f sim.Flow, r sim.Result, x netp
 	failure.Flow = &f
 	failure.Cause = "reason"
 	failure.Model = "netpol.State.Causes"
-	c.judge.Decide(reasonRule, failure)
+	return invariant.Decide(failure)
 }

@@ -88,9 +88,12 @@ func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
 			before[n.Name()], metered[n.Name()] = p, n.Switch().Counters().Metered
 		}
 	}
-	return func(r sim.Result) {
-		if r.SPort == 0 || r.Cause.Unsent() {
-			return
+	judge := func(r sim.Result) invariant.Verdict {
+		if r.Cause.Unsent() {
+			return invariant.PassBecause(invariant.NotSent)
+		}
+		if r.SPort == 0 {
+			return invariant.NotJudged(invariant.NoExpectation) // Only the port tells which record is the probe's.
 		}
 		x := &probeRecords{
 			checker: c, flow: f, result: r,
@@ -127,16 +130,17 @@ func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
 				packet.ProtoName(f.Proto), r.Verdict, why, recordLines(x.byNode[node]))
 			f.SPort = 0
 			failure.Flow = &f
-			c.judge.Decide(recordRule, failure)
+			return invariant.Decide(failure)
 		case x.counted:
-			c.judge.Pass(recordRule)
+			return invariant.Decide(nil)
 		case !x.shouldBeRecorded():
+			return invariant.PassBecause("needs-no-record")
 		case !x.fresh:
-			c.judge.Skip(recordRule, reusedPort)
-		default:
-			c.judge.Skip(recordRule, invariant.Unsettled)
+			return invariant.NotJudged(reusedPort)
 		}
+		return invariant.NotJudged(invariant.Unsettled)
 	}
+	return func(r sim.Result) { c.judge.Record(recordRule, judge(r)) }
 }
 
 // shouldBeRecorded reports whether the flow log must have a record of the connection. That is so in two cases:

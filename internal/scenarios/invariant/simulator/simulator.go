@@ -98,6 +98,7 @@ func New(w *sim.World, j *invariant.Judge) *Checker {
 		c.owners.ObjectChanged(e)
 		c.tenants.ObjectChanged(e)
 		c.liveness.ObjectChanged(e)
+		c.Connections.ObjectChanged(e)
 	})
 	w.OnFrame = func(from string, p *packet.Packet) {
 		c.frames.Frame(from, p)

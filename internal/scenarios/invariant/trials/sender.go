@@ -65,13 +65,20 @@ func (s *Sender) Peek(rule *invariant.Rule, f func(Prober)) {
 	if !w.CanPeek() {
 		return
 	}
-	fail := func(err error) { s.judge.Decide(rule, invariant.Failf("", "a trial could not be sent: %v", err)) }
+	fail := func(err error) { s.reportError(rule, err) }
 	s.sending = true
 	err := w.Peek(func(probe func(sim.Flow) (sim.Result, error)) { f(Prober{w, probe, fail}) })
 	s.sending = false
 	if err != nil {
 		fail(err)
 	}
+}
+
+func (s *Sender) reportError(rule *invariant.Rule, err error) { s.judge.Record(rule, SendFailed(err)) }
+
+// SendFailed returns the verdict of a rule whose test connection the simulator has rejected with the error err.
+func SendFailed(err error) invariant.Verdict {
+	return invariant.Decide(invariant.Failf("", "a trial could not be sent: %v", err))
 }
 
 // Send opens the connection f and returns its observation. It returns false if f could not be sent at all; a connection

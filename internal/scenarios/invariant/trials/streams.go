@@ -14,6 +14,6 @@ func (s *Sender) PeekStreams(rule *invariant.Rule, visit func(*sim.Conn, sim.Flo
 	err := private.Of(s.cluster.World).PeekStreams(visit)
 	s.sending = false
 	if err != nil {
-		s.judge.Decide(rule, invariant.Failf("", "a trial could not be sent: %v", err))
+		s.reportError(rule, err)
 	}
 }
