@@ -59,7 +59,7 @@ func New(env *tables.Env) *Egress {
 		pods:      map[string]bool{},
 	}
 	v.handovers = handover.New(env, handoverAdapter{e}, v.pipeline)
-	e.exits = &remoteExits{view: v, byPod: map[string][]handover.Exit{}}
+	e.exits = &remoteExits{view: v, byPod: map[string][]podExit{}}
 	// The order matters: each rule reads the tables that the earlier rules derive.
 	v.derivePools()
 	v.deriveHolders()

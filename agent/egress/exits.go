@@ -1,61 +1,107 @@
 package egress
 
 import (
+	"math/bits"
 	"net/netip"
 	"slices"
 
 	"towtank/agent/internal/handover"
 	"towtank/agent/pipeline"
 	"towtank/datapath"
+	"towtank/datapath/openflow"
 )
 
-// remoteExits notifies the node that holds an Egress IP when a Pod of this node stops using that address. The holding
-// node keeps the SNAT with which a connection started. It cannot know that the Pod now has another Egress, or that
-// another Pod has taken over the Pod's address.
+// remoteExits notifies the node that holds an Egress IP when a Pod of this node stops using that address, for all
+// or for some destinations. The holding node keeps the SNAT with which a connection started. It cannot know that the
+// Pod now has another Egress, or that another Pod has taken over the Pod's address.
 type remoteExits struct {
 	*view
-	byPod map[string][]handover.Exit // by Pod, as last realised
+	byPod map[string][]podExit // by Pod, as last realised
+}
+
+// podExit says that a Pod's address uses an Egress IP for one destination network. If to is invalid, it does so for all
+// destinations that have no podExit of their own.
+type podExit struct {
+	handover.Exit
+	to netip.Prefix
 }
 
 // restore recovers which Egress IPs on other nodes a Pod uses, from the flows that an earlier agent process has left.
+// Of the Pod's other exceptions, it recovers only the destination.
 func (r *remoteExits) restore(pod string, flows []datapath.Object) {
 	for _, o := range flows {
-		if from, as, ok := pipeline.ByHolder(o); ok {
-			r.byPod[pod] = append(r.byPod[pod], handover.Exit{Pod: from, As: as})
+		from, as, isRemote := pipeline.ByHolder(o)
+		if to := destinationOf(o); isRemote || to.IsValid() {
+			r.byPod[pod] = append(r.byPod[pod], podExit{handover.Exit{Pod: from, As: as}, to})
 		}
 	}
 }
 
-// update finds the Egress IPs that a Pod has stopped using, and asks the other nodes that hold them to flush the Pod's
-// connections. It is called once the Pod's flows are installed, so that no new connection uses an old address.
+// destinationOf returns the destination network that a flow matches. The result is invalid for other objects, and for a
+// flow that matches all destinations.
+func destinationOf(o datapath.Object) netip.Prefix {
+	f, isFlow := o.(*openflow.Flow)
+	if !isFlow {
+		return netip.Prefix{}
+	}
+	for _, m := range f.Match().Fields() {
+		length := bits.OnesCount64(m.Mask.Hi) + bits.OnesCount64(m.Mask.Lo)
+		switch m.Field {
+		case openflow.IPDst:
+			return netip.PrefixFrom(m.Value.Addr4(), length)
+		case openflow.IPv6Dst:
+			return netip.PrefixFrom(m.Value.Addr6(), length)
+		}
+	}
+	return netip.Prefix{}
+}
+
+// update finds the Egress IPs that a Pod has stopped using for some destination, and asks the other nodes that hold
+// them to flush the Pod's connections. It is called once the Pod's flows are installed, so that no new connection uses
+// an old address.
 func (r *remoteExits) update(pod string) {
 	if r.restoredFlows.Has(pod) {
 		return
 	}
-	var now []handover.Exit
 	var addresses []netip.Addr
+	var now []podExit
 	for _, s := range r.SandboxesOf.Get(pod) {
 		for _, a := range s.IPs {
 			addresses = append(addresses, a.Addr())
+			now = append(now, r.exitsFrom(pod, a.Addr())...)
 		}
 	}
-	for _, x := range r.exitsOf(pod) {
-		for _, a := range addresses {
-			if x.how == selected && x.ip.Is6() == a.Is6() {
-				now = append(now, handover.Exit{Pod: a, As: x.ip})
-			}
-		}
-	}
-	for _, x := range r.byPod[pod] {
-		if !slices.Contains(now, x) && !r.isLocal(x.As) {
-			r.handovers.RequestFlush(x, !slices.Contains(addresses, x.Pod))
-		}
-	}
+	before := r.byPod[pod]
 	for _, x := range now {
-		r.handovers.CancelFlush(x)
+		if !slices.ContainsFunc(before, func(old podExit) bool { return old.Exit == x.Exit }) {
+			r.handovers.CancelFlush(x.Exit)
+		}
+	}
+	hasNewException := func(from netip.Addr) bool {
+		return slices.ContainsFunc(now, func(x podExit) bool {
+			isKnown := slices.ContainsFunc(before, func(old podExit) bool { return old.to == x.to })
+			return x.Pod == from && x.to.IsValid() && !isKnown
+		})
+	}
+	for _, x := range before {
+		hasLostDestinations := !slices.Contains(now, x) || (!x.to.IsValid() && hasNewException(x.Pod))
+		if x.As.IsValid() && !r.isLocal(x.As) && hasLostDestinations {
+			r.handovers.RequestFlush(x.Exit, !slices.Contains(addresses, x.Pod))
+		}
 	}
 	r.byPod[pod] = now
 	if len(now) == 0 {
 		delete(r.byPod, pod)
 	}
+}
+
+// exitsFrom returns the Egress IPs that the given address of a Pod uses.
+func (r *remoteExits) exitsFrom(pod string, from netip.Addr) (exits []podExit) {
+	usual, exceptions := r.routesOf(pod, from.Is6()).flatten(from.Is6())
+	for _, x := range append(routes{{exit: usual}}, exceptions...) {
+		if x.how == selected {
+			exits = append(exits, podExit{handover.Exit{Pod: from, As: x.ip}, x.to})
+		}
+	}
+	return exits
 }
