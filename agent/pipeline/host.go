@@ -578,6 +578,10 @@ func (n *Node) OwnExternal(l *List, ip, virtual netip.Addr, proto uint8, port ui
 	}
 	n.StandInRoute(l, virtual)
 	// A process on the node can connect only to an address for which the node has a route.
+	if n.isBlackholed(ip) { // no other machine can be reached at this address
+		n.routeViaBridge(l, hostPrefix(ip))
+		return
+	}
 	r, err := host.NewRoute(host.Route{Dst: hostPrefix(ip), Via: ServiceVIP(v6), Dev: n.Cfg.ToHost.Name, Onlink: true,
 		Table: fallbackTable})
 	Add(l, r, err)

@@ -3,6 +3,7 @@ package pipeline
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 
 	"towtank/agent/config"
 	"towtank/agent/internal/state"
@@ -120,6 +121,12 @@ func (n *Node) dropUnknownPods(l *List, v6 bool) {
 		rule(l, v6, "mangle", chainEncrypted, bandEncrypted+2, "-d %s ! -o %s -m addrtype ! --dst-type LOCAL -j DROP",
 			cidr.Masked(), n.Cfg.ToHost.Name)
 	}
+}
+
+// isBlackholed reports whether a route of dropUnknownPods covers the address.
+func (n *Node) isBlackholed(ip netip.Addr) bool {
+	contains := func(cidr netip.Prefix) bool { return cidr.Contains(ip) }
+	return n.requiresEncryption() && slices.ContainsFunc(n.Cfg.ClusterCIDRs, contains)
 }
 
 // dropForgedPods adds the iptables rules that drop forwarded packets with a source address in the cluster CIDRs, unless
