@@ -78,21 +78,40 @@ func (c sourceCheck) locate(a netip.Addr) location {
 	case v.Cfg.IsPodAddress(a) || c.wanted(datapath.SourceKey(a)) != nil:
 		return atLocalPod
 	}
-	name := v.NodeOfPooled(a)
-	if name == "" {
-		name = v.NodeOfPods(a)
-	}
-	home := v.Nodes.Get(name)
-	if home == nil || name == v.Cfg.NodeName {
-		return atOutside
-	}
-	switch peer := v.WayTo(home, a.Is6()); {
+	switch peer := c.wayToPod(a); {
 	case !peer.IsValid():
 		return atOutside
 	case v.Cfg.NeedsTunnel(peer):
 		return atTunnelledPod
 	}
 	return atRoutedPod
+}
+
+// wayToPod returns the address of the other node to which this node sends the packets for the Pod address a. The result
+// is invalid if a is not the address of a Pod on another node.
+func (c sourceCheck) wayToPod(a netip.Addr) netip.Addr {
+	v := c.node.view
+	name := v.NodeOfPooled(a)
+	if name == "" {
+		name = v.NodeOfPods(a)
+	}
+	home := v.Nodes.Get(name)
+	if home == nil || name == v.Cfg.NodeName {
+		return netip.Addr{}
+	}
+	return v.WayTo(home, a.Is6())
+}
+
+// isSourceTowards reports whether source is the node's address on the device by which PeerRoutes sends the packets for
+// the Pod. It returns true if there is no such route, because the host's own routes then choose the device.
+func (c sourceCheck) isSourceTowards(pod, source netip.Addr) bool {
+	peer := c.wayToPod(pod)
+	for _, device := range c.node.Cfg.Interfaces() {
+		if own := device.Address(pod.Is6()); own.Contains(peer) {
+			return own.Addr() == source
+		}
+	}
+	return true
 }
 
 // isStaleOnHost checks an entry of the host. If the client is another machine, only other software translates its
@@ -115,7 +134,7 @@ func (c sourceCheck) isStaleOnHost(e datapath.ConntrackEntry) bool {
 		entersBridge := to == atBridge || to == atLocalPod || to == atTunnelledPod
 		return entersBridge && source == client && client != gateway
 	case client == ServiceVIP(client.Is6()):
-		return !c.isNodeSource(source)
+		return !c.isNodeSource(source) || (to == atRoutedPod && !c.isSourceTowards(e.ReplySrc.Addr(), source))
 	case !from.isPod() || to == atBridge:
 		return false
 	case to.isPod():
