@@ -132,8 +132,8 @@ func (r *Runner) validateStep(st lang.Step) error {
 		}
 		return r.checkUnused(t.IPs, t.Node.Name)
 	case lang.Nodes:
-		if o := r.fileOpts; o.NoSNAT && config.Traffic(o.Traffic) != config.NoEncap {
-			return callErrorf("the option noSNAT needs traffic=noEncap, found %s", o.Traffic)
+		if o := r.fileOpts; o.NoSNAT && config.Traffic(o.Traffic) == config.Encap {
+			return callErrorf("the option noSNAT needs traffic=noEncap or hybrid, found %s", o.Traffic)
 		}
 	case lang.NodeSetting:
 		isSet := map[string]bool{

@@ -64,7 +64,7 @@ type Config struct {
 	FastPath bool `json:",omitempty"`
 	// UntrackedGossip exempts the gossip port from conntrack, so that no proxy can translate it.
 	UntrackedGossip bool `json:",omitempty"`
-	// NoSNAT lets Pods without an Egress leave the cluster with their own address. It needs the traffic mode NoEncap.
+	// NoSNAT lets Pods without an Egress leave the cluster with their own address. It needs NoEncap or Hybrid.
 	NoSNAT bool `json:",omitempty"`
 	// TransportInterface names the uplink. If it is empty, the uplink is the device with the Node's InternalIP.
 	TransportInterface string `json:",omitempty"`

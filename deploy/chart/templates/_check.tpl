@@ -6,8 +6,8 @@
 {{- if not (regexMatch `^([-.0-9a-zA-Z]*|[0-9a-fA-F]*:[0-9a-fA-F]*:[0-9a-fA-F:.]*)$` .Values.apiServer.host) -}}
   {{- fail (printf "apiServer.host: found %q, allowed: a name or an address, without a port" .Values.apiServer.host) -}}
 {{- end -}}
-{{- if and .Values.settings.noSNAT (ne (toString .Values.settings.trafficMode) "noEncap") -}}
-  {{- fail "settings.noSNAT: needs settings.trafficMode noEncap" -}}
+{{- if and .Values.settings.noSNAT (not (has (toString .Values.settings.trafficMode) (list "noEncap" "hybrid"))) -}}
+  {{- fail "settings.noSNAT: needs settings.trafficMode noEncap or hybrid" -}}
 {{- end -}}
 {{- with .Values.ovs.bridgedUplink -}}
   {{- if not $.Values.ovs.enabled -}}

@@ -71,7 +71,7 @@ var Table = []Setting{
 		Simulation: Simulated,
 		Topic:      topicPods,
 		Description: "Pods without an Egress [leave the cluster with their own address](nodes.md#routable-pods). " +
-			"It needs `trafficMode: noEncap`.",
+			"It needs `trafficMode` `noEncap` or `hybrid`.",
 	},
 	{
 		Name:        "mtu",
