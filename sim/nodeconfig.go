@@ -34,6 +34,10 @@ func (n *Node) readNodeConfig() error {
 		return fmt.Errorf("there is no Node %s", n.name)
 	}
 	l := &learnedConfig{version: boundary.VersionOf(node)}
+	node, err := nodeconfig.WithOwnAddresses(node, n.listAddresses)
+	if err != nil {
+		return err
+	}
 	if err := nodeconfig.Learn(&l.Config, node, n.findAddress); err != nil {
 		return err
 	}
@@ -105,6 +109,7 @@ func (p *proc) restartWhenOutdated(cfg *config.Config) {
 			Config:  cfg,
 			Version: n.nodeConfig.version,
 			Find:    n.findAddress,
+			List:    n.listAddresses,
 			Clock:   clockSeam{p},
 			Restart: restartProcess,
 		}

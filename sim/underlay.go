@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
+	hostobjects "towtank/datapath/host"
 	"towtank/internal/agent/nodeconfig"
 	"towtank/internal/lib/private"
 	"towtank/internal/sim/underlay"
@@ -90,13 +91,19 @@ func (w *World) isManagement(a netip.Addr) bool {
 
 // listAddresses is the simulator's version of nodeconfig.List.
 func (n *Node) listAddresses(name string) (places []nodeconfig.Place, _ error) {
-	link := n.ns.Link(name)
-	if link == nil {
+	links := n.ns.Links()
+	if name != nodeconfig.AllLinks {
+		links = slices.DeleteFunc(slices.Clone(links), func(l *host.Link) bool { return l.Name() != name })
+	}
+	if len(links) == 0 {
 		return nil, nodeconfig.ErrNoLink
 	}
-	for _, p := range private.Of(n.ns).ListAddresses(name) {
-		if !link.IsDeprecated(p.Addr()) {
-			places = append(places, nodeconfig.Place{Subnet: p, Link: name, MTU: link.MTU()})
+	for _, link := range links {
+		for _, a := range private.Of(n.ns).ListAddresses(link.Name()) {
+			places = append(places, nodeconfig.Place{
+				Subnet: a.Prefix, Link: link.Name(), MTU: link.MTU(),
+				IsAdded: a.Proto == hostobjects.ProtoTowtank, IsUnfit: a.Deprecated,
+			})
 		}
 	}
 	return places, nil

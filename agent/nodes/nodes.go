@@ -45,6 +45,7 @@ func New(env *tables.Env) *Nodes {
 	clearUnavailable(env, own)
 	publishKey(env, own)
 	publishTransport(env, own)
+	publishCorrections(env, own)
 	return &Nodes{c}
 }
 
@@ -52,9 +53,7 @@ func New(env *tables.Env) *Nodes {
 // Members.SetPeers. The rule runs once the Nodes have synced, and again whenever the addresses change.
 func syncGossipPeers(env *tables.Env) {
 	s := state.Of(env)
-	peers := reads.Project(s.Nodes.Table, func(_ string, n *corev1.Node) (netip.Addr, bool) {
-		return state.GossipAddress(n)
-	})
+	peers := state.GossipAddresses(s)
 	s.Graph.Rule(func() {
 		if s.View.Synced(boundary.KindNode) {
 			env.Members.SetPeers(maps.Clone(peers.All()))

@@ -7,6 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/agent/config"
 	"towtank/agent/tables"
@@ -43,6 +44,12 @@ func (n *network) handle(e boundary.ObjectEvent) bool {
 		n.clusterIPs[ip] = e.Key
 	}
 	return !slices.Equal(before, now)
+}
+
+// noteHolder applies the status of an Egress, or of a Service in that form. eg is nil if the object is gone. If a Node
+// later reports an address that it holds as its InternalIP, the address stays allocated; see package misreport.
+func (n *network) noteHolder(key string, eg *v1beta1.Egress) {
+	n.Apply(boundary.ObjectEvent{Kind: boundary.KindEgress, Key: key, Object: eg})
 }
 
 func clusterIPs(s *corev1.Service) []netip.Addr {

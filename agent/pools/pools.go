@@ -79,6 +79,7 @@ func (c *Controller) Handle(ev any) {
 		case boundary.KindEgress:
 			before := c.egress(e.Key)
 			eg, _ := e.Object.(*v1beta1.Egress)
+			c.network.noteHolder(e.Key, eg)
 			c.egressChanged(e.Key, eg)
 			if sameRequest(before, c.egress(e.Key)) {
 				return // Most changes are writes by this controller or by the holder of the address.
@@ -86,6 +87,7 @@ func (c *Controller) Handle(ev any) {
 		case boundary.KindService:
 			svc, _ := e.Object.(*corev1.Service)
 			c.network.handle(e)
+			c.network.noteHolder(e.Key, serviceip.Egress(svc, serviceip.Agent))
 			c.warnOfSecondWriter(svc)
 			c.egressChanged(e.Key, serviceip.Egress(svc, serviceip.Controller))
 		case boundary.KindExternalIPPool:

@@ -22,6 +22,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/apis/crd/v1beta1/clientset"
 	"towtank/agent/boundary"
+	"towtank/internal/agent/misreport"
 )
 
 // apiKinds has the client functions for each kind that the agent or the controller reads or writes, except for
@@ -68,7 +69,7 @@ func nodeKind() apiKind {
 	k.updateStatus = func(ctx context.Context, c *Cluster, o runtime.Object) (runtime.Object, error) {
 		node := o.(*corev1.Node)
 		annotations := map[string]any{}
-		for _, name := range []string{boundary.PublicKeyAnnotation, boundary.TransportAnnotation} {
+		for _, name := range []string{boundary.PublicKeyAnnotation, boundary.TransportAnnotation, misreport.Annotation} {
 			annotations[name] = nil // null removes it
 			if value, ok := node.Annotations[name]; ok {
 				annotations[name] = value

@@ -890,13 +890,14 @@ spec:
   - message: the token is not bound to a Pod on a node
     reason: Forbidden
     expression: variables.node != ''
-  - message: an agent may not change metadata, except for the WireGuard public key and transport addresses of a Node
+  - message: an agent may not change metadata, except for the WireGuard public key and the addresses of a Node
     reason: Forbidden
     expression: >-
       variables.resource == 'events' || ['labels', 'finalizers', 'ownerReferences', 'generateName'].all(
         field, variables.new.metadata[?field] == variables.old.metadata[?field]) &&
       [variables.annotations, variables.oldAnnotations].all(annotations, annotations.all(key,
-        variables.resource == 'nodes' && key in ['towtank.io/wireguard-public-key', 'towtank.io/transport-addresses'] ||
+        variables.resource == 'nodes' && key in ['towtank.io/wireguard-public-key', 'towtank.io/transport-addresses',
+          'towtank.io/corrected-addresses'] ||
         variables.annotations[?key] == variables.oldAnnotations[?key]))
   - message: an agent may change only its own Node
     reason: Forbidden

@@ -46,7 +46,11 @@ func TestAddressOrderMatchesLinux(t *testing.T) {
 		for line := range strings.Lines(string(out)) {
 			want = append(want, netip.MustParsePrefix(strings.Fields(line)[3]))
 		}
-		if got := private.Of(model.n).ListAddresses("r1"); !slices.Equal(got, want) {
+		var got []netip.Prefix
+		for _, a := range private.Of(model.n).ListAddresses("r1") {
+			got = append(got, a.Prefix)
+		}
+		if !slices.Equal(got, want) {
 			t.Fatalf("after %s\nthe model lists %v\nLinux lists %v", c, got, want)
 		}
 	}

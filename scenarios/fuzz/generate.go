@@ -87,6 +87,8 @@ type generator struct {
 	rng     *rand.Rand // the random source of the current step; see reseed
 	// fewClusterIPs is set if the Service CIDRs are so small that every address may be taken.
 	fewClusterIPs bool
+	// setsInternalIPs is set if a step writes the InternalIPs that nodes have without the option transportInterface.
+	setsInternalIPs bool
 	clusterState
 	faultState
 	err error

@@ -28,6 +28,9 @@ func (g *generator) addOwnershipIncidents() {
 	g.tempPool()
 	g.tempEgress("")
 	o.pod = g.tempPod(episodeNS, o.order[len(o.order)-1], "app=victim")
+	if o.newIPByNode[o.order[0]] == "" && g.chance(30) {
+		o.kubeletReportsEgressIP()
+	}
 	incidents := []func(){o.standbyIsCutOff, o.allAgentsRestart, o.cableIsPulled, o.holderBootsWithoutAPI,
 		o.autoscalerRemovesHolder, o.poolIsReplaced, o.nextPodHasAnotherEgress}
 	for _, i := range g.rng.Perm(len(incidents))[:3] {
@@ -129,6 +132,33 @@ func (o ownershipEpisode) autoscalerRemovesHolder() {
 		o.add(`patch node %s {"spec":{"taints":[{"key":%q,"effect":"NoSchedule"}]}}`, o.order[0], key)
 	})
 	o.add(`patch node %s {"spec":{"taints":null}}`, o.order[0])
+}
+
+// kubeletReportsEgressIP makes the Egress IP the InternalIP of its holder for a while, as Talos does. An agent or the
+// controller restarts meanwhile.
+func (o ownershipEpisode) kubeletReportsEgressIP() {
+	holder := o.order[0]
+	report := func(ips []string) {
+		var list []string
+		for _, ip := range ips {
+			list = append(list, fmt.Sprintf(`{"type":"InternalIP","address":%q}`, ip))
+		}
+		o.add(`patch node %s {"status":{"addresses":[%s]}}`, holder, strings.Join(list, ","))
+	}
+	k := 11 + slices.Index(o.nodes, holder)
+	own := strings.Split(o.inFamilies(fmt.Sprint("172.18.0.", k), fmt.Sprint("fd00:18::", k)), ",")
+	egressIP, _ := o.poolAddresses()
+	o.add(`patch egress stage {"spec":{"egressIP":%q}}`, egressIP)
+	o.add("settle")
+	o.placeOn(holder)
+	o.withConnection(func() {
+		report(append([]string{egressIP}, own[1:]...))
+		o.converge()
+		o.add("agent %s restart", pick(o.generator, holder, o.order[1], "controller"))
+		o.converge()
+		report(own)
+	})
+	o.setsInternalIPs = true
 }
 
 // poolIsReplaced makes two Egresses request addresses in the reverse of their original order. It creates a second

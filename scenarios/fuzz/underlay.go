@@ -19,13 +19,14 @@ func (g *generator) addUnderlayOptions() {
 	if g.cfg.Profile == SweepProfile || g.usesAntrea || g.keepsAntrea {
 		return
 	}
-	if g.chance(8) {
+	if g.chance(8) && !g.setsInternalIPs {
 		g.prependOption(underlay.TransportInterface, "eth0")
 	}
 	// External hosts have routes only to the Pod CIDRs, and a dirty node masquerades Pods by flannel's rules.
 	hasIPPool := func(m lang.Manifest) bool { return bytes.Contains(m.Data, []byte("kind: IPPool")) }
 	routable := !slices.ContainsFunc(g.files, hasIPPool) && !g.usesNetworks && !g.dirty
-	if config.Traffic(g.opts.Traffic) == config.NoEncap && routable && g.chance(50) {
+	isRouted := slices.Contains([]config.Traffic{config.NoEncap, config.Hybrid}, config.Traffic(g.opts.Traffic))
+	if isRouted && routable && g.chance(50) {
 		g.prependOption(underlay.NoSNAT, "true")
 	}
 }

@@ -120,7 +120,7 @@ func internalIP(n *corev1.Node, v6 bool) netip.Addr {
 	if n == nil {
 		return netip.Addr{}
 	}
-	return underlay.FirstInternalIP(n.Status.Addresses, v6)
+	return underlay.FirstInternalIP(underlay.Reported(n), v6)
 }
 
 // podNetworks returns the Pod CIDRs of a node.

@@ -87,10 +87,10 @@ func finalTarget(c *chain, applies func(*chain, *rule) bool) host.Target {
 }
 
 // ListAddresses returns the IPv4 and then the IPv6 addresses of the named link, in the order of a netlink dump.
-func (p privateNetns) ListAddresses(link string) (list []netip.Prefix) {
+func (p privateNetns) ListAddresses(link string) (list []host.Address) {
 	l := p.ns.links[link]
 	for _, a := range slices.Concat(l.listedAddresses(ipv4), l.listedAddresses(ipv6)) {
-		list = append(list, a.Prefix)
+		list = append(list, a.Address)
 	}
 	return list
 }

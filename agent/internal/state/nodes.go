@@ -11,6 +11,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/internal/reads"
+	"towtank/internal/agent/misreport"
 )
 
 // Node has the fields of a Kubernetes Node that are needed to reach it and its Pods.
@@ -22,6 +23,7 @@ type Node struct {
 	// internal has the first InternalIPs. transport has the addresses in boundary.TransportAnnotation, or else the
 	// same addresses as internal.
 	internal, transport addressPair
+	misreports          misreport.List // the corrections that were applied to the InternalIPs
 }
 
 // addressPair has at most one address of each IP family.
@@ -77,13 +79,21 @@ func traitsOf(n *corev1.Node) *Traits {
 
 // GossipAddress returns the address that the agent on the Node n uses for gossip: its transport address, preferably
 // IPv4. It returns false if the Node has no such address or runs Windows.
-func GossipAddress(n *corev1.Node) (netip.Addr, bool) {
-	node := NodeOf(n)
+func GossipAddress(n *corev1.Node) (netip.Addr, bool) { return gossipAddress(NodeOf(n), n.Labels) }
+
+// GossipAddresses returns a table with the GossipAddress of each Node that has one.
+func GossipAddresses(s *State) *reads.Table[string, netip.Addr] {
+	return reads.Project(s.Nodes.Table, func(name string, n *corev1.Node) (netip.Addr, bool) {
+		return gossipAddress(s.View.Nodes.Peek(name), n.Labels)
+	})
+}
+
+func gossipAddress(node *Node, labels map[string]string) (netip.Addr, bool) {
 	a, ok := node.Transport(false)
 	if !ok {
 		a, ok = node.Transport(true)
 	}
-	return a, ok && !(&Traits{Labels: n.Labels}).Windows()
+	return a, ok && !(&Traits{Labels: labels}).Windows()
 }
 
 // announcesRemoval reports whether a taint is one that the cluster autoscaler or Karpenter sets before it drains a
@@ -110,16 +120,25 @@ func NodeOf(n *corev1.Node) *Node {
 	if n == nil {
 		return &Node{}
 	}
+	return nodeWith(n, misreport.Of(n))
+}
+
+// nodeWith extracts a Node from the API object, and applies the given corrections to its InternalIPs.
+func nodeWith(n *corev1.Node, corrections misreport.List) *Node {
 	out := &Node{Created: n.CreationTimestamp.Unix(), KubeletPort: n.Status.DaemonEndpoints.KubeletEndpoint.Port}
 	for _, a := range n.Status.Addresses {
 		ip, err := boundary.ParseAddr(a.Address)
 		if err != nil || (a.Type != corev1.NodeInternalIP && a.Type != corev1.NodeExternalIP) {
 			continue
 		}
-		out.Addresses = append(out.Addresses, ip)
 		if a.Type == corev1.NodeInternalIP {
+			if own := corrections.Own(ip); own != ip {
+				out.misreports = append(out.misreports, misreport.Correction{Reported: ip, Own: own})
+				ip = own
+			}
 			out.internal.add(ip)
 		}
+		out.Addresses = append(out.Addresses, ip)
 	}
 	out.transport = cmp.Or(publishedTransport(n), out.internal)
 	for _, ip := range []netip.Addr{out.transport.v4, out.transport.v6} {
@@ -170,7 +189,9 @@ func (t *Traits) Windows() bool { return t.Labels[corev1.LabelOSStable] == "wind
 func (s *State) indexNodes() {
 	v := s.View
 	nodes := s.Nodes.Table
-	v.Nodes = reads.Project(nodes, func(_ string, n *corev1.Node) (*Node, bool) { return NodeOf(n), true })
+	v.Nodes = reads.Project(nodes, func(name string, n *corev1.Node) (*Node, bool) {
+		return v.correctedNode(name, n), true
+	})
 	v.NodeTraits = reads.Project(nodes, func(_ string, n *corev1.Node) (*Traits, bool) { return traitsOf(n), true })
 	v.zones = reads.Project(nodes, func(name string, n *corev1.Node) (string, bool) {
 		return n.Labels[corev1.LabelTopologyZone], name == v.Cfg.NodeName

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -19,6 +20,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/config"
 	"towtank/agent/shell"
+	"towtank/datapath/linux"
 	"towtank/internal/agent/nodeconfig"
 	"towtank/internal/agent/restart"
 )
@@ -67,6 +69,10 @@ func nodeConfig(ctx context.Context, o Options, lacks *shell.Lacks) (*config.Con
 // returns the local links that have one of the Node's addresses, and list returns the addresses of a link.
 func configOf(s *Settings, node *corev1.Node, find nodeconfig.Find, list nodeconfig.List) (*config.Config, error) {
 	c := s.file().Config()
+	node, err := nodeconfig.WithOwnAddresses(node, list)
+	if err != nil {
+		return nil, err
+	}
 	if err := nodeconfig.Learn(c, node, find); err != nil {
 		return nil, err
 	}
@@ -113,28 +119,53 @@ func (o *Options) listAddresses(name string) ([]nodeconfig.Place, error) {
 		return nil, err
 	}
 	defer h.Close()
-	link, err := h.LinkByName(name)
-	if errors.As(err, new(netlink.LinkNotFoundError)) {
+	links, err := h.LinkList()
+	if err != nil {
+		return nil, fmt.Errorf("links: %w", err)
+	}
+	byIndex := map[int]*netlink.LinkAttrs{}
+	for _, link := range links {
+		if a := link.Attrs(); name == nodeconfig.AllLinks || a.Name == name || slices.Contains(a.AltNames, name) {
+			byIndex[a.Index] = a
+		}
+	}
+	if len(byIndex) == 0 {
 		return nil, nodeconfig.ErrNoLink
 	}
-	if err != nil {
-		return nil, err
-	}
-	addresses, err := h.AddrList(link, netlink.FAMILY_ALL)
+	addresses, err := h.AddrList(nil, netlink.FAMILY_ALL)
 	if err != nil {
 		return nil, fmt.Errorf("addresses: %w", err)
+	}
+	added, err := o.addedAddresses()
+	if err != nil {
+		return nil, err
 	}
 	const unfit = unix.IFA_F_DEPRECATED | unix.IFA_F_TEMPORARY | unix.IFA_F_DADFAILED
 	var places []nodeconfig.Place
 	for _, a := range addresses {
-		ip, _ := netip.AddrFromSlice(a.IP)
-		ones, _ := a.Mask.Size()
-		subnet := netip.PrefixFrom(ip.Unmap(), ones)
-		if subnet.Addr().Is4() || a.Flags&unfit == 0 {
-			places = append(places, nodeconfig.Place{Subnet: subnet, Link: link.Attrs().Name, MTU: link.Attrs().MTU})
+		link := byIndex[a.LinkIndex]
+		if link == nil {
+			continue
 		}
+		ip, _ := netip.AddrFromSlice(a.IP)
+		ip = ip.Unmap()
+		ones, _ := a.Mask.Size()
+		places = append(places, nodeconfig.Place{
+			Subnet: netip.PrefixFrom(ip, ones), Link: link.Name, MTU: link.MTU,
+			IsAdded: slices.Contains(added, ip), IsUnfit: ip.Is6() && a.Flags&unfit != 0,
+		})
 	}
 	return places, nil
+}
+
+// addedAddresses returns the addresses that Towtank has added in the node's network namespace.
+func (o *Options) addedAddresses() (added []netip.Addr, err error) {
+	err = fmt.Errorf("cannot enter the network namespace %s", o.Netns)
+	runInNetns(o.Netns, func() bool {
+		added, err = linux.AddedAddresses(filepath.Join(o.StateDir, "state.json"))
+		return true
+	})
+	return added, err
 }
 
 // restartOnChange returns a wrapper of the given event handler. The wrapper stops the agent with restart.ErrNeeded if
@@ -146,7 +177,8 @@ func (n *node) restartOnChange(cfg *config.Config, handle func(any)) func(any) {
 		n.stop(err)
 	}
 	watcher := &nodeconfig.Watcher{
-		Config: cfg, Version: n.nodeVersion, Find: n.o.findAddress, Clock: n.clock, Restart: requestRestart,
+		Config: cfg, Version: n.nodeVersion, Find: n.o.findAddress, List: n.o.listAddresses, Clock: n.clock,
+		Restart: requestRestart,
 	}
 	var versions restart.Versions
 	return func(ev any) {

@@ -30,9 +30,11 @@ func machine(ip netip.Addr) (places []nodeconfig.Place, _ error) {
 	return places, nil
 }
 
+func noAddresses(string) ([]nodeconfig.Place, error) { return nil, nil }
+
 // outdated returns the reason for which an agent restarts after an event, or nil.
 func outdated(c *config.Config, ev any, find nodeconfig.Find) (reason error) {
-	w := nodeconfig.Watcher{Config: c, Find: find, Restart: func(err error) { reason = err }}
+	w := nodeconfig.Watcher{Config: c, Find: find, List: noAddresses, Restart: func(err error) { reason = err }}
 	w.Handle(ev)
 	return reason
 }
@@ -82,7 +84,7 @@ func TestUplinkAndMTU(t *testing.T) {
 		{name: "no Pod CIDR", ips: "172.18.0.11", err: "no spec.podCIDRs"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			got, err := configOf(&Settings{TrafficMode: c.mode}, nodeOf(c.cidrs, c.ips), machine, nil)
+			got, err := configOf(&Settings{TrafficMode: c.mode}, nodeOf(c.cidrs, c.ips), machine, noAddresses)
 			if c.err != "" {
 				if err == nil || !strings.Contains(err.Error(), c.err) {
 					t.Fatalf("%v, want %q", err, c.err)

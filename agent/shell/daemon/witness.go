@@ -182,13 +182,15 @@ func (w *witnesses) routerProbes() (probes []func() bool) {
 	return probes
 }
 
-// inNetns runs f in the node's network namespace, and returns its result. It returns false if it cannot enter the
-// namespace.
-func (w *witnesses) inNetns(f func() bool) bool {
-	if w.netns == "" {
+func (w *witnesses) inNetns(f func() bool) bool { return runInNetns(w.netns, f) }
+
+// runInNetns runs f in the named network namespace, or in the current one if the name is empty, and returns its result.
+// It returns false if it cannot enter the namespace.
+func runInNetns(name string, f func() bool) bool {
+	if name == "" {
 		return f()
 	}
-	ns, err := netns.GetFromName(w.netns)
+	ns, err := netns.GetFromName(name)
 	if err != nil {
 		return false
 	}

@@ -20,7 +20,13 @@ type Place struct {
 	Subnet netip.Prefix // the address with its prefix length
 	Link   string
 	MTU    int // of the link, in bytes
+	// IsAdded is set for an address that Towtank has added. IsUnfit is set for an IPv6 address that cannot be a lasting
+	// source, such as a deprecated or temporary one. Only a List function sets these two fields.
+	IsAdded, IsUnfit bool
 }
+
+// isUsable reports whether the address can be the node's own.
+func (p Place) isUsable() bool { return !p.IsAdded && !p.IsUnfit && p.Subnet.Addr().IsGlobalUnicast() }
 
 // Find is a function that returns all links on which an address is configured, ordered by link index.
 type Find func(netip.Addr) ([]Place, error)

@@ -15,8 +15,10 @@ import (
 // ErrNoLink is the error of a List function for a link that does not exist.
 var ErrNoLink = errors.New("the node has no interface of this name")
 
-// List is a function that returns the addresses of the named link, in the kernel's order. It leaves out the IPv6
-// addresses that are unfit as a lasting source: deprecated ones, such as Egress IPs, and temporary ones.
+// AllLinks makes a List function return the addresses of all links.
+const AllLinks = ""
+
+// List is a function that returns the addresses of the named link, in the kernel's order.
 type List func(link string) ([]Place, error)
 
 // UseTransportInterface makes c.TransportInterface the uplink, if it is set. Call it after Learn. The interface needs
@@ -55,23 +57,28 @@ func usable(v6 bool) string {
 	if v6 {
 		return "global IPv6 address that is neither deprecated nor temporary"
 	}
-	return "IPv4 address with a subnet; a /32 counts only if the Node lists it"
+	return "IPv4 address, other than Egress and load-balancer IPs"
 }
 
 // chooseAddress picks the transport address of one IP family among the addresses of a link. It prefers the address that
-// the Node already names, so that a restart changes nothing. Otherwise it takes the first global address. It skips an
-// IPv4 /32 that the Node does not list, because Egress IPs and the virtual addresses of other software have that form.
-func chooseAddress(places []Place, node *corev1.Node, v6 bool) (first Place, found bool) {
+// the Node already names, so that a restart changes nothing. Otherwise it takes the first global address. A /32 or /128
+// that the Node does not list comes last, because the floating addresses of other software have that form.
+func chooseAddress(places []Place, node *corev1.Node, v6 bool) (Place, bool) {
 	published, _ := tables.NodeTransport(node, v6)
-	for _, at := range places {
-		ip := at.Subnet.Addr()
-		if ip == published {
-			return at, true
+	rank := func(at Place) int {
+		switch ip := at.Subnet.Addr(); {
+		case ip == published:
+			return 0
+		case !at.Subnet.IsSingleIP() || slices.Contains(InternalIPs(node), ip):
+			return 1
 		}
-		mayMove := ip.Is4() && at.Subnet.IsSingleIP() && !slices.Contains(InternalIPs(node), ip)
-		if !found && ip.Is6() == v6 && ip.IsGlobalUnicast() && !mayMove {
-			first, found = at, true
-		}
+		return 2
 	}
-	return first, found
+	places = slices.DeleteFunc(slices.Clone(places), func(at Place) bool {
+		return !at.isUsable() || at.Subnet.Addr().Is6() != v6
+	})
+	if len(places) == 0 {
+		return Place{}, false
+	}
+	return slices.MinFunc(places, func(a, b Place) int { return rank(a) - rank(b) }), true
 }

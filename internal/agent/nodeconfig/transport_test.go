@@ -21,6 +21,9 @@ func TestTransportAddress(t *testing.T) {
 		{"after an Egress IP", "eth1", "10.0.0.50/32 169.254.1.1/16 10.0.0.1/24", "", "10.0.0.1/24 on eth1"},
 		{"the link of the InternalIP", "eth0", "", "", "172.18.0.11/16 on eth0, MTU 1450"},
 		{"only an Egress IP", "eth1", "10.0.0.50/32", "", "transportInterface eth1: the interface has no IPv4 address"},
+		{"a published Egress IP", "eth1", "10.0.0.50/32 10.0.0.1/24", "10.0.0.50", "10.0.0.1/24 on eth1"},
+		{"after a floating address", "eth1", "10.0.0.9/32 10.0.0.1/24", "", "10.0.0.1/24 on eth1"},
+		{"only a /32", "eth1", "10.0.0.50/32 10.0.0.1/32", "", "10.0.0.1/32 on eth1"},
 		{"no link", "eth9", "", "", "node n1: transportInterface eth9: the node has no interface of this name"},
 	} {
 		node := &corev1.Node{}
@@ -34,7 +37,8 @@ func TestTransportAddress(t *testing.T) {
 				return nil, ErrNoLink
 			}
 			for _, text := range strings.Fields(c.onEth1) {
-				places = append(places, Place{netip.MustParsePrefix(text), link, 9000})
+				subnet := netip.MustParsePrefix(text)
+				places = append(places, Place{Subnet: subnet, Link: link, MTU: 9000, IsAdded: text == "10.0.0.50/32"})
 			}
 			return places, nil
 		})
@@ -45,4 +49,15 @@ func TestTransportAddress(t *testing.T) {
 		}
 		NewWithT(t).Expect(got).To(ContainSubstring(c.want), c.name)
 	}
+}
+
+// Linux lists the newest IPv6 address first.
+func TestFloatingIPv6AddressIsNotTheTransportAddress(t *testing.T) {
+	floating := Place{Subnet: netip.MustParsePrefix("fd00::9/128")}
+	temporary := Place{Subnet: netip.MustParsePrefix("fd00::8/64"), IsUnfit: true}
+	own := Place{Subnet: netip.MustParsePrefix("fd00::1/64")}
+	got, _ := chooseAddress([]Place{floating, temporary, own}, &corev1.Node{}, true)
+	NewWithT(t).Expect(got).To(Equal(own))
+	got, _ = chooseAddress([]Place{temporary, floating}, &corev1.Node{}, true)
+	NewWithT(t).Expect(got).To(Equal(floating), "the only address that is left")
 }

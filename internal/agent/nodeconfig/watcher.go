@@ -30,6 +30,7 @@ type Watcher struct {
 	// Version is the resource version of the Node that Learn has read. The first list of a watch may be older.
 	Version uint64
 	Find    Find
+	List    List
 	Clock   boundary.Clock
 	// Restart is called with an error that wraps restart.ErrNeeded.
 	Restart func(error)
@@ -49,7 +50,10 @@ func (w *Watcher) Handle(ev any) bool {
 		if node == nil || node.Name != w.Config.NodeName || boundary.VersionOf(node) < w.Version {
 			return true
 		}
-		return w.restartIfChanged(w.nodeChange(node))
+		if w.nodeChange(node) == "" {
+			return true
+		}
+		return w.restartIfChanged(w.nodeChange(w.withOwnAddresses(node)))
 	case datapath.LinkEvent:
 		if e.Name == w.Config.Uplink {
 			w.checkUplink()
@@ -60,6 +64,22 @@ func (w *Watcher) Handle(ev any) bool {
 		}
 	}
 	return true
+}
+
+// internal returns the device that has the Node's InternalIPs.
+func (w *Watcher) internal() config.Interface {
+	devices := w.Config.Interfaces()
+	return devices[len(devices)-1]
+}
+
+// withOwnAddresses applies WithOwnAddresses, and prefers the addresses that the agent uses. If that fails, it returns
+// the Node unchanged, so that the agent restarts and reads the links again.
+func (w *Watcher) withOwnAddresses(node *corev1.Node) *corev1.Node {
+	corrected, err := WithOwnAddresses(node, w.List, w.internal().V4.Addr(), w.internal().V6.Addr())
+	if err != nil {
+		return node
+	}
+	return corrected
 }
 
 // restartIfChanged restarts the agent if the string reason is not empty. That string describes how the node's
@@ -106,7 +126,7 @@ func (w *Watcher) uplinkChange() (string, error) {
 		case err != nil:
 			return "", err
 		case len(places) == 0:
-		case slices.Contains(places, Place{own, c.Uplink, c.UplinkMTU}):
+		case slices.Contains(places, Place{Subnet: own, Link: c.Uplink, MTU: c.UplinkMTU}):
 			change = ""
 		default:
 			now := places[0]
@@ -129,8 +149,7 @@ func (w *Watcher) nodeChange(node *corev1.Node) string {
 		return fmt.Sprintf("spec.podCIDRs changed to %v from %v", now, was)
 	}
 	ips := InternalIPs(node)
-	devices := c.Interfaces()
-	internal := devices[len(devices)-1]
+	internal := w.internal()
 	for _, v6 := range []bool{false, true} {
 		if ip := internal.Address(v6).Addr(); ip.IsValid() && hasFamily(ips, v6) && !slices.Contains(ips, ip) {
 			return fmt.Sprintf("the node's InternalIPs changed to %v and no longer include %s", ips, ip)

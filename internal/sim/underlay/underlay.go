@@ -49,13 +49,30 @@ func InternalIP(k int, v6 bool) netip.Addr {
 func Addresses(n *corev1.Node) []corev1.NodeAddress {
 	list := n.Annotations["towtank.io/transport-addresses"]
 	if list == "" {
-		return n.Status.Addresses
+		return Reported(n)
 	}
 	var published []corev1.NodeAddress
 	for text := range strings.SplitSeq(list, ",") {
 		published = append(published, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: text})
 	}
-	return slices.Concat(published, n.Status.Addresses)
+	return slices.Concat(published, Reported(n))
+}
+
+// Reported returns the addresses in a Node's status, with the corrections that its agent has published for them.
+func Reported(n *corev1.Node) []corev1.NodeAddress {
+	corrections, has := n.Annotations["towtank.io/corrected-addresses"]
+	if !has {
+		return n.Status.Addresses
+	}
+	list := slices.Clone(n.Status.Addresses)
+	for correction := range strings.SplitSeq(corrections, ",") {
+		for i, a := range list {
+			if own, applies := strings.CutPrefix(correction, a.Address+"="); applies && a.Type == corev1.NodeInternalIP {
+				list[i].Address = own
+			}
+		}
+	}
+	return list
 }
 
 // FirstInternalIP returns the first InternalIP of an IP family in the list, or the zero Addr.

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"towtank/agent/boundary"
+	"towtank/internal/agent/misreport"
 )
 
 // networkResources are the API resources from which agents compute the state of a node.
@@ -128,7 +129,7 @@ var (
 	allowedAnnotations = []string{
 		corev1.MirrorPodAnnotationKey, corev1.AnnotationTopologyMode, corev1.DeprecatedAnnotationTopologyAwareHints,
 		"kubernetes.io/ingress-bandwidth", "kubernetes.io/egress-bandwidth", boundary.PublicKeyAnnotation,
-		boundary.TransportAnnotation,
+		boundary.TransportAnnotation, misreport.Annotation,
 	}
 )
 
