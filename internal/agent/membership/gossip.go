@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"net/netip"
 	"time"
 
@@ -19,6 +20,9 @@ type Config struct {
 	Rejoin time.Duration
 	// Readiness is this node's readiness until SetReadiness is called.
 	Readiness boundary.Readiness
+	// Level is the protocol level that this agent advertises. The default is CurrentLevel. With an older level, this
+	// agent and all its members follow the rules of that level's release, which lets the simulator test an upgrade.
+	Level Level
 	// Random returns a number from 0 to n-1. It is the only source of randomness.
 	Random func(n int) int
 }
@@ -58,8 +62,8 @@ type Gossip struct {
 	lastEvent       boundary.MembersEvent
 	mustRepeatEvent bool
 
-	// hasJoined is set once the initial join has finished.
-	hasJoined bool
+	// hasExchanged is set once a join has succeeded, and hasJoined once the initial join has finished.
+	hasExchanged, hasJoined bool
 	// isWatchingIncompatible is set while watchIncompatiblePeers is scheduled.
 	isWatchingIncompatible bool
 	isStopped              bool
@@ -68,6 +72,7 @@ type Gossip struct {
 // NewGossip returns the state of an agent that has just started. The agent contacts no other agent until SetPeers is
 // called. Like memberlist, the caller must report this node itself to MemberAlive.
 func NewGossip(now time.Time, cfg Config) *Gossip {
+	cfg.Level = cmp.Or(cfg.Level, CurrentLevel)
 	g := &Gossip{
 		cfg:     cfg,
 		now:     now,
@@ -90,6 +95,12 @@ func (g *Gossip) Stop(now time.Time) {
 	g.timers = timerQueue{}
 	clear(g.pending)
 }
+
+// HasJoined reports whether the initial join has finished.
+func (g *Gossip) HasJoined() bool { return g.hasJoined }
+
+// IsIsolated reports whether this node has lost its network and has not resynchronised with another agent since.
+func (g *Gossip) IsIsolated() bool { return g.detector.IsIsolated() }
 
 // detectorSeams turns the calls of the failure detector into timers and outputs.
 func (g *Gossip) detectorSeams() Seams {

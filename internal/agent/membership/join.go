@@ -45,8 +45,8 @@ func (g *Gossip) initialJoin() {
 	g.joinUntil(timeout)
 }
 
-// joinUntil repeats rounds of joins while the timer timeout is pending. If a round finds all agents in time, joinUntil
-// stops that timer and calls finishInitialJoin.
+// joinUntil repeats rounds of joins while the timer timeout is pending. If a round finds all agents or an informant in
+// time, joinUntil stops that timer and calls finishInitialJoin.
 func (g *Gossip) joinUntil(timeout *timer) {
 	if !timeout.isPending() {
 		return
@@ -54,7 +54,7 @@ func (g *Gossip) joinUntil(timeout *timer) {
 	g.joinNonMembers(func(hasFoundAll bool) {
 		switch {
 		case !timeout.isPending():
-		case hasFoundAll:
+		case hasFoundAll, g.hasInformant():
 			timeout.stop()
 			g.finishInitialJoin()
 		default:
@@ -63,6 +63,17 @@ func (g *Gossip) joinUntil(timeout *timer) {
 			g.after(delay, func() { g.joinUntil(timeout) })
 		}
 	})
+}
+
+// hasInformant reports whether this starting agent has a ready member that sends its silent nodes in an exchange. That
+// member knows which of the missing agents are only being replaced, so this agent need not wait for them. A failover
+// would otherwise stall for initialJoinTimeout on each node whose agent starts while the dead node is still missing.
+func (g *Gossip) hasInformant() bool {
+	if g.hasJoined || !g.hasExchanged {
+		return false
+	}
+	ready := g.peersWhere(func(p peer) bool { return p.isMember && p.hasReadiness && p.readiness == boundary.Ready })
+	return slices.ContainsFunc(ready, func(name string) bool { return name != g.cfg.Node })
 }
 
 // finishInitialJoin causes an event with Joined set, once this agent knows which nodes are alive.
@@ -144,7 +155,8 @@ type joinRound struct {
 	// stagger starts the next join if no running join ends within staggerDelay.
 	stagger      *timer
 	staggerDelay time.Duration
-	done         func(hasFoundAll bool)
+	// done is nil once the round has ended.
+	done func(hasFoundAll bool)
 }
 
 // joinNonMembers tries to join the Nodes that are not members, in random order, and then passes done to
@@ -159,7 +171,8 @@ func (g *Gossip) joinNonMembers(done func(hasFoundAll bool)) {
 	})
 }
 
-// continueRound starts the next join of the round r, or ends the round if all its joins have ended.
+// continueRound starts the next join of the round r, or ends the round if all its joins have ended. With an informant,
+// the round does not wait for slow joins, which are usually those of dead nodes.
 func (g *Gossip) continueRound(r *joinRound) {
 	r.stagger.stop()
 	for len(r.waiting) > 0 {
@@ -173,13 +186,16 @@ func (g *Gossip) continueRound(r *joinRound) {
 			r.running--
 			if result.OK {
 				r.succeeded++
+				g.hasExchanged = true
 			}
 			g.continueRound(r)
 		})
 		r.stagger = g.after(r.staggerDelay, func() { g.continueRound(r) })
 		return
 	}
-	if r.running == 0 {
-		g.checkNonMembers(r.done)
+	if r.done != nil && (r.running == 0 || g.hasInformant()) {
+		done := r.done
+		r.done = nil
+		g.checkNonMembers(done)
 	}
 }

@@ -25,7 +25,10 @@ func TestInitialJoin(t *testing.T) {
 		}, 0, event{Alive: all}},
 		{"a ready agent does not know the third", func(a *testAgent) {
 			a.joinable["n2"] = ready
-		}, initialJoinTimeout, event{Alive: names("n1 n2")}},
+		}, 0, event{Alive: names("n1 n2")}},
+		{"an agent of an early release does not know the third", func(a *testAgent) {
+			a.joinable["n2"] = Metadata(LevelHashOnly)
+		}, initialJoinTimeout, event{Alive: names("n1 n2"), HashOnly: true, WithoutClaims: true, WithoutGrades: true}},
 		{"no agent runs", func(*testAgent) {
 		}, initialJoinTimeout, event{Alive: all, Silent: names("n2 n3"), Readiness: recovering}},
 		{"an agent has another key", func(a *testAgent) {
@@ -56,6 +59,18 @@ func TestSlowJoinsOverlap(t *testing.T) {
 	expect(t, "joins at first", len(a.requested(Join)), 1)
 	a.wait(minJoinStagger)
 	expect(t, "joins later", sorted(a.requested(Join)), []string{"n2", "n3"})
+}
+
+// A join of a dead node takes seconds to fail. An agent that has found a ready agent waits only for its check of that
+// node.
+func TestSlowJoinDoesNotDelayAnInformedAgent(t *testing.T) {
+	a := startingAgent(t)
+	a.joinable["n2"] = ready
+	a.isSlow["n3"] = true
+	a.setNodes("n1", "n2", "n3")
+	a.isSlow["n3"] = false
+	a.wait(2 * minJoinStagger)
+	expect(t, "has joined", a.lastEvent().Joined, true)
 }
 
 // The first join introduces all members, so the agent contacts only a few more of them.
@@ -106,7 +121,9 @@ func TestOnlyAStartingAgentAdoptsSilentNodes(t *testing.T) {
 	for _, hasJoined := range []bool{false, true} {
 		a := startingAgent(t)
 		a.joinable["n2"] = ready
+		a.isSlow["n3"] = !hasJoined // keeps the initial join from ending before the exchange
 		a.setNodes(firstNames(4)...)
+		a.isSlow["n3"] = false
 		want := boundary.MembersEvent{
 			Joined:        true,
 			Alive:         firstNames(3),

@@ -14,6 +14,8 @@ type Level string
 const (
 	// LevelPingsAlone places shared addresses as all later levels do. From level 2, agents take turns to ping.
 	LevelPingsAlone Level = "1"
+	// LevelHashOnly places addresses without regard to readiness and present holders.
+	LevelHashOnly Level = "2"
 	// LevelClaimless adds readiness.
 	LevelClaimless Level = "3"
 	// LevelGradeless adds claims.
@@ -21,6 +23,12 @@ const (
 	// CurrentLevel adds grades.
 	CurrentLevel Level = "5"
 )
+
+// OlderLevels lists the levels before CurrentLevel that Config.Level supports.
+var OlderLevels = []Level{LevelHashOnly, LevelClaimless, LevelGradeless}
+
+// HasClaims reports whether agents of this level send and read claims. The empty level stands for CurrentLevel.
+func (l Level) HasClaims() bool { return l == "" || l > LevelClaimless }
 
 // Metadata is the text that an agent advertises about itself in the memberlist. It is "LEVEL:READINESS" from
 // LevelClaimless, only the level before that, and empty in the earliest releases.
@@ -90,10 +98,13 @@ const (
 
 // Metadata returns the metadata that this node should advertise.
 func (g *Gossip) Metadata() Metadata {
-	if g.own.isLeaving {
+	switch {
+	case g.own.isLeaving:
 		return Leaving
+	case g.cfg.Level < LevelClaimless:
+		return Metadata(g.cfg.Level)
 	}
-	return MetadataOf(CurrentLevel, g.own.readiness)
+	return MetadataOf(g.cfg.Level, g.own.readiness)
 }
 
 // SetReadiness advertises whether this node can hold addresses from pools.
