@@ -23,7 +23,7 @@
 // With more than 32 nodes, the simulator takes these shortcuts:
 //
 //   - The ARP request or neighbour solicitation for a tunnel peer goes only to the node that has the address.
-//   - An agent learns up to 10 ms late, and in one event, that nodes have joined or changed their readiness.
+//   - An agent learns up to 10 ms late, and in one event, that members, their readiness or claims have changed.
 //   - EndpointSlices follow what kubelets report up to 100 ms late, as with the controller manager's flag
 //     --endpointslice-updates-batch-period.
 //   - The event log has only a hash of a write with more than 20 objects.

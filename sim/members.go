@@ -19,7 +19,8 @@ func newMembers(w *World) *gossip.Members {
 		Starting: func(d time.Duration, label string, f func()) boundary.Timer {
 			return w.queue.After(d, boundary.Work, "gossip", label, f)
 		},
-		Now: w.queue.Now, Witness: w.reachesWitness, HasWitnesses: w.hasWitnesses,
+		Random: w.chance.Order.IntN,
+		Now:    w.queue.Now, Witness: w.reachesWitness, HasWitnesses: w.hasWitnesses,
 		PingThroughSwitch: w.pingThroughSwitch,
 		Up:                func(node string) bool { n := w.nodes[node]; return n != nil && n.up },
 		Runs:              func(node string) bool { n := w.nodes[node]; return n != nil && n.AgentRuns() },
@@ -39,7 +40,7 @@ func newMembers(w *World) *gossip.Members {
 	})
 }
 
-// memberBatchDelay is how long joins and readiness changes are batched for an agent in a large cluster. A starting
+// memberBatchDelay is how long changes of members and claims are batched for an agent in a large cluster. A starting
 // cluster has several of them for each pair of nodes, and each event lists all members.
 const memberBatchDelay = 10 * time.Millisecond
 

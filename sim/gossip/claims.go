@@ -1,0 +1,99 @@
+package gossip
+
+import (
+	"slices"
+
+	"towtank/agent/boundary"
+	"towtank/internal/agent/membership"
+)
+
+// rumour is a list of claims that is spreading. Each agent passes on the claims that are new to it, so without a record
+// of the recipients, a rumour would cost one message for each pair of nodes.
+type rumour struct {
+	claims []boundary.Claim
+	// recipients has the agents that know the claims, or will receive them.
+	recipients map[*agent]bool
+	// starts and numAgents are those fields of Members at the time when the rumour began.
+	starts, numAgents int
+}
+
+// broadcast starts to spread the given claims.
+func (a *agent) broadcast(claims []boundary.Claim) {
+	if len(claims) == 0 {
+		return
+	}
+	a.spread(&rumour{
+		claims:     a.encode(claims),
+		recipients: map[*agent]bool{a: true},
+		starts:     a.members.starts,
+		numAgents:  a.members.numAgents,
+	})
+}
+
+// spread sends the rumour to each connected member that does not have it yet.
+func (a *agent) spread(r *rumour) {
+	m := a.members
+	if r.starts == m.starts && len(r.recipients) == r.numAgents {
+		return // All agents have it.
+	}
+	for id := range a.list {
+		to := m.agents[id]
+		if !a.list[id].isMember || r.recipients[to] || !a.reaches(to) {
+			continue
+		}
+		r.recipients[to] = true
+		if a.list[id].isRefuting { // memberlist does not gossip to a node that it considers dead.
+			to.postAfter(m.refutationTime(), true, "receives claims", func() { to.receive(r) })
+		} else {
+			to.post(func() { to.receive(r) })
+		}
+	}
+}
+
+// receive passes the claims of a rumour to the agent's Gossip, and spreads those that the Gossip wants to pass on.
+func (a *agent) receive(r *rumour) {
+	if !a.level.HasClaims() {
+		return
+	}
+	a.start(a.gossip.TakeOutput()) // so that the next output is only about this rumour
+	a.gossip.ReceiveClaims(a.members.time(), r.claims)
+	output := a.gossip.TakeOutput()
+	if slices.Equal(a.encode(output.Broadcast), r.claims) {
+		output.Broadcast = nil
+		a.spread(r)
+	}
+	a.start(output)
+}
+
+// encode returns the claims as the agent's release sends them.
+func (a *agent) encode(claims []boundary.Claim) []boundary.Claim {
+	if a.level != membership.LevelGradeless {
+		return claims
+	}
+	claims = slices.Clone(claims)
+	for i := range claims {
+		claims[i].Grade = 0
+		claims[i].Revision = 0
+	}
+	return claims
+}
+
+// exchangeState gives each of the two agents the other's claims and silent nodes.
+func (a *agent) exchangeState(other *agent) {
+	ours := a.localState()
+	a.mergeState(other.localState())
+	other.mergeState(ours)
+}
+
+func (a *agent) localState() membership.State {
+	state := a.gossip.LocalState(a.members.time())
+	state.Claims = a.encode(state.Claims)
+	return state
+}
+
+func (a *agent) mergeState(state membership.State) {
+	if !a.level.HasClaims() {
+		state.Claims = nil
+	}
+	a.gossip.MergeState(a.members.time(), state)
+}
