@@ -135,7 +135,7 @@ func (o ownershipEpisode) autoscalerRemovesHolder() {
 }
 
 // kubeletReportsEgressIP makes the Egress IP the InternalIP of its holder for a while, as Talos does. An agent or the
-// controller restarts meanwhile.
+// controller restarts meanwhile. It leaves the other nodes cordoned.
 func (o ownershipEpisode) kubeletReportsEgressIP() {
 	holder := o.order[0]
 	report := func(ips []string) {
@@ -149,8 +149,9 @@ func (o ownershipEpisode) kubeletReportsEgressIP() {
 	own := strings.Split(o.inFamilies(fmt.Sprint("172.18.0.", k), fmt.Sprint("fd00:18::", k)), ",")
 	egressIP, _ := o.poolAddresses()
 	o.add(`patch egress stage {"spec":{"egressIP":%q}}`, egressIP)
-	o.add("settle")
-	o.placeOn(holder)
+	o.add("annotate node/%s node.antrea.io/max-egress-ips=255", holder)
+	o.moveTo(holder)
+	o.converge()
 	o.withConnection(func() {
 		report(append([]string{egressIP}, own[1:]...))
 		o.converge()
