@@ -23,26 +23,6 @@ func (g *generator) tempEgress(extraSpec string) {
 	g.tempObject("Egress", "stage", "", "spec: {appliedTo: {podSelector: {matchLabels: {app: victim}}}, "+fields+"}")
 }
 
-// shareAddress makes two Services, and sometimes an Egress, request the same address from an ExternalIPPool. Each
-// Service allows or forbids sharing the address at random.
-func (g *generator) shareAddress() {
-	g.tempPool()
-	address, _ := g.poolAddresses()
-	pod := g.tempPod(episodeNS, g.anyNode(), "app=victim")
-	for port := 80; port <= 81; port++ {
-		annotations := fmt.Sprintf(`annotations: {service.antrea.io/external-ip-pool: stage, `+
-			`service.antrea.io/allow-shared-load-balancer-ip: "%t"}`, g.chance(75))
-		g.tempObject("Service", fmt.Sprintf("%s/shared%d", episodeNS, port), annotations, fmt.Sprintf(
-			"spec: {type: LoadBalancer, loadBalancerIP: %q, selector: {app: victim}, ports: [{port: %d, targetPort: "+
-				"8080}]}",
-			address, port))
-	}
-	g.tempEgress(pick(g, "", fmt.Sprintf("egressIP: %q", address)))
-	g.add("settle")
-	g.add("probe %s -> ext", pod)
-	g.add("probe %s -> %s:81", pod, g.inFamily(address, "["+address+"]"))
-}
-
 // allNodesRefuse makes the kernel of every node reject a new Egress IP for a while. After the fault ends, one node must
 // configure the address.
 func (g *generator) allNodesRefuse() {

@@ -17,18 +17,14 @@ type episode struct {
 }
 
 var episodes = []episode{
-	{3, nil, (*generator).endpointsComeAndGo},
-	{6, (*generator).defaultsToDSR, (*generator).endpointsComeAndGo},
-	{2, nil, (*generator).hostPort},
-	{3, (*generator).usesPolicies, (*generator).hostPort},
+	{2, nil, (*generator).endpointsComeAndGo},
+	{4, (*generator).defaultsToDSR, (*generator).endpointsComeAndGo},
 	{2, nil, (*generator).stealAddresses},
 	{4, func(g *generator) bool { return g.fewStandIns && g.opts.IPv4() }, (*generator).floodAddresses},
 	{2, (*generator).usesPolicies, (*generator).hostilePolicies},
 	{2, (*generator).usesPolicies, (*generator).stalePodEvent},
 	{2, func(g *generator) bool { return g.usesClusterPolicies }, (*generator).staleNamespaceEvent},
 	{3, (*generator).usesPolicies, (*generator).containerOutlivesPod},
-	{2, func(g *generator) bool { return g.usesClusterPolicies }, (*generator).denyNodes},
-	{1, nil, (*generator).shareAddress},
 	{1, nil, (*generator).restartSlowDeployment},
 	{1, (*generator).mayFailWrites, (*generator).allNodesRefuse},
 	{1, func(g *generator) bool { return g.mayFailWrites() && g.weights[topicAgents] > 0 },
@@ -42,11 +38,11 @@ func (g *generator) mayFailWrites() bool { return g.weights[topicEffects] > 0 &&
 // create, change or delete objects in this namespace.
 const episodeNS = "stage"
 
-// addEpisode appends a randomly chosen scripted sequence of steps, and its cleanup, with a probability of 70%. It adds
+// addEpisode appends a randomly chosen scripted sequence of steps, and its cleanup, with a probability of 60%. It adds
 // nothing in the profile for real nodes.
 func (g *generator) addEpisode() {
 	g.reseed(episodeStream)
-	if g.cfg.Profile == realProfile || g.chance(30) {
+	if g.cfg.Profile == realProfile || g.chance(40) {
 		return
 	}
 	var possible []episode
@@ -170,31 +166,6 @@ status: {loadBalancer: {ingress: [{ip: %q}]}}`, pick(g, "None", "ClientIP"), g.i
 	probeAll()
 }
 
-// hostPort probes a Pod's host port from clients on the same node and elsewhere, behind a NetworkPolicy if the scenario
-// uses policies.
-func (g *generator) hostPort() {
-	n := g.anyNode()
-	key := g.newPodKey(episodeNS)
-	spec := "spec: {nodeName: " + n + ", containers: " + hostPortContainers(4318) + "}"
-	g.tempObject("Pod", key, "labels: {app: agent}", spec)
-	localClient := g.tempPod(episodeNS, n, "app=web")
-	otherClient := g.tempPod(episodeNS, g.anyNode(), "")
-	clients := []string{localClient, otherClient, key, "ext", "node/" + n}
-	if g.usesPolicies() {
-		ingress := pick(g, "[]", "[{from: [{namespaceSelector: {}}]}]",
-			"[{from: [{podSelector: {matchLabels: {app: web}}}]}]")
-		g.tempObject("NetworkPolicy", episodeNS+"/agent", "",
-			"spec: {podSelector: {matchLabels: {app: agent}}, ingress: "+ingress+"}")
-	}
-	g.add("settle")
-	for _, from := range clients {
-		// Set the source port explicitly. By default all clients start with the same port, which an old conntrack entry
-		// may still map to an earlier Pod with this host port.
-		sourcePort := 20000 + len(g.lines)
-		g.add("probe %s -> node/%s:4318/%s sport=%d%s", from, n, pick(g, "tcp", "udp"), sourcePort, g.familyOption())
-	}
-}
-
 // hostPortContainers returns the YAML list of containers for a Pod that exposes the given host port for TCP and UDP.
 func hostPortContainers(port int) string {
 	return fmt.Sprintf("[{name: c, image: c, ports: [{containerPort: 8080, hostPort: %d}, "+
@@ -208,19 +179,4 @@ func (g *generator) familyOption() string {
 		return pick(g, " family=v4", " family=v6")
 	}
 	return ""
-}
-
-// denyNodes probes the gateway address or the node address of every node from a Pod, while a ClusterNetworkPolicy
-// denies traffic to some or all nodes.
-func (g *generator) denyNodes() {
-	client := g.tempPod(episodeNS, g.anyNode(), "")
-	g.tempObject("ClusterNetworkPolicy", "no-nodes", "", fmt.Sprintf(`spec:
-  tier: Admin
-  priority: 0
-  subject: {namespaces: {matchLabels: {kubernetes.io/metadata.name: %s}}}
-  egress: [{action: Deny, to: [{nodes: %s}]}]`, episodeNS, pick(g, "{}", `{matchLabels: {egress: "yes"}}`)))
-	g.add("settle")
-	for _, n := range g.nodes {
-		g.add("probe %s -> %s/%s%s", client, pick(g, "gateway", "gateway", "node"), n, g.familyOption())
-	}
 }

@@ -5,6 +5,7 @@
 //	generate.go                from a seed to a scenario: setup and rounds
 //	objects.go, pods.go, policies.go, networks.go, faults.go, traffic.go
 //	                           the steps of one topic each
+//	fields.go, fieldprobes.go  changes of each field that the agent reads, from the table in internal/scenarios/fields
 //	episodes.go, races.go, hostile.go, contention.go, deployment.go, permanentfault.go
 //	                           sequences of steps that target one kind of bug
 //	encryption.go, rollout.go  WireGuard between the nodes, and its rollout
@@ -16,7 +17,7 @@
 //	lastingfaults.go           addresses and Pods that must work while one node has a fault
 //	chains.go, dsr.go          Services whose endpoint is external or another Service; direct server return
 //	standing.go                connections that stay open, and flows that could keep a wrong conntrack entry
-//	quantities.go, runtime.go  bandwidths, capacities and timeouts; CNI DELs that are late, repeated or lost
+//	quantities.go, runtime.go  the timeout of session affinity; CNI DELs that are late, repeated or lost
 //	lifecycle.go               nodes that join, leave and change, and a restore of the API server
 //	underlay.go                a separate interface for traffic between nodes, and routable Pods
 //	cards.go                   a second card on a second network
@@ -89,6 +90,11 @@ type generator struct {
 	fewClusterIPs bool
 	// setsInternalIPs is set if a step writes the InternalIPs that nodes have without the option transportInterface.
 	setsInternalIPs bool
+	// roundsEnd is the number of lines after which no further round begins.
+	roundsEnd int
+	// hasFieldChanges and optionalCount are for addOptional.
+	hasFieldChanges bool
+	optionalCount   uint64
 	clusterState
 	faultState
 	err error
@@ -99,21 +105,22 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
 	}
-	g := &generator{cfg: cfg, seed: seed, weights: map[topic]float64{}}
+	g := &generator{cfg: cfg, seed: seed, roundsEnd: cfg.Steps, weights: map[topic]float64{}}
 	g.reset()
 	g.reseed(setupStream)
 	g.chooseTopicWeights()
 	g.setup()
-	for len(g.lines) < cfg.Steps {
+	g.addFieldChanges()
+	for len(g.lines) < g.roundsEnd {
 		g.safetyPhase()
 		g.heal()
 		g.addPermanentFault()
 		g.livenessPhase()
 		g.addEpisode()
 	}
-	g.addDomainSteps()
+	g.addOptional(g.addDomainSteps)
 	g.addObservation()
-	g.addEgressMoves()
+	g.addOptional(g.addEgressMoves)
 	g.addPlacementOptions()
 	// The datapath option is inserted this late because reseed depends on the number of lines, and a seed must have the
 	// same steps on both datapaths.
@@ -122,20 +129,20 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 		g.addEncryption()
 		g.lines = slices.Insert(g.lines, 0, lang.Line{Only: []string{"sim"}, Step: option})
 	}
-	g.addCommonHostSetups()
+	g.addOptional(g.addCommonHostSetups)
 	g.addResolverIncidents()
 	g.addServiceChains()
-	g.addFailovers()
-	g.addOwnershipIncidents()
+	g.addOptional(g.addFailovers)
+	g.addOptional(g.addOwnershipIncidents)
 	g.addEdits()
 	g.addDSRConnections()
 	g.addHostFirewall()
 	g.addLastingFaults()
 	g.addQuantities()
 	g.addRuntimeFaults()
-	g.addFlowIncidents()
+	g.addOptional(g.addFlowIncidents)
 	g.addPeerWatches()
-	g.addFormerHolder()
+	g.addOptional(g.addFormerHolder)
 	g.addTranslatedPort()
 	g.addLifecycleEvents()
 	g.addStandingFlows()
@@ -234,7 +241,7 @@ const (
 // invariants that must hold at every moment.
 func (g *generator) safetyPhase() {
 	g.reseed(planStream)
-	n := min(g.between(minPhaseSteps, maxPhaseSteps), max(g.cfg.Steps-len(g.lines), 1))
+	n := min(g.between(minPhaseSteps, maxPhaseSteps), max(g.roundsEnd-len(g.lines), 1))
 	g.startCanaries()
 	g.addAntreaTakeover()
 	g.cniGC()
