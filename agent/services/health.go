@@ -138,6 +138,9 @@ func countLocalReady(v *state.View, svc *corev1.Service) int {
 	key := svc.Namespace + "/" + svc.Name
 	count := 0
 	for _, v6 := range v.Cfg.Families() {
+		if !isServed(v.Cfg, svc, v6) { // the Service may still have slices of a family that it has given up
+			continue
+		}
 		seen := map[netip.Addr]bool{}
 		for _, port := range svc.Spec.Ports {
 			for _, e := range collectEndpoints(v, key, port.Name, protocolOf(&port), v6) {

@@ -147,12 +147,17 @@ func hasHealthCheck(v *reference.View, key string) bool {
 }
 
 // countLocalEndpoints counts the addresses of a Service's ready endpoints on the view's node, in the IP family that has
-// more of them. The count is not certain if an address is ready on two nodes.
+// more of them. It ignores headless EndpointSlices, and those of a family that the Service does not have. The count is
+// not certain if an address is ready on two nodes.
 func countLocalEndpoints(v *reference.View, key string) (count int, certain bool) {
 	isLocal := map[netip.Addr]bool{}
 	byFamily := map[discoveryv1.AddressType]int{}
 	for _, name := range slices.Sorted(maps.Keys(v.Slices[key])) {
 		slice := v.Slices[key][name]
+		_, isHeadless := slice.Labels[corev1.IsHeadlessService]
+		if isHeadless || !slices.Contains(v.Services[key].Spec.IPFamilies, corev1.IPFamily(slice.AddressType)) {
+			continue
+		}
 		hasPort := false
 		for _, offered := range slice.Ports {
 			hasPort = hasPort || slices.ContainsFunc(v.Services[key].Spec.Ports, func(p corev1.ServicePort) bool {
