@@ -74,6 +74,9 @@ func (r *Remote) Judge(j *invariant.Judge, client string) {
 }
 
 func (r *Remote) judgeService(client string) invariant.Verdict {
+	if !r.Dial.Answer.Known {
+		return invariant.NotJudged(invariant.NoExpectation)
+	}
 	failure := r.failure()
 	if failure == nil && r.Retried {
 		failure = invariant.Failf(r.Dial.View.Node, "%s -> %s: its first packet is lost", client, r.Dial.At)

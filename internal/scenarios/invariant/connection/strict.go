@@ -28,7 +28,10 @@ func (d *Dial) ForPod(pod string, addr netip.Addr, podView *reference.View) {
 	everywhere.Options = &options
 	options.NodePortAddresses = nil
 	a := everywhere.Dial(client, netip.AddrPortFrom(podView.Transport(addr.Is6()), d.At.Port()), d.Proto)
-	if a.Known && a.Outside {
+	switch {
+	case !a.Known: // The Pod's own node may choose an endpoint for which the model has no prediction.
+		d.Answer.Known = false
+	case a.Outside:
 		d.alternative = &Dial{From: d.From, At: d.At, Proto: d.Proto, Client: client, View: podView,
 			Answer: allowDropIfMasqueraded(a)}
 	}
