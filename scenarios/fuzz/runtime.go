@@ -10,7 +10,8 @@ import (
 
 const runtimeStream randomStream = 133
 
-// addRuntimeFaults appends to some scenarios containers whose CNI DEL is late, repeated or lost.
+// addRuntimeFaults appends to some scenarios containers whose CNI DEL is late, repeated or lost, and
+// containers that are damaged before a CNI CHECK.
 func (g *generator) addRuntimeFaults() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(runtimeStream)<<32))
 	if g.brokenNode != "" || !g.profileAllows(topicAgents) || !g.hasSpareAddresses() {
@@ -21,6 +22,8 @@ func (g *generator) addRuntimeFaults() {
 		g.maybeEpisode(50, true, g.lostDEL)
 	}
 	g.maybeEpisode(12, len(g.nodes) > 1 && g.profileAllows(topicPower), g.nodeOutOfService)
+	g.maybeEpisode(40, true, g.damagedContainer)
+	g.maybeEpisode(25, g.profileAllows(topicPower), g.rebootWithoutDELs)
 }
 
 // startContainer adds a CNI ADD for a new container of a Pod on node n, and a probe as soon as the ADD returns. It
@@ -67,6 +70,68 @@ func (g *generator) lateDEL() {
 	g.add("cni del %s expect ok", old)
 	g.add("cni check %s expect ok", current)
 	g.add("probe node/%s -> %s expect ok", n, pod)
+}
+
+// damagedContainer calls CNI CHECK for a container before and after a command breaks its interface. The steps have no
+// expectations, because the invariants judge each CHECK.
+func (g *generator) damagedContainer() {
+	n := g.anyNode()
+	pod := g.tempPod(episodeNS, n, "add=no")
+	container := g.startContainer(pod, n)
+	check := func() {
+		if g.chance(25) {
+			g.add("agent %s restart", n)
+			g.add("advance %s", pick(g, "1ms", "1s"))
+		}
+		g.add("cni check %s", container)
+		g.add("advance 1s")
+	}
+	check()
+	family := g.inFamily("-4", "-6")
+	g.add("host %s : ip %s", pod, pick(g, "link set eth0 down", "link del eth0", family+" addr flush dev eth0",
+		family+" route del default"))
+	check()
+}
+
+// rebootWithoutDELs reboots a node whose runtime then sends no DEL for its former containers. Some Pods are deleted
+// meanwhile. Their addresses, from an IPPool or from the Pod CIDR, must become free.
+func (g *generator) rebootWithoutDELs() {
+	n := g.anyNode()
+	g.applyPooledNamespace("rebooted", g.inFamily("10.50.78.1", "fd00:50:78::1"),
+		g.inFamily("10.50.78.3", "fd00:50:78::3"))
+	var deleted []string
+	for _, namespace := range []string{"rebooted", episodeNS} {
+		g.tempPod(namespace, n, "")
+		deleted = append(deleted, g.newPodKey(namespace))
+		g.add("pod %s node=%s", deleted[len(deleted)-1], n)
+	}
+	g.settle()
+	g.add("node-down %s", n)
+	for _, pod := range deleted {
+		g.add("pod-delete %s", pod)
+	}
+	g.add("advance %s", pick(g, "1s", "55s"))
+	g.add("node-up %s", n)
+	if g.chance(40) {
+		g.add("advance %s", pick(g, "10ms", "5s"))
+		g.add("agent %s restart", n)
+	}
+	g.add("advance %s", gossipTime)
+	g.settle()
+}
+
+// applyPooledNamespace creates an IPPool with the addresses from first to last, and a Namespace whose Pods use it. Both
+// get the given name.
+func (g *generator) applyPooledNamespace(name, first, last string) {
+	g.apply(name, fmt.Sprintf(`apiVersion: crd.antrea.io/v1beta1
+kind: IPPool
+metadata: {name: %[1]s}
+spec: {ipRanges: [{start: %[2]q, end: %[3]q}]}
+---
+apiVersion: v1
+kind: Namespace
+metadata: {name: %[1]s, annotations: {ipam.antrea.io/ippools: %[1]s}}
+`, name, first, last))
 }
 
 // lostDEL lets a container's interface vanish without a DEL, perhaps while the agent is down. The Pod then gets a new
@@ -116,15 +181,8 @@ func (g *generator) nodeOutOfService() {
 	g.lines = slices.Insert(g.lines, 0, lang.Line{Step: option})
 	order := g.rng.Perm(len(g.nodes))
 	dead, alive := g.nodes[order[0]], g.nodes[order[1]]
-	g.apply("single", fmt.Sprintf(`apiVersion: crd.antrea.io/v1beta1
-kind: IPPool
-metadata: {name: single}
-spec: {ipRanges: [{start: %q, end: %[1]q}]}
----
-apiVersion: v1
-kind: Namespace
-metadata: {name: single, annotations: {ipam.antrea.io/ippools: single}}
-`, g.inFamily("10.50.77.1", "fd00:50:77::1")))
+	address := g.inFamily("10.50.77.1", "fd00:50:77::1")
+	g.applyPooledNamespace("single", address, address)
 	g.add("pod single/old node=%s", dead)
 	g.add("settle")
 	g.add("node-down %s", dead)

@@ -188,7 +188,7 @@ var InvariantTitles = map[int]string{
 	7:  "Pods and nodes reach every Pod",
 	8:  "nothing passes that policies forbid, and they drop nothing that they allow",
 	9:  "a node that says that it is ready forwards as it should",
-	10: "CNI STATUS fails when the manual says so, and only then",
+	10: "CNI STATUS and CHECK fail when the manual says so, and only then",
 	11: "the stated reason of a drop is the true one",
 	12: "no namespace changes a connection between two others",
 	13: "the records of a connection say what it experienced",

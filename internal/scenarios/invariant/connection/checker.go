@@ -71,6 +71,7 @@ type Checker struct {
 	podsAge             int
 	trialCredit         int                 // see affordsTrial
 	balancerCount       int                 // varies the load-balancer IPs that are tried
+	skippedCount        int                 // varies the connections to skipped Services
 	guaranteed          map[netip.Addr]bool // see Guarantee
 	exchanges           map[exchangeKey]exchange
 	// affinities describes each Service, by namespace/name, that has ever had session affinity.
@@ -95,6 +96,7 @@ func (c *Checker) AfterSettle() {
 	c.checkStandingFlows()
 	c.tryEgress()
 	c.tryServices()
+	c.trySkippedServices()
 	c.CheckTenants()
 }
 

@@ -15,7 +15,6 @@ import (
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/history"
 	"towtank/internal/scenarios/invariant/trials"
-	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/kube"
 	"towtank/sim/packet"
@@ -99,12 +98,8 @@ func (a *Attempt) mayHaveOutlastedBinding() bool {
 
 // servicesAt returns the Services in the API server that have the address that p dials, or its port as a node port.
 func (c *Checker) servicesAt(p *plan) (services []*corev1.Service) {
-	ip := p.At.Addr()
-	isNodePort := func(port corev1.ServicePort) bool { return port.NodePort == int32(p.At.Port()) }
 	for _, o := range c.world.Kube.List(kube.KindService) {
-		svc := o.(*corev1.Service)
-		if slices.Contains(svc.Spec.ClusterIPs, ip.String()) || reference.HasExternal(svc, ip) ||
-			slices.ContainsFunc(svc.Spec.Ports, isNodePort) {
+		if svc := o.(*corev1.Service); offers(svc, p.Target) {
 			services = append(services, svc)
 		}
 	}

@@ -1,9 +1,10 @@
 // Package node checks the state of each node: that it matches the agent's desired state and leaves other software's
-// state alone (invariants 1 and 2), that nothing is left at the end (6), and that readiness and CNI STATUS are truthful
-// (9 and 10). Start with Checker.AfterSettle.
+// state alone (invariants 1 and 2), that nothing is left at the end (6), and that readiness, CNI STATUS and CNI
+// CHECK are truthful (9 and 10). Start with Checker.AfterSettle.
 package node
 
 import (
+	"towtank/agent/boundary"
 	"towtank/datapath"
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/connection"
@@ -86,7 +87,11 @@ func (c *Checker) recordOf(n *sim.Node) *nodeRecord {
 // expected health or state of the node.
 func (c *Checker) BeforeTold(n *sim.Node, ev any) {
 	c.recordHealthEvent(n, ev)
-	switch ev.(type) {
+	switch e := ev.(type) {
+	case *boundary.CNIRequest:
+		if e.Verb == boundary.CNICheck {
+			c.watchCNICheck(n, e)
+		}
 	case datapath.PortEvent, datapath.LinkEvent, datapath.AddressEvent:
 		c.recordOf(n).factEvents++
 	}

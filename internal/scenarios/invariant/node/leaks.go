@@ -14,11 +14,13 @@ import (
 var leakRule = invariant.NewRule(6, "no-leaked-address",
 	"Each allocated address of a Pod CIDR is in a container, or in the status of a Pod that has not finished.")
 
-// CheckLeaks checks that no node has allocated an address that nothing uses. Call it after the cluster has settled.
+// CheckLeaks checks that no node and no IPPool has allocated an address that nothing uses. Call it after the cluster
+// has settled.
 func (c *Checker) CheckLeaks() {
 	for _, n := range c.world.Nodes() {
 		c.judge.Record(leakRule, c.judgeLeaks(n))
 	}
+	c.checkPoolLeaks()
 }
 
 func (c *Checker) judgeLeaks(n *sim.Node) invariant.Verdict {
