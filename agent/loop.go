@@ -66,6 +66,8 @@ type Seams struct {
 	// Claim, if set, sends claims and releases to all members, including this one. Without it, the agent places
 	// addresses as it does among agents of earlier releases, and learns their holders from the statuses in the API.
 	Claim func([]boundary.Claim)
+	// WatchRouter, if set, probes the routers of pool addresses for the setting releaseUnhealthy.
+	WatchRouter boundary.RouterWatcher
 	// Flows, if set, is shared by the agents of a simulated cluster, to save memory.
 	Flows *flowcache.Cache
 }
@@ -169,6 +171,7 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 	l.state, l.notices = state.Of(l.env), announce.NewSender(l.env)
 	l.state.Flows = seams.Flows
 	l.state.Claim = seams.Claim
+	l.state.WatchRouter = seams.WatchRouter
 	l.connectPeerWatches()
 	if seams.SendHandover != nil && seams.Connections != nil && seams.PacketOut != nil && seams.Random != nil {
 		l.state.Handover = &state.HandoverSeams{KernelConnections: seams.Connections, Send: seams.SendHandover,

@@ -74,7 +74,7 @@ func (l *Loop) reportReadiness() {
 	if l.connected && l.firstSync.done {
 		l.setForwarding(forwardingActive)
 	}
-	now := boundary.Ready
+	now := l.state.Impairment.Get()
 	switch {
 	case r.forwarding == forwardingStopped:
 		now = boundary.Unable

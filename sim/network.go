@@ -322,6 +322,7 @@ func (w *World) networkChanged() {
 	w.unsettleGossip()
 	w.lastNetworkChange = w.queue.Now()
 	w.members.Changed()
+	w.checkRouters()
 	for _, n := range w.nodeOrder {
 		if n.awaitsAPI {
 			w.startAgent(n)

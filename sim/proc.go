@@ -45,6 +45,7 @@ type proc struct {
 	pendingEvents int // events from the switch and the kernel that wait in its lane
 	// lateDNSReplies counts the pending events that are copies of DNS replies. These must stay in order.
 	lateDNSReplies int
+	routerWatches  []*routerWatch
 }
 
 // agentKinds returns the kinds that an agent watches.
@@ -102,7 +103,7 @@ func (w *World) startAgent(n *Node) {
 		Post: func(f func()) { p.post("turn", f) }, Log: n.logger(), Decision: w.decisionHook(),
 		SetReadiness: membersSeam{p}.setReadiness, SendHandover: p.sendHandover, Connections: connectionsSeam{p},
 		Rejoin: membersSeam{p}.rejoin, Claim: membersSeam{p}.claim, Flows: &w.flows,
-		WatchPeersIn: p.namespaceWatchSeam(),
+		WatchPeersIn: p.namespaceWatchSeam(), WatchRouter: p.watchRouter,
 	})
 	if err != nil {
 		w.reportProblem(fmt.Sprintf("agent of %s: %v", n.name, err))

@@ -322,6 +322,7 @@ func (w *World) Step(n int) int {
 // It returns an error that lists any unfinished work. The error omits agents that are stopped, or that an injected
 // failure may be hindering.
 func (w *World) Settle(within time.Duration) error {
+	w.checkRouters()
 	for _, n := range w.nodeOrder {
 		if n.agent != nil {
 			loopOf(n.agent).CountDirty()
@@ -401,6 +402,7 @@ func (w *World) mostDirtyUnits() string {
 
 // Advance moves the virtual clock forward by d, and runs every event that becomes due on the way.
 func (w *World) Advance(d time.Duration) error {
+	w.checkRouters()
 	err := w.queue.Advance(d)
 	for _, n := range w.nodeOrder {
 		n.ns.Tick()

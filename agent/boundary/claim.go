@@ -29,10 +29,11 @@ const (
 	GradePresent Grade = iota - 1
 	// GradeReady is the grade of an ordinary node of the pool.
 	GradeReady
-	// GradeCordoned means that the node is cordoned, is about to be removed, or is shutting down.
+	// GradeCordoned means that the node is cordoned or is about to be removed. Without the setting
+	// releaseUnhealthy, a node that is shutting down has this grade too.
 	GradeCordoned
-	// GradeUnsure is the grade of a candidate that is restarting, silent or cut off from the API server. It does not
-	// appear in claims, because such a node keeps the addresses that it has.
+	// GradeUnsure is the grade of a candidate that is restarting, silent or cut off from the API server. It appears
+	// in a claim only with the setting releaseUnhealthy, once the holder has been without the API server for a while.
 	GradeUnsure
 	// GradeRefused means that the node has recently failed to configure the address.
 	GradeRefused
@@ -41,6 +42,10 @@ const (
 	// GradeVacant marks the claim of a node that has dropped the address, which is still in use.
 	GradeVacant
 )
+
+// GradeImpaired means that the node has lost the link or the router of the address, or is shutting down. It shares the
+// number of GradeRefused, because agents of version 0.6 know no other between GradeUnsure and GradeBarred.
+const GradeImpaired = GradeRefused
 
 // Compare orders two claims for the same address, and returns -1, 0 or +1. The greater claim wins. It compares Term,
 // which increases each time that a node takes over the address, and then the holder's name.

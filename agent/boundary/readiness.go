@@ -13,6 +13,10 @@ const (
 	Recovering Readiness = "recovering"
 	// Stale members have lost their watches of the API server, and are otherwise treated like Recovering members.
 	Stale Readiness = "stale"
+	// NoLink and NoRouter members have lost the link or the router of a pool address, or have only just regained it.
+	// They get a new address only if no other member can take it. Agents of version 0.6 treat them like Stale members.
+	NoLink   Readiness = "no-link"
+	NoRouter Readiness = "no-router"
 	// Unable members cannot forward: they are booting, or their switch stays down. They hold no address.
 	Unable Readiness = "unable"
 )

@@ -68,6 +68,9 @@ type address struct {
 	departure      departure
 	departureTimer timer
 
+	// startProbation runs after the first decision, if another node held the address then and had a fault.
+	startProbation timer
+
 	// failuresSeen is the number of consecutive failures at the last decision. The timers start after a failure.
 	failuresSeen           int
 	backoff, refusalMemory timer
@@ -91,7 +94,9 @@ type departure struct {
 }
 
 func (a *address) stopTimers() {
-	timers := []*timer{&a.sentRecently, &a.stepTimer, &a.takeTimer, &a.departureTimer, &a.backoff, &a.refusalMemory}
+	timers := []*timer{
+		&a.sentRecently, &a.stepTimer, &a.takeTimer, &a.departureTimer, &a.startProbation, &a.backoff, &a.refusalMemory,
+	}
 	for _, t := range timers {
 		t.stop()
 	}

@@ -1,6 +1,7 @@
 package egress
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
@@ -128,15 +129,17 @@ func (w *statusUpdater) reportHeld(st *v1beta1.EgressStatus, a *statusInput) {
 	if a.notUsed != "" {
 		rest = notUsedPrefix + a.notUsed
 	}
-	outside := w.subnetObstacle(a.eg)
+	fault := w.faultObstacle(a.ips)
+	warning := cmp.Or(fault, w.subnetObstacle(a.eg))
 	if a.pooled || rest != "" || hasAssignedCondition(a.base) {
-		w.setAssigned(st, a.base, why, outside, rest)
+		w.setAssigned(st, a.base, why, warning, rest)
 	}
 	if o := w.tunnelObstacle(a.ips); o.reason != "" && !serviceip.IsService(a.eg) {
 		w.setCondition(st, v1beta1.EgressCondition{Type: v1beta1.TunnelAvailable, Status: corev1.ConditionFalse,
 			Reason: o.reason, Message: o.message})
 	}
-	w.recordAssigned(a.eg.Name, a.ips, why+outside.suffix()+rest)
+	w.recordAssigned(a.eg.Name, a.ips, why+warning.suffix()+rest)
+	w.recordFault(a.eg.Name, fault)
 }
 
 // nowhereMessage returns the message of the condition and the Event for static Egress IPs that no node has.

@@ -91,7 +91,7 @@ func (v *view) contactWith(node string) ownership.Contact {
 		return ownership.Gone // Its switch stops together with its agent, although the machine still answers pings.
 	case m.Silent, m.Forwarding:
 		return ownership.Silent
-	case m.Alive && m.Readiness == boundary.Ready:
+	case m.Alive && (m.Readiness == boundary.Ready || v.isImpaired(node)):
 		return ownership.Heard
 	case m.Alive:
 		return ownership.Lagging
@@ -112,7 +112,8 @@ func (v *view) hasLiveKubelet(node string) bool {
 }
 
 // baseGrade returns how suitable the named node is for the addresses, without regard to its failures or its load. The
-// result is GradeBarred if the node may not hold them, GradeCordoned if it is cordoned, and otherwise GradeReady.
+// result is GradeBarred if the node may not hold them, GradeImpaired or GradeCordoned if it is shutting down or
+// cordoned, and otherwise GradeReady.
 func (r *ranking) baseGrade(node string) boundary.Grade {
 	isInUse := func(ip netip.Addr) bool { return r.OwnAddress(ip, node) != "" }
 	switch {
@@ -122,6 +123,8 @@ func (r *ranking) baseGrade(node string) boundary.Grade {
 		return boundary.GradeBarred
 	case r.capacity(node) < len(r.ips), slices.ContainsFunc(r.ips, isInUse):
 		return boundary.GradeBarred
+	case r.Cfg.ReleaseUnhealthy && r.isShuttingDown(node):
+		return boundary.GradeImpaired
 	case r.IsCordoned(node):
 		return boundary.GradeCordoned
 	}
@@ -165,7 +168,7 @@ func (r *ranking) candidateOf(node string) (candidate, bool) {
 	case ownership.Self:
 		c.bid = r.ownBid
 	case ownership.Heard:
-		c.bid = r.gradeOf(node)
+		c.bid = r.withImpairment(r.gradeOf(node), node)
 	default:
 		c.bid = max(r.gradeOf(node), boundary.GradeUnsure)
 	}

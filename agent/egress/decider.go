@@ -44,6 +44,7 @@ func (o *owners) newDecider(g *group) *decider {
 	d.first = o.addresses[g.ips[0]]
 	if isNew {
 		o.restoreRefusal(g, d.first)
+		d.restoreProbation()
 	}
 	return d
 }
@@ -86,10 +87,7 @@ func (d *decider) decide() {
 	if decision.Action == ownership.Take && d.isBackingOff() && decision.Holder.Node != "" {
 		decision.Action = ownership.None
 	}
-	d.ranking.ownBid = s.Bid()
-	if d.hasRefused() {
-		d.ranking.ownBid = max(s.Bid(), boundary.GradeRefused) // The other nodes rank it by its condition.
-	}
+	d.ranking.ownBid = d.announcedBid(s)
 	d.ranking.incumbent = d.incumbent(decision.Holder)
 
 	next := outcome{ips: d.group.ips}
@@ -191,6 +189,7 @@ func (d *decider) situation() ownership.Situation {
 	s.Restarting = d.member(me).Readiness == boundary.Recovering
 	s.Stale = state.IsStale(d.View)
 	s.Alone = d.gossip().Alone
+	d.addFaults(&s)
 	return s
 }
 
@@ -217,6 +216,7 @@ func (d *decider) describe(node string) ownership.Named {
 	default:
 		n.Grade = d.ranking.gradeOf(node)
 		n.LosesTie = !d.hasRefused() && d.ranking.winsTie(d.Cfg.NodeName, node)
+		n.Impaired = d.isImpaired(node)
 		// An agent that runs removes its name from the status when it drops the address.
 		n.CannotDrop = d.member(node).Forwarding && d.statusNode == node && d.ranking.hasEndpoints(node)
 	}

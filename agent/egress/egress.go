@@ -91,6 +91,9 @@ func New(env *tables.Env) *Egress {
 			About: func(ip netip.Addr) []string { return objectsOf(v.egressesByIP.Get(ip)) },
 		})
 	}
+	if env.Cfg.ReleaseUnhealthy {
+		e.bindVLANs()
+	}
 	return e
 }
 

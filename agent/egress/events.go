@@ -20,6 +20,7 @@ const (
 	topicAssignment eventTopic = iota
 	topicPresence
 	topicTunnel
+	topicFault
 	numTopics
 )
 
@@ -69,6 +70,16 @@ func (w *statusUpdater) recordUnassigned(ips []netip.Addr, why string) {
 func (w *statusUpdater) recordUnassignedFrom(name, addresses, why string) {
 	message := "Unassigned address " + addresses + " from Node " + w.Cfg.NodeName
 	w.recordEventOnce(name, topicAssignment, message, "Normal", eventUnassigned, message+clause(why))
+}
+
+// recordFault records a warning Event on the named Egress when its holder, this node, loses a link or a router. The
+// argument fault is the result of faultObstacle.
+func (w *statusUpdater) recordFault(name string, fault obstacle) {
+	if fault == (obstacle{}) {
+		w.historyOf(name).lastEventKey[topicFault] = ""
+		return
+	}
+	w.recordEventOnce(name, topicFault, fault.message, "Warning", fault.reason, "The address may not work: "+fault.message)
 }
 
 // recordNoTunnel records a warning Event on an Egress if the given local Pod cannot reach its Egress IP. That happens

@@ -17,9 +17,10 @@ const maxRetention = 20 * time.Second
 // no other node could take them, but not while it is isolated.
 func (d *decider) keep(s ownership.Situation, decision ownership.Decision) outcome {
 	isBarred := s.Grade == boundary.GradeBarred
-	d.ranking.ownBid = s.Grade // Unlike a candidate, a holder is not set back by a restart or by stale watches.
+	grade := s.HolderGrade()
+	d.ranking.ownBid = grade // Unlike a candidate, a holder is not set back by a restart or by a short fault.
 	d.ranking.hasOwnRoom = true
-	successor := d.expectedSuccessor(s.Grade)
+	successor := d.expectedSuccessor(grade)
 	d.expectDeparture(departure{successor, isBarred})
 	d.awaitOpening(opening{})
 
@@ -33,7 +34,7 @@ func (d *decider) keep(s ownership.Situation, decision ownership.Decision) outco
 		// An address that was just added to the Egress may be the reason why this node is barred.
 		ips = slices.DeleteFunc(slices.Clone(ips), func(ip netip.Addr) bool { return d.phaseOf(ip) != holding })
 	}
-	d.claimAll(ips, s.Grade)
+	d.claimAll(ips, grade)
 	return outcome{role{phase: holding, expectsSuccessor: successor != "" && !isOverdue}, ips}
 }
 

@@ -14,8 +14,9 @@ import (
 // node's claims by gossip.
 type owners struct {
 	*view
-	env    *tables.Env
-	status *statusUpdater
+	env     *tables.Env
+	status  *statusUpdater
+	routers *routers
 	// publish sends claims by gossip. It is nil if the agent was started without a function for that.
 	publish func([]boundary.Claim)
 	unsent  []boundary.Claim
@@ -37,6 +38,7 @@ func newOwners(env *tables.Env, v *view) *owners {
 	o := &owners{
 		view:      v,
 		env:       env,
+		routers:   newRouters(env, v),
 		publish:   s.Claim,
 		addresses: map[netip.Addr]*address{},
 		changed:   reads.NewWatch[netip.Addr](s.Graph),

@@ -15,6 +15,7 @@ func (v *view) whyUnfit(eg *v1beta1.Egress, node string) string {
 	ips := poolIPs(v.View, eg)
 	rank, _ := nodeRank(eg.Status.Conditions, ips, node)
 	traits := v.NodeTraits.Get(node)
+	fault := v.faultOf(node, ips)
 	switch {
 	case traits == nil:
 		return "node " + node + " was deleted"
@@ -30,10 +31,12 @@ func (v *view) whyUnfit(eg *v1beta1.Egress, node string) string {
 		return ""
 	case !slices.Contains(v.eligible(eg), node):
 		return "its pool does not select node " + node
-	case traits.Cordoned:
-		return "node " + node + " is cordoned"
 	case traits.ShuttingDown:
 		return "node " + node + " is shutting down"
+	case fault != "" && (!v.IsCordoned(node) || v.isOwnNodeCordoned()):
+		return "node " + node + " " + fault
+	case traits.Cordoned:
+		return "node " + node + " is cordoned"
 	case v.IsCordoned(node):
 		return "an autoscaler is removing node " + node
 	case serviceip.IsService(eg) && len(v.Balancing(eg.Name, []string{node})) == 0:
@@ -42,6 +45,11 @@ func (v *view) whyUnfit(eg *v1beta1.Egress, node string) string {
 		return "node " + node + " has no room for it"
 	}
 	return ""
+}
+
+// isOwnNodeCordoned reports whether this node is cordoned. The cordon of another node then does not explain a move.
+func (v *view) isOwnNodeCordoned() bool {
+	return v.NodeTraits.Has(v.Cfg.NodeName) && v.IsCordoned(v.Cfg.NodeName)
 }
 
 // whyTakenFrom returns the reason why the addresses of the Egress have moved from the named node to this node.

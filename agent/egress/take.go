@@ -14,7 +14,7 @@ import (
 const (
 	// A step is the time that a candidate waits for each better candidate before it takes an address. A step must
 	// exceed the time of a takeover, so that the best node wins if it works. failoverStep applies if the address is
-	// free, or its holder has failed to configure it. Otherwise plannedStep applies, which allows for both copies of
+	// free, or its holder cannot serve it. Otherwise plannedStep applies, which allows for both copies of
 	// the connections.
 	failoverStep, plannedStep = 3 * time.Second, 10 * time.Second
 	// aloneSteps is the extra wait of a node that hears no other agent. It lets another node name itself in the status.
@@ -45,7 +45,7 @@ func (d *decider) take(s ownership.Situation, decision ownership.Decision) phase
 		if !isAnswered {
 			return d.phase
 		}
-		if !fits || !d.isMyTurn(s, holder) {
+		if !fits || !d.mayBegin(s, holder) {
 			return standby
 		}
 	}
@@ -54,13 +54,23 @@ func (d *decider) take(s ownership.Situation, decision ownership.Decision) phase
 	switch {
 	case d.phase == configuring && !s.Isolated && d.status.holds(ips):
 		for _, ip := range ips {
-			d.claimAnew(ip, s.Grade)
+			d.claimAnew(ip, s.HolderGrade())
 		}
 		return holding
 	case d.phase == configuring, d.followsSchedule(), !slices.ContainsFunc(ips, d.needsPreparing):
 		return configuring
 	}
 	return preparing
+}
+
+// mayBegin reports whether this node may begin to take the addresses from holder. It must be this node's turn. If there
+// is a holder, this node must also have just probed its own router, because a standby does that seldom in a large pool.
+func (d *decider) mayBegin(s ownership.Situation, holder ownership.Named) bool {
+	isMyTurn := d.isMyTurn(s, holder)
+	// If the holder is impaired, all candidates probe at once, so that all of them notice a fault that they share.
+	needsProbe := d.phase == standby && holder.Node != "" && (isMyTurn || holder.Impaired)
+	isFresh := !needsProbe || d.routers.areFresh(d.group.ips)
+	return isMyTurn && isFresh
 }
 
 // needsPreparing reports whether the address ip must wait for its iptables rules and flows to be installed before it is

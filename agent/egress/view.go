@@ -37,6 +37,9 @@ type view struct {
 	roles    reads.Mutable[netip.Addr, role]
 	room     room
 	refusals refusals
+	health   *health
+	// hopUses has the next hop of each pool address that this node holds or could take, with releaseUnhealthy on.
+	hopUses reads.Mutable[netip.Addr, hopUse]
 
 	// Addresses shadows state.View.Addresses. It omits kube-proxy's copies (see ipvsLink) and includes proxy entries.
 	Addresses reads.Mutable[netip.Addr, []string]
@@ -97,6 +100,8 @@ func newView(env *tables.Env) *view {
 		roles:          reads.Over(g, map[netip.Addr]role{}, reads.Identical),
 		room:           newRoom(g),
 		refusals:       newRefusals(g),
+		health:         newHealth(env),
+		hopUses:        reads.Over(g, map[netip.Addr]hopUse{}, reads.Identical),
 		Addresses:      reads.NewTable[netip.Addr, []string](g),
 		hasProxyEntry:  map[netip.Addr]bool{},
 		serviceIPs:     reads.NewTable[netip.Addr, bool](g),

@@ -159,7 +159,7 @@ func (w *statusUpdater) desiredAddressCondition(part *v1beta1.Egress, ip netip.A
 	switch placed := w.assignedNode.Get(ip); {
 	case placed == me && w.holds(ips):
 		c.Status = corev1.ConditionTrue
-		o := cmp.Or(w.tunnelObstacle(ips), w.subnetObstacle(part))
+		o := cmp.Or(w.faultObstacle(ips), w.tunnelObstacle(ips), w.subnetObstacle(part))
 		c.Reason = v1beta1.ReasonAssigned
 		c.Warning = o.reason
 		c.Message = holderPrefix + me + o.suffix()

@@ -16,10 +16,23 @@ type lastingFault struct {
 	begin, end string
 	// failsWrites is set if the agent keeps retrying, so that the cluster does not settle.
 	failsWrites bool
+	// needsRouter is set if the nodes must first get a default route through the host ext.
+	needsRouter bool
+	// wait is the extra time after which the healthy nodes must have worked around the fault, or "".
+	wait string
 }
 
+// These faults leave the gossip intact. With releaseUnhealthy, the node gives its addresses up by itself.
+var (
+	lostAPIServer = lastingFault{begin: "partition NODE | api", end: "heal", wait: "65s"}
+	lostRouter    = lastingFault{begin: "partition NODE | ext", end: "heal", needsRouter: true}
+)
+
 var lastingFaults = []lastingFault{
-	{begin: "partition NODE | api", end: "heal"},
+	lostAPIServer,
+	lostAPIServer,
+	lostRouter,
+	lostRouter,
 	{begin: "partition NODE | OTHERS", end: "heal"},
 	{begin: "partition NODE | *", end: "heal"},
 	{begin: "watch NODE hold", end: "watch NODE release"},
@@ -50,8 +63,17 @@ func (g *generator) addLastingFaults() {
 	order := slices.Clone(g.nodes)
 	g.rng.Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })
 	p := &lastingFaultPhase{generator: g, holder: order[0], client: order[2], faulty: pick(g, order[0], order[1])}
-	p.setUp()
 	fault := pick(g, lastingFaults...)
+	if fault.needsRouter {
+		p.addDefaultRoutes()
+	}
+	p.setUp()
+	switch {
+	case (fault == lostAPIServer || fault == lostRouter) && g.chance(50):
+		p.addSharedFault(fault)
+	case g.chance(15):
+		p.addShutdownAmongCordoned()
+	}
 	others := remove(slices.Clone(g.nodes), p.faulty)
 	names := strings.NewReplacer("NODE", p.faulty, "OTHERS", strings.Join(others, ","))
 
@@ -60,6 +82,9 @@ func (g *generator) addLastingFaults() {
 	repair := p.addEvent(fault)
 	newPod := g.tempPod(episodeNS, p.client, "app=victim")
 	g.add("advance %s", pastDeadline)
+	if fault.wait != "" {
+		g.add("advance %s", fault.wait)
+	}
 	p.probeAll(newPod)
 	g.checkPodStartsOn(p.client)
 
@@ -99,6 +124,46 @@ func (p *lastingFaultPhase) setUp() {
 	p.probeAll(p.pods[0]) // fills the neighbour tables, which a move must then correct
 }
 
+// addDefaultRoutes makes the host ext a router of all nodes. The high metric leaves other default routes in effect.
+func (p *lastingFaultPhase) addDefaultRoutes() {
+	route := p.inFamily("ip route %s default via 172.18.0.101", "ip -6 route %s default via fd00:18::101") +
+		" metric 5000"
+	for _, n := range p.nodes {
+		p.add("host %s : "+route, n, "replace")
+		p.addCleanup("host %s : "+route, n, "del")
+		p.addCleanup("host %s : "+route, n, "replace") // a reboot has removed it
+	}
+}
+
+// addSharedFault gives the fault to all nodes, and lets the holder recover last. No address may move.
+func (p *lastingFaultPhase) addSharedFault(fault lastingFault) {
+	p.add("advance %s", gossipTime)
+	p.settle()
+	p.add("%s", strings.ReplaceAll(fault.begin, "NODE", strings.Join(p.nodes, ",")))
+	p.add("advance %s", pick(p.generator, "5s", "50s"))
+	p.add("%s", strings.ReplaceAll(fault.begin, "NODE", p.holder))
+	p.add("advance %s", pick(p.generator, "3s", "40s"))
+	p.add("%s", fault.end)
+	p.add("advance %s", gossipTime)
+	p.settle()
+}
+
+// addShutdownAmongCordoned cordons all nodes, and lets the holder announce a shutdown that it then calls off.
+func (p *lastingFaultPhase) addShutdownAmongCordoned() {
+	const ready = `patch node %s {"status":{"conditions":[{"type":"Ready","status":%q,"message":%q}]}}`
+	for _, n := range p.nodes {
+		p.add(`patch node %s {"spec":{"unschedulable":true}}`, n)
+	}
+	p.add(ready, p.holder, "False", "node is shutting down")
+	p.add("advance %s", gossipTime)
+	p.settle()
+	p.add(ready, p.holder, "True", "")
+	for _, n := range p.nodes {
+		p.add(`patch node %s {"spec":{"unschedulable":null}}`, n)
+	}
+	p.settle()
+}
+
 // addAddresses creates a Pod with the given label, and an Egress and a load balancer for that Pod.
 func (p *lastingFaultPhase) addAddresses(app string) {
 	p.pods = append(p.pods, p.tempPod(episodeNS, p.client, "app="+app))
@@ -113,7 +178,7 @@ func (p *lastingFaultPhase) addAddresses(app string) {
 // addEvent adds an ordinary event that happens while the given fault lasts. It returns the step that undoes the event,
 // or "" if none is needed.
 func (p *lastingFaultPhase) addEvent(fault lastingFault) (repair string) {
-	events := []string{"nothing", "cordon", "unlabel", "addresses"}
+	events := []string{"nothing", "cordon", "unlabel", "addresses", "rollout"}
 	if p.faulty != p.holder {
 		events = append(events, "death")
 	}
@@ -128,6 +193,8 @@ func (p *lastingFaultPhase) addEvent(fault lastingFault) (repair string) {
 		p.add("label node/%s gateway=no", p.holder)
 	case "addresses":
 		p.addAddresses("second")
+	case "rollout":
+		p.pods[0] = p.replacePod(p.pods[0])
 	case "death":
 		p.add("node-down %s", p.holder)
 		return "node-up " + p.holder
@@ -136,6 +203,14 @@ func (p *lastingFaultPhase) addEvent(fault lastingFault) (repair string) {
 		return "node-up " + p.holder
 	}
 	return ""
+}
+
+// replacePod starts a new Pod behind the first Egress and load balancer, takes the given Pod out of both, and returns
+// the new Pod.
+func (p *lastingFaultPhase) replacePod(old string) string {
+	pod := p.tempPod(episodeNS, p.client, "app=victim")
+	p.add(`patch pod %s {"metadata":{"labels":{"app":"retired"}}}`, old)
+	return pod
 }
 
 // probeAll probes every address of the pool. The given Pod also probes the outside, the Services and the first Pod.

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"towtank/internal/lib/private"
 	"towtank/sim/host"
 	"towtank/sim/packet"
 )
@@ -34,6 +35,8 @@ type Config struct {
 
 // Fabric is a simulated Ethernet switch that connects machines. It is not safe for concurrent use.
 type Fabric struct {
+	fabricPart
+
 	cfg    Config
 	rand   *rand.Rand
 	q      *packet.Queue
@@ -66,6 +69,7 @@ type fdbKey struct {
 func New(cfg Config) *Fabric {
 	f := &Fabric{cfg: cfg, rand: cfg.Rand, q: cfg.Queue, byName: map[string]*port{}, fdb: map[fdbKey]*port{},
 		group: map[string]int{}, loss: map[[2]string]int{}}
+	private.Of(f).fabric = f
 	if f.rand == nil {
 		f.rand = rand.New(rand.NewPCG(3, 4))
 	}

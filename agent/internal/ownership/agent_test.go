@@ -7,7 +7,7 @@ import "towtank/agent/boundary"
 // situation follows decider.situation, in a cluster whose agents all know grades.
 func (m *model) situation(w *world, me nodeID) Situation {
 	n := &w.nodes[me]
-	return Situation{
+	s := Situation{
 		Holds:               n.holds,
 		Grade:               n.cache.gradeOf(me),
 		Unable:              n.readiness == unable,
@@ -21,6 +21,8 @@ func (m *model) situation(w *world, me nodeID) Situation {
 		Overwritten:         n.wasInStatus && n.cache.status != noNode && n.cache.status != me,
 		Status:              m.describe(n, me, n.cache.status),
 	}
+	n.addFaults(&s)
+	return s
 }
 
 func (m *model) describe(n *node, me, other nodeID) Named {
@@ -28,6 +30,7 @@ func (m *model) describe(n *node, me, other nodeID) Named {
 	if named.Contact == Heard || named.Contact == Lagging || named.Contact == Silent {
 		named.Grade = n.cache.gradeOf(other)
 		named.LosesTie = m.failback && me < other
+		named.Impaired = n.members[other].readiness == noRouter
 		named.CannotDrop = named.Contact == Silent && n.cache.status == other
 	}
 	return named
@@ -108,7 +111,7 @@ func addTake(steps *stepList, me nodeID, s Situation) {
 	taken := *n
 	taken.holds = true
 	taken.wasInStatus = n.cache.status == me
-	addNewTerms(steps, me, wait, "takes the address", taken)
+	addNewTerms(steps, me, wait, "takes the address", taken, s.HolderGrade())
 }
 
 // addKeep follows decider.keep.
@@ -121,10 +124,10 @@ func (m *model) addKeep(steps *stepList, me nodeID, s Situation, action Action) 
 	ownsClaim := n.claim.claimant() == me && n.claim.grade != boundary.GradeVacant
 	switch {
 	case action == Claim && ownsClaim:
-		kept.revise(s.Grade)
+		kept.revise(s.HolderGrade())
 		steps.add(soon, me, "revises its claim").nodes[me] = kept
 	case action == Claim && n.forwards():
-		addNewTerms(steps, me, soon, "claims again", kept)
+		addNewTerms(steps, me, soon, "claims again", kept, s.HolderGrade())
 	case kept != *n:
 		steps.add(soon, me, "keeps the address").nodes[me] = kept
 	case n.cache.status != me && n.forwards() && steps.from.canWriteStatus(me):
@@ -134,9 +137,9 @@ func (m *model) addKeep(steps *stepList, me nodeID, s Situation, action Action) 
 
 // addNewTerms adds the steps in which the node me gets the state next and claims the address in a new term. A term
 // comes from a clock that may be wrong, so it can fall anywhere among the higher terms that the node has not heard of.
-func addNewTerms(steps *stepList, me nodeID, after delay, text string, next node) {
+func addNewTerms(steps *stepList, me nodeID, after delay, text string, next node, grade boundary.Grade) {
 	for term := next.claim.term + 1; term <= steps.from.highestTerm()+1; term += 2 {
-		next.claim = claim{term: term, revision: 1, holder: me, grade: next.cache.gradeOf(me)}
+		next.claim = claim{term: term, revision: 1, holder: me, grade: grade}
 		next.sawClaimantLeave = false
 		steps.add(after, me, text).nodes[me] = next
 	}

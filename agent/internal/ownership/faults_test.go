@@ -17,6 +17,7 @@ const (
 	apiLost     // the agent notices after a while
 	watchesHang // the agent never notices
 	noRoom      // the node cannot take the address, and no other node knows
+	routerLost  // or the link of the address's card; only with releaseUnhealthy
 	numFaults
 )
 
@@ -29,6 +30,7 @@ var faultTexts = [numFaults]string{
 	apiLost:            "LOSES THE API SERVER",
 	watchesHang:        "LOSES ITS WATCHES UNNOTICED",
 	noRoom:             "RUNS OUT OF ROOM",
+	routerLost:         "LOSES ITS ROUTER",
 }
 
 func (n *node) runsAgent() bool {
@@ -50,6 +52,7 @@ type cause uint8
 
 const (
 	standbyFault  cause = iota // a fault of a node without the address, or a repair
+	sharedFault                // a fault of all nodes, from which they recover soon after each other
 	harmlessFault              // a fault after which the holder still forwards
 	plannedChange              // a change of labels or cordons
 	outage                     // anything else
@@ -62,10 +65,13 @@ func (m *model) addFaults(l *stepList) {
 	for id := range numNodes {
 		for f := poweredOff; f < numFaults; f++ {
 			isWanted := m.faultKinds == nil || slices.Contains(m.faultKinds, f)
-			if isWanted && l.from.nodes[id].fault == healthy {
+			if isWanted && l.from.nodes[id].fault == healthy && (f != routerLost || m.releaseUnhealthy) {
 				l.push(id, faultTexts[f]).inject(id, f)
 			}
 		}
+	}
+	if m.sharedFaults {
+		addSharedFaults(l)
 	}
 }
 
@@ -99,7 +105,10 @@ func (m *model) addEvents(l *stepList) {
 		return next
 	}
 	for id := range numNodes {
-		if w.nodes[id].fault != healthy {
+		if m.releaseUnhealthy && !w.api.shuttingDown.has(id) {
+			add(id, "ANNOUNCES ITS SHUTDOWN", plannedChange).api.shuttingDown |= setOf(id)
+		}
+		if w.nodes[id].fault != healthy && !w.sharing.has(id) {
 			add(id, "IS REPAIRED", standbyFault).repair(id)
 		}
 		if w.api.selected.has(id) {

@@ -10,6 +10,7 @@ const (
 	ready readiness = iota
 	restarting
 	stale
+	noRouter
 	unable
 )
 
@@ -74,7 +75,7 @@ func (a *agent) contactWith(me, other nodeID) Contact {
 		return Silent
 	case m.liveness != heard, m.readiness == unable:
 		return Gone
-	case m.readiness == ready:
+	case m.readiness == ready, m.readiness == noRouter:
 		return Heard
 	}
 	return Lagging
@@ -139,6 +140,9 @@ func (n *node) trueReadiness() readiness {
 		return unable
 	case apiLost:
 		return stale
+	}
+	if n.router != working {
+		return noRouter
 	}
 	return ready
 }

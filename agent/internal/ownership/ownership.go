@@ -38,6 +38,8 @@ type Named struct {
 	// CannotDrop is set if the named node's agent seems to be down, while the address still works there. If another
 	// node took the address, both would answer for it.
 	CannotDrop bool
+	// Impaired is set if the named node announces that it has lost a link or a router.
+	Impaired bool
 }
 
 // Situation is everything that one node knows about one address of an Egress or a Service. An address that is no longer
@@ -45,8 +47,15 @@ type Named struct {
 type Situation struct {
 	// Holds is set if this node has taken the address and has not dropped it since.
 	Holds bool
-	// Grade is this node's own grade.
+	// Grade is this node's own grade, without regard to a lost link, router or API server.
 	Grade boundary.Grade
+	// Fault is the best grade that this node can claim, because such a loss has lasted.
+	Fault boundary.Grade
+	// Impaired is set from the moment that this node loses the address's link or router, until well after its return.
+	Impaired bool
+	// Recovered is the grade of a fault that this node may have had until recently. If the holder has the same fault,
+	// it is probably about to recover too.
+	Recovered boundary.Grade
 
 	// Unable is set if this node cannot forward, or is leaving the gossip.
 	Unable bool
@@ -85,7 +94,7 @@ const (
 	None Action = iota
 	// Take configures the address, and then claims it. The node first waits a fixed time for each better candidate.
 	Take
-	// Claim publishes that this node holds the address, with the node's current grade.
+	// Claim publishes that this node holds the address, with Situation.HolderGrade.
 	Claim
 	// Drop removes the address from this node.
 	Drop
@@ -121,14 +130,24 @@ func Decide(s Situation) Decision {
 	return d
 }
 
-// Bid returns the grade with which this node competes for the address. That is s.Grade, but no better than GradeUnsure
-// while the node is restarting or may lack the latest API objects. Such a node therefore gives way to healthy
-// candidates.
-func (s Situation) Bid() boundary.Grade {
-	if s.Stale || s.Restarting {
-		return max(s.Grade, boundary.GradeUnsure)
+// HolderGrade returns the grade that this node publishes in its claim for the address.
+func (s Situation) HolderGrade() boundary.Grade {
+	if s.Fault == boundary.GradeReady {
+		return s.Grade
 	}
-	return s.Grade
+	return max(s.Grade, s.Fault)
+}
+
+// Bid returns the grade with which this node competes for the address. It is never better than HolderGrade, and it
+// drops as soon as a fault begins. So when a fault that all nodes share lowers the holder's grade, no bid is better.
+func (s Situation) Bid() boundary.Grade {
+	switch {
+	case s.Impaired:
+		return max(s.HolderGrade(), boundary.GradeImpaired)
+	case s.Stale, s.Restarting:
+		return max(s.HolderGrade(), boundary.GradeUnsure)
+	}
+	return s.HolderGrade()
 }
 
 // holder returns the node that this node believes to hold the address, with the grade that a candidate has to beat. The
@@ -163,14 +182,15 @@ func (s Situation) holder() Named {
 //   - The claim has no grade.
 //   - This node has seen the claimant become barred. The claimant would say so later, or never if it has just died. A
 //     node whose watches hang sees no change, so this case cannot repeat.
-//   - The claimant is not Heard, and the assessment is worse than both the claim and GradeReady.
+//   - The claimant is not Heard, and the assessment is worse than both the claim and GradeReady. This node's Bid
+//     must also be no worse than GradeUnsure, or a stale claimant would take the address back again and again.
 func (s Situation) claimantGrade() boundary.Grade {
 	switch {
 	case s.Claimant.Contact == Self, s.Stale:
 		return s.Claimed
 	case s.Ungraded, s.ClaimantWasEligible && s.Claimant.Grade == boundary.GradeBarred:
 		return s.Claimant.Grade
-	case s.Claimant.Contact == Heard, s.Claimant.Grade <= boundary.GradeReady:
+	case s.Claimant.Contact == Heard, s.Claimant.Grade <= boundary.GradeReady, s.Bid() > boundary.GradeUnsure:
 		return s.Claimed
 	}
 	return max(s.Claimed, s.Claimant.Grade)
@@ -187,7 +207,7 @@ func (s Situation) asHolder(holder Named) Action {
 		return None
 	case hasRival && (s.Alone || !s.beats(holder)):
 		return Drop // A node that beats the rival claims again instead, because it would take the address back.
-	case holder.Contact != Self, s.Claimed != s.Grade, s.Ungraded:
+	case holder.Contact != Self, s.Claimed != s.HolderGrade(), s.Ungraded:
 		return Claim
 	case s.Grade == boundary.GradeBarred:
 		return DropLater
@@ -224,12 +244,27 @@ func (s Situation) mayTake(holder Named) bool {
 // beats reports whether the address should move from holder to this node. It should if this node's Bid is better than
 // the holder's grade, or equals it and wins the tie. It never should if the holder cannot drop the address.
 func (s Situation) beats(holder Named) bool {
-	bid := s.Bid()
 	if holder.CannotDrop {
 		return false
+	}
+	if s.sharesImpairment(holder) {
+		return s.Grade < s.Claimant.Grade
+	}
+	bid := s.Bid()
+	// A drain does not wait for the probation, because it often follows an upgrade of the API server.
+	if s.Recovered > boundary.GradeReady && holder.Grade != boundary.GradeCordoned {
+		bid = max(bid, s.Recovered)
 	}
 	if bid != holder.Grade {
 		return bid < holder.Grade
 	}
 	return holder.LosesTie && holder.Contact != Silent && bid < boundary.GradeUnsure
+}
+
+// sharesImpairment reports whether both this node and the claimant holder lack a link or a router. The two faults then
+// cancel out, and the API objects decide. Otherwise no cordon would move an address in a network whose router never
+// replies.
+func (s Situation) sharesImpairment(holder Named) bool {
+	isClaimant := holder.Node == s.Claimant.Node && holder.Grade == boundary.GradeImpaired
+	return s.Impaired && isClaimant && holder.Impaired && !s.Stale && !s.Restarting
 }

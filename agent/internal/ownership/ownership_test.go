@@ -9,6 +9,7 @@ import (
 // TestDecide has an example of each rule. Grades that a row leaves out are GradeReady.
 func TestDecide(t *testing.T) {
 	const cordoned, barred, vacant = boundary.GradeCordoned, boundary.GradeBarred, boundary.GradeVacant
+	const unsure, impaired = boundary.GradeUnsure, boundary.GradeImpaired
 	self := Named{Node: "self", Contact: Self}
 	peer := Named{Node: "a", Contact: Heard}
 	silent := Named{Node: "b", Contact: Silent}
@@ -17,6 +18,8 @@ func TestDecide(t *testing.T) {
 	peerLosingTie := Named{Node: "a", Contact: Heard, LosesTie: true}
 	silentLosingTie := Named{Node: "b", Contact: Silent, LosesTie: true}
 	barredPeer := Named{Node: "a", Contact: Heard, Grade: barred}
+	noRouter := Named{Node: "a", Contact: Heard, Impaired: true, LosesTie: true}
+	cordonedNoRouter := Named{Node: "a", Contact: Heard, Impaired: true, Grade: cordoned}
 	barredLagging := Named{Node: "d", Contact: Lagging, Grade: barred}
 
 	tests := []struct {
@@ -79,6 +82,20 @@ func TestDecide(t *testing.T) {
 		{"candidates grade a lagging holder", Situation{Claimant: barredLagging}, Take},
 		{"a stale candidate grades no holder", Situation{Claimant: barredLagging, Stale: true}, None},
 		{"candidates grade a holder whose claim has no grade", Situation{Claimant: barredPeer, Ungraded: true}, Take},
+
+		{"a holder publishes a lasting fault", Situation{Holds: true, Claimant: self, Fault: unsure}, Claim},
+		{"a holder does not publish a new fault", Situation{Holds: true, Claimant: self, Impaired: true}, None},
+		{"a holder without the API server is replaced", Situation{Claimant: lagging, Claimed: unsure}, Take},
+		{"a recovered node waits for it", Situation{Claimant: lagging, Claimed: unsure, Recovered: unsure}, None},
+		{"a recovered node drains a node", Situation{Claimant: peer, Claimed: cordoned, Recovered: unsure}, Take},
+		{"an impaired node drains no node", Situation{Claimant: peer, Claimed: cordoned, Impaired: true}, None},
+		{"an impaired node takes a free address", Situation{Impaired: true}, Take},
+		{"a stale node replaces an impaired one", Situation{Claimant: noRouter, Claimed: impaired, Stale: true}, Take},
+		{"impaired nodes are equal", Situation{Claimant: noRouter, Claimed: impaired, Impaired: true}, None},
+		{
+			"a cordon decides between impaired nodes",
+			Situation{Claimant: cordonedNoRouter, Claimed: impaired, Impaired: true}, Take,
+		},
 	}
 	names := [...]string{
 		None: "None", Take: "Take", Claim: "Claim", Drop: "Drop", DropLater: "DropLater", Vacate: "Vacate",

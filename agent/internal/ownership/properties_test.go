@@ -17,6 +17,8 @@ const (
 	standbyMovesNone  property = "a standby's fault moves nothing"
 	workingHolderKept property = "a working holder is not replaced without need"
 	loneNodeWaits     property = "a node that hears no agent does not join a healthy holder"
+	sharedMovesNone   property = "a fault of all nodes moves nothing"
+	flapMovesOnce     property = "a node whose router has just returned does not replace a healthy holder"
 	deletedStaysGone  property = "a deleted address does not return"
 )
 
@@ -63,6 +65,7 @@ func checkState(w *world, idle delay, violated func(property)) {
 	if c.serving == 0 && c.hasHealthyCandidate() {
 		switch {
 		case isLastWordLost(w):
+		case idle == holderDelay: // The next timer is judged once this short one has expired.
 		case idle == never:
 			violated(endsWithHolder)
 		case idle != memberTimeout || !hasUndetectedHalt(w):
@@ -84,7 +87,9 @@ func checkFinalHolder(w *world, c census, violated func(property)) {
 			violated(claimNamesHolder)
 		}
 		// A holder whose watches hang publishes an outdated grade, and the others trust it.
-		if w.api.gradeOf(id) > c.bestGrade && n.fault != watchesHang {
+		// A node that is shutting down does not replace a holder without the API server, even a barred one.
+		isTrusted := n.fault == watchesHang || (n.fault == apiLost && c.bestGrade > boundary.GradeUnsure)
+		if max(w.api.gradeOf(id), n.lostGrade()) > c.bestGrade && !isTrusted {
 			violated(bestGradeHolds)
 		}
 		// Without the API server, a holder cannot know that it is barred, or that the Egress was deleted.
@@ -140,6 +145,8 @@ func checkStep(w *world, s *step, violated func(property)) {
 	switch w.cause {
 	case standbyFault:
 		violated(standbyMovesNone)
+	case sharedFault:
+		violated(sharedMovesNone)
 	case harmlessFault:
 		violated(workingHolderKept)
 	}
@@ -152,6 +159,9 @@ func checkStep(w *world, s *step, violated func(property)) {
 			violated(plannedMoveNoGap)
 		}
 		return
+	}
+	if n.router == onProbation && replacesHealthyHolder(w, n) {
+		violated(flapMovesOnce)
 	}
 	if n.fault == gossipBlocked && n.isAlone(s.node) && c.hasHealthyHolder {
 		violated(loneNodeWaits)

@@ -17,13 +17,8 @@ var deep = flag.Bool("deep", false, "also search all runs with three faults and 
 // TestSearch checks every property in every state that three nodes can reach by following Decide. A failure prints a
 // shortest trace, with faults and events in capitals. To include the largest bounds, run:
 //
-//	go test ./agent/internal/ownership -run 'TestSearch$' -deep -timeout 0 -v
+//	go test ./agent/internal/ownership -run TestSearch -deep -timeout 0 -v
 func TestSearch(t *testing.T) {
-	needsFlag := func(t testing.TB) {
-		if !*deep {
-			t.Skip("this search needs many minutes, so it runs only with -deep")
-		}
-	}
 	bounds := []struct {
 		faults, events uint8
 		fastStatus     bool
@@ -36,8 +31,8 @@ func TestSearch(t *testing.T) {
 		{faults: 0, events: 2, minStates: 50_000},
 		{faults: 1, events: 1, minStates: 150_000},
 		{faults: 2, events: 0, fastStatus: true, minStates: 50_000, maybeSkip: slow.Test},
-		{faults: 2, events: 1, minStates: 1_000_000, maybeSkip: needsFlag},
-		{faults: 1, events: 2, minStates: 1_000_000, maybeSkip: needsFlag},
+		{faults: 2, events: 1, minStates: 1_000_000, maybeSkip: needsDeep},
+		{faults: 1, events: 2, minStates: 1_000_000, maybeSkip: needsDeep},
 	}
 	for _, b := range bounds {
 		for _, failback := range []bool{false, true} {
@@ -46,23 +41,68 @@ func TestSearch(t *testing.T) {
 				if b.maybeSkip != nil {
 					b.maybeSkip(t)
 				}
-				s := newSearch(model{
+				expectNoViolation(t, b.minStates, model{
 					decide:     Decide,
 					failback:   failback,
 					fastStatus: b.fastStatus,
 					maxFaults:  b.faults,
 					maxEvents:  b.events,
 				})
-				s.run()
-				t.Logf("%d states", len(s.origins))
-				if len(s.origins) < b.minStates {
-					t.Errorf("the search reached %d states, want at least %d", len(s.origins), b.minStates)
-				}
-				for _, p := range slices.Sorted(maps.Keys(s.violations)) {
-					t.Errorf("violated: %s\n%s", p, s.violations[p])
-				}
 			})
 		}
+	}
+}
+
+// TestSearchWithReleaseUnhealthy is TestSearch with that setting, which adds lost routers and shutdowns.
+func TestSearchWithReleaseUnhealthy(t *testing.T) {
+	lostKinds := []fault{routerLost, apiLost}
+	bounds := []struct {
+		name      string
+		model     model
+		minStates int
+		maybeSkip func(testing.TB)
+	}{
+		{"any fault", model{maxFaults: 1, sharedFaults: true}, 4_000, nil},
+		{"two events", model{maxEvents: 2}, 100_000, nil},
+		{"a loss and an event", model{maxFaults: 1, maxEvents: 1, faultKinds: lostKinds}, 50_000, nil},
+		{"any two faults", model{maxFaults: 2}, 50_000, nil},
+		{"any fault and an event", model{maxFaults: 1, maxEvents: 1, sharedFaults: true}, 1_000_000, slow.Test},
+		{"two losses and an event", model{maxFaults: 2, maxEvents: 1, faultKinds: lostKinds}, 1_000_000, slow.Test},
+		{"a loss and two events", model{maxFaults: 1, maxEvents: 2, faultKinds: lostKinds}, 1_000_000, needsDeep},
+		{"any two faults and an event", model{maxFaults: 2, maxEvents: 1}, 1_000_000, needsDeep},
+	}
+	for _, b := range bounds {
+		for _, failback := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s,failback=%t", b.name, failback), func(t *testing.T) {
+				if b.maybeSkip != nil {
+					b.maybeSkip(t)
+				}
+				m := b.model
+				m.decide = Decide
+				m.releaseUnhealthy = true
+				m.failback = failback
+				expectNoViolation(t, b.minStates, m)
+			})
+		}
+	}
+}
+
+func needsDeep(t testing.TB) {
+	if !*deep {
+		t.Skip("this search needs many minutes, so it runs only with -deep")
+	}
+}
+
+// expectNoViolation searches the model m, and fails if it violates a property or has fewer than minStates states.
+func expectNoViolation(t *testing.T, minStates int, m model) {
+	s := newSearch(m)
+	s.run()
+	t.Logf("%d states", len(s.origins))
+	if len(s.origins) < minStates {
+		t.Errorf("the search reached %d states, want at least %d", len(s.origins), minStates)
+	}
+	for _, p := range slices.Sorted(maps.Keys(s.violations)) {
+		t.Errorf("violated: %s\n%s", p, s.violations[p])
 	}
 }
 

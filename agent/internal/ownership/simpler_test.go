@@ -134,6 +134,41 @@ func TestSimplerRulesFail(t *testing.T) {
 			maxEvents:  2,
 		},
 		violates: plannedMoveNoGap,
+	}, {
+		name: "a holder without its router keeps its grade",
+		model: model{
+			decide:           assuming(func(s *Situation) { s.Fault = boundary.GradeReady }),
+			releaseUnhealthy: true,
+			maxFaults:        1, faultKinds: []fault{routerLost},
+		},
+		violates: bestGradeHolds,
+	}, {
+		name: "a candidate without its router keeps its grade as long as a holder does",
+		model: model{
+			decide:           assuming(func(s *Situation) { s.Impaired = false }),
+			releaseUnhealthy: true,
+			sharedFaults:     true,
+			maxFaults:        1, faultKinds: []fault{routerLost},
+		},
+		violates: sharedMovesNone,
+	}, {
+		name: "a candidate regains its grade together with the API server",
+		model: model{
+			decide:           assuming(func(s *Situation) { s.Recovered = boundary.GradeReady }),
+			releaseUnhealthy: true,
+			sharedFaults:     true,
+			maxFaults:        1, faultKinds: []fault{apiLost},
+		},
+		violates: sharedMovesNone,
+	}, {
+		name: "a candidate regains its grade together with its router",
+		model: model{
+			decide:           assuming(func(s *Situation) { s.Impaired = s.Fault == boundary.GradeImpaired }),
+			releaseUnhealthy: true,
+			failback:         true,
+			maxFaults:        1, maxEvents: 1, faultKinds: []fault{routerLost},
+		},
+		violates: flapMovesOnce,
 	}}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

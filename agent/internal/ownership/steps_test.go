@@ -9,6 +9,8 @@ import "towtank/agent/boundary"
 type model struct {
 	decide   func(Situation) Decision
 	failback bool
+	// sharedFaults adds faults that all nodes have together, and requires releaseUnhealthy.
+	releaseUnhealthy, sharedFaults bool
 	// fastStatus lets a write of the status overtake the gossip, which multiplies the number of states.
 	fastStatus bool
 	// maxFaults and maxEvents limit each run. faultKinds lists the faults to inject, or is nil for all of them.
@@ -23,8 +25,10 @@ const (
 	soon          delay = iota // a message or a decision
 	statusWrite                // a request to the API server
 	aloneWait                  // the extra wait of a candidate that hears no other agent
+	holderDelay                // until a lost router or API server lowers the grade of a holder
 	memberTimeout              // until a silent node's switch is probed
 	retention                  // until a barred holder gives up waiting for a successor
+	probation                  // until a node that has regained its router or the API server competes again
 	grace                      // until a silent node that forwards loses its addresses
 	memberExpiry               // until the failure detector forgets a silent node
 	never
@@ -73,7 +77,8 @@ func (m *model) expand(w *world, l *stepList) {
 	*l = stepList{from: w, steps: l.steps[:0], delay: never, isInformed: true}
 	for id := range numNodes {
 		if w.nodes[id].runsAgent() {
-			addObservations(l, id)
+			m.addObservations(l, id)
+			addHealthTimers(l, id)
 			addGossip(l, id)
 			m.addAgentSteps(l, id)
 		}
@@ -82,6 +87,7 @@ func (m *model) expand(w *world, l *stepList) {
 		addMemberTimer(l, id)
 	}
 	l.numOwn = len(l.steps)
+	addSharedRepairs(l)
 	m.addFaults(l)
 	m.addEvents(l)
 	for i := range l.steps {
@@ -92,7 +98,7 @@ func (m *model) expand(w *world, l *stepList) {
 var noticeTexts = [numNodes]string{"notices the state of n0", "notices the state of n1", "notices the state of n2"}
 
 // addObservations lets the agent on me learn about the API objects, itself and the other nodes.
-func addObservations(l *stepList, me nodeID) {
+func (m *model) addObservations(l *stepList, me nodeID) {
 	w := l.from
 	n := &w.nodes[me]
 	observe := func(text string) *node {
@@ -108,12 +114,17 @@ func addObservations(l *stepList, me nodeID) {
 			next.sawClaimantLeave = wasEligible && w.api.gradeOf(claimant) == boundary.GradeBarred
 		}
 	}
-	if n.readiness != n.trueReadiness() {
-		observe("updates its readiness").readiness = n.trueReadiness()
+	aware := *n
+	if m.releaseUnhealthy {
+		aware.noticeHealth()
+	}
+	aware.readiness = aware.trueReadiness()
+	if aware != *n {
+		*observe("updates its readiness") = aware
 	}
 	for other := range numNodes {
-		if m := w.probe(me, other); other != me && m != n.members[other] {
-			observe(noticeTexts[other]).setMember(other, m)
+		if record := w.probe(me, other); other != me && record != n.members[other] {
+			observe(noticeTexts[other]).setMember(other, record)
 		}
 	}
 }

@@ -38,12 +38,14 @@ type world struct {
 	// faults and events count those that have happened, and cause is the most disruptive of them.
 	faults, events uint8
 	cause          cause
+	// sharing has the nodes that have yet to recover from a fault of all nodes.
+	sharing nodeSet
 }
 
 // objects is the content of the API server, or an agent's cache of it.
 type objects struct {
-	hasEgress          bool
-	selected, cordoned nodeSet
+	hasEgress                        bool
+	selected, cordoned, shuttingDown nodeSet
 	// status is the holder according to the status of the Egress.
 	status nodeID
 }
@@ -52,6 +54,8 @@ func (o objects) gradeOf(id nodeID) boundary.Grade {
 	switch {
 	case !o.hasEgress, !o.selected.has(id):
 		return boundary.GradeBarred
+	case o.shuttingDown.has(id):
+		return boundary.GradeImpaired
 	case o.cordoned.has(id):
 		return boundary.GradeCordoned
 	}
@@ -74,6 +78,7 @@ type agent struct {
 	// sawClaimantLeave is set if the cache has shown the claimant become barred in the present term.
 	sawClaimantLeave bool
 	holderMemory
+	health
 }
 
 // holderMemory is what an agent remembers only while its node holds the address.

@@ -77,6 +77,11 @@ type State struct {
 	// Claim publishes this node's claims on Egress IPs. It is nil if the agent was started without agent.Seams.Claim.
 	Claim func([]boundary.Claim)
 
+	// WatchRouter is nil if the agent was started without agent.Seams.WatchRouter.
+	WatchRouter boundary.RouterWatcher
+	// Impairment is boundary.NoLink or boundary.NoRouter while this node should announce that readiness.
+	Impairment *reads.Value[boundary.Readiness]
+
 	// Flows is nil outside the simulator.
 	Flows *flowcache.Cache
 
@@ -142,6 +147,7 @@ func New(cfg *config.Config, features *datapath.Features) *State {
 		unusualMembers: reads.Over(g, map[string]Member{}, reads.Identical),
 		PeersWanted:    reads.NewTable[string, []string](g),
 		PeersListed:    reads.NewTable[string, bool](g),
+		Impairment:     reads.NewValue(g, new(boundary.Readiness)),
 		StrictPods:     reads.NewTable[string, []netip.Addr](g),
 		claims:         reads.Over(g, map[netip.Addr]boundary.Claim{}, reads.Identical),
 	}

@@ -332,7 +332,7 @@ func (n *node) assemble(ctx context.Context, cfg *config.Config) (err error) {
 		Switch: hostFlushSwitch{n.sw, n.kernel}, Host: n.kernel, Cluster: n.cluster,
 		IPAM: shell.NewIPAM(n.q, n.o.AddressDir, cfg.PodCIDRs), Members: n.members, Clock: n.clock,
 		Post: n.q.Post, Log: n.o.Log, AntreaProtections: n.antreaProtections(ctx, cfg),
-		PacketOut: n.packetOut, Random: secureRandom,
+		PacketOut: n.packetOut, Random: secureRandom, WatchRouter: n.routerWatcher(ctx),
 	}
 	if gossip, ok := n.members.(*shell.Members); ok {
 		seams.SetReadiness = gossip.SetReadiness

@@ -30,10 +30,23 @@ type nextHop struct {
 // defaultRouters returns the sorted next hops of the main table's default routes that use the given link. It reads the
 // calling thread's network namespace. Routes that cannot be read are omitted.
 func defaultRouters(linkIndex int) []netip.Addr {
-	request := nl.NewNetlinkRequest(unix.RTM_GETROUTE, unix.NLM_F_DUMP)
-	request.AddData(&nl.RtMsg{})
-	messages, _ := request.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWROUTE) // an interrupted dump still has routes
+	hops, _ := defaultHops(unix.AF_UNSPEC) // an interrupted dump still has routes
 	var routers []netip.Addr
+	for _, hop := range hops {
+		if hop.linkIndex == linkIndex {
+			routers = append(routers, hop.router)
+		}
+	}
+	slices.SortFunc(routers, netip.Addr.Compare)
+	return slices.Compact(routers)
+}
+
+// defaultHops returns the next hops with a router, of the main table's default routes in the given address family. The
+// result isComplete is false if the dump has failed or was interrupted.
+func defaultHops(family uint8) (hops []nextHop, isComplete bool) {
+	request := nl.NewNetlinkRequest(unix.RTM_GETROUTE, unix.NLM_F_DUMP)
+	request.AddData(&nl.RtMsg{RtMsg: unix.RtMsg{Family: family}})
+	messages, err := request.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWROUTE)
 	for _, message := range messages {
 		header := nl.DeserializeRtMsg(message)
 		isIP := header.Family == unix.AF_INET || header.Family == unix.AF_INET6
@@ -41,13 +54,12 @@ func defaultRouters(linkIndex int) []netip.Addr {
 			continue
 		}
 		for _, hop := range routeNextHops(attributesByType(message[unix.SizeofRtMsg:])) {
-			if hop.linkIndex == linkIndex && hop.router.IsValid() {
-				routers = append(routers, hop.router)
+			if hop.router.IsValid() {
+				hops = append(hops, hop)
 			}
 		}
 	}
-	slices.SortFunc(routers, netip.Addr.Compare)
-	return slices.Compact(routers)
+	return hops, err == nil
 }
 
 // routeNextHops returns the paths of the route that has the given netlink attributes.

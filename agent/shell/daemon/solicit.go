@@ -4,7 +4,6 @@ package daemon
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"net"
 	"net/netip"
@@ -26,6 +25,8 @@ const (
 	// unicastSolicitations is how many ARP requests go to the router's cached MAC address before the rest are
 	// broadcast. All agents probe their router when a node fails, and every node would receive all their broadcasts.
 	unicastSolicitations = 2
+	// maxReplyLength is how many bytes of a reply are read.
+	maxReplyLength = 128
 )
 
 // An ARP packet for IPv4 over Ethernet is arpHeader, the operation, and the MAC and IP addresses of the sender and of
@@ -44,47 +45,57 @@ const ndTargetOffset = 8
 // 200 ms. It sends its own requests, because the kernel's neighbour entry stays valid long after the router has become
 // unreachable. It uses the calling thread's network namespace, and returns false for a link that is not Ethernet.
 func solicit(link *netlink.LinkAttrs, router netip.Addr) bool {
-	if len(link.HardwareAddr) != 6 || link.RawFlags&unix.IFF_NOARP != 0 {
+	if !hasNeighbours(link) {
 		return false
 	}
 	if router.Is4() {
-		return solicitIPv4(link, router)
+		return requestARP(link, sourceFor(link, router), router, solicitInterval)
 	}
 	return solicitIPv6(link, router)
 }
 
-func solicitIPv4(link *netlink.LinkAttrs, router netip.Addr) bool {
-	// Use the source address that the kernel would use. A request from an Egress IP would announce that address.
+// hasNeighbours reports whether a link is Ethernet, and uses ARP and neighbour discovery.
+func hasNeighbours(link *netlink.LinkAttrs) bool {
+	return len(link.HardwareAddr) == 6 && link.RawFlags&unix.IFF_NOARP == 0
+}
+
+// sourceFor returns the source address that the kernel would use for an IPv4 router on the given link, or an invalid
+// address. A request from an Egress IP would announce that address.
+func sourceFor(link *netlink.LinkAttrs, router netip.Addr) netip.Addr {
 	routes, err := netlink.RouteGetWithOptions(router.AsSlice(), &netlink.RouteGetOptions{OifIndex: link.Index})
-	if err != nil || len(routes) == 0 || routes[0].Src.To4() == nil {
+	if err != nil || len(routes) == 0 {
+		return netip.Addr{}
+	}
+	source, _ := netip.AddrFromSlice(routes[0].Src.To4())
+	return source
+}
+
+// requestARP sends ARP requests from the address source at the given interval, and reports whether the router replies.
+func requestARP(link *netlink.LinkAttrs, source, router netip.Addr, interval time.Duration) bool {
+	if !source.IsValid() {
 		return false
 	}
 	unknownMAC := make([]byte, 6)
-	request := slices.Concat([]byte(arpRequestHeader), []byte(link.HardwareAddr), []byte(routes[0].Src.To4()),
+	request := slices.Concat([]byte(arpRequestHeader), []byte(link.HardwareAddr), source.AsSlice(),
 		unknownMAC, router.AsSlice())
 
-	protocol := binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, unix.ETH_P_ARP))
-	broadcast := unix.SockaddrLinklayer{Protocol: protocol, Ifindex: link.Index, Halen: 6,
+	broadcast := unix.SockaddrLinklayer{Protocol: networkOrder(unix.ETH_P_ARP), Ifindex: link.Index, Halen: 6,
 		Addr: [8]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}}
 	unicast := broadcast
 	copy(unicast.Addr[:], cachedMAC(link.Index, router))
 
-	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+	socket, fd, err := openPacketSocket(link, unix.ETH_P_ARP, nil)
 	if err != nil {
 		return false
 	}
-	socket := os.NewFile(uintptr(fd), "ARP")
 	defer func() { go socket.Close() }() // closing a packet socket takes 10 ms or more
-	if err := unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: protocol, Ifindex: link.Index}); err != nil {
-		return false
-	}
 	send := func(attempt int) error {
 		if attempt < unicastSolicitations {
 			return unix.Sendto(fd, request, 0, &unicast)
 		}
 		return unix.Sendto(fd, request, 0, &broadcast)
 	}
-	return requestUntilReply(socket, send, func(packet []byte) bool {
+	return requestUntilReply(socket, interval, send, func(packet []byte) bool {
 		return bytes.HasPrefix(packet, []byte(arpReplyHeader)) && hasAddressAt(packet, arpSenderIPOffset, router)
 	})
 }
@@ -103,15 +114,23 @@ func cachedMAC(linkIndex int, ip netip.Addr) net.HardwareAddr {
 	return mac[:]
 }
 
-func solicitIPv6(link *netlink.LinkAttrs, router netip.Addr) bool {
-	// The kernel adds the source address and the checksum.
+// solicitationMessage returns an ICMPv6 neighbour solicitation for target from the given MAC address. It has no
+// checksum.
+func solicitationMessage(mac net.HardwareAddr, target netip.Addr) []byte {
 	header := [ndTargetOffset]byte{byte(ipv6.ICMPTypeNeighborSolicitation)}
-	sourceMACOption := append([]byte{1, 1}, link.HardwareAddr...)
-	request := slices.Concat(header[:], router.AsSlice(), sourceMACOption)
+	sourceMACOption := append([]byte{1, 1}, mac...)
+	return slices.Concat(header[:], target.AsSlice(), sourceMACOption)
+}
 
-	solicitedNodes := netip.MustParseAddr("ff02::1:ff00:0").As16()
-	copy(solicitedNodes[13:], router.AsSlice()[13:])
+// solicitedNodes returns the multicast group that receives the neighbour solicitations for target.
+func solicitedNodes(target netip.Addr) [16]byte {
+	group := netip.MustParseAddr("ff02::1:ff00:0").As16()
+	copy(group[13:], target.AsSlice()[13:])
+	return group
+}
 
+func solicitIPv6(link *netlink.LinkAttrs, router netip.Addr) bool {
+	request := solicitationMessage(link.HardwareAddr, router) // the kernel adds the source address and the checksum
 	fd, err := unix.Socket(unix.AF_INET6, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.IPPROTO_ICMPV6)
 	if err != nil {
 		return false
@@ -126,19 +145,21 @@ func solicitIPv6(link *netlink.LinkAttrs, router netip.Addr) bool {
 		return false
 	}
 	send := func(int) error {
-		return unix.Sendto(fd, request, 0, &unix.SockaddrInet6{Addr: solicitedNodes, ZoneId: uint32(link.Index)})
+		return unix.Sendto(fd, request, 0, &unix.SockaddrInet6{Addr: solicitedNodes(router), ZoneId: uint32(link.Index)})
 	}
-	return requestUntilReply(socket, send, func(packet []byte) bool {
+	return requestUntilReply(socket, solicitInterval, send, func(packet []byte) bool {
 		return hasAddressAt(packet, ndTargetOffset, router) && packet[0] == byte(ipv6.ICMPTypeNeighborAdvertisement)
 	})
 }
 
-// requestUntilReply calls send up to maxSolicitations times, and reports whether the socket has received a packet for
-// which isReply returns true. An attempt fails at once if the link is down.
-func requestUntilReply(socket *os.File, send func(attempt int) error, isReply func(packet []byte) bool) bool {
-	buffer := make([]byte, 128)
+// requestUntilReply calls send up to maxSolicitations times at the given interval, and reports whether the socket has
+// received a packet for which isReply returns true. An attempt fails at once if the link is down.
+func requestUntilReply(
+	socket *os.File, interval time.Duration, send func(attempt int) error, isReply func(packet []byte) bool,
+) bool {
+	buffer := make([]byte, maxReplyLength)
 	for attempt := range maxSolicitations {
-		err := errors.Join(send(attempt), socket.SetReadDeadline(time.Now().Add(solicitInterval)))
+		err := errors.Join(send(attempt), socket.SetReadDeadline(time.Now().Add(interval)))
 		for err == nil {
 			var n int
 			n, err = socket.Read(buffer)

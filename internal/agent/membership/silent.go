@@ -29,7 +29,7 @@ func (d *Detector) SetGrace(grace time.Duration) { d.grace = grace }
 // through another node's switch passes through this node's switch too, so a missing reply proves nothing while this
 // node's switch is down.
 func (d *Detector) SetOwnReadiness(r boundary.Readiness) {
-	works := r == boundary.Ready || r == boundary.Stale
+	works := r != boundary.Recovering && r != boundary.Unable
 	if works && d.isOwnSwitchDown {
 		d.ownSwitchTrustedAt = d.seams.Now().Add(recoveryPeriod)
 	}

@@ -324,7 +324,7 @@ var Table = []Setting{
 		Type:       Type{Kind: Bool},
 		Simulation: Simulated,
 		Topic:      topicEgress,
-		Description: "A node that cannot serve a pool address [gives it up](../plugin/egress.md#failover) to a node " +
+		Description: "A node that cannot serve a pool address [gives it up](egress.md#unhealthy-nodes) to a node " +
 			"that can. `true` is recommended.",
 	},
 	{

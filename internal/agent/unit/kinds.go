@@ -95,6 +95,8 @@ var (
 	EgressIP = keyed(address, Kind{Name: "egressip", Owner: boundary.KindEgress, Cookie: CookieEgressIP})
 	// EgressHop encrypts the tunnel to an Egress IP of another node.
 	EgressHop = keyed(address, Kind{Name: "egresshop", Owner: boundary.KindEgress, Host: HoldsNothing})
+	// EgressVLAN keeps the VLAN device of a pool address that this node could take, so that it can probe the router.
+	EgressVLAN = keyed(address, Kind{Name: "egressvlan", Owner: boundary.KindEgress})
 	// EgressLocal has the objects that all Egresses share, such as the exemption of the node's addresses. Its only key
 	// is Only.
 	EgressLocal = keyed(text, Kind{Name: "egresslocal", Cookie: CookieEgressIP})

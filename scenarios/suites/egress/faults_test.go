@@ -33,6 +33,7 @@ type namedStep struct{ name, step string }
 var lastingFaults = []namedStep{
 	{"none", ""},
 	{"no-api", "partition NODE | api"},
+	{"no-router", "partition NODE | ext"},
 	{"watches-hang", "watch NODE hold"},
 	{"status-refused", "fail NODE api-status count=100000"},
 	{"agent-stopped", "agent NODE stop"},
@@ -53,6 +54,7 @@ var ordinaryEvents = []namedStep{
 	{"unlabel", "label node/n2 egress=no"},
 	{"death", "node-down n2"},
 	{"new-addresses", ""},
+	{"rollout", ""},
 }
 
 type nodeRole struct{ name, node string }
@@ -100,12 +102,15 @@ func poolAddress(host int) string { return fmt.Sprint("172.18.0.", host) }
 // faultSample names the combinations that run by default. It has each kind of fault once.
 var faultSample = []string{
 	"Egress: no-api on standby1, then cordon",
+	"Egress: no-router on holder, then nothing",
+	"Egress: no-router on standby1, then death",
 	"Egress: agent-stopped on holder, then nothing",
 	"Egress: switch-hangs on standby2, then death",
 	"Egress: firewalled on standby1, then nothing",
 	"Egress: iptables-refused on standby1, then unlabel",
 	"Egress: powered-off on worker, then cordon",
 	"Egress: status-refused on holder, then death",
+	"load balancer: no-api on holder, then rollout",
 	"load balancer: watches-hang on holder, then new-addresses",
 	"load balancer: iptables-hangs on standby1, then unlabel",
 	"load balancer: agent-frozen on standby2, then death",
@@ -126,10 +131,14 @@ func (c faultCase) String() string {
 }
 
 // isFair reports whether the combination is possible, and differs from the others. A firewalled holder cannot tell who
-// is at fault, and a node cannot be powered off twice.
+// is at fault, and a node cannot be powered off twice. A holder follows a rollout, or makes way, only if it knows of its
+// fault.
 func (c faultCase) isFair() bool {
 	if c.role.name != "holder" {
 		return c.fault.name != "none"
+	}
+	if c.event.name == "rollout" {
+		return slices.Contains([]string{"none", "no-api", "no-router", "unplugged", "powered-off"}, c.fault.name)
 	}
 	return c.fault.name != "firewalled" && (c.fault.name != "powered-off" || c.event.name != "death")
 }
@@ -162,9 +171,21 @@ func (c faultCase) start(hosts []int) *tank.Tank {
 		name := fmt.Sprint("a", host)
 		k.CreatePod("default/"+name, "n1", tank.Labels{"app": name})
 	}
+	if c.fault.name == "no-router" {
+		addDefaultRoutes(k, faultNodes...)
+	}
 	k.LabelNode("n2", egressNodeLabels).Apply(pool)
 	c.apply(k, firstHosts)
 	return k.Settle().LabelNode("n3", egressNodeLabels).LabelNode("n4", egressNodeLabels).Settle()
+}
+
+// replacePods gives the address of each host a new Pod, and deletes the old one. The new Pod has the same name, but
+// another address.
+func replacePods(k *tank.Tank, hosts []int) {
+	for _, host := range hosts {
+		name := fmt.Sprint("a", host)
+		k.Do("pod-delete default/"+name).Advance(time.Second).CreatePod("default/"+name, "n1", tank.Labels{"app": name})
+	}
 }
 
 func (c faultCase) run() {
@@ -185,6 +206,9 @@ func (c faultCase) run() {
 	k.Advance(30 * time.Second)
 	if c.event.step != "" {
 		k.Do(c.event.step)
+	}
+	if c.event.name == "rollout" {
+		replacePods(k, hosts)
 	}
 	c.apply(k, added)
 	k.Advance(time.Minute)

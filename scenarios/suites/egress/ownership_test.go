@@ -17,6 +17,13 @@ const other = `
 	spec: {appliedTo: {podSelector: {matchLabels: {app: other}}}, externalIPPool: pool}
 `
 
+// addDefaultRoutes makes the host ext the router of the given nodes.
+func addDefaultRoutes(k *tank.Tank, nodes ...string) {
+	for _, node := range nodes {
+		k.Do("host " + node + " : ip route add default via 172.18.0.101")
+	}
+}
+
 var _ = suite.Describe("The owner of an Egress IP", func() {
 	It("keeps it and its connections while the other node loses its network and returns", func() {
 		k := cluster(append([]string{"failback=false"}, quickTimers...)...).Apply(pool, web)
@@ -38,6 +45,23 @@ var _ = suite.Describe("The owner of an Egress IP", func() {
 		k.Patch("node", holder, `{"spec":{"taints":[{"key":"ToBeDeletedByClusterAutoscaler","effect":"NoSchedule"}]}}`)
 		Expect(k.Address(ip)).To(tank.BeHeldBy(standby(holder)))
 		suite.ExpectEach(open, leaveVia(k, ip, standby(holder)))
+	})
+
+	It("hands it over with its connections when it loses its router, but not when all nodes do", func() {
+		k := cluster("releaseUnhealthy=true", "failback=false")
+		addDefaultRoutes(k, "n1", "n2", "n3")
+		k.Apply(pool, web)
+		holder := k.Holder(ip)
+		open := openBoth(k, "default/web-n1", 3000)
+
+		k.Do("partition " + holder + " | ext").Advance(5 * time.Second)
+		Expect(k.Address(ip)).To(tank.BeHeldBy(standby(holder)))
+		suite.ExpectEach(open, leaveVia(k, ip, standby(holder)))
+
+		k.Do("partition n1,n2,n3 | ext").Advance(5 * time.Second)
+		k.Do("partition " + standby(holder) + " | ext").Advance(3 * time.Second)
+		Expect(k.Address(ip)).To(tank.BeHeldBy(standby(holder)))
+		k.Heal()
 	})
 
 	It("gets the same address back when the pool is deleted and applied again", func() {

@@ -210,6 +210,8 @@ const (
 const (
 	ReasonOutsideSubnet = "OutsideSubnet" // the address is outside the holder's subnet
 	ReasonNoTunnel      = "NoTunnel"      // only the holder's own Pods can use the address
+	ReasonNoLink        = "NoLink"        // the holder has lost the link of the address's card
+	ReasonNoRouter      = "NoRouter"      // the holder's router does not reply
 	ReasonNoPods        = "NoPods"        // the Egress selects no Pod
 	ReasonOverridden    = "Overridden"    // all selected Pods use other Egresses
 )
@@ -226,8 +228,9 @@ type EgressCondition struct {
 	// information only in Message.
 	Node    string `json:"node,omitempty"`
 	Address string `json:"address,omitempty"`
-	// Warning may be ReasonOutsideSubnet or ReasonNoTunnel in an IPAssigned or Address/IP condition that is true.
-	// Message has the details. Older programs drop the field, so its absence never causes a write.
+	// Warning may be ReasonOutsideSubnet, ReasonNoTunnel, ReasonNoLink or ReasonNoRouter in an IPAssigned or
+	// Address/IP condition that is true. Message has the details. Older programs drop the field, so its absence never
+	// causes a write.
 	Warning string `json:"warning,omitempty"`
 }
 

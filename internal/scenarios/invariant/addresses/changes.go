@@ -65,7 +65,8 @@ func inputsOf(api *kube.Cluster, e kube.Event) objectInputs {
 	switch o := e.Object.(type) {
 	case *corev1.Node:
 		wiring := []any{o.UID, o.Spec.PodCIDRs, underlay.Addresses(o), o.Annotations[boundary.PublicKeyAnnotation]}
-		return objectInputs{[]any{wiring, o.Labels, o.Annotations[maxIPsAnnotation], isCordoned(o)}, wiring}
+		placement := []any{wiring, o.Labels, o.Annotations[maxIPsAnnotation], isCordoned(o), isShuttingDown(o)}
+		return objectInputs{placement, wiring}
 	case *v1beta1.Egress:
 		spec := []any{o.UID, o.Spec}
 		return objectInputs{spec, spec}

@@ -269,7 +269,7 @@ func (c *Owners) forgetUnhealthy() {
 			t.lastSeen, t.life = now, n.Life()
 		}
 		return !n.Up() || n.HandVersion() != t.handVersion || n.HasFault() || c.isIsolated(n) ||
-			now-t.lastSeen > t.maxDowntime
+			c.cluster.MayGiveWay(n) || now-t.lastSeen > t.maxDowntime
 	})
 }
 
@@ -282,7 +282,7 @@ func (c *Owners) ObjectChanged(e kube.Event) {
 	switch o := e.Object.(type) {
 	case *corev1.Node:
 		maxEgressIPs := o.Annotations[maxIPsAnnotation]
-		inputs = []any{o.UID, o.Labels, maxEgressIPs, isCordoned(o), underlay.Addresses(o)}
+		inputs = []any{o.UID, o.Labels, maxEgressIPs, isCordoned(o), isShuttingDown(o), underlay.Addresses(o)}
 	case *v1beta1.Egress:
 		hasNodeCondition := slices.ContainsFunc(o.Status.Conditions, isNodeCondition)
 		inputs = []any{o.UID, o.Spec, egressips.Allocations(o), hasNodeCondition}

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/internal/scenarios/invariant"
@@ -212,8 +213,8 @@ func (s *snapshot) misplaced(ip netip.Addr) *invariant.Failure {
 	return nil
 }
 
-// checkCordoned checks that no cordoned node holds an Egress IP that an uncordoned node is eligible for and has room
-// for. It skips an Egress if a node has reported in the Egress's status conditions whether it can hold the IP.
+// checkCordoned checks that no cordoned node holds an address that a better node is eligible for and has room for. It
+// skips an Egress or a Service if a node has reported in its status conditions whether it can hold the address.
 func (s *snapshot) checkCordoned() {
 	held := map[string]int{}
 	for _, names := range s.holders {
@@ -222,13 +223,23 @@ func (s *snapshot) checkCordoned() {
 		}
 	}
 	for _, o := range invariant.List(s.cluster, kube.KindEgress) {
-		s.judge.Record(placeRule, s.judgeCordon(o.(*v1beta1.Egress), held))
+		eg := o.(*v1beta1.Egress)
+		hasNodeCondition := slices.ContainsFunc(eg.Status.Conditions, isNodeCondition)
+		s.judge.Record(placeRule, s.judgeCordon(s.view.AddressesOf(eg), hasNodeCondition, held))
+	}
+	isOfNode := func(c metav1.Condition) bool { return strings.HasPrefix(c.Type, v1beta1.NodeCondition) }
+	for _, o := range invariant.List(s.cluster, kube.KindService) {
+		svc := o.(*corev1.Service)
+		if ip, _ := reference.BalancerOf(svc); ip.IsValid() {
+			hasNodeCondition := slices.ContainsFunc(svc.Status.Conditions, isOfNode)
+			s.judge.Record(placeRule, s.judgeCordon([]netip.Addr{ip}, hasNodeCondition, held))
+		}
 	}
 }
 
-// judgeCordon does the work of checkCordoned for one Egress. held has the number of addresses on each node.
-func (s *snapshot) judgeCordon(eg *v1beta1.Egress, held map[string]int) invariant.Verdict {
-	ips := s.view.AddressesOf(eg)
+// judgeCordon does the work of checkCordoned for the addresses ips, which move together. held has the number of
+// addresses on each node.
+func (s *snapshot) judgeCordon(ips []netip.Addr, hasNodeCondition bool, held map[string]int) invariant.Verdict {
 	if len(ips) == 0 || len(s.holders[ips[0]]) != 1 {
 		return invariant.PassBecause("no-cordoned-holder")
 	}
@@ -236,14 +247,19 @@ func (s *snapshot) judgeCordon(eg *v1beta1.Egress, held map[string]int) invarian
 	if n := s.view.Nodes[holder]; n == nil || !isCordoned(n) {
 		return invariant.PassBecause("no-cordoned-holder")
 	}
-	if slices.ContainsFunc(eg.Status.Conditions, isNodeCondition) {
+	if hasNodeCondition {
 		return invariant.NotJudged(invariant.NoExpectation)
 	}
+	isLeaving := s.view.Options.ReleaseUnhealthy && isShuttingDown(s.view.Nodes[holder])
 	var failure *invariant.Failure
 	for _, n := range s.places[ips[0]].Nodes {
 		hasRoom := held[n]+len(ips) <= s.view.Capacity(n)
-		if failure == nil && hasRoom && !isCordoned(s.view.Nodes[n]) && !s.lag.isBackingOff(n) {
+		switch {
+		case failure != nil, !hasRoom, s.lag.isBackingOff(n):
+		case !isCordoned(s.view.Nodes[n]):
 			failure = placementFailure("Egress IP %s is on %s, which is cordoned; %s has room", ips[0], holder, n)
+		case isLeaving && !isShuttingDown(s.view.Nodes[n]):
+			failure = placementFailure("Egress IP %s is on %s, which is shutting down; %s has room", ips[0], holder, n)
 		}
 	}
 	return invariant.Decide(failure)
@@ -252,11 +268,15 @@ func (s *snapshot) judgeCordon(eg *v1beta1.Egress, held map[string]int) invarian
 // isCordoned reports whether a Node is unschedulable, is shutting down, or has the taint with which an autoscaler
 // announces its removal.
 func isCordoned(n *corev1.Node) bool {
-	ready := readyCondition(n)
-	shuttingDown := ready.Status == corev1.ConditionFalse && strings.Contains(ready.Message, "node is shutting down")
-	return n.Spec.Unschedulable || shuttingDown || slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool {
+	return n.Spec.Unschedulable || isShuttingDown(n) || slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool {
 		return t.Key == "ToBeDeletedByClusterAutoscaler" || strings.HasPrefix(t.Key, "karpenter.sh/disrupt")
 	})
+}
+
+// isShuttingDown reports whether the kubelet of a Node has announced a graceful shutdown.
+func isShuttingDown(n *corev1.Node) bool {
+	ready := readyCondition(n)
+	return ready.Status == corev1.ConditionFalse && strings.Contains(ready.Message, "node is shutting down")
 }
 
 // readyCondition returns the condition Ready of a Node. It returns the zero value if n is nil or has no such condition.

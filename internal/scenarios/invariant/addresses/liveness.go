@@ -236,13 +236,14 @@ func (l *Liveness) checkAddress(view *reference.View, ip netip.Addr, place refer
 	byHand := func(n *sim.Node) bool { return !history.AgentConfigured(n, ip) }
 	guaranteed := false
 	if slices.ContainsFunc(holders, byHand) || l.awaitsSilentHolder(view, ip) {
-		for _, rule := range []*invariant.Rule{servedRule, standbyRule, secondCopyRule} {
+		for _, rule := range []*invariant.Rule{servedRule, standbyRule, releaseRule, secondCopyRule} {
 			l.judge.Record(rule, invariant.NotJudged(invariant.NoExpectation))
 		}
 	} else {
 		forwarders := slices.DeleteFunc(slices.Clone(holders), l.cannotForward)
 		l.judge.Record(servedRule, invariant.Decide(l.unserved(ip, forwarders, place)))
 		l.judge.Record(standbyRule, invariant.Decide(l.takenByStandby(ip, holders)))
+		l.judge.Record(releaseRule, l.judgeRelease(view, ip, place, holders))
 		l.judge.Record(secondCopyRule, l.judgeSecondCopy(ip, holders))
 		mustForward := func(n *sim.Node) bool { return l.mustForward(n, ip) }
 		guaranteed = !l.hasJustMoved(ip) && slices.ContainsFunc(forwarders, mustForward)
@@ -259,6 +260,7 @@ func (l *Liveness) cannotForward(n *sim.Node) bool { return !n.SwitchUp() || l.c
 
 // mustForward reports whether connections through node n, which holds ip, must work. That is so for a healthy node. It
 // is also so for a node with a fault, if nothing has changed since it was up to date or since it chose to take ip.
+// With releaseUnhealthy, judgeRelease limits how long a holder without the API server may be out of date.
 func (l *Liveness) mustForward(n *sim.Node, ip netip.Addr) bool {
 	c := l.cluster
 	if c.Healthy(n) {
@@ -266,7 +268,7 @@ func (l *Liveness) mustForward(n *sim.Node, ip netip.Addr) bool {
 	}
 	now := l.stateOf(n)
 	unchanged := l.upToDate[n] == now || l.takeovers[n][ip].state == now
-	return unchanged && c.Trusted(n) && c.ReachesExternals(n) && !n.Netns().ConntrackFull()
+	return unchanged && c.Trusted(n) && c.ReachesExternals(n) && !c.LacksAnyWay(n) && !n.Netns().ConntrackFull()
 }
 
 // awaitsSilentHolder reports whether no node has ip, but the other agents may still believe that a node with a silent

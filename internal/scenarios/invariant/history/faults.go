@@ -36,6 +36,7 @@ type nodeFaults struct {
 	// backoffEndsAt is the time by which the agent has repeated all writes that an injected fault has made fail.
 	backoffEndsAt time.Duration
 	lostNATRules  bool // see Cluster.LostNATRules
+	lacks         lacks
 }
 
 // faultState is a comparable value that changes whenever a fault of a node begins or ends.
@@ -75,6 +76,7 @@ func (c *Cluster) RecordFaults() {
 			f.changedAt = now
 		}
 	}
+	c.recordLacks()
 }
 
 func (c *Cluster) faultsOf(n *sim.Node) *nodeFaults {
@@ -107,15 +109,18 @@ func (c *Cluster) HealthyFor(n *sim.Node, d time.Duration) bool {
 	return c.Healthy(n) && now-c.faultsOf(n).changedAt >= d && now >= c.faults.rejoinedAt && !c.World.Lossy()
 }
 
-// Healthy reports whether node n has no fault, and reaches the API server, all external hosts and most nodes. Unlike
-// Settled, it does not depend on whether the agent has finished its work.
+// Healthy reports whether node n has no fault, and reaches the API server, its routers, all external hosts and most
+// nodes. Unlike Settled, it does not depend on whether the agent has finished its work.
 func (c *Cluster) Healthy(n *sim.Node) bool {
-	return !n.Faulty() && c.Trusted(n) && n.Online() && c.ReachesExternals(n) && !c.CutOff(n)
+	return !n.Faulty() && c.Trusted(n) && n.Online() && c.ReachesExternals(n) && !c.CutOff(n) && !c.LacksAnyWay(n)
 }
 
 // MayBackOff reports whether the agent of node n may still be waiting to repeat a write that an injected fault has made
-// fail.
-func (c *Cluster) MayBackOff(n *sim.Node) bool { return c.World.Now() < c.faultsOf(n).backoffEndsAt }
+// fail. It is also true while the node may hold back because it lacks, or has lacked, the API server or a router.
+func (c *Cluster) MayBackOff(n *sim.Node) bool {
+	record := c.faultsOf(n)
+	return c.World.Now() < max(record.backoffEndsAt, record.lacks.probationEndsAt)
+}
 
 // ReachesExternals reports whether no partition separates node n from an external host.
 func (c *Cluster) ReachesExternals(n *sim.Node) bool {
@@ -163,5 +168,6 @@ func (c *Cluster) HealthyNodes() []*sim.Node {
 
 // FaultLasts reports whether the network is partitioned, or any node has a fault.
 func (c *Cluster) FaultLasts() bool {
-	return c.faults.partition != nil || slices.ContainsFunc(c.World.Nodes(), (*sim.Node).Faulty)
+	hasFault := func(n *sim.Node) bool { return n.Faulty() || c.LacksAnyWay(n) }
+	return c.faults.partition != nil || slices.ContainsFunc(c.World.Nodes(), hasFault)
 }

@@ -53,7 +53,7 @@ func (c Owners) Orphaned(u, pod string) string {
 			}
 		}
 		return "no Pod has " + rest + " from an IPPool"
-	case unit.EgressIP.Kind, unit.EgressHop.Kind:
+	case unit.EgressIP.Kind, unit.EgressHop.Kind, unit.EgressVLAN.Kind:
 		ip, err := netip.ParseAddr(rest)
 		if err != nil {
 			return u + ": " + err.Error()

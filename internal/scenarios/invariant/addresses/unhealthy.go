@@ -1,0 +1,83 @@
+package addresses
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/history"
+	"towtank/scenarios/reference"
+	"towtank/sim"
+)
+
+var releaseRule = invariant.NewRule(19, "unhealthy-holder",
+	"With `releaseUnhealthy`, a holder without the API server, its link or its router leaves the address to a "+
+		"healthy node.")
+
+// offlineDeadline is how long a holder that has lost only the API server may keep an address.
+const offlineDeadline = 2 * time.Minute
+
+// judgeRelease checks that the address ip is not left with a holder that cannot serve it. The argument view is the
+// result of healthyView, and place is the address's entry in its schedule.
+func (l *Liveness) judgeRelease(
+	view *reference.View, ip netip.Addr, place reference.Place, holders []*sim.Node,
+) invariant.Verdict {
+	c := l.cluster
+	if slices.ContainsFunc(holders, c.Healthy) {
+		return invariant.Decide(nil)
+	}
+	pool := poolOf(view, ip)
+	if !c.Options.ReleaseUnhealthy || len(holders) != 1 || pool == nil {
+		return invariant.NotJudged(invariant.NoExpectation)
+	}
+	holder := holders[0]
+	way := c.WayOf(holder, ip, pool)
+	canReplace := func(name string) bool {
+		n := l.world.Node(name)
+		return c.HealthyFor(n, history.MaxProbation) && c.Connected(n, holder) && c.WayOf(n, ip, pool) == way &&
+			!isShuttingDown(view.Nodes[name])
+	}
+	successor := slices.IndexFunc(place.Nodes, canReplace)
+	if successor < 0 || !holder.AgentRuns() || !holder.Heard() {
+		return invariant.NotJudged(invariant.NoExpectation)
+	}
+	var lost string
+	switch {
+	case history.HasLost(holder, way):
+		lost = "its link or its router"
+	case !holder.Online() && l.unchangedFor() >= offlineDeadline:
+		lost = "the API server"
+	default:
+		return invariant.NotJudged(invariant.NoExpectation)
+	}
+	failure := invariant.Failf(holder.Name(), "it has lost %s, and still holds %s after %s; %s could serve it", lost, ip,
+		l.unchangedFor().Truncate(time.Second), place.Nodes[successor])
+	failure.Cause = ip.String()
+	return invariant.Decide(failure)
+}
+
+// poolOf returns the pool from which an Egress or a Service in the view has the address ip. It returns nil if there is
+// no such pool, or if there are several.
+func poolOf(view *reference.View, ip netip.Addr) *v1beta1.ExternalIPPoolSpec {
+	pools := map[string]bool{}
+	for _, eg := range view.Egresses { //determinism:ignore it is a set
+		for _, wish := range reference.Wishes(eg) {
+			if a, err := netip.ParseAddr(wish.IP); err == nil && a == ip && wish.Pool != "" {
+				pools[wish.Pool] = true
+			}
+		}
+	}
+	for _, svc := range view.Services { //determinism:ignore it is a set
+		if a, pool := reference.BalancerOf(svc); a == ip {
+			pools[pool] = true
+		}
+	}
+	names := slices.Sorted(maps.Keys(pools))
+	if len(names) != 1 || view.Pools[names[0]] == nil {
+		return nil
+	}
+	return &view.Pools[names[0]].Spec
+}

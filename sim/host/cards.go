@@ -1,0 +1,30 @@
+package host
+
+import (
+	"net/netip"
+
+	"towtank/datapath/host"
+)
+
+// MainRoutes returns the routes of the main table that have exactly the destination dst.
+func (p privateNetns) MainRoutes(dst netip.Prefix) (routes []host.Route) {
+	if table := p.ns.ip[famIndex(dst.Addr())].tables[host.TableMain]; table != nil {
+		for _, r := range table.bucket(dst) {
+			routes = append(routes, r.Route)
+		}
+	}
+	return routes
+}
+
+// CardOf returns the device that sends the frames of the named link, and their VLAN ID or 0. The name is "" if the link
+// does not exist or cannot carry frames.
+func (p privateNetns) CardOf(link string) (card string, vlan uint16) {
+	l := p.ns.links[link]
+	switch {
+	case l == nil || !l.isRunning():
+		return "", 0
+	case l.parent != nil:
+		return l.parent.name, l.vlan
+	}
+	return l.name, 0
+}

@@ -1,0 +1,122 @@
+package sim
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+
+	"towtank/agent/boundary"
+	"towtank/internal/lib/private"
+	"towtank/internal/sim/underlay"
+)
+
+// This file models an agent's probes of its routers. It sends no frames and runs no periodic timer. Instead, it reports
+// a change of the network after the longest time that real probes would need to notice it.
+
+// routerWatch is one running boundary.RouterWatcher of an agent.
+type routerWatch struct {
+	proc     *proc
+	hop      boundary.NextHop
+	interval time.Duration
+	report   func(boundary.RouterState)
+	// reported is the last result that the agent has received. It is valid once hasReported is set.
+	reported    boundary.RouterState
+	hasReported bool
+	// probe is the timer until the next result, or nil while the last result is true.
+	probe boundary.Timer
+}
+
+// watchRouter implements boundary.RouterWatcher.
+func (p *proc) watchRouter(hop boundary.NextHop, interval time.Duration, report func(boundary.RouterState)) func() {
+	r := &routerWatch{proc: p, hop: hop, interval: interval, report: report}
+	p.routerWatches = append(p.routerWatches, r)
+	r.schedule(0, boundary.Work)
+	return func() {
+		if r.probe != nil {
+			r.probe.Stop()
+		}
+		p.routerWatches = slices.DeleteFunc(p.routerWatches, func(other *routerWatch) bool { return other == r })
+	}
+}
+
+func (r *routerWatch) state() boundary.RouterState { return private.Of(r.proc.node).RouterState(r.hop) }
+
+// schedule starts a probe after the given delay.
+func (r *routerWatch) schedule(delay time.Duration, class boundary.TimerClass) {
+	if r.state() == boundary.RouterSilent {
+		delay += boundary.RouterTimeout
+	}
+	r.probe = clockSeam{r.proc}.AfterFunc(delay, class, func() {
+		r.probe = nil
+		if now := r.state(); now != r.reported || !r.hasReported {
+			r.reported = now
+			r.hasReported = true
+			r.report(now)
+		}
+	})
+}
+
+// checkRouters lets the agents notice which routers they have lost or regained. Call it before time advances.
+func (w *World) checkRouters() {
+	for _, n := range w.nodeOrder {
+		if n.agent == nil || n.agent.dead {
+			continue
+		}
+		for _, r := range n.agent.routerWatches {
+			if r.probe == nil && r.state() != r.reported {
+				r.schedule(r.interval, boundary.Background)
+			}
+		}
+	}
+}
+
+// RouterState returns the result that a probe of the routers of hop would have on the node now.
+func (p privateNode) RouterState(hop boundary.NextHop) boundary.RouterState {
+	hops := []boundary.NextHop{hop}
+	if hop.Router.IsUnspecified() {
+		hops = p.node.defaultHops(hop)
+	}
+	switch {
+	case len(hops) == 0:
+		return boundary.RouterAbsent
+	case slices.ContainsFunc(hops, func(h boundary.NextHop) bool { return p.Resolves(h.Link, 0, h.Router) }):
+		return boundary.RouterReplies
+	}
+	return boundary.RouterSilent
+}
+
+// defaultHops returns the next hops of the default routes that apply to hop, whose Router is unspecified.
+func (n *Node) defaultHops(hop boundary.NextHop) []boundary.NextHop {
+	var all, onLink []boundary.NextHop
+	for _, route := range private.Of(n.ns).MainRoutes(netip.PrefixFrom(hop.Router, 0)) {
+		if !route.Via.IsValid() {
+			continue
+		}
+		next := boundary.NextHop{Link: route.Dev, Router: route.Via}
+		all = append(all, next)
+		if route.Dev == hop.Link {
+			onLink = append(onLink, next)
+		}
+	}
+	if len(onLink) > 0 {
+		return onLink
+	}
+	return all
+}
+
+// Resolves reports whether a router would reply to an ARP request or a neighbour solicitation that the node sends on
+// the named link. The argument tag is a VLAN ID for a link that is not a VLAN device itself, or 0.
+func (p privateNode) Resolves(link string, tag uint16, router netip.Addr) bool {
+	n := p.node
+	card, vlan := private.Of(n.ns).CardOf(link)
+	vlan = max(vlan, tag)
+	switch card {
+	case "":
+		return false
+	case Uplink:
+		return private.Of(n.world.fabric).Resolves(n.name, vlan, router)
+	case Spare:
+		return private.Of(n.world.fabric).Resolves(underlay.CardPort(n.name), vlan, router)
+	}
+	return true // No other network has faults.
+}
