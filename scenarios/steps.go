@@ -26,6 +26,7 @@ var ForTank = []lang.Step{
 // types cannot be added to the mandatory list ForTank, because that would break existing backends.
 var optional = []lang.Step{
 	lang.NodeJoin{}, lang.NodeRemove{}, lang.NodeChange{}, lang.APIRestore{}, lang.ConntrackFill{}, lang.NodeSetting{},
+	lang.Protocol{},
 }
 
 // UnableError is the error of a step that the backend cannot do.

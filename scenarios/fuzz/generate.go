@@ -144,6 +144,7 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	g.addPeerWatches()
 	g.addOptional(g.addFormerHolder)
 	g.addTranslatedPort()
+	g.addGossipIncidents()
 	g.addLifecycleEvents()
 	g.addStandingFlows()
 	g.addUnderlayOptions()

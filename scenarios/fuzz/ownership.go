@@ -100,9 +100,11 @@ func (o ownershipEpisode) allAgentsRestart() {
 			o.add("agent %s kill", n)
 		}
 		o.add("advance 2s")
+		pause := "4s" // The first agent gives up waiting for the others, and must find them by pings.
 		for _, n := range slices.Backward(o.order) {
 			o.add("agent %s start", n)
-			o.add("advance 500ms")
+			o.add("advance %s", pause)
+			pause = "500ms"
 		}
 	})
 }

@@ -33,7 +33,7 @@ var groups = []struct {
 	{"Traffic", []Step{Probe{}, Open{}, Close{}, Send{}, Stream{}, StreamStop{}, Inject{}, Forge{}, DNS{}, Lookup{}}},
 	{"Faults", []Step{
 		Agent{}, OVS{}, NodeDown{}, NodeUp{}, Partition{}, Heal{}, Loss{}, Clock{}, Watch{}, Fail{}, Host{},
-		HostAddress{}, Encryption{}, NodeSetting{},
+		HostAddress{}, Encryption{}, NodeSetting{}, Protocol{},
 	}},
 	{"The life of a cluster", []Step{
 		NodeJoin{}, NodeDrain{}, NodeShutdown{}, NodeRemove{}, NodeChange{}, NamespaceTerminate{}, APIBackup{},

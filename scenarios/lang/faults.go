@@ -25,6 +25,23 @@ func (s Agent) syntax(x *syntax) Step {
 	return s
 }
 
+// Protocol is the step that restarts the agent of a node with the protocol level of an earlier release. The agent keeps
+// that level until its next restart.
+type Protocol struct {
+	// Node may also be AllNodes.
+	Node NodeRef
+	// Level is 2, 3 or 4.
+	Level string
+}
+
+func (s Protocol) String() string { return text(s) }
+
+func (s Protocol) syntax(x *syntax) Step {
+	x.command("protocol", "restarts the agent with the protocol level of an earlier release, until its next restart")
+	x.arg(node("N", &s.Node, AllNodes), choice("", &s.Level, "2", "3", "4"))
+	return s
+}
+
 // OVS is the step that kills, starts or restarts ovs-vswitchd on a node.
 type OVS struct {
 	Node NodeRef

@@ -90,6 +90,7 @@ var canonicalSteps = []string{
 		"tcp_flags=syn|ack expect drop",
 	"inject ext arp_op=2 arp_spa=172.18.0.50 arp_sha=0a:00:00:00:00:01",
 	"option transportInterface=eth0 noSNAT=true", "setting * noSNAT off", "setting n1 transportInterface on",
+	"protocol n1 4", "protocol * 2",
 	"forge ext -> default/a family=v6 expect drop", "encryption * required",
 	"agent n1 stop", "agent controller kill", "agent * restart", "agent n1 antrea", "agent owner/1.2.3.4 pause",
 	"node-join n4", "node-join n4 ip=172.18.0.12 podCIDR=10.10.2.0/24,fd00:10:2::/64 egress=yes", "node-drain n1",

@@ -19,7 +19,7 @@ type rumour struct {
 
 // broadcast starts to spread the given claims.
 func (a *agent) broadcast(claims []boundary.Claim) {
-	if len(claims) == 0 {
+	if len(claims) == 0 || !a.level.HasClaims() {
 		return
 	}
 	a.spread(&rumour{
@@ -67,6 +67,9 @@ func (a *agent) receive(r *rumour) {
 
 // encode returns the claims as the agent's release sends them.
 func (a *agent) encode(claims []boundary.Claim) []boundary.Claim {
+	if !a.level.HasClaims() {
+		return nil
+	}
 	if a.level != membership.LevelGradeless {
 		return claims
 	}

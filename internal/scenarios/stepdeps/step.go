@@ -240,7 +240,7 @@ func changesIn(verb string, manifest []byte) (changes []Change) {
 func (s Step) IsFault() bool {
 	switch s.Step.(type) {
 	case lang.Agent, lang.OVS, lang.NodeDown, lang.NodeUp, lang.NodeShutdown, lang.Partition, lang.Heal, lang.Loss,
-		lang.Watch, lang.Fail:
+		lang.Watch, lang.Fail, lang.Protocol:
 		return true
 	}
 	return false

@@ -85,7 +85,7 @@ export function lossesOf(run, frames) {
     ? [{ step, between: step.lost_ns.map(frameAt), packet: run.packets.find((p) => p.step === i) }] : []);
 }
 
-const faults = /^(agent|ovs|node-[a-z]+|api-restore|conntrack-fill|partition|heal|loss|clock|watch|fail|host|address|inject)\b/;
+const faults = /^(agent|protocol|ovs|node-[a-z]+|api-restore|conntrack-fill|partition|heal|loss|clock|watch|fail|host|address|inject)\b/;
 
 // sortOf says what a step is to the eye: fail, fault, packet, or "".
 export function sortOf(run, frame) {
