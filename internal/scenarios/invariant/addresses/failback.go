@@ -335,6 +335,10 @@ func (c *Owners) servicesChanged(e kube.Event, key string) {
 func (c *Owners) BeforeTold(n *sim.Node, ev any) {
 	switch e := ev.(type) {
 	case boundary.MembersEvent:
+		if e.HashOnly { // Agents before version 0.4 always fail back.
+			c.stable = false
+			c.owners = nil
+		}
 		// An agent that stops with leaveOnStop gives its addresses up.
 		maps.DeleteFunc(c.owners, func(_ netip.Addr, t *owner) bool {
 			return t.node == n && !slices.Contains(e.Alive, n.Name())
