@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+
+	"towtank/agent/config"
 )
 
 // addFailovers appends two Egress IP failovers to some scenarios. Every node runs a Pod that uses the Egress. The
@@ -16,7 +18,7 @@ func (g *generator) addFailovers() {
 		return
 	}
 	g.maybeEpisode(40, true, g.holderFailsTwice)
-	g.maybeEpisode(20, true, g.zoneLosesGateway)
+	g.maybeEpisode(25, config.Traffic(g.opts.Traffic) != config.NoEncap, g.zoneLosesGateway)
 }
 
 func (g *generator) holderFailsTwice() {

@@ -85,7 +85,7 @@ func (c *Checker) judgeSkipped(
 		problem = "is sent to " + path.Translations[0].To.String()
 	case a.wasDenied():
 		return invariant.PassBecause("denied-by-policy")
-	case t.Inner && src.Pod != "" && a.stayedOnNode() && path.EndedInSwitch() && !a.reachedOwnHost():
+	case t.Inner && src.Pod != "" && a.stayedOnNode() && a.mayHaveEndedInSwitch() && !a.reachedOwnHost():
 		l := c.cluster.View(src.Node).Leaves(src.Pod, t.At.Addr().Is6())
 		if c.cluster.Options.StrictEgress && (l.Awaited || len(l.IPs) > 0) {
 			return invariant.NotJudged(invariant.NoExpectation) // It is dropped if the Service may lead outside.
@@ -109,6 +109,14 @@ func (c *Checker) judgeSkipped(
 	return invariant.Decide(failure)
 }
 
+// mayHaveEndedInSwitch reports whether the switch has dropped the request of a Pod, or may have rejected it. The host
+// rejects a request itself if it has the dialled address, or no route to it.
+func (a *Attempt) mayHaveEndedInSwitch() bool {
+	host := a.Flow.From.Node.Netns()
+	hostForwards := host.SourceTo(a.Flow.To).IsValid() && !host.HasAddress(a.Flow.To)
+	return a.Journey.EndedInSwitch() || (a.Result.Verdict == sim.Reject && hostForwards)
+}
+
 // reachedOwnHost reports whether the request of a Pod has passed the network stack of its node. If no proxy serves a
 // ClusterIP there, the host routes the request back into the switch, which rightly drops it.
 func (a *Attempt) reachedOwnHost() bool {
@@ -125,8 +133,10 @@ func mayServe(v *reference.View, t trials.Target) bool {
 	})
 }
 
-// hasOtherProxy reports whether node n runs kube-proxy, or has a destination NAT rule of other software.
+// hasOtherProxy reports whether node n runs kube-proxy, or has rules of other software that translate or reject.
 func hasOtherProxy(n *sim.Node) bool {
-	translates := func(line string) bool { return strings.Contains(line, "-j DNAT") }
-	return n.Process() != nil || slices.ContainsFunc(n.Foreign(), translates)
+	proxies := func(line string) bool {
+		return strings.Contains(line, "-j DNAT") || strings.Contains(line, "-j REJECT")
+	}
+	return n.Process() != nil || slices.ContainsFunc(n.Foreign(), proxies)
 }
