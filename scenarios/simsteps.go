@@ -60,7 +60,13 @@ var simulatorSteps = NewSteps(
 		s.NodeDown(s.node(t.Node.Name), t.Silent)
 		return nil
 	}),
-	Does(func(s simulator, t lang.NodeUp) error { return s.NodeUp(s.node(t.Node.Name), t.IPs) }),
+	Does(func(s simulator, t lang.NodeUp) error {
+		n := s.node(t.Node.Name)
+		if t.LostDELs {
+			private.Of(n).LoseSandboxes()
+		}
+		return s.NodeUp(n, t.IPs)
+	}),
 	Does(func(s simulator, t lang.NodeJoin) error {
 		_, err := s.JoinNode(NodeOf(t))
 		return err

@@ -8,3 +8,11 @@ func (p privateNode) AllocatedAddresses() (addresses []netip.Addr, stable bool) 
 	n := p.node
 	return n.ipam.Addresses(), n.agent == nil || len(n.agent.calls) == 0
 }
+
+// LoseSandboxes makes the runtime of a node that is powered off forget its containers. Their addresses stay allocated,
+// and the next boot sends no CNI DEL for them. LoseSandboxes does nothing if the node is up.
+func (p privateNode) LoseSandboxes() {
+	if n := p.node; !n.up {
+		kubeletOf(n.world).LoseSandboxes(n.name)
+	}
+}

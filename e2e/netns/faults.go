@@ -163,6 +163,9 @@ func (c *cluster) nodeUp(t lang.NodeUp) error {
 			return m.startAgent() // a silent node-down has only killed the agent
 		}
 		c.stopTimers(m.name)
+		if t.LostDELs {
+			c.containers.do(func(k *kubelet.Kubelet[*podNetns]) { k.LoseSandboxes(m.name) })
+		}
 		m.setTransport(t.IPs...)
 		if err := m.boot(); err != nil {
 			return fmt.Errorf("%w: %w", scenarios.ErrTank, err)

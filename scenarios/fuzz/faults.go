@@ -114,8 +114,8 @@ func (g *generator) ovsFault() {
 	g.add("ovs %s %s", n, op)
 }
 
-// powerFault picks a random node. If the node is down, powerFault boots it, sometimes with a new address. If the node
-// is up, powerFault powers it off or makes it fail silently.
+// powerFault picks a random node. If the node is down, powerFault boots it, sometimes with a new address or without
+// the DELs for its former containers. If the node is up, powerFault powers it off or makes it fail silently.
 func (g *generator) powerFault() {
 	n := g.anyNode()
 	switch {
@@ -123,6 +123,9 @@ func (g *generator) powerFault() {
 		as := ""
 		if g.poweredOff[n] && g.opts.IP == "v4" && g.chance(15) {
 			as = " ip=" + g.newAddress(n)
+		}
+		if g.poweredOff[n] && g.chance(30) {
+			as += " lost-dels"
 		}
 		g.add("node-up %s%s", n, as)
 		g.recordNodeUp(n)

@@ -111,7 +111,7 @@ func (g *generator) rebootWithoutDELs() {
 		g.add("pod-delete %s", pod)
 	}
 	g.add("advance %s", pick(g, "1s", "55s"))
-	g.add("node-up %s", n)
+	g.add("node-up %s lost-dels", n)
 	if g.chance(40) {
 		g.add("advance %s", pick(g, "10ms", "5s"))
 		g.add("agent %s restart", n)

@@ -78,6 +78,8 @@ type NodeUp struct {
 	Node NodeRef
 	// IPs are the node's new transport addresses. If it is empty, the node keeps its addresses.
 	IPs []netip.Addr
+	// LostDELs makes the container runtime send no CNI DEL for the containers of the previous boot.
+	LostDELs bool
 }
 
 func (s NodeUp) String() string { return text(s) }
@@ -85,7 +87,7 @@ func (s NodeUp) String() string { return text(s) }
 func (s NodeUp) syntax(x *syntax) Step {
 	x.command("node-up", "boots a node; only the Open vSwitch database and the IPAM files survive")
 	x.arg(node("N", &s.Node))
-	x.options(ips("ip", &s.IPs))
+	x.options(ips("ip", &s.IPs), flag("lost-dels", &s.LostDELs))
 	return s
 }
 

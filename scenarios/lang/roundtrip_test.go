@@ -98,6 +98,7 @@ var canonicalSteps = []string{
 	"namespace-terminate shop", "api-backup", "api-restore", "conntrack-fill n1 0", "conntrack-fill n1 300000",
 	"option leaveOnStop=false tuneConntrack=false",
 	"ovs n1 restart", "node-down n1", "node-down owner/172.18.0.50 silent", "node-up n1", "node-up n1 ip=172.18.0.77",
+	"node-up n1 lost-dels",
 	"partition n1,n2 | n3,api | ext,*", "heal", "loss n1 ext 30", "clock n1 skew=-90s",
 	"watch n1 hold", "watch * close service endpointslice", "watch controller release egress count=3",
 	"fail n1 switch", "fail * any skip=2 count=3 mode=die-after", "fail n1 ports mode=late", "fail n1 clear",

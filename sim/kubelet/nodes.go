@@ -9,7 +9,11 @@ import (
 )
 
 // NodeGone forgets the sandboxes of a node that is down permanently. They get no CNI DEL.
-func (k *Kubelet[N]) NodeGone(node string) {
+func (k *Kubelet[N]) NodeGone(node string) { k.LoseSandboxes(node) }
+
+// LoseSandboxes forgets the sandboxes of a node that is down, so that NodeUp sends no CNI DEL for them. A real runtime
+// does that if it keeps its state in a directory that a reboot empties.
+func (k *Kubelet[N]) LoseSandboxes(node string) {
 	maps.DeleteFunc(k.sandboxesByID, func(_ string, s *Sandbox[N]) bool { return s.Node == node })
 }
 
