@@ -30,6 +30,8 @@ var externalIPs = regexp.MustCompile(`externalIPs: \[[^\]]*\]`)
 func generate(seed uint64, alone bool) (*lang.File, error) {
 	cfg := fuzz.DefaultConfig()
 	cfg.OneCard = true // the checks of kube-proxy expect nodes with one address
+	// Those changes include addresses that two Services claim, for which kube-proxy has no rule.
+	cfg.NoFieldChanges = true
 	if alone {
 		cfg.Profile = "services"
 	}

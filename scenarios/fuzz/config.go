@@ -25,6 +25,8 @@ type Config struct {
 	Without string
 	// OneCard keeps the generator from connecting the nodes' second cards to a network.
 	OneCard bool `json:",omitempty"`
+	// NoFieldChanges leaves out the changes from the table of fields that the agent reads.
+	NoFieldChanges bool `json:",omitempty"`
 }
 
 // Bounds of the fields of a Config.

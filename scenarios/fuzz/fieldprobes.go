@@ -98,6 +98,10 @@ func (w *fieldWalk) probeEgress(*liveScene, *fieldChange) {
 func (w *fieldWalk) probeMember(s *liveScene, _ *fieldChange) {
 	pod := s.objects[len(s.objects)-1]
 	w.probeFromTo("fields/client-b", "fields/member"+pick(w.generator, ":8080", ":8080", ":9090", ":8080/udp"))
+	if w.usesPolicies() { // both Pods have rules with the names of member's ports
+		w.probeFromTo("fields/guarded", "fields/member:8080")
+		w.probeFromTo("fields/guarded", "fields/member:9090")
+	}
 	w.probeFromTo("fields/member", pick(w.generator, "ext", "fields/server-b"))
 	for _, port := range slices.Concat(pod.Get("spec.containers[].ports[]"), pod.Get("spec.initContainers[].ports[]")) {
 		port := fields.Object(port.(map[string]any))

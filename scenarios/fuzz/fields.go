@@ -59,7 +59,8 @@ type fieldChange struct {
 // It runs before the first round, because a settle is cheap while the cluster has few objects.
 func (g *generator) addFieldChanges() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(fieldStream)<<32))
-	if g.cfg.Profile == realProfile || g.cfg.Profile == SweepProfile || g.usesAntrea || g.chance(30) {
+	isExcluded := g.cfg.NoFieldChanges || g.cfg.Profile == realProfile || g.cfg.Profile == SweepProfile
+	if isExcluded || g.usesAntrea || g.chance(30) {
 		return
 	}
 	begin := len(g.lines)

@@ -14,7 +14,7 @@ apiVersion: v1
 kind: Pod
 metadata: {name: member, namespace: fields, labels: {app: member, guarded: "yes"}}
 spec:
-  nodeName: $nodeA
+  nodeName: $nodeB
   containers:
   - name: main
     image: main
@@ -55,7 +55,7 @@ func containerFields(containers string) []Field {
 		Field{Path: port + ".containerPort", Values: list("8080", "9090")},
 		Field{Path: port + ".protocol", Values: list("TCP", "UDP", "SCTP")},
 		Field{Path: port + ".hostPort", Values: list("null", fmt.Sprint(hostPort), fmt.Sprint(hostPort+2))},
-		Field{Path: port + ".hostIP", Values: list("null", "$addressA", "127.0.0.1")},
+		Field{Path: port + ".hostIP", Values: list("null", "$addressB", "127.0.0.1")},
 	)
 	for i := range rows {
 		rows[i].With = with

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// Policies has a NetworkPolicy that admits the clients to the Pod guarded, and lets that Pod reach the servers.
-// It also selects the Pod member.
+// Policies has a NetworkPolicy that admits the clients to the Pod guarded, and lets that Pod reach the servers
+// and the named ports of the Pod member. It also selects member.
 var Policies = &Scene{
 	Objects: list(`
 apiVersion: networking.k8s.io/v1
@@ -16,9 +16,11 @@ spec:
   podSelector: {matchLabels: {guarded: "yes"}}
   policyTypes: [Ingress, Egress]
   ingress:
-  - {from: [{podSelector: {matchLabels: {role: client}}}], ports: [{port: http}, {port: side}]}
+  - from: [{podSelector: {matchLabels: {role: client}}}, {podSelector: {matchLabels: {guarded: "yes"}}}]
+    ports: [{port: http}, {port: side}]
   egress:
-  - {to: [{podSelector: {matchLabels: {app: server}}}], ports: [{port: 8080}]}`),
+  - {to: [{podSelector: {matchLabels: {app: server}}}], ports: [{port: 8080}]}
+  - {to: [{podSelector: {matchLabels: {app: member}}}], ports: [{port: http}, {port: side}]}`),
 	Fields: slices.Concat(ofKind("NetworkPolicy",
 		Field{Path: "spec.podSelector", Undone: true, Values: list("{}", "{matchLabels: {app: member}}",
 			`{matchLabels: {guarded: "yes"}}`, "{matchExpressions: [{key: role, operator: DoesNotExist}]}")},
