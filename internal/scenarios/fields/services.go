@@ -82,8 +82,8 @@ var serviceFields = ofKind("Service",
 	Field{Path: "spec.loadBalancerIP", Of: list("pooled"), Values: list("null", "$shared1", "$shared2", "$unheld"),
 		Undone: true},
 	Field{Path: "spec.loadBalancerSourceRanges", Of: list("front", "front", "pooled"), Values: list("null",
-		"[$extNet]", "[$emptyNet]", "[$emptyNet, $podsNet]", "[$nodesNet, $extNet]", "[$anyNetOther]",
-		"[$extNetOther, $podsNet]")},
+		"[$extNet]", "[$emptyNet]", "[$emptyNet, $extNet, $podsNet]", "[$nodesNet, $extNet]",
+		"[$anyNetOther]", "[$extNetOther, $podsNet]")},
 	Field{Path: "spec.ports", Undone: true, Values: list(
 		"[{name: tcp, port: 80}]",
 		"[{name: udp, port: 53, protocol: UDP}]",
@@ -119,9 +119,9 @@ var serviceFields = ofKind("Service",
 )
 
 const (
-	// terminatingEndpoints has no ready endpoint, so that the other conditions decide.
-	terminatingEndpoints = `{endpoints: [
-  {addresses: [$serverA], nodeName: $nodeA, conditions: {ready: false, serving: true, terminating: true}},
+	// terminatingEndpoint is the only endpoint, so that its conditions decide between a reply and a rejection. Beside
+	// a second endpoint, no probe could tell that a node ignores the first.
+	terminatingEndpoint = `{endpoints: [
   {addresses: [$serverB], nodeName: $nodeB, conditions: {ready: false, serving: true, terminating: true}}]}`
 	// hintedEndpoints leads the clients of each node and zone to the other one.
 	hintedEndpoints = `{endpoints: [
@@ -149,10 +149,13 @@ var sliceFields = ofKind("EndpointSlice",
 		"{addresses: [$ext]}")},
 	Field{Path: "endpoints[].nodeName", Undone: true, Values: list("null", "$nodeA"),
 		With: "{endpoints: [{addresses: [$serverA]}]}"},
-	Field{Path: "endpoints[].conditions.ready", Values: list("null", "true", "false")},
-	Field{Path: "endpoints[].conditions.serving", With: terminatingEndpoints, Values: list("null", "true", "false"),
+	Field{Path: "endpoints[].conditions", Values: list("null", "{ready: false}", "{ready: true, terminating: true}",
+		"{ready: false, serving: true, terminating: true}")},
+	Field{Path: "endpoints[].conditions.ready", With: thirdEndpoint, Values: list("null", "true", "false"),
 		Undone: true},
-	Field{Path: "endpoints[].conditions.terminating", With: terminatingEndpoints, Values: list("null", "true", "false"),
+	Field{Path: "endpoints[].conditions.serving", With: terminatingEndpoint, Values: list("null", "true", "false"),
+		Undone: true},
+	Field{Path: "endpoints[].conditions.terminating", With: terminatingEndpoint, Values: list("null", "true", "false"),
 		Undone: true},
 	Field{Path: "endpoints[].hints.forZones", With: zonedEndpoints,
 		Values: list("null", "[{name: a}]", "[{name: b}]", "[{name: c}, {name: b}, {name: a}]")},
