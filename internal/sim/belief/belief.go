@@ -33,6 +33,7 @@ func momentOf(o metav1.Object) moment {
 type observation struct {
 	at     moment
 	exists bool
+	isRead bool // it comes from a direct GET
 }
 
 // Record tracks what one process has observed about the objects of one kind through watches, lists and direct GETs. For
@@ -45,8 +46,9 @@ type Record struct {
 	listed moment
 }
 
-// Watched records a watch event. It returns false if the event is stale, because a later version of the same object, or
-// its later deletion, has already been observed.
+// Watched records a watch event. It returns false if the event is stale, because a direct GET has already returned a
+// later version of the same object. The events of a watch are in order: their versions go back only if the API server
+// has been restored from a backup.
 func (r *Record) Watched(e kube.Event) bool {
 	s := observation{at: momentOf(e.Object.(metav1.Object)), exists: e.Type != kube.Deleted}
 	if e.Tombstone {
@@ -60,7 +62,7 @@ func (r *Record) Watched(e kube.Event) bool {
 	if s.exists {
 		r.watched[e.Key] = true
 	}
-	if s.at < r.latest[e.Key].at {
+	if latest := r.latest[e.Key]; latest.isRead && s.at < latest.at {
 		return false
 	}
 	r.store(e.Key, s)
@@ -70,7 +72,7 @@ func (r *Record) Watched(e kube.Event) bool {
 // Read records the object o, which a direct GET has returned for the given key. It returns true if o is newer than both
 // the last observation of that key and the latest list. Otherwise it ignores o, and returns false.
 func (r *Record) Read(key string, o metav1.Object) bool {
-	s := observation{at: momentOf(o), exists: true}
+	s := observation{at: momentOf(o), exists: true, isRead: true}
 	if s.at <= max(r.latest[key].at, r.listed) {
 		return false
 	}

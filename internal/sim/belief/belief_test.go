@@ -24,6 +24,7 @@ func TestLatestObservationWins(t *testing.T) {
 		{"late answer after the deletion", "watch 8, deleted 9, read 8", "8 0 0"},
 		{"late answer after a list without the Pod", "list 9, read 8", "0 0"},
 		{"late answer after a tombstone", "watch 8, tombstone 8, read 8", "8 0 0"},
+		{"restored from a backup", "watch 8, deleted 9, watch 8, list 9", "8 0 8 8"},
 		{"deleted while the watch was broken", "read 8, list 9", "8 0"},
 		{"list from before the read", "read 8, list 7", "8 8"},
 		{"list with the Pod", "read 8, watch 8, list 9", "8 8 8"},
