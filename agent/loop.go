@@ -215,6 +215,13 @@ func (l *Loop) Stop() {
 	}
 }
 
+// ShouldLeave reports whether an agent that is stopped now should leave the gossip, and give up its addresses from
+// pools. That is so with the setting leaveOnStop. With releaseUnhealthy it is also so if Open vSwitch is down, because
+// the node is then probably shutting down, and cannot forward until an agent runs again.
+func (l *Loop) ShouldLeave() bool {
+	return l.env.Cfg.LeaveOnStop || (l.env.Cfg.ReleaseUnhealthy && !l.connected)
+}
+
 // Leaving returns a MembersEvent that lists the live nodes without this node. Passing the event to Handle makes this
 // node give up the addresses that other nodes can take over, such as Egress IPs. Use Left to check for completion.
 func (l *Loop) Leaving() boundary.MembersEvent {

@@ -9,12 +9,14 @@ import (
 	"towtank/agent/boundary"
 	"towtank/internal/agent/membership"
 	"towtank/sim/gossip"
+	"towtank/sim/ovs"
 )
 
 // newMembers creates the gossip model, and connects it to the world's clock, network and agents.
 func newMembers(w *World) *gossip.Members {
 	return gossip.New(gossip.Config{
 		Timeout: w.opts.MemberTimeout, Grace: w.opts.AgentGrace, Rejoin: w.opts.MemberRejoin, Reachable: w.connected,
+		ReleaseUnhealthy: w.opts.ReleaseUnhealthy,
 		After: func(d time.Duration, label string, f func()) boundary.Timer {
 			return w.queue.After(d, boundary.Background, "gossip", label, f)
 		},
@@ -64,15 +66,27 @@ func (w *World) connected(a, b string) bool {
 }
 
 // pingThroughSwitch models a ping from the node named from to the gateway address of the node named to. Such a ping is
-// sent only if it would go through a tunnel. It gets a reply if both nodes are connected, their switches run, and
-// the target's switch has flows.
+// sent only if it goes through a tunnel: because the route does, or because the agent has the setting releaseUnhealthy
+// and tunnels work. It gets a reply if both nodes are connected, their switches run, and the target's switch has flows.
 func (w *World) pingThroughSwitch(from, to string) (replied, isSent bool) {
 	a := w.nodes[from]
 	b := w.nodes[to]
-	if a == nil || b == nil || !slices.ContainsFunc(b.addresses(), a.config().NeedsTunnel) {
+	if a == nil || b == nil {
 		return false, false
 	}
-	return w.connected(from, to) && a.ovsUp && b.ovsUp && len(b.sw.Flows()) > 0, true
+	cfg := a.config()
+	isForced := cfg.ReleaseUnhealthy && cfg.HasTunnel() && (w.usesKernelDatapath() || !w.opts.PlainUplinks)
+	if !isForced && !slices.ContainsFunc(b.addresses(), cfg.NeedsTunnel) {
+		return false, false
+	}
+	return w.connected(from, to) && a.ovsUp && b.ovsUp && b.hasFlows(), true
+}
+
+func (n *Node) hasFlows() bool {
+	if model, isModel := n.sw.(*ovs.Switch); isModel {
+		return model.HasFlows()
+	}
+	return len(n.sw.Flows()) > 0
 }
 
 // olderAgent records which agent of a node has an older protocol level. start is that agent's Node.agentStarts.

@@ -366,7 +366,7 @@ func (w *World) killAgent(n *Node, reason string) {
 const leaveTime = 2 * time.Second
 
 // leave does what the agent of node n does on SIGTERM before it stops. It runs events until a move of addresses away
-// from the node has finished. Unless Options.NoLeaveOnStop is set, the agent then leaves the gossip membership, and
+// from the node has finished. If agent.Loop.ShouldLeave says so, the agent then leaves the gossip membership, and
 // events run until it has given up all addresses. Each wait takes at most leaveTime. leave does nothing for the
 // controller, or for a dead or paused agent.
 func (w *World) leave(n *Node) error {
@@ -374,8 +374,13 @@ func (w *World) leave(n *Node) error {
 	if n == w.controllerNode || p == nil || p.dead || p.paused {
 		return nil
 	}
-	err := w.queue.Until(leaveTime, func() bool { return p.dead || loopOf(p).Left() })
-	if err != nil || p.dead || w.opts.NoLeaveOnStop {
+	// The signal arrives after the events of a switch that has already stopped.
+	isSignalled := !w.opts.ReleaseUnhealthy || n.ovsUp
+	if !isSignalled {
+		p.post("signal", func() { isSignalled = true })
+	}
+	err := w.queue.Until(leaveTime, func() bool { return p.dead || (isSignalled && loopOf(p).Left()) })
+	if err != nil || p.dead || !loopOf(p).ShouldLeave() {
 		return err
 	}
 	w.members.Stop(n.name, true)

@@ -89,6 +89,8 @@ func (v *view) contactWith(node string) ownership.Contact {
 		return ownership.Gone
 	case (m.Silent || m.Forwarding) && v.isShuttingDown(node):
 		return ownership.Gone // Its switch stops together with its agent, although the machine still answers pings.
+	case (m.Silent || m.Forwarding || m.Unreachable) && v.isOutOfService(node):
+		return ownership.Gone
 	case m.Silent, m.Forwarding:
 		return ownership.Silent
 	case m.Alive && (m.Readiness == boundary.Ready || v.isImpaired(node)):
@@ -104,6 +106,11 @@ func (v *view) contactWith(node string) ownership.Contact {
 func (v *view) isShuttingDown(node string) bool {
 	traits := v.NodeTraits.Get(node)
 	return traits != nil && traits.ShuttingDown && !v.gossip().WithoutGrades
+}
+
+func (v *view) isOutOfService(node string) bool {
+	traits := v.NodeTraits.Get(node)
+	return v.Cfg.ReleaseUnhealthy && traits != nil && traits.OutOfService && !v.gossip().WithoutGrades
 }
 
 func (v *view) hasLiveKubelet(node string) bool {

@@ -21,6 +21,26 @@ const (
 // Ping reports whether the given address answers an ICMP echo request within about 200 ms. Without the right to open
 // raw sockets, it returns false.
 func Ping(to netip.Addr) bool {
+	return ping(netip.Addr{}, to, pingID, func(c *net.IPConn, request []byte) error {
+		_, err := c.Write(request)
+		return err
+	})
+}
+
+// PingBy is like Ping, but calls send for each echo request. That function must send a request from the local address
+// from, with the given ICMP identifier, by another way than the host's routes.
+func PingBy(from, to netip.Addr, send func(id uint16) error) bool {
+	const id = pingID + 1 // A reply to Ping must not count.
+	return ping(from, to, id, func(*net.IPConn, []byte) error { return send(id) })
+}
+
+// ping calls send with a socket and an echo request until a reply with the identifier id arrives. The address from may
+// be zero.
+func ping(from, to netip.Addr, id int, send func(c *net.IPConn, request []byte) error) bool {
+	var local *net.IPAddr
+	if from.IsValid() {
+		local = &net.IPAddr{IP: from.AsSlice()}
+	}
 	network := "ip4:icmp"
 	proto := 1
 	request := icmp.Type(ipv4.ICMPTypeEcho)
@@ -31,7 +51,7 @@ func Ping(to netip.Addr) bool {
 		request = ipv6.ICMPTypeEchoRequest
 		reply = ipv6.ICMPTypeEchoReply
 	}
-	message, err := (&icmp.Message{Type: request, Body: &icmp.Echo{ID: pingID}}).Marshal(nil)
+	message, err := (&icmp.Message{Type: request, Body: &icmp.Echo{ID: id}}).Marshal(nil)
 	if err != nil {
 		return false
 	}
@@ -47,10 +67,10 @@ func Ping(to netip.Addr) bool {
 		var err error
 		next := time.Now().Add(pingInterval)
 		if c == nil {
-			c, err = net.DialIP(network, nil, &net.IPAddr{IP: to.AsSlice(), Zone: to.Zone()})
+			c, err = net.DialIP(network, local, &net.IPAddr{IP: to.AsSlice(), Zone: to.Zone()})
 		}
 		if err == nil {
-			_, err = c.Write(message)
+			err = send(c, message)
 		}
 		if err == nil {
 			err = c.SetReadDeadline(time.Now().Add(pingInterval))
@@ -59,7 +79,7 @@ func Ping(to netip.Addr) bool {
 			var n int
 			n, _, err = c.ReadFrom(b)
 			if got, parseErr := icmp.ParseMessage(proto, b[:n]); parseErr == nil && got.Type == reply {
-				if echo, ok := got.Body.(*icmp.Echo); ok && echo.ID == pingID {
+				if echo, ok := got.Body.(*icmp.Echo); ok && echo.ID == id {
 					return true
 				}
 			}

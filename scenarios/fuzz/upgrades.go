@@ -24,6 +24,9 @@ func (g *generator) addGossipIncidents() {
 	if file := (lang.File{Lines: g.lines}); file.Options("sim").NoFailback && g.chance(40) {
 		g.addSplit()
 	}
+	if g.profileAllows(topicOVS) && g.chance(20) {
+		g.addReboot()
+	}
 }
 
 // addUpgrade rolls all agents back to an earlier protocol level, and then upgrades them again. Each rollout goes node
@@ -92,10 +95,7 @@ func (g *generator) addSplit() {
 	f := g.newFailoverEpisode()
 	former := f.order[0]
 	latest := f.order[1]
-	for _, node := range []string{former, latest} {
-		g.add("annotate node/%s node.antrea.io/max-egress-ips=1000", node)
-		g.addCleanup("annotate node/%s node.antrea.io/max-egress-ips-", node)
-	}
+	f.leaveRoomOnlyOn(former, latest)
 	f.moveTo(former)
 	g.add(`patch node %s {"spec":{"unschedulable":null}}`, latest)
 	// A node that loses two others at once suspects its own network, so an odd node is switched off beforehand.

@@ -99,6 +99,14 @@ func (s *Switch) Flows() []*openflow.Flow {
 	return list
 }
 
+// HasFlows reports whether the switch has any flow. It is much cheaper than Flows.
+func (s *Switch) HasFlows() bool {
+	for range s.rules() {
+		return true
+	}
+	return false
+}
+
 // SortFlows sorts flows by table, then by descending priority, then by key.
 func SortFlows(list []*openflow.Flow) {
 	slices.SortFunc(list, func(a, b *openflow.Flow) int {

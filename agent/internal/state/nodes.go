@@ -52,6 +52,8 @@ type Traits struct {
 	MaxEgressIPs string // the text of MaxEgressIPsAnnotation
 	// Doomed is set if an autoscaler has announced that it will remove the node.
 	Doomed bool
+	// OutOfService is set if the Node has the taint by which an administrator declares it to be shut down.
+	OutOfService bool
 	// Unreported is set if the kubelet has stopped reporting, so that the Node's condition Ready is Unknown.
 	// ShuttingDown is set if that condition reports a graceful shutdown of the node.
 	Unreported, ShuttingDown bool
@@ -67,6 +69,7 @@ func traitsOf(n *corev1.Node) *Traits {
 		Cordoned:     n.Spec.Unschedulable,
 		MaxEgressIPs: n.Annotations[MaxEgressIPsAnnotation],
 		Doomed:       slices.ContainsFunc(n.Spec.Taints, announcesRemoval),
+		OutOfService: slices.ContainsFunc(n.Spec.Taints, isOutOfService),
 	}
 	for _, c := range n.Status.Conditions {
 		if c.Type == corev1.NodeReady && c.Status != corev1.ConditionTrue {
@@ -95,6 +98,8 @@ func gossipAddress(node *Node, labels map[string]string) (netip.Addr, bool) {
 	}
 	return a, ok && !(&Traits{Labels: labels}).Windows()
 }
+
+func isOutOfService(t corev1.Taint) bool { return t.Key == corev1.TaintNodeOutOfService }
 
 // announcesRemoval reports whether a taint is one that the cluster autoscaler or Karpenter sets before it drains a
 // node.

@@ -90,7 +90,7 @@ const retryInterval = time.Second
 
 // Run runs the agent until ctx ends, and then returns. The node's network configuration stays in place. With
 // Settings.LeaveOnStop, however, the agent first releases the addresses that other nodes can take over, such as Egress
-// IPs.
+// IPs. With the setting releaseUnhealthy, it does so if Open vSwitch is down.
 //
 // Run returns early with an error if the agent cannot start or must restart, for example because the node's address has
 // changed. The caller should then start the agent again.
@@ -210,9 +210,9 @@ const leaveTimeout = 2 * time.Second
 // leave runs before the agent stops. It first waits until this node has removed the addresses, such as Egress IPs, that
 // are already moving to other nodes. Such a move is usually under way if the node is shutting down.
 //
-// With Settings.LeaveOnStop, leave then gives up all other addresses from pools too. It announces to the other agents
-// that this node leaves, and waits until the node has released the addresses. Without that wait, two nodes could answer
-// for the same Egress IP. Each of the two waits ends after leaveTimeout at the latest.
+// If agent.Loop.ShouldLeave says so, leave then gives up all other addresses from pools too. It announces to the other
+// agents that this node leaves, and waits until the node has released the addresses. Without that wait, two nodes could
+// answer for the same Egress IP. Each of the two waits ends after leaveTimeout at the latest.
 func (n *node) leave() {
 	select {
 	case <-n.running:
@@ -220,11 +220,20 @@ func (n *node) leave() {
 		return // the loop has not started
 	}
 	n.awaitRelease()
-	if n.o.Settings.LeaveOnStop {
+	if n.o.Settings.LeaveOnStop || n.shouldLeave() {
 		n.members.Leave()
 		n.q.Post(func() { n.dispatch(n.loop.Leaving()) })
 		n.awaitRelease()
 	}
+}
+
+// shouldLeave returns the result of agent.Loop.ShouldLeave, or false if the loop does not answer within leaveTimeout.
+func (n *node) shouldLeave() bool {
+	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+	defer cancel()
+	var result atomic.Bool // the loop may still answer after the timeout
+	n.q.Do(ctx, func() { result.Store(n.loop.ShouldLeave()) })
+	return result.Load()
 }
 
 // awaitRelease waits until this node has removed the addresses that other nodes should take over, such as Egress IPs.
@@ -309,7 +318,7 @@ func (n *node) openKernel() (err error) {
 func (n *node) startMembership(cfg *config.Config) (err error) {
 	cfg.GossipPort = n.o.GossipPort
 	n.witnesses = newWitnesses(n.o, cfg)
-	n.gateways = newGateways(cfg)
+	n.gateways = newGateways(cfg, n.currentPipeline, n.send)
 	var closeMembers func()
 	if n.members, closeMembers, err = n.newMembers(cfg); err != nil {
 		return err
@@ -493,7 +502,7 @@ func (n *node) newMembers(cfg *config.Config) (m boundary.Members, end func(), e
 	list, err := shell.NewMembers(q, shell.MembersConfig{
 		Node: o.Node, Bind: netip.AddrPortFrom(addr, o.GossipPort), Key: o.GossipKey, Keys: o.GossipKeys,
 		Timeout: timeout, Grace: grace, Rejoin: rejoin, Readiness: boundary.Recovering, Witness: n.witnesses.probe,
-		PingThroughSwitch: n.gateways.ping,
+		PingThroughSwitch: n.gateways.ping, ReleaseUnhealthy: o.Settings.ReleaseUnhealthy,
 	}, handle, o.Log)
 	if err != nil {
 		return nil, nil, err

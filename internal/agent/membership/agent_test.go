@@ -24,6 +24,8 @@ type testAgent struct {
 	// isOff has the nodes that do not reply to pings. The router replies unless isRouterOff is set.
 	isOff       map[string]bool
 	isRouterOff bool
+	// switchResult is the result of each ping through a switch.
+	switchResult SwitchResult
 	// joinable has the metadata of the agents that a join makes members, and identities has the results of Identify.
 	joinable   map[string]Metadata
 	identities map[string]Result
@@ -121,6 +123,8 @@ func (a *testAgent) perform(request Request) Result {
 	switch request.Kind {
 	case Ping:
 		return Result{OK: !a.isOff[name]}
+	case PingThroughSwitch:
+		return Result{Switch: a.switchResult}
 	case ProbeWitnesses:
 		if a.isRouterOff {
 			return Result{Upstream: RouterSilent}

@@ -12,7 +12,8 @@
 //	  └──────── Heard, in any state
 //
 // Suspected members still count as alive. A missing ping reply shows that a node is dead only if this node can reach
-// others; see Detector.survey. An unattended node may keep its addresses for a while; see silent.go.
+// others; see Detector.survey. An unattended node may keep its addresses for a while; see silent.go. A
+// suspected node whose switch has stopped may become unattended before the timeout; see switches.go.
 package membership
 
 import (
@@ -83,6 +84,8 @@ type member struct {
 	// stops keeping its addresses; see Detector.SetGrace.
 	switchResult SwitchResult
 	graceEnd     time.Time
+	// switchCheck is used only after Detector.WatchSwitches.
+	switchCheck switchCheck
 	// isHearsay is set if switchResult comes from another agent.
 	isHearsay bool
 	// reportedDoubt is the last result of Detector.mayStillHold that was reported through Seams.Changed.
@@ -121,6 +124,8 @@ type Detector struct {
 	// isOwnSwitchDown and ownSwitchTrustedAt are set by SetOwnReadiness.
 	isOwnSwitchDown    bool
 	ownSwitchTrustedAt time.Time
+	// watchesSwitches is set by WatchSwitches.
+	watchesSwitches bool
 }
 
 // NewDetector returns a Detector for the agent on localNode. The Detector knows no other nodes yet. The timeout is how
@@ -148,6 +153,10 @@ func (d *Detector) Heard(name string) {
 	if was != nil {
 		m.pingable = was.pingable
 		d.missed = d.missed || was.maybePartitioned
+		m.switchCheck.hasReplied = was.switchCheck.hasReplied
+		if was.switchCheck.isRunning {
+			d.CheckSwitch(name)
+		}
 	}
 	if was == nil || was.state != suspected || !m.pingable {
 		d.checkPingable(m, time.Second)
@@ -446,6 +455,8 @@ func (d *Detector) probe(m *member) {
 			d.probeSwitch(m, func() { d.declare(m, unattended) })
 		case m.state == unattended:
 			d.probeSwitch(m, func() { d.reportDoubt(m) })
+		case m.switchCheck.hasReplied:
+			d.probeSwitch(m, func() { d.judgeSwitch(m, routine) })
 		}
 	})
 }

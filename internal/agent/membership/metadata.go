@@ -114,6 +114,7 @@ func (g *Gossip) SetReadiness(now time.Time, r boundary.Readiness) {
 	g.detector.SetOwnReadiness(r)
 	if !g.isStopped {
 		g.advertise()
+		g.checkSwitchesOf(g.claims.All()) // This node's own switch may have been down until now.
 	}
 }
 

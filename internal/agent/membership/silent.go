@@ -79,14 +79,14 @@ func (d *Detector) keepsAddresses(m *member) bool {
 
 // mayBeCutOff reports whether it is more likely that this agent's gossip is blocked than that the other agents are
 // down. That is so if it hears no agent, although several other nodes have not been declared dead. With only one such
-// node, both causes are equally likely. The answer is then true only if a grace period is set and the argument result
-// shows that the node's switch forwards.
+// node, both causes are equally likely. The answer is then true only if a grace period is set, the argument result
+// shows that the node's switch forwards, and WatchSwitches was not called.
 func (d *Detector) mayBeCutOff(result SwitchResult) bool {
 	if d.hearsAnyAgent() {
 		return false
 	}
 	answering := d.watchedWhere(func(m *member) bool { return m.state != dead })
-	return len(answering) > 1 || (d.hasGrace() && result == SwitchForwards)
+	return len(answering) > 1 || (d.hasGrace() && result == SwitchForwards && !d.watchesSwitches)
 }
 
 func (d *Detector) hearsAnyAgent() bool { return len(d.members) > len(d.watched) }
@@ -122,7 +122,7 @@ func (d *Detector) reportDoubt(m *member) {
 // no ping if the result could not matter. A ping without a reply is repeated once, because that result makes the
 // member's addresses move.
 func (d *Detector) probeSwitch(m *member, done func()) {
-	matters := d.hasGrace() || !d.hearsAnyAgent()
+	matters := d.hasGrace() || d.watchesSwitches || !d.hearsAnyAgent()
 	if d.seams.PingThroughSwitch == nil || !matters {
 		m.switchResult = SwitchUnknown
 		done()

@@ -42,6 +42,14 @@ func (g *Gossip) broadcast(news []boundary.Claim) {
 	if len(news) > 0 {
 		g.output.Broadcast = append(g.output.Broadcast, news...)
 		g.markChanged()
+		g.checkSwitchesOf(news)
+	}
+}
+
+// checkSwitchesOf makes the failure detector learn whether the holders of the claims reply through their switches.
+func (g *Gossip) checkSwitchesOf(claims []boundary.Claim) {
+	for _, claim := range claims {
+		g.detector.CheckSwitch(claim.Holder)
 	}
 }
 

@@ -174,7 +174,10 @@ func (c *Owners) ownerOf(
 		return nil
 	}
 	timeout := c.world.Options().MemberTimeout
-	if c.cluster.Options.Tunnelled {
+	// With releaseUnhealthy, the other agents test a node's switch in hybrid mode too.
+	isTestedInHybrid := c.world.Options().ReleaseUnhealthy && c.world.Options().Traffic == "hybrid" &&
+		!c.world.Options().PlainUplinks
+	if c.cluster.Options.Tunnelled || isTestedInHybrid {
 		timeout = max(timeout, c.cluster.AgentGrace())
 	}
 	t := &owner{node: n, handVersion: n.HandVersion(), life: n.Life(), lastSeen: c.world.Now(),
@@ -282,7 +285,11 @@ func (c *Owners) ObjectChanged(e kube.Event) {
 	switch o := e.Object.(type) {
 	case *corev1.Node:
 		maxEgressIPs := o.Annotations[maxIPsAnnotation]
-		inputs = []any{o.UID, o.Labels, maxEgressIPs, isCordoned(o), isShuttingDown(o), underlay.Addresses(o)}
+		isOutOfService := slices.ContainsFunc(o.Spec.Taints, func(t corev1.Taint) bool {
+			return t.Key == corev1.TaintNodeOutOfService
+		})
+		conditions := []bool{isCordoned(o), isShuttingDown(o), isOutOfService}
+		inputs = []any{o.UID, o.Labels, maxEgressIPs, conditions, underlay.Addresses(o)}
 	case *v1beta1.Egress:
 		hasNodeCondition := slices.ContainsFunc(o.Status.Conditions, isNodeCondition)
 		inputs = []any{o.UID, o.Spec, egressips.Allocations(o), hasNodeCondition}
