@@ -346,6 +346,11 @@ func (c *Owners) BeforeTold(n *sim.Node, ev any) {
 			c.stable = false
 			c.owners = nil
 		}
+		if e.WithoutGrades { // Agents before version 0.6 do not know agentGrace, so all agents ignore it.
+			for _, t := range c.owners {
+				t.maxDowntime = min(t.maxDowntime, c.world.Options().MemberTimeout-agentMargin)
+			}
+		}
 		// An agent that stops with leaveOnStop gives its addresses up.
 		maps.DeleteFunc(c.owners, func(_ netip.Addr, t *owner) bool {
 			return t.node == n && !slices.Contains(e.Alive, n.Name())
