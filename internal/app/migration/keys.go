@@ -9,6 +9,8 @@ type rule struct {
 	convert func(value any) any
 	// loss describes the consequence, and the remedy if there is one, for a key without a setting.
 	loss string
+	// withoutProxy is set for a key that Antrea ignores while its proxy is on.
+	withoutProxy bool
 }
 
 // rules has the keys of antrea-agent.conf and antrea-controller.conf, as dotted paths.
@@ -16,8 +18,8 @@ var rules = map[string]rule{
 	"trafficEncapMode":  {usual: "encap", setting: "trafficMode", convert: oneOf("noEncap", "hybrid")},
 	"tunnelType":        {usual: "geneve", setting: "tunnelType"},
 	"defaultMTU":        {usual: "0", setting: "mtu"},
-	"serviceCIDR":       {setting: "serviceCIDRs", convert: asList},
-	"serviceCIDRv6":     {setting: "serviceCIDRs", convert: asList},
+	"serviceCIDR":       {setting: "serviceCIDRs", convert: asList, withoutProxy: true},
+	"serviceCIDRv6":     {setting: "serviceCIDRs", convert: asList, withoutProxy: true},
 	"dnsServerOverride": {setting: "resolvers", convert: asResolvers},
 	"fqdnCacheMinTTL":   {usual: "0", setting: "minDomainTTL", convert: asSeconds},
 
@@ -25,7 +27,7 @@ var rules = map[string]rule{
 	"egress.maxEgressIPsPerNode": {usual: "255", setting: "maxEgressIPsPerNode", convert: asAddressLimit},
 
 	"antreaProxy.proxyAll":                {usual: "false", setting: "proxyAll"},
-	"antreaProxy.nodePortAddresses":       {setting: "nodePortAddresses"},
+	nodePortAddressesKey:                  {setting: "nodePortAddresses"},
 	"antreaProxy.skipServices":            {setting: "skipServices"},
 	"antreaProxy.serviceProxyName":        {setting: "serviceProxyName"},
 	"antreaProxy.proxyLoadBalancerIPs":    {usual: "true", setting: "proxyLoadBalancerIPs"},
@@ -85,6 +87,12 @@ var rules = map[string]rule{
 	"featureGates.SupportBundleCollection": unsupported("the resource SupportBundleCollection; see towtank bundle"),
 	"featureGates.TrafficControl":          unsupported("TrafficControl"),
 }
+
+// policyOnlyMode is the trafficEncapMode in which Antrea is chained behind another network plugin.
+const policyOnlyMode = "networkPolicyOnly"
+
+const policyOnlyLoss = "this cluster cannot migrate, so do not install Towtank: another plugin provides the Pod " +
+	"network, and Towtank cannot run behind it"
 
 func unsupported(feature string) rule {
 	return rule{usual: "false", loss: "Towtank does not have " + feature}

@@ -23,11 +23,15 @@ const (
 	cniFile        = "antrea-cni.conflist"
 )
 
+const nodePortAddressesKey = "antreaProxy.nodePortAddresses"
+
 // Translation is the result of Translate.
 type Translation struct {
 	// Settings is a complete and valid settings file for Towtank's agents, by the names of the settings.
 	Settings map[string]any
 	Losses   []Loss
+
+	isProxyOff bool // Antrea leaves Services to kube-proxy
 }
 
 // Loss is a part of Antrea's configuration that Translation.Settings does not reproduce.
@@ -54,7 +58,13 @@ func Translate(data map[string]string) (*Translation, error) {
 		if document != nil && !isMap {
 			return nil, fmt.Errorf("%s: found no keys, allowed: lines such as trafficEncapMode: encap", file)
 		}
+		t.isProxyOff = t.isProxyOff || isOff(section, "antreaProxy", "enable") ||
+			isOff(section, "featureGates", "AntreaProxy")
 		t.addSection("", section)
+	}
+	if t.Settings["proxyAll"] == true && t.Settings["nodePortAddresses"] == nil && !t.loses(nodePortAddressesKey) {
+		// Antrea then serves node ports on all addresses of the host, and Towtank only on those in the Node's status.
+		t.Settings["nodePortAddresses"] = []any{"0.0.0.0/0", "::/0"}
 	}
 	var cni struct{ Plugins []struct{ Type string } }
 	if err := yaml.Unmarshal([]byte(data[cniFile]), &cni); err != nil {
@@ -66,6 +76,16 @@ func Translate(data map[string]string) (*Translation, error) {
 		}
 	}
 	return t, nil
+}
+
+// isOff reports whether a key in a section of Antrea's configuration file is false.
+func isOff(file map[string]any, section, key string) bool {
+	values, _ := file[section].(map[string]any)
+	return values[key] == false
+}
+
+func (t *Translation) loses(key string) bool {
+	return slices.ContainsFunc(t.Losses, func(loss Loss) bool { return loss.Key == key })
 }
 
 // Lines returns the settings as the sorted lines of a YAML file.
@@ -107,7 +127,11 @@ func isIgnored(key string) bool {
 
 // apply follows the rule r for one key. A value that Towtank's agents would reject becomes a loss.
 func (t *Translation) apply(r rule, key string, value any) {
-	if strings.EqualFold(fmt.Sprint(value), r.usual) {
+	if strings.EqualFold(fmt.Sprint(value), r.usual) || (r.withoutProxy && !t.isProxyOff) {
+		return
+	}
+	if r.setting == "trafficMode" && strings.EqualFold(fmt.Sprint(value), policyOnlyMode) {
+		t.lose(key, value, policyOnlyLoss)
 		return
 	}
 	if r.setting == "" {
@@ -163,13 +187,14 @@ func asList(value any) any { return []any{value} }
 
 func asSeconds(value any) any { return asJSON(value) + "s" }
 
-// asResolvers converts a DNS server, which may have a port, to a list of addresses. A port other than 53 stays, so that
-// the value is rejected.
+// asResolvers converts the DNS server that Antrea's agent asks, which may have a port, to a list of resolvers. Pods may
+// ask that server too, but most ask the cluster's DNS Service, so the list has both. A port other than 53 stays, so
+// that the value is rejected.
 func asResolvers(value any) any {
 	if at, err := netip.ParseAddrPort(fmt.Sprint(value)); err == nil && at.Port() == 53 {
-		return asList(at.Addr().String())
+		value = at.Addr().String()
 	}
-	return asList(value)
+	return []any{"kube-system/kube-dns", value}
 }
 
 // asAddressLimit converts maxEgressIPsPerNode. To Antrea 0 means the default, and to Towtank it means no addresses.

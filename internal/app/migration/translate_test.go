@@ -23,9 +23,36 @@ antreaProxy: {proxyAll: yes, proxyLoadBalancerIPs: false, defaultLoadBalancerMod
 	g.Expect(err).NotTo(HaveOccurred())
 	g.Expect(got.Losses).To(BeEmpty())
 	g.Expect(strings.Join(got.Lines(), "\n")).To(MatchYAML(`{networkPolicy: enforce, trafficMode: noEncap,
-  tunnelType: vxlan, mtu: 8950, serviceCIDRs: [10.43.0.0/16, "fd43::/112"], resolvers: [10.43.0.53], minDomainTTL: 90s,
+  tunnelType: vxlan, mtu: 8950, serviceCIDRs: [], resolvers: [kube-system/kube-dns, 10.43.0.53], minDomainTTL: 90s,
   exceptCIDRs: [192.0.2.0/24], maxEgressIPsPerNode: 255, proxyAll: true, proxyLoadBalancerIPs: false,
   loadBalancerMode: dsr, skipServices: [a/b], nodePortAddresses: [10.1.0.0/16], serviceProxyName: antrea}`))
+}
+
+func TestMeaningsThatDependOnOtherKeys(t *testing.T) {
+	const cidrs = "serviceCIDR: 10.43.0.0/16, serviceCIDRv6: 'fd43::/112'"
+	for _, c := range []struct {
+		text, setting string
+		want          any
+	}{
+		{"antreaProxy: {proxyAll: true}", "nodePortAddresses", []any{"0.0.0.0/0", "::/0"}},
+		{"antreaProxy: {proxyAll: false}", "nodePortAddresses", nil},
+		{"antreaProxy: {proxyAll: true, nodePortAddresses: [intranet]}", "nodePortAddresses", nil},
+		{"{" + cidrs + "}", "serviceCIDRs", []any{}},
+		{"{" + cidrs + ", antreaProxy: {enable: false}}", "serviceCIDRs", []any{"10.43.0.0/16", "fd43::/112"}},
+		{"{" + cidrs + ", featureGates: {AntreaProxy: false}}", "serviceCIDRs", []any{"10.43.0.0/16", "fd43::/112"}},
+	} {
+		g := NewWithT(t)
+		got, err := Translate(map[string]string{agentFile: c.text})
+		g.Expect(err).NotTo(HaveOccurred())
+		g.Expect(asJSON(got.Settings[c.setting])).To(Equal(asJSON(c.want)), c.text)
+	}
+}
+
+func TestPolicyOnlyModeCannotMigrate(t *testing.T) {
+	g := NewWithT(t)
+	got, err := Translate(map[string]string{agentFile: "trafficEncapMode: NetworkPolicyOnly"})
+	g.Expect(err).NotTo(HaveOccurred())
+	g.Expect(got.Losses).To(ConsistOf(HaveField("Why", HavePrefix("this cluster cannot migrate"))))
 }
 
 func TestRoutablePodsOnASecondInterface(t *testing.T) {
