@@ -93,7 +93,8 @@ func checkKernel() error {
 		return err
 	}
 	if _, _, err := netlink.IpsetProtocol(); err != nil { // this request also loads the module
-		return fmt.Errorf("the module ip_set does not answer: %w", err)
+		return fmt.Errorf("the kernel module ip_set is not available (on RHEL 10 and its derivatives, install the "+
+			"package kernel-modules-extra-%s): %w", unix.ByteSliceToString(u.Release[:]), err)
 	}
 	for _, e := range requiredExtensions {
 		if err := e.check(); err != nil {
