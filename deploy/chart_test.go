@@ -62,6 +62,7 @@ func TestChartMakesTheManifests(t *testing.T) {
 		made[file] = renderManifest(t, file)
 		recommended = append(recommended, renderManifest(t, file, "--set=settings.defaults="+defaults.Latest))
 	}
+	made["uninstall.yaml"] = renderManifest(t, "uninstall.yaml", "--set=uninstall=true")
 	made["agent.yaml"] = notRecommended + made["agent.yaml"]
 	made[recommendedManifest] = "# All of Towtank with the recommended settings. See docs/plugin/install.md.\n" +
 		strings.Join(recommended, "---\n")
@@ -100,6 +101,51 @@ func TestChartValues(t *testing.T) {
 	g.Expect(json.Unmarshal([]byte(files.Data["10-towtank.conflist"]), &chain)).To(Succeed())
 	g.Expect(chain.Plugins).To(HaveExactElements(HaveField("Type", "towtank-cni"), HaveField("Type", "portmap"),
 		HaveField("Type", "bandwidth")))
+}
+
+// podTemplate returns the Pod template of the workload in a template of the chart.
+func podTemplate(t *testing.T, file string, args ...string) corev1.PodTemplateSpec {
+	var template corev1.PodTemplateSpec
+	for document := range strings.SplitSeq(renderManifest(t, file, args...), "\n---\n") {
+		var object struct {
+			Spec struct{ Template *corev1.PodTemplateSpec }
+		}
+		NewWithT(t).Expect(yaml.Unmarshal([]byte(document), &object)).To(Succeed())
+		if object.Spec.Template != nil {
+			template = *object.Spec.Template
+		}
+	}
+	return template
+}
+
+func TestChartPlacesAndLabelsEachWorkload(t *testing.T) {
+	for _, name := range []string{"agent", "controller", "ovs"} {
+		g := NewWithT(t)
+		pod := podTemplate(t, name+".yaml", "--set-json="+name+`={"nodeSelector": {"net": "true"},
+			"affinity": {"podAntiAffinity": {}}, "tolerations": [{"key": "infra", "operator": "Exists"}],
+			"podLabels": {"team": "a, b"}, "podAnnotations": {"owner": "7"}}`)
+		g.Expect(pod.Spec.NodeSelector).To(Equal(map[string]string{"kubernetes.io/os": "linux", "net": "true"}), name)
+		g.Expect(pod.Spec.Affinity).To(HaveField("PodAntiAffinity", Not(BeNil())), name)
+		g.Expect(pod.Spec.Tolerations).To(ConsistOf(HaveField("Key", "infra")), name)
+		g.Expect(pod.Labels).To(And(HaveKeyWithValue("team", "a, b"), HaveLen(3)), name)
+		g.Expect(pod.Annotations).To(HaveKeyWithValue("owner", "7"), name)
+
+		text, err := template(t, "--set-json="+name+`.podLabels={"app.kubernetes.io/name": "x"}`)
+		g.Expect(err).To(HaveOccurred())
+		g.Expect(text).To(ContainSubstring(name + ".podLabels: app.kubernetes.io/name is set by the chart"))
+	}
+}
+
+func TestUninstallManifestFollowsTheInstalledValues(t *testing.T) {
+	g := NewWithT(t)
+	g.Expect(template(t)).NotTo(ContainSubstring("towtank-uninstall"))
+	pod := podTemplate(t, "uninstall.yaml", "--values=testdata/values.yaml",
+		"--set=uninstall=true,agent.nodeSelector.net=ovs").Spec
+	g.Expect(append(pod.InitContainers, pod.Containers...)).
+		To(HaveEach(HaveField("Image", "registry.example/net/towtank:7")))
+	g.Expect(pod.ImagePullSecrets).To(ConsistOf(HaveField("Name", "pull")))
+	g.Expect(pod.NodeSelector).To(HaveKeyWithValue("net", "ovs"))
+	g.Expect(pod.Volumes).To(ContainElement(HaveField("HostPath.Path", "/var/lib/cni/bin")))
 }
 
 // Argo CD renders the chart without a cluster, so only ovs.tag can keep the image of Open vSwitch.

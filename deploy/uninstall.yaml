@@ -1,6 +1,6 @@
-# Removes Towtank from every node, as docs/plugin/install.md says: routes, rules, devices, flows, the CNI plugin and its
-# configuration.
-# Pods that are still wired by it lose their network.
+# Made of deploy/chart by make manifests.
+# Removes Towtank's routes, rules, devices and flows from every node, and also the CNI plugin and its configuration.
+# Pods that Towtank has set up lose their network. See docs/plugin/install.md.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -22,7 +22,7 @@ spec:
       initContainers:
       - name: uninstall
         image: towtank:0.7.0
-        imagePullPolicy: IfNotPresent # it may be loaded by hand
+        imagePullPolicy: IfNotPresent
         command: [/bin/sh, -ec]
         args:
         - |
@@ -50,11 +50,11 @@ spec:
       terminationGracePeriodSeconds: 0
       volumes:
       - name: cni-bin
-        hostPath: {path: /opt/cni/bin, type: DirectoryOrCreate}
+        hostPath: {path: "/opt/cni/bin", type: DirectoryOrCreate}
       - name: usr-lib
         hostPath: {path: /usr/lib}
       - name: cni-conf
-        hostPath: {path: /etc/cni/net.d, type: DirectoryOrCreate}
+        hostPath: {path: "/etc/cni/net.d", type: DirectoryOrCreate}
       - name: ovs-run
         hostPath: {path: /run/openvswitch, type: DirectoryOrCreate}
       - name: run

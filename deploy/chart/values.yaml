@@ -40,11 +40,24 @@ logLevel: 0
 agent:
   resources:
     requests: {cpu: 100m, memory: 128Mi}
+  # Further labels that a node must have, besides kubernetes.io/os: linux. A node without an agent cannot run Pods.
+  nodeSelector: {}
+  affinity: {}
+  # If this list is not empty, it replaces the chart's tolerations. By default, the agents tolerate every taint.
+  tolerations: []
+  podLabels: {}
+  podAnnotations: {}
 
 controller:
   replicas: 2
   resources:
     requests: {cpu: 10m, memory: 32Mi}
+  # These work as for the agent. By default, the controller tolerates the taint of control-plane nodes.
+  nodeSelector: {}
+  affinity: {}
+  tolerations: []
+  podLabels: {}
+  podAnnotations: {}
 
 ovs:
   # Set this to false if the nodes already run Open vSwitch.
@@ -61,6 +74,12 @@ ovs:
   updateStrategy: OnDelete
   resources:
     requests: {cpu: 200m, memory: 128Mi}
+  # These work as for the agent. Open vSwitch must run on every node that has an agent.
+  nodeSelector: {}
+  affinity: {}
+  tolerations: []
+  podLabels: {}
+  podAnnotations: {}
 
 crds:
   # Installs the custom resource definitions of crd.antrea.io. They are kept when you uninstall the chart.
@@ -81,3 +100,6 @@ monitoring:
   dashboard: true
   # Labels to add to those objects, so that your Prometheus selects them.
   labels: {}
+
+# Only for helm template: renders templates/uninstall.yaml; see "Uninstall" in docs/plugin/install.md.
+uninstall: false

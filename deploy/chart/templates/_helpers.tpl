@@ -55,3 +55,52 @@ look at, as in Argo CD, only ovs.tag shows that an earlier image is kept.
         - --log-level={{ . }}
 {{- end }}
 {{- end -}}
+
+{{- /* The Pod labels of a list of a workload's values and its component. */ -}}
+{{- define "towtank.podLabels" -}}
+{{- $labels := (first .).podLabels -}}
+{{- range $key := list "app.kubernetes.io/name" "app.kubernetes.io/component" -}}
+  {{- if hasKey ($labels | default dict) $key -}}
+    {{- fail (printf "%s.podLabels: %s is set by the chart, which selects its Pods by it" (last $) $key) -}}
+  {{- end -}}
+{{- end -}}
+{app.kubernetes.io/name: towtank, app.kubernetes.io/component: {{ last . }}
+{{- range $key, $value := $labels }}, {{ quote $key }}: {{ quote $value }}{{ end -}}
+}
+{{- end -}}
+
+{{- /* The further Pod annotations in a workload's values, except for those that the chart sets. */ -}}
+{{- define "towtank.podAnnotations" -}}
+{{- with omit (.podAnnotations | default dict) "towtank.io/settings" (include "towtank.evictionKey" .) }}
+        {{- toYaml . | nindent 8 }}
+{{- end }}
+{{- end -}}
+
+{{- define "towtank.evictionKey" }}cluster-autoscaler.kubernetes.io/enable-ds-eviction{{ end -}}
+
+{{- /* The value of that annotation, from a workload's values. */ -}}
+{{- define "towtank.eviction" -}}
+{{ get (.podAnnotations | default dict) (include "towtank.evictionKey" .) | default "false" | quote }}
+{{- end -}}
+
+{{- /* The nodeSelector and the affinity in a workload's values. */ -}}
+{{- define "towtank.placement" }}
+      nodeSelector: {kubernetes.io/os: linux
+      {{- range $key, $value := omit (.nodeSelector | default dict) "kubernetes.io/os" -}}
+      , {{ quote $key }}: {{ quote $value }}
+      {{- end -}}
+      }
+      {{- with .affinity }}
+      affinity: {{- toYaml . | nindent 8 }}
+      {{- end }}
+{{- end -}}
+
+{{- /* The tolerations of a DaemonSet, from its values. */ -}}
+{{- define "towtank.nodeTolerations" }}
+      tolerations:
+      {{- with .tolerations }}
+      {{- toYaml . | nindent 6 }}
+      {{- else }}
+      - {operator: Exists}
+      {{- end }}
+{{- end -}}

@@ -92,12 +92,13 @@ spec:
     rollingUpdate: {maxUnavailable: 10%}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
+      labels: {{ include "towtank.podLabels" (list .Values.agent "agent") }}
       annotations:
         # The other Pods of a draining node need the network until they have stopped.
-        cluster-autoscaler.kubernetes.io/enable-ds-eviction: "false"
+        cluster-autoscaler.kubernetes.io/enable-ds-eviction: {{ include "towtank.eviction" .Values.agent }}
         # Agents read their settings when they start.
         towtank.io/settings: {{ list .Values.settings .Values.cni.plugins | toJson | sha1sum | quote }}
+        {{- include "towtank.podAnnotations" .Values.agent }}
     spec:
       serviceAccountName: towtank-agent
       priorityClassName: system-node-critical
@@ -105,10 +106,9 @@ spec:
       dnsPolicy: Default # the cluster's DNS may not work before the agent does
       # What is on the node goes on working without the agent: there is nothing to wait for.
       terminationGracePeriodSeconds: 10
-      nodeSelector: {kubernetes.io/os: linux}
+      {{- include "towtank.placement" .Values.agent }}
       {{- include "towtank.pullSecrets" . }}
-      tolerations:
-      - {operator: Exists}
+      {{- include "towtank.nodeTolerations" .Values.agent }}
       initContainers:
       - name: install-cni
         image: {{ include "towtank.image" (list . "towtank") }}

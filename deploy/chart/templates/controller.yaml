@@ -73,19 +73,24 @@ spec:
     matchLabels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}
+      labels: {{ include "towtank.podLabels" (list .Values.controller "controller") }}
       annotations: # the controller reads the settings when it starts
         towtank.io/settings: {{ toJson .Values.settings | sha1sum | quote }}
+        {{- include "towtank.podAnnotations" .Values.controller }}
     spec:
       serviceAccountName: towtank-controller
       priorityClassName: system-cluster-critical
-      nodeSelector: {kubernetes.io/os: linux}
+      {{- include "towtank.placement" .Values.controller }}
       {{- include "towtank.pullSecrets" . }}
       tolerations:
+      {{- with .Values.controller.tolerations }}
+      {{- toYaml . | nindent 6 }}
+      {{- else }}
       - {key: node-role.kubernetes.io/control-plane, operator: Exists, effect: NoSchedule}
       # Replicas that were placed before other nodes joined share a node. Replace them soon if that node fails.
       - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 10}
       - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
+      {{- end }}
       # With DoNotSchedule, the second replica waits for a second node, even if that node is not ready yet.
       topologySpreadConstraints:
       - topologyKey: kubernetes.io/hostname

@@ -23,20 +23,20 @@ spec:
   updateStrategy: {type: {{ .Values.ovs.updateStrategy | default "OnDelete" }}}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: ovs}
-      {{- if not (include "towtank.keepsOVSTemplate" .) }}
+      labels: {{ include "towtank.podLabels" (list .Values.ovs "ovs") }}
+      {{- if or .Values.ovs.podAnnotations (not (include "towtank.keepsOVSTemplate" .)) }}
       annotations:
         # The other Pods of a draining node need the network until they have stopped.
-        cluster-autoscaler.kubernetes.io/enable-ds-eviction: "false"
+        cluster-autoscaler.kubernetes.io/enable-ds-eviction: {{ include "towtank.eviction" .Values.ovs }}
+        {{- include "towtank.podAnnotations" .Values.ovs }}
       {{- end }}
     spec:
       automountServiceAccountToken: false
       priorityClassName: system-node-critical
       hostNetwork: true
-      nodeSelector: {kubernetes.io/os: linux}
+      {{- include "towtank.placement" .Values.ovs }}
       {{- include "towtank.pullSecrets" . }}
-      tolerations:
-      - {operator: Exists}
+      {{- include "towtank.nodeTolerations" .Values.ovs }}
       containers:
       - name: ovsdb
         image: {{ $image }}
