@@ -73,7 +73,8 @@ func (c *Checker) judgeHostPortProbe(pod *sim.Source, podAddr netip.AddrPort, o 
 		return invariant.NotJudged(invariant.NoExpectation)
 	}
 	a.way.Entry = pod.Node.Name()
-	if f.From.Node != nil && f.From.Node != pod.Node {
+	keepsAddress := a.way.NoSNAT && f.From.Pod != ""
+	if f.From.Node != nil && f.From.Node != pod.Node && !keepsAddress {
 		// A connection from one node to another node's address is masqueraded.
 		a.way = netpol.Path{Client: netpol.End{Addr: f.From.Node.Netns().SourceTo(f.To)}, Dialled: a.way.Dialled,
 			Proto: a.way.Proto}
