@@ -125,11 +125,9 @@ func (f *Fabric) PlugCard(card Card, s *space.Space) error {
 	if err != nil {
 		return err
 	}
+	f.Reserve(card.Port)
 	f.mu.Lock()
-	port := fmt.Sprintf("p%d", len(f.portByMachine)+1)
-	if old := f.portByMachine[card.Port]; old != "" {
-		port = old // the machine boots again
-	}
+	port := f.portByMachine[card.Port]
 	f.mu.Unlock()
 	index, err := f.addPort(master, port, s, card.Device, card.MAC)
 	if err != nil {
@@ -137,9 +135,18 @@ func (f *Fabric) PlugCard(card Card, s *space.Space) error {
 	}
 	f.mu.Lock()
 	f.machineByIndex[index] = card.Machine
-	f.portByMachine[card.Port] = port
 	f.mu.Unlock()
 	return nil
+}
+
+// Reserve makes the name of a Card.Port known before the card is plugged in, so that Partition and SetLoss accept it.
+// Their rules then apply as soon as the card exists. Reserve does nothing for a known name.
+func (f *Fabric) Reserve(port string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.portByMachine[port] == "" {
+		f.portByMachine[port] = fmt.Sprintf("p%d", len(f.portByMachine)+1)
+	}
 }
 
 // bridgeOf returns the name of the bridge for a Card.Segment. It creates the bridge on the first call.

@@ -4,6 +4,7 @@ package netns
 
 import (
 	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -17,8 +18,8 @@ type hostSources struct {
 	// cardMAC and card are the MAC address and the IP addresses of the second card, if it is in a network.
 	cardMAC string
 	card    []netip.Addr
-	// translated are the addresses in the SNAT rules of other software.
-	translated []netip.Addr
+	// snatRules are the SNAT rules of other software.
+	snatRules []*host.RuleSpec
 }
 
 // addCardAddress records that the second card of the named node has the address a.
@@ -31,35 +32,59 @@ func (l *egressSources) addCardAddress(node string, a netip.Addr) {
 	l.hostsByNode[node] = own
 }
 
-// addHostNAT records the addresses of the SNAT rules in a shell command that a scenario runs on the named node. It
-// forgets the address of a rule that the command deletes.
+// ruleCommand matches a command that adds or deletes an iptables rule. The groups are "6" for IPv6, the operation, and
+// the rule.
+var ruleCommand = regexp.MustCompile(`^ip(6?)tables\S* (?:.* )?-([AID]) \S+ (?:\d+ )?(.*)$`)
+
+// addHostNAT records the SNAT rule that a scenario's shell command adds to the named node, or forgets the rule that the
+// command deletes. It ignores all other commands.
 func (l *egressSources) addHostNAT(node, command string) {
-	if strings.Contains(command, host.SetPrefix) {
-		return // it changes a chain of the agent
+	m := ruleCommand.FindStringSubmatch(strings.Replace(command, " -t nat", "", 1))
+	if m == nil || strings.Contains(command, host.SetPrefix) {
+		return
+	}
+	family := host.V4
+	if m[1] != "" {
+		family = host.V6
+	}
+	rule, err := host.ParseRuleSpec(family, m[3])
+	if err != nil {
+		return // A rule that the judge cannot evaluate justifies no address.
+	}
+	if nat, _ := rule.Target.(host.TargetNAT); nat.Kind != "SNAT" {
+		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	own := l.hostsByNode[node]
-	words := strings.Fields(command)
-	for i := 1; i < len(words); i++ {
-		a, err := netip.ParseAddr(words[i])
-		if err != nil || words[i-1] != "--to-source" {
-			continue
-		}
-		if !slices.Contains(words, "-D") {
-			own.translated = append(own.translated, a)
-		} else if k := slices.Index(own.translated, a); k >= 0 {
-			own.translated = slices.Delete(own.translated, k, k+1)
-		}
+	isSame := func(other *host.RuleSpec) bool { return other.String() == rule.String() }
+	if m[2] != "D" {
+		own.snatRules = append(own.snatRules, rule)
+	} else if i := slices.IndexFunc(own.snatRules, isSame); i >= 0 {
+		own.snatRules = slices.Delete(own.snatRules, i, i+1)
 	}
 	l.hostsByNode[node] = own
 }
 
-// plainSources returns the addresses with which the frame p of a Pod without an Egress may leave the node. The
-// addresses in transport are those of the node's first card.
-func (h hostSources) plainSources(p *packet.Packet, transport []netip.Addr) []netip.Addr {
+// plainSources returns the addresses with which the frame p of a Pod without an Egress may leave the node. The Pod has
+// the address pod, and the addresses in transport are those of the node's first card. A SNAT rule counts if it matches
+// the Pod's address, the destination, the protocol and the card, and has no other condition.
+func (h hostSources) plainSources(p *packet.Packet, pod netip.Addr, transport []netip.Addr) []netip.Addr {
+	link, sources := uplink, slices.Clone(transport)
 	if p.EthSrc.String() == h.cardMAC {
-		return slices.Concat(h.card, h.translated)
+		link, sources = underlay.SecondCard, slices.Clone(h.card)
 	}
-	return slices.Concat(transport, h.translated)
+	for _, r := range h.snatRules {
+		matches := r.Src.Contains(pod) && r.Dst.Contains(p.Dst) && r.Proto.Matches(p.Proto) && r.Out.Matches(link)
+		if matches && !slices.ContainsFunc(r.Matches, isCondition) {
+			sources = append(sources, r.Target.(host.TargetNAT).Addr)
+		}
+	}
+	return sources
+}
+
+// isCondition reports whether the match extension m can fail.
+func isCondition(m host.Match) bool {
+	_, isComment := m.(host.MatchComment)
+	return !isComment
 }

@@ -110,6 +110,8 @@ type egressSources struct {
 	// transport has the addresses of the Pod's node, for each Pod that may leave without an Egress.
 	transport   map[podFamily][]netip.Addr
 	hostsByNode map[string]hostSources
+	// podIPs has the last known address of each Pod.
+	podIPs map[podFamily]netip.Addr
 }
 
 // egressKinds are the kinds of API objects that affect a Pod's egress source address. Services are included because
@@ -124,6 +126,7 @@ func newEgressSources(c *cluster) *egressSources {
 		opts:        c.opts,
 		allowed:     map[podFamily]map[netip.Addr]bool{},
 		transport:   map[podFamily][]netip.Addr{},
+		podIPs:      map[podFamily]netip.Addr{},
 		hostsByNode: map[string]hostSources{},
 	}
 	c.api.Do(func(k *kube.Cluster) {
@@ -169,8 +172,12 @@ func (l *egressSources) addForPod(v *reference.View, f podFamily) {
 	}
 	if a.Plain || len(v.Options.ExceptCIDRs) > 0 {
 		for _, own := range v.Pods[f.pod].Status.PodIPs {
-			if ip, err := netip.ParseAddr(own.IP); err == nil && l.opts.NoSNAT {
+			ip, err := netip.ParseAddr(own.IP)
+			if err == nil && l.opts.NoSNAT {
 				set[ip] = true
+			}
+			if err == nil && ip.Is6() == f.v6 {
+				l.podIPs[f] = ip
 			}
 		}
 		if n := v.Nodes[v.Node]; n != nil {
@@ -193,7 +200,7 @@ func (l *egressSources) allows(f podFamily, node string, p *packet.Packet) (bool
 	set := l.allowed[f]
 	sources := slices.Collect(maps.Keys(set))
 	if transport := l.transport[f]; transport != nil {
-		sources = append(sources, l.hostsByNode[node].plainSources(p, transport)...)
+		sources = append(sources, l.hostsByNode[node].plainSources(p, l.podIPs[f], transport)...)
 	}
 	if set == nil || slices.Contains(sources, p.Src) {
 		return true, ""

@@ -84,6 +84,9 @@ func (c *cluster) startRouter(n *network) error {
 		return err
 	}
 	errs := []error{c.routeToNetworks(n.space, n), c.routePodsFrom(n.space, n.router)}
+	for _, name := range n.NodeNames() {
+		c.fabric.Reserve(underlay.CardPort(name)) // A node that is off gets its card only when it boots.
+	}
 	for _, m := range c.nodes() {
 		s := m.netns()
 		if s == nil {
