@@ -42,3 +42,20 @@ func (l *Loop) retryOnLinks(links []string) {
 		}
 	}
 }
+
+// isCard reports whether the agent may have routes on the named link of other software. That is so for the uplink and,
+// with the setting assignBySubnet, for each link with a global IPv4 address. A link loses its IPv6 addresses together
+// with its routes.
+func (l *Loop) isCard(link string) bool {
+	cfg := l.env.Cfg
+	if link == cfg.Uplink || !cfg.AssignBySubnet || link == cfg.ToHost.Name {
+		return link == cfg.Uplink
+	}
+	//determinism:ignore one of them is enough, whichever comes first
+	for ip, links := range l.env.Addresses {
+		if ip.Is4() && ip.IsGlobalUnicast() && slices.Contains(links, link) {
+			return true
+		}
+	}
+	return false
+}

@@ -159,7 +159,7 @@ func (l *Loop) countAudit(n int) {
 //   - A wanted route, address, link, port or other object has disappeared.
 //   - A datapath.GoneEvent does not name the object that disappeared.
 //   - One of the agent's links has gone down while the switch is connected.
-//   - The uplink has come back up. Its routes were lost while it was down.
+//   - The uplink or another card has come back up. Its routes were lost while it was down.
 //
 // The agent's own deletions do not count, because those objects are no longer wanted.
 func (l *Loop) isExternalRemoval(ev any) bool {
@@ -178,7 +178,7 @@ func (l *Loop) isExternalRemoval(ev any) bool {
 		// The kernel deletes a link's routes when it goes down, even briefly, as when Open vSwitch sets its MAC
 		// address.
 		down := l.connected && !t.Up && l.env.Links[t.Name].Up
-		if l.env.AllSynced(tables.FactLinks) && t.Name == l.env.Cfg.Uplink && t.Up && !l.env.Links[t.Name].Up {
+		if l.env.AllSynced(tables.FactLinks) && t.Up && !l.env.Links[t.Name].Up && l.isCard(t.Name) {
 			return true // the kernel does not report the deleted routes, and accepts them again only now
 		}
 		return (!t.Present || down) && wanted(host.Link{Name: t.Name}.Key())

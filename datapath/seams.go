@@ -1,6 +1,9 @@
 package datapath
 
-import "net/netip"
+import (
+	"net/netip"
+	"slices"
+)
 
 // Features describes the capabilities of a switch, as detected when the agent connected to it.
 type Features struct {
@@ -104,6 +107,32 @@ type AddressEvent struct {
 // LocalRoutesEvent lists the destinations that the node treats as local although no link has such an address. These
 // destinations come from routes of type local that were added to the routing table "local".
 type LocalRoutesEvent struct{ Dsts []netip.Prefix }
+
+// NetworksEvent describes the networks that other software has attached the node to. It replaces the previous event.
+type NetworksEvent struct {
+	// Subnets is sorted by link and prefix.
+	Subnets []LinkSubnet `json:"subnets,omitempty"`
+	// DefaultRoutes has the routes of the main table first, and each table's routes by ascending metric.
+	DefaultRoutes []DefaultRoute `json:"defaultRoutes,omitempty"`
+}
+
+// LinkSubnet is a subnet in which a link has an address.
+type LinkSubnet struct {
+	Link   string       `json:"link"`
+	Prefix netip.Prefix `json:"prefix"`
+}
+
+// DefaultRoute is a route to all addresses of one IP family. Router is invalid if the route has no next hop.
+type DefaultRoute struct {
+	Link   string     `json:"link"`
+	IPv6   bool       `json:"ipv6,omitempty"`
+	Router netip.Addr `json:"router,omitzero"`
+}
+
+// Equal reports whether both events describe the same networks.
+func (e NetworksEvent) Equal(other NetworksEvent) bool {
+	return slices.Equal(e.Subnets, other.Subnets) && slices.Equal(e.DefaultRoutes, other.DefaultRoutes)
+}
 
 // LinkEvent reports that a link was added, changed its state or was removed.
 type LinkEvent struct {

@@ -900,7 +900,7 @@ spec:
         field, variables.new.metadata[?field] == variables.old.metadata[?field]) &&
       [variables.annotations, variables.oldAnnotations].all(annotations, annotations.all(key,
         variables.resource == 'nodes' && key in ['towtank.io/wireguard-public-key', 'towtank.io/transport-addresses',
-          'towtank.io/corrected-addresses'] ||
+          'towtank.io/corrected-addresses', 'towtank.io/subnets'] ||
         variables.annotations[?key] == variables.oldAnnotations[?key]))
   - message: an agent may change only its own Node
     reason: Forbidden

@@ -68,7 +68,7 @@ func (t *traffic) recordHop(from, to string, p *packet.Packet, dropReason packet
 		return
 	}
 	from, to = t.w.machineAt(from), t.w.machineAt(to)
-	hop := journey.Hop{From: from, To: to, Dst: p.Dst, Reply: f.delivered, Lost: dropReason != nil}
+	hop := journey.Hop{From: from, To: to, Dst: p.Dst, Card: p.EthSrc, Reply: f.delivered, Lost: dropReason != nil}
 	hop.Tunnel = p.Sealed != nil || (p.Inner != nil && !p.IsICMPError())
 	if n := t.w.nodes[from]; n != nil && hop.Tunnel {
 		hop.CachedFor = n.tunnels.neighbours.age(p.Dst, p.EthDst)

@@ -13,6 +13,7 @@ import (
 	"towtank/agent/config"
 	"towtank/agent/tables"
 	"towtank/datapath"
+	"towtank/internal/lib/private"
 	"towtank/sim/effects"
 	"towtank/sim/kube"
 )
@@ -222,6 +223,7 @@ func (n *Node) sendFacts(handle func(any)) {
 			handle(datapath.AddressEvent{Addr: a.Addr(), Link: l.Name(), Present: true})
 		}
 	}
+	handle(private.Of(n.ns).Networks())
 	if e := n.ns.WireGuard(); e.PublicKey != "" {
 		handle(e)
 	}

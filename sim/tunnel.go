@@ -6,6 +6,7 @@ import (
 	"net/netip"
 
 	"towtank/internal/lib/modes"
+	"towtank/internal/lib/private"
 	"towtank/internal/sim/cached"
 	"towtank/internal/sim/underlay"
 	"towtank/sim/ovs"
@@ -37,9 +38,12 @@ func (t *tunnels) port() uint16 {
 	return portGeneve
 }
 
-// hop returns the next hop towards the tunnel peer. If the peer is in a VLAN network, that is the network's router.
-// Otherwise it is the peer itself.
+// hop returns the next hop towards the tunnel peer. That is the gateway of a route in the main table for just that
+// address, or the router of a network that contains the peer, or else the peer itself.
 func (t *tunnels) hop(peer netip.Addr) netip.Addr {
+	if gateway := private.Of(t.n.ns).HostRouteGateway(peer, Uplink); gateway.IsValid() {
+		return gateway
+	}
 	for _, nw := range t.n.world.nets { //determinism:ignore networks do not overlap
 		if nw.cidr.Contains(peer) {
 			return nw.router

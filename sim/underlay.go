@@ -16,8 +16,8 @@ import (
 
 // This file builds the networks for Options.TransportInterface and Options.NoSNAT; see the package underlay.
 
-// SwitchSetting turns the setting noSNAT or transportInterface of the World's Options off, or on again, for the node's
-// next agent.
+// SwitchSetting turns the setting noSNAT, transportInterface or assignBySubnet of the World's Options off, or on again,
+// for the node's next agent.
 func (p privateNode) SwitchSetting(name string, on bool) {
 	n := p.node
 	if n.settingsOff == nil {
@@ -26,13 +26,15 @@ func (p privateNode) SwitchSetting(name string, on bool) {
 	n.settingsOff[name] = !on
 }
 
-// HasSetting reports whether the node's latest agent has started with the setting noSNAT or transportInterface.
+// HasSetting reports whether the node's latest agent has started with a setting that SwitchSetting accepts.
 // switched is true if SwitchSetting was ever called for it, so that the node may have state from the other value.
 func (p privateNode) HasSetting(name string) (on, switched bool) {
 	n := p.node
 	_, switched = n.settingsOff[name]
 	switch {
 	case n.nodeConfig == nil:
+	case name == underlay.AssignBySubnet:
+		on = n.nodeConfig.AssignBySubnet
 	case name == underlay.NoSNAT:
 		on = n.nodeConfig.NoSNAT
 	case name == underlay.TransportInterface:

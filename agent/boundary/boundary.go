@@ -143,6 +143,10 @@ const PublicKeyAnnotation = "towtank.io/wireguard-public-key"
 // that was migrated from Antrea keeps that one, even if its agent does not use the addresses.
 const TransportAnnotation = "towtank.io/transport-addresses"
 
+// SubnetsAnnotation is the Node annotation that lists the subnets of the node's network cards, separated by commas and
+// without the subnets of the transport addresses. Cluster.UpdateStatus writes it along with the Node's status.
+const SubnetsAnnotation = "towtank.io/subnets"
+
 // Ref identifies the object that a Kubernetes Event is about.
 type Ref struct{ Kind, Namespace, Name string }
 

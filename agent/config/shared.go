@@ -9,4 +9,6 @@ type SharedSettings struct {
 	ServiceProxyName string `json:"serviceProxyName,omitempty"`
 	// ReleaseUnhealthy makes a node that cannot serve a pool address give it up to a node that can.
 	ReleaseUnhealthy bool `json:"releaseUnhealthy,omitempty"`
+	// AssignBySubnet puts a pool address on the network device whose subnet contains it, instead of the uplink.
+	AssignBySubnet bool `json:"assignBySubnet,omitempty"`
 }

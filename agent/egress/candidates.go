@@ -179,6 +179,9 @@ func (r *ranking) candidateOf(node string) (candidate, bool) {
 	default:
 		c.bid = max(r.gradeOf(node), boundary.GradeUnsure)
 	}
+	if contact != ownership.Self && c.bid != boundary.GradePresent && r.lacksCard(r.group, node) {
+		c.bid = max(c.bid, boundary.GradeRefused)
+	}
 	c.isSilent = contact == ownership.Silent
 	_, c.refusedAt = nodeRank(r.egress.Status.Conditions, r.ips, node)
 	if contact == ownership.Self && c.bid == boundary.GradeRefused {

@@ -240,6 +240,8 @@ func (d *decider) ownGrade() boundary.Grade {
 		return boundary.GradeRefused
 	case !d.hasRefused() && slices.ContainsFunc(d.group.ips, d.isUnmanaged):
 		return boundary.GradePresent
+	case d.lacksCard(d.group, d.Cfg.NodeName):
+		return boundary.GradeRefused
 	}
 	return grade
 }

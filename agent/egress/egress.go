@@ -68,6 +68,7 @@ func New(env *tables.Env) *Egress {
 	e.deriveHeld()
 	e.status = newStatusUpdater(env, v)
 	e.owners.status = e.status
+	v.publishSubnets(env)
 
 	e.base = concern.New(env, concern.Hooks{Restore: e.restore, Event: e.event, Advance: e.advance, Holds: e.Holds})
 	concern.Bind(e.base, unit.EgressIP, concern.Units[netip.Addr]{
@@ -85,7 +86,7 @@ func New(env *tables.Env) *Egress {
 	concern.Bind(e.base, unit.EgressLocal, concern.Units[string]{
 		Keys: concern.Only(env), Needs: v.EgressSources(), Render: v.renderLocal,
 	})
-	if env.Cfg.Encrypts() {
+	if env.Cfg.Encrypts() || (env.Cfg.AssignBySubnet && env.Cfg.HasTunnel()) {
 		concern.Bind(e.base, unit.EgressHop, concern.Units[netip.Addr]{
 			Keys: concern.In(v.egressesByIP.Keyed), Needs: v.EgressSources(), Render: v.renderHop,
 			About: func(ip netip.Addr) []string { return objectsOf(v.egressesByIP.Get(ip)) },
@@ -142,7 +143,7 @@ func (e *Egress) restore(dump []datapath.Object) {
 				flows[t.Cookie()] = append(flows[t.Cookie()], t)
 			}
 		case host.Address:
-			e.view.foundAtStart.Set(t.Prefix.Addr(), t.Link)
+			e.view.noteFound(t.Prefix.Addr(), t.Link)
 			e.view.installed.Set(t.Prefix.Addr(), true)
 		case host.Neighbour:
 			e.view.restoreProxy(t)
@@ -174,6 +175,8 @@ func (e *Egress) event(ev any, _ runtime.Object) {
 		e.membersChanged(t)
 	case boundary.Handover:
 		e.view.handovers.Receive(t)
+	case datapath.NetworksEvent:
+		e.view.networksChanged(t)
 	case datapath.AddressEvent:
 		if t.Link != ipvsLink {
 			e.addressChanged(t)
@@ -211,7 +214,7 @@ func (e *Egress) addressChanged(t datapath.AddressEvent) {
 		v.installed.Set(t.Addr, true) // It must move to a Towtank link before Antrea's link is removed.
 	}
 	if t.Present && !v.Synced(state.Addresses) {
-		v.foundAtStart.Set(t.Addr, t.Link)
+		v.noteFound(t.Addr, t.Link)
 	}
 	if !v.Addresses.Has(t.Addr) {
 		v.foundAtStart.Delete(t.Addr)

@@ -10,10 +10,16 @@ import (
 	"towtank/datapath/host"
 )
 
-// renderHop routes the tunnel traffic for an Egress IP to the WireGuard peer of the node that holds the address.
-// Without encryption, ARP finds that node, but WireGuard needs it configured.
+// renderHop routes the tunnel traffic for an Egress IP to the node that holds the address. Normally ARP finds that
+// node. WireGuard needs it configured, and so does an address on another card than the holder's uplink.
 func (v *view) renderHop(l *pipeline.List, ip netip.Addr) (rank datapath.Precedence) {
 	if !v.egressesByIP.Has(ip) || v.NodeAtTransport(ip) != "" { // The unit of that Node already covers the address.
+		return rank
+	}
+	if holder, ok := v.holderAsRouter(ip); ok {
+		v.pipeline().ThroughHolder(l, ip, holder)
+	}
+	if !v.Cfg.Encrypts() {
 		return rank
 	}
 	peer, ok := v.WireGuardPeer(v.likelyHolder(ip))
@@ -23,8 +29,40 @@ func (v *view) renderHop(l *pipeline.List, ip netip.Addr) (rank datapath.Precede
 	return rank
 }
 
-// isRoutedTo reports whether WireGuard on this node already sends the traffic for an Egress IP to the named node.
+// holderAsRouter returns the transport address of the node that holds the Egress IP ip, if tunnel packets should be
+// routed through that address. They should if the holder is another node in this node's subnet, and the Egress IP comes
+// from a pool in one of the holder's further subnets.
+func (v *view) holderAsRouter(ip netip.Addr) (netip.Addr, bool) {
+	subnet := v.Cfg.TransportSubnet(ip.Is6())
+	if len(v.cardNodes.subnetsWith(ip)) == 0 || !v.assignedNode.Has(ip) || !v.isUsedByEgress(ip) {
+		return netip.Addr{}, false
+	}
+	holder := v.likelyHolder(ip)
+	if holder == v.Cfg.NodeName {
+		// Until the address is up here, this node's Pods still use the tunnel, which must not leave by the card.
+		former := v.installedRouter(ip)
+		return former, former.IsValid() && !v.isLocal(ip)
+	}
+	node := v.Nodes.Get(holder)
+	if node == nil || !v.cardNodes.publishesCard(holder, ip) {
+		return netip.Addr{}, false
+	}
+	transport, _ := node.Transport(ip.Is6())
+	return transport, subnet.Contains(transport)
+}
+
+// installedRouter returns the next hop of this node's route to the holder of an Egress IP, if it has such a route.
+func (v *view) installedRouter(ip netip.Addr) netip.Addr {
+	installed, _ := v.store.Known(v.pipeline().HolderRoute(ip, netip.Addr{}).Key()).(host.Route)
+	return installed.Via
+}
+
+// isRoutedTo reports whether a route or WireGuard on this node already sends the traffic for an Egress IP to the named
+// node.
 func (v *view) isRoutedTo(ip netip.Addr, node string) bool {
+	if router := v.installedRouter(ip); router.IsValid() && v.NodeAtTransport(router) == node {
+		return true
+	}
 	peer, hasPeer := v.WireGuardPeer(node)
 	want := host.AllowedIP{
 		Prefix: netip.PrefixFrom(ip, ip.BitLen()), Link: pipeline.WireGuardLink, PublicKey: peer.PublicKey,

@@ -1,6 +1,7 @@
 package egress
 
 import (
+	"cmp"
 	"errors"
 	"net/netip"
 	"slices"
@@ -77,15 +78,7 @@ func (v *view) renderIP(l *pipeline.List, ip netip.Addr) (rank datapath.Preceden
 		p.EgressMoving(l, ip, v.marks.of(ip))
 	}
 	if v.shouldInstall(ip) {
-		switch {
-		case subnet != nil:
-			p.SubnetAddress(l, ip, subnet)
-		case v.usesProxyEntry(ip), v.hasProxyEntry[ip] && v.Held.Has(ip) && !v.Served.Has(ip):
-			// A Service that changes to NAT keeps its proxy entry until its host rules are installed.
-			p.ProxyAddress(l, ip)
-		default:
-			p.EgressAddress(l, ip)
-		}
+		v.renderAddress(l, ip, subnet)
 	}
 	isLocal := v.isLocal(ip)
 	if isLocal && !v.roles.Get(ip).expectsSuccessor && !v.conflicts.Get().isolated { // Else another node announces it.
@@ -98,6 +91,9 @@ func (v *view) renderIP(l *pipeline.List, ip netip.Addr) (rank datapath.Preceden
 	p.EgressRules(l, ip, mark)
 	if isLocal {
 		pipeline.Add(l, v.conntrackEffect(ip), nil)
+	}
+	if isLocal || v.shouldInstall(ip) {
+		v.renderReversePath(l, ip)
 	}
 	if isLocal && subnet != nil {
 		p.SubnetRoutes(l, ip, mark, subnet)
@@ -112,10 +108,46 @@ func (v *view) renderIP(l *pipeline.List, ip netip.Addr) (rank datapath.Preceden
 	return rank
 }
 
+// renderAddress adds the objects that put the pool address ip on this node. The address's subnet may be nil.
+func (v *view) renderAddress(l *pipeline.List, ip netip.Addr, subnet *pipeline.Subnet) {
+	p := v.pipeline()
+	card := v.secondCardOf(ip)
+	switch {
+	case subnet != nil && v.subnetInfo(ip) != nil: // An address must not change when a default route does.
+		p.SubnetAddress(l, ip, subnet)
+	case v.usesProxyEntry(ip), v.hasProxyEntry[ip] && v.Held.Has(ip) && !v.Served.Has(ip):
+		// A Service that changes to NAT keeps its proxy entry until its host rules are installed.
+		p.ProxyAddress(l, ip)
+	default:
+		p.CardAddress(l, ip, cmp.Or(card, v.Cfg.Uplink))
+	}
+	// The userspace datapath ends a tunnel only at an address of the bridge on which the packet arrives.
+	if card != "" && !v.InKernel() && v.Cfg.HasTunnel() && v.isUsedByEgress(ip) {
+		p.EgressAddress(l, ip)
+	}
+}
+
+// renderReversePath adds the objects that let the packets for the address ip pass the rp_filter of its device.
+func (v *view) renderReversePath(l *pipeline.List, ip netip.Addr) {
+	card, isFiltered := v.filteredCard(ip)
+	if !isFiltered {
+		return
+	}
+	if v.isUsedByEgress(ip) {
+		v.pipeline().AcceptEgress(l, card)
+	}
+	if slices.ContainsFunc(v.placedEgresses.Get(ip), isService) {
+		v.pipeline().AcceptService(l, card, ip)
+	}
+}
+
 // announcement returns the object that announces an Egress IP to the neighbours by ARP or NDP. An address that the
 // agent did not install is announced too, because an administrator may have moved it without an announcement.
 func (v *view) announcement(ip netip.Addr) announce.Announcement {
 	link := v.linkOf(ip)
+	if card := v.secondCardOf(ip); card != "" && slices.Contains(v.Addresses.Get(ip), card) {
+		link = card
+	}
 	r := v.conflicts.Get()
 	a := announce.Announcement{
 		Announcement: datapath.Announcement{IP: ip, Link: link}, Found: v.foundAtStart.Get(ip) == link,

@@ -23,7 +23,8 @@ func isService(name string) bool { return strings.Contains(name, "/") }
 // to an interface. All of the following must be true:
 //   - proxyAll is on;
 //   - only Services use the address, and at least one of them uses direct server return;
-//   - the pool has no subnet of its own, from which the other nodes could not route their replies;
+//   - the address is not in a subnet of its pool or of a second card, from which the other nodes could not route their
+//     replies;
 //   - the node has no local route for the address and no copy on another link than the uplink, because Linux would then
 //     ignore the entry.
 func (v *view) usesProxyEntry(ip netip.Addr) bool {
@@ -33,7 +34,8 @@ func (v *view) usesProxyEntry(ip netip.Addr) bool {
 		return false
 	}
 	isCopy := func(link string) bool { return link != v.Cfg.Uplink }
-	return v.subnetInfo(ip) == nil && !slices.ContainsFunc(v.View.Addresses.Get(ip), isCopy) && !v.HasLocalRoute(ip)
+	isOnUplink := v.subnetInfo(ip) == nil && v.secondCardOf(ip) == ""
+	return isOnUplink && !slices.ContainsFunc(v.View.Addresses.Get(ip), isCopy) && !v.HasLocalRoute(ip)
 }
 
 // deriveHeld keeps the table state.View.Held up to date. That table has the Service addresses that this node holds or

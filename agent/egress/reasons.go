@@ -31,6 +31,8 @@ func (v *view) whyUnfit(eg *v1beta1.Egress, node string) string {
 		return ""
 	case !slices.Contains(v.eligible(eg), node):
 		return "its pool does not select node " + node
+	case v.lacksCard(&group{egress: eg, ips: ips}, node):
+		return "node " + node + " has no network card in its subnet"
 	case traits.ShuttingDown:
 		return "node " + node + " is shutting down"
 	case fault != "" && (!v.IsCordoned(node) || v.isOwnNodeCordoned()):

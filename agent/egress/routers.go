@@ -93,7 +93,8 @@ func compareHops(a, b nextHop) int {
 func (r *routers) updateUse(ip netip.Addr) {
 	g := r.groupOf(ip)
 	isHeld := r.phaseOf(ip) == holding
-	if g == nil || (!isHeld && !r.isSelected(g.egress, r.Cfg.NodeName)) {
+	// A standby without the card ranks last anyway, and its missing router must not count against its other addresses.
+	if g == nil || (!isHeld && (!r.isSelected(g.egress, r.Cfg.NodeName) || r.lacksCard(g, r.Cfg.NodeName))) {
 		r.hopUses.Delete(ip)
 		return
 	}
@@ -103,7 +104,7 @@ func (r *routers) updateUse(ip netip.Addr) {
 
 // hopOf returns the card and the router by which the traffic of the address ip from the named pool leaves this node.
 func (r *routers) hopOf(ip netip.Addr, pool string) nextHop {
-	hop := nextHop{card: r.Cfg.Uplink, router: netip.IPv4Unspecified()}
+	hop := nextHop{card: cmp.Or(r.secondCardOf(ip), r.Cfg.Uplink), router: netip.IPv4Unspecified()}
 	if ip.Is6() {
 		hop.router = netip.IPv6Unspecified()
 	}
@@ -113,6 +114,8 @@ func (r *routers) hopOf(ip netip.Addr, pool string) nextHop {
 	}
 	if gateway, err := boundary.ParseAddr(spec.SubnetInfo.Gateway); err == nil && gateway.Is6() == ip.Is6() {
 		hop.router = gateway
+	}
+	if hop.card == r.Cfg.Uplink && !hop.router.IsUnspecified() {
 		hop.vlan = uint16(spec.SubnetInfo.VLAN)
 	}
 	if r.isUnmanaged(ip) && r.linkOf(ip) != r.Cfg.Uplink {

@@ -22,12 +22,25 @@ type subnets struct {
 // subnet identifies a network that needs its own route table. The same prefix on another VLAN, or with another gateway,
 // is a different subnet.
 type subnet struct {
-	prefix netip.Prefix
-	v1beta1.SubnetInfo
+	prefix  netip.Prefix
+	gateway netip.Addr
+	vlan    uint16
 }
 
-func subnetOf(ip netip.Addr, info *v1beta1.SubnetInfo) subnet {
-	return subnet{netip.PrefixFrom(ip, int(info.PrefixLength)).Masked(), *info}
+// subnetOf returns the subnet through whose router the traffic of the address ip must leave. It returns false if that
+// traffic follows the node's routes: the address is static, no router is known, or the node's own default route uses
+// the uplink like the address.
+func (v *view) subnetOf(ip netip.Addr) (subnet, bool) {
+	a := v.attachmentOf(ip)
+	if !a.router.IsValid() {
+		return subnet{}, false
+	}
+	if info := v.subnetInfo(ip); info != nil {
+		return subnet{netip.PrefixFrom(ip, int(info.PrefixLength)).Masked(), a.router, uint16(info.VLAN)}, true
+	}
+	card, hasCard := v.cardOf(ip)
+	isUsualWay := card.Link == v.Cfg.Uplink && v.defaultLink(ip.Is6()) == v.Cfg.Uplink
+	return subnet{prefix: card.Prefix, gateway: a.router}, hasCard && !isUsualWay && v.assignedNode.Has(ip)
 }
 
 func newSubnets(g *reads.Graph) *subnets {
@@ -35,31 +48,30 @@ func newSubnets(g *reads.Graph) *subnets {
 		map[netip.Addr]uint32{}}
 }
 
-// of returns the subnet of an Egress IP, or nil if the address's pool has no subnet with a valid gateway. The result ok
-// is false if the subnet has no route table yet.
+// of returns the subnet of an Egress IP, or nil if the address has none (see view.subnetOf). The result ok is false if
+// the subnet has no route table yet.
 func (s *subnets) of(v *view, ip netip.Addr) (sub *pipeline.Subnet, ok bool) {
-	info := v.subnetInfo(ip)
-	if info == nil {
+	own, has := v.subnetOf(ip)
+	if !has {
 		return nil, true
 	}
-	gw, err := boundary.ParseAddr(info.Gateway)
-	if err != nil || gw.Is6() != ip.Is6() {
-		return nil, true
+	card := v.secondCardOf(ip)
+	sub = &pipeline.Subnet{
+		Gateway: own.gateway, Bits: own.prefix.Bits(), VLAN: own.vlan, Table: s.tables.Get(own),
+		Link: card, TunnelsByUplink: card != "",
 	}
-	table := s.tables.Get(subnetOf(ip, info))
-	return &pipeline.Subnet{Gateway: gw, Bits: int(info.PrefixLength), VLAN: uint16(info.VLAN),
-		Table: table}, table != 0
+	return sub, sub.Table != 0
 }
 
 // allocate gives the subnet of an Egress IP a route table, if the subnet has none. It returns errNoTable if no table is
 // free. There are as many tables as a node may have addresses. They can still run out, because an address that is being
 // removed keeps its table until the address is gone.
 func (s *subnets) allocate(v *view, ip netip.Addr) error {
-	if sub, _ := s.of(v, ip); sub == nil {
+	own, has := v.subnetOf(ip)
+	if !has {
 		s.free(ip)
 		return nil
 	}
-	own := subnetOf(ip, v.subnetInfo(ip))
 	if s.subnetByIP[ip] != own {
 		s.free(ip)
 	}
@@ -85,7 +97,7 @@ func (s *subnets) adoptedTable(v *view, own subnet) uint32 {
 	table := uint32(0)
 	//determinism:ignore the lowest is the same in any order
 	for ip, t := range s.adopted {
-		if info := v.subnetInfo(ip); info != nil && subnetOf(ip, info) == own && (table == 0 || t < table) {
+		if other, has := v.subnetOf(ip); has && other == own && (table == 0 || t < table) {
 			table = t
 		}
 	}

@@ -74,6 +74,9 @@ type view struct {
 	conflicts     *reads.Value[conflictState]
 	marks         marks
 	subnets       *subnets
+	// networks has the subnets and default routes of this node, and cardNodes the subnets of all nodes.
+	networks  *reads.Value[datapath.NetworksEvent]
+	cardNodes cardNodes
 
 	handovers *handover.Handovers
 }
@@ -122,6 +125,8 @@ func newView(env *tables.Env) *view {
 		conflicts:      reads.NewValue(g, &conflictState{}),
 		marks:          marks{env.Marks, reads.NewWatch[netip.Addr](g)},
 		subnets:        newSubnets(g),
+		networks:       reads.NewValue(g, &datapath.NetworksEvent{}),
+		cardNodes:      newCardNodes(state.Of(env)),
 	}
 	v.Addresses.Follow(func(ip netip.Addr, _, _ []string, _, _ bool) { own.syncAddress(ip) })
 	return own
@@ -151,6 +156,14 @@ func (v *view) isUnmanaged(ip netip.Addr) bool { return v.Addresses.Has(ip) && !
 func (v *view) shouldInstall(ip netip.Addr) bool {
 	return v.phaseOf(ip) >= configuring && !v.isUnmanaged(ip) && v.handovers.Phase(ip) != handover.Copying &&
 		(!v.Held.Has(ip) || v.Served.Has(ip) || v.installed.Has(ip))
+}
+
+// noteFound records that the address ip was on the named link when the agent started. A copy on the uplink does not
+// count if another link has the address too (see renderAddress).
+func (v *view) noteFound(ip netip.Addr, link string) {
+	if link != v.Cfg.Uplink || !v.Cfg.AssignBySubnet || !v.foundAtStart.Holds(ip) {
+		v.foundAtStart.Set(ip, link)
+	}
 }
 
 // linkOf returns the first link that has ip, or the uplink if no link has it.

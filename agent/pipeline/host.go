@@ -19,7 +19,7 @@ const (
 	chainOutput      = "TOWTANK-OUTPUT"      // nat
 	chainEgress      = "TOWTANK-POSTROUTING" // nat
 	chainPostrouting = "TOWTANK-SOURCE"      // nat, mangle; the name sorts its jump after the jump to chainEgress
-	chainInput       = "TOWTANK-INPUT"       // filter
+	chainInput       = "TOWTANK-INPUT"       // filter, mangle
 	chainFilterOut   = "TOWTANK-OUTPUT"      // filter
 	chainForward     = "TOWTANK-FORWARD"     // filter, mangle
 	setPods          = "TOWTANK-POD-IP"
@@ -610,9 +610,4 @@ func VirtualIPOf(t host.IPTables) (ip, virtual netip.Addr, ok bool) {
 }
 
 // EgressAddress adds the Egress IP ip as an address of the uplink.
-func (n *Node) EgressAddress(l *List, ip netip.Addr) {
-	// The kernel does not choose a deprecated IPv6 address as a source, so the node's own address remains the default
-	// source on the link (RFC 6724, rule 3 before rule 8).
-	a, err := host.NewAddress(host.Address{Prefix: hostPrefix(ip), Link: n.Cfg.Uplink, Deprecated: ip.Is6()})
-	Add(l, a, err)
-}
+func (n *Node) EgressAddress(l *List, ip netip.Addr) { n.CardAddress(l, ip, n.Cfg.Uplink) }

@@ -13,7 +13,9 @@ type Subnet struct {
 	Bits    int
 	VLAN    uint16 // 0: untagged, on the uplink
 	Table   uint32 // route table of the subnet on this node
-	Link    string // the device on which someone else has put the address; "" for the VLAN device or the uplink
+	Link    string // the device of other software that leads to the subnet; "" for the VLAN device or the uplink
+	// TunnelsByUplink is set if Link is not the uplink, although the tunnel packets for the addresses arrive there.
+	TunnelsByUplink bool
 }
 
 // The range of route tables for Egress subnets. It has one table for each Egress IP that a node may hold, and lies
@@ -93,7 +95,8 @@ func (n *Node) SubnetDevice(l *List, v6 bool, s *Subnet) {
 }
 
 // SubnetRoutes adds the routes of the Egress subnet s to the subnet's own route table. It also adds the routing policy
-// rules that select this table for packets with the given Egress mark or with the source address ip.
+// rules that select this table for packets with the given Egress mark or, unless s.TunnelsByUplink is set, with
+// the source address ip.
 func (n *Node) SubnetRoutes(l *List, ip netip.Addr, mark uint16, s *Subnet) {
 	dev := n.subnetLink(s)
 	v6 := ip.Is6()
@@ -108,6 +111,9 @@ func (n *Node) SubnetRoutes(l *List, ip netip.Addr, mark uint16, s *Subnet) {
 	rule, err := host.NewRule(host.Rule{Family: family(v6), Priority: prioritySubnet, FwMark: uint32(mark),
 		FwMask: MarkMask, Table: s.Table})
 	Add(l, rule, err)
+	if s.TunnelsByUplink {
+		return // With the next rule, a strict rp_filter would drop the tunnel packets.
+	}
 	// This rule is for the node's own replies from ip. A strict rp_filter also needs it before the node answers ARP.
 	rule, err = host.NewRule(host.Rule{
 		Family: family(v6), Priority: prioritySubnet, From: hostPrefix(ip), Table: s.Table,

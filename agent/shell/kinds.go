@@ -60,6 +60,11 @@ var apiKinds = map[string]apiKind{
 	}, &appsv1.StatefulSet{}),
 }
 
+// agentAnnotations are the annotations that an agent writes on its Node.
+var agentAnnotations = []string{
+	boundary.PublicKeyAnnotation, boundary.TransportAnnotation, boundary.SubnetsAnnotation, misreport.Annotation,
+}
+
 // nodeKind returns the apiKind for Nodes. Its updateStatus patches only the conditions and the agent's annotations,
 // because a full update would drop the fields that newer Kubernetes versions have added.
 func nodeKind() apiKind {
@@ -69,7 +74,7 @@ func nodeKind() apiKind {
 	k.updateStatus = func(ctx context.Context, c *Cluster, o runtime.Object) (runtime.Object, error) {
 		node := o.(*corev1.Node)
 		annotations := map[string]any{}
-		for _, name := range []string{boundary.PublicKeyAnnotation, boundary.TransportAnnotation, misreport.Annotation} {
+		for _, name := range agentAnnotations {
 			annotations[name] = nil // null removes it
 			if value, ok := node.Annotations[name]; ok {
 				annotations[name] = value

@@ -21,6 +21,7 @@ import (
 	"towtank/agent/internal/reads"
 	"towtank/agent/internal/state"
 	"towtank/datapath"
+	"towtank/datapath/host"
 	"towtank/internal/agent/unit"
 	"towtank/internal/lib/private"
 )
@@ -88,6 +89,9 @@ func New(cfg *config.Config) *Tables {
 	t := &Tables{Cfg: cfg, Groups: NewGroups(), Marks: NewMarks(config.MaxMarks)}
 	if cfg != nil {
 		t.Groups.unitBits = cfg.Thresholds.GroupIDBits
+	}
+	if cfg != nil && cfg.AssignBySubnet {
+		t.Marks = NewMarks(config.MaxMarks - (host.LastCardTable - host.FirstCardTable + 1)) // see pipeline.Card
 	}
 	t.exposeState(state.New(cfg, &t.Features))
 	return t

@@ -20,10 +20,13 @@ const (
 	// WireGuardTable holds the routes to the WireGuard link, and BlackholeTable holds only a blackhole route.
 	WireGuardTable = LastTable + 1
 	BlackholeTable = LastTable + 2
+	// The tables from FirstCardTable to LastCardTable each serve the reverse path lookup for one network card.
+	FirstCardTable = BlackholeTable + 1
+	LastCardTable  = FirstCardTable + 127
 )
 
-// IsOurTable reports whether route table t is one of Towtank's, from FirstTable to BlackholeTable.
-func IsOurTable(t uint32) bool { return t >= FirstTable && t <= BlackholeTable }
+// IsOurTable reports whether route table t is one of Towtank's, from FirstTable to LastCardTable.
+func IsOurTable(t uint32) bool { return t >= FirstTable && t <= LastCardTable }
 
 // wordReader reads a text word by word.
 type wordReader struct {

@@ -66,6 +66,9 @@ func (h *Host) watchGone() error {
 		if isLocalRoute(m) {
 			h.localRoutesChanged()
 		}
+		if isDefaultRoute(m) {
+			h.networksChanged()
+		}
 		return h.goneFromRtnetlink(m)
 	})
 	touched := false
@@ -84,7 +87,7 @@ const watchBufferSize = 16 << 20
 // message. If removedKey returns a key and true, receiveLoop passes a GoneEvent with that key to Config.Gone.
 //
 // If the receive buffer has overflowed, any object may have been removed. receiveLoop then sends a GoneEvent with an
-// empty key, and reads the routes of type local again.
+// empty key, and reads the routes of type local and the default routes again.
 func (h *Host) receiveLoop(s *nl.NetlinkSocket, removedKey func(syscall.NetlinkMessage) (datapath.Key, bool)) {
 	for {
 		msgs, _, err := s.Receive()
@@ -94,6 +97,7 @@ func (h *Host) receiveLoop(s *nl.NetlinkSocket, removedKey func(syscall.NetlinkM
 		case errors.Is(err, unix.ENOBUFS):
 			h.postGone(datapath.Key{})
 			h.localRoutesChanged()
+			h.networksChanged()
 		case err != nil:
 			select {
 			case <-h.quit:

@@ -119,6 +119,17 @@ func (l *trackedLink) has(addr netip.Addr) bool {
 	return false
 }
 
+// hasSubnet reports whether the link with the given index has an address for which givesSubnet is true.
+func (w *linkTracker) hasSubnet(index int) bool {
+	l := w.links[index]
+	return l != nil && slices.ContainsFunc(slices.Collect(maps.Keys(l.addresses)), givesSubnet)
+}
+
+// givesSubnet reports whether an address may attach its link to a subnet of a datapath.NetworksEvent.
+func givesSubnet(address netip.Prefix) bool {
+	return address.Addr().IsGlobalUnicast() && !address.IsSingleIP()
+}
+
 func (w *linkTracker) postAddresses(l *trackedLink, name string, present bool) {
 	for _, p := range slices.SortedFunc(maps.Keys(l.addresses), netip.Prefix.Compare) {
 		w.postAddress(datapath.AddressEvent{Addr: p.Addr(), Link: name, Present: present})

@@ -50,6 +50,9 @@ type Config struct {
 	Link    func(datapath.LinkEvent)
 	// LocalRoutes is called through Post with the local routes, at the start and after each change. It may be nil.
 	LocalRoutes func(datapath.LocalRoutesEvent)
+	// Networks is called through Post with the node's subnets and default routes, at the start if it has any, and after
+	// each change. It may be nil.
+	Networks func(datapath.NetworksEvent)
 	// Gone is called through Post when one of Towtank's routes, policy rules or neighbours is removed, whether by this
 	// Host or by another program. It is also called when another program removes Towtank's netfilter rules, and when
 	// forwarding is turned off or an rp_filter sysctl that Towtank has set changes. It may be nil.
@@ -82,8 +85,10 @@ type Host struct {
 	// lastRestoreEnd is the time, as given by sinceStart, at which our last iptables update ended. During an update, it
 	// is commandTimeout after the update's start.
 	lastRestoreEnd   atomic.Int64
-	sysctls          sync.Map    // last written or dumped value of each of our sysctls, by name
-	localRoutesDirty atomic.Bool // a read of the local routes is queued for the worker
+	sysctls          sync.Map               // last written or dumped value of each of our sysctls, by name
+	localRoutesDirty atomic.Bool            // a read of the local routes is queued for the worker
+	networksDirty    atomic.Bool            // a read of the subnets and default routes is queued for the worker
+	networks         datapath.NetworksEvent // the last one that the worker has posted
 
 	mu      sync.Mutex
 	wake    *sync.Cond
@@ -121,7 +126,10 @@ func Open(cfg Config) (*Host, error) {
 	h.enqueue(func() { entered <- retryInterruptedDump(h.wireGuard.start) })
 	wireGuardErr := <-entered
 	watchErr := retryInterruptedDump(func() error { return h.watch(nil) })
-	if err := errors.Join(wireGuardErr, watchErr, h.watchGone()); err != nil {
+	goneErr := h.watchGone()
+	h.enqueue(func() { entered <- retryInterruptedDump(h.postNetworks) })
+	networksErr := <-entered
+	if err := errors.Join(wireGuardErr, watchErr, goneErr, networksErr); err != nil {
 		h.Close()
 		return nil, err
 	}

@@ -370,24 +370,32 @@ func deleteRoute(o host.Route) error {
 	return nil
 }
 
-func dumpRoutes(names map[int]string) ([]datapath.Object, error) {
-	var out []datapath.Object
+// allRoutes is like routes, for all IP families that the kernel supports.
+func allRoutes(linkNames map[int]string) ([]host.Route, error) {
+	var all []host.Route
 	for _, f := range families() {
 		fam := netlink.FAMILY_V4
 		if f == host.V6 {
 			fam = netlink.FAMILY_V6
 		}
-		all, err := routes(fam, names)
+		list, err := routes(fam, linkNames)
 		if err != nil {
 			return nil, err
 		}
-		for _, o := range all {
-			if o.Proto == host.ProtoTowtank {
-				out = append(out, o)
-			}
+		all = append(all, list...)
+	}
+	return all, nil
+}
+
+func dumpRoutes(names map[int]string) ([]datapath.Object, error) {
+	all, err := allRoutes(names)
+	var out []datapath.Object
+	for _, o := range all {
+		if o.Proto == host.ProtoTowtank {
+			out = append(out, o)
 		}
 	}
-	return out, nil
+	return out, err
 }
 
 func kernelRule(o host.Rule) *netlink.Rule {

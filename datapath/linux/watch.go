@@ -45,6 +45,7 @@ func (h *Host) watch(oldTracker *linkTracker) error {
 	}
 	if oldTracker != nil {
 		w.postRemovedSince(oldTracker)
+		h.networksChanged()
 	}
 	go h.postUpdates(w, addrs, links, end)
 	return nil
@@ -123,13 +124,21 @@ func (h *Host) postUpdates(
 				h.resubscribe(w)
 				return
 			}
-			w.onAddress(u.LinkIndex, prefixOf(&u.LinkAddress), u.NewAddr)
+			address := prefixOf(&u.LinkAddress)
+			w.onAddress(u.LinkIndex, address, u.NewAddr)
+			if givesSubnet(address) {
+				h.networksChanged()
+			}
 		case u, ok := <-links:
 			if !ok {
 				h.resubscribe(w)
 				return
 			}
+			hadSubnet := w.hasSubnet(u.Attrs().Index)
 			w.onLink(u.Attrs(), u.Header.Type != unix.RTM_DELLINK)
+			if hadSubnet { // The kernel does not report the IPv4 routes that it deletes when a link goes down.
+				h.networksChanged()
+			}
 		}
 	}
 }

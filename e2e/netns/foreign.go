@@ -122,7 +122,11 @@ func classifyHost(listing string, units []inspect.Unit) *hostDump {
 				continue // the kernel manages these routes together with addresses and links
 			}
 			mine = strings.Contains(rest, ourProtocol)
-			owned = has(datapath.KindRoute, func(t string) bool { return strings.HasPrefix(t, words[0]+" ") })
+			owned = has(datapath.KindRoute, func(t string) bool {
+				// The text of a default route without a next hop names its IP family.
+				isDefault := words[0] == "default" && strings.HasPrefix(t, "0.0.0.0/0 ")
+				return isDefault || strings.HasPrefix(t, words[0]+" ")
+			})
 		case "rule", "rule6":
 			mine = strings.Contains(rest, ourProtocol)
 			text := words[0] + " "

@@ -5,7 +5,7 @@ package lang
 type NodeSetting struct {
 	// Node may also be AllNodes.
 	Node NodeRef
-	// Name is noSNAT or transportInterface.
+	// Name is noSNAT, transportInterface or assignBySubnet.
 	Name string
 	// State is on or off.
 	State string
@@ -15,7 +15,7 @@ func (s NodeSetting) String() string { return text(s) }
 
 func (s NodeSetting) syntax(x *syntax) Step {
 	x.command("setting", "turns an option of the file off or on for a node; its agent reads it at the next start")
-	x.arg(node("N", &s.Node, AllNodes), choice("", &s.Name, "noSNAT", "transportInterface"),
+	x.arg(node("N", &s.Node, AllNodes), choice("", &s.Name, "noSNAT", "transportInterface", "assignBySubnet"),
 		choice("", &s.State, "on", "off"))
 	return s
 }

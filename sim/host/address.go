@@ -228,6 +228,7 @@ func (n *Netns) AddAddress(link string, p netip.Prefix) error {
 		return err
 	}
 	o.Proto = 0
+	defer n.emitNetworks()
 	return n.addAddress(&address{Address: o, link: l})
 }
 
@@ -242,6 +243,7 @@ func (n *Netns) DelAddress(link string, p netip.Prefix) error {
 		return fmt.Errorf("address %s on %s: Cannot assign requested address", p, link)
 	}
 	n.removeAddress(a, n.promotesSecondaries(l))
+	n.emitNetworks()
 	return nil
 }
 

@@ -18,6 +18,7 @@ func (n *Netns) Exec(command string) (out string, err error) {
 	n.q.Run(func() {
 		before := n.ownedObjects()
 		out, err = n.exec(command)
+		n.emitNetworks()
 		n.emitGoneEvents(before)
 	})
 	if err != nil {

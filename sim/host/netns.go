@@ -25,8 +25,8 @@ type Config struct {
 	// Queue holds the packets in flight. All namespaces and switches that exchange packets must share one queue. If it
 	// is nil, the namespace creates its own.
 	Queue *packet.Queue
-	// Events, if set, receives datapath.AddressEvent, datapath.LinkEvent, datapath.GoneEvent and
-	// datapath.WireGuardEvent.
+	// Events, if set, receives datapath.AddressEvent, datapath.LinkEvent, datapath.GoneEvent,
+	// datapath.NetworksEvent and datapath.WireGuardEvent.
 	Events func(any)
 	// Netns looks up another namespace by name, so that a veth peer can be placed there. If it is nil, no other
 	// namespace can be found.
@@ -60,6 +60,7 @@ type Netns struct {
 
 	addrsByIP       map[netip.Addr][]*address // the addresses of all links
 	ip              [2]*ipState               // IPv4, IPv6
+	networks        datapath.NetworksEvent    // the last one that was sent
 	neigh           neighbours
 	conf            map[string]int            // sysctls without a link in their name
 	linkConfByScope map[string]map[string]int // per-link sysctls of "4/all", "4/default", "6/all", "6/default"
@@ -176,6 +177,7 @@ func (n *Netns) Reboot() {
 		n.pathMTUs = pathMTUCache{}
 		n.CloseHealth()
 		n.boot(keep)
+		n.emitNetworks()
 	})
 }
 

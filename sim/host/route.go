@@ -399,6 +399,7 @@ func (n *Netns) AddRoute(o host.Route) error {
 	if err != nil {
 		return err
 	}
+	defer n.emitNetworks()
 	return n.addRoute(r, false)
 }
 

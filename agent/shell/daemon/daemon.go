@@ -184,6 +184,7 @@ type node struct {
 	maxLearnedFlows int // see ovs.Config
 	kernel          *linux.Host
 	localRoutes     []netip.Prefix          // from the last LocalRoutesEvent
+	networks        datapath.NetworksEvent  // the last one
 	wireGuard       datapath.WireGuardEvent // the last such event
 	members         boundary.Members
 	witnesses       *witnesses
@@ -299,6 +300,10 @@ func (n *node) openKernel() (err error) {
 		},
 		LocalRoutes: func(e datapath.LocalRoutesEvent) {
 			n.localRoutes = e.Dsts
+			n.handle(e)
+		},
+		Networks: func(e datapath.NetworksEvent) {
+			n.networks = e
 			n.handle(e)
 		},
 		Foreign: func(what string) {

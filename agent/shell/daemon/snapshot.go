@@ -28,6 +28,7 @@ func (n *node) serveSnapshot(w http.ResponseWriter, r *http.Request) {
 					taken.Config.FlowLog = config.FlowLogAll
 				}
 				taken.LocalRoutes = n.localRoutes
+				taken.Networks = n.networks
 				if facts := n.wireGuard; facts.PublicKey != "" {
 					taken.WireGuard = &facts
 				}

@@ -28,6 +28,7 @@ var versions = []struct {
 	}},
 	{"0.7", []Setting{
 		{"releaseUnhealthy", true},
+		{"assignBySubnet", true},
 	}},
 }
 

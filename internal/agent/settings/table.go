@@ -328,6 +328,14 @@ var Table = []Setting{
 			"that can. `true` is recommended.",
 	},
 	{
+		Name:       "assignBySubnet",
+		Type:       Type{Kind: Bool},
+		Simulation: Simulated,
+		Topic:      topicEgress,
+		Description: "A pool address lives on the [network card of its subnet](egress.md#the-card-of-an-address), " +
+			"and not always on the uplink. `true` is recommended.",
+	},
+	{
 		Name:        "memberRejoin",
 		Type:        Type{Kind: Duration},
 		Default:     time.Minute,

@@ -31,6 +31,7 @@ type Node struct {
 	Links       []datapath.LinkEvent    `json:"links"`
 	Addresses   []datapath.AddressEvent `json:"addresses"`
 	LocalRoutes []netip.Prefix          `json:"localRoutes,omitempty"`
+	Networks    datapath.NetworksEvent  `json:"networks,omitzero"`
 	Members     boundary.MembersEvent   `json:"members"`
 
 	// WireGuard has public keys only. It is nil if the node has no WireGuard link.
@@ -50,7 +51,8 @@ type Object struct {
 
 // Of builds a snapshot of a node. The parameter t is the agent's in-memory state, and the parameter objects lists the
 // flows, ports and other datapath objects that were read from the node. OVS ports are left out of that list if they are
-// not Towtank's, or if they have an IPsec key. The caller must set the fields LocalRoutes, WireGuard and Unreadable.
+// not Towtank's, or if they have an IPsec key. The caller must set the fields LocalRoutes, Networks, WireGuard and
+// Unreadable.
 func Of(t *tables.Tables, objects []datapath.Object) *Node {
 	n := &Node{Version: version.Source(), Config: *t.Cfg, Features: t.Features, Members: t.Members()}
 	for _, name := range slices.Sorted(maps.Keys(t.Ports)) {
@@ -74,8 +76,8 @@ func Of(t *tables.Tables, objects []datapath.Object) *Node {
 }
 
 // Facts replays the node's saved network state as events, and calls the function handle for each event. The events
-// describe the ports, links, addresses, local routes and WireGuard state. The last three are SyncedEvents, which mark
-// the lists of ports, links and addresses as complete.
+// describe the ports, links, addresses, local routes, networks and WireGuard state. The last three are SyncedEvents,
+// which mark the lists of ports, links and addresses as complete.
 func (n *Node) Facts(handle func(any)) {
 	for _, e := range n.Ports {
 		handle(e)
@@ -87,6 +89,7 @@ func (n *Node) Facts(handle func(any)) {
 		handle(e)
 	}
 	handle(datapath.LocalRoutesEvent{Dsts: n.LocalRoutes})
+	handle(n.Networks)
 	if n.WireGuard != nil {
 		handle(*n.WireGuard)
 	}

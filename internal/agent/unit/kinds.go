@@ -93,7 +93,7 @@ var (
 	ServiceRest = keyed(text, Kind{Name: "svcrest", Permanent: true})
 	// EgressIP is an Egress IP that this node holds or is about to hold.
 	EgressIP = keyed(address, Kind{Name: "egressip", Owner: boundary.KindEgress, Cookie: CookieEgressIP})
-	// EgressHop encrypts the tunnel to an Egress IP of another node.
+	// EgressHop routes and encrypts the tunnel to an Egress IP of another node.
 	EgressHop = keyed(address, Kind{Name: "egresshop", Owner: boundary.KindEgress, Host: HoldsNothing})
 	// EgressVLAN keeps the VLAN device of a pool address that this node could take, so that it can probe the router.
 	EgressVLAN = keyed(address, Kind{Name: "egressvlan", Owner: boundary.KindEgress})

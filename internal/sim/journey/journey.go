@@ -35,7 +35,9 @@ type Meter struct {
 type Hop struct {
 	From, To string
 	// Dst is the destination address of the frame's outermost IP packet.
-	Dst           netip.Addr
+	Dst netip.Addr
+	// Card is the source MAC address of the frame.
+	Card          packet.MAC
 	Tunnel, Reply bool
 	// Lost is set if the frame did not arrive. Journey.End says why.
 	Lost bool

@@ -37,6 +37,7 @@ type migration struct {
 	replay *suite.Replay
 
 	ips           []string // the Egress IP of each IP family
+	publicHosts   []string // the host behind the second card in each IP family, if there are such hosts
 	holder        string   // the holder at the last check
 	healthy       []string // the pool's nodes that have had no outage since the last check
 	outageByNode  map[string]outage
@@ -106,6 +107,9 @@ func (m *migration) check() {
 	for i, family := range m.Families() {
 		m.checkFamily(family, m.ips[i], m.open[i])
 	}
+	for i, host := range m.publicHosts {
+		Expect(k.Connection("default/web-"+m.holder, host)).To(k.Within(arpContention, tank.ArriveFrom(m.ips[i])))
+	}
 }
 
 // checkFamily checks the new and the open connections of the IP family that has the Egress IP ip.
@@ -173,6 +177,7 @@ func startMigration(v harness.Variant) *migration {
 		spec += ", " + bandwidth
 	}
 	m := &migration{Variant: v, k: k, replay: replay, ips: ips, outageByNode: map[string]outage{}}
+	m.publicHosts = v.AddPublicHosts(k)
 	k.CreatePod("default/other", "n1").CreatePod(m.extraPod(), "n1")
 	k.Apply(strings.Replace(web, "externalIPPool: pool", spec, 1))
 	for _, family := range v.Families() {

@@ -129,7 +129,7 @@ var (
 	allowedAnnotations = []string{
 		corev1.MirrorPodAnnotationKey, corev1.AnnotationTopologyMode, corev1.DeprecatedAnnotationTopologyAwareHints,
 		"kubernetes.io/ingress-bandwidth", "kubernetes.io/egress-bandwidth", boundary.PublicKeyAnnotation,
-		boundary.TransportAnnotation, misreport.Annotation,
+		boundary.TransportAnnotation, boundary.SubnetsAnnotation, misreport.Annotation,
 	}
 )
 

@@ -64,7 +64,8 @@ func (c *objectChanges) record(api *kube.Cluster, e kube.Event, now time.Duratio
 func inputsOf(api *kube.Cluster, e kube.Event) objectInputs {
 	switch o := e.Object.(type) {
 	case *corev1.Node:
-		wiring := []any{o.UID, o.Spec.PodCIDRs, underlay.Addresses(o), o.Annotations[boundary.PublicKeyAnnotation]}
+		wiring := []any{o.UID, o.Spec.PodCIDRs, underlay.Addresses(o), o.Annotations[boundary.PublicKeyAnnotation],
+			o.Annotations[subnetsAnnotation]}
 		placement := []any{wiring, o.Labels, o.Annotations[maxIPsAnnotation], isCordoned(o), isShuttingDown(o)}
 		return objectInputs{placement, wiring}
 	case *v1beta1.Egress:

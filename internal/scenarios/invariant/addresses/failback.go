@@ -199,10 +199,11 @@ func (c *Owners) ownerOf(
 	return t
 }
 
-// mayKeep reports whether node n is eligible for the address ip, is not cordoned, and is within its capacity. places is
-// the result of view.Schedule.
+// mayKeep reports whether node n is eligible for the address ip, is not cordoned, does not lack its card, and is
+// within its capacity. places is the result of view.Schedule.
 func mayKeep(view *reference.View, places map[netip.Addr]reference.Place, n *sim.Node, ip netip.Addr) bool {
-	if !slices.Contains(places[ip].Nodes, n.Name()) || isCordoned(view.Nodes[n.Name()]) {
+	if !slices.Contains(places[ip].Nodes, n.Name()) || isCordoned(view.Nodes[n.Name()]) ||
+		lacksCard(view, n.Name(), ip) {
 		return false
 	}
 	capacity := view.Capacity(n.Name())
@@ -289,7 +290,8 @@ func (c *Owners) ObjectChanged(e kube.Event) {
 			return t.Key == corev1.TaintNodeOutOfService
 		})
 		conditions := []bool{isCordoned(o), isShuttingDown(o), isOutOfService}
-		inputs = []any{o.UID, o.Labels, maxEgressIPs, conditions, underlay.Addresses(o)}
+		inputs = []any{o.UID, o.Labels, maxEgressIPs, conditions, underlay.Addresses(o),
+			o.Annotations[subnetsAnnotation]}
 	case *v1beta1.Egress:
 		hasNodeCondition := slices.ContainsFunc(o.Status.Conditions, isNodeCondition)
 		inputs = []any{o.UID, o.Spec, egressips.Allocations(o), hasNodeCondition}

@@ -253,7 +253,7 @@ func (s *snapshot) judgeCordon(ips []netip.Addr, hasNodeCondition bool, held map
 	isLeaving := s.view.Options.ReleaseUnhealthy && isShuttingDown(s.view.Nodes[holder])
 	var failure *invariant.Failure
 	for _, n := range s.places[ips[0]].Nodes {
-		hasRoom := held[n]+len(ips) <= s.view.Capacity(n)
+		hasRoom := held[n]+len(ips) <= s.view.Capacity(n) && !lacksCard(s.view, n, ips[0])
 		switch {
 		case failure != nil, !hasRoom, s.lag.isBackingOff(n):
 		case !isCordoned(s.view.Nodes[n]):
@@ -313,7 +313,10 @@ func (s *snapshot) checkSpread() {
 	for ip, p := range places {
 		if p.Fate == reference.Placed && len(holders[ip]) == 1 {
 			held[holders[ip][0]]++
-			addresses[strings.Join(p.Nodes, ", ")]++
+			nodes := slices.DeleteFunc(slices.Clone(p.Nodes), func(n string) bool { return lacksCard(view, n, ip) })
+			if len(nodes) > 0 {
+				addresses[strings.Join(nodes, ", ")]++
+			}
 		}
 	}
 	for _, nodes := range slices.Sorted(maps.Keys(addresses)) {

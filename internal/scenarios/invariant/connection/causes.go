@@ -14,6 +14,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/config"
 	"towtank/internal/lib/modes"
+	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/addresses"
 	"towtank/internal/scenarios/invariant/history"
@@ -49,15 +50,17 @@ func (a *Attempt) endedOnLossyLink() bool {
 // powered off or partitioned. It also returns true if the scenario's network has no route for an Egress IP (see
 // lackedRouter).
 //
-// The result is false if the packet was addressed to a node's transport address, but was sent to a machine without that
-// address. Such a packet was misdirected, even if that machine is unreachable. So was a packet for a guaranteed
-// address.
+// The result is false if the packet was addressed to a node's transport address, but was sent to a machine that is no
+// router and lacks that address. Such a packet was misdirected, even if that machine is unreachable. So was a packet
+// for a guaranteed address.
 func (a *Attempt) endedBeforeUnreachable() bool {
 	w := a.cluster.World
 	switch a.Journey.End.(type) {
 	case packet.PoweredOff, packet.Partitioned:
 		last := a.Journey.Hops[len(a.Journey.Hops)-1]
-		misdirected := a.cluster.IsTransport(last.Dst) && !slices.Contains(a.cluster.MachinesWith(last.Dst), last.To)
+		_, isRouter := private.Of(w).SeparateNetworks().Named(last.To)
+		misdirected := a.cluster.IsTransport(last.Dst) && !isRouter &&
+			!slices.Contains(a.cluster.MachinesWith(last.Dst), last.To)
 		return !misdirected && a.mayExcuse(last.To, last.Dst)
 	}
 	return slices.ContainsFunc(a.neighbours(), func(m string) bool {
@@ -367,7 +370,11 @@ func (a *Attempt) wasMasqueradedBehindServices() bool {
 // on its path.
 func (a *Attempt) leftAsNodeOnPath() bool {
 	n := a.cluster.World.Node(a.Result.Via)
-	return n != nil && slices.Contains(history.MasqueradeSources(n, a.Result.To), a.Result.Source)
+	if n == nil {
+		return false
+	}
+	exits := history.UsedExitLinks(n, a.Result.To, &a.Journey)
+	return slices.Contains(history.MasqueradeSources(n, exits, a.Result.To), a.Result.Source)
 }
 
 // wasTooBigForPod reports whether a client other than a Pod sent an IPv6 packet that exceeds the Pod MTU, and got a

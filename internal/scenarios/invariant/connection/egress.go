@@ -206,9 +206,10 @@ func (c *Checker) judgeSource(a *Attempt) invariant.Verdict {
 	// Another node's NodePort acts as a proxy: without an Egress, the connection leaves with that node's address.
 	proxied := c.cluster.IsTransport(a.Flow.To) || (len(a.Journey.Translations) > 0 &&
 		a.Journey.Translations[len(a.Journey.Translations)-1].Node != n.Name())
-	masqueraded := slices.Contains(history.MasqueradeSources(n, r.To), r.Source)
-	byUplink := slices.Contains(history.ExitLinks(n, r.To), sim.Uplink)
-	byHostRule := slices.Contains(history.HostNATSources(n, from.Addr(r.To.Is6()), r.To, a.Flow.Proto), r.Source)
+	exits := history.UsedExitLinks(n, r.To, &a.Journey)
+	masqueraded := slices.Contains(history.MasqueradeSources(n, exits, r.To), r.Source)
+	byUplink := slices.Contains(exits, sim.Uplink)
+	byHostRule := slices.Contains(history.HostNATSources(n, exits, from.Addr(r.To.Is6()), r.To, a.Flow.Proto), r.Source)
 	allowed := func(v *reference.View) bool {
 		l := v.LeavesFor(from.Pod, r.To)
 		own := masqueraded || (byUplink && r.Source == v.Transport(r.To.Is6())) // the address may have just changed
@@ -246,7 +247,7 @@ func (c *Checker) judgeDelivery(a *Attempt) invariant.Verdict {
 	case r.Arrived && len(holders) > 0 && !slices.Contains(holders, r.Via) && !c.wasRoutedOn(a, holders):
 		failure = c.egressFailure(a, a.Flow.To, fmt.Sprintf("leaves from node %s, though %s is on %s", r.Via, r.Source,
 			strings.Join(holders, " and ")))
-	case r.Arrived && r.Verdict != sim.OK && (c.Thorough || a.repliedToGuaranteedAddress()):
+	case r.Arrived && r.Verdict != sim.OK && (c.Thorough || a.repliedToGuaranteedAddress() || a.endedOnCard()):
 		what := fmt.Sprintf("arrives, but its result is %s%s", r.Verdict, noteSuffix(r))
 		failure = c.egressFailure(a, a.Flow.To, what)
 	}
@@ -300,11 +301,12 @@ func (c *Checker) egressFailure(a *Attempt, hostAddr netip.Addr, problem string)
 // plainSources returns the source addresses with which a Pod without an Egress may reach a host outside the cluster, by
 // the IP protocol proto.
 func plainSources(pod *sim.Source, to netip.Addr, proto uint8) []netip.Addr {
-	sources := history.MasqueradeSources(pod.Node, to)
+	exits := history.ExitLinks(pod.Node, to)
+	sources := history.MasqueradeSources(pod.Node, exits, to)
 	if noSNAT, _ := private.Of(pod.Node).HasSetting(underlay.NoSNAT); noSNAT {
 		sources = []netip.Addr{pod.Addr(to.Is6())}
 	}
-	return slices.Compact(append(sources, history.HostNATSources(pod.Node, pod.Addr(to.Is6()), to, proto)...))
+	return slices.Compact(append(sources, history.HostNATSources(pod.Node, exits, pod.Addr(to.Is6()), to, proto)...))
 }
 
 // sourceAtNode returns the source address with which a Pod without an Egress reaches the address to of another node.

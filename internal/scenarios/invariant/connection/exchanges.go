@@ -114,7 +114,7 @@ func (c *Checker) judgeDSRSource(p *plan, a *Attempt) invariant.Verdict {
 // needsNAT reports whether the address that the planned connection p dials needs NAT even with direct server return.
 // This holds for these addresses:
 //   - an Egress IP
-//   - an address from a pool with a subnet of its own
+//   - an address from a pool with a subnet of its own, or on a second card
 //   - an address that other software has put on the node that chooses the endpoint
 func (c *Checker) needsNAT(p *plan) bool {
 	ip := p.At.Addr()
@@ -127,5 +127,6 @@ func (c *Checker) needsNAT(p *plan) bool {
 	if history.AgentConfigured(p.decider, ip) {
 		copies--
 	}
-	return copies > 0 || c.cluster.IsEgressIP(ip) || c.cluster.View(p.decider).HasOwnSubnet(ip)
+	return copies > 0 || c.cluster.IsEgressIP(ip) || c.cluster.View(p.decider).HasOwnSubnet(ip) ||
+		history.BelongsOnSecondCard(p.decider, ip)
 }

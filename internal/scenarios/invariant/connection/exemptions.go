@@ -94,9 +94,9 @@ var (
 	subnetMismatch = invariant.NewExemption(invariant.Exemption{
 		Name: "subnet-mismatch", Kind: invariant.Fault,
 		Scenario: "egress/pool-does-not-match-the-network", Mutant: 3101,
-		NotGenerated: "Seeds give a pool the subnet of its network.",
-		Accepts: "The packet's next address is on another VLAN than its pool or its place on the uplink says, or a " +
-			"pool's gateway is a host that does not route.",
+		NotGenerated: "Seeds give a pool the subnet of its network, and seldom lose all nodes with its card.",
+		Accepts: "The packet's next address is on another VLAN than its pool or its place on the uplink says, its " +
+			"holder has no card in its network, or a pool's gateway is a host that does not route.",
 	})
 	pathMTU = invariant.NewExemption(invariant.Exemption{
 		Name: "path-mtu", Kind: invariant.Gap,

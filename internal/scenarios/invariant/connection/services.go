@@ -65,6 +65,8 @@ func (c *Checker) planOf(src *sim.Source, t trials.Target, nextHop *sim.Node) (p
 		}
 	}
 	switch {
+	case at != "" && src.Ext != nil && history.FiltersOnUplink(c.world.Node(at), caller.Addr):
+		return p, invariant.TypedCommand
 	case at != "" && src.Ext != nil:
 		p.next = c.world.Node(at)
 	case src.Ext != nil && len(holders) == 0:
@@ -75,8 +77,9 @@ func (c *Checker) planOf(src *sim.Source, t trials.Target, nextHop *sim.Node) (p
 		at = nextHop.Name()
 	case src.Ext != nil:
 		// The host resolves the address by ARP or NDP, or has learned the holder from an announcement.
-		inVLAN := c.cluster.View(c.world.Node(holders[0])).HasOwnSubnet(to)
-		if (src.Ext.Net() != "" && !inVLAN) || !invariant.InPrefixes(src.NS.Addresses(), to) ||
+		holder := c.world.Node(holders[0])
+		inOwnNetwork := c.cluster.View(holder).HasOwnSubnet(to) || history.BelongsOnSecondCard(holder, to)
+		if (src.Ext.Net() != "" && !inOwnNetwork) || !invariant.InPrefixes(src.NS.Addresses(), to) ||
 			!c.world.Reachable(src.Name, holders[0]) {
 			return p, unknownEntry
 		}

@@ -18,7 +18,30 @@ import (
 // with the scenario's networks. They never rely on the agent's output, so they cannot hide a mistake of the agent.
 
 func (a *Attempt) endedAtSubnetMismatch() bool {
-	return a.failed() && (a.endedAtWrongVLAN() || a.endedOnPoolLink())
+	return a.failed() && (a.endedAtWrongVLAN() || a.endedOnPoolLink() || a.endedAtMissingCard())
+}
+
+// endedAtMissingCard reports whether the last packet waited for a neighbour in the network of the second cards, because
+// a node without such a card holds a pool address of that network. Either that node has waited for the pool's gateway,
+// or another machine has waited for the address. The rule card-placement judges whether the node may hold it.
+func (a *Attempt) endedAtMissingCard() bool {
+	w := a.cluster.World
+	awaited := a.Journey.AwaitedNeighbour()
+	for _, network := range private.Of(w).SeparateNetworks() {
+		lacksCard := func(name string) bool {
+			n := w.Node(name)
+			return n != nil && len(history.CardsFor(n, awaited)) == 0
+		}
+		if len(network.Nodes) == 0 || !network.CIDR.Contains(awaited) {
+			continue
+		}
+		isGateway := func(s *v1beta1.SubnetInfo) bool { return s.Gateway == awaited.String() }
+		at := a.Journey.At()
+		holders := w.Holders(awaited)
+		return (lacksCard(at) && slices.ContainsFunc(a.subnetsHeldBy(at), isGateway)) ||
+			slices.ContainsFunc(holders, lacksCard)
+	}
+	return false
 }
 
 // endedAtWrongVLAN reports whether the last packet was lost because its next-hop address is on the wrong VLAN. That is,
@@ -42,12 +65,15 @@ func (a *Attempt) endedAtWrongVLAN() bool {
 
 // configuredVLAN returns the VLAN on which the scenario intends node n to have the address ip, regardless of where the
 // agent has put the address. For an address from a pool, this is the VLAN in the pool's subnetInfo, or 0 if there is
-// none. For an address that the scenario has added to the uplink, it is 0. For any other address, ok is false.
+// none. For an address that the scenario has added to the uplink, it is 0. For any other address, and for one that
+// belongs on a second card, ok is false.
 func (a *Attempt) configuredVLAN(n *sim.Node, ip netip.Addr) (vlan int, ok bool) {
 	pool := poolOf(a.cluster.View(n), ip)
 	switch {
 	case pool == nil:
 		return 0, isOnUplink(n, ip) && !history.AgentConfigured(n, ip)
+	case history.BelongsOnSecondCard(n, ip):
+		return 0, false
 	case pool.Spec.SubnetInfo == nil:
 		return 0, true
 	}
@@ -116,4 +142,16 @@ func poolOf(v *reference.View, a netip.Addr) *v1beta1.ExternalIPPool {
 		}
 	}
 	return nil
+}
+
+// endedOnCard reports whether the server's reply to a pool address was lost in the host of its holder, which has the
+// setting assignBySubnet. Such a holder must accept the reply whatever its routes and its rp_filter are.
+func (a *Attempt) endedOnCard() bool {
+	hops := a.Journey.Hops
+	if len(hops) == 0 || a.Journey.EndedInSwitch() {
+		return false
+	}
+	last := hops[len(hops)-1]
+	n := a.cluster.World.Node(last.To)
+	return last.Reply && !last.Tunnel && n != nil && history.AssignsBySubnet(n) && history.AgentConfigured(n, last.Dst)
 }

@@ -132,6 +132,10 @@ func (c *Cluster) WayOf(n *sim.Node, ip netip.Addr, pool *v1beta1.ExternalIPPool
 			way.VLAN = uint16(info.VLAN)
 		}
 	}
+	if BelongsOnSecondCard(n, ip) {
+		way.Card = CardsFor(n, ip)[0]
+		way.VLAN = 0
+	}
 	return way
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"towtank/internal/lib/private"
+	"towtank/internal/sim/journey"
 	"towtank/sim"
 )
 
@@ -26,10 +27,22 @@ func ExitLinks(n *sim.Node, dst netip.Addr) (links []string) {
 	return links
 }
 
+// UsedExitLinks returns those of ExitLinks that belong to the card by which node n has sent the request of the journey
+// j to dst. It returns all of them if the journey has no such frame.
+func UsedExitLinks(n *sim.Node, dst netip.Addr, j *journey.Journey) []string {
+	links := ExitLinks(n, dst)
+	for _, hop := range slices.Backward(j.Hops) {
+		if hop.From == n.Name() && hop.Dst == dst && !hop.Tunnel && !hop.Reply {
+			return slices.DeleteFunc(links, func(link string) bool { return n.Netns().Link(link).MAC() != hop.Card })
+		}
+	}
+	return links
+}
+
 // MasqueradeSources returns the addresses that node n may give a packet to dst if it masquerades it: the node's own
-// addresses on the device by which the packet leaves. The result is never empty.
-func MasqueradeSources(n *sim.Node, dst netip.Addr) (sources []netip.Addr) {
-	for _, link := range ExitLinks(n, dst) {
+// addresses on the given devices, by which the packet may leave.
+func MasqueradeSources(n *sim.Node, links []string, dst netip.Addr) (sources []netip.Addr) {
+	for _, link := range links {
 		sources = append(sources, ownAddresses(n, link, dst.Is6())...)
 	}
 	return sources
@@ -57,9 +70,9 @@ func ownAddresses(n *sim.Node, link string, v6 bool) (own []netip.Addr) {
 }
 
 // HostNATSources returns the addresses to which a source NAT rule of other software on node n translates a packet of
-// the IP protocol proto from src to dst.
-func HostNATSources(n *sim.Node, src, dst netip.Addr, proto uint8) (sources []netip.Addr) {
-	for _, link := range ExitLinks(n, dst) {
+// the IP protocol proto from src to dst, if the packet leaves by one of the given devices.
+func HostNATSources(n *sim.Node, links []string, src, dst netip.Addr, proto uint8) (sources []netip.Addr) {
+	for _, link := range links {
 		switch to, found := private.Of(n.Netns()).ForeignSourceNAT(src, dst, proto, link); {
 		case !found:
 		case to.IsValid():

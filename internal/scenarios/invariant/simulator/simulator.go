@@ -204,6 +204,7 @@ func (c *Checker) AfterSettle() []invariant.Result {
 		c.Nodes.AfterSettle(max(c.maxDryRestarts, 1))
 		c.maxDryRestarts = 0
 		addresses.Check(c.Cluster, c.Judge, c.liveness.Lag())
+		addresses.CheckCards(c.Cluster, c.Judge, c.liveness.Lag())
 		c.checkLiveness()
 		c.moves.AfterSettle()
 		c.owners.AfterSettle()

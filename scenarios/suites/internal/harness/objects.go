@@ -35,6 +35,9 @@ func (v Variant) AddExternalIPPools(k *tank.Tank, key string) (names, addresses 
 	names = v.Each("pool-v4", "pool-v6")
 	addresses = v.Each("172.18.0.50", "fd00:18::50")
 	subnets := v.Each("", "")
+	if v.Has(secondCard) && !v.Has(released) {
+		addresses = v.Each("100.64.1.50", "fd00:64::50")
+	}
 	if v.Has(VLANs) {
 		addresses = v.Each("172.20.0.50", "fd00:20::50")
 		subnets = v.Each(", subnetInfo: {gateway: 172.20.0.1, prefixLength: 24, vlan: 20}",

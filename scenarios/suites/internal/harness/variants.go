@@ -40,7 +40,8 @@ type Variant struct {
 	features    Feature
 }
 
-// variants is a pairwise table: any two choices, such as IPv6 and VLANs, occur together in some row.
+// variants is a pairwise table: any two choices, such as IPv6 and VLANs, occur together in some row. In the last
+// row, the ExternalIPPools are in the network of the second card.
 var variants = []Variant{
 	{"v4", "encap", 0},
 	{"v4", "noEncap", IPPools | Bandwidth | secondCard | released},
@@ -51,6 +52,7 @@ var variants = []Variant{
 	{"dual", "encap", IPPools | VLANs | Bandwidth | NamedPorts},
 	{"dual", "noEncap", VLANs | secondCard},
 	{"dual", "hybrid", NamedPorts | released},
+	{"dual", "encap", secondCard},
 }
 
 // Has reports whether the cluster has the feature f.
@@ -122,20 +124,34 @@ func (v Variant) Start(settings ...string) (*tank.Tank, *suite.Replay) {
 	return k, replay
 }
 
-// addSecondCards connects all nodes but n1 to a second network. In an IPv4 cluster, their default route uses the first
-// card, and rp_filter is 1. In the others, it uses the second card, and rp_filter is 2.
+// addSecondCards connects all nodes but n1 to a second network. Their default route uses the second card, and rp_filter
+// is 1. The released defaults do not support both at once: there an IPv4 cluster routes by the first card, and an IPv6
+// cluster has no rp_filter.
 func (v Variant) addSecondCards(k *tank.Tank) {
-	card, filter := "eth1", 2
-	if v.IP == "v4" {
-		card, filter = "eth0", 1
+	card := "eth1"
+	if v.Has(released) && v.IP != "v6" {
+		card = "eth0"
 	}
 	nodes := v.Nodes()[1:]
 	for i, cidr := range v.Each("100.64.1.0/24", "fd00:64::/64") {
 		k.AddNetwork(tank.Network{Name: fmt.Sprint("public", i), CIDR: cidr, Nodes: nodes, DefaultRoute: card})
 	}
 	for _, node := range nodes {
-		k.Do(fmt.Sprintf("host %s : sysctl -w net.ipv4.conf.all.rp_filter=%d", node, filter))
+		k.Do("host " + node + " : sysctl -w net.ipv4.conf.all.rp_filter=1")
 	}
+}
+
+// AddPublicHosts adds a host behind the second card for each IP family, and returns their names. It adds none if the
+// nodes have one card, or if the released defaults would drop the replies of such a host to an Egress IP.
+func (v Variant) AddPublicHosts(k *tank.Tank) (hosts []string) {
+	if !v.Has(secondCard) || (v.Has(released) && v.IP != "v6") {
+		return nil
+	}
+	for i := range v.Families() {
+		hosts = append(hosts, fmt.Sprint("beyond", i))
+		k.Do(fmt.Sprintf("external beyond%d net=public%[1]d", i))
+	}
+	return hosts
 }
 
 // Each returns the values for the IP families that the cluster has, with IPv4 first.

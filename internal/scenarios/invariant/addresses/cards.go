@@ -1,0 +1,131 @@
+package addresses
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/history"
+	"towtank/internal/sim/underlay"
+	"towtank/scenarios/reference"
+	"towtank/sim"
+)
+
+var (
+	cardRule = invariant.NewRule(3, "card",
+		"With `assignBySubnet`, an address from a pool is on the network card of its subnet.")
+	cardNodeRule = invariant.NewRule(3, "card-placement",
+		"With `assignBySubnet`, an address is on a node without its card only if no node with the card has room.")
+)
+
+// subnetsAnnotation is the Node annotation in which an agent publishes the subnets of its further cards.
+const subnetsAnnotation = "towtank.io/subnets"
+
+// CheckCards verifies, after the cluster has settled, that each address from a pool is on the card of its subnet, and
+// on a node that has such a card. It reads the cards from the nodes, not from what their agents publish.
+func CheckCards(c *history.Cluster, j *invariant.Judge, lag Lag) {
+	nodes := c.World.Nodes()
+	if !c.Options.AssignBySubnet || len(nodes) == 0 {
+		return
+	}
+	check := cardCheck{cluster: c, lag: lag, view: c.View(nodes[0]), isQuiet: invariant.Quiet(c)}
+	check.places = check.view.Schedule()
+	for _, ip := range slices.SortedFunc(maps.Keys(check.places), netip.Addr.Compare) {
+		if !slices.ContainsFunc(nodes, func(n *sim.Node) bool { return history.BelongsOnSecondCard(n, ip) }) {
+			continue
+		}
+		for _, name := range c.World.Holders(ip) {
+			j.Record(cardRule, check.judgeCard(c.World.Node(name), ip))
+			j.Record(cardNodeRule, check.judgeNode(c.World.Node(name), ip))
+		}
+	}
+}
+
+// cardCheck holds the inputs of one call of CheckCards.
+type cardCheck struct {
+	cluster *history.Cluster
+	lag     Lag
+	view    *reference.View
+	places  map[netip.Addr]reference.Place
+	isQuiet bool
+}
+
+func (c cardCheck) judgeCard(holder *sim.Node, ip netip.Addr) invariant.Verdict {
+	links, cards := history.AgentLinks(holder, ip), history.CardsFor(holder, ip)
+	switch {
+	case !c.cluster.Settled(holder):
+		return invariant.NotJudged(invariant.Unsettled)
+	case !history.BelongsOnSecondCard(holder, ip):
+		return invariant.PassBecause("no-second-card")
+	case !history.AgentConfigured(holder, ip) && holder.Netns().HasAddress(ip):
+		return invariant.PassBecause("added-by-hand")
+	case slices.ContainsFunc(cards, func(card string) bool { return slices.Contains(links, card) }):
+		return invariant.Decide(nil)
+	}
+	failure := invariant.Failf(holder.Name(), "%s is on %v, although its subnet is on %s", ip, links, cards[0])
+	failure.Cause = ip.String()
+	return invariant.Decide(failure)
+}
+
+func (c cardCheck) judgeNode(holder *sim.Node, ip netip.Addr) invariant.Verdict {
+	switch {
+	case len(history.CardsFor(holder, ip)) > 0:
+		return invariant.Decide(nil)
+	case !c.isQuiet:
+		return invariant.NotJudged(invariant.Unsettled)
+	case !history.AssignsBySubnet(holder), isInVLANPool(c.view, ip):
+		return invariant.PassBecause("needs-no-card")
+	case !history.AgentConfigured(holder, ip) && holder.Netns().HasAddress(ip):
+		return invariant.PassBecause("added-by-hand")
+	}
+	for _, name := range c.places[ip].Nodes {
+		n := c.cluster.World.Node(name)
+		hasRoom := c.view.Capacity(name) >= len(c.places)
+		if n != nil && history.BelongsOnSecondCard(n, ip) && hasRoom && !c.lag.isBackingOff(name) {
+			return invariant.Decide(placementFailure("%s is on %s, which has no card in its subnet; %s has one", ip,
+				holder.Name(), name))
+		}
+	}
+	return invariant.PassBecause("no-node-with-card-has-room")
+}
+
+// isInVLANPool reports whether the address ip lies in the subnet of a pool that names a VLAN.
+func isInVLANPool(view *reference.View, ip netip.Addr) bool {
+	for _, pool := range view.Pools { //determinism:ignore it is an or
+		if s := pool.Spec.SubnetInfo; s != nil && s.VLAN != 0 {
+			gateway, _ := netip.ParseAddr(s.Gateway)
+			if netip.PrefixFrom(gateway, int(s.PrefixLength)).Contains(ip) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// lacksCard reports whether the named node ranks last for the address ip, because another Node publishes a subnet of
+// that address and this one does not. It serves the checks that cannot read the nodes' cards on every backend.
+func lacksCard(view *reference.View, node string, ip netip.Addr) bool {
+	subnetOf := func(n *corev1.Node) netip.Prefix {
+		for text := range strings.SplitSeq(n.Annotations[subnetsAnnotation], ",") {
+			if p, err := netip.ParsePrefix(text); err == nil && p.Contains(ip) {
+				return p
+			}
+		}
+		return netip.Prefix{}
+	}
+	own := view.Nodes[node]
+	if !view.Options.AssignBySubnet || own == nil || subnetOf(own).IsValid() || isInVLANPool(view, ip) {
+		return false
+	}
+	transport := underlay.FirstInternalIP(underlay.Addresses(own), ip.Is6())
+	for _, other := range view.Nodes { //determinism:ignore it is an or
+		if p := subnetOf(other); p.IsValid() && !p.Contains(transport) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,71 @@
+package history
+
+import (
+	"net/netip"
+	"slices"
+
+	"towtank/datapath"
+	"towtank/datapath/host"
+	"towtank/internal/lib/private"
+	"towtank/internal/sim/underlay"
+	"towtank/sim"
+)
+
+// AssignsBySubnet reports whether the latest agent of node n has started with the setting assignBySubnet.
+func AssignsBySubnet(n *sim.Node) bool {
+	on, _ := private.Of(n).HasSetting(underlay.AssignBySubnet)
+	return on
+}
+
+// CardsFor returns the devices of node n that have the most specific subnet which contains the address ip. Only the
+// addresses of other software count.
+func CardsFor(n *sim.Node, ip netip.Addr) (links []string) {
+	longest := 0
+	for _, link := range n.Netns().Links() {
+		if link.Name() == "lo" || link.Name() == "kube-ipvs0" {
+			continue
+		}
+		for _, p := range link.Addresses() {
+			if !p.Contains(ip) || p.IsSingleIP() || p.Bits() < longest || AgentConfigured(n, p.Addr()) {
+				continue
+			}
+			if p.Bits() > longest {
+				longest, links = p.Bits(), nil
+			}
+			links = append(links, link.Name())
+		}
+	}
+	return links
+}
+
+// BelongsOnSecondCard reports whether the agent of node n must put the pool address ip on another card than the uplink.
+func BelongsOnSecondCard(n *sim.Node, ip netip.Addr) bool {
+	if !AssignsBySubnet(n) {
+		return false
+	}
+	cards := CardsFor(n, ip)
+	return len(cards) > 0 && !slices.Contains(cards, sim.Uplink)
+}
+
+// AgentLinks returns the devices of node n to which its agent has assigned the address ip.
+func AgentLinks(n *sim.Node, ip netip.Addr) (links []string) {
+	for _, o := range slices.DeleteFunc(n.Netns().Dump(), isNoAddress) {
+		if a := o.(host.Address); a.Prefix.Addr() == ip {
+			links = append(links, a.Link)
+		}
+	}
+	return links
+}
+
+func isNoAddress(o datapath.Object) bool { return o.Kind() != datapath.KindAddress }
+
+// FiltersOnUplink reports whether the host of node n drops the packets from client to its transport address: it has a
+// strict rp_filter, and its own routes to the client use another card than the uplink.
+func FiltersOnUplink(n *sim.Node, client netip.Addr) bool {
+	if n == nil || !client.Is4() {
+		return false
+	}
+	all, _ := n.Netns().Sysctl("net.ipv4.conf.all.rp_filter")
+	own, _ := n.Netns().Sysctl("net.ipv4.conf." + sim.Uplink + ".rp_filter")
+	return max(all, own) == "1" && !slices.Contains(ExitLinks(n, client), sim.Uplink)
+}

@@ -1,0 +1,56 @@
+package host
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+
+	"towtank/datapath"
+	"towtank/datapath/host"
+	"towtank/internal/datapath/networks"
+)
+
+// Networks returns the subnets and default routes that other software has configured in the namespace.
+func (p privateNetns) Networks() datapath.NetworksEvent { return p.ns.readNetworks() }
+
+func (n *Netns) readNetworks() datapath.NetworksEvent {
+	var addresses []host.Address
+	for _, l := range n.byIndex {
+		for _, a := range slices.Concat(l.addrs[ipv4], l.addrs[ipv6]) {
+			addresses = append(addresses, a.Address)
+		}
+	}
+	var routes []host.Route
+	for _, anywhere := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
+		tables := n.ip[famIndex(anywhere)].tables
+		for _, id := range slices.Sorted(maps.Keys(tables)) {
+			for _, r := range tables[id].bucket(netip.PrefixFrom(anywhere, 0)) {
+				routes = append(routes, r.Route)
+			}
+		}
+	}
+	return networks.Of(addresses, routes)
+}
+
+// emitNetworks sends a datapath.NetworksEvent if the subnets or the default routes have changed since the last one.
+// Call it after each change by other software.
+func (n *Netns) emitNetworks() {
+	if n.cfg.Events == nil {
+		return
+	}
+	if e := n.readNetworks(); !e.Equal(n.networks) {
+		n.networks = e
+		n.emitEvent(e)
+	}
+}
+
+// HostRouteGateway returns the gateway of the main table's route by the named link to the single address dst. The
+// result is invalid if there is no such route.
+func (p privateNetns) HostRouteGateway(dst netip.Addr, link string) netip.Addr {
+	for _, r := range p.ns.ip[famIndex(dst)].table(host.TableMain).bucket(netip.PrefixFrom(dst, dst.BitLen())) {
+		if r.Dev == link {
+			return r.Via
+		}
+	}
+	return netip.Addr{}
+}
