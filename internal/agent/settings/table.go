@@ -315,9 +315,9 @@ var Table = []Setting{
 		Simulation: Simulated,
 		Topic:      topicEgress,
 		Description: "How long a node keeps its pool addresses while its agent is silent but its switch still " +
-			"forwards. Other agents test this by pinging the node's gateway address through the tunnel. Without " +
-			"tunnels, or if the value is not longer than `memberTimeout`, addresses move after `memberTimeout`. " +
-			"`5m` is recommended, and `0s` turns it off.",
+			"forwards. Other agents test this by pinging the node's gateway address through the tunnel, which " +
+			"needs `releaseUnhealthy` in `hybrid` mode. Without that test, or if the value is not longer than " +
+			"`memberTimeout`, addresses move after `memberTimeout`. `5m` is recommended, and `0s` turns it off.",
 	},
 	{
 		Name:       "releaseUnhealthy",
