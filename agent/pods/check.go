@@ -12,6 +12,8 @@ import (
 	"towtank/agent/internal/reads"
 	"towtank/agent/internal/state"
 	"towtank/datapath"
+	"towtank/datapath/host"
+	"towtank/datapath/openflow"
 )
 
 // limitedConnectivity is the CNI STATUS error code which means that running containers are affected too (CNI 1.1.0,
@@ -155,9 +157,19 @@ func (c *call) advanceCheck() {
 		c.answer(failed(boundary.CNICheckInterface, "%v", err))
 		return
 	}
-	link := p.env.Store.Wanted(datapath.Key{Kind: datapath.KindLink, Name: s.HostIf})
-	if link == nil {
+	link, isWanted := p.env.Store.Wanted(datapath.Key{Kind: datapath.KindLink, Name: s.HostIf}).(host.Link)
+	if !isWanted {
 		return // known, but not rendered yet
+	}
+	// Until a restarted agent has listed the Pods, the link is from the node's dump, and lacks the container's side.
+	if link.Peer == "" && s.Netns != "" {
+		mac, _ := openflow.ParseMAC(s.MAC) // sandboxOf has validated it
+		peer, err := p.renderer.peer(s, host.MAC(mac))
+		if err != nil {
+			c.answer(failed(boundary.CNICheckInterface, "%v", err))
+			return
+		}
+		link.Peer = peer.String()
 	}
 	c.phase = checking
 	p.env.Host.Check(link, func(err error) {

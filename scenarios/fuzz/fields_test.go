@@ -55,7 +55,8 @@ func TestSeedsJudgeAfterEachField(t *testing.T) {
 		if run := fuzz.Do(file, options); run.Wrong != nil || len(run.Findings) > 0 {
 			t.Errorf("%v %v\nreplay: towtank replay --seed %d", run.Wrong, run.Findings, seed)
 		}
-		t.Logf("after seed %d, %d fields are left", seed, len(unjudged))
+		left := slices.Sorted(maps.Keys(unjudged))
+		t.Logf("after seed %d, %d fields are left, such as %q", seed, len(left), left[:min(len(left), 3)])
 	}
 	for _, name := range slices.Sorted(maps.Keys(unjudged)) {
 		t.Errorf("none of %d seeds judges a connection after a change of %s", seeds, name)
