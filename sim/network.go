@@ -62,6 +62,9 @@ func (w *World) addRouteTo(ns *host.Netns, nw *network, dev string) {
 	if !w.separateNets.NeedsRoute(ns.Name(), nw.name) {
 		return
 	}
+	if nw.router.Is6() && !ns.SourceTo(nw.router).IsValid() { // the machine has only IPv4
+		return
+	}
 	if err := ns.AddRoute(datahost.Route{Dst: nw.cidr, Via: nw.router, Dev: dev}); err != nil {
 		w.reportProblem(nw.name + ": " + err.Error())
 	}

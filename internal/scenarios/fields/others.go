@@ -32,7 +32,7 @@ var indirect = slices.Concat(
 	each(Field{Kind: "Pod", ChangedBy: "creating the object again, for an immutable field"},
 		"metadata.uid metadata.creationTimestamp status.podIP status.podIPs[].ip"),
 	each(Field{Kind: "Node", ChangedBy: "the events in the life of a cluster, and nodes that lose their power"}, `
-		metadata.creationTimestamp spec.podCIDR spec.podCIDRs status.addresses[].address status.conditions[].type
+		metadata.creationTimestamp spec.podCIDR spec.podCIDRs status.addresses[].address
 		status.conditions[].status status.conditions[].reason status.conditions[].message`),
 	each(Field{Kind: "Node", ChangedBy: "the agent, with the setting encryption"},
 		"metadata.annotations[towtank.io/wireguard-public-key]"),
@@ -65,6 +65,7 @@ var exempt = slices.Concat(
 		"It cannot change: only kubelet sets it, when it creates the Pod object of a static Pod."),
 	exemptIn("Node", "status.addresses[].type status.daemonEndpoints.kubeletEndpoint.Port",
 		"It does not change: every simulated kubelet reports the same value."),
+	exemptIn("Node", "status.conditions[].type", "It is the name of a condition, and cannot change."),
 	exemptIn("Egress", "metadata.annotations[kubectl.kubernetes.io/last-applied-configuration]",
 		"It only tells the controller whether it may replace an address. The change of that address has a row."),
 	exemptIn("Service", "metadata.labels[k8s-app]",

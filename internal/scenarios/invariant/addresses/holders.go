@@ -269,7 +269,10 @@ func (s *snapshot) judgeCordon(ips []netip.Addr, hasNodeCondition bool, held map
 // announces its removal.
 func isCordoned(n *corev1.Node) bool {
 	return n.Spec.Unschedulable || isShuttingDown(n) || slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool {
-		return t.Key == "ToBeDeletedByClusterAutoscaler" || strings.HasPrefix(t.Key, "karpenter.sh/disrupt")
+		if t.Key == "karpenter.sh/disruption" {
+			return t.Value == "disrupting"
+		}
+		return t.Key == "ToBeDeletedByClusterAutoscaler" || t.Key == "karpenter.sh/disrupted"
 	})
 }
 
