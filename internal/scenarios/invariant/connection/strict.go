@@ -4,6 +4,8 @@ import (
 	"net/netip"
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"towtank/scenarios/reference"
 )
 
@@ -29,12 +31,24 @@ func (d *Dial) ForPod(pod string, addr netip.Addr, podView *reference.View) {
 	options.NodePortAddresses = nil
 	a := everywhere.Dial(client, netip.AddrPortFrom(podView.Transport(addr.Is6()), d.At.Port()), d.Proto)
 	switch {
-	case !a.Known: // The Pod's own node may choose an endpoint for which the model has no prediction.
+	case !a.Known && hasNodePort(podView, d.At.Port()):
+		// The Pod's own node may choose an endpoint for which the model has no prediction.
 		d.Answer.Known = false
 	case a.Outside:
 		d.alternative = &Dial{From: d.From, At: d.At, Proto: d.Proto, Client: client, View: podView,
 			Answer: allowDropIfMasqueraded(a)}
 	}
+}
+
+// hasNodePort reports whether a Service in the view has the given node port.
+func hasNodePort(view *reference.View, port uint16) bool {
+	isPort := func(p corev1.ServicePort) bool { return p.NodePort == int32(port) }
+	for _, svc := range view.Services { //determinism:ignore any match gives the same result
+		if slices.ContainsFunc(svc.Spec.Ports, isPort) {
+			return true
+		}
+	}
+	return false
 }
 
 func allowDropIfMasqueraded(a reference.Answer) *reference.Answer {
