@@ -62,17 +62,22 @@ func usable(v6 bool) string {
 
 // chooseAddress picks the transport address of one IP family among the addresses of a link. It prefers the address that
 // the Node already names, so that a restart changes nothing. Otherwise it takes the first global address. A /32 or /128
-// that the Node does not list comes last, because the floating addresses of other software have that form.
+// that the Node does not list comes last, because the floating addresses of other software have that form. An IPv4
+// /32 does so even if it is published, because it may have been chosen before the link had its own address.
 func chooseAddress(places []Place, node *corev1.Node, v6 bool) (Place, bool) {
 	published, _ := tables.NodeTransport(node, v6)
 	rank := func(at Place) int {
-		switch ip := at.Subnet.Addr(); {
-		case ip == published:
+		ip := at.Subnet.Addr()
+		mayFloat := at.Subnet.IsSingleIP() && !slices.Contains(InternalIPs(node), ip)
+		switch {
+		case ip == published && (!mayFloat || v6): // DHCPv6 assigns a /128
 			return 0
-		case !at.Subnet.IsSingleIP() || slices.Contains(InternalIPs(node), ip):
+		case !mayFloat:
 			return 1
+		case ip == published:
+			return 2
 		}
-		return 2
+		return 3
 	}
 	places = slices.DeleteFunc(slices.Clone(places), func(at Place) bool {
 		return !at.isUsable() || at.Subnet.Addr().Is6() != v6

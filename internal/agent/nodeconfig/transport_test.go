@@ -23,6 +23,8 @@ func TestTransportAddress(t *testing.T) {
 		{"only an Egress IP", "eth1", "10.0.0.50/32", "", "transportInterface eth1: the interface has no IPv4 address"},
 		{"a published Egress IP", "eth1", "10.0.0.50/32 10.0.0.1/24", "10.0.0.50", "10.0.0.1/24 on eth1"},
 		{"after a floating address", "eth1", "10.0.0.9/32 10.0.0.1/24", "", "10.0.0.1/24 on eth1"},
+		{"a published floating address", "eth1", "10.0.0.9/32 10.0.0.1/24", "10.0.0.9", "10.0.0.1/24 on eth1"},
+		{"a published /32", "eth1", "10.0.0.9/32 10.0.0.1/32", "10.0.0.1", "10.0.0.1/32 on eth1"},
 		{"only a /32", "eth1", "10.0.0.50/32 10.0.0.1/32", "", "10.0.0.1/32 on eth1"},
 		{"no link", "eth9", "", "", "node n1: transportInterface eth9: the node has no interface of this name"},
 	} {
