@@ -16,6 +16,7 @@ type endpoint struct {
 	node      string
 	isPod     bool // the targetRef is a Pod
 	ready     bool
+	serving   bool
 	draining  bool // terminating, and still serving
 	zoneHints []string
 	nodeHints []string
@@ -62,8 +63,10 @@ func (v *View) endpoints(service string, port *corev1.ServicePort, v6 bool) []en
 func preference(e endpoint) int {
 	switch {
 	case e.ready:
-		return 2
+		return 3
 	case e.draining:
+		return 2
+	case e.serving:
 		return 1
 	}
 	return 0
@@ -86,8 +89,8 @@ func parseEndpoint(in *discoveryv1.Endpoint, port uint16) (endpoint, bool) {
 		isPod: in.TargetRef != nil && in.TargetRef.Kind == "Pod",
 		ready: c.Ready == nil || *c.Ready,
 	}
-	serving := c.Serving == nil || *c.Serving
-	e.draining = !e.ready && serving && valueOrZero(c.Terminating)
+	e.serving = c.Serving == nil || *c.Serving
+	e.draining = !e.ready && e.serving && valueOrZero(c.Terminating)
 	if in.Hints != nil {
 		for _, z := range in.Hints.ForZones {
 			e.zoneHints = append(e.zoneHints, z.Name)

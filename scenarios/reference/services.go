@@ -46,7 +46,7 @@ type Answer struct {
 	Verdicts []Verdict
 	// Backends are the endpoints that may receive the connection, sorted.
 	Backends []netip.AddrPort
-	// Serving are the endpoints of the Service port that are ready or draining. An open flow may stay with any of them.
+	// Serving are the endpoints of the Service port that are ready or serving. An open flow may stay with any of them.
 	Serving []netip.AddrPort
 	// Local is set if externalTrafficPolicy Local applies to the connection, so that the client's address is preserved.
 	Local bool
@@ -474,7 +474,7 @@ func (v *View) dialServicePort(
 	what := fmt.Sprintf("Service %s port %d/%s", key, p.Port, protocolOrTCP(p.Protocol))
 	all := v.endpoints(key, p, dialledIP.Is6())
 	var serving []netip.AddrPort
-	for _, e := range filterEndpoints(all, func(e endpoint) bool { return isReady(e) || isDraining(e) }) {
+	for _, e := range filterEndpoints(all, func(e endpoint) bool { return e.ready || e.serving }) {
 		serving = append(serving, e.addr)
 	}
 	if r == roleBalancer && len(svc.Spec.LoadBalancerSourceRanges) > 0 {
@@ -504,7 +504,8 @@ func (v *View) dialServicePort(
 		return Answer{Known: true, Verdicts: []Verdict{Drop}, Serving: serving,
 			Why: what + ": the policy is Local, and there are endpoints elsewhere only", Model: model}
 	case len(use) == 0:
-		return Answer{Known: true, Verdicts: []Verdict{Reject}, Why: what + " has no endpoint", Model: model}
+		return Answer{Known: true, Verdicts: []Verdict{Reject}, Serving: serving, Why: what + " has no endpoint",
+			Model: model}
 	}
 	out := Answer{Known: true, Local: local && r != roleCluster, Why: what, Direct: v.IsDirect(svc), Serving: serving,
 		Sticky: svc.Spec.SessionAffinity == corev1.ServiceAffinityClientIP, Model: model, Masquerades: true}
