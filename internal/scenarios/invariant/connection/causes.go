@@ -152,7 +152,7 @@ func (a *Attempt) endedAtTypedCommand() bool {
 	w := a.cluster.World
 	last := w.Node(a.Journey.At())
 	return a.failed() && (w.Tampered(a.Flow.From.Pod) || w.Tampered(a.cluster.PodAt(a.destination().Addr())) ||
-		(!a.thorough && last != nil && last.Commands() > 0))
+		(!a.thorough && last != nil && last.Commands() > 0 && !a.endedAtReversePathFilter()))
 }
 
 // endedAtBlocklist reports whether an administrator's rule for certain addresses has rightly stopped the connection.

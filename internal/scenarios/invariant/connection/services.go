@@ -65,7 +65,7 @@ func (c *Checker) planOf(src *sim.Source, t trials.Target, nextHop *sim.Node) (p
 		}
 	}
 	switch {
-	case at != "" && src.Ext != nil && history.FiltersOnUplink(c.world.Node(at), caller.Addr):
+	case at != "" && src.Ext != nil && history.FiltersOn(c.world.Node(at), sim.Uplink, caller.Addr):
 		return p, invariant.TypedCommand
 	case at != "" && src.Ext != nil:
 		p.next = c.world.Node(at)

@@ -155,3 +155,17 @@ func (a *Attempt) endedOnCard() bool {
 	n := a.cluster.World.Node(last.To)
 	return last.Reply && !last.Tunnel && n != nil && history.AssignsBySubnet(n) && history.AgentConfigured(n, last.Dst)
 }
+
+// endedAtReversePathFilter reports whether endedOnCard is true, and the holder's strict rp_filter explains the loss.
+// The commands that have set up the filter and the routes are then no excuse.
+func (a *Attempt) endedAtReversePathFilter() bool {
+	if !a.endedOnCard() {
+		return false
+	}
+	holder := a.cluster.World.Node(a.Journey.At())
+	card := sim.Uplink
+	if history.BelongsOnSecondCard(holder, a.Result.Source) {
+		card = history.CardsFor(holder, a.Result.Source)[0]
+	}
+	return history.FiltersOn(holder, card, a.Result.To)
+}

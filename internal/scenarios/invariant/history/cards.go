@@ -59,13 +59,13 @@ func AgentLinks(n *sim.Node, ip netip.Addr) (links []string) {
 
 func isNoAddress(o datapath.Object) bool { return o.Kind() != datapath.KindAddress }
 
-// FiltersOnUplink reports whether the host of node n drops the packets from client to its transport address: it has a
-// strict rp_filter, and its own routes to the client use another card than the uplink.
-func FiltersOnUplink(n *sim.Node, client netip.Addr) bool {
-	if n == nil || !client.Is4() {
+// FiltersOn reports whether the configuration of node n, without the agent's, drops the packets from source that arrive
+// on the named link: the link has a strict rp_filter, and the host's own routes to source use another card.
+func FiltersOn(n *sim.Node, link string, source netip.Addr) bool {
+	if n == nil || !source.Is4() {
 		return false
 	}
 	all, _ := n.Netns().Sysctl("net.ipv4.conf.all.rp_filter")
-	own, _ := n.Netns().Sysctl("net.ipv4.conf." + sim.Uplink + ".rp_filter")
-	return max(all, own) == "1" && !slices.Contains(ExitLinks(n, client), sim.Uplink)
+	own, _ := n.Netns().Sysctl(host.SysctlName("ipv4", link, "rp_filter"))
+	return max(all, own) == "1" && !slices.Contains(ExitLinks(n, source), link)
 }
