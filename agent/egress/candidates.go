@@ -161,6 +161,8 @@ type candidate struct {
 	isSilent bool
 	// refusedAt is when the node reported that it failed to configure the address, if it did.
 	refusedAt time.Time
+	// isWithoutCard is set if the node lacks a card for the addresses that another node has.
+	isWithoutCard bool
 }
 
 // candidateOf describes the named node as a candidate to take the addresses. It returns false if the node is down,
@@ -179,7 +181,8 @@ func (r *ranking) candidateOf(node string) (candidate, bool) {
 	default:
 		c.bid = max(r.gradeOf(node), boundary.GradeUnsure)
 	}
-	if contact != ownership.Self && c.bid != boundary.GradePresent && r.lacksCard(r.group, node) {
+	c.isWithoutCard = c.bid != boundary.GradePresent && r.lacksCard(r.group, node)
+	if contact != ownership.Self && c.isWithoutCard {
 		c.bid = max(c.bid, boundary.GradeRefused)
 	}
 	c.isSilent = contact == ownership.Silent
@@ -191,9 +194,9 @@ func (r *ranking) candidateOf(node string) (candidate, bool) {
 }
 
 // candidates yields the nodes that could take the addresses, whether or not they have spare capacity. The node with the
-// best grade (candidate.bid) comes first. Among equal grades, nodes from which no gossip arrives come last. Among nodes
-// that have failed to configure the addresses, the oldest failure comes first, because that node may have recovered.
-// The order of inTieOrder decides the rest.
+// best grade (candidate.bid) comes first. Among equal grades, nodes without the addresses' card come last, and before
+// them the nodes from which no gossip arrives. Among nodes that have failed to configure the addresses, the oldest
+// failure comes first, because that node may have recovered. The order of inTieOrder decides the rest.
 func (r *ranking) candidates() iter.Seq[candidate] {
 	return func(yield func(candidate) bool) {
 		var worse []candidate
@@ -216,6 +219,10 @@ func compareCandidates(a, b candidate) int {
 	switch {
 	case a.bid != b.bid:
 		return cmp.Compare(a.bid, b.bid)
+	case a.isWithoutCard && !b.isWithoutCard:
+		return 1
+	case b.isWithoutCard && !a.isWithoutCard:
+		return -1
 	case a.isSilent && !b.isSilent:
 		return 1
 	case b.isSilent && !a.isSilent:

@@ -3,6 +3,7 @@ package egress
 import (
 	"cmp"
 	"net/netip"
+	"slices"
 	"time"
 
 	"towtank/agent/boundary"
@@ -43,6 +44,8 @@ type hopUse struct {
 	hop    nextHop
 	pool   string
 	isHeld bool
+	// lacksRoute is set if the router is that of a default route that has disappeared from a second card.
+	lacksRoute bool
 }
 
 // routers watches the link and the router of each next hop that this node may need, and passes their state to health.
@@ -64,6 +67,8 @@ type routerWatch struct {
 	reportedAt time.Time
 	// hasRouter is set once there has been a router to probe. A default route that then disappears is a fault.
 	hasRouter bool
+	// lacksRoute is set if any use of the next hop has it set. The router then counts as lost even if it replies.
+	lacksRoute bool
 }
 
 func newRouters(env *tables.Env, v *view) *routers {
@@ -93,13 +98,27 @@ func compareHops(a, b nextHop) int {
 func (r *routers) updateUse(ip netip.Addr) {
 	g := r.groupOf(ip)
 	isHeld := r.phaseOf(ip) == holding
-	// A standby without the card ranks last anyway, and its missing router must not count against its other addresses.
-	if g == nil || (!isHeld && (!r.isSelected(g.egress, r.Cfg.NodeName) || r.lacksCard(g, r.Cfg.NodeName))) {
+	if g == nil || (!isHeld && !r.isSelected(g.egress, r.Cfg.NodeName)) {
 		r.hopUses.Delete(ip)
 		return
 	}
 	pool := poolOf(g.egress, ip)
-	r.hopUses.Set(ip, hopUse{ip: ip, hop: r.hopOf(ip, pool), pool: pool, isHeld: isHeld})
+	use := hopUse{ip: ip, hop: r.hopOf(ip, pool), pool: pool, isHeld: isHeld}
+	former := r.hopUses.Peek(ip).hop
+	wasOnSecondCard := former.card != "" && former.card != r.Cfg.Uplink
+	switch {
+	case wasOnSecondCard && use.hop != former && r.health.stages.Get(dependency{linkDependency, former}) != working:
+		// A network manager removes a card's address and routes with its link. The card keeps its fault and probation.
+		use.hop = former
+	case wasOnSecondCard && use.hop.card == former.card && use.hop.router.IsUnspecified():
+		use.hop = former
+		use.lacksRoute = !former.router.IsUnspecified() && r.subnetInfo(ip) == nil
+	case !isHeld && r.lacksCard(g, r.Cfg.NodeName):
+		// A standby without the card ranks last anyway. Its missing router must not count against its other addresses.
+		r.hopUses.Delete(ip)
+		return
+	}
+	r.hopUses.Set(ip, use)
 }
 
 // hopOf returns the card and the router by which the traffic of the address ip from the named pool leaves this node.
@@ -110,6 +129,9 @@ func (r *routers) hopOf(ip netip.Addr, pool string) nextHop {
 	}
 	spec := r.Pools.Get(pool)
 	if spec == nil || spec.SubnetInfo == nil {
+		if router := r.defaultRouter(hop.card, ip.Is6()); router.IsValid() && hop.card != r.Cfg.Uplink {
+			hop.router = router // The address's route table uses this router, whatever other routes the node has.
+		}
 		return hop
 	}
 	if gateway, err := boundary.ParseAddr(spec.SubnetInfo.Gateway); err == nil && gateway.Is6() == ip.Is6() {
@@ -141,8 +163,12 @@ func (r *routers) updateWatch(hop nextHop) {
 		}
 		r.watches[hop] = &routerWatch{stop: func() {}}
 	}
-	if interval := r.intervalFor(uses); interval != r.watches[hop].interval {
-		r.watches[hop].interval = interval
+	w := r.watches[hop]
+	interval := r.intervalFor(uses)
+	lacksRoute := slices.ContainsFunc(uses, func(use hopUse) bool { return use.lacksRoute })
+	if interval != w.interval || lacksRoute != w.lacksRoute {
+		w.interval = interval
+		w.lacksRoute = lacksRoute
 		r.restart(hop)
 	}
 }
@@ -179,7 +205,8 @@ func (r *routers) restart(hop nextHop) {
 		w.isPending = false
 		w.reportedAt = r.env.Clock.Now()
 		w.hasRouter = w.hasRouter || result != boundary.RouterAbsent
-		r.health.observe(dependency{routerDependency, hop}, w.hasRouter && result != boundary.RouterReplies)
+		isLost := w.lacksRoute || (w.hasRouter && result != boundary.RouterReplies)
+		r.health.observe(dependency{routerDependency, hop}, isLost)
 		r.reported.Changed(hop)
 	})
 }

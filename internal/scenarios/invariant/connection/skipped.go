@@ -92,6 +92,8 @@ func (c *Checker) judgeSkipped(
 		}
 		n = src.Node
 		problem = "does not reach the host"
+	case !t.Inner || src.Pod == "": // Only a Pod's connection to a ClusterIP has a way that the manual prescribes.
+		return invariant.PassBecause("not-translated")
 	default:
 		return invariant.Decide(nil)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
+	"towtank/datapath/host"
 	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/invariant"
 	"towtank/sim"
@@ -83,7 +84,8 @@ func (l *lacks) mayHaveLost(n *sim.Node, way Way) bool {
 	if !way.Router.IsUnspecified() {
 		return HasLost(n, way)
 	}
-	isRouted := defaultRouterState(n, way) != boundary.RouterAbsent
+	usesCard := func(r host.Route) bool { return r.Via.IsValid() && (way.Card == sim.Uplink || r.Dev == way.Card) }
+	isRouted := slices.ContainsFunc(private.Of(n.Netns()).MainRoutes(netip.PrefixFrom(way.Router, 0)), usesCard)
 	wasRouted := slices.Contains(l.routedWays, way)
 	if isRouted && !wasRouted {
 		l.routedWays = append(l.routedWays, way)
