@@ -105,6 +105,9 @@ func (w *World) RestartAtLevel(n *Node, level string) error {
 	return w.AgentOp(n, "restart")
 }
 
+// SeesOlderLevel reports whether the node's agent knows of a member whose protocol level has no grades.
+func (p privateNode) SeesOlderLevel() bool { return p.node.Told().members.WithoutGrades }
+
 // protocolLevel returns the protocol level of the node's latest agent, or "" for the level of this release.
 func (n *Node) protocolLevel() string {
 	if n.agentStarts != n.olderAgent.start {

@@ -46,7 +46,7 @@ var indirect = slices.Concat(
 
 // exempt has the fields that cannot change, or that affect no packet.
 var exempt = slices.Concat(
-	exemptIn("Egress EndpointSlice ExternalIPPool IPPool Namespace Pod Service", "metadata.name",
+	exemptIn("Egress EndpointSlice ExternalIPPool IPPool Namespace Node Pod Service", "metadata.name",
 		"It cannot change."),
 	exemptIn("Egress EndpointSlice NetworkPolicy Pod Service", "metadata.namespace", "It cannot change."),
 	exemptIn("Egress EgressGroup ExternalIPPool IPPool Service", "metadata.resourceVersion",

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"towtank/internal/lib/private"
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/history"
@@ -42,6 +43,9 @@ func (l *Liveness) judgeRelease(
 	}
 	successor := slices.IndexFunc(place.Nodes, canReplace)
 	if successor < 0 || !holder.AgentRuns() || !holder.Heard() {
+		return invariant.NotJudged(invariant.NoExpectation)
+	}
+	if private.Of(holder).SeesOlderLevel() { // All agents then place addresses by the rules of that release.
 		return invariant.NotJudged(invariant.NoExpectation)
 	}
 	var lost string
