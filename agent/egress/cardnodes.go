@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/agent/internal/reads"
 	"towtank/agent/internal/state"
@@ -55,6 +56,11 @@ func (c cardNodes) subnetsWith(ip netip.Addr) (subnets []netip.Prefix) {
 	return subnets
 }
 
+// subnetsInPool is subnetsWith without the subnets that are wider than the given subnetInfo of the address's pool.
+func (c cardNodes) subnetsInPool(ip netip.Addr, info *v1beta1.SubnetInfo) []netip.Prefix {
+	return slices.DeleteFunc(c.subnetsWith(ip), func(p netip.Prefix) bool { return isWiderThanPool(p, info) })
+}
+
 // publishesCard reports whether the named node publishes a subnet that contains the address ip.
 func (c cardNodes) publishesCard(node string, ip netip.Addr) bool {
 	return slices.ContainsFunc(c.subnetsWith(ip), func(p netip.Prefix) bool {
@@ -69,23 +75,31 @@ func (v *view) lacksCard(g *group, node string) bool {
 	isRival := func(other string) bool { return other != node && v.isSelected(g.egress, other) }
 	hasRival := func(p netip.Prefix) bool { return slices.ContainsFunc(v.cardNodes.nodesBySubnet.Get(p), isRival) }
 	return slices.ContainsFunc(g.ips, func(ip netip.Addr) bool {
-		if !slices.ContainsFunc(v.cardNodes.subnetsWith(ip), hasRival) {
+		if len(v.cardNodes.subnetsWith(ip)) == 0 {
 			return false
 		}
-		pool := v.Pools.Get(poolOf(g.egress, ip))
-		isTagged := pool != nil && pool.SubnetInfo != nil && pool.SubnetInfo.VLAN != 0
-		return !isTagged && !v.hasCard(node, ip)
+		var info *v1beta1.SubnetInfo
+		if pool := v.Pools.Get(poolOf(g.egress, ip)); pool != nil {
+			info = pool.SubnetInfo
+		}
+		if !slices.ContainsFunc(v.cardNodes.subnetsInPool(ip, info), hasRival) {
+			return false
+		}
+		isTagged := info != nil && info.VLAN != 0
+		return !isTagged && !v.hasCard(node, ip, info)
 	})
 }
 
 // hasCard reports whether the named node has a card for the address ip. Of another node, it knows only the published
 // subnets, and whether the transport address lies in a subnet that any node publishes.
-func (v *view) hasCard(node string, ip netip.Addr) bool {
+func (v *view) hasCard(node string, ip netip.Addr, info *v1beta1.SubnetInfo) bool {
 	if node == v.Cfg.NodeName {
-		_, found := v.cardOf(ip)
+		_, found := v.cardInPool(ip, info)
 		return found
 	}
-	if v.cardNodes.publishesCard(node, ip) {
+	subnets := v.cardNodes.subnetsInPool(ip, info)
+	isPublished := func(p netip.Prefix) bool { return slices.Contains(v.cardNodes.nodesBySubnet.Get(p), node) }
+	if slices.ContainsFunc(subnets, isPublished) {
 		return true
 	}
 	n := v.Nodes.Get(node)
@@ -93,7 +107,7 @@ func (v *view) hasCard(node string, ip netip.Addr) bool {
 		return false
 	}
 	transport, _ := n.Transport(ip.Is6())
-	return slices.ContainsFunc(v.cardNodes.subnetsWith(ip), func(p netip.Prefix) bool { return p.Contains(transport) })
+	return slices.ContainsFunc(subnets, func(p netip.Prefix) bool { return p.Contains(transport) })
 }
 
 // publishSubnets registers a writer that keeps boundary.SubnetsAnnotation of this node's Node up to date.

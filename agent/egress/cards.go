@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/agent/pipeline"
 	"towtank/datapath"
@@ -28,7 +29,18 @@ func (v *view) networksChanged(e datapath.NetworksEvent) {
 // cardOf returns the most specific subnet of this node that contains the address ip, with its device. Among equal
 // subnets, it prefers that of the uplink. It returns false if no subnet contains the address.
 func (v *view) cardOf(ip netip.Addr) (card datapath.LinkSubnet, found bool) {
+	if !v.Cfg.AssignBySubnet {
+		return card, false
+	}
+	return v.cardInPool(ip, v.subnetInfo(ip))
+}
+
+// cardInPool is cardOf for an address whose pool has the given subnetInfo, which may be nil.
+func (v *view) cardInPool(ip netip.Addr, info *v1beta1.SubnetInfo) (card datapath.LinkSubnet, found bool) {
 	for _, s := range v.networks.Get().Subnets {
+		if s.Link != v.Cfg.Uplink && isWiderThanPool(s.Prefix, info) {
+			continue
+		}
 		isBetter := !found || s.Prefix.Bits() > card.Prefix.Bits() ||
 			(s.Prefix == card.Prefix && s.Link == v.Cfg.Uplink)
 		if isBetter && s.Prefix.Contains(ip) {
@@ -37,6 +49,12 @@ func (v *view) cardOf(ip netip.Addr) (card datapath.LinkSubnet, found bool) {
 		}
 	}
 	return card, found
+}
+
+// isWiderThanPool reports whether the subnet p has a shorter prefix than a pool's subnetInfo, which may be nil. Such a
+// subnet is another network that only overlaps the pool's, such as that of Docker's bridge or of a VPN.
+func isWiderThanPool(p netip.Prefix, info *v1beta1.SubnetInfo) bool {
+	return info != nil && p.Bits() < int(info.PrefixLength)
 }
 
 // secondCardOf returns the name of the card of the address ip, or "" if it has none or that card is the uplink.
@@ -115,7 +133,5 @@ func (v *view) filteredCard(ip netip.Addr) (pipeline.Card, bool) {
 	if hasOneWay && v.subnetInfo(ip) == nil {
 		return pipeline.Card{}, false
 	}
-	link := v.attachmentOf(ip).link
-	number := slices.Index(links, link)
-	return pipeline.Card{Link: link, Number: number}, number >= 0 && number < pipeline.MaxCards
+	return pipeline.NumberCard(links, v.attachmentOf(ip).link)
 }

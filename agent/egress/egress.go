@@ -133,7 +133,7 @@ func (e *Egress) restore(dump []datapath.Object) {
 	for _, o := range dump {
 		switch t := o.(type) {
 		case host.Rule:
-			if m, ok := pipeline.MarkOf(t); ok {
+			if m, ok := pipeline.MarkOf(t); ok && pipeline.IsSubnetTable(t.Table) {
 				if ip, ok := e.env.Marks.IP(m.Value); ok {
 					e.view.subnets.adopted[ip] = t.Table
 				}

@@ -97,9 +97,7 @@ func (v *view) renderIP(l *pipeline.List, ip netip.Addr) (rank datapath.Preceden
 	}
 	if isLocal && subnet != nil {
 		p.SubnetRoutes(l, ip, mark, subnet)
-		if slices.ContainsFunc(v.placedEgresses.Get(ip), isService) {
-			p.SubnetService(l, ip, mark, subnet)
-		}
+		v.renderServiceReplies(l, ip, mark, subnet)
 	}
 	p.EgressIP(l, name, ip, mark)
 	if rate, burst, ok := v.bandwidth(ip); ok {
@@ -124,6 +122,19 @@ func (v *view) renderAddress(l *pipeline.List, ip netip.Addr, subnet *pipeline.S
 	// The userspace datapath ends a tunnel only at an address of the bridge on which the packet arrives.
 	if card != "" && !v.InKernel() && v.Cfg.HasTunnel() && v.isUsedByEgress(ip) {
 		p.EgressAddress(l, ip)
+	}
+}
+
+// renderServiceReplies adds the rules that make the replies of a load-balancer address leave by its subnet. It adds
+// nothing if no Service uses the address ip.
+func (v *view) renderServiceReplies(l *pipeline.List, ip netip.Addr, mark uint16, subnet *pipeline.Subnet) {
+	if !slices.ContainsFunc(v.placedEgresses.Get(ip), isService) {
+		return
+	}
+	if v.secondCardOf(ip) != "" {
+		v.pipeline().CardService(l, ip, mark, subnet.Link)
+	} else {
+		v.pipeline().SubnetService(l, ip, mark, subnet)
 	}
 }
 

@@ -2,6 +2,7 @@ package pipeline
 
 import (
 	"fmt"
+	"hash/fnv"
 	"net/netip"
 
 	"towtank/datapath/host"
@@ -24,6 +25,31 @@ const MaxCards = host.LastCardTable - host.FirstCardTable + 1
 type Card struct {
 	Link   string
 	Number int
+}
+
+// NumberCard returns the card for the named link, which is one of the node's links. It returns false if the link is not
+// among the first MaxCards of them. The first link is the uplink, and has the number 0.
+//
+// Any other number comes from a hash of the link's name, so that a card keeps its mark and table when other devices
+// come and go. Only if two names have the same hash does the later link move on to the next free number.
+func NumberCard(links []string, link string) (Card, bool) {
+	var isTaken [MaxCards]bool
+	for i, name := range links[:min(len(links), MaxCards)] {
+		number := 0
+		if i > 0 {
+			hash := fnv.New32a()
+			_, _ = hash.Write([]byte(name))
+			number = int(hash.Sum32() % MaxCards)
+		}
+		for isTaken[number] {
+			number = (number + 1) % MaxCards
+		}
+		if name == link {
+			return Card{Link: link, Number: number}, true
+		}
+		isTaken[number] = true
+	}
+	return Card{}, false
 }
 
 func (c Card) mark() uint32 { return uint32(MarkMask - c.Number) }

@@ -15,6 +15,7 @@ const (
 	chainRawIn       = "TOWTANK-PREROUTING"  // raw
 	chainRawOut      = "TOWTANK-OUTPUT"      // raw
 	chainMark        = "TOWTANK-PREROUTING"  // mangle
+	chainMarkOut     = "TOWTANK-OUTPUT"      // mangle
 	chainPrerouting  = "TOWTANK-PREROUTING"  // nat
 	chainOutput      = "TOWTANK-OUTPUT"      // nat
 	chainEgress      = "TOWTANK-POSTROUTING" // nat

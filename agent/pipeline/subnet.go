@@ -136,11 +136,38 @@ func (n *Node) SubnetService(l *List, ip netip.Addr, mark uint16, s *Subnet) {
 	markRule(l, v6, bandSave+20, "%s -j MARK --set-xmark %s", request, value)
 	markRule(l, v6, bandSave+21,
 		"%s -m conntrack --ctstate NEW -j CONNMARK --save-mark --nfmask %#x --ctmask %#[2]x", request, MarkMask)
-	markRule(l, v6, bandSave+22,
-		"! -i %s -m connmark --mark %s -m conntrack --ctstate RELATED,ESTABLISHED --ctdir REPLY "+
-			"-j MARK --set-xmark %[2]s",
-		dev, value)
+	markRule(l, v6, bandSave+22, "! -i %s %s", dev, markReplies(value))
 	hook(l, family(v6), "mangle", "FORWARD", chainForward)
 	rule(l, v6, "mangle", chainForward, bandSave, "-i %s -m mark --mark %s -j MARK --set-xmark 0x0/%#x", dev, value,
 		MarkMask)
+}
+
+// CardService replaces SubnetService for a load-balancer address on a second card. It marks the connection and its
+// replies, but no request: kube-proxy may translate a request to another node's address, which the card's router cannot
+// reach. The endpoint may also be a process of this node, whose replies pass OUTPUT instead of PREROUTING.
+// AcceptService lets the requests pass a strict rp_filter.
+func (n *Node) CardService(l *List, ip netip.Addr, mark uint16, card string) {
+	v6 := ip.Is6()
+	value := fmt.Sprintf("%#x/%#x", mark, MarkMask)
+	markRule(l, v6, bandSave+21, "-d %s -i %s -m conntrack --ctstate NEW -j CONNMARK --set-xmark %s", hostPrefix(ip),
+		card, value)
+	markRule(l, v6, bandSave+22, "! -i %s %s", card, markReplies(value))
+	hook(l, family(v6), "mangle", "OUTPUT", chainMarkOut)
+	rule(l, v6, "mangle", chainMarkOut, bandSave, "%s", markReplies(value))
+	if v6 {
+		return
+	}
+	// If the uplink has a pool address too, its rp_filter reads the mark of another node's reply. That reverse lookup
+	// must find the uplink's table (see acceptOn) before the subnet's. No packet from the card itself has the mark.
+	lookup, err := host.NewRule(host.Rule{
+		Family: host.V4, Priority: priorityHost, IIF: card, FwMark: uint32(mark), FwMask: MarkMask,
+		Table: host.FirstCardTable,
+	})
+	Add(l, lookup, err)
+}
+
+// markReplies returns the iptables text that gives replies the packet mark value, if their connection has that mark.
+func markReplies(value string) string {
+	return "-m connmark --mark " + value + " -m conntrack --ctstate RELATED,ESTABLISHED --ctdir REPLY " +
+		"-j MARK --set-xmark " + value
 }

@@ -109,9 +109,10 @@ func isInVLANPool(view *reference.View, ip netip.Addr) bool {
 // lacksCard reports whether the named node ranks last for the address ip, because another Node publishes a subnet of
 // that address and this one does not. It serves the checks that cannot read the nodes' cards on every backend.
 func lacksCard(view *reference.View, node string, ip netip.Addr) bool {
+	shortest := history.PoolPrefixLength(view.Pools, ip)
 	subnetOf := func(n *corev1.Node) netip.Prefix {
 		for text := range strings.SplitSeq(n.Annotations[subnetsAnnotation], ",") {
-			if p, err := netip.ParsePrefix(text); err == nil && p.Contains(ip) {
+			if p, err := netip.ParsePrefix(text); err == nil && p.Contains(ip) && p.Bits() >= shortest {
 				return p
 			}
 		}

@@ -18,7 +18,7 @@ func AssignsBySubnet(n *sim.Node) bool {
 }
 
 // CardsFor returns the devices of node n that have the most specific subnet which contains the address ip. Only the
-// addresses of other software count.
+// addresses of other software count. Except on the uplink, the subnet must not be wider than the subnetInfo of the pool.
 func CardsFor(n *sim.Node, ip netip.Addr) (links []string) {
 	longest := 0
 	for _, link := range n.Netns().Links() {
@@ -27,6 +27,9 @@ func CardsFor(n *sim.Node, ip netip.Addr) (links []string) {
 		}
 		for _, p := range link.Addresses() {
 			if !p.Contains(ip) || p.IsSingleIP() || p.Bits() < longest || AgentConfigured(n, p.Addr()) {
+				continue
+			}
+			if link.Name() != sim.Uplink && p.Bits() < PoolPrefixLength(n.Told().Pools, ip) {
 				continue
 			}
 			if p.Bits() > longest {
