@@ -28,21 +28,28 @@ const subnetsAnnotation = "towtank.io/subnets"
 // CheckCards verifies, after the cluster has settled, that each address from a pool is on the card of its subnet, and
 // on a node that has such a card. It reads the cards from the nodes, not from what their agents publish.
 func CheckCards(c *history.Cluster, j *invariant.Judge, lag Lag) {
-	nodes := c.World.Nodes()
-	if !c.Options.AssignBySubnet || len(nodes) == 0 {
-		return
-	}
-	check := cardCheck{cluster: c, lag: lag, view: c.View(nodes[0]), isQuiet: invariant.Quiet(c)}
-	check.places = check.view.Schedule()
-	for _, ip := range slices.SortedFunc(maps.Keys(check.places), netip.Addr.Compare) {
-		if !slices.ContainsFunc(nodes, func(n *sim.Node) bool { return history.BelongsOnSecondCard(n, ip) }) {
-			continue
-		}
+	check, addresses := newCardCheck(c, lag)
+	for _, ip := range addresses {
 		for _, name := range c.World.Holders(ip) {
 			j.Record(cardRule, check.judgeCard(c.World.Node(name), ip))
 			j.Record(cardNodeRule, check.judgeNode(c.World.Node(name), ip))
 		}
 	}
+}
+
+// newCardCheck returns the inputs of CheckCards, and the sorted addresses to which its rules apply: those that belong
+// on a second card of some node.
+func newCardCheck(c *history.Cluster, lag Lag) (cardCheck, []netip.Addr) {
+	nodes := c.World.Nodes()
+	if !c.Options.AssignBySubnet || len(nodes) == 0 {
+		return cardCheck{}, nil
+	}
+	check := cardCheck{cluster: c, lag: lag, view: c.View(nodes[0]), isQuiet: invariant.Quiet(c)}
+	check.places = check.view.Schedule()
+	needsNoCard := func(ip netip.Addr) bool {
+		return !slices.ContainsFunc(nodes, func(n *sim.Node) bool { return history.BelongsOnSecondCard(n, ip) })
+	}
+	return check, slices.DeleteFunc(slices.SortedFunc(maps.Keys(check.places), netip.Addr.Compare), needsNoCard)
 }
 
 // cardCheck holds the inputs of one call of CheckCards.
