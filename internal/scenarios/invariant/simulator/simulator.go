@@ -169,6 +169,8 @@ func (c *Checker) AfterStep() {
 // AfterAdvance checks that the healthy nodes have worked around the faults that last (invariant 19), and returns the
 // failures. It checks nothing before the deadline. Call it after time has advanced, and after AfterStep.
 func (c *Checker) AfterAdvance() []invariant.Result {
+	c.Cluster.RecordFaults()
+	c.liveness.CheckShutdowns()
 	if !c.checkLiveness() || !c.liveness.WorkloadsSettled() {
 		return c.takeWithoutWant()
 	}
