@@ -6,8 +6,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"towtank/agent/tables"
 	"towtank/agent/boundary"
+	"towtank/agent/tables"
 	"towtank/internal/agent/misreport"
 )
 

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"towtank/internal/lib/private"
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/history"
 	"towtank/scenarios/reference"
