@@ -100,6 +100,12 @@ func (t *tunnels) send(port *ovs.PortState, p *packet.Packet, dst, src netip.Add
 		t.sendByKernel(port, p, dst, src, id)
 		return
 	}
+	if dst.Is4() && n.nodeConfig != nil && n.nodeConfig.TransportV4.IsSingleIP() {
+		// ovs-vswitchd ignores a route unless its device has an address in the subnet of the next hop.
+		n.world.trace(packet.TraceStep{Node: n.name, Where: "tunnel", Drop: true,
+			Text: "the userspace datapath cannot send to " + dst.String() + " from a /32 address"})
+		return
+	}
 	hop := t.hop(dst)
 	mac, known := t.neighbours.lookup(hop)
 	if !known {
