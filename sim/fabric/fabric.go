@@ -35,6 +35,7 @@ type Config struct {
 
 // Fabric is a simulated Ethernet switch that connects machines. It is not safe for concurrent use.
 type Fabric struct {
+	//lint:ignore U1000 private.Of uses it
 	fabricPart
 
 	cfg    Config
