@@ -29,6 +29,8 @@ func TestCorpusDumpsBackEqual(t *testing.T) {
 	// one of our routes uses this foreign device
 	n.run("ip", "link", "add", "mgmt", "type", "veth", "peer", "name", "mgmt-far")
 	n.run("ip", "link", "set", "mgmt", "up")
+	n.run("ip", "link", "add", "side0", "type", "veth", "peer", "name", "side0-far") // the card of a pool's subnet
+	n.run("ip", "link", "set", "side0", "up")
 	// Use the agent's order: a route via a gateway comes after the route to that gateway.
 	objects := datapath.Arranged(corpus(t), func(o datapath.Object) int {
 		if r, ok := o.(host.Route); ok && r.Via.IsValid() {
