@@ -51,7 +51,6 @@ func (l *Loop) isCard(link string) bool {
 	if link == cfg.Uplink || !cfg.AssignBySubnet || link == cfg.ToHost.Name {
 		return link == cfg.Uplink
 	}
-	//determinism:ignore one of them is enough, whichever comes first
 	for ip, links := range l.env.Addresses {
 		if ip.Is4() && ip.IsGlobalUnicast() && slices.Contains(links, link) {
 			return true

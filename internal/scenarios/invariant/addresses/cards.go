@@ -102,7 +102,7 @@ func (c cardCheck) judgeNode(holder *sim.Node, ip netip.Addr) invariant.Verdict 
 
 // isInVLANPool reports whether the address ip lies in the subnet of a pool that names a VLAN.
 func isInVLANPool(view *reference.View, ip netip.Addr) bool {
-	for _, pool := range view.Pools { //determinism:ignore it is an or
+	for _, pool := range view.Pools {
 		if s := pool.Spec.SubnetInfo; s != nil && s.VLAN != 0 {
 			gateway, _ := netip.ParseAddr(s.Gateway)
 			if netip.PrefixFrom(gateway, int(s.PrefixLength)).Contains(ip) {

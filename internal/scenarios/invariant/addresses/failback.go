@@ -349,8 +349,9 @@ func (c *Owners) BeforeTold(n *sim.Node, ev any) {
 			c.owners = nil
 		}
 		if e.WithoutGrades { // Agents before version 0.6 do not know agentGrace, so all agents ignore it.
+			limit := c.world.Options().MemberTimeout - agentMargin
 			for _, t := range c.owners {
-				t.maxDowntime = min(t.maxDowntime, c.world.Options().MemberTimeout-agentMargin)
+				t.maxDowntime = min(t.maxDowntime, limit)
 			}
 		}
 		// An agent that stops with leaveOnStop gives its addresses up.

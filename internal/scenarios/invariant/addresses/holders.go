@@ -313,8 +313,8 @@ func (s *snapshot) checkSpread() {
 	holders := s.holders
 	held := map[string]int{}
 	addresses := map[string]int{}
-	for ip, p := range places {
-		if p.Fate == reference.Placed && len(holders[ip]) == 1 {
+	for _, ip := range slices.SortedFunc(maps.Keys(places), netip.Addr.Compare) {
+		if p := places[ip]; p.Fate == reference.Placed && len(holders[ip]) == 1 {
 			held[holders[ip][0]]++
 			nodes := slices.DeleteFunc(slices.Clone(p.Nodes), func(n string) bool { return lacksCard(view, n, ip) })
 			if len(nodes) > 0 {
