@@ -75,8 +75,8 @@ type attachment struct {
 }
 
 // attachmentOf returns the device and the router that the address ip has on this node, or would have if the node held
-// it. The router is the gateway of the pool's subnetInfo, or else that of a default route on the device. The latter is
-// known only with the setting assignBySubnet.
+// it. The router is the gateway of the pool's subnetInfo. Without a subnetInfo, it is the next hop of a default route
+// on the device, which the agent knows only with the setting assignBySubnet.
 func (v *view) attachmentOf(ip netip.Addr) attachment {
 	a := attachment{link: cmp.Or(v.secondCardOf(ip), v.Cfg.Uplink)}
 	info := v.subnetInfo(ip)

@@ -145,8 +145,8 @@ func (h *health) impairment() boundary.Readiness {
 	return readiness
 }
 
-// worstHop returns the link or router that is in the worst stage, among those of the addresses ips. Of two in the same
-// stage it returns the link, whose loss explains that of the router.
+// worstHop examines the links and routers that the addresses ips need, and returns the one in the worst stage. If a
+// link and a router are in the same stage, it returns the link, because a lost link explains a silent router.
 func (v *view) worstHop(ips []netip.Addr) (worst dependency, worstStage stage) {
 	if v.health.stages.Len() == 0 {
 		return worst, working

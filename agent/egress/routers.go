@@ -44,7 +44,7 @@ type hopUse struct {
 	hop    nextHop
 	pool   string
 	isHeld bool
-	// lacksRoute is set if the router is that of a default route that has disappeared from a second card.
+	// lacksRoute is set if the address is on a second card, and that card has lost its default route.
 	lacksRoute bool
 }
 
