@@ -15,7 +15,8 @@ const cardStream randomStream = 180
 type publicNetwork struct {
 	// suffix ends the names of the family's networks and hosts.
 	suffix string
-	// prefix begins the addresses of the network, and internetPrefix those of a network behind its router.
+	// prefix is the text with which the network's addresses begin, such as "100.64.1.". Appending a host number gives
+	// an address. internetPrefix is the same for the network behind the router. Both have the prefix length bits.
 	prefix, internetPrefix string
 	bits                   int
 }

@@ -8,10 +8,11 @@ import "time"
 // switchOutageTime is how long the switch of a suspected node must have been silent before the node times out early.
 const switchOutageTime = 1500 * time.Millisecond
 
-// switchCheck is what a Detector knows about pings through the switch of one member.
+// switchCheck tracks whether the Open vSwitch of one member forwards. The Detector tests that by pinging the member's
+// gateway address through the tunnel, because only a working switch delivers such a ping.
 type switchCheck struct {
-	// hasReplied is set once such a ping got a reply. A firewall may block these pings permanently, and each restart of
-	// the member's agent would then move its addresses.
+	// hasReplied is set once such a ping has had a reply. Until then, lost pings prove nothing, because a firewall may
+	// block them all. Acting on them would move the member's addresses at each restart of its agent.
 	hasReplied bool
 	// isRunning is set while CheckSwitch waits for the first reply.
 	isRunning bool

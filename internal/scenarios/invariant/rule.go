@@ -6,7 +6,23 @@
 //	backend ─▶ history ─▶ expectation (reference, netpol) ─┐
 //	   └─────▶ observation ────────────────────────────────┴─▶ rule ─▶ Verdict ─▶ exemption? ─▶ tally
 //
-// Each family of rules is a package below this one. scenarios/check/README.md lists the rules and exemptions.
+// Each family of rules is a package below this one. scenarios/check/README.md lists the rules and exemptions. All of
+// these packages use the following terms:
+//   - To judge an observation is to compare it with a rule, and to return a Verdict.
+//   - The reference model computes the expected results from Kubernetes objects, without the agent's code. It consists
+//     of the packages scenarios/reference and internal/sim/netpol.
+//   - The view of a node is the set of Kubernetes objects that its agent has received so far.
+//   - A fault is a failure that the scenario has injected, such as a stopped agent or a delayed watch.
+//   - A node is settled if it has no fault, reaches the API server, and has no unfinished work. The cluster has settled
+//     when the scenario's command settle has returned, which does not end any fault.
+//   - A probe is a connection that the scenario sends. A trial is a test connection that a rule sends.
+//   - The journey of a connection is the simulator's record of its frames, and of where its last packet ended.
+//   - An external host is a machine outside the cluster.
+//   - A pool address is an Egress IP or a load-balancer IP from an ExternalIPPool. Its holder is the node that has it
+//     configured.
+//   - A card is a network device of a node. The uplink is the card by which the node reaches other nodes, and its
+//     transport address is the node's address there. A second card is any other card.
+//   - The deadline is the time within which the healthy nodes must work around a fault that does not end.
 package invariant
 
 import (

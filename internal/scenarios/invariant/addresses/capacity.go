@@ -30,7 +30,8 @@ func CheckCapacity(c *history.Cluster, j *invariant.Judge, lag Lag) {
 	}
 }
 
-// checkRoom does the work of CheckCapacity in a cluster whose nodes are all settled.
+// checkRoom checks that no node exceeds its limit of addresses, and that no address lacks a holder while an eligible
+// node has room. All nodes must be settled.
 func checkRoom(c *history.Cluster, j *invariant.Judge, lag Lag) {
 	nodes := c.World.Nodes()
 	view := c.View(nodes[0])
@@ -61,7 +62,7 @@ func checkRoom(c *history.Cluster, j *invariant.Judge, lag Lag) {
 	}
 }
 
-// overCapacity returns a failure if the agent of node n has taken more of the addresses in held than capacity allows.
+// overCapacity returns a failure if the agent of node n has configured more than capacity of the addresses in held.
 // Addresses that other software has added do not count.
 func overCapacity(n *sim.Node, held []netip.Addr, capacity int) *invariant.Failure {
 	if len(held) <= capacity {

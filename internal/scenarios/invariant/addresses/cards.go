@@ -22,7 +22,7 @@ var (
 		"With `assignBySubnet`, an address is on a node without its card only if no node with the card has room.")
 )
 
-// subnetsAnnotation is the Node annotation in which an agent publishes the subnets of its further cards.
+// subnetsAnnotation is the Node annotation in which an agent publishes the subnets of its node's second cards.
 const subnetsAnnotation = "towtank.io/subnets"
 
 // CheckCards verifies, after the cluster has settled, that each address from a pool is on the card of its subnet, and
@@ -37,8 +37,8 @@ func CheckCards(c *history.Cluster, j *invariant.Judge, lag Lag) {
 	}
 }
 
-// newCardCheck returns the inputs of CheckCards, and the sorted addresses to which its rules apply: those that belong
-// on a second card of some node.
+// newCardCheck returns the inputs of CheckCards, and the sorted list of the addresses to check. An address is listed if
+// it belongs on a second card of at least one node.
 func newCardCheck(c *history.Cluster, lag Lag) (cardCheck, []netip.Addr) {
 	nodes := c.World.Nodes()
 	if !c.Options.AssignBySubnet || len(nodes) == 0 {
@@ -113,8 +113,8 @@ func isInVLANPool(view *reference.View, ip netip.Addr) bool {
 	return false
 }
 
-// lacksCard reports whether the named node ranks last for the address ip, because another Node publishes a subnet of
-// that address and this one does not. It serves the checks that cannot read the nodes' cards on every backend.
+// lacksCard reports whether the named node publishes no subnet that contains the address ip, while another node does.
+// Such a node is the last choice for the address. lacksCard reads only Node annotations, so it works on every backend.
 func lacksCard(view *reference.View, node string, ip netip.Addr) bool {
 	shortest := history.PoolPrefixLength(view.Pools, ip)
 	subnetOf := func(n *corev1.Node) netip.Prefix {

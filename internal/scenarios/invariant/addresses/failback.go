@@ -104,7 +104,8 @@ func (c *Owners) AfterSettle() {
 	}
 }
 
-// recordOwners starts to track the holder of each Egress IP from a pool, unless an address could still move.
+// recordOwners starts to track the holder of each Egress IP from a pool. It tracks nothing while a fault or a recent
+// change could still move an address.
 func (c *Owners) recordOwners() {
 	busy := func(n *sim.Node) bool { return !n.Idle() }
 	if invariant.Quiet(c.cluster) && !slices.ContainsFunc(c.world.Nodes(), busy) && c.cluster.AnnouncementsArrived() {
@@ -199,8 +200,9 @@ func (c *Owners) ownerOf(
 	return t
 }
 
-// mayKeep reports whether node n is eligible for the address ip, is not cordoned, does not lack its card, and is
-// within its capacity. places is the result of view.Schedule.
+// mayKeep reports whether node n has no reason to give up the address ip. The node must be eligible, not be cordoned,
+// have the address's card if any node does, and be within its limit of addresses. places is the result of
+// view.Schedule.
 func mayKeep(view *reference.View, places map[netip.Addr]reference.Place, n *sim.Node, ip netip.Addr) bool {
 	if !slices.Contains(places[ip].Nodes, n.Name()) || isCordoned(view.Nodes[n.Name()]) ||
 		lacksCard(view, n.Name(), ip) {
@@ -407,7 +409,7 @@ func (c *Owners) Frame(sender string, p *packet.Packet) {
 	}
 }
 
-// checkSegment judges the TCP segment p for each recorded connection to which it belongs.
+// checkSegment looks up the recorded connections to which the TCP segment p belongs, and checks that p resets none.
 func (c *Owners) checkSegment(sender string, p *packet.Packet) {
 	c.forgetUnhealthy()
 	x, known := c.world.Exchange(p)

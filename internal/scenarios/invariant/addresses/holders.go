@@ -1,8 +1,13 @@
-// Package addresses checks the Egress IPs and load-balancer IPs that come from ExternalIPPools. The holder of an
-// address is the node that has it configured, and its tenant is the Egress or Service to which it is allocated.
+// Package addresses checks the Egress IPs and load-balancer IPs that come from ExternalIPPools.
 //
 // Check verifies the holders and the statuses (invariant 3). Moves, Owners and Tenants verify when an address may
 // change its holder or its tenant (15 to 18). Liveness verifies that addresses work while a fault lasts (19).
+//
+// Package invariant defines the common terms, such as holder, card and view. This package adds these:
+//   - The tenant of an address is the Egress or Service to which it is allocated.
+//   - A node is eligible for an address if the reference model allows the node to hold it. A standby is an eligible
+//     node other than the holder.
+//   - A node has room if it holds fewer addresses than maxEgressIPsPerNode or its own annotation allows.
 package addresses
 
 import (
@@ -80,7 +85,7 @@ func Holders(c invariant.Cluster) map[netip.Addr][]string {
 	return out
 }
 
-// Lag describes the delays with which agents may rightly follow the objects. The zero value allows none.
+// Lag lists the reasons for which an address may not have reached its expected node yet. The zero value has none.
 type Lag struct {
 	// Dropping is set while a holder that is no longer eligible may still wait for a successor.
 	Dropping bool
@@ -179,8 +184,8 @@ func (s *snapshot) awaitsSuccessor(ip netip.Addr) bool {
 		(p.Fate != reference.Placed || slices.ContainsFunc(p.Nodes, s.lag.isBackingOff))
 }
 
-// survivorWaits reports whether only one of several nodes is powered on, and another one's Node is still Ready. The
-// survivor cannot tell yet that the fault is not its own.
+// survivorWaits reports whether only one of several nodes is powered on, while the Node object of another is still
+// Ready. The running node takes no address then, because it cannot rule out that it is itself cut off.
 func (s *snapshot) survivorWaits(nodes []invariant.NodeState) bool {
 	off := slices.DeleteFunc(slices.Clone(nodes), func(n invariant.NodeState) bool { return !n.Off })
 	seemsAlive := func(n invariant.NodeState) bool {
@@ -237,8 +242,8 @@ func (s *snapshot) checkCordoned() {
 	}
 }
 
-// judgeCordon does the work of checkCordoned for the addresses ips, which move together. held has the number of
-// addresses on each node.
+// judgeCordon checks that no cordoned node holds the addresses ips while a better node has room for them. The addresses
+// move together. held has the number of addresses on each node.
 func (s *snapshot) judgeCordon(ips []netip.Addr, hasNodeCondition bool, held map[string]int) invariant.Verdict {
 	if len(ips) == 0 || len(s.holders[ips[0]]) != 1 {
 		return invariant.PassBecause("no-cordoned-holder")

@@ -42,8 +42,8 @@ const (
 	workloadTime = 5 * time.Second
 )
 
-// Liveness checks that addresses from pools keep working while a fault lasts (invariant 19). Its rules apply once the
-// faults, and the objects that place addresses, have been unchanged for history.Cluster.Deadline.
+// Liveness checks that addresses from pools keep working while a fault lasts (invariant 19). Its rules apply once
+// neither the faults nor the objects that decide the holders have changed for history.Cluster.Deadline.
 type Liveness struct {
 	world   *sim.World
 	cluster *history.Cluster
@@ -132,8 +132,8 @@ func (l *Liveness) recordTakeover(n *sim.Node, ip netip.Addr) {
 
 func hasCurrentWatches(n *sim.Node) bool { return n.Online() && !n.WatchHeld() }
 
-// victimOf is called when node n has configured the address ip. If n has a fault and should have left the address with
-// a healthy holder, victimOf returns that holder's name. Otherwise it returns "".
+// victimOf returns the name of the healthy holder from which node n has wrongly taken the address ip, or "" if there is
+// none. That applies only if n has a fault. Call victimOf when n has just configured the address.
 func (l *Liveness) victimOf(n *sim.Node, ip netip.Addr) string {
 	c := l.cluster
 	if n.WatchHeld() || !c.FaultLasts() {
@@ -175,7 +175,7 @@ func (l *Liveness) unchangedFor() time.Duration {
 	return min(l.cluster.FaultsUnchangedFor(), l.placementUnchangedFor())
 }
 
-// Overdue reports whether a fault lasts, and the deadline for working around it has passed.
+// Overdue reports whether a fault is still active, and the deadline for working around it has passed.
 func (l *Liveness) Overdue() bool {
 	return l.unchangedFor() >= l.cluster.Deadline() && l.cluster.FaultLasts()
 }
@@ -185,7 +185,7 @@ func (l *Liveness) WorkloadsSettled() bool {
 	return l.world.Now()-l.changes.workloadsAt >= workloadTime
 }
 
-// Lag returns the delays with which agents may rightly follow the objects at this moment.
+// Lag returns the reasons for which an address may not have reached its expected node at this moment.
 func (l *Liveness) Lag() Lag {
 	return Lag{
 		Dropping:   l.placementUnchangedFor() < dropTime,
@@ -193,8 +193,8 @@ func (l *Liveness) Lag() Lag {
 	}
 }
 
-// healthyView returns the objects as a healthy node sees them, but with only those members that must be able to take an
-// address. It returns nil if there is no such node.
+// healthyView returns the view of a healthy node, in which the live gossip members are replaced by the nodes that must
+// be able to take an address. These are the healthy nodes that are not in a backoff. Without any, it returns nil.
 func (l *Liveness) healthyView() *reference.View {
 	candidates := slices.DeleteFunc(l.cluster.HealthyNodes(), l.cluster.MayBackOff)
 	if len(candidates) == 0 {
@@ -258,8 +258,10 @@ func (l *Liveness) hasJustMoved(ip netip.Addr) bool {
 // cannotForward reports whether node n has a fault that the other agents can detect, and that stops all its forwarding.
 func (l *Liveness) cannotForward(n *sim.Node) bool { return !n.SwitchUp() || l.cluster.CutOff(n) }
 
-// mustForward reports whether connections through node n, which holds ip, must work. That is so for a healthy node. It
-// is also so for a node with a fault, if nothing has changed since it was up to date or since it chose to take ip.
+// mustForward reports whether connections through node n, which holds ip, must work. They must if the node is healthy.
+// A node with a fault must forward too, as long as its flows need no update: nothing relevant has changed since the
+// node was last up to date, or since it took ip.
+//
 // With releaseUnhealthy, judgeRelease limits how long a holder without the API server may be out of date.
 func (l *Liveness) mustForward(n *sim.Node, ip netip.Addr) bool {
 	c := l.cluster
@@ -271,8 +273,8 @@ func (l *Liveness) mustForward(n *sim.Node, ip netip.Addr) bool {
 	return unchanged && c.Trusted(n) && c.ReachesExternals(n) && !c.LacksAnyWay(n) && !n.Netns().ConntrackFull()
 }
 
-// awaitsSilentHolder reports whether no node has ip, but the other agents may still believe that a node with a silent
-// agent does. They wait for the agent's grace period, or indefinitely if only one agent runs.
+// awaitsSilentHolder reports whether no node has ip, but the running agents may still attribute it to a node whose
+// agent has stopped responding. They do so until agentGrace ends, or indefinitely if only one agent runs.
 func (l *Liveness) awaitsSilentHolder(view *reference.View, ip netip.Addr) bool {
 	if len(l.world.Holders(ip)) > 0 {
 		return false
@@ -331,8 +333,8 @@ func (l *Liveness) judgeSecondCopy(ip netip.Addr, holders []*sim.Node) invariant
 	return secondCopyCheck.Decide(able, failure)
 }
 
-// CannotRemove reports whether node n cannot remove an address that another node has taken. Its agent does not run, has
-// not finished starting, does not hear the others, or fails to change addresses.
+// CannotRemove reports whether node n cannot remove an address that another node has taken. That is so if its agent is
+// not running, is still starting, receives no gossip, or fails to change addresses.
 func CannotRemove(c *history.Cluster, n *sim.Node) bool {
 	starting := !n.Heard() && (!n.SwitchUp() || !hasCurrentWatches(n))
 	return !n.AgentRuns() || starting || c.CutOff(n) || !c.Trusted(n) || private.Of(n).WritesFail(effects.Address)

@@ -15,8 +15,8 @@ import (
 // shutdownDeadline is how long a holder that has announced its shutdown may keep an address in a healthy cluster.
 const shutdownDeadline = 5 * time.Second
 
-// CheckShutdowns applies the rule for cordoned holders as soon as a shutdown has lasted for shutdownDeadline. A node
-// that shuts down is gone within seconds, so the rule cannot wait until the cluster has settled.
+// CheckShutdowns checks that a node has given up its addresses once it has been shutting down for shutdownDeadline.
+// Such a node is gone within seconds, so the check cannot wait until the cluster has settled.
 func (l *Liveness) CheckShutdowns() {
 	if !l.isShutdownOverdue() {
 		return

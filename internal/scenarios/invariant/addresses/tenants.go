@@ -186,8 +186,8 @@ func (c *Tenants) checkLeases() {
 	}
 }
 
-// judgeLease checks that the tenant of the lease l still has the address ip. has is the address that the tenant has now
-// in its place, or "". judgeLease ends the lease if the tenant has another address.
+// judgeLease checks that the Egress or Service of the lease l still has the address ip. The parameter has is the
+// address that this object has now, or "". If that is another address, judgeLease stops tracking the lease.
 func (c *Tenants) judgeLease(ip netip.Addr, l lease, has string) invariant.Verdict {
 	switch has {
 	case ip.String():

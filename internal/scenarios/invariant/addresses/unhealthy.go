@@ -21,8 +21,8 @@ var releaseRule = invariant.NewRule(19, "unhealthy-holder",
 // offlineDeadline is how long a holder that has lost only the API server may keep an address.
 const offlineDeadline = 2 * time.Minute
 
-// judgeRelease checks that the address ip is not left with a holder that cannot serve it. The argument view is the
-// result of healthyView, and place is the address's entry in its schedule.
+// judgeRelease checks that the address ip does not stay on a node that has lost the API server, its link or its router.
+// view is the result of healthyView, and place is the entry for ip in view.Schedule.
 func (l *Liveness) judgeRelease(
 	view *reference.View, ip netip.Addr, place reference.Place, holders []*sim.Node,
 ) invariant.Verdict {

@@ -162,7 +162,8 @@ func (b *Bandwidth) declaredLimit(n *sim.Node, ip netip.Addr) rateLimit {
 	return rateLimit{}
 }
 
-// parseKilobits converts a Kubernetes quantity of bits to kilobits. The result is negative if no meter can have it.
+// parseKilobits converts a Kubernetes quantity of bits to kilobits. The result is negative if the quantity is not a
+// valid rate or burst for an OpenFlow meter.
 func parseKilobits(quantity string) int64 {
 	bits, err := resource.ParseQuantity(quantity)
 	if err != nil || bits.Value()/1000 > math.MaxUint32 {

@@ -50,9 +50,9 @@ func (a *Attempt) endedOnLossyLink() bool {
 // powered off or partitioned. It also returns true if the scenario's network has no route for an Egress IP (see
 // lackedRouter).
 //
-// The result is false if the packet was addressed to a node's transport address, but was sent to a machine that is no
-// router and lacks that address. Such a packet was misdirected, even if that machine is unreachable. So was a packet
-// for a guaranteed address.
+// The result is false if the packet should not have been sent to that machine at all:
+//   - The packet was for a node's transport address, and the machine neither has that address nor is a router.
+//   - The packet was for a guaranteed address, which a reachable node must hold.
 func (a *Attempt) endedBeforeUnreachable() bool {
 	w := a.cluster.World
 	switch a.Journey.End.(type) {
@@ -155,8 +155,8 @@ func (a *Attempt) endedAtTypedCommand() bool {
 		(!a.thorough && last != nil && last.Commands() > 0 && !a.endedAtReversePathFilter()))
 }
 
-// endedAtBlocklist reports whether an administrator's rule for certain addresses has rightly stopped the connection.
-// The rules that kube-proxy has left are not the administrator's.
+// endedAtBlocklist reports whether a node's firewall has dropped the connection, by an administrator's rule that lists
+// one of the connection's addresses. Rules that kube-proxy has left behind do not count.
 func (a *Attempt) endedAtBlocklist() bool {
 	end, _ := a.Journey.End.(packet.Filtered)
 	return end.Blocklist && !strings.HasPrefix(end.Chain, "KUBE-") && a.cluster.World.Options().HostRulesFirst
@@ -211,8 +211,8 @@ func (h tunnelHop) wentToSecondHolder() bool {
 		h.CachedFor <= maxRelearnDelay && h.cluster.World.Reachable(h.From, h.To)
 }
 
-// metSecondHolder reports whether a frame of the connection was for an address that several nodes have. For a
-// guaranteed address, the sender must also reach a holder that cannot remove the address.
+// metSecondHolder reports whether a frame of the connection was for an address that several nodes have. If the address
+// is guaranteed, the result is true only if the frame's sender reaches a holder that cannot remove its copy.
 func (a *Attempt) metSecondHolder() bool {
 	w := a.cluster.World
 	return slices.ContainsFunc(a.Journey.Hops, func(h journey.Hop) bool {

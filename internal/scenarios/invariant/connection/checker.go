@@ -1,6 +1,15 @@
 // Package connection checks the results of new connections: to Services (invariant 5), to external hosts (3 and 4), to
 // Pods (7), and whether unrelated namespaces affect them (12). An exemption may excuse a lost connection, but only on
 // the basis of where its last packet ended. Start with Checker.AfterSettle and Checker.Probed.
+//
+// Package invariant defines the common terms, such as probe, journey and holder. This package adds these:
+//   - A target is an address and port that a client dials in order to reach a Service.
+//   - The decider of a connection to a Service is the node that chooses the endpoint.
+//   - A chain arises when an endpoint of one Service is the address of another Service.
+//   - A skipped Service is one that the agents must leave to another proxy, such as kube-proxy.
+//   - A guaranteed address is a pool address that must work although some node has a fault, because the deadline has
+//     passed and a healthy node could hold the address.
+//   - A standing flow is a stream of a generated scenario that sends all its packets on one connection.
 package connection
 
 import (

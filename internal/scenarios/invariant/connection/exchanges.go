@@ -12,7 +12,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// This file checks what follows a probe to a Service: later requests of its flow, ICMP errors, and direct server return.
+// This file has the further checks for a probe to a Service: later requests of its flow, ICMP errors, and direct server
+// return.
 
 // lastReply records which endpoint last replied to a flow, and when.
 type lastReply struct {
@@ -74,8 +75,8 @@ func (c *Checker) judgeICMPError(p *plan, probe *Attempt) invariant.Verdict {
 	return c.decide(icmpErrorCheck, a, failure)
 }
 
-// withoutFollowUp reports whether the probe a is no basis for the rules that examine its endpoint further. If so, it
-// also returns the verdict of those rules.
+// withoutFollowUp reports whether the further checks of this file must skip the probe a, because it has reached no
+// endpoint or the reference model cannot predict its path. If so, it also returns the verdict for those checks.
 func (a *Attempt) withoutFollowUp() (invariant.Verdict, bool) {
 	switch {
 	case !a.reachedEndpoint():

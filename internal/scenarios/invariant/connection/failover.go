@@ -12,8 +12,8 @@ import (
 	"towtank/sim"
 )
 
-// This file checks which address a Pod uses if its Egress has several from pools. No exemption applies: the loss of a
-// zone's last gateway excuses a lost packet, but not the choice of that zone's address.
+// This file checks which address a Pod uses if its Egress has several addresses from pools. No exemption applies. If a
+// zone has lost its last gateway node, packets may be lost, but Pods must stop choosing that zone's address.
 
 var failoverRule = invariant.NewRule(3, "zone-failover",
 	"Of the addresses of its Egress from pools, a Pod uses one that has a holder, and prefers one in its own zone.")
@@ -43,8 +43,8 @@ func (a *Attempt) poolAddresses() []netip.Addr {
 	})
 }
 
-// judgeDropWithoutHolder returns the verdict on a connection for which awaitsHolder is true. The drop is right only if
-// the Pod could not have used another address.
+// judgeDropWithoutHolder judges a connection that was dropped because its Egress IP has no holder (see awaitsHolder).
+// The drop is right only if the Pod could not have used another address.
 func (c *Checker) judgeDropWithoutHolder(a *Attempt) invariant.Verdict {
 	isHeld := func(ip netip.Addr) bool { return len(c.world.Holders(ip)) > 0 }
 	switch l := a.leaving(); {
@@ -59,7 +59,8 @@ func (c *Checker) judgeDropWithoutHolder(a *Attempt) invariant.Verdict {
 	return invariant.Decide(nil)
 }
 
-// judgeFailover checks the Egress IP that the Pod's connection a has used.
+// judgeFailover checks that the Pod's connection a has used an Egress IP that has a holder, if its Egress has such an
+// IP.
 func (c *Checker) judgeFailover(a *Attempt) invariant.Verdict {
 	ips := a.poolAddresses()
 	switch l := a.leaving(); {
@@ -118,8 +119,9 @@ func (c *Checker) failoverFailure(a *Attempt, problem string) *invariant.Failure
 	return failure
 }
 
-// choiceHasSettled reports whether node n must know which addresses have a holder. Another node may be off or have lost
-// its switch, once the deadline has passed. With any other fault, that node may still be expected to take an address.
+// choiceHasSettled reports whether node n must know by now which addresses have a holder. The result is false while
+// another node has a fault, because n may still expect that node to take an address. The exception is a node that has
+// been powered off, or without its switch, for longer than the deadline.
 func (c *Checker) choiceHasSettled(n *sim.Node) bool {
 	h := c.cluster
 	if !h.SettledAndConnected(n) || !h.MembersSettled() || c.world.Lossy() {

@@ -10,9 +10,8 @@ import (
 	"towtank/sim"
 )
 
-// This file judges connections while a fault lasts. After the deadline, the expected path of a connection that uses a
-// guaranteed address leads through a working holder. The fault of a node that has, or had, the address then excuses
-// nothing.
+// This file judges connections while a fault lasts. After the deadline, a connection that uses a guaranteed address
+// must pass through a working holder. It may not be lost because of a fault of the present or a former holder.
 
 // balancersPerCheck is the maximum number of test connections to load-balancer IPs in one call of WhileFaultLasts.
 const balancersPerCheck = 12

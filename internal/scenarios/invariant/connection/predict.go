@@ -43,7 +43,8 @@ func (c *Checker) Predict(f sim.Flow) []sim.Result {
 	return c.predictDelivery(policies, way, f, way.Dialled, pod.Pod, []netip.Addr{source})
 }
 
-// predictService does the work of Predict for the Service target t. It covers only endpoints that are Pods.
+// predictService returns the results that the reference model allows for a connection to the Service target t. It can
+// predict them only if the endpoints are Pods.
 func (c *Checker) predictService(f sim.Flow, t trials.Target, policies *netpol.State) (results []sim.Result) {
 	if isPing(f) || !c.canDial(f.From, t) {
 		return nil

@@ -28,8 +28,8 @@ func (c *Checker) Probed(o trials.Observation) {
 	}
 }
 
-// ProbedTooEarly counts a connection that the scenario has sent as not judged. It is called instead of Probed if
-// something has happened since the cluster last settled. A client must keep its endpoint at such a time too.
+// ProbedTooEarly replaces Probed if something has happened since the cluster last settled. It records the scenario's
+// connection as not judged. It still checks that the client has kept its Service endpoint, where that is required.
 func (c *Checker) ProbedTooEarly(o trials.Observation) {
 	rule, _ := c.ruleFor(o)
 	if rule != nil {

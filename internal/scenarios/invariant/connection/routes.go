@@ -15,9 +15,9 @@ import (
 	"towtank/sim"
 )
 
-// AgentRulePriority is the priority of the policy rule for Towtank's route table, as docs/reference/nodes.md states it.
-// Only a rule that comes no later can keep a connection to a Service from the node's switch. A route behind a later
-// rule, such as any route in the main table, must have no effect.
+// AgentRulePriority is the priority of the `ip rule` for Towtank's route table (docs/reference/nodes.md). Only a rule
+// with this or a lower number can route a connection to a Service past the node's switch. The routes of later rules,
+// such as those in the main table, must have no effect.
 const AgentRulePriority = 116
 
 // followRoute corrects the plan p and the expected result d if a policy rule of other software has sent the request o

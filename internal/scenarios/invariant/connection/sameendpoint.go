@@ -91,7 +91,8 @@ func (c *Checker) affinityAt(p *plan) (timeout time.Duration, all affinityHistor
 	return timeout, all
 }
 
-// mayHaveOutlastedBinding reports whether a timeout can have passed since the client's first connection.
+// mayHaveOutlastedBinding reports whether the Service has had session affinity for longer than its timeout. The switch
+// may then have forgotten the client's endpoint.
 func (a *Attempt) mayHaveOutlastedBinding() bool {
 	return a.affinity != nil && a.cluster.World.Now()-a.affinity.since >= a.affinity.shortestTimeout
 }
@@ -106,7 +107,8 @@ func (c *Checker) servicesAt(p *plan) (services []*corev1.Service) {
 	return services
 }
 
-// judgeEarlyExchange is judgeExchange for a probe o to a Service that does not directly follow a settle.
+// judgeEarlyExchange applies judgeExchange to a probe o that the scenario has sent without waiting for the cluster to
+// settle.
 func (c *Checker) judgeEarlyExchange(o trials.Observation) invariant.Verdict {
 	isBehind := func(n *sim.Node) bool { return !c.cluster.Settled(n) || !n.CaughtUp() }
 	if slices.ContainsFunc(c.world.Nodes(), isBehind) {

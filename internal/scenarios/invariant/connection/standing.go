@@ -19,8 +19,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// This file checks standing flows: the streams of a generated scenario that stay on one connection. It compares them
-// with new connections between the same ends, which the other rules compare with the reference model.
+// This file checks standing flows. It compares each with a new connection between the same client and destination.
+// Other rules compare such new connections with the reference model.
 
 var (
 	standingUDPRule = invariant.NewRule(5, "standing-udp",
@@ -36,7 +36,8 @@ var (
 		excuse(overBandwidth, (*Attempt).wasOverBandwidth))
 )
 
-// workingConnection records the last check at which a standing TCP connection worked as a new one did.
+// workingConnection describes a standing TCP connection at the last check at which it had the same result as a new
+// connection.
 type workingConnection struct {
 	result      sim.Result
 	fingerprint string // see connectionFingerprint
@@ -69,8 +70,8 @@ func (c *Checker) sendOnStandingFlows() {
 	})
 }
 
-// judgeStandingFlow compares the packet a of the connection conn with new connections between the same ends. before is
-// the record of the previous check, if the connection uses TCP.
+// judgeStandingFlow compares the packet a, which was sent on the open connection conn, with new connections between the
+// same client and destination. For TCP, before describes conn at the previous check.
 func (c *Checker) judgeStandingFlow(conn *sim.Conn, a *Attempt, before workingConnection) invariant.Verdict {
 	fresh, err := c.world.Branches(a.Flow)
 	switch {
@@ -82,7 +83,8 @@ func (c *Checker) judgeStandingFlow(conn *sim.Conn, a *Attempt, before workingCo
 	return c.judgeStandingUDP(a, fresh)
 }
 
-// judgeStandingUDP compares the packet a of a standing flow with fresh, the results of a new flow at each endpoint.
+// judgeStandingUDP compares the packet a of a standing UDP or SCTP flow with new flows. fresh has one result for each
+// endpoint that a new flow could get.
 func (c *Checker) judgeStandingUDP(a *Attempt, fresh []sim.Branch) invariant.Verdict {
 	r := a.Result
 	endpoint := a.destination()
@@ -116,8 +118,8 @@ func (c *Checker) judgeStandingUDP(a *Attempt, fresh []sim.Branch) invariant.Ver
 	return standingUDPCheck.Decide(a, failure)
 }
 
-// judgeOutlastingFlow reports the standing flow a, which arrives although no new flow does, unless an exemption
-// explains the loss of a new flow.
+// judgeOutlastingFlow judges a standing flow whose packet a arrives, although no new flow does. That is a failure,
+// unless an exemption explains why new flows are lost.
 func (c *Checker) judgeOutlastingFlow(a *Attempt) invariant.Verdict {
 	fresh := trials.Observation{Flow: a.Flow}
 	fresh.Flow.SPort = 0
@@ -154,8 +156,8 @@ func (c *Checker) judgeFormerEndpoint(a *Attempt, endpoint netip.AddrPort) invar
 	return standingUDPCheck.Decide(a, failure)
 }
 
-// mayBeChain reports whether an endpoint in the answer may be another Service. The model follows no chain for a client
-// that it drops, so any endpoint that is not a Pod counts then.
+// mayBeChain reports whether an endpoint in the reference model's answer may be the address of another Service. If the
+// model expects a drop, it does not look for chains. Any endpoint that is not a Pod then counts as a possible Service.
 func (c *Checker) mayBeChain(answer *reference.Answer) bool {
 	isNoPod := func(e netip.AddrPort) bool { return c.cluster.PodAt(e.Addr()) == "" }
 	return answer.Nested || (answer.Allows(reference.Drop) && slices.ContainsFunc(answer.Serving, isNoPod))

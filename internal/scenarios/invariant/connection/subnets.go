@@ -21,9 +21,12 @@ func (a *Attempt) endedAtSubnetMismatch() bool {
 	return a.failed() && (a.endedAtWrongVLAN() || a.endedOnPoolLink() || a.endedAtMissingCard())
 }
 
-// endedAtMissingCard reports whether the last packet waited for a neighbour in the network of the second cards, because
-// a node without such a card holds a pool address of that network. Either that node has waited for the pool's gateway,
-// or another machine has waited for the address. The rule card-placement judges whether the node may hold it.
+// endedAtMissingCard reports whether the last packet was lost because a node holds a pool address without having a card
+// in the address's network. ARP or NDP then gets no reply, in one of two places:
+//   - The holder asks for the pool's gateway.
+//   - Another machine asks for the pool address.
+//
+// The rule card-placement checks whether that node may hold the address.
 func (a *Attempt) endedAtMissingCard() bool {
 	w := a.cluster.World
 	awaited := a.Journey.AwaitedNeighbour()
@@ -156,8 +159,8 @@ func (a *Attempt) endedOnCard() bool {
 	return last.Reply && !last.Tunnel && n != nil && history.AssignsBySubnet(n) && history.AgentConfigured(n, last.Dst)
 }
 
-// endedAtReversePathFilter reports whether endedOnCard is true, and the holder's strict rp_filter explains the loss.
-// The commands that have set up the filter and the routes are then no excuse.
+// endedAtReversePathFilter reports whether the holder's strict rp_filter has dropped the server's reply to a pool
+// address. With assignBySubnet, that is a failure even though a command of the scenario has turned the filter on.
 func (a *Attempt) endedAtReversePathFilter() bool {
 	if !a.endedOnCard() {
 		return false

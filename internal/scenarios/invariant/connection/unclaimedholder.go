@@ -14,8 +14,9 @@ var holderWithoutClaim = invariant.NewExemption(invariant.Exemption{
 		"and the Pod's node has no claim for the address, so the reference model expects no holder.",
 })
 
-// leftByUnclaimedHolder reports whether the connection has left from a node that holds its source address, and would
-// have the right source if the client's node had that node's claim. It is false once the gossip has settled.
+// leftByUnclaimedHolder reports whether the connection's source address is unexpected only because gossip is late. The
+// connection has left from the holder of its Pod's Egress IP, but the client's node has not yet received the holder's
+// announcement (its claim). The result is false once gossip has converged.
 func (a *Attempt) leftByUnclaimedHolder() bool {
 	source := a.Result.Source
 	if a.cluster.World.GossipSettled() || !slices.Contains(a.cluster.World.Holders(source), a.Result.Via) {

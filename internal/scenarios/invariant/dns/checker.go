@@ -30,6 +30,9 @@ var (
 )
 
 // Checker tracks the DNS answers that the Pods of one simulated cluster receive. It implements policy.Answers.
+//
+// A resolver is trusted if the agents accept its answers for policies. A doubt is a reason why an agent may have missed
+// such an answer, so that its addresses may be allowed or denied.
 type Checker struct {
 	world    *sim.World
 	cluster  *history.Cluster

@@ -17,8 +17,9 @@ func AssignsBySubnet(n *sim.Node) bool {
 	return on
 }
 
-// CardsFor returns the devices of node n that have the most specific subnet which contains the address ip. Only the
-// addresses of other software count. Except on the uplink, the subnet must not be wider than the subnetInfo of the pool.
+// CardsFor returns the devices of node n whose subnet contains the address ip. If several subnets do, the longest
+// prefix wins. Addresses that the agent has added do not count. If the address's pool has subnetInfo, a device other
+// than the uplink counts only if its prefix is at least as long as the pool's.
 func CardsFor(n *sim.Node, ip netip.Addr) (links []string) {
 	longest := 0
 	for _, link := range n.Netns().Links() {
@@ -62,8 +63,8 @@ func AgentLinks(n *sim.Node, ip netip.Addr) (links []string) {
 
 func isNoAddress(o datapath.Object) bool { return o.Kind() != datapath.KindAddress }
 
-// FiltersOn reports whether the configuration of node n, without the agent's, drops the packets from source that arrive
-// on the named link: the link has a strict rp_filter, and the host's own routes to source use another card.
+// FiltersOn reports whether the named link of node n would drop packets from source if the agent had changed nothing.
+// That is so if the link has a strict rp_filter, and the host's own routes to source use another card.
 func FiltersOn(n *sim.Node, link string, source netip.Addr) bool {
 	if n == nil || !source.Is4() {
 		return false

@@ -1,6 +1,10 @@
 // Package history records the objects that each node of a simulated cluster has received, and reports how far each node
 // has applied them. The rules derive their expectations from this record, because a node can only act on the objects
 // that it has received. Start with Cluster, Cluster.View and Cluster.Ever.
+//
+// Package invariant defines the common terms, such as view, fault and card. This package adds these:
+//   - An agent is idle if its watches have synced, and it has nothing left to compute or write.
+//   - The way of a pool address on a node is the card, the VLAN and the router by which its traffic leaves.
 package history
 
 import (

@@ -14,12 +14,13 @@ import (
 	"towtank/sim/kube"
 )
 
-// This file tracks which nodes lack the API server, a link or a router. With the setting releaseUnhealthy, such a node
-// gives its pool addresses up. Without the setting, no node counts as lacking anything.
+// This file tracks which nodes have lost the API server, a link or a router. With the setting releaseUnhealthy, such a
+// node gives up its pool addresses. Without the setting, nothing is tracked.
 
 const (
-	// MaxProbation is how long a node that has regained something, or whose agent has started, may leave an address
-	// with a worse holder, plus a margin. minProbation is how long it must do so if the holder has had the same fault.
+	// MaxProbation is the longest time for which an agent may wait before it takes an address from an unhealthy holder,
+	// plus a margin. The wait begins when the agent starts, or when its own node recovers. minProbation is the shortest
+	// permitted wait if both nodes have had the same fault.
 	MaxProbation = 85 * time.Second
 	minProbation = 55 * time.Second
 	// minOffline is how long a holder must keep its addresses without the API server.
@@ -34,7 +35,7 @@ type Way struct {
 	Router netip.Addr
 }
 
-// lacks records what one node lacks.
+// lacks records whether one node has lost the API server, and for which pools it has lost the link or the router.
 type lacks struct {
 	isOffline bool
 	lostWays  []Way
@@ -45,7 +46,8 @@ type lacks struct {
 	probationEndsAt                 time.Duration
 }
 
-// recordLacks notes what each node has lost or regained since the last call.
+// recordLacks records, for each node, whether it has lost or regained the API server, a link or a router since the last
+// call.
 func (c *Cluster) recordLacks() {
 	if !c.Options.ReleaseUnhealthy {
 		return
@@ -144,8 +146,8 @@ func (c *Cluster) WayOf(n *sim.Node, ip netip.Addr, pool *v1beta1.ExternalIPPool
 // LacksAnyWay reports whether node n has lost the link or the router of any pool.
 func (c *Cluster) LacksAnyWay(n *sim.Node) bool { return len(c.faultsOf(n).lacks.lostWays) > 0 }
 
-// MayGiveWay reports whether node n may lose its addresses because of something that it lacks. That requires another
-// node that does not share the fault, and has not shared it recently.
+// MayGiveWay reports whether node n may lose its addresses because it has lost the API server, a link or a router. That
+// requires another node that does not have the same fault, and has not had it within minProbation.
 func (c *Cluster) MayGiveWay(n *sim.Node) bool {
 	now := c.World.Now()
 	own := &c.faultsOf(n).lacks

@@ -115,8 +115,8 @@ func (c *Cluster) Healthy(n *sim.Node) bool {
 	return !n.Faulty() && c.Trusted(n) && n.Online() && c.ReachesExternals(n) && !c.CutOff(n) && !c.LacksAnyWay(n)
 }
 
-// MayBackOff reports whether the agent of node n may still be waiting to repeat a write that an injected fault has made
-// fail. It is also true while the node may hold back because it lacks, or has lacked, the API server or a router.
+// MayBackOff reports whether the agent of node n may still be waiting before it takes an address. An agent waits after
+// an injected fault has made a write fail. It also waits during and after a loss of the API server or of a router.
 func (c *Cluster) MayBackOff(n *sim.Node) bool {
 	record := c.faultsOf(n)
 	return c.World.Now() < max(record.backoffEndsAt, record.lacks.probationEndsAt)

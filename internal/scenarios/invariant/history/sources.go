@@ -27,8 +27,9 @@ func ExitLinks(n *sim.Node, dst netip.Addr) (links []string) {
 	return links
 }
 
-// UsedExitLinks returns those of ExitLinks that belong to the card by which node n has sent the request of the journey
-// j to dst. It returns all of them if the journey has no such frame.
+// UsedExitLinks narrows the result of ExitLinks to the network card that a request has actually used. It looks in the
+// journey j for the last frame that node n has sent to dst outside a tunnel, and keeps the devices with the MAC address
+// of that frame's card. If j has no such frame, it returns the result of ExitLinks unchanged.
 func UsedExitLinks(n *sim.Node, dst netip.Addr, j *journey.Journey) []string {
 	links := ExitLinks(n, dst)
 	for _, hop := range slices.Backward(j.Hops) {

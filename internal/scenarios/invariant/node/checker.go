@@ -1,6 +1,9 @@
 // Package node checks the state of each node: that it matches the agent's desired state and leaves other software's
-// state alone (invariants 1 and 2), that nothing is left at the end (6), and that readiness, CNI STATUS and CNI
-// CHECK are truthful (9 and 10). Start with Checker.AfterSettle.
+// state alone (invariants 1 and 2), that nothing is left at the end (6), and that readiness, CNI STATUS and CNI CHECK
+// are truthful (9 and 10). Start with Checker.AfterSettle.
+//
+// Package invariant defines the common terms. In this package, an object on a node is a flow, a port, a route or a
+// similar piece of configuration. It is foreign if software other than Towtank has installed it.
 package node
 
 import (

@@ -15,11 +15,14 @@ import (
 var cniCheckRule = invariant.NewRule(10, "cni-check",
 	"CNI CHECK succeeds if the switch runs and the interface is as its ADD has reported it, and fails otherwise.")
 
-// attachmentState is what the checker knows about a container's interface at one moment of a CNI CHECK.
+// attachmentState determines which answer a CNI CHECK must get. The checker computes it when the request arrives and
+// again at the reply, because the container's interface or the node may change in between.
 type attachmentState struct {
-	// defect describes why the CHECK must fail, or is "".
+	// defect is the reason why the CHECK must fail, such as "Open vSwitch is down". It is "" if the interface is
+	// intact.
 	defect string
-	// settled is set if the agent must be able to answer: the node has no fault and no unfinished work.
+	// settled is set if the node has no fault and no unfinished work. Only then must an intact interface pass the
+	// CHECK.
 	settled bool
 }
 

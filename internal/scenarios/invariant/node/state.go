@@ -56,7 +56,8 @@ func (c *Checker) checkState(n *sim.Node) bool {
 // unchanged is the reason to pass a node to which nothing has happened since it was last judged.
 const unchanged invariant.Reason = "unchanged"
 
-// compareWithStore does the work of checkState for a node that has changed.
+// compareWithStore checks that the objects on node n equal those in its agent's Store. checkState calls it if the node
+// has changed.
 func (c *Checker) compareWithStore(n *sim.Node) bool {
 	have := dump(n)
 	differences, unowned := compare(n.Store(), have)

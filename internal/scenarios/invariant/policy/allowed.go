@@ -32,7 +32,7 @@ func (c *Checker) isUnattributed(f sim.Flow) bool {
 	return f.Bind.IsValid() || (f.From.Pod != "" && c.cluster.PodAt(f.From.AddrTo(f.To)) != f.From.Pod)
 }
 
-// judgeEgress does the work of Arrived for the client's node.
+// judgeEgress checks that the egress policies on the client's node allow a connection that has arrived.
 func (c *Checker) judgeEgress(f sim.Flow, socket netip.AddrPort, path *journey.Journey) invariant.Verdict {
 	own := f.From.AddrTo(f.To)
 	switch {
@@ -48,7 +48,7 @@ func (c *Checker) judgeEgress(f sim.Flow, socket netip.AddrPort, path *journey.J
 	return c.judgePassage(f, f.From.Node, netpol.Egress, c.egressCandidates(f, own, socket, path))
 }
 
-// judgeIngress does the work of Arrived for the server's node.
+// judgeIngress checks that the ingress policies on the server's node allow a connection that has arrived.
 func (c *Checker) judgeIngress(
 	f sim.Flow, source netip.Addr, socket netip.AddrPort, path *journey.Journey,
 ) invariant.Verdict {

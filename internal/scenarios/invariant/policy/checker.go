@@ -1,6 +1,11 @@
 // Package policy checks that each node allows and denies connections according to its network policies (invariants 8
-// and 11). Each change that a node receives creates a new state. Until the agent is idle again, the node may enforce
-// any of these states. Start with Checker.Arrived and Checker.Denied.
+// and 11). Start with Checker.Arrived and Checker.Denied.
+//
+// Package invariant defines the common terms. This package adds these:
+//   - A state is one version of the policies, Pods and other objects that decide a node's verdicts. Each change that
+//     the node receives creates a new state. Until its agent has finished all work, the node may enforce any of them.
+//   - A life is one run of an agent, from its start to its exit.
+//   - An orphan is a container that still runs although its Pod was force-deleted.
 package policy
 
 import (

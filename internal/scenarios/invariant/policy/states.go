@@ -118,7 +118,8 @@ func (c *Checker) statesOf(n *sim.Node) *stateHistory {
 	return h
 }
 
-// followPeerWatches ends the current state if a watch of peers has started, synced or stopped since the last call.
+// followPeerWatches ends the current state if a watch for the Pods of other nodes has started, synced or stopped since
+// the last call.
 func (h *stateHistory) followPeerWatches() {
 	l := h.currentLife()
 	if t := l.readReceived(); private.Of(&t).PeerLists != l.peerLists {
