@@ -109,6 +109,7 @@ func (c *Cluster) listerWatcher(kind string, k apiKind, tweak func(string, *meta
 			return k.watch(ctx, c, o)
 		},
 	}
+	reported := "" // the reason of the Event about the latest list, if it failed
 	lw := &cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
 			tweak(kind, &o)
@@ -117,10 +118,15 @@ func (c *Cluster) listerWatcher(kind string, k apiKind, tweak func(string, *meta
 			objects, err := retryUntilAnswered(ctx, c.outage, kind, list)
 			switch {
 			case apierrors.IsNotFound(err):
-				c.Lacks.Say("KindNotInstalled", "The API server does not know the kind "+kind+
+				reported = "KindNotInstalled"
+				c.Lacks.Say(reported, "The API server does not know the kind "+kind+
 					": are the manifests of this version applied?")
 			case apierrors.IsForbidden(err):
-				c.Lacks.Say("RightsMissing", err.Error())
+				reported = "RightsMissing"
+				c.Lacks.Say(reported, err.Error())
+			case err == nil:
+				c.Lacks.Resolve(reported)
+				reported = ""
 			}
 			return objects, err
 		},

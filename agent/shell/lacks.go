@@ -59,3 +59,21 @@ func (l *Lacks) Say(reason, message string) {
 		l.recorder.Event(l.node, corev1.EventTypeWarning, reason, message)
 	}
 }
+
+// Resolve notes that the prerequisite with the given reason is present; call it each time a check passes. If Say has
+// recorded a Warning, Resolve records a Normal Event whose reason ends in "Resolved", so that towtank check no longer
+// reports the Warning. It does nothing if the receiver is nil.
+func (l *Lacks) Resolve(reason string) {
+	if l == nil {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	missing := l.byReason[reason]
+	if missing == nil || missing.lastReported.IsZero() {
+		return
+	}
+	// Several prerequisites can share a reason. If another one is still missing, the next Say reports it at once.
+	missing.lastReported = time.Time{}
+	l.recorder.Event(l.node, corev1.EventTypeNormal, reason+"Resolved", "The cause of the warning "+reason+" is gone.")
+}

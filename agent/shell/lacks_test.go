@@ -37,3 +37,28 @@ func TestLacksAreReportedOnceAMinute(t *testing.T) {
 		}
 	})
 }
+
+// The end of a problem is recorded once, and only if the problem was. A problem that returns is recorded again.
+func TestTheEndOfALackIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		recorder := record.NewFakeRecorder(100)
+		lacks := shell.NewLacks(recorder, "n1")
+		lacks.Say("RightsMissing", "forbidden")
+		lacks.Resolve("RightsMissing")
+		// Virtual time: wait until the problem has lasted.
+		time.Sleep(10 * time.Second)
+		lacks.Say("RightsMissing", "forbidden")
+		lacks.Resolve("RightsMissing")
+		lacks.Resolve("RightsMissing")
+		lacks.Say("RightsMissing", "forbidden")
+		close(recorder.Events)
+		var got []string
+		for e := range recorder.Events {
+			got = append(got, strings.Join(strings.Fields(e)[:2], " "))
+		}
+		const want = "Warning RightsMissing, Normal RightsMissingResolved, Warning RightsMissing"
+		if strings.Join(got, ", ") != want {
+			t.Errorf("got the Events %q, want %s", got, want)
+		}
+	})
+}

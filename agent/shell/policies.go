@@ -71,6 +71,8 @@ type clusterPolicySource struct {
 	ctx    context.Context
 	client dynamic.Interface
 	served *watchOpener // for the version found by the last List; nil if none
+
+	wasForbidden bool // the agent has reported that it may not list the policies
 }
 
 func (p *clusterPolicySource) List(o metav1.ListOptions) (runtime.Object, error) {
@@ -84,7 +86,11 @@ func (p *clusterPolicySource) List(o metav1.ListOptions) (runtime.Object, error)
 		list, err := retryUntilAnswered(p.ctx, p.c.outage, boundary.KindClusterNetworkPolicy,
 			func() (runtime.Object, error) { return r.List(p.ctx, withCurrentVersion(o)) })
 		if apierrors.IsForbidden(err) {
+			p.wasForbidden = true
 			p.c.Lacks.Say("RightsMissing", err.Error())
+		} else if p.wasForbidden && (err == nil || apierrors.IsNotFound(err)) {
+			p.wasForbidden = false
+			p.c.Lacks.Resolve("RightsMissing")
 		}
 		if !apierrors.IsNotFound(err) {
 			p.served = &watchOpener{

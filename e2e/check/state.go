@@ -32,7 +32,7 @@ type clusterState struct {
 	nodes             []corev1.Node
 	agents            map[string]*corev1.Pod // by node
 	noAgent           error                  // set if the cluster has no agent at all
-	events            []corev1.Event         // warnings about Nodes that are still current
+	events            []corev1.Event         // recent Events about Nodes
 	settings          settings.Settings
 	hasSettings       bool // false if the agents' ConfigMap could not be read
 	egress            []v1beta1.Egress
@@ -41,34 +41,6 @@ type clusterState struct {
 	nodesByService    map[string][]string         // the node of each ready endpoint
 	backendsByService map[string][]netip.AddrPort // the addresses of the ready endpoints
 	policies          *netpol.State               // nil if there are none, or if nothing has failed
-}
-
-// maxEventAge is the age after which an Event is ignored. An agent repeats the Event for an ongoing problem every
-// minute.
-const maxEventAge = 2 * time.Minute
-
-// These constants allow for client-go's rate limit on Events. client-go sends the first eventBurst Events about an
-// object at once, and after that only one every five minutes. An Event from a source that has reached this limit counts
-// as current for maxThrottledEventAge, instead of maxEventAge.
-const (
-	eventBurst           = 25
-	maxThrottledEventAge = 5*time.Minute + maxEventAge
-)
-
-// currentEvents returns the Events that are so recent that the problems they report may still exist. It filters the
-// given slice in place.
-func currentEvents(events []corev1.Event, now time.Time) []corev1.Event {
-	type series struct{ source, node string }
-	sent := map[series]int32{}
-	for _, e := range events {
-		sent[series{e.Source.Component, e.InvolvedObject.Name}] += e.Count
-	}
-	return slices.DeleteFunc(events, func(e corev1.Event) bool {
-		if sent[series{e.Source.Component, e.InvolvedObject.Name}] >= eventBurst {
-			return now.Sub(eventTime(&e)) > maxThrottledEventAge
-		}
-		return now.Sub(eventTime(&e)) > maxEventAge
-	})
 }
 
 func (c *cluster) readState(ctx context.Context) (*clusterState, error) {
@@ -93,8 +65,8 @@ func (c *cluster) readState(ctx context.Context) (*clusterState, error) {
 		}
 	}
 	// Agents write Events about Nodes here. One in another namespace may be a tenant's.
-	warnings := metav1.ListOptions{FieldSelector: "involvedObject.kind=Node,type=Warning"}
-	events, err := core.Events(metav1.NamespaceDefault).List(ctx, warnings)
+	aboutNodes := metav1.ListOptions{FieldSelector: "involvedObject.kind=Node"}
+	events, err := core.Events(metav1.NamespaceDefault).List(ctx, aboutNodes)
 	if err != nil {
 		return nil, err
 	}
@@ -147,42 +119,6 @@ func backendsOf(e discoveryv1.Endpoint, ports []discoveryv1.EndpointPort) (out [
 	return out
 }
 
-// eventTime returns when an Event last occurred, which the old and the new Events API store in different fields. The
-// creation time is only a fallback: it can be much later, if the API server was unreachable.
-func eventTime(e *corev1.Event) time.Time {
-	switch {
-	case e.LastTimestamp.After(e.EventTime.Time):
-		return e.LastTimestamp.Time
-	case !e.EventTime.IsZero():
-		return e.EventTime.Time
-	}
-	return e.CreationTimestamp.Time
-}
-
-// isResolved reports whether the problem that the warning Event e describes is known to be over. The caller must first
-// check that the Event's Node and that Node's agent are ready. agentReadyAt is the time at which the agent became
-// ready.
-func isResolved(e *corev1.Event, agentReadyAt time.Time) bool {
-	switch e.Reason {
-	case "CNIConfigNotFound", "KernelUnfit", "NodeNotReady", "NoTunnels": // the Node or its agent would be unready
-		return true
-	case "KindNotInstalled", "OpenVSwitchMissing", "RightsMissing": // these can also begin after the start
-		return eventTime(e).Before(agentReadyAt)
-	}
-	return false
-}
-
-// newestWarning returns the most recent Event of type Warning, or nil if there is none.
-func newestWarning(events []corev1.Event) *corev1.Event {
-	var out *corev1.Event
-	for i := range events {
-		if e := &events[i]; e.Type == corev1.EventTypeWarning && (out == nil || eventTime(e).After(eventTime(out))) {
-			out = e
-		}
-	}
-	return out
-}
-
 // whyNotReady returns the reason why a Node is not ready, or "" if the Node is ready.
 func whyNotReady(n *corev1.Node) string {
 	for _, c := range n.Status.Conditions {
@@ -197,8 +133,8 @@ func whyNotReady(n *corev1.Node) string {
 }
 
 // nodeProblem describes what is wrong with the named node, according to the Kubernetes API. It detects a Node that is
-// not ready, an agent that is missing or not ready, and a recent warning Event from the agent. It returns "" for a
-// healthy or unknown node.
+// not ready, an agent that is missing or not ready, and a problem that the agent reports in an Event. It returns "" for
+// a healthy or unknown node.
 func (f *clusterState) nodeProblem(node string) string {
 	i := slices.IndexFunc(f.nodes, func(n corev1.Node) bool { return n.Name == node })
 	if i < 0 {
@@ -212,22 +148,8 @@ func (f *clusterState) nodeProblem(node string) string {
 	if why := initFailure(agent); why != "" {
 		return fmt.Sprintf("the agent on %s cannot start: %s", node, why)
 	}
-	ready := false
-	since := time.Time{}
-	for _, c := range agent.Status.Conditions {
-		if c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue {
-			ready = true
-			since = c.LastTransitionTime.Time
-		}
-	}
-	var warnings []corev1.Event
-	for _, e := range f.events {
-		ours := e.InvolvedObject.Name == node && strings.HasPrefix(e.Source.Component, "towtank")
-		if ours && !(ready && notReady == "" && isResolved(&e, since)) {
-			warnings = append(warnings, e)
-		}
-	}
-	e := newestWarning(warnings)
+	_, ready := readySince(agent)
+	e := f.lastingWarning(&f.nodes[i], agent)
 	switch {
 	case notReady != "" && e != nil:
 		return fmt.Sprintf("%s; its agent says %s: %s", notReady, e.Reason, e.Message)

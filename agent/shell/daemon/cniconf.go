@@ -27,6 +27,8 @@ func reportCNIConfigProblems(ctx context.Context, o Options, lacks *shell.Lacks)
 		if file := otherPluginConfig(o.CNIConfDir); file != "" {
 			lacks.Say("OtherCNIPlugin", "Pods on this node use another CNI plugin, because the container runtime "+
 				"loads the first file in its configuration directory: "+file)
+		} else {
+			lacks.Resolve("OtherCNIPlugin")
 		}
 		select {
 		case <-t.C:

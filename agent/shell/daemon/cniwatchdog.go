@@ -58,6 +58,7 @@ func (u *cniWatchdog) report(ctx context.Context, lacks *shell.Lacks) {
 		waiting := len(u.waitingPods)
 		u.mu.Unlock()
 		if works {
+			lacks.Resolve("CNIPluginNotCalled")
 			return
 		}
 		if waiting > 0 {

@@ -460,6 +460,7 @@ func (n *node) connect(ctx context.Context, uplink string) (*ovs.Switch, error) 
 		})
 		if err == nil {
 			n.sharedSwitch.Store(sw)
+			n.lacks.Resolve("OpenVSwitchMissing")
 			return sw, nil
 		}
 		if lacksSwitchModule(ctx, *o) {
