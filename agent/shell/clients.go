@@ -96,13 +96,22 @@ type Clients struct {
 	events   record.EventBroadcaster
 }
 
+// restConfig loads the kubeconfig file, or the Pod's service account if the path is empty. For the service account,
+// clientcmd.BuildConfigFromFlags would log a warning.
+func restConfig(kubeconfig string) (*rest.Config, error) {
+	if kubeconfig == "" {
+		return rest.InClusterConfig()
+	}
+	return clientcmd.BuildConfigFromFlags("", kubeconfig)
+}
+
 // Connect creates the API clients from the given kubeconfig file. If that path is empty, it uses the Pod's service
 // account. The parameters component and host become the source of recorded Events. Connect sends no request, so the API
 // server need not be up yet. The caller must call Close.
 func Connect(kubeconfig, component, host string) (*Clients, error) {
 	c := &Clients{}
 	var err error
-	if c.Config, err = clientcmd.BuildConfigFromFlags("", kubeconfig); err != nil {
+	if c.Config, err = restConfig(kubeconfig); err != nil {
 		return nil, fmt.Errorf("API server: %w", err)
 	}
 	c.Config.QPS = apiQPS

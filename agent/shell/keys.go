@@ -25,6 +25,7 @@ type gossipKeys struct {
 	hasFixedKey bool
 	ring        *memberlist.Keyring
 	log         klog.Logger
+	started     time.Time
 
 	// mu guards the fields below, and keeps changes of the ring from overlapping.
 	mu        sync.Mutex
@@ -41,13 +42,18 @@ const (
 	defaultKeyReloadInterval = 10 * time.Second
 	removedKeyGrace          = 5 * time.Minute
 	keyPropagationTime       = 3 * time.Minute // until every kubelet has updated the Secret
+	firstKeyWait             = 5 * time.Minute // also allows for the start of the controller
 )
+
+var errNoKey = errors.New("no gossip key found yet")
 
 // newGossipKeys returns the gossip keyring, filled with the given fixed key and with the keys in the directory dir. The
 // fixed key may be nil, and dir may be empty. Until a key is available, the ring encrypts with a random key, so that no
 // other agent can gossip with this agent.
 func newGossipKeys(dir string, key []byte, log klog.Logger) (*gossipKeys, error) {
-	k := &gossipKeys{dir: dir, hasFixedKey: key != nil, log: log, removals: map[string]*time.Timer{}}
+	k := &gossipKeys{
+		dir: dir, hasFixedKey: key != nil, log: log, started: time.Now(), removals: map[string]*time.Timer{},
+	}
 	var err error
 	if !k.hasFixedKey {
 		key = make([]byte, 32)
@@ -72,11 +78,7 @@ func (k *gossipKeys) reload() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	current, err := readKeys(k.dir)
-	errText := fmt.Sprint(err)
-	if err != nil && errText != k.lastError {
-		k.log.Error(err, "Ignoring unusable gossip keys", "directory", k.dir, "usable", len(current))
-	}
-	k.lastError = errText
+	k.logProblem(err, len(current))
 	if len(current) == 0 {
 		return false
 	}
@@ -109,6 +111,21 @@ func (k *gossipKeys) reload() bool {
 		return false
 	}
 	return !bytes.Equal(before, current[0])
+}
+
+// logProblem logs the error from reading the keys, unless it was just logged. In a new cluster the agents start before
+// the controller has created a key, so the lack of a first key is an error only after firstKeyWait.
+func (k *gossipKeys) logProblem(err error, usable int) {
+	isExpected := errors.Is(err, errNoKey) && k.lastRead == nil && time.Since(k.started) < firstKeyWait
+	problem := fmt.Sprint(err, isExpected)
+	switch {
+	case err == nil, problem == k.lastError:
+	case isExpected:
+		k.log.Info("Waiting for the controller to create a gossip key", "directory", k.dir)
+	default:
+		k.log.Error(err, "Ignoring unusable gossip keys", "directory", k.dir, "usable", usable)
+	}
+	k.lastError = problem
 }
 
 // removeIfUnused removes the given key from the keyring. It does nothing if the key is back in the directory of keys,
@@ -170,7 +187,7 @@ func readKeys(dir string) (keys [][]byte, problems error) {
 		keys = append(keys, key)
 	}
 	if len(keys) == 0 && problems == nil {
-		problems = errors.New("no gossip key found yet")
+		problems = errNoKey
 	}
 	return keys, problems
 }

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/go-logr/logr/funcr"
 	"github.com/hashicorp/memberlist"
 	. "github.com/onsi/gomega"
 	"k8s.io/klog/v2"
@@ -58,4 +59,21 @@ func TestRemovalLeavesAnEarlierListOfKeysAlone(t *testing.T) {
 		}
 		g.Expect(inUse).To(Equal(keys))
 	}
+}
+
+// The Secret is empty when the agents of a new cluster start. That becomes an error only if it lasts.
+func TestWaitingForTheFirstKeyIsNoError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := NewWithT(t)
+		var lines []string
+		log := funcr.New(func(_, line string) { lines = append(lines, line) }, funcr.Options{})
+		keys, err := newGossipKeys(t.TempDir(), nil, log)
+		g.Expect(err).NotTo(HaveOccurred())
+		keys.reload()
+		g.Expect(lines).To(HaveExactElements(And(ContainSubstring("Waiting for"), Not(ContainSubstring("error")))))
+		time.Sleep(firstKeyWait) // virtual time
+		keys.reload()
+		keys.reload()
+		g.Expect(lines[1:]).To(HaveExactElements(ContainSubstring(`"error"="no gossip key found yet"`)))
+	})
 }
