@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/go-logr/logr"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/dynamic"
@@ -103,8 +104,8 @@ func (c *Cluster) Exec(namespace, pod string, command ...string) (io.WriteCloser
 	fromCommand, out := io.Pipe()
 	stderr := &strings.Builder{}
 	go func() {
-		err := e.StreamWithContext(context.Background(),
-			remotecommand.StreamOptions{Stdin: in, Stdout: out, Stderr: stderr})
+		quiet := logr.NewContext(context.Background(), logr.Discard()) // client-go would log a broken stream
+		err := e.StreamWithContext(quiet, remotecommand.StreamOptions{Stdin: in, Stdout: out, Stderr: stderr})
 		if text := strings.TrimSpace(stderr.String()); text != "" {
 			err = errors.New(text)
 		}

@@ -45,6 +45,7 @@ type observation struct {
 // second Ctrl-C then exits at once.
 func (t *terminal) observe(ctx context.Context, stopSignals func(), o *observeOptions, c observe.Cluster) error {
 	x := &observation{terminal: t, o: o, reader: observe.Reader{Cluster: c}}
+	x.reader.KeepWaiting = x.keepWaiting
 	if o.save != "" { // fail now, and not after an hour of watching
 		f, err := os.CreateTemp(filepath.Dir(o.save), ".towtank-seen-")
 		if err != nil {
@@ -79,6 +80,16 @@ func (t *terminal) observe(ctx context.Context, stopSignals func(), o *observeOp
 		}
 	}
 	return x.save(answers)
+}
+
+// keepWaiting reports whether to wait for a node that is slow to answer, and says so. A watch goes on without the node,
+// and reads it later. A saved file, however, needs the node's counts from the start.
+func (x *observation) keepWaiting(node string) bool {
+	if x.o.watches() && x.o.save == "" {
+		return false
+	}
+	fmt.Fprintf(x.err, "waiting for node %s\n", node)
+	return true
 }
 
 // readObjects reads the cluster's Kubernetes objects into x.objects. After an error, the previous objects stay in
@@ -198,6 +209,9 @@ func (x *observation) addAnswer(a observe.Answer, now time.Time) {
 	if a.Joined {
 		fmt.Fprintf(x.err, "node %s is new, and is read from now on\n", a.Node)
 		x.reportIncomplete(a.Node, "it appeared during the watch")
+	}
+	if a.Resumed {
+		fmt.Fprintf(x.err, "node %s is read from now on\n", a.Node)
 	}
 	if a.Interrupted {
 		fmt.Fprintf(x.err, "node %s has stopped recording for some time\n", a.Node)

@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/go-logr/logr"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -104,8 +105,19 @@ func (s *Source) stream(ctx context.Context, agent *corev1.Pod, out io.Writer, c
 		return err
 	}
 	var stderr lockedBuffer
-	if err = e.StreamWithContext(ctx, remotecommand.StreamOptions{Stdout: out, Stderr: &stderr}); ctx.Err() != nil {
+	// client-go logs every stream that breaks, and does not notice the end of ctx while it waits for the kubelet.
+	quiet := logr.NewContext(ctx, logr.Discard())
+	done := make(chan error, 1)
+	go func() { done <- e.StreamWithContext(quiet, remotecommand.StreamOptions{Stdout: out, Stderr: &stderr}) }()
+	select {
+	case err = <-done:
+	case <-ctx.Done():
+	}
+	if ctx.Err() != nil {
 		return ctx.Err()
+	}
+	if _, cause, found := strings.Cut(fmt.Sprint(err), "error dialing backend: "); found {
+		return errors.New("the API server does not reach its kubelet: " + cause)
 	}
 	if text := strings.TrimSpace(string(stderr.Bytes())); err != nil && text != "" {
 		err = errors.New(text)

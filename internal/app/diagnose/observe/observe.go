@@ -8,6 +8,7 @@
 package observe
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -41,6 +42,8 @@ const (
 	streamDuration = 30 * time.Second
 	// retryInterval is the delay before a failed node is read again. It is also how often a watch looks for new nodes.
 	retryInterval = 2 * time.Second
+	// patience is how long Query waits for a node, after another node has answered, before it treats the node as slow.
+	patience = 2 * time.Second
 )
 
 // Answer is the result of querying one node's agent for connections: either a page of records or counts, or an error.
@@ -54,14 +57,21 @@ type Answer struct {
 	Interrupted bool
 	// Joined is set for the first page from a node that appeared during a watch.
 	Joined bool
+	// Resumed is set for the first page from a node after an error.
+	Resumed bool
 }
 
 // Reader reads connection records from the agents of a cluster. It remembers its position on each node, so that it can
 // continue without repeating a record. It is not safe for concurrent use.
 type Reader struct {
-	Cluster        Cluster
+	Cluster Cluster
+	// KeepWaiting, if set, is called when a node is slow to answer Query. If it returns false, Query gives up on that
+	// node. Calls are never concurrent.
+	KeepWaiting func(node string) bool
+
 	mu             sync.Mutex
-	lastPageByNode map[string]flowrecord.Page // without records and counts
+	lastPageByNode map[string]flowrecord.Page  // without records and counts
+	missedByNode   map[string]flowrecord.Query // the latest Query, for each node that has not answered it
 	nodes          []string
 }
 
@@ -113,24 +123,65 @@ func (r *Reader) read(
 func (r *Reader) Query(ctx context.Context, nodes []string, q flowrecord.Query) []Answer {
 	answers := make([]Answer, len(nodes))
 	slots := make(chan struct{}, maxConcurrentNodes)
+	anyAnswered := make(chan struct{})
+	noteAnswer := sync.OnceFunc(func() { close(anyAnswered) })
 	var all sync.WaitGroup
 	for i, node := range nodes {
 		slots <- struct{}{}
 		all.Go(func() {
 			defer func() { <-slots }()
-			answers[i] = Answer{Node: node, Err: errors.New("its agent gave no answer")}
-			if err := r.read(ctx, node, q, 0, func(a Answer) { answers[i] = a }); err != nil {
-				answers[i] = Answer{Node: node, Err: err}
+			ctx, cancel := context.WithCancelCause(ctx)
+			defer cancel(nil)
+			all.Go(func() {
+				if r.givesUp(ctx, node, anyAnswered) {
+					cancel(errSlow)
+				}
+			})
+			answers[i] = r.queryNode(ctx, node, q)
+			if answers[i].Err == nil {
+				noteAnswer()
 			}
 		})
 	}
 	all.Wait()
+	r.missedByNode = map[string]flowrecord.Query{}
+	for _, a := range answers {
+		if a.Err != nil {
+			r.missedByNode[a.Node] = q
+		}
+	}
 	return answers
 }
 
+var errSlow = errors.New("it has not answered yet")
+
+func (r *Reader) queryNode(ctx context.Context, node string, q flowrecord.Query) Answer {
+	answer := Answer{Node: node, Err: errors.New("its agent gave no answer")}
+	if err := r.read(ctx, node, q, 0, func(a Answer) { answer = a }); err != nil {
+		return Answer{Node: node, Err: cmp.Or(context.Cause(ctx), err)}
+	}
+	return answer
+}
+
+// givesUp waits until the node is slow, and reports whether Query should stop waiting for it. It returns false as soon
+// as ctx is done. No node is slow until anyAnswered is closed, because the delay may be on the way to all of them.
+func (r *Reader) givesUp(ctx context.Context, node string, anyAnswered <-chan struct{}) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-anyAnswered:
+	}
+	if r.KeepWaiting == nil || !sleep(ctx, patience) {
+		return false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return !r.KeepWaiting(node)
+}
+
 // Follow streams pages of connection records from all nodes, including nodes that appear later. A failing node is
-// retried, and only the first of its consecutive errors is sent. The caller must read the channel until it is closed,
-// which happens after ctx is done.
+// retried, and only the first of its consecutive errors is sent, unless Query has returned one.
+// The caller must read the channel until it is closed, which happens after ctx is done.
 func (r *Reader) Follow(ctx context.Context) <-chan Answer {
 	answers := make(chan Answer)
 	go func() {
@@ -143,7 +194,7 @@ func (r *Reader) Follow(ctx context.Context) <-chan Answer {
 		for _, node := range r.nodes {
 			all.Go(func() { r.follow(ctx, node, false, answers) })
 		}
-		for waitToRetry(ctx) {
+		for sleep(ctx, retryInterval) {
 			followed := len(r.nodes)
 			for _, node := range r.Nodes()[followed:] {
 				all.Go(func() { r.follow(ctx, node, true, answers) })
@@ -154,9 +205,16 @@ func (r *Reader) Follow(ctx context.Context) <-chan Answer {
 }
 
 func (r *Reader) follow(ctx context.Context, node string, joined bool, answers chan<- Answer) {
-	for failing := false; ctx.Err() == nil; {
-		err := r.read(ctx, node, flowrecord.Query{Watch: true}, streamDuration, func(a Answer) {
+	missed, failing := r.missedByNode[node]
+	q := flowrecord.Query{Watch: true, Last: missed.Last} // a late node gets the same limit on earlier records
+	for ctx.Err() == nil {
+		err := r.read(ctx, node, q, streamDuration, func(a Answer) {
+			if q.Last != 0 {
+				a.Lost = 0 // these losses are older than the watch
+				q.Last = 0
+			}
 			a.Joined = joined
+			a.Resumed = failing && !joined
 			failing = false
 			joined = false
 			answers <- a
@@ -168,16 +226,16 @@ func (r *Reader) follow(ctx context.Context, node string, joined bool, answers c
 			answers <- Answer{Node: node, Err: err}
 		}
 		failing = true
-		waitToRetry(ctx)
+		sleep(ctx, retryInterval)
 	}
 }
 
-// waitToRetry waits for retryInterval. It returns false if ctx is done first.
-func waitToRetry(ctx context.Context) bool {
+// sleep waits for the duration d. It returns false if ctx is done first.
+func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-ctx.Done():
 		return false
-	case <-time.After(retryInterval):
+	case <-time.After(d):
 		return true
 	}
 }
