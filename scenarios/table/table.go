@@ -2,6 +2,7 @@
 package table
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -38,7 +39,7 @@ var columnsByKind = map[kube.Kind]columns{
 	kube.KindService:       columnsFor("TYPE\tCLUSTER-IP\tEXTERNAL-IP\tPORT(S)\tSELECTOR", serviceRow),
 	kube.KindEndpointSlice: columnsFor("ADDRESSTYPE\tPORTS\tENDPOINTS", endpointSliceRow),
 	kube.KindNode:          columnsFor("STATUS\tINTERNAL-IP\tPOD-CIDR\tLABELS", nodeRow),
-	kube.KindEgress:        columnsFor("EGRESSIP\tNODE\tMESSAGE", egressRow),
+	kube.KindEgress:        columnsFor("EGRESSIP\tNODE\tMESSAGE\tPROBLEM", egressRow),
 	kube.KindExternalIPPool: columnsFor("TOTAL\tUSED", func(p *v1beta1.ExternalIPPool) []any {
 		return []any{p.Status.Usage.Total, p.Status.Usage.Used}
 	}),
@@ -203,6 +204,7 @@ func nodeRow(n *corev1.Node) []any {
 	return []any{status, strings.Join(ips, ","), strings.Join(n.Spec.PodCIDRs, ","), formatLabels(n.Labels)}
 }
 
+// egressRow returns the cells of an Egress. The last one matches the column PROBLEM that the CRD defines for kubectl.
 func egressRow(e *v1beta1.Egress) []any {
 	message := ""
 	for _, c := range e.Status.Conditions {
@@ -210,7 +212,23 @@ func egressRow(e *v1beta1.Egress) []any {
 			message = c.Message
 		}
 	}
-	return []any{strings.Join(e.IPs(), ","), strings.Join(e.Status.Holders(), ","), message}
+	return []any{strings.Join(e.IPs(), ","), strings.Join(e.Status.Holders(), ","), message, egressProblem(e)}
+}
+
+// egressProblem returns the first warning of an Egress, or else the reason of its first false condition, or else the
+// reason why it is unused.
+func egressProblem(e *v1beta1.Egress) string {
+	var warning, failure, unused string
+	for _, c := range e.Status.Conditions {
+		warning = cmp.Or(warning, c.Warning)
+		if c.Status == corev1.ConditionFalse {
+			failure = cmp.Or(failure, c.Reason)
+		}
+		if c.Type == v1beta1.Unused {
+			unused = c.Reason
+		}
+	}
+	return cmp.Or(warning, failure, unused)
 }
 
 // Empty is the text that Objects and Events return for an empty list.
