@@ -146,6 +146,9 @@ func realCluster(t *testing.T, scenario string) (*bundle.Source, *[]string) {
 			return []byte("for people\n"), nil
 		}
 		read = append(read, agent.Spec.NodeName)
+		if !w.Node(agent.Spec.NodeName).Up() {
+			return nil, errors.New("no route to host")
+		}
 		if agent.Spec.NodeName == "n3" {
 			return nil, errors.New("towtank-agent: unknown flag: --json")
 		}
@@ -158,7 +161,7 @@ func snapshotOf(w *sim.World, node string) *snapshot.Node {
 	n := w.Node(node)
 	s := &snapshot.Node{
 		Version: version.Source(), Features: datapath.Features{Datapath: "system"},
-		Members: boundary.MembersEvent{Alive: []string{"n1", "n2", "n3"}, Joined: true},
+		Members: boundary.MembersEvent{Joined: true},
 		Config: config.Config{
 			SharedSettings: w.Options().SharedSettings,
 			NodeName:       n.Name(), TransportV4: netip.PrefixFrom(n.Transport(false), 16), PodCIDRs: n.PodCIDRs(),
@@ -169,6 +172,18 @@ func snapshotOf(w *sim.World, node string) *snapshot.Node {
 		},
 	}
 	s.Config.Defaults()
+	s.Config.NoFailback = w.Options().NoFailback
+	for _, other := range w.Nodes() {
+		if other.Up() {
+			s.Members.Alive = append(s.Members.Alive, other.Name())
+		}
+		for _, a := range other.Netns().Link(sim.Uplink).Addresses() {
+			if other.Up() && a.Addr().Is4() && a.Addr() != other.Transport(false) {
+				s.Members.Claims = append(s.Members.Claims,
+					boundary.Claim{IP: a.Addr(), Holder: other.Name(), Term: 1, Revision: 1})
+			}
+		}
+	}
 	for _, p := range n.Switch().Ports() {
 		s.Ports = append(s.Ports, datapath.PortEvent{Name: p.Name, OFPort: p.OFPort, Up: p.Up})
 	}

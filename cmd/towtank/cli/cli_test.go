@@ -215,7 +215,7 @@ func TestStatusOfCalls(t *testing.T) {
 		{[]string{"run", "--seed", "x", path}, 2, "seed"},
 		{[]string{"run", "--events", "e", path, path}, 2, "--events: want one scenario file, found 2"},
 		{[]string{"rum", path}, 2, `unknown command "rum"; did you mean "run"?`},
-		{[]string{"trace", path, "default/client"}, 2, "usage: towtank trace FILE FROM TO"},
+		{[]string{"trace", path, "default/client"}, 2, "usage: towtank trace [FILE] FROM TO"},
 		{[]string{"trace", path, "default/client", "-"}, 2, "redirection"},
 		{[]string{"trace", path, "default/client", "exd"}, 2, `did you mean "ext"?`},
 		{[]string{"trace", path, "default/ghost", "ext"}, 2, "default/ghost"},

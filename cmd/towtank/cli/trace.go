@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -23,9 +24,7 @@ func newTrace(t *terminal) *cobra.Command {
 	cluster := clusterOptions{}
 	detail := traceDetail{}
 	// real reports whether the trace uses a real cluster instead of a file.
-	real := func(args []string) bool {
-		return cluster != clusterOptions{} || (isKubectlPlugin() && !beginsWithFile(args))
-	}
+	real := func(args []string) bool { return cluster != clusterOptions{} || omitsFile(args) }
 	words := func(args []string) []string {
 		if real(args) {
 			args = append([]string{"the cluster"}, args...)
@@ -33,17 +32,17 @@ func newTrace(t *terminal) *cobra.Command {
 		return traceWords(args)
 	}
 	c := &cobra.Command{
-		Use:   "trace FILE FROM TO[:PORT[/PROTO]] [sport=N] [size=N] [df] [family=v4|v6] [next=N]",
+		Use:   "trace [FILE] FROM TO[:PORT[/PROTO]] [sport=N] [size=N] [df] [family=v4|v6] [next=N]",
 		Short: "Show the path of one packet, and why it was dropped",
 		Long: `Run a scenario, then send one packet and print every table, flow, rule and route on its path, node
 by node. Each flow is shown with the Kubernetes object that it belongs to. The last line is the
 verdict; for a drop, it says where and why. --brief prints one line for each machine. FILE may
 also be manifests or a bundle, as for towtank try, and FROM and TO may then name workloads.
 
-To trace in a real cluster, leave out FILE and give --kubeconfig or --context, or run kubectl
-towtank trace. No real packet is sent: trace reads the current flows of the nodes on the path and
-simulates the packet. It also reports where these nodes differ from what their agents should have
-written, and whether that changes the verdict.
+Without FILE, trace uses the real cluster of the current context, or of --kubeconfig and --context.
+No real packet is sent: trace reads the current flows of the nodes on the path and simulates the
+packet. It also reports where these nodes differ from what their agents should have written, and
+whether that changes the verdict.
 
 Write FROM and TO as in a probe: default/client, svc/default/web:80, ext, node/n1, lb/default/web,
 [fd00::1]:80, ext/icmp. You may put '->' between them, in quotes so that the shell does not
@@ -58,15 +57,11 @@ file's changes; 3 no cluster, no agent, or missing permissions.`,
   towtank trace builtin:tour/first.scenario default/client svc/default/web sport=40001
   towtank trace --line 16 builtin:tour/first.scenario default/client svc/default/web:80/tcp
   towtank trace builtin:tour/first.scenario 'default/client -> ext:53/udp'
-  towtank trace --context staging shop/web-0 svc/shop/db
+  towtank trace shop/web-0 svc/shop/db
   towtank trace --context staging -n shop web-0 db:5432
   towtank trace --context staging 203.0.113.7 lb/shop/web`,
 		Args: func(cmd *cobra.Command, args []string) error {
-			if err := requireArgs(cmd, words(args), 3); err != nil {
-				return invalidf("%w; in a real cluster: towtank trace --context NAME FROM TO, "+
-					"or kubectl towtank trace FROM TO", err)
-			}
-			return nil
+			return requireArgs(cmd, words(args), 3)
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := o.checkLine(cmd); err != nil {
@@ -75,7 +70,7 @@ file's changes; 3 no cluster, no agent, or missing permissions.`,
 			if !real(args) {
 				return t.trace(cmd.Context(), &o, nil, detail, words(args))
 			}
-			if beginsWithFile(args) || o.line > 0 {
+			if (beginsWithFile(args) && !omitsFile(args)) || o.line > 0 {
 				return invalidf("%s: found FILE or --line beside a real cluster, allowed: FROM TO", cmd.CommandPath())
 			}
 			s, err := cluster.open(cmd.Context())
@@ -95,6 +90,23 @@ file's changes; 3 no cluster, no agent, or missing permissions.`,
 	c.Flags().BoolVar(&detail.brief, "brief", false, "print one line for each machine on the path, without flows")
 	c.MarkFlagsMutuallyExclusive("all", "brief")
 	return c
+}
+
+// omitsFile reports whether the arguments of towtank trace are only FROM, TO and options. It is false if the first one
+// is clearly a file, so that a forgotten TO does not select a cluster. A directory does not count, because directories
+// are often named like workloads.
+func omitsFile(args []string) bool {
+	words := traceWords(append([]string{""}, args...))[1:]
+	isOption := func(word string) bool { return word == "df" || strings.Contains(word, "=") }
+	if len(words) < 2 || (len(words) > 2 && !isOption(words[2])) {
+		return false
+	}
+	first := args[0]
+	info, err := os.Stat(first)
+	isFile := err == nil && !info.IsDir()
+	hasFileSyntax := first == stdin || strings.HasSuffix(first, "/") || strings.Contains(first, "://") ||
+		slices.Contains(inputExtensions, filepath.Ext(first))
+	return !isFile && !hasFileSyntax
 }
 
 // beginsWithFile reports whether the arguments of towtank trace have the form FILE FROM TO, as opposed to FROM TO. FILE

@@ -94,7 +94,11 @@ func (c *Cluster) Egresses() (withoutANode, withoutAPod []string) {
 	pods := list[corev1.Pod](c.Objects, kube.KindPod)
 	for _, eg := range list[v1beta1.Egress](c.Objects, kube.KindEgress) {
 		i := slices.IndexFunc(pods, func(p *corev1.Pod) bool { return !p.Spec.HostNetwork && c.selects(eg, p) })
+		onHost := slices.IndexFunc(pods, func(p *corev1.Pod) bool { return p.Spec.HostNetwork && c.selects(eg, p) })
 		switch {
+		case i < 0 && onHost >= 0:
+			withoutAPod = append(withoutAPod, fmt.Sprintf("Egress %s applies to no Pod: it selects only Pods with "+
+				"hostNetwork, such as %s, and they leave with their node's address", eg.Name, objectKey(pods[onHost])))
 		case i < 0:
 			why := c.explainUnmatchedSelector(eg)
 			withoutAPod = append(withoutAPod, fmt.Sprintf("Egress %s applies to no Pod%s", eg.Name, why))

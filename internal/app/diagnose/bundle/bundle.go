@@ -5,7 +5,8 @@
 //   - write.go writes the archive (FILE.tar.gz), and read.go loads it as a Bundle. For towtank trace, Source.Read
 //     returns a Bundle without an archive.
 //   - compare.go compares each node with a dry run of its agent.
-//   - plan.go builds a scenario that has the real container IDs and port numbers.
+//   - plan.go builds a scenario that has the real container IDs and port numbers, and down.go finds the dead
+//     nodes.
 //
 // docs/reference/trace.md describes the archive format.
 package bundle

@@ -42,7 +42,9 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 	var running *config.Config                            // of the first node that was read
 	annotationsByObject := map[string]map[string]string{} // by kind and key, as returned by idOf
 	versions := map[string][]string{}
+	alive := liveness{isUp: map[string]bool{}}
 	for _, name := range slices.Sorted(maps.Keys(b.snapshotByNode)) {
+		alive.isUp[name] = true
 		n, err := parseNode(b.snapshotByNode[name])
 		var found []plan.Difference
 		if err == nil {
@@ -59,6 +61,7 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 				real.Datapath = lang.Kernel
 			}
 		}
+		alive.add(n)
 		real.Compared = append(real.Compared, name)
 		real.Differences = append(real.Differences, found...)
 		if n.Config.NetworkPolicy != config.PolicyEnforce {
@@ -83,8 +86,11 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 		doubt("%s runs release %s, and is compared with what %s writes", strings.Join(versions[release], ", "), release,
 			version.Release)
 	}
-	real.Unread = slices.DeleteFunc(slices.Sorted(maps.Keys(cluster.Nodes)),
-		func(n string) bool { return slices.Contains(real.Compared, n) })
+	real.Down = alive.downNodes(cluster)
+	real.Unread = slices.DeleteFunc(slices.Sorted(maps.Keys(cluster.Nodes)), func(name string) bool {
+		isNode := func(d plan.DownNode) bool { return d.Name == name }
+		return slices.Contains(real.Compared, name) || slices.ContainsFunc(real.Down, isNode)
+	})
 	if b.Mode.Simulate == plan.EnforceAlways {
 		real.Differences = nil
 	}

@@ -11,13 +11,15 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/internal/agent/egressuse"
+	"towtank/internal/app/try/lists"
 	"towtank/internal/lib/escape"
+	"towtank/scenarios/lang"
 	"towtank/scenarios/reason"
 	"towtank/sim"
 	"towtank/sim/kube"
 )
 
-// maxIdleEgresses limits the notes about Egresses that select no Pod.
+// maxIdleEgresses limits the notes about Egresses that do not apply.
 const maxIdleEgresses = 3
 
 // explainEgresses adds notes about the Egresses that do not give the traced connection their address, if it goes from a
@@ -27,18 +29,15 @@ func (x *preparation) explainEgresses() {
 	if err != nil || f.From == nil || !x.isEgressDestination(f.To) {
 		return
 	}
-	namespace, name, _ := strings.Cut(f.From.Pod, "/")
-	pod := get[*corev1.Pod](x.world, kube.KindPod, namespace, name)
+	pod := x.clientPod(f)
 	sent, err := x.live.Try(x.probe)
 	if pod == nil || err != nil {
 		return
 	}
-	matching := x.egressesFor(pod, f.To)
+	selecting := x.egressesSelecting(pod)
+	matching := x.matchingEgresses(selecting, pod, f.To)
 	if len(matching) == 0 {
-		_, withoutPods := (&reason.Cluster{Objects: x.world.Kube}).Egresses()
-		for _, text := range withoutPods[:min(len(withoutPods), maxIdleEgresses)] {
-			x.note("%s", text)
-		}
+		x.explainNoEgress(selecting, pod, f.To)
 	}
 	var used *v1beta1.Egress
 	for _, e := range matching {
@@ -57,25 +56,105 @@ func (x *preparation) explainEgresses() {
 	}
 }
 
-// isEgressDestination reports whether Egresses can apply to connections to the address ip.
+// isEgressDestination reports whether the address ip is outside the cluster.
 func (x *preparation) isEgressDestination(ip netip.Addr) bool {
-	if slices.ContainsFunc(x.world.Options().ExceptCIDRs, func(p netip.Prefix) bool { return p.Contains(ip) }) {
-		return false
-	}
 	ofHost := func(h *sim.External) bool { return h.Addr(ip.Is6()) == ip }
 	return ip.IsValid() && (x.isOutside(ip) || slices.ContainsFunc(x.world.Externals(), ofHost))
 }
 
-// egressesFor returns the Egresses that match the Pod and the destination, in the order of their precedence.
-func (x *preparation) egressesFor(pod *corev1.Pod, to netip.Addr) []*v1beta1.Egress {
+// clientPod returns the Pod that opens the connection f, or nil. A Pod with hostNetwork sends as its node, so only the
+// request names it.
+func (x *preparation) clientPod(f sim.Flow) *corev1.Pod {
+	namespace, name, _ := strings.Cut(f.From.Pod, "/")
+	if from := x.probe.From; from.Kind == lang.AddrPod {
+		namespace, name = from.Namespace, from.Name
+	}
+	return get[*corev1.Pod](x.world, kube.KindPod, namespace, name)
+}
+
+// egressesSelecting returns the Egresses whose selectors match the Pod, even if the Pod has hostNetwork.
+func (x *preparation) egressesSelecting(pod *corev1.Pod) []*v1beta1.Egress {
 	namespace := get[*corev1.Namespace](x.world, kube.KindNamespace, "", pod.Namespace)
-	matching := slices.DeleteFunc(list[*v1beta1.Egress](x.world, kube.KindEgress), func(e *v1beta1.Egress) bool {
-		return namespace == nil || !egressuse.Selects(e, pod, namespace.Labels) || egressuse.MatchLength(e, to) < 0
+	ordinary := egressuse.Trim(pod)
+	ordinary.Spec.HostNetwork = false
+	return slices.DeleteFunc(list[*v1beta1.Egress](x.world, kube.KindEgress), func(e *v1beta1.Egress) bool {
+		return namespace == nil || !egressuse.Selects(e, ordinary, namespace.Labels)
 	})
+}
+
+// matchingEgresses returns the selecting Egresses that apply to the Pod's connections to the given destination, in the
+// order of their precedence.
+func (x *preparation) matchingEgresses(selecting []*v1beta1.Egress, pod *corev1.Pod, to netip.Addr) []*v1beta1.Egress {
+	matching := slices.DeleteFunc(slices.Clone(selecting),
+		func(e *v1beta1.Egress) bool { return x.whyNotApplied(e, pod, to) != "" })
 	slices.SortFunc(matching, func(a, b *v1beta1.Egress) int {
 		return cmp.Or(egressuse.MatchLength(b, to)-egressuse.MatchLength(a, to), egressuse.CompareAge(a, b))
 	})
 	return matching
+}
+
+// explainNoEgress adds notes on why no Egress applies to the Pod's connections to the given destination. If none
+// selects the Pod, it names the Egresses that select no Pod at all, because their selectors may be mistyped.
+func (x *preparation) explainNoEgress(selecting []*v1beta1.Egress, pod *corev1.Pod, to netip.Addr) {
+	var notes []string
+	for _, e := range selecting {
+		notes = append(notes, fmt.Sprintf("Egress %s selects %s/%s, but %s.", e.Name, pod.Namespace, pod.Name,
+			x.whyNotApplied(e, pod, to)))
+	}
+	if notes == nil && !pod.Spec.HostNetwork && !x.isExcepted(to) {
+		_, notes = (&reason.Cluster{Objects: x.world.Kube}).Egresses()
+	}
+	x.Notes = append(x.Notes, notes[:min(len(notes), maxIdleEgresses)]...)
+}
+
+// whyNotApplied returns a clause that says why the Egress e, which selects the Pod, does not apply to its connections
+// to the given destination. It returns "" if e applies.
+func (x *preparation) whyNotApplied(e *v1beta1.Egress, pod *corev1.Pod, to netip.Addr) string {
+	switch {
+	case pod.Spec.HostNetwork:
+		return "no Egress applies to a Pod with hostNetwork"
+	case x.isExcepted(to):
+		return fmt.Sprintf("%s is in the agents' setting exceptCIDRs", to)
+	case egressuse.MatchLength(e, to) >= 0:
+		return ""
+	}
+	addresses := v1beta1.EgressStatus{EgressIPs: e.IPs()}
+	if _, hasFamily := addresses.IPOf(to.Is6()); !hasFamily && len(e.IPs()) > 0 {
+		return fmt.Sprintf("it has no address in the IP family of %s", to)
+	}
+	var entries []string
+	for _, entry := range e.Spec.To {
+		text := entry.CIDR
+		if len(entry.Except) > 0 {
+			text += " except " + strings.Join(entry.Except, " and ")
+		}
+		entries = append(entries, text)
+	}
+	return fmt.Sprintf("its spec.to does not include %s: it has %s", to, lists.Summarize(entries))
+}
+
+func (x *preparation) isExcepted(ip netip.Addr) bool {
+	return slices.ContainsFunc(x.world.Options().ExceptCIDRs, func(p netip.Prefix) bool { return p.Contains(ip) })
+}
+
+// compareHolders reports if the simulation has the Egress e on other nodes than the real status. With a real cluster,
+// the real holders are then read, and the verdict is unknown. The argument works is as for checkEgress.
+func (x *preparation) compareHolders(e *v1beta1.Egress, real *v1beta1.EgressStatus, works bool) {
+	holders := slices.Sorted(slices.Values(real.Holders()))
+	simulated := slices.Sorted(slices.Values(e.Status.Holders()))
+	if slices.Equal(holders, simulated) {
+		return
+	}
+	names := func(nodes []string) string { return escape.Line(cmp.Or(strings.Join(nodes, ", "), "no node")) }
+	switch {
+	case x.plan.Real.IsSet():
+		x.Nodes = append(x.Nodes, holders...)
+		x.Unknown = fmt.Sprintf("in the cluster, Egress %s is on %s, but the simulated agents put it on %s", e.Name,
+			names(holders), names(simulated))
+	case works && len(holders) > 0:
+		x.note("In the cluster, Egress %s is on %s, so its packets leave from there. The simulation chose %s.",
+			e.Name, names(holders), names(simulated))
+	}
 }
 
 // checkEgress reports the problem that the Pod has with the simulated Egress e, if any. It prefers the status in the
@@ -85,12 +164,10 @@ func (x *preparation) checkEgress(e *v1beta1.Egress, pod *corev1.Pod, works bool
 	if x.plan != nil {
 		real = x.plan.EgressStatuses[e.Name]
 	}
-	status := cmp.Or(real, &e.Status)
-	holders := status.Holders()
-	if works && len(holders) > 0 && !slices.Equal(holders, e.Status.Holders()) {
-		x.note("In the cluster, Egress %s is on %s, so its packets leave from there. The simulation chose %s.",
-			e.Name, escape.Line(strings.Join(holders, ", ")), strings.Join(e.Status.Holders(), ", "))
+	if real != nil {
+		x.compareHolders(e, real, works)
 	}
+	status := cmp.Or(real, &e.Status)
 	problem, found := problemOf(status, pod.Spec.NodeName)
 	text := escape.Line(fmt.Sprintf("Egress %s reports %s: %s", e.Name, problem.Reason, problem.Message))
 	simulated, _ := problemOf(&e.Status, pod.Spec.NodeName)

@@ -108,6 +108,9 @@ func Prepare(live *scenarios.Live, p *plan.Plan, r Request) (Prepared, error) {
 	for _, setting := range p.Unsimulated {
 		x.note("Assumed: %s.", setting.Text)
 	}
+	for _, down := range p.Real.Down {
+		x.note("Assumed: %s.", down)
+	}
 	if err := x.lookUpTarget(); err != nil {
 		return x.Prepared, fmt.Errorf("%s: %w", r.Command(), err)
 	}
@@ -167,14 +170,14 @@ func (x *preparation) checkLoopbackHostPort(f sim.Flow) {
 }
 
 // maxUnreadyNodes limits the extra nodes that the function Nodes returns for a connection that got no reply. These are
-// the nodes that run a client or target Pod that is not ready.
+// the nodes of a client or target Pod that is not ready, or whose node is down.
 const maxUnreadyNodes = 8
 
 // Nodes returns the sorted names of the nodes whose switches processed a packet of the connection p. It reads them from
 // traceLines, the trace of that connection in the running simulation, live.
 //
 // If gotReply is false, the result also includes up to maxUnreadyNodes nodes that run a client or target Pod that is
-// not ready. The switches of these nodes may be the reason why the connection got no reply.
+// not ready, or that are down. These nodes may be the reason why the connection got no reply.
 func Nodes(live *scenarios.Live, p lang.Probe, traceLines []scenarios.TraceLine, gotReply bool) []string {
 	visited := map[string]bool{}
 	unready := map[string]bool{}
@@ -186,7 +189,8 @@ func Nodes(live *scenarios.Live, p lang.Probe, traceLines []scenarios.TraceLine,
 	}
 	if !gotReply {
 		for _, pod := range podsAtEnds(live, p) {
-			if !isReady(pod) && pod.Spec.NodeName != "" && len(unready) < maxUnreadyNodes {
+			n := live.World().Node(pod.Spec.NodeName)
+			if n != nil && (!isReady(pod) || !n.Up()) && len(unready) < maxUnreadyNodes {
 				unready[pod.Spec.NodeName] = true
 			}
 		}

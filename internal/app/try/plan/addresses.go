@@ -3,7 +3,6 @@ package plan
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -260,52 +259,6 @@ func (p *Plan) keepPodAddresses(n *node) {
 			pod.ensureMap("metadata", "annotations")[kubelet.AddressesAnnotation] = strings.Join(texts, ",")
 		}
 	}
-}
-
-// chooseFamilies returns the IP families of the simulated cluster, and sets the scenario's option "ip" to match. The
-// first matching rule applies:
-//   - IPv6 only, if no node has IPv4, and either a node has IPv6 or the agents' settings have only IPv6 networks.
-//   - Dual-stack, if the agents' settings, a Pod CIDR or an object such as a Service uses IPv6.
-//   - IPv4 only.
-func (p *Plan) chooseFamilies() []int {
-	has := func(family int) bool {
-		return slices.ContainsFunc(p.nodes,
-			func(n *node) bool { return n.addresses[family].IsValid() || n.podCIDRs[family].IsValid() })
-	}
-	onlyV6Configured := p.configuredFamilies[v6] && !p.configuredFamilies[v4]
-	switch {
-	case !has(v4) && (has(v6) || onlyV6Configured):
-		p.options = append(p.options, lang.Setting{Key: "ip", Value: "v6"})
-		return []int{v6}
-	case p.configuredFamilies[v6],
-		slices.ContainsFunc(p.nodes, func(n *node) bool { return n.podCIDRs[v6].IsValid() }),
-		slices.ContainsFunc(p.kept, func(o *object) bool {
-			return o.pod() == nil && !o.is(kube.KindNode) && usesIPv6(o.Fields["spec"])
-		}):
-		p.options = append(p.options, lang.Setting{Key: "ip", Value: "dual"})
-		return []int{v4, v6}
-	}
-	for _, n := range p.nodes {
-		n.addresses[v6] = netip.Addr{}
-	}
-	return []int{v4}
-}
-
-// usesIPv6 reports whether a decoded JSON value contains, at any depth, an IPv6 address or CIDR, or the string "IPv6"
-// or "RequireDualStack".
-func usesIPv6(part any) bool {
-	switch v := part.(type) {
-	case map[string]any:
-		return slices.ContainsFunc(slices.Collect(maps.Values(v)), usesIPv6)
-	case []any:
-		return slices.ContainsFunc(v, usesIPv6)
-	case string:
-		text, _, _ := strings.Cut(v, "/")
-		isAddress := strings.Contains(text, ":") && len(parseAddrs(text)) > 0
-		return isAddress || v == string(corev1.IPv6Protocol) ||
-			v == string(corev1.IPFamilyPolicyRequireDualStack)
-	}
-	return false
 }
 
 func rangesOf(pool *object) (out addrRanges) {

@@ -110,13 +110,12 @@ func (p *Plan) staticHolder(egress *object, ip netip.Addr) *node {
 // keepEgressStatuses fills in p.EgressStatuses. It keeps none if the input changes a pool or a Node, because that may
 // correct what the statuses report.
 func (p *Plan) keepEgressStatuses() {
-	isChange := func(o *object) bool { return o.is(kube.KindExternalIPPool, kube.KindNode) && !o.live }
-	if slices.ContainsFunc(p.all, isChange) {
+	if p.changesPlacement() {
 		return
 	}
 	p.EgressStatuses = map[string]*v1beta1.EgressStatus{}
 	for _, o := range p.kept {
-		if o.is(kube.KindEgress) && o.live && o.Map("status") != nil {
+		if o.is(kube.KindEgress) && o.live && (o.Map("status") != nil || p.Real.IsSet()) {
 			p.EgressStatuses[o.name] = decodeAs[v1beta1.EgressStatus](o.Map("status"))
 		}
 	}

@@ -40,7 +40,7 @@ type foldAnalysis struct {
 	local map[*object]locality
 	// referencedIPs is the set of addresses that Services, endpoints and Egresses refer to.
 	referencedIPs map[netip.Addr]bool
-	// podFacts has a text for each Pod ID that encodes the Pod's state and the Services that it is configured to dial.
+	// podFacts has a text for each Pod ID that encodes the Pod's state and the Services that it is configured to use.
 	podFacts map[string]string
 }
 

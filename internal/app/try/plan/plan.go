@@ -6,6 +6,18 @@
 //
 //	manifests ─▶ select.go: select the objects ─▶ workloads.go: find the workloads and their listening ports
 //	          ─▶ nodes.go, addresses.go: choose nodes and networks ─▶ scenario.go: write the scenario
+//
+// Terms:
+//   - The input is all manifests that the user has given, including the objects of a bundle or a cluster.
+//   - An ID names an object by its kind, namespace and name, such as "Deployment default/web".
+//   - A live object was read from a cluster, instead of being written by hand.
+//   - A kept object goes into the simulated cluster. The other objects of the input are omitted.
+//   - To fold a large cluster is to simulate only a few Pods of each class. A class is a group of Pods that policies
+//     and Services treat alike.
+//   - A foreign policy belongs to another network plugin, such as Cilium. The simulated agents do not enforce it.
+//   - A need is a Service or a host that appears in the configuration of a container, which probably connects to it.
+//   - An unchecked part of the input may affect the network, but no tested connection shows its effect.
+//   - A holder is the node that has an Egress IP or a load-balancer IP.
 package plan
 
 import (
@@ -56,7 +68,7 @@ type Plan struct {
 	// EgressStatuses has the statuses of the Egresses that come from a cluster, by name.
 	EgressStatuses map[string]*v1beta1.EgressStatus
 	// InputIDs maps the ID of a simulated object to the ID of the input object that it represents, if the two differ.
-	// For example, it maps a ReplicaSet to the Job that it replaces, and a dumped Pod to its top-level owner.
+	// For example, it maps a ReplicaSet to the Job that it replaces, and a live Pod to its top-level owner.
 	InputIDs map[string]string
 	// UnknownEndpoints maps a Service's namespace/name to the reason why it may have endpoints that the input does not
 	// show.
@@ -97,10 +109,12 @@ type Plan struct {
 	networks      []lang.Network
 	// staticAddresses are the scenario steps that add static Egress IPs to nodes.
 	staticAddresses []lang.HostAddress
+	// holderStatuses has, for an Egress or a Service from a cluster, the part of its status that names its holder.
+	holderStatuses map[*object]Fields
 	// operatorResources are custom resources whose Pods an operator creates. unreadReferences are objects, such as
 	// HelmReleases, that refer to manifests which the input lacks.
 	operatorResources, unreadReferences []*object
-	// podStateSteps are the scenario steps that restore the state of dumped Pods: not ready, terminating or not
+	// podStateSteps are the scenario steps that restore the state of live Pods: not ready, terminating or not
 	// started.
 	podStateSteps  []lang.Step
 	podCount       int  // the number of Pods in the cluster; a DaemonSet counts as one
@@ -185,6 +199,9 @@ func buildPlan(real Real, podLimit int, rollout bool, namespace string, files []
 	for _, text := range real.Warnings {
 		p.Findings = append(p.Findings, finding.Finding{Check: finding.BundleIncomplete, Text: text, Key: text})
 	}
+	for _, down := range real.Down {
+		p.assume("%s", down)
+	}
 	var verbatim func() []byte
 	for _, stage := range []func(){
 		func() { p.read(cmp.Or(namespace, "default"), files) },
@@ -202,8 +219,10 @@ func buildPlan(real Real, podLimit int, rollout bool, namespace string, files []
 		p.findUnchecked,
 		p.findUncheckedInEgresses,
 		p.keepEgressStatuses,
+		p.readHolders,
 		p.assignAddresses,
 		p.clean,
+		p.keepHolders,
 		func() { p.fold(podLimit) },
 		func() { p.writeScenario(files[0].Name, verbatim()) },
 	} {

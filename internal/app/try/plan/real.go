@@ -24,8 +24,10 @@ type Real struct {
 	OnLink []netip.Prefix
 	// Served is set if the objects come from towtank serve. Its network is known, so none is assumed for pools.
 	Served bool
-	// Compared are the nodes whose state was read and compared, and Unread are the other nodes.
+	// Compared are the nodes whose state was read and compared, and Unread are the other nodes that are up.
 	Compared, Unread []string
+	// Down are the nodes that the cluster treats as dead. The simulation powers them off.
+	Down []DownNode
 	// Differences are the datapath objects on real nodes that differ from what their agents should have written.
 	Differences []Difference
 	// Answers are the DNS answers that the nodes have stored for rules with domain names.
@@ -79,8 +81,13 @@ type DNSAnswer struct {
 	Name           string
 }
 
-// IsSet reports whether r has data from a real cluster. That is the case if r.Compared or r.Unread lists a node.
-func (r Real) IsSet() bool { return len(r.Compared)+len(r.Unread) > 0 }
+// IsSet reports whether r has data from a real cluster. That is the case if it lists a node.
+func (r Real) IsSet() bool { return len(r.Compared)+len(r.Unread)+len(r.Down) > 0 }
+
+// DownNode is a node of a real cluster that is down. Evidence is a clause that says how that is known.
+type DownNode struct{ Name, Evidence string }
+
+func (d DownNode) String() string { return escape.Line(d.Name + " is down, because " + d.Evidence) }
 
 // Difference describes a datapath object, such as a flow, that is missing, changed or unexpected on a real node.
 type Difference struct {
@@ -93,7 +100,7 @@ type Difference struct {
 	// Release is the agent's release if that differs from this program's. Such an agent may correctly write other
 	// objects.
 	Release string
-	// Simulated is set once the scenario reproduces the difference in the tank.
+	// Simulated is set once the scenario reproduces the difference in the simulated switch.
 	Simulated bool
 }
 

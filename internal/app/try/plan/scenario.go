@@ -160,6 +160,9 @@ func (p *Plan) writeScenario(name string, originalText []byte) {
 		states()
 		do(lang.Settle{})
 	}
+	for _, step := range p.powerOffSteps(f.Options("sim").MemberTimeout) {
+		do(step)
+	}
 	if err := f.Check(); err != nil {
 		p.errs = append(p.errs, err)
 	}

@@ -18,11 +18,11 @@ type World struct {
 	APIServerIPs []netip.Addr
 	// Foreign lists the policies that only other network plugins enforce.
 	Foreign []Foreign
-	// Needs are the Services that containers are configured to dial.
+	// Needs are the Services that containers are configured to connect to.
 	Needs []Need
-	// Hosts are the other host names with a dot, and the IP addresses, that containers are configured to dial.
+	// Hosts are the other host names with a dot, and the IP addresses, that containers are configured to use.
 	Hosts []Need
-	// Dangling are the dialled names that look like Service names, but match no Service in the input.
+	// Dangling are the configured names that look like Service names, but match no Service in the input.
 	Dangling []Need
 	Monitors []Monitor
 	// UsesTCPForDNS is set if any Workload sends its DNS queries over TCP.

@@ -1,0 +1,115 @@
+package plan
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/serviceip"
+	"towtank/internal/agent/settings"
+	"towtank/scenarios/lang"
+	"towtank/sim/kube"
+)
+
+// The node that holds an address from an ExternalIPPool depends on the cluster's history, which a simulation lacks. An
+// agent prefers the node that the status names for an address that has no holder yet. So the simulated Egresses and
+// Services are created with that part of their real status.
+
+// readHolders fills in p.holderStatuses. It must run before clean removes the statuses.
+func (p *Plan) readHolders() {
+	if p.rollout {
+		return
+	}
+	p.holderStatuses = map[*object]Fields{}
+	for _, o := range p.kept {
+		var status Fields
+		if o.is(kube.KindEgress) && (o.live || o.liveSpec != nil) {
+			status = p.egressHolderStatus(o)
+		} else if o.is(kube.KindService) && o.live {
+			status = p.serviceHolderStatus(o)
+		}
+		if status != nil {
+			p.holderStatuses[o] = status
+		}
+	}
+}
+
+// egressHolderStatus returns the part of an Egress's status that names the holders of its pool addresses, or nil.
+func (p *Plan) egressHolderStatus(egress *object) Fields {
+	isFromPool := func(a v1beta1.EgressAddress) bool { return a.Pool != "" }
+	holders := decodeAs[v1beta1.EgressStatus](egress.Map("status")).Holders()
+	if !slices.ContainsFunc(addressesIn(egress.Map("spec")), isFromPool) || !slices.ContainsFunc(holders, p.hasNode) {
+		return nil
+	}
+	status := withConditions(egress.Map("status"), v1beta1.AddressCondition)
+	status.keepOnly("egressIP", "egressIPs", "egressNode", "conditions")
+	return status
+}
+
+// serviceHolderStatus returns the part of a Service's status that has its pool address and the holder, or nil.
+func (p *Plan) serviceHolderStatus(service *object) Fields {
+	pool := service.Text("metadata", "annotations", serviceip.PoolAnnotation)
+	status := withConditions(service.Map("status"), string(v1beta1.IPAllocated))
+	if p.byID["ExternalIPPool "+pool] == nil || status["conditions"] == nil {
+		return nil
+	}
+	return status
+}
+
+// withConditions returns a copy of a status with only the true conditions whose type begins with the given prefix.
+func withConditions(status Fields, typePrefix string) Fields {
+	var conditions []any
+	for _, c := range status.Maps("conditions") {
+		if strings.HasPrefix(c.Text("type"), typePrefix) && c.Text("status") == "True" {
+			conditions = append(conditions, map[string]any(c))
+		}
+	}
+	status = maps.Clone(status)
+	delete(status, "conditions")
+	if conditions != nil {
+		status["conditions"] = conditions
+	}
+	return status
+}
+
+func (p *Plan) hasNode(name string) bool {
+	return slices.ContainsFunc(p.nodes, func(n *node) bool { return n.name == name })
+}
+
+// keepHolders puts p.holderStatuses into the simulated objects. It changes copies, so that p.Objects has no statuses to
+// compare. It also turns failback off, unless the input changes a pool or a Node: whatever keeps an address from its
+// preferred node in the cluster, such as a lost router, is not simulated.
+func (p *Plan) keepHolders() {
+	for _, o := range p.kept {
+		if status := p.holderStatuses[o]; status != nil {
+			o.Fields = maps.Clone(o.Fields)
+			o.Fields["status"] = map[string]any(status)
+		}
+	}
+	if len(p.holderStatuses) > 0 && !p.changesPlacement() {
+		p.setOption(settings.Lookup("failback"), false)
+	}
+}
+
+// changesPlacement reports whether the input has a pool or a Node that does not come from a cluster.
+func (p *Plan) changesPlacement() bool {
+	isChange := func(o *object) bool { return o.is(kube.KindExternalIPPool, kube.KindNode) && !o.live }
+	return slices.ContainsFunc(p.all, isChange)
+}
+
+// powerOffSteps returns the steps that power off the nodes in p.Real.Down, and let the other agents notice that. The
+// argument is the scenario's option memberTimeout.
+func (p *Plan) powerOffSteps(memberTimeout time.Duration) (steps []lang.Step) {
+	const margin = 5 * time.Second // for the gossip to spread
+	for _, down := range p.Real.Down {
+		if p.hasNode(down.Name) {
+			steps = append(steps, lang.NodeDown{Node: lang.NodeRef{Name: down.Name}})
+		}
+	}
+	if steps == nil {
+		return nil
+	}
+	return append(steps, lang.Advance{Duration: memberTimeout + margin}, lang.Settle{})
+}
