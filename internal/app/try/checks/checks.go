@@ -3,6 +3,8 @@
 // webhookblocked.go, add its variable to All, and run
 //
 //	go test ./internal/app/try/checks -update
+//
+// Package facts defines the facts, and package finding defines findings.
 package checks
 
 import (

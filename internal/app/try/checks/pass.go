@@ -98,7 +98,7 @@ func (p *Pass) reportMistakes(kind netpol.MistakeKind) {
 	}
 }
 
-// configuredTarget formats the host or Service that a container is configured to dial, as in "db.shop:5432". It omits a
+// configuredTarget formats the host or Service that a container is configured to use, as in "db.shop:5432". It omits a
 // Service's namespace if the client is in the same namespace. It omits the port if the configuration has none.
 func configuredTarget(n facts.Need) string {
 	name := n.Host

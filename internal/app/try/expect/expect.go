@@ -1,5 +1,10 @@
 // Package expect parses a file of expectations, which lists the connections that must and must not work, and matches
 // its lines against clients and targets. Start with Expectations. Package gate does the checking.
+//
+// Terms:
+//   - An expectation is one client and one target from a line of the file, with the verb of that line.
+//   - The verb is the first word of a line, such as allow or deny.
+//   - A pattern is the client or the target of an expectation, which may have wildcards.
 package expect
 
 import (
@@ -34,7 +39,7 @@ type Expectations struct {
 	File  string
 	Lines []*Expectation
 	// Sampled is set for a file that Towtank 0.3.0 or earlier wrote. Such a file lists only the connections that were
-	// dialled.
+	// tested.
 	Sampled bool
 }
 

@@ -1,6 +1,19 @@
 // Package facts holds the results of towtank try: the outcome of the connections from each client to each port of each
 // target. Package paths produces them, and the gate, the checks and all output formats read them. Start with Facts,
 // Line and Outcome.
+//
+// Terms:
+//   - A target receives connections. It is a Service, a route, a webhook, the Pods of a workload, the API server, or an
+//     address or name outside the cluster.
+//   - A line has the results of all clients for one port, or port range, of one target. It is usually one row of the
+//     table that towtank try prints.
+//   - An outcome sums up the connections from some clients to the target of a line.
+//   - A verdict is the conclusion from an outcome, such as reached or blocked.
+//   - A cause is a sentence that explains a verdict. It is printed as a numbered footnote.
+//   - A doubt is a cause that says why a real cluster may give another result than the simulation.
+//   - The facts are all lines of one cluster.
+//
+// Package model defines workloads, clients and regions.
 package facts
 
 import (
@@ -41,7 +54,7 @@ type Facts struct {
 	// HasPolicies is set if this cluster or the other cluster of a comparison has network policies.
 	HasPolicies bool
 
-	// Needs are the Services and hosts that containers are configured to dial.
+	// Needs are the Services and hosts that containers are configured to connect to.
 	Needs []Need
 	// General are the causes that belong to no Line, such as problems of Egresses.
 	General []*Cause
@@ -56,7 +69,7 @@ type Facts struct {
 	Files []lang.Manifest
 }
 
-// Need is a Service or an outside host that a workload is configured to dial.
+// Need is a Service or an outside host that a workload is configured to connect to.
 type Need struct {
 	plan.Need
 	From *model.Workload

@@ -70,8 +70,8 @@ func (c *Facts) GroupOf(clients bitset.Set, target *model.Client) (out ClientGro
 }
 
 // ShortName returns "namespace/name" without its namespace, if the reader can infer the namespace. Otherwise it returns
-// the name unchanged. If all tested client workloads are in one namespace, only that namespace is removed. If they are
-// not, only the given namespace is removed.
+// the name unchanged. The reader can infer the namespace of the tested client workloads if they all share one, and
+// otherwise the namespace in the argument.
 func (c *Facts) ShortName(name, namespace string) string {
 	if len(c.NamespaceOrder) == 1 {
 		namespace = c.NamespaceOrder[0]

@@ -35,7 +35,7 @@ type Node struct {
 	// Address is the node's address in a probe step, as client or target. It is "" if no packet can be sent from or to
 	// the node.
 	Address string `json:"address,omitempty"`
-	// Ports lists the ports that were dialled, in the syntax of a probe step: "8080/tcp".
+	// Ports lists the ports that were tested, in the syntax of a probe step: "8080/tcp".
 	Ports []string `json:"ports,omitempty"`
 	// Change is Lost or Gained if only one of two compared inputs has this node.
 	Change string `json:"change,omitempty"`

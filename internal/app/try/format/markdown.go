@@ -1,6 +1,14 @@
 // Package format presents the results of towtank try as text, JSON, a Markdown comment for a pull request, SARIF, or a
 // diagram. Names come from users, so each format escapes them in its own way. Start with Table and NewTable; Changes is
 // the result of a comparison.
+//
+// Terms:
+//   - A cell is the result of one client for one target. A row has the cells of one target.
+//   - An arrow is a target with the clients that reach it. It is one entry in the list of allowed connections, and
+//     becomes edges of the map.
+//   - The map is the graph of connections that the web page and the diagrams show.
+//
+// Package facts defines targets, lines, outcomes, verdicts and causes.
 package format
 
 import (

@@ -128,7 +128,7 @@ type Cell struct {
 	// Text is the cell as it is printed.
 	Text string `json:"text"`
 	// Failed and Of are set if only some connections fail. They count endpoints, or otherwise the client's Pods or the
-	// nodes that were dialled.
+	// nodes that were tested.
 	Failed int `json:"failed,omitempty"`
 	Of     int `json:"of,omitempty"`
 	// As lists the source addresses that the outside host sees. It has only the first of the nodes' addresses.

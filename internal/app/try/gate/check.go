@@ -1,6 +1,14 @@
 // Package gate decides whether towtank try passes. Check tests the facts of a cluster against a file of expectations,
 // Write generates such a file, and Compare lists the differences between the facts of two clusters. It sends no
 // packets.
+//
+// Terms:
+//   - A violation is one reason why an expectation is not met.
+//   - A change is a difference in the result of a connection between an older and a newer version of the manifests.
+//   - An edit is an object that differs between those versions, and so may have caused a change.
+//
+// Package expect defines expectations. Package facts defines the facts, targets, outcomes and doubts. A line is a
+// facts.Line, unless the comment speaks of the expectations file.
 package gate
 
 import (

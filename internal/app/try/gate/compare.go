@@ -117,7 +117,7 @@ func runningClient(f *facts.Facts, id string) *model.Client {
 // outcomePair holds two outcomes of one client's connections to one target: the field "was" for the older of two
 // compared clusters, and the field "is" for the newer one.
 type outcomePair struct {
-	// needed is set if the client is configured to dial the target, or if the target is the cluster's DNS.
+	// needed is set if the client is configured to use the target, or if the target is the cluster's DNS.
 	needed                         bool
 	was, is                        *facts.Outcome
 	outside, foreignChanged, isNew bool

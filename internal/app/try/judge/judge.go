@@ -1,5 +1,7 @@
 // Package judge turns the port sets that package policy computes into verdicts with reasons, and groups the clients
 // that policies treat alike. It sends no packets. Start with Judge.Decide.
+//
+// Package facts defines verdicts, causes and doubts. Package policy defines subjects and peers.
 package judge
 
 import (

@@ -10,7 +10,7 @@ import (
 	"towtank/internal/app/try/policy"
 )
 
-// A domain name is dialled at a made-up address, but rules with networks see its real address. The policies are
+// A domain name is tested at an invented address, but rules with networks see its real address. The policies are
 // therefore evaluated for each network that may contain the real address.
 
 // AddAddressDoubt marks the outcome o as uncertain if policies may treat the real address of domain d differently from

@@ -1,5 +1,16 @@
 // Package model describes a simulated cluster for towtank try: its workloads, the policies that select them, their real
 // addresses, and the Pods and networks that policies name but the input lacks. Start with Read, which builds a Cluster.
+//
+// Terms:
+//   - A workload is the Pods of one controller, or Pods without an owner that have the same labels.
+//   - A client opens connections. It is a workload, a host or network outside the cluster, or the API server.
+//   - A region is a range of addresses outside the cluster that all policy rules treat alike.
+//   - An assumed Pod is added to the simulation because a policy selects it, although the input has no such Pod.
+//   - An absent class is a set of Pods that the input lacks and a selector could match, such as "any Pod with app=web
+//     in another namespace". Policies are evaluated for one example Pod, which never runs.
+//   - The external host is the simulated machine outside the cluster, on the network of the nodes.
+//
+// Package plan defines the input and IDs.
 package model
 
 import (

@@ -21,7 +21,7 @@ type Region struct {
 	// Network is 0.0.0.0/0 or ::/0 for the region of the addresses that are in no named network.
 	Network netip.Prefix
 	Addr    netip.Addr
-	// IsTaken is set if the simulation already uses Addr for something else, so that a substitute address is dialled.
+	// IsTaken is set if the simulation already uses Addr for something else, so that a substitute address is tested.
 	IsTaken bool
 	// IsNode is set if Addr is the address of a node. Such a region is not used as a client outside the cluster.
 	IsNode bool

@@ -61,8 +61,8 @@ type Pod struct {
 }
 
 // Network holds the properties of a Pod that affect the path of its packets, apart from which node the Pod runs on. The
-// field Pooled is set if the Pod has an address outside the Pod CIDRs of its node. The fields V4 and v6 tell which IP
-// families the Pod has.
+// field Pooled is set if the Pod has an address from an IPPool, outside the Pod CIDRs of its node. The fields V4 and v6
+// are set if the Pod has an address of that IP family.
 type Network struct{ HostNetwork, Pooled, V4, v6 bool }
 
 // Plain reports whether the Pod gets its addresses from the Pod CIDRs of its node.

@@ -229,7 +229,7 @@ func (c *Zones) FindPlaces(d *Domain, regions []*model.Region, recorded []SeenNa
 	}
 }
 
-// hostNeed is an outside host that a workload is configured to dial.
+// hostNeed is an outside host that a workload is configured to connect to.
 type hostNeed struct {
 	plan.Need
 	From *model.Workload

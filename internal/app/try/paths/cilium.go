@@ -48,7 +48,7 @@ func (c *Dialler) fromCiliumProxy(route plan.Route, sp *facts.ServicePort) *fact
 }
 
 // toCiliumProxy returns the policy verdict for a client outside the cluster that connects to Cilium's ingress proxy.
-// The argument proxy is a stand-in Pod with the policies that select the proxy. It is enough that one of the given TCP
+// The argument proxy is an invented Pod with the policies that select the proxy. It is enough that one of the given TCP
 // ports is open. If ports is nil, ports 80 and 443 are checked.
 func (c *Dialler) toCiliumProxy(proxy *model.Pod, ports []uint16) (out judge.Decision) {
 	if ports == nil {

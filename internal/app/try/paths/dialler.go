@@ -1,6 +1,17 @@
 // Package paths sends packets through a simulation to find out where connections go, and combines that with the policy
 // verdicts of package judge into facts.Facts. A verdict covers every Pod of a client and every endpoint of a target:
-// each bucket that a switch could choose is dialled, so the result does not depend on the seed. Start with Survey.
+// each endpoint that a switch could choose is tested, so the result does not depend on the seed. Start with Survey.
+//
+// Terms:
+//   - To dial is to simulate one connection, on every branch that it can take.
+//   - A branch is one possible path of a connection, such as the path to one endpoint of a Service.
+//   - A class is a group of client Pods that policies treat alike, so that only a few of them are dialled from.
+//   - A survey dials every target from every client.
+//   - A made-up address was chosen by the simulation, because the input does not give the real one.
+//   - A difference is a flow or group that is wrong on a real node, and is reproduced in the simulated switch.
+//
+// Package facts defines targets, lines, outcomes, causes and doubts. Package model defines clients, regions, assumed
+// Pods and absent classes.
 package paths
 
 import (

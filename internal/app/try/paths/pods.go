@@ -111,8 +111,8 @@ func (c *Dialler) addWorkloadLines(w *model.Workload) {
 	}
 }
 
-// servesWithin reports whether the port range piece can be left out when undeclared ports of workload w are reported.
-// That is true in two cases:
+// servesWithin reports whether the port range in the argument piece can be left out when undeclared ports of workload w
+// are reported. That is true in two cases:
 //   - The workload declares piece as a container port.
 //   - Every range that contains piece, and that a policy rule or the user's expectations name, also contains a declared
 //     port. For example, if a rule allows 8000-9000 and the workload declares 8080, the rest of that range is not worth

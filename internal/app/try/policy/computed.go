@@ -19,7 +19,7 @@ type Origin struct {
 	ID, Namespace string
 	// UnknownLabels are the keys of labels whose real values the simulation does not have.
 	UnknownLabels []string
-	// HasAPIAddress is set if the API server is dialled at its real address, which may look like any outside host.
+	// HasAPIAddress is set if the API server is tested at its real address, which may look like any outside host.
 	HasAPIAddress bool
 	// HasNetworkSets is set if Calico's selectors may also match networks and nodes.
 	HasNetworkSets bool

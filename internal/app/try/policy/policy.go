@@ -4,6 +4,12 @@
 //	NetworkPolicy, ClusterNetworkPolicy ─▶ translate.go ─▶ []*Policy ─▶ Evaluate(subject, peer) ─▶ Access
 //
 // It shares no code with the agent or with internal/sim/netpol. Tests compare it with both.
+//
+// Terms:
+//   - The subject is the Pod whose policies are evaluated, and the peer is the other end of the connection.
+//   - A tier is one stage of the evaluation. A connection that one tier does not decide goes on to the next.
+//   - A port is certain if the policies allow it whatever the real addresses are, and possible if they allow it for
+//     some addresses.
 package policy
 
 import (

@@ -102,13 +102,13 @@ type conversation struct {
 	first, last time.Time
 }
 
-// servicePort is the Service and the port that a client dialled.
+// servicePort is the Service and the port that a client connected to.
 type servicePort struct {
 	service string
 	port    uint16
 }
 
-// translation is the key for looking up which Service a client dialled, when Cilium's socket-level load balancing has
+// translation is the key for looking up which Service a client used, when Cilium's socket-level load balancing has
 // replaced the Service's address. It consists of the client's address and the Service endpoint that Cilium chose.
 type translation struct {
 	client   netip.Addr

@@ -145,7 +145,7 @@ func (r *replayer) expectationFor(u *recordedConnection) *expect.Expectation {
 	return nil
 }
 
-// domainName returns the domain name by which the client dialled an outside host. It returns "" if the server is a Pod
+// domainName returns the domain name by which the client reached an outside host. It returns "" if the server is a Pod
 // or a node, or if no valid name was recorded.
 func (u *recordedConnection) domainName() string {
 	name := dns.Key(u.Server.Name)

@@ -23,8 +23,8 @@ import (
 )
 
 // A recording names the workloads of a real cluster. The input may have only some of them, or have them under other
-// names. This file finds each recorded workload in the input, or starts a stand-in: a Pod with the workload's recorded
-// labels. dial.go then replays the connections, and needs.go lists them for towtank suggest.
+// names. This file finds each recorded workload in the input, or starts a stand-in for it. dial.go then replays the
+// connections, and needs.go lists them for towtank suggest.
 
 // workloadMatch links a workload of the recording to its counterpart in the simulation.
 type workloadMatch struct {

@@ -1,5 +1,14 @@
 // Package replay tests the connections of a recording in a simulated cluster, and lists the connections that suggested
 // policies must allow. Start with Replay for towtank try --seen, and with FindNeeds and Needs.Try for towtank suggest.
+//
+// Terms:
+//   - A recording lists the connections that were observed in a real cluster. To replay one is to simulate it.
+//   - A stand-in is a simulated Pod with the labels of a recorded workload that the manifests lack.
+//   - A need is a connection that the suggested policies must allow.
+//   - A covered workload is one for which policies are suggested.
+//   - A trial tests the needs in a cluster that has the suggested policies.
+//
+// Package facts defines lines, outcomes and doubts, and package expect defines expectations.
 package replay
 
 import (

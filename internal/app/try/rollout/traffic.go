@@ -21,7 +21,7 @@ import (
 const (
 	// dialInterval is the interval between two connections of a client. Clients also connect after every change.
 	dialInterval = time.Second
-	// maxClientNodes is the most nodes that dial each Service.
+	// maxClientNodes limits the number of nodes that connect to each Service.
 	maxClientNodes = 3
 )
 
