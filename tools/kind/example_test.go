@@ -2,6 +2,7 @@ package main
 
 import (
 	"net/netip"
+	"strings"
 	"testing"
 )
 
@@ -17,5 +18,18 @@ func TestPoolIn(t *testing.T) {
 		if (err != nil) != (want == "") || (err == nil && got.String() != want) {
 			t.Errorf("%s: got %s, %v, want %q", subnet, got, err, want)
 		}
+	}
+}
+
+func TestInstructionsEndWithTheTools(t *testing.T) {
+	var text strings.Builder
+	succeed(t, templates.ExecuteTemplate(&text, "instructions.tmpl", example{Server: netip.MustParseAddr("192.0.2.5")}))
+	const want = `
+    bin/towtank trace --brief client 192.0.2.5:80
+    bin/towtank observe -f
+    bin/towtank check --outside 192.0.2.5:80
+`
+	if !strings.HasSuffix(text.String(), want) {
+		t.Errorf("got\n%s\nwant it to end with%s", &text, want)
 	}
 }

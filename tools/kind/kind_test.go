@@ -23,7 +23,8 @@ func TestKind(t *testing.T) {
 		name string
 		test func(*testing.T)
 	}{
-		{"create", makeKind}, {"holder", testHolderStops}, {"update", testUpdate}, {"crash", testOVSCrashes},
+		{"create", makeKind}, {"logs", testLogs}, {"holder", testHolderStops}, {"stopped", testToolsWithStoppedNode},
+		{"update", testUpdate}, {"returned", testToolsAfterReturn}, {"crash", testOVSCrashes},
 		{"leader", testLeaderStops}, {"resume", makeKind}, {"down", testDown},
 	} {
 		if !t.Run(step.name, step.test) {
