@@ -254,21 +254,7 @@ func (n *Node) addFamilyFlows(l *List, c uint64, v6 bool) {
 	// gateway's address, so that two connections with the same source port do not share a reply tuple.
 	flow(l, c, TableSNATMark, 200, terms(ip, newConn, regSource.Is(fromGateway), regDest.Is(toTunnel)),
 		n.track(v6, TableSNAT, ctSNAT.Set(1)))
-	toL2 := of.ToTable(TableL2Forwarding)
-	// The marks are written in the SNAT zone too, because the main zone's marks cannot be read after it.
-	hairpin := []of.Action{ctService.Set(1), ctSNAT.Set(1), ctHairpin.Set(1)}
-	flow(l, c, TableSNAT, 200, terms(ip, newConn, regSource.Is(fromGateway), ctHairpin.Is(1)),
-		of.CT{Commit: true, Zone: snat, Table: toL2, NAT: of.SNAT(ServiceVIP(v6)), Exec: hairpin})
-	flow(l, c, TableSNAT, 200, terms(ip, newConn, regSource.Is(fromPod), ctHairpin.Is(1)),
-		of.CT{Commit: true, Zone: snat, Table: toL2, NAT: of.SNAT(ServiceVIP(v6)), Exec: hairpin})
-	flow(l, c, TableSNAT, 190, terms(ip, newConn, regSource.Is(fromGateway), ctSNAT.Is(1)),
-		of.CT{Commit: true, Zone: snat, Table: toL2, NAT: n.asGateway(v6), Exec: hairpin[:2]})
-	if n.KeepsPorts { // the node's own connections already have the gateway's address, so SNAT would do nothing
-		flow(l, c, TableSNAT, 195, terms(ip, newConn, regSource.Is(fromGateway), ctSNAT.Is(1), of.SrcAddr(gw)),
-			of.CT{Commit: true, Zone: snat, Table: toL2, Exec: hairpin[:2]})
-	}
-	flow(l, c, TableSNAT, 200, terms(ip, of.CTStateText("-new-rpl+trk"), ctSNAT.Is(1)),
-		of.CT{Zone: snat, Table: toL2, NAT: of.StoredNAT()})
+	n.addSNATFlows(l, c, v6)
 
 	commit := []of.Action{n.track(v6, TableOutput)}
 	if !n.MarkInMAC { // TableOutput does not need the result, so the packet is not recirculated
@@ -277,6 +263,45 @@ func (n *Node) addFamilyFlows(l *List, c uint64, v6 bool) {
 	}
 	flow(l, c, TableCommit, 200, terms(ip, newConn, ctSNAT.Is(0)), commit...)
 	flow(l, c, TableOutput, 210, terms(ip, regToPort.Is(1), ctHairpin.Is(1)), of.OutputInPort())
+}
+
+// addSNATFlows adds the flows that translate the source of the connections that TableSNATMark has marked.
+func (n *Node) addSNATFlows(l *List, c uint64, v6 bool) {
+	ip := of.IPFamily(v6)
+	gw, _ := n.Cfg.Gateway(v6)
+	snat := zoneSNAT(v6)
+	mayBeFirst := n.mayNeedSNATEntry()
+	toL2 := of.ToTable(TableL2Forwarding)
+	// The marks are written in the SNAT zone too, because the main zone's marks cannot be read after it.
+	hairpin := []of.Action{ctService.Set(1), ctSNAT.Set(1), ctHairpin.Set(1)}
+	flow(l, c, TableSNAT, 200, terms(ip, mayBeFirst, regSource.Is(fromGateway), ctHairpin.Is(1)),
+		of.CT{Commit: true, Zone: snat, Table: toL2, NAT: of.SNAT(ServiceVIP(v6)), Exec: hairpin})
+	flow(l, c, TableSNAT, 200, terms(ip, mayBeFirst, regSource.Is(fromPod), ctHairpin.Is(1)),
+		of.CT{Commit: true, Zone: snat, Table: toL2, NAT: of.SNAT(ServiceVIP(v6)), Exec: hairpin})
+	flow(l, c, TableSNAT, 190, terms(ip, mayBeFirst, regSource.Is(fromGateway), ctSNAT.Is(1)),
+		of.CT{Commit: true, Zone: snat, Table: toL2, NAT: n.asGateway(v6), Exec: hairpin[:2]})
+	if n.KeepsPorts { // the node's own connections already have the gateway's address, so SNAT would do nothing
+		flow(l, c, TableSNAT, 195, terms(ip, mayBeFirst, regSource.Is(fromGateway), ctSNAT.Is(1), of.SrcAddr(gw)),
+			of.CT{Commit: true, Zone: snat, Table: toL2, Exec: hairpin[:2]})
+	}
+	priority := uint16(200)
+	if n.MarkInMAC { // the flows that commit come first, see mayNeedSNATEntry
+		priority = 180
+	}
+	flow(l, c, TableSNAT, priority, terms(ip, of.CTStateText("-new-rpl+trk"), ctSNAT.Is(1)),
+		of.CT{Zone: snat, Table: toL2, NAT: of.StoredNAT()})
+}
+
+// mayNeedSNATEntry matches the packets in TableSNAT whose connection may have no entry in the SNAT zone yet.
+//
+// In the kernel, a connection is new until it has a reply. The userspace datapath differs if it has forgotten a TCP
+// connection, and picks it up in the middle: the packet is new only in its first pass through conntrack. So there, all
+// of the client's packets commit. An existing entry keeps its translation.
+func (n *Node) mayNeedSNATEntry() of.Term {
+	if n.MarkInMAC {
+		return of.CTStateText("-rpl+trk")
+	}
+	return of.CTStateText("+new+trk")
 }
 
 // translateLate adds the flows that apply a connection's existing NAT to two kinds of packets that the kernel's ct(nat)

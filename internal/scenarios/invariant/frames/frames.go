@@ -4,7 +4,6 @@ package frames
 
 import (
 	"net/netip"
-	"slices"
 
 	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/invariant"
@@ -169,9 +168,7 @@ func (c *Checker) badInnerSource(n *sim.Node, p *packet.Packet) string {
 	if c.cluster.PodNetwork(p.Src) != nil {
 		return "the source inside the tunnel is another Pod's address than the client's"
 	}
-	// If the client's node has masqueraded it, this node knows the client only by that node's address.
-	cameFromAnotherNode := func(s sourceUse) bool { return s.src == p.Src && s.node != nil && s.node != n }
-	if n.Netns().HasAddress(p.Src) || (p.Trace == c.trace && slices.ContainsFunc(c.sourceUses, cameFromAnotherNode)) {
+	if n.Netns().HasAddress(p.Src) {
 		return ""
 	}
 	return "the source inside the tunnel is neither the client's nor the node's"
