@@ -11,4 +11,7 @@ type SharedSettings struct {
 	ReleaseUnhealthy bool `json:"releaseUnhealthy,omitempty"`
 	// AssignBySubnet puts a pool address on the network device whose subnet contains it, instead of the uplink.
 	AssignBySubnet bool `json:"assignBySubnet,omitempty"`
+	// AcceptVirtualSources accepts packets whose source is one of Towtank's virtual addresses before the host's own
+	// iptables rules see them.
+	AcceptVirtualSources bool `json:"acceptVirtualSources,omitempty"`
 }

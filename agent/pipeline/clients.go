@@ -36,7 +36,8 @@ func (n *Node) addClientRules(l *List, v6 bool) {
 	// Policies always let a Pod reach itself, even through the host. Another machine must not forge such a packet.
 	for _, cidr := range n.Cfg.PodCIDRs {
 		if cidr.Addr().Is6() == v6 {
-			rule(l, v6, "filter", chainForward, bandForged, "-s %s -d %[1]s ! -i %[2]s -j DROP", cidr.Masked(), gateway)
+			rule(l, v6, "filter", chainForward, afterFrequent, "-s %s -d %[1]s ! -i %[2]s -j DROP", cidr.Masked(),
+				gateway)
 		}
 	}
 	if n.nodeMark() == 0 {
@@ -117,7 +118,7 @@ func (n *Node) snatToLocalPod(l *List, c uint64, v6 bool) {
 	nat.Port = 1024
 	nat.MaxPort = 32767
 	flow(l, c, TableSNAT, 192,
-		terms(of.IPFamily(v6), of.CTStateText("+new+trk"), regSource.Is(fromGateway), regDest.Is(0), ctSNAT.Is(1)),
+		terms(of.IPFamily(v6), n.mayNeedSNATEntry(), regSource.Is(fromGateway), regDest.Is(0), ctSNAT.Is(1)),
 		of.CT{Commit: true, Zone: zoneSNAT(v6), Table: of.ToTable(TableL2Forwarding), NAT: nat,
 			Exec: []of.Action{ctService.Set(1), ctSNAT.Set(1)}})
 }

@@ -3,6 +3,7 @@ package pipeline
 import (
 	"fmt"
 	"net/netip"
+	"strconv"
 	"strings"
 
 	"towtank/datapath/host"
@@ -22,6 +23,8 @@ const (
 	chainInput       = "TOWTANK-INPUT"       // filter, mangle
 	chainFilterOut   = "TOWTANK-OUTPUT"      // filter
 	chainForward     = "TOWTANK-FORWARD"     // filter, mangle
+	chainNodeOnly    = "TOWTANK-NODE-ONLY"   // raw, nat, filter; packets to the ports that only nodes may use
+	chainSourcePort  = "TOWTANK-SOURCE-PORT" // nat; packets from such ports
 	setPods          = "TOWTANK-POD-IP"
 	setNodes         = "TOWTANK-NODE-IP" // transport addresses of the other nodes
 	setNodePorts     = "TOWTANK-NODEPORT"
@@ -85,13 +88,28 @@ func markRule(l *List, v6 bool, priority int, format string, args ...any) {
 	rule(l, v6, "mangle", chainMark, priority, format, args...)
 }
 
-// toPort returns the iptables match for a protocol and a destination port.
-func toPort(proto string, port uint16) string {
-	return fmt.Sprintf("-p %s -m multiport --dports %d", proto, port)
+// toPort returns the iptables match for a protocol and any of the given destination ports.
+func toPort(proto string, ports ...uint16) string {
+	return fmt.Sprintf("-p %s -m multiport --dports %s", proto, portList(ports))
 }
 
-func fromPort(proto string, port uint16) string {
-	return fmt.Sprintf("-p %s -m multiport --sports %d", proto, port)
+// fromPort is like toPort, for source ports.
+func fromPort(proto string, ports ...uint16) string {
+	return fmt.Sprintf("-p %s -m multiport --sports %s", proto, portList(ports))
+}
+
+func portList(ports []uint16) string {
+	var texts []string
+	for _, port := range ports {
+		texts = append(texts, strconv.Itoa(int(port)))
+	}
+	return strings.Join(texts, ",")
+}
+
+// declareChain adds the named chain to an iptables table.
+func declareChain(l *List, f host.Family, table, name string) {
+	c, err := host.NewChain(f, table, name)
+	Add(l, c, err)
 }
 
 // hook adds the named chain to an iptables table, together with a jump to it from the given built-in chain, such as
@@ -99,8 +117,7 @@ func fromPort(proto string, port uint16) string {
 func hook(l *List, f host.Family, table, builtin, name string) { hookAt(l, f, table, builtin, name, 0) }
 
 func hookAt(l *List, f host.Family, table, builtin, name string, priority int) {
-	c, err := host.NewChain(f, table, name)
-	Add(l, c, err)
+	declareChain(l, f, table, name)
 	jump, err := host.NewJump(f, table, builtin, name, priority)
 	Add(l, jump, err)
 }
@@ -182,12 +199,14 @@ func (n *Node) netfilter(l *List, v6 bool) {
 	rule(l, v6, "nat", chainPostrouting, bandOurs, "-o %s %s -j ACCEPT", n.Cfg.ToHost.Name, unmarked)
 	rule(l, v6, "nat", chainPostrouting, bandOurs, "%s -m set --match-set %s dst -j ACCEPT", unmarked,
 		setName(setPods, v6))
-	n.addForwardRules(l, v6)
+	n.addForwardRules(l, podCIDR)
+	n.acceptVirtualSources(l, v6)
 	if n.Cfg.HasTunnel() {
 		rule(l, v6, "filter", chainInput, bandFrequent, "! -i %s %s -j ACCEPT", n.Cfg.ToHost.Name,
 			toPort("udp", n.Cfg.TunnelPort()))
 	}
 	n.protectNodeOnlyPorts(l, v6)
+	n.untrackIncoming(l, v6)
 	n.untrackTunnels(l, v6)
 	if n.Cfg.UntrackedGossip {
 		n.untrackGossip(l, v6)

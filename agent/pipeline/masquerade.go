@@ -55,16 +55,13 @@ func (n *Node) snatOnUplink(l *List, v6 bool, offset int, src any, match string)
 // snatOnDevice adds the rules of snatOnUplink for one device, on which the node has the address own.
 func (n *Node) snatOnDevice(l *List, device string, own netip.Addr, offset int, src any, match string) {
 	v6 := own.Is6()
-	var ports []string // replies to these source ports would not be translated back
-	if port := n.fromTunnelPort(); port != "" {
-		ports = append(ports, port)
-	}
-	if port := n.Cfg.GossipPort; port != 0 {
-		ports = append(ports, fromPort("tcp", port), fromPort("udp", port))
-	}
-	for _, port := range ports {
-		rule(l, v6, "nat", chainPostrouting, bandMasquerade-40+offset, "-s %s -o %s %s %s-j SNAT --to-source %s", src,
-			device, port, match, withEphemeralPorts(own))
+	// Replies to these source ports would not be translated back.
+	for _, group := range n.portsOf(nodeTraffic{tunnel: true, gossip: true}) {
+		declareChain(l, family(v6), "nat", chainSourcePort)
+		rule(l, v6, "nat", chainPostrouting, bandMasquerade-40, "%s -j %s", fromPort(group.proto, group.ports...),
+			chainSourcePort)
+		rule(l, v6, "nat", chainSourcePort, bandMasquerade+offset, "-s %s -o %s -p %s %s-j SNAT --to-source %s", src,
+			device, group.proto, match, withEphemeralPorts(own))
 	}
 	rule(l, v6, "nat", chainPostrouting, bandMasquerade-20+offset, "-s %s -o %s %s-j SNAT --to-source %s", src,
 		device, match, own)

@@ -6,6 +6,35 @@ import (
 	"towtank/agent/config"
 )
 
+// portGroup is a list of ports of one protocol, which one iptables rule can match.
+type portGroup struct {
+	proto string
+	ports []uint16
+}
+
+// nodeTraffic selects kinds of traffic between nodes.
+type nodeTraffic struct{ tunnel, gossip, wireGuard bool }
+
+// portsOf returns the ports of the selected traffic, as far as the node has that traffic. It leaves out a protocol
+// without ports.
+func (n *Node) portsOf(traffic nodeTraffic) (groups []portGroup) {
+	var udp []uint16
+	if traffic.tunnel && n.Cfg.HasTunnel() {
+		udp = append(udp, n.Cfg.TunnelPort())
+	}
+	if port := n.Cfg.GossipPort; traffic.gossip && port != 0 {
+		udp = append(udp, port)
+		groups = append(groups, portGroup{"tcp", []uint16{port}})
+	}
+	if traffic.wireGuard && n.Cfg.Encrypts() {
+		udp = append(udp, config.WireGuardPort)
+	}
+	if len(udp) > 0 {
+		groups = append(groups, portGroup{"udp", udp})
+	}
+	return groups
+}
+
 // protectNodeOnlyPorts adds the iptables rules that keep Pods away from the ports that only nodes may use: the ports of
 // the tunnel, of WireGuard, and of the gossip between agents. The switch already drops most packets that Pods send to
 // these ports (see nodeOnlyPorts). The rules catch the rest: fragments, whose ports the switch cannot match, and
@@ -15,43 +44,66 @@ import (
 // Service's external IP. The exemption covers incoming packets that are for a local address or come from another node,
 // and this node's own packets to other nodes. So it still applies to tunnel packets for an Egress IP that has just left
 // this node.
+//
+// Most of the rules are in chainNodeOnly, so that other packets pass only the jumps to it.
 func (n *Node) protectNodeOnlyPorts(l *List, v6 bool) {
-	var ports []string
-	if n.Cfg.HasTunnel() {
-		ports = append(ports, toPort("udp", n.Cfg.TunnelPort()))
+	groups := n.portsOf(nodeTraffic{tunnel: true, gossip: true, wireGuard: true})
+	if len(groups) == 0 {
+		return
 	}
-	if port := n.Cfg.GossipPort; port != 0 {
-		ports = append(ports, toPort("tcp", port), toPort("udp", port))
+	gateway, nodes := n.Cfg.ToHost.Name, setName(setNodes, v6)
+	for _, group := range groups {
+		ports := toPort(group.proto, group.ports...)
+		rule(l, v6, "filter", chainInput, bandNodes, "-i %s -m conntrack --ctstate NEW %s -j DROP", gateway, ports)
+		rule(l, v6, "filter", chainInput, bandOurs, "%s -j ACCEPT", ports)
+		rule(l, v6, "filter", chainForward, bandNodes, "-i %s %s -j %s", gateway, ports, chainNodeOnly)
+		rule(l, v6, "nat", chainPrerouting, bandNodes, "%s -j %s", ports, chainNodeOnly)
+		rule(l, v6, "nat", chainOutput, bandNodes, "%s -m set --match-set %s dst -j ACCEPT", ports, nodes)
 	}
-	if n.Cfg.Encrypts() {
-		ports = append(ports, toPort("udp", config.WireGuardPort))
+	declareChain(l, family(v6), "filter", chainNodeOnly)
+	for _, src := range podSourceMatches(v6) {
+		rule(l, v6, "filter", chainNodeOnly, bandNodes,
+			"-m conntrack --ctstate NEW %s -m set ! --match-set %s dst -j DROP", src, setName(setPods, v6))
 	}
-	fromBridge := "-i " + n.Cfg.ToHost.Name + " -m conntrack --ctstate NEW"
-	nodes := setName(setNodes, v6)
-	for _, port := range ports {
-		rule(l, v6, "filter", chainInput, bandNodes, "%s %s -j DROP", fromBridge, port)
-		for _, src := range podSourceMatches(v6) {
-			rule(l, v6, "filter", chainForward, bandNodes, "%s %s %s -m set ! --match-set %s dst -j DROP", fromBridge,
-				port, src, setName(setPods, v6))
-		}
-		rule(l, v6, "nat", chainPrerouting, bandNodes, "%s -m addrtype --dst-type LOCAL -j ACCEPT", port)
-		rule(l, v6, "nat", chainPrerouting, bandNodes, "%s -m set --match-set %s src -j ACCEPT", port, nodes)
-		rule(l, v6, "nat", chainOutput, bandNodes, "%s -m set --match-set %s dst -j ACCEPT", port, nodes)
-		rule(l, v6, "filter", chainInput, bandOurs, "%s -j ACCEPT", port)
+	declareChain(l, family(v6), "nat", chainNodeOnly)
+	rule(l, v6, "nat", chainNodeOnly, bandNodes, "-m addrtype --dst-type LOCAL -j ACCEPT")
+	rule(l, v6, "nat", chainNodeOnly, bandNodes, "-m set --match-set %s src -j ACCEPT", nodes)
+}
+
+// untrackIncoming adds the iptables rules that exempt incoming tunnel and gossip packets from conntrack, if
+// untrackTunnels and untrackGossip do that for the outgoing ones.
+func (n *Node) untrackIncoming(l *List, v6 bool) {
+	own, hasAddress := n.Cfg.Transport(v6)
+	untracked := nodeTraffic{tunnel: n.Cfg.HasTunnel() && !n.MarkInMAC, gossip: n.Cfg.UntrackedGossip && hasAddress}
+	groups := n.portsOf(untracked)
+	if len(groups) == 0 {
+		return
+	}
+	hook(l, family(v6), "raw", "PREROUTING", chainRawIn)
+	declareChain(l, family(v6), "raw", chainNodeOnly)
+	for _, group := range groups {
+		rule(l, v6, "raw", chainRawIn, bandUntracked, "! -i %s %s -j %s", n.Cfg.ToHost.Name,
+			toPort(group.proto, group.ports...), chainNodeOnly)
+	}
+	otherAddress := ""
+	if hasAddress {
+		rule(l, v6, "raw", chainNodeOnly, bandUntracked, "-d %s -j CT --notrack", own)
+		otherAddress = fmt.Sprintf("! -d %s ", own)
+	}
+	if untracked.tunnel { // tunnels also lead to Egress IPs; the match addrtype costs a route lookup
+		rule(l, v6, "raw", chainNodeOnly, bandUntracked+1, "%s%s -m addrtype --dst-type LOCAL -j CT --notrack",
+			otherAddress, toPort("udp", n.Cfg.TunnelPort()))
 	}
 }
 
-// untrackTunnels adds the iptables rules that exempt the tunnel packets of the kernel datapath from conntrack. Each Pod
-// connection has its own outer source port, and would otherwise take two more entries. Packets that pass through the
-// gateway port are not tunnel packets, and stay tracked.
+// untrackTunnels adds the iptables rules that exempt the outgoing tunnel packets of the kernel datapath from conntrack.
+// Each Pod connection has its own outer source port, and would otherwise take two more entries. Packets that pass
+// through the gateway port are not tunnel packets, and stay tracked.
 func (n *Node) untrackTunnels(l *List, v6 bool) {
 	if !n.Cfg.HasTunnel() || n.MarkInMAC {
 		return
 	}
 	gateway, port := n.Cfg.ToHost.Name, toPort("udp", n.Cfg.TunnelPort())
-	hook(l, family(v6), "raw", "PREROUTING", chainRawIn)
-	rule(l, v6, "raw", chainRawIn, bandUntracked,
-		"! -i %s %s -m addrtype --dst-type LOCAL -j CT --notrack", gateway, port)
 	hook(l, family(v6), "raw", "OUTPUT", chainRawOut)
 	rule(l, v6, "raw", chainRawOut, bandUntracked, "! -o %s %s -j CT --notrack", gateway, port)
 	// A firewall that allows only new and established outgoing connections would drop untracked packets.
@@ -75,7 +127,7 @@ func (n *Node) dropTranslatedGossip(l *List, v6 bool) {
 	}
 }
 
-// untrackGossip adds the iptables rules that exempt this node's gossip port from conntrack, and thereby from all NAT.
+// untrackGossip adds the iptables rules that exempt this node's outgoing gossip from conntrack, and so from all NAT.
 // It is used if Config.UntrackedGossip is set. Unlike the rules of protectNodeOnlyPorts, these rules also prevent NAT
 // by other nftables tables, such as kube-proxy's. The TCP connections that the agent opens stay tracked, because a
 // firewall would otherwise drop their replies.
@@ -84,13 +136,10 @@ func (n *Node) untrackGossip(l *List, v6 bool) {
 	if !ok || n.Cfg.GossipPort == 0 {
 		return
 	}
-	hook(l, family(v6), "raw", "PREROUTING", chainRawIn)
 	hook(l, family(v6), "raw", "OUTPUT", chainRawOut)
 	hook(l, family(v6), "filter", "OUTPUT", chainFilterOut)
 	for _, proto := range []string{"tcp", "udp"} {
 		from := fmt.Sprintf("-s %s ! -o lo %s", hostPrefix(own), fromPort(proto, n.Cfg.GossipPort))
-		rule(l, v6, "raw", chainRawIn, bandUntracked+10, "-d %s ! -i %s %s -j CT --notrack", hostPrefix(own),
-			n.Cfg.ToHost.Name, toPort(proto, n.Cfg.GossipPort))
 		rule(l, v6, "raw", chainRawOut, bandUntracked+10, "%s -j CT --notrack", from)
 		rule(l, v6, "filter", chainFilterOut, bandOurs+10, "%s -j ACCEPT", from)
 	}

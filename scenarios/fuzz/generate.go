@@ -137,6 +137,7 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	g.addEdits()
 	g.addDSRConnections()
 	g.addHostFirewall()
+	g.addNodePortIncidents()
 	g.addLastingFaults()
 	g.addQuantities()
 	g.addRuntimeFaults()

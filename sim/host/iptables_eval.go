@@ -78,7 +78,11 @@ func (n *Netns) reportFiltered(t *nfTable, ch *chain, r *rule, skb *skBuff, hook
 		_, ours := host.FromSpec(t.name, ch.name, r.spec)
 		named := r.spec.Src.Prefix.IsValid() || r.spec.Dst.Prefix.IsValid()
 		text := "-A " + ch.name + " " + r.text
-		n.q.OnStop(skb.p, packet.Filtered{Rule: text, Chain: ch.name, Blocklist: !ours && named})
+		end := packet.Filtered{Rule: text, Chain: ch.name, Blocklist: !ours && named}
+		if t.name == "filter" && hook == "FORWARD" {
+			end.ForwardedFrom = skb.p.Src
+		}
+		n.q.OnStop(skb.p, end)
 	}
 }
 

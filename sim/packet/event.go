@@ -125,6 +125,8 @@ type Filtered struct {
 	Rule, Chain string
 	// Blocklist is set if the rule does not belong to the agent, and matches on a source or destination address.
 	Blocklist bool
+	// ForwardedFrom is the source address that the rule saw, if the packet was at the filter table's FORWARD hook.
+	ForwardedFrom netip.Addr
 }
 
 func (e Filtered) String() string { return e.Rule }

@@ -29,6 +29,7 @@ var versions = []struct {
 	{"0.7", []Setting{
 		{"releaseUnhealthy", true},
 		{"assignBySubnet", true},
+		{"acceptVirtualSources", true},
 	}},
 }
 

@@ -382,6 +382,14 @@ var Table = []Setting{
 		Description: "Apply the node's [own `FORWARD` rules](nodes.md#other-software-on-the-node) to Pod traffic.",
 	},
 	{
+		Name:       "acceptVirtualSources",
+		Type:       Type{Kind: Bool},
+		Simulation: Simulated,
+		Topic:      topicNode,
+		Description: "The node's rules against bogus sources do not stop packets from Towtank's [virtual " +
+			"addresses](nodes.md#other-software-on-the-node). `true` is recommended.",
+	},
+	{
 		Name:       "fastPath",
 		Type:       Type{Kind: Bool},
 		Simulation: Simulated,

@@ -159,7 +159,11 @@ func (a *Attempt) endedAtTypedCommand() bool {
 // one of the connection's addresses. Rules that kube-proxy has left behind do not count.
 func (a *Attempt) endedAtBlocklist() bool {
 	end, _ := a.Journey.End.(packet.Filtered)
-	return end.Blocklist && !strings.HasPrefix(end.Chain, "KUBE-") && a.cluster.World.Options().HostRulesFirst
+	options := a.cluster.World.Options()
+	if options.AcceptVirtualSources && invariant.Unroutable(end.ForwardedFrom) {
+		return false // the address is the agent's, and not one of the connection's
+	}
+	return end.Blocklist && !strings.HasPrefix(end.Chain, "KUBE-") && options.HostRulesFirst
 }
 
 func (a *Attempt) metTypedCommand() bool {
