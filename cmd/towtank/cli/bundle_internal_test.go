@@ -173,6 +173,7 @@ func snapshotOf(w *sim.World, node string) *snapshot.Node {
 	}
 	s.Config.Defaults()
 	s.Config.NoFailback = w.Options().NoFailback
+	s.Config.StrictEgress = w.Options().StrictEgress
 	for _, other := range w.Nodes() {
 		if other.Up() {
 			s.Members.Alive = append(s.Members.Alive, other.Name())

@@ -95,6 +95,30 @@ func TestTraceToANodeThatIsDown(t *testing.T) {
 		ContainSubstring("n2 is down, because"), Not(ContainSubstring("disagree"))))
 }
 
+func TestTraceWhileAllGatewaysAreDown(t *testing.T) {
+	for options, want := range map[string]string{
+		"strictEgress=false": `AssignmentError.* verdict: ok source=172.18.0.11 `,
+		"strictEgress=true":  `AssignmentError.* verdict: drop`,
+	} {
+		s, _ := gatewayShop(t, options, "node-down n2\nnode-down n4\nadvance 30s")
+		NewWithT(t).Expect(traceCluster(t, s, "default/client", "ext")).To(MatchRegexp(want))
+	}
+}
+
+// An Egress whose pools share no node has several holders, which its status names only in conditions.
+func TestACopyKeepsEachHolderOfAnEgress(t *testing.T) {
+	scenario := strings.NewReplacer("tunnel=vxlan", "tunnel=vxlan failback=false", "n2 n3", "n2 n3 n4",
+		"externalIPPool: pool, egressIP: 172.18.0.161", "externalIPPools: [pool, six]",
+		`"fd00:18::a0/124"}], nodeSelector: {}`,
+		"172.18.0.192/28}], nodeSelector: {matchLabels: {kubernetes.io/hostname: n1}}",
+	).Replace(shopScenario + gatewayManifests)
+	const failover = "apply v6.yaml\napply gateway.yaml\nsettle\nnode-down %s\nadvance 60s\nnode-up %[1]s\nadvance 60s"
+	for failed, holder := range map[string]string{"n2": "n4", "n4": "n2"} {
+		s, _ := realCluster(t, fmt.Sprintf(scenario, fmt.Sprintf(failover, failed)))
+		NewWithT(t).Expect(outputOf(t, exitOK, "get", bundleOf(t, s), "egress")).To(ContainSubstring(" n1," + holder))
+	}
+}
+
 // The simulation must not pass a connection through a holder that the cluster does not have.
 func TestTraceInventsNoHolder(t *testing.T) {
 	s, _ := gatewayShop(t, "", `agent * kill

@@ -142,7 +142,8 @@ func (x *preparation) isExcepted(ip netip.Addr) bool {
 func (x *preparation) compareHolders(e *v1beta1.Egress, real *v1beta1.EgressStatus, works bool) {
 	holders := slices.Sorted(slices.Values(real.Holders()))
 	simulated := slices.Sorted(slices.Values(e.Status.Holders()))
-	if slices.Equal(holders, simulated) {
+	isUnassignedInBoth := len(simulated) == 0 && !real.Assigned() // the status may still name the last holder
+	if slices.Equal(holders, simulated) || isUnassignedInBoth {
 		return
 	}
 	names := func(nodes []string) string { return escape.Line(cmp.Or(strings.Join(nodes, ", "), "no node")) }
