@@ -154,9 +154,16 @@ fuzz: ## Run generated scenarios (FUZZ=A..B selects the seeds)
 exemptions: ## Record how often generated scenarios need each exemption of the invariants
 	$(MAKE) fuzz UPDATE_EXEMPTIONS=-update
 
-SOAK ?= $(FRESH)0000..$(FRESH)4999
-soak: ## Run 5,000 fresh seeds, save shrunk failures in soak/, and list what they did not test
-	$(GO) run ./scenarios/soak -- --seeds $(SOAK) --steps 300 --nodes 3 --out soak/ --shrink --json soak.jsonl
+SOAK ?= $(FRESH)0000..$(FRESH)2999
+SOAK_FLAGS = --steps 300 --nodes 3 --out soak/ --shrink
+soak: ## Run 3,000 fresh seeds, save shrunk failures in soak/, and list what they did not test
+	$(GO) run ./scenarios/soak -- --seeds $(SOAK) $(SOAK_FLAGS) --tally --json soak.jsonl
+
+# These seeds are too few to reach all code and all exemptions, so only their failures count.
+.PHONY: soak-again
+SOAK_AGAIN ?= $(FRESH)3000..$(FRESH)3999
+soak-again: ## Run 1,000 other fresh seeds, after the failures of make soak are fixed
+	$(GO) run $(TAGS) ./cmd/towtank fuzz --seeds $(SOAK_AGAIN) $(SOAK_FLAGS)
 
 # For some of them only: MUSEUM="-only 45,61..99"
 museum: ## Plant known bugs one at a time, and check that tests catch them

@@ -11,7 +11,7 @@ import (
 )
 
 // TestKernelList checks that e2e/kernel.txt lists a scenario for each behaviour, and every scenario that
-// kernel-datapath.md names. Only scenarios that run on the kernel backend count.
+// DATAPATHS.md names. Only scenarios that run on the kernel backend count.
 func TestKernelList(t *testing.T) {
 	read := func(name string) string {
 		text, err := os.ReadFile(name)
@@ -40,10 +40,10 @@ func TestKernelList(t *testing.T) {
 			t.Errorf("e2e/kernel.txt has no file that shows %s, such as %s", b.id, able[0].name)
 		}
 	}
-	page := strings.ReplaceAll(read("development/kernel-datapath.md"), "scenarios/", "")
+	page := strings.ReplaceAll(read("../agent/pipeline/DATAPATHS.md"), "scenarios/", "")
 	for _, word := range regexp.MustCompile(`\w+/[\w-]+`).FindAllString(page, -1) {
 		if _, err := os.Stat("../scenarios/" + word + ".scenario"); err == nil && forKernel(word) && !listed[word] {
-			t.Errorf("e2e/kernel.txt lacks %s, which kernel-datapath.md names", word)
+			t.Errorf("e2e/kernel.txt lacks %s, which DATAPATHS.md names", word)
 		}
 	}
 }

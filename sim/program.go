@@ -11,7 +11,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// Program is a program that runs on every node, such as kube-proxy. docs/development/kube-proxy.md describes how to
+// Program is a program that runs on every node, such as kube-proxy. e2e/kubeproxy/README.md describes how to
 // write one.
 type Program struct {
 	Name string

@@ -1,5 +1,5 @@
 // Command kubeproxy runs the iptables proxier of Kubernetes in the simulator, beside the agent or alone, and checks it
-// against the reference model. See docs/development/kube-proxy.md.
+// against the reference model. See e2e/kubeproxy/README.md.
 //
 // Start reading at run.go, which runs a scenario and schedules the checks. proxy.go and kernel.go connect the proxier
 // to a simulated node.

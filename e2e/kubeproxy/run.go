@@ -174,7 +174,7 @@ func (j *judge) report(b bug, n *sim.Node, detail string) {
 
 func (t *tank) bugs() []bug { return slices.Sorted(maps.Keys(t.seen)) }
 
-// bug is a known bug of kube-proxy. docs/development/kube-proxy.md describes each.
+// bug is a known bug of kube-proxy. e2e/kubeproxy/README.md describes each.
 type bug string
 
 const (

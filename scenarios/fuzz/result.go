@@ -132,7 +132,7 @@ func (s *Summary) Sorts() []*Sort {
 // Write prints the summary in human-readable form. wallTime is how long the campaign took, or 0 if that is unknown.
 func (s *Summary) Write(w io.Writer, wallTime time.Duration) {
 	if len(s.Tally) > 0 {
-		s.Tally.Write(w)
+		s.Tally.WriteTotals(w)
 	}
 	for _, f := range s.Sorts() {
 		fmt.Fprintf(w, "FOUND by %d seeds: %s\n  first: towtank replay --seed %d%s\n", f.Seeds, f.Example.String(),

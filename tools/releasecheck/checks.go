@@ -44,6 +44,7 @@ var checks = []check{
 	{name: "kube-proxy-old", lane: background},
 	{name: "soak-kube-proxy", lane: background},
 	{name: "soak", lane: background},
+	{name: "soak-again", lane: background},
 	{name: "museum", lane: background},
 	{name: "suites-museum", lane: background},
 	{name: "try-museum", lane: background},

@@ -35,12 +35,15 @@ type fuzzOptions struct {
 	corpus  string
 	stop    bool
 	steer   bool
+	tally   bool
 	sweep   int
 	backend string
 }
 
 // defaultSeeds is the number of seeds to run if neither --seeds nor --for is given.
 const defaultSeeds = 200
+
+const tallyUsage = "print a table with the results of each rule of the invariants"
 
 // newFuzz returns the command towtank fuzz, which runs generated scenarios and reports failures.
 func newFuzz(t *terminal) *cobra.Command {
@@ -53,8 +56,8 @@ expectation, a cluster that never settles, or a panic. A scenario runs in rounds
 objects change and faults occur at the same time; then the faults are healed, and all traffic must
 work.
 
-The summary shows for each rule of the invariants how many observations passed, how many an
-exemption accepted, and how many could not be judged.
+The summary shows how many observations of the invariants passed, how many an exemption accepted,
+and how many could not be judged. --tally shows that for each rule.
 
 With --out, each failing seed is saved as a scenario file, which towtank replay repeats. --shrink
 also reduces it to the fewest steps that still fail. See docs/development/fuzzing.md for what to do
@@ -83,6 +86,7 @@ Exit status: 0 no failures; 1 a seed failed, or a signal interrupted the run; 2 
 	f.StringVar(&o.json, "json", "", "write the results of all seeds to this `file`, as JSON lines")
 	f.BoolVar(&o.shrink, "shrink", false, "shrink the first seed of each kind of failure (needs --out)")
 	f.BoolVar(&o.stop, "stop", false, "stop at the first failing seed")
+	f.BoolVar(&o.tally, "tally", false, tallyUsage)
 	f.BoolVar(&o.steer, "steer", false, "prefer variations of seeds that added coverage")
 	f.IntVar(&o.sweep, "sweep", 0, "rerun each seed with an agent killed at every `N`th write (needs --profile sweep)")
 	f.StringVar(&o.corpus, "corpus", "", "write the seeds that added coverage to this `file`")
@@ -192,6 +196,9 @@ func (t *terminal) fuzz(o *fuzzOptions) error {
 	p.clear()
 	if err = errors.Join(err, results.close()); err != nil {
 		return &exitError{exitInvalid, err}
+	}
+	if o.tally {
+		sum.Tally.Write(t.out)
 	}
 	sum.Write(t.out, time.Since(began))
 	switch {
@@ -389,7 +396,8 @@ func (p *fuzzProgress) clear() {
 
 // newMerge returns the command towtank fuzz merge, which combines the JSON results of several fuzz runs.
 func newMerge(t *terminal) *cobra.Command {
-	return &cobra.Command{
+	var tally bool
+	c := &cobra.Command{
 		Use:   "merge FILE...",
 		Short: "Combine the results of several fuzz runs",
 		Long: `Combine files written by towtank fuzz --json. Print how many seeds ran, each kind of failure once,
@@ -408,6 +416,9 @@ Exit status: 0 no failures; 1 a seed failed; 2 invalid file, or no seeds.`,
 			if sum.Seeds == 0 {
 				return invalidf("%s: found no results of seeds", strings.Join(args, ", "))
 			}
+			if tally {
+				sum.Tally.Write(t.out)
+			}
 			sum.Write(t.out, 0)
 			if sum.Failed > 0 {
 				return &exitError{code: exitFailed}
@@ -415,6 +426,8 @@ Exit status: 0 no failures; 1 a seed failed; 2 invalid file, or no seeds.`,
 			return nil
 		},
 	}
+	c.Flags().BoolVar(&tally, "tally", false, tallyUsage)
+	return c
 }
 
 func mergeFile(sum *fuzz.Summary, name string) error {

@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -30,7 +31,14 @@ func TestFuzz(t *testing.T) {
 	if code != 0 {
 		t.Errorf("merge: exit status %d", code)
 	}
-	contains(t, "the merged summary", out, "3 seeds, 0 failed")
+	contains(t, "the merged summary", out, "3 seeds, 0 failed", "% passed", "--tally")
+	if n := strings.Count(out, "\n"); n > 3 {
+		t.Errorf("the summary of a passing run has %d lines:\n%s", n, out)
+	}
+	for _, args := range [][]string{{"merge", lines}, {"--seeds", "1", "--steps", "40"}} {
+		_, out, _ = call(t, "", slices.Concat([]string{"fuzz"}, args, []string{"--tally"})...)
+		contains(t, "the summary with --tally", out, "NOT JUDGED", " desired-state ", "seeds, 0 failed")
+	}
 }
 
 // An invalid command line exits with status 2, and the error says what is allowed.

@@ -102,6 +102,18 @@ func (t Tally) Total() *Count {
 	return all
 }
 
+// WriteTotals prints the shares of the outcomes over all rules in one line, and the number of exemptions that were
+// needed in another.
+func (t Tally) WriteTotals(w io.Writer) {
+	c := t.Total()
+	all := c.Judged() + c.Unjudged.sum()
+	share := func(n int) float64 { return 100 * float64(n) / float64(max(all, 1)) }
+	fmt.Fprintf(w, "Invariants: %d observations; %.2f%% passed, %.2f%% exempt, %.2f%% not judged, %d failed\n",
+		all, share(c.Passed), share(c.Exempt.sum()), share(c.Unjudged.sum()), c.Failed)
+	fmt.Fprintf(w, "  %d of %d exemptions were needed; --tally prints each rule and exemption\n",
+		len(c.Exempt), len(Exemptions()))
+}
+
 // Write prints a table with one row of counts for each rule. It then prints the passes with a reason, which the table
 // leaves out, and how often each exemption was needed.
 func (t Tally) Write(w io.Writer) {
