@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -248,6 +249,12 @@ func TestAgentOnFakeClientset(t *testing.T) {
 			metrics = string(body)
 			return err == nil && strings.Contains(metrics, "\n"+shell.AgentMetrics+"_"+line+"\n")
 		})
+	}
+	helpText := regexp.MustCompile(`^# HELP \S+ (Number of|Time|1 if|1 while|Always 1\.) .*\.\n$`)
+	for line := range strings.Lines(metrics) {
+		if strings.HasPrefix(line, "# HELP "+shell.AgentMetrics) && !helpText.MatchString(line) {
+			t.Errorf("want a sentence that begins with what is measured: %s", line)
+		}
 	}
 	// These counts depend on the machine's load, so only check that they are not zero.
 	for _, some := range []string{

@@ -162,22 +162,23 @@ func (i *Inspector) serveConnections(w http.ResponseWriter, r *http.Request) {
 // sample adds the metrics about connection records and DNS answers to the scrape s.
 func (c *Connections) sample(s *sample) {
 	p := c.loop().Connections(flowrecord.Query{Last: -1})
-	s.gauge("connections_observed", "1 while allowed connections are recorded.", boolToInt(p.Recording))
-	s.counter("connection_records_total", "Records of new connections.", p.Next)
-	const help = "Reports of new connections that did not reach the agent."
+	s.gauge("connections_observed", "1 while the agent records allowed connections.", boolToInt(p.Recording))
+	s.counter("connection_records_total", "Number of connection records that the agent has created.", p.Next)
+	const help = "Number of reports of new connections that did not reach the agent, by verdict."
 	s.counter("connection_reports_lost_total", help, p.Lost, "verdict", "allowed")
 	s.counter("connection_reports_lost_total", help, p.LostDenied, "verdict", "denied")
 
 	d := c.loop().DomainCounts()
-	s.gauge("domain_addresses", "Addresses that Pods have received from trusted resolvers, and that have not expired.",
+	s.gauge("domain_addresses", "Number of unexpired addresses that Pods have received from trusted DNS resolvers.",
 		d.Addresses)
-	s.counter("domain_answers_total", "DNS answers that the agent has read.", d.Answers)
-	s.counter("domain_answers_lost_total", "DNS answers that the agent has ignored because there were too many.",
+	s.counter("domain_answers_total", "Number of DNS answers that the agent has read.", d.Answers)
+	s.counter("domain_answers_lost_total", "Number of DNS answers that the agent has ignored because too many arrived.",
 		d.Lost+c.Inbox.LostAnswers())
 	s.counter("domain_answers_unconfirmed_total",
-		"DNS answers from a former endpoint, or over TCP with addresses that the resolver did not repeat.",
-		d.Unconfirmed)
-	s.counter("domain_evictions_total", "Allowed addresses that were forgotten early because a Pod has too many.",
-		d.Evicted)
-	s.counter("domain_held_packets_total", "Denied packets that have waited for a DNS answer or its flows.", d.Held)
+		"Number of DNS answers that the agent could not confirm: from a former endpoint of the resolver, or over "+
+			"TCP with addresses that the resolver did not repeat.", d.Unconfirmed)
+	s.counter("domain_evictions_total",
+		"Number of allowed addresses that were evicted before their TTL, because a Pod had too many.", d.Evicted)
+	s.counter("domain_held_packets_total",
+		"Number of denied packets that were held while the agent processed a DNS answer.", d.Held)
 }

@@ -65,7 +65,7 @@ func (c *dropCounts) sample(s *sample, mode string) {
 	for series, n := range c.packets {
 		policy := strings.TrimSpace(series.policy.Kind + " " + series.policy.Key)
 		s.counter("policy_denied_packets_total",
-			"Packets that policies have dropped, or would have with audit: at most 1,000 a second are counted.", n,
-			"direction", series.direction.String(), "policy", policy, "mode", mode)
+			"Number of packets that network policies dropped, or would have dropped in audit mode. At most 1,000 a "+
+				"second are counted.", n, "direction", series.direction.String(), "policy", policy, "mode", mode)
 	}
 }

@@ -42,11 +42,12 @@ func (u *NATUsage) sample(s *sample, egressIPs []netip.Addr) {
 		return
 	}
 	for _, ip := range egressIPs {
-		s.gauge("egress_connections", "Conntrack entries that use an Egress IP of this node.", u.last.Connections[ip],
-			"address", ip.String())
+		s.gauge("egress_connections", "Number of conntrack entries that use an Egress IP of this node, by address.",
+			u.last.Connections[ip], "address", ip.String())
 	}
 	s.counter("egress_port_failures_total",
-		"Packets that conntrack could not add, mostly because no source port was free.", u.last.Clashes)
+		"Number of packets for which conntrack could not add an entry, mostly for lack of a source port.",
+		u.last.Clashes)
 }
 
 // sampleEgresses adds a gauge to the scrape s: the number of Egresses whose status does not show them as assigned to a
@@ -66,6 +67,7 @@ func sampleEgresses(s *sample, loop *agent.Loop) {
 			isEgressIP[ip] = true
 		}
 	}
-	s.gauge("egresses_without_holder", "Egresses that lack an address, or a healthy holder for one.", without)
+	s.gauge("egresses_without_holder", "Number of Egresses that lack an address, or a healthy node for an address.",
+		without)
 	s.egressIPs = slices.DeleteFunc(env.Marks.All(), func(ip netip.Addr) bool { return !isEgressIP[ip] })
 }

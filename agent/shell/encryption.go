@@ -21,10 +21,11 @@ func sampleEncryption(s *sample, e *agent.Encryption) {
 	if e == nil {
 		return
 	}
-	s.gauge("encryption_key_published", "1 if the Node has the node's public key in its annotation.",
+	s.gauge("encryption_key_published", "1 if this node's current WireGuard public key is in its Node's annotation.",
 		boolToInt(e.Published), "mode", e.Mode)
 	for state, n := range peersByState(e) {
-		s.gauge("encryption_peers", "Other nodes by the state of WireGuard towards them.", n, "state", state)
+		s.gauge("encryption_peers", "Number of other nodes, by the state of the WireGuard connection to them.",
+			n, "state", state)
 	}
 }
 

@@ -65,7 +65,7 @@ func (collector) Describe(chan<- *prometheus.Desc) {}
 func (c collector) Collect(out chan<- prometheus.Metric) {
 	s := &sample{prefix: c.prefix}
 	if err := c.i.runOnLoop(context.Background(), func() { c.i.sample(s) }); err != nil {
-		out <- prometheus.NewInvalidMetric(prometheus.NewDesc(c.prefix, "The state machine did not answer.", nil, nil),
+		out <- prometheus.NewInvalidMetric(prometheus.NewDesc(c.prefix, "The event loop did not respond.", nil, nil),
 			err)
 		return
 	}
@@ -118,25 +118,25 @@ func boolToInt(b bool) int {
 // sample adds the metrics of the agent or controller to the scrape s, except for those of NATUsage. It runs on the
 // queue's goroutine.
 func (i *Inspector) sample(s *sample) {
-	s.gauge("build_info", "Always 1, with the version of the program.", 1, "version", version.Source())
-	s.gauge("ready", "1 if Pods can start and nothing is refused, of a controller if every source was heard.",
-		boolToInt(i.Subject.Ready()))
+	s.gauge("build_info", "Always 1. The label has the version of the program.", 1, "version", version.Source())
+	s.gauge("ready",
+		"1 if the program is ready. An agent is ready if it can start Pods and the node has rejected none of its "+
+			"configuration. A controller is ready once its watches have synced.", boolToInt(i.Subject.Ready()))
 	for kind, k := range i.Cluster.Known() {
-		s.gauge("api_objects", "Objects of the Kubernetes API that are known.", k.Objects, "kind", kind)
+		s.gauge("api_objects", "Number of Kubernetes objects in the program's cache, by kind.", k.Objects, "kind", kind)
 	}
 	outdated := 0
 	if o := i.Cluster.outage.oldest(); o != nil {
 		outdated = int(time.Since(o.Since).Seconds())
 	}
-	s.gauge("api_outdated_seconds",
-		"For how long the API server has not answered: what is known of the cluster is as old.", outdated)
-	s.gauge("api_requests_open", "Requests to the API without an answer yet.", i.Journal.openRequests)
+	s.gauge("api_outdated_seconds", "Time for which the API server has been unreachable, in seconds, or 0.", outdated)
+	s.gauge("api_requests_open", "Number of requests to the API server that are in flight.", i.Journal.openRequests)
 	i.Journal.sample(s)
 	switch t := i.Subject.(type) {
 	case *agent.Loop:
 		i.sampleLoop(s, t)
 	case interface{ Leading() bool }:
-		s.gauge("leading", "1 if this controller leads.", boolToInt(t.Leading()))
+		s.gauge("leading", "1 if this controller is the leader.", boolToInt(t.Leading()))
 	}
 }
 
@@ -144,23 +144,26 @@ func (i *Inspector) sample(s *sample) {
 // calls.
 func (j *Journal) sample(s *sample) {
 	for k, n := range j.writeCounts {
-		s.counter("writes_total", "Writes by seam and class: bundles, transactions, restores, requests.", n, "seam",
-			k.seam, "class", string(k.class))
+		s.counter("writes_total", "Number of batches of operations sent, by destination (seam) and class.",
+			n, "seam", k.seam, "class", string(k.class))
 	}
 	for k, n := range j.opCounts {
-		s.counter("ops_total", "Objects made, changed or deleted on the node, by outcome.", n, "class", string(k.class),
-			"outcome", k.outcome.String())
+		s.counter("ops_total",
+			"Number of operations on single flows, routes, rules and similar objects, by class and outcome.",
+			n, "class", string(k.class), "outcome", k.outcome.String())
 	}
 	for k, n := range j.requestCounts {
-		s.counter("api_requests_total", "Requests to the API by result.", n, "kind", k.kind, "verb", k.verb, "result",
-			k.result)
+		s.counter("api_requests_total", "Number of finished requests to the API server, by kind, verb and result.",
+			n, "kind", k.kind, "verb", k.verb, "result", k.result)
 	}
 	for k, n := range j.callCounts {
-		s.counter("cni_requests_total", "CNI calls that were answered, by error code; 0 is success.", n, "verb",
-			string(k.verb), "code", strconv.Itoa(k.code))
+		s.counter("cni_requests_total",
+			"Number of finished CNI requests, by verb and error code. The code 0 means success.",
+			n, "verb", string(k.verb), "code", strconv.Itoa(k.code))
 	}
 	for verb, h := range j.callDurations {
-		s.histogram("cni_request_duration_seconds", "From a CNI call to its answer.", h, "verb", string(verb))
+		s.histogram("cni_request_duration_seconds", "Time that the agent took to handle a CNI request, in seconds.",
+			h, "verb", string(verb))
 	}
 }
 
@@ -169,12 +172,14 @@ func (i *Inspector) sampleLoop(s *sample, loop *agent.Loop) {
 	st := loop.Status()
 	s.gauge("switch_connected", "1 if the agent is connected to Open vSwitch.", boolToInt(st.Connected))
 	s.gauge("members",
-		"Nodes taken for alive; this one is missing while earlier agents have another gossip key.", len(st.Alive))
+		"Number of nodes that are alive according to gossip. This node is not counted while older agents use "+
+			"another gossip key.", len(st.Alive))
 	s.gauge("isolated", "1 if this node has lost its network, and therefore takes over no addresses.",
 		boolToInt(st.Isolated))
-	s.gauge("cni_requests_open", "CNI calls without an answer yet.", i.Journal.openCalls)
+	s.gauge("cni_requests_open", "Number of CNI requests in progress.", i.Journal.openCalls)
 	if i.Refused != nil {
-		s.counter("packets_refused_total", "Packets that were answered for the pipeline, by RST or ICMP.", i.Refused())
+		s.counter("packets_refused_total",
+			"Number of packets that the agent rejected with a TCP reset or an ICMP error.", i.Refused())
 	}
 	if i.Connections != nil {
 		i.Connections.sample(s)
@@ -187,16 +192,21 @@ func (i *Inspector) sampleLoop(s *sample, loop *agent.Loop) {
 			s.gauge(name, help, n, "kind", kind)
 		}
 	}
-	byKind("units_dirty", "Units that are to be rendered.", st.Dirty)
-	byKind("units_pending", "Units that are not on the node as they are wanted.", st.Pending)
+	byKind("units_dirty", "Number of units whose configuration must be recomputed, by kind.", st.Dirty)
+	byKind("units_pending", "Number of units whose configuration is not yet installed on the node, by kind.",
+		st.Pending)
 	var waiting []string
 	for _, q := range st.Quarantined {
 		waiting = append(waiting, q.Unit)
 	}
-	byKind("units_quarantined", "Units that were refused and wait.", waiting)
-	byKind("units", "Units that are wanted.", loop.Env().Store.Units())
+	byKind("units_quarantined", "Number of units that wait for a retry after the node rejected them, by kind.", waiting)
+	byKind("units",
+		"Number of units, by kind. A unit is the configuration for one item, such as a Pod or a Service port.",
+		loop.Env().Store.Units())
 	for kind, n := range loop.Env().Store.Count() {
-		s.gauge("node_objects", "Objects that are wanted on the node.", n, "kind", string(kind))
+		s.gauge("node_objects",
+			"Number of flows, routes, rules and similar objects in the node's desired state, by kind.",
+			n, "kind", string(kind))
 	}
 	sampleEncryption(s, st.Encryption)
 	sampleTables(s, loop)
@@ -221,8 +231,8 @@ func countUnitsByKind(loop *agent.Loop, units []string) map[string]int {
 // NetworkPolicies and Egresses.
 func sampleTables(s *sample, loop *agent.Loop) {
 	env := loop.Env()
-	s.gauge("pods", "Sandboxes of Pods that are wired.", len(env.Sandboxes))
-	s.gauge("services", "Services that are known.", len(env.Services))
+	s.gauge("pods", "Number of Pod sandboxes that are attached to this node's network.", len(env.Sandboxes))
+	s.gauge("services", "Number of Services in the agent's cache.", len(env.Services))
 	ports := map[string]int{"IPv4": 0, "IPv6": 0}
 	for _, u := range env.Store.Units() {
 		if unit.KindOf(u) == unit.ServicePort.Kind {
@@ -231,7 +241,8 @@ func sampleTables(s *sample, loop *agent.Loop) {
 	}
 	// These two gauges also have the label "family", which queries written for the first release use.
 	for family, n := range ports {
-		s.gauge("service_ports", "Service ports that are served.", n, "ip_family", family, "family", family)
+		s.gauge("service_ports", "Number of Service ports that the agent serves, by IP family.",
+			n, "ip_family", family, "family", family)
 	}
 	endpoints := map[string]int{"IPv4": 0, "IPv6": 0}
 	for _, slices := range env.Slices {
@@ -240,23 +251,23 @@ func sampleTables(s *sample, loop *agent.Loop) {
 		}
 	}
 	for family, n := range endpoints {
-		s.gauge("service_endpoints", "Endpoints of Services that are known.", n, "ip_family", family, "family", family)
+		s.gauge("service_endpoints", "Number of endpoints in the cached EndpointSlices, by IP family.",
+			n, "ip_family", family, "family", family)
 	}
 	ignored := len(env.NetworkPolicies)
 	if env.Cfg.NetworkPolicy == config.PolicyEnforce {
 		ignored = 0
 	}
-	s.gauge("network_policies_not_enforced", "NetworkPolicies that are known, unless they are enforced.", ignored)
+	s.gauge("network_policies_not_enforced", "Number of NetworkPolicies that exist but are not enforced.", ignored)
 	balancers := 0
 	for _, eg := range env.Egresses {
 		if serviceip.IsService(eg) {
 			balancers++
 		}
 	}
-	s.gauge("egresses", "Egresses that are known.", len(env.Egresses)-balancers)
-	s.gauge("service_external_ips", "Services with an address from an ExternalIPPool.", balancers)
-	s.gauge("egress_ips", "Egress IPs, and addresses of Services from pools, that this node holds.",
-		len(env.Marks.All()))
+	s.gauge("egresses", "Number of Egresses in the agent's cache.", len(env.Egresses)-balancers)
+	s.gauge("service_external_ips", "Number of Services that use an ExternalIPPool.", balancers)
+	s.gauge("egress_ips", "Number of Egress IPs and load-balancer IPs that this node holds.", len(env.Marks.All()))
 }
 
 func familyOf(v6 bool) string {
@@ -268,33 +279,36 @@ func familyOf(v6 bool) string {
 
 // sampleStats adds the loop's counters and histograms from st to the scrape s.
 func sampleStats(s *sample, st agent.Stats) {
-	s.counter("turns_total", "Turns of the loop.", st.Turns)
-	s.counter("renders_total", "Units rendered.", st.Renders)
-	s.counter("changes_total", "Changes sent off.", st.Changes)
-	s.counter("reads_total", "Times that the node was read.", st.Audits)
-	s.counter("repairs_total", "Objects that a reading of the node found otherwise than they were known.", st.Repairs)
-	s.counter("orphans_deleted_total", "Objects deleted because nobody wants them.", st.Orphans)
+	s.counter("turns_total", "Number of iterations of the agent's event loop.", st.Turns)
+	s.counter("renders_total", "Number of times that the configuration of a unit was computed.", st.Renders)
+	s.counter("changes_total", "Number of updates that the agent has sent to the node.", st.Changes)
+	s.counter("reads_total", "Number of audits, in which the agent reads the node's configuration.", st.Audits)
+	s.counter("repairs_total", "Number of objects that an audit found missing or changed on the node.", st.Repairs)
+	s.counter("orphans_deleted_total", "Number of leftover objects that the agent has deleted from the node.",
+		st.Orphans)
 	for kind, n := range st.Refusals {
-		s.counter("unit_refusals_total", "Units refused.", n, "kind", kind)
+		s.counter("unit_refusals_total", "Number of times that the node rejected the configuration of a unit, by kind.",
+			n, "kind", kind)
 	}
-	s.histogram("change_duration_seconds", "From when a Change is sent off to its last answer.", &st.ChangeTime)
+	s.histogram("change_duration_seconds", "Time from sending an update to the node until its last result, in seconds.",
+		&st.ChangeTime)
 	for kind, h := range st.UnitTime {
 		s.histogram("unit_duration_seconds",
-			"From an event that touches a unit until everything that it wants is on the node.", h, "kind", kind)
+			"Time from an event until the affected unit is installed on the node, in seconds.", h, "kind", kind)
 	}
 	// These metrics have the same names as in kube-proxy.
 	for family, h := range st.ServiceTime {
 		s.histogram("sync_proxy_rules_duration_seconds",
-			"From an event that touches a Service port until it is on the node so.", h,
-			"ip_family", string(family))
+			"Time from an event until the affected Service port is installed on the node, in seconds.",
+			h, "ip_family", string(family))
 	}
 	for family, n := range st.ServiceChanges {
-		s.counter("sync_proxy_rules_service_changes_total", "Changes of Services that the API told of.", n, "ip_family",
-			string(family))
+		s.counter("sync_proxy_rules_service_changes_total", "Number of Service changes received from the API server.",
+			n, "ip_family", string(family))
 	}
 	for family, n := range st.EndpointChanges {
-		s.counter("sync_proxy_rules_endpoint_changes_total", "Changes of EndpointSlices that the API told of.", n,
-			"ip_family", string(family))
+		s.counter("sync_proxy_rules_endpoint_changes_total",
+			"Number of EndpointSlice changes received from the API server.", n, "ip_family", string(family))
 	}
 }
 
