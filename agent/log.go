@@ -21,9 +21,14 @@ func (l *Loop) logMembers(ev any) {
 	}
 	for _, node := range l.peersOnlyIn(was, members.Alive) {
 		why := "it has left the gossip, or has stopped answering"
-		if !l.state.View.NodeTraits.Holds(node) {
+		switch {
+		case !l.state.View.NodeTraits.Holds(node):
 			why = "its Node was deleted"
-		} else if slices.Contains(members.Unattended, node) {
+		case slices.Contains(members.Switchless, node):
+			why = "the node answers pings, but its agent and its Open vSwitch have stopped"
+		case slices.Contains(members.Forwarding, node):
+			why = "its agent is silent, but it keeps its addresses while it may forward; see the setting agentGrace"
+		case slices.Contains(members.Unattended, node):
 			why = "the node answers pings, but its agent has been silent for too long"
 		}
 		l.env.Log.Info("Lost member", "node", node, "reason", why)

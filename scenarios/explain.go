@@ -125,6 +125,8 @@ func (r *Runner) explainField(o runtime.Object, path, got string) failure.Reason
 		why.Cause = failure.FieldMismatch.Of(path, got, problems.Cause)
 		if problems.Text != "" {
 			why.Text = "Egress " + eg.Name + " reports" + problems.Text
+		} else {
+			why.Text = r.graceNote(eg)
 		}
 	}
 	return r.addUnsettledNote(why)
@@ -249,20 +251,6 @@ func (r *Runner) addUnsettledNote(explanation failure.Reason) failure.Reason {
 	return explanation
 }
 
-// explainHolders explains why the address ip is configured on the nodes that have it now, and not on other nodes.
-func (r *Runner) explainHolders(ip netip.Addr) (why failure.Reason) {
-	held := explain.Held{IP: ip, By: r.tank.Holders(ip), Failback: !r.fileOpts.NoFailback}
-	if tank, ok := r.tank.(simulator); ok {
-		for _, n := range tank.World.Nodes() {
-			if !n.AgentRuns() {
-				held.WithoutAgent = append(held.WithoutAgent, n.Name())
-			}
-		}
-	}
-	r.tank.API(func(k *kube.Cluster) { why = (&explain.Cluster{Objects: k}).WhyHeld(held) })
-	return r.addUnsettledNote(why)
-}
-
 // wantedPods returns the namespace/name of each Pod that the expectation e names as a backend that should answer.
 func (r *Runner) wantedPods(e *lang.Expect) []string {
 	if e == nil {
@@ -307,8 +295,19 @@ func (r *Runner) nodeOf(key string) string {
 
 // endOf converts the last drop in trace to an explain.End.
 func endOf(trace []TraceLine) explain.End {
-	l := LastDrop(trace)
-	return explain.End{Node: l.Node, Where: l.Where, Text: l.Text, Event: l.Event}
+	drop := LastDrop(trace)
+	end := explain.End{Node: drop.Node, Where: drop.Where, Text: drop.Text, Event: drop.Event}
+	for _, l := range trace {
+		switch e := l.Event.(type) {
+		case packet.Matched:
+			end.HasFlows = end.HasFlows || l.Node == end.Node
+		case packet.Solicited:
+			end.Solicited = e.Addr
+		case packet.Switched, packet.Tunnelled, packet.Delivered:
+			end.Solicited = netip.Addr{}
+		}
+	}
+	return end
 }
 
 // LastDrop returns the line of trace that explains where the packet was finally dropped, or the zero TraceLine if it

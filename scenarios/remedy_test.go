@@ -44,6 +44,7 @@ spec:
 // The default report of a failed step names its cause or remedy, and nothing that did not contribute.
 func TestFailureReportShowsTheCause(t *testing.T) {
 	const toWeb = "probe default/billing -> svc/default/web:80 expect "
+	const secondGateway = "label node/n3 egress=yes\nsettle\n"
 	const remedy = `Add "option proxyAll=true"`
 	for name, c := range map[string]struct{ options, steps, has, lacks string }{
 		"node port": {options: "proxyAll=false", has: remedy,
@@ -75,6 +76,29 @@ func TestFailureReportShowsTheCause(t *testing.T) {
 				node-down n2
 				advance 3s
 				stream-stop s expect lost=0`},
+		"next hop that no Pod has": {has: `No Pod has the address 10.10.1.99`, lacks: "is down",
+			steps: "host n1 : ip route add 198.51.100.0/24 via 10.10.1.99 dev gw0 onlink\n" +
+				"probe node/n1 -> 198.51.100.7:80 expect ok"},
+		"lost flows": {has: `Open vSwitch on n1 is down, or has lost its flows`,
+			steps: "agent n1 kill\novs n1 restart\nprobe default/billing -> default/web expect ok"},
+		"another proxy": {has: `label service.kubernetes.io/service-proxy-name`,
+			steps: `patch svc default/web {"metadata":{"labels":{"service.kubernetes.io/service-proxy-name":"x"}}}` +
+				"\nsettle\n" + toWeb + "ok"},
+		"Egress without a tunnel": {options: "traffic=noEncap", has: `is on n2, but no tunnel leads there from n1`,
+			steps: "probe default/billing -> ext expect ok"},
+		"too few connections": {has: `2 backends need more connections, so add an option such as count=30`,
+			steps: toWeb + "ok backends=default/web,default/billing"},
+		"enough connections": {has: `never answered in 2 connections`, lacks: "add an option",
+			steps: "probe default/billing -> svc/default/web:80 count=2 expect ok backends=default/web,default/billing"},
+		"holder in its grace": {options: "defaults=0.7 leaveOnStop=false", has: `With agentGrace=5m0s, n2 keeps`,
+			steps: secondGateway + "agent n2 kill\nadvance 30s\nexpect-owner 172.18.0.50 node=n3"},
+		"status in the grace": {options: "defaults=0.7 leaveOnStop=false", has: `With agentGrace=5m0s, n2 keeps`,
+			steps: secondGateway + "agent n2 kill\nadvance 30s\nexpect-status egress billing egressNode=n3"},
+		"holder after its grace": {options: "defaults=0.7 leaveOnStop=false", has: "FAIL", lacks: "agentGrace",
+			steps: secondGateway + "agent n2 kill\nadvance 6m\nexpect-owner 172.18.0.50 node=n1"},
+		"isolated node": {options: "defaults=0.7",
+			has:   `Node n3 is cut off from all other nodes. The only healthy node of the pool is n2`,
+			steps: secondGateway + "partition n3 | *\nadvance 30s\nexpect-owner 172.18.0.50 node=n3"},
 		"neighbour": {has: `stale entry: 172.18.0.50 is at \S+, but that is n2`,
 			steps: "probe default/billing -> ext expect ok\nnode-down n2\ntrace ext -> 172.18.0.50:80"},
 	} {

@@ -177,23 +177,30 @@ func (r *Runner) backendMachine(key string) (Machine, error) {
 		return x, nil
 	}
 	m, err := r.tank.Pod(key)
-	if err != nil {
-		return m, callErrorf("%w%s", err, r.spellingHint(kube.KindPod, key))
+	switch {
+	case err == nil:
+		return m, nil
+	case slices.Contains(r.keysOf(kube.KindService), key):
+		return m, callErrorf("%w; the Service of that name is written svc/%s", err, key)
 	}
-	return m, nil
+	return m, callErrorf("%w%s", err, r.spellingHint(kube.KindPod, key))
 }
 
 // spellingHint returns a "did you mean" suffix for an error about the unknown namespace/name in key. It suggests the
 // existing object of the given kind with the most similar name. It returns "" if no name is similar.
 func (r *Runner) spellingHint(kind kube.Kind, key string) string {
-	var known []string
+	return spelling.Hint(key, r.keysOf(kind))
+}
+
+// keysOf returns the namespace/name of each object of the given kind, sorted.
+func (r *Runner) keysOf(kind kube.Kind) (known []string) {
 	for _, o := range r.list(kind) {
 		if m, err := meta.Accessor(o); err == nil {
 			known = append(known, m.GetNamespace()+"/"+m.GetName())
 		}
 	}
 	slices.Sort(known)
-	return spelling.Hint(key, known)
+	return known
 }
 
 // sourceAt returns the Pod, external host or node that has the address ip now.
@@ -261,7 +268,7 @@ func (r *Runner) addresses(a lang.Address) ([]netip.Addr, error) {
 		if _, err := r.node(lang.NodeRef{Name: a.Name}); err == nil {
 			return nil, callErrorf("external %q does not exist; for the node, write node/%[1]s", a.Name)
 		}
-		return nil, callErrorf("external %q does not exist", a.Name)
+		return nil, callErrorf("external %q does not exist%s", a.Name, spelling.ServiceHint(a.Name))
 	case lang.AddrNode:
 		n, err := r.node(a.Node)
 		return n.Addrs, err

@@ -259,6 +259,10 @@ func (r *Runner) checkBackendSet(s *Step, wantBackends []lang.Endpoint, results 
 	for _, w := range wantBackends {
 		if !slices.ContainsFunc(results, func(res sim.Result) bool { return r.isBackend(w, res) }) {
 			s.fail("%s never answered in %d connections", w, len(results))
+			if len(results) < len(wantBackends) {
+				s.Detail += fmt.Sprintf(": %d backends need more connections, so add an option such as count=%d",
+					len(wantBackends), 15*len(wantBackends))
+			}
 			break
 		}
 	}

@@ -67,6 +67,15 @@ func TestLogExplainsMoves(t *testing.T) {
 		HaveField("Message", HaveSuffix("to Node n2; node n3 does not answer"))))
 }
 
+func TestLogNamesTheGrace(t *testing.T) {
+	g := NewWithT(t)
+	var log strings.Builder
+	w := egressCluster(t, Options{AgentGrace: 5 * time.Minute, AgentLog: func(e LogEntry) { fmt.Fprintln(&log, e) }})
+	g.Expect(w.AgentOp(w.Node("n3"), "kill")).To(Succeed())
+	g.Expect(w.Advance(time.Minute)).To(Succeed())
+	g.Expect(log.String()).To(MatchRegexp(`n2 I "Lost member" node="n3" reason=.*keeps its addresses.*agentGrace`))
+}
+
 // In hybrid mode, Pods of one subnet need no tunnel, so the agents are ready. Only the Egress can show the fault.
 func TestEgressReportsTunnelsThatLeadNowhere(t *testing.T) {
 	g := NewWithT(t)

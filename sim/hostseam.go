@@ -1,7 +1,7 @@
 package sim
 
 import (
-	"fmt"
+	"strings"
 
 	"towtank/datapath"
 	"towtank/sim/effects"
@@ -67,7 +67,7 @@ func (h hostSeam) Announce(list []datapath.Announcement, done func(error)) {
 	n := h.p.node
 	var err error
 	h.p.effect(effect{
-		class: effects.Announce, text: fmt.Sprint(list), lane: "announce",
+		class: effects.Announce, text: announcementsText(list), lane: "announce",
 		do: func() {
 			for _, a := range list {
 				if e := n.ns.Announce(a.IP, a.Link); e != nil {
@@ -104,4 +104,13 @@ func (h hostSeam) Check(o datapath.Object, done func(error)) {
 		err := n.ns.Check(o)
 		return func() { done(err) }
 	})
+}
+
+// announcementsText lists the announcements for the event log, as in "172.18.0.50 on eth0".
+func announcementsText(list []datapath.Announcement) string {
+	texts := make([]string, len(list))
+	for i, a := range list {
+		texts[i] = a.IP.String() + " on " + a.Link
+	}
+	return strings.Join(texts, "; ")
 }

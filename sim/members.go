@@ -105,6 +105,9 @@ func (w *World) RestartAtLevel(n *Node, level string) error {
 	return w.AgentOp(n, "restart")
 }
 
+// Members returns the last gossip event that the node's agent has received.
+func (p privateNode) Members() boundary.MembersEvent { return p.node.Told().members }
+
 // SeesOlderLevel reports whether the node's agent knows of a member whose protocol level has no grades.
 func (p privateNode) SeesOlderLevel() bool { return p.node.Told().members.WithoutGrades }
 

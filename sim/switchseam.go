@@ -3,6 +3,7 @@ package sim
 import (
 	"fmt"
 	"net/netip"
+	"strings"
 
 	"towtank/datapath"
 	"towtank/sim/effects"
@@ -100,7 +101,41 @@ func (s switchSeam) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
 	})
 }
 
-func tuplesText(tuples []datapath.Tuple) string { return fmt.Sprint(tuples) }
+func tuplesText(tuples []datapath.Tuple) string {
+	texts := make([]string, len(tuples))
+	for i, t := range tuples {
+		texts[i] = tupleText(t)
+	}
+	return strings.Join(texts, "; ")
+}
+
+// tupleText describes the conntrack entries that t selects, as in "zone=0 proto=17 source=10.10.1.2". It leaves out the
+// fields that select every entry.
+func tupleText(t datapath.Tuple) string {
+	text := fmt.Sprintf("zone=%d", t.Zone)
+	add := func(name string, isSet bool, value any) {
+		if isSet {
+			text += fmt.Sprintf(" %s=%v", name, value)
+		}
+	}
+	add("proto", t.Proto != 0, t.Proto)
+	add("source", t.Source.IsValid(), t.Source)
+	add("translated-source", t.As.IsValid(), t.As)
+	add("frontend", t.Frontend != netip.AddrPort{}, endText(t.Frontend))
+	add("backend", t.Backend != netip.AddrPort{}, endText(t.Backend))
+	return text
+}
+
+// endText formats the address and port of a tuple, either of which may be unset.
+func endText(end netip.AddrPort) string {
+	switch {
+	case !end.Addr().IsValid():
+		return fmt.Sprintf("*:%d", end.Port())
+	case end.Port() == 0:
+		return end.Addr().String()
+	}
+	return end.String()
+}
 
 func (s switchSeam) DumpConntrack(zones []uint16, done func([]datapath.ConntrackEntry, error)) {
 	n := s.p.node

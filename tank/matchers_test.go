@@ -212,3 +212,10 @@ func TestStepsWithExpectationsSettleFirst(t *testing.T) {
 	k := withClient(t).CreatePod("default/db", "n2", tank.Labels{"app": "db"}).Settle()
 	k.Apply(onlyPort).Do("probe default/client -> default/db:8080 expect drop")
 }
+
+func TestSpreadNeedsSeveralConnections(t *testing.T) {
+	k := withClient(t).Apply(service())
+	k.CreatePod("default/a", "n2", tank.Labels(web)).CreatePod("default/b", "n2", tank.Labels(web))
+	message := failureOf(k.Connection("default/client", "svc/default/web"), tank.BeSpreadOver("default/a", "default/b"))
+	NewWithT(t).Expect(message).To(ContainSubstring("add an option such as count=30"))
+}

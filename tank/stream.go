@@ -38,11 +38,15 @@ func (c Connection) Stream(options ...string) Stream {
 	// Stream options may also have been passed to Connection. Separate them out, because a probe rejects them.
 	words := slices.Concat(strings.Fields(c.text), options)
 	isStreamOption := func(w string) bool { return strings.HasPrefix(w, "every=") || strings.HasPrefix(w, "flow=") }
-	d := Connection{c.k, strings.Join(slices.DeleteFunc(slices.Clone(words), isStreamOption), " ")}.mustResolve()
-	words = slices.DeleteFunc(words, func(w string) bool { return !isStreamOption(w) })
 	if !slices.ContainsFunc(words, func(w string) bool { return strings.HasPrefix(w, "every=") }) {
 		words = append(words, "every=10ms")
 	}
+	// Parse the words as a stream first, so that an error lists the options of a stream, and not those of a probe.
+	if _, err := parseStep("stream s " + strings.Join(words, " ")); err != nil {
+		c.k.t.Fatalf("%v", err)
+	}
+	d := Connection{c.k, strings.Join(slices.DeleteFunc(slices.Clone(words), isStreamOption), " ")}.mustResolve()
+	words = slices.DeleteFunc(words, func(w string) bool { return !isStreamOption(w) })
 	name := c.k.newName("stream")
 	c.k.mustSend("stream " + name + " " + d.args() + " " + strings.Join(words, " "))
 	c.k.lock.Lock()

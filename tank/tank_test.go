@@ -140,7 +140,14 @@ func TestMistakesEndTheTest(t *testing.T) {
 		"found v1.Service":   func(k *tank.Tank) { k.Apply(*service()) },
 		"agent":              func(k *tank.Tank) { k.Do("agnet n1 kill") },
 		"egress/none has no": func(k *tank.Tank) { k.Address("egress/none") },
-		"n7":                 func(k *tank.Tank) { k.Do("agent n7 kill") },
+		"every=":             func(k *tank.Tank) { k.Connection("node/n1", "node/n2:80").Stream("100ms") },
+		"is written svc/default/web": func(k *tank.Tank) {
+			k.Apply(service()).Settle().Connection("node/n1", "default/web:80").Try()
+		},
+		"DNS name is written svc/default/web": func(k *tank.Tank) {
+			k.Apply(service()).Settle().Connection("node/n1", "web.default.svc.cluster.local:80").Try()
+		},
+		"n7": func(k *tank.Tank) { k.Do("agent n7 kill") },
 	} {
 		e, g := &failingT{T: t}, NewWithT(t)
 		g.Expect(func() { do(tank.Start(e)) }).To(PanicWith(e))

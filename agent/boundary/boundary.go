@@ -358,4 +358,8 @@ type MembersEvent struct {
 	// Unreachable lists, sorted, the nodes that do not reply to pings while no other node does either. They may be
 	// down, or a firewall may have cut this node off from them.
 	Unreachable []string `json:",omitempty"`
+	// Switchless lists, sorted, the nodes in Unattended whose Open vSwitch does not reply to pings either.
+	Switchless []string `json:",omitempty"`
+	// Left lists, sorted, the nodes whose agents have left the gossip on purpose as they stopped.
+	Left []string `json:",omitempty"`
 }

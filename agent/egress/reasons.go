@@ -21,6 +21,8 @@ func (v *view) whyUnfit(eg *v1beta1.Egress, node string) string {
 		return "node " + node + " was deleted"
 	case !v.IsAlive(node) && node == v.Cfg.NodeName:
 		return "node " + node + " has left the gossip"
+	case !v.IsAlive(node) && v.hasLostSwitch(node):
+		return "the agent and Open vSwitch of node " + node + " have stopped"
 	case !v.IsAlive(node):
 		return "node " + node + " does not answer"
 	case v.cannotForward(node):
@@ -47,6 +49,13 @@ func (v *view) whyUnfit(eg *v1beta1.Egress, node string) string {
 		return "node " + node + " has no room for it"
 	}
 	return ""
+}
+
+// hasLostSwitch reports whether the Open vSwitch of the named node, whose agent is down, is known to have stopped too.
+// Without leaveOnStop, an agent leaves the gossip on purpose only for that reason; see agent.Loop.ShouldLeave.
+func (v *view) hasLostSwitch(node string) bool {
+	m := v.member(node)
+	return m.Switchless || (m.Left && v.Cfg.ReleaseUnhealthy && !v.Cfg.LeaveOnStop)
 }
 
 // isOwnNodeCordoned reports whether this node is cordoned. The cordon of another node then does not explain a move.

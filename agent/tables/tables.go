@@ -192,7 +192,7 @@ func (t *Tables) Members() boundary.MembersEvent {
 		FirstRelease: t.FirstRelease, HashOnly: t.HashOnly, Readiness: t.Readiness, Claims: t.Claims,
 		WithoutClaims: t.WithoutClaims, Isolated: t.Isolated, Unattended: t.Unattended,
 		WithoutGrades: last.WithoutGrades, Silent: last.Silent, Forwarding: last.Forwarding,
-		Unreachable: last.Unreachable,
+		Unreachable: last.Unreachable, Switchless: last.Switchless, Left: last.Left,
 	}
 }
 

@@ -394,12 +394,17 @@ func (v *nameVisitor) address(a Address) {
 			v.failf("unknown external host %q; did you mean the node, node/%s?", a.Name, a.Name)
 			return
 		}
+		if hint := spelling.ServiceHint(a.Name); hint != "" {
+			v.failf("unknown external host %q%s", a.Name, hint)
+			return
+		}
 		if checkDomainName(a.Name) == nil {
 			v.failf("unknown external host or domain name %q; declare a name with: dns %s ADDRESS", a.Name, a.Name)
 			return
 		}
 		if spelling.Closest(a.Name, slices.Collect(maps.Keys(v.c.externals))) == "" {
-			v.failf("unknown external host %q; a Pod is written with its namespace: default/%s", a.Name, a.Name)
+			v.failf("unknown external host %q; a Pod is written with its namespace: default/%s, "+
+				"and a Service as svc/default/%s", a.Name, a.Name, a.Name)
 			return
 		}
 		v.failUnknown("external host", a.Name, v.c.externals)

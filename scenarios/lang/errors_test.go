@@ -33,6 +33,8 @@ func TestErrors(t *testing.T) {
 		{"probe default/a -> a/b/c/d", `TO: found "a/b/c/d", allowed: an IP address, an external host, node/N`},
 		{"probe default/a -> ext2", `unknown external host "ext2"; did you mean "ext"? allowed: ext`},
 		{"probe default/a -> web", `unknown external host "web"; a Pod is written with its namespace: default/web`},
+		{"probe default/a -> web", `and a Service as svc/default/web`},
+		{"probe default/a -> web.shop.svc.cluster.local", `the Service of that DNS name is written svc/shop/web`},
 		{"pod default/a node=n1 serve=8080", `serve: found "8080", allowed: PORT/PROTO; did you mean 8080/tcp?`},
 		{"probe default/a -> n1", `unknown external host "n1"; did you mean the node, node/n1?`},
 		{"probe svc/default/a -> ext", "FROM: found \"svc/default/a\", allowed: NS/POD"},

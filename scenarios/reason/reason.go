@@ -50,9 +50,10 @@ type Connection struct {
 }
 
 func (x Connection) internal() explain.Connection {
+	end := explain.End{Node: x.End.Node, Where: x.End.Where, Text: x.End.Text, Event: x.End.Event}
 	return explain.Connection{
 		From: x.From, Addr: x.Addr, To: x.To, Proto: x.Proto, Node: x.Node, Answered: x.Answered, Backend: x.Backend,
-		At: x.At, Seen: x.Seen, Wanted: x.Wanted, End: explain.End(x.End), ClusterCIDRs: x.ClusterCIDRs,
+		At: x.At, Seen: x.Seen, Wanted: x.Wanted, End: end, ClusterCIDRs: x.ClusterCIDRs,
 	}
 }
 
@@ -124,7 +125,8 @@ type Held struct {
 // WhyHeld explains why an Egress IP or load-balancer IP (h.IP) is configured on the nodes in h.By, and not on other
 // nodes. It returns one or more sentences, without the final full stop.
 func (c *Cluster) WhyHeld(h Held) string {
-	return c.internal().WhyHeld(explain.Held(h)).Text
+	held := explain.Held{IP: h.IP, By: h.By, WithoutAgent: h.WithoutAgent, Failback: h.Failback}
+	return c.internal().WhyHeld(held).Text
 }
 
 // NoAddress explains why a Service of type LoadBalancer has no load-balancer IP. It returns "" if the Service has such

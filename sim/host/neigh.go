@@ -232,7 +232,7 @@ func (n *Netns) resolve(skb *skBuff, hop netip.Addr) {
 		n.neigh.entries[k] = e
 		n.neigh.setState(e, nudIncomplete, now.Add(retransTime))
 		e.waiting = append(e.waiting, skb)
-		n.step("neigh", fmt.Sprintf("%s dev %s: asking", hop, l.name))
+		n.record("neigh", packet.Solicited{Addr: hop, Link: l.name}, false)
 		n.solicit(k, packet.MAC{}, skb.p.Src)
 		return
 	}
@@ -244,7 +244,7 @@ func (n *Netns) resolve(skb *skBuff, hop netip.Addr) {
 	e.waiting = append(e.waiting, skb)
 	// The kernel retries once a second, and real senders wait that long. Simulated packets take no time, so the model
 	// retries immediately.
-	n.step("neigh", fmt.Sprintf("%s dev %s INCOMPLETE: asking again", hop, l.name))
+	n.record("neigh", packet.Solicited{Addr: hop, Link: l.name, Again: true}, false)
 	n.solicit(k, packet.MAC{}, skb.p.Src)
 }
 

@@ -151,6 +151,21 @@ type NoNeighbour struct{ Addr netip.Addr }
 
 func (e NoNeighbour) String() string { return "no neighbour has replied for " + e.Addr.String() }
 
+// Solicited means that a host has sent an ARP request or a neighbour solicitation for Addr on the device Link. Again is
+// set if an earlier request is still unanswered.
+type Solicited struct {
+	Addr  netip.Addr
+	Link  string
+	Again bool
+}
+
+func (e Solicited) String() string {
+	if e.Again {
+		return e.Addr.String() + " dev " + e.Link + " INCOMPLETE: asking again"
+	}
+	return e.Addr.String() + " dev " + e.Link + ": asking"
+}
+
 // NoTunnelNeighbour means that a userspace switch dropped a tunnel packet because it did not know the MAC address of
 // the next hop, Addr. The switch sends a request for that address.
 type NoTunnelNeighbour struct{ Addr netip.Addr }

@@ -22,7 +22,7 @@ type Members struct {
 // Member is what the gossip says about one node. Each flag is set if the list of the same name in boundary.MembersEvent
 // has the node.
 type Member struct {
-	Alive, Silent, Unattended, Forwarding, Unreachable bool
+	Alive, Silent, Unattended, Forwarding, Unreachable, Switchless, Left bool
 
 	Readiness boundary.Readiness
 }
@@ -109,7 +109,7 @@ func (s *State) applyAlive(is []string) {
 }
 
 // unusualMembers returns, by node name, a Member for each node that the event e lists in Readiness, Silent, Unattended,
-// Forwarding or Unreachable. It does not set Member.Alive.
+// Forwarding, Unreachable, Switchless or Left. It does not set Member.Alive.
 func unusualMembers(e boundary.MembersEvent) map[string]Member {
 	members := map[string]Member{}
 	for node, readiness := range e.Readiness {
@@ -126,6 +126,8 @@ func unusualMembers(e boundary.MembersEvent) map[string]Member {
 	mark(e.Unattended, func(m *Member) { m.Unattended = true })
 	mark(e.Forwarding, func(m *Member) { m.Forwarding = true })
 	mark(e.Unreachable, func(m *Member) { m.Unreachable = true })
+	mark(e.Switchless, func(m *Member) { m.Switchless = true })
+	mark(e.Left, func(m *Member) { m.Left = true })
 	return members
 }
 

@@ -357,6 +357,21 @@ func TestSameSeedSameEvents(t *testing.T) {
 	}
 }
 
+func TestEventsDescribeFlushes(t *testing.T) {
+	name := filepath.Join(t.TempDir(), "events")
+	if code, _, errs := call(t, "", "run", "--events", name, file(t, good)); code != 0 {
+		t.Fatalf("status %d: %s", code, errs)
+	}
+	data, err := os.ReadFile(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	contains(t, "the event log", string(data), " flush zone=0 source=10.10.")
+	if strings.Contains(string(data), "invalid ") {
+		t.Errorf("the event log has unset fields:\n%s", data)
+	}
+}
+
 func TestAgentLogKeepsTheHash(t *testing.T) {
 	path := file(t, "nodes n1\nsettle\nfail n1 switch\npod default/a node=n1\nsettle\n")
 	for _, command := range []string{"run", "replay"} {

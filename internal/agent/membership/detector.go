@@ -325,6 +325,9 @@ func (d *Detector) Describe(e *boundary.MembersEvent) {
 	e.Silent = d.Suspected()
 	e.Forwarding = d.watchedWhere(d.keepsAddresses)
 	e.Unreachable = d.watchedWhere(d.isUnreachable)
+	e.Switchless = d.watchedWhere(func(m *member) bool {
+		return m.state == unattended && m.switchResult == SwitchStopped
+	})
 	e.Missed = d.missed
 	d.missed = false
 }

@@ -25,6 +25,7 @@ func (g *Gossip) describe() boundary.MembersEvent {
 		Joined:       g.hasJoined,
 		Claims:       g.claims.All(),
 		Alive:        g.aliveNodes(),
+		Left:         g.peersWhere(func(p peer) bool { return p.hasLeft }),
 		FirstRelease: len(g.peersOfKind(CleartextPeer)) > 0,
 	}
 	g.detector.Describe(&e)

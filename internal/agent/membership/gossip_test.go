@@ -35,7 +35,7 @@ func TestWhoIsAlive(t *testing.T) {
 	}{
 		{"an agent leaves", func(a *testAgent) {
 			a.leave("n2")
-		}, event{Alive: names("n1 n3")}},
+		}, event{Alive: names("n1 n3"), Left: names("n2")}},
 		{"a node dies", func(a *testAgent) {
 			a.kill("n2")
 		}, event{Alive: names("n1 n3")}},

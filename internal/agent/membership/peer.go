@@ -14,6 +14,8 @@ import (
 type peer struct {
 	// isMember is set while the node is in the memberlist. A member is never incompatible.
 	isMember bool
+	// hasLeft is set if the node's agent has left the memberlist on purpose, and has not joined again.
+	hasLeft bool
 	// incompatible is set for a Node whose agent runs but cannot be a member, until the node is declared dead.
 	incompatible *incompatibility
 	// lastAddr is where the node's agent last answered.
@@ -112,6 +114,7 @@ func (g *Gossip) MemberAlive(now time.Time, name string, addr netip.Addr, metada
 	g.recordMetadata(name, metadata)
 	g.updatePeer(name, func(p *peer) {
 		p.isMember = true
+		p.hasLeft = false
 		p.incompatible = nil
 		p.lastAddr = addr
 		p.sharesPings = metadata.sharesPings()
@@ -127,6 +130,7 @@ func (g *Gossip) MemberGone(now time.Time, name string, metadata Metadata) {
 	g.recordMetadata(name, metadata)
 	g.updatePeer(name, func(p *peer) {
 		p.isMember = false
+		p.hasLeft = metadata == Leaving
 		p.sharesPings = false
 	})
 	if metadata != Leaving {

@@ -11,12 +11,14 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/pipeline"
 	"towtank/internal/scenarios/failure"
 	"towtank/sim/kube"
+	"towtank/sim/packet"
 )
 
-// explainEgress explains a failed connection from a Pod whose Egress is not assigned to any node. It returns no reason
-// if no such Egress applies to the connection.
+// explainEgress explains a failed connection from a Pod whose Egress is not assigned to any node, or is on a node to
+// which no tunnel leads. It returns no reason if no such Egress applies to the connection.
 func (c *Cluster) explainEgress(x Connection) failure.Reason {
 	pods := list[corev1.Pod](c.Objects, kube.KindPod)
 	i := slices.IndexFunc(pods, func(p *corev1.Pod) bool { return objectKey(p) == x.From })
@@ -24,12 +26,35 @@ func (c *Cluster) explainEgress(x Connection) failure.Reason {
 		return failure.Reason{}
 	}
 	for _, eg := range list[v1beta1.Egress](c.Objects, kube.KindEgress) {
-		if len(eg.Status.Holders()) > 0 || !coversDestination(eg, x.To.Addr()) || !c.selects(eg, pods[i]) {
+		if !coversDestination(eg, x.To.Addr()) || !c.selects(eg, pods[i]) {
 			continue
 		}
-		return c.explainUnassignedEgress(eg, pods[i])
+		if len(eg.Status.Holders()) == 0 {
+			return c.explainUnassignedEgress(eg, pods[i])
+		}
+		if why := explainMissingTunnel(eg, pods[i], x.End); why.Found() {
+			return why
+		}
 	}
 	return failure.Reason{}
+}
+
+// explainMissingTunnel explains why the Pod's own switch has dropped a packet for the Egress, if the holder is another
+// node and reports that it has no tunnel. Otherwise it returns no reason.
+func explainMissingTunnel(eg *v1beta1.Egress, pod *corev1.Pod, end End) failure.Reason {
+	matched, byFlow := end.Event.(packet.Matched)
+	lacksTunnel := slices.ContainsFunc(eg.Status.Conditions, func(c v1beta1.EgressCondition) bool {
+		return c.Reason == v1beta1.ReasonNoTunnel || c.Warning == v1beta1.ReasonNoTunnel
+	})
+	holders := eg.Status.Holders()
+	isEgressDrop := byFlow && matched.Flow.Table() == pipeline.TableEgressMark
+	if !isEgressDrop || !lacksTunnel || slices.Contains(holders, pod.Spec.NodeName) {
+		return failure.Reason{}
+	}
+	return failure.Dropped.Of(end.Node, eg.Name, v1beta1.ReasonNoTunnel).Textf(
+		"%s leaves the cluster by Egress %s, whose address is on %s, but no tunnel leads there from %s. "+
+			"Use the traffic mode hybrid or encap, or run the Pod on the holder",
+		objectKey(pod), eg.Name, strings.Join(holders, " and "), pod.Spec.NodeName)
 }
 
 // coversDestination reports whether the Egress's spec.to includes the given destination address. An empty spec.to

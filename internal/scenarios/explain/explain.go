@@ -63,6 +63,10 @@ type End struct {
 	Node, Where, Text string
 	// Event is the value from which Text was printed, or nil.
 	Event packet.Event
+	// HasFlows is set if the switch of Node has matched a flow anywhere in the trace, so it has not lost all flows.
+	HasFlows bool
+	// Solicited is the address whose MAC address was requested last, if no switch has forwarded a frame since.
+	Solicited netip.Addr
 }
 
 // Cluster holds the API objects and the agent settings from which explanations are derived.
@@ -135,6 +139,9 @@ func (c *Cluster) Why(x Connection) failure.Reason {
 	if c.lacksHost(x) {
 		return explainMissingHost(x)
 	}
+	if _, wentNowhere := x.End.Event.(packet.NoOutput); wentNowhere && x.End.HasFlows {
+		return c.explainMissingFlow(x.End)
+	}
 	return explainSwitchDrop(x.End)
 }
 
@@ -185,6 +192,15 @@ func mayHideDenial(end End) bool {
 		return e.Flow.Table() == pipeline.TablePolicyDenied
 	}
 	return end.Where == ""
+}
+
+// explainMissingFlow explains why a working switch has sent a packet nowhere. The usual cause is an ARP request or a
+// neighbour solicitation for an address that no Pod has.
+func (c *Cluster) explainMissingFlow(end End) failure.Reason {
+	if why := c.explainMissingPod(end.Solicited); why.Found() {
+		return why
+	}
+	return failure.Dropped.Of(end.Node, end.Where).Textf("Open vSwitch on %s has no flow for the packet", end.Node)
 }
 
 // explainSwitchDrop explains a dropped packet using only the last step of its trace. It has specific explanations for

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -26,8 +27,21 @@ type Held struct {
 	By []string
 	// WithoutAgent lists the nodes whose agent is known to be down.
 	WithoutAgent []string
+	// Faults maps the name of each other unhealthy node to its fault, as a phrase such as "is cut off".
+	Faults map[string]string
 	// Failback is the agents' failback setting.
 	Failback bool
+	// Grace is the agents' agentGrace setting if that setting keeps IP on its only holder now, and otherwise zero.
+	Grace time.Duration
+}
+
+// GraceNote returns a sentence which says that agentGrace delays the failover, or "" if it does not.
+func (h Held) GraceNote() string {
+	if h.Grace == 0 {
+		return ""
+	}
+	return fmt.Sprintf("With agentGrace=%s, %s keeps %s for that long without its agent, because its Open vSwitch "+
+		"still forwards", h.Grace, h.By[0], h.IP)
 }
 
 // WhyHeld explains why an Egress IP or load-balancer IP (h.IP) is configured on the nodes in h.By, and not on other
@@ -61,6 +75,9 @@ func (c *Cluster) WhyHeld(h Held) failure.Reason {
 		if slices.Contains(h.WithoutAgent, node) {
 			sentences = append(sentences, "The agent of "+node+" does not run, so nothing removes the address there")
 		}
+	}
+	if note := h.GraceNote(); note != "" {
+		sentences = append(sentences, note)
 	}
 	return failure.Placement.Of(h.By, h.WithoutAgent, causes).Textf("%s", strings.Join(sentences, ". "))
 }
@@ -102,11 +119,11 @@ func (c *Cluster) pool(name string) *v1beta1.ExternalIPPool {
 }
 
 // poolNodes has the names of the nodes that a pool selects, by their state.
-type poolNodes struct{ healthy, withoutAgent, drained, cordoned []string }
+type poolNodes struct{ healthy, withoutAgent, faulty, drained, cordoned []string }
 
 // describeCandidates returns the nodes that could hold an address from the pool, and sentences about them. The
 // sentences list the healthy nodes that the pool selects. They also name each selected node that has no running agent,
-// may hold no addresses, or is cordoned, and each node in h.By that the pool does not select.
+// has another fault, may hold no addresses, or is cordoned, and each node in h.By that the pool does not select.
 func (c *Cluster) describeCandidates(h Held, pool *v1beta1.ExternalIPPool) (nodes poolNodes, sentences []string) {
 	for _, n := range list[corev1.Node](c.Objects, kube.KindNode) {
 		switch {
@@ -117,6 +134,9 @@ func (c *Cluster) describeCandidates(h Held, pool *v1beta1.ExternalIPPool) (node
 		case slices.Contains(h.WithoutAgent, n.Name):
 			nodes.withoutAgent = append(nodes.withoutAgent, n.Name)
 			sentences = append(sentences, "Node "+n.Name+" has no running agent")
+		case h.Faults[n.Name] != "":
+			nodes.faulty = append(nodes.faulty, n.Name)
+			sentences = append(sentences, "Node "+n.Name+" "+h.Faults[n.Name])
 		case n.Annotations[drainAnnotation] == "0":
 			nodes.drained = append(nodes.drained, n.Name)
 			sentences = append(sentences, "Node "+n.Name+" has the annotation "+drainAnnotation+"=0")
