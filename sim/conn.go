@@ -268,8 +268,10 @@ func (c *Conn) exchange(p *packet.Packet) *flight {
 		c.endpoint = r.Denied.To
 	}
 	if t.w.peek == nil { // the log of a peek is discarded
-		line := fmt.Sprintf("%s %s:%d %s backend=%s source=%s", packet.ProtoName(c.flow.Proto), c.flow.To, c.flow.Port,
-			r.Verdict, r.Backend, r.Source)
+		line := fmt.Sprintf("%s %s:%d %s", packet.ProtoName(c.flow.Proto), c.flow.To, c.flow.Port, r.Verdict)
+		if r.Source.IsValid() {
+			line += fmt.Sprintf(" backend=%s source=%s", r.Backend, r.Source)
+		}
 		t.w.log.Add(t.w.queue.Now(), "packet", c.flow.From.Name, line)
 	}
 	return fl
