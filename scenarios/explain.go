@@ -35,6 +35,9 @@ func (r *Runner) explainConnection(from lang.Address, to lang.Target, e *lang.Ex
 		return r.addUnsettledNote(r.explainMissingAddress(to.Address))
 	}
 	if _, ok := from.Pod(); ok && !f.From.Addr(f.To.Is6()).IsValid() {
+		if len(f.From.Addrs) > 0 {
+			return failure.NoAddress.Of().Textf("%s has only the address %s", from, f.From.Addrs[0])
+		}
 		return r.addUnsettledNote(r.explainMissingAddress(from))
 	}
 	if e != nil && res.Verdict == sim.OK {
@@ -210,11 +213,16 @@ func (r *Runner) connectionOf(from lang.Address, to lang.Target, f Flow, trace [
 }
 
 // explainMissingAddress returns a sentence that says that the address expression addr resolves to no IP address. For a
-// Pod without an IP, the sentence gives the reason.
+// Pod without an IP, or on a node that is off, the sentence gives the reason.
 func (r *Runner) explainMissingAddress(addr lang.Address) failure.Reason {
 	why := failure.NoAddress.Of().Textf("has no address")
 	if ref, ok := addr.Pod(); ok {
 		key, _ := r.podKey(ref)
+		if tank, ok := r.tank.(simulator); ok {
+			if n := tank.World.Node(r.nodeOf(key)); n != nil && !n.Up() {
+				return why.Cause.Textf("%s is on %s, which is off", addr, n.Name())
+			}
+		}
 		ns, name, _ := strings.Cut(key, "/")
 		r.tank.API(func(k *kube.Cluster) {
 			o, _ := k.Get(kube.KindPod, ns, name)

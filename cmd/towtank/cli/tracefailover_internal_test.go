@@ -90,7 +90,7 @@ func TestTraceToANodeThatIsDown(t *testing.T) {
 	s, _ := gatewayShop(t, "", "node-down n2\nadvance 20s")
 	g.Expect(traceCluster(t, s, "default/client", "default/web")).To(MatchRegexp(`n2 is down, .* verdict: drop`))
 	g.Expect(traceCluster(t, s, "default/web", "default/client")).To(And(
-		ContainSubstring("n2 is down, "), ContainSubstring("verdict: drop")))
+		ContainSubstring("default/web is on n2, which is off."), ContainSubstring("verdict: drop")))
 	g.Expect(outputOf(t, exitFailed, "try", bundleOf(t, s))).To(And(
 		ContainSubstring("n2 is down, because"), Not(ContainSubstring("disagree"))))
 }
@@ -131,7 +131,7 @@ func TestAnIPv6PoolAddsNoFamilyToACluster(t *testing.T) {
 	s, _ := gatewayShop(t, "", "apply v6.yaml\nsettle")
 	g := NewWithT(t)
 	g.Expect(traceCluster(t, s, "default/client", "[2001:db8::7]:443")).To(And(
-		ContainSubstring("has no address of the family"), ContainSubstring("verdict: drop")))
+		ContainSubstring("default/client has only the address 10.10.1.2."), ContainSubstring("verdict: drop")))
 	g.Expect(outputOf(t, exitOK, "try", "--scenario", bundleOf(t, s))).NotTo(ContainSubstring("ip=dual"))
 }
 
