@@ -47,7 +47,8 @@ func (n *Node) addForwardRules(l *List, podCIDR netip.Prefix) {
 	rule(l, v6, "filter", chainForward, frequentToBridge, "! -s %s ! -d %s ! -i %s -o %[3]s -j %s", podCIDR,
 		ServiceVIP(v6), gateway, early)
 	rule(l, v6, "filter", chainForward, frequentFromBridge,
-		"! -s %s ! -d %s -i %s -m conntrack --ctstate ESTABLISHED -j %s", virtualNet(v6), ServiceVIP(v6), gateway, early)
+		"! -s %s ! -d %s -i %s -m conntrack --ctstate ESTABLISHED -j %s",
+		virtualNet(v6), ServiceVIP(v6), gateway, early)
 	// The kernel does not translate packets that conntrack finds invalid. They would leave with a Pod's address, or
 	// with a virtual address that exists only between the bridge and the host.
 	sources := podSourceMatches(v6)
