@@ -17,11 +17,10 @@ import (
 
 // antreaSettings returns advice with the Towtank settings that match Antrea's ConfigMap, and with each part of that
 // ConfigMap that would be lost. It returns nothing once Towtank is installed, because the ConfigMap outlives Antrea.
-func (c *cluster) antreaSettings(ctx context.Context, f *clusterState) (out []Check) {
+func (c *cluster) antreaSettings(ctx context.Context, f *clusterState) []Check {
 	if f.noAgent == nil {
 		return nil
 	}
-	advise := func(text string) { out = append(out, Check{What: rowAntrea, To: text, OK: true, Advice: true}) }
 	namespace := c.antreaNamespace(ctx)
 	name := "ConfigMap " + namespace + "/antrea-config"
 	configMap, err := c.Kube.CoreV1().ConfigMaps(namespace).Get(ctx, "antrea-config", metav1.GetOptions{})
@@ -29,17 +28,30 @@ func (c *cluster) antreaSettings(ctx context.Context, f *clusterState) (out []Ch
 	if apierrors.IsNotFound(err) || isEmpty {
 		return nil
 	}
-	var translation *migration.Translation
-	if err == nil {
-		translation, err = migration.Translate(configMap.Data)
-	}
 	if err != nil {
-		advise(escape.Line(fmt.Sprintf("cannot translate %s: %v", name, err)))
-		return out
+		return []Check{antreaAdvice(escape.Line(fmt.Sprintf("cannot translate %s: %v", name, err)))}
 	}
-	advise(name + " translates to these settings:\n    " + strings.Join(translation.Lines(), "\n    "))
+	return translationChecks(name, configMap.Data, f.dnsName())
+}
+
+func antreaAdvice(text string) Check { return Check{What: rowAntrea, To: text, OK: true, Advice: true} }
+
+// translationChecks returns the Checks of antreaSettings for the data of the named ConfigMap. clusterDNS is the
+// cluster's DNS Service, as namespace/name.
+func translationChecks(name string, data map[string]string, clusterDNS string) []Check {
+	translation, err := migration.Translate(data)
+	if err != nil {
+		return []Check{antreaAdvice(escape.Line(fmt.Sprintf("cannot translate %s: %v", name, err)))}
+	}
+	if translation.Obstacle != "" {
+		return []Check{{What: rowAntrea, Why: "in " + name + ", " + translation.Obstacle}}
+	}
+	translation.UseClusterDNS(clusterDNS)
+	settings := strings.Join(translation.Lines(), "\n    ")
+	out := []Check{antreaAdvice(name + " translates to these settings:\n    " + settings)}
 	for _, loss := range translation.Losses {
-		advise(escape.Line(fmt.Sprintf("%s: %s would be lost: %s", loss.Key, loss.Value, loss.Why)))
+		text := fmt.Sprintf("%s: %s would be lost: %s", loss.Key, loss.Value, loss.Why)
+		out = append(out, antreaAdvice(escape.Line(text)))
 	}
 	return out
 }

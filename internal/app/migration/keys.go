@@ -11,6 +11,8 @@ type rule struct {
 	loss string
 	// withoutProxy is set for a key that Antrea ignores while its proxy is on.
 	withoutProxy bool
+	// withProxy is set for a key that Antrea ignores while its proxy is off.
+	withProxy bool
 }
 
 // rules has the keys of antrea-agent.conf and antrea-controller.conf, as dotted paths.
@@ -26,7 +28,7 @@ var rules = map[string]rule{
 	"egress.exceptCIDRs":         {setting: "exceptCIDRs"},
 	"egress.maxEgressIPsPerNode": {usual: "255", setting: "maxEgressIPsPerNode", convert: asAddressLimit},
 
-	"antreaProxy.proxyAll":                {usual: "false", setting: "proxyAll"},
+	"antreaProxy.proxyAll":                {usual: "false", setting: "proxyAll", withProxy: true},
 	nodePortAddressesKey:                  {setting: "nodePortAddresses"},
 	"antreaProxy.skipServices":            {setting: "skipServices"},
 	"antreaProxy.serviceProxyName":        {setting: "serviceProxyName"},
@@ -91,7 +93,7 @@ var rules = map[string]rule{
 // policyOnlyMode is the trafficEncapMode in which Antrea is chained behind another network plugin.
 const policyOnlyMode = "networkPolicyOnly"
 
-const policyOnlyLoss = "this cluster cannot migrate, so do not install Towtank: another plugin provides the Pod " +
+const policyOnlyObstacle = "this cluster cannot migrate, so do not install Towtank: another plugin provides the Pod " +
 	"network, and Towtank cannot run behind it"
 
 func unsupported(feature string) rule {

@@ -30,6 +30,8 @@ type Translation struct {
 	// Settings is a complete and valid settings file for Towtank's agents, by the names of the settings.
 	Settings map[string]any
 	Losses   []Loss
+	// Obstacle is the reason why the cluster cannot migrate at all, or "". The other fields are then of no use.
+	Obstacle string
 
 	isProxyOff bool // Antrea leaves Services to kube-proxy
 }
@@ -88,6 +90,14 @@ func (t *Translation) loses(key string) bool {
 	return slices.ContainsFunc(t.Losses, func(loss Loss) bool { return loss.Key == key })
 }
 
+// UseClusterDNS names the cluster's DNS Service, as namespace/name, if the settings list resolvers. Such a list turns
+// off the agents' search for that Service.
+func (t *Translation) UseClusterDNS(service string) {
+	if resolvers, isListed := t.Settings["resolvers"].([]any); isListed {
+		resolvers[0] = service // see asResolvers
+	}
+}
+
 // Lines returns the settings as the sorted lines of a YAML file.
 func (t *Translation) Lines() []string {
 	text, _ := yaml.Marshal(t.Settings) // the values came from YAML
@@ -127,11 +137,12 @@ func isIgnored(key string) bool {
 
 // apply follows the rule r for one key. A value that Towtank's agents would reject becomes a loss.
 func (t *Translation) apply(r rule, key string, value any) {
-	if strings.EqualFold(fmt.Sprint(value), r.usual) || (r.withoutProxy && !t.isProxyOff) {
+	if strings.EqualFold(fmt.Sprint(value), r.usual) || (r.withoutProxy && !t.isProxyOff) ||
+		(r.withProxy && t.isProxyOff) {
 		return
 	}
 	if r.setting == "trafficMode" && strings.EqualFold(fmt.Sprint(value), policyOnlyMode) {
-		t.lose(key, value, policyOnlyLoss)
+		t.Obstacle = key + " is " + policyOnlyMode + ": " + policyOnlyObstacle
 		return
 	}
 	if r.setting == "" {

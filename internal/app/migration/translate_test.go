@@ -36,6 +36,7 @@ func TestMeaningsThatDependOnOtherKeys(t *testing.T) {
 	}{
 		{"antreaProxy: {proxyAll: true}", "nodePortAddresses", []any{"0.0.0.0/0", "::/0"}},
 		{"antreaProxy: {proxyAll: false}", "nodePortAddresses", nil},
+		{"antreaProxy: {proxyAll: true, enable: false}", "proxyAll", nil},
 		{"antreaProxy: {proxyAll: true, nodePortAddresses: [intranet]}", "nodePortAddresses", nil},
 		{"{" + cidrs + "}", "serviceCIDRs", []any{}},
 		{"{" + cidrs + ", antreaProxy: {enable: false}}", "serviceCIDRs", []any{"10.43.0.0/16", "fd43::/112"}},
@@ -52,7 +53,7 @@ func TestPolicyOnlyModeCannotMigrate(t *testing.T) {
 	g := NewWithT(t)
 	got, err := Translate(map[string]string{agentFile: "trafficEncapMode: NetworkPolicyOnly"})
 	g.Expect(err).NotTo(HaveOccurred())
-	g.Expect(got.Losses).To(ConsistOf(HaveField("Why", HavePrefix("this cluster cannot migrate"))))
+	g.Expect(got.Obstacle).To(HavePrefix("trafficEncapMode is networkPolicyOnly: this cluster cannot migrate"))
 }
 
 func TestRoutablePodsOnASecondInterface(t *testing.T) {
@@ -74,7 +75,6 @@ func TestLossesAreNamed(t *testing.T) {
 		"featureGates: {BGPPolicy: true, Egress: true}":    "featureGates.BGPPolicy",
 		"{egress: {future: 1}, featureGates: {New: true}}": "egress.future featureGates.New",
 		"{tunnelType: gre, defaultMTU: 900}":               "defaultMTU tunnelType",
-		"trafficEncapMode: networkPolicyOnly":              "trafficEncapMode",
 		"dnsServerOverride: 10.0.0.1:5353":                 "dnsServerOverride",
 		"egress: {exceptCIDRs: [intranet]}":                "egress.exceptCIDRs",
 	} {
