@@ -6,18 +6,22 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/internal/reads"
+	"towtank/internal/datapath/kubechains"
 )
 
 // deriveNodePorts sets up View.NodePortAddresses. By default, these are the addresses in the Node object. With the
 // setting nodePortAddresses, they are the node's addresses within the configured networks, even if the Node object does
 // not list them. Unlisted gateway, loopback and link-local addresses are left out, and so are Egress IPs, which move
-// from node to node. Only the IP families of the node's Pod CIDRs count.
+// from node to node, and kube-proxy's copies of Service addresses. Only the IP families of the node's Pod CIDRs count.
 func (s *State) deriveNodePorts() {
 	v := s.View
 	configured := func(a netip.Addr) bool {
 		return slices.ContainsFunc(v.Cfg.NodePortAddresses, func(p netip.Prefix) bool { return p.Contains(a) })
 	}
-	candidates := reads.Project(v.Addresses, func(a netip.Addr, _ []string) (bool, bool) {
+	candidates := reads.Project(v.Addresses, func(a netip.Addr, links []string) (bool, bool) {
+		if slices.Equal(links, []string{kubechains.IPVSLink}) {
+			return false, false
+		}
 		gateway, family := v.Cfg.Gateway(a.Is6())
 		return true, family && a != gateway && configured(a) && !a.IsLoopback() && !a.IsLinkLocalUnicast()
 	})
