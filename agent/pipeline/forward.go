@@ -71,27 +71,31 @@ func (n *Node) addForwardRules(l *List, podCIDR netip.Prefix) {
 }
 
 // acceptVirtualSources adds the iptables rules that accept packets from the bridge whose source is still a virtual
-// address. Many hosts drop these ranges as bogus sources. The host's rules have seen each such connection before, with
-// its real client:
+// address. Many hosts drop these ranges as bogus sources. There are two kinds of such packets:
 //
 //   - A reply of a node port or an external address has the address to which the host has DNATed the request.
 //   - A connection that a Service sends back to the host has the source ServiceVIP.
 //
-// In INPUT, only replies are accepted, so that a Service cannot open a port of the node that the host's rules close.
+// The host's rules have seen each of these connections on its way to the bridge, with its real client and the address
+// that the client has dialled. In INPUT, only replies are accepted, so that a Service cannot open a port of the node
+// that the host's rules close.
 func (n *Node) acceptVirtualSources(l *List, v6 bool) {
 	if !n.Cfg.AcceptVirtualSources {
 		return
 	}
 	gateway := n.Cfg.ToHost.Name
 	const replies = "-s %s -i %s -m conntrack --ctstate RELATED,ESTABLISHED --ctdir REPLY -j ACCEPT"
-	targets := virtualNet(v6)
-	if n.Cfg.HostRulesFirst && !v6 {
+	targets := virtualNet(false)
+	switch {
+	case v6:
+		targets = virtual.Targets6
+	case n.Cfg.HostRulesFirst:
 		targets = virtual.Reserved
 	}
 	rule(l, v6, "filter", chainInput, bandOurs, replies, targets, gateway)
 	if n.Cfg.HostRulesFirst { // otherwise, chainForward accepts all packets from the bridge
 		rule(l, v6, "filter", chainForward, frequentReplies, replies, targets, gateway)
-		rule(l, v6, "filter", chainForward, bandMasquerade, "-s %s -i %s -j ACCEPT", virtualNet(v6), gateway)
+		rule(l, v6, "filter", chainForward, bandMasquerade, "-s %s -i %s -j ACCEPT", ServiceVIP(v6), gateway)
 	}
 }
 

@@ -23,7 +23,7 @@ const (
 	chainInput       = "TOWTANK-INPUT"       // filter, mangle
 	chainFilterOut   = "TOWTANK-OUTPUT"      // filter
 	chainForward     = "TOWTANK-FORWARD"     // filter, mangle
-	chainNodeOnly    = "TOWTANK-NODE-ONLY"   // raw, nat, filter; packets to the ports that only nodes may use
+	chainNodeOnly    = "TOWTANK-NODE-ONLY"   // nat, filter; packets to the ports that only nodes may use
 	chainSourcePort  = "TOWTANK-SOURCE-PORT" // nat; packets from such ports
 	setPods          = "TOWTANK-POD-IP"
 	setNodes         = "TOWTANK-NODE-IP" // transport addresses of the other nodes

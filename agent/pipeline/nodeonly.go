@@ -74,25 +74,20 @@ func (n *Node) protectNodeOnlyPorts(l *List, v6 bool) {
 // untrackTunnels and untrackGossip do that for the outgoing ones.
 func (n *Node) untrackIncoming(l *List, v6 bool) {
 	own, hasAddress := n.Cfg.Transport(v6)
-	untracked := nodeTraffic{tunnel: n.Cfg.HasTunnel() && !n.MarkInMAC, gossip: n.Cfg.UntrackedGossip && hasAddress}
-	groups := n.portsOf(untracked)
-	if len(groups) == 0 {
-		return
-	}
-	hook(l, family(v6), "raw", "PREROUTING", chainRawIn)
-	declareChain(l, family(v6), "raw", chainNodeOnly)
-	for _, group := range groups {
-		rule(l, v6, "raw", chainRawIn, bandUntracked, "! -i %s %s -j %s", n.Cfg.ToHost.Name,
-			toPort(group.proto, group.ports...), chainNodeOnly)
+	untracked := nodeTraffic{tunnel: n.Cfg.HasTunnel() && !n.MarkInMAC, gossip: n.Cfg.UntrackedGossip}
+	untrack := func(match string) {
+		hook(l, family(v6), "raw", "PREROUTING", chainRawIn)
+		rule(l, v6, "raw", chainRawIn, bandUntracked, "! -i %s %s -j CT --notrack", n.Cfg.ToHost.Name, match)
 	}
 	otherAddress := ""
 	if hasAddress {
-		rule(l, v6, "raw", chainNodeOnly, bandUntracked, "-d %s -j CT --notrack", own)
+		for _, group := range n.portsOf(untracked) {
+			untrack(fmt.Sprintf("-d %s %s", own, toPort(group.proto, group.ports...)))
+		}
 		otherAddress = fmt.Sprintf("! -d %s ", own)
 	}
 	if untracked.tunnel { // tunnels also lead to Egress IPs; the match addrtype costs a route lookup
-		rule(l, v6, "raw", chainNodeOnly, bandUntracked+1, "%s%s -m addrtype --dst-type LOCAL -j CT --notrack",
-			otherAddress, toPort("udp", n.Cfg.TunnelPort()))
+		untrack(otherAddress + toPort("udp", n.Cfg.TunnelPort()) + " -m addrtype --dst-type LOCAL")
 	}
 }
 

@@ -15,6 +15,9 @@ var Reserved = netip.MustParsePrefix("253.254.0.0/16")
 // StandIns is the link-local form of the IPv4 addresses to which the host translates external IPs.
 var StandIns = netip.MustParsePrefix("169.254.64.0/18")
 
+// Targets6 contains the IPv6 addresses to which the host translates node ports and external IPs.
+var Targets6 = netip.MustParsePrefix("fc01::/63")
+
 // Target returns the form of the virtual address a that the host uses under the given value of hostRulesFirst. The
 // address may be given in either form. An IPv6 address has only one form.
 func Target(a netip.Addr, hostRulesFirst bool) netip.Addr {
