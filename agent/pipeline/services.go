@@ -75,6 +75,7 @@ type Service struct {
 	PodGroups          []PodGroup // for each traffic policy, the strict group comes last
 	Search             Search
 	tracksDSR          bool // conntrack records the DSR node, see addDSRConntrackFlows
+	extendsAffinity    bool // the setting extendAffinity
 }
 
 // ServiceFlows adds the OpenFlow groups and flows that load-balance one Service port in one IP family.
@@ -82,6 +83,7 @@ func (n *Node) ServiceFlows(l *List, s *Service) {
 	c := Cookie(CookieService, s.Unit)
 	s.limits = limitsOf(n.Cfg)
 	s.tracksDSR = !n.MarkInMAC && s.Proto == of.ProtoTCP
+	s.extendsAffinity = n.Cfg != nil && n.Cfg.ExtendAffinity
 	if s.Made == nil {
 		s.Made = &Endpoints{}
 	}
@@ -250,7 +252,8 @@ func EntryKey(proto uint8, at netip.AddrPort) datapath.Key {
 }
 
 // learnAffinity returns the learn action that stores a client's endpoint for session affinity at the Service address
-// and port f. The learned flow expires after s.AffinitySeconds, even if the client opens new connections meanwhile.
+// and port f. The learned flow expires s.AffinitySeconds after the client's first connection, or with extendAffinity
+// after its last one.
 //
 // The cookie of the learned flows depends on the address, the port, the traffic policy and the source ranges. The
 // switch deletes the learned flows once no flow has a learn action with their cookie. So they disappear when the
@@ -284,10 +287,17 @@ func (s *Service) learnAffinity(f *Frontend) of.Action {
 	if f.External {
 		specs = append(specs, of.LearnLoad(regExternal, 1))
 	}
-	return of.Learn{
-		Table: TableAffinity, Priority: 200, HardTimeout: s.AffinitySeconds,
-		Cookie: s.learnCookie("affinity", f), DeleteLearned: true, Specs: specs,
+	learn := of.Learn{
+		Table: TableAffinity, Priority: 200, Cookie: s.learnCookie("affinity", f), DeleteLearned: true, Specs: specs,
 	}
+	if s.extendsAffinity {
+		// Only the first packet of a connection searches TableAffinity, so open connections leave the flow idle. The
+		// switch takes the time of use from the counters of its cached flows, without an upcall or a revalidation.
+		learn.IdleTimeout = s.AffinitySeconds
+	} else {
+		learn.HardTimeout = s.AffinitySeconds
+	}
+	return learn
 }
 
 // learnCookie returns the cookie of the flows that the switch learns for the Service address and port f. The purpose is

@@ -61,7 +61,7 @@ func hasClusterIP(svc *corev1.Service) bool {
 		svc.Spec.ClusterIP != ""
 }
 
-// maxAffinitySeconds is the longest session affinity. It is the largest hard timeout of a flow (16 bits, OpenFlow 1.5,
+// maxAffinitySeconds is the longest session affinity. It is the largest timeout of a flow (16 bits, OpenFlow 1.5,
 // 7.3.4.2).
 const maxAffinitySeconds = 65535
 

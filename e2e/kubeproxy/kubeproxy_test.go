@@ -95,7 +95,7 @@ func TestBesideTheAgent(t *testing.T) {
 // The judge accepts what the manual documents for these cases. Each file states the result in its probes.
 func TestDocumentedCases(t *testing.T) {
 	for _, name := range []string{
-		"masqueraded-pod", "ignored-service", "node-port-leads-back", "strict-egress", "host-firewall",
+		"masqueraded-pod", "ignored-service", "node-port-leads-back", "strict-egress", "host-firewall", "busy-clients",
 	} {
 		t.Run(name, func(t *testing.T) { expectPass(t, &tank{}, loadScenario(t, name), 1) })
 	}

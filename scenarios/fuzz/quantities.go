@@ -29,7 +29,7 @@ func (g *generator) maybeEpisode(percent int, possible bool, run func()) {
 // hasSpareAddresses reports whether the Pod CIDRs are too large for a scenario to use them up.
 func (g *generator) hasSpareAddresses() bool { return g.opts.PodCIDRSize == 24 }
 
-// affinityTimeout binds a client to an endpoint that the hash of its address would not choose. The client must keep
+// affinityTimeout binds a client to an endpoint that the hash of its address would not choose. An idle client must keep
 // that endpoint until just before the timeout, and return to its first choice just after the timeout.
 func (g *generator) affinityTimeout() {
 	const marginSeconds = 5
@@ -43,14 +43,19 @@ func (g *generator) affinityTimeout() {
 			"sessionAffinityConfig: {clientIP: {timeoutSeconds: %d}}}", seconds))
 	g.add("settle")
 	g.add("%s as=hashed", probe)
-	g.add("pod-ready backend/hashed false")
-	g.add("settle")
-	g.add("%s as=learned", probe)
-	g.add("pod-ready backend/hashed true")
+	bind := func() {
+		g.add("pod-ready backend/hashed false")
+		g.add("settle")
+		g.add("%s as=learned", probe)
+		g.add("pod-ready backend/hashed true")
+	}
+	// Each probe needs a session of its own, because with extendAffinity it restarts the timeout.
+	bind()
+	g.add("advance %ds", seconds+marginSeconds)
+	g.add("%s expect ok same-as=hashed", probe)
+	bind()
 	g.add("advance %ds", seconds-marginSeconds)
 	g.add("%s expect ok same-as=learned", probe)
-	g.add("advance %ds", 2*marginSeconds)
-	g.add("%s expect ok same-as=hashed", probe)
 }
 
 // busyClients lets three clients connect within the timeout of a Service's session affinity, while endpoints are added.

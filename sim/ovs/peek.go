@@ -6,6 +6,7 @@ type peekLog struct {
 	conns    []*conn
 	learned  []learnedRule
 	renewed  []renewedRule
+	used     []usedRule
 	macs     map[macKey]oldMAC
 	meters   map[*meter]meter
 	counters Counters
@@ -22,6 +23,12 @@ type renewedRule struct {
 	created int64
 }
 
+// usedRule records a rule whose idle timeout was restarted since BeginPeek, and the rule's previous time of use.
+type usedRule struct {
+	rule     *rule
+	lastUsed int64
+}
+
 // oldMAC is a MAC table entry as it was at BeginPeek. existed is false if there was no entry.
 type oldMAC struct {
 	macEntry
@@ -29,8 +36,8 @@ type oldMAC struct {
 }
 
 // BeginPeek starts recording changes that packets make to the switch, so that EndPeek can undo them. It records new
-// connections, learned flows, learned MAC addresses, meter tokens and the values that Counters returns. Changes to
-// existing connections are not recorded.
+// connections, learned flows, the timeouts of flows, learned MAC addresses, meter tokens and the values that Counters
+// returns. Changes to existing connections are not recorded.
 func (s *Switch) BeginPeek() { s.peek = &peekLog{counters: s.counters} }
 
 // EndPeek undoes the changes recorded since BeginPeek. Between the two calls, the clock must not advance, and only
@@ -43,6 +50,9 @@ func (s *Switch) EndPeek() {
 	}
 	for i := len(p.renewed) - 1; i >= 0; i-- {
 		p.renewed[i].rule.created = p.renewed[i].created
+	}
+	for i := len(p.used) - 1; i >= 0; i-- {
+		p.used[i].rule.lastUsed = p.used[i].lastUsed
 	}
 	for i := len(p.learned) - 1; i >= 0; i-- {
 		if l := p.learned[i]; !l.rule.removed {
@@ -64,6 +74,16 @@ func (s *Switch) EndPeek() {
 		*m = old
 	}
 	s.counters = p.counters
+}
+
+// countMatch records that a packet has matched the rule r, which restarts the rule's idle timeout. Between BeginPeek
+// and EndPeek, it first saves the time of use so that EndPeek can restore it.
+func (s *Switch) countMatch(r *rule) {
+	if s.peek != nil && r.learned && r.flow.IdleTimeout() != 0 {
+		s.peek.used = append(s.peek.used, usedRule{r, r.lastUsed})
+	}
+	r.packets++
+	r.lastUsed = s.now()
 }
 
 // meterAllows charges a packet of the given size in bytes to meter m, and reports whether the packet is within the

@@ -221,8 +221,7 @@ func (r *packetRun) lookup(t uint8) {
 			}
 			return
 		}
-		rl.packets++
-		rl.lastUsed = s.now()
+		s.countMatch(rl)
 		if s.tracer != nil {
 			s.traceLearnedFlow(rl)
 			s.traceEvent(s.tableName(t), packet.Matched{Flow: rl.flow}, rl.flow.Cookie(), false)
@@ -325,8 +324,7 @@ func (r *packetRun) resubmit(a openflow.ResubmitAction, rl *rule, t uint8) {
 	if found == nil {
 		return
 	}
-	found.packets++
-	found.lastUsed = r.s.now()
+	r.s.countMatch(found)
 	if r.s.tracer != nil {
 		r.s.traceEvent(r.s.tableName(to), packet.Matched{Flow: found.flow}, found.flow.Cookie(), false)
 	}

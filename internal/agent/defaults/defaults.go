@@ -30,6 +30,7 @@ var versions = []struct {
 		{"releaseUnhealthy", true},
 		{"assignBySubnet", true},
 		{"acceptVirtualSources", true},
+		{"extendAffinity", true},
 	}},
 }
 

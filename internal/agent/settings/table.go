@@ -247,6 +247,15 @@ var Table = []Setting{
 			"Without the setting, the agent serves only the Services that lack the label.",
 	},
 	{
+		Name:       "extendAffinity",
+		Type:       Type{Kind: Bool},
+		Simulation: Simulated,
+		Topic:      topicServices,
+		Description: "Count the timeout of [session affinity](services.md#session-affinity) from a client's last " +
+			"connection, as kube-proxy does. Without the setting, it counts from the first connection. `true` is " +
+			"recommended.",
+	},
+	{
 		Name:        "nodePortAddresses",
 		Type:        Type{Kind: Networks},
 		Example:     "[192.0.2.0/24]",

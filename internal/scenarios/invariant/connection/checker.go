@@ -122,8 +122,6 @@ type Attempt struct {
 	guaranteed map[netip.Addr]bool
 	// dial is nil unless the connection is to a Service.
 	dial *Dial
-	// affinity is set only when the connection is compared with the client's previous one under session affinity.
-	affinity *affinityHistory
 	way      netpol.Path
 	cluster  *history.Cluster
 	policies *policy.Checker

@@ -159,7 +159,7 @@ var (
 	podCheck       = Allow(podRule, excuse(pathMTU, (*Attempt).wasTooBigForPod))
 	icmpErrorCheck = Allow(errorRule)
 	stickyCheck    = invariant.Allow(stickyRule, excuse(unsettledNode, (*Attempt).metUnsettledNode),
-		excuse(capturedHost, (*Attempt).metCapturedHost), excuse(fixedAffinityTime, (*Attempt).mayHaveOutlastedBinding))
+		excuse(capturedHost, (*Attempt).metCapturedHost))
 	dsrSourceCheck = invariant.Allow(directRule, excuse(unsettledNode, (*Attempt).metUnsettledNode))
 	sourceCheck    = invariant.Allow(sourceRule, excuse(behindServices, (*Attempt).wasMasqueradedBehindServices),
 		excuse(capturedHost, (*Attempt).metCapturedHost), excuse(history.NATRulesRemoved, (*Attempt).missedSourceNAT),

@@ -22,13 +22,6 @@ import (
 
 // This file checks the rule same-endpoint, by comparing a client's connections with each other.
 
-var fixedAffinityTime = invariant.NewExemption(invariant.Exemption{
-	Name: "affinity-not-extended", Kind: invariant.Limit, Doc: "reference/services.md#session-affinity",
-	Scenario: "check/testdata/affinity-not-extended", Mutant: 3902,
-	Accepts: "An active client has changed its endpoint, and the Service has had session affinity for longer than " +
-		"its timeout, which the switch counts from the client's first connection.",
-})
-
 // exchangeKey identifies traffic that must stay with one Service endpoint. Normally the key stands for one UDP or SCTP
 // flow. A key with the source port 0 stands for all connections of one client to a Service port with session affinity.
 type exchangeKey struct {
@@ -77,24 +70,27 @@ func affinityTimeout(svc *corev1.Service) time.Duration {
 	return min(time.Duration(seconds)*time.Second, maxAffinity)
 }
 
-// affinityAt returns the timeout of session affinity at the address and port that p dials, and the history of that
-// affinity. If several Services compete for the port, it returns the shortest and earliest times.
-func (c *Checker) affinityAt(p *plan) (timeout time.Duration, all affinityHistory) {
-	timeout = maxAffinity
-	all = affinityHistory{since: c.world.Now(), shortestTimeout: maxAffinity}
+// affinityAt returns the history of session affinity at the address and port that p dials. If several Services compete
+// for the port, it returns the shortest and earliest times.
+func (c *Checker) affinityAt(p *plan) affinityHistory {
+	all := affinityHistory{since: c.world.Now(), shortestTimeout: maxAffinity}
 	for _, svc := range c.servicesAt(p) {
 		if h, known := c.affinities[svc.Namespace+"/"+svc.Name]; known {
-			timeout = min(timeout, affinityTimeout(svc))
 			all = affinityHistory{min(all.since, h.since), min(all.shortestTimeout, h.shortestTimeout)}
 		}
 	}
-	return timeout, all
+	return all
 }
 
-// mayHaveOutlastedBinding reports whether the Service has had session affinity for longer than its timeout. The switch
-// may then have forgotten the client's endpoint.
-func (a *Attempt) mayHaveOutlastedBinding() bool {
-	return a.affinity != nil && a.cluster.World.Now()-a.affinity.since >= a.affinity.shortestTimeout
+// sessionMayHaveEnded reports whether the session of a client at the address and port that p dials may be over. idle is
+// the time since the client's previous connection. A session keeps the timeout with which it began. Without
+// extendAffinity, that timeout counts from the client's first connection, which may be as old as the affinity itself.
+func (c *Checker) sessionMayHaveEnded(p *plan, idle time.Duration) bool {
+	affinity := c.affinityAt(p)
+	if c.world.Options().ExtendAffinity {
+		return idle >= affinity.shortestTimeout
+	}
+	return c.world.Now()-affinity.since >= affinity.shortestTimeout
 }
 
 // servicesAt returns the Services in the API server that have the address that p dials, or its port as a node port.
@@ -123,13 +119,12 @@ func (c *Checker) judgeEarlyExchange(o trials.Observation) invariant.Verdict {
 }
 
 // judgeExchange checks that a UDP flow, or a client under session affinity, has the same endpoint and source address as
-// at its previous probe. This applies while the endpoint stays ready, even if other endpoints change. As in kube-proxy,
-// each connection extends the affinity.
+// at its previous probe. This applies while the endpoint stays ready, even if other endpoints change.
 func (c *Checker) judgeExchange(p *plan, a *Attempt) invariant.Verdict {
 	f := a.Flow
 	r := a.Result
 	key := exchangeKey{netip.AddrPortFrom(f.From.Addr(f.To.Is6()), f.SPort), p.At, p.Proto}
-	maxIdle := maxExchangeIdle
+	timedOut := func(idle time.Duration) bool { return idle >= maxExchangeIdle }
 	why := "the UDP exchange is open"
 	switch {
 	case f.Proto == packet.ProtoUDP && f.SPort != 0: // An open flow keeps its endpoint, whatever the affinity says.
@@ -137,9 +132,7 @@ func (c *Checker) judgeExchange(p *plan, a *Attempt) invariant.Verdict {
 		return invariant.NotJudged(invariant.NoExpectation) // It may continue an association with another endpoint.
 	case a.dial.Answer.Sticky:
 		key.from = netip.AddrPortFrom(key.from.Addr(), 0)
-		timeout, affinity := c.affinityAt(p)
-		maxIdle = timeout
-		a.affinity = &affinity
+		timedOut = func(idle time.Duration) bool { return c.sessionMayHaveEnded(p, idle) }
 		why = "the Service has session affinity"
 	default:
 		return invariant.PassBecause("no-affinity")
@@ -165,7 +158,7 @@ func (c *Checker) judgeExchange(p *plan, a *Attempt) invariant.Verdict {
 	fingerprint, ready := c.endpointFingerprint(p, was.Backend)
 	var failure *invariant.Failure
 	switch {
-	case c.world.Now()-previous.at >= maxIdle:
+	case timedOut(c.world.Now() - previous.at):
 		return invariant.PassBecause("timed-out")
 	case !ready || !slices.Contains(a.dial.Answer.Backends, netip.AddrPortFrom(was.To, was.Port)):
 		return invariant.PassBecause("endpoint-is-gone")
