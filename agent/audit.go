@@ -56,7 +56,6 @@ func (l *Loop) Audit() {
 // endAudit stores the differences that the audit r has found, so that the next turn repairs them.
 func (l *Loop) endAudit(r *datapath.Reading, hostDump []datapath.Object) {
 	l.auditing = nil
-	l.orphansReleased = false
 	onNode := func(k datapath.Kind) bool { return datapath.OnSwitch(k) || datapath.OnHost(k) }
 	l.countAudit(l.loadAndCountRepairs(hostDump, func() int { return r.End(onNode) }))
 	l.turns.Wake()

@@ -21,13 +21,20 @@ func (f *firstSync) markRendered(unit string) {
 	}
 }
 
+// await makes the initial programming of the node wait for the named unit again, if that programming is in progress.
+func (f *firstSync) await(unit string) {
+	if _, isAwaited := f.awaited[unit]; f.awaited != nil && !f.done && !isAwaited {
+		f.awaited[unit] = false
+	}
+}
+
 // advanceFirstSync updates the progress of the node's initial programming, which waits for units such as Pods and
 // Service ports. The wait for a unit ends once its objects have been computed, and it is installed, removed or in a
-// retry backoff. When no unit is left, advanceFirstSync sets l.firstSync.done.
+// retry backoff.
 func (l *Loop) advanceFirstSync() {
 	f := &l.firstSync
 	store := l.env.Store
-	if f.done || !l.connected || l.dumpStale || l.dumping {
+	if f.done || !l.isSwitchKnown() {
 		return
 	}
 	if f.awaited == nil {
@@ -45,5 +52,15 @@ func (l *Loop) advanceFirstSync() {
 		}
 		return !store.Has(u) || store.Realised(u) || l.quarantined[u] != nil
 	})
-	f.done = len(f.awaited) == 0
 }
+
+// finishFirstSync sets l.firstSync.done when no unit is awaited any more, and the flows of deleted units are gone.
+func (l *Loop) finishFirstSync() {
+	f := &l.firstSync
+	if !f.done && f.awaited != nil && l.isSwitchKnown() {
+		f.done = len(f.awaited) == 0 && !l.isDeletingOrphanFlows()
+	}
+}
+
+// isSwitchKnown reports whether the switch is connected, and no dump of it is outdated or in flight.
+func (l *Loop) isSwitchKnown() bool { return l.connected && !l.dumpStale && !l.dumping }

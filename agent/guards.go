@@ -83,7 +83,7 @@ func (l *Loop) hasUndeletedGuardedFlows(name string) bool {
 // The guards are blocked while one of them is quarantined, or after the switch has rejected the deletion of a guarded
 // unit's flows. An operation waits if:
 //   - the guards are blocked, and the operation belongs to a guard or adds a flow of a guarded unit;
-//   - it adds a flow of a unit in guards.heldUnits; or
+//   - it adds or replaces a flow of a unit in guards.heldUnits; or
 //   - it belongs to a sandbox whose Egress flows were rejected.
 func (l *Loop) heldByGuards() func(datapath.Op) bool {
 	refused := false
@@ -104,7 +104,9 @@ func (l *Loop) heldByGuards() func(datapath.Op) bool {
 		if !kind.Guarded {
 			return false
 		}
-		waitsForPolicies := !op.Delete() && (refused || l.guards.heldUnits[name])
+		// After an upgrade, a sandbox keeps the flows of the earlier release until its new ones are installed.
+		isReplaced := op.Leftover && len(l.env.Store.Objects(name)) > 0
+		waitsForPolicies := (!op.Delete() || isReplaced) && (refused || l.guards.heldUnits[name])
 		return waitsForPolicies || l.waitsForEgressFlows(name)
 	}
 }

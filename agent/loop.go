@@ -98,7 +98,6 @@ type Loop struct {
 	hasAntreaFlows   bool
 	takeoverAllowed  bool // replacing Antrea's flows has been found to remove no protection
 	takeoverAttempts int  // how many checks have blocked the takeover for the current reason
-	orphansReleased  bool // the orphans of the last dump have been released for deletion
 	dumpStale        bool // Open vSwitch reconnected during the dump, so it must be repeated
 	connected        bool // the agent is connected to Open vSwitch
 	// restoringSince is when Open vSwitch came back from a restart, or zero once its state is restored.
@@ -108,6 +107,9 @@ type Loop struct {
 	firstSync        firstSync
 	readiness        readiness
 	conntrackAudit   conntrackAudit
+	// orphanSearches has, for each search for orphans since the Store last got new ones, the kinds of units that were
+	// not rendered at that time.
+	orphanSearches []unit.KindSet
 
 	wiring         map[string]bool             // sandbox units with a link op in flight
 	change         *change                     // the Change in flight on the datapath lane
@@ -326,6 +328,7 @@ func (l *Loop) turn() {
 	l.releaseOrphans()
 	l.checkRestored()
 	l.advanceFirstSync()
+	l.finishFirstSync()
 	l.dispatch()
 	l.auditConntrack()
 	for _, c := range l.concerns {

@@ -1,42 +1,67 @@
 package agent
 
 import (
+	"slices"
+
+	"towtank/agent/internal/state"
+	"towtank/agent/pipeline"
+	"towtank/datapath"
 	"towtank/datapath/openflow"
 	"towtank/internal/agent/unit"
 )
 
-// releaseOrphans allows the Store to delete the orphans: the flows, routes and other objects on the node that the agent
-// does not want. It does nothing until all inputs, such as API watches, have synced and all desired objects have been
-// computed. Before then, an object may belong to a Pod or Service that is not known yet, and deleting the object would
-// cut traffic.
+// releaseOrphans allows the Store to delete orphans: the flows, routes and other objects on the node that the agent
+// does not want. An orphan stays until all kinds of units that could want it have been rendered. Before then, it may
+// belong to a Pod or Service that is not known yet, and deleting it would cut traffic. It does not wait for other
+// kinds, so a watch of Egresses that hangs does not keep the flows of a Service's former endpoint.
 func (l *Loop) releaseOrphans() {
-	if !l.dumped || len(l.dirty) > 0 {
+	unrendered := l.unrenderedKinds()
+	if unrendered == 0 {
+		l.env.Store.AllRendered()
+		l.hasAntreaFlows = false
+	}
+	// An earlier search has found all that this one would, unless a further kind has been rendered since.
+	if l.hasAntreaFlows || slices.ContainsFunc(l.orphanSearches, unrendered.Includes) {
 		return
 	}
-	if (l.orphansReleased && len(l.env.Store.Orphans()) == 0) || !l.hasSynced() {
-		return
-	}
-	l.env.Store.AllRendered()
-	l.hasAntreaFlows = false
-	l.orphansReleased = true
-	if n := l.reassignOrphans() + l.env.Store.ReleaseOrphans(nil); n > 0 {
+	l.orphanSearches = append(l.orphanSearches, unrendered)
+
+	store := l.env.Store
+	isOnNode := func(k datapath.Key) bool { return store.Known(k) != nil }
+	owners := pipeline.Of(l.env.Tables).Owners(store.Unowned(), isOnNode)
+	isUnwanted := func(o datapath.Object) bool { return !owners.Of(o).Overlaps(unrendered) }
+	if n := l.reassignOrphans(store.OrphansWhere(isUnwanted)) + store.ReleaseOrphans(isUnwanted); n > 0 {
 		l.stats.Orphans += uint64(n)
 		l.env.Log.V(2).Info("Deleting orphaned datapath objects", "count", n)
 	}
 }
 
-// reassignOrphans looks at the flows and groups on the switch that the agent does not want, such as those of a previous
-// agent process. It assigns each to the existing unit, such as a Service port, that has the same OpenFlow cookie. It
-// returns how many it assigned.
+// unrenderedKinds returns the kinds of units whose desired objects are not all known, because an input has not synced
+// or a unit is dirty.
+func (l *Loop) unrenderedKinds() (kinds unit.KindSet) {
+	for _, q := range l.queues {
+		if !q.ready() || len(q.dirty) > 0 || (q.Guard && !l.guards.renderedOnce) {
+			kinds |= unit.SetOf(q.Kind)
+		}
+	}
+	// Until the node's own ports and addresses are known, the units of most kinds render only a part of their objects.
+	hasBasics := l.state.View.Synced(state.Ports, state.Links, state.Addresses, state.OwnPorts)
+	if !hasBasics || kinds.Overlaps(unit.SetOf(unit.Host.Kind)) {
+		return unit.AllKinds
+	}
+	return kinds
+}
+
+// reassignOrphans assigns each flow and group among the given orphans to the existing unit, such as a Service port,
+// that has the same OpenFlow cookie. It returns how many it assigned.
 //
 // An assigned object is deleted in the same batch of writes that installs the unit's new flows. If Open vSwitch rejects
 // the new flows, the old flows therefore stay and keep forwarding.
-func (l *Loop) reassignOrphans() (given int) {
-	st := l.env.Store
-	orphans := st.Orphans()
+func (l *Loop) reassignOrphans(orphans []datapath.Object) (given int) {
 	if len(orphans) == 0 {
 		return 0
 	}
+	st := l.env.Store
 	units := map[uint64]string{}
 	for _, u := range st.Units() {
 		if c := unit.CookieOf(u); c != 0 {
@@ -52,8 +77,16 @@ func (l *Loop) reassignOrphans() (given int) {
 			cookie = l.env.Groups.Kept(t.ID())
 		}
 		if u, ok := units[cookie]; ok && st.GiveOrphan(o.Key(), u) {
+			l.firstSync.await(u)
 			given++
 		}
 	}
 	return given
+}
+
+// isDeletingOrphanFlows reports whether the switch still has a released orphan flow that belongs to no unit.
+func (l *Loop) isDeletingOrphanFlows() bool {
+	return slices.ContainsFunc(l.env.Store.Unowned(), func(o datapath.Object) bool {
+		return o.Kind() == datapath.KindFlow && l.env.Store.Leaving(o.Key())
+	})
 }

@@ -95,6 +95,7 @@ func (l *Loop) retryDeleteLater(k datapath.Key) {
 		switch {
 		case l.turns.Stopped():
 		case l.env.Store.Reclaim(k):
+			l.orphanSearches = nil
 			l.turns.Wake()
 		default:
 			delete(l.deleteBackoff, k)

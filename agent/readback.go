@@ -97,7 +97,6 @@ func (l *Loop) readBack() {
 // allObjects.
 func (l *Loop) loadDumps(switchDump, hostDump, allObjects []datapath.Object) {
 	l.dumping = false
-	l.orphansReleased = false
 	l.hasAntreaFlows = slices.ContainsFunc(switchDump, isRound)
 	n := l.env.Store.Load(switchDump, datapath.OnSwitch) + l.loadHost(hostDump)
 	if !l.dumped {
@@ -146,6 +145,7 @@ func isKubeProxyBypass(o datapath.Object) bool {
 // how many objects differed from the agent's record of the node.
 func (l *Loop) countAudit(n int) {
 	l.readErr = nil
+	l.orphanSearches = nil // the dump may have found new orphans
 	l.stats.Audits++
 	if n > 0 {
 		l.stats.Repairs += uint64(n)

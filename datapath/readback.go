@@ -1,9 +1,6 @@
 package datapath
 
-import (
-	"maps"
-	"slices"
-)
+import "slices"
 
 // Forget marks the state on the node as unknown for every key whose kind passes kindFilter. Such a key must be read
 // back from the node (see Load) before it is written again. Effects, such as conntrack flushes, cannot be read back,
@@ -71,13 +68,28 @@ func (s *Store) isOrphan(e *entry) bool {
 
 // Orphans returns the orphans, sorted by key. An orphan is an object that a dump found on the node, but that the agent
 // does not want. An orphan is not deleted until ReleaseOrphans or GiveOrphan schedules its deletion.
-func (s *Store) Orphans() []Object {
+func (s *Store) Orphans() []Object { return s.OrphansWhere(nil) }
+
+// OrphansWhere returns the orphans for which the filter returns true, sorted by key. A nil filter accepts all orphans.
+// The filter is called in an unspecified order.
+func (s *Store) OrphansWhere(filter func(Object) bool) []Object {
 	var objs []Object
-	for e := range s.orphans {
+	for _, e := range s.sortedOrphans(filter) {
 		objs = append(objs, e.known)
 	}
-	SortObjects(objs)
 	return objs
+}
+
+// sortedOrphans filters before it sorts, because nearly all objects of a restarted agent are orphans at first.
+func (s *Store) sortedOrphans(filter func(Object) bool) []*entry {
+	var list []*entry
+	for e := range s.orphans {
+		if filter == nil || filter(e.known) {
+			list = append(list, e)
+		}
+	}
+	slices.SortFunc(list, compareEntries)
+	return list
 }
 
 // Unowned returns the objects on the node that belong to no unit (a named group of objects, see Set). These are the
@@ -114,21 +126,14 @@ func (s *Store) GiveOrphan(k Key, unit string) bool {
 }
 
 // ReleaseOrphans schedules the deletion of orphans, the unwanted objects that a dump found on the node. It selects the
-// orphans for which the filter returns true, or all orphans if the filter is nil. It returns the number of selected
-// orphans.
+// orphans for which the filter returns true, or all orphans if the filter is nil. The filter is called in an
+// unspecified order. ReleaseOrphans returns the number of selected orphans.
 func (s *Store) ReleaseOrphans(filter func(Object) bool) int {
-	if len(s.orphans) == 0 {
-		return 0
-	}
-	n := 0
-	for _, e := range slices.SortedFunc(maps.Keys(s.orphans), compareEntries) {
-		if filter != nil && !filter(e.known) {
-			continue
-		}
+	released := s.sortedOrphans(filter)
+	for _, e := range released {
 		e.orphan = false
 		delete(s.orphans, e)
 		s.updatePending(e)
-		n++
 	}
-	return n
+	return len(released)
 }

@@ -30,8 +30,8 @@ type Store struct {
 	// pending.
 	pendingHead, pendingTail *entry
 	pending                  int
-	// orphans holds the entries that a dump found and no unit ever wanted. They stay until ReleaseOrphans, which the
-	// loop calls when all sources have synced. Before that, a unit that wants them may still appear.
+	// orphans holds the entries that a dump found and no unit ever wanted. They stay until ReleaseOrphans, because a
+	// unit that wants them may still appear.
 	orphans map[*entry]struct{}
 	// unowned are all entries that are on the node and belong to no unit, the orphans among them.
 	unowned map[*entry]struct{}

@@ -220,7 +220,11 @@ func Kinds() []kube.Kind {
 // operations reveal state that the running agent has lost or confused.
 //
 // The result is empty if no agent has run, or while the agent is handing an IP address over to another node.
-func (n *Node) DryRestart() ([]datapath.Op, error) {
+func (n *Node) DryRestart() ([]datapath.Op, error) { return n.DryRestartWithLateWatch("") }
+
+// DryRestartWithLateWatch is like DryRestart, but the watch of the given kind, such as "Egress", syncs only after the
+// new agent has done all that it can do without that watch.
+func (n *Node) DryRestartWithLateWatch(kind string) ([]datapath.Op, error) {
 	if n.agent == nil || n.agent.loop == nil {
 		return nil, nil
 	}
@@ -243,7 +247,7 @@ func (n *Node) DryRestart() ([]datapath.Op, error) {
 	private.Of(received).LastMembers = t.members
 	return dryrun.Restart(dryrun.Node{
 		Config: cfg, Features: n.features(), Now: n.world.queue.Now, Switch: n.sw.Dump(), Host: n.ns.Dump(),
-		Facts: n.sendFacts, ClusterPolicies: t.ClusterPolicies, Peers: t.Peers, Tables: received,
+		Facts: n.sendFacts, ClusterPolicies: t.ClusterPolicies, Peers: t.Peers, Tables: received, Late: kind,
 	})
 }
 

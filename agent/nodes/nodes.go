@@ -13,7 +13,9 @@ import (
 	"towtank/agent/internal/concern"
 	"towtank/agent/internal/reads"
 	"towtank/agent/internal/state"
+	"towtank/agent/pipeline"
 	"towtank/agent/tables"
+	"towtank/datapath"
 	"towtank/internal/agent/unit"
 )
 
@@ -25,7 +27,7 @@ type base = concern.Concern
 // New creates the part of the agent that handles node-level networking. It also starts passing the Nodes' addresses to
 // the gossip layer, and maintaining this Node's NetworkUnavailable condition and annotations.
 func New(env *tables.Env) *Nodes {
-	c := concern.New(env, concern.Hooks{})
+	c := concern.New(env, concern.Hooks{Restore: func(dump []datapath.Object) { restore(env, dump) }})
 	v := state.Of(env).View
 	r := renderer{v, concern.Pipeline(env), concern.OnNode(env)}
 	concern.Bind(c, unit.Host, concern.Units[string]{
@@ -47,6 +49,17 @@ func New(env *tables.Env) *Nodes {
 	publishTransport(env, own)
 	publishCorrections(env, own)
 	return &Nodes{c}
+}
+
+// restore reads from a dump of the node on which addresses the previous agent served node ports, and on which
+// nodes it knew Pods with IPPool addresses.
+func restore(env *tables.Env, dump []datapath.Object) {
+	reads.Replace(state.Of(env).FormerPooled, pipeline.PooledPods(dump))
+	for _, o := range dump {
+		if a, ok := pipeline.NodePortAddressOf(o); ok {
+			state.Of(env).FormerNodePortAddresses.Set(a, true)
+		}
+	}
 }
 
 // syncGossipPeers registers a rule that passes the gossip addresses of all Nodes that can run an agent to

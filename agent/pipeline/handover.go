@@ -11,21 +11,27 @@ import (
 	of "towtank/datapath/openflow"
 )
 
+// The priorities of the filter rules of EgressMoving.
+const (
+	priorityMovingInput   = bandOurs + 10
+	priorityMovingForward = bandNodes + 10
+)
+
 // EgressMoving adds the iptables rules for an Egress IP whose conntrack entries are being copied between two nodes. The
 // rules drop the TCP and UDP packets of connections that conntrack does not know yet, so that both ends retransmit.
 // Without the rules, the node would send a reset to the server, or give the Pod's packet another source port. Packets
 // from Pods are dropped only for TCP, and only if mark is not 0.
 func (n *Node) EgressMoving(l *List, ip netip.Addr, mark uint16) {
 	for _, proto := range []string{"tcp", "udp"} {
-		rule(l, ip.Is6(), "filter", chainInput, bandOurs+10, "-d %s -p %s -m conntrack --ctstate INVALID,NEW -j DROP",
-			hostPrefix(ip), proto)
+		rule(l, ip.Is6(), "filter", chainInput, priorityMovingInput,
+			"-d %s -p %s -m conntrack --ctstate INVALID,NEW -j DROP", hostPrefix(ip), proto)
 	}
 	if mark == 0 {
 		return
 	}
 	// If an old iptables drops the tcp match (see rule), new connections also wait until the move has ended.
 	midStream, err := host.NewIPTables(host.IPTables{
-		Family: family(ip.Is6()), Table: "filter", Chain: chainForward, Priority: bandNodes + 10,
+		Family: family(ip.Is6()), Table: "filter", Chain: chainForward, Priority: priorityMovingForward,
 		Rule: fmt.Sprintf("-p tcp ! --syn -m conntrack --ctstate NEW -m connmark --mark %#x/%#x -j DROP",
 			mark, MarkMask),
 	})

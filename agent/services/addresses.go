@@ -53,7 +53,7 @@ func (r *renderer) addFrontends(l *pipeline.List, sp *servicePort, svc *corev1.S
 		near := r.Cfg.TransportSubnet(sp.V6).Contains(a.Addr) || r.Cfg.Internal.Address(sp.V6).Contains(a.Addr)
 		// A tenant's external IP never takes over a whole Egress IP: the host route would send tunnel packets into the
 		// bridge.
-		needed := r.APIServers.Has(a.Addr) || (!a.balancer && r.isEgressIP(a.Addr))
+		needed := r.APIServers.Has(a.Addr) || (!a.balancer && r.mayBeEgressIP(x))
 		mayBeOfMachine := x.perPort || (!dsr && (near || !a.balancer))
 		if (foreign && mayBeOfMachine) || needed {
 			x.perPort = true

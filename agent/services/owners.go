@@ -138,6 +138,20 @@ func (r *renderer) isEgressIP(ip netip.Addr) bool {
 	return slices.ContainsFunc(r.EgressesAt.Get(ip), func(e state.EgressAt) bool { return !e.OfService })
 }
 
+// mayBeEgressIP is like isEgressIP for the external IP x. Until the Egresses have synced, it also returns true if the
+// previous agent has left the address's other ports alone, and no Node explains that.
+func (r *renderer) mayBeEgressIP(x externalAddress) bool {
+	if r.installed == nil || r.Synced(boundary.KindEgress) {
+		return r.isEgressIP(x.Addr)
+	}
+	var allPorts, singlePorts pipeline.List
+	r.pipeline().ServiceAddress(&allPorts, x.Addr)
+	r.pipeline().RefuseOtherPorts(&singlePorts, x.Addr)
+	wasPerPort := slices.ContainsFunc(singlePorts.Objects(), r.onNode)
+	wasCaptured := slices.ContainsFunc(allPorts.Objects(), r.onNode)
+	return (wasPerPort && !x.perPort) || (!wasCaptured && !x.shared)
+}
+
 // appliesTo reports whether an Egress can select Pods of a namespace.
 func (r *renderer) appliesTo(egress, namespace string) bool {
 	to := r.Egresses.Get(egress).Spec.AppliedTo
@@ -149,17 +163,18 @@ func (r *renderer) appliesTo(egress, namespace string) bool {
 	return err == nil && known && selector.Matches(labels.Set(set))
 }
 
-// awaitsOwners reports whether the watches of Egresses, Namespaces and Pods have yet to sync. Until they have, it is
-// unknown who may use an external IP. The result is always false for the temporary renderer of the function At, which
-// has no datapath.
+// awaitsOwners reports whether the watches of Egresses, Namespaces, Pods and IPPools have yet to sync. Until they have,
+// it is unknown who may use an external IP. The result is always false for the temporary renderer of the function At,
+// which has no datapath.
 func (r *renderer) awaitsOwners() bool {
-	return r.installed != nil && !r.Synced(boundary.KindEgress, boundary.KindNamespace, boundary.KindPod)
+	return r.installed != nil &&
+		!r.Synced(boundary.KindEgress, boundary.KindNamespace, boundary.KindPod, boundary.KindIPPool)
 }
 
 // mayUse reports whether svc may use the external IP and port in the claim cl. If they belong to another namespace or
 // to the cluster, it returns false and adds an Event to the list l.
 //
-// The owners of addresses are unknown until Egresses, Namespaces and Pods have synced. Until then, the result is true
+// The owners of addresses are unknown until the watches of awaitsOwners have synced. Until then, the result is true
 // only if the switch already serves the address and port for the same Service port. The parameter portUnit is that
 // port's unit name, from which the cookie of its flows is derived.
 func (r *renderer) mayUse(l *pipeline.List, svc *corev1.Service, portUnit string, cl claim) bool {

@@ -15,6 +15,7 @@
 //	                           Egress IPs that move between nodes, or must not move
 //	edits.go                   edits of Egresses and pools that must not take an address away
 //	lastingfaults.go           addresses and Pods that must work while one node has a fault
+//	hangingwatch.go            changes while an agent is down, which it must apply although another watch hangs
 //	chains.go, dsr.go          Services whose endpoint is external or another Service; direct server return
 //	standing.go                connections that stay open, and flows that could keep a wrong conntrack entry
 //	quantities.go, runtime.go  the timeout of session affinity; CNI DELs that are late, repeated or lost
@@ -147,6 +148,7 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	g.addTranslatedPort()
 	g.addGossipIncidents()
 	g.addLifecycleEvents()
+	g.addHangingWatch()
 	g.addStandingFlows()
 	g.addUnderlayOptions()
 	g.addRecommendedSettings()

@@ -38,6 +38,8 @@ type Node struct {
 	// boundary.KindPeerPod.
 	ClusterPolicies map[string]*policyv1beta1.ClusterNetworkPolicy
 	Peers           map[string]*corev1.Pod
+	// Late, if set, is the kind of a watch that syncs only after the agent has done all that it can do without it.
+	Late string
 }
 
 // Restart returns the datapath operations that an agent would apply if it started on node n now. There are none if the
@@ -60,15 +62,37 @@ func Restart(n Node) ([]datapath.Op, error) {
 	}
 	loop.Start()
 	n.Facts(loop.Handle)
-	sendTables(n.Tables, loop.Handle)
-	sendObjects(n.ClusterPolicies, boundary.KindClusterNetworkPolicy, loop.Handle)
-	for i := 0; i < len(d.queue); i++ {
-		if i == schedule.Livelock {
-			return nil, schedule.ErrLivelock
+	var lateEvents []any
+	handle := func(ev any) {
+		if n.Late != "" && kindOf(ev) == n.Late {
+			lateEvents = append(lateEvents, ev)
+		} else {
+			loop.Handle(ev)
 		}
-		d.queue[i]()
+	}
+	sendTables(n.Tables, handle)
+	sendObjects(n.ClusterPolicies, boundary.KindClusterNetworkPolicy, handle)
+	if err := d.drain(); err != nil {
+		return nil, err
+	}
+	for _, ev := range lateEvents {
+		loop.Handle(ev)
+	}
+	if err := d.drain(); err != nil {
+		return nil, err
 	}
 	return d.ops, nil
+}
+
+// kindOf returns the kind of the watch that delivers the event ev, or "" if ev comes from no watch.
+func kindOf(ev any) string {
+	switch e := ev.(type) {
+	case boundary.ObjectEvent:
+		return e.Kind
+	case boundary.SyncedEvent:
+		return e.Kind
+	}
+	return ""
 }
 
 // sendTables passes the Kubernetes objects and gossip members in t to the function handle, as the events that a
@@ -122,6 +146,18 @@ func (d *drySwitch) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datap
 }
 
 func (d *drySwitch) later(f func()) { d.queue = append(d.queue, f) }
+
+// drain runs the queued work until none is left.
+func (d *drySwitch) drain() error {
+	for i := 0; i < len(d.queue); i++ {
+		if i == schedule.Livelock {
+			return schedule.ErrLivelock
+		}
+		d.queue[i]()
+	}
+	d.queue = nil
+	return nil
+}
 
 func (d *drySwitch) Dump(done func([]datapath.Object, error)) {
 	d.later(func() { done(d.Switch, nil) })

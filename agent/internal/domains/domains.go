@@ -135,6 +135,8 @@ func (d *Domains) renderPod(l *pipeline.List, pod string) (rank datapath.Precede
 			strings.Join(v.Cfg.TrustedResolvers(), ", "))
 		return rank
 	}
+	// The Pod's policies want one of these flows too. Theirs is installed, whichever unit a restart renders first.
+	rank.Age = 1
 	n := pipeline.Of(d.env.Tables)
 	for _, s := range v.SandboxesOf.Get(pod) {
 		if ofport, has := v.OFPorts.Lookup(s.HostIf); has {

@@ -18,6 +18,7 @@ import (
 type policySummary struct {
 	scope         policyScope
 	peerLocations []peerLocation
+	deniesNodes   bool
 	cost          *policyCost // nil for a ClusterNetworkPolicy
 }
 
@@ -34,7 +35,9 @@ func (e *enforcer) deriveCompiled() {
 		p := e.compile(name)
 		s := &policySummary{scope: policyScope{p.Isolates, p.Isolates}, peerLocations: peerLocationsOf(name, p)}
 		for i := range p.Rules {
-			s.scope.checks[p.Rules[i].Direction] = true
+			r := &p.Rules[i]
+			s.scope.checks[r.Direction] = true
+			s.deniesNodes = s.deniesNodes || (r.Verdict == rule.Deny && len(r.Nodes) > 0)
 		}
 		if strings.HasPrefix(name, namespacedPrefix) {
 			s.cost = costOf(p)
@@ -46,6 +49,9 @@ func (e *enforcer) deriveCompiled() {
 	})
 	e.withPodPeers = reads.Project(summaries.Table, func(_ string, s *policySummary) (bool, bool) {
 		return true, len(s.peerLocations) > 0
+	})
+	e.denyingNodes = reads.Project(summaries.Table, func(_ string, s *policySummary) (bool, bool) {
+		return true, s.deniesNodes
 	})
 	e.deriveBudgets(reads.Project(summaries.Table,
 		func(_ string, s *policySummary) (*policyCost, bool) { return s.cost, s.cost != nil }))

@@ -37,13 +37,17 @@ func (e *enforcer) derivePeers() reads.Keyed[netip.Prefix] {
 	}).Keyed
 }
 
-// missingPeerSource returns boundary.KindPeerPod if policy rules need Pods of other nodes that have not been listed.
-// In all other cases it returns "".
+// missingPeerSource returns a watch that must still sync before the peers of all policy rules are known, or "". That is
+// boundary.KindPeerPod if rules need Pods of other nodes that have not been listed. A rule that denies Nodes also needs
+// the Egress and Service IPs that they hold.
 func (e *enforcer) missingPeerSource() string {
-	if !e.awaitsPeers.Get() {
-		return ""
+	switch {
+	case e.awaitsPeers.Get():
+		return boundary.KindPeerPod
+	case e.denyingNodes.Len() > 0:
+		return e.View.Missing(boundary.KindEgress, boundary.KindService)
 	}
-	return boundary.KindPeerPod
+	return ""
 }
 
 // canStartWithoutPeers reports whether the named sandbox may get its flows while the policy flows still wait for a

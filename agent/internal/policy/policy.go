@@ -60,6 +60,8 @@ type enforcer struct {
 	scopes        *reads.Table[string, policyScope]
 	// withPodPeers has the policies whose rules select Pods as peers.
 	withPodPeers *reads.Table[string, bool]
+	// denyingNodes has the policies with a Deny rule that selects Nodes.
+	denyingNodes *reads.Table[string, bool]
 	// neededNamespaces has the Namespaces in which these rules can select Pods, or only metav1.NamespaceAll.
 	neededNamespaces reads.Mutable[string, bool]
 	// awaitsPeers is set until the Pods of all these Namespaces have been listed.

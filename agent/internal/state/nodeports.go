@@ -33,6 +33,7 @@ func (s *State) deriveNodePorts() {
 	})
 	pooled.OnKey(func(a netip.Addr) { leaving.Put(a, true, candidates.Has(a)) })
 
+	s.FormerNodePortAddresses = reads.NewTable[netip.Addr, bool](s.Graph)
 	v.NodePortAddresses = reads.Derive(s.Graph, func() (out []netip.Addr) {
 		for _, a := range v.OwnAddresses() {
 			allowed := len(v.Cfg.NodePortAddresses) == 0 || configured(a)
@@ -41,9 +42,9 @@ func (s *State) deriveNodePorts() {
 			}
 		}
 		for _, a := range reads.Keys(candidates.Keyed, netip.Addr.Compare) {
-			// Until Egresses and Services have synced, any address may belong to one of them.
-			if v.Synced(boundary.KindEgress, boundary.KindService) && !v.EgressesAt.Has(a) && !leaving.Has(a) &&
-				!slices.Contains(out, a) {
+			// Until Egresses and Services have synced, any new address may belong to one of them.
+			isKnown := v.Synced(boundary.KindEgress, boundary.KindService) || s.FormerNodePortAddresses.Has(a)
+			if isKnown && !v.EgressesAt.Has(a) && !leaving.Has(a) && !slices.Contains(out, a) {
 				out = append(out, a)
 			}
 		}

@@ -126,6 +126,8 @@ func (s *State) indexPods() {
 			}
 		}
 	})
+	s.FormerPooled = reads.NewTable[netip.Addr, netip.Addr](s.Graph)
+	v.wasPooled = s.FormerPooled.Table
 	v.pooledHere = reads.Index(v.Sandboxes, strings.Compare,
 		func(name string, b *Sandbox, add func(netip.Addr, string)) {
 			for _, ip := range b.IPs {
@@ -165,13 +167,19 @@ func (s *State) selectPods() *selection.Index[Selector] {
 }
 
 // NodeOfPooled returns the node of the Pod that has received the address a from an IPPool, or "" if there is no such
-// Pod. Until the IPPools have synced, it recognises the addresses of local Pods from their sandboxes.
+// Pod. Until the IPPools have synced, it recognises the addresses of local Pods from their sandboxes, and those of
+// remote Pods from the flows of the previous agent.
 func (v *View) NodeOfPooled(a netip.Addr) string {
 	if !v.Synced(boundary.KindIPPool) && v.pooledHere.Has(a) {
 		return v.Cfg.NodeName
 	}
 	if at := v.Pooled.Get(a); len(at) > 0 {
 		return at[0].Node
+	}
+	if !v.Synced(boundary.KindIPPool) {
+		if nodes := v.NodesAt.Get(v.wasPooled.Get(a)); len(nodes) > 0 {
+			return nodes[0]
+		}
 	}
 	return ""
 }

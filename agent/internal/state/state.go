@@ -53,6 +53,11 @@ type State struct {
 	Held, Served reads.Mutable[netip.Addr, bool]
 	StrictPods   reads.Mutable[string, []netip.Addr] // written by egress
 
+	// nodes restores these tables from the objects of the previous agent. FormerNodePortAddresses has the addresses on
+	// which node ports were served. FormerPooled maps the IPPool address of a remote Pod to the address of its node.
+	FormerNodePortAddresses reads.Mutable[netip.Addr, bool]
+	FormerPooled            reads.Mutable[netip.Addr, netip.Addr]
+
 	// Refusals has the error with which the node rejected a unit or an effect, until the node has accepted it. A unit
 	// is a piece of the agent's work, such as a Service port, and an effect is a one-time action. Units notifies its
 	// readers when the node accepts or rejects a unit.

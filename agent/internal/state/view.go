@@ -93,6 +93,7 @@ type View struct {
 	identities *reads.Table[string, *podIdentity]
 	podIPs     *reads.Table[string, []netip.Addr] // in the status of the Pods of this node
 	pooledHere *reads.Table[netip.Addr, []string]
+	wasPooled  *reads.Table[netip.Addr, netip.Addr] // see State.FormerPooled
 	synced     *reads.Table[string, bool]
 	features   *reads.Value[datapath.Features]
 	members    *reads.Value[Members]

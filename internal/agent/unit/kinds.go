@@ -39,6 +39,8 @@ type Kind struct {
 	Host Refusal
 	// V6, if set, reports whether the unit with key is for IPv6 rather than IPv4. Metrics use it as a label.
 	V6 func(key string) bool
+
+	asSet KindSet // the set that has only this kind
 }
 
 // Refusal says which objects the agent postpones when the kernel rejects a route or another host object. The choices
@@ -121,10 +123,9 @@ var (
 	// PolicyDomain allows a Pod to connect to an address that it has received from DNS.
 	PolicyDomain = keyed(addressPair, Kind{Name: "policydomain", Cookie: cookiePolicy, Guard: true})
 	// PodDomains copies the DNS replies for a Pod with domain name rules to the agent, and holds the Pod's denied
-	// packets. It is Whole, because it shares a flow with PodPolicy, and that flow must not switch between the two
-	// units during a restart.
+	// packets.
 	PodDomains = keyed(text, Kind{Name: "poddomains", Owner: boundary.KindPod, Cookie: cookieDomains,
-		Whole: true, Awaited: ofFirstInterface})
+		Awaited: ofFirstInterface})
 	// Answers copies the DNS replies for all Pods to the agent while the node is observed. Its only key is Only.
 	Answers = keyed(text, Kind{Name: "answers", Cookie: cookieDomains})
 	// PeerPod flushes the conntrack entries for the address of a remote Pod that policy rules have selected.

@@ -27,6 +27,7 @@ var kinds = map[string]*Kind{}
 // keyed registers the Kind k under its name, and returns it as a Keyed. The syntax s formats and parses the KEY part of
 // the kind's unit names (KIND/KEY).
 func keyed[K comparable](s keySyntax[K], k Kind) Keyed[K] {
+	k.asSet = 1 << len(kinds)
 	kinds[k.Name] = &k
 	return Keyed[K]{&k, s}
 }

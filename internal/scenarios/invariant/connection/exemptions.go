@@ -150,8 +150,7 @@ var (
 	// OnUnsettledNodes are the excuses for a connection to a Service whose client's node is not settled.
 	OnUnsettledNodes = append(slices.Clone(serviceExcuses),
 		excuse(laggingClient, (*Attempt).endpointNotReceived), excuse(policy.TypedCommand, (*Attempt).metTypedCommand),
-		excuse(addresses.Removed, (*Attempt).leftWithFormerAddress),
-		excuse(leftoverAffinity, (*Attempt).metLeftoverAffinity))
+		excuse(addresses.Removed, (*Attempt).leftWithFormerAddress))
 
 	egressCheck    = Allow(egressRule, externalExcuses...)
 	serviceCheck   = Allow(serviceRule, serviceExcuses...)

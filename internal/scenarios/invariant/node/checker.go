@@ -19,7 +19,7 @@ import (
 var (
 	desiredRule = invariant.NewRule(1, "desired-state", "A node has exactly its agent's desired state.")
 	restartRule = invariant.NewRule(1, "clean-restart",
-		"A new agent that received the same objects as the running one would write nothing.")
+		"A new agent with the same objects as the running one would write nothing, whichever watch syncs last.")
 	ownerRule = invariant.NewRule(2, "owners",
 		"Everything that Towtank has installed has an owner, and no flow names a missing group, meter or port.")
 	foreignRule = invariant.NewRule(2, "foreign-state", "The state of other software is unchanged.")
@@ -44,6 +44,8 @@ type Checker struct {
 
 	nodes    map[string]*nodeRecord
 	rotation int
+	// dryRestarts counts the dry runs of restarts, to choose the watch that syncs last.
+	dryRestarts int
 }
 
 // nodeRecord is the state that the checker keeps for one node between checks.

@@ -8,8 +8,6 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/datapath"
-	"towtank/datapath/openflow"
-	"towtank/internal/agent/unit"
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/trials"
 	"towtank/sim"
@@ -231,25 +229,14 @@ func (c *Checker) tryClusterIP(p trials.Prober, pod *sim.Source, t trials.Target
 	c.judge.Record(readyRule, verdict)
 }
 
-// serves reports whether node n must already handle connections to the ClusterIP of the target t. The node must have
-// received a Service with that ClusterIP. The result is false while the switch still has outdated flows that pass the
-// Service's traffic to another proxy, such as kube-proxy. A restarted agent may be ready before it has removed these
-// flows.
+// serves reports whether node n has received a Service with the ClusterIP of the target t, and so must handle it.
 func serves(n *sim.Node, t trials.Target) bool {
-	for key, svc := range n.Told().Services { //determinism:ignore it is an or
-		if slices.Contains(svc.Spec.ClusterIPs, t.At.Addr().String()) && !stillSkips(n, key) {
+	for _, svc := range n.Told().Services { //determinism:ignore it is an or
+		if slices.Contains(svc.Spec.ClusterIPs, t.At.Addr().String()) {
 			return true
 		}
 	}
 	return false
-}
-
-// stillSkips reports whether the switch of node n still passes a Service's traffic to another proxy, such as
-// kube-proxy, while the agent has unfinished work. service is the Service's namespace/name.
-func stillSkips(n *sim.Node, service string) bool {
-	cookie := unit.CookieOf(unit.ServiceSkip.Of(service))
-	return !n.Idle() &&
-		slices.ContainsFunc(n.Switch().Flows(), func(f *openflow.Flow) bool { return f.Cookie() == cookie })
 }
 
 // JudgeStatus checks status, the result of CNI STATUS on node n, against the table in docs/reference/agent.md. A nil

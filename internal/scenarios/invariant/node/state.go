@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"towtank/agent/boundary"
 	"towtank/datapath"
 	"towtank/internal/scenarios/invariant"
 	"towtank/sim"
@@ -175,17 +176,26 @@ func (c *Checker) checkRestart(n *sim.Node) bool {
 	return ran
 }
 
+// lateKinds are the kinds of the watches that take turns to sync last in the dry run of a restart. The new agent must
+// not delete or change what it cannot know yet.
+var lateKinds = []string{
+	boundary.KindEgress, boundary.KindIPPool, boundary.KindService, boundary.KindPod, boundary.KindNetworkPolicy,
+	boundary.KindNode, boundary.KindNamespace, boundary.KindEndpointSlice, boundary.KindExternalIPPool,
+}
+
 func (c *Checker) restartFailure(n *sim.Node) *invariant.Failure {
 	if wrong := c.diffReceivedAgainstAPI(n); len(wrong) > 0 {
 		return invariant.ListFailure(n.Name(), "what the node has received is not what the API server has", wrong)
 	}
-	ops, err := n.DryRestart()
+	c.dryRestarts++
+	late := lateKinds[c.dryRestarts%len(lateKinds)]
+	ops, err := n.DryRestartWithLateWatch(late)
 	if err != nil {
 		return invariant.Failf(n.Name(), "a restart would fail: %v", err)
 	}
-	lines := make([]string, len(ops))
-	for i, op := range ops {
-		lines[i] = op.String()
+	var lines []string
+	for _, op := range ops {
+		lines = append(lines, op.String()+" (last watch: "+late+")")
 	}
 	return invariant.ListFailure(n.Name(), "a restart would write", lines)
 }
