@@ -263,7 +263,11 @@ func (c *cluster) exec(name, command string) (string, error) {
 		}
 		m.swapManualChange(true)
 		c.egressSources.addHostNAT(name, command)
+		c.egressSources.noteCommandEdge(name)
+		c.wire.beginCommand(name)
 		out, err = m.exec(command)
+		c.wire.endCommand(name, m.hasNATRules())
+		c.egressSources.noteCommandEdge(name)
 		m.forgetForeign()
 		return err
 	})

@@ -3,9 +3,12 @@
 package netns
 
 import (
+	"encoding/json"
+	"fmt"
 	"net/netip"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"towtank/datapath/host"
@@ -20,6 +23,72 @@ type hostSources struct {
 	card    []netip.Addr
 	// snatRules are the SNAT rules of other software.
 	snatRules []*host.RuleSpec
+	// commandEdges counts the starts and the ends of shell commands, so it is odd while one runs.
+	commandEdges int
+}
+
+// gatewayPort is the device on which the packets of Pods reach the host.
+const gatewayPort = "gw0"
+
+// exitDevice is the device by which a node's own routes lead to a destination. Its name is "" unless the node has run a
+// shell command, because the frame's card then tells the device.
+type exitDevice struct {
+	name string
+	// addresses are the device's global addresses, and all those of every device. Both lack those of the agent.
+	addresses, all []netip.Addr
+	commandEdges   int // hostSources.commandEdges at the time of the lookup
+}
+
+// noteCommandEdge records that a shell command starts or ends on the named node.
+func (l *egressSources) noteCommandEdge(node string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	own := l.hostsByNode[node]
+	own.commandEdges++
+	l.hostsByNode[node] = own
+}
+
+// findExit asks the kernel of node m by which device it forwards the packets from a Pod to the address dst. A route of
+// the agent justifies no device.
+func (l *egressSources) findExit(m *machine, from podFamily, dst netip.Addr) exitDevice {
+	l.mu.Lock()
+	exit, pod := exitDevice{commandEdges: l.hostsByNode[m.name].commandEdges}, l.podIPs[from]
+	l.mu.Unlock()
+	if exit.commandEdges == 0 || !pod.IsValid() {
+		return exit
+	}
+	var routes []struct{ Dev, Protocol string }
+	var links []struct {
+		Name      string `json:"ifname"`
+		Addresses []struct {
+			Local    netip.Addr
+			Protocol string
+		} `json:"addr_info"`
+	}
+	// Without a route, the command fails, and the connection sends no frame.
+	query := func(result any, command string) {
+		if text, err := m.exec("ip -N -d -j " + command); err == nil {
+			_ = json.Unmarshal([]byte(text), result)
+		}
+	}
+	query(&routes, fmt.Sprintf("route get fibmatch %s from %s iif %s", dst, pod, gatewayPort))
+	query(&links, "address")
+	ofAgent := strconv.Itoa(int(host.ProtoTowtank))
+	if len(routes) == 1 && routes[0].Protocol != ofAgent {
+		exit.name = routes[0].Dev
+	}
+	for _, link := range links {
+		for _, a := range link.Addresses {
+			if a.Local.Is6() != dst.Is6() || !a.Local.IsGlobalUnicast() || a.Protocol == ofAgent {
+				continue
+			}
+			exit.all = append(exit.all, a.Local)
+			if link.Name == exit.name {
+				exit.addresses = append(exit.addresses, a.Local)
+			}
+		}
+	}
+	return exit
 }
 
 // addCardAddress records that the second card of the named node has the address a.
@@ -67,24 +136,42 @@ func (l *egressSources) addHostNAT(node, command string) {
 }
 
 // plainSources returns the addresses with which the frame p of a Pod without an Egress may leave the node. The Pod has
-// the address pod, and the addresses in transport are those of the node's first card. A SNAT rule counts if it matches
-// the Pod's address, the destination, the protocol and the card, and has no other condition.
-func (h hostSources) plainSources(p *packet.Packet, pod netip.Addr, transport []netip.Addr) []netip.Addr {
+// the address pod, and the addresses in transport are those of the node's first card. exit is the device of the
+// connection's route, which the frame does not show for a VLAN. A SNAT rule counts if it matches the Pod's address, the
+// destination and its port, the protocol and the device, and has no other condition.
+func (h hostSources) plainSources(
+	p *packet.Packet, pod netip.Addr, transport []netip.Addr, exit exitDevice,
+) []netip.Addr {
 	link, sources := uplink, slices.Clone(transport)
 	if p.EthSrc.String() == h.cardMAC {
 		link, sources = underlay.SecondCard, slices.Clone(h.card)
 	}
+	switch {
+	case exit.commandEdges != h.commandEdges || h.commandEdges%2 == 1: // the route may have moved since the lookup
+		sources = append(sources, exit.all...)
+	case exit.name != uplink && len(exit.addresses) > 0:
+		link, sources = exit.name, slices.Clone(exit.addresses)
+	}
+	mayFail := func(m host.Match) bool { return !certainlyMatches(m, p.DstPort) }
 	for _, r := range h.snatRules {
 		matches := r.Src.Contains(pod) && r.Dst.Contains(p.Dst) && r.Proto.Matches(p.Proto) && r.Out.Matches(link)
-		if matches && !slices.ContainsFunc(r.Matches, isCondition) {
+		if matches && !slices.ContainsFunc(r.Matches, mayFail) {
 			sources = append(sources, r.Target.(host.TargetNAT).Addr)
 		}
 	}
 	return sources
 }
 
-// isCondition reports whether the match extension m can fail.
-func isCondition(m host.Match) bool {
-	_, isComment := m.(host.MatchComment)
-	return !isComment
+// certainlyMatches reports whether the match extension m matches every packet to the given port.
+func certainlyMatches(m host.Match, port uint16) bool {
+	switch m := m.(type) {
+	case host.MatchComment:
+		return true
+	case host.MatchPorts:
+		return !m.Src.Set && m.FlagsMask == 0 && m.Dst.Contains(port) != m.Dst.Not
+	case host.MatchMultiport:
+		isListed := slices.ContainsFunc(m.Ports, func(r host.PortRange) bool { return r.Contains(port) })
+		return m.Side == "dports" && isListed != m.Not
+	}
+	return false
 }

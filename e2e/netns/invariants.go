@@ -52,10 +52,12 @@ func newInvariants(c *cluster) invariants {
 
 func (i invariants) AfterSettle() []check.Result {
 	out := i.c.takeViolations()
+	var settled []*machine
 	for _, m := range i.c.nodes() {
 		if !m.isQuiet() {
 			continue
 		}
+		settled = append(settled, m)
 		// The fault that kept the agent from settling is now spent. Let the agent finish its retry first, so that the
 		// retry does not count as a write of the audit.
 		if m.unsettledByFault.Swap(false) {
@@ -74,7 +76,11 @@ func (i invariants) AfterSettle() []check.Result {
 		i.c.recordProblem(m.recordForeign())
 	}
 	addresses.Check(i.Cluster, i.c.invariants, addresses.Lag{})
-	return slices.Concat(out, i.c.invariants.Take(), i.c.wire.takeViolations())
+	out = slices.Concat(out, i.c.wire.takeViolations(), i.c.invariants.Take())
+	for _, m := range settled {
+		i.c.wire.endLossOfNATRules(m)
+	}
+	return out
 }
 
 // checkRestart restarts the agent of one node, chosen by restartSeed. It reports a violation of invariant 1 if the new

@@ -191,16 +191,16 @@ func (l *egressSources) addForPod(v *reference.View, f podFamily) {
 	}
 }
 
-// allows reports whether a connection may leave the cluster in the frame p. The key f gives the connection's Pod and IP
-// family, and node names the Pod's node. If the frame's source address is not allowed, the second result lists the
-// allowed addresses as text. An unknown Pod may use any address.
-func (l *egressSources) allows(f podFamily, node string, p *packet.Packet) (bool, string) {
+// allows reports whether the connection probe may leave the cluster in the frame p. If the frame's source address is
+// not allowed, the second result lists the allowed addresses as text. An unknown Pod may use any address.
+func (l *egressSources) allows(probe egressProbe, p *packet.Packet) (bool, string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	f, own := probe.from, l.hostsByNode[probe.node]
 	set := l.allowed[f]
 	sources := slices.Collect(maps.Keys(set))
 	if transport := l.transport[f]; transport != nil {
-		sources = append(sources, l.hostsByNode[node].plainSources(p, l.podIPs[f], transport)...)
+		sources = append(sources, own.plainSources(p, l.podIPs[f], transport, probe.exit)...)
 	}
 	if set == nil || slices.Contains(sources, p.Src) {
 		return true, ""

@@ -30,6 +30,7 @@ import (
 //	a Pod's new request  to an external host: one of the Pod's allowed egress addresses
 //
 // As in the simulator, later packets of a connection may keep its original address, even if that breaks the connection.
+// And a node may send packets untranslated after a command has removed its rules; see natRules.
 type wireChecker struct {
 	c    *cluster
 	opts *wireOptions
@@ -48,6 +49,7 @@ type wireChecker struct {
 	violations  []check.Result
 
 	requirements map[string]encryptionRequirement // by node name; see setRequirement
+	natByNode    map[string]natRules
 }
 
 type wireOptions struct {
@@ -70,6 +72,7 @@ type egressProbe struct {
 	from podFamily
 	node string
 	to   netip.Addr
+	exit exitDevice
 }
 
 // synTuple identifies a TCP SYN by its source and destination.
@@ -105,6 +108,7 @@ func newWireChecker(c *cluster) *wireChecker {
 		egressProbes: map[string]egressProbe{},
 		reported:     check.BadFrames{},
 		requirements: map[string]encryptionRequirement{},
+		natByNode:    map[string]natRules{},
 		openerBySYN:  map[synTuple]string{},
 	}
 	w.opts = &wireOptions{
@@ -202,6 +206,10 @@ func (w *wireChecker) hasAddress(node string, a netip.Addr) bool {
 // request's payload. checkFrame uses the token to recognise the request and check its egress source address. The token
 // is not recorded if keepOpen is true, or if the connection has a fixed source port.
 func (w *wireChecker) recordDial(from *source, f scenarios.Flow, token string, keepOpen bool) {
+	var exit exitDevice
+	if from.pod != "" && from.m != nil {
+		exit = w.c.egressSources.findExit(from.m, podFamily{from.pod, f.To.Is6()}, f.To)
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.dialled[f.To] = true
@@ -209,7 +217,7 @@ func (w *wireChecker) recordDial(from *source, f scenarios.Flow, token string, k
 	if from.pod == "" || from.m == nil || f.SPort != 0 || keepOpen || !w.clients[f.To] {
 		return
 	}
-	w.egressProbes[token] = egressProbe{podFamily{from.pod, f.To.Is6()}, from.m.name, f.To}
+	w.egressProbes[token] = egressProbe{podFamily{from.pod, f.To.Is6()}, from.m.name, f.To, exit}
 }
 
 // addClient registers the addresses of an external host.
@@ -277,7 +285,7 @@ func (w *wireChecker) checkUntunnelled(sender string, p *packet.Packet, frame []
 	if !ok || a.to != p.Dst || a.node == "" {
 		return
 	}
-	if ok, want := w.c.egressSources.allows(a.from, a.node, p); !ok {
+	if ok, want := w.c.egressSources.allows(a, p); !ok {
 		why := fmt.Sprintf("a new connection of Pod %s to %s has source %s; it may have %s",
 			a.from.pod, a.to, p.Src, want)
 		w.recordViolation(sender, why, p)
@@ -332,7 +340,9 @@ func decapsulate(p *packet.Packet, frame []byte) *packet.Packet {
 // recordViolation records that the named node has sent packet p with a forbidden source address. It records nothing if
 // the reason is empty, or if the same violation was reported before. The caller must hold w.mu.
 func (w *wireChecker) recordViolation(node, reason string, p *packet.Packet) {
-	w.violations = append(w.violations, w.reported.Note(node, reason, p)...)
+	if reason != "" && !w.excusesLostRules(node, reason, p) {
+		w.violations = append(w.violations, w.reported.Note(node, reason, p)...)
+	}
 }
 
 // takeViolations waits until all frames sent so far are checked, and then returns and clears the violations. A frame

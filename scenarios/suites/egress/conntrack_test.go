@@ -22,9 +22,6 @@ var _ = suite.Describe("A UDP flow that keeps sending", func() {
 
 	DescribeTable("is translated again if it began while the nat table was empty",
 		func(pod, source string) {
-			if !suite.Simulated() {
-				Skip("real nodes report the untranslated datagram as a violation")
-			}
 			k := cluster().AddAddress("n1", staticIP).Apply(static)
 			Expect(k.Connection(pod, "ext")).To(tank.ArriveFrom(source))
 

@@ -60,12 +60,20 @@ var (
 		invariant.When(failingFormerHolder, frame.hasAbandonedSource),
 		invariant.When(history.NATRulesRemoved, frame.missedSourceNAT),
 		invariant.When(kernelSource, frame.hasKernelChosenSource))
+	withoutNATRulesCheck = invariant.Allow(SourceRule,
+		invariant.When(history.NATRulesRemoved, func(struct{}) bool { return true }))
 	encryptionCheck = invariant.Allow(EncryptionRule,
 		invariant.When(queuedInClear, func(f frame) bool {
 			return f.isTunnel() && f.node.SentBeforeEnforcing(f.Packet)
 		}),
 		invariant.When(hostBeforeAgent, frame.isFromUnguardedHost))
 )
+
+// DecideWithoutNATRules returns the verdict of SourceRule on the failure f, for a real node that has sent a frame
+// untranslated after a command removed its rules for source NAT.
+func DecideWithoutNATRules(f *invariant.Failure) invariant.Verdict {
+	return withoutNATRulesCheck.Decide(struct{}{}, f)
+}
 
 func (f frame) isTunnel() bool { return f.Inner != nil && !f.IsICMPError() }
 
