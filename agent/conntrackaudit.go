@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"cmp"
 	"errors"
 	"slices"
 	"time"
@@ -10,39 +9,51 @@ import (
 	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/datapath"
-	"towtank/datapath/openflow"
 	"towtank/internal/agent/unit"
+	"towtank/internal/datapath/ctscan"
 )
 
 // conntrackAudit is the state of the check that flushes the conntrack entries which the node's current flows and rules
 // would not create. A UDP flow would otherwise keep such an entry for as long as it sends.
 //
 // A change to a Service or an Egress needs no audit, because its effects know which entries it makes stale. The audit
-// follows the changes for which nothing knows that: a start, a repair, a late write, and a new route to Pods.
+// follows the changes for which nothing knows that: a start, a repair, a late write, and a changed route.
 type conntrackAudit struct {
+	// scope has what has changed since the last audit began. It may grow before limit lets the audit become due.
+	scope        auditScope
 	due, running bool
 	// notBefore is the end of the pause after the last audit. waiting is set while a timer runs until then.
 	notBefore time.Time
 	waiting   bool
-	pools     poolAuditLimit
+	limit     routeAuditLimit
 }
 
-// isPending reports whether an audit is running, or will start without a further change.
-func (a *conntrackAudit) isPending() bool { return a.due || a.running || a.pools.waiting }
+// auditScope has the networks whose conntrack entries an audit must check. onHost contains inSwitch.
+type auditScope struct{ onHost, inSwitch ctscan.Scope }
 
-// poolAuditLimit is a token bucket for the audits that IPPools cause. Every node adds a route for each new Pod with an
-// IPPool address, so the nodes of a busy cluster would otherwise never stop reading conntrack.
-type poolAuditLimit struct {
-	// credit grows with the time since updated. Each audit costs poolAuditInterval.
+// isPending reports whether an audit is running, or will start without a further change.
+func (a *conntrackAudit) isPending() bool { return a.due || a.running || a.limit.waiting }
+
+// requestAll requests an audit of all entries.
+func (a *conntrackAudit) requestAll() {
+	a.scope = auditScope{ctscan.Everything(), ctscan.Everything()}
+	a.due = true
+}
+
+// routeAuditLimit is a token bucket for the audits that the routes of IPPools and of other software cause. Every node
+// adds a route for each new Pod with an IPPool address, and a routing daemon may change routes all the time. A busy
+// node would otherwise never stop reading conntrack.
+type routeAuditLimit struct {
+	// credit grows with the time since updated. Each audit costs routeAuditInterval.
 	credit  time.Duration
 	updated time.Time
 	waiting bool // a timer will request the next audit
 }
 
-// After a burst of poolAuditBurst audits, IPPools cause at most one audit in each poolAuditInterval.
+// After a burst of routeAuditBurst audits, such routes cause at most one audit in each routeAuditInterval.
 const (
-	poolAuditBurst    = 10
-	poolAuditInterval = 5 * time.Second
+	routeAuditBurst    = 10
+	routeAuditInterval = 5 * time.Second
 )
 
 // Reading conntrack takes seconds on a busy node. So the pause after an audit is conntrackPauseFactor times as long as
@@ -56,33 +67,75 @@ const (
 var conntrackAuditName = state.EffectName(datapath.Key{Kind: datapath.KindConntrack, Name: "audit"})
 
 // requestConntrackAudit requests an audit if op, a successful write, may have made conntrack entries stale that no
-// effect flushes. That is so if op changes the node's basic setup or a route to Pods, or if its unit had failed before.
+// effect flushes. All entries are affected if op changes the node's basic setup, or if its unit had failed before. If
+// op changes the way to another node or its Pods, only the entries with those addresses are.
 func (l *Loop) requestConntrackAudit(op datapath.Op) {
-	needsAudit := func(name string) bool {
-		kind := unit.KindOf(name)
-		return kind == unit.Node.Kind || kind == unit.Host.Kind || l.quarantined[name] != nil
-	}
+	a := &l.conntrackAudit
+	affectsAll := func(name string) bool { return unit.KindOf(name) == unit.Host.Kind || l.quarantined[name] != nil }
+	isNode := func(name string) bool { return unit.KindOf(name) == unit.Node.Kind }
 	isPoolRoute := func(name string) bool { return unit.KindOf(name) == unit.PodIP.Kind }
+	addDestination := func() bool {
+		network, ok := pipeline.DestinationOf(objectOf(op))
+		if ok {
+			a.scope.onHost.Add(network)
+			a.scope.inSwitch.Add(network)
+		}
+		return ok
+	}
 	switch {
-	case l.conntrackAudit.due:
+	case a.due && a.scope.inSwitch.IsEverything():
 	case isKubeProxyBypass(op.New): // a packet that kube-proxy's rules have dropped leaves no entry
-	case op.Leftover || slices.ContainsFunc(op.Units, needsAudit):
-		l.conntrackAudit.due = true
-	case !op.Delete() && slices.ContainsFunc(op.Units, isPoolRoute):
-		l.requestPoolAudit()
+	case op.Leftover || slices.ContainsFunc(op.Units, affectsAll):
+		a.requestAll()
+	case slices.ContainsFunc(op.Units, isNode):
+		a.due = addDestination() || a.due
+	case !op.Delete() && slices.ContainsFunc(op.Units, isPoolRoute) && addDestination():
+		l.requestRouteAudit()
 	}
 }
 
-// requestPoolAudit requests an audit for a new route to an IPPool address, as soon as the rate limit allows.
-func (l *Loop) requestPoolAudit() {
-	const maxCredit = poolAuditBurst * poolAuditInterval
-	limit := &l.conntrackAudit.pools
-	if limit.waiting {
+// auditMovedFlows requests an audit of the host's entries if the event ev may have changed the device by which flows
+// leave the node, or the address that they get there. Call it before ev is applied to the tables.
+func (l *Loop) auditMovedFlows(ev any) {
+	a := &l.conntrackAudit
+	if a.due && a.scope.onHost.IsEverything() {
+		return
+	}
+	switch e := ev.(type) {
+	case ctscan.RoutesEvent:
+		a.scope.onHost.AddAll(e.Scope)
+	case datapath.AddressEvent:
+		isCandidate := e.Present && e.Addr.IsGlobalUnicast() && e.Link != l.env.Cfg.ToHost.Name
+		if !isCandidate || l.hasAddressOn(e.Link, e.Addr.Is6()) {
+			return
+		}
+		a.scope.onHost = ctscan.Everything() // until now, flows on that device had the address of another one
+	default:
+		return
+	}
+	l.requestRouteAudit()
+}
+
+// hasAddressOn reports whether the named device has a global address of the given IP family.
+func (l *Loop) hasAddressOn(link string, v6 bool) bool {
+	for a, links := range l.state.Addresses.All() { //determinism:ignore any match gives the same result
+		if a.Is6() == v6 && a.IsGlobalUnicast() && slices.Contains(links, link) {
+			return true
+		}
+	}
+	return false
+}
+
+// requestRouteAudit makes an audit due as soon as routeAuditLimit allows.
+func (l *Loop) requestRouteAudit() {
+	const maxCredit = routeAuditBurst * routeAuditInterval
+	limit := &l.conntrackAudit.limit
+	if limit.waiting || l.conntrackAudit.due {
 		return
 	}
 	now := l.seams.Clock.Now()
 	earned := min(max(now.Sub(limit.updated), 0), maxCredit-limit.credit)
-	limit.credit += earned - poolAuditInterval
+	limit.credit += earned - routeAuditInterval
 	limit.updated = now
 	if limit.credit >= 0 {
 		l.conntrackAudit.due = true
@@ -90,8 +143,8 @@ func (l *Loop) requestPoolAudit() {
 	}
 	limit.waiting = true
 	l.seams.Clock.AfterFunc(-limit.credit, boundary.Work, func() {
-		*limit = poolAuditLimit{updated: l.seams.Clock.Now()}
-		l.conntrackAudit.due = true
+		*limit = routeAuditLimit{updated: l.seams.Clock.Now()}
+		l.conntrackAudit.due = !l.conntrackAudit.scope.onHost.IsEmpty() // another audit may have covered the routes
 		l.turns.Wake()
 	})
 }
@@ -112,78 +165,55 @@ func (l *Loop) auditConntrack() {
 	if pause := a.notBefore.Sub(began); pause > 0 {
 		a.waiting = true
 		l.seams.Clock.AfterFunc(min(pause, maxConntrackPause), boundary.Work, func() {
-			*a = conntrackAudit{due: true, pools: a.pools}
+			a.waiting = false
+			a.notBefore = time.Time{}
 			l.turns.Wake()
 		})
 		return
 	}
-	*a = conntrackAudit{running: true, pools: a.pools}
-	// The switch comes first, because its stale entries create entries on the host.
-	zones := pipeline.Zones(l.env.Cfg.Families())
-	l.seams.Switch.DumpConntrack(zones, l.flushStale(l.seams.Switch.FlushConntrack, func(switchErr error) {
-		l.seams.Host.DumpConntrack(l.flushStale(l.seams.Host.FlushConntrack, func(hostErr error) {
-			l.endConntrackAudit(began, errors.Join(switchErr, hostErr))
-		}))
-	}))
+	scope := a.scope
+	*a = conntrackAudit{running: true, limit: a.limit}
+	l.flushStaleEntries(scope, l.mustScanSwitch(scope.inSwitch), func(err error) { l.endConntrackAudit(began, err) })
 }
 
-// flushStale returns the callback for a dump of conntrack. The callback passes the stale entries to the driver function
-// flush, and then calls done.
-func (l *Loop) flushStale(
-	flush func([]datapath.Tuple, func(error)), done func(error),
-) func([]datapath.ConntrackEntry, error) {
-	return func(entries []datapath.ConntrackEntry, dumpErr error) {
-		if l.turns.Stopped() {
-			return
+// flushStaleEntries flushes the stale entries in the given scope, and calls done. Unless withSwitch is set, it reads
+// the zones of the switch only if an entry of the host shows that a flow in the scope goes to a Pod.
+func (l *Loop) flushStaleEntries(scope auditScope, withSwitch bool, done func(error)) {
+	l.findStaleEntries(scope, withSwitch, func(found *staleEntries, scanErr error) {
+		finish := func(err error) { done(errors.Join(scanErr, err)) }
+		switch {
+		case found.hasFlowToPod && !withSwitch:
+			l.flushStaleEntries(scope, true, finish)
+		case len(found.inSwitch) == 0:
+			l.flushAudited(l.seams.Host.FlushConntrack, found.onHost, finish)
+		default:
+			// Until they are flushed, the stale entries of the switch create entries on the host, so read those again.
+			l.flushAudited(l.seams.Switch.FlushConntrack, found.inSwitch, func(flushErr error) {
+				hostOnly := auditScope{onHost: scope.onHost}
+				l.flushStaleEntries(hostOnly, false, func(err error) { finish(errors.Join(flushErr, err)) })
+			})
 		}
-		tuples := l.staleTuples(entries)
-		if len(tuples) == 0 {
-			done(dumpErr)
-			return
-		}
-		l.env.Decide("flush/audit")
-		l.env.Log.V(2).Info("Flushing stale conntrack entries", "tuples", len(tuples))
-		flush(tuples, func(err error) { done(errors.Join(dumpErr, err)) })
+	})
+}
+
+// flushAudited passes the tuples, if there are any, to the driver function flush, and then calls done.
+func (l *Loop) flushAudited(flush func([]datapath.Tuple, func(error)), tuples []datapath.Tuple, done func(error)) {
+	if len(tuples) == 0 {
+		done(nil)
+		return
 	}
+	l.env.Decide("flush/audit")
+	l.env.Log.V(2).Info("Flushing stale conntrack entries", "tuples", len(tuples))
+	flush(tuples, done)
 }
 
-// staleTuples returns the tuples that select the stale entries: those with a source that the pipeline would not give
-// them, and those that an installed effect forbids. TCP entries stay, because a connection cannot change its addresses.
-func (l *Loop) staleTuples(entries []datapath.ConntrackEntry) (tuples []datapath.Tuple) {
-	store := l.env.Store
-	node := pipeline.Of(l.env.Tables)
-	var effects []datapath.Op
-	seenKeys := map[datapath.Key]bool{}
-	seenTuples := map[datapath.Tuple]bool{}
-	for _, e := range entries {
-		if e.Proto == openflow.ProtoTCP {
-			continue
-		}
-		t := datapath.Tuple{Zone: e.Zone, Proto: e.Proto, Frontend: e.OrigDst, Backend: e.ReplySrc,
-			Source: e.OrigSrc.Addr(), As: e.ReplyDst.Addr()}
-		if !seenTuples[t] && node.HasStaleSource(e, store.Wanted) {
-			seenTuples[t] = true
-			tuples = append(tuples, t)
-		}
-		for _, k := range []datapath.Key{datapath.DestinationKey(e.Zone, e), datapath.SourceKey(t.Source)} {
-			if o := store.Known(k); o != nil && !seenKeys[k] && datapath.Equal(o, store.Wanted(k)) {
-				seenKeys[k] = true
-				effects = append(effects, datapath.Op{New: o, Unread: true})
-			}
-		}
-	}
-	// A stale entry of the main zone would recreate the stale entry of the SNAT zone, which has the next number.
-	slices.SortStableFunc(tuples, func(a, b datapath.Tuple) int { return cmp.Compare(a.Zone, b.Zone) })
-	return append(tuples, datapath.Contradicting(effects, entries, store.Wanted)...)
-}
-
-// endConntrackAudit records the result of the audit that started at the time began. A failed audit is repeated after a
-// backoff.
+// endConntrackAudit records the result of the audit that started at the time began. After a failure, all entries are
+// audited after a backoff.
 func (l *Loop) endConntrackAudit(began time.Time, err error) {
 	a := &l.conntrackAudit
 	a.running = false
 	if err != nil {
-		a.due = true
+		a.requestAll()
 		l.env.Log.Error(err, "Failed to audit conntrack; will retry")
 		l.quarantine(conntrackAuditName, err, effectBackoff)
 	} else {

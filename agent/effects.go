@@ -8,6 +8,7 @@ import (
 	"towtank/agent/internal/state"
 	"towtank/datapath"
 	"towtank/datapath/conntrack"
+	"towtank/internal/datapath/ctscan"
 )
 
 // runEffects starts the one-time actions (effects) in ops. An effect is a conntrack flush on the switch or the host, or
@@ -42,10 +43,8 @@ func (l *Loop) runEffects(ops []datapath.Op) {
 		l.notices.Put(notices)
 	}
 	slices.Sort(zones)
-	l.flush(switchOps, l.seams.Switch.FlushConntrack, func(done func([]datapath.ConntrackEntry, error)) {
-		l.seams.Switch.DumpConntrack(zones, done)
-	})
-	l.flush(hostOps, l.seams.Host.FlushConntrack, l.seams.Host.DumpConntrack)
+	l.flush(switchOps, l.seams.Switch.FlushConntrack, zones)
+	l.flush(hostOps, l.seams.Host.FlushConntrack, []uint16{ctscan.HostZone})
 }
 
 // needsConntrackDump reports whether conntrack must be dumped to find the entries that op has to flush.
@@ -60,11 +59,9 @@ func objectOf(op datapath.Op) datapath.Object {
 }
 
 // flush deletes the conntrack entries that the given ops declare stale. It calls the driver function flush at most
-// once. If the stale entries of any op can be found only by reading conntrack, it first calls the driver function dump.
+// once. If the stale entries of any op can be found only by reading conntrack, it first scans the given zones.
 // The outcome is passed to flushDone.
-func (l *Loop) flush(
-	ops []datapath.Op, flush func([]datapath.Tuple, func(error)), dump func(func([]datapath.ConntrackEntry, error)),
-) {
+func (l *Loop) flush(ops []datapath.Op, flush func([]datapath.Tuple, func(error)), zones []uint16) {
 	if len(ops) == 0 {
 		return
 	}
@@ -87,12 +84,15 @@ func (l *Loop) flush(
 		flushTuples(nil)
 		return
 	}
-	dump(func(entries []datapath.ConntrackEntry, err error) {
-		if err == nil {
-			tuples = append(tuples, datapath.Contradicting(ops, entries, l.env.Store.Wanted)...)
+	seen := map[datapath.Tuple]bool{}
+	l.seams.ScanConntrack(ctscan.Request{Zones: zones, Scope: ctscan.Everything()}, func(b ctscan.Batch) {
+		for _, t := range datapath.Contradicting(ops, b.Entries, l.env.Store.Wanted) {
+			if !seen[t] {
+				seen[t] = true
+				tuples = append(tuples, t)
+			}
 		}
-		flushTuples(err)
-	})
+	}, flushTuples)
 }
 
 // effectBackoff is the initial delay before a failed conntrack flush is retried. It is short, because packets are

@@ -22,6 +22,7 @@ import (
 	"towtank/datapath/openflow"
 	"towtank/internal/agent/flowcache"
 	"towtank/internal/agent/unit"
+	"towtank/internal/datapath/ctscan"
 )
 
 // Seams holds the interfaces and callbacks through which the agent reaches the outside world.
@@ -68,6 +69,9 @@ type Seams struct {
 	Claim func([]boundary.Claim)
 	// WatchRouter, if set, probes the routers of pool addresses for the setting releaseUnhealthy.
 	WatchRouter boundary.RouterWatcher
+	// ScanConntrack, if set, is used instead of the methods DumpConntrack of Switch and Host. Only with it does the
+	// agent learn by which device a flow leaves the node.
+	ScanConntrack ctscan.Scanner
 	// Flows, if set, is shared by the agents of a simulated cluster, to save memory.
 	Flows *flowcache.Cache
 }
@@ -139,6 +143,9 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 	if cfg.HasPolicies() && seams.WatchPeers == nil {
 		return nil, fmt.Errorf("networkPolicy %s needs the seam WatchPeers", cfg.NetworkPolicy)
 	}
+	if seams.ScanConntrack == nil {
+		seams.ScanConntrack = ctscan.FromDumps(seams.Switch, seams.Host)
+	}
 	l := &Loop{
 		seams:          seams,
 		connected:      true,
@@ -204,7 +211,7 @@ func (l *Loop) Start() {
 	l.state.SetFeatures(l.seams.Switch.Features())
 	l.readiness.reported = boundary.Recovering
 	l.setForwarding(forwardingInterrupted)
-	l.conntrackAudit.due = true // the previous agent may have died before its audit
+	l.conntrackAudit.requestAll() // the previous agent may have died before its audit
 	l.readBack()
 	l.scheduleAudit()
 }
@@ -263,6 +270,7 @@ func (l *Loop) Handle(ev any) {
 	if e, ok := ev.(datapath.LinkEvent); ok {
 		l.linkChanged(e)
 	}
+	l.auditMovedFlows(ev)
 	l.logMembers(ev)
 	l.reportIsolation(ev)
 	l.apply(ev)

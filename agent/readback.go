@@ -149,7 +149,7 @@ func (l *Loop) countAudit(n int) {
 	l.stats.Audits++
 	if n > 0 {
 		l.stats.Repairs += uint64(n)
-		l.conntrackAudit.due = true
+		l.conntrackAudit.requestAll()
 		l.env.Log.V(2).Info("Datapath state differs from the agent's cache", "objects", n)
 	}
 }

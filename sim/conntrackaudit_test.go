@@ -8,12 +8,16 @@ import (
 	"time"
 )
 
-// conntrackDumps is an event log that counts how often the agent of n1 reads the host's conntrack table.
-type conntrackDumps struct{ count int }
+// conntrackDumps is an event log that counts how often the agent of n1 reads the conntrack table of the host, and
+// that of the switch.
+type conntrackDumps struct{ count, ofSwitch int }
 
 func (d *conntrackDumps) Write(line []byte) (int, error) {
 	if bytes.Contains(line, []byte("n1/host")) && bytes.Contains(line, []byte("dump conntrack")) {
 		d.count++
+	}
+	if bytes.Contains(line, []byte("n1/switch")) && bytes.Contains(line, []byte("dump conntrack")) {
+		d.ofSwitch++
 	}
 	return len(line), nil
 }
@@ -37,7 +41,7 @@ func dumpCountingWorld(t *testing.T, manifest string) (*World, *conntrackDumps) 
 		}
 	}
 	settle(t, w)
-	dumps.count = 0
+	*dumps = conntrackDumps{}
 	return w, dumps
 }
 
@@ -95,5 +99,48 @@ metadata: {name: jobs, annotations: {ipam.antrea.io/ippools: jobs}}
 	settle(t, w)
 	if dumps.count != 1 {
 		t.Errorf("got %d dumps after the last Pod, want 1", dumps.count)
+	}
+}
+
+// No flow and no Service leads to the Pods of a new node, so the userspace switch cannot have a stale entry for them.
+func TestJoiningNodeCausesNoDumpOfTheSwitch(t *testing.T) {
+	w, dumps := dumpCountingWorld(t, `
+apiVersion: v1
+kind: Service
+metadata: {name: dns}
+spec: {selector: {app: dns}, ports: [{port: 53, protocol: UDP}]}
+`)
+	pod(t, w, "default", "dns", "n2", map[string]string{"app": "dns"})
+	settle(t, w)
+	*dumps = conntrackDumps{}
+	n3, err := w.AddNode("n3")
+	if err != nil {
+		t.Fatal(err)
+	}
+	settle(t, w)
+	if err := w.RemoveNode(n3, 0); err != nil {
+		t.Fatal(err)
+	}
+	settle(t, w)
+	if dumps.count == 0 || dumps.ofSwitch != 0 {
+		t.Errorf("got %d dumps of the host and %d of the switch, want some and none", dumps.count, dumps.ofSwitch)
+	}
+}
+
+func TestRouteChurnCausesFewConntrackDumps(t *testing.T) {
+	w, dumps := dumpCountingWorld(t, "")
+	if err := w.Advance(time.Minute); err != nil {
+		t.Fatal(err)
+	}
+	for i := range 44 {
+		if _, err := w.Exec(w.Node("n1"), fmt.Sprintf("ip route add 192.0.2.%d via 172.18.0.12", i)); err != nil {
+			t.Fatal(err)
+		}
+		if err := w.Advance(500 * time.Millisecond); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if dumps.count != 14 || dumps.ofSwitch != 0 {
+		t.Errorf("got %d dumps of the host and %d of the switch in 22 s, want 14 and none", dumps.count, dumps.ofSwitch)
 	}
 }

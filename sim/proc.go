@@ -104,7 +104,7 @@ func (w *World) startAgent(n *Node) {
 		Post: func(f func()) { p.post("turn", f) }, Log: n.logger(), Decision: w.decisionHook(),
 		SetReadiness: membersSeam{p}.setReadiness, SendHandover: p.sendHandover, Connections: connectionsSeam{p},
 		Rejoin: membersSeam{p}.rejoin, Claim: membersSeam{p}.claim, Flows: &w.flows,
-		WatchPeersIn: p.namespaceWatchSeam(), WatchRouter: p.watchRouter,
+		WatchPeersIn: p.namespaceWatchSeam(), WatchRouter: p.watchRouter, ScanConntrack: p.scanConntrack,
 	})
 	if err != nil {
 		w.reportProblem(fmt.Sprintf("agent of %s: %v", n.name, err))

@@ -1,9 +1,11 @@
 package pipeline
 
 import (
+	"math/bits"
 	"net/netip"
 	"slices"
 
+	"towtank/agent/config"
 	"towtank/datapath"
 	"towtank/datapath/conntrack"
 	"towtank/datapath/host"
@@ -53,6 +55,56 @@ func (n *Node) HasStaleSource(e datapath.ConntrackEntry, wanted func(datapath.Ke
 	}
 	canFlush := e.Proto == of.ProtoUDP || e.Proto == of.ProtoSCTP // see datapath.Tuple.Proto
 	return canFlush && c.isStaleInSwitch(e)
+}
+
+// HasLeftItsDevice reports whether the host's entry e has the source that snatOnDevice gives to the flows on one
+// device, although its requests now leave by the devices in exits. Linux corrects that by itself only for MASQUERADE.
+//
+// The function hasAddress must report whether a device has a global address of an IP family. A device without one
+// borrows the address of another device. The function wanted is that of HasStaleSource.
+func (n *Node) HasLeftItsDevice(
+	e datapath.ConntrackEntry, exits []string, hasAddress func(link string, v6 bool) bool,
+	wanted func(datapath.Key) datapath.Object,
+) bool {
+	client, source := e.OrigSrc.Addr(), e.ReplyDst.Addr()
+	mayKeepSource := func(exit string) bool {
+		hasSource := slices.Contains(n.view.Addresses.Get(source), exit)
+		return hasSource || exit == n.Cfg.ToHost.Name || !hasAddress(exit, source.Is6())
+	}
+	if len(exits) == 0 || slices.ContainsFunc(exits, mayKeepSource) {
+		return false
+	}
+	isMasqueradedPod := !n.Cfg.NoSNAT && e.Mark&MarkMask == 0 && sourceCheck{n, wanted}.locate(client) == atLocalPod
+	return isMasqueradedPod || client == ServiceVIP(client.Is6())
+}
+
+// IsPod reports whether the node routes the address a to a Pod. The function wanted is that of HasStaleSource.
+func (n *Node) IsPod(a netip.Addr, wanted func(datapath.Key) datapath.Object) bool {
+	return sourceCheck{n, wanted}.locate(a).isPod()
+}
+
+// DestinationOf returns the network for which the flow, route or ipset entry o decides the way. It returns false for
+// any other object. Of the objects for another node, only these have an influence on HasStaleSource.
+func DestinationOf(o datapath.Object) (netip.Prefix, bool) {
+	switch o := o.(type) {
+	case host.Route:
+		return o.Dst, true
+	case host.IPSetEntry:
+		if a, err := netip.ParseAddr(o.Element); err == nil {
+			return hostPrefix(a), true
+		}
+		network, err := netip.ParsePrefix(o.Element)
+		return network, err == nil
+	case *of.Flow:
+		length := func(m of.FieldMatch) int { return bits.OnesCount64(m.Mask.Hi) + bits.OnesCount64(m.Mask.Lo) }
+		if m := o.Match().Get(of.IPDst); !m.Mask.IsZero() {
+			return netip.PrefixFrom(m.Value.Addr4(), length(m)), true
+		}
+		if m := o.Match().Get(of.IPv6Dst); !m.Mask.IsZero() {
+			return netip.PrefixFrom(m.Value.Addr6(), length(m)), true
+		}
+	}
+	return netip.Prefix{}, false
 }
 
 // hasFormerTarget reports whether the host's entry e translates a node port or an external IP to a virtual address that
@@ -143,6 +195,8 @@ func (c sourceCheck) isStaleOnHost(e datapath.ConntrackEntry) bool {
 		served := c.wanted(datapath.DestinationKey(zoneMain(client.Is6()), e)) != nil ||
 			c.hasRouteToBridge(e.ReplySrc.Addr())
 		return !served && !c.mayKeepPodSource(e)
+	case c.node.Cfg.NoSNAT:
+		return e.Mark&MarkMask == 0 && c.isFormerAddress(source)
 	}
 	return e.Mark&MarkMask == 0 && !c.isNodeSource(source)
 }
@@ -168,6 +222,13 @@ func (c sourceCheck) mayKeepPodSource(e datapath.ConntrackEntry) bool {
 	}
 	pod, isLocal := c.wanted(datapath.SourceKey(e.OrigSrc.Addr())).(*conntrack.Source)
 	return !isLocal || e.Proto == of.ProtoTCP || !pod.Towards(e.OrigDst.Addr()).IsValid()
+}
+
+// isFormerAddress reports whether a is in a subnet of the node, but not on the node, so that no reply arrives there.
+// With noSNAT, the host's own rules may choose any other source, including one that the network routes to the node.
+func (c sourceCheck) isFormerAddress(a netip.Addr) bool {
+	isInSubnet := func(device config.Interface) bool { return device.Address(a.Is6()).Contains(a) }
+	return !c.node.view.Addresses.Has(a) && slices.ContainsFunc(c.node.Cfg.Interfaces(), isInSubnet)
 }
 
 // isNodeSource reports whether the host's rules can give the source address a to a connection without an Egress. On the

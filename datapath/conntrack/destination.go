@@ -134,6 +134,11 @@ func (d *Destination) Allows(e datapath.ConntrackEntry) bool {
 	return toValidBackend || translatedOnHost
 }
 
+// HasBackend reports whether matches returns true for the address of any backend.
+func (d *Destination) HasBackend(matches func(netip.Addr) bool) bool {
+	return slices.ContainsFunc(d.backends, func(b netip.AddrPort) bool { return matches(b.Addr()) })
+}
+
 func (d *Destination) has(b netip.AddrPort) bool {
 	_, found := slices.BinarySearchFunc(d.backends, b, netip.AddrPort.Compare)
 	return found

@@ -16,12 +16,26 @@ import (
 	"towtank/datapath"
 )
 
-// tupleMatcher is a list of tuples that selects the conntrack entries to flush.
-type tupleMatcher []datapath.Tuple
+// tupleMatcher has the tuples that select the conntrack entries to flush.
+type tupleMatcher struct {
+	// exact has the tuples without a wildcard. After a route has moved, there may be one for every flow of the node.
+	exact     map[datapath.Tuple]bool
+	wildcards []datapath.Tuple
+}
 
-// matches reports whether any tuple in the list selects the conntrack entry e. A tuple's zone must equal the entry's
+func (m *tupleMatcher) add(t datapath.Tuple) {
+	hasPorts := t.Frontend.Port() != 0 && t.Backend.Port() != 0
+	hasAddresses := t.Frontend.IsValid() && t.Backend.IsValid() && t.Source.IsValid() && t.As.IsValid()
+	if t.Proto != 0 && hasPorts && hasAddresses {
+		m.exact[t] = true
+	} else {
+		m.wildcards = append(m.wildcards, t)
+	}
+}
+
+// matches reports whether any of the tuples selects the conntrack entry e. A tuple's zone must equal the entry's
 // zone. Any other field of a tuple is a wildcard if it is zero, including the port of the frontend or backend.
-func (m tupleMatcher) matches(e datapath.ConntrackEntry) bool {
+func (m *tupleMatcher) matches(e datapath.ConntrackEntry) bool {
 	addrMatches := func(have, want netip.Addr) bool { return !want.IsValid() || have == want }
 	endpointMatches := func(have, want netip.AddrPort) bool {
 		if !want.Addr().IsValid() {
@@ -29,7 +43,7 @@ func (m tupleMatcher) matches(e datapath.ConntrackEntry) bool {
 		}
 		return have.Addr() == want.Addr() && (want.Port() == 0 || have.Port() == want.Port())
 	}
-	for _, t := range m {
+	for _, t := range m.wildcards {
 		protoMatches := t.Proto == 0 || t.Proto == e.Proto
 		if t.Zone == e.Zone && protoMatches &&
 			endpointMatches(e.OrigDst, t.Frontend) && endpointMatches(e.ReplySrc, t.Backend) &&
@@ -37,7 +51,8 @@ func (m tupleMatcher) matches(e datapath.ConntrackEntry) bool {
 			return true
 		}
 	}
-	return false
+	return m.exact[datapath.Tuple{Zone: e.Zone, Proto: e.Proto, Frontend: e.OrigDst, Backend: e.ReplySrc,
+		Source: e.OrigSrc.Addr(), As: e.ReplyDst.Addr()}]
 }
 
 // flushQueue holds the tuples and callbacks of the pending FlushConntrack calls.
@@ -99,13 +114,16 @@ func (h *Host) flushAll() {
 // with IPv6 entries. flush works in the network namespace of the calling thread.
 func flush(tuples []datapath.Tuple) error {
 	var errs []error
-	byFamily := map[int]tupleMatcher{}
+	byFamily := map[int]*tupleMatcher{}
 	for _, t := range tuples {
 		fam := family(cmp.Or(t.Frontend.Addr(), t.Backend.Addr(), t.Source, t.As))
-		byFamily[fam] = append(byFamily[fam], t)
+		if byFamily[fam] == nil {
+			byFamily[fam] = &tupleMatcher{exact: map[datapath.Tuple]bool{}}
+		}
+		byFamily[fam].add(t)
 	}
 	for _, fam := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
-		if len(byFamily[fam]) == 0 {
+		if byFamily[fam] == nil {
 			continue
 		}
 		var toDelete [][]byte

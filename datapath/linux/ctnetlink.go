@@ -22,7 +22,8 @@ func conntrackRequest(operation, flags, family int) *nl.NetlinkRequest {
 	return r
 }
 
-// eachEntry calls visit for each conntrack entry of an address family. attrs holds the entry's raw netlink attributes.
+// eachEntry calls visit for each conntrack entry of an address family. attrs holds the entry's raw netlink attributes,
+// and is valid only during the call.
 func eachEntry(family int, visit func(e datapath.ConntrackEntry, attrs []byte)) error {
 	return eachFilteredEntry(family, nil, visit)
 }
@@ -30,14 +31,33 @@ func eachEntry(family int, visit func(e datapath.ConntrackEntry, attrs []byte)) 
 // eachFilteredEntry is like eachEntry, but adds the raw netlink attributes in filter to the dump request, so that the
 // kernel can filter the entries.
 func eachFilteredEntry(family int, filter []byte, visit func(e datapath.ConntrackEntry, attrs []byte)) error {
+	return eachRawEntry(family, filter, func(attrs []byte) error {
+		visit(entryOf(attrs), attrs)
+		return nil
+	})
+}
+
+// eachRawEntry is like eachFilteredEntry, but does not decode the entries, and stops if visit returns an error.
+func eachRawEntry(family int, filter []byte, visit func(attrs []byte) error) error {
+	s, err := openNetlink(unix.NETLINK_NETFILTER)
+	if err != nil {
+		return err
+	}
+	defer s.close()
 	r := conntrackRequest(nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP, family)
 	r.AddRawData(filter)
-	return r.ExecuteIter(unix.NETLINK_NETFILTER, 0, func(m []byte) bool {
-		if len(m) > nl.SizeofNfgenmsg {
-			visit(entryOf(m[nl.SizeofNfgenmsg:]), m[nl.SizeofNfgenmsg:])
+	return s.exchange(r, func(m []byte) error {
+		if len(m) <= nl.SizeofNfgenmsg {
+			return nil
 		}
-		return true
+		return visit(m[nl.SizeofNfgenmsg:])
 	})
+}
+
+// protocolOf returns the IP protocol of the conntrack entry with the raw netlink attributes attrs.
+func protocolOf(attrs []byte) uint32 {
+	tuple := attribute(attrs, nl.CTA_TUPLE_ORIG)
+	return bigEndianValue(attribute(attribute(tuple, nl.CTA_TUPLE_PROTO), nl.CTA_PROTO_NUM))
 }
 
 // deleteEntry deletes the conntrack entry that the raw netlink attributes attrs identify. A missing entry is not an

@@ -19,6 +19,7 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/host"
+	"towtank/internal/datapath/ctscan"
 	"towtank/internal/datapath/kubechains"
 )
 
@@ -69,6 +70,7 @@ func (h *Host) watchGone() error {
 		if isDefaultRoute(m) {
 			h.networksChanged()
 		}
+		h.noteRouteChange(m)
 		return h.goneFromRtnetlink(m)
 	})
 	touched := false
@@ -98,6 +100,7 @@ func (h *Host) receiveLoop(s *nl.NetlinkSocket, removedKey func(syscall.NetlinkM
 			h.postGone(datapath.Key{})
 			h.localRoutesChanged()
 			h.networksChanged()
+			h.routesChanged(ctscan.Everything())
 		case err != nil:
 			select {
 			case <-h.quit:

@@ -125,6 +125,13 @@ func (w *linkTracker) hasSubnet(index int) bool {
 	return l != nil && slices.ContainsFunc(slices.Collect(maps.Keys(l.addresses)), givesSubnet)
 }
 
+// hasGlobalAddress reports whether the link with the given index has an address that is not link-local.
+func (w *linkTracker) hasGlobalAddress(index int) bool {
+	l := w.links[index]
+	isGlobal := func(p netip.Prefix) bool { return p.Addr().IsGlobalUnicast() }
+	return l != nil && slices.ContainsFunc(slices.Collect(maps.Keys(l.addresses)), isGlobal)
+}
+
 // givesSubnet reports whether an address may attach its link to a subnet of a datapath.NetworksEvent.
 func givesSubnet(address netip.Prefix) bool {
 	return address.Addr().IsGlobalUnicast() && !address.IsSingleIP()

@@ -32,6 +32,7 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/host"
+	"towtank/internal/datapath/ctscan"
 )
 
 // Config selects the network namespace that a Host manages, and the callbacks that receive its events.
@@ -53,6 +54,8 @@ type Config struct {
 	// Networks is called through Post with the node's subnets and default routes, at the start if it has any, and after
 	// each change. It may be nil.
 	Networks func(datapath.NetworksEvent)
+	// Routes is called through Post after other software has changed routes or policy rules. It may be nil.
+	Routes func(ctscan.RoutesEvent)
 	// Gone is called through Post when one of Towtank's routes, policy rules or neighbours is removed, whether by this
 	// Host or by another program. It is also called when another program removes Towtank's netfilter rules, and when
 	// forwarding is turned off or an rp_filter sysctl that Towtank has set changes. It may be nil.
@@ -95,6 +98,8 @@ type Host struct {
 	work    []func()
 	flushes flushQueue
 	closed  bool
+	// changedRoutes has the networks for the call of Config.Routes that is queued, if any.
+	changedRoutes ctscan.Scope
 
 	wireGuard wireGuard
 

@@ -20,19 +20,21 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/host"
 	"towtank/datapath/linux"
+	"towtank/internal/datapath/ctscan"
 	testns "towtank/internal/e2e/namespace"
 )
 
 // node is a Host in a network namespace of the test's own, with an uplink eth0 and a gateway gw0.
 type node struct {
 	*linux.Host
-	t     *testing.T
-	name  string
-	state string
-	loop  chan func()
-	addrs []datapath.AddressEvent
-	links []datapath.LinkEvent
-	gone  []datapath.Key
+	t      *testing.T
+	name   string
+	state  string
+	loop   chan func()
+	addrs  []datapath.AddressEvent
+	links  []datapath.LinkEvent
+	gone   []datapath.Key
+	routes ctscan.Scope
 
 	mu      sync.Mutex
 	foreign []string
@@ -124,6 +126,7 @@ func (n *node) open() {
 		Address: func(e datapath.AddressEvent) { n.addrs = append(n.addrs, e) },
 		Link:    func(e datapath.LinkEvent) { n.links = append(n.links, e) },
 		Gone:    func(e datapath.GoneEvent) { n.gone = append(n.gone, e.Key) },
+		Routes:  func(e ctscan.RoutesEvent) { n.routes.AddAll(e.Scope) },
 		Foreign: func(what string) {
 			n.mu.Lock()
 			n.foreign = append(n.foreign, what)

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"towtank/datapath"
+	"towtank/internal/datapath/ctscan"
 )
 
 // resubscribeDelay is how long to wait before retrying after a netlink subscription has failed, for example because its
@@ -46,6 +47,7 @@ func (h *Host) watch(oldTracker *linkTracker) error {
 	if oldTracker != nil {
 		w.postRemovedSince(oldTracker)
 		h.networksChanged()
+		h.routesChanged(ctscan.Everything())
 	}
 	go h.postUpdates(w, addrs, links, end)
 	return nil
@@ -129,12 +131,19 @@ func (h *Host) postUpdates(
 			if givesSubnet(address) {
 				h.networksChanged()
 			}
+			if givesSubnet(address) && !u.NewAddr { // The kernel does not report the IPv4 routes that go with it.
+				h.routesChanged(ctscan.Everything())
+			}
 		case u, ok := <-links:
 			if !ok {
 				h.resubscribe(w)
 				return
 			}
 			hadSubnet := w.hasSubnet(u.Attrs().Index)
+			hasStopped := u.Header.Type == unix.RTM_DELLINK || u.Attrs().RawFlags&unix.IFF_RUNNING == 0
+			if hasStopped && w.hasGlobalAddress(u.Attrs().Index) {
+				h.routesChanged(ctscan.Everything())
+			}
 			w.onLink(u.Attrs(), u.Header.Type != unix.RTM_DELLINK)
 			if hadSubnet { // The kernel does not report the IPv4 routes that it deletes when a link goes down.
 				h.networksChanged()

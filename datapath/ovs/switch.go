@@ -47,7 +47,7 @@ type Config struct {
 	Disconnect func(datapath.DisconnectEvent)
 	PacketIn   func(*openflow.PacketIn)
 
-	// Strange, if not nil, is called once, for the first conntrack entry that DumpConntrack cannot parse and skips. It
+	// Strange, if not nil, is called once, for the first conntrack entry that cannot be parsed and is skipped. It
 	// is not called through Post.
 	Strange func(error)
 
@@ -213,14 +213,23 @@ func (s *Switch) portChanged(attemptNumber int, e datapath.PortEvent) {
 }
 
 func dialControl(path string) (*unixctl.Client, error) {
+	socket, err := controlSocket(path)
+	if err != nil {
+		return nil, err
+	}
+	return unixctl.Dial(socket)
+}
+
+// controlSocket returns the path of the control socket for the given value of Config.Control.
+func controlSocket(path string) (string, error) {
 	if prefix, ok := strings.CutSuffix(path, ".pid"); ok {
 		data, err := os.ReadFile(path)
 		if err != nil {
-			return nil, fmt.Errorf("process id of ovs-vswitchd: %w", err)
+			return "", fmt.Errorf("process id of ovs-vswitchd: %w", err)
 		}
 		path = prefix + "." + strings.TrimSpace(string(data)) + ".ctl"
 	}
-	return unixctl.Dial(path)
+	return path, nil
 }
 
 // reconnectLoop reconnects after each lost connection, until Close is called. If the OpenFlow, database or control

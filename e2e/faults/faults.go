@@ -27,6 +27,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/shell"
 	"towtank/datapath"
+	"towtank/internal/datapath/ctscan"
 )
 
 var (
@@ -72,9 +73,9 @@ func New(config *rest.Config, log klog.Logger) (*Injector, error) {
 // Wrap adds fault injection to an agent. The parameters are the queue of the agent's loop, the agent's interfaces to
 // the outside (agent.Seams), and the agent's event handler. Fault injection runs until ctx ends.
 //
-// Wrap returns a copy of the interfaces in which Switch, Host and IPAM inject faults. It also returns a replacement for
-// the event handler. The replacement holds back the events of ports that a fault delays, and passes on all other
-// events.
+// Wrap returns a copy of the interfaces in which Switch, Host, IPAM and ScanConntrack inject faults. It also returns a
+// replacement for the event handler. The replacement holds back the events of ports that a fault delays, and passes on
+// all other events.
 func (i *Injector) Wrap(ctx context.Context, q *shell.Queue, s agent.Seams, handle func(any)) (agent.Seams, func(any)) {
 	i.loop = q
 	i.handle = handle
@@ -82,6 +83,9 @@ func (i *Injector) Wrap(ctx context.Context, q *shell.Queue, s agent.Seams, hand
 	s.Switch = faultySwitch{s.Switch, i}
 	s.Host = faultyHost{s.Host, i}
 	s.IPAM = faultyIPAM{s.IPAM, i}
+	if s.ScanConntrack != nil {
+		s.ScanConntrack = i.faultyScanner(s.ScanConntrack)
+	}
 	return s, i.handleEvent
 }
 
@@ -213,6 +217,13 @@ func (i *Injector) dumpConntrack(dump func(done func([]datapath.ConntrackEntry, 
 	i.runEffect(datapath.ClassDumpConntrack, func(then func(func()), _ bool) {
 		dump(func(e []datapath.ConntrackEntry, err error) { then(func() { done(e, err) }) })
 	}, func(err error, _ bool) { done(nil, err) })
+}
+
+// faultyScanner returns a Scanner that runs scan under the faults for conntrack dumps.
+func (i *Injector) faultyScanner(scan ctscan.Scanner) ctscan.Scanner {
+	return func(r ctscan.Request, visit func(ctscan.Batch), done func(error)) {
+		i.runErrorEffect(datapath.ClassDumpConntrack, func(done func(error)) { scan(r, visit, done) }, done)
+	}
 }
 
 type faultySwitch struct {

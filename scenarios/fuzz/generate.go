@@ -154,6 +154,7 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	g.addRecommendedSettings()
 	g.addTuning()
 	g.addSecondCards()
+	g.addMovedRoute()
 	if g.err != nil {
 		return nil, fmt.Errorf("seed %d: %w", seed, g.err)
 	}

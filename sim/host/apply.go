@@ -42,6 +42,7 @@ func (n *Netns) Apply(ops []datapath.Op) []datapath.OpResult {
 					Err: fmt.Errorf("host %s: %s: %w", n.Name(), op, err)}
 			}
 		}
+		n.emitRouteChanges() // for the routes that the kernel adds and deletes with an address
 	})
 	return results
 }

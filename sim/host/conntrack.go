@@ -74,6 +74,7 @@ type conn struct {
 	state            netfilter.State
 	srcDone, dstDone bool  // whether the nat table has made its source and its destination decision
 	srcNAT, dstNAT   bool  // whether the source and the destination are translated
+	foreignSNAT      bool  // a rule of other software has chosen the source
 	masqueradeLink   *Link // the outgoing link when it was masqueraded; nil if it was not
 	created, expires time.Time
 	serial           uint64 // order of creation

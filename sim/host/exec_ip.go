@@ -9,6 +9,7 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/host"
+	"towtank/internal/datapath/ctscan"
 	"towtank/sim/packet"
 )
 
@@ -109,6 +110,7 @@ func (n *Netns) execIP(a *args) (string, error) {
 		case "flush":
 			st := n.state(fam)
 			st.rules = slices.DeleteFunc(st.rules, func(r policyRule) bool { return r.Priority != 0 })
+			st.changedRoutes = ctscan.Everything()
 			return "", a.expectEnd()
 		case "show":
 			i := ipv4

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"towtank/datapath/host"
+	"towtank/internal/datapath/ctscan"
 	"towtank/sim/packet"
 )
 
@@ -367,6 +368,7 @@ func (n *Netns) execRule(cmd string, fam host.Family, a *args) error {
 		}
 	}
 	n.addRule(r)
+	n.state(fam).changedRoutes = ctscan.Everything()
 	return nil
 }
 
@@ -391,6 +393,7 @@ func (n *Netns) execRuleDel(r policyRule, prioSet, tableSet bool) error {
 		return fmt.Errorf("deleting rule 0: not modelled")
 	}
 	st.rules = slices.Delete(st.rules, i, i+1)
+	st.changedRoutes = ctscan.Everything()
 	return nil
 }
 

@@ -2,6 +2,7 @@ package host
 
 import (
 	"fmt"
+	"strings"
 
 	"towtank/datapath/host"
 	"towtank/sim/packet"
@@ -131,6 +132,9 @@ func (n *Netns) runTarget(t *nfTable, ch *chain, r *rule, skb *skBuff, hook stri
 		n.traceRule(t, ch, r, hook, false)
 		if !n.natTarget(skb, tg) {
 			return verdictDrop
+		}
+		if skb.ct != nil && tg.Kind != "DNAT" {
+			skb.ct.foreignSNAT = !strings.HasPrefix(ch.name, host.SetPrefix)
 		}
 		return verdictAccept
 	case host.TargetNotrack:

@@ -10,6 +10,7 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/host"
+	"towtank/internal/datapath/ctscan"
 	"towtank/internal/lib/private"
 	"towtank/sim/packet"
 )
@@ -26,7 +27,7 @@ type Config struct {
 	// is nil, the namespace creates its own.
 	Queue *packet.Queue
 	// Events, if set, receives datapath.AddressEvent, datapath.LinkEvent, datapath.GoneEvent,
-	// datapath.NetworksEvent and datapath.WireGuardEvent.
+	// datapath.NetworksEvent, datapath.WireGuardEvent and ctscan.RoutesEvent.
 	Events func(any)
 	// Netns looks up another namespace by name, so that a veth peer can be placed there. If it is nil, no other
 	// namespace can be found.
@@ -88,6 +89,7 @@ type ipState struct {
 	rules           []policyRule       // by priority, then age
 	routeCountBySrc map[netip.Addr]int // the number of routes with each preferred source address
 	iptables        map[string]*nfTable
+	changedRoutes   ctscan.Scope // see emitRouteChanges
 }
 
 // New returns a namespace whose only link is lo.

@@ -33,7 +33,7 @@ func (n *Netns) readNetworks() datapath.NetworksEvent {
 }
 
 // emitNetworks sends a datapath.NetworksEvent if the subnets or the default routes have changed since the last one.
-// Call it after each change by other software.
+// It also calls emitRouteChanges. Call it after each change by other software.
 func (n *Netns) emitNetworks() {
 	if n.cfg.Events == nil {
 		return
@@ -42,6 +42,7 @@ func (n *Netns) emitNetworks() {
 		n.networks = e
 		n.emitEvent(e)
 	}
+	n.emitRouteChanges()
 }
 
 // HostRouteGateway returns the gateway of the main table's route by the named link to the single address dst. The

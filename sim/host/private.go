@@ -7,6 +7,7 @@ import (
 
 	"towtank/datapath/host"
 	"towtank/internal/lib/private"
+	"towtank/sim/packet"
 )
 
 // The invariant checks reach this part with private.Of.
@@ -29,34 +30,58 @@ func (p privateNetns) ForeignRoutes(dst netip.Addr, maxPriority uint32) (routes 
 		}
 		if r := table.lookup(dst, nil); r != nil && r.Type != typeThrow && r.Proto != host.ProtoTowtank {
 			routes = append(routes, r.Route)
+			if !rule.From.IsValid() && rule.FwMask == 0 && rule.IIF == "" {
+				break // no packet reaches the later rules
+			}
 		}
 	}
 	return routes
 }
 
 // ForeignSourceNAT returns the address of the first SNAT or MASQUERADE rule of other software that matches a packet
-// from src to dst which leaves by the named link. For MASQUERADE, the address is invalid. Only rules that match on
-// addresses, the protocol and the link count. The result does not depend on the rules of the agent.
-func (p privateNetns) ForeignSourceNAT(src, dst netip.Addr, proto uint8, link string) (to netip.Addr, found bool) {
-	table := p.ns.ip[famIndex(dst)].iptables["nat"]
+// from src to dst which leaves by the named link. For MASQUERADE, the address is invalid. A source port of 0 is
+// unknown. A rule counts only if these values decide all its conditions. The agent's rules do not affect the result.
+func (p privateNetns) ForeignSourceNAT(src, dst netip.AddrPort, proto uint8, link string) (to netip.Addr, found bool) {
+	table := p.ns.ip[famIndex(dst.Addr())].iptables["nat"]
+	request := &packet.Packet{Proto: proto, SrcPort: src.Port(), DstPort: dst.Port()}
+	request.SetIPs(src.Addr(), dst.Addr())
+	skb := &skBuff{p: request, family: famIndex(dst.Addr()), out: p.ns.links[link]}
 	applies := func(c *chain, r *rule) bool {
 		s := r.spec
-		if !s.Src.Contains(src) || !s.Dst.Contains(dst) || !s.Proto.Matches(proto) || !s.Out.Matches(link) {
+		_, ours := host.FromSpec(table.name, c.name, s)
+		matchesAddresses := s.Src.Contains(src.Addr()) && s.Dst.Contains(dst.Addr())
+		if ours || !matchesAddresses || !s.Proto.Matches(proto) || !s.Out.Matches(link) {
 			return false
 		}
-		_, ours := host.FromSpec(table.name, c.name, s)
-		// A verdict such as RETURN may apply whatever its conditions are, so the rules behind it justify no address.
+		isCertain := true
+		for i, m := range s.Matches {
+			if !isDecidable(m, src.Port() != 0) {
+				isCertain = false
+			} else if !p.ns.match(m, r.sets[i], skb) {
+				return false
+			}
+		}
+		// A verdict such as RETURN may apply whatever the rest is, so the rules behind it justify no address.
 		_, isVerdict := s.Target.(host.TargetVerdict)
-		return !ours && (isVerdict || !slices.ContainsFunc(s.Matches, isCondition))
+		return isCertain || isVerdict
 	}
 	target, _ := finalTarget(table.chains["POSTROUTING"], applies).(host.TargetNAT)
 	return target.Addr, target.Kind != ""
 }
 
-// isCondition reports whether the match extension m can fail.
-func isCondition(m host.Match) bool {
-	_, isComment := m.(host.MatchComment)
-	return !isComment
+// isDecidable reports whether the addresses, the protocol and the ports of a packet decide the match extension m.
+func isDecidable(m host.Match, knowsSourcePort bool) bool {
+	switch m := m.(type) {
+	case host.MatchComment, host.MatchAddrType:
+		return true
+	case host.MatchPorts:
+		return m.FlagsMask == 0 && (knowsSourcePort || !m.Src.Set)
+	case host.MatchMultiport:
+		return knowsSourcePort || m.Side == "dports"
+	case host.MatchSet:
+		return knowsSourcePort || len(m.Dirs) == 1
+	}
+	return false
 }
 
 // finalTarget follows the rules of chain c for which applies is true, and returns the NAT target or the verdict that

@@ -61,6 +61,7 @@ func (t *fib) add(r *route) {
 	}
 	t.byLen[b][r.Dst.Addr()] = slices.Insert(list, i, r)
 	t.count++
+	t.st.noteRoute(r.Route)
 	if r.link != nil {
 		r.link.routeCount++
 	}
@@ -80,6 +81,7 @@ func (t *fib) remove(match func(*route) bool, dst netip.Prefix) int {
 		if !match(r) {
 			return false
 		}
+		t.st.noteRoute(r.Route)
 		if r.link != nil {
 			r.link.routeCount--
 		}

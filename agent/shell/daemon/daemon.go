@@ -37,6 +37,7 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/linux"
 	"towtank/datapath/ovs"
+	"towtank/internal/datapath/ctscan"
 )
 
 // Options configures Run, Preflight and Uninstall.
@@ -293,7 +294,7 @@ func (n *node) openKernel() (err error) {
 	n.kernel, err = linux.Open(linux.Config{
 		Netns: n.o.Netns, StateFile: filepath.Join(n.o.StateDir, "state.json"), Post: n.q.Post,
 		Address: func(e datapath.AddressEvent) { n.handle(e) }, Link: func(e datapath.LinkEvent) { n.handle(e) },
-		Gone: func(e datapath.GoneEvent) { n.handle(e) },
+		Gone: func(e datapath.GoneEvent) { n.handle(e) }, Routes: func(e ctscan.RoutesEvent) { n.handle(e) },
 		WireGuard: func(e datapath.WireGuardEvent) {
 			n.wireGuard = e
 			n.handle(e)
@@ -347,6 +348,7 @@ func (n *node) assemble(ctx context.Context, cfg *config.Config) (err error) {
 		IPAM: shell.NewIPAM(n.q, n.o.AddressDir, cfg.PodCIDRs), Members: n.members, Clock: n.clock,
 		Post: n.q.Post, Log: n.o.Log, AntreaProtections: n.antreaProtections(ctx, cfg),
 		PacketOut: n.packetOut, Random: secureRandom, WatchRouter: n.routerWatcher(ctx),
+		ScanConntrack: n.scanConntrack,
 	}
 	if gossip, ok := n.members.(*shell.Members); ok {
 		seams.SetReadiness = gossip.SetReadiness

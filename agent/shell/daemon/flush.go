@@ -4,6 +4,7 @@ package daemon
 
 import (
 	"towtank/datapath"
+	"towtank/internal/datapath/ctscan"
 	"towtank/internal/lib/modes"
 )
 
@@ -20,5 +21,15 @@ func (s hostFlushSwitch) FlushConntrack(tuples []datapath.Tuple, done func(error
 		s.host.FlushConntrack(tuples, done)
 	} else {
 		s.Switch.FlushConntrack(tuples, done)
+	}
+}
+
+// scanConntrack is the agent's ctscan.Scanner. With the kernel datapath, the host driver reads the zones of the switch
+// too, so that ovs-vswitchd does not have to print them.
+func (n *node) scanConntrack(r ctscan.Request, visit func(ctscan.Batch), done func(error)) {
+	if n.sw.Features().Datapath == modes.KernelDatapath {
+		n.kernel.ScanConntrack(r, visit, done)
+	} else {
+		ctscan.Split(n.sw.ScanConntrack, n.kernel.ScanConntrack)(r, visit, done)
 	}
 }

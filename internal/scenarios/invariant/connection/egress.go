@@ -209,7 +209,8 @@ func (c *Checker) judgeSource(a *Attempt) invariant.Verdict {
 	exits := history.UsedExitLinks(n, r.To, &a.Journey)
 	masqueraded := slices.Contains(history.MasqueradeSources(n, exits, r.To), r.Source)
 	byUplink := slices.Contains(exits, sim.Uplink)
-	byHostRule := slices.Contains(history.HostNATSources(n, exits, from.Addr(r.To.Is6()), r.To, a.Flow.Proto), r.Source)
+	client, server := netip.AddrPortFrom(from.Addr(r.To.Is6()), a.Flow.SPort), netip.AddrPortFrom(r.To, r.Port)
+	byHostRule := slices.Contains(history.HostNATSources(n, exits, client, server, a.Flow.Proto), r.Source)
 	allowed := func(v *reference.View) bool {
 		l := v.LeavesFor(from.Pod, r.To)
 		own := masqueraded || (byUplink && r.Source == v.Transport(r.To.Is6())) // the address may have just changed
@@ -274,6 +275,10 @@ func (c *Checker) awaitsHolder(a *Attempt) bool {
 // host's address, and problem describes the wrong result.
 func (c *Checker) egressFailure(a *Attempt, hostAddr netip.Addr, problem string) *invariant.Failure {
 	from, server := a.Flow.From, hostAddr.String()
+	direct := a.Flow
+	if hostAddr != direct.To {
+		direct.To, direct.Port = hostAddr, a.Result.Port
+	}
 	if x := c.cluster.ExternalAt(hostAddr); x != nil {
 		server = x.Name()
 	}
@@ -281,14 +286,14 @@ func (c *Checker) egressFailure(a *Attempt, hostAddr netip.Addr, problem string)
 		server += " through " + a.way.Dialled.String()
 	}
 	failure := invariant.Failf(from.Node.Name(), "a new connection from Pod %s to %s %s; %s", from.Pod, server, problem,
-		c.wantSource(from, hostAddr, a.Flow.Proto))
+		c.wantSource(direct))
 	l := c.cluster.View(from.Node).LeavesFor(from.Pod, hostAddr)
 	var sources []string
 	for _, ip := range l.IPs {
 		sources = append(sources, ip.String())
 	}
 	if l.Plain {
-		for _, ip := range plainSources(from, hostAddr, a.Flow.Proto) {
+		for _, ip := range plainSources(direct) {
 			sources = append(sources, ip.String())
 		}
 	}
@@ -298,15 +303,17 @@ func (c *Checker) egressFailure(a *Attempt, hostAddr netip.Addr, problem string)
 	return failure
 }
 
-// plainSources returns the source addresses with which a Pod without an Egress may reach a host outside the cluster, by
-// the IP protocol proto.
-func plainSources(pod *sim.Source, to netip.Addr, proto uint8) []netip.Addr {
+// plainSources returns the source addresses that the flow f, from a Pod without an Egress to a host outside the
+// cluster, may have.
+func plainSources(f sim.Flow) []netip.Addr {
+	pod, to := f.From, f.To
 	exits := history.ExitLinks(pod.Node, to)
 	sources := history.MasqueradeSources(pod.Node, exits, to)
 	if noSNAT, _ := private.Of(pod.Node).HasSetting(underlay.NoSNAT); noSNAT {
 		sources = []netip.Addr{pod.Addr(to.Is6())}
 	}
-	return slices.Compact(append(sources, history.HostNATSources(pod.Node, exits, pod.Addr(to.Is6()), to, proto)...))
+	client, server := netip.AddrPortFrom(pod.Addr(to.Is6()), f.SPort), netip.AddrPortFrom(to, f.Port)
+	return slices.Compact(append(sources, history.HostNATSources(pod.Node, exits, client, server, f.Proto)...))
 }
 
 // sourceAtNode returns the source address with which a Pod without an Egress reaches the address to of another node.
@@ -322,10 +329,10 @@ func sourceAtNode(pod *sim.Source, to netip.Addr) netip.Addr {
 	return pod.Node.Transport(to.Is6())
 }
 
-func (c *Checker) wantSource(pod *sim.Source, to netip.Addr, proto uint8) string {
-	l := c.cluster.View(pod.Node).LeavesFor(pod.Pod, to)
+func (c *Checker) wantSource(f sim.Flow) string {
+	l := c.cluster.View(f.From.Node).LeavesFor(f.From.Pod, f.To)
 	var texts []string
-	for _, ip := range plainSources(pod, to, proto) {
+	for _, ip := range plainSources(f) {
 		texts = append(texts, ip.String())
 	}
 	own := strings.Join(texts, " or ")

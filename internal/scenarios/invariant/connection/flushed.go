@@ -1,11 +1,13 @@
 package connection
 
 import (
-	"net/netip"
 	"slices"
 
 	"towtank/datapath"
+	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/history"
+	"towtank/internal/sim/underlay"
 	"towtank/sim"
 	"towtank/sim/packet"
 )
@@ -36,22 +38,42 @@ func (c *Checker) judgeOpenFlow(at *sim.Node, pod *sim.Source, e datapath.Conntr
 	}
 	n, to := pod.Node, e.OrigDst.Addr()
 	l := c.cluster.View(n).LeavesFor(pod.Pod, to)
+	flow := sim.Flow{From: pod, SPort: e.OrigSrc.Port(), To: to, Port: e.OrigDst.Port(), Proto: e.Proto}
 	want := l.IPs
 	switch {
 	case at != n && !slices.ContainsFunc(want, at.Netns().HasAddress):
 		return invariant.PassBecause("leaves-by-another-node")
 	case at != n:
 	case l.Plain:
-		// A flow keeps the transport address if its route has moved to another device since.
-		want = slices.Concat(want, plainSources(pod, to, e.Proto), []netip.Addr{n.Transport(to.Is6())})
+		if why := leftToLinux(n, e); why != "" {
+			return invariant.PassBecause(why)
+		}
+		want = slices.Concat(want, plainSources(flow))
 	case !slices.ContainsFunc(want, n.Netns().HasAddress):
 		return invariant.PassBecause("leaves-by-another-node")
 	}
 	var failure *invariant.Failure
 	if got := e.ReplyDst.Addr(); got != e.OrigSrc.Addr() && !slices.Contains(want, got) {
 		failure = invariant.Failf(n.Name(), "a kept connection of Pod %s to %s (protocol %d) leaves with %s; %s",
-			pod.Pod, e.OrigDst, e.Proto, got, c.wantSource(pod, to, e.Proto))
+			pod.Pod, e.OrigDst, e.Proto, got, c.wantSource(flow))
 		failure.Model = "reference.View.LeavesFor"
 	}
 	return invariant.Decide(failure)
+}
+
+// leftToLinux returns the reason why the agent of node n need not flush the entry e of a Pod without an Egress, even
+// if a new flow would get another source. It returns "" if there is no such reason.
+func leftToLinux(n *sim.Node, e datapath.ConntrackEntry) invariant.Reason {
+	rule := private.Of(n.Netns()).TranslatorOf(e)
+	noSNAT, switched := private.Of(n).HasSetting(underlay.NoSNAT)
+	isFromAgent := !rule.Foreign && e.Mark == 0 && n.Netns().HasAddress(e.ReplyDst.Addr())
+	switch {
+	case rule.MasqueradedOn != "" && !slices.Contains(history.ExitLinks(n, e.OrigDst.Addr()), rule.MasqueradedOn):
+		return "masqueraded-on-another-device" // Linux deletes the entry at the flow's next packet
+	case noSNAT && rule.Foreign:
+		return "translated-by-the-host" // the entry may outlive its rule, as it would without the agent
+	case noSNAT && switched && isFromAgent:
+		return "opened-before-nosnat" // docs/reference/nodes.md says that it stays
+	}
+	return ""
 }

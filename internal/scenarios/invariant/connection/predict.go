@@ -102,7 +102,7 @@ func (c *Checker) egressSources(f sim.Flow) []netip.Addr {
 	}
 	switch {
 	case len(egresses) == 0 && l.Egress == "" && !l.Awaited:
-		return plainSources(f.From, f.To, f.Proto)
+		return plainSources(f)
 	case len(egresses) != 1 || egresses[0].Spec.Bandwidth != nil:
 		return nil
 	case l.Plain || l.Awaited || slices.ContainsFunc(l.IPs, isUnheld):

@@ -71,15 +71,16 @@ func ownAddresses(n *sim.Node, link string, v6 bool) (own []netip.Addr) {
 }
 
 // HostNATSources returns the addresses to which a source NAT rule of other software on node n translates a packet of
-// the IP protocol proto from src to dst, if the packet leaves by one of the given devices.
-func HostNATSources(n *sim.Node, links []string, src, dst netip.Addr, proto uint8) (sources []netip.Addr) {
+// the IP protocol proto from src to dst, if the packet leaves by one of the given devices. A source port of 0 is
+// unknown.
+func HostNATSources(n *sim.Node, links []string, src, dst netip.AddrPort, proto uint8) (sources []netip.Addr) {
 	for _, link := range links {
 		switch to, found := private.Of(n.Netns()).ForeignSourceNAT(src, dst, proto, link); {
 		case !found:
 		case to.IsValid():
 			sources = append(sources, to)
 		default:
-			sources = append(sources, ownAddresses(n, link, dst.Is6())...)
+			sources = append(sources, ownAddresses(n, link, dst.Addr().Is6())...)
 		}
 	}
 	return sources
