@@ -286,12 +286,17 @@ func (t *testbed) entries(tb testing.TB) (sum int) {
 // switchTime returns the processor time that ovs-vswitchd has used on all nodes.
 func (t *testbed) switchTime(tb testing.TB) (sum time.Duration) {
 	for _, m := range t.cluster.nodes() {
-		var used unix.Timespec
-		clock := ^int32(m.ovs.PID())<<3 | 2 // as clock_getcpuclockid(3) computes it
-		if err := unix.ClockGettime(clock, &used); err != nil {
-			tb.Fatal(err)
-		}
-		sum += time.Duration(used.Nano())
+		sum += processorTime(tb, m.ovs.PID())
 	}
 	return sum
+}
+
+// processorTime returns the processor time that a process has used.
+func processorTime(tb testing.TB, pid int) time.Duration {
+	var used unix.Timespec
+	clock := ^int32(pid)<<3 | 2 // as clock_getcpuclockid(3) computes it
+	if err := unix.ClockGettime(clock, &used); err != nil {
+		tb.Fatal(err)
+	}
+	return time.Duration(used.Nano())
 }
