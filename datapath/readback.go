@@ -83,6 +83,7 @@ func (s *Store) OrphansWhere(filter func(Object) bool) []Object {
 // sortedOrphans filters before it sorts, because nearly all objects of a restarted agent are orphans at first.
 func (s *Store) sortedOrphans(filter func(Object) bool) []*entry {
 	var list []*entry
+	//determinism:ignore the filter only tests an object, and the list is sorted below
 	for e := range s.orphans {
 		if filter == nil || filter(e.known) {
 			list = append(list, e)
