@@ -182,7 +182,7 @@ func (c *controller) elect(electionCtx, workCtx context.Context, stop context.Ca
 		stop(fmt.Errorf("leader election: %w", err))
 		return
 	}
-	wait, cancel := context.WithCancel(electionCtx)
+	wait, cancel := context.WithCancel(klog.NewContext(electionCtx, electionLogger(c.o.Log)))
 	defer cancel()
 	go func() {
 		// A replica that does not lead has no Lease to hold during shutdown, so it leaves the election at once.
