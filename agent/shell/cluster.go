@@ -13,7 +13,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/fields"
@@ -100,7 +99,7 @@ func (c *Cluster) WatchController(ctx context.Context, withGroups bool) error {
 // function tweak adjusts the options of each request, for example by adding a selector.
 func (c *Cluster) listerWatcher(kind string, k apiKind, tweak func(string, *metav1.ListOptions)) cache.ListerWatcher {
 	opener := &watchOpener{
-		kind: kind, outage: c.outage,
+		kind: kind, outage: c.outage, lacks: c.Lacks,
 		list: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
 			return k.list(ctx, c, o)
 		},
@@ -109,25 +108,13 @@ func (c *Cluster) listerWatcher(kind string, k apiKind, tweak func(string, *meta
 			return k.watch(ctx, c, o)
 		},
 	}
-	reported := "" // the reason of the Event about the latest list, if it failed
 	lw := &cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
 			tweak(kind, &o)
 			opener.deadline = time.Time{}
 			list := func() (runtime.Object, error) { return k.list(ctx, c, withCurrentVersion(o)) }
 			objects, err := retryUntilAnswered(ctx, c.outage, kind, list)
-			switch {
-			case apierrors.IsNotFound(err):
-				reported = "KindNotInstalled"
-				c.Lacks.Say(reported, "The API server does not know the kind "+kind+
-					": are the manifests of this version applied?")
-			case apierrors.IsForbidden(err):
-				reported = "RightsMissing"
-				c.Lacks.Say(reported, err.Error())
-			case err == nil:
-				c.Lacks.Resolve(reported)
-				reported = ""
-			}
+			c.Lacks.noteList(kind, err)
 			return objects, err
 		},
 		WatchFuncWithContext: opener.open,

@@ -1,10 +1,12 @@
 package shell
 
 import (
+	"maps"
 	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/record"
 )
@@ -16,12 +18,18 @@ type Lacks struct {
 	node     *corev1.ObjectReference
 
 	mu       sync.Mutex
-	byReason map[string]*missingPrerequisite // by reason
+	byReason map[string]*missingPrerequisite
+	passed   map[string]bool // the reasons for which Pass was called
 }
 
 // missingPrerequisite records when one missing prerequisite of the agent was first seen, last seen and last reported.
 // Lacks uses these times to rate-limit its Events.
-type missingPrerequisite struct{ firstSeen, lastSeen, lastReported time.Time }
+type missingPrerequisite struct {
+	firstSeen, lastSeen, lastReported time.Time
+	// failedAt has the time of the latest failure of each subject that has not passed since. A subject is the kind of
+	// API object if several kinds share the reason, and otherwise "".
+	failedAt map[string]time.Time
+}
 
 // The rate limits of the Events about missing prerequisites. firstEventDelay hides problems that last only a moment
 // while a node starts.
@@ -35,13 +43,15 @@ const (
 // UID.
 func NewLacks(recorder record.EventRecorder, node string) *Lacks {
 	ref := &corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: node, UID: types.UID(node)}
-	return &Lacks{recorder: recorder, node: ref, byReason: map[string]*missingPrerequisite{}}
+	return &Lacks{recorder: recorder, node: ref, byReason: map[string]*missingPrerequisite{}, passed: map[string]bool{}}
 }
 
 // Say notes that a prerequisite is missing; call it each time a check fails. It records a Warning Event once the same
 // reason has persisted for 5 seconds, and then at most once a minute. It does nothing if the receiver or its recorder
 // is nil.
-func (l *Lacks) Say(reason, message string) {
+func (l *Lacks) Say(reason, message string) { l.say(reason, "", message) }
+
+func (l *Lacks) say(reason, subject, message string) {
 	if l == nil || l.recorder == nil {
 		return
 	}
@@ -50,10 +60,11 @@ func (l *Lacks) Say(reason, message string) {
 	now := time.Now()
 	missing := l.byReason[reason]
 	if missing == nil || now.Sub(missing.lastSeen) > prerequisiteExpiry {
-		missing = &missingPrerequisite{firstSeen: now}
+		missing = &missingPrerequisite{firstSeen: now, failedAt: map[string]time.Time{}}
 		l.byReason[reason] = missing
 	}
 	missing.lastSeen = now
+	missing.failedAt[subject] = now
 	if now.Sub(missing.firstSeen) >= firstEventDelay && now.Sub(missing.lastReported) >= eventInterval {
 		missing.lastReported = now
 		l.recorder.Event(l.node, corev1.EventTypeWarning, reason, message)
@@ -63,17 +74,58 @@ func (l *Lacks) Say(reason, message string) {
 // Resolve notes that the prerequisite with the given reason is present; call it each time a check passes. If Say has
 // recorded a Warning, Resolve records a Normal Event whose reason ends in "Resolved", so that towtank check no longer
 // reports the Warning. It does nothing if the receiver is nil.
-func (l *Lacks) Resolve(reason string) {
+func (l *Lacks) Resolve(reason string) { l.resolve(reason, "") }
+
+// resolve records the end of a Warning once no subject fails.
+func (l *Lacks) resolve(reason, subject string) {
 	if l == nil {
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	missing := l.byReason[reason]
-	if missing == nil || missing.lastReported.IsZero() {
+	if missing == nil {
 		return
 	}
-	// Several prerequisites can share a reason. If another one is still missing, the next Say reports it at once.
-	missing.lastReported = time.Time{}
+	maps.DeleteFunc(missing.failedAt, func(s string, at time.Time) bool {
+		return s == subject || time.Since(at) > prerequisiteExpiry // its watch has stopped
+	})
+	if len(missing.failedAt) > 0 || missing.lastReported.IsZero() {
+		return
+	}
+	missing.lastReported = time.Time{} // if the problem returns, the next Say reports it at once
 	l.recorder.Event(l.node, corev1.EventTypeNormal, reason+"Resolved", "The cause of the warning "+reason+" is gone.")
+}
+
+// Pass is like Resolve, but its first call for a reason records the Event even if this process has recorded no Warning,
+// because an earlier process may have. Use it for a problem that the agent is slow to report and that leaves the agent
+// ready. For such a problem, towtank check cannot take the silence of a new process as its end.
+func (l *Lacks) Pass(reason string) {
+	if l == nil || l.recorder == nil {
+		return
+	}
+	l.mu.Lock()
+	missing := l.byReason[reason]
+	if !l.passed[reason] && (missing == nil || missing.lastReported.IsZero()) {
+		l.recorder.Event(l.node, corev1.EventTypeNormal, reason+"Resolved",
+			"The agent has started, and finds no cause for the warning "+reason+".")
+	}
+	l.passed[reason] = true
+	l.mu.Unlock()
+	l.Resolve(reason)
+}
+
+// noteList takes the result of listing the given kind of API object, by a list request or a streamed list.
+func (l *Lacks) noteList(kind string, err error) {
+	switch {
+	case apierrors.IsNotFound(err):
+		l.resolve("RightsMissing", kind) // the server checks permissions first
+		l.say("KindNotInstalled", kind,
+			"The API server does not know the kind "+kind+": are the manifests of this version applied?")
+	case apierrors.IsForbidden(err):
+		l.say("RightsMissing", kind, err.Error())
+	case err == nil:
+		l.resolve("RightsMissing", kind)
+		l.resolve("KindNotInstalled", kind)
+	}
 }

@@ -71,8 +71,6 @@ type clusterPolicySource struct {
 	ctx    context.Context
 	client dynamic.Interface
 	served *watchOpener // for the version found by the last List; nil if none
-
-	wasForbidden bool // the agent has reported that it may not list the policies
 }
 
 func (p *clusterPolicySource) List(o metav1.ListOptions) (runtime.Object, error) {
@@ -85,14 +83,8 @@ func (p *clusterPolicySource) List(o metav1.ListOptions) (runtime.Object, error)
 			Group: policyv1beta1.GroupName, Version: version, Resource: "clusternetworkpolicies"})
 		list, err := retryUntilAnswered(p.ctx, p.c.outage, boundary.KindClusterNetworkPolicy,
 			func() (runtime.Object, error) { return r.List(p.ctx, withCurrentVersion(o)) })
-		if apierrors.IsForbidden(err) {
-			p.wasForbidden = true
-			p.c.Lacks.Say("RightsMissing", err.Error())
-		} else if p.wasForbidden && (err == nil || apierrors.IsNotFound(err)) {
-			p.wasForbidden = false
-			p.c.Lacks.Resolve("RightsMissing")
-		}
 		if !apierrors.IsNotFound(err) {
+			p.c.Lacks.noteList(boundary.KindClusterNetworkPolicy, err)
 			p.served = &watchOpener{
 				kind: boundary.KindClusterNetworkPolicy, outage: p.c.outage, watch: r.Watch,
 				list: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) { return r.List(ctx, o) },
@@ -100,6 +92,7 @@ func (p *clusterPolicySource) List(o metav1.ListOptions) (runtime.Object, error)
 			return list, err
 		}
 	}
+	p.c.Lacks.noteList(boundary.KindClusterNetworkPolicy, nil) // the CRD is optional
 	return &unstructured.UnstructuredList{}, nil
 }
 

@@ -26,6 +26,7 @@ import (
 type watchOpener struct {
 	kind   string
 	outage *outageTracker
+	lacks  *Lacks // may be nil
 	// list and watch each make one request. list adds no selector, so the server need not search for a match.
 	list  cache.ListWithContextFunc
 	watch cache.WatchFuncWithContext
@@ -41,6 +42,9 @@ func (o *watchOpener) open(ctx context.Context, options metav1.ListOptions) (w w
 	if ptr.Deref(options.SendInitialEvents, false) { // such a watch starts with a list
 		start := func() (watch.Interface, error) { return o.watch(ctx, withCurrentVersion(options)) }
 		w, err = retryUntilAnswered(ctx, o.outage, o.kind, start)
+		if err == nil { // after an error the reflector sends a list request, which reports the error
+			o.lacks.noteList(o.kind, nil)
+		}
 	} else {
 		w, err = o.resumeWithRetries(ctx, options)
 	}

@@ -104,9 +104,12 @@ func isResolved(warning *corev1.Event, node *corev1.Node, agent *corev1.Pod) boo
 		return eventTime(warning).Before(readyAt)
 	case "InternalIPFromPool":
 		return !reportsPoolAddress(node)
+	case "NodeIsolated", "OutsideClusterCIDRs": // a new process reports these again at once
+		return eventTime(warning).Before(startTime(agent))
 	}
-	// A new process does not report the end of an earlier one's problem, but it reports a lasting problem again.
-	return eventTime(warning).Before(startTime(agent))
+	// A new process needs up to two minutes to repeat the other warnings, so only an Event ends them. See Pass in
+	// agent/shell.
+	return false
 }
 
 // readySince returns when the Pod became ready, and false if it is not ready.

@@ -49,6 +49,13 @@ func TestAWarningEndsWithItsCause(t *testing.T) {
 			events: events{warning("OtherCNIPlugin", 5), normal("OtherCNIPluginResolved", 35)},
 			want:   passes,
 		},
+		"restarted, and not yet repeated": {events: events{warning("OtherCNIPlugin", -5)}, want: "says OtherCNIPlugin"},
+		"restarted beside leftovers":      {events: events{warning("KubeProxyLeftovers", -5)}, want: "Leftovers"},
+		"restarted, and still not called": {events: events{warning("CNIPluginNotCalled", -5)}, want: "NotCalled"},
+		"resolved by a new process": {
+			events: events{warning("KubeProxyLeftovers", -5), normal("KubeProxyLeftoversResolved", 1)},
+			want:   passes,
+		},
 		"an older warning lasts": {
 			events: events{warning("OtherCNIPlugin", 5), warning("NodeIsolated", 6), normal("NodeReconnected", 7)},
 			want:   "says OtherCNIPlugin",

@@ -28,7 +28,7 @@ func reportCNIConfigProblems(ctx context.Context, o Options, lacks *shell.Lacks)
 			lacks.Say("OtherCNIPlugin", "Pods on this node use another CNI plugin, because the container runtime "+
 				"loads the first file in its configuration directory: "+file)
 		} else {
-			lacks.Resolve("OtherCNIPlugin")
+			lacks.Pass("OtherCNIPlugin")
 		}
 		select {
 		case <-t.C:

@@ -58,7 +58,7 @@ func (u *cniWatchdog) report(ctx context.Context, lacks *shell.Lacks) {
 		waiting := len(u.waitingPods)
 		u.mu.Unlock()
 		if works {
-			lacks.Resolve("CNIPluginNotCalled")
+			lacks.Pass("CNIPluginNotCalled")
 			return
 		}
 		if waiting > 0 {

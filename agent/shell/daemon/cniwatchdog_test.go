@@ -1,11 +1,11 @@
 package daemon
 
 import (
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	. "github.com/onsi/gomega"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/tools/record"
 
@@ -21,15 +21,17 @@ func TestRuntimeFindsNoPlugin(t *testing.T) {
 		}}
 	}
 	waiting := pod("dns", "", false)
+	const warns = "^Warning CNIPluginNotCalled .*cni.binDir=/usr/lib/cni"
+	const resolves = "^Normal CNIPluginNotCalledResolved "
 	for name, c := range map[string]struct {
 		events []any
-		warns  bool
+		want   string // a pattern for the Event
 	}{
-		"a Pod waits":           {[]any{pod("agent", "192.0.2.1", true), waiting}, true},
-		"only the host network": {[]any{pod("agent", "", true)}, false},
-		"the Pod is deleted":    {[]any{waiting, boundary.ObjectEvent{Kind: boundary.KindPod, Key: "dns"}}, false},
-		"the plugin is called":  {[]any{waiting, &boundary.CNIRequest{}}, false},
-		"another Pod started":   {[]any{waiting, pod("web", "10.10.1.2", false)}, false},
+		"a Pod waits":           {[]any{pod("agent", "192.0.2.1", true), waiting}, warns},
+		"only the host network": {[]any{pod("agent", "", true)}, "^$"},
+		"the Pod is deleted":    {[]any{waiting, boundary.ObjectEvent{Kind: boundary.KindPod, Key: "dns"}}, "^$"},
+		"the plugin is called":  {[]any{waiting, &boundary.CNIRequest{}}, resolves},
+		"another Pod started":   {[]any{waiting, pod("web", "10.10.1.2", false)}, resolves},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var u cniWatchdog
@@ -39,12 +41,11 @@ func TestRuntimeFindsNoPlugin(t *testing.T) {
 				u.observe(ev)
 			}
 			time.Sleep(121 * time.Second) // virtual time: two checks
-			if got := len(recorder.Events) > 0; got != c.warns {
-				t.Fatalf("%s: warns: %t, want %t", name, got, c.warns)
+			got := ""
+			if len(recorder.Events) > 0 {
+				got = <-recorder.Events
 			}
-			if c.warns && !strings.Contains(<-recorder.Events, "cni.binDir=/usr/lib/cni") {
-				t.Error("the Event does not name the value to set")
-			}
+			NewWithT(t).Expect(got).To(MatchRegexp(c.want), name)
 		})
 	}
 }

@@ -31,7 +31,7 @@ func reportKubeProxy(ctx context.Context, listTables func() ([]byte, error), lac
 			}
 		}
 		if len(commands) == 0 {
-			lacks.Resolve("KubeProxyLeftovers")
+			lacks.Pass("KubeProxyLeftovers")
 			return
 		}
 		lacks.Say("KubeProxyLeftovers", "This node has nftables rules of kube-proxy. "+

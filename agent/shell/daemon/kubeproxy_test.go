@@ -1,10 +1,10 @@
 package daemon
 
 import (
-	"strings"
 	"testing"
 	"testing/synctest"
 
+	. "github.com/onsi/gomega"
 	"k8s.io/client-go/tools/record"
 	"k8s.io/klog/v2"
 
@@ -32,9 +32,13 @@ func TestKubeProxyLeftovers(t *testing.T) {
 			recorder := record.NewFakeRecorder(10)
 			reportKubeProxy(t.Context(), list, shell.NewLacks(recorder, "n1"), klog.Background())
 			close(recorder.Events)
-			if got := <-recorder.Events; !strings.HasSuffix(got, want) || (want == "" && got != "") {
-				t.Errorf("tables %q: the Event is %q, want it to end in %q", tables, got, want)
+			g := NewWithT(t)
+			if want != "" {
+				g.Expect(<-recorder.Events).To(HaveSuffix(want))
 			}
+			// Without tables, this Event ends the warning of an earlier process.
+			g.Expect(<-recorder.Events).To(HavePrefix("Normal KubeProxyLeftoversResolved "))
+			g.Expect(recorder.Events).To(BeEmpty())
 		})
 	}
 }
