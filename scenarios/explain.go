@@ -61,7 +61,8 @@ func (r *Runner) explainConnection(from lang.Address, to lang.Target, e *lang.Ex
 			x.ClusterCIDRs = sim.ClusterCIDRsWith(n.Encryption(), r.fileOpts.ClusterCIDRs)
 		}
 	}
-	lacksKubeProxy := !x.Answered && r.lacksKubeProxy()
+	_, endsAtDeadMachine := x.End.Event.(packet.PoweredOff) // no proxy would help
+	lacksKubeProxy := !x.Answered && !endsAtDeadMachine && r.lacksKubeProxy()
 	var why failure.Reason
 	r.tank.API(func(k *kube.Cluster) {
 		c := explain.Cluster{Objects: k, LacksKubeProxy: lacksKubeProxy}

@@ -93,8 +93,9 @@ file's changes; 3 no cluster, no agent, or missing permissions.`,
 }
 
 // omitsFile reports whether the arguments of towtank trace are only FROM, TO and options. It is false if the first one
-// is clearly a file, so that a forgotten TO does not select a cluster. A directory does not count, because directories
-// are often named like workloads.
+// is clearly a file or a bundle, so that a forgotten TO does not select a cluster. Another directory does not count,
+// because directories are often named like workloads. For the kubectl plugin, whose usual input is the cluster, a file
+// that is only named like a workload does not count either.
 func omitsFile(args []string) bool {
 	words := traceWords(append([]string{""}, args...))[1:]
 	isOption := func(word string) bool { return word == "df" || strings.Contains(word, "=") }
@@ -103,10 +104,11 @@ func omitsFile(args []string) bool {
 	}
 	first := args[0]
 	info, err := os.Stat(first)
-	isFile := err == nil && !info.IsDir()
-	hasFileSyntax := first == stdin || strings.HasSuffix(first, "/") || strings.Contains(first, "://") ||
+	isFile := err == nil && !info.IsDir() && !isKubectlPlugin()
+	isPath := strings.HasPrefix(first, ".") || filepath.IsAbs(first) || strings.HasSuffix(first, "/")
+	hasFileSyntax := first == stdin || isPath || strings.Contains(first, "://") ||
 		slices.Contains(inputExtensions, filepath.Ext(first))
-	return !isFile && !hasFileSyntax
+	return !isFile && !hasFileSyntax && !bundle.Is(first)
 }
 
 // beginsWithFile reports whether the arguments of towtank trace have the form FILE FROM TO, as opposed to FROM TO. FILE
@@ -225,6 +227,7 @@ type preparedTrace struct {
 // prepareFile loads the scenario, manifests or diagnostic bundle at path. It resolves the names in trace request r
 // against that cluster.
 func (t *terminal) prepareFile(o *inspectOptions, path string, r tracing.Request) (*preparedTrace, error) {
+	t.input.mode.KeepOutages = true
 	p, err := t.planIfManifestsIn(path, r.Namespace)
 	if err != nil {
 		return nil, err

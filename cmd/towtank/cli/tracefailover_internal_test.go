@@ -196,6 +196,19 @@ func TestTraceWithoutAFileUsesTheCurrentContext(t *testing.T) {
 	}
 	g.Expect(outputOf(t, exitInvalid, "trace", "shop.yaml", "web")).To(ContainSubstring("usage"))
 	g.Expect(outputOf(t, exitInvalid, "trace", "missing", "web", "db")).To(HavePrefix("open missing:"))
+
+	g.Expect(os.Mkdir("report", 0o700)).To(Succeed())
+	for _, name := range []string{"client", "report/bundle.json", "report/objects.json"} {
+		g.Expect(os.WriteFile(name, nil, 0o600)).To(Succeed())
+	}
+	for _, file := range []string{"client", "report", "./web"} {
+		g.Expect(outputOf(t, exitInvalid, "trace", file, "db")).To(ContainSubstring("usage"))
+	}
+	args := os.Args
+	t.Cleanup(func() { os.Args = args })
+	os.Args = []string{"kubectl-towtank"}
+	g.Expect(outputOf(t, exitUnavailable, "trace", "client", "ext")).To(HavePrefix("no agent of Towtank runs"))
+	g.Expect(outputOf(t, exitInvalid, "trace", "report", "db")).To(ContainSubstring("usage"))
 }
 
 // The guide sends the reader to the column PROBLEM, for kubectl and for towtank get.

@@ -18,16 +18,24 @@ import (
 	"towtank/sim"
 )
 
+// maxWitnesses limits how many nodes off the path prepareCluster tries to read. Each attempt can last until a timeout.
+const maxWitnesses = 3
+
 // prepareCluster rebuilds a real cluster in the simulator, and resolves trace request r against it. It reads the state
 // of only the nodes on the packet's path. To find those nodes, it first computes the path from the Kubernetes objects
 // alone. It then reads the nodes on the path and computes the path again, until no unread node appears.
+//
+// If none of these nodes can be read, it reads another node as a witness, whose agent knows which nodes are down.
 func (t *terminal) prepareCluster(ctx context.Context, o *inspectOptions, s *bundle.Source,
 	r tracing.Request) (*preparedTrace, error) {
 	b, err := s.Read(ctx)
 	if err != nil {
 		return nil, &exitError{exitUnavailable, err}
 	}
-	for alreadyRead := []string(nil); ; {
+	var alreadyRead []string
+	wasRead := func(node string) bool { return slices.Contains(alreadyRead, node) }
+	witnesses := 0
+	for {
 		p, err := b.Plan("")
 		if err != nil {
 			return nil, &exitError{exitInvalid, err}
@@ -37,7 +45,13 @@ func (t *terminal) prepareCluster(ctx context.Context, o *inspectOptions, s *bun
 		if err != nil {
 			return nil, err
 		}
-		newNodes := slices.DeleteFunc(x.Nodes, func(n string) bool { return slices.Contains(alreadyRead, n) })
+		newNodes := slices.DeleteFunc(x.Nodes, wasRead)
+		if len(newNodes) == 0 && len(p.Real.Compared) == 0 && witnesses < maxWitnesses {
+			isUseless := func(node string) bool { return wasRead(node) || !slices.Contains(p.Real.Unread, node) }
+			candidates := slices.DeleteFunc(s.Nodes(), isUseless)
+			newNodes = candidates[:min(1, len(candidates))]
+			witnesses++
+		}
 		if len(newNodes) == 0 {
 			return x, nil
 		}

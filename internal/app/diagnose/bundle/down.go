@@ -4,8 +4,6 @@ import (
 	"maps"
 	"slices"
 
-	corev1 "k8s.io/api/core/v1"
-
 	"towtank/internal/app/try/model"
 	"towtank/internal/app/try/plan"
 )
@@ -41,14 +39,12 @@ func (l *liveness) downNodes(cluster *apiObjects) (down []plan.DownNode) {
 			hasReadyAgent[pod.Spec.NodeName] = true
 		}
 	}
-	isUnreported := func(c corev1.NodeCondition) bool {
-		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionUnknown
-	}
 	for _, name := range slices.Sorted(maps.Keys(cluster.Nodes)) {
+		unreported, isUnreported := plan.Unreported(name, &cluster.Nodes[name].Status)
 		switch {
 		case l.isUp[name]:
-		case slices.ContainsFunc(cluster.Nodes[name].Status.Conditions, isUnreported):
-			down = append(down, plan.DownNode{Name: name, Evidence: "its kubelet has stopped reporting"})
+		case isUnreported:
+			down = append(down, unreported)
 		case l.witness != "" && hasReadyAgent[name]:
 			evidence := "the agent on " + l.witness + " no longer hears it"
 			down = append(down, plan.DownNode{Name: name, Evidence: evidence})

@@ -137,27 +137,6 @@ func (x *preparation) isExcepted(ip netip.Addr) bool {
 	return slices.ContainsFunc(x.world.Options().ExceptCIDRs, func(p netip.Prefix) bool { return p.Contains(ip) })
 }
 
-// compareHolders reports if the simulation has the Egress e on other nodes than the real status. With a real cluster,
-// the real holders are then read, and the verdict is unknown. The argument works is as for checkEgress.
-func (x *preparation) compareHolders(e *v1beta1.Egress, real *v1beta1.EgressStatus, works bool) {
-	holders := slices.Sorted(slices.Values(real.Holders()))
-	simulated := slices.Sorted(slices.Values(e.Status.Holders()))
-	isUnassignedInBoth := len(simulated) == 0 && !real.Assigned() // the status may still name the last holder
-	if slices.Equal(holders, simulated) || isUnassignedInBoth {
-		return
-	}
-	names := func(nodes []string) string { return escape.Line(cmp.Or(strings.Join(nodes, ", "), "no node")) }
-	switch {
-	case x.plan.Real.IsSet():
-		x.Nodes = append(x.Nodes, holders...)
-		x.Unknown = fmt.Sprintf("in the cluster, Egress %s is on %s, but the simulated agents put it on %s", e.Name,
-			names(holders), names(simulated))
-	case works && len(holders) > 0:
-		x.note("In the cluster, Egress %s is on %s, so its packets leave from there. The simulation chose %s.",
-			e.Name, names(holders), names(simulated))
-	}
-}
-
 // checkEgress reports the problem that the Pod has with the simulated Egress e, if any. It prefers the status in the
 // real cluster to the simulated one. The argument works is set if the simulated connection succeeds with e's address.
 func (x *preparation) checkEgress(e *v1beta1.Egress, pod *corev1.Pod, works bool) {
@@ -166,7 +145,7 @@ func (x *preparation) checkEgress(e *v1beta1.Egress, pod *corev1.Pod, works bool
 		real = x.plan.EgressStatuses[e.Name]
 	}
 	if real != nil {
-		x.compareHolders(e, real, works)
+		x.compareHolders("Egress "+e.Name, &e.Status, real, works)
 	}
 	status := cmp.Or(real, &e.Status)
 	problem, found := problemOf(status, pod.Spec.NodeName)

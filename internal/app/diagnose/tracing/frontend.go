@@ -65,16 +65,22 @@ func frontendAt(w *sim.World, f sim.Flow) frontend {
 }
 
 // nodeAt returns the simulated node that has the destination address of the connection f, or nil if there is none.
+// A node that is off keeps its addresses, so a node that has taken one over is preferred.
 func nodeAt(w *sim.World, f sim.Flow) *sim.Node {
 	if f.To.IsLoopback() && f.From.Pod == "" {
 		return f.From.Node
 	}
+	var off *sim.Node
 	for _, n := range w.Nodes() {
-		if !f.To.IsLoopback() && n.Netns().HasAddress(f.To) {
+		if f.To.IsLoopback() || !n.Netns().HasAddress(f.To) {
+			continue
+		}
+		if n.Up() {
 			return n
 		}
+		off = n
 	}
-	return nil
+	return off
 }
 
 // endpoints returns the sorted addresses of the Service port's ready endpoints. If no endpoint is ready, it returns

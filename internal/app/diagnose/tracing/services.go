@@ -73,6 +73,9 @@ func (x *preparation) checkService(f sim.Flow) error {
 		return nil
 	}
 	entries := x.entryNodes(f, target)
+	if !entries[0].Up() {
+		return nil // the trace shows the drop, whichever proxy would serve the connection
+	}
 	if why := x.whyUnpredictable(f, target, entries); why != "" {
 		x.Unknown = why
 		return nil
@@ -104,7 +107,7 @@ func (x *preparation) checkService(f sim.Flow) error {
 
 // entryNodes returns the nodes that may be the first to handle the connection f to the Service port target. There are
 // several candidates if the client is outside the cluster, no node has the destination address, and f names no next
-// hop.
+// hop. The result has a node that is off only if no candidate is up.
 func (x *preparation) entryNodes(f sim.Flow, target frontend) []*sim.Node {
 	holder := nodeAt(x.world, f)
 	switch {
@@ -115,15 +118,19 @@ func (x *preparation) entryNodes(f sim.Flow, target frontend) []*sim.Node {
 	case f.Next != nil:
 		return []*sim.Node{f.Next}
 	}
+	up := slices.DeleteFunc(slices.Clone(x.world.Nodes()), func(n *sim.Node) bool { return !n.Up() })
+	if len(up) == 0 {
+		return x.world.Nodes()
+	}
 	// A load balancer's health checks lead it to the nodes that have an endpoint.
-	healthy := slices.DeleteFunc(slices.Clone(x.world.Nodes()), func(n *sim.Node) bool {
+	healthy := slices.DeleteFunc(slices.Clone(up), func(n *sim.Node) bool {
 		healthChecked := target.kind == loadBalancerIP && target.isLocal()
 		return !healthChecked || len(target.endpoints(x.world, f.To.Is6(), n.Name())) == 0
 	})
 	if len(healthy) > 0 {
 		return healthy
 	}
-	return x.world.Nodes()
+	return up
 }
 
 // whyUnpredictable returns the reason why the simulation cannot predict what happens to the connection f, or "" if it

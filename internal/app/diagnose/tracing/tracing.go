@@ -108,7 +108,7 @@ func Prepare(live *scenarios.Live, p *plan.Plan, r Request) (Prepared, error) {
 	for _, setting := range p.Unsimulated {
 		x.note("Assumed: %s.", setting.Text)
 	}
-	for _, down := range p.Real.Down {
+	for _, down := range p.Down {
 		x.note("Assumed: %s.", down)
 	}
 	if err := x.lookUpTarget(); err != nil {
@@ -125,6 +125,7 @@ func Prepare(live *scenarios.Live, p *plan.Plan, r Request) (Prepared, error) {
 		if err := x.checkService(f); err != nil {
 			return x.Prepared, fmt.Errorf("%s: %w", r.Command(), err)
 		}
+		x.checkLoadBalancer(f)
 		if !p.Real.IsSet() && x.Unknown == "" {
 			x.Unknown = paths.Doubt(live, p, f)
 		}

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/serviceip"
 	"towtank/internal/agent/settings"
@@ -58,6 +60,28 @@ func (p *Plan) serviceHolderStatus(service *object) Fields {
 	return status
 }
 
+// keepServiceStatuses fills in p.ServiceStatuses, under the same condition as keepEgressStatuses.
+func (p *Plan) keepServiceStatuses() {
+	if p.changesPlacement() {
+		return
+	}
+	p.ServiceStatuses = map[string]*corev1.ServiceStatus{}
+	for _, o := range p.kept {
+		if !o.is(kube.KindService) || !o.live {
+			continue
+		}
+		pool := o.Text("metadata", "annotations", serviceip.PoolAnnotation)
+		if p.byID["ExternalIPPool "+pool] == nil || (o.Map("status") == nil && !p.Real.IsSet()) {
+			continue
+		}
+		status := decodeAs[corev1.ServiceStatus](o.Map("status"))
+		isFromAntrea := len(status.LoadBalancer.Ingress) > 0 && len(status.Conditions) == 0 // it names no holder
+		if p.Real.IsSet() || !isFromAntrea {
+			p.ServiceStatuses[o.key()] = status
+		}
+	}
+}
+
 // withConditions returns a copy of a status with only the true conditions whose type begins with the given prefix.
 func withConditions(status Fields, typePrefix string) Fields {
 	var conditions []any
@@ -99,11 +123,38 @@ func (p *Plan) changesPlacement() bool {
 	return slices.ContainsFunc(p.all, isChange)
 }
 
-// powerOffSteps returns the steps that power off the nodes in p.Real.Down, and let the other agents notice that. The
+// findDownNodes fills in p.Down. A dump has no word from the agents, so there only the Node's Ready condition counts.
+// It must run before clean removes the statuses.
+func (p *Plan) findDownNodes() {
+	if p.Real.IsSet() || !p.Real.KeepOutages {
+		p.Down = p.Real.Down
+		return
+	}
+	for _, n := range p.nodes {
+		if n.object == nil || !n.object.live {
+			continue
+		}
+		if down, isDown := Unreported(n.name, decodeAs[corev1.NodeStatus](n.object.Map("status"))); isDown {
+			p.Down = append(p.Down, down)
+		}
+	}
+}
+
+// Unreported returns the named node as a DownNode, and true, if its status shows that its kubelet has stopped
+// reporting.
+func Unreported(name string, status *corev1.NodeStatus) (DownNode, bool) {
+	isUnknown := func(c corev1.NodeCondition) bool {
+		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionUnknown
+	}
+	down := DownNode{Name: name, Evidence: "its kubelet has stopped reporting"}
+	return down, slices.ContainsFunc(status.Conditions, isUnknown)
+}
+
+// powerOffSteps returns the steps that power off the nodes in p.Down, and let the other agents notice that. The
 // argument is the scenario's option memberTimeout.
 func (p *Plan) powerOffSteps(memberTimeout time.Duration) (steps []lang.Step) {
 	const margin = 5 * time.Second // for the gossip to spread
-	for _, down := range p.Real.Down {
+	for _, down := range p.Down {
 		if p.hasNode(down.Name) {
 			steps = append(steps, lang.NodeDown{Node: lang.NodeRef{Name: down.Name}})
 		}

@@ -31,6 +31,8 @@ import (
 	"strings"
 	"unicode"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/internal/app/try/finding"
 	"towtank/internal/lib/escape"
@@ -67,6 +69,10 @@ type Plan struct {
 	Objects map[string]Fields
 	// EgressStatuses has the statuses of the Egresses that come from a cluster, by name.
 	EgressStatuses map[string]*v1beta1.EgressStatus
+	// ServiceStatuses has the statuses of the Services that come from a cluster and use a pool, by namespace/name.
+	ServiceStatuses map[string]*corev1.ServiceStatus
+	// Down are the nodes that the simulation powers off.
+	Down []DownNode
 	// InputIDs maps the ID of a simulated object to the ID of the input object that it represents, if the two differ.
 	// For example, it maps a ReplicaSet to the Job that it replaces, and a live Pod to its top-level owner.
 	InputIDs map[string]string
@@ -219,7 +225,9 @@ func buildPlan(real Real, podLimit int, rollout bool, namespace string, files []
 		p.findUnchecked,
 		p.findUncheckedInEgresses,
 		p.keepEgressStatuses,
+		p.keepServiceStatuses,
 		p.readHolders,
+		p.findDownNodes,
 		p.assignAddresses,
 		p.clean,
 		p.keepHolders,

@@ -48,12 +48,15 @@ type Real struct {
 	Mode
 }
 
-// Mode holds the options that decide whether the simulation enforces policies, and whether invalid settings of the
-// agents are an error.
+// Mode holds the options that decide whether the simulation enforces policies, whether it reproduces the outages in a
+// dump, and whether invalid settings of the agents are an error.
 type Mode struct {
 	// Enforce is set if the user wants policies to be evaluated as if they were enforced, whatever the settings are.
 	Enforce  bool
 	Simulate Simulation
+	// KeepOutages powers off the nodes that a dump shows as down. It is not set for towtank try, because a node that
+	// happened to be down must not fail the gate for manifests.
+	KeepOutages bool
 	// Earlier is set for the earlier version in a comparison. Invalid settings are then only a warning, so that they do
 	// not block the change that fixes them.
 	Earlier bool

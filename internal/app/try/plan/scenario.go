@@ -146,6 +146,9 @@ func (p *Plan) writeScenario(name string, originalText []byte) {
 	if len(workloads) > 0 {
 		states()
 	}
+	if len(p.holderStatuses) > 0 && len(addressed)+len(workloads) == 0 {
+		do(lang.Settle{}) // an address stays on its holder only if the agents already hear each other
+	}
 	older, rest := splitOffOlderEgresses(rest)
 	for i, batch := range older {
 		apply(fmt.Sprint("egresses-", i+1, ".yaml"), batch)
