@@ -34,7 +34,7 @@ FRESH := $(shell echo $$(($$(date +%s) / 3600)))
 .PHONY: cyclonus cyclonus-core race readme test-page test-serve conformance-serve test-chart crds compat compat-source
 .PHONY: compat-programs test-ovs test-nodes e2e e2e-core e2e-kernel test-kernel fidelity fuzz-real behaviours
 .PHONY: try-museum test-encryption kube-proxy kube-proxy-old soak-kube-proxy test-resolvers
-.PHONY: test-handover test-load test-changed race-core release-check test-fresh test-all
+.PHONY: test-handover test-ipvs test-load test-changed race-core release-check test-fresh test-all
 .PHONY: kernel-tools bench bench-real bench-kernel bench-paths dist push test-dist manifests helm
 .PHONY: kind kind-down test-kind
 
@@ -309,6 +309,13 @@ test-encryption: build kernel-tools ## Test WireGuard that way: the driver, a ca
 test-handover: build kernel-tools ## Move an Egress IP with 1,000 connections that way: ten drains and five deaths
 	$(GO) build -o bin/ ./internal/e2e/guest/exec
 	TOWTANK_PROGRAMS="$(CURDIR)/bin" $(GO) test -count=1 -v -timeout 2h -run TestHandover $(GUEST) ./e2e/netns
+
+test-ipvs: build kernel-tools ## Remove what the real kube-proxy leaves in IPVS mode that way
+	$(if $(filter file,$(origin KUBE_PROXY)),$(BUILD_KUBE_PROXY))
+	$(GO) build -o bin/ ./internal/e2e/guest/exec
+	TOWTANK_E2E=1 TOWTANK_PROGRAMS="$(CURDIR)/bin" TOWTANK_KUBE_PROXY="$(KUBE_PROXY)" \
+		$(GO) test -count=1 -v -timeout 1h -run TestRealKubeProxyIsRemoved/ipvs \
+		-exec "'$(CURDIR)/bin/exec' -openvswitch $(OPENVSWITCH) -with '$(KUBE_PROXY)'" ./e2e/netns
 
 test-load: build kernel-tools ## Put nodes under load that way: count upcalls, and change the cluster beside traffic
 	$(GO) build -o bin/ ./internal/e2e/guest/exec

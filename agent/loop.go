@@ -23,6 +23,7 @@ import (
 	"towtank/internal/agent/flowcache"
 	"towtank/internal/agent/unit"
 	"towtank/internal/datapath/ctscan"
+	"towtank/internal/datapath/kubeproxy"
 )
 
 // Seams holds the interfaces and callbacks through which the agent reaches the outside world.
@@ -69,6 +70,8 @@ type Seams struct {
 	Claim func([]boundary.Claim)
 	// WatchRouter, if set, probes the routers of pool addresses for the setting releaseUnhealthy.
 	WatchRouter boundary.RouterWatcher
+	// KubeProxy, if set, finds and removes the leftovers of kube-proxy for the setting removeKubeProxyRules.
+	KubeProxy kubeproxy.Host
 	// ScanConntrack, if set, is used instead of the methods DumpConntrack of Switch and Host. Only with it does the
 	// agent learn by which device a flow leaves the node.
 	ScanConntrack ctscan.Scanner
@@ -111,6 +114,7 @@ type Loop struct {
 	firstSync        firstSync
 	readiness        readiness
 	conntrackAudit   conntrackAudit
+	kubeProxy        kubeProxyCleaner
 	// orphanSearches has, for each search for orphans since the Store last got new ones, the kinds of units that were
 	// not rendered at that time.
 	orphanSearches []unit.KindSet
@@ -214,6 +218,7 @@ func (l *Loop) Start() {
 	l.conntrackAudit.requestAll() // the previous agent may have died before its audit
 	l.readBack()
 	l.scheduleAudit()
+	l.startKubeProxyCleaner()
 }
 
 // Stop stops the loop, which then renders and applies nothing more. The node's configuration stays in place.

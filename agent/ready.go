@@ -106,7 +106,7 @@ func (l *Loop) Idle() bool {
 	auditing := l.dumping || l.auditDue || l.auditPosted || l.auditing != nil
 	auditing = auditing || l.conntrackAudit.isPending()
 	working := l.turns.Due() || len(l.dirty) > 0 || l.change != nil || len(l.wiring) > 0
-	working = working || l.guards.missingSource() != ""
+	working = working || l.guards.missingSource() != "" || l.kubeProxy.removing
 	return !l.turns.Stopped() && !auditing && !working && l.env.Store.PendingCount() == 0 && l.hasSynced()
 }
 

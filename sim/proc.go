@@ -103,7 +103,7 @@ func (w *World) startAgent(n *Node) {
 		Clock: clockSeam{p}, WatchPeers: p.watchPeers, PacketOut: p.packetOut, Random: p.sequenceNumber,
 		Post: func(f func()) { p.post("turn", f) }, Log: n.logger(), Decision: w.decisionHook(),
 		SetReadiness: membersSeam{p}.setReadiness, SendHandover: p.sendHandover, Connections: connectionsSeam{p},
-		Rejoin: membersSeam{p}.rejoin, Claim: membersSeam{p}.claim, Flows: &w.flows,
+		Rejoin: membersSeam{p}.rejoin, Claim: membersSeam{p}.claim, Flows: &w.flows, KubeProxy: kubeProxySeam{p},
 		WatchPeersIn: p.namespaceWatchSeam(), WatchRouter: p.watchRouter, ScanConntrack: p.scanConntrack,
 	})
 	if err != nil {

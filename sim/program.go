@@ -49,6 +49,9 @@ func (n *Node) Process() *Process {
 	return nil
 }
 
+// Stop ends the process. The Program starts again with the node's agent.
+func (p *Process) Stop() { p.end() }
+
 // Options returns the options of the cluster.
 func (p *Process) Options() Options { return p.Node.world.opts }
 

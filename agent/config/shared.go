@@ -7,6 +7,8 @@ type SharedSettings struct {
 	// ServiceProxyName makes the agent serve only the Services whose label service.kubernetes.io/service-proxy-name has
 	// this value. If it is empty, the agent serves only the Services without that label.
 	ServiceProxyName string `json:"serviceProxyName,omitempty"`
+	// RemoveKubeProxyRules makes an agent that replaces kube-proxy remove what a stopped kube-proxy has left.
+	RemoveKubeProxyRules bool `json:"removeKubeProxyRules,omitempty"`
 	// ExtendAffinity makes the timeout of session affinity count from a client's last connection, instead of its first.
 	ExtendAffinity bool `json:"extendAffinity,omitempty"`
 	// ReleaseUnhealthy makes a node that cannot serve a pool address give it up to a node that can.

@@ -76,12 +76,16 @@ func generate(seed uint64, alone bool) (*lang.File, error) {
 
 // beforeLifecycle returns the scenario lines that precede the first cluster lifecycle step, such as a node joining. The
 // fuzzer puts such steps at the end of a scenario. They are left out because the simulator does not restart kube-proxy
-// when its Node changes.
+// when its Node changes. The removal of kube-proxy, which begins with a copy of its chains, is such a step too.
 func beforeLifecycle(lines []lang.Line) []lang.Line {
 	for i, l := range lines {
-		switch l.Step.(type) {
+		switch step := l.Step.(type) {
 		case lang.NodeJoin, lang.NodeRemove, lang.NodeChange, lang.APIBackup, lang.ConntrackFill:
 			return lines[:i]
+		case lang.Host:
+			if strings.HasSuffix(step.Text, "-N KUBE-NODEPORTS") {
+				return lines[:i]
+			}
 		}
 	}
 	return lines

@@ -10,6 +10,7 @@ import (
 
 	"towtank/agent/inspect"
 	"towtank/agent/shell"
+	"towtank/internal/scenarios/invariant/node"
 	"towtank/scenarios/check"
 )
 
@@ -146,6 +147,9 @@ func (m *machine) wrongObjects(withHost bool) []string {
 	if withHost {
 		unowned = slices.Concat(unowned, p.host.unwanted)
 		if before := m.knownForeign(); before != nil {
+			if o := m.c.opts; o.RemoveKubeProxyRules && o.ProxyAll && o.ServiceProxyName == "" {
+				before = node.WithoutRemovedKubeProxy(before, p.foreign())
+			}
 			report("foreign objects changed", check.Changes(before, p.foreign()))
 		}
 	}

@@ -155,6 +155,7 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	g.addTuning()
 	g.addSecondCards()
 	g.addMovedRoute()
+	g.addKubeProxyRemoval()
 	if g.err != nil {
 		return nil, fmt.Errorf("seed %d: %w", seed, g.err)
 	}

@@ -59,6 +59,9 @@ func (g *generator) balancerWithHostSetup() {
 	}
 	if g.chance(25) && g.opts.IPv4() {
 		g.onAllNodes("sysctl -w net.ipv4.conf.all.arp_ignore=1", "sysctl -w net.ipv4.conf.all.arp_ignore=0")
+		for _, n := range g.nodes { // without a running kube-proxy, an agent may remove the link
+			g.tempPod("kube-system", n, "hostNetwork=true k8s-app=kube-proxy serve=10249/tcp")
+		}
 		g.onAllNodes("ip link add kube-ipvs0 type dummy", "ip link del kube-ipvs0")
 		copied := fmt.Sprintf("ip address %%s %s/32 dev kube-ipvs0", address)
 		g.onAllNodes(fmt.Sprintf(copied, "add"), fmt.Sprintf(copied, "del"))

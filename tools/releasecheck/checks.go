@@ -67,6 +67,7 @@ var checks = []check{
 	{name: "e2e-kernel-3.1", lane: background, makeArgs: []string{"e2e-kernel", "OPENVSWITCH=3.1"}},
 	{name: "test-encryption", lane: background, makeArgs: []string{"test-encryption", "ENCRYPTED="}},
 	{name: "test-handover", lane: background},
+	{name: "test-ipvs", lane: background},
 	{name: "test-load", lane: background},
 	{name: "bench-kernel", lane: background},
 	{name: "cluster-kubeadm", needs: []string{"etcd", "kube-apiserver", "kubeadm", "kubelet"}},

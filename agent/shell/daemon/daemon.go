@@ -346,7 +346,7 @@ func (n *node) assemble(ctx context.Context, cfg *config.Config) (err error) {
 	seams := agent.Seams{
 		Switch: hostFlushSwitch{n.sw, n.kernel}, Host: n.kernel, Cluster: n.cluster,
 		IPAM: shell.NewIPAM(n.q, n.o.AddressDir, cfg.PodCIDRs), Members: n.members, Clock: n.clock,
-		Post: n.q.Post, Log: n.o.Log, AntreaProtections: n.antreaProtections(ctx, cfg),
+		Post: n.q.Post, Log: n.o.Log, AntreaProtections: n.antreaProtections(ctx, cfg), KubeProxy: n.kernel.KubeProxy(),
 		PacketOut: n.packetOut, Random: secureRandom, WatchRouter: n.routerWatcher(ctx),
 		ScanConntrack: n.scanConntrack,
 	}
@@ -404,7 +404,9 @@ func (n *node) serve(ctx context.Context) (closeServers func() error, err error)
 	}
 	if n.o.Settings.file().ReplacesKubeProxy() {
 		go inspector.ServeProxyHealth(ctx, shell.ProxyHealthAddress, 10*time.Second, n.o.Log)
-		go reportKubeProxy(ctx, n.listTables, n.lacks, n.o.Log)
+		if !n.o.Settings.RemoveKubeProxyRules {
+			go reportKubeProxy(ctx, n.listTables, n.lacks, n.o.Log)
+		}
 	}
 	requests, err := shell.ServeRequests(n.q, n.o.Socket, func(ev any) {
 		if req, ok := ev.(*boundary.CNIRequest); ok {

@@ -29,6 +29,7 @@ var versions = []struct {
 	{"0.7", []Setting{
 		{"releaseUnhealthy", true},
 		{"assignBySubnet", true},
+		{"removeKubeProxyRules", true},
 		{"acceptVirtualSources", true},
 		{"extendAffinity", true},
 	}},

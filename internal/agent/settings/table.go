@@ -256,6 +256,14 @@ var Table = []Setting{
 			"recommended.",
 	},
 	{
+		Name:       "removeKubeProxyRules",
+		Type:       Type{Kind: Bool},
+		Simulation: Simulated,
+		Topic:      topicServices,
+		Description: "With `proxyAll` and without `serviceProxyName`, remove [what kube-proxy has left]" +
+			"(nodes.md#what-kube-proxy-leaves-behind) once it has stopped. `true` is recommended.",
+	},
+	{
 		Name:        "nodePortAddresses",
 		Type:        Type{Kind: Networks},
 		Example:     "[192.0.2.0/24]",

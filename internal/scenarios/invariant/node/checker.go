@@ -59,6 +59,9 @@ type nodeRecord struct {
 	factEvents int
 	health     health
 	program    programState
+	// mayRemoveKubeProxy is set if, since the last comparison, the agent has written while it was allowed to remove the
+	// objects of kube-proxy.
+	mayRemoveKubeProxy bool
 }
 
 // nodeVersion is a comparable value that changes whenever the state of a node, or the agent's knowledge of it, may have

@@ -50,13 +50,17 @@ func (c *Checker) ProgramWrites(n *sim.Node, doWrite func() error) error {
 // the node was changed manually since the last call. In both cases, the object is no longer tracked afterwards.
 func (c *Checker) checkProgramObjects(n *sim.Node, foreignObjects map[string]bool) {
 	p := &c.recordOf(n).program
-	var gone []string
+	var missing []string
 	maps.DeleteFunc(p.objects, func(line string, _ bool) bool {
 		if !foreignObjects[line] {
-			gone = append(gone, "gone: "+line)
+			missing = append(missing, line)
 		}
 		return !foreignObjects[line]
 	})
+	if c.recordOf(n).mayRemoveKubeProxy {
+		missing = WithoutRemovedKubeProxy(missing, slices.Sorted(maps.Keys(foreignObjects)))
+	}
+	gone := Changes(missing, nil)
 	if len(gone) > 0 && p.handVersion != n.HandVersion() {
 		c.judge.Record(foreignRule, invariant.NotJudged(invariant.TypedCommand))
 	} else if len(gone) > 0 {

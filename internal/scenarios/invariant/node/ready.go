@@ -78,6 +78,7 @@ func (c *Checker) recordHealthEvent(n *sim.Node, ev any) {
 // check, BeforeEffect checks the agent's health. A check after the write could miss that the agent became ready too
 // early.
 func (c *Checker) BeforeEffect(n *sim.Node) {
+	c.noteKubeProxy(n)
 	if c.world.AfterEffect != nil && c.world.Node(n.Name()) == n && !c.healthOf(n).ready && n.Unready() == "" {
 		c.CheckHealth(n, false)
 	}

@@ -135,6 +135,10 @@ func (c *Checker) judgeForeign(n *sim.Node) invariant.Verdict {
 	s := c.recordOf(n)
 	now := c.withoutProgram(n, n.Foreign())
 	before := *s
+	if s.mayRemoveKubeProxy {
+		before.foreign = WithoutRemovedKubeProxy(before.foreign, now)
+	}
+	s.mayRemoveKubeProxy = false
 	s.foreign = now
 	s.handVersion = n.HandVersion()
 	s.known = true

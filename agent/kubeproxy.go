@@ -1,0 +1,249 @@
+package agent
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"towtank/agent/boundary"
+	"towtank/agent/pipeline"
+	"towtank/datapath"
+	"towtank/datapath/openflow"
+	"towtank/internal/datapath/ctscan"
+	"towtank/internal/datapath/kubeproxy"
+)
+
+// With the setting removeKubeProxyRules, the agent removes what a stopped kube-proxy has left on the node. These
+// leftovers are not orphans in the Store: they belong to another program, which may come back, and a failure to delete
+// them must not make the agent unready.
+
+const (
+	// kubeProxyPoll is the interval at which the agent looks for a running kube-proxy.
+	kubeProxyPoll = 5 * time.Second
+	// pollsPerSearch is the number of polls from one search for leftovers to the next. The agent removes leftovers
+	// only if two searches in a row find some, and no poll in between finds kube-proxy. So kube-proxy can restart.
+	pollsPerSearch = 6
+)
+
+// errKubeProxyRuns ends a removal that a starting kube-proxy has interrupted.
+var errKubeProxyRuns = errors.New("kube-proxy runs")
+
+// kubeProxyCleaner is the state of the removal of kube-proxy's leftovers.
+type kubeProxyCleaner struct {
+	loop *Loop
+	host kubeproxy.Host
+
+	wasRunning  bool // the last poll found kube-proxy
+	absentPolls int  // the number of polls since one found kube-proxy
+	foundBefore bool // the last search found leftovers, and no poll has found kube-proxy since
+	removing    bool
+	failures    int // the number of searches or removals in a row that have failed
+}
+
+// startKubeProxyCleaner starts the polls, if the agent replaces kube-proxy and may remove its rules.
+func (l *Loop) startKubeProxyCleaner() {
+	cfg := l.env.Cfg
+	if cfg.RemoveKubeProxyRules && cfg.ProxyAll && cfg.ServiceProxyName == "" && l.seams.KubeProxy != nil {
+		l.kubeProxy = kubeProxyCleaner{loop: l, host: l.seams.KubeProxy}
+		l.kubeProxy.poll()
+	}
+}
+
+// poll looks for kube-proxy, and searches for its leftovers if a search is due. It ends with a call of endPoll.
+func (c *kubeProxyCleaner) poll() {
+	c.checkAbsent(func(err error) {
+		if err != nil {
+			c.endPoll(err)
+			return
+		}
+		isDue := c.absentPolls%pollsPerSearch == 0
+		c.wasRunning = false
+		// A removal waits until the agent's own Services work, and then starts at the next poll.
+		if isDue && c.foundBefore && !c.loop.Ready() {
+			c.endPoll(nil)
+			return
+		}
+		c.absentPolls++
+		if isDue {
+			c.host.Find(c.handleLeftovers)
+		} else {
+			c.endPoll(nil)
+		}
+	})
+}
+
+// endPoll records the error that has ended a poll, if any, and schedules the next poll.
+func (c *kubeProxyCleaner) endPoll(err error) {
+	l := c.loop
+	c.removing = false
+	switch {
+	case errors.Is(err, errKubeProxyRuns):
+		if !c.wasRunning {
+			l.env.Log.Info("Keeping the rules of kube-proxy", "reason", err)
+		}
+		*c = kubeProxyCleaner{loop: l, host: c.host, wasRunning: true}
+	case err != nil:
+		l.env.Log.Error(err, "Failed to remove the rules of kube-proxy; will retry")
+		c.failures++
+		// One failure is normal: the kernel releases an ipset only some time after the last rule that used it.
+		if c.failures == 2 {
+			c.record(corev1.EventTypeWarning, "KubeProxyRulesRemain",
+				"Failed to remove the rules of kube-proxy: "+err.Error())
+		}
+	}
+	l.seams.Clock.AfterFunc(kubeProxyPoll, boundary.Background, c.poll)
+}
+
+func (c *kubeProxyCleaner) record(eventType, reason, message string) {
+	node := boundary.Ref{Kind: boundary.KindNode, Name: c.loop.env.Cfg.NodeName}
+	c.loop.env.Cluster.Record(node, eventType, reason, message)
+}
+
+// checkAbsent calls done with nil if the node has neither a Pod of kube-proxy nor a listener on its ports. The Pod
+// covers a kube-proxy that is starting, or has other ports. The listener covers one that is not a Pod, as in k3s. Once
+// the agent has stopped, done is not called.
+func (c *kubeProxyCleaner) checkAbsent(done func(error)) {
+	c.host.Listens(func(listens bool, err error) {
+		if c.loop.turns.Stopped() {
+			return
+		}
+		pods := c.loop.env.Pods
+		for _, key := range slices.Sorted(maps.Keys(pods)) {
+			if isKubeProxy(pods[key]) {
+				done(fmt.Errorf("%w in the Pod %s", errKubeProxyRuns, key))
+				return
+			}
+		}
+		if listens {
+			err = fmt.Errorf("%w, or another program listens on port %d or %d", errKubeProxyRuns,
+				kubeproxy.MetricsPort, kubeproxy.HealthPort)
+		}
+		done(err)
+	})
+}
+
+// isKubeProxy reports whether the Pod runs kube-proxy, or is about to. Only a Pod in the node's network namespace can.
+func isKubeProxy(pod *corev1.Pod) bool {
+	const name = "kube-proxy"
+	hasEnded := pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
+	isNamed := pod.Namespace == metav1.NamespaceSystem && (pod.Name == name || strings.HasPrefix(pod.Name, name+"-"))
+	isLabelled := pod.Labels["k8s-app"] == name || pod.Labels["component"] == name
+	return pod.Spec.HostNetwork && !hasEnded && (isNamed || isLabelled)
+}
+
+// handleLeftovers receives the result of a search, and starts the removal if the previous search found leftovers too.
+func (c *kubeProxyCleaner) handleLeftovers(found *kubeproxy.Leftovers, err error) {
+	switch {
+	case err != nil:
+		c.endPoll(err)
+	case len(found.Parts) == 0:
+		c.foundBefore = false
+		c.failures = 0
+		c.endPoll(nil)
+	case !c.foundBefore:
+		c.foundBefore = true
+		c.endPoll(nil)
+	default:
+		c.remove(found)
+	}
+}
+
+// remove runs the three phases of a removal; see package kubeproxy.
+func (c *kubeProxyCleaner) remove(found *kubeproxy.Leftovers) {
+	c.removing = true
+	c.runSteps(found.Disable, func() {
+		c.flush(found, func(flows int) {
+			c.runSteps(found.Delete, func() {
+				parts := strings.Join(found.Parts, ", ")
+				c.loop.env.Log.Info("Removed the rules of kube-proxy", "removed", parts, "flushedFlows", flows)
+				c.record(corev1.EventTypeNormal, "KubeProxyRulesRemoved",
+					fmt.Sprintf("Removed what kube-proxy had left: %s. Flushed %d UDP and SCTP flows.", parts, flows))
+				c.foundBefore = false
+				c.failures = 0
+				c.endPoll(nil)
+			})
+		})
+	})
+}
+
+// runSteps runs the steps in order, and then calls next. It ends the poll instead if a step fails or kube-proxy starts.
+func (c *kubeProxyCleaner) runSteps(steps []kubeproxy.Step, next func()) {
+	if len(steps) == 0 {
+		next()
+		return
+	}
+	c.checkAbsent(func(err error) {
+		if err != nil {
+			c.endPoll(err)
+			return
+		}
+		c.host.Run(steps[0], func(err error) {
+			if err != nil {
+				c.endPoll(fmt.Errorf("%s: %w", steps[0], err))
+				return
+			}
+			c.runSteps(steps[1:], next)
+		})
+	})
+}
+
+// flush deletes the conntrack entries of the flows that kube-proxy has translated, and calls next with their number. It
+// ends the poll instead if that fails.
+func (c *kubeProxyCleaner) flush(found *kubeproxy.Leftovers, next func(flows int)) {
+	l := c.loop
+	var tuples []datapath.Tuple
+	isListed := map[datapath.Tuple]bool{}
+	flows := 0
+	collect := func(batch ctscan.Batch) {
+		for _, e := range batch.Entries {
+			if !c.mustFlush(e, found) {
+				continue
+			}
+			flows++
+			if t := (datapath.Tuple{Proto: e.Proto, Frontend: e.OrigDst, Backend: e.ReplySrc}); !isListed[t] {
+				isListed[t] = true
+				tuples = append(tuples, t)
+			}
+		}
+	}
+	request := ctscan.Request{Zones: []uint16{ctscan.HostZone}, Scope: ctscan.Everything()}
+	l.seams.ScanConntrack(request, collect, func(err error) {
+		if err != nil {
+			c.endPoll(err)
+			return
+		}
+		if flows == 0 {
+			next(0)
+			return
+		}
+		l.seams.Host.FlushConntrack(tuples, func(err error) {
+			if err != nil {
+				c.endPoll(err)
+				return
+			}
+			next(flows)
+		})
+	})
+}
+
+// mustFlush reports whether e is the entry of a UDP or SCTP flow that kube-proxy has translated. The entry of a TCP
+// connection stays, because it keeps the connection working without any rule.
+func (c *kubeProxyCleaner) mustFlush(e datapath.ConntrackEntry, found *kubeproxy.Leftovers) bool {
+	isTranslatedByOthers := e.OrigDst != e.ReplySrc && !pipeline.IsVirtual(e.ReplySrc.Addr())
+	if !isTranslatedByOthers || (e.Proto != openflow.ProtoUDP && e.Proto != openflow.ProtoSCTP) {
+		return false
+	}
+	// kube-proxy may have deleted the rules of a flow without flushing it, so the agent's own frontends count too.
+	env := c.loop.env
+	dst := e.OrigDst.Addr()
+	isClusterIP := slices.ContainsFunc(env.Cfg.ServiceCIDRs, func(p netip.Prefix) bool { return p.Contains(dst) })
+	isServed := env.Store.Wanted(datapath.DestinationKey(pipeline.ServiceZone(dst.Is6()), e)) != nil
+	return found.HasFrontend(e) || isClusterIP || isServed
+}

@@ -1,0 +1,40 @@
+package host
+
+import (
+	"strings"
+
+	"towtank/datapath/host"
+	"towtank/internal/datapath/kubeproxy"
+)
+
+// KubeProxyState returns the state in which an agent searches for the leftovers of kube-proxy. To save time, it prints
+// the rules and ipsets only if a chain or an ipset has the prefix of Kubernetes.
+func (p privateNetns) KubeProxyState() (state kubeproxy.State) {
+	const prefix = "KUBE-"
+	n := p.ns
+	if link := n.links[kubeproxy.Device]; link != nil {
+		state.HasDevice = true
+		for _, a := range link.Addresses() {
+			state.DeviceAddrs = append(state.DeviceAddrs, a.Addr())
+		}
+	}
+	found := false
+	for name := range n.sets {
+		found = found || strings.HasPrefix(name, prefix)
+	}
+	for _, st := range n.ip {
+		for _, t := range st.iptables {
+			for name := range t.chains {
+				found = found || strings.HasPrefix(name, prefix)
+			}
+		}
+	}
+	if found {
+		state.IPSets = n.ipsetSave()
+		state.IPTables = []kubeproxy.SavedRules{
+			{Program: "iptables", Text: n.iptablesSave(host.V4)},
+			{Program: "ip6tables", Text: n.iptablesSave(host.V6)},
+		}
+	}
+	return state
+}
