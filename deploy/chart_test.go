@@ -146,6 +146,10 @@ func TestUninstallManifestFollowsTheInstalledValues(t *testing.T) {
 	g.Expect(pod.ImagePullSecrets).To(ConsistOf(HaveField("Name", "pull")))
 	g.Expect(pod.NodeSelector).To(HaveKeyWithValue("net", "ovs"))
 	g.Expect(pod.Volumes).To(ContainElement(HaveField("HostPath.Path", "/var/lib/cni/bin")))
+
+	text, err := template(t, "--set=uninstall=true", "--is-upgrade")
+	g.Expect(err).To(HaveOccurred())
+	g.Expect(text).To(ContainSubstring("uninstall: is only for helm template"))
 }
 
 // Argo CD renders the chart without a cluster, so only ovs.tag can keep the image of Open vSwitch.

@@ -52,7 +52,9 @@ controller:
   replicas: 2
   resources:
     requests: {cpu: 10m, memory: 32Mi}
-  # These work as for the agent. By default, the controller tolerates the taint of control-plane nodes.
+  # These work as for the agent. By default, the controller tolerates the taint of control-plane nodes, and leaves a
+  # node that is unreachable after 10 s, or not ready after 30 s. A list of your own replaces all three tolerations,
+  # and Kubernetes then waits 300 s.
   nodeSelector: {}
   affinity: {}
   tolerations: []

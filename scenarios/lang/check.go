@@ -399,7 +399,8 @@ func (v *nameVisitor) address(a Address) {
 			return
 		}
 		if checkDomainName(a.Name) == nil {
-			v.failf("unknown external host or domain name %q; declare a name with: dns %s ADDRESS", a.Name, a.Name)
+			v.failf("unknown external host or domain name %q; declare a name with: dns %s ADDRESS, or write a "+
+				"Service as svc/NAMESPACE/NAME", a.Name, a.Name)
 			return
 		}
 		if spelling.Closest(a.Name, slices.Collect(maps.Keys(v.c.externals))) == "" {

@@ -1,5 +1,5 @@
 {{- if .Values.uninstall }}
-{{- if lookup "v1" "Namespace" "" "kube-system" }}
+{{- if or .Release.IsUpgrade (lookup "v1" "Namespace" "" "kube-system") }}
   {{- fail "uninstall: is only for helm template; see Uninstall in docs/plugin/install.md" }}
 {{- end }}
 # Removes Towtank's routes, rules, devices and flows from every node, and also the CNI plugin and its configuration.
