@@ -157,6 +157,9 @@ func (w *Owners) ofPeerFlow(f *of.Flow) unit.KindSet {
 // old flows of those kinds may rely on the flow until they are replaced.
 func ownersOfStaticFlow(f *of.Flow) unit.KindSet {
 	forwarding := ofHost | ofSandbox | ofNode | ofServices
+	if len(f.Actions()) == 0 { // no forwarding relies on a flow that drops, such as that of dropUnencrypted
+		return ofHost | ofNode
+	}
 	switch f.Table() {
 	case TableNodePortMark: // a former address of the node
 		return ofHost | ofServices
@@ -230,6 +233,9 @@ func ownersOfSetEntry(e host.IPSetEntry) unit.KindSet {
 func ownersOfRule(r host.IPTables) unit.KindSet {
 	if r.Rule == "" || !strings.HasPrefix(r.Chain, "TOWTANK-") {
 		return unit.AllKinds
+	}
+	if r.Priority == bandEncrypted {
+		return ofHost
 	}
 	switch r.Table + " " + r.Chain {
 	case "nat " + chainPrerouting, "nat " + chainOutput, "raw " + chainRawIn, "raw " + chainRawOut:

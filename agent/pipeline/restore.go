@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"strings"
 
+	policy "towtank/agent/internal/rule"
 	"towtank/datapath"
 	"towtank/datapath/host"
 	of "towtank/datapath/openflow"
@@ -51,6 +52,25 @@ func PooledPods(dump []datapath.Object) map[netip.Addr]netip.Addr {
 		}
 	}
 	return nodes
+}
+
+// RulesOfDestination recognises a flow that PolicyClause has built for egress rules with a single address as their
+// peer. It returns that address and the rules' conjunction IDs. For all other objects, it returns no IDs.
+func RulesOfDestination(o datapath.Object) (peer netip.Addr, ids []uint32) {
+	f, isFlow := o.(*of.Flow)
+	if !isFlow || f.Table() < tableEgressAdmin || f.Table() > tableOf(policy.Egress, policy.Baseline) {
+		return peer, nil
+	}
+	peer = matchedDestination(f)
+	if peer.IsUnspecified() || !PolicyMatches(peer)(f) {
+		return peer, nil
+	}
+	for _, a := range f.Actions() {
+		if c, isClause := a.(of.Conjunction); isClause {
+			ids = append(ids, c.ID)
+		}
+	}
+	return peer, ids
 }
 
 // leadsToPooledPod reports whether f is a flow that PeerFlows has built for packets to a remote Pod's IPPool address.

@@ -14,6 +14,7 @@ import (
 	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/datapath/openflow"
+	"towtank/internal/agent/unit"
 	"towtank/internal/agent/virtual"
 )
 
@@ -180,7 +181,11 @@ func (r *renderer) awaitsOwners() bool {
 func (r *renderer) mayUse(l *pipeline.List, svc *corev1.Service, portUnit string, cl claim) bool {
 	if r.awaitsOwners() {
 		f, ok := r.installed(pipeline.EntryKey(cl.proto, cl.AddrPort)).(*openflow.Flow)
-		return ok && f.Cookie() == pipeline.CookieOf(portUnit)
+		// The only port of a Service may have no name, and must get one when a second port is added.
+		unnamed := unit.Port{Service: svc.Namespace + "/" + svc.Name, V6: cl.Addr().Is6(),
+			Name: portName("", corev1.Protocol(rule.ProtocolName(cl.proto)))}
+		return ok && (f.Cookie() == pipeline.CookieOf(portUnit) ||
+			f.Cookie() == pipeline.CookieOf(unit.ServicePort.Of(unnamed)))
 	}
 	owner := r.otherOwner(svc.Namespace, cl)
 	if owner != "" {

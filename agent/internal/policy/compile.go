@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"towtank/agent/boundary"
 	"towtank/agent/internal/reads"
 	"towtank/agent/internal/rule"
 )
@@ -18,7 +19,6 @@ import (
 type policySummary struct {
 	scope         policyScope
 	peerLocations []peerLocation
-	deniesNodes   bool
 	cost          *policyCost // nil for a ClusterNetworkPolicy
 }
 
@@ -35,9 +35,7 @@ func (e *enforcer) deriveCompiled() {
 		p := e.compile(name)
 		s := &policySummary{scope: policyScope{p.Isolates, p.Isolates}, peerLocations: peerLocationsOf(name, p)}
 		for i := range p.Rules {
-			r := &p.Rules[i]
-			s.scope.checks[r.Direction] = true
-			s.deniesNodes = s.deniesNodes || (r.Verdict == rule.Deny && len(r.Nodes) > 0)
+			s.scope.checks[p.Rules[i].Direction] = true
 		}
 		if strings.HasPrefix(name, namespacedPrefix) {
 			s.cost = costOf(p)
@@ -49,9 +47,6 @@ func (e *enforcer) deriveCompiled() {
 	})
 	e.withPodPeers = reads.Project(summaries.Table, func(_ string, s *policySummary) (bool, bool) {
 		return true, len(s.peerLocations) > 0
-	})
-	e.denyingNodes = reads.Project(summaries.Table, func(_ string, s *policySummary) (bool, bool) {
-		return true, s.deniesNodes
 	})
 	e.deriveBudgets(reads.Project(summaries.Table,
 		func(_ string, s *policySummary) (*policyCost, bool) { return s.cost, s.cost != nil }))
@@ -84,8 +79,23 @@ func (e *enforcer) compile(name string) *rule.Policy {
 				r.Networks = append(r.Networks, e.extraNodeDestinations(nodes)...)
 			}
 		}
+		if r.Verdict == rule.Deny && len(r.Nodes) > 0 && !e.View.Synced(boundary.KindEgress, boundary.KindService) {
+			r.Networks = append(r.Networks, e.formerNodeDestinations(name+"/"+r.Name)...)
+		}
 	}
 	return p
+}
+
+// formerNodeDestinations returns the single addresses that the previous agent's flows for the named rule matched as
+// destinations, except those of Pods. They include the Egress and Service IPs of the rule's nodes, which are unknown
+// until the Egresses and Services have synced.
+func (e *enforcer) formerNodeDestinations(ruleName string) (list []netip.Prefix) {
+	for _, a := range e.FormerRuleDestinations.Get(hashOfRule(ruleName, hashBitsOf(e.View.Cfg.Thresholds))) {
+		if e.View.NodeOfPods(a) == "" && e.View.NodeOfPooled(a) == "" {
+			list = append(list, hostPrefix(a))
+		}
+	}
+	return list
 }
 
 // selectNodes returns the names of the Nodes that a selector matches, sorted.

@@ -37,17 +37,13 @@ func (e *enforcer) derivePeers() reads.Keyed[netip.Prefix] {
 	}).Keyed
 }
 
-// missingPeerSource returns a watch that must still sync before the peers of all policy rules are known, or "". That is
-// boundary.KindPeerPod if rules need Pods of other nodes that have not been listed. A rule that denies Nodes also needs
-// the Egress and Service IPs that they hold.
+// missingPeerSource returns boundary.KindPeerPod if policy rules need Pods of other nodes that have not been listed.
+// In all other cases it returns "".
 func (e *enforcer) missingPeerSource() string {
-	switch {
-	case e.awaitsPeers.Get():
-		return boundary.KindPeerPod
-	case e.denyingNodes.Len() > 0:
-		return e.View.Missing(boundary.KindEgress, boundary.KindService)
+	if !e.awaitsPeers.Get() {
+		return ""
 	}
-	return ""
+	return boundary.KindPeerPod
 }
 
 // canStartWithoutPeers reports whether the named sandbox may get its flows while the policy flows still wait for a

@@ -60,8 +60,6 @@ type enforcer struct {
 	scopes        *reads.Table[string, policyScope]
 	// withPodPeers has the policies whose rules select Pods as peers.
 	withPodPeers *reads.Table[string, bool]
-	// denyingNodes has the policies with a Deny rule that selects Nodes.
-	denyingNodes *reads.Table[string, bool]
 	// neededNamespaces has the Namespaces in which these rules can select Pods, or only metav1.NamespaceAll.
 	neededNamespaces reads.Mutable[string, bool]
 	// awaitsPeers is set until the Pods of all these Namespaces have been listed.
@@ -107,6 +105,14 @@ func Restore(env *tables.Env, dump []datapath.Object) {
 			f, is := o.(*openflow.Flow)
 			return !is || !unit.IsGuardCookie(f.Cookie())
 		}))
+	destinations := map[uint32][]netip.Addr{}
+	for _, o := range dump {
+		a, ids := pipeline.RulesOfDestination(o)
+		for _, id := range ids {
+			destinations[hashInID(id)] = append(destinations[hashInID(id)], a)
+		}
+	}
+	reads.Replace(state.Of(env).FormerRuleDestinations, destinations)
 }
 
 // Bind sets up the enforcement of network policies. It creates the tables that are derived from the policies, and

@@ -128,6 +128,7 @@ func (s *State) indexPods() {
 	})
 	s.FormerPooled = reads.NewTable[netip.Addr, netip.Addr](s.Graph)
 	v.wasPooled = s.FormerPooled.Table
+	s.FormerRuleDestinations = reads.NewTable[uint32, []netip.Addr](s.Graph)
 	v.pooledHere = reads.Index(v.Sandboxes, strings.Compare,
 		func(name string, b *Sandbox, add func(netip.Addr, string)) {
 			for _, ip := range b.IPs {

@@ -57,6 +57,9 @@ type State struct {
 	// which node ports were served. FormerPooled maps the IPPool address of a remote Pod to the address of its node.
 	FormerNodePortAddresses reads.Mutable[netip.Addr, bool]
 	FormerPooled            reads.Mutable[netip.Addr, netip.Addr]
+	// policies restores FormerRuleDestinations. It has the single addresses that each egress rule matched as its peers,
+	// by the hash of the rule's name.
+	FormerRuleDestinations reads.Mutable[uint32, []netip.Addr]
 
 	// Refusals has the error with which the node rejected a unit or an effect, until the node has accepted it. A unit
 	// is a piece of the agent's work, such as a Service port, and an effect is a one-time action. Units notifies its

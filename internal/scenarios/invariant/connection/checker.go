@@ -121,7 +121,7 @@ type Attempt struct {
 	// guaranteed holds the addresses from pools that must work although a fault lasts.
 	guaranteed map[netip.Addr]bool
 	// dial is nil unless the connection is to a Service.
-	dial *Dial
+	dial     *Dial
 	way      netpol.Path
 	cluster  *history.Cluster
 	policies *policy.Checker

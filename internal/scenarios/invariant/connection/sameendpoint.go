@@ -45,8 +45,9 @@ const maxExchangeIdle = 25 * time.Second
 // maxAffinity is the longest time for which a switch remembers a client's endpoint (docs/reference/services.md).
 const maxAffinity = 65535 * time.Second
 
-// affinityHistory describes when a Service first had session affinity, and the shortest timeout that it has had.
-type affinityHistory struct{ since, shortestTimeout time.Duration }
+// affinityHistory has the timeout of a Service's session affinity, and the time at which it got that timeout. A new
+// timeout ends all sessions.
+type affinityHistory struct{ since, timeout time.Duration }
 
 // ObjectChanged must be called for each event in the API server.
 func (c *Checker) ObjectChanged(e kube.Event) {
@@ -54,12 +55,9 @@ func (c *Checker) ObjectChanged(e kube.Event) {
 	if !isService || svc.Spec.SessionAffinity != corev1.ServiceAffinityClientIP {
 		return
 	}
-	h, known := c.affinities[e.Key]
-	if !known {
-		h = affinityHistory{since: c.world.Now(), shortestTimeout: maxAffinity}
+	if timeout := affinityTimeout(svc); c.affinities[e.Key].timeout != timeout {
+		c.affinities[e.Key] = affinityHistory{since: c.world.Now(), timeout: timeout}
 	}
-	h.shortestTimeout = min(h.shortestTimeout, affinityTimeout(svc))
-	c.affinities[e.Key] = h
 }
 
 func affinityTimeout(svc *corev1.Service) time.Duration {
@@ -73,24 +71,24 @@ func affinityTimeout(svc *corev1.Service) time.Duration {
 // affinityAt returns the history of session affinity at the address and port that p dials. If several Services compete
 // for the port, it returns the shortest and earliest times.
 func (c *Checker) affinityAt(p *plan) affinityHistory {
-	all := affinityHistory{since: c.world.Now(), shortestTimeout: maxAffinity}
+	all := affinityHistory{since: c.world.Now(), timeout: maxAffinity}
 	for _, svc := range c.servicesAt(p) {
 		if h, known := c.affinities[svc.Namespace+"/"+svc.Name]; known {
-			all = affinityHistory{min(all.since, h.since), min(all.shortestTimeout, h.shortestTimeout)}
+			all = affinityHistory{min(all.since, h.since), min(all.timeout, h.timeout)}
 		}
 	}
 	return all
 }
 
 // sessionMayHaveEnded reports whether the session of a client at the address and port that p dials may be over. idle is
-// the time since the client's previous connection. A session keeps the timeout with which it began. Without
-// extendAffinity, that timeout counts from the client's first connection, which may be as old as the affinity itself.
+// the time since the client's previous connection. Without extendAffinity, the timeout counts from the client's first
+// connection, which may be as old as the timeout's last change.
 func (c *Checker) sessionMayHaveEnded(p *plan, idle time.Duration) bool {
 	affinity := c.affinityAt(p)
 	if c.world.Options().ExtendAffinity {
-		return idle >= affinity.shortestTimeout
+		return idle >= affinity.timeout
 	}
-	return c.world.Now()-affinity.since >= affinity.shortestTimeout
+	return c.world.Now()-affinity.since >= affinity.timeout
 }
 
 // servicesAt returns the Services in the API server that have the address that p dials, or its port as a node port.

@@ -185,6 +185,7 @@ func (c *Checker) checkRestart(n *sim.Node) bool {
 var lateKinds = []string{
 	boundary.KindEgress, boundary.KindIPPool, boundary.KindService, boundary.KindPod, boundary.KindNetworkPolicy,
 	boundary.KindNode, boundary.KindNamespace, boundary.KindEndpointSlice, boundary.KindExternalIPPool,
+	boundary.KindClusterNetworkPolicy,
 }
 
 func (c *Checker) restartFailure(n *sim.Node) *invariant.Failure {
