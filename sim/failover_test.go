@@ -132,7 +132,7 @@ func TestAnnouncementsAfterANodeIsDeleted(t *testing.T) {
 func (n *Node) announcedSince(since time.Duration, ip string) bool {
 	for _, e := range n.journal {
 		recent := e.At.Sub(epoch) >= since
-		if e.Class == effects.Announce && recent && len(e.Text) > len(ip) && e.Text[2:2+len(ip)] == ip {
+		if e.Class == effects.Announce && recent && strings.HasPrefix(e.Text, ip+" on ") {
 			return true
 		}
 	}

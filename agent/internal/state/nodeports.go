@@ -6,7 +6,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/internal/reads"
-	"towtank/internal/datapath/kubechains"
+	"towtank/internal/datapath/kubeproxy"
 )
 
 // deriveNodePorts sets up View.NodePortAddresses. By default, these are the addresses in the Node object. With the
@@ -19,7 +19,7 @@ func (s *State) deriveNodePorts() {
 		return slices.ContainsFunc(v.Cfg.NodePortAddresses, func(p netip.Prefix) bool { return p.Contains(a) })
 	}
 	candidates := reads.Project(v.Addresses, func(a netip.Addr, links []string) (bool, bool) {
-		if slices.Equal(links, []string{kubechains.IPVSLink}) {
+		if slices.Equal(links, []string{kubeproxy.Device}) {
 			return false, false
 		}
 		gateway, family := v.Cfg.Gateway(a.Is6())

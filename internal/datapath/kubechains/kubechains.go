@@ -17,9 +17,6 @@ import (
 // Template is the chain of the filter table whose rules are copied.
 const Template = "TOWTANK-KUBE-PROXY"
 
-// IPVSLink is the device to which kube-proxy in IPVS mode copies every address of a Service.
-const IPVSLink = "kube-ipvs0"
-
 // Names lists the chains of the filter table in which kube-proxy drops or rejects packets for Service addresses.
 var Names = []string{"KUBE-EXTERNAL-SERVICES", "KUBE-PROXY-FIREWALL", "KUBE-SERVICES"}
 
