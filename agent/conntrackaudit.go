@@ -103,6 +103,9 @@ func (l *Loop) auditMovedFlows(ev any) {
 	}
 	switch e := ev.(type) {
 	case ctscan.RoutesEvent:
+		if !e.Scope.IsEverything() && !l.hasSeveralExits() { // a routing daemon must not keep the agent scanning
+			return
+		}
 		a.scope.onHost.AddAll(e.Scope)
 	case datapath.AddressEvent:
 		isCandidate := e.Present && e.Addr.IsGlobalUnicast() && e.Link != l.env.Cfg.ToHost.Name
@@ -114,6 +117,20 @@ func (l *Loop) auditMovedFlows(ev any) {
 		return
 	}
 	l.requestRouteAudit()
+}
+
+// hasSeveralExits reports whether at least two devices besides the gateway have a global address. Otherwise no route
+// can change the address that a flow gets.
+func (l *Loop) hasSeveralExits() bool {
+	exits := map[string]bool{}
+	for a, links := range l.state.Addresses.All() { //determinism:ignore the result is a set
+		for _, link := range links {
+			if a.IsGlobalUnicast() && link != l.env.Cfg.ToHost.Name {
+				exits[link] = true
+			}
+		}
+	}
+	return len(exits) > 1
 }
 
 // hasAddressOn reports whether the named device has a global address of the given IP family.

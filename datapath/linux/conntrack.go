@@ -12,6 +12,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
+	"golang.org/x/sys/unix"
 
 	"towtank/datapath"
 )
@@ -24,7 +25,8 @@ type tupleMatcher struct {
 }
 
 func (m *tupleMatcher) add(t datapath.Tuple) {
-	hasPorts := t.Frontend.Port() != 0 && t.Backend.Port() != 0
+	isICMP := t.Proto == unix.IPPROTO_ICMP || t.Proto == unix.IPPROTO_ICMPV6 // its entries have the port 0 too
+	hasPorts := isICMP || (t.Frontend.Port() != 0 && t.Backend.Port() != 0)
 	hasAddresses := t.Frontend.IsValid() && t.Backend.IsValid() && t.Source.IsValid() && t.As.IsValid()
 	if t.Proto != 0 && hasPorts && hasAddresses {
 		m.exact[t] = true

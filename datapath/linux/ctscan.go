@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
+	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
@@ -59,12 +60,19 @@ type exitFinder struct {
 	socket    *netlinkSocket
 	linkNames map[int]string
 	ingress   int // the index of the link on which the requests arrive, or 0 if that link does not exist
+	// untested has the links whose only global IPv6 addresses have not passed duplicate address detection. MASQUERADE
+	// would give a new flow there the address of another link, for good.
+	untested map[int]bool
 }
 
 func newExitFinder(ingress string) (*exitFinder, error) {
 	f := &exitFinder{}
 	err := retryInterruptedDump(func() (err error) {
-		_, f.linkNames, err = linkList()
+		if _, f.linkNames, err = linkList(); err != nil {
+			return err
+		}
+		addresses, err := netlink.AddrList(nil, netlink.FAMILY_V6)
+		f.untested = untestedLinks(addresses)
 		return err
 	})
 	if err != nil {
@@ -81,14 +89,30 @@ func newExitFinder(ingress string) (*exitFinder, error) {
 	return f, nil
 }
 
-// exitsOf returns the devices of the route that the requests of the entry e take, or nil if there is no such route. It
-// uses the connection's mark as the packet mark, which is right if the host's rules restore one from the other.
+// untestedLinks returns the indexes of the links whose global addresses are all tentative.
+func untestedLinks(addresses []netlink.Addr) map[int]bool {
+	untested := map[int]bool{}
+	for _, a := range addresses {
+		if a.Scope == unix.RT_SCOPE_UNIVERSE {
+			others, hasOthers := untested[a.LinkIndex]
+			untested[a.LinkIndex] = a.Flags&unix.IFA_F_TENTATIVE != 0 && (others || !hasOthers)
+		}
+	}
+	return untested
+}
+
+// exitsOf returns the devices of the route that the requests of the entry e take. It returns nil if there is no such
+// route, or if one of its devices has no usable address yet. It uses the connection's mark as the packet mark, which is
+// right if the host's rules restore one from the other.
 func (f *exitFinder) exitsOf(e datapath.ConntrackEntry) (exits []string) {
 	if f.ingress == 0 {
 		return nil
 	}
-	add := func(index []byte) {
-		if name, ok := f.linkNames[int(binary.NativeEndian.Uint32(index))]; ok {
+	isTooEarly := false
+	add := func(rawIndex []byte) {
+		index := int(binary.NativeEndian.Uint32(rawIndex))
+		isTooEarly = isTooEarly || (e.ReplySrc.Addr().Is6() && f.untested[index])
+		if name, ok := f.linkNames[index]; ok {
 			exits = append(exits, name)
 		}
 	}
@@ -99,12 +123,18 @@ func (f *exitFinder) exitsOf(e datapath.ConntrackEntry) (exits []string) {
 			add(index)
 		}
 		for hops := attribute(attrs, unix.RTA_MULTIPATH); len(hops) >= unix.SizeofRtNexthop; {
-			add(hops[4:]) // struct rtnexthop has its length, flags and weight, and then the link's index
+			// struct rtnexthop has its length, flags and weight, and then the link's index.
+			if hops[2]&unix.RTNH_F_DEAD == 0 {
+				add(hops[4:])
+			}
 			length := max(int(binary.NativeEndian.Uint16(hops)), unix.SizeofRtNexthop)
 			hops = hops[min((length+3)&^3, len(hops)):]
 		}
 		return nil
 	})
+	if isTooEarly {
+		return nil
+	}
 	return exits
 }
 

@@ -5,6 +5,7 @@ package linux
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"time"
 
 	"github.com/vishvananda/netlink"
@@ -117,6 +118,8 @@ func (h *Host) postUpdates(
 	w *linkTracker, addrs chan netlink.AddrUpdate, links chan netlink.LinkUpdate, cancelCh chan struct{},
 ) {
 	defer close(cancelCh)
+	tentative := map[netip.Prefix]bool{} // the addresses that are in duplicate address detection
+	stopped := map[int]bool{}            // the links that have lost their carrier, by index
 	for {
 		select {
 		case <-h.quit:
@@ -134,6 +137,12 @@ func (h *Host) postUpdates(
 			if givesSubnet(address) && !u.NewAddr { // The kernel does not report the IPv4 routes that go with it.
 				h.routesChanged(ctscan.Everything())
 			}
+			if u.NewAddr && u.Flags&unix.IFA_F_TENTATIVE != 0 && address.Addr().IsGlobalUnicast() {
+				tentative[address] = true
+			} else if tentative[address] { // flows can now get this address
+				delete(tentative, address)
+				h.routesChanged(ctscan.Everything())
+			}
 		case u, ok := <-links:
 			if !ok {
 				h.resubscribe(w)
@@ -141,8 +150,13 @@ func (h *Host) postUpdates(
 			}
 			hadSubnet := w.hasSubnet(u.Attrs().Index)
 			hasStopped := u.Header.Type == unix.RTM_DELLINK || u.Attrs().RawFlags&unix.IFF_RUNNING == 0
-			if hasStopped && w.hasGlobalAddress(u.Attrs().Index) {
+			// The kernel reports no route if it only skips the routes of a link without a carrier, or uses them again.
+			if (hasStopped || stopped[u.Attrs().Index]) && w.hasGlobalAddress(u.Attrs().Index) {
 				h.routesChanged(ctscan.Everything())
+			}
+			delete(stopped, u.Attrs().Index)
+			if hasStopped && u.Header.Type != unix.RTM_DELLINK {
+				stopped[u.Attrs().Index] = true
 			}
 			w.onLink(u.Attrs(), u.Header.Type != unix.RTM_DELLINK)
 			if hadSubnet { // The kernel does not report the IPv4 routes that it deletes when a link goes down.

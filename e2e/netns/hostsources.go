@@ -61,8 +61,8 @@ func (l *egressSources) findExit(m *machine, from podFamily, dst netip.Addr) exi
 	var links []struct {
 		Name      string `json:"ifname"`
 		Addresses []struct {
-			Local    netip.Addr
-			Protocol string
+			Local     netip.Addr
+			PrefixLen int
 		} `json:"addr_info"`
 	}
 	// Without a route, the command fails, and the connection sends no frame.
@@ -79,7 +79,9 @@ func (l *egressSources) findExit(m *machine, from podFamily, dst netip.Addr) exi
 	}
 	for _, link := range links {
 		for _, a := range link.Addresses {
-			if a.Local.Is6() != dst.Is6() || !a.Local.IsGlobalUnicast() || a.Protocol == ofAgent {
+			// The agent adds an Egress IP as a single address. ip does not show who has added an address.
+			isOfAgent := a.PrefixLen == a.Local.BitLen() && l.isEgressIP(a.Local)
+			if a.Local.Is6() != dst.Is6() || !a.Local.IsGlobalUnicast() || isOfAgent {
 				continue
 			}
 			exit.all = append(exit.all, a.Local)
@@ -89,6 +91,18 @@ func (l *egressSources) findExit(m *machine, from podFamily, dst netip.Addr) exi
 		}
 	}
 	return exit
+}
+
+// isEgressIP reports whether some Pod may leave with the Egress IP a.
+func (l *egressSources) isEgressIP(a netip.Addr) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, sources := range l.allowed {
+		if sources[a] {
+			return true
+		}
+	}
+	return false
 }
 
 // addCardAddress records that the second card of the named node has the address a.
