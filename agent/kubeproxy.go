@@ -10,12 +10,13 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/boundary"
 	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
+	"towtank/internal/agent/serviceproxy"
 	"towtank/internal/datapath/ctscan"
 	"towtank/internal/datapath/kubeproxy"
 )
@@ -30,7 +31,12 @@ const (
 	// pollsPerSearch is the number of polls from one search for leftovers to the next. The agent removes leftovers
 	// only if two searches in a row find some, and no poll in between finds kube-proxy. So kube-proxy can restart.
 	pollsPerSearch = 6
+	// quietPolls is the number of polls that are skipped after a search, if the next search is unlikely to differ.
+	quietPolls = 11
 )
+
+// apiService is the key of the API server's Service.
+const apiService = "default/kubernetes"
 
 // errKubeProxyRuns ends a removal that a starting kube-proxy has interrupted.
 var errKubeProxyRuns = errors.New("kube-proxy runs")
@@ -41,8 +47,13 @@ type kubeProxyCleaner struct {
 	host kubeproxy.Host
 
 	wasRunning  bool // the last poll found kube-proxy
+	hasEverRun  bool // some poll has found kube-proxy
 	absentPolls int  // the number of polls since one found kube-proxy
+	pollsToSkip int  // a Pod of kube-proxy ends this pause
 	foundBefore bool // the last search found leftovers, and no poll has found kube-proxy since
+	hasRemoved  bool // active rules were removed, and no poll has found kube-proxy since
+	hasFlushed  bool // the flows were flushed, and neither kube-proxy nor its leftovers have been found since
+	hasWarned   bool // an Event says why the current leftovers stay
 	removing    bool
 	failures    int // the number of searches or removals in a row that have failed
 }
@@ -58,6 +69,12 @@ func (l *Loop) startKubeProxyCleaner() {
 
 // poll looks for kube-proxy, and searches for its leftovers if a search is due. It ends with a call of endPoll.
 func (c *kubeProxyCleaner) poll() {
+	if c.pollsToSkip > 0 && c.findPod() == "" && !c.loop.turns.Stopped() {
+		c.pollsToSkip--
+		c.absentPolls++
+		c.endPoll(nil)
+		return
+	}
 	c.checkAbsent(func(err error) {
 		if err != nil {
 			c.endPoll(err)
@@ -88,7 +105,7 @@ func (c *kubeProxyCleaner) endPoll(err error) {
 		if !c.wasRunning {
 			l.env.Log.Info("Keeping the rules of kube-proxy", "reason", err)
 		}
-		*c = kubeProxyCleaner{loop: l, host: c.host, wasRunning: true}
+		*c = kubeProxyCleaner{loop: l, host: c.host, wasRunning: true, hasEverRun: true}
 	case err != nil:
 		l.env.Log.Error(err, "Failed to remove the rules of kube-proxy; will retry")
 		c.failures++
@@ -114,12 +131,9 @@ func (c *kubeProxyCleaner) checkAbsent(done func(error)) {
 		if c.loop.turns.Stopped() {
 			return
 		}
-		pods := c.loop.env.Pods
-		for _, key := range slices.Sorted(maps.Keys(pods)) {
-			if isKubeProxy(pods[key]) {
-				done(fmt.Errorf("%w in the Pod %s", errKubeProxyRuns, key))
-				return
-			}
+		if key := c.findPod(); key != "" {
+			done(fmt.Errorf("%w in the Pod %s", errKubeProxyRuns, key))
+			return
 		}
 		if listens {
 			err = fmt.Errorf("%w, or another program listens on port %d or %d", errKubeProxyRuns,
@@ -129,35 +143,104 @@ func (c *kubeProxyCleaner) checkAbsent(done func(error)) {
 	})
 }
 
-// isKubeProxy reports whether the Pod runs kube-proxy, or is about to. Only a Pod in the node's network namespace can.
-func isKubeProxy(pod *corev1.Pod) bool {
-	const name = "kube-proxy"
-	hasEnded := pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
-	isNamed := pod.Namespace == metav1.NamespaceSystem && (pod.Name == name || strings.HasPrefix(pod.Name, name+"-"))
-	isLabelled := pod.Labels["k8s-app"] == name || pod.Labels["component"] == name
-	return pod.Spec.HostNetwork && !hasEnded && (isNamed || isLabelled)
+// findPod returns the key of a Pod of kube-proxy on the node, or "".
+func (c *kubeProxyCleaner) findPod() string {
+	pods := c.loop.env.Pods
+	for _, key := range slices.Sorted(maps.Keys(pods)) {
+		if serviceproxy.IsKubeProxy(pods[key]) {
+			return key
+		}
+	}
+	return ""
 }
 
 // handleLeftovers receives the result of a search, and starts the removal if the previous search found leftovers too.
 func (c *kubeProxyCleaner) handleLeftovers(found *kubeproxy.Leftovers, err error) {
-	switch {
-	case err != nil:
+	if err != nil {
 		c.endPoll(err)
-	case len(found.Parts) == 0:
-		c.foundBefore = false
-		c.failures = 0
-		c.endPoll(nil)
+		return
+	}
+	if len(found.Parts) == 0 {
+		c.handleCleanNode(found)
+		return
+	}
+	c.hasFlushed = false
+	switch {
+	case c.hasRemoved && found.IsActive:
+		c.keep("they came back after their removal, so kube-proxy seems to run; stop it, and restart the agent")
 	case !c.foundBefore:
 		c.foundBefore = true
 		c.endPoll(nil)
+	case c.leavesAPIServiceToKubeProxy():
+		c.keep("the setting skipServices leaves the Service " + apiService + " to them")
 	default:
-		c.remove(found)
+		c.removeIfInContact(found)
 	}
+}
+
+// handleCleanNode ends a search that has found nothing. It flushes kube-proxy's flows once, because they outlive rules
+// that somebody else has removed, for example with "kube-proxy --cleanup".
+func (c *kubeProxyCleaner) handleCleanNode(nothing *kubeproxy.Leftovers) {
+	c.foundBefore = false
+	c.hasWarned = false
+	finish := func() {
+		c.failures = 0
+		if c.hasFlushed && !c.hasEverRun && !c.hasRemoved {
+			c.pollsToSkip = quietPolls
+		}
+		c.endPoll(nil)
+	}
+	mayRestart := c.absentPolls <= pollsPerSearch
+	if c.hasFlushed || mayRestart || !c.loop.Ready() {
+		finish()
+		return
+	}
+	c.removing = true
+	c.flush(nothing, func(flows int) {
+		if flows > 0 {
+			c.loop.env.Log.Info("Flushed the flows of kube-proxy", "flushedFlows", flows)
+		}
+		finish()
+	})
+}
+
+// keep ends a search whose leftovers must stay, and records the reason once.
+func (c *kubeProxyCleaner) keep(reason string) {
+	if !c.hasWarned {
+		c.hasWarned = true
+		c.loop.env.Log.Info("Keeping the rules of kube-proxy", "reason", reason)
+		c.record(corev1.EventTypeWarning, "KubeProxyRulesRemain", "Keeping the rules of kube-proxy: "+reason+".")
+	}
+	c.pollsToSkip = quietPolls
+	c.endPoll(nil)
+}
+
+// leavesAPIServiceToKubeProxy reports whether only kube-proxy's rules lead to the ClusterIP of the API server. Without
+// them, the agent and a returning kube-proxy might never reach the API server again.
+func (c *kubeProxyCleaner) leavesAPIServiceToKubeProxy() bool {
+	env := c.loop.env
+	svc := env.Services[apiService]
+	return svc != nil && serviceproxy.Decide(env.Cfg, svc).Proxy == serviceproxy.KubeProxy
+}
+
+// removeIfInContact starts the removal if the API server answers. Otherwise the agent may have missed a new Pod of
+// kube-proxy, so the wait starts again.
+func (c *kubeProxyCleaner) removeIfInContact(found *kubeproxy.Leftovers) {
+	l := c.loop
+	c.removing = true
+	l.seams.Cluster.Get(boundary.KindNode, "", l.env.Cfg.NodeName, func(_ runtime.Object, err error) {
+		if err != nil {
+			l.env.Log.Info("Keeping the rules of kube-proxy until the API server answers", "reason", err)
+			c.foundBefore = false
+			c.endPoll(nil)
+			return
+		}
+		c.remove(found)
+	})
 }
 
 // remove runs the three phases of a removal; see package kubeproxy.
 func (c *kubeProxyCleaner) remove(found *kubeproxy.Leftovers) {
-	c.removing = true
 	c.runSteps(found.Disable, func() {
 		c.flush(found, func(flows int) {
 			c.runSteps(found.Delete, func() {
@@ -165,6 +248,7 @@ func (c *kubeProxyCleaner) remove(found *kubeproxy.Leftovers) {
 				c.loop.env.Log.Info("Removed the rules of kube-proxy", "removed", parts, "flushedFlows", flows)
 				c.record(corev1.EventTypeNormal, "KubeProxyRulesRemoved",
 					fmt.Sprintf("Removed what kube-proxy had left: %s. Flushed %d UDP and SCTP flows.", parts, flows))
+				c.hasRemoved = c.hasRemoved || found.IsActive
 				c.foundBefore = false
 				c.failures = 0
 				c.endPoll(nil)
@@ -220,6 +304,7 @@ func (c *kubeProxyCleaner) flush(found *kubeproxy.Leftovers, next func(flows int
 			return
 		}
 		if flows == 0 {
+			c.hasFlushed = true
 			next(0)
 			return
 		}
@@ -228,6 +313,7 @@ func (c *kubeProxyCleaner) flush(found *kubeproxy.Leftovers, next func(flows int
 				c.endPoll(err)
 				return
 			}
+			c.hasFlushed = true
 			next(flows)
 		})
 	})
@@ -243,7 +329,9 @@ func (c *kubeProxyCleaner) mustFlush(e datapath.ConntrackEntry, found *kubeproxy
 	// kube-proxy may have deleted the rules of a flow without flushing it, so the agent's own frontends count too.
 	env := c.loop.env
 	dst := e.OrigDst.Addr()
-	isClusterIP := slices.ContainsFunc(env.Cfg.ServiceCIDRs, func(p netip.Prefix) bool { return p.Contains(dst) })
+	// On a node without leftovers, a ClusterIP that the agent does not serve belongs to another proxy.
+	isClusterIP := len(found.Parts) > 0 &&
+		slices.ContainsFunc(env.Cfg.ServiceCIDRs, func(p netip.Prefix) bool { return p.Contains(dst) })
 	isServed := env.Store.Wanted(datapath.DestinationKey(pipeline.ServiceZone(dst.Is6()), e)) != nil
 	return found.HasFrontend(e) || isClusterIP || isServed
 }

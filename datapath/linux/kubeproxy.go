@@ -4,6 +4,7 @@ package linux
 
 import (
 	"bufio"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
@@ -116,16 +117,39 @@ func findKubeProxy() (*kubeproxy.Leftovers, error) {
 // readBothBackends sets state.IPTables. kube-proxy's image chooses between iptables-legacy and iptables-nft by itself,
 // so its rules may be in the backend that the agent does not use.
 func readBothBackends(state *kubeproxy.State) error {
+	state.IPTables = nil
 	for _, f := range families() {
 		for _, program := range iptablesBackends(f) {
-			text, _, err := saveText(f, program)
+			text, unreadable, err := saveText(f, program)
 			if err != nil {
 				return err
 			}
-			state.IPTables = append(state.IPTables, kubeproxy.SavedRules{Program: program, Text: text})
+			saved := kubeproxy.SavedRules{Program: program, Text: text}
+			for at := range unreadable {
+				jumps, err := listJumps(f, at)
+				if err != nil {
+					return err
+				}
+				saved.Jumps = append(saved.Jumps, jumps...)
+			}
+			state.IPTables = append(state.IPTables, saved)
 		}
 	}
 	return nil
+}
+
+// listJumps reads over netlink the rules of a chain that lead to other chains.
+func listJumps(f host.Family, at chainRef) (jumps []kubeproxy.Jump, err error) {
+	rules, err := nftList(f, unix.NFT_MSG_GETRULE, at.attributes()...)
+	for _, r := range rules {
+		_, target, _ := readJump(r[unix.NFTA_RULE_EXPRESSIONS])
+		if handle := r[unix.NFTA_RULE_HANDLE]; target != "" && len(handle) == 8 {
+			jumps = append(jumps, kubeproxy.Jump{
+				Table: at.table, Chain: at.chain, Handle: binary.BigEndian.Uint64(handle), Target: target,
+			})
+		}
+	}
+	return jumps, err
 }
 
 // iptablesBackends returns the agent's iptables program for the family f, and the program of the other backend if that
@@ -174,23 +198,36 @@ func readKubeProxyTables(state *kubeproxy.State) error {
 
 // readIPVSMode sets the fields of state that describe ipsets, virtual servers and kube-proxy's link.
 func readIPVSMode(state *kubeproxy.State) (err error) {
-	if state.IPSets, err = runCommand("", "ipset", "save"); err != nil {
+	if state.IPSets, err = saveKubeProxySets(); err != nil {
 		return err
 	}
 	if state.VirtualServers, err = virtualServers(); err != nil {
 		return err
 	}
-	link, err := netlink.LinkByName(kubeproxy.Device)
+	_, err = netlink.LinkByName(kubeproxy.Device)
 	if errors.As(err, &netlink.LinkNotFoundError{}) {
 		return nil
 	}
-	if err != nil {
-		return err
-	}
-	state.HasDevice = true
-	addresses, err := netlink.AddrList(link, netlink.FAMILY_ALL)
-	for _, a := range addresses {
-		state.DeviceAddrs = append(state.DeviceAddrs, addrOf(a.IP))
-	}
+	state.HasDevice = err == nil
 	return err
+}
+
+// saveKubeProxySets returns the output of "ipset save" for kube-proxy's sets. It skips others, which may be large.
+func saveKubeProxySets() (string, error) {
+	names, err := runCommand("", "ipset", "list", "-n")
+	if err != nil {
+		return "", err
+	}
+	var saved strings.Builder
+	for name := range strings.FieldsSeq(names) {
+		if !kubeproxy.IsSet(name) {
+			continue
+		}
+		text, err := runCommand("", "ipset", "save", name)
+		if err != nil {
+			return "", err
+		}
+		saved.WriteString(text)
+	}
+	return saved.String(), nil
 }

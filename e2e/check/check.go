@@ -161,7 +161,7 @@ func (c *cluster) check(ctx context.Context, o Options) (*Report, error) {
 	record(state.proxyNameAdvice()...)
 	record(c.egressAdvice(apiCtx, state)...)
 	record(c.firewallAdvice(apiCtx, state, nodes)...)
-	record(state.kubeProxyAdvice(apiCtx, nodes, c.hasKubeProxyRules)...)
+	record(state.kubeProxyAdvice(apiCtx, c.nodesToClean(apiCtx, state, nodes), c.hasKubeProxyRules)...)
 	cancelAPI()
 
 	probes := s.planProbes(clients, nodes, state, o.Outside)

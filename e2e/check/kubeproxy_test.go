@@ -29,5 +29,11 @@ func TestKubeProxyAdvice(t *testing.T) {
 	state.settings.ProxyAll = true
 	g.Expect(advice()).To(ConsistOf(HaveField("To", HavePrefix("kube-proxy has rules on n2;"))))
 	state.settings.RemoveKubeProxyRules = true
-	g.Expect(advice()).To(BeEmpty())
+	g.Expect(advice()).To(ConsistOf(HaveField("To", MatchRegexp("^kube-proxy has rules on n2;.* the agent's log"))))
+
+	proxy := corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system", Name: "kube-proxy-x"},
+		Spec:       corev1.PodSpec{NodeName: "n2", HostNetwork: true},
+	}
+	g.Expect(withoutKubeProxy(state.nodes, []corev1.Pod{proxy})).To(ConsistOf(HaveField("Name", "n1")))
 }

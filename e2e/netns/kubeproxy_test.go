@@ -95,6 +95,11 @@ func removeRealKubeProxy(t *testing.T, program, variant string) {
 	// The kubelet shares KUBE-FIREWALL with kube-proxy. 7580 is the node port, as IPVS prints it.
 	leftover := MatchRegexp(`[ :]KUBE-([^F]|FO)|\nKUBE-|table ip6? kube-proxy|kube-ipvs0|:7580 `)
 	g.Expect(state()).To(leftover)
+	if variant == "iptables" {
+		// An agent that overlooks kube-proxy removes the rules within this time. If kube-proxy writes them again
+		// between two looks, the agent keeps them from then on, and the wait for their removal fails.
+		g.Consistently(state, time.Minute, time.Second).Should(ContainSubstring("-A KUBE-NODEPORTS"))
+	}
 	proxy.Kill()
 	g.Eventually(state).ShouldNot(leftover)
 

@@ -12,12 +12,7 @@ import (
 func (p privateNetns) KubeProxyState() (state kubeproxy.State) {
 	const prefix = "KUBE-"
 	n := p.ns
-	if link := n.links[kubeproxy.Device]; link != nil {
-		state.HasDevice = true
-		for _, a := range link.Addresses() {
-			state.DeviceAddrs = append(state.DeviceAddrs, a.Addr())
-		}
-	}
+	state.HasDevice = n.links[kubeproxy.Device] != nil
 	found := false
 	for name := range n.sets {
 		found = found || strings.HasPrefix(name, prefix)

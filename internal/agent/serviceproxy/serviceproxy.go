@@ -5,8 +5,10 @@ package serviceproxy
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"towtank/agent/config"
 )
@@ -73,4 +75,14 @@ func (d Decision) String() string {
 		return fmt.Sprintf("is served by no proxy (label %s)", corev1.IsHeadlessService)
 	}
 	return "is served by the agents"
+}
+
+// IsKubeProxy reports whether the Pod runs kube-proxy, or is about to. Only a Pod in the node's network namespace can.
+// Outside kube-system, the labels also appear on Pods that only collect kube-proxy's metrics.
+func IsKubeProxy(pod *corev1.Pod) bool {
+	const name = "kube-proxy"
+	hasEnded := pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
+	isNamed := pod.Name == name || strings.HasPrefix(pod.Name, name+"-")
+	isLabelled := pod.Labels["k8s-app"] == name || pod.Labels["component"] == name
+	return pod.Namespace == metav1.NamespaceSystem && pod.Spec.HostNetwork && !hasEnded && (isNamed || isLabelled)
 }

@@ -2,6 +2,7 @@ package kubeproxy
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 
 	"towtank/datapath/host"
@@ -11,6 +12,15 @@ import (
 type SavedRules struct {
 	Program string
 	Text    string
+	// Jumps has the jumps in the built-in chains that Program cannot read, because they have native nftables rules.
+	Jumps []Jump
+}
+
+// Jump is an nftables rule that leads from Chain to the chain Target.
+type Jump struct {
+	Table, Chain string
+	Handle       uint64
+	Target       string
 }
 
 // Other programs, such as portmap, may jump to markChain. postroutingChain masquerades the packets with that mark.
@@ -101,7 +111,23 @@ func (l *Leftovers) addIPTables(saved SavedRules) (setsInUse []string) {
 	for _, t := range tables {
 		setsInUse = append(setsInUse, l.addTable(saved.Program, t)...)
 	}
+	for _, jump := range saved.Jumps {
+		l.addJump(saved.Program, jump)
+	}
 	return setsInUse
+}
+
+// addJump adds a jump that only nft can delete, if it leads to kube-proxy. The chains that masquerade stay in use,
+// because the rules that may need them cannot be read.
+func (l *Leftovers) addJump(program string, j Jump) {
+	if !IsChain(j.Target) || j.Target == markChain || j.Target == postroutingChain {
+		return
+	}
+	family, _, _ := strings.Cut(program, "tables")
+	command := []string{"nft", "delete", "rule", family, j.Table, j.Chain, "handle", strconv.FormatUint(j.Handle, 10)}
+	l.IsActive = true
+	l.addPart(program + " rules")
+	l.Disable = append(l.Disable, Step{Command: command})
 }
 
 // addTable adds the leftovers in one iptables table. It returns the ipsets that the remaining rules use.
@@ -123,6 +149,7 @@ func (l *Leftovers) addTable(program string, t *table) (setsInUse []string) {
 			l.addRuleFrontend(t.name, r)
 		case isLeftover(r.target()) && slices.Contains(builtin, r.chain):
 			disable = append(disable, "-D "+r.chain+" "+r.text)
+			l.IsActive = l.IsActive || (r.target() != markChain && r.target() != postroutingChain)
 			l.addRuleFrontend(t.name, r)
 		default:
 			isPinned[r.target()] = true

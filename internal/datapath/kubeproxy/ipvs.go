@@ -1,7 +1,6 @@
 package kubeproxy
 
 import (
-	"net/netip"
 	"regexp"
 	"slices"
 	"strings"
@@ -18,33 +17,43 @@ var (
 	frontendMember = regexp.MustCompile(`^([^,]+),(\w+):(\d+)$`)
 )
 
+// IsSet reports whether kube-proxy creates an ipset with this name.
+func IsSet(name string) bool { return setName.MatchString(name) }
+
+// setEntry is a frontend in one of kube-proxy's ipsets. A node port has no address, so only its set has a family.
+type setEntry struct {
+	Frontend
+	is6 bool
+}
+
 // addIPVS adds the virtual servers, the link and the ipsets of the IPVS mode. The sets in setsInUse stay, and so do the
-// virtual servers of other programs, such as keepalived.
+// virtual servers that no set of kube-proxy lists. kube-vip or keepalived may have one at the address of a Service.
 func (l *Leftovers) addIPVS(state State, setsInUse []string) {
+	isListed := map[setEntry]bool{}
 	for line := range strings.Lines(state.IPSets) {
 		words := strings.Fields(line)
-		if len(words) < 3 || !setName.MatchString(words[1]) {
+		if len(words) < 3 || !IsSet(words[1]) {
 			continue
 		}
 		switch {
 		case words[0] == "add":
-			l.addSetFrontend(words[1], words[2])
+			if f, ok := setFrontend(words[1], words[2]); ok {
+				l.frontends[f] = true
+				isListed[setEntry{f, f.Addr.Is6() || strings.HasPrefix(words[1], "KUBE-6-")}] = true
+			}
 		case !slices.Contains(setsInUse, words[1]):
 			l.addPart("ipsets")
 			l.Delete = append(l.Delete, Step{Command: []string{"ipset", "destroy", words[1]}})
 		}
 	}
-	isOnDevice := map[netip.Addr]bool{}
-	for _, addr := range state.DeviceAddrs {
-		isOnDevice[addr] = true
-	}
 	var servers []Frontend
 	for _, server := range state.VirtualServers {
-		if isOnDevice[server.Addr] || l.covers(server) {
+		nodePort := Frontend{Proto: server.Proto, Port: server.Port}
+		if is6 := server.Addr.Is6(); isListed[setEntry{server, is6}] || isListed[setEntry{nodePort, is6}] {
 			servers = append(servers, server)
-			l.frontends[server] = true
 		}
 	}
+	l.IsActive = l.IsActive || len(servers) > 0 || state.HasDevice
 	if len(servers) > 0 {
 		l.addPart("IPVS virtual servers")
 		l.Disable = append(l.Disable, Step{VirtualServers: servers})
@@ -56,13 +65,15 @@ func (l *Leftovers) addIPVS(state State, setsInUse []string) {
 	}
 }
 
-// addSetFrontend records the frontend that a member of one of kube-proxy's ipsets stands for.
-func (l *Leftovers) addSetFrontend(set, member string) {
+// setFrontend returns the frontend that a member of one of kube-proxy's ipsets stands for, if any.
+func setFrontend(set, member string) (f Frontend, ok bool) {
 	if m := frontendMember.FindStringSubmatch(member); m != nil {
-		l.addFrontend(m[2], m[1], m[3])
-	} else if setName.FindStringSubmatch(set)[1] == "NODE-PORT" {
-		// The member is a port, and the set's name ends in the protocol.
-		proto := set[strings.LastIndexByte(set, '-')+1:]
-		l.addFrontend(strings.ToLower(proto), "", member)
+		return parseFrontend(m[2], m[1], m[3])
 	}
+	if setName.FindStringSubmatch(set)[1] != "NODE-PORT" {
+		return Frontend{}, false
+	}
+	// The member is a port, and the set's name ends in the protocol.
+	proto := set[strings.LastIndexByte(set, '-')+1:]
+	return parseFrontend(strings.ToLower(proto), "", member)
 }

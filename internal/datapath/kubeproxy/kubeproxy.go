@@ -39,13 +39,12 @@ type Host interface {
 type State struct {
 	// IPTables has an element for each IP family and each backend in use.
 	IPTables []SavedRules
-	// IPSets is the output of "ipset save".
+	// IPSets is the output of "ipset save", at least for the sets that IsSet accepts.
 	IPSets string
 	// NFTables has the tables that are named NFTableName.
 	NFTables []NFTable
-	// HasDevice is set if the link Device exists. DeviceAddrs has its addresses.
-	HasDevice   bool
-	DeviceAddrs []netip.Addr
+	// HasDevice is set if the link Device exists.
+	HasDevice bool
 	// VirtualServers has all virtual servers of IPVS.
 	VirtualServers []Frontend
 }
@@ -78,6 +77,9 @@ func (s Step) String() string {
 type Leftovers struct {
 	// Parts names the leftovers for a reader, such as "iptables rules". It is empty if there are none.
 	Parts []string
+	// IsActive is set if packets can reach the rules for Services. It is not set for what a removal may find later,
+	// such as the chains that portmap no longer needs.
+	IsActive bool
 	// Disable and Delete have the steps before and after the flush of conntrack, in order.
 	Disable, Delete []Step
 
@@ -100,12 +102,8 @@ func Find(state State) *Leftovers {
 
 // HasFrontend reports whether the leftovers name the original destination of the conntrack entry e as a frontend.
 func (l *Leftovers) HasFrontend(e datapath.ConntrackEntry) bool {
-	return l.covers(Frontend{Proto: e.Proto, Addr: e.OrigDst.Addr(), Port: e.OrigDst.Port()})
-}
-
-// covers reports whether the leftovers name f, or a node port with its protocol and port.
-func (l *Leftovers) covers(f Frontend) bool {
-	return l.frontends[f] || l.frontends[Frontend{Proto: f.Proto, Port: f.Port}]
+	nodePort := Frontend{Proto: e.Proto, Port: e.OrigDst.Port()}
+	return l.frontends[nodePort] || l.frontends[Frontend{Proto: e.Proto, Addr: e.OrigDst.Addr(), Port: nodePort.Port}]
 }
 
 func (l *Leftovers) addPart(name string) {
@@ -120,9 +118,14 @@ var protocols = map[string]uint8{"tcp": 6, "udp": 17, "sctp": 132}
 // addFrontend records a frontend from the texts of its protocol, address and port. The address is "" for a node port.
 // Texts that describe no frontend are ignored.
 func (l *Leftovers) addFrontend(proto, address, port string) {
+	if f, ok := parseFrontend(proto, address, port); ok {
+		l.frontends[f] = true
+	}
+}
+
+func parseFrontend(proto, address, port string) (f Frontend, ok bool) {
 	number, portErr := strconv.ParseUint(port, 10, 16)
 	addr, addrErr := netip.ParseAddr(address)
-	if protocols[proto] != 0 && portErr == nil && (address == "" || addrErr == nil) {
-		l.frontends[Frontend{Proto: protocols[proto], Addr: addr, Port: uint16(number)}] = true
-	}
+	ok = protocols[proto] != 0 && portErr == nil && (address == "" || addrErr == nil)
+	return Frontend{Proto: protocols[proto], Addr: addr, Port: uint16(number)}, ok
 }

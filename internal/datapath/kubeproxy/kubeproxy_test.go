@@ -22,7 +22,9 @@ func udpTo(address string) datapath.ConntrackEntry {
 	return datapath.ConntrackEntry{Proto: 17, OrigDst: netip.MustParseAddrPort(address)}
 }
 
-func withRules(text string) State { return State{IPTables: []SavedRules{{"iptables", text}}} }
+func withRules(text string) State {
+	return State{IPTables: []SavedRules{{Program: "iptables", Text: text}}}
+}
 
 func TestChainsOfOtherProgramsStay(t *testing.T) {
 	g := NewWithT(t)
@@ -95,18 +97,24 @@ func TestVirtualServersOfOtherProgramsStay(t *testing.T) {
 	ofKubeProxy := []Frontend{
 		{6, addr("10.96.0.1"), 443}, {17, addr("fd00:18::11"), 30053}, {132, addr("172.18.0.11"), 30009},
 	}
-	found := Find(State{
-		IPSets: "create KUBE-6-NODE-PORT-UDP bitmap:port range 0-65535\nadd KUBE-6-NODE-PORT-UDP 30053\n" +
-			"create KUBE-NODE-PORT-SCTP-HASH hash:ip,port\nadd KUBE-NODE-PORT-SCTP-HASH 172.18.0.11,sctp:30009\n",
-		HasDevice:      true,
-		DeviceAddrs:    []netip.Addr{addr("10.96.0.1")},
-		VirtualServers: append([]Frontend{{6, addr("172.18.0.11"), 6443}}, ofKubeProxy...),
-	})
+	ofOthers := []Frontend{
+		{6, addr("172.18.0.11"), 6443},
+		{6, addr("10.96.0.1"), 6443},     // the address of a Service
+		{17, addr("172.18.0.11"), 30053}, // a node port of the other family
+		{6, addr("192.0.2.1"), 30080},    // a node port of the iptables mode
+	}
+	state := withRules("*nat\n-A KUBE-NODEPORTS -p tcp -m tcp --dport 30080 -j KUBE-EXT-A\n")
+	state.IPSets = "create KUBE-6-NODE-PORT-UDP bitmap:port range 0-65535\nadd KUBE-6-NODE-PORT-UDP 30053\n" +
+		"create KUBE-NODE-PORT-SCTP-HASH hash:ip,port\nadd KUBE-NODE-PORT-SCTP-HASH 172.18.0.11,sctp:30009\n" +
+		"create KUBE-CLUSTER-IP hash:ip,port\nadd KUBE-CLUSTER-IP 10.96.0.1,tcp:443\n"
+	state.HasDevice = true
+	state.VirtualServers = append(ofOthers, ofKubeProxy...)
+	found := Find(state)
 	g.Expect(found.Disable).To(Equal([]Step{
 		{VirtualServers: ofKubeProxy}, {Command: []string{"ip", "link", "del", "kube-ipvs0"}},
 	}))
 	g.Expect(inputOf(found.Delete)).To(Equal(
-		"ipset destroy KUBE-6-NODE-PORT-UDP\nipset destroy KUBE-NODE-PORT-SCTP-HASH\n"))
+		"ipset destroy KUBE-6-NODE-PORT-UDP\nipset destroy KUBE-NODE-PORT-SCTP-HASH\nipset destroy KUBE-CLUSTER-IP\n"))
 }
 
 func TestFrontendsOfNFTables(t *testing.T) {
@@ -118,4 +126,14 @@ func TestFrontendsOfNFTables(t *testing.T) {
 	g.Expect(found.HasFrontend(udpTo("[2001:db8::1]:53"))).To(BeTrue())
 	g.Expect(found.HasFrontend(udpTo("[fd00:18::11]:30053"))).To(BeTrue())
 	g.Expect(found.HasFrontend(udpTo("[fd00:18::11]:53"))).To(BeFalse())
+}
+
+// These chains become leftovers when portmap's last rule goes. That must not look like a kube-proxy that has returned.
+func TestChainsThatMasqueradeAreNotActive(t *testing.T) {
+	g := NewWithT(t)
+	const masquerade = "*nat\n:KUBE-MARK-MASQ - [0:0]\n:KUBE-POSTROUTING - [0:0]\n-A POSTROUTING -j KUBE-POSTROUTING\n"
+	found := Find(withRules(masquerade))
+	g.Expect(found.Parts).NotTo(BeEmpty())
+	g.Expect(found.IsActive).To(BeFalse())
+	g.Expect(Find(withRules(masquerade + "-A OUTPUT -j KUBE-SERVICES\n")).IsActive).To(BeTrue())
 }

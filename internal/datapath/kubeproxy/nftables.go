@@ -20,6 +20,7 @@ func (l *Leftovers) addNFTable(t NFTable) {
 	for _, m := range mapKey.FindAllStringSubmatch(t.Text, -1) {
 		l.addFrontend(m[2], m[1], m[3])
 	}
+	l.IsActive = true
 	l.addPart("the nftables table " + t.Family + " " + NFTableName)
 	// Flushing a table removes its rules, and keeps the elements of its maps.
 	l.Disable = append(l.Disable, Step{Command: []string{"nft", "flush", "table", t.Family, NFTableName}})

@@ -80,7 +80,8 @@ func (c *Checker) mayRemoveKubeProxy(n *sim.Node) bool {
 		}
 	}
 	isProxy := func(pod *corev1.Pod) bool {
-		return pod.Spec.HostNetwork && pod.Labels["k8s-app"] == "kube-proxy" && pod.Status.Phase == corev1.PodRunning
+		isLabelled := pod.Namespace == "kube-system" && pod.Labels["k8s-app"] == "kube-proxy"
+		return pod.Spec.HostNetwork && isLabelled && pod.Status.Phase == corev1.PodRunning
 	}
 	return !slices.ContainsFunc(slices.Collect(maps.Values(n.Told().Pods)), isProxy)
 }
