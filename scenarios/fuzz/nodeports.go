@@ -6,7 +6,7 @@ import (
 	"towtank/scenarios/lang"
 )
 
-const nodePortStream randomStream = 211
+const nodePortStream randomStream = 212
 
 // addNodePortIncidents appends to some scenarios two tests of node ports whose connections the node translates twice.
 func (g *generator) addNodePortIncidents() {

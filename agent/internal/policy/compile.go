@@ -79,23 +79,25 @@ func (e *enforcer) compile(name string) *rule.Policy {
 				r.Networks = append(r.Networks, e.extraNodeDestinations(nodes)...)
 			}
 		}
-		if r.Verdict == rule.Deny && len(r.Nodes) > 0 && !e.View.Synced(boundary.KindEgress, boundary.KindService) {
-			r.Networks = append(r.Networks, e.formerNodeDestinations(name+"/"+r.Name)...)
-		}
 	}
 	return p
 }
 
-// formerNodeDestinations returns the single addresses that the previous agent's flows for the named rule matched as
-// destinations, except those of Pods. They include the Egress and Service IPs of the rule's nodes, which are unknown
-// until the Egresses and Services have synced.
-func (e *enforcer) formerNodeDestinations(ruleName string) (list []netip.Prefix) {
-	for _, a := range e.FormerRuleDestinations.Get(hashOfRule(ruleName, hashBitsOf(e.View.Cfg.Thresholds))) {
+// withFormerNodeDestinations returns the rule r, whose conjunction ID is id. If r denies nodes, it must cover their
+// Egress and Service IPs. Until these are known, the result also has the single addresses that the previous agent's
+// flows matched for the rule, except those of Pods.
+func (e *enforcer) withFormerNodeDestinations(r *rule.Rule, id uint32) *rule.Rule {
+	if r.Verdict != rule.Deny || len(r.Nodes) == 0 || e.View.Synced(boundary.KindEgress, boundary.KindService) {
+		return r
+	}
+	extended := *r
+	extended.Networks = slices.Clone(r.Networks)
+	for _, a := range e.FormerRuleDestinations.Get(id) {
 		if e.View.NodeOfPods(a) == "" && e.View.NodeOfPooled(a) == "" {
-			list = append(list, hostPrefix(a))
+			extended.Networks = append(extended.Networks, hostPrefix(a))
 		}
 	}
-	return list
+	return &extended
 }
 
 // selectNodes returns the names of the Nodes that a selector matches, sorted.

@@ -32,7 +32,7 @@ const (
 func newRuleIDs(g *reads.Graph, policies *reads.Table[string, *rule.Policy], t config.Thresholds) *ruleIDs {
 	ids := &ruleIDs{
 		overflow: reads.NewTable[string, uint32](g),
-		bits:     hashBitsOf(t), perHash: cmp.Or(t.RulesPerHash, rulesPerHash),
+		bits:     cmp.Or(t.RuleHashBits, hashBits), perHash: cmp.Or(t.RulesPerHash, rulesPerHash),
 	}
 	addRuleNames := func(name string, p *rule.Policy, add func(uint32, string)) {
 		for _, r := range p.Rules {
@@ -66,16 +66,8 @@ func (ids *ruleIDs) of(name string) uint32 {
 	return ids.overflow.Get(name)
 }
 
-func (ids *ruleIDs) hashOf(name string) uint32 { return hashOfRule(name, ids.bits) }
-
-func hashBitsOf(t config.Thresholds) int { return cmp.Or(t.RuleHashBits, hashBits) }
-
-// hashOfRule returns the upper bits of the named rule's ID. Only the given number of them is used.
-func hashOfRule(name string, bits int) uint32 {
+func (ids *ruleIDs) hashOf(name string) uint32 {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(name))
-	return (h.Sum32()>>hashBits ^ h.Sum32()) & (1<<bits - 1)
+	return (h.Sum32()>>hashBits ^ h.Sum32()) & (1<<ids.bits - 1)
 }
-
-// hashInID returns the hash of a rule's name, which its ID contains.
-func hashInID(id uint32) uint32 { return id >> 8 }

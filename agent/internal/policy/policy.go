@@ -109,7 +109,7 @@ func Restore(env *tables.Env, dump []datapath.Object) {
 	for _, o := range dump {
 		a, ids := pipeline.RulesOfDestination(o)
 		for _, id := range ids {
-			destinations[hashInID(id)] = append(destinations[hashInID(id)], a)
+			destinations[id] = append(destinations[id], a)
 		}
 	}
 	reads.Replace(state.Of(env).FormerRuleDestinations, destinations)

@@ -66,7 +66,8 @@ func (e *enforcer) deriveRules() {
 		var list []*numberedRule
 		if p := e.compiled.Get(name); p != nil {
 			for i := range p.Rules {
-				list = append(list, &numberedRule{&p.Rules[i], name, ids.of(name + "/" + p.Rules[i].Name)})
+				id := ids.of(name + "/" + p.Rules[i].Name)
+				list = append(list, &numberedRule{e.withFormerNodeDestinations(&p.Rules[i], id), name, id})
 			}
 		}
 		policies.Put(name, list, len(list) > 0)

@@ -58,7 +58,7 @@ type State struct {
 	FormerNodePortAddresses reads.Mutable[netip.Addr, bool]
 	FormerPooled            reads.Mutable[netip.Addr, netip.Addr]
 	// policies restores FormerRuleDestinations. It has the single addresses that each egress rule matched as its peers,
-	// by the hash of the rule's name.
+	// by the rule's conjunction ID.
 	FormerRuleDestinations reads.Mutable[uint32, []netip.Addr]
 
 	// Refusals has the error with which the node rejected a unit or an effect, until the node has accepted it. A unit

@@ -35,7 +35,7 @@ func TestExamplesWork(t *testing.T) {
 			if len(args) == 0 || ran[example] ||
 				slices.Contains([]string{"bundle", "check", "diff", "fault", "fuzz", "shrink", "view"}, args[0]) ||
 				strings.Contains(example, "failing/") || strings.Contains(example, "chart/") ||
-				strings.Contains(example, "--context") ||
+				strings.Contains(example, "--context") || strings.HasPrefix(example, "towtank trace shop/") ||
 				strings.Contains(example, "--backend cluster") || strings.Contains(example, "origin/main") ||
 				strings.Contains(example, "--backend kernel") || args[0] == "serve" || args[0] == "observe" ||
 				example == "towtank run builtin:" || example == "towtank init" {

@@ -72,6 +72,8 @@ var exempt = slices.Concat(
 	exemptIn("Node", "status.conditions[].type", "It is the name of a condition, and cannot change."),
 	exemptIn("Egress", "metadata.annotations[kubectl.kubernetes.io/last-applied-configuration]",
 		"It only tells the controller whether it may replace an address. The change of that address has a row."),
+	exemptIn("Pod", "metadata.labels[component]",
+		"It only marks a Pod of kube-proxy, whose rules then stay. The seeds create and delete such Pods."),
 	exemptIn("Service", "metadata.labels[k8s-app]",
 		"It marks the cluster's resolver in kube-system, and affects only the answers of DNS that the agent trusts."),
 )

@@ -23,6 +23,7 @@ func TestMembershipKeepsEveryField(t *testing.T) {
 		Claims:        []boundary.Claim{{IP: netip.MustParseAddr("172.18.0.50")}},
 		WithoutClaims: true, Isolated: true, Unattended: []string{"n3"},
 		WithoutGrades: true, Silent: []string{"n2"}, Forwarding: []string{"n3"}, Unreachable: []string{"n4"},
+		Switchless: []string{"n3"}, Left: []string{"n5"},
 	}
 	for field, value := range reflect.ValueOf(want).Fields() {
 		isState := field.Name != "Missed" // Missed reports a one-time event
