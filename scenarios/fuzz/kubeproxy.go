@@ -11,7 +11,7 @@ import (
 	"towtank/sim"
 )
 
-const kubeProxyStream randomStream = 211
+const kubeProxyStream randomStream = 213
 
 // addKubeProxyRemoval may append a sequence in which kube-proxy serves a UDP node port, and is then removed. It must be
 // called after the options are final.
