@@ -17,7 +17,7 @@ type kubeProxySeam struct{ p *proc }
 // Listens treats a running Program named kube-proxy as a listener, because a Program opens no sockets.
 func (k kubeProxySeam) Listens(done func(bool, error)) {
 	n := k.p.node
-	listens := n.process != nil && !n.process.dead && n.world.program.Name == "kube-proxy"
+	listens := privateNode{n}.ProgramName() == "kube-proxy"
 	for _, port := range []uint16{kubeproxy.MetricsPort, kubeproxy.HealthPort} {
 		listens = listens || n.ns.Listens(netip.AddrPortFrom(netip.Addr{}, port), packet.ProtoTCP)
 	}

@@ -52,6 +52,14 @@ func (n *Node) Process() *Process {
 // Stop ends the process. The Program starts again with the node's agent.
 func (p *Process) Stop() { p.end() }
 
+// ProgramName returns the name of the Program that runs on the node, or "" if none does.
+func (p privateNode) ProgramName() string {
+	if p.node.process == nil || p.node.process.dead {
+		return ""
+	}
+	return p.node.world.program.Name
+}
+
 // Options returns the options of the cluster.
 func (p *Process) Options() Options { return p.Node.world.opts }
 

@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"towtank/internal/lib/private"
 	"towtank/sim"
 	"towtank/sim/packet"
 )
@@ -71,7 +72,10 @@ func (c *Checker) noteKubeProxy(n *sim.Node) {
 // has no kube-proxy beside it.
 func (c *Checker) mayRemoveKubeProxy(n *sim.Node) bool {
 	o := c.world.Options()
-	if !o.RemoveKubeProxyRules || o.NoProxyAll || o.ServiceProxyName != "" || n.Process() != nil {
+	if !o.RemoveKubeProxyRules || o.NoProxyAll || o.ServiceProxyName != "" {
+		return false
+	}
+	if private.Of(n).ProgramName() == "kube-proxy" {
 		return false
 	}
 	for _, port := range []uint16{10249, 10256} {
