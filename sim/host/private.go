@@ -18,7 +18,8 @@ type privateNetns struct{ ns *Netns }
 
 // ForeignRoutes returns the routes to dst that other software has made eligible: for each of its policy rules up to
 // maxPriority, the best route in the rule's table. A rule counts whatever mark, source or link it asks for, so a packet
-// need not take any of these routes. The result does not depend on the rules and routes of the agent.
+// need not take any of these routes. The list ends with the first route whose rule asks for none of them. The result
+// does not depend on the rules and routes of the agent.
 func (p privateNetns) ForeignRoutes(dst netip.Addr, maxPriority uint32) (routes []host.Route) {
 	st := p.ns.ip[famIndex(dst)]
 	for _, rule := range st.rules {

@@ -28,7 +28,9 @@ func TestForeignRoutes(t *testing.T) {
 		return fmt.Sprint(list)
 	}
 	want(t, "up to 116", gateways("192.0.2.1", 116), "[10.0.0.4]")
-	want(t, "with a rule for the address", gateways("192.0.2.5", 116), "[10.0.0.5 10.0.0.4]")
-	want(t, "up to the main table", gateways("192.0.2.1", 32766), "[10.0.0.4 10.0.0.3 10.0.0.2]")
+	want(t, "with a rule for the address", gateways("192.0.2.5", 116), "[10.0.0.5]")
+	want(t, "up to a rule for all packets", gateways("192.0.2.1", 32766), "[10.0.0.4 10.0.0.3]")
 	want(t, "another address", gateways("198.51.100.1", 32766), "[]")
+	w.exec(n, "ip route del 192.0.2.0/24 via 10.0.0.3 table 3")
+	want(t, "up to the main table", gateways("192.0.2.1", 32766), "[10.0.0.4 10.0.0.2]")
 }
