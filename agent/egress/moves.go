@@ -102,7 +102,7 @@ func (o *owners) fetchFromLastHolder(ip netip.Addr) {
 	case from == o.Cfg.NodeName:
 		from = "" // This node has rebooted.
 	}
-	if o.contactWith(from) == ownership.Gone && o.isShuttingDown(from) {
+	if o.contactWith(from) == ownership.Gone && (o.isShuttingDown(from) || o.isOutOfService(from)) {
 		from = "" // It still counts as a member, but its agent has stopped.
 	}
 	if !isOnNode || o.IsAlive(from) {
