@@ -16,6 +16,17 @@ type netnsPart = private.Part[privateNetns]
 // privateNetns has the methods of a Netns that are not for users.
 type privateNetns struct{ ns *Netns }
 
+// AgentLinks returns the names of the links to which the agent has assigned the address ip.
+func (p privateNetns) AgentLinks(ip netip.Addr) (links []string) {
+	for _, a := range p.ns.addrsByIP[ip] {
+		if a.Proto == host.ProtoTowtank {
+			links = append(links, a.link.name)
+		}
+	}
+	slices.Sort(links)
+	return links
+}
+
 // ForeignRoutes returns the routes to dst that other software has made eligible: for each of its policy rules up to
 // maxPriority, the best route in the rule's table. A rule counts whatever mark, source or link it asks for, so a packet
 // need not take any of these routes. The list ends with the first route whose rule asks for none of them. The result

@@ -4,7 +4,6 @@ import (
 	"net/netip"
 	"slices"
 
-	"towtank/datapath"
 	"towtank/datapath/host"
 	"towtank/internal/lib/private"
 	"towtank/internal/sim/underlay"
@@ -52,16 +51,7 @@ func BelongsOnSecondCard(n *sim.Node, ip netip.Addr) bool {
 }
 
 // AgentLinks returns the devices of node n to which its agent has assigned the address ip.
-func AgentLinks(n *sim.Node, ip netip.Addr) (links []string) {
-	for _, o := range slices.DeleteFunc(n.Netns().Dump(), isNoAddress) {
-		if a := o.(host.Address); a.Prefix.Addr() == ip {
-			links = append(links, a.Link)
-		}
-	}
-	return links
-}
-
-func isNoAddress(o datapath.Object) bool { return o.Kind() != datapath.KindAddress }
+func AgentLinks(n *sim.Node, ip netip.Addr) []string { return private.Of(n.Netns()).AgentLinks(ip) }
 
 // FiltersOn reports whether the named link of node n would drop packets from source if the agent had changed nothing.
 // That is so if the link has a strict rp_filter, and the host's own routes to source use another card.

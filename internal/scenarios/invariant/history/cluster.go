@@ -9,13 +9,10 @@ package history
 
 import (
 	"net/netip"
-	"slices"
 	"time"
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/datapath"
-	"towtank/datapath/host"
 	"towtank/internal/agent/settings"
 	"towtank/internal/lib/modes"
 	"towtank/internal/scenarios/invariant"
@@ -197,9 +194,4 @@ func (c *Cluster) GroupsKept() bool {
 
 // AgentConfigured reports whether node n has the address a, and the node's agent has configured it. It returns false
 // for an address that other software has added.
-func AgentConfigured(n *sim.Node, a netip.Addr) bool {
-	return n.Netns().HasAddress(a) && slices.ContainsFunc(n.Netns().Dump(), func(o datapath.Object) bool {
-		address, ok := o.(host.Address)
-		return ok && address.Prefix.Addr() == a
-	})
-}
+func AgentConfigured(n *sim.Node, a netip.Addr) bool { return len(AgentLinks(n, a)) > 0 }

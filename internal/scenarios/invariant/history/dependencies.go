@@ -41,9 +41,11 @@ type lacks struct {
 	lostWays  []Way
 	// routedWays has the ways for which the node has had a default route.
 	routedWays []Way
-	// offlineChangedAt and waysChangedAt are the times of the last changes of isOffline and lostWays.
-	offlineChangedAt, waysChangedAt time.Duration
-	probationEndsAt                 time.Duration
+	// regainedAt has the time at which each way last left lostWays.
+	regainedAt map[Way]time.Duration
+	// offlineChangedAt is the time of the last change of isOffline.
+	offlineChangedAt time.Duration
+	probationEndsAt  time.Duration
 }
 
 // recordLacks records, for each node, whether it has lost or regained the API server, a link or a router since the last
@@ -73,11 +75,22 @@ func (c *Cluster) recordLacks() {
 			record.offlineChangedAt = now
 		}
 		if !slices.Equal(lost, record.lostWays) {
-			record.lostWays = lost
-			record.waysChangedAt = now
+			record.setLostWays(lost, now)
 			c.faults.changedAt = now
 		}
 	}
+}
+
+func (l *lacks) setLostWays(lost []Way, now time.Duration) {
+	if l.regainedAt == nil {
+		l.regainedAt = map[Way]time.Duration{}
+	}
+	for _, way := range l.lostWays {
+		if !slices.Contains(lost, way) {
+			l.regainedAt[way] = now
+		}
+	}
+	l.lostWays = lost
 }
 
 // mayHaveLost is like HasLost, but is also true if a default route has disappeared. Only an agent that has seen the
@@ -159,7 +172,9 @@ func (c *Cluster) MayGiveWay(n *sim.Node) bool {
 	return slices.ContainsFunc(c.World.Nodes(), func(o *sim.Node) bool {
 		other := &c.faultsOf(o).lacks
 		hasAPI := isLongOffline && !other.isOffline && isSettled(other.offlineChangedAt)
-		hasWay := len(own.lostWays) > 0 && !slices.Equal(own.lostWays, other.lostWays) && isSettled(other.waysChangedAt)
+		hasWay := slices.ContainsFunc(own.lostWays, func(way Way) bool {
+			return !slices.Contains(other.lostWays, way) && isSettled(other.regainedAt[way])
+		})
 		return o.Up() && (hasAPI || hasWay)
 	})
 }
