@@ -16,8 +16,8 @@ import (
 const lifecycleProfile = "lifecycle"
 
 // addLifecycleEvents ends some scenarios with cluster lifecycle events: nodes join, leave and change, the API server is
-// restored, a Namespace is deleted, or conntrack fills up. The objects of earlier rounds still exist. No steps follow,
-// so the generator does not track which of those objects survive.
+// restored, a Namespace is deleted, or conntrack fills up. The objects of earlier rounds still exist. No later step uses
+// them, so the generator does not track which of them survive.
 func (g *generator) addLifecycleEvents() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(lifecycleStream)<<32))
 	always := g.cfg.Profile == lifecycleProfile
@@ -242,6 +242,7 @@ func (l *lifecycleEpisode) restore() {
 func (l *lifecycleEpisode) terminateNamespace() {
 	const name = "closing"
 	l.add("namespace %s team=x", name)
+	cleanupSteps := l.cleanupSteps
 	l.tempObject("Service", name+"/slow", "", "spec: {selector: {app: victim}, ports: [{port: 80, targetPort: 8080}]}")
 	l.tempObject("Deployment", name+"/slow", "", fmt.Sprintf(`spec:
   replicas: 2
@@ -249,6 +250,7 @@ func (l *lifecycleEpisode) terminateNamespace() {
   template:
     metadata: {labels: {app: victim}, annotations: {towtank/stop-after: %s}}
     spec: {containers: [{name: main, image: main, ports: [{containerPort: 8080}]}]}`, pick(l.generator, "5s", "20s")))
+	l.cleanupSteps = cleanupSteps // The objects are deleted with their Namespace.
 	l.settle()
 	l.withLaggingNode("", func() { l.add("namespace-terminate %s", name) })
 }
