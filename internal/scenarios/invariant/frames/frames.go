@@ -107,7 +107,8 @@ type sourceUse struct {
 // belongs is unknown.
 func (c *Checker) badPlainSource(n *sim.Node, p *packet.Packet) (why string, ok bool) {
 	isPodSource := c.cluster.PodNetwork(p.Src) != nil
-	if !isPodSource && n.Netns().HasAddress(p.Src) {
+	// When an Egress begins to share the address of a Service, the node may still hold it by a proxy neighbour entry.
+	if !isPodSource && (n.Netns().HasAddress(p.Src) || n.Netns().Holds(p.Src)) {
 		return "", true
 	}
 	e, known := c.world.Exchange(p)
