@@ -2,13 +2,16 @@ package agent
 
 import (
 	"errors"
+	"math/bits"
+	"net/netip"
 	"slices"
 	"time"
 
 	"towtank/agent/boundary"
 	"towtank/agent/internal/state"
-	"towtank/agent/pipeline"
 	"towtank/datapath"
+	"towtank/datapath/host"
+	of "towtank/datapath/openflow"
 	"towtank/internal/agent/unit"
 	"towtank/internal/datapath/ctscan"
 )
@@ -75,7 +78,7 @@ func (l *Loop) requestConntrackAudit(op datapath.Op) {
 	isNode := func(name string) bool { return unit.KindOf(name) == unit.Node.Kind }
 	isPoolRoute := func(name string) bool { return unit.KindOf(name) == unit.PodIP.Kind }
 	addDestination := func() bool {
-		network, ok := pipeline.DestinationOf(objectOf(op))
+		network, ok := destinationOf(objectOf(op))
 		if ok {
 			a.scope.onHost.Add(network)
 			a.scope.inSwitch.Add(network)
@@ -239,4 +242,29 @@ func (l *Loop) endConntrackAudit(began time.Time, err error) {
 		l.endQuarantine(conntrackAuditName)
 	}
 	l.turns.Wake()
+}
+
+// destinationOf returns the network for which the flow, route or ipset entry o decides the way. It returns false for
+// any other object. Of the objects for another node, only these have an influence on
+// pipeline.Node.HasStaleSource.
+func destinationOf(o datapath.Object) (netip.Prefix, bool) {
+	switch o := o.(type) {
+	case host.Route:
+		return o.Dst, true
+	case host.IPSetEntry:
+		if a, err := netip.ParseAddr(o.Element); err == nil {
+			return netip.PrefixFrom(a, a.BitLen()), true
+		}
+		network, err := netip.ParsePrefix(o.Element)
+		return network, err == nil
+	case *of.Flow:
+		length := func(m of.FieldMatch) int { return bits.OnesCount64(m.Mask.Hi) + bits.OnesCount64(m.Mask.Lo) }
+		if m := o.Match().Get(of.IPDst); !m.Mask.IsZero() {
+			return netip.PrefixFrom(m.Value.Addr4(), length(m)), true
+		}
+		if m := o.Match().Get(of.IPv6Dst); !m.Mask.IsZero() {
+			return netip.PrefixFrom(m.Value.Addr6(), length(m)), true
+		}
+	}
+	return netip.Prefix{}, false
 }

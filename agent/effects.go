@@ -9,6 +9,7 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/conntrack"
 	"towtank/internal/datapath/ctscan"
+	"towtank/internal/lib/private"
 )
 
 // runEffects starts the one-time actions (effects) in ops. An effect is a conntrack flush on the switch or the host, or
@@ -85,7 +86,8 @@ func (l *Loop) flush(ops []datapath.Op, flush func([]datapath.Tuple, func(error)
 		return
 	}
 	seen := map[datapath.Tuple]bool{}
-	l.seams.ScanConntrack(ctscan.Request{Zones: zones, Scope: ctscan.Everything()}, func(b ctscan.Batch) {
+	request := ctscan.Request{Zones: zones, Scope: ctscan.Everything()}
+	private.Of(&l.seams).ScanConntrack(request, func(b ctscan.Batch) {
 		for _, t := range datapath.Contradicting(ops, b.Entries, l.env.Store.Wanted) {
 			if !seen[t] {
 				seen[t] = true

@@ -19,6 +19,7 @@ import (
 	"towtank/internal/agent/serviceproxy"
 	"towtank/internal/datapath/ctscan"
 	"towtank/internal/datapath/kubeproxy"
+	"towtank/internal/lib/private"
 )
 
 // With the setting removeKubeProxyRules, the agent removes what a stopped kube-proxy has left on the node. These
@@ -61,8 +62,9 @@ type kubeProxyCleaner struct {
 // startKubeProxyCleaner starts the polls, if the agent replaces kube-proxy and may remove its rules.
 func (l *Loop) startKubeProxyCleaner() {
 	cfg := l.env.Cfg
-	if cfg.RemoveKubeProxyRules && cfg.ProxyAll && cfg.ServiceProxyName == "" && l.seams.KubeProxy != nil {
-		l.kubeProxy = kubeProxyCleaner{loop: l, host: l.seams.KubeProxy}
+	host := private.Of(&l.seams).KubeProxy
+	if cfg.RemoveKubeProxyRules && cfg.ProxyAll && cfg.ServiceProxyName == "" && host != nil {
+		l.kubeProxy = kubeProxyCleaner{loop: l, host: host}
 		l.kubeProxy.poll()
 	}
 }
@@ -298,7 +300,7 @@ func (c *kubeProxyCleaner) flush(found *kubeproxy.Leftovers, next func(flows int
 		}
 	}
 	request := ctscan.Request{Zones: []uint16{ctscan.HostZone}, Scope: ctscan.Everything()}
-	l.seams.ScanConntrack(request, collect, func(err error) {
+	private.Of(&l.seams).ScanConntrack(request, collect, func(err error) {
 		if err != nil {
 			c.endPoll(err)
 			return

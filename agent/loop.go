@@ -21,9 +21,11 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/openflow"
 	"towtank/internal/agent/flowcache"
+	"towtank/internal/agent/routerprobe"
 	"towtank/internal/agent/unit"
 	"towtank/internal/datapath/ctscan"
 	"towtank/internal/datapath/kubeproxy"
+	"towtank/internal/lib/private"
 )
 
 // Seams holds the interfaces and callbacks through which the agent reaches the outside world.
@@ -68,15 +70,24 @@ type Seams struct {
 	// Claim, if set, sends claims and releases to all members, including this one. Without it, the agent places
 	// addresses as it does among agents of earlier releases, and learns their holders from the statuses in the API.
 	Claim func([]boundary.Claim)
+	// Flows, if set, is shared by the agents of a simulated cluster, to save memory.
+	Flows *flowcache.Cache
+
+	//lint:ignore U1000 private.Of uses it
+	seamsPart
+}
+
+type seamsPart = private.Part[privateSeams]
+
+// privateSeams has the fields of Seams that only Towtank's own packages can set, with private.Of.
+type privateSeams struct {
 	// WatchRouter, if set, probes the routers of pool addresses for the setting releaseUnhealthy.
-	WatchRouter boundary.RouterWatcher
+	WatchRouter routerprobe.Watcher
 	// KubeProxy, if set, finds and removes the leftovers of kube-proxy for the setting removeKubeProxyRules.
 	KubeProxy kubeproxy.Host
 	// ScanConntrack, if set, is used instead of the methods DumpConntrack of Switch and Host. Only with it does the
 	// agent learn by which device a flow leaves the node.
 	ScanConntrack ctscan.Scanner
-	// Flows, if set, is shared by the agents of a simulated cluster, to save memory.
-	Flows *flowcache.Cache
 }
 
 // Loop is the agent's state machine. It turns events into writes to the node and to the API server. It is not safe for
@@ -147,8 +158,8 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 	if cfg.HasPolicies() && seams.WatchPeers == nil {
 		return nil, fmt.Errorf("networkPolicy %s needs the seam WatchPeers", cfg.NetworkPolicy)
 	}
-	if seams.ScanConntrack == nil {
-		seams.ScanConntrack = ctscan.FromDumps(seams.Switch, seams.Host)
+	if private.Of(&seams).ScanConntrack == nil {
+		private.Of(&seams).ScanConntrack = ctscan.FromDumps(seams.Switch, seams.Host)
 	}
 	l := &Loop{
 		seams:          seams,
@@ -184,7 +195,7 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 	l.state, l.notices = state.Of(l.env), announce.NewSender(l.env)
 	l.state.Flows = seams.Flows
 	l.state.Claim = seams.Claim
-	l.state.WatchRouter = seams.WatchRouter
+	l.state.WatchRouter = private.Of(&seams).WatchRouter
 	l.connectPeerWatches()
 	if seams.SendHandover != nil && seams.Connections != nil && seams.PacketOut != nil && seams.Random != nil {
 		l.state.Handover = &state.HandoverSeams{KernelConnections: seams.Connections, Send: seams.SendHandover,

@@ -8,6 +8,7 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/openflow"
 	"towtank/internal/agent/unit"
+	"towtank/internal/lib/private"
 )
 
 // releaseOrphans allows the Store to delete orphans: the flows, routes and other objects on the node that the agent
@@ -28,7 +29,7 @@ func (l *Loop) releaseOrphans() {
 
 	store := l.env.Store
 	isOnNode := func(k datapath.Key) bool { return store.Known(k) != nil }
-	owners := pipeline.Of(l.env.Tables).Owners(store.Unowned(), isOnNode)
+	owners := private.Of(pipeline.Of(l.env.Tables)).Owners(store.Unowned(), isOnNode)
 	isUnwanted := func(o datapath.Object) bool { return !owners.Of(o).Overlaps(unrendered) }
 	if n := l.reassignOrphans(store.OrphansWhere(isUnwanted)) + store.ReleaseOrphans(isUnwanted); n > 0 {
 		l.stats.Orphans += uint64(n)

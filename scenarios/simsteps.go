@@ -49,7 +49,9 @@ var simulatorSteps = NewSteps(
 	}),
 
 	Does(func(s simulator, t lang.Agent) error { return s.AgentOp(s.node(t.Node.Name), t.Op) }),
-	Does(func(s simulator, t lang.Protocol) error { return s.RestartAtLevel(s.node(t.Node.Name), t.Level) }),
+	Does(func(s simulator, t lang.Protocol) error {
+		return private.Of(s.World).RestartAtLevel(s.node(t.Node.Name), t.Level)
+	}),
 	Does(func(s simulator, t lang.Encryption) error { return s.SetEncryption(s.node(t.Node.Name), t.Mode) }),
 	Does(func(s simulator, t lang.NodeSetting) error {
 		private.Of(s.node(t.Node.Name)).SwitchSetting(t.Name, t.State == "on")

@@ -220,11 +220,12 @@ func Kinds() []kube.Kind {
 // operations reveal state that the running agent has lost or confused.
 //
 // The result is empty if no agent has run, or while the agent is handing an IP address over to another node.
-func (n *Node) DryRestart() ([]datapath.Op, error) { return n.DryRestartWithLateWatch("") }
+func (n *Node) DryRestart() ([]datapath.Op, error) { return privateNode{n}.DryRestartWithLateWatch("") }
 
 // DryRestartWithLateWatch is like DryRestart, but the watch of the given kind, such as "Egress", syncs only after the
 // new agent has done all that it can do without that watch.
-func (n *Node) DryRestartWithLateWatch(kind string) ([]datapath.Op, error) {
+func (p privateNode) DryRestartWithLateWatch(kind string) ([]datapath.Op, error) {
+	n := p.node
 	if n.agent == nil || n.agent.loop == nil {
 		return nil, nil
 	}

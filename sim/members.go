@@ -97,7 +97,8 @@ type olderAgent struct {
 
 // RestartAtLevel restarts the agent of node n, or starts it, with an older protocol level: "2", "3" or "4". The agent
 // and its peers then follow the rules that the release with this level requires. The next restart ends that.
-func (w *World) RestartAtLevel(n *Node, level string) error {
+func (p privateWorld) RestartAtLevel(n *Node, level string) error {
+	w := p.world
 	if !slices.Contains(membership.OlderLevels, membership.Level(level)) {
 		return fmt.Errorf("protocol level %q: want one of %v", level, membership.OlderLevels)
 	}

@@ -98,14 +98,18 @@ func (w *World) startAgent(n *Node) {
 	n.tuneConntrack()
 	p := newProc(n, w.agentKinds())
 	cfg := n.config()
-	loop, err := agent.New(cfg, agent.Seams{
+	seams := agent.Seams{
 		Switch: switchSeam{p}, Host: hostSeam{p}, Cluster: clusterSeam{p}, IPAM: ipamSeam{p}, Members: membersSeam{p},
 		Clock: clockSeam{p}, WatchPeers: p.watchPeers, PacketOut: p.packetOut, Random: p.sequenceNumber,
 		Post: func(f func()) { p.post("turn", f) }, Log: n.logger(), Decision: w.decisionHook(),
 		SetReadiness: membersSeam{p}.setReadiness, SendHandover: p.sendHandover, Connections: connectionsSeam{p},
-		Rejoin: membersSeam{p}.rejoin, Claim: membersSeam{p}.claim, Flows: &w.flows, KubeProxy: kubeProxySeam{p},
-		WatchPeersIn: p.namespaceWatchSeam(), WatchRouter: p.watchRouter, ScanConntrack: p.scanConntrack,
-	})
+		Rejoin: membersSeam{p}.rejoin, Claim: membersSeam{p}.claim, Flows: &w.flows,
+		WatchPeersIn: p.namespaceWatchSeam(),
+	}
+	private.Of(&seams).KubeProxy = kubeProxySeam{p}
+	private.Of(&seams).WatchRouter = p.watchRouter
+	private.Of(&seams).ScanConntrack = p.scanConntrack
+	loop, err := agent.New(cfg, seams)
 	if err != nil {
 		w.reportProblem(fmt.Sprintf("agent of %s: %v", n.name, err))
 		return

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
+	"towtank/internal/agent/routerprobe"
 	"towtank/internal/lib/private"
 	"towtank/internal/sim/underlay"
 )
@@ -13,21 +14,21 @@ import (
 // This file models an agent's probes of its routers. It sends no frames and runs no periodic timer. Instead, it reports
 // a change of the network after the longest time that real probes would need to notice it.
 
-// routerWatch is one running boundary.RouterWatcher of an agent.
+// routerWatch is one running routerprobe.Watcher of an agent.
 type routerWatch struct {
 	proc     *proc
-	hop      boundary.NextHop
+	hop      routerprobe.NextHop
 	interval time.Duration
-	report   func(boundary.RouterState)
+	report   func(routerprobe.Result)
 	// reported is the last result that the agent has received. It is valid once hasReported is set.
-	reported    boundary.RouterState
+	reported    routerprobe.Result
 	hasReported bool
 	// probe is the timer until the next result, or nil while the last result is true.
 	probe boundary.Timer
 }
 
-// watchRouter implements boundary.RouterWatcher.
-func (p *proc) watchRouter(hop boundary.NextHop, interval time.Duration, report func(boundary.RouterState)) func() {
+// watchRouter implements routerprobe.Watcher.
+func (p *proc) watchRouter(hop routerprobe.NextHop, interval time.Duration, report func(routerprobe.Result)) func() {
 	r := &routerWatch{proc: p, hop: hop, interval: interval, report: report}
 	p.routerWatches = append(p.routerWatches, r)
 	r.schedule(0, boundary.Work)
@@ -39,12 +40,12 @@ func (p *proc) watchRouter(hop boundary.NextHop, interval time.Duration, report 
 	}
 }
 
-func (r *routerWatch) state() boundary.RouterState { return private.Of(r.proc.node).RouterState(r.hop) }
+func (r *routerWatch) state() routerprobe.Result { return private.Of(r.proc.node).RouterState(r.hop) }
 
 // schedule starts a probe after the given delay.
 func (r *routerWatch) schedule(delay time.Duration, class boundary.TimerClass) {
-	if r.state() == boundary.RouterSilent {
-		delay += boundary.RouterTimeout
+	if r.state() == routerprobe.Silent {
+		delay += routerprobe.Timeout
 	}
 	r.probe = clockSeam{r.proc}.AfterFunc(delay, class, func() {
 		r.probe = nil
@@ -71,28 +72,28 @@ func (w *World) checkRouters() {
 }
 
 // RouterState returns the result that a probe of the routers of hop would have on the node now.
-func (p privateNode) RouterState(hop boundary.NextHop) boundary.RouterState {
-	hops := []boundary.NextHop{hop}
+func (p privateNode) RouterState(hop routerprobe.NextHop) routerprobe.Result {
+	hops := []routerprobe.NextHop{hop}
 	if hop.Router.IsUnspecified() {
 		hops = p.node.defaultHops(hop)
 	}
 	switch {
 	case len(hops) == 0:
-		return boundary.RouterAbsent
-	case slices.ContainsFunc(hops, func(h boundary.NextHop) bool { return p.Resolves(h.Link, 0, h.Router) }):
-		return boundary.RouterReplies
+		return routerprobe.Absent
+	case slices.ContainsFunc(hops, func(h routerprobe.NextHop) bool { return p.Resolves(h.Link, 0, h.Router) }):
+		return routerprobe.Replies
 	}
-	return boundary.RouterSilent
+	return routerprobe.Silent
 }
 
 // defaultHops returns the next hops of the default routes that apply to hop, whose Router is unspecified.
-func (n *Node) defaultHops(hop boundary.NextHop) []boundary.NextHop {
-	var all, onLink []boundary.NextHop
+func (n *Node) defaultHops(hop routerprobe.NextHop) []routerprobe.NextHop {
+	var all, onLink []routerprobe.NextHop
 	for _, route := range private.Of(n.ns).MainRoutes(netip.PrefixFrom(hop.Router, 0)) {
 		if !route.Via.IsValid() {
 			continue
 		}
-		next := boundary.NextHop{Link: route.Dev, Router: route.Via}
+		next := routerprobe.NextHop{Link: route.Dev, Router: route.Via}
 		all = append(all, next)
 		if route.Dev == hop.Link {
 			onLink = append(onLink, next)

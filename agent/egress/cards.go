@@ -10,6 +10,7 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/datapath/host"
+	"towtank/internal/datapath/cards"
 )
 
 // With the setting assignBySubnet, a pool address lives on its card: the network device whose subnet contains the
@@ -119,9 +120,9 @@ func (v *view) defaultLink(v6 bool) string {
 
 // filteredCard returns the device on which the packets for the address ip arrive. It returns false if an rp_filter
 // cannot drop them there, because the node's routes lead nowhere else, or because pipeline.SubnetDevice deals with it.
-func (v *view) filteredCard(ip netip.Addr) (pipeline.Card, bool) {
+func (v *view) filteredCard(ip netip.Addr) (cards.Card, bool) {
 	if !v.Cfg.AssignBySubnet || ip.Is6() {
-		return pipeline.Card{}, false
+		return cards.Card{}, false
 	}
 	links := []string{v.Cfg.Uplink}
 	for _, s := range v.networks.Get().Subnets {
@@ -131,7 +132,7 @@ func (v *view) filteredCard(ip netip.Addr) (pipeline.Card, bool) {
 	}
 	hasOneWay := len(links) == 1 && cmp.Or(v.defaultLink(false), v.Cfg.Uplink) == v.Cfg.Uplink
 	if hasOneWay && v.subnetInfo(ip) == nil {
-		return pipeline.Card{}, false
+		return cards.Card{}, false
 	}
-	return pipeline.NumberCard(links, v.attachmentOf(ip).link)
+	return cards.Number(links, v.attachmentOf(ip).link)
 }

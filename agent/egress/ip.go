@@ -11,6 +11,7 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/conntrack"
 	"towtank/internal/agent/unit"
+	"towtank/internal/lib/private"
 )
 
 // allocateIP allocates the resources for an Egress IP that this node is responsible for. The address gets a route table
@@ -117,7 +118,7 @@ func (v *view) renderAddress(l *pipeline.List, ip netip.Addr, subnet *pipeline.S
 		// A Service that changes to NAT keeps its proxy entry until its host rules are installed.
 		p.ProxyAddress(l, ip)
 	default:
-		p.CardAddress(l, ip, cmp.Or(card, v.Cfg.Uplink))
+		private.Of(p).CardAddress(l, ip, cmp.Or(card, v.Cfg.Uplink))
 	}
 	// The userspace datapath ends a tunnel only at an address of the bridge on which the packet arrives.
 	if card != "" && !v.InKernel() && v.Cfg.HasTunnel() && v.isUsedByEgress(ip) {
@@ -132,7 +133,7 @@ func (v *view) renderServiceReplies(l *pipeline.List, ip netip.Addr, mark uint16
 		return
 	}
 	if v.secondCardOf(ip) != "" {
-		v.pipeline().CardService(l, ip, mark, subnet.Link)
+		private.Of(v.pipeline()).CardService(l, ip, mark, subnet.Link)
 	} else {
 		v.pipeline().SubnetService(l, ip, mark, subnet)
 	}
@@ -145,10 +146,10 @@ func (v *view) renderReversePath(l *pipeline.List, ip netip.Addr) {
 		return
 	}
 	if v.isUsedByEgress(ip) {
-		v.pipeline().AcceptEgress(l, card)
+		private.Of(v.pipeline()).AcceptEgress(l, card)
 	}
 	if slices.ContainsFunc(v.placedEgresses.Get(ip), isService) {
-		v.pipeline().AcceptService(l, card, ip)
+		private.Of(v.pipeline()).AcceptService(l, card, ip)
 	}
 }
 

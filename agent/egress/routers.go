@@ -11,6 +11,7 @@ import (
 	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/agent/tables"
+	"towtank/internal/agent/routerprobe"
 )
 
 const (
@@ -58,7 +59,7 @@ type routers struct {
 	reported *reads.Watch[nextHop]
 }
 
-// routerWatch is the running boundary.RouterWatcher of one next hop.
+// routerWatch is the running routerprobe.Watcher of one next hop.
 type routerWatch struct {
 	interval time.Duration
 	stop     func()
@@ -200,12 +201,12 @@ func (r *routers) restart(hop nextHop) {
 	w := r.watches[hop]
 	w.stop()
 	w.isPending = true
-	target := boundary.NextHop{Link: hop.device(), Router: hop.router}
-	w.stop = state.Of(r.env).WatchRouter(target, w.interval, func(result boundary.RouterState) {
+	target := routerprobe.NextHop{Link: hop.device(), Router: hop.router}
+	w.stop = state.Of(r.env).WatchRouter(target, w.interval, func(result routerprobe.Result) {
 		w.isPending = false
 		w.reportedAt = r.env.Clock.Now()
-		w.hasRouter = w.hasRouter || result != boundary.RouterAbsent
-		isLost := w.lacksRoute || (w.hasRouter && result != boundary.RouterReplies)
+		w.hasRouter = w.hasRouter || result != routerprobe.Absent
+		isLost := w.lacksRoute || (w.hasRouter && result != routerprobe.Replies)
 		r.health.observe(dependency{routerDependency, hop}, isLost)
 		r.reported.Changed(hop)
 	})

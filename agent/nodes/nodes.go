@@ -17,6 +17,7 @@ import (
 	"towtank/agent/tables"
 	"towtank/datapath"
 	"towtank/internal/agent/unit"
+	"towtank/internal/lib/private"
 )
 
 // Nodes is the part of the agent that sets up this node and its connectivity to other nodes.
@@ -54,9 +55,10 @@ func New(env *tables.Env) *Nodes {
 // restore reads from a dump of the node on which addresses the previous agent served node ports, and on which
 // nodes it knew Pods with IPPool addresses.
 func restore(env *tables.Env, dump []datapath.Object) {
-	reads.Replace(state.Of(env).FormerPooled, pipeline.PooledPods(dump))
+	node := private.Of(pipeline.Of(env.Tables))
+	reads.Replace(state.Of(env).FormerPooled, node.PooledPods(dump))
 	for _, o := range dump {
-		if a, ok := pipeline.NodePortAddressOf(o); ok {
+		if a, ok := node.NodePortAddressOf(o); ok {
 			state.Of(env).FormerNodePortAddresses.Set(a, true)
 		}
 	}

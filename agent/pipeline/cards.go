@@ -2,10 +2,10 @@ package pipeline
 
 import (
 	"fmt"
-	"hash/fnv"
 	"net/netip"
 
 	"towtank/datapath/host"
+	"towtank/internal/datapath/cards"
 )
 
 // A strict rp_filter drops a packet unless the route back to its source uses the device on which the packet arrived.
@@ -17,45 +17,10 @@ import (
 //
 // The filter stays strict for all other packets. IPv6 has no rp_filter.
 
-// MaxCards is the number of network cards that can have a mark and a table for the reverse lookup.
-const MaxCards = host.LastCardTable - host.FirstCardTable + 1
-
-// Card is a network device of other software that is attached to a subnet. Number is unique on the node, and below
-// MaxCards. The cards use the highest packet marks, which Egress IPs do not get.
-type Card struct {
-	Link   string
-	Number int
-}
-
-// NumberCard returns the card for the named link, which is one of the node's links. It returns false if the link is not
-// among the first MaxCards of them. The first link is the uplink, and has the number 0.
-//
-// Any other number comes from a hash of the link's name, so that a card keeps its mark and table when other devices
-// come and go. Only if two names have the same hash does the later link move on to the next free number.
-func NumberCard(links []string, link string) (Card, bool) {
-	var isTaken [MaxCards]bool
-	for i, name := range links[:min(len(links), MaxCards)] {
-		number := 0
-		if i > 0 {
-			hash := fnv.New32a()
-			_, _ = hash.Write([]byte(name))
-			number = int(hash.Sum32() % MaxCards)
-		}
-		for isTaken[number] {
-			number = (number + 1) % MaxCards
-		}
-		if name == link {
-			return Card{Link: link, Number: number}, true
-		}
-		isTaken[number] = true
-	}
-	return Card{}, false
-}
-
-func (c Card) mark() uint32 { return uint32(MarkMask - c.Number) }
+func markOfCard(c cards.Card) uint32 { return uint32(MarkMask - c.Number) }
 
 // CardAddress adds the pool address ip as an address of the named link.
-func (n *Node) CardAddress(l *List, ip netip.Addr, link string) {
+func (n privateNode) CardAddress(l *List, ip netip.Addr, link string) {
 	// The kernel does not choose a deprecated IPv6 address as a source, so the node's own address remains the default
 	// source on the link (RFC 6724, rule 3 before rule 8).
 	a, err := host.NewAddress(host.Address{Prefix: hostPrefix(ip), Link: link, Deprecated: ip.Is6()})
@@ -64,7 +29,7 @@ func (n *Node) CardAddress(l *List, ip netip.Addr, link string) {
 
 // AcceptEgress lets the IPv4 packets for Egress IPs pass the rp_filter of the card c. These are the replies to Pods,
 // and the tunnel packets of nodes in other subnets, which cannot use the route of ThroughHolder.
-func (n *Node) AcceptEgress(l *List, c Card) {
+func (n privateNode) AcceptEgress(l *List, c cards.Card) {
 	n.acceptOn(l, c, fmt.Sprintf(
 		"-i %s -m connmark ! --mark 0x0/%#x -m conntrack --ctstate RELATED,ESTABLISHED --ctdir REPLY",
 		c.Link, MarkMask))
@@ -75,13 +40,13 @@ func (n *Node) AcceptEgress(l *List, c Card) {
 }
 
 // AcceptService lets the packets for the IPv4 load-balancer address ip pass the rp_filter of the card c.
-func (n *Node) AcceptService(l *List, c Card, ip netip.Addr) {
+func (n privateNode) AcceptService(l *List, c cards.Card, ip netip.Addr) {
 	n.acceptOn(l, c, fmt.Sprintf("-d %s -i %s", hostPrefix(ip), c.Link))
 }
 
 // acceptOn lets the packets that the iptables text match selects pass the rp_filter of the card c.
-func (n *Node) acceptOn(l *List, c Card, match string) {
-	value := fmt.Sprintf("%#x/%#x", c.mark(), MarkMask)
+func (n *Node) acceptOn(l *List, c cards.Card, match string) {
+	value := fmt.Sprintf("%#x/%#x", markOfCard(c), MarkMask)
 	markRule(l, false, bandSave+15, "%s -j MARK --set-xmark %s", match, value)
 	for _, at := range []struct{ builtin, chain string }{{"FORWARD", chainForward}, {"INPUT", chainInput}} {
 		hook(l, host.V4, "mangle", at.builtin, at.chain)
@@ -90,7 +55,7 @@ func (n *Node) acceptOn(l *List, c Card, match string) {
 	}
 	sysctl(l, host.SysctlName("ipv4", c.Link, "src_valid_mark"), "1")
 
-	table := uint32(host.FirstCardTable + c.Number)
+	table := uint32(cards.FirstTable + c.Number)
 	r, err := host.NewRoute(host.Route{Dst: netip.PrefixFrom(netip.IPv4Unspecified(), 0), Dev: c.Link, Table: table})
 	Add(l, r, err)
 	// In the reverse lookup, iif is the device by which the packet will leave. In the lookup of its destination, iif is
@@ -98,7 +63,7 @@ func (n *Node) acceptOn(l *List, c Card, match string) {
 	for _, next := range []string{n.Cfg.ToHost.Name, "lo", n.Cfg.Uplink} {
 		if next != c.Link {
 			lookup, err := host.NewRule(host.Rule{
-				Family: host.V4, Priority: prioritySubnet, IIF: next, FwMark: c.mark(), FwMask: MarkMask, Table: table,
+				Family: host.V4, Priority: prioritySubnet, IIF: next, FwMark: markOfCard(c), FwMask: MarkMask, Table: table,
 			})
 			Add(l, lookup, err)
 		}
@@ -111,13 +76,13 @@ const metricHolder = 2048
 // ThroughHolder adds a route that sends the tunnel packets for the Egress IP ip to the transport address of its holder,
 // which must be in this node's subnet. The packets then stay out of the network of the holder's card, which this node
 // may not reach at all.
-func (n *Node) ThroughHolder(l *List, ip, holder netip.Addr) {
+func (n privateNode) ThroughHolder(l *List, ip, holder netip.Addr) {
 	r, err := host.NewRoute(n.HolderRoute(ip, holder))
 	Add(l, r, err)
 }
 
 // HolderRoute returns the route of ThroughHolder. Its key does not depend on holder.
-func (n *Node) HolderRoute(ip, holder netip.Addr) host.Route {
+func (n privateNode) HolderRoute(ip, holder netip.Addr) host.Route {
 	own, _ := n.Cfg.Transport(ip.Is6())
 	r := host.Route{
 		Dst: hostPrefix(ip), Via: holder, Dev: n.Cfg.Uplink, Src: own, Table: hostTable, Metric: metricHolder,

@@ -1,7 +1,6 @@
 package pipeline
 
 import (
-	"math/bits"
 	"net/netip"
 	"slices"
 
@@ -62,7 +61,7 @@ func (n *Node) HasStaleSource(e datapath.ConntrackEntry, wanted func(datapath.Ke
 //
 // The function hasAddress must report whether a device has a global address of an IP family. A device without one
 // borrows the address of another device. The function wanted is that of HasStaleSource.
-func (n *Node) HasLeftItsDevice(
+func (n privateNode) HasLeftItsDevice(
 	e datapath.ConntrackEntry, exits []string, hasAddress func(link string, v6 bool) bool,
 	wanted func(datapath.Key) datapath.Object,
 ) bool {
@@ -74,37 +73,13 @@ func (n *Node) HasLeftItsDevice(
 	if len(exits) == 0 || slices.ContainsFunc(exits, mayKeepSource) {
 		return false
 	}
-	isMasqueradedPod := !n.Cfg.NoSNAT && e.Mark&MarkMask == 0 && sourceCheck{n, wanted}.locate(client) == atLocalPod
+	isMasqueradedPod := !n.Cfg.NoSNAT && e.Mark&MarkMask == 0 && sourceCheck{n.Node, wanted}.locate(client) == atLocalPod
 	return isMasqueradedPod || client == ServiceVIP(client.Is6())
 }
 
 // IsPod reports whether the node routes the address a to a Pod. The function wanted is that of HasStaleSource.
-func (n *Node) IsPod(a netip.Addr, wanted func(datapath.Key) datapath.Object) bool {
-	return sourceCheck{n, wanted}.locate(a).isPod()
-}
-
-// DestinationOf returns the network for which the flow, route or ipset entry o decides the way. It returns false for
-// any other object. Of the objects for another node, only these have an influence on HasStaleSource.
-func DestinationOf(o datapath.Object) (netip.Prefix, bool) {
-	switch o := o.(type) {
-	case host.Route:
-		return o.Dst, true
-	case host.IPSetEntry:
-		if a, err := netip.ParseAddr(o.Element); err == nil {
-			return hostPrefix(a), true
-		}
-		network, err := netip.ParsePrefix(o.Element)
-		return network, err == nil
-	case *of.Flow:
-		length := func(m of.FieldMatch) int { return bits.OnesCount64(m.Mask.Hi) + bits.OnesCount64(m.Mask.Lo) }
-		if m := o.Match().Get(of.IPDst); !m.Mask.IsZero() {
-			return netip.PrefixFrom(m.Value.Addr4(), length(m)), true
-		}
-		if m := o.Match().Get(of.IPv6Dst); !m.Mask.IsZero() {
-			return netip.PrefixFrom(m.Value.Addr6(), length(m)), true
-		}
-	}
-	return netip.Prefix{}, false
+func (n privateNode) IsPod(a netip.Addr, wanted func(datapath.Key) datapath.Object) bool {
+	return sourceCheck{n.Node, wanted}.locate(a).isPod()
 }
 
 // hasFormerTarget reports whether the host's entry e translates a node port or an external IP to a virtual address that

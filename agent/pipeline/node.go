@@ -16,6 +16,7 @@ import (
 	"towtank/datapath/openflow"
 	"towtank/internal/agent/virtual"
 	"towtank/internal/lib/modes"
+	"towtank/internal/lib/private"
 )
 
 // VirtualMAC is the MAC address of every next hop that is reached through the gateway port or the tunnel. It is also
@@ -89,7 +90,16 @@ type Node struct {
 
 	recirculates bool        // see datapath.Features.Recirculates
 	view         *state.View // nil if the Node was not created by Of
+
+	//lint:ignore U1000 private.Of uses it
+	nodePart
 }
+
+type nodePart = private.Part[privateNode]
+
+// privateNode has the methods of a Node that are not for users. Other packages reach them with private.Of, if the
+// Node was created by Of.
+type privateNode struct{ *Node }
 
 // Of returns a Node with the current configuration, OpenFlow port numbers and datapath features from the agent's
 // tables.
@@ -104,6 +114,7 @@ func Of(t *tables.Tables) *Node {
 		GWMAC: GatewayMAC(t.Cfg), MarkInMAC: features.Datapath != modes.KernelDatapath,
 		KeepsPorts: features.KeepsPorts, recirculates: features.Recirculates, view: view,
 	}
+	private.Of(n).Node = n
 	if n.requiresEncryption() && n.MarkInMAC {
 		n.TUN = 0 // Open vSwitch restarted with the userspace datapath, whose tunnels would bypass WireGuard
 	}

@@ -29,8 +29,8 @@ var (
 	ofDomains  = unit.SetOf(unit.PodDomains.Kind, unit.Answers.Kind)
 )
 
-// Owners finds the kinds of units that could want an object on the node.
-type Owners struct {
+// ownerFinder finds the kinds of units that could want an object on the node.
+type ownerFinder struct {
 	gateway string
 	onNode  func(datapath.Key) bool
 	// podIPCookies has the cookies of the unowned flows to remote Pods with IPPool addresses.
@@ -40,10 +40,10 @@ type Owners struct {
 	formerSetup unit.KindSet
 }
 
-// Owners returns the Owners for a node that has the given unowned objects, in any order. The function onNode reports
-// whether the node has an object with a key.
-func (n *Node) Owners(unowned []datapath.Object, onNode func(datapath.Key) bool) *Owners {
-	w := &Owners{gateway: n.Cfg.ToHost.Name, onNode: onNode, podIPCookies: map[uint64]bool{}}
+// Owners returns the ownerFinder for a node that has the given unowned objects, in any order. The function onNode
+// reports whether the node has an object with a key.
+func (n privateNode) Owners(unowned []datapath.Object, onNode func(datapath.Key) bool) *ownerFinder {
+	w := &ownerFinder{gateway: n.Cfg.ToHost.Name, onNode: onNode, podIPCookies: map[uint64]bool{}}
 	hostCookie := CookieOf(unit.Host.Of(unit.Only))
 	for _, o := range unowned {
 		switch f, isFlow := o.(*of.Flow); {
@@ -58,7 +58,7 @@ func (n *Node) Owners(unowned []datapath.Object, onNode func(datapath.Key) bool)
 }
 
 // Of returns the kinds of units that must be rendered before the object o may be deleted.
-func (w *Owners) Of(o datapath.Object) unit.KindSet {
+func (w *ownerFinder) Of(o datapath.Object) unit.KindSet {
 	owners := w.ofObject(o)
 	if owners.Overlaps(ofHost) {
 		owners |= w.formerSetup
@@ -66,7 +66,7 @@ func (w *Owners) Of(o datapath.Object) unit.KindSet {
 	return owners
 }
 
-func (w *Owners) ofObject(o datapath.Object) unit.KindSet {
+func (w *ownerFinder) ofObject(o datapath.Object) unit.KindSet {
 	switch t := o.(type) {
 	case *of.Flow:
 		return w.ofFlow(t)
@@ -116,7 +116,7 @@ func (w *Owners) ofObject(o datapath.Object) unit.KindSet {
 	return unit.AllKinds
 }
 
-func (w *Owners) ofFlow(f *of.Flow) unit.KindSet {
+func (w *ownerFinder) ofFlow(f *of.Flow) unit.KindSet {
 	cookie := f.Cookie()
 	switch cookie >> 56 {
 	case CookieSandbox:
@@ -142,7 +142,7 @@ func (w *Owners) ofFlow(f *of.Flow) unit.KindSet {
 }
 
 // ofPeerFlow returns the owners of a flow for another node, or for a remote Pod with an IPPool address.
-func (w *Owners) ofPeerFlow(f *of.Flow) unit.KindSet {
+func (w *ownerFinder) ofPeerFlow(f *of.Flow) unit.KindSet {
 	owners := ofNode
 	if w.podIPCookies[f.Cookie()] {
 		owners = ofPodIP
@@ -170,20 +170,20 @@ func ownersOfStaticFlow(f *of.Flow) unit.KindSet {
 }
 
 // isInSet reports whether the node's ipset with the given base name has an entry for exactly the prefix p.
-func (w *Owners) isInSet(base string, p netip.Prefix) bool {
+func (w *ownerFinder) isInSet(base string, p netip.Prefix) bool {
 	entry, err := host.NetEntry(setName(base, p.Addr().Is6()), p)
 	return err == nil && w.onNode(entry.Key())
 }
 
 // ofTunnelEnd returns the owners of the objects that encrypt tunnel packets for p, a node's address or an Egress IP.
-func (w *Owners) ofTunnelEnd(p netip.Prefix) unit.KindSet {
+func (w *ownerFinder) ofTunnelEnd(p netip.Prefix) unit.KindSet {
 	if w.isInSet(setNodes, p) {
 		return ofNode
 	}
 	return ofNode | ofEgress
 }
 
-func (w *Owners) ofRoute(r host.Route) unit.KindSet {
+func (w *ownerFinder) ofRoute(r host.Route) unit.KindSet {
 	switch {
 	case r.Table == fallbackTable:
 		return ofServices

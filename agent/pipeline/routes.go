@@ -123,4 +123,4 @@ func (n *Node) PeerRoutes(l *List, cidr netip.Prefix, peer netip.Addr) {
 }
 
 // EgressAddress adds the Egress IP ip as an address of the uplink.
-func (n *Node) EgressAddress(l *List, ip netip.Addr) { n.CardAddress(l, ip, n.Cfg.Uplink) }
+func (n *Node) EgressAddress(l *List, ip netip.Addr) { privateNode{n}.CardAddress(l, ip, n.Cfg.Uplink) }

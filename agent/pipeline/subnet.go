@@ -5,6 +5,7 @@ import (
 	"net/netip"
 
 	"towtank/datapath/host"
+	"towtank/internal/datapath/cards"
 )
 
 // Subnet is a network of Egress IPs that is separate from the nodes' own network.
@@ -146,7 +147,7 @@ func (n *Node) SubnetService(l *List, ip netip.Addr, mark uint16, s *Subnet) {
 // replies, but no request: kube-proxy may translate a request to another node's address, which the card's router cannot
 // reach. The endpoint may also be a process of this node, whose replies pass OUTPUT instead of PREROUTING.
 // AcceptService lets the requests pass a strict rp_filter.
-func (n *Node) CardService(l *List, ip netip.Addr, mark uint16, card string) {
+func (n privateNode) CardService(l *List, ip netip.Addr, mark uint16, card string) {
 	v6 := ip.Is6()
 	value := fmt.Sprintf("%#x/%#x", mark, MarkMask)
 	markRule(l, v6, bandSave+21, "-d %s -i %s -m conntrack --ctstate NEW -j CONNMARK --set-xmark %s", hostPrefix(ip),
@@ -161,7 +162,7 @@ func (n *Node) CardService(l *List, ip netip.Addr, mark uint16, card string) {
 	// must find the uplink's table (see acceptOn) before the subnet's. No packet from the card itself has the mark.
 	lookup, err := host.NewRule(host.Rule{
 		Family: host.V4, Priority: priorityHost, IIF: card, FwMark: uint32(mark), FwMask: MarkMask,
-		Table: host.FirstCardTable,
+		Table: cards.FirstTable,
 	})
 	Add(l, lookup, err)
 }

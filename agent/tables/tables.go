@@ -21,8 +21,8 @@ import (
 	"towtank/agent/internal/reads"
 	"towtank/agent/internal/state"
 	"towtank/datapath"
-	"towtank/datapath/host"
 	"towtank/internal/agent/unit"
+	"towtank/internal/datapath/cards"
 	"towtank/internal/lib/private"
 )
 
@@ -91,7 +91,7 @@ func New(cfg *config.Config) *Tables {
 		t.Groups.unitBits = cfg.Thresholds.GroupIDBits
 	}
 	if cfg != nil && cfg.AssignBySubnet {
-		t.Marks = NewMarks(config.MaxMarks - (host.LastCardTable - host.FirstCardTable + 1)) // see pipeline.Card
+		t.Marks = NewMarks(config.MaxMarks - cards.Max)
 	}
 	t.exposeState(state.New(cfg, &t.Features))
 	return t

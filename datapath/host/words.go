@@ -20,13 +20,12 @@ const (
 	// WireGuardTable holds the routes to the WireGuard link, and BlackholeTable holds only a blackhole route.
 	WireGuardTable = LastTable + 1
 	BlackholeTable = LastTable + 2
-	// The tables from FirstCardTable to LastCardTable each serve the reverse path lookup for one network card.
-	FirstCardTable = BlackholeTable + 1
-	LastCardTable  = FirstCardTable + 127
+	// The tables up to lastCardTable each serve the reverse path lookup for one network card.
+	lastCardTable = BlackholeTable + 128
 )
 
-// IsOurTable reports whether route table t is one of Towtank's, from FirstTable to LastCardTable.
-func IsOurTable(t uint32) bool { return t >= FirstTable && t <= LastCardTable }
+// IsOurTable reports whether route table t is one of Towtank's.
+func IsOurTable(t uint32) bool { return t >= FirstTable && t <= lastCardTable }
 
 // wordReader reads a text word by word.
 type wordReader struct {

@@ -10,13 +10,14 @@ import (
 	"testing"
 
 	"towtank/internal/datapath/ctscan"
+	"towtank/internal/lib/private"
 )
 
 // scan returns the zone, the server and the exits of each entry that the request selects, sorted.
 func (n *node) scan(r ctscan.Request) (found []string) {
 	n.t.Helper()
 	done := false
-	n.ScanConntrack(r, func(b ctscan.Batch) {
+	private.Of(n.Host).ScanConntrack(r, func(b ctscan.Batch) {
 		for _, e := range b.Entries {
 			found = append(found, fmt.Sprint(e.Zone, " ", e.OrigDst.Addr(), " ", b.Exits[e]))
 		}

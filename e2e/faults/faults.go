@@ -28,6 +28,7 @@ import (
 	"towtank/agent/shell"
 	"towtank/datapath"
 	"towtank/internal/datapath/ctscan"
+	"towtank/internal/lib/private"
 )
 
 var (
@@ -73,9 +74,9 @@ func New(config *rest.Config, log klog.Logger) (*Injector, error) {
 // Wrap adds fault injection to an agent. The parameters are the queue of the agent's loop, the agent's interfaces to
 // the outside (agent.Seams), and the agent's event handler. Fault injection runs until ctx ends.
 //
-// Wrap returns a copy of the interfaces in which Switch, Host, IPAM and ScanConntrack inject faults. It also returns a
-// replacement for the event handler. The replacement holds back the events of ports that a fault delays, and passes on
-// all other events.
+// Wrap returns a copy of the interfaces in which Switch, Host, IPAM and the conntrack scan inject faults. It also
+// returns a replacement for the event handler. The replacement holds back the events of ports that a fault delays, and
+// passes on all other events.
 func (i *Injector) Wrap(ctx context.Context, q *shell.Queue, s agent.Seams, handle func(any)) (agent.Seams, func(any)) {
 	i.loop = q
 	i.handle = handle
@@ -83,8 +84,8 @@ func (i *Injector) Wrap(ctx context.Context, q *shell.Queue, s agent.Seams, hand
 	s.Switch = faultySwitch{s.Switch, i}
 	s.Host = faultyHost{s.Host, i}
 	s.IPAM = faultyIPAM{s.IPAM, i}
-	if s.ScanConntrack != nil {
-		s.ScanConntrack = i.faultyScanner(s.ScanConntrack)
+	if scan := private.Of(&s).ScanConntrack; scan != nil {
+		private.Of(&s).ScanConntrack = i.faultyScanner(scan)
 	}
 	return s, i.handleEvent
 }

@@ -19,6 +19,7 @@ import (
 	"towtank/datapath/linux"
 	"towtank/e2e/space"
 	"towtank/internal/datapath/ctscan"
+	"towtank/internal/lib/private"
 )
 
 const (
@@ -127,7 +128,7 @@ func (n busyNode) zonesWithFlowsTo(tb testing.TB, server netip.Addr) (zones []ui
 	r := ctscan.Request{Zones: []uint16{ctscan.HostZone, pipeline.ServiceZone(false)}}
 	r.Scope.Add(netip.PrefixFrom(server, server.BitLen()))
 	result := make(chan error)
-	n.kernel.ScanConntrack(r, func(b ctscan.Batch) {
+	private.Of(n.kernel).ScanConntrack(r, func(b ctscan.Batch) {
 		for _, e := range b.Entries {
 			zones = append(zones, e.Zone)
 		}

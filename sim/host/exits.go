@@ -35,8 +35,8 @@ func (n *Netns) emitRouteChanges() {
 	}
 }
 
-// Translator describes the rule that has translated the source of a conntrack entry.
-type Translator struct {
+// translator describes the rule that has translated the source of a conntrack entry.
+type translator struct {
 	// Foreign is set for a rule of other software.
 	Foreign bool
 	// MasqueradedOn is the device for which a MASQUERADE rule has chosen the address, or "" for another rule. Linux
@@ -45,11 +45,11 @@ type Translator struct {
 }
 
 // TranslatorOf returns the rule that has translated the source of the entry e, which must come from DumpConntrack.
-func (p privateNetns) TranslatorOf(e datapath.ConntrackEntry) Translator {
+func (p privateNetns) TranslatorOf(e datapath.ConntrackEntry) translator {
 	for _, c := range p.ns.ct.live(p.ns.now()) {
 		if c.entry() == e {
-			return Translator{Foreign: c.foreignSNAT, MasqueradedOn: linkName(c.masqueradeLink)}
+			return translator{Foreign: c.foreignSNAT, MasqueradedOn: linkName(c.masqueradeLink)}
 		}
 	}
-	return Translator{}
+	return translator{}
 }

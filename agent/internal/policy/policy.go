@@ -30,6 +30,7 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/openflow"
 	"towtank/internal/agent/unit"
+	"towtank/internal/lib/private"
 )
 
 // enforcer turns network policies into flows. It holds the derived tables from which these flows are rendered, and
@@ -105,9 +106,10 @@ func Restore(env *tables.Env, dump []datapath.Object) {
 			f, is := o.(*openflow.Flow)
 			return !is || !unit.IsGuardCookie(f.Cookie())
 		}))
+	node := private.Of(pipeline.Of(env.Tables))
 	destinations := map[uint32][]netip.Addr{}
 	for _, o := range dump {
-		a, ids := pipeline.RulesOfDestination(o)
+		a, ids := node.RulesOfDestination(o)
 		for _, id := range ids {
 			destinations[id] = append(destinations[id], a)
 		}

@@ -18,6 +18,7 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/openflow"
 	"towtank/internal/agent/flowcache"
+	"towtank/internal/agent/routerprobe"
 	"towtank/internal/agent/unit"
 )
 
@@ -85,8 +86,8 @@ type State struct {
 	// Claim publishes this node's claims on Egress IPs. It is nil if the agent was started without agent.Seams.Claim.
 	Claim func([]boundary.Claim)
 
-	// WatchRouter is nil if the agent was started without agent.Seams.WatchRouter.
-	WatchRouter boundary.RouterWatcher
+	// WatchRouter is nil if the agent was started without that seam.
+	WatchRouter routerprobe.Watcher
 	// Impairment is boundary.NoLink or boundary.NoRouter while this node should announce that readiness.
 	Impairment *reads.Value[boundary.Readiness]
 

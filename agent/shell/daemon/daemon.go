@@ -38,6 +38,7 @@ import (
 	"towtank/datapath/linux"
 	"towtank/datapath/ovs"
 	"towtank/internal/datapath/ctscan"
+	"towtank/internal/lib/private"
 )
 
 // Options configures Run, Preflight and Uninstall.
@@ -346,10 +347,12 @@ func (n *node) assemble(ctx context.Context, cfg *config.Config) (err error) {
 	seams := agent.Seams{
 		Switch: hostFlushSwitch{n.sw, n.kernel}, Host: n.kernel, Cluster: n.cluster,
 		IPAM: shell.NewIPAM(n.q, n.o.AddressDir, cfg.PodCIDRs), Members: n.members, Clock: n.clock,
-		Post: n.q.Post, Log: n.o.Log, AntreaProtections: n.antreaProtections(ctx, cfg), KubeProxy: n.kernel.KubeProxy(),
-		PacketOut: n.packetOut, Random: secureRandom, WatchRouter: n.routerWatcher(ctx),
-		ScanConntrack: n.scanConntrack,
+		Post: n.q.Post, Log: n.o.Log, AntreaProtections: n.antreaProtections(ctx, cfg),
+		PacketOut: n.packetOut, Random: secureRandom,
 	}
+	private.Of(&seams).KubeProxy = private.Of(n.kernel).KubeProxy()
+	private.Of(&seams).WatchRouter = n.routerWatcher(ctx)
+	private.Of(&seams).ScanConntrack = n.scanConntrack
 	if gossip, ok := n.members.(*shell.Members); ok {
 		seams.SetReadiness = gossip.SetReadiness
 		seams.SendHandover = gossip.SendHandover

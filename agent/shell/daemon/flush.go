@@ -6,6 +6,7 @@ import (
 	"towtank/datapath"
 	"towtank/internal/datapath/ctscan"
 	"towtank/internal/lib/modes"
+	"towtank/internal/lib/private"
 )
 
 // hostFlushSwitch wraps a datapath.Switch so that, with the kernel datapath, the host driver flushes conntrack instead
@@ -28,8 +29,8 @@ func (s hostFlushSwitch) FlushConntrack(tuples []datapath.Tuple, done func(error
 // too, so that ovs-vswitchd does not have to print them.
 func (n *node) scanConntrack(r ctscan.Request, visit func(ctscan.Batch), done func(error)) {
 	if n.sw.Features().Datapath == modes.KernelDatapath {
-		n.kernel.ScanConntrack(r, visit, done)
+		private.Of(n.kernel).ScanConntrack(r, visit, done)
 	} else {
-		ctscan.Split(n.sw.ScanConntrack, n.kernel.ScanConntrack)(r, visit, done)
+		ctscan.Split(private.Of(n.sw).ScanConntrack, private.Of(n.kernel).ScanConntrack)(r, visit, done)
 	}
 }

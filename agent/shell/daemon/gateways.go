@@ -17,6 +17,8 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/agent/shell"
 	"towtank/datapath/openflow"
+	"towtank/internal/agent/membership"
+	"towtank/internal/lib/private"
 )
 
 // gateways pings the gateway addresses of other nodes through the tunnel. Such a ping passes the other node's switch,
@@ -112,8 +114,8 @@ func (g *gateways) pingByPacketOut(to gateway) (replied, isSent bool) {
 	const tunnelIDs = 1 << 24
 	tunnelID := rand.Uint32N(tunnelIDs)
 	return shell.PingBy(from, to.addr, func(id uint16) error {
-		request := pipeline.SwitchPing{From: from, To: to.addr, Peer: to.transport, ID: id, TunnelID: tunnelID}
-		actions, frame := ports.PingThroughTunnel(request)
+		request := membership.SwitchPing{From: from, To: to.addr, Peer: to.transport, ID: id, TunnelID: tunnelID}
+		actions, frame := private.Of(ports).PingThroughTunnel(request)
 		return g.packetOut(ports.GW, actions, frame)
 	}), true
 }

@@ -14,13 +14,13 @@ import (
 	"golang.org/x/net/ipv6"
 	"golang.org/x/sys/unix"
 
-	"towtank/agent/boundary"
 	"towtank/agent/shell"
+	"towtank/internal/agent/routerprobe"
 	"towtank/internal/lib/checksum"
 )
 
 // routerInterval is the time between the requests of one probe of a router. A busy router may reply late.
-const routerInterval = boundary.RouterTimeout / maxSolicitations
+const routerInterval = routerprobe.Timeout / maxSolicitations
 
 // The layout of an IPv6 header without extensions (RFC 8200).
 const (
@@ -28,11 +28,11 @@ const (
 	ipv6HeaderLength = 40
 )
 
-// probeRouter reports whether a router on the given link replies within about boundary.RouterTimeout. It uses ARP or
+// probeRouter reports whether a router on the given link replies within about routerprobe.Timeout. It uses ARP or
 // neighbour discovery, because many routers ignore pings. Only links without these protocols get pings.
 func probeRouter(link *netlink.LinkAttrs, router netip.Addr) bool {
 	if !hasNeighbours(link) {
-		for end := time.Now().Add(boundary.RouterTimeout); time.Now().Before(end); {
+		for end := time.Now().Add(routerprobe.Timeout); time.Now().Before(end); {
 			if shell.Ping(router.WithZone(link.Name)) {
 				return true
 			}

@@ -10,18 +10,18 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"towtank/agent/boundary"
+	"towtank/internal/agent/routerprobe"
 )
 
 // rereadFactor limits the time spent on reading routes to 0.5 %, because a node may have a route for each other node.
 const rereadFactor = 200
 
-// routerWatcher returns the boundary.RouterWatcher of a real node. Its watches end with ctx at the latest.
-func (n *node) routerWatcher(ctx context.Context) boundary.RouterWatcher {
-	return func(hop boundary.NextHop, interval time.Duration, report func(boundary.RouterState)) func() {
+// routerWatcher returns the routerprobe.Watcher of a real node. Its watches end with ctx at the latest.
+func (n *node) routerWatcher(ctx context.Context) routerprobe.Watcher {
+	return func(hop routerprobe.NextHop, interval time.Duration, report func(routerprobe.Result)) func() {
 		watchCtx, stop := context.WithCancel(ctx)
 		prober := &routerProber{hop: hop, inNetns: n.witnesses.inNetns}
-		go prober.run(watchCtx, interval, func(state boundary.RouterState) {
+		go prober.run(watchCtx, interval, func(state routerprobe.Result) {
 			n.q.Post(func() {
 				if watchCtx.Err() == nil {
 					report(state)
@@ -34,7 +34,7 @@ func (n *node) routerWatcher(ctx context.Context) boundary.RouterWatcher {
 
 // routerProber probes the routers of one next hop.
 type routerProber struct {
-	hop     boundary.NextHop
+	hop     routerprobe.NextHop
 	inNetns func(func() bool) bool
 	// defaultHops caches the next hops of the default routes until rereadAt.
 	defaultHops []nextHop
@@ -42,7 +42,7 @@ type routerProber struct {
 }
 
 // run probes the routers at the given interval until ctx ends. It reports the first result, and each change.
-func (p *routerProber) run(ctx context.Context, interval time.Duration, report func(boundary.RouterState)) {
+func (p *routerProber) run(ctx context.Context, interval time.Duration, report func(routerprobe.Result)) {
 	began := time.Now()
 	last := p.probe()
 	report(last)
@@ -56,23 +56,23 @@ func (p *routerProber) run(ctx context.Context, interval time.Duration, report f
 }
 
 // probe probes all routers once, and returns as soon as one of them has replied.
-func (p *routerProber) probe() boundary.RouterState {
+func (p *routerProber) probe() routerprobe.Result {
 	var probes []func() bool
 	p.inNetns(func() bool {
 		probes = p.probes()
 		return true
 	})
 	if len(probes) == 0 {
-		return boundary.RouterAbsent
+		return routerprobe.Absent
 	}
 	for i, probe := range probes {
 		probes[i] = func() bool { return p.inNetns(probe) }
 	}
 	if anySucceeds(probes) {
-		return boundary.RouterReplies
+		return routerprobe.Replies
 	}
 	p.rereadAt = time.Time{} // the router may have been replaced
-	return boundary.RouterSilent
+	return routerprobe.Silent
 }
 
 // probes returns a probe for each router. It and the probes use the network namespace of the calling thread.

@@ -8,12 +8,12 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/agent/boundary"
+	"towtank/internal/agent/routerprobe"
 )
 
 // proberOf returns a prober for the given router on the node's link eth0.
 func (n *routedNode) proberOf(router string) *routerProber {
-	hop := boundary.NextHop{Link: "eth0", Router: netip.MustParseAddr(router)}
+	hop := routerprobe.NextHop{Link: "eth0", Router: netip.MustParseAddr(router)}
 	return &routerProber{hop: hop, inNetns: n.witnesses.inNetns}
 }
 
@@ -37,9 +37,9 @@ func TestRouterIsProbed(t *testing.T) {
 			n := newRoutedNode(t)
 			n.run(n.node, tt.command)
 			prober := n.proberOf(tt.router)
-			g.Eventually(prober.probe, "1m").Should(Equal(boundary.RouterReplies))
+			g.Eventually(prober.probe, "1m").Should(Equal(routerprobe.Replies))
 			n.run(n.router, "ip addr flush dev eth0")
-			g.Expect(prober.probe()).To(Equal(boundary.RouterSilent))
+			g.Expect(prober.probe()).To(Equal(routerprobe.Silent))
 		})
 	}
 }
@@ -49,12 +49,12 @@ func TestDefaultRouteOfAnotherFamilyIsNotProbed(t *testing.T) {
 	n := newRoutedNode(t)
 	n.run(n.node, "ip -6 route add default via fe80::1 dev eth0")
 	prober := n.proberOf("0.0.0.0")
-	g.Expect(prober.probe()).To(Equal(boundary.RouterAbsent))
+	g.Expect(prober.probe()).To(Equal(routerprobe.Absent))
 
 	n.run(n.node, "ip route add default via 192.0.2.1")
-	g.Eventually(prober.probe, "1m").Should(Equal(boundary.RouterReplies))
+	g.Eventually(prober.probe, "1m").Should(Equal(routerprobe.Replies))
 	n.run(n.node, "ip route del default")
-	g.Eventually(prober.probe, "1m").Should(Equal(boundary.RouterAbsent))
+	g.Eventually(prober.probe, "1m").Should(Equal(routerprobe.Absent))
 }
 
 // A request from a pool address would announce that address, and would give a holder other results than a standby.
@@ -62,6 +62,6 @@ func TestGatewayIsNotProbedFromAPoolAddress(t *testing.T) {
 	g := NewWithT(t)
 	n := newRoutedNode(t)
 	n.run(n.node, "ip addr flush dev eth0", "ip addr add 192.0.2.50/24 dev eth0 noprefixroute")
-	g.Eventually(n.proberOf("192.0.2.1").probe, "1m").Should(Equal(boundary.RouterReplies))
+	g.Eventually(n.proberOf("192.0.2.1").probe, "1m").Should(Equal(routerprobe.Replies))
 	g.Expect(n.router.Run("ip", "neigh", "show")).NotTo(ContainSubstring("192.0.2.50"))
 }

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/agent/boundary"
 	"towtank/datapath/host"
+	"towtank/internal/agent/routerprobe"
 	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/invariant"
 	"towtank/sim"
@@ -108,8 +108,8 @@ func (l *lacks) mayHaveLost(n *sim.Node, way Way) bool {
 	return HasLost(n, way) || (wasRouted && !isRouted)
 }
 
-func defaultRouterState(n *sim.Node, way Way) boundary.RouterState {
-	return private.Of(n).RouterState(boundary.NextHop{Link: way.Card, Router: way.Router})
+func defaultRouterState(n *sim.Node, way Way) routerprobe.Result {
+	return private.Of(n).RouterState(routerprobe.NextHop{Link: way.Card, Router: way.Router})
 }
 
 // HasLost reports whether the card of the given way has no link on node n, or its router does not reply.
@@ -118,7 +118,7 @@ func HasLost(n *sim.Node, way Way) bool {
 		return true
 	}
 	if way.Router.IsUnspecified() {
-		return defaultRouterState(n, way) == boundary.RouterSilent
+		return defaultRouterState(n, way) == routerprobe.Silent
 	}
 	return !private.Of(n).Resolves(way.Card, way.VLAN, way.Router)
 }

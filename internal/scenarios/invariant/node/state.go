@@ -11,6 +11,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/datapath"
+	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/invariant"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -194,7 +195,7 @@ func (c *Checker) restartFailure(n *sim.Node) *invariant.Failure {
 	}
 	c.dryRestarts++
 	late := lateKinds[c.dryRestarts%len(lateKinds)]
-	ops, err := n.DryRestartWithLateWatch(late)
+	ops, err := private.Of(n).DryRestartWithLateWatch(late)
 	if err != nil {
 		return invariant.Failf(n.Name(), "a restart would fail: %v", err)
 	}
