@@ -135,8 +135,11 @@ func (s *Summary) Write(w io.Writer, wallTime time.Duration) {
 		s.Tally.WriteTotals(w)
 	}
 	for _, f := range s.Sorts() {
-		fmt.Fprintf(w, "FOUND by %d seeds: %s\n  first: towtank replay --seed %d%s\n", f.Seeds, f.Example.String(),
-			f.Seed, f.Args)
+		seeds := fmt.Sprint(f.Seeds, " seeds")
+		if f.Seeds == 1 {
+			seeds = "1 seed"
+		}
+		fmt.Fprintf(w, "FOUND by %s: %s\n  first: towtank replay --seed %d%s\n", seeds, f.Example.String(), f.Seed, f.Args)
 	}
 	fmt.Fprintf(w, "%d seeds, %d failed; %d steps, %.1f simulated hours", s.Seeds, s.Failed, s.Steps, s.Virtual.Hours())
 	if wallTime > 0 && s.Seeds > 0 {
