@@ -246,10 +246,13 @@ func (p privateNode) DryRestartWithLateWatch(kind string) ([]datapath.Op, error)
 		WithoutClaims: t.members.WithoutClaims, HashOnly: t.members.HashOnly,
 	}
 	private.Of(received).LastMembers = t.members
-	return dryrun.Restart(dryrun.Node{
+	dry := dryrun.Node{
 		Config: cfg, Features: n.features(), Now: n.world.queue.Now, Switch: n.sw.Dump(), Host: n.ns.Dump(),
-		Facts: n.sendFacts, ClusterPolicies: t.ClusterPolicies, Peers: t.Peers, Tables: received, Late: kind,
-	})
+		Facts: n.sendFacts, ClusterPolicies: t.ClusterPolicies, Peers: t.Peers, Tables: received,
+	}
+	private.Of(&dry).Late = kind
+	private.Of(&dry).ProbeRouter = n.agent.knownRouterState
+	return dryrun.Restart(dry)
 }
 
 // Desired returns the objects that the node's agent wants installed, sorted by key.

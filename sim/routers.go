@@ -71,6 +71,16 @@ func (w *World) checkRouters() {
 	}
 }
 
+// knownRouterState is like RouterState, but a missing default route counts as a silent router while the agent
+// announces that it has lost one. Only an agent that has seen the route knows that it has disappeared.
+func (p *proc) knownRouterState(hop routerprobe.NextHop) routerprobe.Result {
+	result := privateNode{p.node}.RouterState(hop)
+	if result == routerprobe.Absent && p.received.Readiness[p.node.name] == boundary.NoRouter {
+		return routerprobe.Silent
+	}
+	return result
+}
+
 // RouterState returns the result that a probe of the routers of hop would have on the node now.
 func (p privateNode) RouterState(hop routerprobe.NextHop) routerprobe.Result {
 	hops := []routerprobe.NextHop{hop}

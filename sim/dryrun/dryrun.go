@@ -19,6 +19,8 @@ import (
 	"towtank/agent/config"
 	"towtank/agent/tables"
 	"towtank/datapath"
+	"towtank/internal/agent/routerprobe"
+	"towtank/internal/lib/private"
 	"towtank/sim/schedule"
 )
 
@@ -38,8 +40,19 @@ type Node struct {
 	// boundary.KindPeerPod.
 	ClusterPolicies map[string]*policyv1beta1.ClusterNetworkPolicy
 	Peers           map[string]*corev1.Pod
+
+	//lint:ignore U1000 private.Of uses it
+	nodePart
+}
+
+type nodePart = private.Part[privateNode]
+
+// privateNode has the fields of a Node that only the simulator sets, with private.Of.
+type privateNode struct {
 	// Late, if set, is the kind of a watch that syncs only after the agent has done all that it can do without it.
 	Late string
+	// ProbeRouter, if set, returns the result of the agent's probes of a router.
+	ProbeRouter func(routerprobe.NextHop) routerprobe.Result
 }
 
 // Restart returns the datapath operations that an agent would apply if it started on node n now. There are none if the
@@ -52,11 +65,15 @@ func Restart(n Node) ([]datapath.Op, error) {
 			d.later(func() { sendObjects(n.Peers, boundary.KindPeerPod, loop.Handle) })
 		}
 	}
-	loop, err := agent.New(n.Config, agent.Seams{
+	seams := agent.Seams{
 		Switch: d, Host: dryHost{d}, Cluster: dryCluster{}, IPAM: dryIPAM{}, Members: dryMembers{},
 		Clock: dryClock{n.Now}, WatchPeers: peers,
 		Post: d.later, Log: logr.Discard(), Claim: func([]boundary.Claim) {},
-	})
+	}
+	if private.Of(&n).ProbeRouter != nil {
+		private.Of(&seams).WatchRouter = d.watchRouter
+	}
+	loop, err := agent.New(n.Config, seams)
 	if err != nil {
 		return nil, err
 	}
@@ -64,7 +81,7 @@ func Restart(n Node) ([]datapath.Op, error) {
 	n.Facts(loop.Handle)
 	var lateEvents []any
 	handle := func(ev any) {
-		if n.Late != "" && kindOf(ev) == n.Late {
+		if late := private.Of(&n).Late; late != "" && kindOf(ev) == late {
 			lateEvents = append(lateEvents, ev)
 		} else {
 			loop.Handle(ev)
@@ -143,6 +160,17 @@ func (d *drySwitch) Features() datapath.Features { return d.Node.Features }
 func (d *drySwitch) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
 	d.ops = append(d.ops, ops...)
 	d.later(func() { done(datapath.AllResults(len(ops), datapath.Done, nil)) })
+}
+
+// watchRouter implements routerprobe.Watcher. It reports one result, because no time passes in a dry run.
+func (d *drySwitch) watchRouter(hop routerprobe.NextHop, _ time.Duration, report func(routerprobe.Result)) func() {
+	isStopped := false
+	d.later(func() {
+		if !isStopped {
+			report(private.Of(&d.Node).ProbeRouter(hop))
+		}
+	})
+	return func() { isStopped = true }
 }
 
 func (d *drySwitch) later(f func()) { d.queue = append(d.queue, f) }
