@@ -51,6 +51,7 @@ func (c *Checker) judgeDenial(o *trials.Observation, path *netpol.Path) invarian
 	own := c.cluster.NodeOfPodAt(subject) == q.node
 	switch {
 	case c.cluster.InTransit(q.node, q.To.Addr),
+		c.isBeingRewired(q.node, q.To.Addr),
 		!own && (c.cluster.InTransit(q.node, subject) || c.cluster.LastPodAt(q.node, subject) != nil):
 		return invariant.NotJudged(inTransit)
 	case !own:
@@ -71,7 +72,7 @@ func (c *Checker) judgeDenial(o *trials.Observation, path *netpol.Path) invarian
 	}
 	if v.support == byState && path != nil && d.Direction == netpol.Ingress {
 		v.support = c.deniesClient(q.node, *path, d.To)
-		v.chained = (CountServices(&o.Journey) > 1 || invariant.Unroutable(d.From)) && c.mayHideClient(f)
+		v.chained = (passesTwoServices(&o.Journey, d.To) || invariant.Unroutable(d.From)) && c.mayHideClient(f, path)
 	}
 	v.unmarked = q.FromNode && d.Direction == netpol.Ingress && !c.cluster.Trusted(q.node) &&
 		!c.cluster.Settled(q.node)
@@ -89,16 +90,34 @@ func (c *Checker) judgeDenial(o *trials.Observation, path *netpol.Path) invarian
 	return denyCheck.Decide(v, failure)
 }
 
+// isBeingRewired reports whether the address a belongs to a Pod on node n in which the scenario has run a command, and
+// the node's agent is busy. After "ip link del eth0", a second CNI ADD takes the address from the Pod's first sandbox.
+func (c *Checker) isBeingRewired(n *sim.Node, a netip.Addr) bool {
+	pod := c.cluster.SourceAt(a)
+	return pod != nil && pod.Node == n && c.world.Tampered(pod.Pod) && !n.Idle()
+}
+
 // mayHideClient reports whether the flow f may lose its source address when it goes to a Service whose endpoint is
-// another Service. It returns false only if the client is a Pod, the Pod's node has no fault or unfinished work, and
-// the reference model predicts that the Pod keeps its address.
-func (c *Checker) mayHideClient(f sim.Flow) bool {
-	if f.From.Pod == "" || !c.cluster.Settled(f.From.Node) {
+// another Service. It returns false only if the client is a Pod, the Pod's own node picks the endpoint and has no fault
+// or unfinished work, and the reference model predicts that the Pod keeps its address.
+func (c *Checker) mayHideClient(f sim.Flow, path *netpol.Path) bool {
+	entersElsewhere := path.Entry != "" && path.Entry != path.ClientNode
+	if f.From.Pod == "" || entersElsewhere || !c.cluster.Settled(f.From.Node) {
 		return true
 	}
 	client := reference.Client{Addr: f.From.AddrTo(f.To), Kind: reference.LocalPod}
 	a := c.cluster.View(f.From.Node).Dial(client, netip.AddrPortFrom(f.To, f.Port), f.Proto)
 	return !a.Known || a.HidesClient
+}
+
+// passesTwoServices reports whether a request on the given path has reached the endpoint through at least two Services.
+// Policies deny a request before the last Service has translated it.
+func passesTwoServices(path *journey.Journey, endpoint netip.AddrPort) bool {
+	count := CountServices(path)
+	if count > 0 && path.Translations[len(path.Translations)-1].To != endpoint {
+		count++
+	}
+	return count > 1
 }
 
 // CountServices returns how many Services a request has passed through on the given path. The count can exceed 1 if the
