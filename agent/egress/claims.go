@@ -3,6 +3,7 @@ package egress
 import (
 	"cmp"
 	"net/netip"
+	"slices"
 	"time"
 
 	"towtank/agent/boundary"
@@ -32,6 +33,14 @@ func (v *view) deriveHolders() {
 	}
 	reads.Each(v.Claims, netip.Addr.Compare, update)
 	reads.Each(v.statusHolder, netip.Addr.Compare, update)
+}
+
+// deriveUnknownClaims keeps the table claimsUnknown up to date.
+func (v *view) deriveUnknownClaims() {
+	isUnknown := func(ip netip.Addr) bool { return !v.users.Has(ip) }
+	reads.Each(v.claimedBy, cmp.Compare, func(node string) {
+		v.claimsUnknown.Put(node, true, slices.ContainsFunc(v.claimedBy.Get(node), isUnknown))
+	})
 }
 
 // mayBeHolding reports whether the named node may still be serving its addresses. That is so if it is a live gossip

@@ -215,7 +215,9 @@ func (d *decider) describe(node string) ownership.Named {
 		n.Grade = d.scheduledGrade(d.group.ips[0], node)
 	default:
 		n.Grade = d.ranking.gradeOf(node)
-		n.LosesTie = !d.hasRefused() && d.ranking.winsTie(d.Cfg.NodeName, node)
+		// An address that this node does not know may belong to the group, if this node's watch is behind. The holder
+		// would then take the group back, and the two nodes would take turns for as long as the watch hangs.
+		n.LosesTie = !d.hasRefused() && d.ranking.winsTie(d.Cfg.NodeName, node) && !d.claimsUnknown.Has(node)
 		n.Impaired = d.isImpaired(node)
 		// An agent that runs removes its name from the status when it drops the address.
 		n.CannotDrop = d.member(node).Forwarding && d.statusNode == node && d.ranking.hasEndpoints(node)

@@ -63,6 +63,7 @@ func New(env *tables.Env) *Egress {
 	// The order matters: each rule reads the tables that the earlier rules derive.
 	v.derivePools()
 	v.deriveHolders()
+	v.deriveUnknownClaims()
 	e.owners = newOwners(env, v)
 	v.deriveUsage(g)
 	e.deriveHeld()

@@ -33,6 +33,8 @@ type view struct {
 	poolNodes     reads.Mutable[string, []string]
 	// claimedBy has the addresses that each node claims to hold.
 	claimedBy *reads.Table[string, []netip.Addr]
+	// claimsUnknown contains the nodes that claim an address which this node has seen in no Egress or Service.
+	claimsUnknown reads.Mutable[string, bool]
 	// roles has this node's role for each pool address that it holds or is taking.
 	roles    reads.Mutable[netip.Addr, role]
 	room     room
@@ -100,6 +102,7 @@ func newView(env *tables.Env) *view {
 		users:          indexUsers(v),
 		poolNodes:      reads.Over(g, map[string][]string{}, slices.Equal),
 		claimedBy:      indexClaims(v.Claims),
+		claimsUnknown:  reads.NewTable[string, bool](g),
 		roles:          reads.Over(g, map[netip.Addr]role{}, reads.Identical),
 		room:           newRoom(g),
 		refusals:       newRefusals(g),
