@@ -525,7 +525,7 @@ func (v *View) dialServicePort(
 		out.Backends = append(out.Backends, e.addr)
 	}
 	// Another node may use endpoints that this one does not.
-	outside := func(e endpoint) bool { return (e.ready || e.draining) && v.isOutsideCluster(e.addr.Addr()) }
+	outside := func(e endpoint) bool { return (e.ready || e.serving) && v.isOutsideCluster(e.addr.Addr()) }
 	out.Outside = out.Outside || slices.ContainsFunc(all, outside)
 	return out
 }
