@@ -91,6 +91,8 @@ type generator struct {
 	fewClusterIPs bool
 	// setsInternalIPs is set if a step writes the InternalIPs that nodes have without the option transportInterface.
 	setsInternalIPs bool
+	// usesSeveralPools is set if an Egress of the random rounds has had two pools, which may select no common node.
+	usesSeveralPools bool
 	// roundsEnd is the number of lines after which no further round begins.
 	roundsEnd int
 	// hasFieldChanges and optionalCount are for addOptional.

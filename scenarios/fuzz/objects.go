@@ -317,6 +317,7 @@ func (g *generator) egressWrite(e *egress) {
 	if g.chance(15) {
 		if g.chance(50) {
 			where = fmt.Sprintf("externalIPPools: [%s, %s]", g.somePool(), g.somePool())
+			g.usesSeveralPools = true
 		} else {
 			a := g.address("172.18.0.6%d", "fd00:18::6%d", 3)
 			b := g.address("172.18.0.6%d", "fd00:18::6%d", 3)

@@ -38,7 +38,11 @@ func (g *generator) addUpgrade() {
 	g.tempObject("Service", episodeNS+"/upgraded", "annotations: {service.antrea.io/external-ip-pool: stage}",
 		"spec: {type: LoadBalancer, selector: {app: victim}, ports: [{port: 80, targetPort: 8080}]}")
 	u.probeAll()
-	u.rollOut("protocol %s " + pick(g, "4", "4", "3", "2"))
+	level := pick(g, "4", "4", "3", "2")
+	if level == "2" && g.usesSeveralPools {
+		level = "3" // At level 2, no node holds the addresses of an Egress whose pools have no node in common.
+	}
+	u.rollOut("protocol %s " + level)
 	u.rollOut("agent %s restart")
 	g.endEpisode()
 	for i := firstSimOnly; i < len(g.lines); i++ {
