@@ -59,6 +59,9 @@ func (c *Checker) judgeSecondaryProbe(dst *secondaryInterface, o trials.Observat
 	want := "drop"
 	ok := !r.Arrived
 	if segmentOf(from) == segmentOf(dst) {
+		if !invariant.InPrefixes(from.Result.IPs, f.To) {
+			return invariant.NotJudged(invariant.NoExpectation) // It depends on the client's routes.
+		}
 		want = "ok backend=" + dst.Pod
 		ok = r.Verdict == sim.OK && r.Backend == dst.Pod
 	}
