@@ -127,20 +127,36 @@ spec: {selector: {app: dns}, ports: [{port: 53, protocol: UDP}]}
 	}
 }
 
+// A route can move a flow to another device only if the node has a second one.
 func TestRouteChurnCausesFewConntrackDumps(t *testing.T) {
-	w, dumps := dumpCountingWorld(t, "")
-	if err := w.Advance(time.Minute); err != nil {
-		t.Fatal(err)
-	}
-	for i := range 44 {
-		if _, err := w.Exec(w.Node("n1"), fmt.Sprintf("ip route add 192.0.2.%d via 172.18.0.12", i)); err != nil {
-			t.Fatal(err)
-		}
-		if err := w.Advance(500 * time.Millisecond); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if dumps.count != 14 || dumps.ofSwitch != 0 {
-		t.Errorf("got %d dumps of the host and %d of the switch in 22 s, want 14 and none", dumps.count, dumps.ofSwitch)
+	secondDevice := []string{"ip link add vpn0 type dummy", "ip addr add 10.99.0.1/24 dev vpn0", "ip link set vpn0 up"}
+	for _, c := range []struct {
+		name  string
+		setUp []string
+		want  int
+	}{{"one device", nil, 0}, {"two devices", secondDevice, 14}} {
+		t.Run(c.name, func(t *testing.T) {
+			w, dumps := dumpCountingWorld(t, "")
+			execThenWait := func(command string, wait time.Duration) {
+				t.Helper()
+				if _, err := w.Exec(w.Node("n1"), command); err != nil {
+					t.Fatal(err)
+				}
+				if err := w.Advance(wait); err != nil {
+					t.Fatal(err)
+				}
+			}
+			for _, command := range c.setUp {
+				execThenWait(command, time.Minute)
+			}
+			*dumps = conntrackDumps{}
+			for i := range 44 {
+				execThenWait(fmt.Sprintf("ip route add 192.0.2.%d via 172.18.0.12", i), 500*time.Millisecond)
+			}
+			if dumps.count != c.want || dumps.ofSwitch != 0 {
+				t.Errorf("got %d dumps of the host and %d of the switch in 22 s, want %d and none", dumps.count,
+					dumps.ofSwitch, c.want)
+			}
+		})
 	}
 }
