@@ -107,8 +107,7 @@ type sourceUse struct {
 // belongs is unknown.
 func (c *Checker) badPlainSource(n *sim.Node, p *packet.Packet) (why string, ok bool) {
 	isPodSource := c.cluster.PodNetwork(p.Src) != nil
-	// When an Egress begins to share the address of a Service, the node may still hold it by a proxy neighbour entry.
-	if !isPodSource && (n.Netns().HasAddress(p.Src) || n.Netns().Holds(p.Src)) {
+	if !isPodSource && (n.Netns().HasAddress(p.Src) || c.holdsEgressIP(n, p.Src)) {
 		return "", true
 	}
 	e, known := c.world.Exchange(p)
@@ -134,6 +133,20 @@ func (c *Checker) badPlainSource(n *sim.Node, p *packet.Packet) (why string, ok 
 		return "the node does not have the source address, and nobody dialled it", true
 	}
 	return "", true
+}
+
+// holdsEgressIP reports whether node n answers for the address ip, and knows an Egress that uses it. When an Egress
+// begins to share the address of a Service, the node may at first hold it only by a proxy neighbour entry.
+func (c *Checker) holdsEgressIP(n *sim.Node, ip netip.Addr) bool {
+	if !n.Netns().Holds(ip) {
+		return false
+	}
+	for _, e := range c.cluster.View(n).Egresses { //determinism:ignore any match gives the same result
+		if reference.Names(e, ip) {
+			return true
+		}
+	}
+	return false
 }
 
 // isForwarded reports whether node n only forwards the packet p, and so has not chosen its source address. This is so

@@ -72,7 +72,9 @@ func (c *Checker) judgeDenial(o *trials.Observation, path *netpol.Path) invarian
 	}
 	if v.support == byState && path != nil && d.Direction == netpol.Ingress {
 		v.support = c.deniesClient(q.node, *path, d.To)
-		v.chained = (passesTwoServices(&o.Journey, d.To) || invariant.Unroutable(d.From)) && c.mayHideClient(f, path)
+		isChain := passesTwoServices(&o.Journey, d.To)
+		entersElsewhere := path.Entry != "" && path.Entry != path.ClientNode // only a Pod's own node follows a chain
+		v.chained = (isChain && entersElsewhere) || ((isChain || invariant.Unroutable(d.From)) && c.mayHideClient(f))
 	}
 	v.unmarked = q.FromNode && d.Direction == netpol.Ingress && !c.cluster.Trusted(q.node) &&
 		!c.cluster.Settled(q.node)
@@ -91,18 +93,18 @@ func (c *Checker) judgeDenial(o *trials.Observation, path *netpol.Path) invarian
 }
 
 // isBeingRewired reports whether the address a belongs to a Pod on node n in which the scenario has run a command, and
-// the node's agent is busy. After "ip link del eth0", a second CNI ADD takes the address from the Pod's first sandbox.
+// the node is busy without a fault. After "ip link del eth0", a second CNI ADD takes the address from the Pod's first
+// sandbox.
 func (c *Checker) isBeingRewired(n *sim.Node, a netip.Addr) bool {
 	pod := c.cluster.SourceAt(a)
-	return pod != nil && pod.Node == n && c.world.Tampered(pod.Pod) && !n.Idle()
+	return pod != nil && pod.Node == n && c.world.Tampered(pod.Pod) && !n.Faulty() && !n.Idle()
 }
 
 // mayHideClient reports whether the flow f may lose its source address when it goes to a Service whose endpoint is
-// another Service. It returns false only if the client is a Pod, the Pod's own node picks the endpoint and has no fault
-// or unfinished work, and the reference model predicts that the Pod keeps its address.
-func (c *Checker) mayHideClient(f sim.Flow, path *netpol.Path) bool {
-	entersElsewhere := path.Entry != "" && path.Entry != path.ClientNode
-	if f.From.Pod == "" || entersElsewhere || !c.cluster.Settled(f.From.Node) {
+// another Service. It returns false only if the client is a Pod, the Pod's node has no fault or unfinished work, and
+// the reference model predicts that the Pod keeps its address.
+func (c *Checker) mayHideClient(f sim.Flow) bool {
+	if f.From.Pod == "" || !c.cluster.Settled(f.From.Node) {
 		return true
 	}
 	client := reference.Client{Addr: f.From.AddrTo(f.To), Kind: reference.LocalPod}
