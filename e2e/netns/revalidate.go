@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"towtank/internal/e2e/pressure"
 )
 
 // awaitRevalidation waits until every running switch has revalidated its cached datapath flows, so that they reflect
@@ -19,7 +21,7 @@ func (c *cluster) awaitRevalidation() error { return c.onSwitches((*machine).awa
 //
 // OVS revalidates cached flows in rounds, and only offers a command to wait for the end of the current round. A round
 // that took settleEvery or longer may have begun before the change. In that case, awaitRevalidation waits for a second
-// round.
+// round. It also does so on a busy machine, because OVS records the duration only after it has announced the end.
 func (m *machine) awaitRevalidation() error {
 	if _, err := m.ovs.Call("revalidator/wait"); err != nil {
 		return err
@@ -29,7 +31,7 @@ func (m *machine) awaitRevalidation() error {
 		return err
 	}
 	took, err := roundDuration(status)
-	if err == nil && took >= settleEvery {
+	if err == nil && (took >= settleEvery || pressure.ContendedNow()) {
 		_, err = m.ovs.Call("revalidator/wait")
 	}
 	return err

@@ -82,10 +82,13 @@ var processors = sync.OnceValue(func() int {
 // Contended reports whether runnable threads outnumber the machine's CPUs in any of ten samples, taken 10 ms apart.
 func Contended() bool {
 	for range 10 {
-		if runnable() > processors() {
+		if ContendedNow() {
 			return true
 		}
 		time.Sleep(10 * time.Millisecond) // to sample another moment
 	}
 	return false
 }
+
+// ContendedNow is like Contended, but takes a single sample.
+func ContendedNow() bool { return runnable() > processors() }
