@@ -49,6 +49,9 @@ func (n *Node) Process() *Process {
 	return nil
 }
 
+// Stop ends the process. The Program starts again with the node's agent.
+func (p *Process) Stop() { p.end() }
+
 // ProgramName returns the name of the Program that runs on the node, or "" if none does.
 func (p privateNode) ProgramName() string {
 	if p.node.process == nil || p.node.process.dead {
