@@ -1,7 +1,6 @@
 package node
 
 import (
-	"maps"
 	"net/netip"
 	"regexp"
 	"slices"
@@ -87,5 +86,10 @@ func (c *Checker) mayRemoveKubeProxy(n *sim.Node) bool {
 		isLabelled := pod.Namespace == "kube-system" && pod.Labels["k8s-app"] == "kube-proxy"
 		return pod.Spec.HostNetwork && isLabelled && pod.Status.Phase == corev1.PodRunning
 	}
-	return !slices.ContainsFunc(slices.Collect(maps.Values(n.Told().Pods)), isProxy)
+	for _, pod := range n.Told().Pods { //determinism:ignore any match gives the same result
+		if isProxy(pod) {
+			return false
+		}
+	}
+	return true
 }

@@ -232,7 +232,7 @@ func (c *Checker) tryClusterIP(p trials.Prober, pod *sim.Source, t trials.Target
 
 // serves reports whether node n has received a Service with the ClusterIP of the target t, and so must handle it.
 func serves(n *sim.Node, t trials.Target) bool {
-	for _, svc := range n.Told().Services { //determinism:ignore it is an or
+	for _, svc := range n.Told().Services {
 		if slices.Contains(svc.Spec.ClusterIPs, t.At.Addr().String()) {
 			return true
 		}
