@@ -154,9 +154,10 @@ func buildWasm() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	// With its largest window, Brotli finds repetitions that are megabytes apart. The qualities above 9 take minutes.
+	// With its largest window, Brotli finds repetitions that are megabytes apart. Quality 10 takes about two minutes,
+	// and makes the download a tenth smaller than quality 9 does.
 	var packed bytes.Buffer
-	writer := brotli.NewWriterOptions(&packed, brotli.WriterOptions{Quality: 9, LGWin: 24})
+	writer := brotli.NewWriterOptions(&packed, brotli.WriterOptions{Quality: 10, LGWin: 24})
 	if _, err := writer.Write(data); err != nil {
 		return nil, err
 	}
