@@ -34,6 +34,9 @@ func (n *Node) addDSRHostRules(l *List, v6 bool) {
 		"! -d %s -i %s ! -p udp -m set --match-set %s src -m set ! --match-set %s dst "+
 			"-m addrtype ! --dst-type LOCAL -j CT --notrack",
 		virtualNet(v6), n.Cfg.ToHost.Name, set, setName(setPods, v6))
+	// Another Service may share the address and have its ports translated (see OwnExternal). The host cannot translate
+	// the untracked ICMP errors about such a flow, so the flow takes the address's route to the bridge instead.
+	rule(l, v6, "nat", chainPrerouting, bandRouted, "-p udp -m set --match-set %s dst -j ACCEPT", set)
 }
 
 func (n *Node) addDirectSet(l *List, v6 bool) string {

@@ -45,6 +45,7 @@ const (
 	bandSave       = 200 // mangle: copy the Egress mark from the packet to its connection, and back
 	bandFailClosed = 300 // mangle: drop Egress packets that lack a valid mark
 	bandEgress     = 100 // nat: SNAT to an Egress IP
+	bandRouted     = 90  // nat: leave UDP to a direct server return address untranslated
 	bandExternal   = 100 // nat: DNAT single ports of a Service's external address (see OwnExternal)
 	bandMasquerade = 200 // nat: SNAT to an address of the node, and DNAT NodePorts; filter: accept Pod traffic
 	bandSkipped    = 250 // nat: leave the address of a Service to the other proxy that serves it
