@@ -118,7 +118,7 @@ func (n *Node) snatToLocalPod(l *List, c uint64, v6 bool) {
 	nat.Port = 1024
 	nat.MaxPort = 32767
 	flow(l, c, TableSNAT, 192,
-		terms(of.IPFamily(v6), n.mayNeedSNATEntry(), regSource.Is(fromGateway), regDest.Is(0), ctSNAT.Is(1)),
+		terms(of.IPFamily(v6), mayNeedSNATEntry(), regSource.Is(fromGateway), regDest.Is(0), ctSNAT.Is(1)),
 		of.CT{Commit: true, Zone: zoneSNAT(v6), Table: of.ToTable(TableL2Forwarding), NAT: nat,
 			Exec: []of.Action{ctService.Set(1), ctSNAT.Set(1)}})
 }

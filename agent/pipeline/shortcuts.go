@@ -136,14 +136,14 @@ func (n *Node) addViaHostFlow(l *List, c uint64, pods netip.Prefix) {
 	}
 }
 
-// addSNATShortcuts adds the fast paths (see Shortcuts) for open connections from the host that the switch SNATs and
-// sends into the tunnel, such as those to a NodePort. It also adds the fast path for their TCP replies.
+// addSNATShortcuts adds the fast paths (see Shortcuts) for open TCP connections from the host that the switch SNATs
+// and sends into the tunnel, such as those to a NodePort. It also adds the fast path for their replies.
 func (n *Node) addSNATShortcuts(l *List, c uint64, v6 bool) {
 	gw, _ := n.Cfg.Gateway(v6)
 	ip := of.IPFamily(v6)
 	toHost := of.DstAddr(gw)
 	snat := of.CT{Zone: zoneSNAT(v6), NAT: of.StoredNAT()}
-	flow(l, c, TableSNAT, 201, terms(ip, of.CTStateText("-new-rpl+trk"), ctSNAT.Is(1), regDest.Is(toTunnel)),
+	flow(l, c, TableSNAT, 202, append(hasSNATEntry(v6), regDest.Is(toTunnel)),
 		regTrackLater.Set(laterSNAT), of.Goto(TableL2Forwarding))
 	flow(l, c, TableCommit, 205, terms(ip, regTrackLater.Is(laterSNAT)), snat, of.Goto(TableOutput))
 

@@ -270,7 +270,7 @@ func (n *Node) addSNATFlows(l *List, c uint64, v6 bool) {
 	ip := of.IPFamily(v6)
 	gw, _ := n.Cfg.Gateway(v6)
 	snat := zoneSNAT(v6)
-	mayBeFirst := n.mayNeedSNATEntry()
+	mayBeFirst := mayNeedSNATEntry()
 	toL2 := of.ToTable(TableL2Forwarding)
 	// The marks are written in the SNAT zone too, because the main zone's marks cannot be read after it.
 	hairpin := []of.Action{ctService.Set(1), ctSNAT.Set(1), ctHairpin.Set(1)}
@@ -284,24 +284,25 @@ func (n *Node) addSNATFlows(l *List, c uint64, v6 bool) {
 		flow(l, c, TableSNAT, 195, terms(ip, mayBeFirst, regSource.Is(fromGateway), ctSNAT.Is(1), of.SrcAddr(gw)),
 			of.CT{Commit: true, Zone: snat, Table: toL2, Exec: hairpin[:2]})
 	}
-	priority := uint16(200)
-	if n.MarkInMAC { // the flows that commit come first, see mayNeedSNATEntry
-		priority = 180
+	stored := of.CT{Zone: snat, Table: toL2, NAT: of.StoredNAT()}
+	flow(l, c, TableSNAT, 180, terms(ip, of.CTStateText("-new-rpl+trk"), ctSNAT.Is(1)), stored)
+	if !n.MarkInMAC {
+		flow(l, c, TableSNAT, 201, hasSNATEntry(v6), stored)
 	}
-	flow(l, c, TableSNAT, priority, terms(ip, of.CTStateText("-new-rpl+trk"), ctSNAT.Is(1)),
-		of.CT{Zone: snat, Table: toL2, NAT: of.StoredNAT()})
 }
 
-// mayNeedSNATEntry matches the packets in TableSNAT whose connection may have no entry in the SNAT zone yet.
+// mayNeedSNATEntry matches the packets in TableSNAT whose connection may have no entry in the SNAT zone: all packets of
+// the client. They all commit, and an existing entry keeps its translation.
 //
-// In the kernel, a connection is new until it has a reply. The userspace datapath differs if it has forgotten a TCP
-// connection, and picks it up in the middle: the packet is new only in its first pass through conntrack. So there, all
-// of the client's packets commit. An existing entry keeps its translation.
-func (n *Node) mayNeedSNATEntry() of.Term {
-	if n.MarkInMAC {
-		return of.CTStateText("-rpl+trk")
-	}
-	return of.CTStateText("+new+trk")
+// It is not enough to commit the first packet. The entry of a UDP flow expires if an outage of the switch stops the
+// packets between the two zones. The userspace datapath may forget a TCP connection, and pick it up in the middle. The
+// packet is then new only in its first pass through conntrack.
+func mayNeedSNATEntry() of.Term { return of.CTStateText("-rpl+trk") }
+
+// hasSNATEntry matches the packets in TableSNAT that need no commit on the kernel datapath: those that the client of an
+// answered TCP connection sends. The kernel keeps such an entry for days.
+func hasSNATEntry(v6 bool) []of.Term {
+	return terms(of.L4(v6, of.ProtoTCP), of.CTStateText("-new-rpl+trk"), ctSNAT.Is(1))
 }
 
 // translateLate adds the flows that apply a connection's existing NAT to two kinds of packets that the kernel's ct(nat)
