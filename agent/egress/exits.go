@@ -85,8 +85,13 @@ func (r *remoteExits) update(pod string) {
 	}
 	for _, x := range before {
 		hasLostDestinations := !slices.Contains(now, x) || (!x.to.IsValid() && hasNewException(x.Pod))
-		if x.As.IsValid() && !r.isLocal(x.As) && hasLostDestinations {
-			r.handovers.RequestFlush(x.Exit, !slices.Contains(addresses, x.Pod))
+		podIsGone := !slices.Contains(addresses, x.Pod)
+		switch {
+		case !x.As.IsValid() || !hasLostDestinations:
+		case r.isLocal(x.As):
+			r.handovers.Exclude(x.Exit, podIsGone)
+		default:
+			r.handovers.RequestFlush(x.Exit, podIsGone)
 		}
 	}
 	r.byPod[pod] = now

@@ -18,7 +18,14 @@ type handoverAdapter struct{ e *Egress }
 func (a handoverAdapter) IsOurs(ip netip.Addr) bool { return a.e.view.isOurs(ip) }
 func (a handoverAdapter) IsUp(ip netip.Addr) bool   { return a.e.status.isUp(ip) }
 
-func (a handoverAdapter) HolderOf(ip netip.Addr) string { return a.e.view.likelyHolder(ip) }
+// HolderOf prefers a live holder to its expected successor, which has yet to copy the holder's connections.
+func (a handoverAdapter) HolderOf(ip netip.Addr) string {
+	v := a.e.view
+	if holder := v.claimHolder.Get(ip); holder != "" && v.IsAlive(holder) {
+		return holder
+	}
+	return v.likelyHolder(ip)
+}
 
 // history records which other nodes may have conntrack entries for an address, so that this node can copy them.
 type history struct {

@@ -47,6 +47,26 @@ func (h *Handovers) RequestFlush(x Exit, podIsGone bool) {
 // x.As again.
 func (h *Handovers) CancelFlush(x Exit) { delete(h.flushRequests, x) }
 
+// Exclude keeps the handovers in progress from restoring the connections that a flush of x deletes. The old holder of
+// the Egress IP x.As still has these connections. TCP connections are excluded only if podIsGone is set.
+func (h *Handovers) Exclude(x Exit, podIsGone bool) {
+	for _, m := range h.moves {
+		if slices.Contains(m.ips, x.As) {
+			m.ended[x] = m.ended[x] || podIsGone
+		}
+	}
+}
+
+// isHandingOver reports whether another node has recently asked this node for the connections of the Egress IP ip.
+func (h *Handovers) isHandingOver(ip netip.Addr) bool {
+	for _, reply := range h.replies {
+		if slices.Contains(reply.heldIPs, ip) {
+			return true
+		}
+	}
+	return false
+}
+
 // sendFlushRequests sends the due requests to delete conntrack entries (see RequestFlush), and schedules their retry.
 // It sends one message to each node that holds one of the Egress IPs.
 func (h *Handovers) sendFlushRequests() {
@@ -100,8 +120,12 @@ func (h *Handovers) sendFlushRequests() {
 // flush handles a Forget message, in which another node requests that the Egress conntrack entries of some of its Pods
 // be deleted. It deletes the entries and acknowledges the message. It ignores Pod addresses that are known to belong to
 // a node other than the sender.
+//
+// While this node hands an address over, it sends no acknowledgement, because the new holder may already have a copy of
+// the entries. The sender then repeats its request, which reaches the new holder.
 func (h *Handovers) flush(m boundary.Handover) {
 	var tuples []datapath.Tuple
+	var egressIPs []netip.Addr
 	for _, c := range m.Connections {
 		pod := c.Pod.Addr()
 		as := c.As.Addr()
@@ -109,7 +133,10 @@ func (h *Handovers) flush(m boundary.Handover) {
 		if node != m.From || !pod.IsValid() || pod.BitLen() != as.BitLen() {
 			continue
 		}
-		endedTuples := (&conntrack.EgressIP{IP: as, EndsTCP: c.Proto == openflow.ProtoTCP}).Ended()
+		podIsGone := c.Proto == openflow.ProtoTCP
+		egressIPs = append(egressIPs, as)
+		h.Exclude(Exit{pod, as}, podIsGone)
+		endedTuples := (&conntrack.EgressIP{IP: as, EndsTCP: podIsGone}).Ended()
 		for _, t := range endedTuples {
 			t.Source = pod
 			tuples = append(tuples, t)
@@ -121,7 +148,9 @@ func (h *Handovers) flush(m boundary.Handover) {
 				"node", m.From)
 			return
 		}
-		h.send(m.From, boundary.Handover{Step: boundary.Answer, ID: m.ID})
+		if !slices.ContainsFunc(egressIPs, h.isHandingOver) {
+			h.send(m.From, boundary.Handover{Step: boundary.Answer, ID: m.ID})
+		}
 	}
 	if len(tuples) == 0 {
 		done(nil)

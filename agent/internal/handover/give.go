@@ -29,6 +29,7 @@ type replyState struct {
 	// reading is set while conntrack is being listed for the last request. sent is the reply, once it has been sent.
 	reading  bool
 	sent     *sentReply
+	heldIPs  []netip.Addr // the addresses whose connections this node was asked for as their holder
 	asHolder []boundary.EgressConnection
 	ofPods   []datapath.OpenConnection
 }
@@ -163,6 +164,7 @@ func (h *Handovers) replyAsHolder(m boundary.Handover) {
 	if a == nil {
 		return
 	}
+	a.heldIPs = m.IPs
 	h.listConntrack(m.IPs, func(all []datapath.OpenConnection, ok bool) {
 		if a.step != m.Step {
 			return

@@ -33,6 +33,8 @@ type move struct {
 	// onlyMissing is set if this node's conntrack entries are newer than the other node's, and must not be overwritten.
 	onlyMissing bool
 	attempts    uint32
+	// ended has the exits that Pods have stopped using during the handover. The value is true if the Pod is gone.
+	ended map[Exit]bool
 	// round is replaced at the start of each phase, so that late results of an earlier phase can be recognised.
 	round *round
 }
@@ -97,7 +99,9 @@ func (h *Handovers) begin(ip netip.Addr, from string, phase Phase, onlyMissing b
 	})
 	if i < 0 {
 		i = len(h.moves)
-		h.moves = append(h.moves, &move{id: h.seams.Random(), from: from, onlyMissing: onlyMissing})
+		h.moves = append(h.moves, &move{
+			id: h.seams.Random(), from: from, onlyMissing: onlyMissing, ended: map[Exit]bool{},
+		})
 		h.enter(h.moves[i], phase)
 	}
 	h.moves[i].ips = append(h.moves[i].ips, ip)
@@ -294,7 +298,7 @@ func (h *Handovers) write(list []boundary.EgressConnection, done func(error)) {
 
 // filterValid returns the given connections that are safe to write to conntrack: TCP and UDP connections from a Pod to
 // an external server, which are SNATed to one of the Egress IPs in m.ips. Any other entry could let packets bypass a
-// policy.
+// policy. It also leaves out the connections that have ended during the handover (see Exclude).
 func (h *Handovers) filterValid(m *move, list []boundary.EgressConnection) []boundary.EgressConnection {
 	isPod := memoize(h.isPod)
 	isOutside := memoize(func(a netip.Addr) bool { return !h.isPod(a) && !h.view.Addresses.Has(a) })
@@ -305,7 +309,8 @@ func (h *Handovers) filterValid(m *move, list []boundary.EgressConnection) []bou
 		isTCPOrUDP := c.Proto == openflow.ProtoTCP || c.Proto == openflow.ProtoUDP
 		sameFamily := pod.BitLen() == as.BitLen() && server.BitLen() == as.BitLen()
 		valid := isTCPOrUDP && slices.Contains(m.ips, as) && sameFamily && isPod(pod) && isOutside(server)
-		return !valid
+		podIsGone, hasEnded := m.ended[Exit{pod, as}]
+		return !valid || podIsGone || (hasEnded && c.Proto != openflow.ProtoTCP)
 	})
 }
 
