@@ -52,6 +52,7 @@ func (c *Checker) judgeDenial(o *trials.Observation, path *netpol.Path) invarian
 	switch {
 	case c.cluster.InTransit(q.node, q.To.Addr),
 		c.isBeingRewired(q.node, q.To.Addr),
+		d.Direction == netpol.Ingress && c.mayBeReserved(q.node, subject),
 		!own && (c.cluster.InTransit(q.node, subject) || c.cluster.LastPodAt(q.node, subject) != nil):
 		return invariant.NotJudged(inTransit)
 	case !own:
@@ -98,6 +99,12 @@ func (c *Checker) judgeDenial(o *trials.Observation, path *netpol.Path) invarian
 func (c *Checker) isBeingRewired(n *sim.Node, a netip.Addr) bool {
 	pod := c.cluster.SourceAt(a)
 	return pod != nil && pod.Node == n && c.world.Tampered(pod.Pod) && !n.Faulty() && !n.Idle()
+}
+
+// mayBeReserved reports whether node n may have reserved the address a for a Pod whose interface does not exist yet.
+// The agent enforces a Pod's policies before it connects the Pod. Nobody would answer at the address anyway.
+func (c *Checker) mayBeReserved(n *sim.Node, a netip.Addr) bool {
+	return !n.Idle() && c.cluster.PodNetwork(a) == n && c.cluster.MachineWith(a) == ""
 }
 
 // mayHideClient reports whether the flow f may lose its source address when it goes to a Service whose endpoint is
