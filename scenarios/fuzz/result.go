@@ -132,7 +132,7 @@ func (s *Summary) Sorts() []*Sort {
 // Write prints the summary in human-readable form. wallTime is how long the campaign took, or 0 if that is unknown.
 func (s *Summary) Write(w io.Writer, wallTime time.Duration) {
 	if len(s.Tally) > 0 {
-		s.Tally.WriteTotals(w)
+		invariant.WriteTotals(w, s.Tally)
 	}
 	for _, f := range s.Sorts() {
 		seeds := fmt.Sprint(f.Seeds, " seeds")

@@ -18,6 +18,7 @@ import (
 	"towtank/agent/shell"
 	"towtank/datapath/openflow"
 	"towtank/internal/agent/membership"
+	"towtank/internal/agent/ping"
 	"towtank/internal/lib/private"
 )
 
@@ -113,7 +114,7 @@ func (g *gateways) pingByPacketOut(to gateway) (replied, isSent bool) {
 	from, _ := g.cfg.Gateway(to.addr.Is6())
 	const tunnelIDs = 1 << 24
 	tunnelID := rand.Uint32N(tunnelIDs)
-	return shell.PingBy(from, to.addr, func(id uint16) error {
+	return ping.AnswersBy(from, to.addr, func(id uint16) error {
 		request := membership.SwitchPing{From: from, To: to.addr, Peer: to.transport, ID: id, TunnelID: tunnelID}
 		actions, frame := private.Of(ports).PingThroughTunnel(request)
 		return g.packetOut(ports.GW, actions, frame)

@@ -104,7 +104,7 @@ func (t Tally) Total() *Count {
 
 // WriteTotals prints the shares of the outcomes over all rules in one line, and the number of exemptions that were
 // needed in another.
-func (t Tally) WriteTotals(w io.Writer) {
+func WriteTotals(w io.Writer, t Tally) {
 	c := t.Total()
 	all := c.Judged() + c.Unjudged.sum()
 	share := func(n int) float64 { return 100 * float64(n) / float64(max(all, 1)) }

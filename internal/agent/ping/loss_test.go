@@ -1,4 +1,4 @@
-package shell
+package ping
 
 import (
 	"math/rand/v2"
