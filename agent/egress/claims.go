@@ -75,6 +75,15 @@ func (o *owners) latestClaim(ip netip.Addr) boundary.Claim {
 	return known
 }
 
+// noteReportedClaim forgets the claim that this node has published for the address ip, once the gossip has reported it
+// back. If another node then answers with a later release, latestClaim shows at once that a new claim is needed.
+func (o *owners) noteReportedClaim(ip netip.Addr, _, reported boundary.Claim, _, exists bool) {
+	a := o.addresses[ip]
+	if a != nil && exists && !a.sent.Released && !membership.Supersedes(a.sent, reported) {
+		a.sent = boundary.Claim{}
+	}
+}
+
 // claimAll announces by gossip that this node holds the addresses ips, with the given grade. It updates the grade in
 // the node's existing claims. A new claim waits until all the addresses are configured, and until reclaimAfter and
 // awaitsRival allow it. Nothing is sent while this node is isolated.

@@ -46,6 +46,7 @@ func newOwners(env *tables.Env, v *view) *owners {
 	}
 	s.Egresses.Follow(o.noteRivalStatus)
 	v.Claims.Follow(o.noteRivalClaim)
+	v.Claims.Follow(o.noteReportedClaim)
 	o.deriveSchedule(s.Graph)
 	o.rules = reads.Each(v.users, netip.Addr.Compare, o.reconcile)
 	v.deriveGrants(s.Graph)
