@@ -16,14 +16,19 @@ func (g *generator) addMovedRoute() {
 	if isExcluded || g.brokenNode != "" || !g.profileAllows(topicAgents, topicNetwork) || !g.chance(20) {
 		return
 	}
+	file := lang.File{Lines: g.lines}
+	options := file.Options("sim")
+	if g.dirty && !options.AssignBySubnet {
+		// A dirty node has a strict rp_filter. It would drop the replies to an Egress IP, which come by the uplink.
+		return
+	}
 	g.cleanupSteps = nil // They belong to the lifecycle events; see addSecondCards.
 	f := &flowIncidents{generator: g, node: g.anyNode()}
 	g.add("network vpn cidr=%s vlan=37", f.vpnNetwork())
 	g.add("external remote net=vpn")
 	g.useNamespace(episodeNS)
 	client := g.tempPod(episodeNS, f.node, "")
-	file := lang.File{Lines: g.lines}
-	if file.Options("sim").NoSNAT {
+	if options.NoSNAT {
 		f.translateByHostRule()
 	}
 	g.settle()
