@@ -26,10 +26,18 @@ func (a *Attempt) endedAtSubnetMismatch() bool {
 //   - The holder asks for the pool's gateway.
 //   - Another machine asks for the pool address.
 //
+// Until it asks again, that machine still sends its packets to the former holder, which has no power.
+//
 // The rule card-placement checks whether that node may hold the address.
 func (a *Attempt) endedAtMissingCard() bool {
 	w := a.cluster.World
 	awaited := a.Journey.AwaitedNeighbour()
+	if hops := a.Journey.Hops; !awaited.IsValid() && len(hops) > 0 {
+		last := hops[len(hops)-1]
+		if receiver := w.Node(last.To); receiver != nil && !receiver.Up() && w.Node(last.From) == nil {
+			awaited = last.Dst
+		}
+	}
 	for _, network := range private.Of(w).SeparateNetworks() {
 		lacksCard := func(name string) bool {
 			n := w.Node(name)
