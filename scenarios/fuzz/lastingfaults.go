@@ -130,6 +130,7 @@ func (p *lastingFaultPhase) addDefaultRoutes() {
 		" metric 5000"
 	for _, n := range p.nodes {
 		p.add("host %s : "+route, n, "replace")
+		p.addCleanup("agent %s restart", n) // or it would miss its router in all later steps
 		p.addCleanup("host %s : "+route, n, "del")
 		p.addCleanup("host %s : "+route, n, "replace") // a reboot has removed it
 	}
