@@ -108,6 +108,7 @@ func (a *Attempt) stayedOnNode() bool { return a.failed() && len(a.Journey.Hops)
 // nodes returns the nodes that the connection depends on, other than the client's own node. These are:
 //   - the nodes to which its packets were sent
 //   - the nodes whose MAC address a lost packet was waiting for
+//   - if the request was lost in a tunnel, the nodes that have the tunnel's destination address
 //   - if the request was lost before it entered a tunnel, the nodes that have its destination address or an Egress IP
 //     of the client
 //
@@ -124,6 +125,9 @@ func (a *Attempt) nodes() (list []*sim.Node) {
 	add(a.Journey.AwaitedNeighbour(), a.neighbours()...)
 	for _, h := range a.Journey.Hops {
 		add(h.Dst, h.To)
+		if h.Tunnel && a.failed() && !a.Result.Arrived {
+			add(h.Dst, a.cluster.MachinesWith(h.Dst)...)
+		}
 	}
 	if !slices.ContainsFunc(a.Journey.Hops, func(h journey.Hop) bool { return h.Tunnel }) && a.failed() &&
 		!a.Result.Arrived {
