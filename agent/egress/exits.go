@@ -100,12 +100,16 @@ func (r *remoteExits) update(pod string) {
 	}
 }
 
-// exitsFrom returns the Egress IPs that the given address of a Pod uses.
+// exitsFrom returns the Egress IPs that the given address of a Pod uses. It also returns the destinations for which the
+// Pod uses none, without an Egress IP.
 func (r *remoteExits) exitsFrom(pod string, from netip.Addr) (exits []podExit) {
 	usual, exceptions := r.routesOf(pod, from.Is6()).flatten(from.Is6())
 	for _, x := range append(routes{{exit: usual}}, exceptions...) {
-		if x.how == selected {
+		switch {
+		case x.how == selected:
 			exits = append(exits, podExit{handover.Exit{Pod: from, As: x.ip}, x.to})
+		case x.to.IsValid():
+			exits = append(exits, podExit{handover.Exit{Pod: from}, x.to})
 		}
 	}
 	return exits
