@@ -21,7 +21,7 @@ var (
 	deletedPod = invariant.NewExemption(invariant.Exemption{
 		Name: "connection-to-a-deleted-pod", Kind: invariant.Gap,
 		Scenario: "check/testdata/connection-to-a-deleted-pod", Mutant: 2109,
-		NotGenerated: "Simulated nodes have no default route.",
+		NotGenerated: "Seeds rarely delete such a Pod on a node with a default route.",
 		Accepts: "An open connection goes to an address of an IPPool that no Pod has now, so the host routes it " +
 			"outside.",
 	})
@@ -36,8 +36,8 @@ var (
 		Name: "former-holder-cannot-write", Kind: invariant.Fault,
 		Scenario: "egress/pod-on-a-hanging-former-holder", Mutant: 3202,
 		NotGenerated: "Seeds rarely send from such a node.",
-		Accepts: "The node has given up the source address, and its own failing writes or stopped switch keep " +
-			"it from removing the flows, rules and conntrack entries that use it.",
+		Accepts: "The node has given up the source address, but cannot yet remove the flows, rules and conntrack " +
+			"entries that use it: its writes fail, its switch is stopped, or it is still removing the deleted client.",
 	})
 	queuedInClear = invariant.NewExemption(invariant.Exemption{
 		Name: "queued-before-encryption", Kind: invariant.Limit, Doc: "reference/encryption.md#limits",
@@ -102,11 +102,15 @@ func (f frame) hasRemovedSource() bool {
 	return (f.hasMachineSource() || forwardedTunnel) && f.cluster.MayUseRemovedAddress(f.node, f.Src)
 }
 
-// hasAbandonedSource reports whether the node has removed the packet's source address, and failed writes or a stopped
-// switch keep its agent from finishing that change.
+// hasAbandonedSource reports whether the node has removed the packet's source address, and its agent cannot finish that
+// change. Failed writes or a stopped switch prevent that. So does a client that was deleted while the agent was down:
+// the new agent keeps that Pod's flows until the API server confirms the deletion.
 func (f frame) hasAbandonedSource() bool {
 	cannotWrite := f.cluster.MayBackOff(f.node) || f.node.Told().SwitchDown
-	return f.hasMachineSource() && cannotWrite && f.cluster.HadSinceIdle(f.node, f.Src)
+	e, known := f.cluster.World.Exchange(f.Packet)
+	isFromDeletedPod := known && e.From.Node == f.node && e.From.Pod != "" && !f.cluster.World.PodRuns(e.From.Pod)
+	removesClient := isFromDeletedPod && !f.node.Idle()
+	return f.hasMachineSource() && (cannotWrite || removesClient) && f.cluster.HadSinceIdle(f.node, f.Src)
 }
 
 // missedSourceNAT reports whether the packet has a source that the node would have translated, had a command not
@@ -117,9 +121,13 @@ func (f frame) missedSourceNAT() bool {
 
 // goesToDeletedPod reports whether the packet may belong to an existing connection from a Pod to a Pod that is now
 // deleted. It considers only destination addresses that an IPPool has allocated. Such a packet leaves the node without
-// masquerading, because its destination was a Pod when the connection began.
+// masquerading, because its destination was a Pod when the connection began. While the node removes that Pod, the
+// source may also be a virtual address, which the node's own clients of a Service have.
 func (f frame) goesToDeletedPod() bool {
 	n := f.node
+	if f.IsIP() && !f.isTunnel() && invariant.Unroutable(f.Src) {
+		return !n.Idle() && f.mayBeEstablished() && f.cluster.EverPooled(f.Dst) && f.cluster.InTransit(n, f.Dst)
+	}
 	return f.isFromPod() && f.mayBeEstablished() && f.cluster.EverPooled(f.Dst) &&
 		f.cluster.Ever(n, func(v *reference.View) bool {
 			home := v.NodeOf(f.Dst)

@@ -117,6 +117,8 @@ func (c *Checker) badPlainSource(n *sim.Node, p *packet.Packet) (why string, ok 
 	isPodDestination := func(v *reference.View) bool { return v.IsPooled(p.Dst) || v.NodeOf(p.Dst) != "" }
 	switch {
 	case known && p.Src == e.Dialled: // a reply from the address that the client dialled
+	case p.IsICMPError() && p.Inner.Inner != nil && p.Src == n.Gateway(p.Src.Is6()):
+		// The node could not forward a tunnel packet for another address, after a Service led it through the switch.
 	case isPodSource && c.cluster.Options.Tunnelled:
 		return "an address of a Pod network leaves the node outside the tunnel", true
 	case isPodSource && e.Answered:
