@@ -18,7 +18,8 @@ const setDirect = "TOWTANK-DIRECT"
 //
 //   - UDP, which has no such problem,
 //   - clients on links other than the uplink and that of the InternalIP, because the node may masquerade them,
-//   - the node's own connections, and
+//   - the node's own connections,
+//   - packets for an address that the node has got since the agent added it to the set, and
 //   - connections from a Pod or a virtual address that a Service sends to a direct server return address.
 func (n *Node) addDSRHostRules(l *List, v6 bool) {
 	if !n.Cfg.ProxyAll || !n.HasDSR() {
@@ -26,9 +27,9 @@ func (n *Node) addDSRHostRules(l *List, v6 bool) {
 	}
 	set := n.addDirectSet(l, v6)
 	hook(l, family(v6), "raw", "PREROUTING", chainRawIn)
+	toDirect := "-m set --match-set " + set + " dst -m addrtype ! --dst-type LOCAL"
 	for _, device := range n.Cfg.Interfaces() {
-		rule(l, v6, "raw", chainRawIn, bandDirect, "-i %s ! -p udp -m set --match-set %s dst -j CT --notrack",
-			device.Name, set)
+		rule(l, v6, "raw", chainRawIn, bandDirect, "-i %s ! -p udp %s -j CT --notrack", device.Name, toDirect)
 	}
 	rule(l, v6, "raw", chainRawIn, bandDirect,
 		"! -d %s -i %s ! -p udp -m set --match-set %s src -m set ! --match-set %s dst "+
@@ -36,7 +37,7 @@ func (n *Node) addDSRHostRules(l *List, v6 bool) {
 		virtualNet(v6), n.Cfg.ToHost.Name, set, setName(setPods, v6))
 	// Another Service may share the address and have its ports translated (see OwnExternal). The host cannot translate
 	// the untracked ICMP errors about such a flow, so the flow takes the address's route to the bridge instead.
-	rule(l, v6, "nat", chainPrerouting, bandRouted, "-p udp -m set --match-set %s dst -j ACCEPT", set)
+	rule(l, v6, "nat", chainPrerouting, bandRouted, "-p udp %s -j ACCEPT", toDirect)
 }
 
 func (n *Node) addDirectSet(l *List, v6 bool) string {
