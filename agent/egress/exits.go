@@ -89,7 +89,7 @@ func (r *remoteExits) update(pod string) {
 		switch {
 		case !x.As.IsValid() || !hasLostDestinations:
 		case r.isLocal(x.As):
-			r.handovers.Exclude(x.Exit, podIsGone)
+			r.handovers.FlushedHere(x.Exit, podIsGone)
 		default:
 			r.handovers.RequestFlush(x.Exit, podIsGone)
 		}

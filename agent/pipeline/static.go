@@ -300,7 +300,7 @@ func (n *Node) addSNATFlows(l *List, c uint64, v6 bool) {
 func mayNeedSNATEntry() of.Term { return of.CTStateText("-rpl+trk") }
 
 // hasSNATEntry matches the packets in TableSNAT that need no commit on the kernel datapath: those that the client of an
-// answered TCP connection sends. The kernel keeps such an entry for days.
+// answered TCP connection sends. The kernel keeps such an entry for at least five minutes, and usually for days.
 func hasSNATEntry(v6 bool) []of.Term {
 	return terms(of.L4(v6, of.ProtoTCP), of.CTStateText("-new-rpl+trk"), ctSNAT.Is(1))
 }

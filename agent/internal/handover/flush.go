@@ -47,9 +47,18 @@ func (h *Handovers) RequestFlush(x Exit, podIsGone bool) {
 // x.As again.
 func (h *Handovers) CancelFlush(x Exit) { delete(h.flushRequests, x) }
 
-// Exclude keeps the handovers in progress from restoring the connections that a flush of x deletes. The old holder of
+// FlushedHere tells the handovers that this node, which has the Egress IP x.As, flushes the entries of x itself. If the
+// address is moving to or from this node, the other node's copy of the entries must not survive.
+func (h *Handovers) FlushedHere(x Exit, podIsGone bool) {
+	if h.isMoving(x.As) {
+		h.exclude(x, podIsGone)
+		h.RequestFlush(x, podIsGone)
+	}
+}
+
+// exclude keeps the handovers in progress from restoring the connections that a flush of x deletes. The old holder of
 // the Egress IP x.As still has these connections. TCP connections are excluded only if podIsGone is set.
-func (h *Handovers) Exclude(x Exit, podIsGone bool) {
+func (h *Handovers) exclude(x Exit, podIsGone bool) {
 	for _, m := range h.moves {
 		if slices.Contains(m.ips, x.As) {
 			m.ended[x] = m.ended[x] || podIsGone
@@ -57,14 +66,15 @@ func (h *Handovers) Exclude(x Exit, podIsGone bool) {
 	}
 }
 
-// isHandingOver reports whether another node has recently asked this node for the connections of the Egress IP ip.
-func (h *Handovers) isHandingOver(ip netip.Addr) bool {
+// isMoving reports whether the connections of the Egress IP ip are being copied to this node, or from it.
+func (h *Handovers) isMoving(ip netip.Addr) bool {
 	for _, reply := range h.replies {
-		if slices.Contains(reply.heldIPs, ip) {
+		isRecent := h.env.Clock.Now().Sub(reply.askedAt) < 2*phaseTimeout
+		if isRecent && slices.Contains(reply.heldIPs, ip) {
 			return true
 		}
 	}
-	return false
+	return h.phases.Peek(ip) != None
 }
 
 // sendFlushRequests sends the due requests to delete conntrack entries (see RequestFlush), and schedules their retry.
@@ -121,8 +131,8 @@ func (h *Handovers) sendFlushRequests() {
 // be deleted. It deletes the entries and acknowledges the message. It ignores Pod addresses that are known to belong to
 // a node other than the sender.
 //
-// While this node hands an address over, it sends no acknowledgement, because the new holder may already have a copy of
-// the entries. The sender then repeats its request, which reaches the new holder.
+// While an address is moving, this node sends no acknowledgement, because a copy of the entries may be on its way. The
+// sender then repeats its request, which reaches the new holder after the move.
 func (h *Handovers) flush(m boundary.Handover) {
 	var tuples []datapath.Tuple
 	var egressIPs []netip.Addr
@@ -135,7 +145,7 @@ func (h *Handovers) flush(m boundary.Handover) {
 		}
 		podIsGone := c.Proto == openflow.ProtoTCP
 		egressIPs = append(egressIPs, as)
-		h.Exclude(Exit{pod, as}, podIsGone)
+		h.exclude(Exit{pod, as}, podIsGone)
 		endedTuples := (&conntrack.EgressIP{IP: as, EndsTCP: podIsGone}).Ended()
 		for _, t := range endedTuples {
 			t.Source = pod
@@ -148,7 +158,7 @@ func (h *Handovers) flush(m boundary.Handover) {
 				"node", m.From)
 			return
 		}
-		if !slices.ContainsFunc(egressIPs, h.isHandingOver) {
+		if !slices.ContainsFunc(egressIPs, h.isMoving) {
 			h.send(m.From, boundary.Handover{Step: boundary.Answer, ID: m.ID})
 		}
 	}

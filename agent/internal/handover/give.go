@@ -29,9 +29,11 @@ type replyState struct {
 	// reading is set while conntrack is being listed for the last request. sent is the reply, once it has been sent.
 	reading  bool
 	sent     *sentReply
-	heldIPs  []netip.Addr // the addresses whose connections this node was asked for as their holder
 	asHolder []boundary.EgressConnection
 	ofPods   []datapath.OpenConnection
+	// heldIPs are the addresses whose connections this node was asked for as their holder, at the time askedAt.
+	heldIPs []netip.Addr
+	askedAt time.Time
 }
 
 // sentReply is a reply that is kept for retransmission. A lost reply must be sent again unchanged, because the reply to
@@ -165,6 +167,7 @@ func (h *Handovers) replyAsHolder(m boundary.Handover) {
 		return
 	}
 	a.heldIPs = m.IPs
+	a.askedAt = h.env.Clock.Now()
 	h.listConntrack(m.IPs, func(all []datapath.OpenConnection, ok bool) {
 		if a.step != m.Step {
 			return

@@ -298,7 +298,7 @@ func (h *Handovers) write(list []boundary.EgressConnection, done func(error)) {
 
 // filterValid returns the given connections that are safe to write to conntrack: TCP and UDP connections from a Pod to
 // an external server, which are SNATed to one of the Egress IPs in m.ips. Any other entry could let packets bypass a
-// policy. It also leaves out the connections that have ended during the handover (see Exclude).
+// policy. It also leaves out the connections that have ended during the handover (see exclude).
 func (h *Handovers) filterValid(m *move, list []boundary.EgressConnection) []boundary.EgressConnection {
 	isPod := memoize(h.isPod)
 	isOutside := memoize(func(a netip.Addr) bool { return !h.isPod(a) && !h.view.Addresses.Has(a) })
