@@ -102,13 +102,21 @@ func (a *Attempt) leaving() (l reference.Leaving) {
 	return a.cluster.View(from.Node).LeavesFor(from.Pod, to)
 }
 
+// reachedHolderOf reports whether a packet for the address ip has arrived at a machine that has this address.
+func (a *Attempt) reachedHolderOf(ip netip.Addr) bool {
+	holders := a.cluster.MachinesWith(ip)
+	return slices.ContainsFunc(a.Journey.Hops, func(h journey.Hop) bool {
+		return h.Dst == ip && !h.Lost && slices.Contains(holders, h.To)
+	})
+}
+
 // stayedOnNode reports whether the connection failed before any packet left the client's machine.
 func (a *Attempt) stayedOnNode() bool { return a.failed() && len(a.Journey.Hops) == 0 }
 
 // nodes returns the nodes that the connection depends on, other than the client's own node. These are:
 //   - the nodes to which its packets were sent
 //   - the nodes whose MAC address a lost packet was waiting for
-//   - if the request was lost in a tunnel, the nodes that have the tunnel's destination address
+//   - if a tunnel packet did not reach the end of its tunnel, the nodes that have its destination address
 //   - if the request was lost before it entered a tunnel, the nodes that have its destination address or an Egress IP
 //     of the client
 //
@@ -125,7 +133,7 @@ func (a *Attempt) nodes() (list []*sim.Node) {
 	add(a.Journey.AwaitedNeighbour(), a.neighbours()...)
 	for _, h := range a.Journey.Hops {
 		add(h.Dst, h.To)
-		if h.Tunnel && a.failed() && !a.Result.Arrived {
+		if h.Tunnel && a.failed() && !a.reachedHolderOf(h.Dst) {
 			add(h.Dst, a.cluster.MachinesWith(h.Dst)...)
 		}
 	}

@@ -23,10 +23,10 @@ func (a *Attempt) endedAtSubnetMismatch() bool {
 
 // endedAtMissingCard reports whether the last packet was lost because a node holds a pool address without having a card
 // in the address's network. ARP or NDP then gets no reply, in one of two places:
-//   - The holder asks for the pool's gateway.
+//   - The holder asks for the pool's gateway, or for a server in the pool's subnet.
 //   - Another machine asks for the pool address.
 //
-// Until it asks again, that machine still sends its packets to the former holder, which has no power.
+// If the former holder is powered off, that machine sends its packets there until it asks again.
 //
 // The rule card-placement checks whether that node may hold the address.
 func (a *Attempt) endedAtMissingCard() bool {
@@ -46,10 +46,10 @@ func (a *Attempt) endedAtMissingCard() bool {
 		if len(network.Nodes) == 0 || !network.CIDR.Contains(awaited) {
 			continue
 		}
-		isGateway := func(s *v1beta1.SubnetInfo) bool { return s.Gateway == awaited.String() }
+		hasAwaited := func(s *v1beta1.SubnetInfo) bool { return subnetOf(s).Contains(awaited) }
 		at := a.Journey.At()
 		holders := w.Holders(awaited)
-		return (lacksCard(at) && slices.ContainsFunc(a.subnetsHeldBy(at), isGateway)) ||
+		return (lacksCard(at) && slices.ContainsFunc(a.subnetsHeldBy(at), hasAwaited)) ||
 			slices.ContainsFunc(holders, lacksCard)
 	}
 	return false
@@ -107,9 +107,7 @@ func (a *Attempt) endedOnPoolLink() bool {
 	path := &a.Journey
 	if awaited := path.AwaitedNeighbour(); awaited.IsValid() {
 		return slices.ContainsFunc(a.subnetsHeldBy(path.At()), func(s *v1beta1.SubnetInfo) bool {
-			gateway, _ := netip.ParseAddr(s.Gateway)
-			return netip.PrefixFrom(gateway, int(s.PrefixLength)).Contains(awaited) &&
-				!slices.Contains(private.Of(w).VLANsOf(awaited), int(s.VLAN))
+			return subnetOf(s).Contains(awaited) && !slices.Contains(private.Of(w).VLANsOf(awaited), int(s.VLAN))
 		})
 	}
 	if path.End != nil || len(path.Hops) == 0 {
@@ -121,6 +119,11 @@ func (a *Attempt) endedOnPoolLink() bool {
 		host := a.cluster.ExternalAt(gateway)
 		return host != nil && host.Name() == last.To && last.Dst != gateway
 	})
+}
+
+func subnetOf(s *v1beta1.SubnetInfo) netip.Prefix {
+	gateway, _ := netip.ParseAddr(s.Gateway)
+	return netip.PrefixFrom(gateway, int(s.PrefixLength))
 }
 
 // subnetsHeldBy returns the subnetInfo of each ExternalIPPool from which the node named machine has an address. It

@@ -52,7 +52,8 @@ func (c *Checker) judgeEstablished(f frame) (verdict invariant.Verdict, isStale 
 		return invariant.PassBecause("no-connection-of-a-pod"), false
 	}
 	leavesThroughService := f.node == e.From.Node && c.cluster.ExternalAt(f.Dst) != nil
-	if (f.Dst != e.Dialled && !leavesThroughService) || c.cluster.PodNetwork(e.Src) == nil || c.cluster.IsTransport(f.Dst) {
+	isDialled := f.Dst == e.Dialled || leavesThroughService
+	if !isDialled || c.cluster.PodNetwork(e.Src) == nil || c.cluster.IsTransport(f.Dst) {
 		return invariant.PassBecause("not-to-the-outside"), false
 	}
 	pod := history.PodFamily{Pod: e.From.Pod, V6: e.Src.Is6()}

@@ -109,7 +109,7 @@ func (f frame) hasAbandonedSource() bool {
 	cannotWrite := f.cluster.MayBackOff(f.node) || f.node.Told().SwitchDown
 	e, known := f.cluster.World.Exchange(f.Packet)
 	isFromDeletedPod := known && e.From.Node == f.node && e.From.Pod != "" && !f.cluster.World.PodRuns(e.From.Pod)
-	removesClient := isFromDeletedPod && !f.node.Idle()
+	removesClient := isFromDeletedPod && f.cluster.StartedSinceIdle(f.node)
 	return f.hasMachineSource() && (cannotWrite || removesClient) && f.cluster.HadSinceIdle(f.node, f.Src)
 }
 

@@ -117,8 +117,7 @@ func (c *Checker) badPlainSource(n *sim.Node, p *packet.Packet) (why string, ok 
 	isPodDestination := func(v *reference.View) bool { return v.IsPooled(p.Dst) || v.NodeOf(p.Dst) != "" }
 	switch {
 	case known && p.Src == e.Dialled: // a reply from the address that the client dialled
-	case p.IsICMPError() && p.Inner.Inner != nil && p.Src == n.Gateway(p.Src.Is6()):
-		// The node could not forward a tunnel packet for another address, after a Service led it through the switch.
+	case c.rejectsPassingTunnel(n, p):
 	case isPodSource && c.cluster.Options.Tunnelled:
 		return "an address of a Pod network leaves the node outside the tunnel", true
 	case isPodSource && e.Answered:
@@ -135,6 +134,16 @@ func (c *Checker) badPlainSource(n *sim.Node, p *packet.Packet) (why string, ok 
 		return "the node does not have the source address, and nobody dialled it", true
 	}
 	return "", true
+}
+
+// rejectsPassingTunnel reports whether p is an ICMP error from node n's gateway address, about a tunnel packet for an
+// address that a Service has and the node has not. Such a packet has passed the switch, and so does the error.
+func (c *Checker) rejectsPassingTunnel(n *sim.Node, p *packet.Packet) bool {
+	if !p.IsICMPError() || p.Inner.Inner == nil || p.Src != n.Gateway(p.Src.Is6()) {
+		return false
+	}
+	isServed := func(v *reference.View) bool { return v.Serves(p.Inner.Dst) }
+	return !n.Netns().HasAddress(p.Inner.Dst) && c.cluster.Ever(n, isServed)
 }
 
 // holdsEgressIP reports whether node n answers for the address ip, and knows an Egress that uses it. When an Egress

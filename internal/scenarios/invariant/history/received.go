@@ -173,6 +173,11 @@ func (c *Cluster) HadSinceIdle(n *sim.Node, a netip.Addr) bool {
 	return len(h.received.Addresses[a]) > 0 || slices.Contains(h.lostAddresses, a)
 }
 
+// StartedSinceIdle reports whether the agent of node n has replaced an earlier agent, and has been busy ever since.
+func (c *Cluster) StartedSinceIdle(n *sim.Node) bool {
+	return len(c.logOf(n).earlierLives) > 0 && !n.Idle()
+}
+
 // ReplacedObject returns the version of an object that the event e replaces, and whether the event can affect an
 // Egress. t holds the objects that the node had received before the event. The returned object is nil if t has no
 // earlier version, or if objects of that kind can never affect an Egress.
