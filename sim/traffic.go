@@ -289,12 +289,18 @@ func (t *traffic) owner(a netip.Addr) string {
 			return x.name
 		}
 	}
+	// A container that the agent has disconnected keeps its address if another plugin has created its interface.
+	disconnected := ""
 	for _, s := range kubeletOf(t.w).Sandboxes() {
-		if s.Net.HasAddress(a) {
+		switch {
+		case !s.Net.HasAddress(a):
+		case kubeletOf(t.w).Runs(s.Pod):
 			return s.Pod
+		case disconnected == "":
+			disconnected = s.Pod
 		}
 	}
-	return ""
+	return disconnected
 }
 
 // nodeOf returns the name of the node on which a Result.Backend runs. It returns any other backend, such as an external
