@@ -68,8 +68,9 @@ func (h *Handovers) exclude(x Exit, podIsGone bool) {
 
 // isMoving reports whether the connections of the Egress IP ip are being copied to this node, or from it.
 func (h *Handovers) isMoving(ip netip.Addr) bool {
+	now := h.env.Clock.Now()
 	for _, reply := range h.replies {
-		isRecent := h.env.Clock.Now().Sub(reply.askedAt) < 2*phaseTimeout
+		isRecent := now.Sub(reply.askedAt) < 2*phaseTimeout
 		if isRecent && slices.Contains(reply.heldIPs, ip) {
 			return true
 		}
