@@ -102,7 +102,8 @@ func (c *Checker) isBeingRewired(n *sim.Node, a netip.Addr) bool {
 }
 
 // mayBeReserved reports whether node n may have reserved the address a for a Pod whose interface does not exist yet.
-// The agent enforces a Pod's policies before it connects the Pod. Nobody would answer at the address anyway.
+// The agent installs a new Pod's network policies before it creates that interface. A policy may therefore drop a
+// packet for the address, which is harmless because no Pod could receive the packet yet.
 func (c *Checker) mayBeReserved(n *sim.Node, a netip.Addr) bool {
 	return !n.Idle() && c.cluster.PodNetwork(a) == n && c.cluster.MachineWith(a) == ""
 }
