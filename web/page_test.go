@@ -104,15 +104,14 @@ func (p page) press(text string) {
 	p.do(fmt.Sprintf("[...document.querySelectorAll('button')].find((b) => b.textContent.trim() === %q).click()", text))
 }
 
-// site builds the static site, serves it with a plain file server, and returns its URL.
-func site(t testing.TB) string {
+// site builds the static site, serves it with a plain file server, and returns its URL. flags are those of the build.
+func site(t testing.TB, flags ...string) string {
 	t.Helper()
 	dir := t.TempDir()
-	out, err := exec.Command("go", "run", "./site", "-o", dir).CombinedOutput()
+	out, err := exec.Command("go", append([]string{"run", "./site", "-o", dir}, flags...)...).CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	t.Logf("%s", out) // the download size, and the margin to the limit
 	s := httptest.NewServer(http.FileServer(http.Dir(dir)))
 	t.Cleanup(s.Close)
 	return s.URL
@@ -141,7 +140,7 @@ func run(t testing.TB, source string, obs scenarios.Observer, o scenarios.Option
 // reproduce the same run as towtank run, and the page must not contact any other host.
 func TestPage(t *testing.T) {
 	p := open(t)
-	url := site(t)
+	url := site(t, "-quick") // make readme checks the size of the download
 	p.ok(p.Open(url + "/"))
 	p.wait("towtankPage.packet")
 	axe := newAxe(t)

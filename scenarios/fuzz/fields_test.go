@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"towtank/internal/lib/slow"
 	"towtank/internal/scenarios/fields"
 	"towtank/internal/scenarios/invariant"
 	"towtank/scenarios"
@@ -25,6 +26,7 @@ import (
 // generator's comments only to skip seeds. Without -long, it leaves out the fields that only the later
 // parts of a seed change.
 func TestSeedsJudgeAfterEachField(t *testing.T) {
+	slow.Test(t)
 	const seeds = 200
 	unjudged := map[string]fields.Field{}
 	for _, f := range fields.Table() {

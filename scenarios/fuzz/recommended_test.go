@@ -4,12 +4,14 @@ import (
 	"testing"
 
 	"towtank/internal/agent/defaults"
+	"towtank/internal/lib/slow"
 	"towtank/scenarios/fuzz"
 )
 
 // Most seeds test what a new installation runs, and enough remain for a cluster without defaults. CI runs the first 20
 // seeds, and make fuzz the first 100.
 func TestMostSeedsHaveTheRecommendedSettings(t *testing.T) {
+	slow.Test(t)
 	seedsByVersion := map[string]int{}
 	for seed := 1; seed <= 100; seed++ {
 		f, err := fuzz.Generate(uint64(seed), fuzz.DefaultConfig())

@@ -4,10 +4,12 @@ import (
 	"testing"
 
 	"towtank/internal/agent/settings"
+	"towtank/internal/lib/slow"
 	"towtank/scenarios/fuzz"
 )
 
 func TestSeedsGenerateEachSimulatedSetting(t *testing.T) {
+	slow.Test(t)
 	missing := map[string]*settings.Setting{}
 	for _, s := range settings.Table {
 		if s.Simulation != settings.NotSimulated {

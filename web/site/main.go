@@ -28,19 +28,27 @@ import (
 // maxBytes limits the total size of the site's files. The recorded runs that the flag -bugs adds do not count.
 const maxBytes = 9_000_000
 
+// These are qualities of Brotli. The second takes about two minutes, and makes the download a tenth smaller than
+// quality 9 does.
+const (
+	quickQuality = 4
+	smallQuality = 10
+)
+
 func main() {
 	out := flag.String("o", "site", "the `directory` to write")
 	bugs := flag.Bool("bugs", false, "add runs with bugs that others had: builds the agent with each of them")
+	quick := flag.Bool("quick", false, "compress in seconds, and accept a download of any size")
 	flag.Parse()
-	if err := write(*out, *bugs); err != nil {
+	if err := write(*out, *bugs, *quick); err != nil {
 		fmt.Fprintln(os.Stderr, "site:", err)
 		os.Exit(1)
 	}
 }
 
 // write writes the static site into dir. If withBugs is true, the site includes recorded runs of agents into which
-// known bugs were deliberately added.
-func write(dir string, withBugs bool) error {
+// known bugs were deliberately added. If quick is true, the simulator is compressed less, and maxBytes does not apply.
+func write(dir string, withBugs, quick bool) error {
 	total := 0
 	put := func(name string, data []byte) error {
 		total += len(data)
@@ -112,12 +120,19 @@ func write(dir string, withBugs bool) error {
 	if err := put("js/wasm_exec.js", fmt.Appendf(nil, "%s\n%s", licence, code)); err != nil {
 		return err
 	}
-	program, err := buildWasm()
+	quality := smallQuality
+	if quick {
+		quality = quickQuality
+	}
+	program, err := buildWasm(quality)
 	if err != nil {
 		return err
 	}
 	if err := put("towtank.wasm.br", program); err != nil {
 		return err
+	}
+	if quick {
+		return nil
 	}
 	fmt.Printf("%s: %.2f MB to load, of which the simulator is %.2f MB; %d kB are left below the limit\n", dir,
 		float64(total)/1e6, float64(len(program))/1e6, (maxBytes-total)/1000)
@@ -137,7 +152,7 @@ var removableInStyles = regexp.MustCompile(`(?s)/\*.*?\*/|\s*([{}])\s*|([;:])\s+
 
 // buildWasm compiles the simulator to WebAssembly, and returns the program compressed with Brotli. The program is
 // compressed in advance because not every file server compresses responses.
-func buildWasm() ([]byte, error) {
+func buildWasm(quality int) ([]byte, error) {
 	tmp, err := os.MkdirTemp("", "towtank-site-")
 	if err != nil {
 		return nil, err
@@ -154,10 +169,9 @@ func buildWasm() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	// With its largest window, Brotli finds repetitions that are megabytes apart. Quality 10 takes about two minutes,
-	// and makes the download a tenth smaller than quality 9 does.
+	// With its largest window, Brotli finds repetitions that are megabytes apart.
 	var packed bytes.Buffer
-	writer := brotli.NewWriterOptions(&packed, brotli.WriterOptions{Quality: 10, LGWin: 24})
+	writer := brotli.NewWriterOptions(&packed, brotli.WriterOptions{Quality: quality, LGWin: 24})
 	if _, err := writer.Write(data); err != nil {
 		return nil, err
 	}
