@@ -42,6 +42,7 @@ const Unserved = 9
 func Targets(c invariant.Cluster, nodes []Host, cidrs []netip.Prefix) []Target {
 	var out []Target
 	used := map[netip.Addr]bool{}
+	ofPools := pooledPorts(c)
 	for _, o := range invariant.List(c, kube.KindService) {
 		svc := o.(*corev1.Service)
 		add := func(text string, inner, each bool) {
@@ -51,8 +52,11 @@ func Targets(c invariant.Cluster, nodes []Host, cidrs []netip.Prefix) []Target {
 			}
 			used[ip] = true
 			for _, p := range svc.Spec.Ports {
-				out = append(out, Target{At: netip.AddrPortFrom(ip, uint16(p.Port)),
-					Proto: kube.ProtocolNumber(p.Protocol), Inner: inner, Each: each})
+				t := portTarget(ip, p)
+				// A load balancer keeps its port if another Service lists the address as an external IP.
+				t.Each = each && !ofPools[t]
+				t.Inner = inner
+				out = append(out, t)
 			}
 			out = append(out, Target{At: netip.AddrPortFrom(ip, Unserved), Proto: packet.ProtoTCP, Inner: inner})
 		}
@@ -90,6 +94,23 @@ func Targets(c invariant.Cluster, nodes []Host, cidrs []netip.Prefix) []Target {
 		}
 	}
 	return out
+}
+
+func portTarget(ip netip.Addr, p corev1.ServicePort) Target {
+	return Target{At: netip.AddrPortFrom(ip, uint16(p.Port)), Proto: kube.ProtocolNumber(p.Protocol)}
+}
+
+// pooledPorts returns the ports of the load balancers whose addresses are from an ExternalIPPool.
+func pooledPorts(c invariant.Cluster) map[Target]bool {
+	ports := map[Target]bool{}
+	for _, o := range invariant.List(c, kube.KindService) {
+		svc := o.(*corev1.Service)
+		ip, _ := reference.BalancerOf(svc)
+		for _, p := range svc.Spec.Ports {
+			ports[portTarget(ip, p)] = ip.IsValid()
+		}
+	}
+	return ports
 }
 
 // Targets lists the destinations for test connections to the cluster's Services. These are the results of the
