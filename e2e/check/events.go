@@ -23,8 +23,8 @@ const (
 	maxThrottledEventAge = 5*time.Minute + maxEventAge
 )
 
-// currentEvents returns the Events that are so recent that the problems they report may still exist. It filters the
-// given slice in place.
+// currentEvents removes the warnings that are too old to report a present problem. It keeps the other Events, because
+// they may end a warning that counts for longer. It filters the given slice in place.
 func currentEvents(events []corev1.Event, now time.Time) []corev1.Event {
 	type series struct{ source, node, eventType string }
 	sent := map[series]int32{}
@@ -32,6 +32,9 @@ func currentEvents(events []corev1.Event, now time.Time) []corev1.Event {
 		sent[series{e.Source.Component, e.InvolvedObject.Name, e.Type}] += e.Count
 	}
 	return slices.DeleteFunc(events, func(e corev1.Event) bool {
+		if e.Type == corev1.EventTypeNormal {
+			return false
+		}
 		if sent[series{e.Source.Component, e.InvolvedObject.Name, e.Type}] >= eventBurst {
 			return now.Sub(eventTime(&e)) > maxThrottledEventAge
 		}
@@ -78,15 +81,21 @@ func (f *clusterState) lastingWarning(node *corev1.Node, agent *corev1.Pod) *cor
 	return newestWarning(lasting)
 }
 
+// otherEnds has the reasons of the Events that end a warning, besides the warning's own reason followed by "Resolved".
+var otherEnds = map[string]string{
+	"NodeIsolated":         "NodeReconnected",
+	"KubeProxyLeftovers":   "KubeProxyRulesRemoved",
+	"KubeProxyRulesRemain": "KubeProxyRulesRemoved",
+}
+
 // hasEndEvent reports whether one of the given Events says that the problem in the warning has ended. Timestamps have
 // whole seconds, so an end in the same second counts.
 func hasEndEvent(warning *corev1.Event, events []corev1.Event) bool {
-	reason := warning.Reason + "Resolved" // see Resolve in agent/shell
-	if warning.Reason == "NodeIsolated" {
-		reason = "NodeReconnected"
-	}
+	resolved := warning.Reason + "Resolved" // see Resolve in agent/shell
+	other, hasOther := otherEnds[warning.Reason]
 	return slices.ContainsFunc(events, func(e corev1.Event) bool {
-		return e.Reason == reason && !eventTime(&e).Before(eventTime(warning))
+		isEnd := e.Reason == resolved || (hasOther && e.Reason == other)
+		return isEnd && !eventTime(&e).Before(eventTime(warning))
 	})
 }
 

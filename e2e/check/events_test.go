@@ -26,6 +26,8 @@ func TestAWarningEndsWithItsCause(t *testing.T) {
 	normal := func(reason string, second time.Duration) corev1.Event {
 		return event(corev1.EventTypeNormal, reason, "n1", second)
 	}
+	throttled := warning("OtherCNIPlugin", -200)
+	throttled.Count = eventBurst
 	type events = []corev1.Event
 	const passes = "✓ Agents: ready on 2 nodes"
 	const isolated = "says NodeIsolated"
@@ -56,6 +58,19 @@ func TestAWarningEndsWithItsCause(t *testing.T) {
 			events: events{warning("KubeProxyLeftovers", -5), normal("KubeProxyLeftoversResolved", 1)},
 			want:   passes,
 		},
+		"throttled": {events: events{throttled}, want: "says OtherCNIPlugin"},
+		"throttled, and resolved minutes ago": {
+			events: events{throttled, normal("OtherCNIPluginResolved", -190)},
+			want:   passes,
+		},
+		"a removal fails": {events: events{warning("KubeProxyRulesRemain", 5)}, want: "says KubeProxyRulesRemain"},
+		"the agent has removed kube-proxy's rules": {
+			events: events{
+				warning("KubeProxyLeftovers", -5), warning("KubeProxyRulesRemain", 5), normal("KubeProxyRulesRemoved", 9),
+			},
+			want: passes,
+		},
+		"the kubelet has reported a pool address for long": {internalIP: "192.0.2.160", want: "set its --node-ip"},
 		"an older warning lasts": {
 			events: events{warning("OtherCNIPlugin", 5), warning("NodeIsolated", 6), normal("NodeReconnected", 7)},
 			want:   "says OtherCNIPlugin",
@@ -68,7 +83,7 @@ func TestAWarningEndsWithItsCause(t *testing.T) {
 		},
 	} {
 		f := healthy()
-		f.events = c.events
+		f.events = currentEvents(c.events, time.Now())
 		f.nodes[0].Annotations = map[string]string{misreport.Annotation: "192.0.2.160=192.0.2.1"}
 		f.nodes[0].Status.Addresses = []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: c.internalIP}}
 		running := corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: metav1.NewTime(start)}}

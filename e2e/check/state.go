@@ -155,6 +155,9 @@ func (f *clusterState) nodeProblem(node string) string {
 		return fmt.Sprintf("%s; its agent says %s: %s", notReady, e.Reason, e.Message)
 	case notReady != "":
 		return notReady
+	case ready && e == nil && reportsPoolAddress(&f.nodes[i]): // the agent records its Event only once
+		return fmt.Sprintf("the kubelet on %s reports an Egress or load-balancer IP as the node's InternalIP: "+
+			"set its --node-ip", node)
 	case ready && e == nil:
 		return ""
 	case e != nil:
