@@ -11,7 +11,7 @@ import (
 
 // Config determines what kind of scenarios are generated.
 type Config struct {
-	Steps   int    // about how many steps a scenario has, from MinSteps to MaxSteps
+	Steps   int    // about how many steps come before the episodes, from MinSteps to MaxSteps
 	Nodes   int    // from 1 to MaxNodes
 	Profile string // one of Profiles
 	// Datapath is the datapath that the simulator models: lang.Kernel or lang.Userspace. If it is empty, even seeds use

@@ -97,8 +97,8 @@ Exit status: 0 no failures; 1 a seed failed, or a signal interrupted the run; 2 
 // configFlags registers the flags of the scenario generator, which fuzz, replay and shrink share.
 func configFlags(c *cobra.Command, cfg *fuzz.Config) {
 	f := c.Flags()
-	f.IntVar(&cfg.Steps, "steps", cfg.Steps, fmt.Sprintf("approximate number of steps per scenario (%d to %d)",
-		fuzz.MinSteps, fuzz.MaxSteps))
+	f.IntVar(&cfg.Steps, "steps", cfg.Steps, fmt.Sprintf(
+		"number of random steps per scenario (%d to %d); planned episodes add more", fuzz.MinSteps, fuzz.MaxSteps))
 	f.IntVar(&cfg.Nodes, "nodes", cfg.Nodes, fmt.Sprintf("number of nodes (1 to %d)", fuzz.MaxNodes))
 	f.StringVar(&cfg.Profile, "profile", cfg.Profile, "which steps to favour: "+strings.Join(fuzz.Profiles(), ", "))
 	f.StringVar(&cfg.Datapath, "datapath", cfg.Datapath,

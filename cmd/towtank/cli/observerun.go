@@ -83,9 +83,10 @@ func (t *terminal) observe(ctx context.Context, stopSignals func(), o *observeOp
 }
 
 // keepWaiting reports whether to wait for a node that is slow to answer, and says so. A watch goes on without the node,
-// and reads it later. A saved file, however, needs the node's counts from the start.
+// and reads it later. A saved file or a recording of a fixed length, however, needs the node from the start.
 func (x *observation) keepWaiting(node string) bool {
-	if x.o.watches() && x.o.save == "" {
+	records := x.o.save != "" || (x.o.json && x.o.duration > 0)
+	if x.o.watches() && !records {
 		return false
 	}
 	fmt.Fprintf(x.err, "waiting for node %s\n", node)

@@ -1,13 +1,16 @@
 package cli
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	. "github.com/onsi/gomega"
+	corev1 "k8s.io/api/core/v1"
 )
 
 // outageObjects is a cluster whose node n2 has the given Ready condition. The Service front has the given annotations
@@ -125,4 +128,20 @@ func TestTraceAsksAWitnessAboutTheOnlyNodeOnThePath(t *testing.T) {
 	g.Expect(traceCluster(t, s, "default/web", "default/db")).
 		To(MatchRegexp(`n2 is down, because the agent on n1 no longer hears it.* verdict: drop`))
 	g.Expect(*read).To(Equal([]string{"n2", "n1"}))
+}
+
+func TestTraceSaysThatItWaitsForANode(t *testing.T) {
+	s, _ := gatewayShop(t, "", "")
+	b, err := s.Read(t.Context())
+	NewWithT(t).Expect(err).NotTo(HaveOccurred())
+	s.Exec = func(ctx context.Context, _ *corev1.Pod, _ ...string) ([]byte, error) {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	synctest.Test(t, func(t *testing.T) {
+		var out strings.Builder
+		g := NewWithT(t)
+		g.Expect((&terminal{err: &out}).readNodes(t.Context(), s, b, []string{"n2"})).To(Succeed())
+		g.Expect(out.String()).To(Equal("waiting up to 30s for the state of n2\n"))
+	})
 }

@@ -179,6 +179,8 @@ func TestTraceSaysWhyAnEgressDoesNotApply(t *testing.T) {
 	}
 	g.Expect(outputOf(t, exitOK, "try", file)).To(ContainSubstring(
 		"Egress host applies to no Pod: it selects only Pods with hostNetwork, such as default/m8,"))
+	g.Expect(outputOf(t, exitFailed, "try", "--strict", file)).To(ContainSubstring(
+		"Egress host: spec.appliedTo selects only Pods with hostNetwork"))
 }
 
 func TestTraceWithoutAFileUsesTheCurrentContext(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"towtank/internal/app/diagnose/bundle"
 	"towtank/internal/app/diagnose/tracing"
@@ -20,6 +21,9 @@ import (
 
 // maxWitnesses limits how many nodes off the path prepareCluster tries to read. Each attempt can last until a timeout.
 const maxWitnesses = 3
+
+// slowRead is how long trace reads nodes before it says that it is waiting.
+const slowRead = 2 * time.Second
 
 // prepareCluster rebuilds a real cluster in the simulator, and resolves trace request r against it. It reads the state
 // of only the nodes on the packet's path. To find those nodes, it first computes the path from the Kubernetes objects
@@ -55,10 +59,23 @@ func (t *terminal) prepareCluster(ctx context.Context, o *inspectOptions, s *bun
 		if len(newNodes) == 0 {
 			return x, nil
 		}
-		if err := s.ReadNodes(ctx, b, newNodes); err != nil {
+		if err := t.readNodes(ctx, s, b, newNodes); err != nil {
 			return nil, &exitError{exitUnavailable, err}
 		}
 		alreadyRead = append(alreadyRead, newNodes...)
+	}
+}
+
+// readNodes reads the state of the given nodes into b. If that is slow, as it is for a stopped node, it says so.
+func (t *terminal) readNodes(ctx context.Context, s *bundle.Source, b *bundle.Bundle, nodes []string) error {
+	done := make(chan error, 1)
+	go func() { done <- s.ReadNodes(ctx, b, nodes) }()
+	select {
+	case err := <-done:
+		return err
+	case <-time.After(slowRead):
+		fmt.Fprintf(t.err, "waiting up to %s for the state of %s\n", s.NodeTimeout, strings.Join(nodes, ", "))
+		return <-done
 	}
 }
 

@@ -44,8 +44,9 @@ func (x *preparation) explainEgresses() {
 		switch {
 		case used == nil:
 			isSource := slices.Contains(e.IPs(), sent.Result.Source.String())
-			x.checkEgress(e, pod, isSource && sent.Result.Verdict == sim.OK)
-			if isSource || egressuse.KeepsPods(e, x.world.Options().StrictEgress) {
+			lacksGateway := x.checkGateway("Egress "+e.Name, e, sent)
+			x.checkEgress(e, pod, lacksGateway || (isSource && sent.Result.Verdict == sim.OK))
+			if lacksGateway || isSource || egressuse.KeepsPods(e, x.world.Options().StrictEgress) {
 				used = e
 			}
 		case egressuse.MatchLength(used, f.To) > egressuse.MatchLength(e, f.To):
@@ -138,7 +139,8 @@ func (x *preparation) isExcepted(ip netip.Addr) bool {
 }
 
 // checkEgress reports the problem that the Pod has with the simulated Egress e, if any. It prefers the status in the
-// real cluster to the simulated one. The argument works is set if the simulated connection succeeds with e's address.
+// real cluster to the simulated one. The argument works is set if the simulated connection succeeds with e's address,
+// as far as it is simulated.
 func (x *preparation) checkEgress(e *v1beta1.Egress, pod *corev1.Pod, works bool) {
 	var real *v1beta1.EgressStatus
 	if x.plan != nil {
@@ -175,7 +177,8 @@ func problemOf(status *v1beta1.EgressStatus, node string) (v1beta1.EgressConditi
 		switch {
 		case c.Reason == v1beta1.ReasonOutsideSubnet:
 			doubt = c // A certain fault takes precedence.
-		case c.Reason == v1beta1.ReasonNoTunnel && !slices.Contains(holders, node),
+		case c.Reason == v1beta1.ReasonNoLink, c.Reason == v1beta1.ReasonNoRouter,
+			c.Reason == v1beta1.ReasonNoTunnel && !slices.Contains(holders, node),
 			c.Status == corev1.ConditionFalse && len(holders) == 0,
 			c.Status == corev1.ConditionFalse && c.Type == v1beta1.IPAssigned && status.EgressNode != "":
 			return c, true

@@ -125,6 +125,7 @@ func Prepare(live *scenarios.Live, p *plan.Plan, r Request) (Prepared, error) {
 		if err := x.checkService(f); err != nil {
 			return x.Prepared, fmt.Errorf("%s: %w", r.Command(), err)
 		}
+		x.checkReplyGateway(f)
 		x.checkLoadBalancer(f)
 		if !p.Real.IsSet() && x.Unknown == "" {
 			x.Unknown = paths.Doubt(live, p, f)

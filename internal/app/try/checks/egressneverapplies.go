@@ -21,8 +21,13 @@ var egressNeverApplies = &Check{
 		for _, e := range p.Egresses {
 			id, ips := "Egress "+e.Name, model.Addresses(e.IPs())
 			selected := func(pod *model.Pod) bool { return e.Pods.Has(pod.Index) }
-			if p.Namespace == "" && !slices.ContainsFunc(p.EveryPod, selected) {
+			applies := func(pod *model.Pod) bool { return selected(pod) && !pod.Network.HostNetwork }
+			switch {
+			case p.Namespace != "":
+			case !slices.ContainsFunc(p.EveryPod, selected):
 				p.Report(id, "spec.appliedTo", "", "%s: spec.appliedTo selects no Pod of the input", id)
+			case !slices.ContainsFunc(p.EveryPod, applies):
+				p.Report(id, "spec.appliedTo", "", "%s: spec.appliedTo selects only Pods with hostNetwork", id)
 			}
 			if !p.failuresAreErrors {
 				reportEgressWithoutNode(p, e)

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/serviceip"
 	"towtank/internal/app/try/bitset"
 	"towtank/internal/app/try/facts"
 	"towtank/internal/app/try/judge"
@@ -343,12 +344,35 @@ func (c *Dialler) gatewayCause(applied []model.AppliedEgress) *facts.Cause {
 // gatewayOf returns the gateway in the subnetInfo of the pool from which the Egress e has the address a. It returns ""
 // if there is no such gateway, or if no node holds the Egress.
 func (c *Dialler) gatewayOf(e model.AppliedEgress, a v1beta1.EgressAddress) string {
-	o, _ := c.World.Kube.Get(kube.KindExternalIPPool, "", a.Pool)
+	if c.Plan == nil || len(e.Status.Holders()) == 0 {
+		return ""
+	}
+	return GatewayOfPool(c.World, a.Pool)
+}
+
+// GatewayOfPool returns the gateway in the subnetInfo of the named ExternalIPPool, or "" if there is none.
+func GatewayOfPool(w *sim.World, name string) string {
+	o, _ := w.Kube.Get(kube.KindExternalIPPool, "", name)
 	pool, ok := o.(*v1beta1.ExternalIPPool)
-	if !ok || pool.Spec.SubnetInfo == nil || c.Plan == nil || len(e.Status.Holders()) == 0 {
+	if !ok || pool.Spec.SubnetInfo == nil {
 		return ""
 	}
 	return pool.Spec.SubnetInfo.Gateway
+}
+
+// replyGatewayCause is like gatewayCause for a connection f from outside to the Service svc. The replies of a
+// load-balancer IP from a pool leave by that pool's gateway.
+func (c *Dialler) replyGatewayCause(svc *facts.Service, f sim.Flow) *facts.Cause {
+	balancer := serviceip.Egress(svc.Service, serviceip.Agent)
+	if c.Plan == nil || f.From.Ext == nil || balancer == nil || balancer.Status.EgressIP != f.To.String() {
+		return nil
+	}
+	gateway := GatewayOfPool(c.World, balancer.Spec.ExternalIPPool)
+	if gateway == "" {
+		return nil
+	}
+	return facts.Because(facts.Unknown, "%s answers from %s by the gateway %s, which is outside the simulation",
+		svc.ID, f.To, gateway)
 }
 
 // recordGatewaySources adds to o.Seen the Egress IPs with which packets to the destination leave by a gateway that is
