@@ -114,7 +114,8 @@ func testToolsWithStoppedNode(t *testing.T) {
 		t.Errorf("observe does not report %s:\n%s", stopped, said)
 	}
 	must(t, kubectl("wait", "--timeout=2m", "--for=condition=Ready=Unknown", "node/"+stopped))
-	succeed(t, traceThroughHolder(t.Context(), e, stopped+" is down"))
+	// The endpoints on that node change now, and trace reports an agent that has not applied the change yet.
+	succeed(t, retry(10*time.Second, func() error { return traceThroughHolder(t.Context(), e, stopped+" is down") }))
 	check := []string{"check", "--timeout=3m", "--outside", e.Server.String() + ":80"}
 	succeed(t, prints(t.Context(), check, 1, "✗ Agents: Node "+stopped+" is not ready",
 		"✓ Egress: example leaves "+e.Holder+" as "))
