@@ -104,7 +104,8 @@ func (p page) press(text string) {
 	p.do(fmt.Sprintf("[...document.querySelectorAll('button')].find((b) => b.textContent.trim() === %q).click()", text))
 }
 
-// site builds the static site, serves it with a plain file server, and returns its URL. flags are those of the build.
+// site builds the static site, serves it with a plain file server, and returns its URL. It passes the given
+// command-line flags, such as -quick, to the program in web/site that builds the site.
 func site(t testing.TB, flags ...string) string {
 	t.Helper()
 	dir := t.TempDir()
