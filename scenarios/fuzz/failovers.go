@@ -83,7 +83,7 @@ func (g *generator) addFormerHolder() {
 		former := g.nodes[last]
 		f.moveTo(former)
 		g.add("agent %s kill", former)
-		g.add("advance 3m")
+		g.add("advance 320s") // longer than the recommended agentGrace
 		address, _ := g.poolAddresses()
 		for _, n := range g.nodes[:last] {
 			g.add("host %s : ip neigh flush dev eth0", n)
@@ -91,6 +91,9 @@ func (g *generator) addFormerHolder() {
 		}
 		g.add("advance 15s")
 		g.add("settle")
+		for _, n := range g.nodes[:last] {
+			g.add("probe %s -> ext", f.podByNode[n])
+		}
 		g.add("agent %s start", former)
 		g.add("advance %s", gossipTime)
 	})

@@ -226,7 +226,7 @@ func (o ownershipEpisode) zoneGatewayIsSlow() {
 	o.converge()
 	o.withConnection(func() {
 		o.add("agent n1 kill")
-		o.add("advance 25s")
+		o.add("advance 2m") // longer than memberTimeout, and than the short agentGrace of some seeds
 		o.add("agent n1 start")
 	})
 }

@@ -4,12 +4,18 @@ import (
 	"fmt"
 	"slices"
 
+	"towtank/agent/config"
 	"towtank/scenarios/lang"
 )
 
-// slowRollout changes the encryption mode two or three times, starting from the given mode. Each time, one node learns
-// the other nodes' WireGuard keys late. A connection between Pods on two nodes must not lose a packet. Scenarios with
-// policies are skipped, because a policy could deny that connection.
+// encryptionCycle contains each supported change of the encryption mode once. The first mode follows the last.
+var encryptionCycle = []string{
+	config.EncryptionOff, config.EncryptionPreferred, config.EncryptionRequired, config.EncryptionPreferred,
+}
+
+// slowRollout makes all changes in encryptionCycle, starting from the given mode. Each time, one node learns the other
+// nodes' WireGuard keys late. A connection between Pods on two nodes must not lose a packet. Scenarios with policies
+// are skipped, because a policy could deny that connection.
 func (g *generator) slowRollout(mode string) {
 	smallPodCIDR := g.opts.PodCIDRSize != lang.DefaultOptions().PodCIDRSize
 	allowed := g.profileAllows(topicAgents, topicWatches)
@@ -25,8 +31,8 @@ func (g *generator) slowRollout(mode string) {
 	g.restartAgents(g.nodes)
 	g.add("stream rollout %s -> %s every=2s flow=one", from, to)
 	g.addCleanup("stream-stop rollout expect lost<=0")
-	for range g.between(2, 3) {
-		mode = pick(g, nextEncryptionModes[mode]...)
+	next := slices.Index(encryptionCycle, mode) + 1
+	for _, mode := range slices.Concat(encryptionCycle[next:], encryptionCycle[:next]) {
 		g.add("encryption * %s", mode)
 		others := remove(slices.Clone(g.nodes), late)
 		if g.chance(50) {
