@@ -137,6 +137,7 @@ func (w *network) start(name string, cfg shell.MembersConfig) *member {
 	}
 	w.cleanups = append(w.cleanups, m.Close, cancel)
 	m.SetPeers(w.peers)
+	synctest.Wait() // The agent gets as far as it can before the next one starts, which is the worst order.
 	return m
 }
 
@@ -286,6 +287,9 @@ func (l *link) PacketCh() <-chan *memberlist.Packet { return l.packets }
 
 func (l *link) DialTimeout(to string, timeout time.Duration) (net.Conn, error) {
 	l.w.dialled.add(l.addr)
+	// The handshake takes time. Agents that a test starts without a sleep in between therefore all listen before any
+	// of them connects, in whatever order their goroutines run.
+	time.Sleep(time.Millisecond)
 	dest := l.w.linkTo(to)
 	if dest == nil {
 		return nil, syscall.ECONNREFUSED
