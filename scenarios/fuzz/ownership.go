@@ -210,7 +210,7 @@ func (o ownershipEpisode) nextPodHasAnotherEgress() {
 }
 
 // zoneGatewayIsSlow creates an Egress with two pools, one of which selects only node n1. While a connection is open, it
-// kills the agent of n1 for long enough that the other nodes declare n1 dead.
+// kills the agent of n1 for longer than memberTimeout. The Pod must keep using n1.
 func (o ownershipEpisode) zoneGatewayIsSlow() {
 	o.tempZonedEgress()
 	const zone = "topology.kubernetes.io/zone"
@@ -226,7 +226,9 @@ func (o ownershipEpisode) zoneGatewayIsSlow() {
 	o.converge()
 	o.withConnection(func() {
 		o.add("agent n1 kill")
-		o.add("advance 2m") // longer than memberTimeout, and than the short agentGrace of some seeds
+		// This outlasts the short agentGrace of some seeds. It stays within the four minutes for which the invariants
+		// require a zone's only gateway to keep its address.
+		o.add("advance 2m")
 		o.add("agent n1 start")
 	})
 }

@@ -8,7 +8,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// encryptionCycle contains each supported change of the encryption mode once. The first mode follows the last.
+// encryptionCycle lists the encryption modes so that each change in nextEncryptionModes occurs once between
+// neighbours. The first mode follows the last.
 var encryptionCycle = []string{
 	config.EncryptionOff, config.EncryptionPreferred, config.EncryptionRequired, config.EncryptionPreferred,
 }
