@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"encoding/xml"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -19,27 +20,37 @@ import (
 
 // scripted returns a fake test whose successive runs have the given verdicts.
 func scripted(name string, estimate time.Duration, verdicts ...verdict) test {
-	return test{part: "files", name: name, estimate: estimate, run: func(context.Context) outcome {
+	run := func(context.Context, []string) outcome {
 		v := verdicts[0]
 		verdicts = verdicts[1:]
 		return outcome{verdict: v, reason: "the reason of " + name}
-	}}
+	}
+	return test{part: "files", name: name, estimate: estimate, selector: nameSelector(name), run: run}
+}
+
+// newQueue returns a queue that runs one test at a time, on a machine that has the given stalls during every test.
+func newQueue(t *testing.T, out io.Writer, stalls []pressure.Stall) *queue {
+	return &queue{
+		out:    out,
+		jobs:   1,
+		logs:   &logStore{dir: t.TempDir()},
+		admit:  func() func() { return func() {} },
+		stalls: func(_, _ time.Time) []pressure.Stall { return stalls },
+	}
 }
 
 // runAll returns the results, what was printed while the tests ran, the summary, and whether the run passed.
 func runAll(t *testing.T, stalls []pressure.Stall, tests ...test) (_ []result, progress, summary string, ok bool) {
 	var running, end strings.Builder
-	q := &queue{out: &running, jobs: 1, admit: func() func() { return func() {} },
-		stalls: func(_, _ time.Time) []pressure.Stall { return stalls }}
-	results := q.run(t.Context(), tests)
+	results := newQueue(t, &running, stalls).run(t.Context(), tests)
 	ok = summarize(&end, results, 0, stalls)
 	return results, running.String(), end.String(), ok
 }
 
 func TestFailureWithoutAStallIsFinal(t *testing.T) {
 	g := NewWithT(t)
-	results, progress, summary, ok := runAll(t, nil, scripted("a", 1, passed), scripted("b", 3, failed, passed),
-		scripted("c", 2, skipped))
+	results, progress, summary, ok := runAll(t, nil, scripted("a", 1, passed),
+		scripted("b", 3, failed, passed, passed, passed), scripted("c", 2, skipped))
 	g.Expect(ok).To(BeFalse())
 	g.Expect(progress).To(MatchRegexp(`FAIL b .*\n +the reason of b\n +The machine did not stall`))
 	g.Expect(summary).To(ContainSubstring("FAIL b\n    the reason of b\n"))
@@ -52,18 +63,8 @@ func TestFailureWithoutAStallIsFinal(t *testing.T) {
 	g.Expect(back).To(And(HaveField("Tests", 3), HaveField("Failures", 1)))
 }
 
-func TestFailureDuringAStallIsRepeatedOnce(t *testing.T) {
-	stalls := []pressure.Stall{{From: time.Unix(0, 0), To: time.Unix(2, 0)}}
-	for second, want := range map[verdict]bool{passed: true, failed: false, skipped: false} {
-		g := NewWithT(t)
-		_, _, summary, ok := runAll(t, stalls, scripted("a", 1, passed), scripted("b", 1, failed, second, passed))
-		g.Expect(ok).To(Equal(want), "the second run: %s", second)
-		g.Expect(summary).To(MatchRegexp(`REPEATED b: .*\n +the reason of b\n +The machine stalled.*fired 2s late`))
-	}
-}
-
 func TestOwnLoadDoesNotRepeatATestThatRunsAlone(t *testing.T) {
-	flood := scripted("flood", 1, failed, passed)
+	flood := scripted("flood", 1, failed, passed, passed, passed)
 	flood.alone = true
 	_, _, summary, ok := runAll(t, []pressure.Stall{{RunQueue: 50}}, scripted("a", 1, passed), flood)
 	NewWithT(t).Expect(ok).To(BeFalse(), summary)
@@ -82,7 +83,7 @@ func TestProgramWithoutAReportFails(t *testing.T) {
 		g := NewWithT(t)
 		bin := t.TempDir()
 		g.Expect(os.WriteFile(filepath.Join(bin, "towtank"), []byte("#!/bin/sh\n"+script), 0o755)).To(Succeed())
-		got := (&finder{bin: bin, dir: bin}).scenarioTest("a.scenario").run(t.Context())
+		got := (&finder{bin: bin, dir: bin}).scenarioTest("a.scenario").run(t.Context(), nil)
 		g.Expect(got.verdict).To(Equal(failed))
 		g.Expect(got.reason).To(ContainSubstring(want))
 	}
@@ -114,7 +115,7 @@ echo "<testsuite><testcase>$result</testcase></testsuite>" >"$7"
 		{false, "kernel.scenario", skipped, false},
 	} {
 		f := &finder{bin: bin, dir: bin, hasKernelDatapath: c.hasKernelDatapath}
-		got := f.scenarioTest(c.file).run(t.Context())
+		got := f.scenarioTest(c.file).run(t.Context(), nil)
 		g.Expect(got.verdict).To(Equal(c.want), "%+v: %s", c, got.reason)
 		g.Expect(got.onKernel).To(Equal(c.onKernel), "%+v", c)
 	}

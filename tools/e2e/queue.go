@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -22,7 +23,24 @@ type test struct {
 	estimate time.Duration
 	// alone is set if the test must not run in parallel with any other.
 	alone bool
-	run   func(context.Context) outcome
+	// suitsJitter is set if -jitter should run the test.
+	suitsJitter bool
+	// seed varies the timing on the netns backend. With 0, the timing is not varied.
+	seed int64
+	// selector has the command-line arguments that select only this test.
+	selector []string
+	run      runFunc
+}
+
+// runFunc runs a test once, with the extra environment variables in env. Several calls may run at the same time.
+type runFunc func(ctx context.Context, env []string) outcome
+
+// title returns the name of the test, followed by its seed if it has one.
+func (t test) title() string {
+	if t.seed == 0 {
+		return t.name
+	}
+	return fmt.Sprintf("%s, seed %d", t.name, t.seed)
 }
 
 type verdict string
@@ -49,55 +67,86 @@ type result struct {
 	took time.Duration
 	// stalls are the periods in which the machine was overloaded, within the last stallWindow of the test.
 	stalls []pressure.Stall
-	// firstRun is the failed first attempt if the test was retried, and nil otherwise.
+	// logs is the directory with the logs of a failed first run.
+	logs string
+	// repeats are the runs alone that followed this failed run. They do not change its verdict.
+	repeats []result
+	// firstRun is the failed first run if a stall excused it, and nil otherwise.
 	firstRun *result
+}
+
+// schedule decides which test starts next. Its methods are never called concurrently.
+type schedule interface {
+	// next returns the test to start, or false if there is none.
+	next() (test, bool)
+	// finish records the result of a test, and returns the position for its progress line, such as "3/800".
+	finish(result) string
+}
+
+// sequence is a schedule that starts each of its tests once, in order.
+type sequence struct {
+	tests []test
+	// finished and total count the tests of the whole run.
+	finished, total int
+}
+
+func (s *sequence) next() (test, bool) {
+	if len(s.tests) == 0 {
+		return test{}, false
+	}
+	t := s.tests[0]
+	s.tests = s.tests[1:]
+	return t, true
+}
+
+func (s *sequence) finish(result) string {
+	s.finished++
+	return fmt.Sprintf("%d/%d", s.finished, s.total)
 }
 
 // queue runs tests in parallel, up to a limit, and prints the result of each test when it finishes.
 type queue struct {
 	out    io.Writer
 	jobs   int
+	logs   *logStore
 	admit  func() (done func())
 	stalls func(from, to time.Time) []pressure.Stall
 }
 
-// run runs the parallel tests, then the tests that must run alone, and returns all results. A failed test is retried
-// once, alone, if the machine was overloaded shortly before the test ended; see stallWindow. Any other failure is
-// final.
+// run runs the parallel tests, then the tests that must run alone, then repeats the failed tests. It returns all
+// results. The longest tests start first, so that no long test is left running by itself at the end.
 func (q *queue) run(ctx context.Context, tests []test) []result {
 	shared := slices.DeleteFunc(slices.Clone(tests), func(t test) bool { return t.alone })
-	results := q.runTogether(ctx, shared, len(tests))
+	slices.SortStableFunc(shared, func(a, b test) int { return cmp.Compare(b.estimate, a.estimate) })
+	s := &sequence{tests: shared, total: len(tests)}
+	results := q.runTogether(ctx, s)
 	for _, t := range tests {
 		if t.alone && ctx.Err() == nil {
-			results = append(results, q.runOne(ctx, t))
-			q.print(ctx, fmt.Sprintf("%d/%d", len(results), len(tests)), results[len(results)-1])
+			r := q.runOne(ctx, t, keepLogsOfFailure)
+			results = append(results, r)
+			q.print(ctx, s.finish(r), r)
 		}
 	}
-	for i, first := range results {
-		if first.verdict == failed && len(first.stalls) > 0 && ctx.Err() == nil {
-			results[i] = q.runOne(ctx, first.test)
-			results[i].firstRun = &first
-			if results[i].verdict == skipped { // a skipped retry does not cancel the failure
-				results[i].outcome = first.outcome
-			}
-			q.print(ctx, "again", results[i])
-		}
-	}
+	q.repeatFailures(ctx, results)
 	return results
 }
 
-// runTogether runs tests in parallel. It starts the longest tests first, so that no long test is left running by itself
-// at the end. The total parameter is the number of tests in the whole run, which progress lines show.
-func (q *queue) runTogether(ctx context.Context, tests []test, total int) []result {
-	slices.SortStableFunc(tests, func(a, b test) int { return cmp.Compare(b.estimate, a.estimate) })
+// runTogether runs tests in parallel until s has no test to start, and waits for them.
+func (q *queue) runTogether(ctx context.Context, s schedule) []result {
 	var (
-		mu      sync.Mutex
+		mu      sync.Mutex // guards s, results and q.out
 		results []result
 		running sync.WaitGroup
 	)
 	slots := make(chan struct{}, q.jobs)
-	for _, t := range tests {
+	for {
 		slots <- struct{}{}
+		mu.Lock()
+		t, ok := s.next()
+		mu.Unlock()
+		if !ok {
+			break
+		}
 		done := func() {}
 		if t.estimate > 0 { // a file that will be skipped starts no nodes, so it need not wait
 			done = q.admit()
@@ -106,26 +155,57 @@ func (q *queue) runTogether(ctx context.Context, tests []test, total int) []resu
 			break
 		}
 		running.Go(func() {
-			r := q.runOne(ctx, t)
+			r := q.runOne(ctx, t, keepLogsOfFailure)
 			done()
-			<-slots
 			mu.Lock()
 			defer mu.Unlock()
 			results = append(results, r)
-			q.print(ctx, fmt.Sprintf("%d/%d", len(results), total), r)
+			q.print(ctx, s.finish(r), r)
+			<-slots
 		})
 	}
 	running.Wait()
 	return results
 }
 
-// stallWindow limits retries: a failed test is retried only if the machine was overloaded within this time before the
+// stallWindow limits excuses: a failure can be excused only if the machine was overloaded within this time before the
 // test ended. Without this limit, a test that takes an hour would always overlap an overload.
 const stallWindow = time.Minute
 
-func (q *queue) runOne(ctx context.Context, t test) result {
+// logPolicy decides what happens to the logs of a run.
+type logPolicy int
+
+const (
+	keepLogsOfFailure logPolicy = iota
+	discardLogs
+)
+
+// runOne runs t once, with a new directory for its logs.
+func (q *queue) runOne(ctx context.Context, t test, policy logPolicy) result {
+	dir, err := q.logs.create()
+	if err != nil {
+		reason := fmt.Sprintf("creating a directory for the logs: %v\n", err)
+		return result{test: t, outcome: outcome{verdict: failed, reason: reason}}
+	}
+	defer os.RemoveAll(dir)
+	env := []string{"TOWTANK_LOGS=" + dir}
+	if t.seed > 0 {
+		env = append(env, fmt.Sprintf("TOWTANK_JITTER=%d", t.seed))
+	}
+	r := q.measure(ctx, t, env)
+	if r.verdict == failed && policy == keepLogsOfFailure && ctx.Err() == nil {
+		r.logs, err = q.logs.keep(dir, t.title(), r.reason)
+		if err != nil {
+			r.reason += fmt.Sprintf("keeping the logs: %v\n", err)
+		}
+	}
+	return r
+}
+
+// measure runs t with the extra environment variables in env, and records its duration and the machine's stalls.
+func (q *queue) measure(ctx context.Context, t test, env []string) result {
 	began := time.Now()
-	o := t.run(ctx)
+	o := t.run(ctx, env)
 	ended := time.Now()
 	took := ended.Sub(began)
 	stalls := q.stalls(ended.Add(-min(took, stallWindow)), ended)
@@ -141,7 +221,7 @@ func (q *queue) print(ctx context.Context, position string, r result) {
 	if ctx.Err() != nil {
 		return
 	}
-	name := r.name
+	name := r.title()
 	if r.onKernel {
 		name += ", on the kernel datapath"
 	}

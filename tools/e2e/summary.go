@@ -42,7 +42,7 @@ func byPart(results []result) map[string][]result {
 		parts[r.part] = append(parts[r.part], r)
 	}
 	for _, list := range parts {
-		slices.SortFunc(list, func(a, b result) int { return cmp.Compare(a.name, b.name) })
+		slices.SortFunc(list, func(a, b result) int { return cmp.Compare(a.title(), b.title()) })
 	}
 	return parts
 }
@@ -52,12 +52,14 @@ func byPart(results []result) map[string][]result {
 func summarize(w io.Writer, results []result, took time.Duration, stalls []pressure.Stall) bool {
 	for _, r := range results {
 		if r.firstRun != nil {
-			fmt.Fprintf(w, "\nREPEATED %s: %s when run alone. Its first run failed:\n", r.name, r.verdict)
+			fmt.Fprintf(w, "\nREPEATED %s: %s when run alone. Its first run failed:\n", r.title(), r.verdict)
 			printReason(w, *r.firstRun)
+			printIndented(w, followUp(r))
 		}
 		if r.verdict == failed {
-			fmt.Fprintf(w, "\nFAIL %s\n", r.name)
+			fmt.Fprintf(w, "\nFAIL %s\n", r.title())
 			printReason(w, r)
+			printIndented(w, followUp(r))
 		}
 	}
 	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
@@ -109,10 +111,31 @@ func printSkipped(w io.Writer, results []result) {
 	}
 }
 
-func printReason(w io.Writer, r result) {
-	for line := range strings.Lines(strings.TrimRight(r.reason, "\n") + "\n") {
+// followUp returns the lines that help to investigate the failure of r, or its excused first run: the result of the
+// repeats, the location of the logs, and the command that repeats the test.
+func followUp(r result) string {
+	var text strings.Builder
+	logs := r.logs
+	if r.firstRun != nil {
+		logs = r.firstRun.logs
+	} else {
+		fmt.Fprintln(&text, describeRepeats(r))
+	}
+	if logs != "" {
+		fmt.Fprintln(&text, "Logs of the first failure:", logs)
+	}
+	fmt.Fprintln(&text, "To repeat it:", r.command())
+	return text.String()
+}
+
+func printIndented(w io.Writer, text string) {
+	for line := range strings.Lines(strings.TrimRight(text, "\n") + "\n") {
 		fmt.Fprint(w, "    ", line)
 	}
+}
+
+func printReason(w io.Writer, r result) {
+	printIndented(w, r.reason)
 	if len(r.stalls) == 0 {
 		fmt.Fprintln(w, "    The machine did not stall during this test.")
 		return
@@ -153,18 +176,19 @@ func writeJUnit(path string, results []result) error {
 }
 
 func junitCase(r result) reporters.JUnitTestCase {
-	c := reporters.JUnitTestCase{Name: r.name, Classname: r.part, Time: r.took.Seconds()}
+	c := reporters.JUnitTestCase{Name: r.title(), Classname: r.part, Time: r.took.Seconds()}
 	switch r.verdict {
 	case failed:
 		first, _, _ := strings.Cut(r.reason, "\n")
-		c.Failure = &reporters.JUnitFailure{Message: first, Description: r.reason}
+		description := strings.TrimRight(r.reason, "\n") + "\n" + followUp(r)
+		c.Failure = &reporters.JUnitFailure{Message: first, Description: description}
 	case skipped:
 		c.Skipped = &reporters.JUnitSkipped{Message: r.reason}
 	}
 	if r.firstRun != nil {
 		var text strings.Builder
 		printReason(&text, *r.firstRun)
-		c.SystemOut = "The test was repeated alone. Its first run failed:\n" + text.String()
+		c.SystemOut = "The test was repeated alone. Its first run failed:\n" + text.String() + followUp(r)
 	}
 	return c
 }

@@ -13,7 +13,9 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/onsi/ginkgo/v2/reporters"
@@ -42,7 +44,7 @@ const (
 type finder struct {
 	options
 	bin, dir string
-	reports  int
+	reports  atomic.Int64
 	// hasKernelDatapath is set if the kernel has the openvswitch module.
 	hasKernelDatapath bool
 }
@@ -58,7 +60,7 @@ func findTests(ctx context.Context, o options, dir string) ([]test, error) {
 		return tests, err
 	}
 	packages := suiteDirs()
-	if !o.core {
+	if !o.core && o.jitterRuns == 0 {
 		packages = append(packages, nodePackage)
 	}
 	const tags = "towtank_real,kustomize_disable_go_plugin_support" // the second halves the time to link
@@ -98,8 +100,7 @@ func suiteDirs() (dirs []string) {
 
 // nextReportPath returns a new, unique path for a report file in f.dir.
 func (f *finder) nextReportPath() string {
-	f.reports++
-	return filepath.Join(f.dir, fmt.Sprint(f.reports))
+	return filepath.Join(f.dir, fmt.Sprint(f.reports.Add(1)))
 }
 
 // goTest runs the compiled test binary of pkg with args, on the datapath d.
@@ -137,11 +138,13 @@ func (f *finder) scenarioTests() (tests []test, err error) {
 
 func (f *finder) scenarioTest(path string) test {
 	maxAdvance := time.Minute
-	report := f.nextReportPath()
+	selector := []string{"-files", path}
 	if f.long {
 		maxAdvance = time.Hour
+		selector = []string{"-long", "-files", path}
 	}
 	run := func(ctx context.Context, d datapath) outcome {
+		report := f.nextReportPath()
 		e := executeShared(ctx, ".", d.env, filepath.Join(f.bin, "towtank"), "run", "--backend", "netns",
 			"--max-advance", maxAdvance.String(), "--junit", report, path)
 		var suite reporters.JUnitTestSuite
@@ -156,23 +159,37 @@ func (f *finder) scenarioTest(path string) test {
 		}
 		return outcome{verdict: passed, cpu: e.cpu}
 	}
-	return test{part: "scenarios", name: path, estimate: estimate(path, maxAdvance), run: f.withKernelFallback(run)}
+	t := test{part: "scenarios", name: path, estimate: perStep, selector: selector, run: f.withKernelFallback(run)}
+	steps, err := netnsSteps(path)
+	if err != nil { // towtank run reports the error
+		t.suitsJitter = true
+		return t
+	}
+	t.estimate = estimate(steps, maxAdvance)
+	isNamed := slices.Contains(f.scenarios, path)
+	t.suitsJitter = isNamed || slices.ContainsFunc(steps, isDisruptive)
+	return t
 }
 
-// estimate returns the expected duration of the scenario file at path. On real nodes, the scenario's "advance" steps
-// sleep. If their durations add up to more than maxAdvance, the scenario will be skipped, and estimate returns 0.
-func estimate(path string, maxAdvance time.Duration) time.Duration {
-	data, _ := manifest.ReadFile(path) // towtank run reports all errors
+// netnsSteps returns the steps of the scenario file at path that run on the netns backend.
+func netnsSteps(path string) ([]lang.Instance, error) {
+	data, err := manifest.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
 	file, err := lang.Parse(path, data)
 	if err != nil {
-		return perStep
+		return nil, err
 	}
-	steps, _ := file.Expand()
+	steps, err := file.Expand()
+	return slices.DeleteFunc(steps, func(s lang.Instance) bool { return !s.RunsOn("netns") }), err
+}
+
+// estimate returns the expected duration of a scenario's steps. On real nodes, the "advance" steps sleep. If their
+// durations add up to more than maxAdvance, the scenario will be skipped, and estimate returns 0.
+func estimate(steps []lang.Instance, maxAdvance time.Duration) time.Duration {
 	var work, sleep time.Duration
 	for _, s := range steps {
-		if !s.RunsOn("netns") {
-			continue
-		}
 		work += perStep
 		if advance, is := s.Step.(lang.Advance); is {
 			sleep += advance.Duration
@@ -206,8 +223,8 @@ func (f *finder) specTests(ctx context.Context, pkg string) (tests []test, err e
 }
 
 func (f *finder) specTest(pkg, suite, text string) test {
-	report := f.nextReportPath()
 	run := func(ctx context.Context, d datapath) outcome {
+		report := f.nextReportPath()
 		focus := "-ginkgo.focus=^" + regexp.QuoteMeta(suite+" "+text) + "$"
 		e := f.goTest(ctx, d, pkg, focus, "-ginkgo.no-color", "-ginkgo.silence-skips", "-ginkgo.json-report="+report)
 		var suites []types.Report
@@ -226,7 +243,15 @@ func (f *finder) specTest(pkg, suite, text string) test {
 		}
 		return e.failure()
 	}
-	return test{part: "specs", name: suite + ": " + text, estimate: perSpec, run: f.withKernelFallback(run)}
+	name := suite + ": " + text
+	return test{
+		part:        "specs",
+		name:        name,
+		estimate:    perSpec,
+		suitsJitter: true, // the steps of a spec are unknown until it runs
+		selector:    nameSelector(name),
+		run:         f.withKernelFallback(run),
+	}
 }
 
 // nodeTests returns a test for each Go test in package pkg whose name starts with TestShow. These tests cover behaviour
@@ -237,20 +262,19 @@ func (f *finder) nodeTests(ctx context.Context, pkg string) (tests []test, err e
 		return nil, fmt.Errorf("%w\n%s", list.err, list.output)
 	}
 	for _, name := range strings.Fields(list.output) {
-		run := func(ctx context.Context) outcome {
-			e := f.goTest(ctx, userspaceDatapath, pkg, "-test.v", "-test.run=^"+name+"$")
+		run := func(ctx context.Context, env []string) outcome {
+			e := f.goTest(ctx, userspaceDatapath.withEnv(env), pkg, "-test.v", "-test.run=^"+name+"$")
 			if e.err != nil || !strings.Contains(e.output, "--- PASS: "+name+" ") { // a skip counts as a failure
 				return e.failure()
 			}
 			return outcome{verdict: passed, cpu: e.cpu}
 		}
-		tests = append(tests, test{part: "node tests", name: name, alone: true, run: run})
+		tests = append(tests, test{part: "node tests", name: name, alone: true, selector: nameSelector(name), run: run})
 	}
 	return tests, nil
 }
 
-// readReport decodes the report at path and then removes the file, so that a retried test cannot pass with an earlier
-// report.
+// readReport decodes the report at path and then removes the file.
 func readReport(path string, unmarshal func([]byte, any) error, into any) error {
 	data, err := os.ReadFile(path)
 	if err != nil {
