@@ -34,7 +34,7 @@ FRESH := $(shell echo $$(($$(date +%s) / 3600)))
 .PHONY: cyclonus cyclonus-core race readme test-page test-serve conformance-serve test-chart crds compat compat-source
 .PHONY: compat-programs test-ovs test-nodes e2e e2e-core e2e-kernel test-kernel fidelity fuzz-real behaviours
 .PHONY: try-museum test-encryption kube-proxy kube-proxy-old soak-kube-proxy test-resolvers
-.PHONY: test-handover test-ipvs test-load test-changed race-core release-check test-fresh test-all
+.PHONY: e2e-jitter test-handover test-ipvs test-load test-changed race-core release-check test-fresh test-all
 .PHONY: kernel-tools bench bench-real bench-kernel bench-paths dist push test-dist manifests helm
 .PHONY: kind kind-down test-kind
 
@@ -263,10 +263,19 @@ test-resolvers: build ## Test domainNames with real resolvers and CoreDNS (needs
 	TOWTANK_PROGRAMS="$(CURDIR)/bin" TOWTANK_COREDNS=$(COREDNS) $(GO) test -count=1 -v -run RealResolvers ./e2e/netns
 
 # LONG=1 also runs the files that sleep for over a minute. JOBS limits the number of tests that run at once.
+# RUN=REGEX selects tests by name. KEEP_LOGS=1 keeps the logs of earlier runs in bin/e2e-logs.
 # Tests that need the kernel datapath run if this machine has the openvswitch module.
+E2E_FLAGS = $(if $(LONG),-long) $(if $(JOBS),-jobs $(JOBS)) $(if $(KEEP_LOGS),-keep-logs) \
+	$(if $(value RUN),-run '$(subst ','\'',$(value RUN))')
 e2e: ## Run the suites and all scenarios with network namespaces as nodes
 	@rm -f $(or $(JUNIT),bin/e2e.xml)
-	@bash e2e/run.sh $(if $(LONG),-long) $(if $(JOBS),-jobs $(JOBS)) -junit $(or $(JUNIT),bin/e2e.xml)
+	@bash e2e/run.sh $(E2E_FLAGS) -junit $(or $(JUNIT),bin/e2e.xml)
+
+# Each run has its own seed. Seeds start at SEED, which is fresh by default.
+RUNS ?= 1000
+e2e-jitter: ## Run the tests that kill, restart, pause or expire something that way, RUNS times with varied timing
+	@rm -f $(or $(JUNIT),bin/e2e-jitter.xml)
+	@bash e2e/run.sh $(E2E_FLAGS) -jitter $(RUNS) -seed $(SEED) -junit $(or $(JUNIT),bin/e2e-jitter.xml)
 
 e2e-core: ## Run only the specs with the label core, and the scenarios in e2e/core.txt, that way
 	@bash e2e/run.sh $(if $(JOBS),-jobs $(JOBS)) -core $(shell grep ^scenarios e2e/core.txt)

@@ -51,6 +51,7 @@ var checks = []check{
 	{name: "bench", lane: alone},
 
 	{name: "e2e", makeArgs: []string{"e2e", "LONG=1"}},
+	{name: "e2e-jitter", makeArgs: []string{"e2e-jitter", "KEEP_LOGS=1"}}, // keeps the logs of a failure in e2e
 	{name: "test-ovs", makeArgs: []string{"test-ovs", "OVS_SCENARIOS=scenarios/"}},
 	{name: "suites-ovsdummy", makeArgs: []string{"suites", "BACKEND=ovsdummy"}},
 	{name: "fidelity"},
