@@ -17,7 +17,7 @@ STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
 HELM = helm.sh/helm/v4/cmd/helm@v4.3.2
 
 # The last release. The upgrade tests start from it, and test-changed runs the scenarios that differ from it.
-RELEASED = f793afca
+RELEASED = d45b3646
 
 # The scripts of this commit are older than lint-scripts, and are left out of it.
 LINT_BASELINE = 3c1e34c

@@ -109,7 +109,7 @@ spec:
       - {operator: Exists}
       initContainers:
       - name: install-cni
-        image: towtank:0.7.0
+        image: towtank:0.8.0
         imagePullPolicy: IfNotPresent
         terminationMessagePolicy: FallbackToLogsOnError # towtank check reports the message
         command: [/bin/sh, -ec]
@@ -152,7 +152,7 @@ spec:
         - {name: ovs-run, mountPath: /run/openvswitch}
       containers:
       - name: agent
-        image: towtank:0.7.0
+        image: towtank:0.8.0
         imagePullPolicy: IfNotPresent
         command: [towtank-agent]
         args:

@@ -546,7 +546,7 @@ spec:
       - {operator: Exists}
       containers:
       - name: ovsdb
-        image: towtank-ovs:0.7.0
+        image: towtank-ovs:0.8.0
         imagePullPolicy: IfNotPresent
         args: [db]
         livenessProbe:
@@ -562,7 +562,7 @@ spec:
         - {name: run, mountPath: /run/openvswitch}
         - {name: db, mountPath: /var/lib/openvswitch}
       - name: ovs-vswitchd
-        image: towtank-ovs:0.7.0
+        image: towtank-ovs:0.8.0
         imagePullPolicy: IfNotPresent
         args: [switch]
         env:
@@ -705,7 +705,7 @@ spec:
       - {operator: Exists}
       initContainers:
       - name: install-cni
-        image: towtank:0.7.0
+        image: towtank:0.8.0
         imagePullPolicy: IfNotPresent
         terminationMessagePolicy: FallbackToLogsOnError # towtank check reports the message
         command: [/bin/sh, -ec]
@@ -748,7 +748,7 @@ spec:
         - {name: ovs-run, mountPath: /run/openvswitch}
       containers:
       - name: agent
-        image: towtank:0.7.0
+        image: towtank:0.8.0
         imagePullPolicy: IfNotPresent
         command: [towtank-agent]
         args:
@@ -1097,7 +1097,7 @@ spec:
           matchLabels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}
       containers:
       - name: controller
-        image: towtank:0.7.0
+        image: towtank:0.8.0
         imagePullPolicy: IfNotPresent
         command: [towtank-controller]
         args:

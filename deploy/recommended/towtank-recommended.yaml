@@ -543,7 +543,7 @@ spec:
       - {operator: Exists}
       containers:
       - name: ovsdb
-        image: towtank-ovs:0.7.0
+        image: towtank-ovs:0.8.0
         imagePullPolicy: IfNotPresent
         args: [db]
         livenessProbe:
@@ -559,7 +559,7 @@ spec:
         - {name: run, mountPath: /run/openvswitch}
         - {name: db, mountPath: /var/lib/openvswitch}
       - name: ovs-vswitchd
-        image: towtank-ovs:0.7.0
+        image: towtank-ovs:0.8.0
         imagePullPolicy: IfNotPresent
         args: [switch]
         env:
@@ -702,7 +702,7 @@ spec:
       - {operator: Exists}
       initContainers:
       - name: install-cni
-        image: towtank:0.7.0
+        image: towtank:0.8.0
         imagePullPolicy: IfNotPresent
         terminationMessagePolicy: FallbackToLogsOnError # towtank check reports the message
         command: [/bin/sh, -ec]
@@ -745,7 +745,7 @@ spec:
         - {name: ovs-run, mountPath: /run/openvswitch}
       containers:
       - name: agent
-        image: towtank:0.7.0
+        image: towtank:0.8.0
         imagePullPolicy: IfNotPresent
         command: [towtank-agent]
         args:
@@ -1093,7 +1093,7 @@ spec:
           matchLabels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}
       containers:
       - name: controller
-        image: towtank:0.7.0
+        image: towtank:0.8.0
         imagePullPolicy: IfNotPresent
         command: [towtank-controller]
         args:

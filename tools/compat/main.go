@@ -24,6 +24,7 @@ var releases = []release{
 	{commit: "f31c1351"},
 	{commit: "013b43f8"},
 	{commit: "f793afca"},
+	{commit: "d45b3646"},
 }
 
 // gnostic is the version of the module gnostic-models that the working tree uses. The first releases use 0.7.0, and are
