@@ -122,9 +122,9 @@ func (d *Domains) preferred(answer dns.Answer) []dns.Address {
 }
 
 // learn adds the addresses of the DNS answer to the sandbox's cache x, and evicts old entries that exceed a limit. It
-// skips addresses of an IP family that the sandbox lacks. It drops the whole answer if the sandbox is over its rate
-// limit.
-func (d *Domains) learn(x *podCache, answer dns.Answer) {
+// skips addresses of an IP family that the sandbox lacks. If the sandbox is over its rate limit, learn drops the whole
+// answer and returns false.
+func (d *Domains) learn(x *podCache, answer dns.Answer) bool {
 	total := d.capacity()
 	lru := &x.others
 	limit := total / 4
@@ -135,7 +135,7 @@ func (d *Domains) learn(x *podCache, answer dns.Answer) {
 	addresses := answer.Addresses // the first ones are learned last, and so evicted last
 	if !x.tryConsume(len(addresses), float64(addressesPerReply*d.env.Cfg.DomainReplies()), d.env.Clock.Now()) {
 		d.counts.Lost++
-		return
+		return false
 	}
 	tag := pipeline.TagOf(x.sandbox, answer.Name)
 	for _, a := range slices.Backward(addresses) {
@@ -158,6 +158,7 @@ func (d *Domains) learn(x *podCache, answer dns.Answer) {
 			d.evict(x, lru.Front().Value.(*entry))
 		}
 	}
+	return true
 }
 
 // promote is called when the domain name patterns in a Pod's policy rules change. It moves the Pod's cached DNS entries

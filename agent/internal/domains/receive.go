@@ -29,6 +29,7 @@ func (d *Domains) Answer(p pipeline.Answer) {
 		d.handleCallSegment(x, segment, p.Route)
 		return
 	}
+	isAccepted := true
 	for _, message := range x.joiner.Add(p.Packet, d.env.Clock.Now()) {
 		r := receivedReply{route: p.Route}
 		answer, ok := dns.Read(message)
@@ -40,23 +41,35 @@ func (d *Domains) Answer(p pipeline.Answer) {
 		}
 		d.counts.Answers++
 		r.Name, r.Addresses = answer.Name, slices.Clone(d.preferred(answer))
-		d.receive(x, r)
+		if !d.receive(x, r) {
+			isAccepted = false
+		}
 	}
-	d.finishLookup(x, p.Packet)
+	// If the agent has discarded the reply to its own query, the lookup times out, and the query is sent again.
+	if isAccepted {
+		d.finishLookup(x, p.Packet)
+	}
 }
 
-func (d *Domains) receive(x *podCache, r receivedReply) {
+// receive caches the addresses in a DNS reply, or queues the reply until it can be verified. It returns false if it
+// discards the addresses.
+func (d *Domains) receive(x *podCache, r receivedReply) (isAccepted bool) {
 	switch synced := d.hasSynced(); {
-	case len(r.Addresses) == 0, !r.route.Endpoint.IsValid():
+	case len(r.Addresses) == 0:
+	case !r.route.Endpoint.IsValid():
+		// The packet has matched a cached datapath flow that is older than the flows which save its sender.
+		return false
 	case !synced:
 		d.deferReply(x, r)
 	case !d.leadsToResolver(r.route):
 		d.counts.Unconfirmed++
+		return false
 	case r.query != nil:
 		d.queueConfirmation(x, r)
 	default:
-		d.learn(x, r.Answer)
+		return d.learn(x, r.Answer)
 	}
+	return true
 }
 
 // hasSynced reports whether the watches that are needed to verify DNS replies have synced. Replies can arrive before
