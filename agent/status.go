@@ -40,6 +40,9 @@ type Status struct {
 	// Ready.
 	Readiness boundary.Readiness            `json:"readiness,omitempty"`
 	NotReady  map[string]boundary.Readiness `json:"notReady,omitempty"`
+	// Claims has the gossip's winning claim for each address from a pool, sorted by address. It is nil, and not merely
+	// empty, in the status of the controller and of an agent before version 0.8.
+	Claims []boundary.Claim `json:"claims,omitzero"`
 	// Isolated is set while this node reaches no other node, and afterwards until it has received their claims again.
 	Isolated bool `json:"isolated,omitempty"`
 	// Encryption is nil if encryption is off and the node has no WireGuard link.
@@ -74,7 +77,7 @@ func (l *Loop) Status() Status {
 		Restoring: !l.restoringSince.IsZero(), Readiness: l.readiness.reported, NotReady: maps.Clone(l.env.Readiness),
 		InFlight: InFlight{Change: l.change != nil, Links: len(l.wiring), Reading: l.dumping || l.auditing != nil},
 		Objects:  l.env.Store.Len(), Alive: slices.Clone(l.env.Alive), Encryption: l.encryption(),
-		Isolated: l.env.Isolated,
+		Isolated: l.env.Isolated, Claims: append([]boundary.Claim{}, l.env.Claims...),
 	}
 	for _, c := range l.concerns {
 		for _, k := range c.Kinds() {

@@ -21,6 +21,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/apis/crd/v1beta1/clientset"
 	"towtank/agent/apis/kubernetes"
+	"towtank/internal/agent/eventqueue"
 )
 
 // The client-side rate limit for API requests, which is the same as a kubelet's. With client-go's defaults (5 and 10),
@@ -93,7 +94,7 @@ type Clients struct {
 	CRD      clientset.Interface
 	Dynamic  dynamic.Interface    // for ClusterNetworkPolicies
 	Recorder record.EventRecorder // of Kubernetes Events
-	events   record.EventBroadcaster
+	events   *eventqueue.Recorder
 }
 
 // restConfig loads the kubeconfig file, or the Pod's service account if the path is empty. For the service account,
@@ -133,11 +134,11 @@ func Connect(kubeconfig, component, host string) (*Clients, error) {
 	if err := v1beta1.AddToScheme(scheme.Scheme); err != nil {
 		return nil, err
 	}
-	c.events = record.NewBroadcaster()
-	c.events.StartRecordingToSink(&typedcorev1.EventSinkImpl{Interface: c.Kube.CoreV1().Events("")})
-	c.Recorder = c.events.NewRecorder(scheme.Scheme, corev1.EventSource{Component: component, Host: host})
+	sink := &typedcorev1.EventSinkImpl{Interface: c.Kube.CoreV1().Events("")}
+	c.events = eventqueue.New(sink, scheme.Scheme, corev1.EventSource{Component: component, Host: host})
+	c.Recorder = c.events
 	return c, nil
 }
 
 // Close ends the recording of Events.
-func (c *Clients) Close() { c.events.Shutdown() }
+func (c *Clients) Close() { c.events.Close() }

@@ -22,6 +22,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/cnicall"
 	"towtank/agent/inspect"
+	"towtank/internal/agent/eventqueue"
 )
 
 // DefaultStatusSocket is the default path of the unix socket on which the agent serves Inspector.Handler.
@@ -39,6 +40,11 @@ type Report struct {
 	// Calls and Requests count the CNI calls and the API requests that have no reply yet.
 	Calls    int `json:"calls"`
 	Requests int `json:"requests"`
+	// Operations counts the calls to the node that have no result yet and are not part of InFlight, such as an
+	// announcement, the release of an address, or the first probe of a router.
+	Operations int `json:"operations,omitempty"`
+	// Events counts the Kubernetes Events that are recorded but not written yet.
+	Events int `json:"events,omitempty"`
 	// Due has the deadlines of the active work timers, such as retries and rate limits, earliest first.
 	Due []time.Time `json:"due,omitempty"`
 	// Writes counts the writes of this process by destination; see Journal.Writes. LastWrite is the number of the
@@ -82,6 +88,8 @@ type Inspector struct {
 	Journal *Journal
 	// Refused, if set, returns the value of Report.Refused.
 	Refused func() uint64
+	// Operations, if set, returns the value of Report.Operations.
+	Operations func() int
 	// Offloaded, if set, returns the value of Report.Offload.
 	Offloaded func() string
 	// Drops, if set, provides GET /drops and the metrics about denied packets.
@@ -132,6 +140,12 @@ func (i *Inspector) Report(ctx context.Context) (r Report, err error) {
 		}
 		if i.Refused != nil {
 			r.Refused = i.Refused()
+		}
+		if i.Operations != nil {
+			r.Operations = i.Operations()
+		}
+		if events, isCounted := i.Cluster.recorder.(*eventqueue.Recorder); isCounted {
+			r.Events = events.Pending()
 		}
 		if i.Drops != nil {
 			r.Denied = i.Drops.total

@@ -194,6 +194,7 @@ type node struct {
 	cluster         *shell.Cluster
 	clock           *shell.Clock
 	journal         *shell.Journal
+	operations      operations
 	running         chan struct{} // closed when the queue starts to run
 	nodeVersion     uint64        // resource version of the Node that the configuration came from
 	restarting      bool          // the agent stops only to start again, so it keeps its addresses
@@ -370,6 +371,7 @@ func (n *node) assemble(ctx context.Context, cfg *config.Config) (err error) {
 	if n.o.Wrap != nil {
 		seams, n.dispatch = n.o.Wrap(ctx, n.q, seams, n.dispatch)
 	}
+	n.operations.track(&seams)
 	seams.Switch, seams.Host = n.journal.Switch(seams.Switch), n.journal.Host(seams.Host)
 	seams.Cluster, seams.IPAM = n.journal.Cluster(seams.Cluster), n.journal.IPAM(seams.IPAM)
 	var calls cniWatchdog
@@ -396,6 +398,7 @@ func (n *node) serve(ctx context.Context) (closeServers func() error, err error)
 		Node: n.o.Node, Queue: n.q, Subject: n.loop, Cluster: n.cluster, Clock: n.clock, Journal: n.journal,
 		Refused: n.connections.Inbox.Refused, Drops: n.connections.Drops, Connections: n.connections,
 		Snapshot: http.HandlerFunc(n.serveSnapshot), NATUsage: &shell.NATUsage{Read: n.kernel.NATUsage},
+		Operations: n.operations.count,
 	}
 	if sw := n.sharedSwitch.Load(); sw != nil && n.o.Settings.HardwareOffload {
 		inspector.Offloaded = sw.Offloaded

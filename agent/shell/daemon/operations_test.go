@@ -1,0 +1,63 @@
+//go:build linux
+
+package daemon
+
+import (
+	"testing"
+	"time"
+
+	. "github.com/onsi/gomega"
+
+	"towtank/agent"
+	"towtank/datapath"
+	"towtank/internal/agent/routerprobe"
+	"towtank/internal/lib/private"
+)
+
+// slowHost leaves the result of an announcement to the test.
+type slowHost struct {
+	datapath.Host
+	finish func(error)
+}
+
+func (h *slowHost) Announce(_ []datapath.Announcement, done func(error)) { h.finish = done }
+
+func TestAnOperationCountsUntilItsResult(t *testing.T) {
+	g := NewWithT(t)
+	var o operations
+	host := &slowHost{}
+	seams := agent.Seams{Host: host}
+	o.track(&seams)
+
+	var result error
+	seams.Host.Announce(nil, func(err error) { result = err })
+	g.Expect(o.count()).To(Equal(1))
+	host.finish(errNoSwitchModule)
+	g.Expect(o.count()).To(BeZero())
+	g.Expect(result).To(MatchError(errNoSwitchModule))
+}
+
+func TestARouterWatchCountsUntilItsFirstResult(t *testing.T) {
+	g := NewWithT(t)
+	var o operations
+	var seams agent.Seams
+	var report func(routerprobe.Result)
+	private.Of(&seams).WatchRouter = func(_ routerprobe.NextHop, _ time.Duration, r func(routerprobe.Result)) func() {
+		report = r
+		return func() {}
+	}
+	o.track(&seams)
+	watch := func() (stop func()) {
+		return private.Of(&seams).WatchRouter(routerprobe.NextHop{}, time.Second, func(routerprobe.Result) {})
+	}
+
+	stopUnanswered := watch()
+	stopAnswered := watch()
+	g.Expect(o.count()).To(Equal(2))
+	report(routerprobe.Silent)
+	report(routerprobe.Replies)
+	stopAnswered()
+	g.Expect(o.count()).To(Equal(1))
+	stopUnanswered()
+	g.Expect(o.count()).To(BeZero())
+}
