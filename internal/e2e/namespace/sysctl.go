@@ -4,7 +4,8 @@ package namespace
 
 import (
 	_ "embed"
-	"fmt"
+	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,17 +18,23 @@ var sysctlConf string
 // resetSysctls applies sysctl.conf to the calling thread's network namespace. It leaves out the settings that this
 // kernel does not have.
 func resetSysctls() error {
+	devices := map[string][]string{} // the entries of each directory with a "*", which is slow to list
 	for line := range strings.Lines(sysctlConf) {
 		name, value, found := strings.Cut(strings.TrimSpace(line), " = ")
 		if !found || strings.HasPrefix(name, "#") {
 			continue
 		}
-		paths, err := filepath.Glob(sysctlPath(name))
-		if err != nil {
-			return fmt.Errorf("sysctl %s: %w", name, err)
+		path := sysctlPath(name)
+		dirs := []string{filepath.Dir(path)}
+		if pattern := dirs[0]; strings.HasSuffix(pattern, "*") {
+			if devices[pattern] == nil {
+				devices[pattern], _ = filepath.Glob(pattern) // the pattern is valid
+			}
+			dirs = devices[pattern]
 		}
-		for _, path := range paths {
-			if err := writeIfDifferent(path, value); err != nil {
+		for _, dir := range dirs {
+			err := writeIfDifferent(filepath.Join(dir, filepath.Base(path)), value)
+			if err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return err
 			}
 		}
