@@ -56,15 +56,16 @@ func (s *Server) withFaults(r *request, perform func() error) error {
 	case effects.Timeout, effects.LostReply:
 		return s.hang(r)
 	case effects.Die, effects.DieAfter:
-		s.kill(r.client)
+		s.kill(r.client, r.http)
 		panic(http.ErrAbortHandler)
 	}
 	return err
 }
 
-// kill stops the process of the client c by calling Config.Kill. It does nothing if Config.Kill is nil.
-func (s *Server) kill(c *client) {
-	if s.cfg.Kill != nil {
+// kill stops the process of the client c, which has sent the request r, by calling Config.Kill. It does nothing if
+// Config.Kill is nil, or if the request's connection is closed: the process has then ended, and another may run.
+func (s *Server) kill(c *client, r *http.Request) {
+	if s.cfg.Kill != nil && r.Context().Err() == nil {
 		s.cfg.Kill(c.name)
 	}
 }
@@ -113,11 +114,11 @@ func (s *Server) serveEffects(c *client, w http.ResponseWriter, hr *http.Request
 	case cut:
 		panic(http.ErrAbortHandler)
 	case path == "die" && hr.Method == http.MethodPost:
-		s.kill(c)
+		s.kill(c, hr)
 		writeJSON(w, http.StatusOK, []byte("{}"))
 	case isEffect && hr.Method == http.MethodPost:
 		if mode == effects.Die {
-			s.kill(c)
+			s.kill(c, hr)
 		}
 		writeJSON(w, http.StatusOK, jsonOf(map[string]effects.Mode{"mode": mode}))
 	case path == "late" && hr.Method == http.MethodGet:

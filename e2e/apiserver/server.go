@@ -49,7 +49,7 @@ type Config struct {
 	// fail. It stands in for the timeout of the client's HTTP/2 pings, which the server answers even in a partition.
 	PartitionTimeout time.Duration
 	// Kill, if set, stops a client's process. Faults of the modes die and die-after call it before they abort the
-	// connection.
+	// connection, and it may block until the process has ended.
 	Kill func(client string)
 }
 

@@ -26,6 +26,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -76,10 +77,13 @@ type cluster struct {
 	endpoints     *external // the host that serves the endpoints of Services without a selector
 	endpointsUsed int       // number of endpoint addresses allocated so far
 	controller    controller
+	jitter        *jitter
+	logs          *runLogs
 
 	mu             sync.Mutex
 	groups         [][]string // the groups of the current partition
 	problems       []string
+	supervised     []namedProcess    // see takeCrashes
 	violations     []check.Result    // invariant violations since the last check
 	settledVersion uint64            // API version at the last settle, or 0 if a node was not quiet then
 	networkFaulted bool              // set by a partition or loss step
@@ -130,6 +134,11 @@ func (c *cluster) start() (err error) {
 	if err != nil {
 		return err
 	}
+	c.logs = logsFromEnvironment(strings.TrimSuffix(c.prefix, "-"))
+	if c.jitter, err = jitterFromEnvironment(c.logs.printf); err != nil {
+		return err
+	}
+	c.jitter.add("api", func(length time.Duration) { c.api.Do(func(*kube.Cluster) { time.Sleep(length) }) })
 	if c.opts.TransportInterface != "" {
 		if c.management, err = fabric.New(c.prefix + "management"); err != nil {
 			return err
@@ -167,6 +176,10 @@ func (c *cluster) close() {
 
 func (c *cluster) tearDown() {
 	c.once.Do(func() {
+		c.jitter.stop()
+		if err := c.logs.save(c.nodes()); err != nil {
+			fmt.Fprintf(os.Stderr, "%s: %v\n", logsVariable, err)
+		}
 		for _, t := range c.timers {
 			t.Stop()
 		}
@@ -214,9 +227,10 @@ func (c *cluster) do(f func(k *kube.Cluster) error) error {
 	return err
 }
 
-// recordProblem records an error of the test environment. A recorded error fails the run. A nil error is ignored.
+// recordProblem records an error of the test environment. A recorded error fails the run. A nil error is ignored,
+// and so is errAway.
 func (c *cluster) recordProblem(err error) {
-	if err == nil {
+	if err == nil || errors.Is(err, errAway) {
 		return
 	}
 	c.mu.Lock()
@@ -243,7 +257,7 @@ func (c *cluster) takeViolations() []check.Result {
 func (c *cluster) Problems() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	p := c.problems
+	p := append(c.problems, c.takeCrashes()...)
 	c.problems = nil
 	return p
 }
@@ -420,15 +434,16 @@ func (c *cluster) serveAPI(s *space.Space) (net.Listener, error) {
 	return l, nil
 }
 
-// killClient kills the process of an API client in the background. The client name is a node's name, for that node's
-// agent, or sim.ControllerName. The API server calls killClient when an injected fault requires the client to die.
+// killClient kills the process of an API client. The client name is a node's name, for that node's agent, or
+// sim.ControllerName. The API server calls killClient when an injected fault requires the client to die. The client's
+// request stays open until the process has ended, so the cluster cannot look settled in between.
 func (c *cluster) killClient(client string) {
 	if client == sim.ControllerName {
-		go c.controller.kill()
+		c.controller.kill()
 		return
 	}
 	if m := c.machine(client); m != nil {
-		go m.killAgent()
+		m.killAgent()
 	}
 }
 
@@ -450,6 +465,9 @@ func (c *cluster) Report() scenarios.Report {
 	return scenarios.Report{FaultsUnused: c.api.UnusedFaults()}
 }
 
-func (c *cluster) BeginStep(string, string) {}
+func (c *cluster) BeginStep(line, text string) {
+	c.jitter.delayStep()
+	c.logs.printf("line %s: %s", line, text)
+}
 
-func (c *cluster) Note(string, string) {}
+func (c *cluster) Note(line, text string) { c.logs.printf("line %s: %s", line, text) }

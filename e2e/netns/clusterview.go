@@ -56,12 +56,10 @@ func (s clusterView) State() []check.NodeState {
 func (s clusterView) MembersSettled() bool { return !s.c.hadNetworkFault() }
 
 func (s clusterView) GroupsKept() bool {
-	o := &s.c.controller
 	if s.c.opts.Membership != config.MembershipGroups {
 		return false
 	}
-	running := o.proc != nil && o.proc.Running() && !o.paused
-	return running && !s.c.api.Faulted(sim.ControllerName) && !s.c.api.Unspent(sim.ControllerName)
+	return s.c.controller.runs() && !s.c.api.Faulted(sim.ControllerName) && !s.c.api.Unspent(sim.ControllerName)
 }
 
 // isQuiet reports whether the node is undisturbed: its agent and switch are running, it reaches the API server and all

@@ -133,12 +133,16 @@ func (m *machine) networkConfig(text string) (map[string]any, error) {
 // writeSysfs writes a fake /sys tree with an SR-IOV card into a new temporary directory, and returns that directory.
 // Veth pairs stand in for the card's virtual functions.
 func (m *machine) writeSysfs() (dir string, err error) {
+	s := m.netns()
+	if s == nil {
+		return "", fmt.Errorf("node %s is off", m.name)
+	}
 	card := sysfs.Card{Address: "0000:03:00", Device: "card", Switch: "1"}
 	for i := range m.c.opts.Functions {
 		_, device, representor := sim.Function(i)
 		f := sysfs.Function{Representor: representor}
 		// The device is missing from the node while a Pod has it.
-		if out, err := m.netns().Run("ip", "-brief", "link", "show", "dev", device); err == nil {
+		if out, err := s.Run("ip", "-brief", "link", "show", "dev", device); err == nil {
 			if w := strings.Fields(out); len(w) > 2 {
 				f.Device = device
 				f.MAC = w[2]
@@ -170,7 +174,7 @@ func (k *containers) runPlugin(m *machine, conf map[string]any, env ...string) (
 		if err != nil {
 			return nil, err
 		}
-		program, run = found, m.netns().Do
+		program, run = found, m.inNetns
 		defer m.forgetForeign()
 		if name == "portmap" {
 			m.swapManualChange(true) // portmap's masquerade rule precedes the agent's rules until the next audit
@@ -178,10 +182,10 @@ func (k *containers) runPlugin(m *machine, conf map[string]any, env ...string) (
 	} else {
 		conf["type"], conf["socket"] = agentPlugin, m.socket()
 		if conf["prevResult"] != nil && env[0] == "CNI_COMMAND="+string(boundary.CNIAdd) {
-			run = m.netns().Do // the plugin looks for the device that the previous plugin created
+			run = m.inNetns // the plugin looks for the device that the previous plugin created
 		}
 		if env[0] == "CNI_COMMAND="+string(boundary.CNIStatus) {
-			run = m.netns().Do // the plugin looks for the links of Pods
+			run = m.inNetns // the plugin looks for the links of Pods
 		}
 	}
 	if conf["name"] == nil {

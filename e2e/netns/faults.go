@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"towtank/agent/shell"
@@ -55,29 +54,6 @@ func (c *cluster) agentOp(name, op string) error {
 	})
 }
 
-func (o *controller) op(op string) error {
-	switch op {
-	case "start":
-		return o.run()
-	case "stop":
-		o.signalAndWait(syscall.SIGTERM)
-	case "kill":
-		o.kill()
-	case "restart":
-		o.signalAndWait(syscall.SIGTERM)
-		return o.run()
-	case "pause":
-		o.paused = true
-		o.signal(syscall.SIGSTOP)
-	case "resume":
-		o.paused = false
-		o.signal(syscall.SIGCONT)
-	default:
-		return fmt.Errorf("agent controller %s: want start, stop, kill, restart, pause or resume", op)
-	}
-	return nil
-}
-
 func (c *cluster) switchOp(t lang.OVS) error {
 	if t.Op == "restore" {
 		return errors.New("only the simulator can restore the flows of a switch")
@@ -104,6 +80,7 @@ func (c *cluster) switchOp(t lang.OVS) error {
 		if err := m.space.Do(m.ovs.StartAgain); err != nil {
 			return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
 		}
+		m.addSwitchToJitter()
 		return nil
 	})
 }

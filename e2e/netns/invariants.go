@@ -3,12 +3,8 @@
 package netns
 
 import (
-	"bytes"
-	"context"
 	"errors"
 	"fmt"
-	"net"
-	"net/http"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -156,7 +152,7 @@ func (m *machine) audit() string {
 func (m *machine) auditOnce() string {
 	before, err := m.lastWrite()
 	if err == nil {
-		err = m.post("/audit")
+		err = m.status().post("/audit")
 	}
 	if err == nil {
 		err = m.awaitSettled("an audit")
@@ -202,24 +198,6 @@ func (m *machine) lastWrite() (uint64, error) {
 	return r.LastWrite, err
 }
 
-func (m *machine) post(path string) error {
-	client := &http.Client{Timeout: requestTimeout, Transport: &http.Transport{
-		DisableKeepAlives: true,
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return (&net.Dialer{}).DialContext(ctx, "unix", m.statusSocket())
-		},
-	}}
-	resp, err := client.Post("http://agent"+path, "", bytes.NewReader(nil))
-	if err != nil {
-		return fmt.Errorf("node %s: %w", m.name, err)
-	}
-	defer func() { _ = resp.Body.Close() }()
-	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("node %s: %s: %s", m.name, path, resp.Status)
-	}
-	return nil
-}
-
 // Probed returns no violations. On real nodes, the method Probe already compares each test connection with the
 // reference model (see judgeProbe).
 func (i invariants) Probed(scenarios.Flow, sim.Result) []check.Result { return nil }
@@ -248,7 +226,11 @@ const finalSettleTimeout = 2 * time.Minute
 // scenario's Kubernetes objects, so they are skipped if the flag keep is true. In either case, the result includes the
 // violations in captured frames that have not been reported yet.
 func (i invariants) End(keep bool) []check.Result {
-	return append(i.Common.End(i, keep), i.c.wire.takeViolations()...)
+	out := append(i.Common.End(i, keep), i.c.wire.takeViolations()...)
+	for _, problem := range i.c.Problems() { // no step follows that could report them
+		out = append(out, check.Result{ID: 6, Detail: "during the last checks: " + problem})
+	}
+	return out
 }
 
 func (i invariants) Settle() error { return i.c.settle(finalSettleTimeout) }

@@ -185,6 +185,12 @@ func (k *containers) idle() (idle, retryPending bool) {
 	return k.busy == hanging && len(k.work) == 0, k.waitingRetries+hanging > 0
 }
 
+// awaitsPods reports whether a Pod is terminating, or is waiting to listen or to become ready for the first time.
+func (k *containers) awaitsPods() (isBusy bool) {
+	k.do(func(l *kubelet.Kubelet[*podNetns]) { isBusy = l.Busy() })
+	return isBusy
+}
+
 func (k *containers) API(f func(k *kube.Cluster)) { k.c.api.Do(f) }
 
 func (k *containers) Node(name string) (exists, up, online bool) {

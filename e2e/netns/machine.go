@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"github.com/vishvananda/netlink"
 
@@ -71,6 +72,7 @@ type machine struct {
 	lastFixedAdd chan struct{} // closed when the latest ADD with a fixed address has finished
 	adding       sync.RWMutex  // held exclusively by an ADD with a fixed address, and shared by other ADDs
 
+	writeLog         writeLog
 	restoring        atomic.Bool // see waitsForFlows
 	unsettledByFault atomic.Bool // a fault explained why the agent had work left when the cluster last settled
 
@@ -88,7 +90,6 @@ type machine struct {
 	// antreaLinks are the links that simulateAntrea left, in the format of foreign. Each disappears with its Pod's
 	// namespace.
 	antreaLinks []string
-	writeLog    writeLog
 	encryption  string          // the mode set by an encryption step, or "" for the scenario's option
 	settingsOff map[string]bool // the options that a setting step has turned off
 	flowLog     space.Tail      // the end of the agents' standard output
@@ -184,6 +185,15 @@ func (m *machine) netns() *space.Space {
 	return m.space
 }
 
+// inNetns runs f in the node's network namespace. It fails if the node is off.
+func (m *machine) inNetns(f func() error) error {
+	s := m.netns()
+	if s == nil {
+		return fmt.Errorf("node %s is off", m.name)
+	}
+	return s.Do(f)
+}
+
 // boot creates the node's network namespace, and connects it to the Ethernet segment that the nodes share. It then
 // starts Open vSwitch and the node's own test servers. It does not start the agent.
 func (m *machine) boot() error {
@@ -258,10 +268,11 @@ func (m *machine) boot() error {
 	if err := s.StartPeer(m.c.programs.peer); err != nil {
 		return err
 	}
+	m.addSwitchToJitter()
 	m.mu.Lock()
 	m.up = true
 	m.mu.Unlock()
-	return errors.Join(m.setMTU(), m.listen())
+	return errors.Join(m.setMTU(), listenOnNode(s, m.name))
 }
 
 // addForeignState creates network objects in the node's namespace s that other software might have left there. It does
@@ -301,13 +312,25 @@ func (m *machine) startSwitch(bridges ...string) error {
 	return err
 }
 
-// listen starts the node's own TCP and UDP servers on defaultPort, which reply with the name "node/NAME".
-func (m *machine) listen() error {
-	var errs []error
+// processName returns the name of one of the node's programs in the logs, such as "n1-agent".
+func (m *machine) processName(program string) string { return m.name + "-" + program }
+
+// addSwitchToJitter must be called after each start of Open vSwitch.
+func (m *machine) addSwitchToJitter() {
+	m.c.jitter.addProcess(m.processName("ovs-vswitchd"), m.ovs.PID())
+	m.c.jitter.addProcess(m.processName("ovsdb-server"), m.ovs.DatabasePID())
+}
+
+// listenOnNode starts the named node's own TCP and UDP servers on defaultPort, in its namespace s. They reply with the
+// name "node/NAME".
+func listenOnNode(s *space.Space, node string) error {
 	for _, proto := range []string{"tcp", "udp"} {
-		errs = append(errs, m.space.Peer.Serve(peer.Port{Proto: proto, Port: defaultPort, Name: "node/" + m.name}))
+		port := peer.Port{Proto: proto, Port: defaultPort, Name: "node/" + node}
+		if err := sendRequest(s.Proc, func() error { return s.Peer.Serve(port) }); err != nil {
+			return err
+		}
 	}
-	return errors.Join(errs...)
+	return nil
 }
 
 // powerOff kills the node's processes, and deletes its namespace and the agent's state directory. The OVS database and
@@ -325,9 +348,7 @@ func (m *machine) powerOff() error {
 	if api != nil {
 		_ = api.Close()
 	}
-	if agent != nil {
-		agent.Kill()
-	}
+	m.c.end(m.processName("agent"), agent, syscall.SIGKILL)
 	var err error
 	if m.ovs != nil {
 		err = m.ovs.PowerOff()
@@ -347,9 +368,7 @@ func (m *machine) socket() string { return filepath.Join(m.dir, "cni.sock") }
 
 // close kills the node's processes, and permanently removes its Open vSwitch and its namespace.
 func (m *machine) close() {
-	if m.agent != nil {
-		m.agent.Kill()
-	}
+	m.c.end(m.processName("agent"), m.agentProcess(), syscall.SIGKILL)
 	if m.ovs != nil {
 		m.ovs.Close()
 	}

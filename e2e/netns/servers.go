@@ -32,7 +32,7 @@ func (c *cluster) serve(s *space.Space, pod string, ports []kube.PodPort) error 
 		case pod == "":
 			do = s.Peer.Stop
 		}
-		if err := do(port); err != nil {
+		if err := sendRequest(s.Proc, func() error { return do(port) }); err != nil {
 			return fmt.Errorf("%s: %w", pod, err)
 		}
 	}
@@ -41,14 +41,17 @@ func (c *cluster) serve(s *space.Space, pod string, ports []kube.PodPort) error 
 
 func (k *containers) Serve(node, pod string, ports []kube.PodPort) {
 	m := k.c.machine(node)
-	if m == nil || m.netns() == nil {
+	if m == nil {
 		return
 	}
-	err := k.c.serve(m.netns(), pod, ports)
-	if pod == "" {
-		err = errors.Join(err, m.listen())
+	s := m.netns()
+	if s == nil {
+		return
 	}
-	k.c.recordProblem(err)
+	k.c.recordProblem(k.c.serve(s, pod, ports))
+	if pod == "" {
+		k.c.recordProblem(listenOnNode(s, node))
+	}
 }
 
 // followServices makes the Pod in sandbox s listen on the target ports of the Services that select it now, unless the

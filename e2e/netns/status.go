@@ -3,75 +3,77 @@
 package netns
 
 import (
-	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"path/filepath"
-	"time"
+	"sync"
 
 	"towtank/agent/inspect"
 	"towtank/agent/shell"
+	"towtank/e2e/space"
 	"towtank/e2e/units"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/sim/effects"
 )
 
-// requestTimeout limits each request to the status socket of an agent or the controller.
-const requestTimeout = 10 * time.Second
-
 // statusSocket returns the path of the Unix socket on which the agent serves its status API.
 func (m *machine) statusSocket() string { return filepath.Join(m.dir, "status.sock") }
 
+// status returns the status API of the agent's latest process.
+func (m *machine) status() statusAPI {
+	return statusAPI{name: "node " + m.name, socket: m.statusSocket(), process: m.agentProcess()}
+}
+
 // getJSON requests the given path from the agent's status API, and decodes the JSON response into result, which must be
 // a pointer.
-func (m *machine) getJSON(path string, result any) error {
-	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
-	defer cancel()
-	if err := shell.Ask(ctx, m.statusSocket(), path, result); err != nil {
-		return fmt.Errorf("node %s: %w", m.name, err)
-	}
-	return nil
-}
+func (m *machine) getJSON(path string, result any) error { return m.status().get(path, result) }
 
 // writeLog collects the writes of a node's agent since the scenario's last "mark" step, across restarts of the agent.
 type writeLog struct {
-	lastNumber uint64 // number of the last write collected from the current process
-	refused    uint64 // the current process's count of refused and denied packets at the last collection
+	// mu is held while writes are collected, which a step and a fault may do at once. Take it before machine.mu.
+	mu         sync.Mutex
+	process    *space.Process // the process of the last collection
+	lastNumber uint64         // number of the last write collected from that process
+	refused    uint64         // that process's count of refused and denied packets at the last collection
 	writes     []shell.Write
 	packets    uint64 // packets refused or denied since the mark, by all processes
 	incomplete bool   // the agent discarded some writes before they were collected
 }
 
-// collectWrites fetches the writes that the agent has made since the previous call, and appends them to m.writeLog. The
-// list of writes disappears with the agent's process, so call collectWrites just before stopping the agent. Writes
-// between that call and the agent's exit are not recorded.
+// collectWrites fetches the writes that the agent has made since the previous call, and appends them to m.writeLog. It
+// does nothing if the agent is paused or does not run. The list of writes disappears with the agent's process, so call
+// collectWrites just before stopping the agent. Writes between that call and the agent's exit are not recorded.
 func (m *machine) collectWrites() error {
-	m.mu.Lock()
-	l := m.writeLog
-	m.mu.Unlock()
+	l := &m.writeLog
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !m.agentRuns() {
+		return nil
+	}
+	agent := m.status()
 	var r shell.Report
-	if err := m.getJSON("/status", &r); err != nil {
+	if err := agent.get("/status", &r); err != nil {
 		return err
 	}
-	if r.LastWrite < l.lastNumber || r.Refused+r.Denied < l.refused { // the agent has restarted itself
+	hasExecutedAgain := r.LastWrite < l.lastNumber || r.Refused+r.Denied < l.refused
+	if agent.process != l.process || hasExecutedAgain {
+		l.process = agent.process
 		l.lastNumber = 0
 		l.refused = 0
 	}
 	var list shell.WriteList
-	if err := m.getJSON(fmt.Sprintf("/writes?after=%d", l.lastNumber), &list); err != nil {
+	if err := agent.get(fmt.Sprintf("/writes?after=%d", l.lastNumber), &list); err != nil {
 		return err
 	}
-	l.writes = append(l.writes[:len(l.writes):len(l.writes)], list.Writes...)
+	l.writes = append(l.writes, list.Writes...)
 	l.incomplete = l.incomplete || !list.Complete
 	if n := len(list.Writes); n > 0 {
 		l.lastNumber = list.Writes[n-1].Number
 	}
 	l.packets += r.Refused + r.Denied - l.refused
 	l.refused = r.Refused + r.Denied
-	m.mu.Lock()
-	m.writeLog = l
-	m.mu.Unlock()
 	return nil
 }
 
@@ -80,14 +82,12 @@ func (m *machine) collectWrites() error {
 func (c *cluster) mark(lang.Mark) error {
 	c.api.Mark()
 	for _, m := range c.nodes() {
-		if m.agentRuns() {
-			c.recordProblem(m.collectWrites())
-		}
-		m.mu.Lock()
+		c.recordProblem(m.collectWrites())
+		m.writeLog.mu.Lock()
 		m.writeLog.writes = nil
 		m.writeLog.packets = 0
 		m.writeLog.incomplete = false
-		m.mu.Unlock()
+		m.writeLog.mu.Unlock()
 	}
 	return nil
 }
@@ -99,13 +99,11 @@ func (c *cluster) mark(lang.Mark) error {
 // caused a write, and then the names of the Kubernetes objects behind those units. The write is kept if either call
 // returns true.
 func (m *machine) writesSinceMark(match func(units []string) bool) ([]shell.Write, uint64, error) {
-	if m.agentRuns() {
-		if err := m.collectWrites(); err != nil {
-			return nil, 0, err
-		}
+	if err := m.collectWrites(); err != nil && !errors.Is(err, errAway) {
+		return nil, 0, err
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
+	m.writeLog.mu.Lock()
+	defer m.writeLog.mu.Unlock()
 	if m.writeLog.incomplete {
 		return nil, 0, fmt.Errorf("node %s: more was written than its agent remembers", m.name)
 	}
@@ -148,7 +146,8 @@ func (c *cluster) Writes(node string, match func(units []string) bool) (scenario
 // with the datapath objects that it needs.
 func (m *machine) store() ([]inspect.Unit, error) {
 	var out []inspect.Unit
-	return out, m.getJSON("/store", &out)
+	err := m.getJSON("/store", &out)
+	return out, err
 }
 
 func (c *cluster) Objects(node string, match func(unit string) bool) ([]string, error) {

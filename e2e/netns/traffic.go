@@ -202,10 +202,14 @@ func (c *cluster) dialFor(f scenarios.Flow, mode closeMode, reply *peer.Reply) (
 // open.
 func (k *conn) exchange(send func() (peer.Result, error), keepOpen bool) error {
 	stopFollowing := k.c.fabric.Follow(k.to.Token)
-	r, err := send()
+	var r peer.Result
+	err := sendRequest(k.from.space.Proc, func() (err error) {
+		r, err = send()
+		return err
+	})
 	w := stopFollowing()
 	switch {
-	case errors.Is(err, peer.ErrGone):
+	case errors.Is(err, errAway):
 		r = peer.Result{Verdict: peer.Drop, Note: k.from.name + " has ended"}
 		err = nil
 	case err != nil:

@@ -15,6 +15,7 @@ import (
 	"runtime"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -159,6 +160,8 @@ type Process struct {
 	Ended chan struct{}
 	Err   error // the result of Wait; valid after Ended is closed
 	Log   *Tail
+
+	isTerminated atomic.Bool
 }
 
 // Start starts a program in the namespace, and does not wait for it. The variables in env are added to the program's
@@ -195,7 +198,13 @@ func (p *Process) PID() int { return p.cmd.Process.Pid }
 // Signal sends sig to the process. It does nothing if the process has exited. After SIGSTOP, it waits until all threads
 // have stopped, because on a busy machine some of them may otherwise still answer a request.
 func (p *Process) Signal(sig syscall.Signal) {
-	if !p.Running() || p.cmd.Process.Signal(sig) != nil || sig != syscall.SIGSTOP {
+	if !p.Running() {
+		return
+	}
+	if sig == syscall.SIGKILL || sig == syscall.SIGTERM {
+		p.isTerminated.Store(true) // before the signal, whose effects another goroutine may see at once
+	}
+	if p.cmd.Process.Signal(sig) != nil || sig != syscall.SIGSTOP {
 		return
 	}
 	// WNOWAIT leaves the exit status to the goroutine that waits for the process.
@@ -212,6 +221,10 @@ func (p *Process) Kill() {
 	p.Signal(syscall.SIGKILL)
 	<-p.Ended
 }
+
+// Terminated reports whether Signal or Kill has sent SIGTERM or SIGKILL to the process. The process may still be
+// running. A process that has ended without being terminated has exited or crashed by itself.
+func (p *Process) Terminated() bool { return p.isTerminated.Load() }
 
 // Running reports whether the process has not ended.
 func (p *Process) Running() bool {
@@ -236,9 +249,7 @@ func (t *Tail) Write(b []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.text = append(t.text, b...)
-	if n := len(t.text) - maxTail; n > 0 {
-		t.text = append([]byte(nil), t.text[n:]...)
-	}
+	t.text = t.text[max(0, len(t.text)-maxTail):] // append frees the dropped bytes when it next grows the slice
 	return len(b), nil
 }
 

@@ -1,0 +1,94 @@
+//go:build linux
+
+package netns
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"time"
+
+	"towtank/agent/cnicall"
+	"towtank/agent/shell"
+	"towtank/e2e/space"
+)
+
+// This file has the backend's own requests to agents, the controller and peers. Any of these processes may stop during
+// a request, because faults and the kubelet act beside the scenario's steps. The switches need no such care: only a
+// step stops them, and only steps send them requests.
+
+// errAway marks the failure of a request to a process that the scenario has ended, or that is starting. It is no fault
+// of the cluster. A step that needs the reply still fails, but recordProblem and the invariants ignore the error.
+var errAway = errors.New("the process is stopping or starting")
+
+// sendRequest calls send, which sends one request to the process p. The error wraps errAway if the scenario has ended the
+// process by then. It does not if the process has crashed.
+func sendRequest(p *space.Process, send func() error) error {
+	err := send()
+	if err != nil && (p == nil || p.Terminated()) {
+		return fmt.Errorf("%w: %w", errAway, err)
+	}
+	return err
+}
+
+// requestTimeout limits each request to the status socket of an agent or the controller.
+const requestTimeout = 10 * time.Second
+
+// statusAPI is the status socket of one process of an agent or of the controller.
+type statusAPI struct {
+	name    string // "node NAME" or "controller"
+	socket  string
+	process *space.Process // nil while the node is off
+}
+
+// get requests the given path, and decodes the JSON response into result, which must be a pointer.
+func (s statusAPI) get(path string, result any) error {
+	return s.send(func(ctx context.Context) error { return shell.Ask(ctx, s.socket, path, result) })
+}
+
+// post sends a POST request without a body.
+func (s statusAPI) post(path string) error {
+	return s.send(func(ctx context.Context) error {
+		req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://agent"+path, nil)
+		if err != nil {
+			return err
+		}
+		resp, err := cnicall.Client(s.socket).Do(req)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = resp.Body.Close() }()
+		if resp.StatusCode != http.StatusOK {
+			return fmt.Errorf("%s: %s", path, resp.Status)
+		}
+		return nil
+	})
+}
+
+func (s statusAPI) send(roundTrip func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
+	defer cancel()
+	err := sendRequest(s.process, func() error { return roundTrip(ctx) })
+	if err == nil {
+		return nil
+	}
+	// The socket is closed until the process has started, and while it executes itself again after a change of its
+	// node. If the process has crashed instead, cluster.supervise reports that.
+	if !errors.Is(err, errAway) && isClosedSocket(err) {
+		err = fmt.Errorf("%w: %w", errAway, err)
+	}
+	return fmt.Errorf("%s: %w", s.name, err)
+}
+
+// isClosedSocket reports whether an HTTP request has failed because no server listens, or because the server has closed
+// the connection. A timeout does not count.
+func isClosedSocket(err error) bool {
+	var failure *net.OpError
+	if errors.As(err, &failure) {
+		return !failure.Timeout()
+	}
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+}
