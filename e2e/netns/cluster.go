@@ -45,6 +45,7 @@ import (
 	"towtank/scenarios"
 	"towtank/scenarios/check"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/kube"
 )
@@ -53,6 +54,7 @@ import (
 // all nodes and external hosts, and the Ethernet segment (the fabric) that connects them.
 type cluster struct {
 	opts          lang.Options
+	reference     *reference.Options // opts, for the reference model
 	programs      *programs
 	prefix        string // name prefix of the cluster's network namespaces
 	dir           string
@@ -108,7 +110,7 @@ var clusterCount atomic.Uint64
 func newCluster(o lang.Options, p *programs) (*cluster, error) {
 	prefix := fmt.Sprintf("%s%d-", cleanup.Prefix(os.Getpid()), clusterCount.Add(1))
 	c := &cluster{
-		opts: o, programs: p, prefix: prefix, began: time.Now(),
+		opts: o, reference: referenceOptions(o), programs: p, prefix: prefix, began: time.Now(),
 		lastSourcePort: map[string]uint16{}, timers: map[string]*time.Timer{},
 	}
 	var err error

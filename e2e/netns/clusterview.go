@@ -23,7 +23,7 @@ func (s clusterView) API(f func(k *kube.Cluster)) { s.c.api.Do(f) }
 // has received.
 func (s clusterView) Told(node string) (v *reference.View) {
 	alive := s.c.aliveNodes()
-	s.API(func(k *kube.Cluster) { v = withServices(k, viewOf(k, node, s.c.opts, alive)) })
+	s.API(func(k *kube.Cluster) { v = withServices(k, s.c.viewOf(k, node, alive)) })
 	return v
 }
 

@@ -3,13 +3,12 @@
 package netns
 
 import (
-	"encoding/json"
-	"fmt"
 	"net/netip"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
+
+	"github.com/vishvananda/netlink"
 
 	"towtank/datapath/host"
 	"towtank/internal/sim/underlay"
@@ -57,40 +56,39 @@ func (l *egressSources) findExit(m *machine, from podFamily, dst netip.Addr) exi
 	if exit.commandEdges == 0 || !pod.IsValid() {
 		return exit
 	}
-	var routes []struct{ Dev, Protocol string }
-	var links []struct {
-		Name      string `json:"ifname"`
-		Addresses []struct {
-			Local     netip.Addr
-			PrefixLen int
-		} `json:"addr_info"`
-	}
-	// Without a route, the command fails, and the connection sends no frame.
-	query := func(result any, command string) {
-		if text, err := m.exec("ip -N -d -j " + command); err == nil {
-			_ = json.Unmarshal([]byte(text), result)
+	_ = m.inNetns(func() error { // a node that is off sends no frame
+		exitIndex := forwardingDevice(pod, dst)
+		if link, err := netlink.LinkByIndex(exitIndex); err == nil {
+			exit.name = link.Attrs().Name
 		}
-	}
-	query(&routes, fmt.Sprintf("route get fibmatch %s from %s iif %s", dst, pod, gatewayPort))
-	query(&links, "address")
-	ofAgent := strconv.Itoa(int(host.ProtoTowtank))
-	if len(routes) == 1 && routes[0].Protocol != ofAgent {
-		exit.name = routes[0].Dev
-	}
-	for _, link := range links {
-		for _, a := range link.Addresses {
-			// The agent adds an Egress IP as a single address. ip does not show who has added an address.
-			isOfAgent := a.PrefixLen == a.Local.BitLen() && l.isEgressIP(a.Local)
-			if a.Local.Is6() != dst.Is6() || !a.Local.IsGlobalUnicast() || isOfAgent {
+		for _, a := range listAddresses() {
+			ip, _ := netip.AddrFromSlice(a.IP)
+			ip = ip.Unmap()
+			// The agent adds an Egress IP as a single address. The kernel does not show who has added an address.
+			ones, bits := a.Mask.Size()
+			isOfAgent := ones == bits && l.isEgressIP(ip)
+			if ip.Is6() != dst.Is6() || !ip.IsGlobalUnicast() || isOfAgent {
 				continue
 			}
-			exit.all = append(exit.all, a.Local)
-			if link.Name == exit.name {
-				exit.addresses = append(exit.addresses, a.Local)
+			exit.all = append(exit.all, ip)
+			if a.LinkIndex == exitIndex {
+				exit.addresses = append(exit.addresses, ip)
 			}
 		}
-	}
+		return nil
+	})
 	return exit
+}
+
+// forwardingDevice returns the index of the device by which the calling thread's namespace forwards the packets from a
+// Pod to dst. It returns 0 if there is no route, if the route has several next hops, or if it is the agent's.
+func forwardingDevice(pod, dst netip.Addr) int {
+	query := &netlink.RouteGetOptions{Iif: gatewayPort, SrcAddr: pod.AsSlice(), FIBMatch: true}
+	routes, err := netlink.RouteGetWithOptions(dst.AsSlice(), query)
+	if err != nil || len(routes) != 1 || routes[0].Protocol == netlink.RouteProtocol(host.ProtoTowtank) {
+		return 0
+	}
+	return routes[0].LinkIndex
 }
 
 // isEgressIP reports whether some Pod may leave with the Egress IP a.

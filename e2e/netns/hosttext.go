@@ -10,6 +10,9 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
+
 	"towtank/datapath/jsonrpc"
 	"towtank/datapath/ovsdb/database"
 )
@@ -33,7 +36,7 @@ func (m *machine) hostText() (string, error) {
 	text := "@ovsport\n" + ports + withKinds(ip)
 	for _, part := range [][]string{
 		{"rule6", "ip", "-6", "rule"}, {"iptables", "iptables-save"}, {"ip6tables", "ip6tables-save"},
-		{"ipset", "ipset", "save"}, {"nft", "nft", "list", "tables"},
+		{"ipset", "ipset", "save"},
 	} {
 		out, err := s.Run(part[1:]...)
 		if err != nil {
@@ -41,7 +44,42 @@ func (m *machine) hostText() (string, error) {
 		}
 		text += "@" + part[0] + "\n" + out
 	}
-	return text, nil
+	err = s.Do(func() error {
+		tables, err := nftTables()
+		text += "@nft\n" + tables
+		return err
+	})
+	return text, err
+}
+
+// nftFamilies has the names that nft gives to the families of tables.
+var nftFamilies = map[byte]string{
+	unix.NFPROTO_INET:   "inet",
+	unix.NFPROTO_IPV4:   "ip",
+	unix.NFPROTO_ARP:    "arp",
+	unix.NFPROTO_NETDEV: "netdev",
+	unix.NFPROTO_BRIDGE: "bridge",
+	unix.NFPROTO_IPV6:   "ip6",
+}
+
+// nftTables returns what "nft list tables" prints in the calling thread's namespace. That program is slow to start.
+func nftTables() (string, error) {
+	req := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_GETTABLE, unix.NLM_F_DUMP)
+	req.AddData(&nl.Nfgenmsg{NfgenFamily: unix.NFPROTO_UNSPEC, Version: unix.NFNETLINK_V0})
+	messages, err := req.Execute(unix.NETLINK_NETFILTER, 0)
+	if err != nil { // an interrupted dump means that the agent is writing, and betweenWrites then reads again
+		return "", fmt.Errorf("listing the tables of nftables: %w", err)
+	}
+	var text strings.Builder
+	for _, message := range messages {
+		attributes, err := nl.ParseRouteAttrAsMap(message[nl.SizeofNfgenmsg:])
+		if err != nil {
+			return "", err
+		}
+		name := unix.ByteSliceToString(attributes[unix.NFTA_TABLE_NAME].Value)
+		fmt.Fprintln(&text, "table", nftFamilies[nl.DeserializeNfgenmsg(message).NfgenFamily], name)
+	}
+	return text.String(), nil
 }
 
 // These patterns classify the output lines of ip -oneline. Any other line is an IPv4 or IPv6 route.

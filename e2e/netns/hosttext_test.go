@@ -8,6 +8,16 @@ import (
 	"github.com/onsi/gomega"
 )
 
+func TestTablesAreListedAsNftListsThem(t *testing.T) {
+	g := gomega.NewWithT(t)
+	c := nodesOf(t, "nodes n1\nsettle\nhost n1 : nft add table inet firewall\nhost n1 : nft add table ip6 other\n")
+	m := c.machine("n1")
+	want, err := m.exec("nft list tables")
+	g.Expect(err).NotTo(gomega.HaveOccurred())
+	g.Expect(want).To(gomega.ContainSubstring("table inet firewall"))
+	g.Expect(m.hostText()).To(gomega.HaveSuffix("@nft\n" + want))
+}
+
 func TestLinesOfIPAreClassified(t *testing.T) {
 	g := gomega.NewWithT(t)
 	ipLines := withKinds(`2: wan@if4: <BROADCAST,UP> mtu 1500 \    link/ether 02:00:00:00:00:01

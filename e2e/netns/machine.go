@@ -150,18 +150,22 @@ func (m *machine) describe() scenarios.Machine {
 }
 
 func (m *machine) hasAddress(ip netip.Addr) bool {
-	s := m.netns()
-	if s == nil {
-		return false
-	}
 	var addrs []netlink.Addr
-	_ = s.Do(func() error { // a node that is just being powered off has none
-		for err := error(netlink.ErrDumpInterrupted); errors.Is(err, netlink.ErrDumpInterrupted); {
-			addrs, err = netlink.AddrList(nil, netlink.FAMILY_ALL)
-		}
+	_ = m.inNetns(func() error { // a node that is off has none
+		addrs = listAddresses()
 		return nil
 	})
 	return slices.ContainsFunc(addrs, func(a netlink.Addr) bool { return a.IP.Equal(ip.AsSlice()) }) || m.isProxyFor(ip)
+}
+
+// listAddresses returns the IP addresses in the calling thread's namespace.
+func listAddresses() []netlink.Addr {
+	for {
+		addrs, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
+		if !errors.Is(err, netlink.ErrDumpInterrupted) {
+			return addrs
+		}
+	}
 }
 
 // isProxyFor reports whether the node has a proxy neighbour entry for address ip. With such an entry, the node answers

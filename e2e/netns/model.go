@@ -33,9 +33,9 @@ func referenceOptions(o lang.Options) *reference.Options {
 // viewOf returns the reference model's input for the named node, built from the current API objects in k. The result
 // has no Services or EndpointSlices; withServices adds them. aliveNodes names the nodes whose agents are alive, and nil
 // means all nodes. The caller must have exclusive access to k.
-func viewOf(k *kube.Cluster, node string, o lang.Options, aliveNodes []string) *reference.View {
+func (c *cluster) viewOf(k *kube.Cluster, node string, aliveNodes []string) *reference.View {
 	v := &reference.View{
-		Node: node, Options: referenceOptions(o), Services: map[string]*corev1.Service{},
+		Node: node, Options: c.reference, Services: map[string]*corev1.Service{},
 		Slices: map[string]map[string]*discoveryv1.EndpointSlice{},
 		Nodes:  map[string]*corev1.Node{}, Pods: map[string]*corev1.Pod{}, Namespaces: map[string]*corev1.Namespace{},
 		Egresses: map[string]*v1beta1.Egress{},
@@ -65,7 +65,7 @@ func viewOf(k *kube.Cluster, node string, o lang.Options, aliveNodes []string) *
 		p := x.(*v1beta1.ExternalIPPool)
 		v.Pools[p.Name] = p
 	}
-	if o.Membership == config.MembershipGroups {
+	if c.opts.Membership == config.MembershipGroups {
 		v.Groups = map[string]*v1beta1.EgressGroup{}
 		for _, x := range k.List(kube.KindEgressGroup) {
 			g := x.(*v1beta1.EgressGroup)
@@ -102,7 +102,7 @@ type podFamily struct {
 // cannot see which version of the API objects an agent has applied. So it allows the addresses of every version since
 // the cluster last settled with no node disturbed by a fault.
 type egressSources struct {
-	opts  lang.Options
+	c     *cluster
 	state string // API version and live nodes at the last updateEgressSources; guarded by the API server's lock
 	mu    sync.Mutex
 	// allowed has the Egress IPs of each Pod, and the Pod's own addresses with noSNAT.
@@ -123,7 +123,7 @@ var egressKinds = []kube.Kind{
 
 func newEgressSources(c *cluster) *egressSources {
 	l := &egressSources{
-		opts:        c.opts,
+		c:           c,
 		allowed:     map[podFamily]map[netip.Addr]bool{},
 		transport:   map[podFamily][]netip.Addr{},
 		podIPs:      map[podFamily]netip.Addr{},
@@ -151,7 +151,7 @@ func (l *egressSources) add(k *kube.Cluster, aliveNodes []string, reset bool) {
 	}
 	for _, x := range k.List(kube.KindNode) {
 		name := x.(*corev1.Node).Name
-		v := withServices(k, viewOf(k, name, l.opts, aliveNodes))
+		v := withServices(k, l.c.viewOf(k, name, aliveNodes))
 		for pod := range v.Pods {
 			for _, v6 := range []bool{false, true} {
 				l.addForPod(v, podFamily{pod, v6})
@@ -173,7 +173,7 @@ func (l *egressSources) addForPod(v *reference.View, f podFamily) {
 	if a.Plain || len(v.Options.ExceptCIDRs) > 0 {
 		for _, own := range v.Pods[f.pod].Status.PodIPs {
 			ip, err := netip.ParseAddr(own.IP)
-			if err == nil && l.opts.NoSNAT {
+			if err == nil && l.c.opts.NoSNAT {
 				set[ip] = true
 			}
 			if err == nil && ip.Is6() == f.v6 {

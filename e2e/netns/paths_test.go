@@ -74,6 +74,7 @@ func loadPaths() []loadPath {
 func (t *testbed) useDSR(tb testing.TB) {
 	restartWith := func(mode string) {
 		t.cluster.opts.LoadBalancerMode = mode
+		t.cluster.reference = referenceOptions(t.cluster.opts)
 		doSteps(tb, t.cluster, "agent n1 restart", "agent n2 restart", "settle")
 	}
 	before := t.cluster.opts.LoadBalancerMode

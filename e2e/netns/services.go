@@ -73,7 +73,7 @@ func (c *cluster) decidingNode(f scenarios.Flow, from *source) (*machine, refere
 		if caller.Pod && from.m.hasNoSNAT() {
 			caller.NodeAddr = caller.Addr
 		}
-	case containsAddr(referenceOptions(c.opts).ServiceCIDRs, f.To) || !c.opts.ProxyAll || len(c.nodes()) == 0:
+	case containsAddr(c.reference.ServiceCIDRs, f.To) || !c.opts.ProxyAll || len(c.nodes()) == 0:
 		return nil, reference.Client{}
 	case next == "" && from.x.next != nil:
 		next = from.x.next.name
@@ -170,7 +170,7 @@ func (c *cluster) tryServices() []check.Result {
 		nodes = append(nodes, check.Host{Name: m.name, Addrs: m.addresses()})
 	}
 	common := check.Common{Cluster: clusterView{c}}
-	targets := common.Targets(nodes, referenceOptions(c.opts).ServiceCIDRs)
+	targets := common.Targets(nodes, c.reference.ServiceCIDRs)
 	var flows []scenarios.Flow
 	for _, from := range c.clients() {
 		for _, t := range targets {

@@ -74,6 +74,7 @@ func TestRollingUpdateChangesTheCard(t *testing.T) {
 		w.setStep("the move to " + round.card)
 		c.programs = round.programs
 		c.opts.AssignBySubnet = round.programs == &current
+		c.reference = referenceOptions(c.opts)
 		replaceAgents(t, c, func() {
 			for _, ip := range []netip.Addr{egressIP, balancerIP} {
 				if holders := c.Holders(ip); !slices.Equal(holders, []string{"n2"}) {
