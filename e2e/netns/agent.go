@@ -100,6 +100,7 @@ func (m *machine) launchAgent() (*space.Process, error) {
 		return nil, err
 	}
 	m.agent = p
+	m.hasLeft.Store(false)
 	m.paused = false
 	return p, nil
 }
@@ -115,7 +116,9 @@ func (m *machine) agentProcess() *space.Process {
 // stopAgent sends SIGTERM to the agent, and waits until it has exited. Unlike SIGKILL, this signal gives the agent a
 // chance to tell the other agents that it is leaving.
 func (m *machine) stopAgent() {
+	leaves := m.isQuiet() && !m.c.opts.NoLeaveOnStop
 	m.endAgent(syscall.SIGTERM)
+	m.hasLeft.Store(leaves)
 }
 
 // killAgent kills the agent with SIGKILL.
@@ -123,7 +126,7 @@ func (m *machine) killAgent() { m.endAgent(syscall.SIGKILL) }
 
 func (m *machine) endAgent(sig syscall.Signal) {
 	p := m.agentProcess() // a step may start the next process while this one's writes are collected
-	m.c.recordProblem(m.collectWrites())
+	m.saveWrites()
 	m.c.end(m.processName("agent"), p, sig)
 }
 

@@ -230,9 +230,9 @@ func (c *cluster) do(f func(k *kube.Cluster) error) error {
 }
 
 // recordProblem records an error of the test environment. A recorded error fails the run. A nil error is ignored,
-// and so is errAway.
+// and so is errEnded.
 func (c *cluster) recordProblem(err error) {
-	if err == nil || errors.Is(err, errAway) {
+	if err == nil || errors.Is(err, errEnded) {
 		return
 	}
 	c.mu.Lock()

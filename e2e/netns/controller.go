@@ -84,15 +84,15 @@ func (o *controller) run() error {
 		}
 		args = append(args, "--settings", file)
 	}
+	o.mu.Lock() // a fault that kills the new process must find it
+	defer o.mu.Unlock()
 	p, err := o.space.Start(nil, nil, nil, append(args, o.c.logs.flags()...)...)
 	if err != nil {
 		return err
 	}
-	o.c.supervise(sim.ControllerName, p)
-	o.mu.Lock()
-	defer o.mu.Unlock()
 	o.proc = p
 	o.paused = false
+	o.c.supervise(sim.ControllerName, p)
 	return nil
 }
 

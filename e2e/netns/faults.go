@@ -11,6 +11,7 @@ import (
 
 	"towtank/agent/shell"
 	"towtank/scenarios"
+	"towtank/scenarios/check"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 	"towtank/sim/kubelet"
@@ -236,7 +237,8 @@ func (c *cluster) exec(name, command string) (string, error) {
 	var out string
 	err := c.onMachine(name, "host", func(m *machine) (err error) {
 		if m.isQuiet() && !m.hasManualChange() {
-			c.recordViolations(m.checkOwnership(true)) // check now, because later changes may be the command's
+			// Check now, because later changes may be the command's.
+			c.recordViolations(m.unlessKilled(func() []check.Result { return m.checkOwnership(true) }))
 		}
 		m.swapManualChange(true)
 		c.egressSources.addHostNAT(name, command)

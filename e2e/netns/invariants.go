@@ -54,28 +54,34 @@ func (i invariants) AfterSettle() []check.Result {
 			continue
 		}
 		settled = append(settled, m)
-		// The fault that kept the agent from settling is now spent. Let the agent finish its retry first, so that the
-		// retry does not count as a write of the audit.
-		if m.unsettledByFault.Swap(false) {
-			if err := m.awaitSettled("the work that a fault has delayed"); err != nil {
-				out = append(out, check.Result{ID: 1, Node: m.name, Detail: err.Error()})
-			}
-		}
-		if m.swapManualChange(false) {
-			_ = m.auditOnce() // lets the agent repair the manual changes
-		}
-		// Check ownership before the next audit, which would remove unwanted objects.
-		out = append(out, m.checkOwnership(false)...)
-		if why := m.auditOnce(); why != "" {
-			out = append(out, check.Result{ID: 1, Node: m.name, Detail: why})
-		}
-		i.c.recordProblem(m.recordForeign())
+		out = append(out, m.unlessKilled(m.checkSettled)...)
 	}
 	addresses.Check(i.Cluster, i.c.invariants, addresses.Lag{})
 	out = slices.Concat(out, i.c.wire.takeViolations(), i.c.invariants.Take())
 	for _, m := range settled {
 		i.c.wire.endLossOfNATRules(m)
 	}
+	return out
+}
+
+// checkSettled checks invariants 1 and 2 on a quiet node of a settled cluster.
+func (m *machine) checkSettled() (out []check.Result) {
+	// The fault that kept the agent from settling is now spent. Let the agent finish its retry first, so that the
+	// retry does not count as a write of the audit.
+	if m.unsettledByFault.Swap(false) {
+		if err := m.awaitSettled("the work that a fault has delayed"); err != nil {
+			out = append(out, check.Result{ID: 1, Node: m.name, Detail: err.Error()})
+		}
+	}
+	if m.swapManualChange(false) {
+		_ = m.auditOnce() // lets the agent repair the manual changes
+	}
+	// Check ownership before the next audit, which would remove unwanted objects.
+	out = append(out, m.checkOwnership(false)...)
+	if why := m.auditOnce(); why != "" {
+		out = append(out, check.Result{ID: 1, Node: m.name, Detail: why})
+	}
+	m.c.recordProblem(m.recordForeign())
 	return out
 }
 

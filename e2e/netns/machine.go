@@ -73,6 +73,7 @@ type machine struct {
 	adding       sync.RWMutex  // held exclusively by an ADD with a fixed address, and shared by other ADDs
 
 	writeLog         writeLog
+	hasLeft          atomic.Bool // the agent has left the gossip since the cluster last settled
 	restoring        atomic.Bool // see waitsForFlows
 	unsettledByFault atomic.Bool // a fault explained why the agent had work left when the cluster last settled
 

@@ -158,7 +158,7 @@ func (m *machine) pendingWork(r shell.Report, retries time.Time) error {
 // pendingWorkWithoutAPI is like pendingWork for an agent that cannot reach the API server, and therefore retries its
 // requests without end. Only its writes to the node count. The arguments are the result of the request for its status.
 func (m *machine) pendingWorkWithoutAPI(r shell.Report, err error) error {
-	if errors.Is(err, errAway) {
+	if errors.Is(err, errNotListening) {
 		return nil // it needs the API server to start
 	}
 	isWriting := r.InFlight.Change || r.InFlight.Links > 0
@@ -195,8 +195,8 @@ func waitsForAPI(r shell.Report) bool {
 		})
 }
 
-// unknownMembers returns an error if this node's agent does not yet know that another available node is alive.
-// aliveNodes names the nodes that the agent considers alive.
+// unknownMembers returns an error if this node's agent does not yet know that another available node is alive, or that
+// an agent has left. aliveNodes names the nodes that the agent considers alive.
 //
 // After a partition or packet loss, unknownMembers returns nil without checking. Agents may then need a long time to
 // find each other, so the scenario must wait explicitly.
@@ -207,6 +207,9 @@ func (m *machine) unknownMembers(aliveNodes []string) error {
 	for _, o := range m.c.nodes() {
 		if !o.isUnavailable() && !slices.Contains(aliveNodes, o.name) {
 			return fmt.Errorf("node %s: it does not know yet that %s is alive", m.name, o.name)
+		}
+		if o.hasLeft.Load() && slices.Contains(aliveNodes, o.name) {
+			return fmt.Errorf("node %s: it does not know yet that %s has left", m.name, o.name)
 		}
 	}
 	return nil

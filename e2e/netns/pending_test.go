@@ -28,6 +28,14 @@ func freezeStatus(t *testing.T, s statusAPI, r *shell.Report) {
 	t.Cleanup(func() { _ = stop() })
 }
 
+func TestSettleWaitsForTheNewsThatAnAgentHasLeft(t *testing.T) {
+	g := NewWithT(t)
+	c := nodesOf(t, "nodes n1 n2\nsettle\n")
+	c.machine("n2").stopAgent()
+	g.Expect(c.machine("n1").unknownMembers([]string{"n1", "n2"})).To(MatchError(ContainSubstring("n2 has left")))
+	g.Expect(c.machine("n1").unknownMembers([]string{"n1"})).To(Succeed())
+}
+
 // Each case adds one kind of work to the statuses of a settled cluster, in which every loop is idle.
 func TestSettleSeesEachKindOfWork(t *testing.T) {
 	c := nodesOf(t, "nodes n1 n2\nsettle\n")

@@ -14,24 +14,40 @@ import (
 	"towtank/agent/cnicall"
 	"towtank/agent/shell"
 	"towtank/e2e/space"
+	"towtank/scenarios/check"
 )
 
 // This file has the backend's own requests to agents, the controller and peers. Any of these processes may stop during
 // a request, because faults and the kubelet act beside the scenario's steps. The switches need no such care: only a
 // step stops them, and only steps send them requests.
 
-// errAway marks the failure of a request to a process that the scenario has ended, or that is starting. It is no fault
-// of the cluster. A step that needs the reply still fails, but recordProblem and the invariants ignore the error.
-var errAway = errors.New("the process is stopping or starting")
+var (
+	// errEnded marks the failure of a request to a process that the scenario has ended. That is no fault of the
+	// cluster, so recordProblem ignores it. A step that needs the reply still fails.
+	errEnded = errors.New("the scenario has ended the process")
+	// errNotListening marks the failure of a request to a status socket that is closed. That is normal until the process
+	// has started, and while it executes itself again after a change of its node.
+	errNotListening = errors.New("the process is not listening")
+)
 
-// sendRequest calls send, which sends one request to the process p. The error wraps errAway if the scenario has ended the
-// process by then. It does not if the process has crashed.
+// sendRequest calls send, which sends one request to the process p. The error wraps errEnded if the scenario has ended
+// the process by then. It does not if the process has crashed.
 func sendRequest(p *space.Process, send func() error) error {
 	err := send()
 	if err != nil && (p == nil || p.Terminated()) {
-		return fmt.Errorf("%w: %w", errAway, err)
+		return fmt.Errorf("%w: %w", errEnded, err)
 	}
 	return err
+}
+
+// unlessKilled returns the violations that inspect finds on the node. It discards them if a fault has killed the agent
+// meanwhile, because the checks need a running agent. They are repeated when the node is quiet again.
+func (m *machine) unlessKilled(inspect func() []check.Result) []check.Result {
+	agent := m.agentProcess()
+	if violations := inspect(); !agent.Terminated() {
+		return violations
+	}
+	return nil
 }
 
 // requestTimeout limits each request to the status socket of an agent or the controller.
@@ -75,10 +91,8 @@ func (s statusAPI) send(roundTrip func(context.Context) error) error {
 	if err == nil {
 		return nil
 	}
-	// The socket is closed until the process has started, and while it executes itself again after a change of its
-	// node. If the process has crashed instead, cluster.supervise reports that.
-	if !errors.Is(err, errAway) && isClosedSocket(err) {
-		err = fmt.Errorf("%w: %w", errAway, err)
+	if isClosedSocket(err) && !errors.Is(err, errEnded) {
+		err = fmt.Errorf("%w: %w", errNotListening, err)
 	}
 	return fmt.Errorf("%s: %w", s.name, err)
 }

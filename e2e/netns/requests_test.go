@@ -12,6 +12,7 @@ import (
 	. "github.com/onsi/gomega"
 
 	"towtank/scenarios"
+	"towtank/scenarios/check"
 	"towtank/sim/kube"
 	"towtank/sim/packet"
 )
@@ -67,6 +68,21 @@ func TestAFaultMayKillAnAgentBeforeItTakesCalls(t *testing.T) {
 
 	g.Expect(<-started).To(Succeed())
 	g.Expect(c.Problems()).To(BeEmpty())
+}
+
+func TestAnAgentThatDoesNotAnswerProvesNoAbsenceOfWrites(t *testing.T) {
+	g := NewWithT(t)
+	c := nodesOf(t, "nodes n1\nsettle\nmark\n")
+	m := c.machine("n1")
+	g.Expect(os.Remove(m.statusSocket())).To(Succeed())
+
+	_, err := c.Writes("n1", nil)
+	g.Expect(err).To(MatchError(errNotListening))
+	g.Expect(m.unlessKilled(m.checkSettled)).NotTo(BeEmpty())
+	g.Expect(m.unlessKilled(func() []check.Result {
+		c.killClient("n1")
+		return m.checkSettled()
+	})).To(BeEmpty())
 }
 
 // The kubelet starts the servers of a hostNetwork Pod beside the steps, one of which may power the node off.

@@ -74,6 +74,9 @@ func (c *cluster) settle(timeout time.Duration) error {
 
 // finishSettle records that the cluster has settled with the given version of the API, and waits for the switches.
 func (c *cluster) finishSettle(version uint64) error {
+	for _, m := range c.nodes() {
+		m.hasLeft.Store(false) // an agent that starts later may count the node as alive while it replies to pings
+	}
 	undisturbed := c.allQuiet()
 	c.updateEgressSources(undisturbed)
 	c.mu.Lock()

@@ -3,7 +3,6 @@
 package netns
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -123,9 +122,6 @@ func (m *machine) checkOwnership(withHost bool) []check.Result {
 // objects of other software.
 func (m *machine) wrongObjects(withHost bool) []string {
 	p, err := m.takeSnapshot(withHost)
-	if errors.Is(err, errAway) {
-		return nil // the check after the next settle reads the node again
-	}
 	if err != nil {
 		return []string{err.Error()}
 	}

@@ -77,12 +77,19 @@ func (m *machine) collectWrites() error {
 	return nil
 }
 
+// saveWrites calls collectWrites for a step that does not examine the writes. The agent may still be starting.
+func (m *machine) saveWrites() {
+	if err := m.collectWrites(); !errors.Is(err, errNotListening) {
+		m.c.recordProblem(err)
+	}
+}
+
 // mark executes the scenario step "mark". It clears the recorded writes of every agent and of the controller, so that
 // later steps count only the writes from here on.
 func (c *cluster) mark(lang.Mark) error {
 	c.api.Mark()
 	for _, m := range c.nodes() {
-		c.recordProblem(m.collectWrites())
+		m.saveWrites()
 		m.writeLog.mu.Lock()
 		m.writeLog.writes = nil
 		m.writeLog.packets = 0
@@ -99,7 +106,11 @@ func (c *cluster) mark(lang.Mark) error {
 // caused a write, and then the names of the Kubernetes objects behind those units. The write is kept if either call
 // returns true.
 func (m *machine) writesSinceMark(match func(units []string) bool) ([]shell.Write, uint64, error) {
-	if err := m.collectWrites(); err != nil && !errors.Is(err, errAway) {
+	// An agent that waits for its switch or for the API server to start has written nothing. The writes of an agent that
+	// a fault has killed were collected before.
+	err := m.collectWrites()
+	isWaiting := errors.Is(err, errNotListening) && m.isUnavailable()
+	if err != nil && !isWaiting && !errors.Is(err, errEnded) {
 		return nil, 0, err
 	}
 	m.writeLog.mu.Lock()

@@ -209,7 +209,7 @@ func (k *conn) exchange(send func() (peer.Result, error), keepOpen bool) error {
 	})
 	w := stopFollowing()
 	switch {
-	case errors.Is(err, errAway):
+	case errors.Is(err, errEnded):
 		r = peer.Result{Verdict: peer.Drop, Note: k.from.name + " has ended"}
 		err = nil
 	case err != nil:

@@ -66,9 +66,9 @@ func describeRepeats(r result) string {
 	return text + "."
 }
 
-// command returns a shell command that runs only t, with the same seed.
+// command returns a shell command that runs only t, with the same seed. It keeps the logs of this run.
 func (t test) command() string {
-	words := []string{"sudo", "bash", "e2e/run.sh"}
+	words := []string{"sudo", "bash", "e2e/run.sh", "-keep-logs"}
 	if t.seed > 0 {
 		words = append(words, "-jitter", "1", "-seed", fmt.Sprint(t.seed))
 	}

@@ -27,7 +27,7 @@ func TestSummaryAndJUnitCountTheRepeats(t *testing.T) {
 		results, _, summary, ok := runAll(t, nil, scripted("a", 1, passed), scripted("b", 1, verdicts...))
 		g.Expect(ok).To(BeFalse())
 		g.Expect(summary).To(ContainSubstring(want))
-		g.Expect(summary).To(ContainSubstring("To repeat it: sudo bash e2e/run.sh -run '^b$'\n"))
+		g.Expect(summary).To(ContainSubstring("To repeat it: sudo bash e2e/run.sh -keep-logs -run '^b$'\n"))
 		g.Expect(junitCase(results[1]).Failure.Description).To(ContainSubstring(want))
 	}
 }
@@ -72,10 +72,10 @@ func TestRepeatCommandSelectsOnlyItsSpec(t *testing.T) {
 	out, err := exec.Command("sh", "-c", `printf '%s\n' `+spec.command()).Output()
 	g.Expect(err).NotTo(HaveOccurred())
 	words := strings.Split(strings.TrimSpace(string(out)), "\n")
-	g.Expect(words).To(HaveExactElements("sudo", "bash", "e2e/run.sh", "-jitter", "1", "-seed", "7", "-run",
+	g.Expect(words).To(HaveExactElements("sudo", "bash", "e2e/run.sh", "-keep-logs", "-jitter", "1", "-seed", "7", "-run",
 		HavePrefix("^Pods")))
 
-	o := options{namePattern: regexp.MustCompile(words[8])}
+	o := options{namePattern: regexp.MustCompile(words[9])}
 	other := test{name: spec.name + " twice"}
 	g.Expect(o.selectTests([]test{other, spec})).To(HaveExactElements(WithTransform(test.title, Equal(spec.title()))))
 	g.Expect(o.selectTests([]test{other})).Error().To(MatchError(ContainSubstring("no test has a name")))
@@ -83,5 +83,5 @@ func TestRepeatCommandSelectsOnlyItsSpec(t *testing.T) {
 
 func TestRepeatCommandOfAFileKeepsLong(t *testing.T) {
 	f := &finder{options: options{long: true}}
-	NewWithT(t).Expect(f.scenarioTest("a.scenario").command()).To(Equal("sudo bash e2e/run.sh -long -files a.scenario"))
+	NewWithT(t).Expect(f.scenarioTest("a.scenario").command()).To(Equal("sudo bash e2e/run.sh -keep-logs -long -files a.scenario"))
 }
