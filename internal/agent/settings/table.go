@@ -261,7 +261,7 @@ var Table = []Setting{
 		Simulation: Simulated,
 		Topic:      topicServices,
 		Description: "With `proxyAll` and without `serviceProxyName`, remove [what kube-proxy has left]" +
-			"(nodes.md#what-kube-proxy-leaves-behind) once it has stopped. `true` is recommended.",
+			"(../plugin/services.md#removing-kube-proxys-rules) once it has stopped.",
 	},
 	{
 		Name:        "nodePortAddresses",
