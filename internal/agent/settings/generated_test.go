@@ -104,7 +104,7 @@ func TestManual(t *testing.T) {
 	}
 	blocks := []block{
 		tableIn("In the simulator", "Setting", unsimulated),
-		tableIn(topicDefaults, "Version", versionRows()),
+		tableIn("Older defaults", "Setting", olderRows()),
 	}
 	for topic, rows := range rowsByTopic {
 		blocks = append(blocks, tableIn(topic, "Setting", rows))
@@ -118,7 +118,18 @@ func tableIn(section, firstColumn, rows string) block {
 	return block{fmt.Sprintf(format, regexp.QuoteMeta(section), firstColumn), rows}
 }
 
+// defaultText returns the value that a setting has in the recommended installation, in Markdown.
 func defaultText(s *Setting) string {
+	for _, recommended := range defaults.Of(defaults.Latest) {
+		if recommended.Name == s.Name {
+			return fmt.Sprintf("`%v`, [by `defaults`](#older-defaults)", recommended.Value)
+		}
+	}
+	return agentDefaultText(s)
+}
+
+// agentDefaultText returns the value that a setting has if the settings file is empty, in Markdown.
+func agentDefaultText(s *Setting) string {
 	text := Format(s.AgentDefault())
 	if duration, isDuration := s.AgentDefault().(time.Duration); isDuration {
 		text = fmt.Sprintf("%.0fs", duration.Seconds())
@@ -129,22 +140,29 @@ func defaultText(s *Setting) string {
 	return cmp.Or(s.DefaultText, "`"+text+"`")
 }
 
-// versionRows returns a table row for each version of the recommended settings, with the settings that it adds.
-func versionRows() string {
+// olderRows returns a table row for each recommended setting, with the version that added it, and with its value and
+// its effect before that version.
+func olderRows() string {
 	var rows string
 	inherited := 0
 	for _, version := range defaults.Versions() {
-		var added []string
-		for _, s := range defaults.Of(version)[inherited:] {
-			added = append(added, fmt.Sprintf("`%s: %v`", s.Name, s.Value))
+		for _, added := range defaults.Of(version)[inherited:] {
+			s := Lookup(added.Name)
+			rows += fmt.Sprintf("| `%s` | `%q` | %s | %s |\n", s.Name, version, agentDefaultText(s), s.Older)
+			inherited++
 		}
-		inherited += len(added)
-		if version == defaults.Latest {
-			version += `"` + "` (recommended)"
-		} else {
-			version += `"` + "`"
-		}
-		rows += fmt.Sprintf("| `\"%s | %s |\n", version, cmp.Or(strings.Join(added, ", "), "nothing"))
 	}
 	return rows
+}
+
+func TestRecommendedSettingsSayWhatDiffersWithoutThem(t *testing.T) {
+	isRecommended := map[string]bool{}
+	for _, s := range defaults.Of(defaults.Latest) {
+		isRecommended[s.Name] = true
+	}
+	for _, s := range Table {
+		if isRecommended[s.Name] != (s.Older != "") {
+			t.Errorf("%s: its row in Table must have the field Older if and only if defaults include it", s.Name)
+		}
+	}
 }

@@ -23,6 +23,9 @@ type Setting struct {
 	Topic, Description string
 	// DefaultText replaces Default in the manual, if the default needs words.
 	DefaultText string
+	// Older says in Markdown what differs for a cluster whose "defaults" lack the setting. Only the settings that
+	// package defaults recommends have it, because the rest of the manual assumes their recommended values.
+	Older string
 
 	// Option is a second name of the setting in scenarios. Only settings whose option was released under another name
 	// have one.

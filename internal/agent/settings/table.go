@@ -26,12 +26,13 @@ const (
 //	go test ./internal/agent/settings -update
 var Table = []Setting{
 	{
-		Name:        "defaults",
-		Type:        choice(defaults.Versions()...),
-		Example:     strconv.Quote(defaults.Latest),
-		Simulation:  Simulated,
-		Topic:       topicDefaults,
-		Description: "The version whose recommended settings apply.",
+		Name:       "defaults",
+		Type:       choice(defaults.Versions()...),
+		Example:    strconv.Quote(defaults.Latest),
+		Simulation: Simulated,
+		Topic:      topicDefaults,
+		Description: "The version whose recommended settings apply. The latest is `" +
+			strconv.Quote(defaults.Latest) + "`.",
 	},
 	{
 		Name:       "trafficMode",
@@ -252,8 +253,9 @@ var Table = []Setting{
 		Simulation: Simulated,
 		Topic:      topicServices,
 		Description: "Count the timeout of [session affinity](services.md#session-affinity) from a client's last " +
-			"connection, as kube-proxy does. Without the setting, it counts from the first connection. `true` is " +
-			"recommended.",
+			"connection, as kube-proxy does.",
+		Older: "The timeout of session affinity counts from a client's first connection. A change of the setting " +
+			"ends all sessions.",
 	},
 	{
 		Name:       "removeKubeProxyRules",
@@ -262,6 +264,8 @@ var Table = []Setting{
 		Topic:      topicServices,
 		Description: "With `proxyAll` and without `serviceProxyName`, remove [what kube-proxy has left]" +
 			"(../plugin/services.md#removing-kube-proxys-rules) once it has stopped.",
+		Older: "kube-proxy's rules stay, and `towtank check` warns about them. [Remove them " +
+			"yourself](../../internal/datapath/kubeproxy/README.md#removing-the-rules-by-hand).",
 	},
 	{
 		Name:        "nodePortAddresses",
@@ -290,20 +294,24 @@ var Table = []Setting{
 		Description: "Destinations to which Egress does not apply.",
 	},
 	{
-		Name:       "failback",
-		Type:       Type{Kind: Bool},
-		Default:    true,
-		Simulation: Simulated,
-		Topic:      topicEgress,
-		Description: "Move a pool address back to its preferred node when that node returns. [`false` is " +
-			"recommended](../plugin/egress.md#recommended-settings).",
+		Name:        "failback",
+		Type:        Type{Kind: Bool},
+		Default:     true,
+		Simulation:  Simulated,
+		Topic:       topicEgress,
+		Description: "Move a pool address back to its preferred node when that node returns.",
+		Older:       "A pool address leaves a healthy holder whenever the node that a hash prefers returns.",
 	},
 	{
 		Name:        "strictEgress",
 		Type:        Type{Kind: Bool},
 		Simulation:  Simulated,
 		Topic:       topicEgress,
-		Description: "Never let a selected Pod leave with another address. `true` is recommended.",
+		Description: "Never let a selected Pod [leave with another address](../plugin/egress.md#failover).",
+		Older: "If no node can take an Egress IP, a Pod uses its next Egress, or its node's address. Pods do not " +
+			"stay with a zone's only gateway while its agent is down. A Pod may also reach an external endpoint " +
+			"with a node's address, through another node's NodePort, kube-proxy or a Service that [hides " +
+			"it](services.md#chains-of-services).",
 	},
 	{
 		Name:       "maxEgressIPsPerNode",
@@ -331,10 +339,11 @@ var Table = []Setting{
 		Example:    "5m",
 		Simulation: Simulated,
 		Topic:      topicEgress,
-		Description: "How long a node keeps its pool addresses while its agent is silent but its switch still " +
-			"forwards. Other agents test this by pinging the node's gateway address through the tunnel, which " +
-			"needs `releaseUnhealthy` in `hybrid` mode. Without that test, or if the value is not longer than " +
-			"`memberTimeout`, addresses move after `memberTimeout`. `5m` is recommended, and `0s` turns it off.",
+		Description: "How long a node [keeps its pool addresses](egress.md#how-the-holder-is-chosen) while its " +
+			"agent is silent but its switch still forwards. If the value is `0s`, or not longer than " +
+			"`memberTimeout`, addresses move after `memberTimeout`.",
+		Older: "A slow update of an agent moves its addresses after `memberTimeout`, and two nodes answer for them " +
+			"until the agent is back.",
 	},
 	{
 		Name:       "releaseUnhealthy",
@@ -342,15 +351,24 @@ var Table = []Setting{
 		Simulation: Simulated,
 		Topic:      topicEgress,
 		Description: "A node that cannot serve a pool address [gives it up](egress.md#unhealthy-nodes) to a node " +
-			"that can. `true` is recommended.",
+			"that can.",
+		Older: "A node that has lost its link, its router or the API server keeps its addresses for as long as it " +
+			"gossips. If its Open vSwitch stops, as in a reboot, the failover takes 15 s. The taint " +
+			"`node.kubernetes.io/out-of-service` does not end `agentGrace`, and the grace has [further " +
+			"limits](../../agent/egress/README.md#older-settings).",
 	},
 	{
 		Name:       "assignBySubnet",
 		Type:       Type{Kind: Bool},
 		Simulation: Simulated,
 		Topic:      topicEgress,
-		Description: "A pool address lives on the [network card of its subnet](egress.md#the-card-of-an-address), " +
-			"and not always on the uplink. `true` is recommended.",
+		Description: "A pool address lives on the [network card of its subnet](egress.md#the-card-of-an-address). " +
+			"You can change the setting node by node: an address changes its card, but keeps its node and its " +
+			"connections.",
+		Older: "Every pool address is on the uplink or on Towtank's VLAN device. Do not put a pool into the subnet " +
+			"of another card: its neighbours miss a failover, and a strict `rp_filter` needs the default route on " +
+			"the uplink. `rp_filter` may also [drop replies](../../agent/egress/README.md#older-settings) on " +
+			"your own VLAN device, or with `subnetInfo`.",
 	},
 	{
 		Name:        "memberRejoin",
@@ -396,7 +414,10 @@ var Table = []Setting{
 		Type:        Type{Kind: Bool},
 		Simulation:  Simulated,
 		Topic:       topicNode,
-		Description: "Apply the node's [own `FORWARD` rules](nodes.md#other-software-on-the-node) to Pod traffic.",
+		Description: "Apply the node's [own `FORWARD` rules](nodes.md#firewalls) to Pod traffic.",
+		Older: "Pod traffic bypasses your rules in `FORWARD`. The virtual IPv4 destinations of Services are " +
+			"link-local, so do not block 169.254.0.0/16. Turning the setting off breaks open IPv4 connections to " +
+			"virtual addresses.",
 	},
 	{
 		Name:       "acceptVirtualSources",
@@ -404,7 +425,9 @@ var Table = []Setting{
 		Simulation: Simulated,
 		Topic:      topicNode,
 		Description: "The node's rules against bogus sources do not stop packets from Towtank's [virtual " +
-			"addresses](nodes.md#other-software-on-the-node). `true` is recommended.",
+			"addresses](nodes.md#firewalls).",
+		Older: "Packets from virtual addresses pass through your firewall rules. Add `! -i gw0` to all rules " +
+			"against bogus sources.",
 	},
 	{
 		Name:       "fastPath",
@@ -412,7 +435,10 @@ var Table = []Setting{
 		Simulation: Simulated,
 		Topic:      topicNode,
 		Description: "Forward faster on the kernel datapath. In return, a server may [see the gateway " +
-			"address](nodes.md#other-software-on-the-node) in place of a client Pod's.",
+			"address](nodes.md#host-ports-and-other-translation) in place of a client Pod's.",
+		Older: "The kernel datapath is slower, but Pods keep their addresses on their way through the host. Turning " +
+			"the setting on breaks the open connections of clients behind a tunnel that then [appear as the " +
+			"gateway](nodes.md#host-ports-and-other-translation).",
 	},
 	{
 		Name:       "untrackedGossip",
@@ -420,7 +446,9 @@ var Table = []Setting{
 		Simulation: Simulated,
 		Topic:      topicNode,
 		Description: "Gossip bypasses conntrack, so [no proxy can redirect it](security.md). Your own nftables " +
-			"tables must then [accept it by port](nodes.md#other-software-on-the-node).",
+			"tables must [accept it by port](nodes.md#firewalls).",
+		Older: "Your nftables tables can accept gossip by its state. kube-proxy in nftables mode can redirect the " +
+			"gossip port to a tenant's Service, and the node then misses its gossip.",
 	},
 	{
 		Name:       "dropAntreaProtection",
@@ -446,6 +474,8 @@ var Table = []Setting{
 		Simulation: Simulated,
 		Topic:      topicController,
 		Description: "Release the [IPPool addresses](pods.md#pod-addresses-from-an-ippool) of deleted Pods whose " +
-			"Node is not Ready and has the taint `node.kubernetes.io/out-of-service`. `true` is recommended.",
+			"Node is not Ready and has the taint `node.kubernetes.io/out-of-service`.",
+		Older: "The IPPool addresses on a node that is down stay allocated in spite of the taint " +
+			"`node.kubernetes.io/out-of-service`.",
 	},
 }
