@@ -94,7 +94,7 @@ var rules = map[string]rule{
 const policyOnlyMode = "networkPolicyOnly"
 
 const policyOnlyObstacle = "this cluster cannot migrate, so do not install Towtank: another plugin provides the Pod " +
-	"network, and Towtank cannot run behind it"
+	"network, and Towtank has no mode that leaves the routing of Pods to another plugin"
 
 func unsupported(feature string) rule {
 	return rule{usual: "false", loss: "Towtank does not have " + feature}
