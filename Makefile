@@ -265,8 +265,8 @@ test-resolvers: build ## Test domainNames with real resolvers and CoreDNS (needs
 # LONG=1 also runs the files that sleep for over a minute. JOBS limits the number of tests that run at once.
 # RUN=REGEX selects tests by name. KEEP_LOGS=1 keeps the logs of earlier runs in bin/e2e-logs.
 # Tests that need the kernel datapath run if this machine has the openvswitch module.
-E2E_FLAGS = $(if $(LONG),-long) $(if $(JOBS),-jobs $(JOBS)) $(if $(KEEP_LOGS),-keep-logs) \
-	$(if $(value RUN),-run '$(subst ','\'',$(value RUN))')
+E2E_FLAGS = $(if $(filter-out 0,$(LONG)),-long) $(if $(JOBS),-jobs $(JOBS)) \
+	$(if $(filter-out 0,$(KEEP_LOGS)),-keep-logs) $(if $(value RUN),-run '$(subst ','\'',$(value RUN))')
 e2e: ## Run the suites and all scenarios with network namespaces as nodes
 	@rm -f $(or $(JUNIT),bin/e2e.xml)
 	@bash e2e/run.sh $(E2E_FLAGS) -junit $(or $(JUNIT),bin/e2e.xml)

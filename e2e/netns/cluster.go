@@ -136,7 +136,9 @@ func (c *cluster) start() (err error) {
 	if err != nil {
 		return err
 	}
-	c.logs = logsFromEnvironment(strings.TrimSuffix(c.prefix, "-"))
+	if c.logs, err = logsFromEnvironment(strings.TrimSuffix(c.prefix, "-")); err != nil {
+		return err
+	}
 	if c.jitter, err = jitterFromEnvironment(c.logs.printf); err != nil {
 		return err
 	}
@@ -472,4 +474,4 @@ func (c *cluster) BeginStep(line, text string) {
 	c.logs.printf("line %s: %s", line, text)
 }
 
-func (c *cluster) Note(line, text string) { c.logs.printf("line %s: %s", line, text) }
+func (c *cluster) Note(line, text string) { c.logs.printf("line %s has ended: %s", line, text) }

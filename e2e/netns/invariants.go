@@ -232,6 +232,7 @@ const finalSettleTimeout = 2 * time.Minute
 // scenario's Kubernetes objects, so they are skipped if the flag keep is true. In either case, the result includes the
 // violations in captured frames that have not been reported yet.
 func (i invariants) End(keep bool) []check.Result {
+	i.c.logs.printf("the steps have ended; the last checks restart an agent, and delete all objects")
 	out := append(i.Common.End(i, keep), i.c.wire.takeViolations()...)
 	for _, problem := range i.c.Problems() { // no step follows that could report them
 		out = append(out, check.Result{ID: 6, Detail: "during the last checks: " + problem})

@@ -29,13 +29,18 @@ type runLogs struct {
 	outputs map[string][]*space.Tail
 }
 
-// logsFromEnvironment returns the logs of the named cluster, or nil if logsVariable is not set.
-func logsFromEnvironment(cluster string) *runLogs {
+// logsFromEnvironment creates the directory for the logs of the named cluster. It returns nil if logsVariable is not
+// set.
+func logsFromEnvironment(cluster string) (*runLogs, error) {
 	dir := os.Getenv(logsVariable)
 	if dir == "" {
-		return nil
+		return nil, nil
 	}
-	return &runLogs{dir: filepath.Join(dir, cluster), outputs: map[string][]*space.Tail{}}
+	l := &runLogs{dir: filepath.Join(dir, cluster), outputs: map[string][]*space.Tail{}}
+	if err := os.MkdirAll(l.dir, 0o755); err != nil {
+		return nil, fmt.Errorf("%s: %w", logsVariable, err)
+	}
+	return l, nil
 }
 
 // printf adds a line to the timeline, with the time in the format of the processes' own logs.
@@ -88,7 +93,7 @@ func (l *runLogs) save(nodes []*machine) error {
 			files[m.processName(program)] = string(text)
 		}
 	}
-	errs := []error{os.MkdirAll(l.dir, 0o755)}
+	var errs []error
 	for name, text := range files {
 		errs = append(errs, os.WriteFile(filepath.Join(l.dir, name+".log"), []byte(text), 0o644))
 	}

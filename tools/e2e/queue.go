@@ -193,6 +193,9 @@ func (q *queue) runOne(ctx context.Context, t test, policy logPolicy) result {
 		env = append(env, fmt.Sprintf("TOWTANK_JITTER=%d", t.seed))
 	}
 	r := q.measure(ctx, t, env)
+	if r.verdict == failed && t.seed > 0 {
+		r.reason += fmt.Sprintf("The test ran with varied timing. A replay needs TOWTANK_JITTER=%d too.\n", t.seed)
+	}
 	if r.verdict == failed && policy == keepLogsOfFailure && ctx.Err() == nil {
 		r.logs, err = q.logs.keep(dir, t.title(), r.reason)
 		if err != nil {
