@@ -68,7 +68,9 @@ type cluster struct {
 	invariants    *invariant.Judge
 	containers    *containers
 	// machines is replaced as a whole, because nodes join and leave while other goroutines read it. See nodes.
-	machines        atomic.Pointer[[]*machine]
+	machines atomic.Pointer[[]*machine]
+	// flowsChanged is the time of the last call of noteFlowChange, or nil if the switches have revalidated since.
+	flowsChanged    atomic.Pointer[time.Time]
 	machinesCreated int      // includes the machines that were removed
 	removed         []string // names of the removed nodes
 

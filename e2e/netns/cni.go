@@ -329,7 +329,9 @@ func (c *cluster) cni(t lang.CNI) error {
 	if err != nil || t.Expect == nil {
 		return err
 	}
-	if r := <-answer; r.Err != nil {
+	r := <-answer
+	c.noteFlowChange()
+	if r.Err != nil {
 		return r.Err
 	}
 	return nil

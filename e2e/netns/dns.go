@@ -17,6 +17,7 @@ import (
 // Ask simulates a DNS lookup. It sends the request that f describes, and makes the server respond with the DNS reply in
 // x. It also records the addresses in that reply, for the checks of network policies with domain names.
 func (c *cluster) Ask(f scenarios.Flow, x dns.Exchange) (sim.Result, error) {
+	c.awaitNotedChanges()
 	k, err := c.dialFor(f, aborted, &peer.Reply{Pieces: x.Reply, Cached: x.Cached})
 	if err != nil {
 		return sim.Result{}, err

@@ -179,6 +179,7 @@ func (m *machine) auditOnce() string {
 	if len(wrote) == 0 {
 		return ""
 	}
+	m.c.noteFlowChange()
 	return "the dump is not what is wanted; an audit wrote:\n  " +
 		strings.Join(wrote[:min(len(wrote), maxReported)], "\n  ")
 }

@@ -12,6 +12,22 @@ import (
 	"towtank/internal/e2e/pressure"
 )
 
+// noteFlowChange records that a step has waited for a change of flows, which the switch has acknowledged. The switch
+// may still forward by the datapath flows that it had cached before; see awaitNotedChanges.
+func (c *cluster) noteFlowChange() {
+	now := time.Now()
+	c.flowsChanged.Store(&now)
+}
+
+// awaitNotedChanges waits until packets experience the changes that noteFlowChange has recorded. Each step that opens
+// connections calls it first. Steps that send nothing thus keep their timing.
+func (c *cluster) awaitNotedChanges() {
+	if changed := c.flowsChanged.Swap(nil); changed != nil {
+		time.Sleep(settleEvery - time.Since(*changed))
+		c.recordProblem(c.awaitRevalidation())
+	}
+}
+
 // awaitRevalidation waits until every running switch has revalidated its cached datapath flows, so that they reflect
 // the latest change to its OpenFlow tables. The caller must have waited at least settleEvery since that change.
 func (c *cluster) awaitRevalidation() error { return c.onSwitches((*machine).awaitRevalidation) }

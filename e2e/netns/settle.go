@@ -85,6 +85,7 @@ func (c *cluster) finishSettle(version uint64) error {
 		c.settledVersion = 0
 	}
 	c.mu.Unlock()
+	c.flowsChanged.Store(nil)
 	return c.awaitRevalidation()
 }
 

@@ -291,6 +291,7 @@ func (c *cluster) machineOf(backend string) string {
 }
 
 func (c *cluster) Probe(f scenarios.Flow) (sim.Result, error) {
+	c.awaitNotedChanges()
 	end := finished
 	if c.fabric.Lossy() {
 		end = aborted // a FIN may be lost by chance
@@ -305,6 +306,7 @@ func (c *cluster) Probe(f scenarios.Flow) (sim.Result, error) {
 }
 
 func (c *cluster) Open(f scenarios.Flow) (scenarios.Conn, error) {
+	c.awaitNotedChanges()
 	k, err := c.dial(f, keptOpen)
 	if err != nil {
 		return nil, err
@@ -366,6 +368,7 @@ func (k *conn) Close() {
 // Open vSwitch may lose packets while ports or routes change (see README.md). A request that is dropped at such a time
 // is therefore sent once more. A lasting outage is still detected, because it also drops the second request.
 func (c *cluster) Stream(_ string, f scenarios.Flow, every time.Duration, sameConn bool) scenarios.Stream {
+	c.awaitNotedChanges()
 	var kept *conn
 	end := aborted
 	if sameConn {
