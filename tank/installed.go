@@ -20,7 +20,7 @@ var installedOptions = []string{
 
 // Installed configures the cluster like the documented installation: it uses the kernel datapath, the chart's settings,
 // and the recommended settings of version 0.5. [With] overrides individual options. Add
-// With("defaults=0.7") for the settings that are recommended for a new installation.
+// With("defaults=0.8") for the settings that are recommended for a new installation.
 //
 // That installation leaves node ports, and connections from nodes to Services, to kube-proxy, which does not run here.
 // A test that needs them adds With("proxyAll=true").

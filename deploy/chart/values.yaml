@@ -17,7 +17,7 @@ settings:
   proxyAll: false
   membership: local
   networkPolicy: enforce
-  # Add defaults: "0.7" to select the recommended settings; see docs/reference/settings.md.
+  # Add defaults: "0.8" to select the recommended settings; see docs/reference/settings.md.
   # Add transportInterface: eth1 for a second NIC, or noSNAT: true for routable Pods; see docs/reference/nodes.md.
   # Add flowLog: dropped or flowLog: all to have the agents log connections as JSON lines.
   # Add resolvers or minDomainTTL to tune rules with domainNames; see docs/plugin/policies.md.

@@ -617,7 +617,7 @@ metadata:
   labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
 data:
   settings.yaml: |
-    defaults: "0.7"
+    defaults: "0.8"
     membership: local
     networkPolicy: enforce
     proxyAll: false

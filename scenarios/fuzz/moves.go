@@ -5,7 +5,6 @@ import (
 	"math/rand/v2"
 	"slices"
 
-	"towtank/internal/agent/defaults"
 	"towtank/scenarios/lang"
 )
 
@@ -46,7 +45,7 @@ func (g *generator) addPlacementOptions() {
 		}
 	}
 	if g.chance(25) {
-		recommended := lang.Option{Settings: []lang.Setting{{Key: "defaults", Value: defaults.Latest}}}
+		recommended := lang.Option{Settings: []lang.Setting{{Key: "defaults", Value: generatedDefaults}}}
 		g.lines = slices.Insert(g.lines, 0, lang.Line{Step: recommended})
 	}
 }

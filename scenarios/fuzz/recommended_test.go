@@ -1,6 +1,7 @@
 package fuzz_test
 
 import (
+	"slices"
 	"testing"
 
 	"towtank/internal/agent/defaults"
@@ -18,7 +19,11 @@ func TestMostSeedsHaveTheRecommendedSettings(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		seedsByVersion[f.Options("sim").Defaults]++
+		version := f.Options("sim").Defaults
+		if slices.Equal(defaults.Of(version), defaults.Of(defaults.Latest)) {
+			version = defaults.Latest
+		}
+		seedsByVersion[version]++
 		if seed != 20 && seed != 100 {
 			continue
 		}

@@ -22,7 +22,7 @@ func TestGuideShowsTheRestOfThisFile(t *testing.T) {
 	g.Expect(os.ReadFile("../../docs/simulator/suites.md")).To(ContainSubstring(example))
 }
 
-var recommended = tank.With("defaults=0.7")
+var recommended = tank.With("defaults=0.8")
 
 var _ = It("reaches a Pod that is recreated on another node", func() {
 	k := suite.Start(recommended).CreatePod("default/client", "n1")

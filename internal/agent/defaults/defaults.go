@@ -2,6 +2,8 @@
 // "defaults". The agent, the scenario language and the tools that read a cluster's settings share it.
 package defaults
 
+import "slices"
+
 // Setting is an agent setting with its recommended value.
 type Setting struct {
 	Name string
@@ -33,6 +35,7 @@ var versions = []struct {
 		{"acceptVirtualSources", true},
 		{"extendAffinity", true},
 	}},
+	{"0.8", nil}, // it changes only scenarios and Go tests
 }
 
 // Latest is the newest version of the recommended agent settings. New installations select it with the key "defaults"
@@ -46,6 +49,13 @@ func Versions() []string {
 		names = append(names, v.name)
 	}
 	return names
+}
+
+// AtLeast reports whether version is the version oldest, or a later one. It returns false for "" and for an unknown
+// version.
+func AtLeast(version, oldest string) bool {
+	all := Versions()
+	return slices.Index(all, version) >= max(slices.Index(all, oldest), 0)
 }
 
 // Of returns the recommended agent settings of the given version, such as "0.6". It includes only the settings that

@@ -24,3 +24,9 @@ func TestLatestIncludesEveryVersion(t *testing.T) {
 		NewWithT(t).Expect(Of(Latest)).To(ContainElements(Of(version)), version)
 	}
 }
+
+func TestAtLeast(t *testing.T) {
+	for version, want := range map[string]bool{"": false, "0.4": false, "0.6": false, "0.7": true, "0.8": true} {
+		NewWithT(t).Expect(AtLeast(version, "0.7")).To(Equal(want), version)
+	}
+}
