@@ -111,7 +111,7 @@ func (c *corpus) load(t *testing.T) map[string]string {
 
 // write rewrites the corpus file. Shapes that are already in have keep their lines, because the file's routes and
 // addresses must match its links, and because the first object of a shape varies between runs.
-// Shapes that no file has used are removed only if all files have passed.
+// Shapes that no file has used are removed only if all files have passed, with -all-options.
 func (c *corpus) write(t *testing.T, have map[string]string, allFilesPassed bool) map[string]string {
 	t.Helper()
 	all := map[string]string{}

@@ -12,6 +12,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
+	"towtank/internal/scenarios/subject"
 	"towtank/internal/sim/underlay"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/reason"
@@ -34,8 +35,14 @@ func (r *Runner) runOnTank(st lang.Step, s *Step) error {
 			return err
 		}
 		text, err := r.tank.Do(st)
+		if x := r.subjects; x != nil { // a CNI call that fails has an effect too
+			x.Acts(x.conditions.Apply(st))
+		}
 		if err != nil {
 			return asInvalidStep(err)
+		}
+		if down, is := st.(lang.NodeDown); is {
+			r.keepNode(down.As, down.Node.Name)
 		}
 		text = strings.TrimRight(text, "\n")
 		if text != "" {
@@ -108,9 +115,15 @@ func (r *Runner) resolveNodeName(st lang.Step, ref lang.NodeRef) (string, error)
 	_, isPartition := st.(lang.Partition)
 	_, isLoss := st.(lang.Loss)
 	isKeyword := ref.Name == lang.AllNodes || ref.Name == lang.NoNode
-	isMachineName := !ref.Owner.IsValid() && (isPartition || isLoss)
-	if ref.IsZero() || isKeyword || isMachineName {
-		return ref.Name, nil // partition and loss can also name machines that are not nodes
+	if ref.IsZero() || isKeyword {
+		return ref.Name, nil
+	}
+	if !ref.Owner.IsValid() && (isPartition || isLoss) { // these can also name machines that are not nodes
+		name, card, isCard := strings.Cut(ref.Name, "/")
+		if isCard {
+			return r.realName(name) + "/" + card, nil
+		}
+		return r.realName(name), nil
 	}
 	n, err := r.node(ref)
 	return n.Name, err
@@ -347,6 +360,9 @@ func (r *Runner) runHostCommand(st lang.Step, s *Step) error {
 	case strings.Contains(err.Error(), netlinkNotFound):
 		// The object to delete is already gone. Continue, as a shell script would.
 		s.Outcome, s.Detail = Info, err.Error()
+		if r.subjects != nil {
+			r.subjects.Lacks(subject.Unchanged.Textf("there was no such route to delete"))
+		}
 	case !strings.HasPrefix(err.Error(), target+": "):
 		return asInvalidStep(fmt.Errorf("on %s: %w", target, err))
 	default:

@@ -138,6 +138,8 @@ func (r *Runner) lookup(st lang.Lookup, s *Step) error {
 		return r.handleLookupError(s, err)
 	}
 	r.checkResults(s, st.Expect, []sim.Result{res})
+	query := dialled{from: st.From, to: serverOf(st, overTCP(st)), flow: f, results: []sim.Result{res}}
+	r.checkSubject(s, query, st.Expect)
 	if s.Outcome == Fail {
 		r.traceFailure(s, f, res)
 		s.setReason(r.explainConnection(st.From, serverOf(st, overTCP(st)), st.Expect, f, res, s.Trace))

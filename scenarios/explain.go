@@ -280,19 +280,6 @@ func (r *Runner) wantedPods(e *lang.Expect) []string {
 	return out
 }
 
-// changesAPIObjects reports whether the Runner counts the step as a change to Kubernetes API objects. Until the next
-// settle step, explanations of failures then warn that nodes may be out of date.
-func changesAPIObjects(st lang.Step) bool {
-	switch st.(type) {
-	case lang.Nodes, lang.Label, lang.Apply, lang.Delete, lang.Patch, lang.Namespace, lang.Endpoints, lang.Pod,
-		lang.PodStart, lang.PodStop, lang.NodeJoin, lang.NodeDrain, lang.NodeRemove, lang.NodeChange, lang.APIRestore,
-		lang.NamespaceTerminate,
-		lang.PodDelete, lang.PodReady, lang.PodTerminate:
-		return true
-	}
-	return false
-}
-
 // nodeOf returns the name of the node of the Pod whose namespace/name is key. It returns "" if the Pod does not exist
 // or is not scheduled.
 func (r *Runner) nodeOf(key string) string {

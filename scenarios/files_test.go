@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"towtank/internal/agent/defaults"
 	"towtank/internal/lib/slow"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
@@ -30,9 +31,16 @@ var slowFiles = []string{
 	"services/S-091-thousand-endpoints.scenario",
 }
 
-// TestFiles runs every scenario file below this directory. Two flags add runs for make test-long and make seeds.
-// -all-options runs each variant of a file on dirty nodes, with both datapaths. -seeds runs each file with several
-// seeds, twice with each.
+// installed runs a file as on a new installation.
+var installed = scenarios.Options{Seed: 1, Defaults: defaults.Latest}
+
+// TestFiles runs every scenario file below this directory as installed. A file's own options take precedence, so a file
+// that depends on an older behaviour names it:
+//
+//	option failback=true # the address must return to n2
+//
+// No file may get a note. Two flags add runs for make test-long and make seeds. -all-options runs each variant of a
+// file on dirty nodes, with both datapaths. -seeds runs each file with several seeds, twice with each.
 func TestFiles(t *testing.T) {
 	files := scenarioFiles(t)
 	wanted := &corpus{shapes: map[string]string{}, seen: map[string]bool{}}
@@ -45,22 +53,25 @@ func TestFiles(t *testing.T) {
 				if slices.Contains(slowFiles, name) {
 					slow.Test(t)
 				}
-				run(t, f, scenarios.Options{Seed: 1}, wanted)
+				for _, note := range run(t, f, installed, wanted).Notes {
+					t.Errorf("%s:%d: note: %s: %s", name, note.Line, note.Step, note.Text)
+				}
 				filesRun.Add(1)
 				if *allOptions {
-					for _, variant := range variants(f) {
+					run(t, f, scenarios.Options{Seed: 1}, wanted)
+					for _, variant := range variants(installed.WithDefaults(f)) {
 						runVariant(t, variant)
 					}
 				}
 				for seed := uint64(1); seed <= *seeds && *seeds > 1; seed++ {
-					if report := spec.Check(f, scenarios.Options{Seed: seed}, 2); report != "" {
+					if report := spec.Check(f, scenarios.Options{Seed: seed, Defaults: defaults.Latest}, 2); report != "" {
 						t.Fatal(report)
 					}
 				}
 			})
 		}
 	})
-	wanted.check(t, passed && filesRun.Load() == int64(len(files)))
+	wanted.check(t, passed && *allOptions && filesRun.Load() == int64(len(files)))
 }
 
 // scenarioFiles returns the paths of all scenario files below this directory.
@@ -94,13 +105,13 @@ func variants(f *lang.File) []*lang.File {
 	options := otherOptions(f)
 	out := []*lang.File{f}
 	for _, s := range options {
-		out = append(out, withOption(f, s))
+		out = append(out, f.WithOption(s))
 	}
 	return out
 }
 
 // run runs f, and fails the test if f fails. If into is not nil, it collects the nodes' desired objects there.
-func run(t *testing.T, f *lang.File, opts scenarios.Options, into *corpus) {
+func run(t *testing.T, f *lang.File, opts scenarios.Options, into *corpus) scenarios.End {
 	t.Helper()
 	var b bytes.Buffer
 	var obs scenarios.Observer = &report.Text{W: &b, Max: 5}
@@ -109,7 +120,9 @@ func run(t *testing.T, f *lang.File, opts scenarios.Options, into *corpus) {
 		opts.Hook = func(w *sim.World) { c.world = w }
 		obs = c
 	}
-	if end, err := scenarios.Run(f, opts, obs); err != nil || end.Outcome == scenarios.Fail {
+	end, err := scenarios.Run(f, opts, obs)
+	if err != nil || end.Outcome == scenarios.Fail {
 		t.Errorf("%s%v", b.String(), err)
 	}
+	return end
 }

@@ -3,6 +3,7 @@ package scenarios
 import (
 	"strings"
 
+	"towtank/internal/scenarios/subject"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 )
@@ -37,6 +38,9 @@ func (r *Runner) inject(st lang.Step, s *Step) error {
 	}
 	if t.Expect == nil {
 		return nil
+	}
+	if r.subjects != nil && res.Result.Cause.Unsent() {
+		r.subjects.Lacks(subject.NotSent.Textf("no packet was sent: %s", res.Result.Note))
 	}
 	res.Result.Verdict = got
 	s.Want = map[string]string{"expect": strings.TrimPrefix(lang.ExpectText(t.Expect), "expect ")}

@@ -225,6 +225,9 @@ func (r *Runner) expectOwner(t lang.ExpectOwner, s *Step) error {
 	holders := r.tank.Holders(t.IP)
 	s.Want = map[string]string{"node": t.Nodes()}
 	s.Got.Value = strings.Join(holders, ",")
+	if len(holders) > 0 {
+		defer r.keepNode(t.As, holders[0]) // afterwards, because the step may compare with the name's last node
+	}
 	var names []string
 	var unresolved error
 	for _, of := range t.Of {

@@ -61,10 +61,8 @@ func (r *Runner) reportInvariants(results []check.Result) {
 
 // end stops all streams and connections, and runs the cleanup and the checks at the end of a file (see Invariants.End).
 func (r *Runner) end() error {
+	r.stopStreams()
 	// Sort the names for determinism, because closing a connection sends a packet.
-	for _, name := range slices.Sorted(maps.Keys(r.streamsByName)) {
-		r.streamsByName[name].Stop()
-	}
 	for _, name := range slices.Sorted(maps.Keys(r.conns)) {
 		r.conns[name].Close()
 	}

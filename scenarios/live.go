@@ -4,7 +4,6 @@ import (
 	"net/netip"
 	"slices"
 
-	"towtank/internal/scenarios/explain"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/reason"
 	"towtank/sim/kube"
@@ -32,7 +31,12 @@ func (l *Live) End() error { return l.r.end() }
 func (l *Live) Machines() []Machine { return slices.Concat(l.r.tank.Nodes(), l.r.tank.Externals()) }
 
 // Holders returns the names of the running nodes that have the address ip.
-func (l *Live) Holders(ip netip.Addr) []string { return l.r.tank.Holders(ip) }
+func (l *Live) Holders(ip netip.Addr) []string {
+	if l.r.subjects != nil {
+		l.r.subjects.standbys.KnowsHolder = true
+	}
+	return l.r.tank.Holders(ip)
+}
 
 // WhyHeld explains, in terms of Kubernetes objects, why the address ip is on the nodes that have it now.
 func (l *Live) WhyHeld(ip netip.Addr) string { return l.r.explainHolders(ip).Text }
@@ -47,12 +51,7 @@ func (l *Live) Denial(p lang.Probe) (d reason.Denial, err error) {
 	if err != nil {
 		return d, err
 	}
-	x := l.r.connectionOf(p.From, p.To, f, nil)
-	l.API(func(k *kube.Cluster) {
-		c := explain.Cluster{Objects: k, NetworkPolicy: l.r.fileOpts.NetworkPolicy}
-		d = reason.Denial(c.Denial(x, l.r.domains.received.Maybe))
-	})
-	return d, nil
+	return l.r.denial(p.From, p.To, f), nil
 }
 
 // Report returns the backend's summary of the run so far.

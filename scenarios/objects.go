@@ -12,9 +12,16 @@ import (
 	"towtank/sim/kube"
 )
 
-// withAPI calls f with exclusive access to the Kubernetes API, and returns f's error.
+// withAPI calls f, which changes objects, with exclusive access to the Kubernetes API. It returns f's error.
 func (r *Runner) withAPI(f func(k *kube.Cluster) error) (err error) {
-	r.tank.API(func(k *kube.Cluster) { err = f(k) })
+	r.tank.API(func(k *kube.Cluster) {
+		before := k.Version()
+		err = f(k)
+		if x := r.subjects; x != nil {
+			x.writesAPI = true
+			x.changedAPI = x.changedAPI || k.Version() != before
+		}
+	})
 	return err
 }
 
@@ -86,6 +93,7 @@ func (r *Runner) runObjectStep(in *lang.Instance, st lang.Step, s *Step) error {
 			return err
 		})
 		noteIgnoredObjects(s, results)
+		r.checkApplied(t, data, results, err)
 		return checkAPIResult(s, t.Expect, err)
 	case lang.Delete:
 		if t.File != "" {

@@ -198,7 +198,7 @@ metadata: {name: web, namespace: default}
 spec: {ports: [{port: 80, targetPort: 8080}], selector: {app: web}}
 `, "refused with RST"},
 		{"faults of the controller that were not reached", "nodes n1 n2\nfail controller api-status count=50\nsettle\n",
-			"controller api-status skip=0 count=50"},
+			"controller made no such operation"},
 		{"an external's name is a way", `
 nodes n1
 external ext

@@ -20,7 +20,7 @@ import (
 // node returns the node that ref refers to. The reference is either a name or owner/IP, which means the only node that
 // has that IP now. The name "controller" is accepted too, and returns a Machine without addresses.
 func (r *Runner) node(ref lang.NodeRef) (Machine, error) {
-	name := ref.Name
+	name := r.realName(ref.Name)
 	if ref.Owner.IsValid() {
 		holders := r.tank.Holders(ref.Owner)
 		if len(holders) != 1 {
@@ -28,6 +28,7 @@ func (r *Runner) node(ref lang.NodeRef) (Machine, error) {
 				ref.Owner, len(holders), namesSuffix(holders))
 		}
 		name = holders[0]
+		r.noteResolved(ref.String(), name)
 	}
 	for _, n := range r.tank.Nodes() {
 		if n.Name == name {
@@ -38,6 +39,33 @@ func (r *Runner) node(ref lang.NodeRef) (Machine, error) {
 		return Machine{Name: name}, nil
 	}
 	return Machine{}, callErrorf("node %q does not exist", name)
+}
+
+// keepNode gives a node a second name, unless that name is empty.
+func (r *Runner) keepNode(as, node string) {
+	if as != "" {
+		r.keptNodes[as] = node
+	}
+}
+
+// realName returns the node that a step has kept under the given name, or else the name itself.
+func (r *Runner) realName(name string) string {
+	node, isKept := r.keptNodes[name]
+	if !isKept {
+		return name
+	}
+	r.noteResolved(name, node)
+	return node
+}
+
+// noteResolved records what a reference first stood for in the current step.
+func (r *Runner) noteResolved(reference, name string) {
+	if r.resolved == nil {
+		r.resolved = map[string]string{}
+	}
+	if r.resolved[reference] == "" {
+		r.resolved[reference] = name
+	}
 }
 
 // external finds an external host by name.
@@ -86,6 +114,7 @@ func (r *Runner) podKey(p lang.PodRef) (string, error) {
 	if n == nil || n.backend == "" {
 		return "", fmt.Errorf("backend/%s: nothing answered it", p.Backend)
 	}
+	r.noteResolved(p.String(), n.backend)
 	return n.backend, nil
 }
 

@@ -44,6 +44,11 @@ type Step struct {
 	// Partly is set if only some of the step's connections failed, or only some of the endpoints that they can be sent
 	// to.
 	Partly bool
+	// Resolved maps each reference of the step, such as owner/IP or backend/NAME, to the name that it stood for.
+	Resolved map[string]string
+	// NoSubject is set if the step failed because it proved nothing. It is a reason from docs/reference/scenarios.md.
+	// Most such failures show only at the end of the file. The Observer then receives the step a second time.
+	NoSubject string
 
 	//lint:ignore U1000 private.Of uses it
 	stepPart
@@ -187,6 +192,22 @@ type End struct {
 	Why string
 	// Err is the error that Run returns, without the ErrCall wrapper.
 	Err error
+	// Skipped counts the steps that did not run on this backend.
+	Skipped int
+	// Notes lists the lines that probably prove less than their author meant.
+	Notes []Note
+	// LacksKernelDatapath is set if the file's defaults select the kernel datapath, but the backend used its own.
+	LacksKernelDatapath bool
+}
+
+// Note describes a likely mistake in a file that does not fail the run.
+type Note struct {
+	Line int    `json:"line"`
+	Step string `json:"step"`
+	// Reason is one of those in docs/reference/scenarios.md.
+	Reason string `json:"reason"`
+	// Text names the mistake and gives the remedy. It has no final full stop.
+	Text string `json:"text"`
 }
 
 // Observer receives the results of a run as they occur.

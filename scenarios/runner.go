@@ -4,88 +4,14 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"strings"
 	"time"
 
+	"towtank/internal/agent/defaults"
 	"towtank/internal/lib/escape"
 	"towtank/internal/lib/private"
-	"towtank/internal/scenarios/invariant"
-	"towtank/scenarios/check"
 	"towtank/scenarios/lang"
-	"towtank/sim"
-	"towtank/sim/ovs"
 )
-
-// Options configures Run.
-type Options struct {
-	Seed uint64
-	// LogTo, if set, receives the simulator's event log.
-	LogTo io.Writer
-	// AgentLog, if set, receives the log entries of the simulated agents and controller. It does not change the log
-	// hash.
-	AgentLog func(sim.LogEntry)
-	// StopAfter, if positive, stops the run after that many steps, so that the caller can inspect the state. The
-	// end-of-file checks are then skipped.
-	StopAfter int
-	// Dirty runs the file on nodes with leftovers of other software (see sim.Dirt), unless the file sets option
-	// dirty=false.
-	Dirty bool
-	// Datapath is lang.Kernel or lang.Userspace. It applies only if the file does not set option datapath. If it is
-	// empty, the backend uses its default, which is userspace in the simulator.
-	Datapath string
-	// NoEnd skips the cleanup and the checks at the end of the file.
-	NoEnd bool
-	// NoInvariants disables the invariants, which every run checks by default. They take a third of the run time, so
-	// disable them when a user is waiting for the result and a complete run follows.
-	NoInvariants bool
-	// RestartAfterDeath, if positive, is the delay after which an agent restarts when an injected fault has killed it.
-	RestartAfterDeath time.Duration
-	// Backend is the name of the backend that runs the file; the default is "sim". NewSwitch creates the simulator's
-	// switches; if it is nil, they use the OVS model.
-	Backend   string
-	NewSwitch func(node string, c ovs.Config) (sim.Switch, error)
-	// Cannot, if set, returns the reason why the backend does not support a flow, or "" if it does. Steps with
-	// unsupported flows are skipped.
-	Cannot func(to lang.Address, f Flow) (reason string)
-	// Unseen, if set, returns the reason why the backend skips a step that only observes state, or "" to run the step.
-	// Setting it also means that the backend cannot see which nodes a packet passes, so via and reply-via are not
-	// checked.
-	Unseen func(lang.Step) (reason string)
-	// CheckProbes compares the results of probes without an expectation with the reference model. It applies only if
-	// nothing has changed since the last settle, because otherwise several results are correct.
-	CheckProbes bool
-	// Judge, if set, counts the observations of the invariants. Package fuzz sets it.
-	Judge *invariant.Judge
-	// Hook, if set, is called with the simulated world as soon as that world exists.
-	Hook func(*sim.World)
-	// Sent, if set, is called with the result and the trace of each new connection in the simulator, and of the packet
-	// that fails a send or stream-stop step. It does not affect the run.
-	Sent func(Sent)
-	// Live, if set together with NoEnd, is called after the last step. The callback can use its argument to run more
-	// steps and probes.
-	Live func(*Live)
-	// NewTank, if set, creates the backend to use instead of the simulator, for example real nodes. The fields that
-	// configure the simulator are then ignored. The backend must call onViolation when it detects a violated invariant.
-	// The Runner then reports the violation with the current step.
-	NewTank func(o lang.Options, onViolation func([]check.Result)) (Tank, error)
-
-	//lint:ignore U1000 private.Of uses it
-	optionsPart
-}
-
-type optionsPart = private.Part[shrinkerOptions]
-
-// shrinkerOptions are the Options with which package fuzz runs the candidates for a smaller scenario.
-type shrinkerOptions struct {
-	// AskModel sets failure.Reason.Opinion in each failed step.
-	AskModel bool
-	// SurviveInvalidSteps treats an invalid step as a failed one, so that one run finds all of them.
-	SurviveInvalidSteps bool
-	// ViolatedBy, if set, receives the connection that violates an invariant, just before the Observer receives the
-	// violation.
-	ViolatedBy func(lang.Probe)
-}
 
 // Runner runs one scenario file, step by step, on the simulator or on real nodes. It reports each step to an Observer.
 // The run continues after a failed expectation, and stops at an invalid step.
@@ -115,6 +41,16 @@ type Runner struct {
 	rejections []error
 	// reported holds the invariant failures so far, so that a lasting failure is reported only once.
 	reported map[reportedFailure]bool
+
+	instances []lang.Instance // all steps of the file
+	skipped   int             // number of skipped steps
+	// keptNodes maps the names that as= has given to nodes to their real names.
+	keptNodes map[string]string
+	// resolved holds what the references of the current step stand for; see Step.Resolved.
+	resolved map[string]string
+	// subjects is nil unless the run looks for steps without a subject.
+	subjects *subjects
+	notes    []Note
 }
 
 // backendRef identifies the server that last answered a named probe or connection. Later steps refer to that server
@@ -182,6 +118,7 @@ var ErrCall = errors.New("the scenario cannot be run as it is written")
 // backend's error.
 func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 	started := time.Now()
+	file = opts.WithDefaults(file)
 	r := &Runner{
 		file:          file,
 		opts:          opts,
@@ -192,28 +129,21 @@ func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 		streamsByName: map[string]*trackedStream{},
 		skipReasons:   map[string]string{},
 		reported:      map[reportedFailure]bool{},
+		keptNodes:     map[string]string{},
 	}
-	datapath := cmp.Or(file.Options(r.prefixBackend).Datapath, opts.Datapath)
+	r.opts.Backend = r.prefixBackend
+	datapath := r.opts.datapathOf(file)
 	if r.prefixBackend == "sim" && datapath == lang.Kernel {
 		r.prefixBackend = lang.SimKernel
 	}
 	r.fileOpts = file.Options(r.prefixBackend)
 	r.fileOpts.Datapath = datapath
 	r.fileOpts.Dirty = r.fileOpts.Dirty || (opts.Dirty && !file.Sets("dirty"))
-	replayFlags := ""
-	if opts.Backend == "" {
-		r.opts.Backend = "sim"
-	} else if opts.Backend != "sim" {
-		replayFlags = "--backend " + opts.Backend + " "
+	end := End{File: file.Name, Backend: r.opts.Backend, Seed: opts.Seed, Replay: opts.Replay(escape.Word(file.Name))}
+	if v := opts.Defaults; v != "" && defaults.Of(v) == nil {
+		end.Outcome = Fail
+		return end, fmt.Errorf("%w: defaults: found %q, allowed: %s", ErrCall, v, strings.Join(defaults.Versions(), ", "))
 	}
-	if opts.Dirty {
-		replayFlags += "--dirty "
-	}
-	if opts.Datapath != "" {
-		replayFlags += "--datapath " + opts.Datapath + " "
-	}
-	end := End{File: file.Name, Backend: r.opts.Backend, Seed: opts.Seed,
-		Replay: fmt.Sprintf("towtank run %s--seed %d %s", replayFlags, opts.Seed, escape.Word(file.Name))}
 	if d := opts.Datapath; d != "" && d != lang.Kernel && d != lang.Userspace {
 		end.Outcome = Fail
 		return end, fmt.Errorf("%w: datapath: found %q, allowed: %s, %s", ErrCall, d, lang.Kernel, lang.Userspace)
@@ -228,6 +158,7 @@ func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 		obs.End(end)
 		return end, nil
 	}
+	end.LacksKernelDatapath = r.fileOpts.IsInstalled() && datapath == "" && r.opts.Backend != "cluster"
 	err := r.run()
 	if r.tank != nil {
 		report := r.tank.Report()
@@ -236,6 +167,8 @@ func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 		end.FaultsUnused = report.FaultsUnused
 	}
 	end.Steps = r.steps
+	end.Skipped = r.skipped
+	end.Notes = r.notes
 	end.Failed = r.failed
 	end.Ended = r.ended
 	end.Wall = time.Since(started)
@@ -260,6 +193,7 @@ func (r *Runner) run() error {
 	if err != nil {
 		return invalidStepError{err}
 	}
+	r.instances = list
 	for i := range list {
 		in := &list[i]
 		r.line = in.Line.Number
@@ -271,6 +205,8 @@ func (r *Runner) run() error {
 		}
 	}
 	if r.tank != nil && !r.opts.NoEnd {
+		r.stopStreams()
+		r.judgeSubjects()
 		if err := r.end(); err != nil {
 			return err
 		}
@@ -299,7 +235,7 @@ func (r *Runner) runInstance(index int, in *lang.Instance) error {
 	}
 	if !in.RunsOn(r.prefixBackend) {
 		s.Outcome = Skip
-		r.observer.Step(s)
+		r.reportSkipped(in, s)
 		return nil
 	}
 	if r.opts.Unseen != nil {
@@ -313,16 +249,21 @@ func (r *Runner) runInstance(index int, in *lang.Instance) error {
 			case lang.Stream:
 				r.skipReasons[st.Name] = why
 			}
-			r.observer.Step(s)
+			r.reportSkipped(in, s)
 			return nil
 		}
 	}
 	r.steps++
 	s.Outcome = Pass
+	var began time.Duration
 	if r.tank != nil {
 		r.tank.BeginStep(fmt.Sprint(in.Line.Number), s.Text)
+		began = r.tank.Now()
 	}
+	r.resolved = nil
 	err := r.do(in, &s)
+	s.Resolved = r.resolved
+	r.resolved = nil
 	if r.tank != nil {
 		s.Time = r.tank.Now()
 		for _, p := range r.tank.Problems() {
@@ -351,6 +292,7 @@ func (r *Runner) runInstance(index int, in *lang.Instance) error {
 		err = nil
 	}
 	if err != nil {
+		r.dropRound()
 		r.failed++
 		if o, ok := r.observer.(Stopped); ok {
 			s.fail("%v", err)
@@ -358,6 +300,11 @@ func (r *Runner) runInstance(index int, in *lang.Instance) error {
 		}
 		return err
 	}
+	if s.Outcome == Skip {
+		r.reportSkipped(in, s)
+		return nil
+	}
+	r.afterStep(in, &s, began)
 	if s.Outcome == Fail {
 		r.failed++
 	}
@@ -375,6 +322,15 @@ func (r *Runner) runInstance(index int, in *lang.Instance) error {
 		r.checkLiveness()
 	}
 	return nil
+}
+
+// reportSkipped counts a step that does not run on this backend, and passes it to the Observer.
+func (r *Runner) reportSkipped(in *lang.Instance, s Step) {
+	if _, isOption := in.Step.(lang.Option); !isOption {
+		r.skipped++
+	}
+	r.noteSkipped(in, &s)
+	r.observer.Step(s)
 }
 
 // fail marks the step as failed, and appends a line to its Detail.
@@ -397,6 +353,9 @@ func (r *Runner) ensureTank() error {
 		return asInvalidStep(err)
 	}
 	r.tank = t
+	if r.opts.judgesSubjects() {
+		r.followSubjects()
+	}
 	return nil
 }
 
@@ -408,6 +367,7 @@ func (r *Runner) do(in *lang.Instance, s *Step) error {
 	if tank, simulated := r.tank.(simulator); simulated && tank.checker != nil {
 		defer tank.checker.AfterStep()
 	}
+	r.beforeStep(in.Step)
 	if proceed, err := r.lookUpTarget(in.Step, s); !proceed {
 		return err
 	}

@@ -58,19 +58,3 @@ func otherOptions(f *lang.File) []lang.Setting {
 	out = append(out, lang.Setting{Key: "fastPath", Value: "true"})
 	return slices.DeleteFunc(out, func(s lang.Setting) bool { return f.Sets(s.Key) })
 }
-
-// withOption returns a copy of f that sets the option s, in place of any value that f gives it.
-func withOption(f *lang.File, s lang.Setting) *lang.File {
-	nodes := slices.IndexFunc(f.Lines, func(l lang.Line) bool { _, ok := l.Step.(lang.Nodes); return ok })
-	changed := *f
-	changed.Lines = slices.Clone(f.Lines)
-	hasKey := func(own lang.Setting) bool { return own.Key == s.Key }
-	for i, line := range changed.Lines {
-		if own, isOption := line.Step.(lang.Option); isOption {
-			changed.Lines[i].Step = lang.Option{Settings: slices.DeleteFunc(slices.Clone(own.Settings), hasKey)}
-		}
-	}
-	option := lang.Line{Step: lang.Option{Settings: []lang.Setting{s}}}
-	changed.Lines = slices.Insert(changed.Lines, nodes, option)
-	return &changed
-}

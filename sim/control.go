@@ -288,6 +288,9 @@ func (w *World) UnusedFaults() []string {
 	return out
 }
 
+// FaultHits returns how often each of the node's injected faults has triggered, in the order of AddFault.
+func (n *Node) FaultHits() []int { return n.faults.Hits() }
+
 func (n *Node) unusedFaults() (out []string) {
 	for _, f := range n.faults.Unused() {
 		out = append(out, n.name+" "+f)

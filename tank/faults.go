@@ -12,7 +12,7 @@ func (k *Tank) KillAgent(node string) *Tank {
 }
 
 // StopAgent stops a node's agent gracefully. The agent first gives up its Egress IPs, unless the cluster has the option
-// leaveOnStop=false. [Installed] sets that option.
+// leaveOnStop=false. [Installed] and defaults=0.8 set that option.
 func (k *Tank) StopAgent(node string) *Tank {
 	k.t.Helper()
 	return k.Do("agent " + node + " stop")
@@ -73,8 +73,8 @@ type Fault struct {
 	Skip int
 }
 
-// InjectFault makes a future operation of a node's agent fail. Use [Tank.PendingFaults] to check that the failure has
-// occurred.
+// InjectFault makes a future operation of a node's agent fail. If the failure never occurs, the test logs a note when it
+// ends. Use [Tank.PendingFaults] to assert that it has occurred.
 func (k *Tank) InjectFault(node string, f Fault) *Tank {
 	k.t.Helper()
 	k.settleIfAuto() // so that the fault does not hit the work of earlier changes

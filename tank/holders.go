@@ -10,6 +10,8 @@ import (
 	"github.com/onsi/gomega/types"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/scenarios/subject"
+	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
 	"towtank/sim/kube"
@@ -126,17 +128,40 @@ func (m *holderMatcher) Match(actual any) (bool, error) {
 			return false, fmt.Errorf("there has never been a node %s", node)
 		}
 	}
+	met := len(m.holders) == 1 && slices.Contains(m.nodes, m.holders[0])
 	if len(m.nodes) == 0 {
-		return len(m.holders) == 0, nil
+		met = len(m.holders) == 0
 	}
-	return len(m.holders) == 1 && slices.Contains(m.nodes, m.holders[0]), nil
+	if err := a.k.judgeMatch("the holder of "+a.ip.String(), m.checkSubject(a, met)); err != nil {
+		return false, fmt.Errorf("%s: %w", a.ip, err)
+	}
+	return met, nil
+}
+
+// checkSubject reports a result that says nothing about where the address is.
+func (m *holderMatcher) checkSubject(a Address, met bool) subject.Check {
+	a.k.lock.Lock()
+	defer a.k.lock.Unlock()
+	history := a.k.live.History()
+	if len(m.holders) > 0 {
+		history.AddAddresses(a.ip)
+	}
+	switch {
+	case len(m.nodes) == 0:
+		return history.Requested(a.ip)
+	case met || len(m.holders) == 1 || !isNegated():
+		return nil
+	}
+	holders := cmp.Or(strings.Join(m.holders, " and "), "no node")
+	return subject.NegatedInVain.Textf("the address is on %s, so the negation does not show that it has moved",
+		holders).Check()
 }
 
 func (k *Tank) nodeEverExisted(name string) bool {
 	k.lock.Lock()
 	defer k.lock.Unlock()
-	k.history.update(k.live)
-	return k.history.machines[name]
+	isMachine := slices.ContainsFunc(k.live.Machines(), func(m scenarios.Machine) bool { return m.Name == name })
+	return isMachine || k.live.History().Had(kube.KindNode, name)
 }
 
 func (m *holderMatcher) FailureMessage(actual any) string {
@@ -149,7 +174,7 @@ func (m *holderMatcher) FailureMessage(actual any) string {
 		step.Of = []lang.NodeRef{{Name: lang.NoNode}}
 	}
 	a.k.lock.Lock()
-	a.k.recordStep(step)
+	a.k.recordLine(lang.Line{Step: step})
 	a.k.noteFailedStep()
 	a.k.lock.Unlock()
 	return m.explain(a, "")

@@ -11,6 +11,8 @@ import (
 // installedOptions that some backends do not support.
 const kernelDatapath = "datapath=kernel"
 
+const lacksKernelDatapath = "tank: the backend %s has no kernel datapath, so this test uses the userspace datapath"
+
 // installedOptions lists the cluster options in which the documented installation differs from the scenario defaults.
 // TestInstalledIsAsDocumented compares them with the README and the chart. The version of the defaults is part of the
 // API of Installed, so it does not follow the README.
@@ -20,7 +22,8 @@ var installedOptions = []string{
 
 // Installed configures the cluster like the documented installation: it uses the kernel datapath, the chart's settings,
 // and the recommended settings of version 0.5. [With] overrides individual options. Add
-// With("defaults=0.8") for the settings that are recommended for a new installation.
+// With("defaults=0.8") for the settings that are recommended for a new installation. That option alone selects the same
+// cluster, except that it leaves proxyAll on.
 //
 // That installation leaves node ports, and connections from nodes to Services, to kube-proxy, which does not run here.
 // A test that needs them adds With("proxyAll=true").
@@ -38,8 +41,7 @@ func (s *startConfig) addInstallation(t T) {
 		switch {
 		case slices.ContainsFunc(explicit, func(o string) bool { return strings.HasPrefix(o, key+"=") }):
 		case option == kernelDatapath && backend.LacksKernelDatapath():
-			t.Logf("tank: the backend %s has no kernel datapath, so this test uses the userspace datapath",
-				backend.Requested())
+			t.Logf(lacksKernelDatapath, backend.Requested())
 		default:
 			s.settings = append(s.settings, option)
 		}

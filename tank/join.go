@@ -74,6 +74,16 @@ func Join(t T, config *rest.Config, options ...Option) *Tank {
 	})
 	k.live = nodes.Live
 	k.lock = nodes
+	k.followSubjects()
+	t.Cleanup(func() { // before the nodes leave
+		t.Helper()
+		if t.Failed() {
+			return
+		}
+		if failures := k.judgeCalls(); failures != "" {
+			t.Errorf("at the end of the test:\n%s", failures)
+		}
+	})
 	k.remote = &remoteAPI{nodes, objects,
 		restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(client.Discovery()))}
 	return k

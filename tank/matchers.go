@@ -9,10 +9,10 @@ import (
 	"github.com/onsi/gomega/types"
 
 	"towtank/internal/lib/private"
+	"towtank/internal/scenarios/subject"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
-	"towtank/sim"
 )
 
 // BeAnswered succeeds if a [Connection] or [Socket] gets a reply.
@@ -42,7 +42,9 @@ func ArriveFrom(source string) types.GomegaMatcher {
 }
 
 // BeDenied succeeds if a [Connection] gets no reply, and a network policy denies it at every endpoint.
-func BeDenied() types.GomegaMatcher { return &matcher{expect: "drop", denied: true} }
+func BeDenied() types.GomegaMatcher { return &matcher{expect: denied} }
+
+const denied = "denied"
 
 // BeDropped succeeds if a [Connection] or [Socket] gets no reply, for any reason. To test a network policy, use
 // [BeDenied].
@@ -65,7 +67,6 @@ func Experience(expectation string) types.GomegaMatcher {
 type matcher struct {
 	expect       string
 	streamExpect string // the expectation for a Stream; empty if Streams are not supported
-	denied       bool   // a policy must be the cause of the drop
 	anyAddress   bool   // accept a target address that has never existed
 
 	k     *Tank
@@ -90,7 +91,7 @@ func (m *matcher) Match(actual any) (bool, error) {
 		m.probe = d
 		return m.send(d.String())
 	case Socket:
-		if !m.denied { // policies do not apply to open connections
+		if m.expect != denied { // policies do not apply to open connections
 			a.conn.k.t.Helper()
 			a.conn.k.settleOrWarn()
 			m.k = a.conn.k
@@ -119,10 +120,11 @@ func (m *matcher) send(line string) (bool, error) {
 	m.step = m.k.stepAt(m.last.index)
 	bare, expect := splitExpectation(m.step)
 	met := m.last.Outcome != scenarios.Fail
-	if m.last.Got.Cause.Unsent() { // an unsent packet must not be mistaken for a policy drop
-		m.k.replaceStep(m.last.index, bare)
-		return false, fmt.Errorf("%s: no packet was sent: %s", m.probe.args(), cmp.Or(m.last.Why, m.last.Got.Note))
+	var accepted []subject.Reason
+	if m.anyAddress {
+		accepted = append(accepted, subject.UnknownAddress)
 	}
+	noSubject := m.k.judgeStep(accepted...)
 	if m.last.violated || m.last.Partly { // with Partly, the endpoints disagree, so neither To nor NotTo may pass
 		return false, errors.New(m.last.report)
 	}
@@ -134,21 +136,32 @@ func (m *matcher) send(line string) (bool, error) {
 	if m.last.Got.Verdict == "" { // nothing was sent, which must not count as "no reply"
 		return false, errors.New(m.last.report)
 	}
-	if err := errors.Join(m.k.checkNames(expect, met), m.checkConclusive()); err != nil {
+	err = cmp.Or(m.checkConclusive(), noSubject)
+	if err == nil {
+		err = m.k.judgeMatch(m.step.String(), m.checkNegation(expect, met))
+	}
+	if err != nil {
 		m.k.replaceStep(m.last.index, m.step) // the error fails the test, so a replay must fail too
 		return false, fmt.Errorf("%s: %w", m.probe.args(), err)
 	}
-	if met && m.denied {
-		return m.isDenied()
-	}
 	return met, nil
+}
+
+// checkNegation reports a negated matcher that passes only because nothing arrived. It then says nothing about the
+// policy, the source or the backend that the expectation e names.
+func (m *matcher) checkNegation(e *lang.Expect, met bool) subject.Check {
+	hasDetails := e.Denied || (e.Want() == lang.OK && m.expect != string(lang.OK))
+	hasArrived := m.last.Got.Source != "" || m.last.Got.Verdict == string(lang.OK)
+	if met || !hasDetails || hasArrived || !isNegated() {
+		return nil
+	}
+	return subject.NegatedInVain.Textf(`nothing arrived, so the negation of %q proves nothing`, m.expect).Check()
 }
 
 // checkConclusive returns an error if the matcher's last result proves nothing. That is so in these cases:
 //   - A policy of another network plugin may apply.
 //   - The connection failed, and the test did not say which of the target's several ports to use.
-//   - The connection failed, and checkTarget finds that nothing has ever had the target address, or the connection needs
-//     kube-proxy. These checks are skipped if m.anyAddress is set.
+//   - The connection failed, and needs kube-proxy. This check is skipped if m.anyAddress is set.
 func (m *matcher) checkConclusive() error {
 	if err := m.k.checkForeignPolicies(m.probe.Probe); err != nil || m.last.Got.Verdict == string(lang.OK) {
 		return err
@@ -165,7 +178,7 @@ func (m *matcher) checkConclusive() error {
 	if m.expect != "reject" {
 		m.k.warnIfUnknownPort(m.probe.Probe)
 	}
-	return m.k.checkTarget(m.probe.Probe)
+	return nil
 }
 
 // checkServed returns an error if the step's connections failed only because no kube-proxy runs. A test that sets
@@ -180,29 +193,6 @@ func (k *Tank) checkServed(s *stepResult) error {
 		return nil
 	}
 	return errors.New(why.Text)
-}
-
-// isDenied is called for a connection that got no reply. It reports whether network policies deny the connection at
-// every endpoint. It returns an error if they deny it only at some endpoints, or if the request arrived. It consults
-// the simulator's reference model of policies, because real nodes do not report why they drop a packet.
-func (m *matcher) isDenied() (bool, error) {
-	m.k.lock.Lock()
-	d, err := m.k.live.Denial(m.probe.Probe)
-	m.k.lock.Unlock()
-	denied := d.Sure
-	if m.last.Got.Cause == sim.CauseDenied {
-		denied = d.Maybe
-	}
-	switch {
-	case err != nil || d.Maybe == 0:
-		return false, err
-	case denied < d.Endpoints:
-		return false, fmt.Errorf("%s: there was no reply, but policies certainly deny only %d of %d endpoints",
-			m.probe.args(), denied, d.Endpoints)
-	case m.last.Got.Source != "":
-		return false, fmt.Errorf("%s: there was no reply, but the request arrived", m.probe.args())
-	}
-	return true, nil
 }
 
 // splitExpectation splits a probe or send step into two parts: a copy of the step without its "expect" clause, and that
@@ -233,9 +223,6 @@ func (k *Tank) replaceStep(index int, step lang.Step) {
 }
 
 func (m *matcher) FailureMessage(any) string {
-	if m.last.Outcome != scenarios.Fail {
-		return m.explain("a policy to deny it", "drop, but no policy denies it")
-	}
 	m.k.replaceStep(m.last.index, m.step)
 	return m.last.report
 }

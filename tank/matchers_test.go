@@ -90,9 +90,11 @@ func TestNamesThatNothingCouldMatch(t *testing.T) {
 		expectError(t, tank.BeAnsweredBy("default/old", "default/wbe"), actual, "never been a Pod default/wbe")
 		expectError(t, tank.BeAnsweredBy("default/web:80"), actual, "does not listen on port 80")
 		expectError(t, tank.Experience("backend!=default/wbe"), actual, "never been a Pod default/wbe")
-		for _, source := range []string{"default/wbe", "default/old", "node/n7", "egress/none", "ext"} {
+		for _, source := range []string{"default/old", "node/n7", "ext"} {
 			expectError(t, tank.ArriveFrom(source), actual, "cannot compare with "+source)
 		}
+		expectError(t, tank.ArriveFrom("default/wbe"), actual, "never been a Pod default/wbe")
+		expectError(t, tank.ArriveFrom("egress/none"), actual, "never been an Egress none")
 		expectError(t, tank.Experience("via=n7"), actual, "cannot compare with n7")
 	}
 	expectError(t, tank.BeSpreadOver("default/web", "default/wbe"), k.Connection("default/client", "svc/default/web",
@@ -174,7 +176,7 @@ func TestStreamsAreJudgedByEachConnection(t *testing.T) {
 	expectError(t, tank.OnlyArriveFrom("node/n1"), stream(nothing), "want source=node/n1")
 	expectError(t, tank.ArriveFrom("default/client"), stream(func() { k.RestartOVS("n1") }), "want lost=0")
 	g.Expect(stream(func() { k.Apply(closed) })).To(tank.OnlyArriveFrom("default/client"))
-	expectError(t, tank.OnlyArriveFrom("default/client"), stream(nothing), "was answered")
+	expectError(t, tank.OnlyArriveFrom("default/client"), stream(nothing), "connections arrived, so none was compared")
 }
 
 func TestBackendIsNotIgnored(t *testing.T) {

@@ -252,7 +252,7 @@ func (k *Tank) recordClientWrite(a testing.Action, stored runtime.Object) error 
 	}
 	step, err := lang.ParseStep(text)
 	if err == nil {
-		k.recordStep(step)
+		k.live.Changed(k.recordLine(lang.Line{Step: step}))
 	}
 	return err
 }

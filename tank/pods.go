@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"towtank/internal/scenarios/subject"
 	"towtank/scenarios/lang"
 )
 
@@ -143,8 +144,5 @@ func (k *Tank) Restart(kind, name string) *Tank {
 		stamp = time.Now().UnixNano()
 	}
 	const patch = `{"spec":{"template":{"metadata":{"annotations":{%q:"%d"}}}}}`
-	return k.Patch(kind, name, fmt.Sprintf(patch, restartedAt, stamp))
+	return k.Patch(kind, name, fmt.Sprintf(patch, subject.RestartedAt, stamp))
 }
-
-// restartedAt is the annotation that Restart sets on the Pod template, and so on the new Pods.
-const restartedAt = "kubectl.kubernetes.io/restartedAt"

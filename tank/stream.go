@@ -1,6 +1,7 @@
 package tank
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -8,11 +9,9 @@ import (
 	"time"
 
 	"github.com/onsi/gomega/types"
-	corev1 "k8s.io/api/core/v1"
 
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
-	"towtank/sim/kube"
 )
 
 // A Stream opens connections in the background while the test changes the cluster. Check it with [LoseNothing],
@@ -42,7 +41,7 @@ func (c Connection) Stream(options ...string) Stream {
 		words = append(words, "every=10ms")
 	}
 	// Parse the words as a stream first, so that an error lists the options of a stream, and not those of a probe.
-	if _, err := parseStep("stream s " + strings.Join(words, " ")); err != nil {
+	if _, err := parseLine("stream s " + strings.Join(words, " ")); err != nil {
 		c.k.t.Fatalf("%v", err)
 	}
 	d := Connection{c.k, strings.Join(slices.DeleteFunc(slices.Clone(words), isStreamOption), " ")}.mustResolve()
@@ -70,7 +69,8 @@ func LoseNothing() types.GomegaMatcher { return &streamMatcher{expect: "lost=0"}
 func NeverArrive() types.GomegaMatcher { return &streamMatcher{expect: "arrived=0"} }
 
 // OnlyArriveFrom stops a [Stream], and succeeds if at least one connection got a reply, and the server saw only the
-// given source addresses. Unlike [ArriveFrom], it accepts lost connections, such as those during a failover.
+// given source addresses. Unlike [ArriveFrom], it accepts lost connections, such as those during a failover. From
+// defaults=0.8 on, a connection must have arrived since the last change of the cluster.
 func OnlyArriveFrom(sources ...string) types.GomegaMatcher {
 	return &streamMatcher{expect: "source=" + strings.Join(sources, "|"), strict: true}
 }
@@ -101,19 +101,16 @@ func (m *streamMatcher) Match(actual any) (bool, error) {
 	}
 	got := m.last.Got
 	met := m.last.Outcome != scenarios.Fail
+	noSubject := s.k.judgeStep()
 	switch {
-	case got.Cause.Unsent():
-		return false, fmt.Errorf("%s: no packet was sent: %s", s.text, got.Note)
+	case got.Cause.Unsent() && noSubject != nil:
+		return false, fmt.Errorf("%s: %w", s.text, noSubject)
 	case m.last.violated || got.Sent == 0 || (m.strict && !met):
 		return false, errors.New(m.last.report)
-	case met && got.Lost == 0 && s.k.checkRollout() != nil: // only the old Pods have replied
-		return false, fmt.Errorf("%s: %w", s.text, s.k.checkRollout())
-	case met && got.Sent < 2:
-		return false, fmt.Errorf("%s: no time has passed since the stream began: call Settle or Advance", s.text)
 	case m.strict && got.Lost == got.Sent:
 		return false, fmt.Errorf("%s: none of %d connections was answered", s.text, got.Sent)
 	}
-	if err := errors.Join(s.checkConclusive(got), s.k.checkServed(&m.last)); err != nil {
+	if err := cmp.Or(errors.Join(s.checkConclusive(got), s.k.checkServed(&m.last)), noSubject); err != nil {
 		return false, fmt.Errorf("%s: %w", s.text, err)
 	}
 	return met, nil
@@ -135,34 +132,15 @@ func (s Stream) probeAfterLastChange() {
 	}
 }
 
-// checkRollout returns an error if the cluster has settled, and a Pod created by [Tank.Restart] is still Pending. It
-// checks nothing in a cluster from [Join].
-func (k *Tank) checkRollout() (err error) {
-	k.lock.Lock()
-	defer k.lock.Unlock()
-	if k.firstChange != nil || k.remote != nil {
-		return nil
-	}
-	k.live.API(func(c *kube.Cluster) {
-		for _, o := range c.List(kube.KindPod) {
-			if pod := o.(*corev1.Pod); pod.Annotations[restartedAt] != "" && pod.Status.Phase == corev1.PodPending {
-				err = fmt.Errorf("the rollout is stuck, because Pod %s/%s is Pending", pod.Namespace, pod.Name)
-			}
-		}
-	})
-	return err
-}
-
 // checkConclusive returns an error if the stream's totals prove nothing. That is so in these cases:
 //   - A policy of another network plugin may apply.
 //   - All connections were lost, and the test did not say which of the target's several ports to use.
-//   - All connections were lost, and checkTarget finds that nothing has ever had the target address.
 func (s Stream) checkConclusive(totals scenarios.Got) error {
 	if err := s.k.checkForeignPolicies(s.probe.Probe); err != nil || totals.Lost < totals.Sent {
 		return err
 	}
 	s.k.warnIfUnknownPort(s.probe.Probe)
-	return errors.Join(s.probe.ambiguousPort, s.k.checkTarget(s.probe.Probe))
+	return s.probe.ambiguousPort
 }
 
 func (m *streamMatcher) FailureMessage(any) string { return m.last.report }

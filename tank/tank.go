@@ -14,6 +14,7 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1/clientset"
 	"towtank/internal/scenarios/backend"
+	"towtank/internal/scenarios/subject"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
@@ -85,7 +86,9 @@ type Tank struct {
 	crds    clientset.Interface
 	remote  *remoteAPI // nil unless the tank has joined an API server
 	settleState
-	history         history
+	subjects        *subject.Ledger
+	inNoOp          bool                     // the test is inside a call of NoOp
+	lineOfDo        int                      // which of the lines that were passed to Do is running
 	foreignPolicies map[string]foreignPolicy // by kind and name
 
 	polling    pollTracker
@@ -159,6 +162,7 @@ func Start(t T, options ...Option) *Tank {
 		}
 		t.Skipf("%s", k.results.end.Why)
 	}
+	k.followSubjects()
 	t.Cleanup(func() {
 		t.Helper()
 		defer func() { close(testDone); <-ended }()
@@ -168,12 +172,16 @@ func Start(t T, options ...Option) *Tank {
 	if failed := k.results.takeFailures(); failed != "" || k.results.end.Err != nil {
 		t.Fatalf("%s%v", failed, k.results.end.Err)
 	}
+	if k.results.end.LacksKernelDatapath && !s.installed {
+		t.Logf(lacksKernelDatapath, backend.Requested())
+	}
 	k.client = k.newClient()
 	return k
 }
 
-// end is called when the test ends. Unless the test has already failed, it deletes all objects and checks that the
-// nodes are clean. If the test has failed by then, end logs the failure report, unless the test has called Report.
+// end is called when the test ends. Unless the test has already failed, it judges the calls that had no subject,
+// deletes all objects, and checks that the nodes are clean. If the test has failed by then, end logs the failure
+// report, unless the test has called Report.
 func (k *Tank) end() {
 	k.t.Helper()
 	defer func() { // Ginkgo's Errorf does not return
@@ -185,10 +193,11 @@ func (k *Tank) end() {
 	if k.t.Failed() {
 		return
 	}
+	failures := k.judgeCalls()
 	k.lock.Lock()
 	k.lastHoldersQuery = netip.Addr{}
 	err := k.live.End()
-	failures := k.results.takeFailures()
+	failures += k.results.takeFailures()
 	k.lock.Unlock()
 	if err != nil {
 		k.t.Errorf("%v", err)
@@ -197,7 +206,8 @@ func (k *Tank) end() {
 	}
 }
 
-// Do runs commands of the scenario language, one per line. It does not support the language's loops.
+// Do runs commands of the scenario language, one per line. It supports the prefix [noop], but not the other prefixes
+// or loops.
 //
 //	k.Do("agent n1 kill", "loss n1 n2 10")
 func (k *Tank) Do(lines ...string) *Tank {
@@ -205,18 +215,21 @@ func (k *Tank) Do(lines ...string) *Tank {
 	// Do not range over an iterator here: the loop body would become a function that is not a test helper, and failures
 	// would point at it.
 	split := strings.Split(strings.Join(lines, "\n"), "\n")
-	for _, line := range split {
+	for i, line := range split {
+		k.lineOfDo = i
 		line = strings.TrimSpace(line)
 		if line != "" && !strings.HasPrefix(line, "#") {
 			k.runCommand(line)
 		}
 	}
+	k.lineOfDo = 0
 	return k
 }
 
 func (k *Tank) runCommand(line string) {
 	k.t.Helper()
-	step, _ := lang.ParseStep(line) // mustRunStep reports the error
+	parsed, _ := lang.ParseLine(line) // mustRunStep reports the error
+	step := parsed.Step
 	switch s := step.(type) {
 	case lang.Apply:
 		if s.Expect == nil && k.isOnDisk(s.File) {
@@ -288,29 +301,29 @@ type stepResult struct {
 	index    int    // the step's index in Tank.file.Lines
 }
 
-func parseStep(text string) (lang.Step, error) {
-	step, err := lang.ParseStep(text)
+func parseLine(text string) (lang.Line, error) {
+	line, err := lang.ParseLine(text)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %s", text, strings.TrimPrefix(err.Error(), "step:1: "))
+		return line, fmt.Errorf("%s: %s", text, strings.TrimPrefix(err.Error(), "step:1: "))
 	}
-	return step, nil
+	return line, nil
 }
 
 // runStep parses, records and runs one scenario command. It returns an error only if the command cannot run. Failed
 // expectations and invariants are in the result.
 func (k *Tank) runStep(text string) (stepResult, error) {
-	step, err := parseStep(text)
+	line, err := parseLine(text)
 	if err != nil {
 		return stepResult{}, err
 	}
 	k.lock.Lock()
 	defer k.lock.Unlock()
-	line := k.recordStep(step)
+	line.NoOp = line.NoOp || k.inNoOp
+	line = k.recordLine(line)
 	if err := k.live.Do(line, k.file.Files...); err != nil {
 		k.noteFailedStep()
 		return stepResult{}, fmt.Errorf("%s: %w", text, err)
 	}
-	k.history.update(k.live)
 	broken := k.results.violated || k.results.last.ModelFailed
 	if broken {
 		k.violations++
@@ -321,12 +334,12 @@ func (k *Tank) runStep(text string) (stepResult, error) {
 	return stepResult{k.results.last, k.results.takeFailures(), broken, len(k.file.Lines) - 1}, nil
 }
 
-// recordStep appends step to the test's recorded scenario, without running it. It also notes whether the cluster now
-// needs to settle. The caller must hold k.lock.
-func (k *Tank) recordStep(step lang.Step) lang.Line {
-	line := lang.Line{Number: k.nextLineNumber(), Step: step}
+// recordLine appends a line to the test's recorded scenario without running it, and returns it with its number. It also
+// notes whether the cluster now needs to settle. The caller must hold k.lock.
+func (k *Tank) recordLine(line lang.Line) lang.Line {
+	line.Number = k.nextLineNumber()
 	k.file.Lines = append(k.file.Lines, line)
-	k.settleState.observe(step)
+	k.settleState.observe(line.Step)
 	k.lastHoldersQuery = netip.Addr{}
 	return line
 }

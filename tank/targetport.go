@@ -30,11 +30,11 @@ type resolvedProbe struct {
 //
 // It leaves svc/, lb/ and nodeport/ targets unchanged, because the scenario runner resolves the ports of Services.
 func (c Connection) resolve() (resolvedProbe, error) {
-	step, err := parseStep("probe " + c.String())
+	line, err := parseLine("probe " + c.String())
 	if err != nil {
 		return resolvedProbe{}, err
 	}
-	d := resolvedProbe{Probe: step.(lang.Probe)}
+	d := resolvedProbe{Probe: line.Step.(lang.Probe)}
 	if d.To.Port != 0 || d.To.Proto != "" || d.To.IsService() {
 		return d, nil
 	}
@@ -147,9 +147,17 @@ func declaredPorts(pod *corev1.Pod) (ports []kube.PodPort) {
 	return ports
 }
 
-// mayListen reports whether the Pod may listen on the given port. That is the case if a container declares the port or
-// uses it in a probe, such as a readiness probe. It is also the case if the Pod's application declares no ports at all.
-func mayListen(pod *corev1.Pod, port uint16) bool {
-	declared := slices.ContainsFunc(declaredPorts(pod), func(p kube.PodPort) bool { return p.Port == port })
-	return declared || !kube.DeclaresPorts(&pod.Spec)
+func podAddresses(pod *corev1.Pod) (out []string) {
+	for _, ip := range pod.Status.PodIPs {
+		out = append(out, ip.IP)
+	}
+	return out
+}
+
+func serviceAddresses(svc *corev1.Service) []string {
+	out := slices.Concat(svc.Spec.ClusterIPs, svc.Spec.ExternalIPs)
+	for _, in := range svc.Status.LoadBalancer.Ingress {
+		out = append(out, in.IP)
+	}
+	return out
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/onsi/gomega/format"
 	"github.com/onsi/gomega/types"
 
+	"towtank/internal/scenarios/subject"
 	"towtank/scenarios/lang"
 )
 
@@ -51,6 +52,9 @@ func (m *timedMatcher) Match(actual any) (met bool, err error) {
 	if !isLive(actual) {
 		return false, fmt.Errorf("a value of type %T cannot change while time passes: pass a function instead", actual)
 	}
+	if err := k.judgeMatch("a wait of "+m.span.String(), m.checkSpan()); err != nil {
+		return false, err
+	}
 	if !m.stopAt {
 		k.settleIfAuto()
 	}
@@ -76,6 +80,15 @@ func (m *timedMatcher) Match(actual any) (met bool, err error) {
 		err = fmt.Errorf("after %s: %w", m.elapsed, err)
 	}
 	return met, err
+}
+
+// checkSpan reports a duration that is too short to show anything, such as a number without a unit. A single attempt
+// of Within is fair.
+func (m *timedMatcher) checkSpan() subject.Check {
+	if m.span >= time.Millisecond || (m.stopAt && m.span == 0) {
+		return nil
+	}
+	return subject.TinyDuration.Textf("the matcher waits for only %s", m.span).Check()
 }
 
 // isLive reports whether matching the value actual can give a different result on each attempt. That is the case for a

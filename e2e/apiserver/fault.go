@@ -167,6 +167,13 @@ func (s *Server) Unspent(client string) bool {
 	return c.hungRequests > 0 || c.faults.Unspent()
 }
 
+// FaultHits returns how often each fault of the named client has triggered, in the order of AddFault.
+func (s *Server) FaultHits(client string) []int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.client(client).faults.Hits()
+}
+
 // UnusedFaults describes the faults of all clients that have triggered fewer times than configured. Each entry starts
 // with the client's name.
 func (s *Server) UnusedFaults() []string {

@@ -471,6 +471,9 @@ func (c *cluster) Report() scenarios.Report {
 	return scenarios.Report{FaultsUnused: c.api.UnusedFaults()}
 }
 
+// FaultHits returns how often each injected fault of a node has triggered.
+func (c *cluster) FaultHits(node string) []int { return c.api.FaultHits(node) }
+
 func (c *cluster) BeginStep(line, text string) {
 	c.jitter.delayStep()
 	c.logs.printf("line %s: %s", line, text)

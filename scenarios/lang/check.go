@@ -23,6 +23,7 @@ type checker struct {
 
 	commands     int // steps seen so far
 	nodes        map[string]bool
+	keptNodes    map[string]bool // the names that as= has given to nodes
 	externals    map[string]bool
 	domains      map[string]bool
 	networks     map[string]bool
@@ -103,6 +104,7 @@ func (c *checker) checkFileLevelCommands(lines []Line, depth int) {
 func (c *checker) walk(instances []Instance, backend string) {
 	c.commands = 0
 	c.nodes = nil
+	c.keptNodes = map[string]bool{}
 	c.domains = map[string]bool{}
 	c.externals = map[string]bool{}
 	c.networks = map[string]bool{}
@@ -208,10 +210,13 @@ func (v *nameVisitor) declare() {
 		if c.externals[s.Name] {
 			v.failf("%s is the name of an external host", s.Name)
 		}
+		if c.keptNodes[s.Name] {
+			v.failf("%s is a name that as= has given to another node", s.Name)
+		}
 		v.checkNotRouter(s.Name)
 		c.nodes[s.Name] = true
 	case External:
-		if c.externals[s.Name] || c.nodes[s.Name] {
+		if c.externals[s.Name] || c.nodes[s.Name] || c.keptNodes[s.Name] {
 			v.failf("there is already a node or an external host %s", s.Name)
 		}
 		v.checkNotRouter(s.Name)
@@ -289,9 +294,17 @@ func (v *nameVisitor) node(n NodeRef) {
 	if n.Name == "" || n.Name == AllNodes || slices.Contains(reservedNames, n.Name) {
 		return
 	}
-	if !v.c.nodes[n.Name] {
+	if !v.c.nodes[n.Name] && !v.c.keptNodes[n.Name] {
 		v.failUnknown("node", n.Name, v.c.nodes)
 	}
+}
+
+// keptNode declares the name that a step gives to a node with as=NAME. A later step may give it to another node.
+func (v *nameVisitor) keptNode(name string) {
+	if v.c.nodes[name] || v.c.externals[name] || v.c.isRouter(name) {
+		v.failf("as: %s is already the name of a node, an external host or a network", name)
+	}
+	v.c.keptNodes[name] = true
 }
 
 // machine checks that n is a declared node, external host or router, or a connected card of a node or a router.

@@ -97,6 +97,7 @@ func Usage() string {
 		"# starts a comment. A prefix [sim], [ovsdummy], [netns], [kernel] or [cluster] limits a command to that\n" +
 		"backend, and [!NAME] excludes one. netns includes kernel. [kernel] also applies on sim with " +
 		"datapath=kernel.\n" +
+		"A line that checks or changes nothing fails, or gets a note. The prefix [noop] says that this is meant.\n" +
 		forUsage + " … } repeats lines, replacing $VAR and ${VAR} in them and in the files they apply.\n" +
 		"ADDRESS: " + addressForms + ". N: a node or owner/IP.\n" +
 		"In expectations, KEY=A|B accepts either value, and KEY!=A|B accepts neither.\n")

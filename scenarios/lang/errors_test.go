@@ -16,7 +16,7 @@ func TestErrors(t *testing.T) {
 		{"xyzzy", `f:3: unknown command "xyzzy"; allowed: address, advance, agent, annotate`},
 		{"probe default/a -> ext cuont=3", `probe: unknown option "cuont=3"; did you mean "count"? allowed: sport=…`},
 		{"probe default/a -> ext expect okk",
-			`unknown option "okk"; did you mean "ok"? allowed: ok, drop, reject, backend=…, backend!=…`},
+			`unknown option "okk"; did you mean "ok"? allowed: ok, drop, reject, denied, backend=…, backend!=…`},
 		{"probe default/a -> ext expect", "nothing is expected"},
 		{"probe default/a -> ext expect ok drop", "found a second verdict beside ok"},
 		{"probe default/a -> ext expect drop source=ext", "expect drop and source= cannot both hold"},

@@ -45,6 +45,9 @@ type Expect struct {
 	SameAs *SameAs
 	// HTTP is the status that a health check node port must answer with.
 	HTTP *Match[HTTPStatus]
+	// Denied requires that there is no reply, and that a network policy denies the connection at every endpoint.
+	// Verdict is then empty.
+	Denied bool
 }
 
 // The values of Expect.Tunnel, which specify how a connection's packets must cross between nodes.
@@ -71,9 +74,13 @@ type SameAs struct {
 	Name string
 }
 
-// Want returns the verdict that the connection must have. That is e.Verdict if it is set. Otherwise it is OK if another
-// field, such as source=, can only match an answered connection. Otherwise it is "", which accepts any verdict.
+// Want returns the verdict that the connection must have. That is e.Verdict if it is set, and Drop if e.Denied is.
+// Otherwise it is OK if another field, such as source=, can only match an answered connection. Otherwise it is "",
+// which accepts any verdict.
 func (e *Expect) Want() Verdict {
+	if e.Denied {
+		return Drop
+	}
 	if e.Verdict == "" && e.needsAnswer() != "" {
 		return OK
 	}
@@ -137,7 +144,10 @@ func (e *Expect) parts(allowed []string) []part {
 	nodes := func(name string, v **Match[NodeRef]) part {
 		return matching(name, "N", v, plainNode, (*nameVisitor).machine)
 	}
+	denied := flag("denied", &e.Denied)
+	denied.alternative = true
 	return append(parts,
+		denied,
 		backendMatch(&e.Backend),
 		listField("backends", "A,A", ",", &e.Backends,
 			func(w string) ([]Endpoint, error) { return splitList(w, parseEndpoint) }).
@@ -193,6 +203,8 @@ func (x *syntax) expect(e **Expect, allowed ...string) {
 	}
 	key := (*e).needsAnswer()
 	verdict := (*e).Verdict
+	x.failIf((*e).Denied && verdict != "", "expect: found a second verdict beside denied")
+	x.failIf((*e).Denied && key != "", "expect denied and %s cannot both hold: nothing arrives", key)
 	x.failIf(key != "" && verdict != "" && !verdict.Allows(OK) && !strings.HasSuffix(key, "via="),
 		"expect %s and %s cannot both hold: nothing arrives", verdict, key)
 }

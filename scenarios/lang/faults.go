@@ -62,14 +62,16 @@ type NodeDown struct {
 	Node NodeRef
 	// Silent kills only the agent. The kernel keeps its addresses and flows, and answers ARP.
 	Silent bool
+	// As is a name under which later steps find the node, even if Node is owner/IP and the address has moved.
+	As string
 }
 
 func (s NodeDown) String() string { return text(s) }
 
 func (s NodeDown) syntax(x *syntax) Step {
-	x.command("node-down", "powers off a node; with silent, only its agent dies")
+	x.command("node-down", "powers off a node; with silent, only its agent dies; as names the node for later lines")
 	x.arg(node("N", &s.Node))
-	x.options(flag("silent", &s.Silent))
+	x.options(flag("silent", &s.Silent), keptNode(&s.As))
 	return s
 }
 

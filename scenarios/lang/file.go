@@ -34,8 +34,10 @@ type Line struct {
 	// Only and Except are the backends in prefixes [NAME] and [!NAME]. The line runs on backends that are in Only, or
 	// on all if that is empty, and not in Except.
 	Only, Except []string
-	Step         Step
-	Loop         *Loop
+	// NoOp is set by the prefix [noop], which declares that the step is meant to have no subject.
+	NoOp bool
+	Step Step
+	Loop *Loop
 	// Comment is the comment that the line ends with, with its #.
 	Comment string
 }
@@ -58,6 +60,8 @@ type Manifest struct {
 	Data []byte
 	// Beside is set if the manifest was read from a separate file, and not from the archive.
 	Beside bool
+	// Number is the number of the line "-- NAME --", or 0 if the manifest was not parsed from the archive.
+	Number int
 }
 
 // Template is a command that contains a loop variable. It stays unparsed until Expand substitutes the variable's value.
@@ -91,16 +95,13 @@ func (f *File) RunsOn(backend string) bool {
 func (f *File) Options(backend string) Options {
 	o := DefaultOptions()
 	services := o.ServiceCIDRs
-	var own []Setting
-	for i := range f.Lines {
-		l := &f.Lines[i]
-		if s, ok := l.Step.(Option); ok && slices.Contains(filterBackends(prefixBackends, l.Only, l.Except), backend) {
-			own = append(own, s.Settings...)
-		}
-	}
+	own := f.ownSettings(backend)
 	for _, setting := range append(presets(own), own...) {
 		// This cannot fail, because Parse and Check reject invalid settings.
 		_ = o.set(setting)
+	}
+	if o.Datapath == "" && o.IsInstalled() && (HasDatapath(backend, Kernel) || o.needsKernel(backend)) {
+		o.Datapath = Kernel
 	}
 	// If the file sets the Service CIDR of only one IP family, keep the default for the other.
 	for _, c := range services {
@@ -111,6 +112,28 @@ func (f *File) Options(backend string) Options {
 	return o
 }
 
+// ownSettings returns the options that the file's lines set for backend.
+func (f *File) ownSettings(backend string) (own []Setting) {
+	for i := range f.Lines {
+		l := &f.Lines[i]
+		if s, ok := l.Step.(Option); ok && slices.Contains(filterBackends(prefixBackends, l.Only, l.Except), backend) {
+			own = append(own, s.Settings...)
+		}
+	}
+	return own
+}
+
+// OwnDatapath returns the value of the file's option datapath for backend, or "" if the file does not set it. Unlike
+// Options, it ignores the datapath that the option defaults implies.
+func (f *File) OwnDatapath(backend string) string {
+	for _, s := range f.ownSettings(backend) {
+		if s.Key == "datapath" {
+			return s.Value
+		}
+	}
+	return ""
+}
+
 // presets looks for the option defaults=VERSION in the list, and returns the recommended settings of that Towtank
 // version. It returns nil if the list has no such option.
 func presets(list []Setting) (out []Setting) {
@@ -118,8 +141,43 @@ func presets(list []Setting) (out []Setting) {
 		for _, s := range defaults.Of(list[i].Value) {
 			out = append(out, Setting{Key: s.Name, Value: fmt.Sprint(s.Value)})
 		}
+		if (Options{Defaults: list[i].Value}).IsInstalled() {
+			out = append(out, Setting{Key: "leaveOnStop", Value: "false"}) // as the chart sets it
+		}
 	}
 	return out
+}
+
+// WithOption returns a copy of f that sets the option s, in place of any value that f gives it.
+func (f *File) WithOption(s Setting) *File {
+	changed := *f
+	changed.Lines = nil
+	hasKey := func(own Setting) bool {
+		return agentsettings.CanonicalOption(own.Key) == agentsettings.CanonicalOption(s.Key)
+	}
+	isSet := false
+	for _, line := range f.Lines {
+		switch step := line.Step.(type) {
+		case Option:
+			others := slices.DeleteFunc(slices.Clone(step.Settings), hasKey)
+			if len(line.Only)+len(line.Except) == 0 && !isSet {
+				others = slices.Insert(others, 0, s)
+				isSet = true
+			}
+			if len(others) == 0 {
+				continue
+			}
+			line.Step = Option{Settings: others}
+		case BackendList, nil:
+		default:
+			if !isSet {
+				changed.Lines = append(changed.Lines, Line{Number: line.Number, Step: Option{Settings: []Setting{s}}})
+				isSet = true
+			}
+		}
+		changed.Lines = append(changed.Lines, line)
+	}
+	return &changed
 }
 
 // Sets reports whether the file sets the option with the given key, for any backend. Options that defaults=VERSION
@@ -181,7 +239,7 @@ func formatLines(b *bytes.Buffer, lines []Line, indent string) {
 
 // head returns the text of the line without indentation. For a loop, it returns only the opening line.
 func (l *Line) head() string {
-	text := prefixes(l.Only, l.Except)
+	text := l.prefixes()
 	switch {
 	case l.Step != nil:
 		text = joinWords(text, l.Step.String())
@@ -215,13 +273,20 @@ func (l *Loop) value(i int) string {
 	return fmt.Sprint(l.From + i)
 }
 
-func prefixes(only, except []string) string {
+// noOp is the word in the prefix that sets Line.NoOp.
+const noOp = "noop"
+
+// prefixes returns the text of the line's prefixes.
+func (l *Line) prefixes() string {
 	var p []string
-	for _, o := range only {
+	for _, o := range l.Only {
 		p = append(p, "["+o+"]")
 	}
-	for _, e := range except {
+	for _, e := range l.Except {
 		p = append(p, "[!"+e+"]")
+	}
+	if l.NoOp {
+		p = append(p, "["+noOp+"]")
 	}
 	return strings.Join(p, " ")
 }

@@ -15,6 +15,8 @@ type ExpectOwner struct {
 	// Of lists the acceptable nodes. Exactly one node must have the address, and it must be in the list. NoNode accepts
 	// that no node has the address, and AnyNode accepts any single node.
 	Of []NodeRef
+	// As is a name under which later steps find the node that holds the address now.
+	As string
 }
 
 func (s ExpectOwner) String() string { return text(s) }
@@ -24,9 +26,11 @@ func (s ExpectOwner) Nodes() string { return join(s.Of, "|") }
 
 func (s ExpectOwner) syntax(x *syntax) Step {
 	x.command("expect-owner",
-		"checks that exactly one of these nodes holds the address (any: any one node; none: no node)")
+		"checks that exactly one of these nodes holds the address (any: any one node; none: no node); "+
+			"as names the holder for later lines")
 	x.arg(ipAddress("IP", &s.IP))
-	x.options(required(nodes("node", "N[|N…]|none|any", "|", &s.Of, NoNode, AnyNode)))
+	x.options(required(nodes("node", "N[|N…]|none|any", "|", &s.Of, NoNode, AnyNode)), keptNode(&s.As))
+	x.failIf(s.As != "" && slices.Contains(s.Of, NodeRef{Name: NoNode}), "as: node=none leaves no node to name")
 	return s
 }
 

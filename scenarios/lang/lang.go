@@ -51,22 +51,31 @@ var Backends = []string{"sim", "ovsdummy", "netns", "cluster", "kernel"}
 
 // ParseStep parses a single command. The text must not have a backend prefix such as [sim], or a comment.
 func ParseStep(text string) (Step, error) {
+	line, err := ParseLine(text)
+	if err == nil && line.NoOp {
+		return nil, fmt.Errorf("step %q: want one command without prefix and comment", text)
+	}
+	return line.Step, err
+}
+
+// ParseLine is like ParseStep, but also accepts the prefix [noop].
+func ParseLine(text string) (Line, error) {
 	p := &parser{name: "step", lines: []string{text}}
 	if strings.Contains(text, "\n") {
-		return nil, fmt.Errorf("step %q: want one line", text)
+		return Line{}, fmt.Errorf("step %q: want one line", text)
 	}
 	lines := p.block(nil, 0)
 	if err := p.errors.err(); err != nil {
-		return nil, err
+		return Line{}, err
 	}
 	if len(lines) != 1 {
-		return nil, fmt.Errorf("step %q: want one command", text)
+		return Line{}, fmt.Errorf("step %q: want one command", text)
 	}
 	line := lines[0]
 	if line.Step == nil || len(line.Only)+len(line.Except) > 0 || line.Comment != "" {
-		return nil, fmt.Errorf("step %q: want one command without prefix and comment", text)
+		return Line{}, fmt.Errorf("step %q: want one command without prefix and comment", text)
 	}
-	return line.Step, nil
+	return line, nil
 }
 
 // MustStep is ParseStep for constant text. It panics if the text is wrong.

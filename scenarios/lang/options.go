@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"towtank/agent/config"
+	"towtank/internal/agent/defaults"
 	agentsettings "towtank/internal/agent/settings"
 )
 
@@ -113,6 +114,18 @@ func DefaultOptions() Options {
 	o.RecordsPerSecond = 0
 	o.DomainRepliesPerSecond = 0
 	return o
+}
+
+// installedDefaults is the first value of the option defaults that selects the whole documented installation.
+const installedDefaults = "0.8"
+
+// IsInstalled reports whether the defaults also select what the chart adds to the recommended settings of the agent:
+// leaveOnStop=false, and the kernel datapath on the backends that have it.
+func (o Options) IsInstalled() bool { return defaults.AtLeast(o.Defaults, installedDefaults) }
+
+// needsKernel reports whether the userspace datapath of the backend cannot stand in for the kernel's.
+func (o Options) needsKernel(backend string) bool {
+	return o.Encryption != "" && o.Encryption != config.EncryptionOff && fixedDatapaths[backend] == Userspace
 }
 
 // IPv4 reports whether the cluster has IPv4.

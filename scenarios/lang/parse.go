@@ -32,14 +32,15 @@ func ParseBeside(name string, data []byte, read func(name string) ([]byte, error
 	}
 	p := &parser{name: name, lines: strings.Split(strings.TrimSuffix(string(a.Comment), "\n"), "\n")}
 	f := &File{Name: name, Lines: p.block(nil, 0)}
-	number := len(p.lines)
+	next := bytes.Count(a.Comment, []byte("\n")) + 1
 	for _, m := range a.Files {
-		number++
+		number := next
+		next += 1 + bytes.Count(m.Data, []byte("\n"))
 		if _, twice := f.Manifest(m.Name); twice {
 			p.errors.add(name, 0, "-- %s --: the archive has two files of this name", m.Name)
 			continue
 		}
-		f.Files = append(f.Files, Manifest{Name: m.Name, Data: m.Data})
+		f.Files = append(f.Files, Manifest{Name: m.Name, Data: m.Data, Number: number})
 	}
 	if err := p.errors.err(); err != nil {
 		return nil, err
@@ -187,10 +188,13 @@ func (p *parser) parseLine(number int, text string, vars []string) Line {
 	line.Comment = lx.comment()
 	switch {
 	case len(t.words) == 0:
-		if len(line.Only)+len(line.Except) > 0 {
-			p.failf(number, "a command is missing after %s", prefixes(line.Only, line.Except))
+		if line.prefixes() != "" {
+			p.failf(number, "a command is missing after %s", line.prefixes())
 		}
 	case t.words[0] == "for":
+		if line.NoOp {
+			p.failf(number, "prefix [%s]: found a loop, allowed: a line inside it", noOp)
+		}
 		line.Loop = p.loop(number, t.words[1:], vars)
 	case t.uses(vars) && commandNamed(t.words[0]) != nil:
 		line.Step = Template{t}
@@ -212,8 +216,8 @@ func (p *parser) parseLine(number int, text string, vars []string) Line {
 	return line
 }
 
-// prefixes parses the backend prefixes at the start of a line. It stores each [NAME] in line.Only, and each [!NAME] in
-// line.Except.
+// prefixes parses the prefixes at the start of a line. It stores each [NAME] in line.Only, each [!NAME] in line.Except,
+// and [noop] in line.NoOp.
 func (p *parser) prefixes(line *Line, lx *lexer) {
 	for {
 		lx.skipBlanks()
@@ -223,9 +227,13 @@ func (p *parser) prefixes(line *Line, lx *lexer) {
 			return
 		}
 		lx.pos += end + 1
+		if rest[1:end] == noOp && !line.NoOp {
+			line.NoOp = true
+			continue
+		}
 		name, not := strings.CutPrefix(rest[1:end], "!")
 		if _, err := oneOf(name, Backends...); err != nil {
-			p.failf(line.Number, "prefix [%s]: %v, each also with !", rest[1:end], err)
+			p.failf(line.Number, "prefix [%s]: %v, each also with !, and one %s", rest[1:end], err, noOp)
 			continue
 		}
 		list := &line.Only

@@ -448,3 +448,10 @@ func argList[T any](x *syntax, list *[]T, separator string, element func(*T) par
 		*list = append(*list, v)
 	}
 }
+
+// keptNode describes the option as=NAME, which gives a node a second name for later steps.
+func keptNode(v *string) part {
+	p := hostName("as", "NAME", v)
+	p.declare = func(names *nameVisitor) { names.keptNode(*v) }
+	return p
+}

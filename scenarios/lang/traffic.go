@@ -79,8 +79,8 @@ func (s Probe) syntax(x *syntax) Step {
 	as := word("as", "NAME", &s.As, checkName)
 	as.declare = func(v *nameVisitor) { v.probe(s.As) }
 	x.options(s.Flow.parts(&s.From, number("count", &s.Count, 1, maxCount), as)...)
-	x.expect(&s.Expect, "ok", "drop", "reject", "backend", "backends", "source", "to", "via", "reply-via", "tunnel",
-		"sticky", "same-as", "http")
+	x.expect(&s.Expect, "ok", "drop", "reject", "denied", "backend", "backends", "source", "to", "via", "reply-via",
+		"tunnel", "sticky", "same-as", "http")
 	x.failIf(s.Expect != nil && s.Expect.HTTP != nil && s.To.Proto != ProtoHTTP,
 		"expect http= needs a target with /http, found %s", s.To)
 	return s

@@ -35,6 +35,8 @@ type Run struct {
 	Invariants   []Invariant `json:"invariants"`
 	Errors       []Error     `json:"errors"`
 	FaultsUnused []string    `json:"faultsUnused,omitempty"`
+	// Notes lists the lines that probably check or change nothing.
+	Notes []scenarios.Note `json:"notes,omitempty"`
 	// EventsLeftOut counts the events that were dropped because Events had reached MaxEvents.
 	EventsLeftOut int `json:"eventsLeftOut,omitempty"`
 	// Table is the output of towtank try --json. It is set only in the report of that command.

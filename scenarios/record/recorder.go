@@ -153,6 +153,11 @@ func (r *Recorder) recordMoment(at time.Duration) {
 
 // Step implements scenarios.Observer. It records the step's result, and the state of the cluster after the step.
 func (r *Recorder) Step(s scenarios.Step) {
+	if i := s.Index; s.NoSubject != "" && i < len(r.Run.Steps) { // the end of the file has failed an earlier step
+		r.Run.Steps[i].Result = s.Outcome
+		r.Run.Steps[i].Why = s.Why
+		return
+	}
 	r.Run.Steps = append(r.Run.Steps, Step{
 		Line: s.Line, Index: s.Index, Iter: s.Iter, Text: s.Text, Time: int64(s.Time), Result: s.Outcome, Want: s.Want,
 		Got: s.Got, Detail: s.Detail, Why: s.Why,
@@ -199,6 +204,7 @@ func (r *Recorder) End(e scenarios.End) {
 	run.Replay = e.Replay
 	run.Why = e.Why
 	run.FaultsUnused = e.FaultsUnused
+	run.Notes = e.Notes
 	// Leave out the end of the file, after the last step, where everything is deleted.
 	run.Moments = slices.DeleteFunc(run.Moments, func(m Moment) bool { return m.Step >= len(run.Steps) })
 	run.Events = slices.DeleteFunc(run.Events, func(v Event) bool { return v.Step >= len(run.Steps) })

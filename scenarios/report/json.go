@@ -39,6 +39,9 @@ type jsonStep struct {
 	Detail string                `json:"detail,omitempty"` // why it failed, or what an info step shows
 	Why    string                `json:"why,omitempty"`    // why a packet had an unexpected outcome
 	Trace  []scenarios.TraceLine `json:"trace"`
+	// Resolved and NoSubject are as in scenarios.Step.
+	Resolved  map[string]string `json:"resolved,omitempty"`
+	NoSubject string            `json:"noSubject,omitempty"`
 }
 
 type jsonInvariant struct {
@@ -70,6 +73,8 @@ type jsonEnd struct {
 	Replay       string            `json:"replay"`
 	Why          string            `json:"why,omitempty"`    // why the file was skipped
 	Errors       []jsonError       `json:"errors,omitempty"` // why the file could not be run to its end
+	Skipped      int               `json:"skipped"`          // steps
+	Notes        []scenarios.Note  `json:"notes"`
 }
 
 // jsonBroken is the final JSON object for a scenario file that could not be read, or on which the simulator failed. It
@@ -130,6 +135,7 @@ func (j *JSON) Step(s scenarios.Step) {
 		V: JSONVersion, Kind: "step", File: s.File, Line: s.Line, Index: s.Index, Iter: s.Iter, Text: s.Text,
 		Time:   int64(s.Time),
 		Result: s.Outcome, Want: s.Want, Got: s.Got, Detail: s.Detail, Why: s.Why, Trace: s.Trace,
+		Resolved: s.Resolved, NoSubject: s.NoSubject,
 	}
 	if v.Iter == nil {
 		v.Iter = map[string]string{}
@@ -170,6 +176,7 @@ func (j *JSON) End(e scenarios.End) {
 		Failed: e.Failed,
 		Time:   int64(e.Time), WallMS: e.Wall.Milliseconds(), LogHash: e.LogHash, FaultsUnused: e.FaultsUnused,
 		Replay: e.Replay, Why: e.Why, Errors: errorsOf(e.Err),
+		Skipped: e.Skipped, Notes: append([]scenarios.Note{}, e.Notes...),
 	}
 	if v.FaultsUnused == nil {
 		v.FaultsUnused = []string{}

@@ -2,6 +2,7 @@ package report
 
 import (
 	"encoding/xml"
+	"fmt"
 	"io"
 	"strings"
 
@@ -27,6 +28,18 @@ type junitCase struct {
 	Failure *junitText `xml:"failure"`
 	Error   *junitText `xml:"error"`
 	Skipped *junitText `xml:"skipped"`
+	// Properties counts the notes and the skipped steps, if there are any. Notes has the text of the notes.
+	Properties *junitProperties `xml:"properties"`
+	Notes      string           `xml:"system-out,omitempty"`
+}
+
+type junitProperties struct {
+	List []junitProperty `xml:"property"`
+}
+
+type junitProperty struct {
+	Name  string `xml:"name,attr"`
+	Value int    `xml:"value,attr"`
 }
 
 type junitText struct {
@@ -51,6 +64,12 @@ func (j *JUnit) Add(file string, e scenarios.End, err error, output string) {
 	case e.Outcome == scenarios.Skip:
 		c.Skipped = &junitText{Message: e.Why}
 		j.Skipped++
+	}
+	if len(e.Notes)+e.Skipped > 0 {
+		c.Properties = &junitProperties{List: []junitProperty{{"notes", len(e.Notes)}, {"skippedSteps", e.Skipped}}}
+	}
+	for _, n := range e.Notes {
+		c.Notes += fmt.Sprintf("%s:%d note %s\n  %s\n", file, n.Line, n.Step, Sentence(n.Text))
 	}
 	j.Tests++
 	j.Seconds += c.Seconds

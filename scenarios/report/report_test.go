@@ -149,7 +149,8 @@ func TestJSON(t *testing.T) {
 		`{"v":1,"kind":"invariant","file":"x.scenario","id":1,"node":"n1","after":4,"result":"pass","detail":""}`,
 		`{"v":1,"kind":"end","file":"x.scenario","backend":"sim","seed":9,"result":"fail","steps":4,"failed":2,` +
 			`"t_ns":61123000000,"wall_ms":4,` +
-			`"logHash":"0123456789abcdef","faultsUnused":["n1 switch"],"replay":"towtank run --seed 9 x.scenario"}`,
+			`"logHash":"0123456789abcdef","faultsUnused":["n1 switch"],"replay":"towtank run --seed 9 x.scenario",` +
+			`"skipped":0,"notes":[]}`,
 	}
 	if len(lines) != len(want) {
 		t.Fatalf("found %d lines, want %d", len(lines), len(want))

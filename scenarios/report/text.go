@@ -22,7 +22,7 @@ type Text struct {
 	Verbose bool
 	// Color marks results with ANSI colours.
 	Color bool
-	// OneOfMany is set if several files run. Unless Verbose is set, only failures and unused faults are then printed.
+	// OneOfMany is set if several files run. Unless Verbose is set, only failures and notes are then printed.
 	OneOfMany bool
 	// Max is how many failures are printed; 0 means all.
 	Max int
@@ -72,9 +72,12 @@ func (t *Text) Step(s scenarios.Step) {
 	}
 	word := outcomeStyles[s.Outcome]
 	fmt.Fprintf(t.W, "%s:%d %s %s%s\n", s.File, s.Line, t.paint(word.color, word.text), s.Text,
-		t.paint(faint, loopComment(s.Iter)))
+		t.paint(faint, t.comment(s)))
 	if s.Why != "" {
 		fmt.Fprintf(t.W, "  %s\n", Sentence(s.Why))
+	}
+	if s.NoSubject != "" && len(s.Want) == 0 && !strings.HasPrefix(s.Text, "-- ") {
+		fmt.Fprintf(t.W, "  %s\n", noOpHint)
 	}
 	if s.Outcome == scenarios.Fail || !hasExpectation {
 		t.printWantAndGot(s)
@@ -84,6 +87,8 @@ func (t *Text) Step(s scenarios.Step) {
 	}
 	t.printTrace(s)
 }
+
+const noOpHint = "If the line is meant to do nothing, give it the prefix [noop]."
 
 // remainingDetail returns the step's Detail text for printing. For a failed step, it omits a first line of the form
 // "want X, got Y", because the report prints both values separately.
@@ -96,14 +101,20 @@ func remainingDetail(s scenarios.Step) string {
 	return s.Detail
 }
 
-// loopComment formats the values of the loop variables as a comment to print after the step.
-func loopComment(iter map[string]string) string {
-	if len(iter) == 0 {
-		return ""
-	}
+// comment returns the comment to print after a step. It has the values of the loop variables and, if Verbose is set,
+// what the step's references stood for.
+func (t *Text) comment(s scenarios.Step) string {
 	var p []string
-	for _, k := range slices.Sorted(maps.Keys(iter)) {
-		p = append(p, k+"="+iter[k])
+	for _, k := range slices.Sorted(maps.Keys(s.Iter)) {
+		p = append(p, k+"="+s.Iter[k])
+	}
+	if t.Verbose {
+		for _, k := range slices.Sorted(maps.Keys(s.Resolved)) {
+			p = append(p, k+"="+s.Resolved[k])
+		}
+	}
+	if len(p) == 0 {
+		return ""
 	}
 	return "  # " + strings.Join(p, " ")
 }
@@ -123,11 +134,15 @@ func (t *Text) printIndented(text string) {
 	}
 }
 
+var sentenceStarts = []string{
+	"a", "cannot", "every", "no", "none", "nothing", "one", "only", "the", "there", "these", "this",
+}
+
 // Sentence turns an explanation into a sentence by appending a full stop. It capitalizes the first word only if that
-// word is "no", "nothing", "the" or "a", so that the name of a Pod, node or host keeps its spelling.
+// word is a common one such as "no" or "the", so that the name of a Pod, node or host keeps its spelling.
 func Sentence(why string) string {
 	first, _, _ := strings.Cut(why, " ")
-	if first == "no" || first == "nothing" || first == "the" || first == "a" {
+	if slices.Contains(sentenceStarts, first) {
 		why = strings.ToUpper(why[:1]) + why[1:]
 	}
 	return why + "."
@@ -194,19 +209,29 @@ var InvariantTitles = map[int]string{
 	13: "the records of a connection say what it experienced",
 }
 
-// End implements scenarios.Observer. It prints the injected faults that did not fully trigger, a summary line and,
-// after a failure, the command that replays the run. If OneOfMany is set and Verbose is not, it prints nothing for a
-// run without failures or such faults.
+// End implements scenarios.Observer. It prints the notes, a summary line and, after a failure, the command that
+// replays the run. If OneOfMany is set and Verbose is not, it prints nothing for a run without failures or notes.
 func (t *Text) End(e scenarios.End) {
-	if t.OneOfMany && !t.Verbose && e.Outcome != scenarios.Fail && len(e.FaultsUnused) == 0 {
+	if t.OneOfMany && !t.Verbose && e.Outcome != scenarios.Fail && len(e.Notes) == 0 {
 		return
 	}
-	for _, f := range e.FaultsUnused {
-		fmt.Fprintf(t.W, "%s: %s: not every effect that this fault was for came: %s\n", e.File, t.paint(yellow, "note"),
-			f)
+	for _, n := range e.Notes {
+		fmt.Fprintf(t.W, "%s:%d %s %s\n  %s\n", e.File, n.Line, t.paint(yellow, "note"), n.Step, Sentence(n.Text))
 	}
-	fmt.Fprintf(t.W, "%s %s seed=%d steps=%d virtual=%s wall=%s", t.result(e.Outcome), e.Backend, e.Seed, e.Steps,
-		Short(e.Time), Short(e.Wall))
+	if !e.Ended { // the steps were not judged, so there are no notes about these faults
+		for _, f := range e.FaultsUnused {
+			fmt.Fprintf(t.W, "%s: %s: not every effect that this fault was for came: %s\n", e.File,
+				t.paint(yellow, "note"), f)
+		}
+	}
+	fmt.Fprintf(t.W, "%s %s seed=%d steps=%d", t.result(e.Outcome), e.Backend, e.Seed, e.Steps)
+	if e.Skipped > 0 {
+		fmt.Fprintf(t.W, " skipped=%d", e.Skipped)
+	}
+	if len(e.Notes) > 0 {
+		fmt.Fprintf(t.W, " notes=%d", len(e.Notes))
+	}
+	fmt.Fprintf(t.W, " virtual=%s wall=%s", Short(e.Time), Short(e.Wall))
 	if len(e.LogHash) > hashPrefixLen {
 		fmt.Fprintf(t.W, " hash=%s", e.LogHash[:hashPrefixLen])
 	}

@@ -85,3 +85,12 @@ func (fs Faults) Late() bool {
 func (fs Faults) Unspent() bool {
 	return slices.ContainsFunc(fs, func(f *Fault) bool { return !f.spent() })
 }
+
+// Hits returns how often each fault has triggered.
+func (fs Faults) Hits() []int {
+	var hits []int
+	for _, f := range fs {
+		hits = append(hits, f.hits)
+	}
+	return hits
+}

@@ -14,6 +14,12 @@ type clusterPart = private.Part[privateCluster]
 // privateCluster has the methods of a Cluster that are not for users. Other packages reach them with private.Of.
 type privateCluster struct{ cluster *Cluster }
 
+// CheckReadable returns the errors that Apply finds before it validates any value, such as an unknown kind or field.
+func (privateCluster) CheckReadable(data []byte, filename string) error {
+	_, err := decode(data, filename)
+	return err
+}
+
 // ApplyWithWebhooks is like Cluster.Apply, but also rejects what Antrea's validating webhooks reject:
 //   - an Egress IP that is not in its pool, or whose pool does not exist
 //   - pool ranges that are reversed, overlap, or lie outside their subnet

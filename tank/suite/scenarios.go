@@ -65,8 +65,8 @@ func runFile(t fileT, name string, seed uint64) {
 	}
 	var log agentlog.Log
 	var text strings.Builder
-	end, err := run(f, scenarios.Options{Seed: seed, CheckProbes: generated, AgentLog: log.Add},
-		&report.Text{W: &text, Max: maxFailures})
+	options := scenarios.Options{Seed: seed, Defaults: backend.Defaults, CheckProbes: generated, AgentLog: log.Add}
+	end, err := run(options.WithDefaults(f), options, &report.Text{W: &text, Max: maxFailures})
 	switch {
 	case err != nil:
 		t.Fatalf("%s%v", &text, err)
@@ -74,5 +74,7 @@ func runFile(t fileT, name string, seed uint64) {
 		t.Skipf("%s", end.Why)
 	case end.Outcome == scenarios.Fail:
 		t.Fatalf("%sin a browser: towtank view --seed %d %s\n\n%s", &text, seed, escape.Word(name), log.Errors())
+	case len(end.Notes) > 0:
+		ginkgo.GinkgoWriter.Print(&text)
 	}
 }

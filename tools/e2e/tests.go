@@ -146,7 +146,7 @@ func (f *finder) scenarioTest(path string) test {
 	run := func(ctx context.Context, d datapath) outcome {
 		report := f.nextReportPath()
 		e := executeShared(ctx, ".", d.env, filepath.Join(f.bin, "towtank"), "run", "--backend", "netns",
-			"--max-advance", maxAdvance.String(), "--junit", report, path)
+			"--max-advance", maxAdvance.String(), "--junit", report, path, "--defaults", "latest")
 		var suite reporters.JUnitTestSuite
 		if readReport(report, xml.Unmarshal, &suite) != nil || len(suite.TestCases) != 1 {
 			return e.failure()

@@ -13,11 +13,13 @@ import (
 	"runtime"
 	"runtime/debug"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"towtank/internal/agent/defaults"
 	"towtank/internal/app/try/inputs"
 	"towtank/scenarios"
 	"towtank/scenarios/record"
@@ -37,6 +39,7 @@ type runOptions struct {
 	junit          string
 	dirty          bool
 	datapath       string
+	defaults       string
 	report         string
 	pcap           string
 	backendOptions backendOptions
@@ -58,14 +61,15 @@ builtin:egress runs one directory of them.
 For each failure, run prints the reason, the expected and actual results, and the path of the
 packet. A file ends with a line that gives its result and, if it failed, the command that repeats
 the run. Without -v, run prints at most ten failures per file, plus the output of steps such as
-trace and get. If there are several files, those that pass appear only in the summary.
+trace and get. If there are several files, those that pass without a note appear only in the
+summary. A note points to a line that probably checks or changes nothing.
 
 Exit status: 0 all expectations and invariants passed; 1 one failed; 2 invalid file or arguments; 3
 the backend cannot run here, or every file was skipped.`,
 		Example: `  towtank run -v --seed 7 first.scenario         one file (towtank init writes it), with every step
   towtank run .                                  all scenarios below the current directory
   towtank run builtin:                           all built-in scenarios
-  towtank run --datapath kernel builtin:tour     simulate the kernel datapath, which installations use
+  towtank run --defaults latest builtin:         all of them, as on a new installation
   towtank run --json builtin:tour | grep '"kind":"end"'
   towtank run --junit results.xml builtin:tour   write results for a CI server
   towtank run --report run.html builtin:tour     write a report to open in a browser
@@ -104,7 +108,10 @@ the backend cannot run here, or every file was skipped.`,
 		cobra.ShellCompDirectiveNoFileComp))
 	f.BoolVar(&o.dirty, "dirty", false, "start nodes with other software's routes, rules, devices and firewall")
 	f.StringVar(&o.datapath, "datapath", "",
-		"datapath to simulate if the file has no \"option datapath\": kernel or userspace (default)")
+		"datapath to simulate if the file has no \"option datapath\": kernel, or userspace (the default before "+
+			"defaults=0.8)")
+	f.StringVar(&o.defaults, "defaults", "",
+		"run the files as if they had \"option defaults=VERSION\" with this `version`, or with latest")
 	return c
 }
 
@@ -146,6 +153,12 @@ func (t *terminal) run(o *runOptions, args []string) error {
 	defer closeBackend()
 	if err := checkDatapath(o.backend, o.datapath); err != nil {
 		return err
+	}
+	if o.defaults == "latest" {
+		o.defaults = defaults.Latest
+	}
+	if o.defaults != "" && defaults.Of(o.defaults) == nil {
+		return invalidf("--defaults: found %q, allowed: %s, latest", o.defaults, strings.Join(defaults.Versions(), ", "))
 	}
 	if o.jobs < 1 {
 		return invalidf("--jobs: found %d, allowed: 1 and more", o.jobs)
@@ -211,6 +224,9 @@ func (t *terminal) run(o *runOptions, args []string) error {
 	}
 	wg.Wait()
 	p.clear()
+	if slices.ContainsFunc(outcomes, func(x *fileResult) bool { return x.end.LacksKernelDatapath }) {
+		fmt.Fprintf(t.err, "The backend %s has no kernel datapath, so it used the userspace datapath.\n", o.backend)
+	}
 	if o.junit != "" {
 		if err := writeJUnit(o, paths, outcomes); err != nil {
 			return &exitError{exitInvalid, err}
@@ -295,8 +311,9 @@ func (t *terminal) runFile(b backend, o *runOptions, path string, x *fileResult,
 	if o.junit != "" {
 		obs.Observer = teeObserver{obs.Observer, &report.Text{W: &x.junitText, Max: maxFailures}}
 	}
-	opts := scenarios.Options{Seed: o.seed, Dirty: o.dirty, Datapath: o.datapath,
+	opts := scenarios.Options{Seed: o.seed, Dirty: o.dirty, Datapath: o.datapath, Defaults: o.defaults,
 		AgentLog: agentLog(o.agentLog, p.clearBefore(t.err))}
+	f = opts.WithDefaults(f)
 	if o.report != "" {
 		r := record.New(f, sourceOf(path))
 		x.run, opts = r.Run, r.Watch(opts)
@@ -325,7 +342,9 @@ func (t *terminal) runFile(b backend, o *runOptions, path string, x *fileResult,
 		defer func() { x.invalidErr = cmp.Or(x.invalidErr, end()) }()
 	}
 	if path == stdin {
-		obs.replay = fmt.Sprintf("towtank run --seed %d - (with the same standard input)", o.seed)
+		replayed := opts
+		replayed.Backend = o.backend
+		obs.replay = replayed.Replay("-") + " (with the same standard input)"
 	}
 	x.end, err = b.run(f, opts, obs)
 	switch {
@@ -339,9 +358,11 @@ func (t *terminal) runFile(b backend, o *runOptions, path string, x *fileResult,
 // summary derives the exit status of towtank run from the results of all files. It returns an exitError, or nil for
 // success. If there are several files and --json is not set, it also prints how many passed, failed and were skipped.
 func (t *terminal) summary(o *runOptions, outcomes []*fileResult, wall time.Duration) error {
-	var passed, failed, invalid, skipped int
+	var passed, failed, invalid, skipped, notes, skippedSteps int
 	reasons := map[string]int{}
 	for _, x := range outcomes {
+		notes += len(x.end.Notes)
+		skippedSteps += x.end.Skipped
 		switch {
 		case x.invalidErr != nil:
 			invalid++
@@ -362,6 +383,9 @@ func (t *terminal) summary(o *runOptions, outcomes []*fileResult, wall time.Dura
 		fmt.Fprintf(t.out, " (%s, seed %d, %s)\n", o.backend, o.seed, report.Short(wall))
 		for _, why := range slices.Sorted(maps.Keys(reasons)) {
 			fmt.Fprintf(t.out, "  %d skipped: %s\n", reasons[why], why)
+		}
+		if notes+skippedSteps > 0 {
+			fmt.Fprintf(t.out, "  notes: %d, skipped steps: %d\n", notes, skippedSteps)
 		}
 	}
 	switch {

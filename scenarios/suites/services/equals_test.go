@@ -104,7 +104,8 @@ var _ = DescribeTable("Updating a Service gives what creating it gives", SpecPri
 					Expect(k.Connection("ext", "lb/default/web")).To(tank.BeAnswered())
 				}
 				Expect(cmp.Diff(created, desiredState(k.Apply(manifest(to))))).To(BeEmpty(), "-created +updated")
-				k.Do("mark").Apply(manifest(to)).Settle().Do("expect-writes * switch=0 host=0 api=0")
+				k.Do("mark").NoOp(func() { k.Apply(manifest(to)) })
+				k.Settle().Do("expect-writes * switch=0 host=0 api=0")
 				k.Delete(manifest(to)).Settle()
 			}
 		}

@@ -116,7 +116,8 @@ function verdict(run) {
   const short = page.table ? shortfall(page.table) : "";
   // The steps of a report with a table are its cells.
   const failures = run.result === "fail" && !(run.table && short) && `${failed || "something"} failed`;
-  place.textContent = [failures, short].filter(Boolean).join(", ") || "everything holds";
+  const notes = run.notes?.length && `${run.notes.length} ${run.notes.length === 1 ? "note" : "notes"}`;
+  place.textContent = [failures, short, notes].filter(Boolean).join(", ") || "everything holds";
   place.title = `seed ${run.seed}, hash ${run.logHash}: the same wherever it runs`;
 }
 
@@ -183,6 +184,7 @@ function annotate() {
     ...run.errors.map((e) => ({ ...e, error: true })),
     ...run.steps.filter((s) => s.result === "fail" && !run.errors.some((e) => (e.at ?? e.line) === s.line)).map((s) => ({ line: s.line, text: reasonOf(s), more: s.text, step: s.index })),
     ...run.invariants.map((i) => ({ line: i.after, text: `${i.title}${i.node ? ` (${i.node})` : ""}`, more: i.detail })),
+    ...(run.notes ?? []).map((n) => ({ line: n.line, text: `Note: ${n.text}.`, more: n.step })),
   ];
   problems(list, lines);
 }

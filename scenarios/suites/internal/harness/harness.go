@@ -6,6 +6,7 @@ package harness
 import (
 	"os"
 	"runtime/debug"
+	"slices"
 	"testing"
 
 	"github.com/onsi/ginkgo/v2"
@@ -13,6 +14,7 @@ import (
 
 	"towtank/internal/agent/defaults"
 	"towtank/internal/lib/mutant"
+	"towtank/internal/scenarios/backend"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/spec"
@@ -31,9 +33,8 @@ func Run(t *testing.T, name string) {
 	if os.Getenv("GOGC") == "" { // less garbage collection saves a third of the run time
 		defer debug.SetGCPercent(debug.SetGCPercent(400))
 	}
-	if testing.Short() {
-		ginkgo.BeforeEach(skipReleasedDefaults)
-	}
+	backend.Defaults = defaults.Latest
+	ginkgo.BeforeEach(skipVariants)
 	suite.Run(t, name)
 }
 
@@ -47,11 +48,19 @@ func Start(options ...tank.Option) *tank.Tank {
 	return suite.Start(options...)
 }
 
-// skipReleasedDefaults skips the current spec if it is the second variant, which uses the default settings of the first
-// releases.
-func skipReleasedDefaults() {
-	if suite.HasReleasedDefaults() {
-		ginkgo.Skip("specs with the released defaults run only without -short")
+// variantsVariable is the environment variable that adds the specs on other kinds of clusters to a run.
+const variantsVariable = "TOWTANK_VARIANTS"
+
+// otherCluster labels the replays on all kinds of clusters but the first.
+const otherCluster = "other-cluster"
+
+// skipVariants skips the current spec if it repeats another spec with the default settings of the first releases, or on
+// another kind of cluster. A run that selects specs by their labels, or that has a planted bug, skips none.
+func skipVariants() {
+	isVariant := suite.HasReleasedDefaults() || slices.Contains(ginkgo.CurrentSpecReport().Labels(), otherCluster)
+	wantsAll := os.Getenv(variantsVariable) != "" || os.Getenv(mutant.Variable) != "" || ginkgo.GinkgoLabelFilter() != ""
+	if isVariant && !wantsAll {
+		ginkgo.Skip("this variant runs with make test-variants, or with " + variantsVariable + "=1")
 	}
 }
 

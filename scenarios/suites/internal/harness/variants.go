@@ -5,7 +5,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"testing"
 
 	"github.com/onsi/ginkgo/v2"
 
@@ -68,7 +67,7 @@ func (v Variant) String() string {
 	return strings.Join(words, ", ")
 }
 
-// Replays adds a spec for each Variant, which calls body. Real backends and go test -short run only the first.
+// Replays adds a spec for each Variant, which calls body. Real backends and plain go test run only the first.
 func Replays(title string, body func(Variant)) bool {
 	replay := ginkgo.Label("replay")
 	ginkgo.It("Replay: "+title, ginkgo.Offset(1), Core, replay, ginkgo.SpecPriority(1), func() { body(variants[0]) })
@@ -76,16 +75,11 @@ func Replays(title string, body func(Variant)) bool {
 		return true
 	}
 	for _, v := range variants[1:] {
-		labels := replay
+		labels := ginkgo.Label("replay", otherCluster)
 		if v.Has(released) {
-			labels = ginkgo.Label("replay", suite.ReleasedDefaults)
+			labels = append(labels, suite.ReleasedDefaults)
 		}
-		ginkgo.It(fmt.Sprintf("Replay with %s: %s", v, title), ginkgo.Offset(1), labels, func() {
-			if testing.Short() {
-				ginkgo.Skip("replays run on other kinds of clusters only without -short")
-			}
-			body(v)
-		})
+		ginkgo.It(fmt.Sprintf("Replay with %s: %s", v, title), ginkgo.Offset(1), labels, func() { body(v) })
 	}
 	return true
 }

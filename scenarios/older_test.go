@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"towtank/internal/agent/defaults"
 	"towtank/internal/lib/slow"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/spec"
@@ -15,11 +14,9 @@ import (
 // isSampled selects one file in sixteen. It looks only at the name, so a new file does not change the others' choice.
 func isSampled(name string) bool { return crc32.ChecksumIEEE([]byte(name))%16 == 0 }
 
-// TestFilesWithRecommendedSettings runs a sample of the scenario files with the latest recommended settings, or all of
-// them with -all-options. A file's own options take precedence, so a file that depends on an older behaviour names it:
-//
-//	option failback=true # the address must return to n2
-func TestFilesWithRecommendedSettings(t *testing.T) {
+// TestFilesWithOlderDefaults runs a sample of the scenario files as they are written, or all of them with -all-options.
+// Most files then have the default settings of the first releases.
+func TestFilesWithOlderDefaults(t *testing.T) {
 	slow.Test(t)
 	for _, name := range scenarioFiles(t) {
 		if !*allOptions && (!isSampled(name) || slices.Contains(slowFiles, name)) {
@@ -27,11 +24,7 @@ func TestFilesWithRecommendedSettings(t *testing.T) {
 		}
 		t.Run(strings.TrimSuffix(name, ".scenario"), func(t *testing.T) {
 			t.Parallel()
-			runVariant(t, withOption(spec.File(t, name), lang.Setting{Key: "defaults", Value: defaults.Latest}))
-			if t.Failed() {
-				t.Logf("This run had defaults=%s. If the file depends on an older behaviour, "+
-					"add an option line with that setting and the reason.", defaults.Latest)
-			}
+			runVariant(t, spec.File(t, name))
 		})
 	}
 }
@@ -39,7 +32,7 @@ func TestFilesWithRecommendedSettings(t *testing.T) {
 func TestWithOptionReplacesOnlyItsKey(t *testing.T) {
 	const text = "option defaults=0.5 failback=true\nnodes n1\n"
 	f := mustParse(t, text)
-	o := withOption(f, lang.Setting{Key: "defaults", Value: "0.6"}).Options("sim")
+	o := f.WithOption(lang.Setting{Key: "defaults", Value: "0.6"}).Options("sim")
 	if o.Defaults != "0.6" || o.AgentGrace == 0 || o.NoFailback {
 		t.Errorf("found the options %+v, want those of 0.6 with failback", o)
 	}

@@ -1,0 +1,289 @@
+// Package subject decides whether the steps of a passing run have proved anything.
+//
+// A step has no subject if it could not have failed or had nothing to act on: an expectation compared no packet, an
+// action changed nothing, or a fault met nothing. The step reports that as a Finding with a typed Reason. The Ledger
+// collects the findings of each line, and judges them at the end of the run by the table in this file.
+//
+// History and Conditions record what steps need to know in order to report: which objects have existed, and which
+// faults are in place.
+package subject
+
+import "fmt"
+
+// StrictDefaults is the first value of the option defaults with which a step without a subject fails the run.
+const StrictDefaults = "0.8"
+
+// Reason says why a step had no subject. Its values appear in JSON results.
+type Reason string
+
+// The reasons why an expectation has no subject.
+const (
+	StreamNeverArrived   Reason = "stream-never-arrived"
+	SameByLuck           Reason = "same-by-luck"
+	EndpointByLuck       Reason = "endpoint-by-luck"
+	OneConnection        Reason = "one-connection"
+	NotSent              Reason = "not-sent"
+	StreamTooShort       Reason = "stream-too-short"
+	NotSentSinceChange   Reason = "not-sent-since-change"
+	NoArrivalSinceChange Reason = "no-arrival-since-change"
+	NeverExisted         Reason = "never-existed"
+	ImpossibleValue      Reason = "impossible-value"
+	NotComparable        Reason = "not-comparable"
+	UnknownAddress       Reason = "unknown-address"
+	NothingArrived       Reason = "nothing-arrived"
+	Unsettled            Reason = "unsettled"
+	RolloutStuck         Reason = "rollout-stuck"
+	RestartStuck         Reason = "restart-stuck"
+	OtherError           Reason = "other-error"
+	NodeIsOff            Reason = "node-is-off"
+	TextNeverSeen        Reason = "text-never-seen"
+	StreamUnchecked      Reason = "stream-unchecked"
+	NothingChecked       Reason = "nothing-checked"
+	NegatedInVain        Reason = "negated-in-vain"
+	TinyDuration         Reason = "tiny-duration"
+)
+
+// The reasons why an action or a fault has no subject.
+const (
+	WrongState     Reason = "wrong-state"
+	NeverRead      Reason = "never-read"
+	NeverApplied   Reason = "never-applied"
+	Unchanged      Reason = "unchanged"
+	SelectsNoPod   Reason = "selects-no-pod"
+	FaultNotMet    Reason = "fault-not-met"
+	FaultPartlyMet Reason = "fault-partly-met"
+	CutsNoLink     Reason = "cuts-no-link"
+	TableNotUsed   Reason = "table-not-used"
+	StandbyDown    Reason = "standby-down"
+	LossExcused    Reason = "loss-excused"
+)
+
+// severity says what a Reason does to a run. The values are ordered from mild to severe.
+type severity int
+
+const (
+	// notes only prints a note.
+	notes severity = iota
+	// failsIfStrict fails the run from StrictDefaults on, and prints a note before.
+	failsIfStrict
+	// failsAtOnce fails the step itself in every file, because its pass would contradict the manual.
+	failsAtOnce
+)
+
+// rule says how a Reason is judged.
+type rule struct {
+	severity severity
+	// failsMatcher is set if the reason fails a matcher of package tank, whatever the severity and the defaults.
+	failsMatcher bool
+	// remedy is a sentence without its full stop.
+	remedy string
+	// goRemedy replaces remedy in Go tests, if it is set.
+	goRemedy string
+}
+
+// rules is the one table that says which reasons fail a run. docs/reference/scenarios.md lists it.
+var rules = map[Reason]rule{
+	StreamNeverArrived: {
+		severity:     failsAtOnce,
+		failsMatcher: true,
+		remedy:       "To show that nothing gets through, expect arrived=0",
+		goRemedy:     "To show that nothing gets through, use NeverArrive",
+	},
+	SameByLuck: {
+		severity: failsAtOnce,
+		remedy:   "Only session affinity, or a single endpoint, keeps new connections at one endpoint",
+	},
+	EndpointByLuck: {
+		severity: failsIfStrict,
+		remedy:   "Expect what is true of every endpoint, or give the Service session affinity",
+	},
+	OneConnection: {
+		severity: failsIfStrict,
+		remedy:   "Add an option such as count=10",
+	},
+	NotSent: {
+		severity:     failsIfStrict,
+		failsMatcher: true,
+		remedy:       "If a Pod is still starting, add settle before this line",
+		goRemedy:     "If a Pod is still starting, call Settle first",
+	},
+	StreamTooShort: {
+		severity:     notes,
+		failsMatcher: true,
+		remedy:       "Add advance before this line",
+		goRemedy:     "Call Settle or Advance first",
+	},
+	NotSentSinceChange: {
+		severity: failsIfStrict,
+		remedy:   "Many changes settle in no time, so add advance before this line",
+		goRemedy: "Call Advance first",
+	},
+	NoArrivalSinceChange: {
+		severity: failsIfStrict,
+		remedy:   "Let the stream run until it has recovered, or stop it before that change",
+	},
+	NeverExisted: {
+		severity:     failsIfStrict,
+		failsMatcher: true,
+		remedy:       "Check the spelling and the namespace",
+	},
+	ImpossibleValue: {
+		severity: failsIfStrict,
+		remedy:   "Correct the value",
+	},
+	NotComparable: {
+		severity:     notes,
+		failsMatcher: true,
+		remedy:       "Compare with an address or a port that exists now",
+	},
+	UnknownAddress: {
+		severity:     notes,
+		failsMatcher: true,
+		remedy:       "Check the address, or name the Pod or Service instead",
+		goRemedy:     `If that is intended, use Experience("drop")`,
+	},
+	NothingArrived: {
+		severity: notes,
+		remedy:   "Also expect an arrival, with ok or lost=0",
+	},
+	Unsettled: {
+		severity: notes,
+		remedy:   "Add settle before this line",
+	},
+	RolloutStuck: {
+		severity: notes,
+		remedy:   "Only the old Pods have replied, so find out why that Pod does not start",
+	},
+	RestartStuck: {
+		severity:     notes,
+		failsMatcher: true,
+		remedy:       "Only the old Pods have replied, so find out why that Pod does not start",
+	},
+	OtherError: {
+		severity: notes,
+		remedy:   "Name the error that you mean, with expect error=TEXT",
+	},
+	NodeIsOff: {
+		severity: notes,
+		remedy:   "Move the line to where the node runs",
+	},
+	TextNeverSeen: {
+		severity: notes,
+		remedy:   "Compare the text with the output of dump",
+	},
+	StreamUnchecked: {
+		severity: notes,
+		remedy:   "End the stream with stream-stop and an expectation",
+		goRemedy: "Check the stream with a matcher, such as LoseNothing",
+	},
+	NothingChecked: {
+		severity: notes,
+		remedy:   "Check the prefixes of the lines, and the option datapath",
+	},
+	NegatedInVain: {
+		severity: failsIfStrict,
+		remedy:   "Assert what should happen instead",
+	},
+	TinyDuration: {
+		severity: failsIfStrict,
+		remedy:   "Use a longer duration",
+		goRemedy: "A time.Duration counts nanoseconds, so write 30*time.Second, and not 30",
+	},
+	WrongState: {
+		severity: failsIfStrict,
+		remedy:   "Correct the line, or remove it",
+	},
+	NeverRead: {
+		severity: failsIfStrict,
+		remedy:   "An agent reads its settings when it starts, so add agent N restart",
+	},
+	NeverApplied: {
+		severity: failsIfStrict,
+		remedy:   "Apply the file, or remove it",
+	},
+	Unchanged: {
+		severity: notes,
+		remedy:   "Check the names and values",
+	},
+	SelectsNoPod: {
+		severity: notes,
+		remedy:   "Compare the selector and the namespace with those of the Pods",
+	},
+	FaultNotMet: {
+		severity: notes,
+		remedy:   "While the fault lasts, make a change or send traffic that it affects, and let time pass",
+	},
+	FaultPartlyMet: {
+		severity: notes,
+		remedy:   "Lower the count, or end the fault with fail N clear",
+	},
+	CutsNoLink: {
+		severity: notes,
+		remedy:   "To cut off a host behind a router, name its network instead",
+	},
+	TableNotUsed: {
+		severity: notes,
+		remedy:   "Add option datapath=kernel",
+	},
+	StandbyDown: {
+		severity: notes,
+		remedy:   "Write owner/IP for the holder, or state the holder first with expect-owner",
+		goRemedy: "Use Tank.Holder to find the holder",
+	},
+	LossExcused: {
+		severity: notes,
+		remedy:   "Add a probe that states what should happen to this connection",
+	},
+}
+
+// Reasons returns what each reason does to a run: "fails", "fails from 0.8" or "note".
+func Reasons() map[Reason]string {
+	effects := map[severity]string{failsAtOnce: "fails", failsIfStrict: "fails from " + StrictDefaults, notes: "note"}
+	all := map[Reason]string{}
+	//determinism:ignore it fills a map
+	for reason, r := range rules {
+		all[reason] = effects[r.severity]
+	}
+	return all
+}
+
+// Finding is a Reason with the details of one step. The zero value means that the step had a subject.
+type Finding struct {
+	Reason Reason
+	// Text names the mistake. It has no final full stop.
+	Text string
+}
+
+// Textf returns the Finding that has the reason r and the formatted text.
+func (r Reason) Textf(format string, args ...any) Finding {
+	return Finding{Reason: r, Text: fmt.Sprintf(format, args...)}
+}
+
+// Found reports whether the step had no subject.
+func (f Finding) Found() bool { return f.Reason != "" }
+
+func (f Finding) severity() severity { return rules[f.Reason].severity }
+
+// A Check is called at the end of a run, when it is known whether its step had a subject. A nil Check stands for a
+// step that had one.
+type Check func() Finding
+
+// Check returns a Check that reports f.
+func (f Finding) Check() Check { return func() Finding { return f } }
+
+// Unless returns a Check that reports f, unless hadSubject returns true by then.
+func (f Finding) Unless(hadSubject func() bool) Check {
+	return func() Finding {
+		if hadSubject() {
+			return Finding{}
+		}
+		return f
+	}
+}
+
+func (c Check) run() Finding {
+	if c == nil {
+		return Finding{}
+	}
+	return c()
+}
