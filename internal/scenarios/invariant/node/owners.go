@@ -25,7 +25,7 @@ type Owners struct{ invariant.Cluster }
 // no such Pod.
 func (c Owners) Orphaned(u, pod string) string {
 	kind, rest := unit.Split(u)
-	if kind.Permanent || kind == unit.EgressLocal.Kind {
+	if kind.Permanent || kind == unit.EgressLocal.Kind || kind == unit.Answers.Kind {
 		return ""
 	}
 	switch kind {
@@ -34,7 +34,7 @@ func (c Owners) Orphaned(u, pod string) string {
 			return "sandbox " + rest + " is known no more"
 		}
 		return c.missingObject(kube.KindPod, pod)
-	case unit.PodEgress.Kind:
+	case unit.PodEgress.Kind, unit.PodPolicy.Kind, unit.PodDomains.Kind:
 		return c.missingObject(kube.KindPod, rest)
 	case unit.Node.Kind:
 		return c.missingObject(kube.KindNode, rest)
@@ -63,7 +63,19 @@ func (c Owners) Orphaned(u, pod string) string {
 				return ""
 			}
 		}
-		return "no Egress has " + rest
+		for _, o := range invariant.List(c, kube.KindService) {
+			if fromPool, _ := reference.BalancerOf(o.(*corev1.Service)); fromPool == ip {
+				return ""
+			}
+		}
+		return "no Egress has " + rest + ", and no Service has it from a pool"
+	case unit.PolicyTables.Kind, unit.PolicyRule.Kind, unit.PolicyAddress.Kind, unit.PolicyPorts.Kind,
+		unit.PolicyDomain.Kind, unit.PeerPod.Kind:
+		// Policies share most of these units.
+		if len(invariant.List(c, kube.KindNetworkPolicy))+len(invariant.List(c, kube.KindClusterNetworkPolicy)) == 0 {
+			return "no network policy exists"
+		}
+		return ""
 	}
 	return "unit " + u + " is of no known kind"
 }
