@@ -25,6 +25,9 @@ const (
 	minProbation = 55 * time.Second
 	// minOffline is how long a holder must keep its addresses without the API server.
 	minOffline = 40 * time.Second
+	// nodesPerProbe is the number of nodes in a pool for which the pause between a standby's probes of its router grows
+	// by a second.
+	nodesPerProbe = 10
 )
 
 // Way is the card, the VLAN and the router by which the traffic of a pool address leaves a node. An unspecified Router
@@ -41,11 +44,36 @@ type lacks struct {
 	lostWays  []Way
 	// routedWays has the ways for which the node has had a default route.
 	routedWays []Way
-	// regainedAt has the time at which each way last left lostWays.
-	regainedAt map[Way]time.Duration
-	// offlineChangedAt is the time of the last change of isOffline.
-	offlineChangedAt time.Duration
-	probationEndsAt  time.Duration
+	// wayOutages has the losses of each way, and apiOutages those of the API server.
+	wayOutages      map[Way]outages
+	apiOutages      outages
+	probationEndsAt time.Duration
+	// life is the node's sim.Node.Life, and startedAt is the latest time at which that agent may have started to run.
+	life      int
+	startedAt time.Duration
+}
+
+// outages records when a node has lost one dependency.
+type outages struct {
+	// lostAt is the start of the latest loss.
+	lostAt time.Duration
+	// regainedAt is the end of the latest loss that an agent must have noticed, or 0 if there was none.
+	regainedAt time.Duration
+}
+
+// update records that the dependency was lost or regained at the time now. noticeTime is how long a loss must last for
+// an agent to notice it.
+func (o *outages) update(isLost bool, now, noticeTime time.Duration) {
+	if isLost {
+		o.lostAt = now
+	} else if now-o.lostAt > noticeTime {
+		o.regainedAt = now
+	}
+}
+
+// noticeTime returns the longest time that a standby needs to notice the loss of its router.
+func (c *Cluster) noticeTime() time.Duration {
+	return time.Duration(1+len(c.World.Nodes())/nodesPerProbe)*time.Second + routerprobe.Timeout
 }
 
 // recordLacks records, for each node, whether it has lost or regained the API server, a link or a router since the last
@@ -72,22 +100,28 @@ func (c *Cluster) recordLacks() {
 		}
 		if isOffline != record.isOffline {
 			record.isOffline = isOffline
-			record.offlineChangedAt = now
+			record.apiOutages.update(isOffline, now, 0) // a watch fails at once
+		}
+		if record.life != n.Life() || !n.AgentRuns() {
+			record.life = n.Life()
+			record.startedAt = now
 		}
 		if !slices.Equal(lost, record.lostWays) {
-			record.setLostWays(lost, now)
+			record.setLostWays(lost, now, c.noticeTime())
 			c.faults.changedAt = now
 		}
 	}
 }
 
-func (l *lacks) setLostWays(lost []Way, now time.Duration) {
-	if l.regainedAt == nil {
-		l.regainedAt = map[Way]time.Duration{}
+func (l *lacks) setLostWays(lost []Way, now, noticeTime time.Duration) {
+	if l.wayOutages == nil {
+		l.wayOutages = map[Way]outages{}
 	}
-	for _, way := range l.lostWays {
-		if !slices.Contains(lost, way) {
-			l.regainedAt[way] = now
+	for _, way := range slices.Concat(l.lostWays, lost) {
+		if isLost := slices.Contains(lost, way); isLost != slices.Contains(l.lostWays, way) {
+			record := l.wayOutages[way]
+			record.update(isLost, now, noticeTime)
+			l.wayOutages[way] = record
 		}
 	}
 	l.lostWays = lost
@@ -160,21 +194,41 @@ func (c *Cluster) WayOf(n *sim.Node, ip netip.Addr, pool *v1beta1.ExternalIPPool
 func (c *Cluster) LacksAnyWay(n *sim.Node) bool { return len(c.faultsOf(n).lacks.lostWays) > 0 }
 
 // MayGiveWay reports whether node n may lose its addresses because it has lost the API server, a link or a router. That
-// requires another node that does not have the same fault, and has not had it within minProbation.
+// requires another node that does not have the same fault, and need not be on probation for it.
 func (c *Cluster) MayGiveWay(n *sim.Node) bool {
 	now := c.World.Now()
 	own := &c.faultsOf(n).lacks
-	isLongOffline := own.isOffline && now-own.offlineChangedAt >= minOffline
+	isLongOffline := own.isOffline && now-own.apiOutages.lostAt >= minOffline
 	if !isLongOffline && len(own.lostWays) == 0 {
 		return false
 	}
-	isSettled := func(changedAt time.Duration) bool { return changedAt == 0 || now-changedAt >= minProbation }
 	return slices.ContainsFunc(c.World.Nodes(), func(o *sim.Node) bool {
 		other := &c.faultsOf(o).lacks
-		hasAPI := isLongOffline && !other.isOffline && isSettled(other.offlineChangedAt)
+		hasAPI := isLongOffline && !other.isOffline && !c.isOnProbation(other, other.apiOutages, own.apiOutages)
 		hasWay := slices.ContainsFunc(own.lostWays, func(way Way) bool {
-			return !slices.Contains(other.lostWays, way) && isSettled(other.regainedAt[way])
+			ofStandby, ofHolder := other.wayOutages[way], own.wayOutages[way]
+			// A holder announces a lost way during its own probation too, so a new agent of the standby hears of it.
+			wasShared := c.isRecent(ofStandby) && c.isRecent(ofHolder)
+			return !slices.Contains(other.lostWays, way) && !wasShared && !c.isOnProbation(other, ofStandby, ofHolder)
 		})
 		return o.Up() && (hasAPI || hasWay)
 	})
+}
+
+// isOnProbation reports whether the agent of a standby must still wait before it replaces a holder that has lost a
+// dependency. ofStandby and ofHolder are the two nodes' losses of that dependency.
+//
+// The standby must have regained the dependency within minProbation. An agent that has started too late to notice the
+// loss knows of it only if the holder announced the same fault at that time.
+func (c *Cluster) isOnProbation(standby *lacks, ofStandby, ofHolder outages) bool {
+	if !c.isRecent(ofStandby) {
+		return false
+	}
+	hasNoticed := standby.startedAt+c.noticeTime() < ofStandby.regainedAt
+	return hasNoticed || ofHolder.lostAt+c.noticeTime() < standby.startedAt
+}
+
+// isRecent reports whether a noticeable loss has ended within minProbation.
+func (c *Cluster) isRecent(o outages) bool {
+	return o.regainedAt != 0 && c.World.Now()-o.regainedAt < minProbation
 }
