@@ -4,6 +4,7 @@ import (
 	"net/netip"
 
 	"towtank/datapath/openflow"
+	"towtank/internal/lib/private"
 	"towtank/sim/host"
 	"towtank/sim/ovs"
 )
@@ -19,6 +20,9 @@ type Branch struct {
 	Endpoint netip.AddrPort
 
 	buckets [maxChoices]int // the index of the chosen bucket in each group on the path
+
+	//lint:ignore U1000 private.Of uses it
+	branchPart
 }
 
 // maxChoices is the maximum number of OpenFlow groups on one connection's path in which World.Branches tries every
@@ -40,7 +44,9 @@ func (w *World) Branches(f Flow) (out []Branch, err error) {
 	// An endpoint may have several buckets, so a branch is identified by the actions of its buckets.
 	actions := ""
 	taken := map[string]bool{}
+	chose := false
 	w.pickBuckets(func(_ uint32, n int, _ uint32) int {
+		chose = true
 		if n == 1 || depth == maxChoices {
 			return 0
 		}
@@ -60,6 +66,7 @@ func (w *World) Branches(f Flow) (out []Branch, err error) {
 		var dialErr error
 		actions = ""
 		depth = 0
+		chose = false
 		f.SPort = w.nextPeekPort()
 		tick := w.lastBranchEvent != w.Events()+1
 		w.lastBranchEvent = w.Events() + 1
@@ -76,6 +83,7 @@ func (w *World) Branches(f Flow) (out []Branch, err error) {
 		}
 		if !taken[actions] {
 			b := Branch{Result: c.last, At: c.at, Endpoint: c.endpoint}
+			private.Of(&b).Chosen = chose
 			for i, chosen := range choices[:depth] {
 				b.buckets[i] = chosen.bucket
 			}

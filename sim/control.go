@@ -180,6 +180,7 @@ func (w *World) NodeDown(n *Node, silent bool) {
 	n.up = false
 	n.ovsUp = false
 	n.powerOff()
+	delete(w.lostLinksByNode, n.name) // its links are up when it boots
 	if err := errors.Join(w.fabric.SetDown(n.name, true), n.powerManagement(), n.powerCard()); err != nil {
 		w.reportProblem(err.Error())
 	}
@@ -208,6 +209,7 @@ func (w *World) NodeUp(n *Node, ips []netip.Addr) error {
 		n.downTimer.Stop()
 	}
 	n.ns.Reboot()
+	n.otherV4, n.otherV6 = netip.Addr{}, netip.Addr{}
 	w.noteLostSockets(n)
 	n.applyEncryptionSetting(true)
 	if n.world.opts.SecondNIC {

@@ -61,13 +61,15 @@ func (w *World) Exec(n *Node, command string) (string, error) {
 		if !n.ovsUp {
 			return "", errOVSDown
 		}
+		defer n.recordTypedFlows(n.sw.Flows())
 		return cli.Bridge{Name: Bridge, Switch: nodeSwitch{n.sw, n}}.Exec(command)
 	case !slices.Contains(hostTools, word):
 		known := slices.Concat(hostTools, cli.Tools)
 		return "", fmt.Errorf("%s: command not modelled%s (known: %s)", word, spelling.Hint(word, known),
 			strings.Join(known, ", "))
 	}
-	return n.ns.Exec(command)
+	defer n.checkLinks()
+	return private.Of(n.ns).ExecTyped(command)
 }
 
 // hostTools are the commands that World.Exec accepts, besides the OVS tools.
@@ -92,7 +94,7 @@ func (w *World) ExecPod(key, command string) (string, error) {
 		return "", fmt.Errorf("pod %s does not run", key)
 	}
 	w.tampered = append(w.tampered, key)
-	return s.Net.Exec(command)
+	return private.Of(s.Net).ExecTyped(command)
 }
 
 // DumpText returns a node's state in the syntax of ovs-ofctl, ip and similar tools. section is "switch", "host", or

@@ -4,7 +4,9 @@ import (
 	"net/netip"
 
 	"towtank/datapath/openflow"
+	"towtank/internal/lib/private"
 	"towtank/internal/sim/journey"
+	"towtank/sim/host"
 	"towtank/sim/packet"
 )
 
@@ -52,6 +54,64 @@ func (n *Node) lostInSwitch(p *packet.Packet, why packet.Event) {
 	}
 }
 
+// recordDropsOf makes the namespace ns report where it drops the packets of probes. ns is the named node's own
+// namespace, or that of one of its Pods.
+func (t *traffic) recordDropsOf(ns *host.Netns, node string, inPod bool) {
+	locate := func(d journey.Drop) journey.Drop {
+		d.Node = node
+		d.InPod = inPod
+		return d
+	}
+	private.Of(ns).OnDrop = func(p *packet.Packet, d journey.Drop) {
+		// Unlike flightOf, accept a reply that has no route, and so has no Ethernet header yet.
+		if f := t.cur; f != nil && p.Trace == f.id && p.EthType != packet.EthARP {
+			f.setDrop(p, locate(d))
+		}
+	}
+	private.Of(ns).OnDiversion = func(p *packet.Packet, d journey.Drop) {
+		if f := t.flightOf(p); f != nil {
+			f.journey.Diversion = locate(d)
+		}
+	}
+}
+
+// lostAtFlow records that the node's switch has output the packet p to no port, after p has matched the flow last.
+func (n *Node) lostAtFlow(p *packet.Packet, last *openflow.Flow) {
+	isTyped := len(n.typedFlows) > 0 && n.typedFlows[last.String()]
+	drop := journey.Drop{Stage: journey.AtFlow, Table: last.Table(), Node: n.name, Typed: isTyped}
+	n.world.traffic.flightOf(p).setDrop(p, drop)
+}
+
+// recordTypedFlows records the flows that a command has added to the node's switch, which had the flows before.
+func (n *Node) recordTypedFlows(before []*openflow.Flow) {
+	isOld := map[string]bool{}
+	for _, f := range before {
+		isOld[f.String()] = true
+	}
+	typed := map[string]bool{}
+	for _, f := range n.sw.Flows() {
+		if text := f.String(); !isOld[text] || n.typedFlows[text] {
+			typed[text] = true
+		}
+	}
+	n.typedFlows = typed
+}
+
+// setDrop records where the packet p was dropped. The zero Drop records that p has moved on. A refusal leaves the
+// record of the refused packet, unless a typed object drops the refusal. f may be nil.
+func (f *flight) setDrop(p *packet.Packet, d journey.Drop) {
+	if f == nil {
+		return
+	}
+	inner := p.Unsealed()
+	for inner.Inner != nil && !inner.IsICMPError() {
+		inner = inner.Inner
+	}
+	if !isRefusal(inner) || d.Typed {
+		f.journey.Drop = d
+	}
+}
+
 // charged records that the node's switch has charged packet p to meter m, if m limits a bandwidth and p is the request
 // of the probe that is being sent.
 func (n *Node) charged(p *packet.Packet, m openflow.Meter) {
@@ -75,6 +135,7 @@ func (t *traffic) recordHop(from, to string, p *packet.Packet, dropReason packet
 	}
 	f.journey.Hops = append(f.journey.Hops, hop)
 	f.journey.End = dropReason
+	f.setDrop(p, journey.Drop{})
 }
 
 // noteDestination records a destination NAT on the named node in f.journey, if packet p has a new destination. It

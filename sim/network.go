@@ -351,7 +351,11 @@ func (p *partition) groupOf(name string) int {
 
 // reachable reports whether no network partition separates the switch ports a and b. The port of a machine's first card
 // has the machine's name. Either name may be that of the API server. It does not check that the machines are on.
+// A node whose link is down reaches nothing by that link.
 func (w *World) reachable(a, b string) bool {
+	if len(w.lostLinksByNode) > 0 && (w.lacksLink(a, b) || w.lacksLink(b, a)) {
+		return false
+	}
 	if w.partition == nil {
 		return true
 	}

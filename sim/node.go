@@ -40,7 +40,10 @@ type Node struct {
 	name  string
 	index int // from 1
 
-	v4, v6     netip.Addr
+	// v4 and v6 are the addresses with which the node boots. If otherV4 or otherV6 is valid, it replaces that address
+	// as the transport address; see chooseTransport.
+	v4, v6, otherV4, otherV6 netip.Addr
+
 	podCIDRs   []netip.Prefix
 	mac        packet.MAC     // of the uplink
 	nodeConfig *learnedConfig // read by the latest agent; nil before the first
@@ -75,6 +78,7 @@ type Node struct {
 	removed        bool                // the machine was removed
 	foreignVersion int                 // see HandVersion
 	commands       int                 // see Commands
+	typedFlows     map[string]bool     // the texts of the flows that such commands have added
 	// unitByCookie caches unit names for Owner, which rebuilds it on a miss.
 	unitByCookie map[uint64]string
 	// pendingTimeouts counts the effects whose reply a fault has dropped, and that have not timed out yet.
@@ -112,16 +116,18 @@ func (n *Node) Up() bool { return n.up }
 // invalid if the node has no such address.
 func (n *Node) transport(v6 bool) netip.Addr {
 	if v6 {
-		return n.v6
+		return cmp.Or(n.otherV6, n.v6)
 	}
-	return n.v4
+	return cmp.Or(n.otherV4, n.v4)
 }
 
 func (n *Node) setTransport(ip netip.Addr) {
 	if ip.Is6() {
 		n.v6 = ip
+		n.otherV6 = netip.Addr{}
 	} else {
 		n.v4 = ip
+		n.otherV4 = netip.Addr{}
 	}
 }
 
@@ -257,6 +263,7 @@ func (n *Node) build() {
 		Seen: w.captureHook(n.name), KernelSwitch: w.usesKernelDatapath(), SwitchConnections: n.switchConnections,
 		Netns: func(name string) (*host.Netns, bool) { ns := w.namespaces[name]; return ns, ns != nil },
 	})
+	w.traffic.recordDropsOf(n.ns, n.name, false)
 	w.attach(n.name, n.ns, n.mac, 0, n.addresses())
 	if w.opts.SecondNIC {
 		n.plugSpare()

@@ -49,6 +49,7 @@ func (n *Node) readNodeConfig() error {
 	if err := nodeconfig.UseTransportInterface(&l.Config, node, n.listAddresses); err != nil {
 		return err
 	}
+	n.chooseTransport(l.TransportInterface != "", node)
 	n.nodeConfig = l
 	n.podCIDRs = l.PodCIDRs
 	n.ipam.SetNetworks(l.PodCIDRs)

@@ -12,6 +12,7 @@ type (
 	nodePart   = private.Part[privateNode]
 	streamPart = private.Part[privateStream]
 	toldPart   = private.Part[privateTold]
+	branchPart = private.Part[privateBranch]
 )
 
 // privateWorld has the methods of a World that are not for users.
@@ -32,4 +33,11 @@ type privateStream struct {
 type privateTold struct {
 	// PeerLists says which Namespaces Told.Peers covers. Told.Peers is a new map whenever PeerLists changes.
 	PeerLists *belief.PeerLists
+}
+
+// privateBranch has the fields of a Branch that are not for users.
+type privateBranch struct {
+	// Chosen is set if a switch has chosen a bucket for the connection, even if there was only one. It is not set if
+	// session affinity has decided instead.
+	Chosen bool
 }

@@ -33,6 +33,9 @@ func (w *World) EndFaults() error {
 				return fmt.Errorf("node %s: %w", n.name, err)
 			}
 		}
+		if err := n.restoreLinks(); err != nil {
+			return fmt.Errorf("node %s: %w", n.name, err)
+		}
 		if err := w.OVSOp(n, "start"); err != nil {
 			return err
 		}

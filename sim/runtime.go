@@ -91,6 +91,7 @@ func (c containerRuntime) Make(s *sandbox, ports []kube.PodPort) {
 			c.w.traffic.onDelivery(p)
 		},
 	})
+	c.w.traffic.recordDropsOf(ns, s.Node, true)
 	s.Net = ns
 	s.Net.SetTracer(c.w.activeTracer(), s.Pod)
 	c.serve(s.Net, s.Pod, ports)

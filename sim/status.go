@@ -201,9 +201,10 @@ func (w *World) NetworkSettled() bool {
 }
 
 // Reachable reports whether no network partition separates the machines a and b. The name "api" stands for the API
-// server. It does not check that the machines are powered on.
+// server. A node whose uplink is down counts as partitioned. Reachable does not check that the machines are powered on.
 func (w *World) Reachable(a, b string) bool {
-	if w.partition == nil || len(w.separateNets) == 0 {
+	isIntact := w.partition == nil && len(w.lostLinksByNode) == 0
+	if isIntact || len(w.separateNets) == 0 {
 		return w.reachable(a, b)
 	}
 	return !slices.ContainsFunc(w.portsBetween(a, b), func(ports [2]string) bool {

@@ -179,6 +179,7 @@ func (t *traffic) onDelivery(p *packet.Packet) {
 	if f != nil && p.Trace == f.id {
 		f.noteError(p)
 		f.noteStray(p)
+		f.setDrop(p, journey.Drop{})
 		f.journey.End = nil
 	}
 	// The delivery of a tunnel packet is not the delivery of the packet inside it.
@@ -244,6 +245,7 @@ func (t *traffic) leftSwitch(node string, p *packet.Packet) {
 		f.switched = true
 		if p.IsIP() {
 			f.noteDestination(node, p)
+			f.setDrop(p, journey.Drop{})
 			f.journey.End = nil
 		}
 		if !f.delivered && !isRefusal(p) && p.Inner == nil && p.Dst != f.dialled && p.Src != f.dialled {

@@ -90,6 +90,9 @@ func (t *tunnels) send(port *ovs.PortState, p *packet.Packet, dst, src netip.Add
 	if !dst.IsValid() || dst.IsUnspecified() {
 		return // flooded to a port without a fixed end: it goes nowhere
 	}
+	if f := n.world.traffic.flightOf(p); f != nil && f.journey.FirstTunnel == "" {
+		f.journey.FirstTunnel = n.name
+	}
 	if t.unavailable() || (n.world.isManagement(dst) && !n.world.usesKernelDatapath()) {
 		n.world.trace(packet.TraceStep{Node: n.name, Where: "tunnel",
 			Text: "no bridge of Open vSwitch leads to " + dst.String(), Drop: true})

@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
+
 	hostobjects "towtank/datapath/host"
 	"towtank/internal/agent/nodeconfig"
 	"towtank/internal/lib/private"
@@ -108,7 +110,38 @@ func (n *Node) listAddresses(name string) (places []nodeconfig.Place, _ error) {
 			})
 		}
 	}
+	if n.effects == 0 {
+		// A real node has published its transport addresses before the first step of a scenario, whereas a simulated
+		// agent writes nothing until time passes. It must not prefer an address that a step has added meanwhile.
+		isOwn := func(at nodeconfig.Place) bool { return slices.Contains(n.addresses(), at.Subnet.Addr()) }
+		others := slices.DeleteFunc(slices.Clone(places), isOwn)
+		places = append(slices.DeleteFunc(places, func(at nodeconfig.Place) bool { return !isOwn(at) }), others...)
+	}
 	return places, nil
+}
+
+// chooseTransport updates the node's transport addresses when an agent starts. With the setting transportInterface, an
+// address that the Node object has published stays while the uplink has it. Otherwise the first global address with a
+// subnet applies, which need not be the one with which the node has booted. The agent's own choice does not count, so
+// that the invariants notice a wrong one.
+func (n *Node) chooseTransport(hasSetting bool, object *corev1.Node) {
+	places, _ := n.listAddresses(Uplink)
+	places = slices.DeleteFunc(places, func(at nodeconfig.Place) bool {
+		return at.IsAdded || at.IsUnfit || at.Subnet.IsSingleIP() || !at.Subnet.Addr().IsGlobalUnicast()
+	})
+	choose := func(v6 bool) netip.Addr {
+		current := n.transport(v6)
+		first := slices.IndexFunc(places, func(at nodeconfig.Place) bool { return at.Subnet.Addr().Is6() == v6 })
+		isPublished := underlay.FirstInternalIP(underlay.Addresses(object), v6) == current
+		switch {
+		case !hasSetting || !current.IsValid() || first < 0:
+			return netip.Addr{}
+		case isPublished && n.ns.HasAddress(current):
+			return current
+		}
+		return places[first].Subnet.Addr()
+	}
+	n.otherV4, n.otherV6 = choose(false), choose(true)
 }
 
 // routePods gives the external hosts and routers on the nodes' subnet a route to each Pod CIDR, if Options.NoSNAT is

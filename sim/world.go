@@ -211,6 +211,7 @@ type World struct {
 	lastBranchEvent uint64                   // the event before which Branches last ran the hosts' timers
 	peekPort        int                      // the last source port in a Peek, minus peekPortFirst
 	tampered        []string                 // see Tampered
+	lostLinksByNode map[string]lostLinks     // see checkLinks
 	unusedFaults    []string                 // see UnusedFaults; these have already been removed
 	// resolving is the tunnel neighbour that a node is resolving, or last tried to send to. See tunnelPeer.
 	resolving netip.Addr

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 
 	"towtank/datapath/host"
+	"towtank/internal/sim/journey"
 	"towtank/sim/packet"
 )
 
@@ -64,7 +65,7 @@ func (n *Netns) receive(link string, p *packet.Packet) {
 		return
 	}
 	if !l.isRunning() {
-		n.drop("link "+link, "link is down")
+		n.dropAtLink(p, l, "link is down")
 		return
 	}
 	if n.cfg.Seen != nil {
@@ -97,7 +98,7 @@ func (n *Netns) receive(link string, p *packet.Packet) {
 			if c.parent == l && c.vlan == p.VLAN&0xfff {
 				p.VLAN = 0
 				if !c.isRunning() {
-					n.drop("link "+c.name, "link is down")
+					n.dropAtLink(p, c, "link is down")
 					return
 				}
 				n.dispatchFrame(c, p)
@@ -204,6 +205,7 @@ func (n *Netns) routeInput(skb *skBuff) {
 	if skb.family == ipv4 && skb.in != n.lo && err == nil {
 		if why := n.badSourceReason(skb, r); why != "" {
 			n.drop("route", why)
+			n.reportDrop(p, journey.AtSourceCheck, n.hasTypedSourceCheck(skb))
 			return
 		}
 	}
@@ -211,16 +213,14 @@ func (n *Netns) routeInput(skb *skBuff) {
 		n.deliver(skb)
 		return
 	}
-	forwarding := skb.in.conf[ipv4]["forwarding"]
-	if skb.family == ipv6 {
-		forwarding = n.linkConfByScope["6/all"]["forwarding"]
-	}
-	if forwarding == 0 {
+	if forwarding := n.forwardingOn(skb.in, skb.family); forwarding.value == 0 {
 		n.drop("route", fmt.Sprintf("%s is not an address of %s, which does not forward", p.Dst, n.Name()))
+		n.reportDrop(p, journey.AtForwarding, n.typed.added[forwarding])
 		return
 	}
 	if err != nil {
 		n.drop("route", fmt.Sprintf("%s: %v (%s)", p.Dst, err, routeText(r)))
+		n.reportDrop(p, journey.AtRoute, n.isTypedRouting(r, p.Dst))
 		n.sendUnreachable(skb, err)
 		return
 	}
@@ -351,11 +351,11 @@ func (n *Netns) postrouting(skb *skBuff) {
 		return
 	}
 	if skb.out.kind == host.LinkDummy || skb.out.kind == host.LinkBridge {
-		n.drop("link "+skb.out.name, "a "+string(skb.out.kind)+" without a wire")
+		n.dropAtLink(skb.p, skb.out, "a "+string(skb.out.kind)+" without a wire")
 		return
 	}
 	if !skb.out.up {
-		n.drop("link "+skb.out.name, "link is down")
+		n.dropAtLink(skb.p, skb.out, "link is down")
 		return
 	}
 	if skb.out.wireGuard != nil {
@@ -447,6 +447,7 @@ func (n *Netns) send(skb *skBuff) error {
 	r, err := n.lookup(flow{dst: p.Dst, src: p.Src, mark: p.Mark, iif: "lo"})
 	if err != nil {
 		n.drop("route", fmt.Sprintf("%s: %v", p.Dst, err))
+		n.reportDrop(p, journey.AtRoute, n.isTypedRouting(r, p.Dst))
 		return fmt.Errorf("send to %s: %w", p.Dst, err)
 	}
 	if !p.Src.IsValid() {
@@ -509,6 +510,7 @@ func (n *Netns) reroute(skb *skBuff) bool {
 	r, err := n.lookup(flow{dst: skb.p.Dst, src: skb.p.Src, mark: skb.p.Mark, iif: "lo"})
 	if err != nil {
 		n.drop("route", fmt.Sprintf("%s after OUTPUT: %v", skb.p.Dst, err))
+		n.reportDrop(skb.p, journey.AtRoute, n.isTypedRouting(r, skb.p.Dst))
 		return false
 	}
 	n.setRoute(skb, r)

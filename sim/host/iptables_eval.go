@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"towtank/datapath/host"
+	"towtank/internal/sim/journey"
 	"towtank/sim/packet"
 )
 
@@ -36,6 +37,7 @@ func (n *Netns) runTable(t *nfTable, skb *skBuff, hook string) bool {
 	}
 	if ch.policy == "DROP" {
 		n.drop(t.name+" "+hook, "policy DROP")
+		n.reportDrop(skb.p, journey.AtRule, n.typed.added[policyFact{t.fam, t.name, ch.name, ch.policy}])
 		return false
 	}
 	return true
@@ -75,6 +77,7 @@ func (n *Netns) traceRule(t *nfTable, ch *chain, r *rule, hook string, drop bool
 // reportFiltered notifies the tracer and Queue.OnStop that rule r dropped or rejected the packet.
 func (n *Netns) reportFiltered(t *nfTable, ch *chain, r *rule, skb *skBuff, hook string) {
 	n.traceRule(t, ch, r, hook, true)
+	n.reportDrop(skb.p, journey.AtRule, n.isTypedRule(t, ch, r))
 	if n.q.OnStop != nil {
 		_, ours := host.FromSpec(t.name, ch.name, r.spec)
 		named := r.spec.Src.Prefix.IsValid() || r.spec.Dst.Prefix.IsValid()
@@ -130,6 +133,9 @@ func (n *Netns) runTarget(t *nfTable, ch *chain, r *rule, skb *skBuff, hook stri
 		n.traceRule(t, ch, r, hook, false)
 	case host.TargetNAT:
 		n.traceRule(t, ch, r, hook, false)
+		if tg.Kind == "DNAT" {
+			n.reportDiversion(t, ch, r, skb.p)
+		}
 		if !n.natTarget(skb, tg) {
 			return verdictDrop
 		}
@@ -140,6 +146,7 @@ func (n *Netns) runTarget(t *nfTable, ch *chain, r *rule, skb *skBuff, hook stri
 	case host.TargetNotrack:
 		if skb.ct == nil {
 			skb.state = ctUntracked
+			n.reportDiversion(t, ch, r, skb.p)
 			n.traceRule(t, ch, r, hook, false)
 		}
 	}

@@ -355,7 +355,7 @@ func (n *Netns) Transmit(link string, p *packet.Packet) error {
 // afterwards.
 func (n *Netns) emit(l *Link, p *packet.Packet) {
 	if !l.isRunning() {
-		n.drop("link "+l.name, "link is down")
+		n.dropAtLink(p, l, "link is down")
 		return
 	}
 	if !l.KeepMark {
@@ -379,6 +379,6 @@ func (n *Netns) emit(l *Link, p *packet.Packet) {
 		out := l.transmit
 		n.q.Add(func() { out(p) })
 	default:
-		n.drop("link "+l.name, "a "+string(l.kind)+" without a wire")
+		n.dropAtLink(p, l, "a "+string(l.kind)+" without a wire")
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"towtank/datapath/host"
 	"towtank/internal/sim/cached"
+	"towtank/internal/sim/journey"
 	"towtank/sim/packet"
 )
 
@@ -220,6 +221,9 @@ func (n *Netns) resolve(skb *skBuff, hop netip.Addr) {
 		}
 		if n.tracer != nil && e.state != nudPermanent {
 			n.record("neigh", cached.Neighbour{Addr: hop, MAC: e.mac}, false)
+		}
+		if e.state == nudPermanent && n.typed.added[neighbourFact{hop, e.mac}] {
+			n.reportDrop(skb.p, journey.AtNeighbour, true) // until the frame arrives somewhere
 		}
 		n.sendTo(skb, e.mac)
 		return

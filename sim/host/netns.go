@@ -77,6 +77,7 @@ type Netns struct {
 	health       map[uint16]*healthListener
 	healthPaused bool     // see PauseHealth
 	peek         *peekLog // set between BeginPeek and EndPeek
+	typed        typedChanges
 
 	//lint:ignore U1000 private.Of uses it
 	netnsPart
@@ -127,6 +128,7 @@ func (n *Netns) boot(hardwareLinks []*Link) {
 	n.ct = newConntrack()
 	n.sets = map[string]*ipset{}
 	n.recent = recentLists{}
+	n.typed = typedChanges{}
 	n.counters = map[string]bool{}
 	n.originalSysctls = map[string]string{}
 	n.bootSysctls()

@@ -7,6 +7,7 @@ import (
 
 	"towtank/datapath/host"
 	"towtank/internal/lib/private"
+	"towtank/internal/sim/journey"
 	"towtank/sim/packet"
 )
 
@@ -14,7 +15,14 @@ import (
 type netnsPart = private.Part[privateNetns]
 
 // privateNetns has the methods of a Netns that are not for users.
-type privateNetns struct{ ns *Netns }
+type privateNetns struct {
+	ns *Netns
+	// OnDrop, if set, is called when a rule, a route, a sysctl or a link drops a packet. It is also called before a
+	// frame is sent to the MAC address of a typed neighbour entry, which may be wrong.
+	OnDrop func(*packet.Packet, journey.Drop)
+	// OnDiversion, if set, is called when a typed rule changes a packet's destination, or hides it from conntrack.
+	OnDiversion func(*packet.Packet, journey.Drop)
+}
 
 // AgentLinks returns the names of the links to which the agent has assigned the address ip.
 func (p privateNetns) AgentLinks(ip netip.Addr) (links []string) {

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 
 	"towtank/datapath/openflow"
+	"towtank/internal/lib/private"
 	"towtank/sim/packet"
 )
 
@@ -46,6 +47,7 @@ type packetOutcome struct {
 	toController int
 	meterDrop    packet.Event
 	lastKey      key
+	lastFlow     *openflow.Flow // the last flow that the packet has matched
 }
 
 // Receive handles a frame that arrives at a port.
@@ -166,7 +168,11 @@ func (r *packetRun) reportLoss() {
 		why = packet.NoOutput{}
 	}
 	r.k = r.outcome.lastKey
-	r.s.cfg.Lost(r.packet(), why)
+	p := r.packet()
+	r.s.cfg.Lost(p, why)
+	if lostAt := private.Of(&r.s.cfg).LostAt; lostAt != nil && r.outcome.lastFlow != nil {
+		lostAt(p, r.outcome.lastFlow)
+	}
 }
 
 // drop records in the trace why this copy of the packet was dropped.
@@ -222,6 +228,7 @@ func (r *packetRun) lookup(t uint8) {
 			return
 		}
 		s.countMatch(rl)
+		r.outcome.lastFlow = rl.flow
 		if s.tracer != nil {
 			s.traceLearnedFlow(rl)
 			s.traceEvent(s.tableName(t), packet.Matched{Flow: rl.flow}, rl.flow.Cookie(), false)
@@ -325,6 +332,7 @@ func (r *packetRun) resubmit(a openflow.ResubmitAction, rl *rule, t uint8) {
 		return
 	}
 	r.s.countMatch(found)
+	r.outcome.lastFlow = found.flow
 	if r.s.tracer != nil {
 		r.s.traceEvent(r.s.tableName(to), packet.Matched{Flow: found.flow}, found.flow.Cookie(), false)
 	}

@@ -9,6 +9,7 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/openflow"
 	"towtank/internal/lib/modes"
+	"towtank/internal/lib/private"
 	"towtank/sim/packet"
 )
 
@@ -66,6 +67,17 @@ type Config struct {
 	// select group, and tunnel decapsulation each count once. The default is 6, as in the userspace datapath of OVS 3.1
 	// (MAX_RECIRC_DEPTH; later versions allow 8).
 	MaxRecirculations int
+
+	//lint:ignore U1000 private.Of uses it
+	configPart
+}
+
+type configPart = private.Part[privateConfig]
+
+// privateConfig has the fields of a Config that are not for users.
+type privateConfig struct {
+	// LostAt, if set, is called after Config.Lost with the last flow that the packet has matched, if there is one.
+	LostAt func(p *packet.Packet, last *openflow.Flow)
 }
 
 // PacketIn is a packet sent to the OpenFlow controller, with the metadata of an NXT_PACKET_IN2 message.

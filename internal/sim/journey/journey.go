@@ -18,11 +18,18 @@ type Journey struct {
 	Hops  []Hop
 	// Translations lists the destination NATs that were applied to the request, in order.
 	Translations []Translation
+	// FirstTunnel is the first node whose switch has sent a packet into a tunnel, even if the packet never left it.
+	FirstTunnel string
 	// Meters lists the bandwidth meters that the request was charged to, including one that dropped it.
 	Meters []Meter
 	// End is the reason why the last packet went no further. It is nil if the packet ended in a host's routes, rules or
 	// sockets.
 	End packet.Event
+	// Drop says which part of a node or Pod has dropped the last packet. Unlike End, it ignores a rejection that
+	// travels back to the client. It is the zero value if no such part has dropped the packet.
+	Drop Drop
+	// Diversion is set if a typed rule has changed the destination of a packet, or has hidden it from conntrack.
+	Diversion Drop
 }
 
 // Meter is a meter in the switch of the named node.

@@ -22,7 +22,7 @@ const (
 // faultHistory records when the faults of the nodes and of the network have last changed.
 type faultHistory struct {
 	byNode    map[*sim.Node]*nodeFaults
-	partition [][]string
+	partition [][]string // also has a group for each node that has lost its link
 	lossy     bool
 	changedAt time.Duration
 	// rejoinedAt is the time by which the agents have found each other again after a partition or packet loss.
@@ -53,6 +53,11 @@ func (c *Cluster) RecordFaults() {
 	f := &c.faults
 	now := w.Now()
 	partition := w.Partition()
+	for _, n := range w.Nodes() {
+		if private.Of(n).HasLostLink() {
+			partition = append(slices.Clip(partition), []string{n.Name()})
+		}
+	}
 	if !reflect.DeepEqual(partition, f.partition) || w.Lossy() != f.lossy {
 		if f.partition != nil || f.lossy {
 			f.rejoinedAt = now + max(w.Options().MemberRejoin, announcementInterval)
