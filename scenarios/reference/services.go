@@ -64,6 +64,9 @@ type Answer struct {
 	Sticky bool
 	// Direct is set if the Service's external addresses should use direct server return.
 	Direct bool
+	// Contested is set if several Services of the same age have the address and port. The prediction then merges the
+	// outcomes for all of them.
+	Contested bool
 	// Why explains the prediction, or its absence, for failure messages.
 	Why string
 	// Model names the function of this package that made the prediction, for failure messages. The names are string
@@ -246,6 +249,7 @@ func oldest(candidates []candidate) Answer {
 			out = f.answer
 			continue
 		}
+		out.Contested = true
 		out.Local = out.Local && f.answer.Local
 		out.Nested = out.Nested || f.answer.Nested
 		out.Sticky = out.Sticky && f.answer.Sticky

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"sync"
 
+	"towtank/internal/lib/private"
+	"towtank/internal/sim/journey"
 	"towtank/sim"
 )
 
@@ -18,6 +20,26 @@ type Result struct {
 	Want string
 	// Flow is the connection that had the wrong result, or nil if the check was not about a connection.
 	Flow *sim.Flow
+
+	//lint:ignore U1000 private.Of uses it
+	resultPart
+}
+
+type resultPart = private.Part[Symptom]
+
+// Symptom distinguishes violations of one invariant, without names and addresses. The shrinker compares it.
+type Symptom struct {
+	Rule *Rule
+	// Fate is the zero value unless the violation is about the result of a connection.
+	Fate
+}
+
+// Fate describes how a connection has ended.
+type Fate struct {
+	Verdict sim.Verdict
+	// Arrived is set if the request has reached a server.
+	Arrived bool
+	journey.Ending
 }
 
 // String returns the result as text: the number of the invariant, the node and the detail.
@@ -39,6 +61,8 @@ type Failure struct {
 	Model string
 	// Cause, if set, suppresses duplicates: a Judge reports only the first failure with the same rule, node and Cause.
 	Cause string
+	// Fate is how the connection has ended, if that is the violation.
+	Fate Fate
 }
 
 // Failf returns a Failure with a formatted Detail. node is "" if the failure is not specific to a node.
@@ -53,7 +77,9 @@ func (f *Failure) Result(r *Rule) Result {
 	if f.Model != "" {
 		detail += "; the expectation is from " + f.Model
 	}
-	return Result{ID: r.Number, Node: f.Node, Detail: detail, Want: f.Want, Flow: f.Flow}
+	result := Result{ID: r.Number, Node: f.Node, Detail: detail, Want: f.Want, Flow: f.Flow}
+	*private.Of(&result) = Symptom{Rule: r, Fate: f.Fate}
+	return result
 }
 
 // Judge counts the outcomes of all checks in one run of a scenario, and collects the failures. It is safe for

@@ -19,14 +19,16 @@ var (
 	cardRule = invariant.NewRule(3, "card",
 		"With `assignBySubnet`, an address from a pool is on the network card of its subnet.")
 	cardNodeRule = invariant.NewRule(3, "card-placement",
-		"With `assignBySubnet`, an address is on a node without its card only if no node with the card has room.")
+		"With `assignBySubnet`, an address is on a node without its card only if no healthy node with the card has "+
+			"room.")
 )
 
 // subnetsAnnotation is the Node annotation in which an agent publishes the subnets of its node's second cards.
 const subnetsAnnotation = "towtank.io/subnets"
 
-// CheckCards verifies, after the cluster has settled, that each address from a pool is on the card of its subnet, and
-// on a node that has such a card. It reads the cards from the nodes, not from what their agents publish.
+// CheckCards verifies that each address from a pool is on the card of its subnet, and on a node that has such a card.
+// It reads the cards from the nodes, not from what their agents publish. Call it after the cluster has settled, or
+// after a fault has lasted beyond the deadline.
 func CheckCards(c *history.Cluster, j *invariant.Judge, lag Lag) {
 	check, addresses := newCardCheck(c, lag)
 	for _, ip := range addresses {
@@ -44,7 +46,10 @@ func newCardCheck(c *history.Cluster, lag Lag) (cardCheck, []netip.Addr) {
 	if !c.Options.AssignBySubnet || len(nodes) == 0 {
 		return cardCheck{}, nil
 	}
-	check := cardCheck{cluster: c, lag: lag, view: c.View(nodes[0]), isQuiet: invariant.Quiet(c)}
+	check := cardCheck{cluster: c, lag: lag, view: c.View(nodes[0]), reliable: reliableNodes(c, lag)}
+	if len(check.reliable) > 0 {
+		check.view = c.View(check.reliable[0]) // the view of another node may be stale
+	}
 	check.places = check.view.Schedule()
 	needsNoCard := func(ip netip.Addr) bool {
 		return !slices.ContainsFunc(nodes, func(n *sim.Node) bool { return history.BelongsOnSecondCard(n, ip) })
@@ -52,13 +57,30 @@ func newCardCheck(c *history.Cluster, lag Lag) (cardCheck, []netip.Addr) {
 	return check, slices.DeleteFunc(slices.SortedFunc(maps.Keys(check.places), netip.Addr.Compare), needsNoCard)
 }
 
+// reliableNodes returns the nodes that must have agreed on the holders by now. If all nodes are quiet, these are all of
+// them. Otherwise they are the healthy nodes, once they have had time to work around the faults of the others.
+func reliableNodes(c *history.Cluster, lag Lag) []*sim.Node {
+	nodes := c.World.Nodes()
+	if invariant.Quiet(c) {
+		return nodes
+	}
+	deadline := c.Deadline()
+	if !slices.ContainsFunc(nodes, func(n *sim.Node) bool { return n.Up() && n.Unquiet() != "" }) {
+		deadline = c.World.Options().MemberTimeout + moveTime // the only faults are nodes that are powered off
+	}
+	if lag.Unchanged < deadline {
+		return nil
+	}
+	return c.HealthyNodes()
+}
+
 // cardCheck holds the inputs of one call of CheckCards.
 type cardCheck struct {
-	cluster *history.Cluster
-	lag     Lag
-	view    *reference.View
-	places  map[netip.Addr]reference.Place
-	isQuiet bool
+	cluster  *history.Cluster
+	lag      Lag
+	view     *reference.View
+	places   map[netip.Addr]reference.Place
+	reliable []*sim.Node // see reliableNodes
 }
 
 func (c cardCheck) judgeCard(holder *sim.Node, ip netip.Addr) invariant.Verdict {
@@ -82,7 +104,7 @@ func (c cardCheck) judgeNode(holder *sim.Node, ip netip.Addr) invariant.Verdict 
 	switch {
 	case len(history.CardsFor(holder, ip)) > 0:
 		return invariant.Decide(nil)
-	case !c.isQuiet:
+	case !slices.Contains(c.reliable, holder):
 		return invariant.NotJudged(invariant.Unsettled)
 	case !history.AssignsBySubnet(holder), isInVLANPool(c.view, ip):
 		return invariant.PassBecause("needs-no-card")
@@ -92,7 +114,8 @@ func (c cardCheck) judgeNode(holder *sim.Node, ip netip.Addr) invariant.Verdict 
 	for _, name := range c.places[ip].Nodes {
 		n := c.cluster.World.Node(name)
 		hasRoom := c.view.Capacity(name) >= len(c.places)
-		if n != nil && history.BelongsOnSecondCard(n, ip) && hasRoom && !c.lag.isBackingOff(name) {
+		isCandidate := slices.Contains(c.reliable, n) && history.BelongsOnSecondCard(n, ip)
+		if isCandidate && hasRoom && !c.lag.isBackingOff(name) {
 			return invariant.Decide(placementFailure("%s is on %s, which has no card in its subnet; %s has one", ip,
 				holder.Name(), name))
 		}

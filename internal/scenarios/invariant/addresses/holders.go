@@ -15,6 +15,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -91,6 +92,8 @@ type Lag struct {
 	Dropping bool
 	// BackingOff reports whether the named node may still wait before it tries again to take an address.
 	BackingOff func(node string) bool
+	// Unchanged is how long neither the faults nor the objects that decide the holders have changed.
+	Unchanged time.Duration
 }
 
 func (l Lag) isBackingOff(node string) bool { return l.BackingOff != nil && l.BackingOff(node) }

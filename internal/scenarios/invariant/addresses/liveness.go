@@ -190,6 +190,7 @@ func (l *Liveness) Lag() Lag {
 	return Lag{
 		Dropping:   l.placementUnchangedFor() < dropTime,
 		BackingOff: func(node string) bool { return l.cluster.MayBackOff(l.world.Node(node)) },
+		Unchanged:  l.unchangedFor(),
 	}
 }
 

@@ -63,6 +63,12 @@ func (a *Attempt) endedBeforeUnreachable() bool {
 			!slices.Contains(a.cluster.MachinesWith(last.Dst), last.To)
 		return !misdirected && a.mayExcuse(last.To, last.Dst)
 	}
+	if hops := a.Journey.Hops; len(hops) > 0 && a.Journey.Drop.Stage == journey.AtLink {
+		last := hops[len(hops)-1]
+		if !w.Reachable(last.From, last.To) { // the receiver's link is down
+			return a.mayExcuse(last.To, last.Dst)
+		}
+	}
 	return slices.ContainsFunc(a.neighbours(), func(m string) bool {
 		n := w.Node(m)
 		unreachable := (n != nil && !n.Up()) || !w.Reachable(a.Journey.At(), m)
@@ -154,17 +160,6 @@ func (a *Attempt) nodes() (list []*sim.Node) {
 
 func (a *Attempt) metUnsettledNode() bool {
 	return slices.ContainsFunc(a.nodes(), func(n *sim.Node) bool { return !a.cluster.Settled(n) })
-}
-
-// endedAtTypedCommand reports whether the connection failed, and a shell command that the scenario has run may be the
-// cause. The command must have run in the client Pod, in the server Pod, or on the node where the last packet ended.
-// Commands on a node count only in handwritten scenarios, because generated scenarios run none that could break a
-// connection.
-func (a *Attempt) endedAtTypedCommand() bool {
-	w := a.cluster.World
-	last := w.Node(a.Journey.At())
-	return a.failed() && (w.Tampered(a.Flow.From.Pod) || w.Tampered(a.cluster.PodAt(a.destination().Addr())) ||
-		(!a.thorough && last != nil && last.Commands() > 0 && !a.endedAtReversePathFilter()))
 }
 
 // endedAtBlocklist reports whether a node's firewall has dropped the connection, by an administrator's rule that lists

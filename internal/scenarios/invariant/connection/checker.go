@@ -40,7 +40,8 @@ var (
 	serviceRule = invariant.NewRule(5, "service",
 		"A connection to a Service reaches an eligible endpoint with the right source, or is rejected or dropped.")
 	stickyRule = invariant.NewRule(5, "same-endpoint",
-		"A client under session affinity, and an open UDP exchange, keep an endpoint that stays ready.")
+		"A client under session affinity keeps an endpoint that stays ready. An open UDP exchange keeps an endpoint "+
+			"that serves, even while its Pod terminates.")
 	errorRule = invariant.NewRule(5, "icmp-error",
 		"A client's ICMP error reaches the endpoint whose reply it quotes.")
 	directRule = invariant.NewRule(5, "dsr-source",
@@ -68,6 +69,9 @@ type Checker struct {
 	// Thorough enables stricter checks for generated scenarios. The source address of every connection is checked, and
 	// replies from external hosts must arrive. A handwritten scenario may have removed the routes for these replies.
 	Thorough bool
+	// StrictCommands makes a command of the scenario excuse only the packets that it has ended. Otherwise it excuses
+	// every loss on its node or of its Pod. Thorough implies it.
+	StrictCommands bool
 
 	world    *sim.World
 	cluster  *history.Cluster
@@ -89,13 +93,21 @@ type Checker struct {
 	lastReplies map[exchangeKey]lastReply
 	// workingConnections holds the standing TCP connections that worked at the last check.
 	workingConnections map[*sim.Conn]workingConnection
+	typedLosses        typedCommandLosses
+	// choices are the connections that wait for checkEndpointSets. comparedSets holds the version of each set of
+	// endpoints that needs no further comparison.
+	choices      []choice
+	comparedSets map[frontendKey]string
+	// podVersions tracks the changes of each Pod, by namespace/name.
+	podVersions map[string]podVersion
 }
 
 // New returns a Checker that reports to j.
 func New(c *history.Cluster, s *trials.Sender, j *invariant.Judge, p *policy.Checker) *Checker {
 	return &Checker{world: c.World, cluster: c, trials: s, judge: j, policies: p,
 		exchanges: map[exchangeKey]exchange{}, lastReplies: map[exchangeKey]lastReply{},
-		affinities: map[string]affinityHistory{}}
+		affinities: map[string]affinityHistory{}, typedLosses: typedCommandLosses{},
+		comparedSets: map[frontendKey]string{}, podVersions: map[string]podVersion{}}
 }
 
 // AfterSettle must be called after the cluster has settled. It checks the flows that are still open. It then tests
@@ -116,8 +128,9 @@ type Attempt struct {
 	// retried marks an Attempt that stands for a lost first packet whose retransmission has passed. All other fields
 	// are empty then.
 	retried bool
-	// thorough is Checker.Thorough.
-	thorough bool
+	// thorough, strictCommands and typedLosses are from the Checker.
+	thorough, strictCommands bool
+	typedLosses              typedCommandLosses
 	// guaranteed holds the addresses from pools that must work although a fault lasts.
 	guaranteed map[netip.Addr]bool
 	// dial is nil unless the connection is to a Service.
@@ -129,7 +142,8 @@ type Attempt struct {
 
 func (c *Checker) attempt(o trials.Observation) *Attempt {
 	return &Attempt{Observation: o, way: policy.PathOf(o.Flow), cluster: c.cluster, policies: c.policies,
-		thorough: c.Thorough, guaranteed: c.guaranteed}
+		thorough: c.Thorough, strictCommands: c.StrictCommands || c.Thorough, typedLosses: c.typedLosses,
+		guaranteed: c.guaranteed}
 }
 
 // destination returns the Service endpoint that was chosen for the connection, or the dialled address if there is none.
@@ -151,12 +165,18 @@ func (c *Checker) decide(check invariant.Check[*Attempt], a *Attempt, failure *i
 		return invariant.PassBecause("denied-by-policy")
 	case failure != nil:
 		failure.Flow = &a.Flow
+		failure.Fate = a.fate()
 		failure.Detail += "\n  path: " + a.Journey.String()
 	case a.Retries > 0:
 		lost := invariant.Failf(a.Journey.Start, "%s: its first packet is lost for lack of a tunnel neighbour", a)
 		return check.Decide(&Attempt{retried: true}, lost)
 	}
 	return check.Decide(a, failure)
+}
+
+// fate describes how the connection has ended.
+func (a *Attempt) fate() invariant.Fate {
+	return invariant.Fate{Verdict: a.Result.Verdict, Arrived: a.Result.Arrived, Ending: a.Journey.Ending()}
 }
 
 // wasDenied reports whether a network policy has dropped the connection.

@@ -141,20 +141,19 @@ var (
 		excuse(unannounced, (*Attempt).missedUnannounced),
 		excuse(subnetMismatch, (*Attempt).endedAtSubnetMismatch),
 		excuse(hostFirewall, (*Attempt).endedAtBlocklist),
-		excuse(policy.TypedCommand, (*Attempt).endedAtTypedCommand),
 	}
 	serviceExcuses = append(slices.Clone(externalExcuses),
 		excuse(behindServices, (*Attempt).wasChainedAtHolder),
 		excuse(unrefusedFragment, (*Attempt).wasUnrefusedFragment))
 
 	// OnUnsettledNodes are the excuses for a connection to a Service whose client's node is not settled.
-	OnUnsettledNodes = append(slices.Clone(serviceExcuses),
+	OnUnsettledNodes = withTypedCommands(append(slices.Clone(serviceExcuses),
 		excuse(laggingClient, (*Attempt).endpointNotReceived), excuse(policy.TypedCommand, (*Attempt).metTypedCommand),
-		excuse(addresses.Removed, (*Attempt).leftWithFormerAddress))
+		excuse(addresses.Removed, (*Attempt).leftWithFormerAddress))...)
 
-	egressCheck    = Allow(egressRule, externalExcuses...)
-	serviceCheck   = Allow(serviceRule, serviceExcuses...)
-	tenantCheck    = Allow(tenantRule, serviceExcuses...)
+	egressCheck    = Allow(egressRule, withTypedCommands(externalExcuses...)...)
+	serviceCheck   = Allow(serviceRule, withTypedCommands(serviceExcuses...)...)
+	tenantCheck    = Allow(tenantRule, withTypedCommands(serviceExcuses...)...)
 	podCheck       = Allow(podRule, excuse(pathMTU, (*Attempt).wasTooBigForPod))
 	icmpErrorCheck = Allow(errorRule)
 	stickyCheck    = invariant.Allow(stickyRule, excuse(unsettledNode, (*Attempt).metUnsettledNode),

@@ -43,6 +43,7 @@ func (c *Checker) tryBalancers() {
 			c.tryService(prober, c.world.ExternalSource(client), targets[c.balancerCount%len(targets)], nil)
 		}
 	})
+	c.checkEndpointSets()
 }
 
 // mustAnswer reports whether the connection that p describes must be answered although the node that chooses the

@@ -136,6 +136,10 @@ func (c *Checker) judgeServiceProbe(t trials.Target, o trials.Observation) invar
 	if why != "" {
 		return invariant.NotJudged(why)
 	}
+	if c.serviceAttempt(&p, d, o).reachedEndpoint() {
+		c.noteChoice(&p, d)
+		c.checkEndpointSets() // before d also allows a former endpoint
+	}
 	c.allowFormerEndpoint(&p, d, o)
 	a := c.serviceAttempt(&p, d, o)
 	verdict := c.judgeDial(serviceCheck, a, "")

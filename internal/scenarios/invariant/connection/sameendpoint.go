@@ -1,8 +1,11 @@
 package connection
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
 	"net/netip"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -49,15 +52,37 @@ const maxAffinity = 65535 * time.Second
 // timeout ends all sessions.
 type affinityHistory struct{ since, timeout time.Duration }
 
+// podVersion holds the latest state of a Pod, and its resourceVersion at the last change that may end its flows.
+type podVersion struct {
+	pod     *corev1.Pod
+	version string
+}
+
 // ObjectChanged must be called for each event in the API server.
 func (c *Checker) ObjectChanged(e kube.Event) {
-	svc, isService := e.Object.(*corev1.Service)
-	if !isService || svc.Spec.SessionAffinity != corev1.ServiceAffinityClientIP {
-		return
+	switch o := e.Object.(type) {
+	case *corev1.Service:
+		isSticky := o.Spec.SessionAffinity == corev1.ServiceAffinityClientIP
+		if timeout := affinityTimeout(o); isSticky && c.affinities[e.Key].timeout != timeout {
+			c.affinities[e.Key] = affinityHistory{since: c.world.Now(), timeout: timeout}
+		}
+	case *corev1.Pod:
+		switch last := c.podVersions[e.Key]; {
+		case e.Type == kube.Deleted:
+			delete(c.podVersions, e.Key)
+		case last.pod != nil && onlyBeginsToTerminate(last.pod, o):
+			c.podVersions[e.Key] = podVersion{o, last.version}
+		default:
+			c.podVersions[e.Key] = podVersion{o, o.ResourceVersion}
+		}
 	}
-	if timeout := affinityTimeout(svc); c.affinities[e.Key].timeout != timeout {
-		c.affinities[e.Key] = affinityHistory{since: c.world.Now(), timeout: timeout}
-	}
+}
+
+// onlyBeginsToTerminate reports whether the update of a Pod from old to now starts its deletion, and changes nothing
+// else that decides whether it serves.
+func onlyBeginsToTerminate(old, now *corev1.Pod) bool {
+	return old.DeletionTimestamp == nil && now.DeletionTimestamp != nil && maps.Equal(old.Labels, now.Labels) &&
+		reflect.DeepEqual(old.Status, now.Status)
 }
 
 func affinityTimeout(svc *corev1.Service) time.Duration {
@@ -117,13 +142,15 @@ func (c *Checker) judgeEarlyExchange(o trials.Observation) invariant.Verdict {
 }
 
 // judgeExchange checks that a UDP flow, or a client under session affinity, has the same endpoint and source address as
-// at its previous probe. This applies while the endpoint stays ready, even if other endpoints change.
+// at its previous probe. This applies even if other endpoints change. A client keeps its endpoint while new connections
+// may go there, and a flow keeps it while it serves.
 func (c *Checker) judgeExchange(p *plan, a *Attempt) invariant.Verdict {
 	f := a.Flow
 	r := a.Result
 	key := exchangeKey{netip.AddrPortFrom(f.From.Addr(f.To.Is6()), f.SPort), p.At, p.Proto}
 	timedOut := func(idle time.Duration) bool { return idle >= maxExchangeIdle }
 	why := "the UDP exchange is open"
+	keepable := slices.Concat(a.dial.Answer.Backends, a.dial.Answer.Serving)
 	switch {
 	case f.Proto == packet.ProtoUDP && f.SPort != 0: // An open flow keeps its endpoint, whatever the affinity says.
 	case f.Proto == packet.ProtoSCTP && f.SPort != 0 && a.dial.Answer.Sticky:
@@ -132,6 +159,7 @@ func (c *Checker) judgeExchange(p *plan, a *Attempt) invariant.Verdict {
 		key.from = netip.AddrPortFrom(key.from.Addr(), 0)
 		timedOut = func(idle time.Duration) bool { return c.sessionMayHaveEnded(p, idle) }
 		why = "the Service has session affinity"
+		keepable = a.dial.Answer.Backends
 	default:
 		return invariant.PassBecause("no-affinity")
 	}
@@ -158,7 +186,7 @@ func (c *Checker) judgeExchange(p *plan, a *Attempt) invariant.Verdict {
 	switch {
 	case timedOut(c.world.Now() - previous.at):
 		return invariant.PassBecause("timed-out")
-	case !ready || !slices.Contains(a.dial.Answer.Backends, netip.AddrPortFrom(was.To, was.Port)):
+	case !ready || !slices.Contains(keepable, netip.AddrPortFrom(was.To, was.Port)):
 		return invariant.PassBecause("endpoint-is-gone")
 	case r.Backend != was.Backend:
 		failure = a.failf("moved from %s to %s, though %s", was.Backend, r.Backend, why)
@@ -186,15 +214,16 @@ func (c *Checker) dependsOnGossip(p *plan, d *Dial) bool {
 
 // endpointFingerprint returns a summary of the cluster state that may affect the choice of an endpoint for the
 // connection p. While the summary stays the same, the client must keep its endpoint. backend is the namespace/name of
-// the Pod that is the current endpoint. ready is false if that Pod is gone, not ready or terminating.
+// the Pod that is the current endpoint. ready is false if that Pod is gone or not ready. A terminating Pod
+// can be ready.
 func (c *Checker) endpointFingerprint(p *plan, backend string) (fingerprint string, ready bool) {
 	namespace, name, _ := strings.Cut(backend, "/")
 	pod, _ := invariant.Get(c.cluster, kube.KindPod, namespace, name).(*corev1.Pod)
 	isReady := func(x corev1.PodCondition) bool { return x.Type == corev1.PodReady && x.Status == corev1.ConditionTrue }
-	if pod == nil || pod.DeletionTimestamp != nil || !slices.ContainsFunc(pod.Status.Conditions, isReady) {
+	if pod == nil || !slices.ContainsFunc(pod.Status.Conditions, isReady) {
 		return "", false
 	}
-	facts := []any{p.decider.Name(), pod.ResourceVersion}
+	facts := []any{p.decider.Name(), cmp.Or(c.podVersions[backend].version, pod.ResourceVersion)}
 	for _, svc := range c.servicesAt(p) {
 		facts = append(facts, svc.ResourceVersion)
 		for _, o := range c.world.Kube.List(kube.KindEndpointSlice) {

@@ -217,6 +217,7 @@ func (c *Checker) tryServices() {
 			c.tryService(prober, src, t, nodes[c.dialCount%len(nodes)])
 		}
 	})
+	c.checkEndpointSets()
 }
 
 // tryService opens a connection from the client src to the target t, if that is possible, and compares its result with
@@ -244,6 +245,9 @@ func (c *Checker) judgeServiceTrial(
 	}
 	a := c.serviceAttempt(&p, d, o)
 	verdict := c.judgeDial(serviceCheck, a, "")
+	if a.reachedEndpoint() {
+		c.noteChoice(&p, d)
+	}
 	if d.Answer.Sticky && a.reachedEndpoint() {
 		c.judge.Record(stickyRule, judgeRepetition(prober, &p, a))
 	}

@@ -85,6 +85,9 @@ func (c *Checker) judgeSkipped(
 		problem = "is sent to " + path.Translations[0].To.String()
 	case a.wasDenied():
 		return invariant.PassBecause("denied-by-policy")
+	case t.Inner && src.Pod != "" && a.beganInTunnel() && !a.reachedOwnHost():
+		n = src.Node
+		problem = "enters a tunnel instead of the host"
 	case t.Inner && src.Pod != "" && a.stayedOnNode() && a.mayHaveEndedInSwitch() && !a.reachedOwnHost():
 		l := c.cluster.View(src.Node).Leaves(src.Pod, t.At.Addr().Is6())
 		if c.cluster.Options.StrictEgress && (l.Awaited || len(l.IPs) > 0) {
@@ -107,8 +110,14 @@ func (c *Checker) judgeSkipped(
 	}
 	failure := invariant.Failf(n.Name(), "%s %s, though the agent must skip its Service\n  path: %s", a, problem, path)
 	failure.Flow = &a.Flow
+	failure.Fate = a.fate()
 	failure.Model = "reference.Options.Skips"
 	return invariant.Decide(failure)
+}
+
+// beganInTunnel reports whether the request was sent into a tunnel by the switch of the client's node.
+func (a *Attempt) beganInTunnel() bool {
+	return a.Journey.FirstTunnel == a.Journey.Start
 }
 
 // mayHaveEndedInSwitch reports whether the switch has dropped the request of a Pod, or may have rejected it. The host

@@ -31,7 +31,7 @@ var (
 
 	standingUDPCheck = invariant.Allow(standingUDPRule, excuse(capturedHost, (*Attempt).metCapturedHost),
 		excuse(overBandwidth, (*Attempt).wasOverBandwidth))
-	outlastingCheck  = Allow(standingUDPRule, externalExcuses...)
+	outlastingCheck  = Allow(standingUDPRule, withTypedCommands(externalExcuses...)...)
 	standingTCPCheck = invariant.Allow(standingTCPRule, excuse(capturedHost, (*Attempt).metCapturedHost),
 		excuse(overBandwidth, (*Attempt).wasOverBandwidth))
 )
@@ -239,6 +239,7 @@ func concernsEgress(units []string) bool {
 func (a *Attempt) standingFailure(format string, args ...any) *invariant.Failure {
 	failure := invariant.Failf("", "the standing flow %s %s\n  path: %s", a, fmt.Sprintf(format, args...), &a.Journey)
 	failure.Cause = a.String()
+	failure.Fate = a.fate()
 	return failure
 }
 

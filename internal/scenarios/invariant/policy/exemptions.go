@@ -30,7 +30,8 @@ var (
 		Name: "typed-command", Kind: invariant.Fault,
 		Scenario: "check/testdata/typed-command", Mutant: 2601,
 		NotGenerated: "Seeds type no command that breaks a Pod.",
-		Accepts:      "A command was typed in the client or the endpoint, or on a node that has not forwarded since.",
+		Accepts: "A [typed](#typed-commands) rule, route, flow or link has ended the packet. For invariants 8 and " +
+			"9, it is enough that a node on the path has not forwarded since a command.",
 	})
 	overBudget = invariant.NewExemption(invariant.Exemption{
 		Name: "policy-budget", Kind: invariant.Limit, Doc: "reference/policies.md#the-budget-of-a-namespace",

@@ -174,6 +174,7 @@ func (c *Checker) AfterAdvance() []invariant.Result {
 	if !c.checkLiveness() || !c.liveness.WorkloadsSettled() {
 		return c.takeWithoutWant()
 	}
+	addresses.CheckCards(c.Cluster, c.Judge, c.liveness.Lag())
 	c.lastOverdue = c.worldVersion()
 	if c.world.Now() >= c.nextTrialsAt {
 		c.nextTrialsAt = c.world.Now() + trialInterval
@@ -282,6 +283,12 @@ func (c *Checker) Predict(f sim.Flow) []sim.Result {
 		return nil
 	}
 	return c.Connections.Predict(f)
+}
+
+// TypedCommandLosses returns the lost connections that the exemption typed-command has excused so far. The list has at
+// most two for each node, and is sorted by node.
+func (c *Checker) TypedCommandLosses() []connection.TypedCommandLoss {
+	return c.Connections.TypedCommandLosses()
 }
 
 // End deletes the scenario's Kubernetes objects, checks that nothing is left on the nodes (invariant 6), and returns

@@ -74,6 +74,14 @@ func (s *Sender) Peek(rule *invariant.Rule, f func(Prober)) {
 	}
 }
 
+// Branches opens the connection f once for each choice that the switches have, and rolls back the effects. See
+// sim.World.Branches. It must not be called during Peek.
+func (s *Sender) Branches(f sim.Flow) ([]sim.Branch, error) {
+	s.sending = true
+	defer func() { s.sending = false }()
+	return s.cluster.World.Branches(f)
+}
+
 func (s *Sender) reportError(rule *invariant.Rule, err error) { s.judge.Record(rule, SendFailed(err)) }
 
 // SendFailed returns the verdict of a rule whose test connection the simulator has rejected with the error err.

@@ -1,0 +1,88 @@
+package check
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"towtank/datapath"
+	"towtank/datapath/openflow"
+	"towtank/sim"
+	"towtank/sim/packet"
+)
+
+// These tests plant a bug beside a circumstance that resembles an accepted cause, and expect the Checker to report it.
+
+// plantFlow adds a flow to the switch of node n without a command, as a bug of the agent would.
+func plantFlow(t *testing.T, n *sim.Node, text string) {
+	t.Helper()
+	f, err := openflow.ParseFlow(text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if r := n.Switch().ApplyBundle([]datapath.Op{{New: f}}); r[0].Outcome != datapath.Done {
+		t.Fatal(r[0].Err)
+	}
+}
+
+// A command excuses no loss in the switch, whether it was typed on the client's node or in the client.
+func TestHarmlessCommandExcusesNoLoss(t *testing.T) {
+	for _, isStrict := range []bool{true, false} {
+		for _, where := range []string{"n1", "default/x"} {
+			w, c := quietWorld(t)
+			c.rules.Connections.StrictCommands = isStrict
+			const harmless = "ip route add blackhole 203.0.113.0/24"
+			if where == "n1" {
+				exec(t, w, where, harmless)
+			} else if _, err := w.ExecPod(where, harmless); err != nil {
+				t.Fatal(err)
+			}
+			settle(t, w)
+			plantFlow(t, w.Node("n1"), "table=10,priority=999,ip,nw_dst=172.18.0.101 actions=drop")
+			w.Node("n1").ByHand()
+			got := c.AfterSettle()
+			isOfX := func(r Result) bool { return strings.Contains(r.Detail, "Pod default/x to ext does not arrive") }
+			if slices.ContainsFunc(got, isOfX) != isStrict {
+				t.Errorf("command in %s, strict: %t: got %v", where, isStrict, got)
+			}
+			losses := c.rules.TypedCommandLosses()
+			isNoted := len(losses) == 1 && losses[0].Node == "n1" && !losses[0].EndedByCommand
+			if (isStrict && len(losses) > 0) || (!isStrict && !isNoted) {
+				t.Errorf("command in %s, strict: %t: got the losses %+v", where, isStrict, losses)
+			}
+		}
+	}
+}
+
+// The agent flushes a UDP flow when its endpoint begins to terminate, although that endpoint still serves.
+func TestDrainingPodLosesItsFlow(t *testing.T) {
+	w, c := quietWorld(t)
+	apply(t, w, `{apiVersion: v1, kind: Service, metadata: {name: dns, namespace: default},
+  spec: {clusterIP: 10.96.0.53, selector: {app: dns}, ports: [{port: 53, protocol: UDP, targetPort: 8080}]}}`)
+	pod(t, w, "old", "n1", map[string]string{"app": "dns"})
+	client, err := w.PodSource("default/x")
+	if err != nil {
+		t.Fatal(err)
+	}
+	flow := sim.Flow{From: client, To: addr("10.96.0.53"), Port: 53, Proto: packet.ProtoUDP, SPort: 3000}
+	send := func() []Result {
+		advance(t, w, time.Second)
+		expectNoFailures(t, "settled", c.AfterSettle())
+		r, err := w.Probe(flow)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return c.Probed(flow, r)
+	}
+	expectNoFailures(t, "first", send())
+	pod(t, w, "new", "n1", map[string]string{"app": "dns"})
+	if err := w.Kube.SetPodTerminating("default", "old", true); err != nil {
+		t.Fatal(err)
+	}
+	settle(t, w)
+	for _, e := range w.Node("n1").Switch().DumpConntrack(nil) {
+		w.Node("n1").Switch().FlushConntrack([]datapath.Tuple{{Zone: e.Zone, Proto: e.Proto, Frontend: e.OrigDst}})
+	}
+	expectFailure(t, send(), 5, "n1", "moved from default/old to default/new")
+}
