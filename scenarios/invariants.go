@@ -47,6 +47,7 @@ func (r *Runner) reportInvariants(results []check.Result) {
 		}
 		r.tank.Note("invariant", c.Detail)
 		i := Invariant{ID: c.ID, Node: c.Node, After: r.line, OK: c.OK, Detail: c.Detail, Want: c.Want}
+		*private.Of(&i) = *private.Of(&c)
 		if tank, ok := r.tank.(simulator); ok && c.Flow != nil {
 			_, i.Trace, _ = tank.peek(*c.Flow) // on an error, report the failure without a trace
 			if report := private.Of(&r.opts).ViolatedBy; report != nil {

@@ -10,6 +10,7 @@ import (
 
 	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/failure"
+	"towtank/internal/scenarios/invariant"
 	"towtank/sim"
 	"towtank/sim/packet"
 )
@@ -171,7 +172,12 @@ type Invariant struct {
 	Trace []TraceLine
 	// Want is the reference model's expectation for the failed probe, in scenario syntax. It is "" if no probe failed.
 	Want string
+
+	//lint:ignore U1000 private.Of uses it
+	invariantPart
 }
+
+type invariantPart = private.Part[invariant.Symptom]
 
 // End is the overall result of running one scenario file.
 type End struct {

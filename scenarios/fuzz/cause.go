@@ -9,16 +9,20 @@ import (
 
 	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/failure"
+	"towtank/internal/scenarios/invariant"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/sim"
 	"towtank/sim/packet"
 )
 
-// cause describes why an expectation failed. Almost any broken cluster fails "expect ok", so a reduced scenario must
-// have an equal cause, and not only fail at the same step. A violated invariant has the zero cause, because it is a bug
-// in any cluster.
+// cause describes why an expectation failed, or how an invariant was violated. Almost any broken cluster fails
+// "expect ok", so a reduced scenario must have an equal cause, and not only fail at the same step.
 type cause struct {
+	// symptom is the only field that is set for a violated invariant. A connection that is lost in another way shows
+	// another bug, or a mistake of the invariants.
+	symptom invariant.Symptom
+
 	want        string
 	verdict     string
 	senderCause sim.Cause
@@ -73,7 +77,7 @@ const recoveryTime = time.Minute
 // This distinguishes a test that does not wait for a failover from a cluster that cannot fail over. It is false for
 // other findings, and outside the simulator, where waiting is expensive.
 func (s *shrinker) passesLater(f *lang.File, finding Finding) bool {
-	if finding.cause == (cause{}) || s.opts.On != nil {
+	if finding.isViolation || finding.cause == (cause{}) || s.opts.On != nil {
 		return false
 	}
 	failed := f.Lines[finding.Line-1]

@@ -124,3 +124,20 @@ func TestShrinkKeepsTheCause(t *testing.T) {
 		})
 	}
 }
+
+// Two faults lose the same connection, and violate the same rule with the same message. The packet meets the iptables
+// rule first, so the shrunk file must keep that rule, whichever step comes first.
+func TestShrinkKeepsHowThePacketEnds(t *testing.T) {
+	const rule = "host n1 : iptables -t raw -I PREROUTING -d 172.18.0.101 -j DROP\n"
+	const route = "host n1 : ip route add blackhole 172.18.0.101/32\n"
+	for _, faults := range []string{rule + route, route + rule} {
+		g := gomega.NewWithT(t)
+		text := "nodes n1\nexternal ext\npod default/a node=n1\nsettle\n" + faults + "settle\n"
+		f, err := lang.Parse("lost.scenario", []byte(text))
+		g.Expect(err).NotTo(gomega.HaveOccurred())
+		small, err := fuzz.Shrink(f, fuzz.ShrinkOptions{Seed: 1, Within: 10 * fuzz.DefaultShrink})
+		g.Expect(err).NotTo(gomega.HaveOccurred())
+		g.Expect(string(small.File.Format())).To(gomega.ContainSubstring(rule))
+		g.Expect(string(small.File.Format())).NotTo(gomega.ContainSubstring(route))
+	}
+}

@@ -171,6 +171,7 @@ func (w *findingCollector) Invariant(i scenarios.Invariant) {
 		w.record(Finding{
 			What: fmt.Sprintf("invariant %d", i.ID), About: normalizeDetail(i.Detail), Node: i.Node, Line: i.After,
 			Detail: i.Detail, Want: i.Want, isViolation: true, connection: connection,
+			cause: cause{symptom: *private.Of(&i)},
 		})
 	}
 }

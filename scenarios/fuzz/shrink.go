@@ -48,6 +48,8 @@ type Shrunk struct {
 // as the same failure remains (see Finding.Same) and nothing fails before it. Shrink returns an error if f does not
 // fail, or does not have the failure o.Target.
 //
+// A violated invariant must also keep its rule, and the way in which its connection ends.
+//
 // A failed expectation must also keep its reason, the objects on the packet's path, and the place where the packet
 // ends. If the reference model agrees with the expectation, it must still do so. If the model cannot tell, the steps
 // that the expectation depends on stay as they are.
