@@ -125,6 +125,9 @@ func (r *Runner) checkBackendSet(s *Step, wantBackends []lang.Endpoint, results 
 // if there is none.
 func (r *Runner) compare(e *lang.Expect, res sim.Result) string {
 	if want := e.Want(); want != "" && !want.Allows(lang.Verdict(res.Verdict)) {
+		if e.Denied {
+			want = "denied"
+		}
 		return fmt.Sprintf("want %s, got %s", want, res.Verdict)
 	}
 	if e.Verdict != lang.OK && e.Verdict.Allows(lang.OK) && !res.Arrived {

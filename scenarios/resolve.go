@@ -45,6 +45,7 @@ func (r *Runner) node(ref lang.NodeRef) (Machine, error) {
 func (r *Runner) keepNode(as, node string) {
 	if as != "" {
 		r.keptNodes[as] = node
+		r.noteResolved(as, node)
 	}
 }
 

@@ -1,6 +1,10 @@
 package scenarios
 
-import "towtank/scenarios/lang"
+import (
+	"regexp"
+
+	"towtank/scenarios/lang"
+)
 
 // changesAPIObjects reports whether the Runner counts the step as a change to Kubernetes API objects. Until the next
 // settle step, explanations of failures then warn that nodes may be out of date.
@@ -15,6 +19,9 @@ func changesAPIObjects(st lang.Step) bool {
 	return false
 }
 
+// readingCommand matches the commands of a host step that only read.
+var readingCommand = regexp.MustCompile(` (show|list|get|save|dump-\S+|-[LSC])( |$)`)
+
 // changesTraffic reports whether a step with the result s may have changed what happens to packets.
 func changesTraffic(step lang.Step, s *Step) bool {
 	switch st := step.(type) {
@@ -24,20 +31,35 @@ func changesTraffic(step lang.Step, s *Step) bool {
 	case lang.Watch:
 		return st.Op == "release"
 	case lang.Host:
-		return s.Outcome != Info // a command with output only reads
+		return s.Outcome != Info && !readingCommand.MatchString(st.Text) // only commands that read have output
 	}
 	return changesAPIObjects(step)
 }
 
-// actsThroughAgents reports whether a change affects packets only by what the agents write afterwards.
+// actsThroughAgents reports whether a change can harm packets only by what the agents write afterwards.
 func actsThroughAgents(step lang.Step) bool {
 	switch st := step.(type) {
-	case lang.Label, lang.Annotate, lang.Apply, lang.Patch, lang.Namespace, lang.Watch, lang.Protocol:
+	case lang.Label, lang.Annotate, lang.Apply, lang.Patch, lang.Namespace, lang.NodeDrain, lang.Watch, lang.Protocol:
 		return true
+	case lang.Heal: // a link that works again loses no packet by itself
+		return true
+	case lang.Loss:
+		return st.Percent == 0
 	case lang.Agent:
 		return st.Op == "start" || st.Op == "restart" || st.Op == "resume"
 	}
 	return false
+}
+
+// needsTime reports whether a check that directly follows the step would miss its effect on the nodes.
+func needsTime(step lang.Step) bool {
+	switch step.(type) {
+	case lang.Nodes:
+		return false // the machines are on the network at once, and have no Pods yet
+	case lang.NodeUp, lang.Annotate:
+		return true
+	}
+	return changesAPIObjects(step)
 }
 
 // setsValue reports whether the step sets a value that only the backend knows, so that a repetition changes nothing.

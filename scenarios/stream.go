@@ -44,9 +44,7 @@ func (r *Runner) startOrStopStream(st lang.Step, s *Step) error {
 			return callErrorf("no stream %q runs", c.Name)
 		}
 		delete(r.streamsByName, c.Name)
-		if err := r.awaitLastPacket(x); err != nil {
-			return err
-		}
+		x.hasLastPacket = r.awaitLastPacket(x)
 		results := x.Stop()
 		r.checkStream(c, x, results, s)
 		if len(results) > 0 {
@@ -67,6 +65,8 @@ type trackedStream struct {
 	loss  Sent
 	// changeAtStart is the last change before the stream began.
 	changeAtStart change
+	// hasLastPacket is set unless chance decides whether the stream has sent since the last change.
+	hasLastPacket bool
 	// uncheckedResults are set if the stream ran until the end of the file.
 	uncheckedResults []sim.Result
 }

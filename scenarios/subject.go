@@ -1,6 +1,7 @@
 package scenarios
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -11,7 +12,7 @@ import (
 )
 
 // A step that passes must have had a subject; see package subject. This file connects the Runner to that package. The
-// files subjectactions.go, subjecttraffic.go and subjectstate.go say when a step has no subject.
+// files subjectactions.go, subjecttraffic.go, subjectstream.go and subjectstate.go say when a step has no subject.
 
 // subjects holds what the Runner needs to find steps without a subject.
 type subjects struct {
@@ -24,9 +25,9 @@ type subjects struct {
 	// lastChange is the last step that may have changed what happens to packets, and lastDirectChange the last one
 	// that did not need an agent's write for that.
 	lastChange, lastDirectChange change
-	// isSettled is set if a settle step has followed lastChange.
-	isSettled bool
-	// unseenChange is the first step that has changed API objects since time last passed. Its line is 0 if none has.
+	// hasRunSinceChange is set if a step that lets time pass has followed lastChange, and isSettled if a settle step has.
+	hasRunSinceChange, isSettled bool
+	// unseenChange is the first step since time last passed that needs time to take effect, or the zero value.
 	unseenChange change
 	// writesAPI is set while the current step has called withAPI, and changedAPI if such a call has written anything.
 	writesAPI, changedAPI bool
@@ -52,6 +53,8 @@ type change struct {
 	text   string
 	at     time.Duration
 }
+
+func (c change) String() string { return fmt.Sprintf("line %d (%s)", c.line, c.text) }
 
 // judgesSubjects reports whether the whole file runs, and was written by a person. The random steps of a generated file
 // often have no subject.
@@ -93,6 +96,7 @@ func (l *Live) Changed(line lang.Line) {
 
 func (x *subjects) recordChange(step lang.Step, line int, at time.Duration) {
 	x.lastChange = change{number: x.lastChange.number + 1, line: line, text: step.String(), at: at}
+	x.hasRunSinceChange = false
 	x.isSettled = false
 	if !actsThroughAgents(step) {
 		x.lastDirectChange = x.lastChange
@@ -134,7 +138,7 @@ func (r *Runner) beforeStep(step lang.Step) {
 	case lang.NodeUp, lang.NodeChange:
 		r.recordMachines()
 	}
-	if letsTimePass(step) || sendsPackets(step) {
+	if sendsPackets(step) {
 		x.conditions.Active()
 	}
 	if letsTimePass(step) || hasExpectation(step) {
@@ -161,7 +165,11 @@ func (r *Runner) afterStep(in *lang.Instance, s *Step, began time.Duration) {
 		x.checks++
 	}
 	if letsTimePass(in.Step) {
+		if _, runsEvents := in.Step.(lang.StepEvents); runsEvents || r.tank.Now() > began { // settle may do nothing
+			x.conditions.Active()
+		}
 		x.unseenChange = change{}
+		x.hasRunSinceChange = true
 		x.standbys.TimePasses()
 	}
 	if _, isHost := in.Step.(lang.Host); isHost || letsTimePass(in.Step) {
@@ -174,7 +182,7 @@ func (r *Runner) afterStep(in *lang.Instance, s *Step, began time.Duration) {
 		return
 	}
 	x.recordChange(in.Step, s.Line, began)
-	if _, isStart := in.Step.(lang.Nodes); !isStart && changesAPIObjects(in.Step) && x.unseenChange.line == 0 {
+	if needsTime(in.Step) && x.unseenChange.line == 0 {
 		x.unseenChange = x.lastChange
 	}
 }
@@ -227,11 +235,6 @@ func (r *Runner) verdicts() []subject.Verdict {
 		verdicts = append(verdicts, x.VerdictOf(step, "", subject.NeverApplied.Textf("no line applies %s", m.Name)))
 	}
 	return verdicts
-}
-
-// excusedLoss reports a lost connection that the invariants have accepted only because of a host command.
-func (r *Runner) excusedLoss() subject.Finding {
-	return subject.Finding{}
 }
 
 // judgeSubjects fails the lines that had no subject, or adds notes about them to the run's result.

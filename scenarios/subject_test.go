@@ -163,6 +163,27 @@ var mistakes = []struct {
 	{subject.NoArrivalSinceChange,
 		outStream + holderDies + "stream-stop s expect source=172.18.0.50",
 		bothInPool + outStream + holderDies + "stream-stop s expect source=172.18.0.50"},
+	{subject.NoArrivalSinceChange,
+		outStream + holderDies + "stream-stop s expect lost<=20",
+		bothInPool + outStream + holderDies + "stream-stop s expect lost<=20"},
+	{subject.NoArrivalSinceChange,
+		webStream + "apply deny.yaml\nadvance 5s\nstream-stop s expect backend=default/web",
+		webStream + "apply deny.yaml\nadvance 5s\nstream-stop s expect arrived<=20 backend=default/web"},
+	{subject.NotSentSinceChange,
+		webStream + "host n1 : ip route add blackhole 10.77.0.0/24\nstream-stop s expect lost=0",
+		webStream + "host n1 : ip route show table 77\nstream-stop s expect lost=0"},
+	{subject.FaultNotMet,
+		webStream + "partition n1 | n2\nsettle\nheal\nadvance 1s\nstream-stop s expect lost=0",
+		webStream + "partition n1 | api\nadvance 1s\nheal\nsettle\nstream-stop s expect lost=0"},
+	{subject.NodeIsOff,
+		"apply deny.yaml\nsettle\nnode-down n2\nprobe " + toWeb + " expect denied",
+		"node-down n2\nprobe " + toWeb + " expect drop"},
+	{subject.UnknownAddress,
+		"probe default/client -> ext expect ok source!=172.18.0.111",
+		"probe default/client -> ext expect ok source!=172.18.0.11"},
+	{subject.Unsettled,
+		"mark\nagent n1 restart\nexpect-writes n1 switch=0",
+		"mark\nagent n1 restart\nsettle\nexpect-writes n1 switch=0"},
 	{subject.NeverExisted,
 		"probe " + toWeb + " expect ok backend!=default/gone",
 		secondWeb + "pod-delete default/web2\nsettle\nprobe " + toWeb + " expect ok backend!=default/web2"},
@@ -190,7 +211,7 @@ var mistakes = []struct {
 	{subject.Unsettled,
 		"apply deny.yaml\nprobe " + toWeb + " expect ok",
 		"apply deny.yaml\nexpect-status networkpolicy default/deny count=1\nadvance 1s\nprobe " + toWeb + " expect drop"},
-	{subject.RolloutStuck,
+	{subject.RolloutUnfinished,
 		apiRollsOut + `{"spec":{"template":{"spec":{"nodeSelector":{"a":"b"}}}}}` + "\nsettle\nadvance 1s\n" +
 			"stream-stop s expect lost=0",
 		apiRollsOut + `{"spec":{"template":{"metadata":{"labels":{"a":"b"}}}}}` + "\nsettle\nadvance 1s\n" +
@@ -268,6 +289,17 @@ func TestFullTableNeedsTheKernelDatapath(t *testing.T) {
 	g.Expect(runInShop("defaults=0.8", lines+" expect drop").outcome).To(Equal("pass"))
 }
 
+func TestLossThatOnlyAHostCommandExcuses(t *testing.T) {
+	const text = "nodes n1\nexternal ext\npod default/a node=n1\nhost n1 : ip route add blackhole 172.18.0.101\nsettle\n"
+	g := NewWithT(t)
+	end, err := scenarios.Run(mustParse(t, text), installed, &outcomeRecorder{})
+	g.Expect(err).NotTo(HaveOccurred())
+	g.Expect(end.Notes).To(ConsistOf(HaveField("Reason", string(subject.LossExcused))))
+	end, err = scenarios.Run(mustParse(t, text+"probe default/a -> ext expect drop\n"), installed, &outcomeRecorder{})
+	g.Expect(err).NotTo(HaveOccurred())
+	g.Expect(end.Notes).To(BeEmpty())
+}
+
 func TestProbeIsNotComparedWithItself(t *testing.T) {
 	got := runInShop("defaults=0.7", "probe default/client -> ext as=p\nprobe "+toWeb+" as=p expect same-as=p")
 	NewWithT(t).Expect(got.report).To(ContainSubstring("want the same backend as p (ext:8080)"))
@@ -277,7 +309,7 @@ func TestExpectDenied(t *testing.T) {
 	const probe = "probe " + toWeb + " expect denied"
 	g := NewWithT(t)
 	g.Expect(runInShop("defaults=0.8", "apply deny.yaml\nsettle\n"+probe).outcome).To(Equal("pass"))
-	g.Expect(runInShop("defaults=0.8", probe).report).To(ContainSubstring("want drop, got ok"))
+	g.Expect(runInShop("defaults=0.8", probe).report).To(ContainSubstring("want  denied\n  got   ok"))
 	g.Expect(runInShop("defaults=0.8", "node-down n2\n"+probe).report).To(ContainSubstring("no policy denies it"))
 }
 

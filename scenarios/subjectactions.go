@@ -1,10 +1,8 @@
 package scenarios
 
 import (
+	"cmp"
 	"net/netip"
-	"slices"
-
-	corev1 "k8s.io/api/core/v1"
 
 	"towtank/internal/scenarios/subject"
 	"towtank/scenarios/lang"
@@ -28,10 +26,7 @@ func (r *Runner) checkReadiness(st lang.PodReady) {
 	if pod == nil || pod.Status.PodIP == "" {
 		return
 	}
-	isReady := slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
-		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
-	})
-	if isReady == st.Ready {
+	if subject.IsReady(pod) == st.Ready {
 		r.subjects.Lacks(subject.Unchanged.Textf("the Pod %s already had this readiness", st.Pod))
 	}
 }
@@ -47,10 +42,9 @@ func (r *Runner) checkAction(step lang.Step, id subject.Step) {
 	case lang.Label:
 		x.standbys.Labelled(st.Node.Name)
 	case lang.Host:
-		if x.firstHostCommand.Text == "" {
-			x.firstHostCommand = id
-		}
+		x.firstHostCommand = cmp.Or(x.firstHostCommand, id)
 	case lang.HostAddress:
+		x.firstHostCommand = cmp.Or(x.firstHostCommand, id)
 		x.history.AddAddresses(st.IP)
 	case lang.ConntrackFill:
 		if r.fileOpts.Datapath != lang.Kernel {
@@ -87,4 +81,23 @@ func (r *Runner) countFaults() {
 	if counter, can := r.tank.(faultCounter); can {
 		r.subjects.conditions.CountFaults(counter.FaultHits)
 	}
+}
+
+// excusedLoss reports a lost connection that the invariants have accepted only because of a host command.
+func (r *Runner) excusedLoss() (f subject.Finding) {
+	tank, isSimulated := r.tank.(simulator)
+	if !isSimulated || tank.checker == nil {
+		return subject.Finding{}
+	}
+	for _, loss := range tank.checker.TypedCommandLosses() {
+		if !loss.EndedByCommand {
+			return subject.LossUnexplained.Textf("the connection %s is lost on %s, although no host command has ended it",
+				loss.Connection, loss.Node)
+		}
+		if r.subjects.checks == 0 {
+			f = subject.LossExcused.Textf("a host command ends the connection %s, and the file has no expectation",
+				loss.Connection)
+		}
+	}
+	return f
 }

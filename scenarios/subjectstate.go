@@ -56,10 +56,13 @@ func (r *Runner) checkState(step lang.Step, s *Step) {
 	case lang.Apply, lang.StreamStop:
 		return
 	}
+	unseen := x.unseenChange
+	if _, countsWrites := step.(lang.ExpectWrites); countsWrites && !x.hasRunSinceChange {
+		unseen = x.lastChange // it may also be the start of an agent
+	}
 	// A Go test gets a warning of its own, which also covers the writes of its clients.
-	if hasExpectation(step) && x.unseenChange.line != 0 && x.Caller == nil && s.Outcome != Fail {
-		x.Lacks(subject.Unsettled.Textf("no time has passed since line %d (%s), so no node knows of that change",
-			x.unseenChange.line, x.unseenChange.text))
+	if hasExpectation(step) && unseen.line != 0 && x.Caller == nil && s.Outcome != Fail {
+		x.Lacks(subject.Unsettled.Textf("no time has passed since %s, so the nodes have not acted on it", unseen))
 	}
 }
 

@@ -5,9 +5,10 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/utils/ptr"
 
 	"towtank/internal/scenarios/subject"
 	"towtank/scenarios/lang"
@@ -52,11 +53,6 @@ func (r *Runner) checkSubject(s *Step, d dialled, e *lang.Expect) {
 	if e.Want() == "" && d.count(hasArrived) == 0 {
 		x.Lacks(subject.NothingArrived.Textf("nothing arrived, so the expectation was compared with no packet"))
 	}
-	if client, isPod := r.disambiguate(d.from).Pod(); isPod && d.count(hasArrived) == 0 {
-		if node := r.nodeOf(client.String()); node != "" && x.conditions.IsOff(node) {
-			x.Lacks(subject.NodeIsOff.Textf("the client is on %s, which is off", node))
-		}
-	}
 	if e.Sticky && len(d.results) == 1 {
 		x.Lacks(subject.OneConnection.Textf("there was only one connection, so sticky compared nothing"))
 	}
@@ -80,6 +76,7 @@ func (r *Runner) checkReachable(d dialled) {
 		x.Lacks(subject.NotSent.Textf("no packet was sent: %s", why))
 		return
 	}
+	x.Lacks(r.whyOff(d))
 	ip := d.flow.To
 	if d.to.Kind != lang.AddrIP || x.history.HadAddress(ip) || len(r.tank.Holders(ip)) > 0 {
 		return
@@ -96,6 +93,40 @@ func (r *Runner) checkReachable(d dialled) {
 	f := subject.UnknownAddress.Textf("no Pod, Service, node or external host has had the address %s, so it cannot reply",
 		ip)
 	x.Later(f.Unless(func() bool { return x.history.HadAddress(ip) }))
+}
+
+// whyOff reports packets that did not arrive because one end is off. For a server, that is a fair test of an outage,
+// unless a policy should have denied the packets.
+func (r *Runner) whyOff(d dialled) subject.Finding {
+	isOff := func(node string) bool { return node != "" && r.subjects.conditions.IsOff(node) }
+	if client, isPod := r.disambiguate(d.from).Pod(); isPod && isOff(r.nodeOf(client.String())) {
+		return subject.NodeIsOff.Textf("the client is on %s, which is off", r.nodeOf(client.String()))
+	}
+	if !r.subjects.conditions.HasNodeOff() || d.results[0].Cause == sim.CauseDenied {
+		return subject.Finding{}
+	}
+	nodes := r.serverNodes(d.to.Address)
+	runs := func(node string) bool { return !isOff(node) }
+	if len(nodes) == 0 || slices.ContainsFunc(nodes, runs) || r.denial(d.from, d.to, d.flow).Sure == 0 {
+		return subject.Finding{}
+	}
+	return subject.NodeIsOff.Textf("the server is on %s, which is off, so no policy had to drop the packet", nodes[0])
+}
+
+// serverNodes returns the node of a Pod, or the nodes of a Service's endpoints.
+func (r *Runner) serverNodes(a lang.Address) (nodes []string) {
+	if pod, isPod := r.disambiguate(a).Pod(); isPod {
+		return []string{r.nodeOf(pod.String())}
+	}
+	for _, o := range r.list(kube.KindEndpointSlice) {
+		slice := o.(*discoveryv1.EndpointSlice)
+		if slice.Namespace == a.Namespace && slice.Labels[discoveryv1.LabelServiceName] == a.Name {
+			for _, e := range slice.Endpoints {
+				nodes = append(nodes, ptr.Deref(e.NodeName, ""))
+			}
+		}
+	}
+	return nodes
 }
 
 // whyUnsent explains why none of the packets d was sent. It returns "" if one was.
@@ -166,11 +197,16 @@ func mayListen(pod *corev1.Pod, port uint16) bool {
 }
 
 func (r *Runner) checkAddressName(a lang.Address) {
+	x := r.subjects
+	// The agents' virtual addresses are link-local. A Go test may compute an address that it excludes.
+	if a.Kind == lang.AddrIP && !a.IP.IsLinkLocalUnicast() && x.Caller == nil {
+		f := subject.UnknownAddress.Textf("nothing has ever had the address %s, so no packet could match it", a.IP)
+		x.Later(f.Unless(func() bool { return x.history.HadAddress(a.IP) }))
+	}
 	_, err := r.addresses(a)
 	if err == nil {
 		return
 	}
-	x := r.subjects
 	a = r.disambiguate(a)
 	switch a.Kind {
 	case lang.AddrPod:
@@ -217,108 +253,3 @@ func (r *Runner) checkLuck(s *Step, e *lang.Expect, got sim.Result, b flowBranch
 
 // luckAttempts is the number of connections for each endpoint with which checkLuck looks for another result.
 const luckAttempts = 16
-
-// maxStreamWait limits how long awaitLastPacket waits.
-const maxStreamWait = 5 * time.Second
-
-// awaitLastPacket lets a stream on real nodes send once more, if the cluster has changed since the stream began. The
-// simulator's streams send after each write of an agent. A real stream does not, so its last packet could precede the
-// end of the change by chance.
-func (r *Runner) awaitLastPacket(stream *trackedStream) error {
-	x := r.subjects
-	_, isSimulated := r.tank.(simulator)
-	if x == nil || !x.Strict || isSimulated || x.lastChange == stream.changeAtStart || stream.step.Every > maxStreamWait {
-		return nil
-	}
-	_, err := r.tank.Do(lang.Advance{Duration: stream.step.Every + stream.step.Every/2})
-	return asInvalidStep(err)
-}
-
-// checkStreamSubject reports why the expectation e of the step s says nothing about a stream's results. e may be nil.
-func (r *Runner) checkStreamSubject(s *Step, stream *trackedStream, results []sim.Result, e *lang.StreamExpect) {
-	x := r.subjects
-	if x == nil {
-		return
-	}
-	d := dialled{from: stream.step.From, to: stream.step.To, flow: stream.flow, results: results}
-	r.recordResults(d)
-	if e == nil {
-		return
-	}
-	x.selectors.ChecksTraffic = true
-	r.checkReachable(d)
-	ofEach := &lang.Expect{Source: e.Source, Backend: e.Backend}
-	r.checkNames(ofEach, s.Outcome == Fail)
-	compares := e.Source != nil || e.Backend != nil
-	switch {
-	case d.count(hasArrived) > 0 || !compares:
-	case ofEach.Want() == lang.OK:
-		x.Lacks(subject.StreamNeverArrived.Textf("none of %d connections arrived, so none was compared", len(results)))
-	case e.Arrived == nil:
-		x.Lacks(subject.NothingArrived.Textf("nothing arrived, so the expectation was compared with no packet"))
-	}
-	if s.Outcome == Fail {
-		return
-	}
-	if d.count(isLost) == 0 {
-		r.checkRollout(stream)
-	}
-	if len(results) == 1 && (x.lastChange == stream.changeAtStart || x.Caller != nil) {
-		x.Lacks(subject.StreamTooShort.Textf("no time has passed since the stream began, so it has sent only once"))
-	}
-	x.Lacks(r.whyStale(stream, results, compares && e.Arrived == nil))
-}
-
-// whyStale reports a stream whose packets say nothing about the last change. If needsArrival is set, a packet must have
-// arrived since then.
-func (r *Runner) whyStale(stream *trackedStream, results []sim.Result, needsArrival bool) subject.Finding {
-	x := r.subjects
-	since := func(c change) []sim.Result {
-		return slices.DeleteFunc(slices.Clone(results), func(res sim.Result) bool {
-			return stream.began+res.At <= c.at || res.Cause.Unsent()
-		})
-	}
-	// A stream sends after each write of an agent. Once the agents have settled, it has seen all that they did.
-	last := x.lastChange
-	if x.isSettled && len(since(last)) == 0 {
-		last = x.lastDirectChange
-	}
-	switch recent := since(last); {
-	case last.number <= stream.changeAtStart.number:
-	case len(recent) == 0:
-		return subject.NotSentSinceChange.Textf("the stream sent no packet after line %d (%s)", last.line, last.text)
-	case needsArrival && !slices.ContainsFunc(recent, hasArrived):
-		return subject.NoArrivalSinceChange.Textf("no packet arrived after line %d (%s), so none was compared since then",
-			last.line, last.text)
-	}
-	return subject.Finding{}
-}
-
-// checkRollout reports a stream that lost nothing because a rollout is stuck.
-func (r *Runner) checkRollout(stream *trackedStream) {
-	x := r.subjects
-	if slices.ContainsFunc(r.unsettled, func(c apiChange) bool { return r.tank.Now()-c.at < propagationTime }) {
-		return
-	}
-	var f subject.Finding
-	r.tank.API(func(k *kube.Cluster) { f = subject.StuckRollout(k, len(r.unsettled) == 0) })
-	if f.Reason == subject.RestartStuck || x.lastChange != stream.changeAtStart {
-		x.Lacks(f)
-	}
-}
-
-// checkStreamIsStopped reports, at the end of the run, a stream that has lost packets and that no step has stopped.
-func (r *Runner) checkStreamIsStopped(stream *trackedStream) {
-	if r.subjects == nil {
-		return
-	}
-	stream.changeAtStart = r.subjects.lastChange
-	r.subjects.Later(func() subject.Finding {
-		d := dialled{results: stream.uncheckedResults}
-		if d.count(isLost) == 0 {
-			return subject.Finding{}
-		}
-		return subject.StreamUnchecked.Textf("the stream lost %d of %d connections, and nothing checked that",
-			d.count(isLost), len(d.results))
-	})
-}

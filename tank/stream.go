@@ -10,6 +10,7 @@ import (
 
 	"github.com/onsi/gomega/types"
 
+	"towtank/internal/scenarios/subject"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 )
@@ -101,7 +102,11 @@ func (m *streamMatcher) Match(actual any) (bool, error) {
 	}
 	got := m.last.Got
 	met := m.last.Outcome != scenarios.Fail
-	noSubject := s.k.judgeStep()
+	var accepted []subject.Reason
+	if s.k.remote != nil { // its Pods start in real time, so a Pending Pod need not be stuck
+		accepted = append(accepted, subject.RestartStuck, subject.RolloutUnfinished)
+	}
+	noSubject := s.k.judgeStep(accepted...)
 	switch {
 	case got.Cause.Unsent() && noSubject != nil:
 		return false, fmt.Errorf("%s: %w", s.text, noSubject)

@@ -107,7 +107,7 @@ func (k *Tank) judgeCalls() (failures string) {
 	for _, v := range verdicts {
 		text := fmt.Sprintf("%s: %s\n  %s\n", v.Position, v.Step.Text, report.Sentence(v.Message))
 		if v.Fails {
-			failures += text + "  If the call is meant to do nothing, put it inside Tank.NoOp.\n"
+			failures += text
 		} else {
 			k.t.Logf("tank: note: %s", text)
 		}

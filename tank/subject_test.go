@@ -140,10 +140,7 @@ func (s *shop) run(defaults string, test func(*shop)) *isolatedT {
 	return t
 }
 
-const (
-	svc      = "svc/default/web"
-	isOutage = "an outage is a fair cause of this result"
-)
+const svc = "svc/default/web"
 
 // matcherUses has passing uses of each exported matcher. Their names begin with the matcher's name.
 var matcherUses = map[string]struct {
@@ -153,8 +150,7 @@ var matcherUses = map[string]struct {
 }{
 	"BeAnswered": {test: func(s *shop) { s.Expect(s.connection(svc)).To(tank.BeAnswered()) }},
 	"BeAnswered, negated": {
-		test:     func(s *shop) { s.Expect(s.closed().connection(svc)).NotTo(tank.BeAnswered()) },
-		accepted: map[string]string{"n2": isOutage},
+		test: func(s *shop) { s.Expect(s.closed().connection(svc)).NotTo(tank.BeAnswered()) },
 	},
 	"BeAnsweredBy": {test: func(s *shop) { s.Expect(s.connection(svc)).To(tank.BeAnsweredBy(s.name("default/web"))) }},
 	"BeAnsweredBy, negated": {test: func(s *shop) {
@@ -178,13 +174,11 @@ var matcherUses = map[string]struct {
 		accepted: map[string]string{"n2": "the test says that a drop is right too"},
 	},
 	"BeDenied": {
-		test:     func(s *shop) { s.Expect(s.closed().connection(svc)).To(tank.BeDenied()) },
-		accepted: map[string]string{"n2": "the policy does deny the connection"},
+		test: func(s *shop) { s.Expect(s.closed().connection(svc)).To(tank.BeDenied()) },
 	},
 	"BeDenied, negated": {test: func(s *shop) { s.Expect(s.connection(svc)).NotTo(tank.BeDenied()) }},
 	"BeDropped": {
-		test:     func(s *shop) { s.Expect(s.closed().connection(svc)).To(tank.BeDropped()) },
-		accepted: map[string]string{"n2": isOutage},
+		test: func(s *shop) { s.Expect(s.closed().connection(svc)).To(tank.BeDropped()) },
 	},
 	"BeDropped, negated": {test: func(s *shop) { s.Expect(s.connection(svc)).NotTo(tank.BeDropped()) }},
 	"BeRejected": {test: func(s *shop) {
@@ -200,8 +194,7 @@ var matcherUses = map[string]struct {
 	}},
 	"LoseNothing": {test: func(s *shop) { s.Expect(s.stream(svc)).To(tank.LoseNothing()) }},
 	"NeverArrive": {
-		test:     func(s *shop) { s.Expect(s.closed().stream(svc)).To(tank.NeverArrive()) },
-		accepted: map[string]string{"n2": isOutage},
+		test: func(s *shop) { s.Expect(s.closed().stream(svc)).To(tank.NeverArrive()) },
 	},
 	"OnlyArriveFrom": {test: func(s *shop) { s.Expect(s.stream("ext")).To(tank.OnlyArriveFrom(s.name("egress/out"))) }},
 	"BeHeldBy": {

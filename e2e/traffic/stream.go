@@ -20,6 +20,8 @@ type Stream struct {
 
 	mu      sync.Mutex
 	results []sim.Result
+	// sent is signalled when a result is added.
+	sent sync.Cond
 }
 
 // NewStream starts a stream that calls the function send at the given interval, until Stop is called. The first call is
@@ -27,6 +29,7 @@ type Stream struct {
 // connection. Stop calls onStop after the last call of send has returned.
 func NewStream(every time.Duration, inOrder bool, send func() sim.Result, onStop func()) *Stream {
 	s := &Stream{end: onStop, quit: make(chan struct{}), ended: make(chan struct{}), began: time.Now()}
+	s.sent.L = &s.mu
 	s.sendOnce(send)
 	go s.run(every, inOrder, send)
 	return s
@@ -57,13 +60,23 @@ func (s *Stream) sendOnce(send func() sim.Result) {
 	s.mu.Lock()
 	at := len(s.results)
 	s.results = append(s.results, sim.Result{Verdict: sim.Drop, Note: "not answered yet"})
-	s.mu.Unlock()
 	sent := time.Since(s.began)
+	s.sent.Broadcast()
+	s.mu.Unlock()
 	r := send()
 	r.At = sent
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.results[at] = r
+}
+
+// AwaitSend returns when the stream has begun to send another request. Do not call it after Stop.
+func (s *Stream) AwaitSend() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for before := len(s.results); len(s.results) == before; {
+		s.sent.Wait()
+	}
 }
 
 // Stop stops the stream, waits for outstanding requests, and returns the result of each request. It may be called more

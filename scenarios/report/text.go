@@ -76,9 +76,6 @@ func (t *Text) Step(s scenarios.Step) {
 	if s.Why != "" {
 		fmt.Fprintf(t.W, "  %s\n", Sentence(s.Why))
 	}
-	if s.NoSubject != "" && len(s.Want) == 0 && !strings.HasPrefix(s.Text, "-- ") {
-		fmt.Fprintf(t.W, "  %s\n", noOpHint)
-	}
 	if s.Outcome == scenarios.Fail || !hasExpectation {
 		t.printWantAndGot(s)
 	}
@@ -87,8 +84,6 @@ func (t *Text) Step(s scenarios.Step) {
 	}
 	t.printTrace(s)
 }
-
-const noOpHint = "If the line is meant to do nothing, give it the prefix [noop]."
 
 // remainingDetail returns the step's Detail text for printing. For a failed step, it omits a first line of the form
 // "want X, got Y", because the report prints both values separately.
@@ -151,8 +146,8 @@ func Sentence(why string) string {
 // lacksExpectation reports whether a scenario step sent packets without stating an expected result. It is false for
 // trace steps, and for failed or skipped steps.
 func lacksExpectation(s scenarios.Step) bool {
-	return s.Outcome != scenarios.Fail && s.Outcome != scenarios.Skip && len(s.Want) == 0 && s.Got.Verdict != "" &&
-		!isTrace(s)
+	hasResult := s.Got.Verdict != "" || s.Got.Lost > 0 // a stream has no verdict
+	return s.Outcome != scenarios.Fail && s.Outcome != scenarios.Skip && len(s.Want) == 0 && hasResult && !isTrace(s)
 }
 
 func isTrace(s scenarios.Step) bool { return strings.HasPrefix(s.Text, "trace ") }

@@ -31,6 +31,17 @@ func (c *Conditions) Active() {
 // IsOff reports whether the node is powered off.
 func (c *Conditions) IsOff(name string) bool { return c.node(name).isOff }
 
+// HasNodeOff reports whether any node is powered off.
+func (c *Conditions) HasNodeOff() bool {
+	//determinism:ignore the result does not depend on the order
+	for _, n := range c.nodes {
+		if n.isOff {
+			return true
+		}
+	}
+	return false
+}
+
 func (c *Conditions) node(name string) *node {
 	if c.nodes[name] == nil {
 		c.nodes[name] = &node{name: name}

@@ -205,10 +205,16 @@ func (l *Ledger) fails(f Finding) bool {
 
 func (l *Ledger) message(f Finding) string {
 	r := rules[f.Reason]
+	remedy := r.remedy
+	mark := "give the line the prefix [noop]"
 	if l.Caller != nil {
-		return f.Text + ". " + cmp.Or(r.goRemedy, r.remedy)
+		remedy = cmp.Or(r.goRemedy, r.remedy)
+		mark = "put the call inside Tank.NoOp"
 	}
-	return f.Text + ". " + r.remedy
+	if r.mayBeMeant {
+		remedy += ". If this is meant, " + mark
+	}
+	return f.Text + ". " + remedy
 }
 
 // finding returns the zero Finding if any round had a subject. Otherwise it returns the mildest of the rounds'

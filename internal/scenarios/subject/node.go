@@ -60,7 +60,7 @@ func (c *Conditions) agentOp(n *node, op string) Check {
 			return n.wrongState("the agent of %s is already paused or stopped")
 		}
 		n.agent = agentPaused
-		n.pause = beginPeriod(func() int { return c.activity })
+		n.pause = beginPeriod(func() int { return c.activity + c.history.Writes("") })
 		return FaultNotMet.Textf("no time passed and no packet was sent during the pause").Unless(n.pause.met)
 	case "resume":
 		if was != agentPaused {

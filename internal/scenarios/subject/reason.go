@@ -32,7 +32,7 @@ const (
 	UnknownAddress       Reason = "unknown-address"
 	NothingArrived       Reason = "nothing-arrived"
 	Unsettled            Reason = "unsettled"
-	RolloutStuck         Reason = "rollout-stuck"
+	RolloutUnfinished    Reason = "rollout-unfinished"
 	RestartStuck         Reason = "restart-stuck"
 	OtherError           Reason = "other-error"
 	NodeIsOff            Reason = "node-is-off"
@@ -45,17 +45,18 @@ const (
 
 // The reasons why an action or a fault has no subject.
 const (
-	WrongState     Reason = "wrong-state"
-	NeverRead      Reason = "never-read"
-	NeverApplied   Reason = "never-applied"
-	Unchanged      Reason = "unchanged"
-	SelectsNoPod   Reason = "selects-no-pod"
-	FaultNotMet    Reason = "fault-not-met"
-	FaultPartlyMet Reason = "fault-partly-met"
-	CutsNoLink     Reason = "cuts-no-link"
-	TableNotUsed   Reason = "table-not-used"
-	StandbyDown    Reason = "standby-down"
-	LossExcused    Reason = "loss-excused"
+	WrongState      Reason = "wrong-state"
+	NeverRead       Reason = "never-read"
+	NeverApplied    Reason = "never-applied"
+	Unchanged       Reason = "unchanged"
+	SelectsNoPod    Reason = "selects-no-pod"
+	FaultNotMet     Reason = "fault-not-met"
+	FaultPartlyMet  Reason = "fault-partly-met"
+	CutsNoLink      Reason = "cuts-no-link"
+	TableNotUsed    Reason = "table-not-used"
+	StandbyDown     Reason = "standby-down"
+	LossExcused     Reason = "loss-excused"
+	LossUnexplained Reason = "loss-unexplained"
 )
 
 // severity says what a Reason does to a run. The values are ordered from mild to severe.
@@ -75,6 +76,8 @@ type rule struct {
 	severity severity
 	// failsMatcher is set if the reason fails a matcher of package tank, whatever the severity and the defaults.
 	failsMatcher bool
+	// mayBeMeant is set if honest tests have such lines, so that the message should mention the mark for them.
+	mayBeMeant bool
 	// remedy is a sentence without its full stop.
 	remedy string
 	// goRemedy replaces remedy in Go tests, if it is set.
@@ -103,6 +106,7 @@ var rules = map[Reason]rule{
 	},
 	NotSent: {
 		severity:     failsIfStrict,
+		mayBeMeant:   true,
 		failsMatcher: true,
 		remedy:       "If a Pod is still starting, add settle before this line",
 		goRemedy:     "If a Pod is still starting, call Settle first",
@@ -115,15 +119,17 @@ var rules = map[Reason]rule{
 	},
 	NotSentSinceChange: {
 		severity: failsIfStrict,
-		remedy:   "Many changes settle in no time, so add advance before this line",
+		remedy:   "Add settle and then advance before this line, because many changes settle in no time",
 		goRemedy: "Call Advance first",
 	},
 	NoArrivalSinceChange: {
 		severity: failsIfStrict,
-		remedy:   "Let the stream run until it has recovered, or stop it before that change",
+		remedy:   "Let it run until it has recovered. If the outage is meant to last, also expect arrived<=N",
+		goRemedy: "Let it run until it has recovered, or check it before that change",
 	},
 	NeverExisted: {
 		severity:     failsIfStrict,
+		mayBeMeant:   true,
 		failsMatcher: true,
 		remedy:       "Check the spelling and the namespace",
 	},
@@ -139,20 +145,21 @@ var rules = map[Reason]rule{
 	UnknownAddress: {
 		severity:     notes,
 		failsMatcher: true,
-		remedy:       "Check the address, or name the Pod or Service instead",
+		remedy:       "Check the address. If it is meant to be unused, give the line the prefix [noop]",
 		goRemedy:     `If that is intended, use Experience("drop")`,
 	},
 	NothingArrived: {
 		severity: notes,
-		remedy:   "Also expect an arrival, with ok or lost=0",
+		remedy:   "Also say how much must arrive, with ok, lost or arrived",
 	},
 	Unsettled: {
 		severity: notes,
 		remedy:   "Add settle before this line",
 	},
-	RolloutStuck: {
+	RolloutUnfinished: {
 		severity: notes,
-		remedy:   "Only the old Pods have replied, so find out why that Pod does not start",
+		remedy:   "Add settle, which waits for a rollout, or find out why that Pod does not start",
+		goRemedy: "Call Settle, which waits for a rollout, or find out why that Pod does not start",
 	},
 	RestartStuck: {
 		severity:     notes,
@@ -168,13 +175,15 @@ var rules = map[Reason]rule{
 		remedy:   "Move the line to where the node runs",
 	},
 	TextNeverSeen: {
-		severity: notes,
-		remedy:   "Compare the text with the output of dump",
+		severity:   notes,
+		mayBeMeant: true,
+		remedy:     "Compare the text with the output of dump",
 	},
 	StreamUnchecked: {
-		severity: notes,
-		remedy:   "End the stream with stream-stop and an expectation",
-		goRemedy: "Check the stream with a matcher, such as LoseNothing",
+		severity:   notes,
+		mayBeMeant: true,
+		remedy:     "End the stream with stream-stop and an expectation",
+		goRemedy:   "Check the stream with a matcher, such as LoseNothing",
 	},
 	NothingChecked: {
 		severity: notes,
@@ -190,8 +199,9 @@ var rules = map[Reason]rule{
 		goRemedy: "A time.Duration counts nanoseconds, so write 30*time.Second, and not 30",
 	},
 	WrongState: {
-		severity: failsIfStrict,
-		remedy:   "Correct the line, or remove it",
+		severity:   failsIfStrict,
+		mayBeMeant: true,
+		remedy:     "Correct the line, or remove it",
 	},
 	NeverRead: {
 		severity: failsIfStrict,
@@ -202,16 +212,19 @@ var rules = map[Reason]rule{
 		remedy:   "Apply the file, or remove it",
 	},
 	Unchanged: {
-		severity: notes,
-		remedy:   "Check the names and values",
+		severity:   notes,
+		mayBeMeant: true,
+		remedy:     "Check the names and values",
 	},
 	SelectsNoPod: {
-		severity: notes,
-		remedy:   "Compare the selector and the namespace with those of the Pods",
+		severity:   notes,
+		mayBeMeant: true,
+		remedy:     "Compare the selector and the namespace with those of the Pods",
 	},
 	FaultNotMet: {
-		severity: notes,
-		remedy:   "While the fault lasts, make a change or send traffic that it affects, and let time pass",
+		severity:   notes,
+		mayBeMeant: true,
+		remedy:     "While the fault lasts, make a change or send traffic that it affects, and let time pass",
 	},
 	FaultPartlyMet: {
 		severity: notes,
@@ -229,6 +242,10 @@ var rules = map[Reason]rule{
 		severity: notes,
 		remedy:   "Write owner/IP for the holder, or state the holder first with expect-owner",
 		goRemedy: "Use Tank.Holder to find the holder",
+	},
+	LossUnexplained: {
+		severity: notes,
+		remedy:   "With defaults=" + StrictDefaults + ", this violates an invariant, and the report shows the path",
 	},
 	LossExcused: {
 		severity: notes,

@@ -28,6 +28,8 @@ const (
 
 	tooManyEndpoints invariant.Reason = "too-many-endpoints"
 	chosenByPort     invariant.Reason = "chosen-by-port"
+	// With direct server return, the node that serves a client may have a session for it that the dialled node lacks.
+	sessionElsewhere invariant.Reason = "session-elsewhere"
 )
 
 // frontendKey identifies the connections that share a set of endpoints.
@@ -123,6 +125,8 @@ func (c *Checker) whySetIsUnknown(ch *choice) invariant.Reason {
 		return otherProxy
 	case answer.Nested, ch.dial.alternative != nil, answer.Contested:
 		return invariant.NoExpectation // The model lists the endpoints of several possible paths.
+	case answer.Sticky && ch.isDirect():
+		return sessionElsewhere
 	case c.picksNodeByClient(ch):
 		return chosenByPort
 	}
@@ -147,9 +151,13 @@ func (c *Checker) endpointOf(ch *choice, b *sim.Branch) netip.AddrPort {
 // picksNodeByClient reports whether the client's address and port decide which node serves the connection, so that one
 // client and port cannot show all nodes. Direct server return does so for TCP on the kernel datapath.
 func (c *Checker) picksNodeByClient(ch *choice) bool {
+	return ch.isDirect() && ch.plan.Proto == packet.ProtoTCP && c.world.Options().Datapath == modes.KernelDatapath
+}
+
+// isDirect reports whether the dialled node only chooses another node, which then chooses the endpoint.
+func (ch *choice) isDirect() bool {
 	answer := ch.dial.Answer
-	isDirect := answer.Direct && !answer.Local && !ch.plan.Inner && ch.plan.client.Kind == reference.Outside
-	return isDirect && ch.plan.Proto == packet.ProtoTCP && c.world.Options().Datapath == modes.KernelDatapath
+	return answer.Direct && !answer.Local && !ch.plan.Inner && ch.plan.client.Kind == reference.Outside
 }
 
 func sortedSet(endpoints []netip.AddrPort) []netip.AddrPort {
