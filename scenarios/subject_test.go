@@ -218,8 +218,8 @@ var mistakes = []struct {
 			"stream-stop s expect lost=0"},
 	{subject.OtherError, "apply bad-key.yaml expect error", "apply bad-key.yaml expect error=prots"},
 	{subject.NodeIsOff,
-		"node-down n3\nmark\nexpect-writes n3 switch=0",
-		"node-down n3\nmark\nexpect-writes * switch=0"},
+		"node-down n3\nmark\nadvance 1s\nexpect-writes n3 switch=0",
+		"node-down n3\nmark\nadvance 1s\nexpect-writes * switch=0"},
 	{subject.TextNeverSeen,
 		"expect-dump n1 host lacks 10.77.0.0",
 		"host n1 : ip route add blackhole 10.77.0.0/24\nhost n1 : ip route del blackhole 10.77.0.0/24\n" +

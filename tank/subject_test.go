@@ -194,7 +194,8 @@ var matcherUses = map[string]struct {
 	}},
 	"LoseNothing": {test: func(s *shop) { s.Expect(s.stream(svc)).To(tank.LoseNothing()) }},
 	"NeverArrive": {
-		test: func(s *shop) { s.Expect(s.closed().stream(svc)).To(tank.NeverArrive()) },
+		test:     func(s *shop) { s.Expect(s.closed().stream(svc)).To(tank.NeverArrive()) },
+		accepted: map[string]string{"n2": "the policy has denied the packets before that"},
 	},
 	"OnlyArriveFrom": {test: func(s *shop) { s.Expect(s.stream("ext")).To(tank.OnlyArriveFrom(s.name("egress/out"))) }},
 	"BeHeldBy": {

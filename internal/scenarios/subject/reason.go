@@ -125,7 +125,7 @@ var rules = map[Reason]rule{
 	NoArrivalSinceChange: {
 		severity: failsIfStrict,
 		remedy:   "Let it run until it has recovered. If the outage is meant to last, also expect arrived<=N",
-		goRemedy: "Let it run until it has recovered, or check it before that change",
+		goRemedy: "Let it run until it has recovered. If the outage is meant to last, use Tank.NoOp",
 	},
 	NeverExisted: {
 		severity:     failsIfStrict,
