@@ -128,15 +128,18 @@ func parseHelp(command, help string) (lines, subcommands []string) {
 }
 
 // runReleasedScenarios runs the release's scenario files with the current binary, and returns a message for each file
-// that does not pass. It skips testdata directories, and files that are unchanged in the working tree.
+// that does not pass. It skips testdata directories. For all releases but the last, it also skips the files that are
+// unchanged in the working tree, because the last release has them too.
 func (p builtTrees) runReleasedScenarios() (breaks []string, err error) {
 	args := []string{"run", "--json"}
+	isLast := p.commit == releases[len(releases)-1].commit
 	err = fs.WalkDir(os.DirFS(p.releasedTree), "scenarios", func(name string, _ fs.DirEntry, err error) error {
 		if err != nil || filepath.Ext(name) != ".scenario" || strings.Contains(name, "/testdata/") {
 			return err
 		}
 		released, err := os.ReadFile(filepath.Join(p.releasedTree, name))
-		if current, _ := os.ReadFile(name); !bytes.Equal(released, current) {
+		current, _ := os.ReadFile(name)
+		if (isLast && runsInSimulator(released)) || !bytes.Equal(released, current) {
 			args = append(args, name)
 		}
 		return err
@@ -160,6 +163,14 @@ func (p builtTrees) runReleasedScenarios() (breaks []string, err error) {
 		runErr = nil
 	}
 	return breaks, runErr
+}
+
+var backendsLine = regexp.MustCompile(`(?m)^backends ([^#\n]*)`)
+
+// runsInSimulator reports whether a scenario is not limited to other backends.
+func runsInSimulator(scenario []byte) bool {
+	m := backendsLine.FindSubmatch(scenario)
+	return m == nil || slices.Contains(strings.Fields(string(m[1])), "sim")
 }
 
 // updateNodes runs the rolling update tests in e2e/netns between release r and the working tree. It returns the output
