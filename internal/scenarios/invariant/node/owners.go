@@ -69,8 +69,10 @@ func (c Owners) Orphaned(u, pod string) string {
 			}
 		}
 		return "no Egress has " + rest + ", and no Service has it from a pool"
+	case unit.PeerPod.Kind:
+		return "" // it only records a flush, which leaves nothing on the node
 	case unit.PolicyTables.Kind, unit.PolicyRule.Kind, unit.PolicyAddress.Kind, unit.PolicyPorts.Kind,
-		unit.PolicyDomain.Kind, unit.PeerPod.Kind:
+		unit.PolicyDomain.Kind:
 		// Policies share most of these units.
 		if len(invariant.List(c, kube.KindNetworkPolicy))+len(invariant.List(c, kube.KindClusterNetworkPolicy)) == 0 {
 			return "no network policy exists"
