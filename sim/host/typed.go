@@ -69,7 +69,7 @@ func (p privateNetns) ExecTyped(command string) (string, error) {
 
 // addDifference adds the facts to s that are in all, but not in except.
 func (s factSet) addDifference(all, except factSet) {
-	for fact := range all { //determinism:ignore it is a set
+	for fact := range all {
 		if !except[fact] {
 			s[fact] = true
 		}
@@ -104,7 +104,7 @@ func (n *Netns) facts() factSet {
 }
 
 func (st *ipState) addFacts(facts factSet) {
-	for _, table := range st.tables { //determinism:ignore it is a set
+	for _, table := range st.tables {
 		for _, r := range table.all() {
 			if r.Proto != host.ProtoTowtank {
 				facts[r.Route] = true
@@ -173,7 +173,7 @@ func (n *Netns) hasTypedSourceCheck(skb *skBuff) bool {
 // HasTypedNextHop reports whether a typed route makes the namespace look for the neighbour hop. The route that the
 // kernel derives from an address does not count.
 func (p privateNetns) HasTypedNextHop(hop netip.Addr) bool {
-	for fact := range p.ns.typed.added { //determinism:ignore it is an or
+	for fact := range p.ns.typed.added {
 		r, isRoute := fact.(host.Route)
 		if !isRoute || r.Proto == protoKernel || r.Dev == "" {
 			continue
