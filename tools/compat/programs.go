@@ -139,7 +139,7 @@ func (p builtTrees) runReleasedScenarios() (breaks []string, err error) {
 		}
 		released, err := os.ReadFile(filepath.Join(p.releasedTree, name))
 		current, _ := os.ReadFile(name)
-		if (isLast && runsInSimulator(released)) || !bytes.Equal(released, current) {
+		if runsInSimulator(released) && (isLast || !bytes.Equal(released, current)) {
 			args = append(args, name)
 		}
 		return err
