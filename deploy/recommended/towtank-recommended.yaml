@@ -689,7 +689,7 @@ spec:
         # The other Pods of a draining node need the network until they have stopped.
         cluster-autoscaler.kubernetes.io/enable-ds-eviction: "false"
         # Agents read their settings when they start.
-        towtank.io/settings: "f72759c2c2097b1068c6b4edc4d0a8508180b973"
+        towtank.io/settings: "8390ccd69990de3a3fbe2891bd88eabd459e6b11"
     spec:
       serviceAccountName: towtank-agent
       priorityClassName: system-node-critical
@@ -1073,7 +1073,7 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}
       annotations: # the controller reads the settings when it starts
-        towtank.io/settings: "1a0b5ae81dfae92cf56e59ddf50c947fdea64582"
+        towtank.io/settings: "a3217a5e845bec4a831e59804b34e1975e47f89a"
     spec:
       serviceAccountName: towtank-controller
       priorityClassName: system-cluster-critical
