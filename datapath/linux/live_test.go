@@ -40,7 +40,7 @@ func TestCorpusDumpsBackEqual(t *testing.T) {
 	})
 	for i, o := range objects {
 		// Create the devices that a user, another plugin or a driver would provide.
-		if l, ok := o.(host.Link); ok && l.Type == host.LinkDevice && l.Guard {
+		if l, ok := o.(host.Link); ok && l.Type == host.LinkDevice && l.Name != "gw0" {
 			n.run("ip", "link", "add", l.Name, "type", "veth", "peer", "name", fmt.Sprint("made-", i))
 		}
 	}
