@@ -254,7 +254,7 @@ func TestNoUsePassesWithoutASubject(t *testing.T) {
 }
 
 func TestEachCommandAndExpectationHasAUse(t *testing.T) {
-	// The terms of these commands are those of probe, and the same code judges them.
+	// The commands open and send share their expectations with probe, so a use of probe covers them too.
 	likeProbe := []string{"open", "send"}
 	term := regexp.MustCompile(`(?:^|[\[|\s])([a-z][a-z-]*)`)
 	for _, d := range lang.Descriptions() {

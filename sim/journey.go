@@ -54,8 +54,8 @@ func (n *Node) lostInSwitch(p *packet.Packet, why packet.Event) {
 	}
 }
 
-// recordDropsOf makes the namespace ns report where it drops the packets of probes. ns is the named node's own
-// namespace, or that of one of its Pods.
+// recordDropsOf makes the namespace ns report where it drops the packets of probes. The namespace belongs to the
+// named node, or to a Pod on that node if inPod is set.
 func (t *traffic) recordDropsOf(ns *host.Netns, node string, inPod bool) {
 	locate := func(d journey.Drop) journey.Drop {
 		d.Node = node

@@ -94,7 +94,7 @@ func addressesOf(o runtime.Object) (addresses []string) {
 	return addresses
 }
 
-// AddAddresses records addresses that no object shows, such as those of external hosts.
+// AddAddresses records IP addresses that appear in no API object, such as the address of an external host.
 func (h *History) AddAddresses(ips ...netip.Addr) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -8,7 +8,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// agentState is what the steps so far say about an agent's process.
+// agentState is the state of an agent's process: running, paused or stopped. It is derived from the scenario's steps.
 type agentState int
 
 const (

@@ -44,7 +44,7 @@ type lacks struct {
 	lostWays  []Way
 	// routedWays has the ways for which the node has had a default route.
 	routedWays []Way
-	// wayOutages has the losses of each way, and apiOutages those of the API server.
+	// wayOutages records when the node has lost each link or router, and apiOutages when it has lost the API server.
 	wayOutages      map[Way]outages
 	apiOutages      outages
 	probationEndsAt time.Duration
