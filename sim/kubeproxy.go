@@ -1,14 +1,12 @@
 package sim
 
 import (
-	"net/netip"
 	"slices"
 	"strings"
 
 	"towtank/internal/datapath/kubeproxy"
 	"towtank/internal/lib/private"
 	"towtank/sim/effects"
-	"towtank/sim/packet"
 )
 
 // kubeProxySeam implements kubeproxy.Host on a simulated node, which has neither nftables nor virtual servers.
@@ -19,7 +17,7 @@ func (k kubeProxySeam) Listens(done func(bool, error)) {
 	n := k.p.node
 	listens := privateNode{n}.ProgramName() == "kube-proxy"
 	for _, port := range []uint16{kubeproxy.MetricsPort, kubeproxy.HealthPort} {
-		listens = listens || n.ns.Listens(netip.AddrPortFrom(netip.Addr{}, port), packet.ProtoTCP)
+		listens = listens || n.hasWildcardListener(port)
 	}
 	k.p.post("kube-proxy's ports", func() { done(listens, nil) })
 }

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -47,6 +48,8 @@ type proc struct {
 	// lateDNSReplies counts the pending events that are copies of DNS replies. These must stay in order.
 	lateDNSReplies int
 	routerWatches  []*routerWatch
+	// proxyHealthAddrs are the addresses on which the agent serves kube-proxy's health port.
+	proxyHealthAddrs []netip.Addr
 }
 
 // agentKinds returns the kinds that an agent watches.
@@ -122,6 +125,7 @@ func (w *World) startAgent(n *Node) {
 	n.agent = p
 	n.agentStarts++
 	n.countLosses()
+	p.serveProxyHealth()
 	p.resumeLanes()
 	w.unsettleGossip()
 	p.post("start", func() {
@@ -425,6 +429,7 @@ func (w *World) endAgent(p *proc) {
 	}
 	if p.node.ns != nil {
 		p.node.ns.CloseHealth()
+		p.setProxyHealthHandler(nil)
 	}
 	containerRuntime{w}.connectionLost(p)
 }

@@ -5,13 +5,12 @@ import (
 	"errors"
 	"net"
 	"net/http"
-	"slices"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
 	"k8s.io/klog/v2"
 
 	"towtank/agent"
+	"towtank/internal/agent/proxyhealth"
 	"towtank/internal/lib/httplimit"
 )
 
@@ -19,12 +18,9 @@ import (
 // probe it to choose the nodes for Services with externalTrafficPolicy Cluster.
 const ProxyHealthAddress = ":10256"
 
-// autoscalerRemovalTaint marks a Node that the cluster autoscaler is about to remove.
-const autoscalerRemovalTaint = "ToBeDeletedByClusterAutoscaler"
-
 // ServeProxyHealth serves kube-proxy's health endpoints on a TCP address until ctx ends. GET /livez returns 200 if the
-// node serves Services, and otherwise 503. GET /healthz does the same, but also returns 503 when the cluster autoscaler
-// is about to remove the node.
+// node serves Services, and otherwise 503. GET /healthz does the same, but also returns 503 when the Node is being
+// deleted, or the cluster autoscaler is about to remove it.
 //
 // The address may be in use, for example by a kube-proxy that is still running. ServeProxyHealth then keeps trying to
 // listen, and waits for retryDelay between attempts.
@@ -61,22 +57,17 @@ func (i *Inspector) ServeProxyHealth(ctx context.Context, address string, retryD
 }
 
 // notServing returns the reason why this node should not receive new connections to Services, or "" if it can serve
-// them. If checkTaint is set, the cluster autoscaler's removal taint on the Node also counts as a reason.
-func (i *Inspector) notServing(ctx context.Context, checkTaint bool) (string, error) {
+// them. If checkLeaving is set, it also counts as a reason that the node is about to leave the cluster.
+func (i *Inspector) notServing(ctx context.Context, checkLeaving bool) (string, error) {
 	return queryLoop(ctx, i, func() string {
 		loop, ok := i.Subject.(*agent.Loop)
 		if !ok {
 			return i.Subject.Unready()
 		}
 		why := loop.NotServing()
-		if why != "" || !checkTaint {
+		if why != "" || !checkLeaving {
 			return why
 		}
-		node := loop.Env().ThisNode()
-		isRemoval := func(t corev1.Taint) bool { return t.Key == autoscalerRemovalTaint }
-		if node != nil && slices.ContainsFunc(node.Spec.Taints, isRemoval) {
-			return "the cluster autoscaler is about to remove this node"
-		}
-		return ""
+		return proxyhealth.WhyLeaving(loop.Env().ThisNode())
 	})
 }

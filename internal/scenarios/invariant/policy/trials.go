@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -139,7 +140,9 @@ func (c *Checker) drawFlow(pod *sim.Source, runningPods []*sim.Source) sim.Flow 
 	if v6 {
 		f.Proto = packet.ProtoICMPv6
 	}
-	ports := to.NS.Listening()
+	// The agent's health port is listed once for each address, so it would crowd out the ports of the servers.
+	isAgents := func(port string) bool { return strings.HasPrefix(port, "tcp 10256 on ") }
+	ports := slices.DeleteFunc(to.NS.Listening(), isAgents)
 	if len(ports) == 0 || c.trials.Draw(8) == 0 {
 		return f
 	}
