@@ -75,6 +75,7 @@ type Got struct {
 	HTTP     int            `json:"http,omitempty"`
 	Sent     int            `json:"sent,omitempty"`
 	Lost     int            `json:"lost,omitempty"`
+	Outage   time.Duration  `json:"outage_ns,omitempty"` // the longest gap of a stream, if the step expects outage<=D
 	Writes   map[string]int `json:"writes,omitempty"`
 	Value    string         `json:"value,omitempty"` // observed value for expectations that are not about traffic
 	Note     string         `json:"note,omitempty"`
@@ -126,6 +127,9 @@ func (g Got) String() string {
 	if g.Sent > 0 {
 		add("sent", fmt.Sprint(g.Sent))
 		add("lost", fmt.Sprint(g.Lost))
+	}
+	if g.Outage > 0 {
+		add("outage", formatGapTime(g.Outage))
 	}
 	for _, k := range slices.Sorted(maps.Keys(g.Writes)) {
 		add(k, fmt.Sprint(g.Writes[k]))

@@ -304,6 +304,8 @@ func (r *Runner) runInstance(index int, in *lang.Instance) error {
 		r.reportSkipped(in, s)
 		return nil
 	}
+	r.followNodes(in.Step)
+	r.noteChangeInStreams(in.Step, &s, began)
 	r.afterStep(in, &s, began)
 	if s.Outcome == Fail {
 		r.failed++

@@ -16,7 +16,7 @@ import (
 func (r *Runner) startOrStopStream(st lang.Step, s *Step) error {
 	switch c := st.(type) {
 	case lang.Stream:
-		f, err := r.flow(c.From, c.To, c.Flow)
+		f, err := r.flow(c.From, r.firstTarget(c), c.Flow)
 		if err != nil {
 			return r.failOrAbort(s, err)
 		}
@@ -26,13 +26,21 @@ func (r *Runner) startOrStopStream(st lang.Step, s *Step) error {
 		f.EveryEndpoint = r.mayBeService(c.To)
 		f.Unbound = r.opts.Live != nil && r.hasSessionAffinity(c.To)
 		x := &trackedStream{step: c, flow: f}
-		x.Stream = r.tank.Stream(c.Name, f, c.Every, c.OneFlow)
-		x.began = r.tank.Now()
+		if c.Balancer == "" {
+			x.Stream = r.tank.Stream(c.Name, f, c.Every, c.OneFlow)
+			x.began = r.tank.Now()
+		} else {
+			x.began = r.tank.Now()
+			if x.Stream, err = r.startBalanced(c, f); err != nil {
+				return err
+			}
+		}
 		r.checkStreamIsStopped(x)
 		r.streamsByName[c.Name] = x
 		if s, ok := x.Stream.(simStream); ok {
 			// If the packet was lost by chance, the new attempt succeeds and there is nothing to explain.
 			s.OnLost(func() { x.loss = r.findLostConnection(lang.Probe{From: c.From, To: c.To, Flow: c.Flow}) })
+			r.explainOutagesOf(x, s)
 		}
 	case lang.StreamStop:
 		x := r.streamsByName[c.Name]
@@ -45,6 +53,7 @@ func (r *Runner) startOrStopStream(st lang.Step, s *Step) error {
 		}
 		delete(r.streamsByName, c.Name)
 		x.hasLastPacket = r.awaitLastPacket(x)
+		x.lasted = r.tank.Now() - x.began
 		results := x.Stop()
 		r.checkStream(c, x, results, s)
 		if len(results) > 0 {
@@ -62,7 +71,13 @@ type trackedStream struct {
 	step  lang.Stream
 	flow  Flow
 	began time.Duration
-	loss  Sent
+	// lasted is set when a step stops the stream.
+	lasted time.Duration
+	loss   Sent
+	// changes has the steps that may have changed what happens to packets while the stream ran.
+	changes []streamChange
+	// whyByOutage explains the first outages in the simulator, by the time of their first loss.
+	whyByOutage map[time.Duration]string
 	// changeAtStart is the last change before the stream began.
 	changeAtStart change
 	// hasLastPacket is set unless chance decides whether the stream has sent since the last change.
@@ -83,6 +98,10 @@ func (r *Runner) stopStreams() {
 
 // explainLoss stores the reason and the trace of the stream's first loss in the failed step s.
 func (r *Runner) explainLoss(x *trackedStream, s *Step) {
+	if b, isBalanced := x.Stream.(*balancedStream); isBalanced {
+		r.explainBalancedLoss(x.step, b, s)
+		return
+	}
 	s.setReason(x.loss.reason)
 	s.Trace = x.loss.Way
 	res := x.loss.Result
@@ -119,6 +138,8 @@ func (r *Runner) checkStream(c lang.StreamStop, x *trackedStream, results []sim.
 		private.Of(s).FirstLoss = x.began + first
 		private.Of(s).LastLoss = x.began + last
 	}
+	gaps := x.gaps(results)
+	private.Of(s).Gaps = shifted(gaps, x.began)
 	if len(results) > 0 && !slices.ContainsFunc(results, func(b sim.Result) bool { return !b.Cause.Unsent() }) {
 		s.Got.Cause = results[0].Cause
 		s.Got.Note = results[0].Note
@@ -144,6 +165,9 @@ func (r *Runner) checkStream(c lang.StreamStop, x *trackedStream, results []sim.
 	arrived := slices.DeleteFunc(slices.Clone(results), func(b sim.Result) bool { return !b.Arrived })
 	if e.Arrived != nil && !e.Arrived.Holds(len(arrived)) {
 		s.fail("want %s, got arrived=%d of %d", formatBound("arrived", e.Arrived), len(arrived), len(results))
+	}
+	if e.Outage > 0 {
+		checkOutage(e.Outage, gaps, s)
 	}
 	if s.Outcome == Fail && lost > 0 {
 		r.explainLoss(x, s)

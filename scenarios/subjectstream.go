@@ -61,12 +61,30 @@ func (r *Runner) checkStreamSubject(s *Step, stream *trackedStream, results []si
 	if d.count(isLost) == 0 {
 		r.checkRollout(stream)
 	}
-	if len(results) == 1 && (x.lastChange == stream.changeAtStart || x.Caller != nil) {
+	hasSentOnce := len(results) == 1
+	if b, isBalanced := stream.Stream.(*balancedStream); isBalanced {
+		hasSentOnce = results[len(results)-1].At < stream.step.Every // it has a result for each node
+		x.Lacks(b.whyUndecided())
+	}
+	if hasSentOnce && (x.lastChange == stream.changeAtStart || x.Caller != nil) {
 		x.Lacks(subject.StreamTooShort.Textf("no time has passed since the stream began, so it has sent only once"))
 	}
+	x.Lacks(r.whyTooCoarse(stream, e))
 	if stream.hasLastPacket {
 		x.Lacks(x.whyStale(stream, results, e))
 	}
+}
+
+// whyTooCoarse reports a limit on the outage that a longer outage could have met between two packets. The simulator's
+// streams also send after each write of an agent, so only a fault can fall between their packets.
+func (r *Runner) whyTooCoarse(stream *trackedStream, e *lang.StreamExpect) subject.Finding {
+	_, isSimulated := r.tank.(simulator)
+	hasSeenAll := isSimulated && !slices.ContainsFunc(stream.changes, func(c streamChange) bool { return c.isDirect })
+	if e.Outage == 0 || stream.step.Every <= e.Outage || hasSeenAll {
+		return subject.Finding{}
+	}
+	return subject.IntervalTooLong.Textf("the stream sends every %s, so it can miss an outage of more than %s",
+		stream.step.Every, e.Outage)
 }
 
 // whyStale reports a stream whose packets say nothing about the last change.

@@ -27,6 +27,20 @@ type privateStream struct {
 	// stream has lost two packets in a row.
 	Loss      Result
 	LossTrace []packet.TraceStep
+	// Worst has the worst result at each moment at which the stream has sent. Unlike Stream.Beats, it does not depend on
+	// which endpoint a connection went to, because it has a loss for as long as any endpoint fails.
+	Worst []worstResult
+	// OnOutage, if set, is called whenever a loss follows a reply in Worst. It may send packets only inside World.Peek.
+	OnOutage func()
+	// Node, if set, limits the writes after which the stream sends to those of this node's agent.
+	Node *Node
+}
+
+// worstResult is an element of privateStream.Worst.
+type worstResult struct {
+	Result
+	// Partly is set if the connection was lost, but one to another endpoint would have got a reply.
+	Partly bool
 }
 
 // privateTold has the fields of Told that are not for users.

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"net/netip"
+	"slices"
 	"time"
 
 	"towtank/agent/boundary"
@@ -34,6 +35,10 @@ type Stream struct {
 	// endpoints were last tried.
 	everyEndpoint   bool
 	lastTriedChange uint64
+	// failing is the result of an endpoint that failed when the endpoints were last tried, or nil. hasWorking is set if
+	// another endpoint replied then.
+	failing    *Result
+	hasWorking bool
 
 	//lint:ignore U1000 private.Of uses it
 	streamPart
@@ -61,6 +66,11 @@ func (s *Stream) branches() []Branch {
 		return nil // the next beat reports it
 	}
 	branches, _ := s.w.Branches(f) // and this error too
+	s.failing = nil
+	if i := slices.IndexFunc(branches, func(b Branch) bool { return b.Verdict != OK }); i >= 0 {
+		s.failing = &branches[i].Result
+	}
+	s.hasWorking = slices.ContainsFunc(branches, func(b Branch) bool { return b.Verdict == OK })
 	return branches
 }
 
@@ -82,8 +92,12 @@ func (s *Stream) addNew(branches []Branch) {
 func (w *World) checkStreamsForLoss() {
 	w.changes++
 	for _, s := range w.streams {
-		if s.everyEndpoint && !w.inBeat {
-			s.addNew(s.branches())
+		if !s.everyEndpoint || w.inBeat {
+			continue
+		}
+		s.addNew(s.branches())
+		if s.failing != nil {
+			s.addWorst(*s.failing)
 		}
 	}
 }
@@ -145,7 +159,11 @@ func (s *Stream) beat() {
 	if s.everyEndpoint && (s.lastTriedChange != s.w.changes || len(s.Beats) == 0) {
 		branches = s.branches() // before the connection, which session affinity would bind to one endpoint
 	}
-	s.add(s.send())
+	r := s.send()
+	if branches == nil && s.failing != nil && r.Verdict == OK {
+		s.branches() // the failing endpoint may have recovered without any change, or the connection was lucky
+	}
+	s.add(r)
 	s.addNew(branches)
 }
 
@@ -163,6 +181,21 @@ func (s *Stream) add(r Result) {
 		if s.onLost != nil {
 			s.onLost()
 		}
+	}
+	s.addWorst(r)
+}
+
+// addWorst adds the result r to privateStream.Worst, or else the result of a failing endpoint.
+func (s *Stream) addWorst(r Result) {
+	if r.Verdict == OK && s.failing != nil {
+		r = *s.failing
+	}
+	r.At = s.w.Now() - s.began
+	p := private.Of(s)
+	followsReply := len(p.Worst) > 0 && p.Worst[len(p.Worst)-1].Verdict == OK
+	p.Worst = append(p.Worst, worstResult{Result: r, Partly: s.failing != nil && s.hasWorking})
+	if r.Verdict != OK && followsReply && p.OnOutage != nil {
+		p.OnOutage()
 	}
 }
 
@@ -207,16 +240,18 @@ func (s *Stream) send() Result {
 	return c.last
 }
 
-// afterEffect is called after each operation that an agent or the controller has performed. It makes every traffic
-// stream send once, and then calls World.AfterEffect. It does nothing if it is called again during those sends.
-func (w *World) afterEffect(*Node) {
+// afterEffect is called after each operation that the agent of n or the controller has performed. It makes the traffic
+// streams send once, and then calls World.AfterEffect. It does nothing if it is called again during those sends.
+func (w *World) afterEffect(n *Node) {
 	if w.inBeat {
 		return
 	}
 	w.inBeat = true
 	w.changes++
 	for _, s := range append([]*Stream(nil), w.streams...) {
-		s.beat()
+		if only := private.Of(s).Node; only == nil || only == n {
+			s.beat()
+		}
 	}
 	w.inBeat = false
 	if w.AfterEffect != nil {

@@ -16,9 +16,9 @@ import (
 )
 
 // A Stream opens connections in the background while the test changes the cluster. Check it with [LoseNothing],
-// [NeverArrive], [OnlyArriveFrom], [BeAnsweredBy] or [ArriveFrom], each of which stops it. The failure message explains
-// why a connection was lost. A stream without losses still fails if a rollout of [Tank.Restart] is stuck on a Pending
-// Pod.
+// [HaveOutageAtMost], [NeverArrive], [OnlyArriveFrom], [BeAnsweredBy] or [ArriveFrom], each of which stops it. The
+// failure message explains why a connection was lost. A stream without losses still fails if a rollout of
+// [Tank.Restart] is stuck on a Pending Pod.
 type Stream struct {
 	k              *Tank
 	name, text     string
@@ -32,12 +32,20 @@ type Stream struct {
 //
 // The options are those of the scenario command stream. For example, "every=1s" changes the interval, and "flow=one"
 // sends all packets on one connection.
+//
+// With the option balancer, the connections go through a model of a cloud's load balancer, which keeps sending to a
+// node until its health check has failed often enough. The Service needs no address:
+//
+//	stream := k.Connection("ext", "lb/default/web").Stream("every=100ms", "balancer=aws-nlb")
 func (c Connection) Stream(options ...string) Stream {
 	c.k.t.Helper()
 	c.k.settleIfAuto()
 	// Stream options may also have been passed to Connection. Separate them out, because a probe rejects them.
 	words := slices.Concat(strings.Fields(c.text), options)
-	isStreamOption := func(w string) bool { return strings.HasPrefix(w, "every=") || strings.HasPrefix(w, "flow=") }
+	isStreamOption := func(w string) bool {
+		key, _, _ := strings.Cut(w, "=")
+		return key == "every" || key == "flow" || key == "balancer"
+	}
 	if !slices.ContainsFunc(words, func(w string) bool { return strings.HasPrefix(w, "every=") }) {
 		words = append(words, "every=10ms")
 	}
@@ -65,6 +73,16 @@ func (s Stream) GomegaString() string { return s.text }
 
 // LoseNothing stops a [Stream], and succeeds if every connection got a reply.
 func LoseNothing() types.GomegaMatcher { return &streamMatcher{expect: "lost=0"} }
+
+// HaveOutageAtMost stops a [Stream], and succeeds if it never lost its connections for longer than limit, and has
+// recovered. The limit must be at least a millisecond. The failure message lists each gap with its start, length and
+// cause.
+//
+//	k.PowerOff(holder).Advance(5 * time.Second)
+//	Expect(stream).To(tank.HaveOutageAtMost(2 * time.Second))
+func HaveOutageAtMost(limit time.Duration) types.GomegaMatcher {
+	return &streamMatcher{expect: "outage<=" + limit.String()}
+}
 
 // NeverArrive stops a [Stream], and succeeds if none of its connections reached a server.
 func NeverArrive() types.GomegaMatcher { return &streamMatcher{expect: "arrived=0"} }

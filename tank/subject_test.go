@@ -193,6 +193,16 @@ var matcherUses = map[string]struct {
 		s.Expect(s.connection(svc)).To(tank.Experience("source!=" + s.name("egress/out")))
 	}},
 	"LoseNothing": {test: func(s *shop) { s.Expect(s.stream(svc)).To(tank.LoseNothing()) }},
+	"LoseNothing, through a balancer": {
+		test: func(s *shop) {
+			s.k.Patch("service", "default/web", `{"spec":{"type":"LoadBalancer"}}`)
+			stream := s.k.Connection(s.name("ext"), s.name("lb/default/web")).Stream("every=1s", "balancer=gcp")
+			s.k.Advance(time.Second)
+			s.spoil()
+			s.Expect(stream).To(tank.LoseNothing())
+		},
+	},
+	"HaveOutageAtMost": {test: func(s *shop) { s.Expect(s.stream(svc)).To(tank.HaveOutageAtMost(5 * time.Second)) }},
 	"NeverArrive": {
 		test:     func(s *shop) { s.Expect(s.closed().stream(svc)).To(tank.NeverArrive()) },
 		accepted: map[string]string{"n2": "the policy has denied the packets before that"},

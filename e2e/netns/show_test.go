@@ -37,10 +37,14 @@ func e2eNodes(t *testing.T, text string) *cluster {
 // requireNodes skips the test if this machine cannot run real nodes. In CI, the test fails instead.
 func requireNodes(t testing.TB) {
 	t.Helper()
-	err := Available()
-	if err == nil {
-		return
+	if err := Available(); err != nil {
+		skipUnlessInCI(t, err)
 	}
+}
+
+// skipUnlessInCI skips a test of real nodes that lacks a requirement. In CI, the test fails instead.
+func skipUnlessInCI(t testing.TB, err error) {
+	t.Helper()
 	if os.Getenv("TOWTANK_ROOT") == "1" && os.Getenv("TOWTANK_OVS") == "1" {
 		t.Fatal(err)
 	}
@@ -61,6 +65,24 @@ func nodesOf(t testing.TB, text string) *cluster {
 // nodesWith is like nodesOf, but uses the given executables and options.
 func nodesWith(t testing.TB, p *programs, opts scenarios.Options, text string) *cluster {
 	t.Helper()
+	return observedNodesWith(t, p, opts, text, func(scenarios.Step) {})
+}
+
+// stepObserver also passes each step of a report to a function.
+type stepObserver struct {
+	*report.Text
+	onStep func(scenarios.Step)
+}
+
+func (o stepObserver) Step(s scenarios.Step) {
+	o.Text.Step(s)
+	o.onStep(s)
+}
+
+// observedNodesWith is like nodesWith, but calls onStep with the result of each step, also of later steps of opts.Live.
+func observedNodesWith(t testing.TB, p *programs, opts scenarios.Options, text string,
+	onStep func(scenarios.Step)) *cluster {
+	t.Helper()
 	f, err := lang.Parse("show.scenario", []byte(text))
 	if err != nil {
 		t.Fatal(err)
@@ -80,7 +102,7 @@ func nodesWith(t testing.TB, p *programs, opts scenarios.Options, text string) *
 		c, err = newCluster(o, p)
 		return c, err
 	}
-	end, err := scenarios.Run(f, opts, &report.Text{W: &b})
+	end, err := scenarios.Run(f, opts, stepObserver{&report.Text{W: &b}, onStep})
 	if err != nil || end.Outcome != scenarios.Pass {
 		t.Fatalf("%v\n%s", err, b.String())
 	}

@@ -192,8 +192,10 @@ func optionNames(parts []part) string {
 		if p.readUnknown != nil || p.ops == "" {
 			name = p.usage()
 		}
-		names = append(names, name)
-		for _, op := range strings.Fields(p.ops)[min(1, len(p.ops)):] {
+		if p.ops == "" {
+			names = append(names, name)
+		}
+		for _, op := range strings.Fields(p.ops) {
 			names = append(names, strings.Replace(name, "=", op, 1))
 		}
 	}

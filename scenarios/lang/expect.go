@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // Verdict is the result of sending a packet or opening a connection.
@@ -299,6 +300,8 @@ type StreamExpect struct {
 	Backend *Match[Endpoint]
 	// Arrived bounds the packets that reached the other end, answered or not.
 	Arrived *Bound
+	// Outage, if not 0, is the longest time for which packets may be lost in a row. Each such gap must also have ended.
+	Outage time.Duration
 }
 
 // maxCount is the upper limit for most counts in a scenario, such as the option count=N.

@@ -211,6 +211,15 @@ func duration(name, value string, v *time.Duration, low time.Duration) part {
 	return field(name, value, v, func(w string) (time.Duration, error) { return parseDuration(w, low) }, formatDuration)
 }
 
+// durationLimit describes the option KEY<=D, whose upper limit is stored in *v.
+func durationLimit(name string, v *time.Duration) part {
+	p := duration(name, "D", v, time.Millisecond)
+	p.ops = "<="
+	p.op = func() string { return p.ops }
+	p.usageText = "[" + name + "<=D]"
+	return p
+}
+
 func ipAddress(name string, v *netip.Addr) part {
 	return field(name, "A", v, parseIP, netip.Addr.String)
 }

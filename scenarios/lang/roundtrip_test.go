@@ -84,6 +84,8 @@ var canonicalSteps = []string{
 	"send c count=3 size=1400 df expect ok backend=default/a source=node/n1",
 	"send c expect reset",
 	"stream s default/client -> ext every=100ms",
+	"stream s ext -> lb/default/web every=100ms balancer=aws-nlb,interval=5s",
+	"stream-stop s expect outage<=1500ms source=ext",
 	"stream s default/client -> ext:8080/udp every=1s flow=one sport=5555 family=v4",
 	"stream-stop s", "stream-stop s expect lost<=3 source=node/n1 backend!=default/a", "stream-stop s expect lost=0",
 	"inject default/client dl_src=0a:00:00:00:00:01 nw_src=10.0.0.1 nw_proto=6 tp_dst=0x50 " +

@@ -3,7 +3,10 @@ package lang
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
+
+	"towtank/internal/scenarios/balancer"
 )
 
 // FlowOptions are the properties of the packets of a connection.
@@ -161,20 +164,36 @@ type Stream struct {
 	// OneFlow sends all packets on one connection, instead of making a new one each time.
 	OneFlow bool
 	Flow    FlowOptions
+	// Balancer is the cloud load balancer through which the connections go, as PRESET[,KEY=VALUE…], or "" for none.
+	Balancer string
 }
 
 func (s Stream) String() string { return text(s) }
 
 func (s Stream) syntax(x *syntax) Step {
-	x.command("stream", "opens a connection at each interval D; flow=one sends on a single connection")
+	x.command("stream", "opens a connection at each interval D; flow=one sends on a single connection; "+
+		"balancer is one of "+strings.Join(balancer.Names(), ", "))
 	x.arg(connectionName("stream", &s.Name, (*nameVisitor).open))
 	x.arg(sourceAndTarget(&s.From, &s.To)...)
 	x.options(slices.Concat([]part{
 		required(duration("every", "D", &s.Every, time.Millisecond)),
 		boolChoice("flow", &s.OneFlow, true, "one"),
+		word("balancer", "PRESET[,KEY=VALUE…]", &s.Balancer, checkBalancer),
 	}, s.Flow.parts(&s.From))...)
 	x.failIf(s.Flow.SPort != 0 && !s.OneFlow, "sport=%d needs flow=one: every beat is a new connection", s.Flow.SPort)
+	if s.Balancer != "" {
+		isService := s.To.Kind == AddrLB && s.To.Proto != ProtoICMP && s.To.Proto != ProtoHTTP
+		x.failIf(!isService, "balancer needs a target lb/NS/NAME[:PORT], found %s", s.To)
+		x.failIf(s.From.Kind != AddrExternal, "balancer needs an external host as FROM, found %s", s.From)
+		x.failIf(s.OneFlow, "found balancer and flow=one, allowed: one of them; only new connections are modelled")
+		x.failIf(!s.Flow.Next.IsZero(), "found balancer and next, allowed: one of them; the balancer chooses the node")
+	}
 	return s
+}
+
+func checkBalancer(text string) error {
+	_, err := balancer.ParseSpec(text)
+	return err
 }
 
 // StreamStop is the step that stops a stream, and checks the stream's packets against Expect.
@@ -192,6 +211,7 @@ func (s StreamStop) syntax(x *syntax) Step {
 		return []part{
 			bound("lost", &e.Lost),
 			bound("arrived", &e.Arrived),
+			durationLimit("outage", &e.Outage),
 			addressMatch("source", &e.Source),
 			backendMatch(&e.Backend),
 		}

@@ -65,6 +65,17 @@ type Step struct {
 	Why    string            `json:"why,omitempty"`
 	// Lost has the times of the first and the last loss of a stream. Only run records have this key.
 	Lost [2]int64 `json:"lost_ns,omitzero"`
+	// Gaps lists the first outages of a stream. Only run records have this key.
+	Gaps []Gap `json:"gaps,omitempty"`
+}
+
+// Gap is a time during which a stream lost its packets.
+type Gap struct {
+	From int64 `json:"from_ns"`
+	To   int64 `json:"to_ns"`
+	// Open is set if the stream stopped before it had recovered.
+	Open bool   `json:"open,omitempty"`
+	Why  string `json:"why"`
 }
 
 // Moment is an incremental snapshot of the cluster at one point in virtual time. It lists only the changes since the

@@ -25,6 +25,7 @@ const (
 	// maxMoments is how many Moments a step may record before the minimum interval between them is quadrupled.
 	maxMoments        = 24
 	maxEventTextBytes = 400 // longer event texts are truncated
+	maxGaps           = 100 // of one stream; a lossy link causes many
 )
 
 // Recorder is a scenarios.Observer that records a run of a scenario, and stores the result in Recorder.Run. If the run
@@ -162,6 +163,7 @@ func (r *Recorder) Step(s scenarios.Step) {
 		Line: s.Line, Index: s.Index, Iter: s.Iter, Text: s.Text, Time: int64(s.Time), Result: s.Outcome, Want: s.Want,
 		Got: s.Got, Detail: s.Detail, Why: s.Why,
 		Lost: [2]int64{int64(private.Of(&s).FirstLoss), int64(private.Of(&s).LastLoss)},
+		Gaps: gapsOf(&s),
 	})
 	if s.Outcome == scenarios.Info && len(s.Trace) > 0 {
 		from, to, _ := strings.Cut(strings.TrimPrefix(s.Text, "trace "), " -> ")
@@ -178,6 +180,14 @@ func (r *Recorder) Step(s scenarios.Step) {
 	r.minInterval = initialInterval
 	r.moments = 0
 	clear(r.packetIndexByKey)
+}
+
+func gapsOf(s *scenarios.Step) (gaps []Gap) {
+	all := private.Of(s).Gaps
+	for _, g := range all[:min(len(all), maxGaps)] {
+		gaps = append(gaps, Gap{From: int64(g.From), To: int64(g.To), Open: !g.Ended, Why: g.Why})
+	}
+	return gaps
 }
 
 // Stopped implements scenarios.Stopped. It receives a step that could not be run, and records it in the same way as any

@@ -35,7 +35,8 @@ const DefaultScope = "towtank/agent/...,-towtank/agent/shell/...,towtank/sim/...
 // internalScope lists the packages under internal/ that must be deterministic too. It is appended to DefaultScope, so
 // it starts with a comma.
 const internalScope = ",towtank/internal/sim/reactors,towtank/internal/agent/flowcache,towtank/internal/sim/journey," +
-	"towtank/internal/scenarios/egressips,towtank/internal/scenarios/invariant/...,towtank/internal/agent/membership"
+	"towtank/internal/scenarios/egressips,towtank/internal/scenarios/invariant/...,towtank/internal/agent/membership," +
+	"towtank/internal/scenarios/balancer,towtank/internal/scenarios/lbstream,towtank/internal/scenarios/outage"
 
 // Analyzer reports code that can make two runs with the same seed differ.
 var Analyzer = &analysis.Analyzer{

@@ -68,6 +68,7 @@ const (
 	BackendChanged
 	StreamLoss
 	StreamChanged
+	Balancer
 
 	// API objects
 	NoObject

@@ -5,6 +5,8 @@ package failure
 import (
 	"fmt"
 	"time"
+
+	"towtank/internal/scenarios/outage"
 )
 
 // Cause identifies a reason without its wording. Causes are comparable.
@@ -45,4 +47,6 @@ type Details struct {
 	Unserved Reason
 	// FirstLoss and LastLoss are the times at which a stream lost packets, since the start of the run.
 	FirstLoss, LastLoss time.Duration
+	// Gaps are the outages of a stream. Their times also count from the start of the run.
+	Gaps []outage.Gap
 }

@@ -26,6 +26,8 @@ const (
 	StreamTooShort       Reason = "stream-too-short"
 	NotSentSinceChange   Reason = "not-sent-since-change"
 	NoArrivalSinceChange Reason = "no-arrival-since-change"
+	BalancerUndecided    Reason = "balancer-undecided"
+	IntervalTooLong      Reason = "interval-too-long"
 	NeverExisted         Reason = "never-existed"
 	ImpossibleValue      Reason = "impossible-value"
 	NotComparable        Reason = "not-comparable"
@@ -126,6 +128,18 @@ var rules = map[Reason]rule{
 		severity: failsIfStrict,
 		remedy:   "Let it run until it has recovered. If the outage is meant to last, also expect arrived<=N",
 		goRemedy: "Let it run until it has recovered. If the outage is meant to last, use Tank.NoOp",
+	},
+	BalancerUndecided: {
+		severity:     failsIfStrict,
+		mayBeMeant:   true,
+		failsMatcher: true,
+		remedy:       "Add advance before this line, so that the stream sees what the removal causes",
+		goRemedy:     "Call Advance first, so that the stream sees what the removal causes",
+	},
+	IntervalTooLong: {
+		severity:     failsIfStrict,
+		failsMatcher: true,
+		remedy:       "Give the stream a shorter interval with every=D",
 	},
 	NeverExisted: {
 		severity:     failsIfStrict,

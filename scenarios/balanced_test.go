@@ -1,0 +1,102 @@
+package scenarios_test
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	. "github.com/onsi/gomega"
+
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+	"towtank/scenarios/report"
+)
+
+const throughBalancer = "stream s ext -> lb/default/web every=1s balancer="
+
+func TestBalancerReports(t *testing.T) {
+	for _, c := range []struct{ lines, outcome, text string }{
+		{throughBalancer + "gcp\napply deny.yaml\nadvance 3s\nstream-stop s expect lost=0", "fail",
+			"n2 passed the health check of gcp, but lost connections: NetworkPolicy default/deny"},
+		{throughBalancer + "gcp\npod-ready default/web false\nadvance 3s\nstream-stop s expect lost=0", "fail",
+			"n2 stopped serving when its health check began to fail, but gcp sends to n2 for up to 24s"},
+		{throughBalancer + "aws-classic\nagent n2 kill\nadvance 3s\nstream-stop s expect lost=0",
+			"fail balancer-undecided", "n2 fails its health check"},
+		{throughBalancer + "gcp\nstream-stop s expect lost=0", "pass stream-too-short", "sent only once"},
+		{"stream s ext -> lb/default/web:81 every=1s balancer=gcp", "invalid", "Service default/web has no port 81"},
+		{"stream s ext -> svc/default/web every=1s balancer=gcp", "invalid", "balancer needs a target lb/NS/NAME"},
+		{"stream s default/client -> lb/default/web every=1s balancer=gcp", "invalid", "needs an external host"},
+		{throughBalancer + "gcp flow=one", "invalid", "only new connections are modelled"},
+		{throughBalancer + "aws", "invalid", `shop.scenario:9: stream: balancer: found "aws", allowed: aws-classic`},
+	} {
+		g := NewWithT(t)
+		got := runInShop("defaults=0.8", c.lines)
+		g.Expect(got.outcome).To(Equal(c.outcome), "%s\n%s", c.lines, got.report)
+		g.Expect(got.report).To(ContainSubstring(c.text))
+	}
+}
+
+const balancedRollout = `option defaults=0.8
+nodes %s
+external ext
+apply web.yaml
+settle
+%s
+patch deployment web {"spec":{"template":{"metadata":{"annotations":{"version":"2"}}}}}
+advance 60s
+%s
+-- web.yaml --
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web}
+spec:
+  replicas: 2
+  minReadySeconds: 15
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata: {labels: {app: web}}
+    spec: {containers: [{name: main, image: main, lifecycle: {preStop: {sleep: {seconds: 25}}}}]}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: web}
+spec: {type: LoadBalancer, externalTrafficPolicy: %s, selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}
+`
+
+// BenchmarkBalancedStream reports the time that a stream through a balancer adds to a rollout with 5 and with 50 nodes.
+// The metric 50/5 is 10 if that time is in proportion to the nodes.
+func BenchmarkBalancedStream(b *testing.B) {
+	run := func(nodes int, policy, start, stop string) time.Duration {
+		var names []string
+		for i := range nodes {
+			names = append(names, fmt.Sprint("n", i+1))
+		}
+		f, err := lang.Parse("rollout.scenario", fmt.Appendf(nil, balancedRollout, strings.Join(names, " "), start, stop,
+			policy))
+		if err != nil {
+			b.Fatal(err)
+		}
+		opts := scenarios.Options{Seed: 1, NoInvariants: true, NoEnd: true}
+		end, err := scenarios.Run(f, opts, &report.Text{W: io.Discard})
+		if err != nil || end.Outcome != scenarios.Pass {
+			b.Fatalf("%d nodes: %s: %v", nodes, end.Outcome, err)
+		}
+		return end.Wall
+	}
+	for _, policy := range []string{"Local", "Cluster"} {
+		b.Run(policy, func(b *testing.B) {
+			added := map[int]time.Duration{}
+			for b.Loop() {
+				for _, nodes := range []int{5, 50} {
+					const start = "stream s ext -> lb/default/web every=100ms balancer=aws-nlb"
+					added[nodes] += run(nodes, policy, start, "stream-stop s expect lost=0") - run(nodes, policy, "", "")
+				}
+			}
+			b.ReportMetric(added[5].Seconds()/float64(b.N), "s/5-nodes")
+			b.ReportMetric(added[50].Seconds()/float64(b.N), "s/50-nodes")
+			b.ReportMetric(float64(added[50])/float64(added[5]), "50/5")
+		})
+	}
+}
