@@ -82,5 +82,5 @@ func (g *Gap) Advice() string {
 	case g.Stop.Hook == kube.SleepHook && g.After > 0:
 		return text + "Let its preStop hook sleep longer"
 	}
-	return text + "Add a preStop hook that sleeps for 5 seconds"
+	return text + "Add a preStop hook that sleeps for 5 seconds, or longer behind a cloud's load balancer"
 }

@@ -17,6 +17,7 @@ import (
 	"towtank/internal/app/try/expect"
 	"towtank/internal/app/try/plan"
 	"towtank/internal/app/try/reach"
+	"towtank/internal/scenarios/balancer"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 )
@@ -26,6 +27,7 @@ type tryOptions struct {
 	seed              uint64
 	scenario, json    bool
 	rollout           bool
+	balancer          string
 	report, namespace string
 	against, seen     []string
 	allowGaps         bool
@@ -69,6 +71,7 @@ annotation towtank/ignore of the object.`,
   towtank try deploy/ --context staging --against cluster:     show what applying it would break
   towtank try deploy/ --context staging --seen seen.json       show which used connections would break
   towtank try chart/ --rollout                                 find what a rollout or a drain loses
+  towtank try chart/ --rollout --balancer aws-nlb              also behind a cloud's load balancer
   towtank try --scenario web.yaml > web.scenario               convert manifests to a scenario`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
@@ -100,6 +103,8 @@ annotation towtank/ignore of the object.`,
 	c.Flags().BoolVar(&o.scenario, "scenario", false, "print the manifests as a scenario, with the table as probes")
 	c.Flags().BoolVar(&o.rollout, "rollout", false,
 		"restart each workload and drain each node under traffic, and print which Services lose connections")
+	c.Flags().StringVar(&o.balancer, "balancer", "",
+		"with --rollout: test LoadBalancer Services through this `preset`: "+strings.Join(balancer.Names(), ", "))
 	c.Flags().Uint64Var(&o.seed, "seed", 1, "random seed; it does not affect the verdicts")
 	return c
 }
@@ -117,6 +122,8 @@ func (o *tryOptions) check(args []string) error {
 		return invalidf("--format expect: found it beside --against or --expect, allowed: one of them")
 	case o.scenario && o.checks.Strict:
 		return invalidf("--scenario: found it beside --strict, allowed: one of them")
+	case o.balancer != "" && !o.rollout:
+		return invalidf("--balancer: found it without --rollout, allowed: only beside it")
 	case o.allowGaps && len(o.seen) == 0:
 		return invalidf("--allow-gaps: found it without --seen, allowed: only beside it")
 	case o.namespace != "" && len(validation.IsDNS1123Label(o.namespace)) > 0:

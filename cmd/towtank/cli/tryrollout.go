@@ -8,6 +8,7 @@ import (
 	"towtank/internal/app/try/plan"
 	"towtank/internal/app/try/reach"
 	"towtank/internal/app/try/rollout"
+	"towtank/internal/scenarios/balancer"
 )
 
 // tryRollout implements try --rollout, which reports the Services that lose connections when workloads restart or nodes
@@ -40,6 +41,14 @@ func (t *terminal) runRollout(args []string, o *tryOptions) (*rollout.Report, st
 	if i := slices.IndexFunc(args, bundle.Is); i >= 0 {
 		return nil, "", invalidf("%s: found a bundle, allowed with --rollout: manifests or a cluster", args[i])
 	}
+	options := rollout.Options{Namespace: o.namespace, Checks: o.checks}
+	if o.balancer != "" {
+		spec, err := balancer.ParseSpec(o.balancer)
+		if err != nil {
+			return nil, "", invalidf("--balancer: %w", err)
+		}
+		options.Balancer = &spec
+	}
 	p, err := t.plan(args, o.namespace, plan.ForRollout)
 	if err != nil {
 		return nil, "", err
@@ -48,7 +57,7 @@ func (t *terminal) runRollout(args []string, o *tryOptions) (*rollout.Report, st
 	if err != nil {
 		return nil, "", buildFailure(err)
 	}
-	report, err := rollout.Run(live.World(), p, o.namespace, o.checks)
+	report, err := rollout.Run(live.World(), p, options)
 	if err != nil {
 		return nil, "", &exitError{exitInvalid, err}
 	}

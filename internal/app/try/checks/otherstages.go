@@ -91,6 +91,7 @@ var otherStageChecks = []*Check{
 		Doc:    "With --rollout: a workload could not be started or restarted.",
 		Remedy: "Change the field that the message names."},
 	{ID: finding.ShortStop, Level: finding.Warning,
-		Doc:    "With --rollout: a container stops sooner after its Pod is deleted than a real cluster may need.",
-		Remedy: "Let it serve for at least five seconds, for example with a preStop hook."},
+		Doc: "With --rollout: a container stops sooner after its Pod is deleted than a real cluster may need.",
+		Remedy: "Let it serve for at least five seconds, for example with a preStop hook. A cloud's load balancer " +
+			"needs longer; --balancer says how long."},
 }

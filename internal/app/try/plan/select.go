@@ -14,6 +14,7 @@ import (
 	"towtank/agent/serviceip"
 	"towtank/internal/app/try/finding"
 	"towtank/internal/lib/escape"
+	"towtank/internal/scenarios/balancer"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 )
@@ -347,6 +348,9 @@ func (p *Plan) cleanMeta(o *object, meta Fields) {
 	meta.remove(removedMetaFields...)
 	annotations := meta.Map("annotations")
 	maps.DeleteFunc(annotations, func(key string, _ any) bool {
+		if p.rollout && o.is(kube.KindService) && balancer.IsProviderAnnotation(key) {
+			return false
+		}
 		return !strings.Contains(key, ".antrea.io/") && !strings.HasPrefix(key, "towtank/") &&
 			key != corev1.AnnotationTopologyMode
 	})

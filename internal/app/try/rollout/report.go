@@ -10,6 +10,7 @@ import (
 	"towtank/internal/app/try/format"
 	"towtank/internal/app/try/lists"
 	"towtank/internal/lib/escape"
+	"towtank/internal/scenarios/balancer"
 )
 
 // Kind is the kind of problem that a Finding reports.
@@ -46,6 +47,8 @@ type Finding struct {
 	File   string `json:"file,omitempty"`
 	Line   int    `json:"line,omitempty"`
 	Reason string `json:"reason"`
+	// Minimums is set if the workload replaces its Pods faster than the Service's load balancer can follow.
+	Minimums *balancer.Minimums `json:"minimums,omitempty"`
 	// Old is set if the earlier version of a comparison has the same finding. An old finding does not fail the run.
 	Old bool `json:"old,omitempty"`
 
@@ -73,6 +76,8 @@ type Report struct {
 	Remarks           []string  `json:"notes,omitempty"`
 	Assumed           []string  `json:"assumed,omitempty"`
 	LeftOut           []string  `json:"left,omitempty"`
+	// Outside says for each LoadBalancer Service without a pool whether traffic from outside was tested.
+	Outside []Outside `json:"outside,omitempty"`
 	// Checks holds the Findings and the Warnings in the format that all modes of towtank try share.
 	Checks []finding.Finding `json:"checks,omitempty"`
 
@@ -109,6 +114,10 @@ func causesOf(findings []Finding) (out []*cause) {
 		if i < 0 {
 			i = len(out)
 			out = append(out, &cause{Finding: f})
+		}
+		if f.Minimums != nil && (out[i].Minimums == nil || f.Minimums.PreStop > out[i].Minimums.PreStop) {
+			out[i].Reason = f.Reason // the advice for the slowest balancer also serves the other Services
+			out[i].Minimums = f.Minimums
 		}
 		out[i].services = append(out[i].services, "Service "+f.Service)
 		out[i].Old = out[i].Old && f.Old
@@ -164,7 +173,12 @@ func (r *Report) runChecks(oldInput checks.Input, checkOptions checks.Options) {
 func (r *Report) Notes() format.Notes {
 	n := format.NewNotes(r.Checks)
 	n.Assumed = r.Assumed
-	n.LeftOut = r.LeftOut
+	n.LeftOut = slices.Clone(r.LeftOut)
+	for _, o := range r.Outside {
+		if o.NotTested != "" {
+			n.LeftOut = append(n.LeftOut, "traffic from outside to Service "+o.Service+", because "+o.NotTested)
+		}
+	}
 	return n
 }
 
@@ -198,6 +212,18 @@ func (f Finding) headline() string {
 	return "was not tested"
 }
 
+// scopeOf returns a suffix that says how a LoadBalancer Service was tested, or "" for any other Service.
+func (r *Report) scopeOf(service string) string {
+	i := slices.IndexFunc(r.Outside, func(o Outside) bool { return o.Service == service })
+	switch {
+	case i < 0:
+		return ""
+	case r.Outside[i].NotTested != "":
+		return ", only from inside the cluster"
+	}
+	return ", also through " + r.Outside[i].Balancer
+}
+
 // String returns the report as text.
 func (r *Report) String() string {
 	var b strings.Builder
@@ -206,7 +232,7 @@ func (r *Report) String() string {
 	for _, svc := range r.Services {
 		workload := r.workloadByService[svc]
 		if !slices.ContainsFunc(r.Findings, func(f Finding) bool { return f.Service == svc }) {
-			line("✓ Service %s", svc)
+			line("✓ Service %s%s", svc, r.scopeOf(svc))
 			continue
 		} else if printed[workload] {
 			continue
@@ -248,6 +274,11 @@ func (r *Report) String() string {
 	}
 	if len(r.SinglePodServices) > 0 {
 		line("Not tested, because each is for one Pod of a StatefulSet: %s.", strings.Join(r.SinglePodServices, ", "))
+	}
+	for _, o := range r.Outside {
+		if o.NotTested != "" {
+			line("Traffic from outside to %s was not tested, because %s.", o.Service, o.NotTested)
+		}
 	}
 	for _, text := range r.Warnings {
 		line("Warning: %s", text)

@@ -21,6 +21,7 @@ import (
 	"towtank/internal/app/try/finding"
 	"towtank/internal/app/try/model"
 	"towtank/internal/app/try/plan"
+	"towtank/internal/scenarios/balancer"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/reason"
 	"towtank/sim"
@@ -59,10 +60,20 @@ type runner struct {
 	warnings  []finding.Finding
 }
 
+// Options configures Run.
+type Options struct {
+	// Namespace, if set, limits the test to the Services of that namespace.
+	Namespace string
+	Checks    checks.Options
+	// Balancer is the load balancer of all LoadBalancer Services. If it is nil, each Service's annotations or class
+	// must imply one.
+	Balancer *balancer.Spec
+}
+
 // Run restarts the workloads and drains the nodes of the simulated cluster w, and reports the problems. The plan p must
-// come from plan.ForRollout, and the cluster must be built from that plan. If a namespace is given, only its Services
-// are tested. Run modifies the cluster, so do not reuse it.
-func Run(w *sim.World, p *plan.Plan, namespace string, checkOptions checks.Options) (*Report, error) {
+// come from plan.ForRollout, and the cluster must be built from that plan. Run modifies the cluster, so do not reuse
+// it.
+func Run(w *sim.World, p *plan.Plan, o Options) (*Report, error) {
 	r := &runner{world: w, plan: p, report: &Report{LeftOut: p.Omitted, workloadByService: map[string]string{}}}
 	r.report.Assumed = append(slices.Clone(p.Assumptions),
 		fmt.Sprintf("a new Pod needs %s before it listens, unless it has the annotation %s", assumedStartDelay,
@@ -72,11 +83,12 @@ func Run(w *sim.World, p *plan.Plan, namespace string, checkOptions checks.Optio
 	if err := r.readBudgets(); err != nil {
 		return nil, err
 	}
-	r.findWorkloads(namespace)
+	r.findWorkloads(o.Namespace)
 	if len(r.workloads) == 0 {
 		return nil, fmt.Errorf("%s: %w", p.File.Name, ErrNoService)
 	}
 	r.workloads = slices.DeleteFunc(r.workloads, func(w *workload) bool { return !r.checkReady(w) })
+	r.findBalancers(o.Balancer)
 	for _, w := range r.workloads {
 		if err := r.restart(w); err != nil {
 			return nil, err
@@ -85,7 +97,7 @@ func Run(w *sim.World, p *plan.Plan, namespace string, checkOptions checks.Optio
 	if err := r.drainAll(); err != nil {
 		return nil, err
 	}
-	r.report.finish(checks.Input{Plan: p, Found: r.warnings}, checkOptions)
+	r.report.finish(checks.Input{Plan: p, Found: r.warnings}, o.Checks)
 	return r.report, nil
 }
 
@@ -199,12 +211,23 @@ func (r *runner) restart(w *workload) error {
 	if err != nil {
 		return err
 	}
+	mustMove := w.mayOutrunBalancer()
+	if mustMove {
+		if err := r.cordonNodesOf(w); err != nil {
+			return err
+		}
+	}
 	t := r.startTraffic(w.services, Restart, "")
 	if _, err := r.world.Kube.Patch(w.kind, w.namespace, w.name, patch); err != nil {
 		return fmt.Errorf("restarting %s: %w", w.id(), err)
 	}
 	if err := t.settle(); err != nil {
 		return err
+	}
+	if mustMove { // the Pods that fit on no other node may now use the old ones
+		if err := errors.Join(r.cordon(func(string) bool { return false }), t.settle()); err != nil {
+			return err
+		}
 	}
 	t.stop(func(*service) Finding { return r.restartAdvice(w) })
 	r.checkProbes(w, template)

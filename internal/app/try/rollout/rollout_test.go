@@ -103,7 +103,7 @@ func TestFindings(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				report, err := rollout.Run(live.World(), p, "", checks.Options{})
+				report, err := rollout.Run(live.World(), p, rollout.Options{})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -135,6 +135,11 @@ func serviceFor(name string) string {
 
 func reportOf(t *testing.T, text string) *rollout.Report {
 	t.Helper()
+	return reportWith(t, text, rollout.Options{})
+}
+
+func reportWith(t *testing.T, text string, o rollout.Options) *rollout.Report {
+	t.Helper()
 	p, err := plan.ForRollout(plan.Real{}, "", lang.Manifest{Name: "web.yaml", Data: []byte(text)})
 	if err != nil {
 		t.Fatal(err)
@@ -143,7 +148,7 @@ func reportOf(t *testing.T, text string) *rollout.Report {
 	if err != nil {
 		t.Fatal(err)
 	}
-	report, err := rollout.Run(live.World(), p, "", checks.Options{})
+	report, err := rollout.Run(live.World(), p, o)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,6 +13,8 @@ import (
 	"towtank/internal/agent/serviceproxy"
 	"towtank/internal/agent/settings"
 	"towtank/internal/app/try/model"
+	"towtank/internal/scenarios/balancer"
+	"towtank/internal/scenarios/lbstream"
 	"towtank/sim"
 	"towtank/sim/kube"
 	"towtank/sim/kubelet"
@@ -28,6 +30,8 @@ const (
 type service struct {
 	*corev1.Service
 	workloads []*workload
+	// balancer is nil unless the Service is also tested from outside, through a cloud's load balancer.
+	balancer *balancer.Balancer
 }
 
 func (s *service) key() string { return s.Namespace + "/" + s.Name }
@@ -45,6 +49,8 @@ type traffic struct {
 	during   Phase
 	services []*service
 	streams  map[*service][]*sim.Stream
+	// balanced has a stream through the Service's load balancer for each of its ports.
+	balanced map[*service][]*lbstream.Stream
 	// lostEndpoints holds the Services that had no ready endpoint at some moment.
 	lostEndpoints map[*service]bool
 	// owners maps each Pod seen so far to its workload, because a finding may concern a Pod that is already deleted.
@@ -60,13 +66,14 @@ type traffic struct {
 func (r *runner) startTraffic(services []*service, during Phase, drainedNode string) *traffic {
 	t := &traffic{
 		r: r, during: during, streams: map[*service][]*sim.Stream{}, lostEndpoints: map[*service]bool{},
-		owners: map[string]*workload{},
+		owners: map[string]*workload{}, balanced: map[*service][]*lbstream.Stream{},
 	}
 	for _, svc := range services {
 		// Skip a Service that an earlier drain left without endpoints. It was reported then.
 		if t.hasEndpoint(svc) {
 			t.services = append(t.services, svc)
 			t.dial(svc, drainedNode)
+			t.balanced[svc] = r.dialFromOutside(svc)
 		}
 	}
 	r.world.AfterEffect = t.checkEndpoints
@@ -177,6 +184,12 @@ func (t *traffic) stop(advice func(*service) Finding) {
 			f.During = t.during
 			t.r.addFinding(f)
 		}
+		// This finding comes first, because it asks more of the same fields than those below.
+		outsideLosses := t.stopFromOutside(svc)
+		tooQuick, isTooQuick := t.explainTiming(svc, outsideLosses)
+		if isTooQuick {
+			add(tooQuick, LosesConnections)
+		}
 		for _, gap := range gaps {
 			// If a Service has no ready endpoint, nodes use a terminating one until it stops. No preStop delay would
 			// help then, so a container that already has a delay is not blamed.
@@ -196,6 +209,8 @@ func (t *traffic) stop(advice func(*service) Finding) {
 			}, LosesConnections)
 		case lost && len(gaps) == 0:
 			add(advice(svc), LosesConnections)
+		case !lost && !isTooQuick && len(outsideLosses) > 0:
+			add(Finding{Object: "Service " + svc.key(), Reason: "from outside, " + outsideLosses[0].Why}, LosesConnections)
 		}
 	}
 }
