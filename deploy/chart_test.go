@@ -161,6 +161,14 @@ func TestChartKeepsThePinnedOVS(t *testing.T) {
 	g.Expect(template(t, "--show-only=templates/ovs.yaml", "--set=ovs.tag=v1,image.tag=v2")).To(Equal(before))
 }
 
+func TestChartPausesBetweenAgentsOnRequest(t *testing.T) {
+	g := NewWithT(t)
+	g.Expect(template(t, "--show-only=templates/agent.yaml")).NotTo(ContainSubstring("minReadySeconds"))
+	paused, err := template(t, "--show-only=templates/agent.yaml", "--set=agent.minReadySeconds=30")
+	g.Expect(err).NotTo(HaveOccurred(), paused)
+	g.Expect(paused).To(ContainSubstring("\n  minReadySeconds: 30\n  updateStrategy:"))
+}
+
 func TestChartOptsOutOfEviction(t *testing.T) {
 	g := NewWithT(t)
 	optsOut := ContainSubstring(`cluster-autoscaler.kubernetes.io/enable-ds-eviction: "false"`)

@@ -38,6 +38,9 @@ cni:
 logLevel: 0
 
 agent:
+  # How long an upgrade waits after a new agent is ready, before it replaces the next one. Set it if a load balancer
+  # checks the agents' health ports; see "Behind a load balancer" in docs/plugin/upgrade.md.
+  minReadySeconds: 0
   resources:
     requests: {cpu: 100m, memory: 128Mi}
   # Further labels that a node must have, besides kubernetes.io/os: linux. A node without an agent cannot run Pods.

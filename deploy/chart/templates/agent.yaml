@@ -87,6 +87,9 @@ metadata:
 spec:
   selector:
     matchLabels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
+  {{- with .Values.agent.minReadySeconds }}
+  minReadySeconds: {{ . }}
+  {{- end }}
   updateStrategy:
     type: RollingUpdate
     rollingUpdate: {maxUnavailable: 10%}
