@@ -72,6 +72,15 @@ func NewCluster(q *Queue, kube kubernetes.Interface, crd clientset.Interface, re
 func (c *Cluster) WatchAgent(ctx context.Context, node string, byGroup bool) error {
 	c.outage.mu.Lock()
 	c.outage.changed = func(isDown bool) { c.q.Post(func() { c.handle(boundary.WatchesEvent{Stale: isDown}) }) }
+	c.outage.isLockedOut = func(ctx context.Context) bool {
+		ctx, cancel := context.WithTimeout(ctx, apiTimeout)
+		defer cancel()
+		own := metav1.ListOptions{
+			FieldSelector: fields.OneTermEqualSelector("metadata.name", node).String(), ResourceVersion: "0",
+		}
+		_, err := apiKinds[boundary.KindNode].list(ctx, c, own)
+		return err != nil
+	}
 	c.outage.mu.Unlock()
 	return c.startReflectors(ctx, boundary.AgentKinds(byGroup), func(kind string, o *metav1.ListOptions) {
 		if kind == boundary.KindPod {

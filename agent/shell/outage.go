@@ -18,12 +18,14 @@ type Outage struct {
 	Error string    `json:"error"`
 }
 
-// outageTracker records the kinds whose lists or watches currently fail because the API server is down. The reflectors
-// call it concurrently.
+// outageTracker records the kinds whose lists or watches currently fail, because the API server is down or refuses this
+// client. The reflectors call it concurrently.
 type outageTracker struct {
 	log klog.Logger
 	// changed, if set, is called when the first outage begins and when the last one ends. It must not block.
 	changed func(isDown bool)
+	// isLockedOut, if set, reports whether the server also refuses a request that this client is always permitted.
+	isLockedOut func(context.Context) bool
 
 	mu        sync.Mutex
 	byKind    map[string]Outage
@@ -85,6 +87,22 @@ func (o *outageTracker) markUp(kind string) {
 	}
 }
 
+// noteAnswer records that the API server has answered a list or watch of the given kind with err, which may be nil.
+//
+// A client whose token has expired, or whose requests are throttled, gets no news, just as if the server were down. A
+// kind that is not installed, or that no agent may read, is no outage: all agents lack it alike. Any other error
+// neither begins nor ends an outage, because the reflector follows it with another request.
+func (o *outageTracker) noteAnswer(ctx context.Context, kind string, err error) {
+	isForbidden := apierrors.IsForbidden(err)
+	isRefused := apierrors.IsUnauthorized(err) || apierrors.IsTooManyRequests(err)
+	switch {
+	case isRefused, isForbidden && o.isLockedOut != nil && o.isLockedOut(ctx):
+		o.markDown(kind, err)
+	case err == nil, isForbidden, apierrors.IsNotFound(err):
+		o.markUp(kind)
+	}
+}
+
 func (o *outageTracker) report(isDown bool) {
 	if o.changed != nil {
 		o.changed(isDown)
@@ -106,14 +124,14 @@ var serverErrorBackoff = wait.Backoff{
 
 // retryUntilAnswered repeats the function call, which makes one API request, with a backoff. It returns when the
 // request succeeds, when a working API server rejects it (see isDefinitiveError), or when ctx ends. While it retries,
-// the tracker o records an outage for the given kind of object.
+// and after some rejections (see noteAnswer), the tracker o records an outage for the given kind of object.
 func retryUntilAnswered[T any](ctx context.Context, o *outageTracker, kind string, call func() (T, error)) (T, error) {
 	unanswered := unreachableBackoff
 	failing := serverErrorBackoff
 	for {
 		v, err := call()
 		if err == nil || isDefinitiveError(err) {
-			o.markUp(kind)
+			o.noteAnswer(ctx, kind, err)
 			return v, err
 		}
 		if ctx.Err() != nil {

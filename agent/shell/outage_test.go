@@ -11,6 +11,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/klog/v2"
 
 	"towtank/agent/boundary"
@@ -52,8 +53,8 @@ func TestRetryUntilAnswered(t *testing.T) {
 			}
 			return 0, serverErr
 		})
-		if !errors.Is(err, serverErr) || o.oldest() != nil {
-			t.Errorf("want the server's answer %q, got %v after %d calls, outage %v", serverErr, err, calls, o.oldest())
+		if !errors.Is(err, serverErr) {
+			t.Errorf("want the server's answer %q, got %v after %d calls", serverErr, err, calls)
 		}
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -68,6 +69,53 @@ func TestRetryUntilAnswered(t *testing.T) {
 	for range 50 {
 		if d := b.Step(); d > 5*time.Second {
 			t.Fatalf("waits for %s", d)
+		}
+	}
+}
+
+// Each row is the answer to a list or a watch, and whether an outage exists afterwards if there was none, or one,
+// before.
+func TestWhichAnswersAreAnOutage(t *testing.T) {
+	egresses := schema.GroupResource{Resource: "egresses"}
+	forbidden := apierrors.NewForbidden(egresses, "", errors.New("RBAC"))
+	for _, tt := range []struct {
+		name                     string
+		err                      error
+		isLockedOut              bool
+		afterHealth, afterOutage bool
+	}{
+		{name: "success"},
+		{name: "a missing kind", err: apierrors.NewNotFound(egresses, "")},
+		{name: "one forbidden kind", err: forbidden},
+		{name: "a forbidden client", err: forbidden, isLockedOut: true, afterHealth: true, afterOutage: true},
+		{name: "an expired token", err: apierrors.NewUnauthorized(""), afterHealth: true, afterOutage: true},
+		{name: "throttling", err: apierrors.NewTooManyRequests("", 1), afterHealth: true, afterOutage: true},
+		{name: "an old resource version", err: apierrors.NewResourceExpired(""), afterOutage: true},
+	} {
+		requests := map[string]func(*outageTracker){
+			"list": func(o *outageTracker) {
+				_, _ = retryUntilAnswered(t.Context(), o, "Egress", func() (int, error) { return 0, tt.err })
+			},
+			"watch": func(o *outageTracker) {
+				respond := func(context.Context, metav1.ListOptions) (watch.Interface, error) { return nil, tt.err }
+				_, _ = (&watchOpener{kind: "Egress", outage: o, watch: respond}).open(t.Context(), metav1.ListOptions{})
+			},
+		}
+		for verb, request := range requests {
+			for wasDown, want := range map[bool]bool{false: tt.afterHealth, true: tt.afterOutage} {
+				isStale := false
+				o := &outageTracker{
+					changed:     func(isDown bool) { isStale = isDown },
+					isLockedOut: func(context.Context) bool { return tt.isLockedOut },
+				}
+				if wasDown {
+					o.markDown("Egress", errors.New("connection refused"))
+				}
+				request(o)
+				if isStale != want {
+					t.Errorf("%s of a %s, was down: %t: stale is %t, want %t", tt.name, verb, wasDown, isStale, want)
+				}
+			}
 		}
 	}
 }

@@ -47,6 +47,9 @@ func (o *watchOpener) open(ctx context.Context, options metav1.ListOptions) (w w
 		}
 	} else {
 		w, err = o.resumeWithRetries(ctx, options)
+		if err == nil || isDefinitiveError(err) {
+			o.outage.noteAnswer(ctx, o.kind, err)
+		}
 	}
 	switch {
 	case err == nil:

@@ -38,6 +38,7 @@ func TestWhenAWatchIsResumed(t *testing.T) {
 		"one refusal":    {watchErr: syscall.ECONNREFUSED, failsOnce: true, version: "100", want: Succeed(), lists: 1},
 		"overload": {
 			watchErr: apierrors.NewTooManyRequests("busy", 1), want: Satisfy(apierrors.IsTooManyRequests),
+			isOutage: true,
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
