@@ -47,17 +47,43 @@ type kubeProxyCleaner struct {
 	loop *Loop
 	host kubeproxy.Host
 
-	wasRunning  bool // the last poll found kube-proxy
-	hasEverRun  bool // some poll has found kube-proxy
-	absentPolls int  // the number of polls since one found kube-proxy
-	pollsToSkip int  // a Pod of kube-proxy ends this pause
-	foundBefore bool // the last search found leftovers, and no poll has found kube-proxy since
-	hasRemoved  bool // active rules were removed, and no poll has found kube-proxy since
-	hasFlushed  bool // the flows were flushed, and neither kube-proxy nor its leftovers have been found since
-	hasWarned   bool // an Event says why the current leftovers stay
-	removing    bool
-	failures    int // the number of searches or removals in a row that have failed
+	progress cleanerProgress
+	// absentPolls is the number of polls since one found kube-proxy, and hasEverRun is set if any has.
+	absentPolls int
+	hasEverRun  bool
+	// pollsToSkip is the rest of a pause, which a Pod of kube-proxy ends.
+	pollsToSkip int
+	// hasRemoved is set if the agent has removed active rules, and no poll has found kube-proxy since.
+	hasRemoved bool
+	// removing is set while the present poll changes the node.
+	removing bool
+	// failures is the number of searches or removals in a row that have failed.
+	failures int
 }
+
+// cleanerProgress says how far the removal of kube-proxy's leftovers has got. A poll that finds kube-proxy leads from
+// any state to proxyRuns, and a search that finds leftovers leads from a clean state to leftoversFound.
+//
+//	proxyRuns ──▶ proxyAbsent ──▶ leftoversFound ──▶ leftoversKept
+//	                   │               │ removal
+//	                   └─── flush ─────┴──▶ nodeClean
+type cleanerProgress int
+
+const (
+	// proxyAbsent means that kube-proxy does not run, and that no search has found leftovers yet. Its flows may remain.
+	proxyAbsent cleanerProgress = iota
+	// proxyRuns means that the last poll found kube-proxy.
+	proxyRuns
+	// leftoversFound means that the last search found leftovers, so the next one removes them.
+	leftoversFound
+	// leftoversKept means that the leftovers must stay, and that an Event says why.
+	leftoversKept
+	// nodeClean means that the last search found nothing or has removed everything, and that the flows were flushed.
+	nodeClean
+)
+
+// hasLeftovers reports whether the last search found leftovers that are still there.
+func (p cleanerProgress) hasLeftovers() bool { return p == leftoversFound || p == leftoversKept }
 
 // startKubeProxyCleaner starts the polls, if the agent replaces kube-proxy and may remove its rules.
 func (l *Loop) startKubeProxyCleaner() {
@@ -83,9 +109,11 @@ func (c *kubeProxyCleaner) poll() {
 			return
 		}
 		isDue := c.absentPolls%pollsPerSearch == 0
-		c.wasRunning = false
+		if c.progress == proxyRuns {
+			c.progress = proxyAbsent
+		}
 		// A removal waits until the agent's own Services work, and then starts at the next poll.
-		if isDue && c.foundBefore && !c.loop.Ready() {
+		if isDue && c.progress.hasLeftovers() && !c.loop.Ready() {
 			c.endPoll(nil)
 			return
 		}
@@ -104,10 +132,10 @@ func (c *kubeProxyCleaner) endPoll(err error) {
 	c.removing = false
 	switch {
 	case errors.Is(err, errKubeProxyRuns):
-		if !c.wasRunning {
+		if c.progress != proxyRuns {
 			l.env.Log.Info("Keeping the rules of kube-proxy", "reason", err)
 		}
-		*c = kubeProxyCleaner{loop: l, host: c.host, wasRunning: true, hasEverRun: true}
+		*c = kubeProxyCleaner{loop: l, host: c.host, progress: proxyRuns, hasEverRun: true}
 	case err != nil:
 		l.env.Log.Error(err, "Failed to remove the rules of kube-proxy; will retry")
 		c.failures++
@@ -166,12 +194,11 @@ func (c *kubeProxyCleaner) handleLeftovers(found *kubeproxy.Leftovers, err error
 		c.handleCleanNode(found)
 		return
 	}
-	c.hasFlushed = false
 	switch {
 	case c.hasRemoved && found.IsActive:
 		c.keep("they came back after their removal, so kube-proxy seems to run; stop it, and restart the agent")
-	case !c.foundBefore:
-		c.foundBefore = true
+	case !c.progress.hasLeftovers():
+		c.progress = leftoversFound
 		c.endPoll(nil)
 	case c.leavesAPIServiceToKubeProxy():
 		c.keep("the setting skipServices leaves the Service " + apiService + " to them")
@@ -183,22 +210,24 @@ func (c *kubeProxyCleaner) handleLeftovers(found *kubeproxy.Leftovers, err error
 // handleCleanNode ends a search that has found nothing. It flushes kube-proxy's flows once, because they outlive rules
 // that somebody else has removed, for example with "kube-proxy --cleanup".
 func (c *kubeProxyCleaner) handleCleanNode(nothing *kubeproxy.Leftovers) {
-	c.foundBefore = false
-	c.hasWarned = false
+	if c.progress.hasLeftovers() {
+		c.progress = proxyAbsent
+	}
 	finish := func() {
 		c.failures = 0
-		if c.hasFlushed && !c.hasEverRun && !c.hasRemoved {
+		if c.progress == nodeClean && !c.hasEverRun && !c.hasRemoved {
 			c.pollsToSkip = quietPolls
 		}
 		c.endPoll(nil)
 	}
 	mayRestart := c.absentPolls <= pollsPerSearch
-	if c.hasFlushed || mayRestart || !c.loop.Ready() {
+	if c.progress == nodeClean || mayRestart || !c.loop.Ready() {
 		finish()
 		return
 	}
 	c.removing = true
 	c.flush(nothing, func(flows int) {
+		c.progress = nodeClean
 		if flows > 0 {
 			c.loop.env.Log.Info("Flushed the flows of kube-proxy", "flushedFlows", flows)
 		}
@@ -208,8 +237,8 @@ func (c *kubeProxyCleaner) handleCleanNode(nothing *kubeproxy.Leftovers) {
 
 // keep ends a search whose leftovers must stay, and records the reason once.
 func (c *kubeProxyCleaner) keep(reason string) {
-	if !c.hasWarned {
-		c.hasWarned = true
+	if c.progress != leftoversKept {
+		c.progress = leftoversKept
 		c.loop.env.Log.Info("Keeping the rules of kube-proxy", "reason", reason)
 		c.record(corev1.EventTypeWarning, "KubeProxyRulesRemain", "Keeping the rules of kube-proxy: "+reason+".")
 	}
@@ -233,7 +262,7 @@ func (c *kubeProxyCleaner) removeIfInContact(found *kubeproxy.Leftovers) {
 	l.seams.Cluster.Get(boundary.KindNode, "", l.env.Cfg.NodeName, func(_ runtime.Object, err error) {
 		if err != nil {
 			l.env.Log.Info("Keeping the rules of kube-proxy until the API server answers", "reason", err)
-			c.foundBefore = false
+			c.progress = proxyAbsent
 			c.endPoll(nil)
 			return
 		}
@@ -251,7 +280,7 @@ func (c *kubeProxyCleaner) remove(found *kubeproxy.Leftovers) {
 				c.record(corev1.EventTypeNormal, "KubeProxyRulesRemoved",
 					fmt.Sprintf("Removed what kube-proxy had left: %s. Flushed %d UDP and SCTP flows.", parts, flows))
 				c.hasRemoved = c.hasRemoved || found.IsActive
-				c.foundBefore = false
+				c.progress = nodeClean
 				c.failures = 0
 				c.endPoll(nil)
 			})
@@ -306,7 +335,6 @@ func (c *kubeProxyCleaner) flush(found *kubeproxy.Leftovers, next func(flows int
 			return
 		}
 		if flows == 0 {
-			c.hasFlushed = true
 			next(0)
 			return
 		}
@@ -315,7 +343,6 @@ func (c *kubeProxyCleaner) flush(found *kubeproxy.Leftovers, next func(flows int
 				c.endPoll(err)
 				return
 			}
-			c.hasFlushed = true
 			next(flows)
 		})
 	})
