@@ -226,7 +226,7 @@ func (n *Node) sendFacts(handle func(any)) {
 	}
 	handle(boundary.SyncedEvent{Kind: tables.FactPorts})
 	for _, l := range n.ns.Links() {
-		handle(datapath.LinkEvent{Name: l.Name(), Up: l.Up(), Present: true})
+		handle(datapath.LinkEvent{Name: l.Name(), Up: private.Of(n.ns).IsRunning(l), Present: true})
 		for _, a := range l.Addresses() {
 			handle(datapath.AddressEvent{Addr: a.Addr(), Link: l.Name(), Present: true})
 		}

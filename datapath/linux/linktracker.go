@@ -53,8 +53,13 @@ func (w *linkTracker) onLink(link *netlink.LinkAttrs, isPresent bool) {
 	case l.name != link.Name:
 		w.rename(l, link.Name)
 	}
-	w.postLink(datapath.LinkEvent{Name: link.Name, Up: link.Flags&net.FlagUp != 0 && link.OperState != netlink.OperDown,
-		Present: true})
+	w.postLink(datapath.LinkEvent{Name: link.Name, Up: isRunning(link), Present: true})
+}
+
+// isRunning reports whether a link can carry packets. It cannot if it is switched off or has no carrier, if a link
+// below it has none, or if it waits for authentication. Links such as lo never report a state.
+func isRunning(link *netlink.LinkAttrs) bool {
+	return link.Flags&net.FlagUp != 0 && (link.OperState == netlink.OperUp || link.OperState == netlink.OperUnknown)
 }
 
 // rename gives the tracked link l a new name. It first sends events that add the link's addresses under the new name.

@@ -123,3 +123,21 @@ func TestRemovalsDuringResubscribeAreReported(t *testing.T) {
 		t.Errorf("told %q, want %q", got, want)
 	}
 }
+
+func TestOnlyALinkThatCarriesPacketsIsUp(t *testing.T) {
+	for state, want := range map[netlink.LinkOperState]bool{
+		netlink.OperUp:             true,
+		netlink.OperUnknown:        true,
+		netlink.OperDown:           false,
+		netlink.OperLowerLayerDown: false,
+		netlink.OperDormant:        false,
+		netlink.OperNotPresent:     false,
+	} {
+		var got datapath.LinkEvent
+		tracker := newLinkTracker(nil, nil, func(e datapath.LinkEvent) { got = e })
+		tracker.onLink(&netlink.LinkAttrs{Index: 7, Name: "vlan20", Flags: net.FlagUp, OperState: state}, true)
+		if got.Up != want {
+			t.Errorf("state %s: got Up=%t, want %t", state, got.Up, want)
+		}
+	}
+}

@@ -149,7 +149,7 @@ func (h *Host) postUpdates(
 				return
 			}
 			hadSubnet := w.hasSubnet(u.Attrs().Index)
-			hasStopped := u.Header.Type == unix.RTM_DELLINK || u.Attrs().RawFlags&unix.IFF_RUNNING == 0
+			hasStopped := u.Header.Type == unix.RTM_DELLINK || !isRunning(u.Attrs())
 			// The kernel reports no route if it only skips the routes of a link without a carrier, or uses them again.
 			if (hasStopped || stopped[u.Attrs().Index]) && w.hasGlobalAddress(u.Attrs().Index) {
 				h.routesChanged(ctscan.Everything())

@@ -16,6 +16,9 @@ func (p privateNetns) MainRoutes(dst netip.Prefix) (routes []host.Route) {
 	return routes
 }
 
+// IsRunning reports whether the link l is switched on and has a carrier.
+func (privateNetns) IsRunning(l *Link) bool { return l.isRunning() }
+
 // CardOf returns the device that sends the frames of the named link, and their VLAN ID or 0. The name is "" if the link
 // does not exist or cannot carry frames.
 func (p privateNetns) CardOf(link string) (card string, vlan uint16) {
