@@ -195,6 +195,7 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 	l.state, l.notices = state.Of(l.env), announce.NewSender(l.env)
 	l.state.Flows = seams.Flows
 	l.state.Claim = seams.Claim
+	l.state.PacketOut = seams.PacketOut
 	l.state.WatchRouter = private.Of(&seams).WatchRouter
 	l.connectPeerWatches()
 	if seams.SendHandover != nil && seams.Connections != nil && seams.PacketOut != nil && seams.Random != nil {

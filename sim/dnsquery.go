@@ -124,7 +124,8 @@ func (n *Node) shouldDelayCopy(copied *packet.Packet) bool {
 }
 
 // packetOut implements agent.Seams.PacketOut. It passes the agent's frame through the given actions on the node's
-// switch, as if the frame had arrived on the given port. The frame must be a TCP or UDP packet.
+// switch, as if the frame had arrived on the given port. The frame must be a TCP or UDP packet, or
+// announce an address.
 func (p *proc) packetOut(port uint32, actions []openflow.Action, frame []byte) {
 	n := p.node
 	w := p.node.world
@@ -133,8 +134,10 @@ func (p *proc) packetOut(port uint32, actions []openflow.Action, frame []byte) {
 		w.reportProblem(n.name + ": " + err.Error())
 		return
 	}
-	empty := packet.Packet{EthType: out.EthType, Proto: out.Proto}
-	out.Payload = string(frame[len(frame)-out.Size+empty.Length():])
+	if out.Proto == packet.ProtoTCP || out.Proto == packet.ProtoUDP {
+		empty := packet.Packet{EthType: out.EthType, Proto: out.Proto}
+		out.Payload = string(frame[len(frame)-out.Size+empty.Length():])
+	}
 	send := func() {
 		w.noteQuery(n, out)
 		w.packets.Add(func() { _ = n.sw.PacketOut(port, out, actions...) }) // if the switch has stopped, it is lost

@@ -30,7 +30,7 @@ type base = concern.Concern
 func New(env *tables.Env) *Nodes {
 	c := concern.New(env, concern.Hooks{Restore: func(dump []datapath.Object) { restore(env, dump) }})
 	v := state.Of(env).View
-	r := renderer{v, concern.Pipeline(env), concern.OnNode(env)}
+	r := renderer{v, concern.Pipeline(env), concern.OnNode(env), state.Of(env).LeavingPooled.Table}
 	concern.Bind(c, unit.Host, concern.Units[string]{
 		Keys: concern.Only(env), Needs: []string{state.Ports, state.Links}, Render: r.host,
 	})

@@ -5,17 +5,20 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/internal/announce"
+	"towtank/agent/internal/reads"
 	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/datapath/ovsdb"
 	"towtank/internal/agent/unit"
+	"towtank/internal/lib/private"
 )
 
 type renderer struct {
 	*state.View
 	pipeline func() *pipeline.Node
 	onNode   func(datapath.Object) bool
+	leaving  *reads.Table[netip.Addr, bool] // see state.State.LeavingPooled
 }
 
 // host renders the node's basic setup: the gateway and tunnel ports, netfilter rules and static flows.
@@ -110,11 +113,14 @@ func (r renderer) avoidIfDown(l *pipeline.List, name string, pods netip.Prefix) 
 	}
 }
 
-// podIP renders the flows and routes to the Pod that has the given IPPool address. It renders nothing unless that Pod
-// is on another node.
+// podIP renders the flows and routes to the Pod that has the given IPPool address, if that Pod is on another node. On
+// the Pod's own node, it renders only a flow that applies while the Pod's interface is being removed.
 func (r renderer) podIP(l *pipeline.List, a netip.Addr) (rank datapath.Precedence) {
 	if node := r.remoteNode(r.NodeOfPooled(a)); node != nil {
 		r.addPodRoute(l, unit.PodIP.Of(a), netip.PrefixFrom(a, a.BitLen()), node)
+	}
+	if r.leaving.Has(a) && r.Pooled.Has(a) && r.pipeline().Ready() {
+		private.Of(r.pipeline()).LeavingPod(l, unit.PodIP.Of(a), a)
 	}
 	return rank
 }

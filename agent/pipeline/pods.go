@@ -71,6 +71,13 @@ func (n *Node) Sandbox(l *List, unit string, ofport uint32, mac of.MAC, ips []ne
 	}
 }
 
+// LeavingPod adds the flow that drops the packets for a local Pod's IPPool address a while its sandbox is being
+// removed. The flows of Sandbox go before the host's route does. The host would meanwhile track a connection that it
+// does not masquerade, and later send its packets to the default router with the client's address.
+func (privateNode) LeavingPod(l *List, unit string, a netip.Addr) {
+	flow(l, Cookie(CookieNode, unit), TableL3Forwarding, 199, terms(of.IPFamily(a.Is6()), of.DstAddr(a)))
+}
+
 // ICMPv6 types of neighbour discovery.
 const (
 	solicitation  = 135

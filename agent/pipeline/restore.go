@@ -42,7 +42,7 @@ func (privateNode) PooledPods(dump []datapath.Object) map[netip.Addr]netip.Addr 
 	}
 	nodes := map[netip.Addr]netip.Addr{}
 	for _, o := range dump {
-		if f, isFlow := o.(*of.Flow); isFlow && leadsToPooledPod(f) {
+		if f, isFlow := o.(*of.Flow); isFlow && leadsToPooledPod(f) && len(f.Actions()) > 0 {
 			pod := matchedDestination(f)
 			if peer, isTunnelled := tunnelPeerOf(f); isTunnelled {
 				nodes[pod] = peer
@@ -73,7 +73,7 @@ func (privateNode) RulesOfDestination(o datapath.Object) (peer netip.Addr, ids [
 	return peer, ids
 }
 
-// leadsToPooledPod reports whether f is a flow that PeerFlows has built for packets to a remote Pod's IPPool address.
+// leadsToPooledPod reports whether f is a flow that PeerFlows or LeavingPod has built for a Pod's IPPool address.
 func leadsToPooledPod(f *of.Flow) bool {
 	return f.Cookie()>>56 == CookieNode && f.Cookie() == CookieOf(unit.PodIP.Of(matchedDestination(f)))
 }

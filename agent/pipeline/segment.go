@@ -28,6 +28,11 @@ func (s *Segment) toUplink() []of.Action {
 	return []of.Action{of.PushVLAN(), of.VLANVID.Set(uint64(s.VLAN)), of.Output(s.Uplink)}
 }
 
+// EnterSegment returns the actions with which the agent sends a frame to the segment s, as one of its interfaces.
+func (privateNode) EnterSegment(s *Segment) []of.Action {
+	return []of.Action{regSegment.Set(s.id()), of.Resubmit(TableSegment)}
+}
+
 // multicastBit is the bit that is set in multicast and broadcast MAC addresses.
 var multicastBit = of.MAC{0x01}
 

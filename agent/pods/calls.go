@@ -317,6 +317,7 @@ func (c *call) advanceAdd() {
 		if !hasPort || !p.env.Store.Has(unit) || !p.renderer.uplinkReady(s) || !p.isRealised(s) {
 			return
 		}
+		p.announce(s)
 		c.answer(boundary.CNIReply{Result: p.result(s)})
 	}
 	if c.phase == removing && !p.terminating.Has(unit) && c.sandbox() == nil {

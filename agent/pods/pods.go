@@ -147,6 +147,15 @@ func (p *Pods) advance() {
 func (p *Pods) removeSandbox(s *state.Sandbox) {
 	p.terminating.Set(s.Unit(), s)
 	p.wanted.Delete(s.Unit())
+	p.markLeaving(s, true)
+}
+
+func (p *Pods) markLeaving(s *state.Sandbox, isLeaving bool) {
+	for _, ip := range s.IPs {
+		if s.Pooled {
+			p.state.LeavingPooled.Put(ip.Addr(), true, isLeaving)
+		}
+	}
 }
 
 // finishRemovals completes the removal of each terminating sandbox whose link, port, flows and conntrack entries are
@@ -159,6 +168,7 @@ func (p *Pods) finishRemovals() {
 			continue
 		}
 		p.terminating.Delete(name)
+		p.markLeaving(s, false)
 		if len(p.calls[s.Attachment]) == 0 && s.First() {
 			p.env.IPAM.Del(s.Attachment, p.beginRelease())
 		}

@@ -3,16 +3,14 @@
 package linux
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"net/netip"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"towtank/datapath"
-	"towtank/internal/lib/checksum"
+	"towtank/internal/datapath/advertise"
 )
 
 // Announce implements datapath.Host. For each announcement, it sends a gratuitous ARP request or an unsolicited
@@ -40,13 +38,9 @@ func (h *Host) announce(to datapath.Announcement) error {
 	if len(a.HardwareAddr) != 6 {
 		return nil // lo and tun devices have no neighbours that resolve addresses
 	}
-	mac := [6]byte(a.HardwareAddr)
-	var frame []byte
+	frame := advertise.Frame([6]byte(a.HardwareAddr), to.IP)
 	proto := uint16(unix.ETH_P_ARP)
-	if to.IP.Is4() {
-		frame = gratuitousARP(mac, to.IP)
-	} else {
-		frame = neighbourAdvertisement(mac, to.IP)
+	if to.IP.Is6() {
 		proto = unix.ETH_P_IPV6
 	}
 	if err := h.openPacketSocket(); err != nil {
@@ -66,28 +60,4 @@ func (h *Host) openPacketSocket() (err error) {
 		h.packetSocket, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0)
 	}
 	return err
-}
-
-// gratuitousARP returns a broadcast Ethernet frame with an ARP request for the sender's own address (RFC 5227, section
-// 3).
-func gratuitousARP(mac [6]byte, ip netip.Addr) []byte {
-	a := ip.As4()
-	b := append([]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}, mac[:]...)
-	b = append(b, 0x08, 0x06, 0, 1, 0x08, 0, 6, 4, 0, 1)
-	b = append(append(b, mac[:]...), a[:]...)
-	return append(append(b, 0, 0, 0, 0, 0, 0), a[:]...)
-}
-
-// neighbourAdvertisement returns an Ethernet frame with an unsolicited neighbour advertisement for ip. It is addressed
-// to all nodes and has the override flag (RFC 4861, section 7.2.6).
-func neighbourAdvertisement(mac [6]byte, ip netip.Addr) []byte {
-	src := ip.As16()
-	dst := netip.IPv6LinkLocalAllNodes().As16()
-	body := append([]byte{136, 0, 0, 0, 0x20, 0, 0, 0}, src[:]...)
-	body = append(append(body, 2, 1), mac[:]...)
-	binary.BigEndian.PutUint16(body[2:], checksum.Pseudo(ip, netip.AddrFrom16(dst), 58, len(body)).Add(body).Fold())
-	b := append([]byte{0x33, 0x33, 0, 0, 0, 1}, mac[:]...)
-	b = append(b, 0x86, 0xdd, 0x60, 0, 0, 0, 0, byte(len(body)), 58, 255)
-	b = append(append(b, src[:]...), dst[:]...)
-	return append(b, body...)
 }

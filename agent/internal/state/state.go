@@ -53,6 +53,8 @@ type State struct {
 	Sandboxes    reads.Mutable[string, *Sandbox]
 	Held, Served reads.Mutable[netip.Addr, bool]
 	StrictPods   reads.Mutable[string, []netip.Addr] // written by egress
+	// LeavingPooled has the IPPool addresses of the sandboxes that pods is removing.
+	LeavingPooled reads.Mutable[netip.Addr, bool]
 
 	// nodes restores these tables from the objects of the previous agent. FormerNodePortAddresses has the addresses on
 	// which node ports were served. FormerPooled maps the IPPool address of a remote Pod to the address of its node.
@@ -85,6 +87,9 @@ type State struct {
 
 	// Claim publishes this node's claims on Egress IPs. It is nil if the agent was started without agent.Seams.Claim.
 	Claim func([]boundary.Claim)
+
+	// PacketOut is nil if the agent was started without agent.Seams.PacketOut.
+	PacketOut func(port uint32, actions []openflow.Action, frame []byte)
 
 	// WatchRouter is nil if the agent was started without that seam.
 	WatchRouter routerprobe.Watcher
@@ -157,6 +162,7 @@ func New(cfg *config.Config, features *datapath.Features) *State {
 		PeersWanted:    reads.NewTable[string, []string](g),
 		PeersListed:    reads.NewTable[string, bool](g),
 		Impairment:     reads.NewValue(g, new(boundary.Readiness)),
+		LeavingPooled:  reads.NewTable[netip.Addr, bool](g),
 		StrictPods:     reads.NewTable[string, []netip.Addr](g),
 		claims:         reads.Over(g, map[netip.Addr]boundary.Claim{}, reads.Identical),
 	}
