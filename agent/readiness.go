@@ -13,10 +13,6 @@ import (
 // ExternalIPPools.
 const switchGrace = 15 * time.Second
 
-// shortSwitchGrace replaces switchGrace with the setting releaseUnhealthy, while Open vSwitch is disconnected and
-// another node is ready. It is longer than an ordinary restart of Open vSwitch.
-const shortSwitchGrace = 4 * time.Second
-
 // forwardingState describes whether the node's switch forwards packets, as far as the agent knows.
 type forwardingState int
 
@@ -35,33 +31,6 @@ type readiness struct {
 	forwarding forwardingState
 	grace      boundary.Timer
 	reported   boundary.Readiness
-	// outage runs for shortSwitchGrace from the loss of the switch. isOutageLong is set once it has rung.
-	outage       boundary.Timer
-	isOutageLong bool
-}
-
-// timeOutage starts or stops the timer for shortSwitchGrace, according to l.connected.
-func (l *Loop) timeOutage() {
-	r := &l.readiness
-	switch {
-	case l.connected && r.outage != nil:
-		r.outage.Stop()
-		r.outage = nil
-		r.isOutageLong = false
-	case !l.connected && r.outage == nil && l.env.Cfg.ReleaseUnhealthy:
-		r.outage = l.seams.Clock.AfterFunc(shortSwitchGrace, boundary.Background, func() {
-			r.isOutageLong = true
-			l.turns.Wake()
-		})
-	}
-}
-
-// hasReadyPeer reports whether the agent of another node is running and ready.
-func (l *Loop) hasReadyPeer() bool {
-	return slices.ContainsFunc(l.state.View.Members().Alive, func(node string) bool {
-		m := state.MemberOf(l.state.View, node)
-		return node != l.env.Cfg.NodeName && !m.Silent && m.Readiness == boundary.Ready
-	})
 }
 
 // setForwarding records whether the switch forwards packets. For forwardingInterrupted, it also starts a timer that
@@ -104,10 +73,6 @@ func (l *Loop) reportReadiness() {
 	r := &l.readiness
 	if l.connected && l.firstSync.done {
 		l.setForwarding(forwardingActive)
-	}
-	l.timeOutage()
-	if r.isOutageLong && r.forwarding == forwardingInterrupted && l.hasReadyPeer() {
-		l.setForwarding(forwardingStopped)
 	}
 	now := l.state.Impairment.Get()
 	switch {

@@ -114,6 +114,8 @@ type NetworksEvent struct {
 	Subnets []LinkSubnet `json:"subnets,omitempty"`
 	// DefaultRoutes has the routes of the main table first, and each table's routes by ascending metric.
 	DefaultRoutes []DefaultRoute `json:"defaultRoutes,omitempty"`
+	// Routes has the static routes of the links that have a default route, sorted by link and destination.
+	Routes []LinkRoute `json:"routes,omitempty"`
 }
 
 // LinkSubnet is a subnet in which a link has an address.
@@ -129,9 +131,19 @@ type DefaultRoute struct {
 	Router netip.Addr `json:"router,omitzero"`
 }
 
+// LinkRoute is a route through one link, other than a default route or the route to a subnet of that link.
+type LinkRoute struct {
+	Link string       `json:"link"`
+	Dst  netip.Prefix `json:"dst"`
+	// Router is invalid if Dst is on the link. Onlink is set if Router is on the link although no route says so.
+	Router netip.Addr `json:"router,omitzero"`
+	Onlink bool       `json:"onlink,omitempty"`
+}
+
 // Equal reports whether both events describe the same networks.
 func (e NetworksEvent) Equal(other NetworksEvent) bool {
-	return slices.Equal(e.Subnets, other.Subnets) && slices.Equal(e.DefaultRoutes, other.DefaultRoutes)
+	return slices.Equal(e.Subnets, other.Subnets) && slices.Equal(e.DefaultRoutes, other.DefaultRoutes) &&
+		slices.Equal(e.Routes, other.Routes)
 }
 
 // LinkEvent reports that a link was added, changed its state or was removed.

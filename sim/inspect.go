@@ -253,7 +253,7 @@ func (p privateNode) DryRestartWithLateWatch(kind string) ([]datapath.Op, error)
 		Facts: n.sendFacts, ClusterPolicies: t.ClusterPolicies, Peers: t.Peers, Tables: received,
 	}
 	private.Of(&dry).Late = kind
-	private.Of(&dry).ProbeRouter = n.agent.knownRouterState
+	private.Of(&dry).ProbeRouter = n.agent.knownRouterStates
 	return dryrun.Restart(dry)
 }
 

@@ -65,20 +65,31 @@ func (w *World) checkRouters() {
 		}
 		for _, r := range n.agent.routerWatches {
 			if r.probe == nil && r.state() != r.reported {
-				r.schedule(r.interval, boundary.Background)
+				r.schedule(r.untilNextRequest(), boundary.Background)
 			}
 		}
 	}
 }
 
-// knownRouterState is like RouterState, but a missing default route counts as a silent router while the agent
-// announces that it has lost one. Only an agent that has seen the route knows that it has disappeared.
-func (p *proc) knownRouterState(hop routerprobe.NextHop) routerprobe.Result {
-	result := privateNode{p.node}.RouterState(hop)
-	if result == routerprobe.Absent && p.received.Readiness[p.node.name] == boundary.NoRouter {
-		return routerprobe.Silent
+// untilNextRequest returns the longest time until the agent sends another request. A probe of a silent router goes on
+// sending requests until its timeout, so a router's return is noticed sooner than its loss.
+func (r *routerWatch) untilNextRequest() time.Duration {
+	switch {
+	case r.reported != routerprobe.Silent:
+		return r.interval
+	case r.hop.IsAnonymous():
+		return r.interval * routerprobe.BackoffFactor
 	}
-	return result
+	return r.interval - routerprobe.Timeout + routerprobe.RequestInterval
+}
+
+// knownRouterStates returns the results that give a new agent what the running one knows of the routers of hop. Only an
+// agent that has seen a router reply knows that it has disappeared, or that the node is on probation for it.
+func (p *proc) knownRouterStates(hop routerprobe.NextHop) []routerprobe.Result {
+	if readiness := p.received.Readiness[p.node.name]; readiness == boundary.NoRouter || readiness == boundary.NoLink {
+		return []routerprobe.Result{routerprobe.Replies, routerprobe.Silent}
+	}
+	return []routerprobe.Result{privateNode{p.node}.RouterState(hop)}
 }
 
 // RouterState returns the result that a probe of the routers of hop would have on the node now.

@@ -25,7 +25,7 @@ type Claim struct {
 type Grade int8
 
 const (
-	// GradePresent means that the address was added to the node by hand.
+	// GradePresent means that the agent cannot remove the address: it was added by hand, or the kernel refuses.
 	GradePresent Grade = iota - 1
 	// GradeReady is the grade of an ordinary node of the pool.
 	GradeReady
@@ -43,8 +43,9 @@ const (
 	GradeVacant
 )
 
-// GradeImpaired means that the node has lost the link or the router of the address, or is shutting down. It shares the
-// number of GradeRefused, because agents of version 0.6 know no other between GradeUnsure and GradeBarred.
+// GradeImpaired means that the node lacks the switch, the link, the card or the router of the address, or is shutting
+// down. It shares the number of GradeRefused, because agents of version 0.6 know no other between GradeUnsure and
+// GradeBarred. The number only orders nodes; an agent tells these states apart by their cause.
 const GradeImpaired = GradeRefused
 
 // Compare orders two claims for the same address, and returns -1, 0 or +1. The greater claim wins. It compares Term,

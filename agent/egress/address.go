@@ -36,6 +36,8 @@ type role struct {
 	// expectsSuccessor is set while this node holds the address and a better node should be taking it, for at most
 	// maxRetention.
 	expectsSuccessor bool
+	// isUnconfirmed is set while this node has the address, but waits whether the node in the status claims it.
+	isUnconfirmed bool
 }
 
 func (v *view) phaseOf(ip netip.Addr) phase { return v.roles.Get(ip).phase }
@@ -70,10 +72,16 @@ type address struct {
 
 	// startProbation runs after the first decision, if another node held the address then and had a fault.
 	startProbation timer
+	// claimWait runs after the first decision until a claim arrives; see ownership.Situation.AwaitsClaims.
+	claimWait timer
 
 	// failuresSeen is the number of consecutive failures at the last decision. The timers start after a failure.
 	failuresSeen           int
 	backoff, refusalMemory timer
+	// failedRemovals counts the failures to remove the address since it was added. From maxRefusals on, each one
+	// starts the timer unremovable.
+	failedRemovals int
+	unremovable    timer
 
 	history
 }
@@ -95,7 +103,8 @@ type departure struct {
 
 func (a *address) stopTimers() {
 	timers := []*timer{
-		&a.sentRecently, &a.stepTimer, &a.takeTimer, &a.departureTimer, &a.startProbation, &a.backoff, &a.refusalMemory,
+		&a.sentRecently, &a.stepTimer, &a.takeTimer, &a.departureTimer, &a.startProbation, &a.claimWait, &a.backoff,
+		&a.refusalMemory, &a.unremovable,
 	}
 	for _, t := range timers {
 		t.stop()

@@ -167,5 +167,9 @@ func (w *statusUpdater) whyMoved(eg, newest *v1beta1.Egress) string {
 	}
 	current := *eg
 	current.Status = newest.Status
+	if ips := poolIPs(w.View, eg); len(ips) > 0 && w.whyUnfit(&current, was) == "" {
+		// The reason may have been in that node's claim, which this node's claim has replaced.
+		return clause(cmp.Or(w.moveReasons[ips[0]], w.whyTakenFrom(&current, was)))
+	}
 	return clause(w.whyTakenFrom(&current, was))
 }

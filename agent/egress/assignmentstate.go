@@ -191,7 +191,9 @@ func (w *statusUpdater) isGone(node string) bool { return !w.Nodes.Has(node) && 
 // also false while the last connections of an address are being copied from the previous node. That node may remove the
 // address as soon as a claim or the Egress status names this node.
 func (w *statusUpdater) holds(ips []netip.Addr) bool {
-	lacks := func(ip netip.Addr) bool { return !w.isUp(ip) || w.handovers.Phase(ip) == handover.Completing }
+	lacks := func(ip netip.Addr) bool {
+		return !w.isUp(ip) || w.handovers.Phase(ip) == handover.Completing || w.roles.Get(ip).isUnconfirmed
+	}
 	return len(ips) > 0 && !slices.ContainsFunc(ips, lacks)
 }
 

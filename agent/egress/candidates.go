@@ -177,13 +177,16 @@ func (r *ranking) candidateOf(node string) (candidate, bool) {
 	case ownership.Self:
 		c.bid = r.ownBid
 	case ownership.Heard:
-		c.bid = r.withImpairment(r.gradeOf(node), node)
+		c.bid = r.gradeOf(node)
 	default:
 		c.bid = max(r.gradeOf(node), boundary.GradeUnsure)
 	}
-	c.isWithoutCard = c.bid != boundary.GradePresent && r.lacksCard(r.group, node)
-	if contact != ownership.Self && c.isWithoutCard {
-		c.bid = max(c.bid, boundary.GradeRefused)
+	if c.bid != boundary.GradePresent {
+		path := r.announcedPath(r.group, node)
+		c.isWithoutCard = path == ownership.Missing
+		if c.isWithoutCard || (path == ownership.Failing && contact == ownership.Heard) {
+			c.bid = max(c.bid, boundary.GradeImpaired)
+		}
 	}
 	c.isSilent = contact == ownership.Silent
 	_, c.refusedAt = nodeRank(r.egress.Status.Conditions, r.ips, node)

@@ -15,6 +15,7 @@ import (
 	"towtank/agent/internal/state"
 	"towtank/agent/internal/status"
 	"towtank/agent/tables"
+	"towtank/datapath"
 )
 
 // cardNodes indexes the subnets that the nodes publish in boundary.SubnetsAnnotation. A node with a single subnet
@@ -56,58 +57,59 @@ func (c cardNodes) subnetsWith(ip netip.Addr) (subnets []netip.Prefix) {
 	return subnets
 }
 
-// subnetsInPool is subnetsWith without the subnets that are wider than the given subnetInfo of the address's pool.
-func (c cardNodes) subnetsInPool(ip netip.Addr, info *v1beta1.SubnetInfo) []netip.Prefix {
-	return slices.DeleteFunc(c.subnetsWith(ip), func(p netip.Prefix) bool { return isWiderThanPool(p, info) })
-}
-
-// publishesCard reports whether the named node publishes a subnet that contains the address ip.
-func (c cardNodes) publishesCard(node string, ip netip.Addr) bool {
-	return slices.ContainsFunc(c.subnetsWith(ip), func(p netip.Prefix) bool {
-		return slices.Contains(c.nodesBySubnet.Get(p), node)
-	})
+// publishedNetworks returns the subnets of another node that may contain the address ip, whose pool has the given
+// subnetInfo. The names of the devices are placeholders.
+//
+// A node does not publish the subnet of its uplink. That is this node's own, if it contains the other's transport
+// address. Otherwise it is taken to be any published subnet that does.
+func (v *view) publishedNetworks(node string, ip netip.Addr, info *v1beta1.SubnetInfo) nodeNetworks {
+	n := nodeNetworks{uplink: "uplink"}
+	add := func(link string, p netip.Prefix) {
+		n.Subnets = append(n.Subnets, datapath.LinkSubnet{Link: link, Prefix: p})
+	}
+	var transport netip.Addr
+	if object := v.Nodes.Get(node); object != nil {
+		transport, _ = object.Transport(ip.Is6())
+	}
+	own := v.Cfg.TransportSubnet(ip.Is6())
+	if own.Contains(transport) {
+		add(n.uplink, own)
+	}
+	for _, p := range v.cardNodes.subnetsWith(ip) {
+		switch {
+		case slices.Contains(v.cardNodes.nodesBySubnet.Get(p), node):
+			add("card", p)
+		case p.Contains(transport) && !own.Contains(transport) && !isWiderThanPool(p, info):
+			add(n.uplink, p)
+		}
+	}
+	return n
 }
 
 // lacksCard reports whether the named node has no card for an address of the group g, although another node of its
 // pools has one. If no node has a card, the network must route the address, and all nodes are equally suitable. So are
 // they for a pool with a VLAN, whose device each agent can create.
 func (v *view) lacksCard(g *group, node string) bool {
-	isRival := func(other string) bool { return other != node && v.isSelected(g.egress, other) }
-	hasRival := func(p netip.Prefix) bool { return slices.ContainsFunc(v.cardNodes.nodesBySubnet.Get(p), isRival) }
 	return slices.ContainsFunc(g.ips, func(ip netip.Addr) bool {
-		if len(v.cardNodes.subnetsWith(ip)) == 0 {
+		subnets := v.cardNodes.subnetsWith(ip)
+		if len(subnets) == 0 {
 			return false
 		}
-		var info *v1beta1.SubnetInfo
-		if pool := v.Pools.Get(poolOf(g.egress, ip)); pool != nil {
-			info = pool.SubnetInfo
+		isRival := func(other string) bool {
+			return other != node && v.isSelected(g.egress, other) && v.attachmentOn(other, ip).subnet.IsValid()
 		}
-		if !slices.ContainsFunc(v.cardNodes.subnetsInPool(ip, info), hasRival) {
+		hasRival := func(p netip.Prefix) bool {
+			if isWiderThanPool(p, v.subnetInfo(ip)) {
+				return false // Every node may have such a network, and none needs to be examined.
+			}
+			return slices.ContainsFunc(v.cardNodes.nodesBySubnet.Get(p), isRival)
+		}
+		if !slices.ContainsFunc(subnets, hasRival) {
 			return false
 		}
-		isTagged := info != nil && info.VLAN != 0
-		return !isTagged && !v.hasCard(node, ip, info)
+		a := v.attachmentOn(node, ip)
+		return !a.subnet.IsValid() && a.vlan == 0
 	})
-}
-
-// hasCard reports whether the named node has a card for the address ip. Of another node, it knows only the published
-// subnets, and whether the transport address lies in a subnet that any node publishes.
-func (v *view) hasCard(node string, ip netip.Addr, info *v1beta1.SubnetInfo) bool {
-	if node == v.Cfg.NodeName {
-		_, found := v.cardInPool(ip, info)
-		return found
-	}
-	subnets := v.cardNodes.subnetsInPool(ip, info)
-	isPublished := func(p netip.Prefix) bool { return slices.Contains(v.cardNodes.nodesBySubnet.Get(p), node) }
-	if slices.ContainsFunc(subnets, isPublished) {
-		return true
-	}
-	n := v.Nodes.Get(node)
-	if n == nil {
-		return false
-	}
-	transport, _ := n.Transport(ip.Is6())
-	return slices.ContainsFunc(subnets, func(p netip.Prefix) bool { return p.Contains(transport) })
 }
 
 // publishSubnets registers a writer that keeps boundary.SubnetsAnnotation of this node's Node up to date.

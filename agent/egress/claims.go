@@ -145,15 +145,27 @@ func (d *decider) vacate() {
 	d.rules.Requeue(d.group.ips[0])
 }
 
-// releaseIfUnused releases this node's claim for the address ip if no Egress has that address from a pool.
-func (o *owners) releaseIfUnused(ip netip.Addr) {
+// reviewClaim looks after this node's claim for the address ip in the two cases in which no decision does. It releases
+// the claim if no Egress has the address from a pool. It offers the address to other nodes if the agent has started
+// without its switch, because no decision is made before the switch has been read.
+func (o *owners) reviewClaim(ip netip.Addr) {
 	claim := o.Claims.Get(ip)
-	if claim.Holder != o.Cfg.NodeName || !o.isSynced() {
+	if claim.Holder != o.Cfg.NodeName {
 		return
 	}
-	if _, isInUse := o.tenantOf(ip); !isInUse {
-		claim.Released = true
+	if o.isSynced() {
+		if _, isInUse := o.tenantOf(ip); !isInUse {
+			claim.Released = true
+			o.unsent = append(o.unsent, claim)
+		}
+		return
+	}
+	isMovable := claim.Grade != boundary.GradePresent && claim.Grade < boundary.GradeImpaired
+	if isMovable && o.health.stageOf(switchDependency) == ownership.Failed {
+		claim.Grade = boundary.GradeImpaired
+		claim.Revision++
 		o.unsent = append(o.unsent, claim)
+		o.flush() // The loop does not advance before it has read the switch.
 	}
 }
 

@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
+	"time"
 
 	"towtank/agent/boundary"
 	"towtank/agent/internal/ownership"
-	"towtank/agent/internal/state"
 )
 
 // decider makes and carries out a single decision on whether this node takes, keeps or drops one group of addresses. A
@@ -45,8 +45,22 @@ func (o *owners) newDecider(g *group) *decider {
 	if isNew {
 		o.restoreRefusal(g, d.first)
 		d.restoreProbation()
+		d.awaitClaims()
 	}
 	return d
+}
+
+// claimWait is how long the agents wait for each other's claims after all of them have restarted.
+const claimWait = 5 * time.Second
+
+// awaitClaims is called at the first decision. It starts the wait for claims if there is none, and the status does not
+// agree with what this node has. After a restore of etcd, the status may name a node that has long given the address
+// up.
+func (d *decider) awaitClaims() {
+	isConfirmed := d.phase == holding && d.statusNode == d.Cfg.NodeName
+	if d.claim.Holder == "" && d.statusNode != "" && !isConfirmed && len(d.selectedNodes(d.group.egress)) > 1 {
+		d.start(&d.first.claimWait, d.group.ips[0], claimWait, boundary.Work)
+	}
 }
 
 // inherit makes this node the holder of the address ip if an earlier agent process held it. The address must be on the
@@ -82,6 +96,9 @@ func (d *decider) decide() {
 		d.vacate() // Agents of version 0.5 would take this node for the holder.
 		return
 	}
+	if d.claim.Holder != "" {
+		d.first.claimWait.stop()
+	}
 	s := d.situation()
 	decision := ownership.Decide(s)
 	if decision.Action == ownership.Take && d.isBackingOff() && decision.Holder.Node != "" {
@@ -94,6 +111,8 @@ func (d *decider) decide() {
 	switch {
 	case decision.Action == ownership.Drop:
 		next = d.yield(s)
+	case decision.Action == ownership.Await:
+		next.role = role{phase: holding, isUnconfirmed: true}
 	case s.Holds:
 		next = d.keep(s, decision)
 	case decision.Action == ownership.Take, d.isCommitted(s):
@@ -187,7 +206,7 @@ func (d *decider) situation() ownership.Situation {
 		s.Claimed = boundary.GradeBarred
 	}
 	s.Restarting = d.member(me).Readiness == boundary.Recovering
-	s.Stale = state.IsStale(d.View)
+	s.AwaitsClaims = d.first.claimWait.isRunning()
 	s.Alone = d.gossip().Alone
 	d.addFaults(&s)
 	return s
@@ -217,8 +236,9 @@ func (d *decider) describe(node string) ownership.Named {
 		n.Grade = d.ranking.gradeOf(node)
 		// An address that this node does not know may belong to the group, if this node's watch is behind. The holder
 		// would then take the group back, and the two nodes would take turns for as long as the watch hangs.
-		n.LosesTie = !d.hasRefused() && d.ranking.winsTie(d.Cfg.NodeName, node) && !d.claimsUnknown.Has(node)
-		n.Impaired = d.isImpaired(node)
+		n.LosesTie = !d.hasRefused() && d.ranking.winsTie(d.Cfg.NodeName, node) && !d.claimsUnknown.Has(node) &&
+			d.routers.areKnown(d.group.ips)
+		n.Path = d.announcedPath(d.group, node)
 		// An agent that runs removes its name from the status when it drops the address.
 		n.CannotDrop = d.member(node).Forwarding && d.statusNode == node && d.ranking.hasEndpoints(node)
 	}
@@ -234,6 +254,8 @@ func (d *decider) ownGrade() boundary.Grade {
 	}
 	grade := d.ranking.baseGrade(d.Cfg.NodeName)
 	switch {
+	case slices.ContainsFunc(d.group.ips, d.isUnremovable) && d.ranking.hasEndpoints(d.Cfg.NodeName):
+		return boundary.GradePresent
 	case grade == boundary.GradeBarred:
 		d.room.demands.Delete(d.group.ips[0])
 	case d.phase == holding && d.isDisplaced():
@@ -242,8 +264,6 @@ func (d *decider) ownGrade() boundary.Grade {
 		return boundary.GradeRefused
 	case !d.hasRefused() && slices.ContainsFunc(d.group.ips, d.isUnmanaged):
 		return boundary.GradePresent
-	case d.lacksCard(d.group, d.Cfg.NodeName):
-		return boundary.GradeRefused
 	}
 	return grade
 }

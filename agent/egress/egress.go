@@ -40,6 +40,8 @@ type Egress struct {
 	adopted reads.Mutable[netip.Addr, bool]
 	// pods contains the Pods that have or had Egress objects on this node, until their sandboxes are gone.
 	pods map[string]bool
+	// cardTimers has the timer that ends the cardMemory of each lost subnet.
+	cardTimers map[datapath.LinkSubnet]boundary.Timer
 	// marksSeen is the value of Store.Answers when settleMarks last checked the freed marks.
 	marksSeen uint64
 	// proxiesSeen is the value of Store.Answers when followProxies last checked the proxy entries.
@@ -57,6 +59,8 @@ func New(env *tables.Env) *Egress {
 		conflicts: newConflictTracker(env, v.conflicts),
 		adopted:   reads.NewTable[netip.Addr, bool](g),
 		pods:      map[string]bool{},
+
+		cardTimers: map[datapath.LinkSubnet]boundary.Timer{},
 	}
 	v.handovers = handover.New(env, handoverAdapter{e}, v.pipeline)
 	e.exits = &remoteExits{view: v, byPod: map[string][]podExit{}}
@@ -177,7 +181,9 @@ func (e *Egress) event(ev any, _ runtime.Object) {
 	case boundary.Handover:
 		e.view.handovers.Receive(t)
 	case datapath.NetworksEvent:
-		e.view.networksChanged(t)
+		e.networksChanged(t)
+	case datapath.DisconnectEvent:
+		e.view.health.observe(dependency{kind: switchDependency}, !t.Connected)
 	case datapath.AddressEvent:
 		if t.Link != ipvsLink {
 			e.addressChanged(t)

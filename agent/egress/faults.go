@@ -7,27 +7,55 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/agent/internal/ownership"
+	"towtank/agent/internal/state"
 )
 
-// addFaults describes in the situation s which dependencies this node lacks for the group's addresses, or has only just
-// regained.
+// This file tells a decision which dependencies this node lacks, and which the other nodes announce that they lack.
+
+// worstOnPath examines the switch, and the links, cards and routers that the addresses ips need on this node. It
+// returns the one in the worst stage. Among equal stages, it returns the one that explains the others.
+func (v *view) worstOnPath(ips []netip.Addr) (worst dependency, worstStage ownership.Stage) {
+	if v.health.stages.Len() == 0 {
+		return worst, ownership.Working
+	}
+	consider := func(dep dependency) {
+		if s := v.health.stages.Get(dep); s > worstStage {
+			worst = dep
+			worstStage = s
+		}
+	}
+	consider(dependency{kind: switchDependency})
+	for _, ip := range ips {
+		if use, isUsed := v.pathUses.Lookup(ip); isUsed {
+			for _, kind := range pathKinds {
+				consider(dependency{kind, use.path})
+			}
+		}
+	}
+	return worst, worstStage
+}
+
+// addFaults sets the stages in the situation s of the group's addresses.
 func (d *decider) addFaults(s *ownership.Situation) {
+	if state.IsStale(d.View) {
+		s.API = ownership.Failing
+	}
 	if s.Grade == boundary.GradePresent {
 		return // The agent cannot remove the address, so a successor would only be a second holder.
 	}
-	switch d.apiStage() {
-	case failed:
-		s.Fault = boundary.GradeUnsure
-	case onProbation:
-		s.Recovered = boundary.GradeUnsure
+	s.API = max(s.API, d.health.stageOf(apiDependency))
+	_, s.Path = d.worstOnPath(d.group.ips)
+	if d.lacksCard(d.group, d.Cfg.NodeName) {
+		s.Path = ownership.Missing
 	}
-	_, hopStage := d.worstHop(d.group.ips)
-	s.Impaired = hopStage != working
-	if hopStage == failed {
-		s.Fault = boundary.GradeImpaired
+	if _, isLost := d.announcedLoss(d.claim.Holder); !isLost || !d.first.startProbation.isRunning() {
+		return
 	}
-	if _, isLost := d.announcedLoss(d.claim.Holder); isLost && d.first.startProbation.isRunning() {
-		s.Recovered = max(s.Recovered, min(d.claim.Grade, boundary.GradeImpaired))
+	switch {
+	case d.claim.Grade >= boundary.GradeImpaired:
+		s.Path = max(s.Path, ownership.OnProbation)
+	case d.claim.Grade == boundary.GradeUnsure:
+		s.API = max(s.API, ownership.OnProbation)
 	}
 }
 
@@ -39,54 +67,87 @@ func (d *decider) restoreProbation() {
 	}
 }
 
-// announcedBid returns the grade by which the other nodes rank this node as a candidate in the situation s. All nodes
-// must use the same order, or several would take a free address at once.
+// announcedLoss returns the kind of dependency that the named node lacks, according to its readiness in the gossip.
+// That does not show a lost switch, because an agent that is starting announces the same.
+func (v *view) announcedLoss(node string) (kind dependencyKind, isLost bool) {
+	readiness := v.member(node).Readiness
+	for _, kind := range []dependencyKind{linkDependency, routerDependency, apiDependency} {
+		if v.Cfg.ReleaseUnhealthy && dependencyKinds[kind].readiness == readiness {
+			return kind, true
+		}
+	}
+	return 0, false
+}
+
+// isImpaired reports whether the named node announces that it lacks a link or a router, or is on probation for one. The
+// announcement does not say which addresses that concerns.
+func (v *view) isImpaired(node string) bool {
+	readiness := v.member(node).Readiness
+	return readiness == boundary.NoLink || readiness == boundary.NoRouter
+}
+
+// announcedPath returns what all nodes know of the named node's path for the addresses of the group g; see
+// ownership.Named.
+func (v *view) announcedPath(g *group, node string) ownership.Stage {
+	switch {
+	case v.lacksCard(g, node):
+		return ownership.Missing
+	case v.isImpaired(node):
+		return ownership.Failing
+	}
+	return ownership.Working
+}
+
+// announcedBid returns the grade by which the other nodes rank this node as a candidate in the situation s, apart from
+// its announcedPath. All nodes must use the same order, or several would take a free address at once.
 func (d *decider) announcedBid(s ownership.Situation) boundary.Grade {
 	grade := s.Grade
-	if s.Stale || s.Restarting {
+	if s.API.IsLost() || s.Restarting {
 		grade = max(grade, boundary.GradeUnsure)
 	}
 	if d.hasRefused() {
 		grade = max(grade, boundary.GradeRefused) // The other nodes rank it by its condition.
 	}
-	return d.withImpairment(grade, d.Cfg.NodeName)
-}
-
-// withImpairment returns the given grade of the named candidate, lowered if that node announces a lost link or router.
-func (v *view) withImpairment(grade boundary.Grade, node string) boundary.Grade {
-	if grade != boundary.GradePresent && v.isImpaired(node) {
-		return max(grade, boundary.GradeImpaired)
+	if grade != boundary.GradePresent && d.isImpaired(d.Cfg.NodeName) {
+		grade = max(grade, boundary.GradeImpaired)
 	}
 	return grade
 }
 
-// faultOf completes a sentence about the dependency that the named node lacks for the addresses ips, as in "has lost its
-// router". It returns "" if the node lacks none.
+// faultOf completes a sentence about the dependency that the named node lacks for the addresses ips, as in "has lost
+// its router". It returns "" if the node lacks none.
 func (v *view) faultOf(node string, ips []netip.Addr) string {
-	if node != v.Cfg.NodeName {
-		if kind, isLost := v.announcedLoss(node); isLost {
-			return dependencyKinds[kind].loss
+	if node == v.Cfg.NodeName {
+		if dep, stage := v.worstOnPath(ips); stage == ownership.Failed {
+			return dep.loss()
+		}
+		if v.health.stageOf(apiDependency) == ownership.Failed {
+			return dependencyKinds[apiDependency].loss
 		}
 		return ""
 	}
-	if dep, hopStage := v.worstHop(ips); hopStage == failed {
-		return dep.loss()
+	if kind, isLost := v.announcedLoss(node); isLost {
+		return dependencyKinds[kind].loss
 	}
-	if v.apiStage() == failed {
-		return dependencyKinds[apiDependency].loss
+	isOffered := func(ip netip.Addr) bool {
+		claim := v.Claims.Get(ip)
+		return claim.Holder == node && claim.Grade == boundary.GradeImpaired
+	}
+	if v.member(node).Readiness == dependencyKinds[switchDependency].readiness && slices.ContainsFunc(ips, isOffered) {
+		return dependencyKinds[switchDependency].loss
 	}
 	return ""
 }
 
-// faultObstacle reports that this node has lost the link or the router of one of the addresses ips.
+// faultObstacle reports that this node has lost the link, the card or the router of one of the addresses ips.
 func (v *view) faultObstacle(ips []netip.Addr) obstacle {
-	dep, hopStage := v.worstHop(ips)
-	if hopStage != failed || slices.ContainsFunc(ips, v.isUnmanaged) {
+	dep, stage := v.worstOnPath(ips)
+	if stage != ownership.Failed || dep.kind == switchDependency || slices.ContainsFunc(ips, v.isUnmanaged) {
 		return obstacle{}
 	}
-	reason := v1beta1.ReasonNoRouter
-	if dep.kind == linkDependency {
-		reason = v1beta1.ReasonNoLink
+	reason := v1beta1.ReasonNoLink
+	if dep.kind == routerDependency {
+		reason = v1beta1.ReasonNoRouter
 	}
 	return obstacle{reason, "node " + v.Cfg.NodeName + " " + dep.loss()}
 }

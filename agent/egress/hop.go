@@ -45,7 +45,7 @@ func (v *view) holderAsRouter(ip netip.Addr) (netip.Addr, bool) {
 		return former, former.IsValid() && !v.isLocal(ip)
 	}
 	node := v.Nodes.Get(holder)
-	if node == nil || !v.cardNodes.publishesCard(holder, ip) {
+	if node == nil || !v.attachmentOn(holder, ip).isSecondCard {
 		return netip.Addr{}, false
 	}
 	transport, _ := node.Transport(ip.Is6())

@@ -1,7 +1,6 @@
 package egress
 
 import (
-	"cmp"
 	"errors"
 	"net/netip"
 	"slices"
@@ -42,8 +41,11 @@ func (e *Egress) allocateIP(ip netip.Addr) {
 }
 
 // shouldRender reports whether the address ip needs datapath objects on this node: the node is responsible for the
-// address, and an Egress uses it. Addresses on other nodes get no objects, and so use up no route table.
-func (v *view) shouldRender(ip netip.Addr) bool { return v.isOurs(ip) && v.placedEgresses.Has(ip) }
+// address or has yet to remove it, and an Egress uses it. Addresses on other nodes get no objects, and so use up no
+// route table.
+func (v *view) shouldRender(ip netip.Addr) bool {
+	return (v.isOurs(ip) || v.isLeaving(ip)) && v.placedEgresses.Has(ip)
+}
 
 // renderIP renders the datapath objects of an Egress IP. If the address left this node while no agent was running, it
 // also adds an object whose later removal flushes the address's conntrack entries. Without the flush, those entries
@@ -69,36 +71,35 @@ func (v *view) renderIP(l *pipeline.List, ip netip.Addr) (rank datapath.Preceden
 	}
 	p := v.pipeline()
 	name := unit.EgressIP.Of(ip)
+	a := v.attachmentOf(ip)
+	hasCard := !a.isCardLost || v.Links.Has(a.card) // A network manager may delete a device, and create it again.
 	if subnet != nil && v.isUnmanaged(ip) {
-		if link := v.linkOf(ip); link != v.Cfg.Uplink {
-			subnet.Link = link
-		}
 		p.SubnetDevice(l, ip.Is6(), subnet)
 	}
 	if v.isMoving(ip) {
 		p.EgressMoving(l, ip, v.marks.of(ip))
 	}
-	if v.shouldInstall(ip) {
-		v.renderAddress(l, ip, subnet)
+	isComing := v.shouldInstall(ip) && hasCard
+	if isComing {
+		v.renderAddress(l, ip, a, subnet)
 	}
-	isLocal := v.isLocal(ip)
-	if isLocal && !v.roles.Get(ip).expectsSuccessor && !v.conflicts.Get().isolated { // Else another node announces it.
-		pipeline.Add(l, v.announcement(ip), nil)
+	if v.isAnnouncing(ip) {
+		pipeline.Add(l, v.announcement(ip, a), nil)
 	}
 	mark := v.marks.of(ip)
 	if mark == 0 {
 		return rank
 	}
 	p.EgressRules(l, ip, mark)
-	if isLocal {
+	isOnNode := v.isLocal(ip) || v.isLeaving(ip)
+	if isOnNode {
 		pipeline.Add(l, v.conntrackEffect(ip), nil)
 	}
-	if isLocal || v.shouldInstall(ip) {
-		v.renderReversePath(l, ip)
+	if (isOnNode && hasCard) || isComing {
+		v.renderReversePath(l, ip, a)
 	}
-	if isLocal && subnet != nil {
-		p.SubnetRoutes(l, ip, mark, subnet)
-		v.renderServiceReplies(l, ip, mark, subnet)
+	if isOnNode && hasCard && subnet != nil {
+		v.renderRoutes(l, ip, mark, a, subnet)
 	}
 	p.EgressIP(l, name, ip, mark)
 	if rate, burst, ok := v.bandwidth(ip); ok {
@@ -108,31 +109,34 @@ func (v *view) renderIP(l *pipeline.List, ip netip.Addr) (rank datapath.Preceden
 }
 
 // renderAddress adds the objects that put the pool address ip on this node. The address's subnet may be nil.
-func (v *view) renderAddress(l *pipeline.List, ip netip.Addr, subnet *pipeline.Subnet) {
+func (v *view) renderAddress(l *pipeline.List, ip netip.Addr, a attachment, subnet *pipeline.Subnet) {
 	p := v.pipeline()
-	card := v.secondCardOf(ip)
 	switch {
-	case subnet != nil && v.subnetInfo(ip) != nil: // An address must not change when a default route does.
+	case subnet != nil && a.routing == byPoolGateway: // An address must not change when a default route does.
 		p.SubnetAddress(l, ip, subnet)
 	case v.usesProxyEntry(ip), v.hasProxyEntry[ip] && v.Held.Has(ip) && !v.Served.Has(ip):
 		// A Service that changes to NAT keeps its proxy entry until its host rules are installed.
 		p.ProxyAddress(l, ip)
 	default:
-		private.Of(p).CardAddress(l, ip, cmp.Or(card, v.Cfg.Uplink))
+		private.Of(p).CardAddress(l, ip, a.card)
 	}
 	// The userspace datapath ends a tunnel only at an address of the bridge on which the packet arrives.
-	if card != "" && !v.InKernel() && v.Cfg.HasTunnel() && v.isUsedByEgress(ip) {
+	if a.isSecondCard && !v.InKernel() && v.Cfg.HasTunnel() && v.isUsedByEgress(ip) {
 		p.EgressAddress(l, ip)
 	}
 }
 
-// renderServiceReplies adds the rules that make the replies of a load-balancer address leave by its subnet. It adds
-// nothing if no Service uses the address ip.
-func (v *view) renderServiceReplies(l *pipeline.List, ip netip.Addr, mark uint16, subnet *pipeline.Subnet) {
+// renderRoutes adds the route table of the address ip, and the rules that select it. If a Service uses the address, it
+// also adds the rules that make the Service's replies use that table.
+func (v *view) renderRoutes(l *pipeline.List, ip netip.Addr, mark uint16, a attachment, subnet *pipeline.Subnet) {
+	v.pipeline().SubnetRoutes(l, ip, mark, subnet)
+	for _, r := range a.routes {
+		private.Of(v.pipeline()).CardRoute(l, r, subnet.Table)
+	}
 	if !slices.ContainsFunc(v.placedEgresses.Get(ip), isService) {
 		return
 	}
-	if v.secondCardOf(ip) != "" {
+	if a.isSecondCard {
 		private.Of(v.pipeline()).CardService(l, ip, mark, subnet.Link)
 	} else {
 		v.pipeline().SubnetService(l, ip, mark, subnet)
@@ -140,8 +144,8 @@ func (v *view) renderServiceReplies(l *pipeline.List, ip netip.Addr, mark uint16
 }
 
 // renderReversePath adds the objects that let the packets for the address ip pass the rp_filter of its device.
-func (v *view) renderReversePath(l *pipeline.List, ip netip.Addr) {
-	card, isFiltered := v.filteredCard(ip)
+func (v *view) renderReversePath(l *pipeline.List, ip netip.Addr, a attachment) {
+	card, isFiltered := v.filteredCard(ip, a)
 	if !isFiltered {
 		return
 	}
@@ -153,12 +157,18 @@ func (v *view) renderReversePath(l *pipeline.List, ip netip.Addr) {
 	}
 }
 
+// isAnnouncing reports whether this node may tell its neighbours that it has the address ip. It may not if another node
+// is about to announce the address, or may have done so.
+func (v *view) isAnnouncing(ip netip.Addr) bool {
+	return v.isLocal(ip) && !v.roles.Get(ip).expectsSuccessor && !v.conflicts.Get().isolated
+}
+
 // announcement returns the object that announces an Egress IP to the neighbours by ARP or NDP. An address that the
 // agent did not install is announced too, because an administrator may have moved it without an announcement.
-func (v *view) announcement(ip netip.Addr) announce.Announcement {
+func (v *view) announcement(ip netip.Addr, at attachment) announce.Announcement {
 	link := v.linkOf(ip)
-	if card := v.secondCardOf(ip); card != "" && slices.Contains(v.Addresses.Get(ip), card) {
-		link = card
+	if at.isSecondCard && slices.Contains(v.Addresses.Get(ip), at.card) {
+		link = at.card
 	}
 	r := v.conflicts.Get()
 	a := announce.Announcement{
@@ -167,7 +177,7 @@ func (v *view) announcement(ip netip.Addr) announce.Announcement {
 	}
 	if link == v.Cfg.Uplink {
 		// The address may have been added to the uplink by hand, although its neighbours are on a VLAN or another card.
-		a.Link = v.attachmentOf(ip).link
+		a.Link = at.device()
 	}
 	return a
 }
@@ -193,6 +203,9 @@ func (e *Egress) realisedIP(ip netip.Addr) {
 func (e *Egress) refusedIP(ip netip.Addr, err error) {
 	if errors.Is(err, datapath.ErrNotOurs) && e.view.Addresses.Has(ip) {
 		e.view.installed.Delete(ip) // The address was added by hand in the meantime, so use it as it is.
+	}
+	if e.view.isLeaving(ip) {
+		e.owners.noteFailedRemoval(ip)
 	}
 	if v := e.view; v.isOurs(ip) {
 		e.status.setProblem(ip, err)

@@ -36,8 +36,8 @@ func (v *view) subnetObstacle(eg *v1beta1.Egress) obstacle {
 			gateway, _ := boundary.ParseAddr(info.Gateway) // An invalid gateway gives an invalid subnet.
 			subnet = netip.PrefixFrom(gateway, int(info.PrefixLength)).Masked()
 			owner = "its pool's subnet "
-		} else if card, found := v.cardOf(ip); found {
-			subnet = card.Prefix
+		} else if a := v.attachmentOf(ip); a.subnet.IsValid() {
+			subnet = a.subnet
 		}
 		// DHCPv6 and some clouds assign single addresses, which say nothing about the network.
 		isKnown := subnet.IsValid() && !subnet.IsSingleIP()

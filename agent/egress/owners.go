@@ -50,7 +50,7 @@ func newOwners(env *tables.Env, v *view) *owners {
 	o.deriveSchedule(s.Graph)
 	o.rules = reads.Each(v.users, netip.Addr.Compare, o.reconcile)
 	v.deriveGrants(s.Graph)
-	reads.Each(v.Claims, netip.Addr.Compare, o.releaseIfUnused)
+	reads.Each(v.Claims, netip.Addr.Compare, o.reviewClaim)
 	v.installed.OnKey(o.rules.Requeue)
 	return o
 }
@@ -104,8 +104,12 @@ func (o *owners) setRole(ip netip.Addr, r role) {
 	switch {
 	case was.phase < configuring && r.phase >= configuring:
 		o.fetchFromLastHolder(ip)
+		if !o.Addresses.Holds(ip) {
+			o.addresses[ip].failedRemovals = 0
+		}
 	case was.phase >= configuring && r.phase < configuring:
 		o.cancelFetch(ip)
+		o.addresses[ip].unremovable.stop()
 	}
 	if was.phase != r.phase {
 		o.status.newEpoch()

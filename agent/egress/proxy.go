@@ -34,7 +34,7 @@ func (v *view) usesProxyEntry(ip netip.Addr) bool {
 		return false
 	}
 	isCopy := func(link string) bool { return link != v.Cfg.Uplink }
-	isOnUplink := v.subnetInfo(ip) == nil && v.secondCardOf(ip) == ""
+	isOnUplink := v.subnetInfo(ip) == nil && !v.attachmentOf(ip).isSecondCard
 	return isOnUplink && !slices.ContainsFunc(v.View.Addresses.Get(ip), isCopy) && !v.HasLocalRoute(ip)
 }
 

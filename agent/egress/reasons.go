@@ -113,6 +113,9 @@ func (d *decider) reportPhase(ip netip.Addr, next phase) {
 	if node := d.otherHolder(); node != "" {
 		d.status.moveReasons[ip] = d.whyTakenFrom(d.group.egress, node)
 	}
+	if d.isUnremovable(ip) {
+		d.status.moveReasons[ip] = "node " + d.Cfg.NodeName + " has failed to remove it"
+	}
 	why := cmp.Or(d.status.moveReasons[ip], "no node held it")
 	d.env.Log.Info("Took address", "address", ip, "object", object, "reason", why)
 }

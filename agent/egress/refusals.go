@@ -20,6 +20,8 @@ const (
 	// refusalMemory is how long this node goes on reporting those failures. After refusalBackoff it may take the
 	// address again, but comes last among the candidates, and does not take it for the sake of failback.
 	refusalMemory = time.Hour
+	// removalBackoff is how long this node keeps an address that it has failed to remove, before it tries again.
+	removalBackoff = 45 * time.Second
 	// takeTimeout is how long this node may need to take an address before that counts as maxRefusals failures. The
 	// limit is needed because a write that hangs returns no error.
 	takeTimeout = 20 * time.Second
@@ -113,6 +115,27 @@ func (o *owners) startRefusalBackoff(ip netip.Addr, a *address, since time.Time)
 	if elapsed < refusalBackoff {
 		o.start(&a.backoff, ip, refusalBackoff-elapsed, boundary.Background)
 	}
+}
+
+// noteFailedRemoval records that the kernel has refused to remove the address ip, which this node has given up. Two
+// nodes then answer for it, and a connection breaks if its two directions meet different ones. So after repeated
+// failures, this node takes the address back as if it had been added by hand, and offers it again after removalBackoff.
+func (o *owners) noteFailedRemoval(ip netip.Addr) {
+	a := o.addresses[ip]
+	if a == nil {
+		return
+	}
+	a.failedRemovals++
+	if a.failedRemovals >= maxRefusals && !a.unremovable.isRunning() {
+		o.start(&a.unremovable, ip, removalBackoff, boundary.Background)
+		o.changed.Changed(ip)
+	}
+}
+
+// isUnremovable reports whether the address ip is on this node, and the kernel has recently refused to remove it.
+func (o *owners) isUnremovable(ip netip.Addr) bool {
+	a := o.addresses[ip]
+	return a != nil && a.unremovable.isRunning() && o.Addresses.Has(ip)
 }
 
 // restoreRefusal resumes the backoff for the group g if this node's Node/NAME condition shows that an earlier agent

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
+	"towtank/agent/internal/ownership"
 	"towtank/agent/internal/reads"
 	"towtank/agent/internal/state"
-	"towtank/agent/pipeline"
 	"towtank/agent/tables"
 	"towtank/internal/agent/routerprobe"
 )
@@ -20,195 +20,279 @@ const (
 	// probesPerInterval limits how many probes all standbys of a pool send together, so that the load on the router
 	// does not grow with the cluster.
 	probesPerInterval = 10
+	// lossMemory is how long a gateway that this node has lost as a holder stays lost, if the node cannot probe it as a
+	// standby. After that time the node may try the address again.
+	lossMemory = time.Hour
 )
 
-// nextHop describes how the traffic of a pool address leaves this node.
-type nextHop struct {
-	// card is the network card. vlan is the ID of the agent's own VLAN device on that card, or 0.
+// path is the part of an attachment that can fail. All addresses with the same path share its dependencies and probes.
+type path struct {
 	card string
 	vlan uint16
-	// router is unspecified if the node's default routes apply.
-	router netip.Addr
+	// router is unspecified if any default route of the node will do. isFromRoute is set if router is that of the
+	// default route on a second card.
+	router      netip.Addr
+	isFromRoute bool
 }
 
-// device returns the name of the link on which the router is a neighbour.
-func (h nextHop) device() string {
-	if h.vlan != 0 {
-		return pipeline.VLANLink(h.vlan)
+// pathKinds are the kinds of dependencies that each path has.
+var pathKinds = []dependencyKind{linkDependency, cardDependency, routerDependency}
+
+func pathOf(a attachment, v6 bool) path {
+	p := path{card: a.card, vlan: a.vlan, router: netip.IPv4Unspecified()}
+	if v6 {
+		p.router = netip.IPv6Unspecified()
 	}
-	return h.card
+	p.isFromRoute = a.routing == byCardRoutes && a.isSecondCard
+	if p.isFromRoute || a.routing == byPoolGateway {
+		p.router = a.router
+	}
+	return p
 }
 
-// hopUse records that this node holds the pool address ip, or could take it.
-type hopUse struct {
+func comparePaths(a, b path) int {
+	order := cmp.Or(cmp.Compare(a.card, b.card), cmp.Compare(a.vlan, b.vlan), a.router.Compare(b.router))
+	switch {
+	case order != 0, a.isFromRoute == b.isFromRoute:
+		return order
+	case a.isFromRoute:
+		return 1
+	}
+	return -1
+}
+
+// pathUse records that this node holds the pool address ip, or could take it.
+type pathUse struct {
 	ip     netip.Addr
-	hop    nextHop
+	path   path
 	pool   string
 	isHeld bool
-	// lacksRoute is set if the address is on a second card, and that card has lost its default route.
-	lacksRoute bool
+	// source is the routerprobe.NextHop.Source that the address offers for the probes.
+	source netip.Addr
+	// lacksCard and lacksRoute are set if the address's card has lost its own address, or its default route.
+	lacksCard, lacksRoute bool
+	// holder is Failing if another node holds the address and announces a fault, and Failed if its claim shows it too.
+	holder ownership.Stage
 }
 
-// routers watches the link and the router of each next hop that this node may need, and passes their state to health.
+// routers watches the link, the card and the router of each path that this node may need, and passes their state to
+// health.
 type routers struct {
 	*view
-	env       *tables.Env
-	usesByHop *reads.Table[nextHop, []hopUse]
-	watches   map[nextHop]*routerWatch
-	// reported notifies the rules that wait for a fresh result for a next hop.
-	reported *reads.Watch[nextHop]
+	env        *tables.Env
+	usesByPath *reads.Table[path, []pathUse]
+	watches    map[path]*routerWatch
+	// reported notifies the rules that depend on the results of a path's probes.
+	reported *reads.Watch[path]
 }
 
-// routerWatch is the running routerprobe.Watcher of one next hop.
+// routerWatch is the running routerprobe.Watcher of one path.
 type routerWatch struct {
-	interval time.Duration
-	stop     func()
+	watchPlan
+	stop func()
+	// holder is the worst pathUse.holder of the path, and wasUp whether this node could send on it, at the last
+	// update.
+	holder ownership.Stage
+	wasUp  bool
 	// isPending is set until the first result has arrived, and reportedAt is the time of the last result.
 	isPending  bool
 	reportedAt time.Time
 	// hasRouter is set once there has been a router to probe. A default route that then disappears is a fault.
 	hasRouter bool
-	// lacksRoute is set if any use of the next hop has it set. The router then counts as lost even if it replies.
+	// isSilent is set if the last result was routerprobe.Silent.
+	isSilent bool
+	// answersAnyone is set once the router has replied to an anonymous probe.
+	answersAnyone bool
+	// lossEnds runs for lossMemory while the router is lost, and the probes cannot show its return.
+	lossEnds boundary.Timer
+}
+
+// watchPlan has the parameters of a routerWatch. The watch restarts when one of them changes.
+type watchPlan struct {
+	hop      routerprobe.NextHop
+	interval time.Duration
+	// lacksRoute is set if any use of the path has it set. The router then counts as lost even if it replies.
 	lacksRoute bool
 }
 
 func newRouters(env *tables.Env, v *view) *routers {
 	s := state.Of(env)
-	r := &routers{
-		view:     v,
-		env:      env,
-		watches:  map[nextHop]*routerWatch{},
-		reported: reads.NewWatch[nextHop](s.Graph),
-	}
+	r := &routers{view: v, env: env, watches: map[path]*routerWatch{}, reported: reads.NewWatch[path](s.Graph)}
 	if !env.Cfg.ReleaseUnhealthy {
 		return r
 	}
-	byAddress := func(a, b hopUse) int { return a.ip.Compare(b.ip) }
-	r.usesByHop = reads.Index(v.hopUses.Table, byAddress,
-		func(_ netip.Addr, use hopUse, add func(nextHop, hopUse)) { add(use.hop, use) })
+	byAddress := func(a, b pathUse) int { return a.ip.Compare(b.ip) }
+	r.usesByPath = reads.Index(v.pathUses.Table, byAddress,
+		func(_ netip.Addr, use pathUse, add func(path, pathUse)) { add(use.path, use) })
 	reads.Each(v.users, netip.Addr.Compare, r.updateUse)
-	reads.Each(r.usesByHop, compareHops, r.updateWatch)
+	reads.Each(r.usesByPath, comparePaths, r.updateWatch)
 	return r
 }
 
-func compareHops(a, b nextHop) int {
-	return cmp.Or(cmp.Compare(a.card, b.card), cmp.Compare(a.vlan, b.vlan), a.router.Compare(b.router))
-}
-
-// updateUse maintains the row of the address ip in the table hopUses.
+// updateUse maintains the row of the address ip in the table pathUses.
 func (r *routers) updateUse(ip netip.Addr) {
+	me := r.Cfg.NodeName
 	g := r.groupOf(ip)
 	isHeld := r.phaseOf(ip) == holding
-	if g == nil || (!isHeld && !r.isSelected(g.egress, r.Cfg.NodeName)) {
-		r.hopUses.Delete(ip)
+	// A standby without the card ranks last anyway. Its missing router must not count against its other addresses.
+	if g == nil || (!isHeld && (!r.isSelected(g.egress, me) || r.lacksCard(g, me))) {
+		r.pathUses.Delete(ip)
 		return
 	}
-	pool := poolOf(g.egress, ip)
-	use := hopUse{ip: ip, hop: r.hopOf(ip, pool), pool: pool, isHeld: isHeld}
-	former := r.hopUses.Peek(ip).hop
-	wasOnSecondCard := former.card != "" && former.card != r.Cfg.Uplink
-	switch {
-	case wasOnSecondCard && use.hop != former && r.health.stages.Get(dependency{linkDependency, former}) != working:
-		// A network manager removes a card's address and routes with its link. The card keeps its fault and probation.
-		use.hop = former
-	case wasOnSecondCard && use.hop.card == former.card && use.hop.router.IsUnspecified():
-		use.hop = former
-		use.lacksRoute = !former.router.IsUnspecified() && r.subnetInfo(ip) == nil
-	case !isHeld && r.lacksCard(g, r.Cfg.NodeName):
-		// A standby without the card ranks last anyway. Its missing router must not count against its other addresses.
-		r.hopUses.Delete(ip)
-		return
+	a := r.attachmentOf(ip)
+	use := pathUse{ip: ip, path: pathOf(a, ip.Is6()), pool: poolOf(g.egress, ip), isHeld: isHeld}
+	use.lacksCard = a.isCardLost
+	if former := r.pathUses.Peek(ip).path; former.isFromRoute && former.card == a.card && a.routing == byNodeRoutes {
+		use.path = former
+		use.lacksRoute = true
 	}
-	r.hopUses.Set(ip, use)
-}
-
-// hopOf returns the card and the router by which the traffic of the address ip from the named pool leaves this node.
-func (r *routers) hopOf(ip netip.Addr, pool string) nextHop {
-	hop := nextHop{card: cmp.Or(r.secondCardOf(ip), r.Cfg.Uplink), router: netip.IPv4Unspecified()}
-	if ip.Is6() {
-		hop.router = netip.IPv6Unspecified()
+	if a.routing == byPoolGateway && !a.hasOwnAddress && ip.Is4() {
+		use.source = r.sourceOf(use)
 	}
-	spec := r.Pools.Get(pool)
-	if spec == nil || spec.SubnetInfo == nil {
-		if router := r.defaultRouter(hop.card, ip.Is6()); router.IsValid() && hop.card != r.Cfg.Uplink {
-			hop.router = router // The address's route table uses this router, whatever other routes the node has.
+	if holder := r.claimHolder.Get(ip); holder != me && r.isImpaired(holder) {
+		use.holder = ownership.Failing
+		if r.Claims.Get(ip).Grade >= boundary.GradeImpaired {
+			use.holder = ownership.Failed
 		}
-		return hop
 	}
-	if gateway, err := boundary.ParseAddr(spec.SubnetInfo.Gateway); err == nil && gateway.Is6() == ip.Is6() {
-		hop.router = gateway
-	}
-	if hop.card == r.Cfg.Uplink && !hop.router.IsUnspecified() {
-		hop.vlan = uint16(spec.SubnetInfo.VLAN)
-	}
-	if r.isUnmanaged(ip) && r.linkOf(ip) != r.Cfg.Uplink {
-		hop.card = r.linkOf(ip) // The administrator has chosen the device.
-		hop.vlan = 0
-	}
-	return hop
+	r.pathUses.Set(ip, use)
 }
 
-// updateWatch starts, adjusts or stops the watch for the link and the router of hop.
-func (r *routers) updateWatch(hop nextHop) {
-	uses := r.usesByHop.Get(hop)
+// sourceOf returns the source of the probes on a node that has no address of its own in the gateway's subnet. A request
+// from the pool address announces it, so only the holder may use that. While the gateway is lost, the holder goes on
+// doing so even if it expects a successor, because it could not notice the gateway's return otherwise.
+func (r *routers) sourceOf(use pathUse) netip.Addr {
+	isLost := r.health.stages.Get(dependency{routerDependency, use.path}).IsLost()
+	if use.isHeld && (r.isAnnouncing(use.ip) || isLost) {
+		return use.ip
+	}
+	return netip.IPv4Unspecified()
+}
+
+// updateWatch reports the link and the card of the path p to health, and starts, adjusts or stops the router's watch.
+func (r *routers) updateWatch(p path) {
+	uses := r.usesByPath.Get(p)
 	if len(uses) == 0 {
-		r.forget(hop)
+		r.forget(p)
 		return
 	}
 	s := state.Of(r.env)
-	card, exists := s.Links.Lookup(hop.card)
-	r.health.observe(dependency{linkDependency, hop}, exists && !card.Up)
-	if r.watches[hop] == nil {
-		if s.WatchRouter == nil || (hop.vlan != 0 && !s.Links.Get(hop.device()).Up) {
+	card, exists := s.Links.Lookup(p.card)
+	r.health.observe(dependency{linkDependency, p}, exists && !card.Up)
+	lacksCard := slices.ContainsFunc(uses, func(use pathUse) bool { return use.lacksCard })
+	r.health.observe(dependency{cardDependency, p}, lacksCard)
+	plan, holder := r.planFor(uses)
+	hasDevice := s.Links.Get(plan.hop.Link).Up
+	// With the userspace datapath, the uplink passes through the switch.
+	isUp := hasDevice && !r.gossip().Isolated && !r.health.stageOf(switchDependency).IsLost()
+	if r.watches[p] == nil {
+		if s.WatchRouter == nil || (p.vlan != 0 && !hasDevice) {
 			return // The agent has yet to create the VLAN device.
 		}
-		r.watches[hop] = &routerWatch{stop: func() {}}
+		r.watches[p] = &routerWatch{stop: func() {}}
 	}
-	w := r.watches[hop]
-	interval := r.intervalFor(uses)
-	lacksRoute := slices.ContainsFunc(uses, func(use hopUse) bool { return use.lacksRoute })
-	if interval != w.interval || lacksRoute != w.lacksRoute {
-		w.interval = interval
-		w.lacksRoute = lacksRoute
-		r.restart(hop)
+	w := r.watches[p]
+	mustProbe := plan != w.watchPlan || r.isWorthProbing(p, holder, isUp)
+	w.watchPlan = plan
+	w.holder = holder
+	w.wasUp = isUp
+	if mustProbe {
+		r.restart(p)
 	}
 }
 
-func (r *routers) forget(hop nextHop) {
-	if w := r.watches[hop]; w != nil {
-		w.stop()
-		delete(r.watches, hop)
-	}
-	r.health.enter(dependency{linkDependency, hop}, working)
-	r.health.enter(dependency{routerDependency, hop}, working)
-}
-
-// intervalFor returns how often this node probes the router that the given addresses share. A standby probes less often
-// the more nodes its pool has.
-func (r *routers) intervalFor(uses []hopUse) time.Duration {
+// planFor returns how this node probes the router that the given addresses share, and their worst pathUse.holder. A
+// standby probes less often the more nodes its pool has.
+func (r *routers) planFor(uses []pathUse) (plan watchPlan, holder ownership.Stage) {
+	p := uses[0].path
+	plan.hop = routerprobe.NextHop{Link: deviceOf(p.card, p.vlan), Router: p.router, Source: uses[0].source}
 	poolSize := len(r.poolNodes.Get(uses[0].pool))
 	for _, use := range uses {
-		if use.isHeld {
-			return probeInterval
-		}
 		poolSize = min(poolSize, len(r.poolNodes.Get(use.pool)))
+		if use.isHeld {
+			poolSize = 0
+		}
+		if plan.hop.IsAnonymous() {
+			plan.hop.Source = use.source
+		}
+		plan.lacksRoute = plan.lacksRoute || use.lacksRoute
+		holder = max(holder, use.holder)
 	}
-	return probeInterval * time.Duration(1+poolSize/probesPerInterval)
+	plan.interval = probeInterval * time.Duration(1+poolSize/probesPerInterval)
+	return plan, holder
 }
 
-// restart replaces the watch for hop, which makes it probe at once.
-func (r *routers) restart(hop nextHop) {
-	w := r.watches[hop]
+// isWorthProbing reports whether a standby should probe the router of the path p before its next turn, now that the
+// path's holder is in the given stage, and this node can send on the path (isUp) or not:
+//   - If the holder has just noticed a fault, a standby that probes seldom must find out whether it shares the fault.
+//     The holder's claim follows so much later that a fault which lasts until then cannot be missed.
+//   - A standby that has backed off from a silent gateway tries again when the holder or it itself has recovered.
+func (r *routers) isWorthProbing(p path, holder ownership.Stage, isUp bool) bool {
+	w := r.watches[p]
+	if w.isSilent {
+		hasRecovered := (w.holder == ownership.Failed && holder != ownership.Failed) || (isUp && !w.wasUp)
+		return w.hop.IsAnonymous() && hasRecovered
+	}
+	return w.interval > probeInterval && w.holder == ownership.Working && holder != ownership.Working
+}
+
+func (r *routers) forget(p path) {
+	if w := r.watches[p]; w != nil {
+		w.stop()
+		w.stopLossTimer()
+		delete(r.watches, p)
+	}
+	for _, kind := range pathKinds {
+		r.health.enter(dependency{kind, p}, ownership.Working)
+	}
+}
+
+// restart replaces the watch for the path p, which makes it probe at once.
+func (r *routers) restart(p path) {
+	w := r.watches[p]
 	w.stop()
 	w.isPending = true
-	target := routerprobe.NextHop{Link: hop.device(), Router: hop.router}
-	w.stop = state.Of(r.env).WatchRouter(target, w.interval, func(result routerprobe.Result) {
-		w.isPending = false
-		w.reportedAt = r.env.Clock.Now()
-		w.hasRouter = w.hasRouter || result != routerprobe.Absent
-		isLost := w.lacksRoute || (w.hasRouter && result != routerprobe.Replies)
-		r.health.observe(dependency{routerDependency, hop}, isLost)
-		r.reported.Changed(hop)
+	w.stop = state.Of(r.env).WatchRouter(w.hop, w.interval, func(result routerprobe.Result) {
+		r.record(p, result)
+		r.reported.Changed(p)
+	})
+}
+
+// record passes the result of a probe on the path p to health. Some gateways never reply to anonymous probes, so
+// silence shows a fault only if this gateway has replied to one before.
+func (r *routers) record(p path, result routerprobe.Result) {
+	w := r.watches[p]
+	router := dependency{routerDependency, p}
+	w.isPending = false
+	w.reportedAt = r.env.Clock.Now()
+	w.isSilent = result == routerprobe.Silent
+	w.hasRouter = w.hasRouter || result != routerprobe.Absent
+	w.answersAnyone = w.answersAnyone || (w.hop.IsAnonymous() && result == routerprobe.Replies)
+	switch {
+	case !w.isUnknown():
+		w.stopLossTimer()
+		r.health.observe(router, w.lacksRoute || (w.hasRouter && result != routerprobe.Replies))
+	case w.lossEnds == nil && r.health.stages.Peek(router).IsLost():
+		w.lossEnds = r.env.Clock.AfterFunc(lossMemory, boundary.Background, func() { r.health.observe(router, false) })
+	}
+}
+
+// isUnknown reports whether the probes do not show if this node could reach the router.
+func (w *routerWatch) isUnknown() bool { return w.isSilent && w.hop.IsAnonymous() && !w.answersAnyone }
+
+func (w *routerWatch) stopLossTimer() {
+	if w.lossEnds != nil {
+		w.lossEnds.Stop()
+		w.lossEnds = nil
+	}
+}
+
+// areKnown reports whether this node knows if it could reach the routers of the addresses ips.
+func (r *routers) areKnown(ips []netip.Addr) bool {
+	return !slices.ContainsFunc(ips, func(ip netip.Addr) bool {
+		p := r.pathUses.Get(ip).path
+		r.reported.Read(p)
+		return r.watches[p] != nil && r.watches[p].isUnknown()
 	})
 }
 
@@ -217,16 +301,16 @@ func (r *routers) restart(hop nextHop) {
 func (r *routers) areFresh(ips []netip.Addr) bool {
 	areFresh := true
 	for _, ip := range ips {
-		hop := r.hopUses.Get(ip).hop
-		w := r.watches[hop]
-		if w == nil {
+		p := r.pathUses.Get(ip).path
+		w := r.watches[p]
+		if w == nil || (w.isUnknown() && !w.isPending) {
 			continue
 		}
 		if !w.isPending && w.hasRouter && r.env.Clock.Now().Sub(w.reportedAt) > probeInterval {
-			r.restart(hop)
+			r.restart(p)
 		}
 		if w.isPending {
-			r.reported.Read(hop)
+			r.reported.Read(p)
 			areFresh = false
 		}
 	}

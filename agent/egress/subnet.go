@@ -5,8 +5,6 @@ import (
 	"errors"
 	"net/netip"
 
-	"towtank/agent/apis/crd/v1beta1"
-	"towtank/agent/boundary"
 	"towtank/agent/internal/reads"
 	"towtank/agent/pipeline"
 )
@@ -19,28 +17,20 @@ type subnets struct {
 	adopted    map[netip.Addr]uint32 // route tables that an earlier agent process allocated
 }
 
-// subnet identifies a network that needs its own route table. The same prefix on another VLAN, or with another gateway,
+// subnet identifies a network that needs its own route table. The same prefix on another device, or with other routes,
 // is a different subnet.
 type subnet struct {
 	prefix  netip.Prefix
 	gateway netip.Addr
-	vlan    uint16
+	device  string
+	routing routing
 }
 
 // subnetOf returns the subnet through whose router the traffic of the address ip must leave. It returns false if that
-// traffic follows the node's routes: the address is static, no router is known, or the node's own default route uses
-// the uplink like the address.
+// traffic follows the node's routes, as it always does for a static address.
 func (v *view) subnetOf(ip netip.Addr) (subnet, bool) {
 	a := v.attachmentOf(ip)
-	if !a.router.IsValid() {
-		return subnet{}, false
-	}
-	if info := v.subnetInfo(ip); info != nil {
-		return subnet{netip.PrefixFrom(ip, int(info.PrefixLength)).Masked(), a.router, uint16(info.VLAN)}, true
-	}
-	card, hasCard := v.cardOf(ip)
-	isUsualWay := card.Link == v.Cfg.Uplink && v.defaultLink(ip.Is6()) == v.Cfg.Uplink
-	return subnet{prefix: card.Prefix, gateway: a.router}, hasCard && !isUsualWay && v.assignedNode.Has(ip)
+	return subnet{a.network, a.router, a.device(), a.routing}, a.routing != byNodeRoutes && v.assignedNode.Get(ip) != ""
 }
 
 func newSubnets(g *reads.Graph) *subnets {
@@ -55,10 +45,13 @@ func (s *subnets) of(v *view, ip netip.Addr) (sub *pipeline.Subnet, ok bool) {
 	if !has {
 		return nil, true
 	}
-	card := v.secondCardOf(ip)
+	a := v.attachmentOf(ip)
 	sub = &pipeline.Subnet{
-		Gateway: own.gateway, Bits: own.prefix.Bits(), VLAN: own.vlan, Table: s.tables.Get(own),
-		Link: card, TunnelsByUplink: card != "",
+		Gateway: a.router, Bits: a.network.Bits(), VLAN: a.vlan, Table: s.tables.Get(own),
+		TunnelsByUplink: a.isSecondCard,
+	}
+	if a.card != v.Cfg.Uplink {
+		sub.Link = a.card
 	}
 	return sub, sub.Table != 0
 }
@@ -143,27 +136,4 @@ func (s *subnets) free(ip netip.Addr) {
 	}
 	delete(s.used, s.tables.Get(own))
 	s.tables.Delete(own)
-}
-
-// subnetInfo returns the SubnetInfo of the pool that ip comes from, or nil.
-func (v *view) subnetInfo(ip netip.Addr) *v1beta1.SubnetInfo {
-	for _, name := range v.placedEgresses.Get(ip) {
-		if pool := v.Pools.Get(poolOf(v.Egresses.Get(name), ip)); pool != nil {
-			return pool.SubnetInfo
-		}
-	}
-	return nil
-}
-
-// poolOf returns the name of the pool from which eg has ip, or "" if there is none.
-func poolOf(eg *v1beta1.Egress, ip netip.Addr) string {
-	if eg == nil {
-		return ""
-	}
-	for _, a := range eg.Spec.Addresses() {
-		if have, err := boundary.ParseAddr(a.IP); err == nil && have == ip {
-			return a.Pool
-		}
-	}
-	return ""
 }

@@ -68,7 +68,7 @@ func (d *decider) take(s ownership.Situation, decision ownership.Decision) phase
 func (d *decider) mayBegin(s ownership.Situation, holder ownership.Named) bool {
 	isMyTurn := d.isMyTurn(s, holder)
 	// If the holder is impaired, all candidates probe at once, so that all of them notice a fault that they share.
-	needsProbe := d.phase == standby && holder.Node != "" && (isMyTurn || holder.Impaired)
+	needsProbe := d.phase == standby && holder.Node != "" && (isMyTurn || holder.Path == ownership.Failing)
 	isFresh := !needsProbe || d.routers.areFresh(d.group.ips)
 	return isMyTurn && isFresh
 }
@@ -95,11 +95,11 @@ func (d *decider) awaitOpening(now opening) {
 // isMyTurn reports whether this node has waited long enough for better candidates to take the addresses from holder.
 // The wait is one failoverStep or plannedStep for each such candidate, and isMyTurn runs the timer for it.
 //
-// If this node's grade is GradeRefused, it never goes before a better candidate that has failed too. If the addresses
-// have a holder, it then goes before no better candidate at all.
+// If this node's grade is GradeRefused, or it has no card, it never goes before a better candidate that has failed too.
+// If the addresses have a holder, it then goes before no better candidate at all.
 func (d *decider) isMyTurn(s ownership.Situation, holder ownership.Named) bool {
 	a := d.first
-	switch isRefused := s.Grade == boundary.GradeRefused; {
+	switch isRefused := s.Grade == boundary.GradeRefused || s.Path == ownership.Missing; {
 	case isRefused && holder.Node != "":
 		return d.ranking.hasAtMostAhead(0, holder.Node)
 	case isRefused && d.ranking.hasRefusedAhead():

@@ -54,7 +54,7 @@ func (v *view) updateUsersOf(ip netip.Addr) {
 		if isPlaced || v.awaitsHolder(v.Egresses.Get(u.name)) || v.awaitsRoom(ip) {
 			using = append(using, u.name)
 		}
-		isServiceHere = isServiceHere || (isService(u.name) && v.phaseOf(ip) != standby)
+		isServiceHere = isServiceHere || (isService(u.name) && (v.phaseOf(ip) != standby || v.isLeaving(ip)))
 	}
 	v.egressesByIP.Put(ip, using, len(using) > 0)
 	v.placedEgresses.Put(ip, placed, len(placed) > 0)

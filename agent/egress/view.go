@@ -40,8 +40,8 @@ type view struct {
 	room     room
 	refusals refusals
 	health   *health
-	// hopUses has the next hop of each pool address that this node holds or could take, with releaseUnhealthy on.
-	hopUses reads.Mutable[netip.Addr, hopUse]
+	// pathUses has the path of each pool address that this node holds or could take, with releaseUnhealthy on.
+	pathUses reads.Mutable[netip.Addr, pathUse]
 
 	// Addresses shadows state.View.Addresses. It omits kube-proxy's copies (see ipvsLink) and includes proxy entries.
 	Addresses reads.Mutable[netip.Addr, []string]
@@ -76,8 +76,8 @@ type view struct {
 	conflicts     *reads.Value[conflictState]
 	marks         marks
 	subnets       *subnets
-	// networks has the subnets and default routes of this node, and cardNodes the subnets of all nodes.
-	networks  *reads.Value[datapath.NetworksEvent]
+	// networks has the subnets and routes of this node, and cardNodes the subnets of all nodes.
+	networks  *reads.Value[nodeNetworks]
 	cardNodes cardNodes
 
 	handovers *handover.Handovers
@@ -107,7 +107,7 @@ func newView(env *tables.Env) *view {
 		room:           newRoom(g),
 		refusals:       newRefusals(g),
 		health:         newHealth(env),
-		hopUses:        reads.Over(g, map[netip.Addr]hopUse{}, reads.Identical),
+		pathUses:       reads.Over(g, map[netip.Addr]pathUse{}, reads.Identical),
 		Addresses:      reads.NewTable[netip.Addr, []string](g),
 		hasProxyEntry:  map[netip.Addr]bool{},
 		serviceIPs:     reads.NewTable[netip.Addr, bool](g),
@@ -128,7 +128,7 @@ func newView(env *tables.Env) *view {
 		conflicts:      reads.NewValue(g, &conflictState{}),
 		marks:          marks{env.Marks, reads.NewWatch[netip.Addr](g)},
 		subnets:        newSubnets(g),
-		networks:       reads.NewValue(g, &datapath.NetworksEvent{}),
+		networks:       reads.NewValue(g, initialNetworks(v.Cfg)),
 		cardNodes:      newCardNodes(state.Of(env)),
 	}
 	v.Addresses.Follow(func(ip netip.Addr, _, _ []string, _, _ bool) { own.syncAddress(ip) })
@@ -148,6 +148,12 @@ func (v *view) isLocal(ip netip.Addr) bool {
 // isOurs reports whether this node is responsible for the Egress IP ip. That is so for a pool address that the node
 // holds or is taking, and for a static address that is on the node.
 func (v *view) isOurs(ip netip.Addr) bool { return v.phaseOf(ip) != standby || v.isLocal(ip) }
+
+// isLeaving reports whether this node has given up the pool address ip, but the kernel has yet to remove it. The node
+// still answers ARP requests for the address, so it must go on forwarding its packets.
+func (v *view) isLeaving(ip netip.Addr) bool {
+	return v.Addresses.Has(ip) && v.installed.Has(ip) && v.phaseOf(ip) == standby && v.assignedNode.Get(ip) != ""
+}
 
 // isUnmanaged reports whether ip is on the node but was not installed by the agent. The agent uses such an address as
 // it is, and never removes it.

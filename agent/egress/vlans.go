@@ -17,8 +17,8 @@ import (
 // stops trying.
 func (e *Egress) bindVLANs() {
 	v := e.view
-	vlans := reads.Project(v.hopUses.Table, func(_ netip.Addr, use hopUse) (uint16, bool) {
-		return use.hop.vlan, use.hop.vlan != 0
+	vlans := reads.Project(v.pathUses.Table, func(_ netip.Addr, use pathUse) (uint16, bool) {
+		return use.path.vlan, use.path.vlan != 0
 	})
 	concern.Bind(e.base, unit.EgressVLAN, concern.Units[netip.Addr]{
 		Keys:  concern.In(vlans.Keyed),

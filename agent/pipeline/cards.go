@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 
+	"towtank/datapath"
 	"towtank/datapath/host"
 	"towtank/internal/datapath/cards"
 )
@@ -25,6 +26,12 @@ func (n privateNode) CardAddress(l *List, ip netip.Addr, link string) {
 	// source on the link (RFC 6724, rule 3 before rule 8).
 	a, err := host.NewAddress(host.Address{Prefix: hostPrefix(ip), Link: link, Deprecated: ip.Is6()})
 	Add(l, a, err)
+}
+
+// CardRoute adds a copy of the route r of other software to the route table of an Egress subnet.
+func (n privateNode) CardRoute(l *List, r datapath.LinkRoute, table uint32) {
+	route, err := host.NewRoute(host.Route{Dst: r.Dst, Via: r.Router, Dev: r.Link, Onlink: r.Onlink, Table: table})
+	Add(l, route, err)
 }
 
 // AcceptEgress lets the IPv4 packets for Egress IPs pass the rp_filter of the card c. These are the replies to Pods,

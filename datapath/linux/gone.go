@@ -67,7 +67,7 @@ func (h *Host) watchGone() error {
 		if isLocalRoute(m) {
 			h.localRoutesChanged()
 		}
-		if isDefaultRoute(m) {
+		if changesNetworks(m) {
 			h.networksChanged()
 		}
 		h.noteRouteChange(m)

@@ -15,14 +15,17 @@ import (
 	"towtank/internal/datapath/networks"
 )
 
-// isDefaultRoute reports whether the netlink message m adds or deletes a default route of other software.
-func isDefaultRoute(m syscall.NetlinkMessage) bool {
+// changesNetworks reports whether the netlink message m adds or deletes a route that a datapath.NetworksEvent may have.
+func changesNetworks(m syscall.NetlinkMessage) bool {
 	const prefixLength, protocol = 1, 5 // in struct rtmsg
 	isRoute := m.Header.Type == unix.RTM_NEWROUTE || m.Header.Type == unix.RTM_DELROUTE
-	return isRoute && len(m.Data) >= rtnlHeaderLen && m.Data[prefixLength] == 0 && m.Data[protocol] != host.ProtoTowtank
+	if !isRoute || len(m.Data) < rtnlHeaderLen || m.Data[protocol] == host.ProtoTowtank {
+		return false
+	}
+	return m.Data[prefixLength] == 0 || networks.IsStatic(m.Data[protocol])
 }
 
-// networksChanged makes the Host's worker goroutine read the subnets and default routes again. It does nothing if such
+// networksChanged makes the Host's worker goroutine read the subnets and routes again. It does nothing if such
 // a read is already queued. A failed read is retried every second.
 func (h *Host) networksChanged() {
 	if h.networksDirty.Swap(true) {
@@ -36,7 +39,7 @@ func (h *Host) networksChanged() {
 	})
 }
 
-// postNetworks passes the node's subnets and default routes to Config.Networks, if they have changed. It must run on
+// postNetworks passes the node's subnets and routes to Config.Networks, if they have changed. It must run on
 // the worker goroutine.
 func (h *Host) postNetworks() error {
 	if h.cfg.Networks == nil {

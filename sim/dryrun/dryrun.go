@@ -51,8 +51,8 @@ type nodePart = private.Part[privateNode]
 type privateNode struct {
 	// Late, if set, is the kind of a watch that syncs only after the agent has done all that it can do without it.
 	Late string
-	// ProbeRouter, if set, returns the result of the agent's probes of a router.
-	ProbeRouter func(routerprobe.NextHop) routerprobe.Result
+	// ProbeRouter, if set, returns the results of the agent's probes of a router.
+	ProbeRouter func(routerprobe.NextHop) []routerprobe.Result
 }
 
 // Restart returns the datapath operations that an agent would apply if it started on node n now. There are none if the
@@ -162,12 +162,14 @@ func (d *drySwitch) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datap
 	d.later(func() { done(datapath.AllResults(len(ops), datapath.Done, nil)) })
 }
 
-// watchRouter implements routerprobe.Watcher. It reports one result, because no time passes in a dry run.
+// watchRouter implements routerprobe.Watcher. It reports all results at once, because no time passes in a dry run.
 func (d *drySwitch) watchRouter(hop routerprobe.NextHop, _ time.Duration, report func(routerprobe.Result)) func() {
 	isStopped := false
 	d.later(func() {
 		if !isStopped {
-			report(private.Of(&d.Node).ProbeRouter(hop))
+			for _, result := range private.Of(&d.Node).ProbeRouter(hop) {
+				report(result)
+			}
 		}
 	})
 	return func() { isStopped = true }

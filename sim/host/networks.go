@@ -10,7 +10,7 @@ import (
 	"towtank/internal/datapath/networks"
 )
 
-// Networks returns the subnets and default routes that other software has configured in the namespace.
+// Networks returns the subnets and routes that other software has configured in the namespace.
 func (p privateNetns) Networks() datapath.NetworksEvent { return p.ns.readNetworks() }
 
 func (n *Netns) readNetworks() datapath.NetworksEvent {
@@ -24,15 +24,22 @@ func (n *Netns) readNetworks() datapath.NetworksEvent {
 	for _, anywhere := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
 		tables := n.ip[famIndex(anywhere)].tables
 		for _, id := range slices.Sorted(maps.Keys(tables)) {
-			for _, r := range tables[id].bucket(netip.PrefixFrom(anywhere, 0)) {
-				routes = append(routes, r.Route)
+			if id == host.TableLocal || host.IsOurTable(id) {
+				continue
+			}
+			for _, byAddress := range tables[id].byLen {
+				for _, dst := range slices.SortedFunc(maps.Keys(byAddress), netip.Addr.Compare) {
+					for _, r := range byAddress[dst] {
+						routes = append(routes, r.Route)
+					}
+				}
 			}
 		}
 	}
 	return networks.Of(addresses, routes)
 }
 
-// emitNetworks sends a datapath.NetworksEvent if the subnets or the default routes have changed since the last one.
+// emitNetworks sends a datapath.NetworksEvent if the subnets or the routes have changed since the last one.
 // It also calls emitRouteChanges. Call it after each change by other software.
 func (n *Netns) emitNetworks() {
 	if n.cfg.Events == nil {

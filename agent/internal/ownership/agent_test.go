@@ -12,7 +12,6 @@ func (m *model) situation(w *world, me nodeID) Situation {
 		Grade:               n.cache.gradeOf(me),
 		Unable:              n.readiness == unable,
 		Restarting:          n.readiness == restarting,
-		Stale:               n.readiness == stale,
 		Alone:               n.isAlone(me),
 		Claimant:            m.describe(n, me, n.claim.claimant()),
 		Claimed:             n.claim.grade,
@@ -20,6 +19,9 @@ func (m *model) situation(w *world, me nodeID) Situation {
 		ClaimantWasEligible: n.sawClaimantLeave,
 		Overwritten:         n.wasInStatus && n.cache.status != noNode && n.cache.status != me,
 		Status:              m.describe(n, me, n.cache.status),
+	}
+	if n.readiness == stale {
+		s.API = Failing
 	}
 	n.addFaults(&s)
 	return s
@@ -30,7 +32,9 @@ func (m *model) describe(n *node, me, other nodeID) Named {
 	if named.Contact == Heard || named.Contact == Lagging || named.Contact == Silent {
 		named.Grade = n.cache.gradeOf(other)
 		named.LosesTie = m.failback && me < other
-		named.Impaired = n.members[other].readiness == noRouter
+		if n.members[other].readiness == noRouter {
+			named.Path = Failing
+		}
 		named.CannotDrop = named.Contact == Silent && n.cache.status == other
 	}
 	return named
@@ -75,7 +79,7 @@ func (m *model) addAgentSteps(steps *stepList, me nodeID) {
 	}
 }
 
-// addCleanup follows owners.forget and owners.releaseIfUnused, which run once the Egress is deleted.
+// addCleanup follows owners.forget and owners.reviewClaim, which run once the Egress is deleted.
 func addCleanup(steps *stepList, me nodeID) {
 	n := &steps.from.nodes[me]
 	isClaimant := n.claim.claimant() == me

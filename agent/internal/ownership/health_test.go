@@ -4,40 +4,26 @@ import "towtank/agent/boundary"
 
 // This file models the setting releaseUnhealthy. It follows the type health of package egress.
 
-// stage is an agent's opinion of its router, or of its connection to the API server.
-type stage uint8
-
-const (
-	working stage = iota
-	onProbation
-	failing
-	failed
-)
-
-// health is zero without releaseUnhealthy.
-type health struct{ api, router stage }
+// health has an agent's opinion of its router, its switch and its connection to the API server. It is zero without
+// releaseUnhealthy. isSwitchOverdue is set once the switch has been down for so long that the node is unable.
+type health struct {
+	api, router, ovs Stage
+	isSwitchOverdue  bool
+}
 
 // addFaults follows decider.addFaults.
 func (h health) addFaults(s *Situation) {
-	switch h.api {
-	case failed:
-		s.Fault = boundary.GradeUnsure
-	case onProbation:
-		s.Recovered = boundary.GradeUnsure
-	}
-	s.Impaired = h.router != working
-	if h.router == failed {
-		s.Fault = boundary.GradeImpaired
-	}
+	s.API = max(s.API, h.api)
+	s.Path = max(h.router, h.ovs)
 }
 
 // lostGrade returns the best grade that the node deserves in the end, if its agent has noticed a lost router or API
 // server.
 func (n *node) lostGrade() boundary.Grade {
 	switch {
-	case n.router != working:
+	case n.router != Working:
 		return boundary.GradeImpaired
-	case n.api != working:
+	case n.api != Working:
 		return boundary.GradeUnsure
 	}
 	return boundary.GradePresent
@@ -47,33 +33,44 @@ func (n *node) lostGrade() boundary.Grade {
 func (n *node) noticeHealth() {
 	n.router = n.router.after(n.fault == routerLost)
 	n.api = n.api.after(n.fault == apiLost)
+	n.ovs = n.ovs.after(n.fault == switchDown)
+	if !n.ovs.IsLost() {
+		n.ovs = Working
+		n.isSwitchOverdue = false
+	}
 }
 
 // after returns the stage that follows s at once, given whether the router or the API server is lost now.
-func (s stage) after(isLost bool) stage {
+func (s Stage) after(isLost bool) Stage {
 	switch {
-	case isLost && s < failing:
-		return failing
-	case !isLost && s >= failing:
-		return onProbation
+	case isLost && s < Failing:
+		return Failing
+	case !isLost && s >= Failing:
+		return OnProbation
 	}
 	return s
 }
 
-// addHealthTimers adds the expiry of the timers that end the stages failing and onProbation on the node me.
+// addHealthTimers adds the expiry of the timers that end the stages Failing and OnProbation on the node me.
 func addHealthTimers(l *stepList, me nodeID) {
 	n := &l.from.nodes[me]
 	switch n.router {
-	case failing:
-		addHealthTimer(l, holderDelay, me, "gives up on its router").router = failed
-	case onProbation:
-		addHealthTimer(l, probation, me, "trusts its router again").router = working
+	case Failing:
+		addHealthTimer(l, holderDelay, me, "gives up on its router").router = Failed
+	case OnProbation:
+		addHealthTimer(l, probation, me, "trusts its router again").router = Working
+	}
+	switch {
+	case n.ovs == Failing:
+		addHealthTimer(l, holderDelay, me, "gives up on its switch").ovs = Failed
+	case n.ovs == Failed && !n.isSwitchOverdue:
+		addHealthTimer(l, memberTimeout, me, "exceeds the grace of its switch").isSwitchOverdue = true
 	}
 	switch n.api {
-	case failing:
-		addHealthTimer(l, holderDelay, me, "gives up on the API server").api = failed
-	case onProbation:
-		addHealthTimer(l, probation, me, "trusts the API server again").api = working
+	case Failing:
+		addHealthTimer(l, holderDelay, me, "gives up on the API server").api = Failed
+	case OnProbation:
+		addHealthTimer(l, probation, me, "trusts the API server again").api = Working
 	}
 }
 

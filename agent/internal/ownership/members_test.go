@@ -137,11 +137,14 @@ func (a *agent) setMember(id nodeID, m member) {
 func (n *node) trueReadiness() readiness {
 	switch n.fault {
 	case switchDown:
+		if n.ovs.IsLost() && !n.isSwitchOverdue {
+			return restarting
+		}
 		return unable
 	case apiLost:
 		return stale
 	}
-	if n.router != working {
+	if n.router != Working {
 		return noRouter
 	}
 	return ready

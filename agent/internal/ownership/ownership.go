@@ -38,8 +38,9 @@ type Named struct {
 	// CannotDrop is set if the named node's agent seems to be down, while the address still works there. If another
 	// node took the address, both would answer for it.
 	CannotDrop bool
-	// Impaired is set if the named node announces that it has lost a link or a router.
-	Impaired bool
+	// Path is Missing if the named node has no card for the address. Otherwise it is Failing if that node announces the
+	// loss of a link or a router, which it does until the end of its probation.
+	Path Stage
 }
 
 // Situation is everything that one node knows about one address of an Egress or a Service. An address that is no longer
@@ -47,22 +48,20 @@ type Named struct {
 type Situation struct {
 	// Holds is set if this node has taken the address and has not dropped it since.
 	Holds bool
-	// Grade is this node's own grade, without regard to a lost link, router or API server.
+	// Grade is this node's own grade, without regard to Path and API.
 	Grade boundary.Grade
-	// Fault is the best grade that this node can claim, because such a loss has lasted.
-	Fault boundary.Grade
-	// Impaired is set from the moment that this node loses the address's link or router, until well after its return.
-	Impaired bool
-	// Recovered is the grade of a fault that this node may have had until recently. If the holder has the same fault,
-	// it is probably about to recover too.
-	Recovered boundary.Grade
+	// Path is the worst stage of the switch, the link, the card and the router that the address needs on this node.
+	Path Stage
+	// API is the stage of this node's watches. While they are lost, its API objects may be out of date.
+	API Stage
 
 	// Unable is set if this node cannot forward, or is leaving the gossip.
 	Unable bool
 	// Restarting is set while this node's agent or switch is restarting.
 	Restarting bool
-	// Stale is set while this node knows that its API objects may be out of date.
-	Stale bool
+	// AwaitsClaims is set for a short time if this agent has started with a status, but found no claim. All agents have
+	// then restarted, as they do after a restore of etcd, so the status may be old and the holder has yet to claim.
+	AwaitsClaims bool
 	// Isolated is set while this node has no network, and afterwards until it has received the current claims.
 	Isolated bool
 	// Alone is set if this node hears no other agent, although several may be running.
@@ -102,6 +101,8 @@ const (
 	DropLater
 	// Vacate publishes that this node does not hold the address, although the claim names it.
 	Vacate
+	// Await keeps the address on this node, but publishes that neither in a claim nor in the status.
+	Await
 )
 
 // Decision is the result of Decide.
@@ -132,19 +133,25 @@ func Decide(s Situation) Decision {
 
 // HolderGrade returns the grade that this node publishes in its claim for the address.
 func (s Situation) HolderGrade() boundary.Grade {
-	if s.Fault == boundary.GradeReady {
-		return s.Grade
+	switch {
+	case s.Path >= Failed:
+		return max(s.Grade, boundary.GradeImpaired)
+	case s.API >= Failed:
+		return max(s.Grade, boundary.GradeUnsure)
 	}
-	return max(s.Grade, s.Fault)
+	return s.Grade
 }
+
+// isStale reports whether this node knows that its API objects may be out of date.
+func (s Situation) isStale() bool { return s.API.IsLost() }
 
 // Bid returns the grade with which this node competes for the address. It is never better than HolderGrade, and it
 // drops as soon as a fault begins. So when a fault that all nodes share lowers the holder's grade, no bid is better.
 func (s Situation) Bid() boundary.Grade {
 	switch {
-	case s.Impaired:
+	case s.Path != Working:
 		return max(s.HolderGrade(), boundary.GradeImpaired)
-	case s.Stale, s.Restarting:
+	case s.isStale(), s.Restarting:
 		return max(s.HolderGrade(), boundary.GradeUnsure)
 	}
 	return s.HolderGrade()
@@ -163,10 +170,10 @@ func (s Situation) holder() Named {
 		holder.Grade = s.claimantGrade()
 		return holder
 	case s.Status.Node == s.Claimant.Node: // The claim is the later news about that node.
-	case s.Stale && s.Claimant.Contact != Nobody: // The status is older than the claim.
+	case s.isStale() && s.Claimant.Contact != Nobody: // The status is older than the claim.
 	case s.Status.Contact == Silent, s.Status.Contact == Lagging && s.Claimant.Contact == Nobody:
 		holder := s.Status
-		if s.Stale {
+		if s.isStale() {
 			holder.Grade = boundary.GradeReady
 		}
 		return holder
@@ -178,7 +185,7 @@ func (s Situation) holder() Named {
 // the grade in the claim, because a ready node is trusted to grade itself. Otherwise a candidate whose watches hang
 // unnoticed would take the address again and again.
 //
-// Unless s.Stale is set, this node's own assessment of another node counts in three cases:
+// Unless this node is stale, its own assessment of another node counts in three cases:
 //   - The claim has no grade.
 //   - This node has seen the claimant become barred. The claimant would say so later, or never if it has just died. A
 //     node whose watches hang sees no change, so this case cannot repeat.
@@ -186,7 +193,7 @@ func (s Situation) holder() Named {
 //     must also be no worse than GradeUnsure, or a stale claimant would take the address back again and again.
 func (s Situation) claimantGrade() boundary.Grade {
 	switch {
-	case s.Claimant.Contact == Self, s.Stale:
+	case s.Claimant.Contact == Self, s.isStale():
 		return s.Claimed
 	case s.Ungraded, s.ClaimantWasEligible && s.Claimant.Grade == boundary.GradeBarred:
 		return s.Claimant.Grade
@@ -205,6 +212,8 @@ func (s Situation) asHolder(holder Named) Action {
 		return Drop
 	case s.Isolated:
 		return None
+	case hasRival && s.AwaitsClaims:
+		return Await
 	case hasRival && (s.Alone || !s.beats(holder)):
 		return Drop // A node that beats the rival claims again instead, because it would take the address back.
 	case holder.Contact != Self, s.Claimed != s.HolderGrade(), s.Ungraded:
@@ -230,13 +239,13 @@ func (s Situation) isReplacedInStatus() bool {
 // of s.holder.
 func (s Situation) mayTake(holder Named) bool {
 	switch {
-	case s.Grade == boundary.GradeBarred, s.Unable, s.Isolated:
+	case s.Grade == boundary.GradeBarred, s.Unable, s.Isolated, s.AwaitsClaims:
 		return false
-	case s.Alone && (s.Stale || s.Status.Contact == Silent || holder.Contact == Silent):
+	case s.Alone && (s.isStale() || s.Status.Contact == Silent || holder.Contact == Silent):
 		return false // This node may be the one that is cut off, and the holder would never hear its claim.
 	case holder.Contact == Nobody:
 		// Only a claim shows a stale node that the Egress still exists. Its copy of the status outlives a deletion.
-		return !s.Stale || s.Claimant.Contact != Nobody
+		return !s.isStale() || s.Claimant.Contact != Nobody
 	}
 	return s.beats(holder)
 }
@@ -251,9 +260,12 @@ func (s Situation) beats(holder Named) bool {
 		return s.Grade < s.Claimant.Grade
 	}
 	bid := s.Bid()
+	if s.Path == OnProbation && holder.Path == Missing && holder.Grade == boundary.GradeImpaired {
+		return s.Grade < boundary.GradeRefused // The address is of no use there, so nothing is gained by waiting.
+	}
 	// A drain does not wait for the probation, because it often follows an upgrade of the API server.
-	if s.Recovered > boundary.GradeReady && holder.Grade != boundary.GradeCordoned {
-		bid = max(bid, s.Recovered)
+	if s.API == OnProbation && holder.Grade != boundary.GradeCordoned {
+		bid = max(bid, boundary.GradeUnsure)
 	}
 	if bid != holder.Grade {
 		return bid < holder.Grade
@@ -266,5 +278,6 @@ func (s Situation) beats(holder Named) bool {
 // replies.
 func (s Situation) sharesImpairment(holder Named) bool {
 	isClaimant := holder.Node == s.Claimant.Node && holder.Grade == boundary.GradeImpaired
-	return s.Impaired && isClaimant && holder.Impaired && !s.Stale && !s.Restarting
+	isImpaired := s.Path != Working && s.Path != Missing
+	return isImpaired && isClaimant && holder.Path == Failing && !s.isStale() && !s.Restarting
 }

@@ -18,8 +18,9 @@ func TestDecide(t *testing.T) {
 	peerLosingTie := Named{Node: "a", Contact: Heard, LosesTie: true}
 	silentLosingTie := Named{Node: "b", Contact: Silent, LosesTie: true}
 	barredPeer := Named{Node: "a", Contact: Heard, Grade: barred}
-	noRouter := Named{Node: "a", Contact: Heard, Impaired: true, LosesTie: true}
-	cordonedNoRouter := Named{Node: "a", Contact: Heard, Impaired: true, Grade: cordoned}
+	noRouter := Named{Node: "a", Contact: Heard, Path: Failing, LosesTie: true}
+	cordonedNoRouter := Named{Node: "a", Contact: Heard, Path: Failing, Grade: cordoned}
+	noCard := Named{Node: "a", Contact: Heard, Path: Missing}
 	barredLagging := Named{Node: "d", Contact: Lagging, Grade: barred}
 
 	tests := []struct {
@@ -62,8 +63,8 @@ func TestDecide(t *testing.T) {
 		{"a barred node takes nothing", Situation{Grade: barred}, None},
 		{"a node that cannot forward takes nothing", Situation{Unable: true}, None},
 		{"an isolated node takes nothing", Situation{Isolated: true}, None},
-		{"a stale node takes a dead node's address", Situation{Stale: true, Claimant: gone}, Take},
-		{"a stale node leaves an unclaimed address", Situation{Stale: true, Status: peer}, None},
+		{"a stale node takes a dead node's address", Situation{API: Failing, Claimant: gone}, Take},
+		{"a stale node leaves an unclaimed address", Situation{API: Failing, Status: peer}, None},
 		{"the status stands in for a silent node's claim", Situation{Claimant: gone, Status: silent}, None},
 		{"the status stands in for a claim lost in a restart", Situation{Status: lagging}, None},
 		{"a vacant claim overrides the status", Situation{Claimant: silent, Claimed: vacant, Status: silent}, Take},
@@ -71,7 +72,7 @@ func TestDecide(t *testing.T) {
 			"a lone node believes the status, because it may have missed a claim",
 			Situation{Alone: true, Claimant: silent, Claimed: vacant, Status: silent}, None,
 		},
-		{"a lone, stale node takes nothing", Situation{Alone: true, Stale: true, Claimant: gone}, None},
+		{"a lone, stale node takes nothing", Situation{Alone: true, API: Failing, Claimant: gone}, None},
 
 		{"an equal node leaves the address", Situation{Claimant: peer}, None},
 		{"a better node takes it", Situation{Claimant: peer, Claimed: cordoned}, Take},
@@ -80,25 +81,35 @@ func TestDecide(t *testing.T) {
 		{"a silent holder loses no tie", Situation{Claimant: silentLosingTie}, None},
 		{"a ready holder grades itself", Situation{Claimant: barredPeer}, None},
 		{"candidates grade a lagging holder", Situation{Claimant: barredLagging}, Take},
-		{"a stale candidate grades no holder", Situation{Claimant: barredLagging, Stale: true}, None},
+		{"a stale candidate grades no holder", Situation{Claimant: barredLagging, API: Failing}, None},
 		{"candidates grade a holder whose claim has no grade", Situation{Claimant: barredPeer, Ungraded: true}, Take},
 
-		{"a holder publishes a lasting fault", Situation{Holds: true, Claimant: self, Fault: unsure}, Claim},
-		{"a holder does not publish a new fault", Situation{Holds: true, Claimant: self, Impaired: true}, None},
+		{"a holder publishes a lasting fault", Situation{Holds: true, Claimant: self, API: Failed}, Claim},
+		{"a holder does not publish a new fault", Situation{Holds: true, Claimant: self, Path: Failing}, None},
 		{"a holder without the API server is replaced", Situation{Claimant: lagging, Claimed: unsure}, Take},
-		{"a recovered node waits for it", Situation{Claimant: lagging, Claimed: unsure, Recovered: unsure}, None},
-		{"a recovered node drains a node", Situation{Claimant: peer, Claimed: cordoned, Recovered: unsure}, Take},
-		{"an impaired node drains no node", Situation{Claimant: peer, Claimed: cordoned, Impaired: true}, None},
-		{"an impaired node takes a free address", Situation{Impaired: true}, Take},
-		{"a stale node replaces an impaired one", Situation{Claimant: noRouter, Claimed: impaired, Stale: true}, Take},
-		{"impaired nodes are equal", Situation{Claimant: noRouter, Claimed: impaired, Impaired: true}, None},
+		{"a recovered node waits for it", Situation{Claimant: lagging, Claimed: unsure, API: OnProbation}, None},
+		{"a recovered node drains a node", Situation{Claimant: peer, Claimed: cordoned, API: OnProbation}, Take},
+		{"an impaired node drains no node", Situation{Claimant: peer, Claimed: cordoned, Path: Failing}, None},
+		{"an impaired node takes a free address", Situation{Path: Failing}, Take},
+		{"a stale node replaces an impaired one", Situation{Claimant: noRouter, Claimed: impaired, API: Failing}, Take},
+		{"impaired nodes are equal", Situation{Claimant: noRouter, Claimed: impaired, Path: Failing}, None},
 		{
 			"a cordon decides between impaired nodes",
-			Situation{Claimant: cordonedNoRouter, Claimed: impaired, Impaired: true}, Take,
+			Situation{Claimant: cordonedNoRouter, Claimed: impaired, Path: Failing}, Take,
 		},
+		{"a node on probation waits", Situation{Claimant: noRouter, Claimed: impaired, Path: OnProbation}, None},
+		{"unless the holder has no card", Situation{Claimant: noCard, Claimed: impaired, Path: OnProbation}, Take},
+		{"a node without its router does", Situation{Claimant: noCard, Claimed: impaired, Path: Failed}, None},
+		{"so does one without the card", Situation{Claimant: cordonedNoRouter, Claimed: impaired, Path: Missing}, None},
+
+		{"a holder yields to the status at last", Situation{Holds: true, Status: lagging}, Drop},
+		{"but waits for claims first", Situation{Holds: true, Status: lagging, AwaitsClaims: true}, Await},
+		{"it claims once that node has not", Situation{Holds: true, Status: peer, AwaitsClaims: true}, Claim},
+		{"the node in the status waits too", Situation{Status: self, AwaitsClaims: true}, None},
 	}
 	names := [...]string{
 		None: "None", Take: "Take", Claim: "Claim", Drop: "Drop", DropLater: "DropLater", Vacate: "Vacate",
+		Await: "Await",
 	}
 	for _, tt := range tests {
 		if got := Decide(tt.situation).Action; got != tt.want {

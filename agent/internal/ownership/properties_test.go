@@ -160,7 +160,7 @@ func checkStep(w *world, s *step, violated func(property)) {
 		}
 		return
 	}
-	if n.router == onProbation && replacesHealthyHolder(w, n) {
+	if n.router == OnProbation && replacesHealthyHolder(w, n) {
 		violated(flapMovesOnce)
 	}
 	if n.fault == gossipBlocked && n.isAlone(s.node) && c.hasHealthyHolder {

@@ -88,7 +88,11 @@ func TestSimplerRulesFail(t *testing.T) {
 	}, {
 		name: "a stale node takes an unclaimed address",
 		model: model{
-			decide:    assuming(func(s *Situation) { s.Stale = s.Stale && s.Claimant.Contact != Nobody }),
+			decide: assuming(func(s *Situation) {
+				if s.Claimant.Contact == Nobody {
+					s.API = Working
+				}
+			}),
 			maxFaults: 1, maxEvents: 1, faultKinds: []fault{apiLost},
 		},
 		violates: deletedStaysGone,
@@ -137,7 +141,7 @@ func TestSimplerRulesFail(t *testing.T) {
 	}, {
 		name: "a holder without its router keeps its grade",
 		model: model{
-			decide:           assuming(func(s *Situation) { s.Fault = boundary.GradeReady }),
+			decide:           assuming(func(s *Situation) { s.Path = min(s.Path, Failing) }),
 			releaseUnhealthy: true,
 			maxFaults:        1, faultKinds: []fault{routerLost},
 		},
@@ -145,7 +149,7 @@ func TestSimplerRulesFail(t *testing.T) {
 	}, {
 		name: "a candidate without its router keeps its grade as long as a holder does",
 		model: model{
-			decide:           assuming(func(s *Situation) { s.Impaired = false }),
+			decide:           assuming(func(s *Situation) { ignore(&s.Path, Failing) }),
 			releaseUnhealthy: true,
 			sharedFaults:     true,
 			maxFaults:        1, faultKinds: []fault{routerLost},
@@ -154,7 +158,7 @@ func TestSimplerRulesFail(t *testing.T) {
 	}, {
 		name: "a candidate regains its grade together with the API server",
 		model: model{
-			decide:           assuming(func(s *Situation) { s.Recovered = boundary.GradeReady }),
+			decide:           assuming(func(s *Situation) { ignore(&s.API, OnProbation) }),
 			releaseUnhealthy: true,
 			sharedFaults:     true,
 			maxFaults:        1, faultKinds: []fault{apiLost},
@@ -163,7 +167,7 @@ func TestSimplerRulesFail(t *testing.T) {
 	}, {
 		name: "a candidate regains its grade together with its router",
 		model: model{
-			decide:           assuming(func(s *Situation) { s.Impaired = s.Fault == boundary.GradeImpaired }),
+			decide:           assuming(func(s *Situation) { ignore(&s.Path, OnProbation) }),
 			releaseUnhealthy: true,
 			failback:         true,
 			maxFaults:        1, maxEvents: 1, faultKinds: []fault{routerLost},
@@ -200,5 +204,12 @@ func assuming(alter func(*Situation)) func(Situation) Decision {
 	return func(s Situation) Decision {
 		alter(&s)
 		return Decide(s)
+	}
+}
+
+// ignore makes a dependency that is in the given stage count as working.
+func ignore(s *Stage, stage Stage) {
+	if *s == stage {
+		*s = Working
 	}
 }

@@ -4,12 +4,15 @@ package daemon
 
 import (
 	"context"
+	"errors"
+	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"time"
 
 	"github.com/vishvananda/netlink"
 
+	"towtank/agent/shell"
 	"towtank/internal/agent/routerprobe"
 )
 
@@ -36,61 +39,124 @@ func (n *node) routerWatcher(ctx context.Context) routerprobe.Watcher {
 type routerProber struct {
 	hop     routerprobe.NextHop
 	inNetns func(func() bool) bool
+	sockets routerSockets
 	// defaultHops caches the next hops of the default routes until rereadAt.
 	defaultHops []nextHop
 	rereadAt    time.Time
+	// last is the result of the last probe. heard is closed once the router has sent a packet after an anonymous probe.
+	last  routerprobe.Result
+	heard <-chan struct{}
 }
 
 // run probes the routers at the given interval until ctx ends. It reports the first result, and each change.
 func (p *routerProber) run(ctx context.Context, interval time.Duration, report func(routerprobe.Result)) {
-	began := time.Now()
-	last := p.probe()
-	report(last)
-	for sleep(ctx, interval-time.Since(began)) && ctx.Err() == nil {
-		began = time.Now()
-		if now := p.probe(); now != last {
-			last = now
-			report(now)
+	defer p.sockets.keepOnly()
+	for isFirst := true; ctx.Err() == nil; isFirst = false {
+		began := time.Now()
+		before := p.last
+		if p.probe() != before || isFirst {
+			report(p.last)
+		}
+		sleep(ctx, somewhatLess(interval, 0.1)-time.Since(began))
+		if p.isBackingOff() {
+			select {
+			case <-ctx.Done():
+			case <-p.heard:
+			case <-time.After(somewhatLess((routerprobe.BackoffFactor-1)*interval, 0.5)):
+			}
 		}
 	}
 }
 
+// somewhatLess returns d, reduced by a random part of at most the given share. That keeps the nodes from acting in
+// step.
+func somewhatLess(d time.Duration, share float64) time.Duration {
+	return time.Duration(float64(d) * (1 - share*rand.Float64()))
+}
+
+// isBackingOff reports whether a request might keep the router from taking its address; see NextHop.IsAnonymous.
+func (p *routerProber) isBackingOff() bool {
+	return p.last == routerprobe.Silent && p.hop.IsAnonymous()
+}
+
 // probe probes all routers once, and returns as soon as one of them has replied.
 func (p *routerProber) probe() routerprobe.Result {
-	var probes []func() bool
+	var probes []func() error
 	p.inNetns(func() bool {
 		probes = p.probes()
 		return true
 	})
-	if len(probes) == 0 {
-		return routerprobe.Absent
+	results := make(chan error, len(probes))
+	for _, probe := range probes {
+		go func() {
+			err := errNoReply
+			p.inNetns(func() bool {
+				err = probe()
+				return true
+			})
+			results <- err
+		}()
 	}
-	for i, probe := range probes {
-		probes[i] = func() bool { return p.inNetns(probe) }
+	p.last = routerprobe.Absent
+	for range probes {
+		switch err := <-results; {
+		case err == nil:
+			p.last = routerprobe.Replies
+			return p.last
+		case !errors.Is(err, errNoSource):
+			p.last = routerprobe.Silent
+			p.rereadAt = time.Time{} // the router may have been replaced
+		}
 	}
-	if anySucceeds(probes) {
-		return routerprobe.Replies
-	}
-	p.rereadAt = time.Time{} // the router may have been replaced
-	return routerprobe.Silent
+	return p.last
 }
 
 // probes returns a probe for each router. It and the probes use the network namespace of the calling thread.
-func (p *routerProber) probes() (probes []func() bool) {
+func (p *routerProber) probes() (probes []func() error) {
 	link, err := netlink.LinkByName(p.hop.Link)
 	if err != nil {
 		return nil
 	}
-	if !p.hop.Router.IsUnspecified() {
-		return append(probes, func() bool { return probeGateway(link.Attrs(), p.hop.Router) })
+	hops := []nextHop{{link.Attrs().Index, p.hop.Router}}
+	if p.hop.Router.IsUnspecified() {
+		hops = p.currentDefaultHops(link.Attrs().Index)
 	}
-	for _, hop := range p.currentDefaultHops(link.Attrs().Index) {
-		probes = append(probes, func() bool {
-			out, err := netlink.LinkByIndex(hop.linkIndex)
-			return err == nil && probeRouter(out.Attrs(), hop.router)
-		})
+	p.sockets.keepOnly(hops...)
+	for _, hop := range hops {
+		probes = append(probes, p.probeOf(hop))
 	}
 	return probes
+}
+
+// probeOf returns a probe that succeeds if the router of hop replies within about routerprobe.Timeout. The probe uses
+// ARP or neighbour discovery, because many routers ignore pings. Only links without these protocols get pings.
+func (p *routerProber) probeOf(hop nextHop) func() error {
+	link, err := netlink.LinkByIndex(hop.linkIndex)
+	if err != nil {
+		return func() error { return err }
+	}
+	if !hasNeighbours(link.Attrs()) {
+		return func() error { return pingRouter(hop.router.WithZone(link.Attrs().Name)) }
+	}
+	socket, err := p.sockets.open(hop)
+	if err != nil {
+		return func() error { return err }
+	}
+	p.heard = socket.nextPacket()
+	requests, interval := maxSolicitations, routerprobe.RequestInterval
+	if p.isBackingOff() {
+		requests, interval = 1, routerprobe.Timeout
+	}
+	return func() error { return socket.solicit(link.Attrs(), p.hop.Source, requests, interval) }
+}
+
+func pingRouter(router netip.Addr) error {
+	for end := time.Now().Add(routerprobe.Timeout); time.Now().Before(end); {
+		if shell.Ping(router) {
+			return nil
+		}
+	}
+	return errNoReply
 }
 
 // currentDefaultHops returns the next hops of the default routes through the given link. If there are none, it returns

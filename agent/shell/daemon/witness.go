@@ -29,6 +29,7 @@ type witnesses struct {
 	serviceCIDRs  []netip.Prefix
 	// separateUplink is set if the Node's InternalIP is on another link than the uplink.
 	separateUplink bool
+	sockets        routerSockets
 
 	mu sync.Mutex
 	// servers are the endpoints of the Service default/kubernetes. clientServer is the address that the agent's API
@@ -48,6 +49,8 @@ const (
 	// reply.
 	routerProbeInterval = 30 * time.Second
 	maxMissedProbes     = 2
+	// solicitInterval is the time between the requests to a router. All of them together take as long as shell.Ping.
+	solicitInterval = 50 * time.Millisecond
 )
 
 func newWitnesses(o Options, cfg *config.Config) *witnesses {
@@ -58,6 +61,7 @@ func newWitnesses(o Options, cfg *config.Config) *witnesses {
 // watchRouters probes the node's default routers periodically until ctx ends, and records in routerReplies whether one
 // has replied recently. Probes that fail while the node has no network are not counted as missed.
 func (w *witnesses) watchRouters(ctx context.Context) {
+	defer w.sockets.keepOnly()
 	for missed := 0; ; {
 		replied := anySucceeds(w.routerProbes())
 		w.mu.Lock()
@@ -172,14 +176,24 @@ func (w *witnesses) routerProbes() (probes []func() bool) {
 			return false
 		}
 		uplink := link.Attrs()
+		var hops []nextHop
 		for _, router := range defaultRouters(uplink.Index) {
+			hop := nextHop{uplink.Index, router}
+			hops = append(hops, hop)
 			ping := func() bool { return shell.Ping(router.WithZone(w.uplink)) }
-			resolve := func() bool { return solicit(uplink, router) }
+			resolve := func() bool { return hasNeighbours(uplink) && w.solicit(uplink, hop) }
 			probes = append(probes, func() bool { return w.inNetns(ping) }, func() bool { return w.inNetns(resolve) })
 		}
+		w.sockets.keepOnly(hops...)
 		return true
 	})
 	return probes
+}
+
+// solicit reports whether the router of hop replies to an ARP request or a neighbour solicitation on the uplink.
+func (w *witnesses) solicit(uplink *netlink.LinkAttrs, hop nextHop) bool {
+	socket, err := w.sockets.open(hop)
+	return err == nil && socket.solicit(uplink, netip.Addr{}, maxSolicitations, solicitInterval) == nil
 }
 
 func (w *witnesses) inNetns(f func() bool) bool { return runInNetns(w.netns, f) }

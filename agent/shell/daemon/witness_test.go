@@ -41,6 +41,7 @@ func newRoutedNode(t *testing.T) *routedNode {
 	}
 	n := &routedNode{t: t, node: newSpace("node"), router: newSpace("router")}
 	n.witnesses = &witnesses{netns: n.node.Name, uplink: "eth0"}
+	t.Cleanup(func() { n.witnesses.sockets.keepOnly() })
 	n.run(n.node, "ip link add eth0 type veth peer name eth0 address 02:00:00:00:00:01 netns "+n.router.Name,
 		"ip addr add 192.0.2.11/24 dev eth0", "ip addr add 2001:db8::11/64 dev eth0 nodad",
 		"ip addr add fe80::11/64 dev eth0 nodad", "ip link set eth0 up")

@@ -110,6 +110,7 @@ var faultSample = []string{
 	"Egress: iptables-refused on standby1, then unlabel",
 	"Egress: powered-off on worker, then cordon",
 	"Egress: status-refused on holder, then death",
+	"Egress: address-refused on holder, then cordon",
 	"load balancer: no-api on holder, then rollout",
 	"load balancer: watches-hang on holder, then new-addresses",
 	"load balancer: iptables-hangs on standby1, then unlabel",
@@ -131,8 +132,8 @@ func (c faultCase) String() string {
 }
 
 // isFair reports whether the combination is possible, and differs from the others. A firewalled holder cannot tell who
-// is at fault, and a node cannot be powered off twice. A holder follows a rollout, or makes way, only if it knows of its
-// fault.
+// is at fault, and a node cannot be powered off twice. A holder follows a rollout, or makes way, only if it knows of
+// its fault.
 func (c faultCase) isFair() bool {
 	if c.role.name != "holder" {
 		return c.fault.name != "none"

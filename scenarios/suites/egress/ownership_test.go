@@ -64,6 +64,29 @@ var _ = suite.Describe("The owner of an Egress IP", func() {
 		k.Heal()
 	})
 
+	It("keeps it and its connections when a restore of etcd names the former holder", func() {
+		k := cluster("failback=false").Apply(pool, web)
+		former := k.Holder(ip)
+		k.BackUpAPI().Patch("node", former, `{"spec":{"unschedulable":true}}`)
+		Expect(k.Address(ip)).To(tank.BeHeldBy(standby(former)))
+		open := openBoth(k, "default/web-n1", 3000)
+
+		k.RestoreAPI().Advance(6 * time.Second)
+		Expect(k.Address(ip)).To(tank.BeHeldBy(standby(former)))
+		suite.ExpectEach(open, leaveVia(k, ip, standby(former)))
+	})
+
+	It("keeps it while its Open vSwitch restarts slowly, if no other node can take it", func() {
+		k := cluster("releaseUnhealthy=true", "leaveOnStop=false").Apply(pool, web)
+		holder := k.Holder(ip)
+		unlabel(k, standby(holder)).Settle()
+
+		k.Do("ovs " + holder + " kill").Advance(6 * time.Second)
+		Expect(k.Holders(ip)).To(ConsistOf(holder))
+		k.Do("ovs " + holder + " start")
+		expectLeaving(k, ip, holder)
+	})
+
 	It("gets the same address back when the pool is deleted and applied again", func() {
 		const second = "172.18.0.51"
 		k := cluster().Apply(pool, other).Settle().Apply(web)

@@ -38,8 +38,8 @@ func (l *Liveness) judgeRelease(
 	way := c.WayOf(holder, ip, pool)
 	canReplace := func(name string) bool {
 		n := l.world.Node(name)
-		return c.HealthyFor(n, history.MaxProbation) && c.Connected(n, holder) && c.WayOf(n, ip, pool) == way &&
-			!isShuttingDown(view.Nodes[name])
+		isFit := c.HealthyFor(n, history.MaxProbation) && !c.MayBeOnProbation(n) && !isShuttingDown(view.Nodes[name])
+		return isFit && c.Connected(n, holder) && c.WayOf(n, ip, pool) == way
 	}
 	successor := slices.IndexFunc(place.Nodes, canReplace)
 	if successor < 0 || !holder.AgentRuns() || !holder.Heard() {

@@ -23,6 +23,9 @@ const (
 	// permitted wait if both nodes have had the same fault.
 	MaxProbation = 85 * time.Second
 	minProbation = 55 * time.Second
+	// maxProbePause is how long a node of a small pool may leave a silent gateway alone, if it has no address in that
+	// gateway's subnet.
+	maxProbePause = 2 * time.Minute
 	// minOffline is how long a holder must keep its addresses without the API server.
 	minOffline = 40 * time.Second
 	// nodesPerProbe is the number of nodes in a pool for which the pause between a standby's probes of its router grows
@@ -96,7 +99,10 @@ func (c *Cluster) recordLacks() {
 			}
 		}
 		if isOffline || record.isOffline || len(lost) > 0 || len(record.lostWays) > 0 {
-			record.probationEndsAt = now + MaxProbation
+			record.probationEndsAt = max(record.probationEndsAt, now+MaxProbation)
+		}
+		if slices.ContainsFunc(slices.Concat(lost, record.lostWays), func(way Way) bool { return isForeign(n, way) }) {
+			record.probationEndsAt = now + maxProbePause + MaxProbation
 		}
 		if isOffline != record.isOffline {
 			record.isOffline = isOffline
@@ -140,6 +146,16 @@ func (l *lacks) mayHaveLost(n *sim.Node, way Way) bool {
 		l.routedWays = append(l.routedWays, way)
 	}
 	return HasLost(n, way) || (wasRouted && !isRouted)
+}
+
+// isForeign reports whether the router of way is an IPv4 gateway in whose subnet node n has no address of its own.
+func isForeign(n *sim.Node, way Way) bool {
+	return way.Router.Is4() && !way.Router.IsUnspecified() && (way.VLAN != 0 || len(CardsFor(n, way.Router)) == 0)
+}
+
+// MayBeOnProbation reports whether node n may still be waiting after a loss of the API server, a link or a router.
+func (c *Cluster) MayBeOnProbation(n *sim.Node) bool {
+	return c.World.Now() < c.faultsOf(n).lacks.probationEndsAt
 }
 
 func defaultRouterState(n *sim.Node, way Way) routerprobe.Result {
