@@ -189,6 +189,9 @@ func (d *decider) situation() ownership.Situation {
 		Ungraded: d.claim.Revision == 0,
 		Status:   d.describe(d.statusNode),
 	}
+	if s.Holds && d.first.claimWait.hasRung {
+		s.Status = ownership.Named{} // That node has not claimed the address, and may not have it.
+	}
 	if d.statusNode != "" {
 		s.Overwritten = d.first.wasInStatus && d.statusNode != me
 		d.first.wasInStatus = d.statusNode == me

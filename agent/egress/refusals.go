@@ -21,7 +21,9 @@ const (
 	// address again, but comes last among the candidates, and does not take it for the sake of failback.
 	refusalMemory = time.Hour
 	// removalBackoff is how long this node keeps an address that it has failed to remove, before it tries again.
-	removalBackoff = 45 * time.Second
+	// Each further failure doubles that time, up to maxRemovalDoublings times.
+	removalBackoff      = 45 * time.Second
+	maxRemovalDoublings = 3
 	// takeTimeout is how long this node may need to take an address before that counts as maxRefusals failures. The
 	// limit is needed because a write that hangs returns no error.
 	takeTimeout = 20 * time.Second
@@ -127,7 +129,8 @@ func (o *owners) noteFailedRemoval(ip netip.Addr) {
 	}
 	a.failedRemovals++
 	if a.failedRemovals >= maxRefusals && !a.unremovable.isRunning() {
-		o.start(&a.unremovable, ip, removalBackoff, boundary.Background)
+		doublings := min(a.failedRemovals-maxRefusals, maxRemovalDoublings)
+		o.start(&a.unremovable, ip, removalBackoff<<doublings, boundary.Background)
 		o.changed.Changed(ip)
 	}
 }

@@ -20,6 +20,9 @@ const (
 	// probesPerInterval limits how many probes all standbys of a pool send together, so that the load on the router
 	// does not grow with the cluster.
 	probesPerInterval = 10
+	// recheckDelay is the time from a standby's loss of its gateway until the claim shows if the holder has lost it
+	// too.
+	recheckDelay = 5 * time.Second
 	// lossMemory is how long a gateway that this node has lost as a holder stays lost, if the node cannot probe it as a
 	// standby. After that time the node may try the address again.
 	lossMemory = time.Hour
@@ -103,8 +106,9 @@ type routerWatch struct {
 	isSilent bool
 	// answersAnyone is set once the router has replied to an anonymous probe.
 	answersAnyone bool
-	// lossEnds runs for lossMemory while the router is lost, and the probes cannot show its return.
-	lossEnds boundary.Timer
+	// lossEnds runs for lossMemory while the router is lost, and the probes cannot show its return. recheck runs for
+	// recheckDelay after an anonymous probe has found it lost.
+	lossEnds, recheck boundary.Timer
 }
 
 // watchPlan has the parameters of a routerWatch. The watch restarts when one of them changes.
@@ -193,6 +197,9 @@ func (r *routers) updateWatch(p path) {
 	}
 	w := r.watches[p]
 	mustProbe := plan != w.watchPlan || r.isWorthProbing(p, holder, isUp)
+	if w.lossEnds != nil && w.holder == ownership.Failed && holder == ownership.Failing {
+		r.health.observe(dependency{routerDependency, p}, false) // The holder had the same fault, and has recovered.
+	}
 	w.watchPlan = plan
 	w.holder = holder
 	w.wasUp = isUp
@@ -239,7 +246,7 @@ func (r *routers) isWorthProbing(p path, holder ownership.Stage, isUp bool) bool
 func (r *routers) forget(p path) {
 	if w := r.watches[p]; w != nil {
 		w.stop()
-		w.stopLossTimer()
+		w.stopTimers()
 		delete(r.watches, p)
 	}
 	for _, kind := range pathKinds {
@@ -270,20 +277,33 @@ func (r *routers) record(p path, result routerprobe.Result) {
 	w.answersAnyone = w.answersAnyone || (w.hop.IsAnonymous() && result == routerprobe.Replies)
 	switch {
 	case !w.isUnknown():
-		w.stopLossTimer()
+		w.stopTimers()
+		if w.isSilent && w.hop.IsAnonymous() && !r.health.stages.Peek(router).IsLost() {
+			w.recheck = r.env.Clock.AfterFunc(recheckDelay, boundary.Background, func() { r.recheck(p) })
+		}
 		r.health.observe(router, w.lacksRoute || (w.hasRouter && result != routerprobe.Replies))
 	case w.lossEnds == nil && r.health.stages.Peek(router).IsLost():
 		w.lossEnds = r.env.Clock.AfterFunc(lossMemory, boundary.Background, func() { r.health.observe(router, false) })
 	}
 }
 
+// recheck probes the gateway of the path p once more before the long pause, unless the holder has lost it too. The
+// gateway then has its address, so the probe is harmless.
+func (r *routers) recheck(p path) {
+	if r.watches[p].holder != ownership.Failed {
+		r.restart(p)
+	}
+}
+
 // isUnknown reports whether the probes do not show if this node could reach the router.
 func (w *routerWatch) isUnknown() bool { return w.isSilent && w.hop.IsAnonymous() && !w.answersAnyone }
 
-func (w *routerWatch) stopLossTimer() {
-	if w.lossEnds != nil {
-		w.lossEnds.Stop()
-		w.lossEnds = nil
+func (w *routerWatch) stopTimers() {
+	for _, t := range []*boundary.Timer{&w.lossEnds, &w.recheck} {
+		if *t != nil {
+			(*t).Stop()
+			*t = nil
+		}
 	}
 }
 

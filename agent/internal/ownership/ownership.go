@@ -260,8 +260,10 @@ func (s Situation) beats(holder Named) bool {
 		return s.Grade < s.Claimant.Grade
 	}
 	bid := s.Bid()
-	if s.Path == OnProbation && holder.Path == Missing && holder.Grade == boundary.GradeImpaired {
-		return s.Grade < boundary.GradeRefused // The address is of no use there, so nothing is gained by waiting.
+	// A probation gives a holder with the same fault time to recover. A holder without a card or a switch has another.
+	hasOtherFault := holder.Grade == boundary.GradeImpaired && (holder.Path == Missing || holder.Contact == Lagging)
+	if s.Path == OnProbation && hasOtherFault && !s.Restarting && !s.isStale() {
+		return s.Grade < boundary.GradeRefused
 	}
 	// A drain does not wait for the probation, because it often follows an upgrade of the API server.
 	if s.API == OnProbation && holder.Grade != boundary.GradeCordoned {

@@ -99,7 +99,8 @@ func TestDecide(t *testing.T) {
 		},
 		{"a node on probation waits", Situation{Claimant: noRouter, Claimed: impaired, Path: OnProbation}, None},
 		{"unless the holder has no card", Situation{Claimant: noCard, Claimed: impaired, Path: OnProbation}, Take},
-		{"a node without its router does", Situation{Claimant: noCard, Claimed: impaired, Path: Failed}, None},
+		{"or no switch", Situation{Claimant: lagging, Claimed: impaired, Path: OnProbation}, Take},
+		{"a node without its router still waits", Situation{Claimant: noCard, Claimed: impaired, Path: Failed}, None},
 		{"so does one without the card", Situation{Claimant: cordonedNoRouter, Claimed: impaired, Path: Missing}, None},
 
 		{"a holder yields to the status at last", Situation{Holds: true, Status: lagging}, Drop},

@@ -51,6 +51,8 @@ type routerProber struct {
 // run probes the routers at the given interval until ctx ends. It reports the first result, and each change.
 func (p *routerProber) run(ctx context.Context, interval time.Duration, report func(routerprobe.Result)) {
 	defer p.sockets.keepOnly()
+	// A probe in progress must not go on sending from a pool address that this node has given up.
+	defer context.AfterFunc(ctx, func() { p.sockets.keepOnly() })()
 	for isFirst := true; ctx.Err() == nil; isFirst = false {
 		began := time.Now()
 		before := p.last
