@@ -447,11 +447,41 @@ settle
 stream-stop s expect lost=0
 `)
 	const loss = "document.querySelector('#moves .loss')"
-	g.Expect(p.text(loss + ".textContent")).To(gomega.MatchRegexp(`s to .*s · stream s lost \d+ of \d+: n2 is off`))
+	g.Expect(p.text(loss + ".textContent")).To(gomega.MatchRegexp(
+		`s · stream s lost packets for 2\.\d+ s.*: after line 7 \(node-down n2\), n2 is off`))
 	p.do(loss + ".click()")
 	g.Expect(p.text("towtankPage.things.get('node/n2').wrong")).To(gomega.Equal("off"))
 	g.Expect(p.text("document.querySelector('#details .bad b').textContent")).To(gomega.Equal("n2"))
 	g.Expect(p.text("document.getElementById('answer').textContent")).To(gomega.ContainSubstring("the first 2.5s"))
+}
+
+// Each gap of a stream has a band of its own, and a gateway that has lost its router does not look healthy.
+func TestPageShowsEachGapAndALostRouter(t *testing.T) {
+	p := openScenario(t, "x.scenario", `option defaults=0.8 nics=2
+nodes n1 n2
+network public cidr=172.20.0.0/24 nodes=n2 default-route=eth1
+network internet cidr=198.51.100.0/24
+external far net=internet
+pod default/a node=n2
+settle
+stream s default/a -> far every=100ms
+advance 1s
+partition n2/eth1 | public
+advance 1s
+heal
+advance 1s
+host n2 : ip link set eth1 down
+advance 1s
+stream-stop s
+`)
+	p.want("document.querySelectorAll('#ticks .loss').length", "2")
+	p.want("document.querySelectorAll('#board .router').length", "2")
+	p.want("document.querySelector('#board .nic').textContent", "eth1 · down")
+	p.do("document.querySelector('#moves .loss').click()")
+	p.want("towtankPage.things.get('node/n2').wrong", "lost its router")
+	p.want("document.querySelector('#board .nic').textContent", "eth1 · no router")
+	p.want("document.querySelectorAll('#board .wire.second.cut').length", "1")
+	p.shot("lost-router")
 }
 
 const failingScenario = `nodes n1 n2

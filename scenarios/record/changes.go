@@ -1,6 +1,7 @@
 package record
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -83,9 +84,15 @@ func (b *changeTracker) changes(w *sim.World) (set []Thing, gone []string) {
 	cut := outsideLargestGroup(w.Partition())
 	for _, n := range w.Nodes() {
 		t := b.node(n)
-		if t.Wrong == "" && slices.Contains(cut, n.Name()) {
+		var cardProblem string
+		t.Cards, cardProblem = cardsOf(w, n)
+		if t.Wrong == "" && slices.Contains(cut, n.Name()) && (cardProblem == "" || !reachesAllNodes(w, n)) {
 			t.Wrong = "cut off"
 		}
+		t.Wrong = cmp.Or(t.Wrong, cardProblem)
+		show(t)
+	}
+	for _, t := range routerThings(w) {
 		show(t)
 	}
 	for _, x := range w.Externals() {

@@ -97,10 +97,11 @@ const (
 	KindEgress  = "egress"
 	KindHost    = "host" // outside the cluster
 	KindNetwork = "network"
+	KindRouter  = "router" // of a network that is not a VLAN
 )
 
-// Thing is one item in the web page's diagram: a node, a Pod, a Service, an Egress, an external host, or the network
-// between them.
+// Thing is one item in the web page's diagram: a node, a Pod, a Service, an Egress, an external host, a router, or
+// the network between them.
 type Thing struct {
 	ID   string `json:"id"` // KIND/NAME or KIND/NAMESPACE/NAME
 	Kind string `json:"kind"`
@@ -119,11 +120,23 @@ type Thing struct {
 	// Ports lists a Service's ports, such as 80/TCP. Endpoints lists its endpoints, ready or not.
 	Ports     []string   `json:"ports,omitempty"`
 	Endpoints []Endpoint `json:"endpoints,omitempty"`
+	// Cards describes a node's second card, once for each network that it is in.
+	Cards []Card `json:"cards,omitempty"`
 	// Cut and Losses describe the network: groups that cannot reach each other, and links that lose frames.
 	Cut    [][]string `json:"cut,omitempty"`
 	Losses []Loss     `json:"losses,omitempty"`
 	// Object is the Kubernetes object, without the metadata that the API server generates.
 	Object json.RawMessage `json:"object,omitempty"`
+}
+
+// Card is a node's second network card in one network.
+type Card struct {
+	Name string `json:"name"`
+	// Network is the name of the network and of its router.
+	Network string `json:"network"`
+	IP      string `json:"ip,omitempty"`
+	// Wrong briefly says why the card does not reach the router. It is "" if the card does.
+	Wrong string `json:"wrong,omitempty"`
 }
 
 // Endpoint is an endpoint of a Service.

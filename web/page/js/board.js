@@ -1,4 +1,4 @@
-// The whiteboard: Services, nodes with their Pods, hosts outside, and the wires between them.
+// The whiteboard: Services, nodes with their Pods, routers and hosts outside, and the wires between them.
 import { el, svg, byId, fill } from "./dom.js";
 
 const board = byId("board");
@@ -11,7 +11,7 @@ const short = (name) => name.replace(/^default\//, "");
 
 // labelOf says to a screen reader what one sees.
 function labelOf(t) {
-  const what = { pod: "Pod", service: "Service", egress: "Egress", host: "host outside", node: "node" }[t.kind];
+  const what = { pod: "Pod", service: "Service", egress: "Egress", host: "host outside", node: "node", router: "router" }[t.kind];
   return `${what} ${t.name}${t.ips ? " " + t.ips[0] : ""}${t.wrong ? ": " + t.wrong : ""}`;
 }
 
@@ -20,6 +20,14 @@ function chip(t, pick) {
   return el("button", {
     class: `thing ${t.kind}${t.wrong ? " wrong" : ""}`, "data-id": t.id, "aria-label": labelOf(t), title: labelOf(t), onclick: () => pick(t),
   }, short(t.name), under && el("small", {}, under));
+}
+
+const cardID = (node, card) => `card/${node.name}/${card.network}`;
+
+// cardChip shows the second card of a node in one network.
+function cardChip(node, card) {
+  return el("span", { class: `nic${card.wrong ? " wrong" : ""}`, "data-id": cardID(node, card), title: `${card.name} in ${card.network}` },
+    `${card.name} · ${card.wrong || card.ip}`);
 }
 
 const elements = new Map(); // by id of the thing; of nodes also their box, "box node/n1"
@@ -37,7 +45,7 @@ function part(name, key, make) {
   return element;
 }
 
-const look = (t) => [t.id, t.ips, t.wrong, t.ports];
+const look = (t) => [t.id, t.ips, t.wrong, t.ports, t.cards];
 
 function row(name, label, list, pick) {
   return list.length > 0 && part(name, JSON.stringify(list.map(look)), () => el("section", { class: `row ${name}`, "aria-label": label },
@@ -68,15 +76,16 @@ export function drawBoard(things, pick, why) {
       el("button", { "data-id": n.id, "aria-label": labelOf(n), onclick: () => pick(n) }, n.name, el("span", {}, n.wrong || n.ips?.[0])),
       el("div", { class: "pods" }, here.map((t) => chip(t, pick))),
       el("div", { class: "egresses" }, leaving.map((t) => chip(t, pick))),
+      (n.cards ?? []).map((card) => cardChip(n, card)),
       el("i", { class: "switch", title: "Open vSwitch" })));
   });
   const frame = part("nodes", "", () => el("section", { class: "row nodes", "aria-label": "Nodes" }));
   if (boxes.length !== frame.children.length || boxes.some((b, i) => b !== frame.children[i])) frame.replaceChildren(...boxes);
   const rows = [back, row("services", "Services", of("service"), pick), frame,
-    row("waiting", "On no node", [...(pods.get("") ?? []), ...(egresses.get("") ?? [])], pick), row("outside", "Outside the cluster", of("host"), pick), front].filter(Boolean);
+    row("waiting", "On no node", [...(pods.get("") ?? []), ...(egresses.get("") ?? [])], pick), row("outside", "Outside the cluster", [...of("router"), ...of("host")], pick), front].filter(Boolean);
   if (rows.length !== board.children.length || rows.some((r, i) => r !== board.children[i])) board.replaceChildren(...rows);
   if (focused && document.activeElement.dataset?.id !== focused) elements.get(focused)?.focus({ preventScroll: true });
-  const height = `${board.clientWidth} ${board.clientHeight} ${frame.clientHeight} ${nodes.map((n) => n.name + n.wrong)} ${of("host").length} ${JSON.stringify(things.get("network") ?? "")}`;
+  const height = `${board.clientWidth} ${board.clientHeight} ${frame.clientHeight} ${nodes.map((n) => n.name + n.wrong + JSON.stringify(n.cards))} ${of("host").length + of("router").length} ${JSON.stringify(things.get("network") ?? "")}`;
   if (height !== drawn) wires(things);
   drawn = height;
 }
@@ -108,15 +117,15 @@ const trunk = 3;
 
 let buses = []; // their heights, from the top
 
-// busOf returns the height of the bus to which a node or host is plugged.
-const busOf = (id) => (id.startsWith("host/") ? buses.at(-1) : place(id, "plug").y + busBelow);
+// busOf returns the height of the bus to which a node, a router or a host is plugged.
+const busOf = (id) => (id.startsWith("node/") ? place(id, "plug").y + busBelow : buses.at(-1));
 
 function wires(things) {
   back.replaceChildren();
   const groups = things.get("network")?.cut ?? [];
   const largest = groups.reduce((a, b) => (b.length > a.length ? b : a), []);
   const cut = new Set(groups.filter((g) => g !== largest).flat());
-  const plugged = [...things.values()].filter((t) => (t.kind === "node" || t.kind === "host") && place(t.id));
+  const plugged = [...things.values()].filter((t) => ["node", "router", "host"].includes(t.kind) && place(t.id));
   buses = [...new Set(plugged.filter((t) => t.kind === "node").map((t) => Math.round(busOf(t.id))))].sort((a, b) => a - b);
   const lossy = new Set((things.get("network")?.losses ?? []).flatMap((l) => [l.a, l.b]));
   const line = (d, wrong) => back.append(svg("path", { class: `wire ${wrong || ""}`, d }));
@@ -130,6 +139,16 @@ function wires(things) {
     line(`M${buses.length > 1 ? trunk : Math.min(...xs)} ${y}H${Math.max(...xs)}`);
   }
   if (buses.length > 1) line(`M${trunk} ${buses[0]}V${buses.at(-1)}`);
+  // A second card has a wire of its own to the router of its network.
+  for (const node of plugged) {
+    for (const card of node.cards ?? []) {
+      const from = place(cardID(node, card));
+      const to = place(`router/${card.network}`, "top");
+      if (!from || !to) continue;
+      const isCut = card.wrong || node.wrong === "off";
+      line(`M${from.x} ${from.y}C${from.x} ${to.y} ${to.x} ${from.y} ${to.x + 12} ${to.y}`, `second ${isCut ? "cut" : ""}`);
+    }
+  }
 }
 
 // pathOf draws the line through the stops: within a node by its switch, between machines by the wires.

@@ -39,7 +39,7 @@ function deedsOf(t, things, act) {
   return [];
 }
 
-const kinds = { pod: "Pod", service: "Service", egress: "Egress", host: "Host outside", node: "Node" };
+const kinds = { pod: "Pod", service: "Service", egress: "Egress", host: "Host outside", node: "Node", router: "Router" };
 
 export function showThing(t, things, { act, pick, dump, sending, close }) {
   const link = (id, text) => (things.has(id) ? el("button", { class: "owner", onclick: () => pick(things.get(id)) }, text) : text);
@@ -50,6 +50,7 @@ export function showThing(t, things, { act, pick, dump, sending, close }) {
     sending && el("p", {}, "Now click where a packet should go: a Service, a Pod, a host outside."),
     act && el("div", { class: "deeds" }, deedsOf(t, things, act)),
     el("dl", {}, entry("State", t.wrong || "all is well"), entry(t.kind === "egress" ? "Address" : "Addresses", (t.ips ?? []).join(", ")), t.node && entry("Node", [link(`node/${t.node}`, t.node)]),
+      entry("Second card", (t.cards ?? []).map((c) => `${c.ip} in ${c.network}${c.wrong ? ` (${c.wrong})` : ""}`).join(", ")),
       entry("Ports", (t.ports ?? []).join(", ")), t.kind === "service" && entry("Endpoints", endpoints.length > 0 ? list(endpoints).flat() : "none"),
       entry("Labels", Object.entries(t.labels ?? {}).map(([k, v]) => `${k}=${v}`).join(", "))),
     objectOf(t, t.kind !== "node"),

@@ -78,11 +78,16 @@ export function movesOf(run, frames) {
   return moves;
 }
 
-// lossesOf returns the streams that lost packets, each with the frames of its first and its last loss.
-export function lossesOf(run, frames) {
+// gapsOf returns the outages of all streams, each with the frames at which it began and ended. The path of a lost
+// packet is recorded only for the first gap of a stream that failed.
+export function gapsOf(run, frames) {
   const frameAt = (time) => Math.max(0, frames.findLastIndex((f) => f.time <= time));
-  return run.steps.flatMap((step, i) => step.lost_ns
-    ? [{ step, between: step.lost_ns.map(frameAt), packet: run.packets.find((p) => p.step === i) }] : []);
+  return run.steps.flatMap((step, i) => (step.gaps ?? []).map((gap, n) => ({
+    ...gap,
+    step,
+    between: [gap.from_ns, gap.to_ns].map(frameAt),
+    packet: n === 0 && run.packets.find((p) => p.step === i),
+  })));
 }
 
 const faults = /^(agent|protocol|ovs|node-[a-z]+|api-restore|conntrack-fill|partition|heal|loss|clock|watch|fail|host|address|inject)\b/;

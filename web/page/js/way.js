@@ -13,7 +13,7 @@ const flow = /(?:^|\s)(?:tcp|udp|sctp|icmp6?) (\S+) -> (\S+)/;
 const hostOf = (address) => (/^\[?(.*?)\]?(?::\d+)?$/.exec(address.includes("]") || address.split(":").length === 2 ? address : `[${address}]`) ?? [])[1];
 
 function idOf(name, things) {
-  return [`pod/${name}`, `node/${name}`, `host/${name}`].find((id) => things.has(id)) ?? null;
+  return [`pod/${name}`, `node/${name}`, `host/${name}`, `router/${name}`].find((id) => things.has(id)) ?? null;
 }
 
 // stopsOf returns [{id, name, back, bad, words, lines}] for the way there and back.
