@@ -44,7 +44,7 @@ external ext
 apply web.yaml
 settle
 %s
-patch deployment web {"spec":{"template":{"metadata":{"annotations":{"version":"2"}}}}}
+restart deployment web
 advance 60s
 %s
 -- web.yaml --

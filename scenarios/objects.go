@@ -2,12 +2,13 @@ package scenarios
 
 import (
 	"encoding/json"
+	"fmt"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"towtank/internal/lib/private"
+	"towtank/internal/scenarios/subject"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 )
@@ -71,7 +72,7 @@ func (r *Runner) changeKeys(ref lang.NodeRef, changes []lang.KeyChange, isAnnota
 	}))
 }
 
-// runObjectStep runs the steps label, annotate, apply, delete, patch and namespace, which only change API objects.
+// runObjectStep runs the steps that only change API objects, such as label, apply and patch.
 func (r *Runner) runObjectStep(in *lang.Instance, st lang.Step, s *Step) error {
 	switch t := st.(type) {
 	case lang.Label:
@@ -79,32 +80,10 @@ func (r *Runner) runObjectStep(in *lang.Instance, st lang.Step, s *Step) error {
 	case lang.Annotate:
 		return r.changeKeys(t.Node, t.Changes, true)
 	case lang.Apply:
-		data, ok := in.Data(t.File)
-		if !ok {
-			return callErrorf("no file %q in the archive", t.File)
-		}
-		var results []kube.Result
-		err := r.withAPI(func(k *kube.Cluster) (err error) {
-			apply := k.Apply
-			if t.Expect != nil && t.Expect.Fail {
-				apply = private.Of(k).ApplyWithWebhooks
-			}
-			results, err = apply(data, t.File)
-			return err
-		})
-		noteIgnoredObjects(s, results)
-		r.checkApplied(t, data, results, err)
-		return checkAPIResult(s, t.Expect, err)
+		return r.applyFile(in, t, s)
 	case lang.Delete:
 		if t.File != "" {
-			data, ok := in.Data(t.File)
-			if !ok {
-				return callErrorf("no file %q in the archive", t.File)
-			}
-			return asRejected(r.withAPI(func(k *kube.Cluster) error {
-				_, err := k.DeleteFile(data, t.File)
-				return err
-			}))
+			return r.deleteFile(in, t.File)
 		}
 		k, err := kube.KindNamed(t.Object.Kind)
 		if err != nil {
@@ -125,10 +104,28 @@ func (r *Runner) runObjectStep(in *lang.Instance, st lang.Step, s *Step) error {
 			return err
 		}
 		return asRejected(r.patch(k, o.Namespace, o.Name, []byte(t.JSON)))
+	case lang.NodeCordon:
+		return r.setUnschedulable(t.Node, true)
+	case lang.NodeUncordon:
+		return r.setUnschedulable(t.Node, false)
+	case lang.Restart:
+		// The number of the step stands for kubectl's time, which two steps could share.
+		const format = `{"spec":{"template":{"metadata":{"annotations":{%q:"step %d"}}}}}`
+		patch := lang.Patch{Object: t.Object, JSON: fmt.Sprintf(format, subject.RestartedAt, r.steps)}
+		return r.runObjectStep(in, patch, s)
 	case lang.Namespace:
 		return r.ensureNamespace(t)
 	}
 	return nil
+}
+
+// setUnschedulable cordons or uncordons a node.
+func (r *Runner) setUnschedulable(ref lang.NodeRef, isUnschedulable bool) error {
+	n, err := r.node(ref)
+	if err != nil {
+		return asInvalidStep(err)
+	}
+	return asRejected(r.patch(kube.KindNode, "", n.Name, fmt.Appendf(nil, `{"spec":{"unschedulable":%t}}`, isUnschedulable)))
 }
 
 func (r *Runner) patch(kind kube.Kind, namespace, name string, patch []byte) error {

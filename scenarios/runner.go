@@ -383,7 +383,8 @@ func (r *Runner) do(in *lang.Instance, s *Step) error {
 	case lang.Keep:
 		r.keep = true
 		return nil
-	case lang.Label, lang.Annotate, lang.Apply, lang.Delete, lang.Patch, lang.Namespace:
+	case lang.Label, lang.Annotate, lang.Apply, lang.Delete, lang.Patch, lang.Namespace, lang.NodeCordon,
+		lang.NodeUncordon, lang.Restart:
 		return r.runObjectStep(in, st, s)
 	case lang.Pod, lang.PodDelete, lang.PodReady, lang.PodTerminate:
 		return r.runPodStep(st, s)

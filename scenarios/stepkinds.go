@@ -12,7 +12,7 @@ func changesAPIObjects(st lang.Step) bool {
 	switch st.(type) {
 	case lang.Nodes, lang.Label, lang.Apply, lang.Delete, lang.Patch, lang.Namespace, lang.Endpoints, lang.Pod,
 		lang.PodStart, lang.PodStop, lang.NodeJoin, lang.NodeDrain, lang.NodeRemove, lang.NodeChange, lang.APIRestore,
-		lang.NamespaceTerminate,
+		lang.NamespaceTerminate, lang.NodeCordon, lang.NodeUncordon, lang.Restart,
 		lang.PodDelete, lang.PodReady, lang.PodTerminate:
 		return true
 	}
@@ -39,7 +39,8 @@ func changesTraffic(step lang.Step, s *Step) bool {
 // actsThroughAgents reports whether a change can harm packets only by what the agents write afterwards.
 func actsThroughAgents(step lang.Step) bool {
 	switch st := step.(type) {
-	case lang.Label, lang.Annotate, lang.Apply, lang.Patch, lang.Namespace, lang.NodeDrain, lang.Watch, lang.Protocol:
+	case lang.Label, lang.Annotate, lang.Apply, lang.Patch, lang.Namespace, lang.NodeDrain, lang.Watch, lang.Protocol,
+		lang.NodeCordon, lang.NodeUncordon, lang.Restart:
 		return true
 	case lang.Heal: // a link that works again loses no packet by itself
 		return true

@@ -151,6 +151,9 @@ var uses = []use{
 	{line: "protocol n2 4", accepted: reasons{repeat: actsAgain}},
 
 	{line: "node-join n4"},
+	{line: "node-cordon n2", accepted: reasons{n2Off: onlyAPI}},
+	{before: "node-cordon n2", line: "node-uncordon n2", accepted: reasons{n2Off: onlyAPI}},
+	{before: "apply api.yaml\nsettle", line: "restart deployment default/api", accepted: reasons{repeat: actsAgain}},
 	{line: "node-drain n2", accepted: reasons{n2Off: onlyAPI}},
 	{line: "node-shutdown n2"},
 	{line: "node-remove n2", accepted: reasons{n2Off: onlyAPI}},

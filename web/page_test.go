@@ -326,7 +326,7 @@ func TestPageForgetsTheScenarioBefore(t *testing.T) {
 // The gallery of towtank view also lists the scenarios of other plugins' bugs, and runs them with the correct agent.
 func TestGalleryHasFixedBugs(t *testing.T) {
 	p := openScenario(t, "x.scenario", "nodes n1\n")
-	p.wait("document.querySelectorAll('#examples .card').length === 15")
+	p.wait("document.querySelectorAll('#examples .card').length === 16")
 	p.press("Examples")
 	p.press("Mended")
 	p.wait("towtankPage.packet?.to === 'default/billing'")

@@ -135,6 +135,8 @@ func (t *Site) whySkipFile(f *lang.File) (string, error) {
 			if st.Object.Kind == "node" {
 				why = "the Nodes are the cluster's own"
 			}
+		case lang.NodeCordon, lang.NodeUncordon:
+			why = "the Nodes are the cluster's own"
 		case lang.Annotate:
 			why = "the nodes' annotations are the cluster's own"
 		case lang.Pod:

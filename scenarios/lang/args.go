@@ -34,6 +34,7 @@ func newArgs(t tokens) *args {
 // shellEquivalents maps shell commands to the similar scenario commands, for "did you mean" hints.
 var shellEquivalents = map[string]string{
 	"sleep": "advance", "wait": "advance", "ping": "probe", "curl": "probe", "nc": "probe", "iperf": "stream",
+	"cordon": "node-cordon", "uncordon": "node-uncordon", "drain": "node-drain", "rollout": "restart",
 }
 
 // parse returns the parsed step. If the command is invalid, it returns nil, and the errors are in a.errs.
@@ -45,6 +46,12 @@ func (a *args) parse() Step {
 			return nil
 		}
 		a.failf("unknown command %q%s", word, hint(word, commandNames()))
+		return nil
+	}
+	touchesArrow := func(word string) bool { return word != arrow && strings.Contains(word, arrow) }
+	if i := slices.IndexFunc(a.words, touchesArrow); i >= 0 && a.command.hasArrow {
+		spaced := strings.TrimSpace(strings.Replace(a.words[i], arrow, " "+arrow+" ", 1))
+		a.failf("found %q, but %s needs a space on each side: %s", truncate(a.words[i]), arrow, truncate(spaced))
 		return nil
 	}
 	step := a.command.step.syntax(&syntax{in: a})
@@ -144,6 +151,9 @@ func (a *args) options(parts []part) {
 		case i < 0 && op == "" && spelling.Closest(word, []string{"expect"}) != "":
 			err = fmt.Errorf("unknown word %q; did you mean \"expect\"?", word)
 			a.pos = len(a.words) // the remaining words are expectations, not options
+		case i < 0 && slices.Contains(a.command.expectations, first) && !slices.Contains(a.words, "expect"):
+			err = fmt.Errorf("found %q without \"expect\"; did you mean %q?", word, "expect "+word)
+			a.pos = len(a.words)
 		case i < 0 && catchAll >= 0 && parts[catchAll].acceptsOp(op):
 			given[catchAll] = true
 			err = parts[catchAll].readUnknown(parts, key, op, value)

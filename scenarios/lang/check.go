@@ -314,7 +314,10 @@ func (v *nameVisitor) machine(n NodeRef) {
 		return
 	}
 	v.node(NodeRef{Name: name})
-	hasNode := func(s Network) bool { return slices.Contains(s.NodeNames(), name) }
+	hasNode := func(s Network) bool {
+		// Only the run shows which node a name from as= stands for.
+		return slices.Contains(s.NodeNames(), name) || (v.c.keptNodes[name] && s.Nodes != "")
+	}
 	if card == cards[1] && !slices.ContainsFunc(v.c.networkSteps, hasNode) {
 		v.failf("%s is in no network; connect it with: network NET cidr=CIDR nodes=%s", n, name)
 	}

@@ -16,7 +16,10 @@ type command struct {
 	meaning string
 	// restAfter is the number of words after which the rest of the line is taken literally; 0 if that never happens.
 	restAfter int
-	step      Step // zero value of the command's step type
+	// expectations has the keys that may follow the word expect. hasArrow is set if the command has FROM -> TO.
+	expectations []string
+	hasArrow     bool
+	step         Step // zero value of the command's step type
 }
 
 // groups lists all commands by topic, in the order of the documentation.
@@ -26,8 +29,8 @@ var groups = []struct {
 }{
 	{"Topology", []Step{BackendList{}, Option{}, Nodes{}, External{}, Network{}, Label{}, Annotate{}}},
 	{"Kubernetes and the container runtime", []Step{
-		Apply{}, Delete{}, Patch{}, Namespace{}, Pod{}, PodStart{}, PodStop{}, PodDelete{}, PodReady{}, PodTerminate{},
-		CNI{}, Endpoints{},
+		Apply{}, Delete{}, Patch{}, Restart{}, Namespace{}, Pod{}, PodStart{}, PodStop{}, PodDelete{}, PodReady{},
+		PodTerminate{}, CNI{}, Endpoints{},
 	}},
 	{"Time", []Step{Settle{}, Advance{}, StepEvents{}}},
 	{"Traffic", []Step{Probe{}, Open{}, Close{}, Send{}, Stream{}, StreamStop{}, Inject{}, Forge{}, DNS{}, Lookup{}}},
@@ -36,8 +39,8 @@ var groups = []struct {
 		HostAddress{}, Encryption{}, NodeSetting{}, Protocol{},
 	}},
 	{"The life of a cluster", []Step{
-		NodeJoin{}, NodeDrain{}, NodeShutdown{}, NodeRemove{}, NodeChange{}, NamespaceTerminate{}, APIBackup{},
-		APIRestore{}, ConntrackFill{},
+		NodeJoin{}, NodeCordon{}, NodeUncordon{}, NodeDrain{}, NodeShutdown{}, NodeRemove{}, NodeChange{},
+		NamespaceTerminate{}, APIBackup{}, APIRestore{}, ConntrackFill{},
 	}},
 	{"Looking and asserting", []Step{
 		ExpectOwner{}, ExpectStatus{}, ExpectEvent{}, Mark{}, ExpectWrites{}, ExpectClean{}, ExpectObjects{},

@@ -225,6 +225,7 @@ func expectResult[T fmt.Stringer](x *syntax, v **T, usage string, read func(stri
 		x.arg(part{name: usage + " after expect", omitNameInErrors: true,
 			read: func(_, w string) (err error) { *v, err = read(w); return err }})
 	case x.about != nil:
+		x.about.expectations = []string{"ok", "error"}
 		x.usage.raw("[expect " + usage + "]")
 	case x.out != nil && *v != nil:
 		x.out.raw("expect " + (**v).String())

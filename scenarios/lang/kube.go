@@ -17,7 +17,8 @@ type Apply struct {
 func (s Apply) String() string { return text(s) }
 
 func (s Apply) syntax(x *syntax) Step {
-	x.command("apply", "creates or updates the objects in FILE; expect error requires that one is rejected")
+	x.command("apply",
+		"creates or updates the objects in FILE, or in a directory; expect error requires that one is rejected")
 	x.arg(file(&s.File))
 	expectResult(x, &s.Expect, "ok|error[=TEXT]", parseAPIResult)
 	return s
@@ -61,6 +62,21 @@ func (s Patch) syntax(x *syntax) Step {
 		}
 		return nil
 	})
+	return s
+}
+
+// Restart is the step that replaces the Pods of a workload, like kubectl rollout restart.
+type Restart struct{ Object ObjectRef }
+
+// restartableKinds are the kinds whose controllers replace their Pods when the Pod template changes.
+var restartableKinds = []string{"daemonset", "deployment", "statefulset"}
+
+func (s Restart) String() string { return text(s) }
+
+func (s Restart) syntax(x *syntax) Step {
+	x.command("restart", "replaces the Pods of a Deployment, StatefulSet or DaemonSet, as kubectl rollout restart does")
+	parse := func(w string) (string, error) { return parseKind(w, restartableKinds) }
+	x.arg(field("KIND", "", &s.Object.Kind, parse, identity), objectName(&s.Object))
 	return s
 }
 

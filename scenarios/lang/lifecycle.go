@@ -38,6 +38,28 @@ func parsePodCIDRs(w string) ([]netip.Prefix, error) {
 	return list, err
 }
 
+// NodeCordon is the step that marks a node as unschedulable.
+type NodeCordon struct{ Node NodeRef }
+
+func (s NodeCordon) String() string { return text(s) }
+
+func (s NodeCordon) syntax(x *syntax) Step {
+	x.command("node-cordon", "marks a node as unschedulable, which also moves its addresses from pools")
+	x.arg(node("N", &s.Node))
+	return s
+}
+
+// NodeUncordon is the step that marks a node as schedulable again.
+type NodeUncordon struct{ Node NodeRef }
+
+func (s NodeUncordon) String() string { return text(s) }
+
+func (s NodeUncordon) syntax(x *syntax) Step {
+	x.command("node-uncordon", "marks a node as schedulable again, after node-cordon or node-drain")
+	x.arg(node("N", &s.Node))
+	return s
+}
+
 // NodeDrain is the step that cordons a node and evicts its Pods, except for those of DaemonSets.
 type NodeDrain struct{ Node NodeRef }
 

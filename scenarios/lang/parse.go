@@ -3,6 +3,7 @@ package lang
 import (
 	"bytes"
 	"fmt"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -71,12 +72,16 @@ func fileMarker(line []byte) (marker []byte, ok bool) {
 	return marker, hasName && bytes.HasPrefix(marker, []byte("-- ")) && bytes.HasSuffix(marker, []byte(" --"))
 }
 
-// FilesIn returns a read function for ParseBeside that reads from disk, and resolves relative names against dir.
+// FilesIn returns a read function for ParseBeside that reads from disk, and resolves relative names against dir. For
+// a directory, the function returns the manifests directly inside it.
 func FilesIn(dir string) func(name string) ([]byte, error) {
 	return func(name string) ([]byte, error) {
 		path := filepath.FromSlash(name)
 		if !filepath.IsAbs(path) {
 			path = filepath.Join(dir, path)
+		}
+		if info, err := os.Stat(path); err == nil && info.IsDir() {
+			return manifest.ReadDirectory(path, name)
 		}
 		return manifest.ReadFile(path)
 	}

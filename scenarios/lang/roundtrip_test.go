@@ -83,6 +83,7 @@ var canonicalSteps = []string{
 	"close c",
 	"send c count=3 size=1400 df expect ok backend=default/a source=node/n1",
 	"send c expect reset",
+	"node-cordon n1", "node-uncordon n1", "restart deployment default/web",
 	"stream s default/client -> ext every=100ms",
 	"stream s ext -> lb/default/web every=100ms balancer=aws-nlb,interval=5s",
 	"stream-stop s expect outage<=1500ms source=ext",

@@ -55,6 +55,7 @@ func (x *syntax) arg(parts ...part) {
 		case x.names != nil:
 			x.names.check(p)
 		default:
+			x.about.hasArrow = x.about.hasArrow || p.name == arrow
 			x.usage.raw(p.argumentUsage())
 		}
 	}
@@ -114,7 +115,11 @@ func expect[E any](x *syntax, e **E, parts func(*E) []part) {
 		}
 		x.in.options(of)
 	case x.about != nil:
-		x.usage.raw("[expect " + optionsUsage(parts(new(E))) + "]")
+		of := parts(new(E))
+		for i := range of {
+			x.about.expectations = append(x.about.expectations, of[i].name)
+		}
+		x.usage.raw("[expect " + optionsUsage(of) + "]")
 	case *e != nil:
 		if x.out != nil {
 			x.out.raw("expect")

@@ -208,6 +208,10 @@ func labelTarget(x *syntax, v *NodeRef) part {
 		if err == nil && addr.Kind == AddrNode {
 			return nil
 		}
+		if next := x.peek(); (w == "node" || w == "nodes") && checkHostName(next) == nil { // as for kubectl
+			x.in.pos++
+			return fmt.Errorf("found %q, allowed: one word; did you mean %q?", w+" "+next, "node/"+next)
+		}
 		meant := ""
 		if slices.Contains(x.in.nodes, w) {
 			meant = fmt.Sprintf("; did you mean %q?", "node/"+w)

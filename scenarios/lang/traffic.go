@@ -42,6 +42,9 @@ func (f *FlowOptions) parts(sender *Address, extraOptions ...part) []part {
 
 func packetSize(v *int) part { return number("size", v, 28, 65535) }
 
+// arrow is the word between the source and the target of a command.
+const arrow = "->"
+
 // sourceAndTarget describes the three arguments "FROM -> TO" of a traffic command. The sender is stored in *from, and
 // the destination in *to.
 func sourceAndTarget(from *Address, to *Target) []part {
@@ -58,7 +61,7 @@ func sourceAndTarget(from *Address, to *Target) []part {
 	}
 	target := field("TO", "", to, ParseTarget, Target.String)
 	target.usageText = "TO[:PORT[/PROTO]]"
-	return []part{sender, literal("->"), target.withCheck(func(v *nameVisitor) { v.address(to.Address) })}
+	return []part{sender, literal(arrow), target.withCheck(func(v *nameVisitor) { v.address(to.Address) })}
 }
 
 // Probe is the step that opens one or more new connections, checks their results, and closes them.

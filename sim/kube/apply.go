@@ -57,7 +57,7 @@ func (r Result) String() string {
 // returned error lists all failures. Each failure names its position, with filename as the name of the file.
 func (c *Cluster) Apply(data []byte, filename string) ([]Result, error) {
 	defer c.finishWrite()
-	list, err := decode(data, filename)
+	list, err := decode(data, filename, c.definitions())
 	var out []Result
 	var errs []error
 	if err != nil {
@@ -88,6 +88,9 @@ func locate(err error, m decodedObject, filename string) error {
 }
 
 func (c *Cluster) applyOne(m decodedObject) (Result, error) {
+	if m.custom != nil {
+		return c.applyCustom(m.custom), nil
+	}
 	o := m.object
 	t := c.tables[m.info.kind]
 	if m.info.Namespaced && o.GetNamespace() == "" {
@@ -202,11 +205,19 @@ func unmodelledNotes(o object) []string {
 // unreadable object is an error, but the other objects are still deleted.
 func (c *Cluster) DeleteFile(data []byte, filename string) ([]Result, error) {
 	defer c.finishWrite()
-	list, errs := decode(data, filename)
+	list, errs := decode(data, filename, c.definitions())
 	slices.Reverse(list)
 	var out []Result
 	emptied := map[string]bool{}
 	for _, m := range list {
+		if m.custom != nil {
+			if r, err := c.deleteCustom(m.custom); err != nil {
+				errs = errors.Join(errs, fmt.Errorf("%s:%d: %w", filename, lineOf(m.doc, ""), err))
+			} else {
+				out = append(out, r)
+			}
+			continue
+		}
 		o := m.object
 		if m.info.Namespaced && o.GetNamespace() == "" {
 			o.SetNamespace("default")

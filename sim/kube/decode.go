@@ -27,6 +27,8 @@ type decodedObject struct {
 	explicitEgressIP bool // the object is an Egress that specifies its own IP
 	doc              manifest.Object
 	warnings         []string
+	// custom is set in place of info and object if the manifest is a custom resource.
+	custom *customResource
 }
 
 // header holds the fields of a manifest that are decoded before its Go type is known.
@@ -60,8 +62,9 @@ func (h *header) decodeTarget() any {
 }
 
 // decode decodes all objects in the YAML text data. It returns the objects that could be decoded, and an error that
-// lists the problems of the other objects. The file name is used in messages.
-func decode(data []byte, file string) ([]decodedObject, error) {
+// lists the problems of the other objects. The file name is used in messages. The definitions, and those in data,
+// describe the custom resources that may follow.
+func decode(data []byte, file string, definitions []definition) ([]decodedObject, error) {
 	f := manifest.Read(data)
 	errs := documentErrors(f, file)
 	if len(f.Objects)+len(errs) == 0 {
@@ -69,7 +72,12 @@ func decode(data []byte, file string) ([]decodedObject, error) {
 	}
 	var out []decodedObject
 	for _, doc := range f.Objects {
-		list, err := decodeObject(doc, file)
+		list, err := decodeObject(doc, file, definitions)
+		for _, m := range list {
+			if m.custom == nil && m.info.kind == kindDefinition {
+				definitions = append(definitions, definitionOf(m.object.(*unstructured.Unstructured)))
+			}
+		}
 		out = append(out, list...)
 		errs = append(errs, err)
 	}
@@ -90,7 +98,7 @@ func documentErrors(f *manifest.File, file string) (errs []error) {
 	return errs
 }
 
-func decodeObject(doc manifest.Object, file string) ([]decodedObject, error) {
+func decodeObject(doc manifest.Object, file string, definitions []definition) ([]decodedObject, error) {
 	invalid := func(object string, p ...Problem) error {
 		return &InvalidError{File: file, Document: doc.Document(), Object: object, Problems: p}
 	}
@@ -101,6 +109,9 @@ func decodeObject(doc manifest.Object, file string) ([]decodedObject, error) {
 	}
 	info, problem := headerKind(h)
 	if info == nil {
+		if custom := findCustom(definitions, h, data, &problem); custom != nil {
+			return []decodedObject{{custom: custom, doc: doc}}, nil
+		}
 		problem.Line = lineOf(doc, problem.Field)
 		return nil, invalid(strings.Trim(h.Metadata.Namespace+"/"+h.Metadata.Name, "/"), problem)
 	}

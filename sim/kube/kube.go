@@ -47,6 +47,9 @@ type Config struct {
 
 // Cluster is a simulated Kubernetes API server together with its controllers.
 type Cluster struct {
+	// customResources has the JSON of each custom resource, by customResource.key.
+	customResources map[string]string
+
 	cfg    Config
 	tables map[Kind]*table
 

@@ -15,8 +15,8 @@ type clusterPart = private.Part[privateCluster]
 type privateCluster struct{ cluster *Cluster }
 
 // CheckReadable returns the errors that Apply finds before it validates any value, such as an unknown kind or field.
-func (privateCluster) CheckReadable(data []byte, filename string) error {
-	_, err := decode(data, filename)
+func (p privateCluster) CheckReadable(data []byte, filename string) error {
+	_, err := decode(data, filename, p.cluster.definitions())
 	return err
 }
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -41,6 +42,18 @@ func (d *document) tree() *yaml.Node {
 	return d.root
 }
 
+// MissingSeparators returns a warning for each place in data where two objects lack the line --- between them.
+func MissingSeparators(data []byte) (warnings []Problem) {
+	// Parsing is slow, so first look for a document with two such lines.
+	hasTwoKinds := func(document []byte) bool {
+		return bytes.Count(append([]byte("\n"), document...), []byte("\nkind:")) > 1
+	}
+	if !slices.ContainsFunc(bytes.Split(data, []byte("\n---")), hasTwoKinds) {
+		return nil
+	}
+	return slices.DeleteFunc(Read(data).Warnings, func(p Problem) bool { return !p.isMissingSeparator })
+}
+
 // warnDuplicateKeys adds a warning for each duplicate key in the YAML mappings at or below n.
 func (f *File) warnDuplicateKeys(d *document, n *yaml.Node) {
 	if n == nil {
@@ -53,6 +66,7 @@ func (f *File) warnDuplicateKeys(d *document, n *yaml.Node) {
 			case !seen[c.Value] || c.Value == "<<":
 			case n == d.root && c.Value == "kind":
 				f.warn(d, c.Line, duplicateKeyFormat+", and an object is lost: is a line --- missing?", c.Value)
+				f.Warnings[len(f.Warnings)-1].isMissingSeparator = true
 			default:
 				f.warn(d, c.Line, duplicateKeyFormat, c.Value)
 			}

@@ -41,6 +41,8 @@ type Problem struct {
 	Text           string
 	// Limit is set if the input only exceeds a limit, such as MaxDepth, rather than being malformed.
 	Limit bool
+	// isMissingSeparator is set for the warning that two objects are in one document.
+	isMissingSeparator bool
 }
 
 // File is the result of Read. A document with an error contributes no objects, but the other documents still do.
@@ -74,7 +76,8 @@ func (f *File) fail(d *document, line int, format string, a ...any) {
 }
 
 func (f *File) failLimit(d *document, line int, format string, limit int) {
-	f.Errors = append(f.Errors, Problem{d.number, d.line + line, fmt.Sprintf(format, limit), true})
+	text := fmt.Sprintf(format, limit)
+	f.Errors = append(f.Errors, Problem{Document: d.number, Line: d.line + line, Text: text, Limit: true})
 }
 
 func (f *File) warn(d *document, line int, format string, a ...any) {
@@ -220,11 +223,16 @@ func (f *File) addYAMLError(d *document, err error) {
 		text += "; neither JSON nor YAML has comments that start with // or /*"
 	case strings.Contains(text, "cannot start any token") && bytes.ContainsRune(d.text, '\t'):
 		text += "; a tab indents nothing in YAML, write spaces"
+	case strings.Contains(text, "did not find expected <document start>") && twoFlowObjects.Match(d.text):
+		text += "; is a line --- missing between two objects?"
 	}
 	f.fail(d, line, "not YAML: %s", text)
 }
 
 var template = regexp.MustCompile(`\{\{-?\s*(\.[A-Z]|if |include |range |with )`)
+
+// twoFlowObjects matches two objects in braces that each start a line.
+var twoFlowObjects = regexp.MustCompile(`(?ms)^\{.*^\{`)
 
 // These match Markdown code fences and // or /* comments, which are common in text copied from a web page or an
 // editor's settings.

@@ -50,7 +50,7 @@ var cases = []struct{ name, data, want string }{
 	{"a stream that breaks", "{\"kind\":\"A\"}\n{\n\"kind\" \"B\"}\n",
 		"A/@1 3: not JSON: invalid character '\"' after object key"},
 	{"flow style without ---", "{kind: A}\n\n{kind: B}\n",
-		"2: not YAML: line 2: did not find expected <document start>"},
+		"2: not YAML: line 2: did not find expected <document start>; is a line --- missing between two objects?"},
 	{"an indented beginning", "  kind: A\n\nkind: B\n", "2: not YAML: line 2: did not find expected <document start>"},
 	{"typed lists", "kind: PodList\napiVersion: v1\nitems:\n- name: a\n- {kind: X, name: b}\n---\nkind: List\nitems:\n",
 		"v1Pod/a@4 v1X/b@5"},

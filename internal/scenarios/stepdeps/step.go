@@ -161,6 +161,12 @@ func changesOf(st lang.Step, manifests map[string][]byte) []Change {
 	case lang.Patch:
 		c.Object = objectOf(st.Object)
 		_ = json.Unmarshal([]byte(st.JSON), &c.content) // a JSON patch is a list, and has no content then
+	case lang.Restart:
+		c.Object = objectOf(st.Object)
+	case lang.NodeCordon:
+		c.Object = Object{Kind: kube.KindNode, Name: st.Node.Name}
+	case lang.NodeUncordon:
+		c.Object = Object{Kind: kube.KindNode, Name: st.Node.Name}
 	default:
 		c.Object = subjectOf(st)
 	}

@@ -1,0 +1,86 @@
+package scenarios
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"towtank/internal/agent/defaults"
+	"towtank/internal/lib/manifest"
+	"towtank/internal/lib/private"
+	"towtank/internal/scenarios/subject"
+	"towtank/scenarios/lang"
+	"towtank/sim/kube"
+)
+
+// applyFile runs an apply step.
+func (r *Runner) applyFile(in *lang.Instance, t lang.Apply, s *Step) error {
+	data, ok := in.Data(t.File)
+	if !ok {
+		return callErrorf("no file %q in the archive", t.File)
+	}
+	parts := manifest.Parts(t.File, data)
+	results, err := r.writeParts(parts, func(k *kube.Cluster, p manifest.Part) ([]kube.Result, error) {
+		if t.Expect != nil && t.Expect.Fail {
+			return private.Of(k).ApplyWithWebhooks(p.Data, p.Name)
+		}
+		return k.Apply(p.Data, p.Name)
+	})
+	noteIgnoredObjects(s, results)
+	if lost := lostObjects(parts); lost != nil {
+		if err != nil || defaults.AtLeast(r.fileOpts.Defaults, subject.StrictDefaults) {
+			err = errors.Join(lost, err)
+		} else {
+			s.Outcome = Info
+			s.Detail = lost.Error()
+		}
+	}
+	r.checkApplied(t, data, results, err)
+	return checkAPIResult(s, t.Expect, err)
+}
+
+// lostObjects returns an error for each place where two manifests lack the line --- between them. Like kubectl, the
+// API server merges them into one object.
+func lostObjects(parts []manifest.Part) error {
+	var errs []error
+	for _, p := range parts {
+		for _, problem := range manifest.MissingSeparators(p.Data) {
+			errs = append(errs, fmt.Errorf("%s:%d: %s", p.Name, problem.Line, problem.Text))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// deleteFile runs a delete step that names a file or a directory.
+func (r *Runner) deleteFile(in *lang.Instance, name string) error {
+	data, ok := in.Data(name)
+	if !ok {
+		return callErrorf("no file %q in the archive", name)
+	}
+	parts := manifest.Parts(name, data)
+	slices.Reverse(parts)
+	_, err := r.writeParts(parts, func(k *kube.Cluster, p manifest.Part) ([]kube.Result, error) {
+		return k.DeleteFile(p.Data, p.Name)
+	})
+	return asRejected(err)
+}
+
+// writeParts calls write for each file, and joins the results and the errors.
+func (r *Runner) writeParts(parts []manifest.Part,
+	write func(*kube.Cluster, manifest.Part) ([]kube.Result, error)) (all []kube.Result, err error) {
+	err = r.withAPI(func(k *kube.Cluster) error {
+		var errs []error
+		for _, p := range parts {
+			results, err := write(k, p)
+			all = append(all, results...)
+			errs = append(errs, err)
+		}
+		return errors.Join(errs...)
+	})
+	// A custom resource changes without a new version of the API.
+	isChanged := func(res kube.Result) bool { return res.NoEffect && res.Action != "unchanged" }
+	if r.subjects != nil && slices.ContainsFunc(all, isChanged) {
+		r.subjects.changedAPI = true
+	}
+	return all, err
+}
