@@ -37,15 +37,15 @@ const (
 	GradeUnsure
 	// GradeRefused means that the node has recently failed to configure the address.
 	GradeRefused
-	// GradeBarred means that the node may not hold the address, or has no room for it.
+	// GradeBarred means that the node may not hold the address, has no room for it, or has lost its switch.
 	GradeBarred
 	// GradeVacant marks the claim of a node that has dropped the address, which is still in use.
 	GradeVacant
 )
 
-// GradeImpaired means that the node lacks the switch, the link, the card or the router of the address, or is shutting
-// down. It shares the number of GradeRefused, because agents of version 0.6 know no other between GradeUnsure and
-// GradeBarred. The number only orders nodes; an agent tells these states apart by their cause.
+// GradeImpaired means that the node lacks the link, the card or the router of the address, or is shutting down. It
+// shares the number of GradeRefused, because agents of version 0.6 know no other between GradeUnsure and GradeBarred.
+// The number only orders nodes; an agent tells these states apart by their cause.
 const GradeImpaired = GradeRefused
 
 // Compare orders two claims for the same address, and returns -1, 0 or +1. The greater claim wins. It compares Term,

@@ -160,9 +160,9 @@ func (o *owners) reviewClaim(ip netip.Addr) {
 		}
 		return
 	}
-	isMovable := claim.Grade != boundary.GradePresent && claim.Grade < boundary.GradeImpaired
+	isMovable := claim.Grade != boundary.GradePresent && claim.Grade < boundary.GradeBarred
 	if isMovable && o.health.stageOf(switchDependency) == ownership.Failed {
-		claim.Grade = boundary.GradeImpaired
+		claim.Grade = boundary.GradeBarred
 		claim.Revision++
 		o.unsent = append(o.unsent, claim)
 		o.flush() // The loop does not advance before it has read the switch.

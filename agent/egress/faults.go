@@ -12,8 +12,8 @@ import (
 
 // This file tells a decision which dependencies this node lacks, and which the other nodes announce that they lack.
 
-// worstOnPath examines the switch, and the links, cards and routers that the addresses ips need on this node. It
-// returns the one in the worst stage. Among equal stages, it returns the one that explains the others.
+// worstOnPath examines the links, cards and routers that the addresses ips need on this node, and returns the one in
+// the worst stage. Among equal stages, it returns the one that explains the others.
 func (v *view) worstOnPath(ips []netip.Addr) (worst dependency, worstStage ownership.Stage) {
 	if v.health.stages.Len() == 0 {
 		return worst, ownership.Working
@@ -24,7 +24,6 @@ func (v *view) worstOnPath(ips []netip.Addr) (worst dependency, worstStage owner
 			worstStage = s
 		}
 	}
-	consider(dependency{kind: switchDependency})
 	for _, ip := range ips {
 		if use, isUsed := v.pathUses.Lookup(ip); isUsed {
 			for _, kind := range pathKinds {
@@ -44,6 +43,7 @@ func (d *decider) addFaults(s *ownership.Situation) {
 		return // The agent cannot remove the address, so a successor would only be a second holder.
 	}
 	s.API = max(s.API, d.health.stageOf(apiDependency))
+	s.Switch = d.health.stageOf(switchDependency)
 	_, s.Path = d.worstOnPath(d.group.ips)
 	if d.lacksCard(d.group, d.Cfg.NodeName) {
 		s.Path = ownership.Missing
@@ -118,6 +118,9 @@ func (d *decider) announcedBid(s ownership.Situation) boundary.Grade {
 // its router". It returns "" if the node lacks none.
 func (v *view) faultOf(node string, ips []netip.Addr) string {
 	if node == v.Cfg.NodeName {
+		if v.health.stageOf(switchDependency) == ownership.Failed {
+			return dependencyKinds[switchDependency].loss
+		}
 		if dep, stage := v.worstOnPath(ips); stage == ownership.Failed {
 			return dep.loss()
 		}
@@ -131,7 +134,7 @@ func (v *view) faultOf(node string, ips []netip.Addr) string {
 	}
 	isOffered := func(ip netip.Addr) bool {
 		claim := v.Claims.Get(ip)
-		return claim.Holder == node && claim.Grade == boundary.GradeImpaired
+		return claim.Holder == node && claim.Grade == boundary.GradeBarred
 	}
 	if v.member(node).Readiness == dependencyKinds[switchDependency].readiness && slices.ContainsFunc(ips, isOffered) {
 		return dependencyKinds[switchDependency].loss
@@ -142,7 +145,7 @@ func (v *view) faultOf(node string, ips []netip.Addr) string {
 // faultObstacle reports that this node has lost the link, the card or the router of one of the addresses ips.
 func (v *view) faultObstacle(ips []netip.Addr) obstacle {
 	dep, stage := v.worstOnPath(ips)
-	if stage != ownership.Failed || dep.kind == switchDependency || slices.ContainsFunc(ips, v.isUnmanaged) {
+	if stage != ownership.Failed || slices.ContainsFunc(ips, v.isUnmanaged) {
 		return obstacle{}
 	}
 	reason := v1beta1.ReasonNoLink

@@ -122,7 +122,8 @@ func (d *decider) isMyTurn(s ownership.Situation, holder ownership.Named) bool {
 		return true
 	}
 	step := plannedStep
-	if holder.Node == "" || holder.Grade == boundary.GradeRefused {
+	hasNoSwitch := holder.Grade == boundary.GradeBarred && holder.Contact == ownership.Lagging
+	if holder.Node == "" || holder.Grade == boundary.GradeImpaired || hasNoSwitch {
 		step = failoverStep
 	}
 	if !a.stepTimer.isRunning() {

@@ -14,7 +14,8 @@ type health struct {
 // addFaults follows decider.addFaults.
 func (h health) addFaults(s *Situation) {
 	s.API = max(s.API, h.api)
-	s.Path = max(h.router, h.ovs)
+	s.Path = h.router
+	s.Switch = h.ovs
 }
 
 // lostGrade returns the best grade that the node deserves in the end, if its agent has noticed a lost router or API

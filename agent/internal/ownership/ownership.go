@@ -48,9 +48,11 @@ type Named struct {
 type Situation struct {
 	// Holds is set if this node has taken the address and has not dropped it since.
 	Holds bool
-	// Grade is this node's own grade, without regard to Path and API.
+	// Grade is this node's own grade, without regard to the three stages below.
 	Grade boundary.Grade
-	// Path is the worst stage of the switch, the link, the card and the router that the address needs on this node.
+	// Switch is the stage of this node's Open vSwitch. Without it, the node is worse than any node that forwards.
+	Switch Stage
+	// Path is the worst stage of the link, the card and the router that the address needs on this node.
 	Path Stage
 	// API is the stage of this node's watches. While they are lost, its API objects may be out of date.
 	API Stage
@@ -134,6 +136,8 @@ func Decide(s Situation) Decision {
 // HolderGrade returns the grade that this node publishes in its claim for the address.
 func (s Situation) HolderGrade() boundary.Grade {
 	switch {
+	case s.Switch >= Failed:
+		return boundary.GradeBarred
 	case s.Path >= Failed:
 		return max(s.Grade, boundary.GradeImpaired)
 	case s.API >= Failed:
@@ -149,6 +153,8 @@ func (s Situation) isStale() bool { return s.API.IsLost() }
 // drops as soon as a fault begins. So when a fault that all nodes share lowers the holder's grade, no bid is better.
 func (s Situation) Bid() boundary.Grade {
 	switch {
+	case s.Switch.IsLost():
+		return boundary.GradeBarred
 	case s.Path != Working:
 		return max(s.HolderGrade(), boundary.GradeImpaired)
 	case s.isStale(), s.Restarting:
@@ -260,10 +266,8 @@ func (s Situation) beats(holder Named) bool {
 		return s.Grade < s.Claimant.Grade
 	}
 	bid := s.Bid()
-	// A probation gives a holder with the same fault time to recover. A holder without a card or a switch has another.
-	hasOtherFault := holder.Grade == boundary.GradeImpaired && (holder.Path == Missing || holder.Contact == Lagging)
-	if s.Path == OnProbation && hasOtherFault && !s.Restarting && !s.isStale() {
-		return s.Grade < boundary.GradeRefused
+	if s.Path == OnProbation && holder.Path == Missing && holder.Grade == boundary.GradeImpaired {
+		return s.Grade < boundary.GradeRefused && bid == boundary.GradeImpaired // That holder will never recover.
 	}
 	// A drain does not wait for the probation, because it often follows an upgrade of the API server.
 	if s.API == OnProbation && holder.Grade != boundary.GradeCordoned {

@@ -99,9 +99,13 @@ func TestDecide(t *testing.T) {
 		},
 		{"a node on probation waits", Situation{Claimant: noRouter, Claimed: impaired, Path: OnProbation}, None},
 		{"unless the holder has no card", Situation{Claimant: noCard, Claimed: impaired, Path: OnProbation}, Take},
-		{"or no switch", Situation{Claimant: lagging, Claimed: impaired, Path: OnProbation}, Take},
 		{"a node without its router still waits", Situation{Claimant: noCard, Claimed: impaired, Path: Failed}, None},
 		{"so does one without the card", Situation{Claimant: cordonedNoRouter, Claimed: impaired, Path: Missing}, None},
+
+		{"a holder offers what it cannot forward", Situation{Holds: true, Claimant: self, Switch: Failed}, Claim},
+		{"but keeps it meanwhile", Situation{Holds: true, Claimant: self, Claimed: barred, Switch: Failed}, None},
+		{"any node that forwards takes it", Situation{Claimant: lagging, Claimed: barred, Path: Failed}, Take},
+		{"a node without its switch does not", Situation{Claimant: lagging, Claimed: barred, Switch: Failing}, None},
 
 		{"a holder yields to the status at last", Situation{Holds: true, Status: lagging}, Drop},
 		{"but waits for claims first", Situation{Holds: true, Status: lagging, AwaitsClaims: true}, Await},
