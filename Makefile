@@ -37,7 +37,7 @@ FRESH := $(shell echo $$(($$(date +%s) / 3600)))
 .PHONY: run build install site test check fmt lint lint-scripts tidy test-datapath test-long seeds fuzz soak museum
 .PHONY: cyclonus cyclonus-core race readme test-page test-serve conformance-serve test-chart crds compat compat-source
 .PHONY: compat-programs test-ovs test-nodes e2e e2e-core e2e-kernel test-kernel fidelity fuzz-real behaviours
-.PHONY: try-museum test-encryption kube-proxy kube-proxy-old soak-kube-proxy test-resolvers
+.PHONY: try-museum test-encryption kube-proxy kube-proxy-old kube-proxy-real soak-kube-proxy test-resolvers
 .PHONY: e2e-jitter test-handover test-ipvs test-load test-changed race-core release-check test-fresh test-all
 .PHONY: kernel-tools bench bench-real bench-kernel bench-paths dist push test-dist manifests helm
 .PHONY: kind kind-down test-kind
@@ -144,9 +144,10 @@ test-variants: ## Run the specs of the suites with the oldest defaults, and the 
 
 # SEEDS=20 includes what make seeds runs.
 SEEDS ?= 2
-test-long: ## Run scenarios under all their options, kill agents at every write, and search deeply
+test-long: ## Run scenarios under all their options, kill agents at every write, try every fault, and search deeply
 	$(QUICK_GO) test -timeout 2h ./scenarios/fuzz -long
-	$(GO) test -timeout 2h ./agent/internal/ownership -run 'TestSearch$$' -deep
+	$(GO) test -timeout 2h ./agent/internal/ownership -run TestSearch -deep
+	$(MAKE) suites LABELS=every-fault
 	$(QUICK_GO) test -count=1 -timeout 6h ./scenarios -run 'TestFiles|TestKillSweep' -all-options -seeds $(SEEDS)
 
 seeds: ## Run every scenario twice with each of 20 seeds, and compare the event logs
@@ -186,6 +187,10 @@ kube-proxy: ## Run scenarios and fixed seeds with Kubernetes' own kube-proxy cod
 kube-proxy-old: ## Check that a seed finds a bug of kube-proxy 1.36.1 that is fixed in the current version
 	$(GO) test -C e2e/kubeproxy -count=1 -modfile go.136.mod -tags before137 -run TestSeedsFindKnownBugs .
 
+kube-proxy-real: ## Check that the real kube-proxy has the bugs that the simulator finds (root, etcd, Kubernetes programs)
+	$(if $(filter file,$(origin KUBE_PROXY)),$(BUILD_KUBE_PROXY))
+	TOWTANK_KUBE_PROXY="$(KUBE_PROXY)" $(GO) test -C e2e/kubeproxy -count=1 -timeout 1h -run TestRealKubeProxy .
+
 BESIDE ?= $(FRESH)0000..$(FRESH)0499
 soak-kube-proxy: ## Run 500 fresh seeds beside kube-proxy (BESIDE=A..B selects the seeds)
 	$(GO) run -C e2e/kubeproxy . -seeds $(BESIDE) -out "$(CURDIR)/soak"
@@ -221,6 +226,11 @@ test-serve: ## Test towtank serve and examples/ (needs etcd, Kubernetes programs
 	TEST_ASSET_ETCD=$$(command -v etcd) TEST_ASSET_KUBE_APISERVER=$$(command -v kube-apiserver) \
 		$(GO) test -C examples -count=1 -timeout 1h ./...
 
+.PHONY: test-serve-page
+test-serve-page: ## Test the web page against towtank serve (needs the same, and Chromium)
+	$(GO) build $(TAGS) -o bin/ ./cmd/towtank
+	TOWTANK_CHROMIUM=1 TOWTANK_SERVE="$(CURDIR)/bin" $(GO) test -count=1 -run TestPage ./e2e/serve
+
 # The first run takes long, because it compiles Kubernetes' tests.
 conformance-serve: ## Run upstream's policy tests against towtank serve (needs the same)
 	$(GO) build $(TAGS) -o bin/ ./cmd/towtank
@@ -230,7 +240,7 @@ conformance-serve: ## Run upstream's policy tests against towtank serve (needs t
 	bin/towtank serve --nodes 3 -- bash e2e/serve/conformance.sh
 
 test-chart: ## Test the Helm chart, and try with charts (needs Helm and promtool)
-	TOWTANK_CHART=1 $(GO) test -count=1 ./deploy -run Chart
+	TOWTANK_CHART=1 $(GO) test -count=1 ./deploy -run 'Chart|UninstallManifest'
 	TOWTANK_CHART=1 $(GO) test $(TAGS) -count=1 ./cmd/towtank/cli -run Helm
 
 # This is a separate module because the API server has many dependencies.

@@ -58,6 +58,8 @@ var checks = []check{
 	{name: "fuzz-real"},
 	{name: "compat"},
 	{name: "test-resolvers", needs: []string{"dig", "coredns"}},
+	{name: "kube-proxy-real", needs: []string{"etcd", "kube-apiserver", "kubectl"}},
+	{name: "test-serve-page", needs: []string{"etcd", "kube-apiserver", "kubectl", "helm", "chromium"}},
 	{name: "conformance-serve", needs: []string{"etcd", "kube-apiserver", "kubectl"}},
 	{name: "test-dist", makeArgs: []string{"test-dist", "DIST_TESTS=."}},
 	{name: "bench-real", lane: alone},
