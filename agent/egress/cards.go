@@ -79,6 +79,8 @@ func (e *Egress) forgetCardLater(s datapath.LinkSubnet) boundary.Timer {
 	}
 	return e.env.Clock.AfterFunc(memory, class, func() {
 		delete(e.cardTimers, s)
+		e.env.Log.Info("Card has not regained its address; its pool addresses no longer use it", "card", s.Link,
+			"subnet", s.Prefix)
 		isForgotten := func(other datapath.LinkSubnet) bool { return other == s }
 		n := e.view.networks.Get()
 		n.Subnets = slices.DeleteFunc(slices.Clone(n.Subnets), isForgotten)

@@ -137,6 +137,13 @@ func (w *linkTracker) hasGlobalAddress(index int) bool {
 	return l != nil && slices.ContainsFunc(slices.Collect(maps.Keys(l.addresses)), isGlobal)
 }
 
+// wasLastIPv4 reports whether removed is an IPv4 address, and the link with the given index has no other.
+func (w *linkTracker) wasLastIPv4(index int, removed netip.Addr) bool {
+	l := w.links[index]
+	isIPv4 := func(p netip.Prefix) bool { return p.Addr().Is4() }
+	return removed.Is4() && l != nil && !slices.ContainsFunc(slices.Collect(maps.Keys(l.addresses)), isIPv4)
+}
+
 // givesSubnet reports whether an address may attach its link to a subnet of a datapath.NetworksEvent.
 func givesSubnet(address netip.Prefix) bool {
 	return address.Addr().IsGlobalUnicast() && !address.IsSingleIP()

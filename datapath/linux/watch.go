@@ -131,10 +131,12 @@ func (h *Host) postUpdates(
 			}
 			address := prefixOf(&u.LinkAddress)
 			w.onAddress(u.LinkIndex, address, u.NewAddr)
-			if givesSubnet(address) {
+			// The kernel does not report the IPv4 routes that go with a subnet, or with a link's last address.
+			mayLoseRoutes := !u.NewAddr && (givesSubnet(address) || w.wasLastIPv4(u.LinkIndex, address.Addr()))
+			if givesSubnet(address) || mayLoseRoutes {
 				h.networksChanged()
 			}
-			if givesSubnet(address) && !u.NewAddr { // The kernel does not report the IPv4 routes that go with it.
+			if mayLoseRoutes {
 				h.routesChanged(ctscan.Everything())
 			}
 			if u.NewAddr && u.Flags&unix.IFA_F_TENTATIVE != 0 && address.Addr().IsGlobalUnicast() {

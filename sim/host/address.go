@@ -193,6 +193,9 @@ func (n *Netns) removeAddress(a *address, promote bool) {
 	if family == ipv4 && len(l.addrs[ipv4]) == 0 {
 		// Linux disables IPv4 on a link that has no address, which deletes the link's routes.
 		st.deleteRoutesOf(l, func(*route) bool { return true })
+		if a.Proto == host.ProtoTowtank {
+			defer n.emitNetworks() // The routes of other software have gone too.
+		}
 	}
 	if !stays {
 		n.emitEvent(datapath.AddressEvent{Addr: ip, Link: l.name})
