@@ -18,7 +18,7 @@ var allOptions = flag.Bool("all-options", false,
 var tunnelOnly = []string{
 	"EG-19-balancer-address-of-a-cordoned-node",
 	"S-020-nodeport-source", "S-073-direct-server-return", "S-074-direct-server-return-and-local",
-	"S-090-service-with-external-endpoint-and-egress",
+	"S-090-service-with-external-endpoint-and-egress", "balancer-shares-an-egress-ip-and-an-external-ip",
 	"dsr-behind-a-strict-firewall", "dsr-by-annotation", "dsr-with-a-pool-address", "dsr-with-a-pool-address-v6",
 	"dsr-holder-dies-with-an-endpoint", "dsr-move-with-an-unready-endpoint",
 }
