@@ -154,6 +154,7 @@ spec:
       - name: agent
         image: towtank:0.8.0
         imagePullPolicy: IfNotPresent
+        terminationMessagePolicy: FallbackToLogsOnError # towtank check reports the message
         command: [towtank-agent]
         args:
         - --settings=/etc/towtank/settings.yaml

@@ -118,6 +118,20 @@ func podTemplate(t *testing.T, file string, args ...string) corev1.PodTemplateSp
 	return template
 }
 
+// noSchedule returns the toleration of the NoSchedule taint with the given key.
+func noSchedule(key string) corev1.Toleration {
+	return corev1.Toleration{Key: key, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoSchedule}
+}
+
+// towtank check and kubectl describe show why a container has failed only if the kubelet copies the end of its log.
+func TestChartKeepsTheLastErrorOfOurPrograms(t *testing.T) {
+	for _, file := range []string{"agent.yaml", "controller.yaml"} {
+		pod := podTemplate(t, file).Spec
+		NewWithT(t).Expect(append(pod.InitContainers, pod.Containers...)).
+			To(HaveEach(HaveField("TerminationMessagePolicy", corev1.TerminationMessageFallbackToLogsOnError)), file)
+	}
+}
+
 func TestChartPlacesAndLabelsEachWorkload(t *testing.T) {
 	for _, name := range []string{"agent", "controller", "ovs"} {
 		g := NewWithT(t)
@@ -126,7 +140,12 @@ func TestChartPlacesAndLabelsEachWorkload(t *testing.T) {
 			"podLabels": {"team": "a, b"}, "podAnnotations": {"owner": "7"}}`)
 		g.Expect(pod.Spec.NodeSelector).To(Equal(map[string]string{"kubernetes.io/os": "linux", "net": "true"}), name)
 		g.Expect(pod.Spec.Affinity).To(HaveField("PodAntiAffinity", Not(BeNil())), name)
-		g.Expect(pod.Spec.Tolerations).To(ConsistOf(HaveField("Key", "infra")), name)
+		want := []any{HaveField("Key", "infra"), noSchedule("node-role.kubernetes.io/control-plane")}
+		if name != "controller" { // These run before the node has a network.
+			want = append(want, noSchedule(corev1.TaintNodeNotReady),
+				noSchedule("node.cloudprovider.kubernetes.io/uninitialized"))
+		}
+		g.Expect(pod.Spec.Tolerations).To(ConsistOf(want...), name)
 		g.Expect(pod.Labels).To(And(HaveKeyWithValue("team", "a, b"), HaveLen(3)), name)
 		g.Expect(pod.Annotations).To(HaveKeyWithValue("owner", "7"), name)
 

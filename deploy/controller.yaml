@@ -110,6 +110,7 @@ spec:
       - name: controller
         image: towtank:0.8.0
         imagePullPolicy: IfNotPresent
+        terminationMessagePolicy: FallbackToLogsOnError
         command: [towtank-controller]
         args:
         - --membership=local

@@ -750,6 +750,7 @@ spec:
       - name: agent
         image: towtank:0.8.0
         imagePullPolicy: IfNotPresent
+        terminationMessagePolicy: FallbackToLogsOnError # towtank check reports the message
         command: [towtank-agent]
         args:
         - --settings=/etc/towtank/settings.yaml
@@ -1099,6 +1100,7 @@ spec:
       - name: controller
         image: towtank:0.8.0
         imagePullPolicy: IfNotPresent
+        terminationMessagePolicy: FallbackToLogsOnError
         command: [towtank-controller]
         args:
         - --membership=local

@@ -18,11 +18,7 @@ import (
 // would taint Nodes that have no kubelet.
 func TestControllersAreSpread(t *testing.T) {
 	s := startAPIServer(t)
-	scheduler := exec.CommandContext(t.Context(), "kube-scheduler", "--kubeconfig="+s.kubeconfig,
-		"--leader-elect=false", "--secure-port=0")
-	scheduler.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	s.Expect(scheduler.Start()).To(Succeed())
-	t.Cleanup(func() { _ = scheduler.Wait() }) // it was killed
+	startComponent(t, "kube-scheduler", s.kubeconfig)
 
 	// install applies the controller's manifest for the given defaults, and returns its Pod template.
 	install := func(defaults string) string {
@@ -64,4 +60,30 @@ func TestControllersAreSpread(t *testing.T) {
 	s.run("kubectl cordon n2")
 	addPod("e", "earlier").Should(Equal("n1"))
 	addPod("f", "earlier").Should(Equal("n1"))
+}
+
+// The real DaemonSet controller and kube-scheduler place the agent and Open vSwitch on a control-plane node that has no
+// network yet, although the user's tolerations name none of its taints.
+func TestOwnTolerationsOnAFreshNode(t *testing.T) {
+	s := startAPIServer(t)
+	startComponent(t, "kube-scheduler", s.kubeconfig)
+	startComponent(t, "kube-controller-manager", s.kubeconfig, "--controllers=daemonset,serviceaccount")
+	s.apply(t, `{apiVersion: v1, kind: Node,
+  metadata: {name: n1, labels: {kubernetes.io/hostname: n1, kubernetes.io/os: linux}},
+  spec: {taints: [{key: node.kubernetes.io/not-ready, effect: NoSchedule}, {key: infra, effect: NoSchedule},
+    {key: node-role.kubernetes.io/control-plane, effect: NoSchedule}]},
+  status: {capacity: {cpu: "2", memory: 2Gi, pods: "10"}}}`)
+	s.apply(t, s.run("helm template towtank ../../deploy/chart -n kube-system "+
+		"-s templates/agent.yaml -s templates/ovs.yaml "+
+		"--set agent.tolerations[0].key=infra,ovs.tolerations[0].key=infra"))
+	s.eventually("kubectl -n kube-system get pods -o jsonpath={..spec.nodeName}").Should(Equal("n1 n1"))
+}
+
+// startComponent runs a program of the Kubernetes control plane until the test ends.
+func startComponent(t *testing.T, name, kubeconfig string, flags ...string) {
+	flags = append(flags, "--kubeconfig="+kubeconfig, "--leader-elect=false", "--secure-port=0")
+	program := exec.CommandContext(t.Context(), name, flags...)
+	program.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	NewWithT(t).Expect(program.Start()).To(Succeed())
+	t.Cleanup(func() { _ = program.Wait() }) // it was killed
 }

@@ -95,11 +95,17 @@ look at, as in Argo CD, only ovs.tag shows that an earlier image is kept.
       {{- end }}
 {{- end -}}
 
-{{- /* The tolerations of a DaemonSet, from its values. */ -}}
+{{- /*
+The tolerations of a DaemonSet, from its values. A new node keeps some taints until it has a network plugin, and the
+DaemonSet controller adds no tolerations for them, so they are added to a user's list.
+*/ -}}
 {{- define "towtank.nodeTolerations" }}
       tolerations:
       {{- with .tolerations }}
       {{- toYaml . | nindent 6 }}
+      - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoSchedule}
+      - {key: node.cloudprovider.kubernetes.io/uninitialized, operator: Exists, effect: NoSchedule}
+      - {key: node-role.kubernetes.io/control-plane, operator: Exists, effect: NoSchedule}
       {{- else }}
       - {operator: Exists}
       {{- end }}

@@ -163,6 +163,7 @@ spec:
       - name: agent
         image: {{ include "towtank.image" (list . "towtank") }}
         imagePullPolicy: {{ .Values.image.pullPolicy }}
+        terminationMessagePolicy: FallbackToLogsOnError # towtank check reports the message
         command: [towtank-agent]
         args:
         - --settings=/etc/towtank/settings.yaml

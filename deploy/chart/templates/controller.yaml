@@ -83,10 +83,10 @@ spec:
       {{- include "towtank.placement" .Values.controller }}
       {{- include "towtank.pullSecrets" . }}
       tolerations:
+      - {key: node-role.kubernetes.io/control-plane, operator: Exists, effect: NoSchedule}
       {{- with .Values.controller.tolerations }}
       {{- toYaml . | nindent 6 }}
       {{- else }}
-      - {key: node-role.kubernetes.io/control-plane, operator: Exists, effect: NoSchedule}
       # Replicas that were placed before other nodes joined share a node. Replace them soon if that node fails.
       - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 10}
       - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
@@ -107,6 +107,7 @@ spec:
       - name: controller
         image: {{ include "towtank.image" (list . "towtank") }}
         imagePullPolicy: {{ .Values.image.pullPolicy }}
+        terminationMessagePolicy: FallbackToLogsOnError
         command: [towtank-controller]
         args:
         - --membership={{ .Values.settings.membership }}
