@@ -58,7 +58,8 @@ const claimWait = 5 * time.Second
 // up.
 func (d *decider) awaitClaims() {
 	isConfirmed := d.phase == holding && d.statusNode == d.Cfg.NodeName
-	if d.claim.Holder == "" && d.statusNode != "" && !isConfirmed && len(d.selectedNodes(d.group.egress)) > 1 {
+	isOnlyNode := len(d.selectedNodes(d.group.egress)) == 1 // No node is selected while the pool is still unknown.
+	if d.claim.Holder == "" && d.statusNode != "" && !isConfirmed && !isOnlyNode {
 		d.start(&d.first.claimWait, d.group.ips[0], claimWait, boundary.Work)
 	}
 }
