@@ -114,30 +114,30 @@ func (d *decider) announcedBid(s ownership.Situation) boundary.Grade {
 	return grade
 }
 
-// faultOf completes a sentence about the dependency that the named node lacks for the addresses ips, as in "has lost
-// its router". It returns "" if the node lacks none.
+// faultOf names the dependency that the named node lacks for the addresses ips, as in "its router". It returns "" if
+// the node lacks none.
 func (v *view) faultOf(node string, ips []netip.Addr) string {
 	if node == v.Cfg.NodeName {
 		if v.health.stageOf(switchDependency) == ownership.Failed {
-			return dependencyKinds[switchDependency].loss
+			return dependencyKinds[switchDependency].noun
 		}
 		if dep, stage := v.worstOnPath(ips); stage == ownership.Failed {
-			return dep.loss()
+			return dep.noun()
 		}
 		if v.health.stageOf(apiDependency) == ownership.Failed {
-			return dependencyKinds[apiDependency].loss
+			return dependencyKinds[apiDependency].noun
 		}
 		return ""
 	}
 	if kind, isLost := v.announcedLoss(node); isLost {
-		return dependencyKinds[kind].loss
+		return dependencyKinds[kind].noun
 	}
 	isOffered := func(ip netip.Addr) bool {
 		claim := v.Claims.Get(ip)
 		return claim.Holder == node && claim.Grade == boundary.GradeBarred
 	}
 	if v.member(node).Readiness == dependencyKinds[switchDependency].readiness && slices.ContainsFunc(ips, isOffered) {
-		return dependencyKinds[switchDependency].loss
+		return dependencyKinds[switchDependency].noun
 	}
 	return ""
 }
@@ -152,5 +152,5 @@ func (v *view) faultObstacle(ips []netip.Addr) obstacle {
 	if dep.kind == routerDependency {
 		reason = v1beta1.ReasonNoRouter
 	}
-	return obstacle{reason, "node " + v.Cfg.NodeName + " " + dep.loss()}
+	return obstacle{reason, "node " + v.Cfg.NodeName + " has lost " + dep.noun()}
 }

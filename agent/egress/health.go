@@ -35,15 +35,16 @@ var dependencyKinds = [...]struct {
 	holderDelay time.Duration
 	// probation is how long a candidate holds back after the dependency has returned.
 	probation time.Duration
-	// readiness is what the node announces by gossip, and loss completes a sentence about the node.
+	// readiness is what the node announces by gossip.
 	readiness boundary.Readiness
-	loss      string
+	// label is the kind's value in the label of a metric. noun names it in a sentence, after "has lost".
+	label, noun string
 }{
-	switchDependency: {4 * time.Second, 0, boundary.Recovering, "cannot forward"},
-	linkDependency:   {2 * time.Second, time.Minute, boundary.NoLink, "has lost its link"},
-	cardDependency:   {2 * time.Second, time.Minute, boundary.NoLink, "has lost the address of its card"},
-	routerDependency: {2 * time.Second, time.Minute, boundary.NoRouter, "has lost its router"},
-	apiDependency:    {45 * time.Second, 80 * time.Second, boundary.Stale, "has lost the API server"},
+	switchDependency: {4 * time.Second, 0, boundary.Recovering, "switch", "Open vSwitch"},
+	linkDependency:   {2 * time.Second, time.Minute, boundary.NoLink, "link", "its link"},
+	cardDependency:   {2 * time.Second, time.Minute, boundary.NoLink, "card", "the address of its card"},
+	routerDependency: {2 * time.Second, time.Minute, boundary.NoRouter, "router", "its router"},
+	apiDependency:    {45 * time.Second, 80 * time.Second, boundary.Stale, "apiserver", "the API server"},
 }
 
 // health tracks the ownership.Stage of each dependency. With releaseUnhealthy off, all dependencies count as working.
@@ -63,6 +64,7 @@ func newHealth(env *tables.Env) *health {
 	}
 	s.Graph.Rule(func() { h.observe(dependency{kind: apiDependency}, state.IsStale(s.View)) })
 	s.Graph.Rule(func() { s.Impairment.Set(h.impairment()) })
+	s.LostDependencies = h.countFailed
 	return h
 }
 
@@ -105,16 +107,30 @@ func (h *health) enter(dep dependency, now ownership.Stage) {
 func (h *health) log(dep dependency, next ownership.Stage) {
 	switch {
 	case next == ownership.Failed:
-		h.env.Log.Info("Offering pool addresses to healthy nodes", "reason", "the node "+dep.loss())
+		h.env.Log.Info("Offering pool addresses to healthy nodes", "reason", "the node has lost "+dep.noun())
 	case h.stages.Peek(dep) == ownership.Failed && (next == ownership.OnProbation || dep.path == path{}):
-		h.env.Log.Info("Serving pool addresses again", "fault", "the node "+dep.loss(),
+		h.env.Log.Info("Serving pool addresses again", "fault", "the node has lost "+dep.noun(),
 			"probation", dependencyKinds[dep.kind].probation)
 	}
 }
 
-// loss completes a sentence about a node that lacks the dependency, as in "has lost its link eth1".
-func (dep dependency) loss() string {
-	text := dependencyKinds[dep.kind].loss
+// countFailed returns the number of dependencies in the stage Failed, by the label of their kind.
+func (h *health) countFailed() map[string]int {
+	counts := map[string]int{}
+	for _, kind := range dependencyKinds {
+		counts[kind.label] = 0
+	}
+	for dep, stage := range h.stages.All() {
+		if stage == ownership.Failed {
+			counts[dependencyKinds[dep.kind].label]++
+		}
+	}
+	return counts
+}
+
+// noun names the dependency in a sentence about its node, as in "its link eth1".
+func (dep dependency) noun() string {
+	text := dependencyKinds[dep.kind].noun
 	switch {
 	case dep.kind == linkDependency, dep.kind == cardDependency:
 		return text + " " + dep.path.card

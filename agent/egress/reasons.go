@@ -9,8 +9,9 @@ import (
 	"towtank/agent/serviceip"
 )
 
-// whyUnfit returns the reason why the named node should not hold the addresses of the Egress, such as "node n1 is
-// cordoned". It returns "" if it finds nothing wrong with the node.
+// whyUnfit returns the reason why the named node should not hold the addresses of the Egress, or "" if it finds nothing
+// wrong with the node. The reason is in the past tense, such as "node n1 was cordoned", because it stays in the status
+// after the node is repaired.
 func (v *view) whyUnfit(eg *v1beta1.Egress, node string) string {
 	ips := poolIPs(v.View, eg)
 	rank, _ := nodeRank(eg.Status.Conditions, ips, node)
@@ -20,33 +21,33 @@ func (v *view) whyUnfit(eg *v1beta1.Egress, node string) string {
 	case traits == nil:
 		return "node " + node + " was deleted"
 	case !v.IsAlive(node) && node == v.Cfg.NodeName:
-		return "node " + node + " has left the gossip"
+		return "node " + node + " had left the gossip"
 	case !v.IsAlive(node) && v.hasLostSwitch(node):
-		return "the agent and Open vSwitch of node " + node + " have stopped"
+		return "the agent and Open vSwitch of node " + node + " had stopped"
 	case !v.IsAlive(node):
-		return "node " + node + " does not answer"
+		return "node " + node + " did not answer"
 	case v.cannotForward(node):
-		return "node " + node + " cannot forward"
+		return "node " + node + " could not forward"
 	case rank == rankRefused:
 		return "node " + node + " could not hold it"
 	case len(ips) == 0:
 		return ""
 	case !slices.Contains(v.eligible(eg), node):
-		return "its pool does not select node " + node
+		return "its pool did not select node " + node
 	case v.lacksCard(&group{egress: eg, ips: ips}, node):
-		return "node " + node + " has no network card in its subnet"
+		return "node " + node + " had no network card in its subnet"
 	case traits.ShuttingDown:
-		return "node " + node + " is shutting down"
+		return "node " + node + " was shutting down"
 	case fault != "" && (!v.IsCordoned(node) || v.isOwnNodeCordoned()):
-		return "node " + node + " " + fault
+		return "node " + node + " had lost " + fault
 	case traits.Cordoned:
-		return "node " + node + " is cordoned"
+		return "node " + node + " was cordoned"
 	case v.IsCordoned(node):
-		return "an autoscaler is removing node " + node
+		return "an autoscaler was removing node " + node
 	case serviceip.IsService(eg) && len(v.Balancing(eg.Name, []string{node})) == 0:
-		return "node " + node + " has no endpoint of the Service"
+		return "node " + node + " had no endpoint of the Service"
 	case !v.seemsToHaveRoom(node, &group{egress: eg, ips: ips}):
-		return "node " + node + " has no room for it"
+		return "node " + node + " had no room for it"
 	}
 	return ""
 }
@@ -71,9 +72,9 @@ func (v *view) whyTakenFrom(eg *v1beta1.Egress, node string) string {
 	why := "it was on node " + node
 	switch ips := poolIPs(v.View, eg); {
 	case len(ips) == 0, slices.ContainsFunc(ips, v.isUnmanaged):
-		return why + ", and node " + v.Cfg.NodeName + " has it from an administrator"
+		return why + ", and node " + v.Cfg.NodeName + " got it from an administrator"
 	case !v.Cfg.NoFailback:
-		return why + ", and failback prefers node " + v.Cfg.NodeName
+		return why + ", and failback preferred node " + v.Cfg.NodeName
 	}
 	return why + ", which gave it up or was out of contact"
 }
@@ -114,7 +115,7 @@ func (d *decider) reportPhase(ip netip.Addr, next phase) {
 		d.status.moveReasons[ip] = d.whyTakenFrom(d.group.egress, node)
 	}
 	if d.isUnremovable(ip) {
-		d.status.moveReasons[ip] = "node " + d.Cfg.NodeName + " has failed to remove it"
+		d.status.moveReasons[ip] = "node " + d.Cfg.NodeName + " had failed to remove it"
 	}
 	why := cmp.Or(d.status.moveReasons[ip], "no node held it")
 	d.env.Log.Info("Took address", "address", ip, "object", object, "reason", why)

@@ -95,6 +95,9 @@ type State struct {
 	WatchRouter routerprobe.Watcher
 	// Impairment is boundary.NoLink or boundary.NoRouter while this node should announce that readiness.
 	Impairment *reads.Value[boundary.Readiness]
+	// LostDependencies counts the links, routers and other things that this node needs for pool addresses and has lost,
+	// by the name of their kind. Package egress sets it.
+	LostDependencies func() map[string]int
 
 	// Flows is nil outside the simulator.
 	Flows *flowcache.Cache
