@@ -11,6 +11,7 @@
 package serviceip
 
 import (
+	"cmp"
 	"fmt"
 	"hash/fnv"
 	"slices"
@@ -61,10 +62,7 @@ func Egress(svc *corev1.Service, reader Reader) *v1beta1.Egress {
 	eg := &v1beta1.Egress{}
 	for _, c := range svc.Status.Conditions {
 		if isEgressCondition(c) {
-			eg.Status.Conditions = append(eg.Status.Conditions, v1beta1.EgressCondition{
-				Type: v1beta1.EgressConditionType(c.Type), Status: corev1.ConditionStatus(c.Status), Reason: c.Reason,
-				Message: c.Message, LastTransitionTime: c.LastTransitionTime,
-			})
+			eg.Status.Conditions = append(eg.Status.Conditions, egressCondition(c))
 		}
 	}
 	if pool == "" && (reader == Agent || len(eg.Status.Conditions) == 0) {
@@ -93,6 +91,24 @@ func Egress(svc *corev1.Service, reader Reader) *v1beta1.Egress {
 	eg.CreationTimestamp = svc.CreationTimestamp
 	eg.Generation = generation(eg, svc.Spec.ExternalTrafficPolicy)
 	return eg
+}
+
+// egressCondition converts the condition of a Service. That type has no field for a warning, so setStatus stores the
+// warning of a true IPAssigned condition as its reason.
+func egressCondition(c metav1.Condition) v1beta1.EgressCondition {
+	converted := v1beta1.EgressCondition{
+		Type:               v1beta1.EgressConditionType(c.Type),
+		Status:             corev1.ConditionStatus(c.Status),
+		Reason:             c.Reason,
+		Message:            c.Message,
+		LastTransitionTime: c.LastTransitionTime,
+	}
+	isHeld := converted.Type == v1beta1.IPAssigned && converted.Status == corev1.ConditionTrue
+	if isHeld && c.Reason != v1beta1.ReasonAssigned {
+		converted.Reason = v1beta1.ReasonAssigned
+		converted.Warning = c.Reason
+	}
+	return converted
 }
 
 // generation returns a synthetic metadata.generation for a converted Service: a hash of the fields that affect where
@@ -135,8 +151,8 @@ func setStatus(svc *corev1.Service, eg *v1beta1.Egress) {
 	st.Conditions = slices.DeleteFunc(st.Conditions, isEgressCondition)
 	for _, c := range eg.Status.Conditions {
 		st.Conditions = append(st.Conditions, metav1.Condition{
-			Type: string(c.Type), Status: metav1.ConditionStatus(c.Status), Reason: c.Reason, Message: c.Message,
-			LastTransitionTime: c.LastTransitionTime,
+			Type: string(c.Type), Status: metav1.ConditionStatus(c.Status), Reason: cmp.Or(c.Warning, c.Reason),
+			Message: c.Message, LastTransitionTime: c.LastTransitionTime,
 		})
 	}
 	if eg.Spec.EgressIP != "" && isAllocated(st.Conditions) {

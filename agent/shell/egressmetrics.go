@@ -7,9 +7,11 @@ import (
 	"time"
 
 	"towtank/agent"
+	"towtank/agent/boundary"
 	"towtank/agent/internal/state"
 	"towtank/agent/serviceip"
 	"towtank/datapath"
+	"towtank/internal/agent/addresshealth"
 )
 
 // natUsageMaxAge is how long a reading of conntrack is cached between scrapes. The table can have a million entries.
@@ -70,4 +72,42 @@ func sampleEgresses(s *sample, loop *agent.Loop) {
 	s.gauge("egresses_without_holder", "Number of Egresses that lack an address, or a healthy node for an address.",
 		without)
 	s.egressIPs = slices.DeleteFunc(env.Marks.All(), func(ip netip.Addr) bool { return !isEgressIP[ip] })
+}
+
+// samplePools adds the gauges about the addresses of ExternalIPPools to the scrape s.
+func samplePools(s *sample, loop *agent.Loop) {
+	env := loop.Env()
+	type series struct {
+		kind   string
+		state  addresshealth.State
+		reason string
+	}
+	counts := map[series]int{{kind: boundary.KindEgress}: 0, {kind: boundary.KindService}: 0}
+	for _, eg := range env.Egresses {
+		health := addresshealth.Of(eg)
+		key := series{boundary.KindEgress, health.State, health.Reason}
+		if serviceip.IsService(eg) {
+			key.kind = boundary.KindService
+		}
+		for _, a := range eg.Spec.Addresses() {
+			if a.Pool != "" {
+				counts[key]++
+			}
+		}
+	}
+	for key, n := range counts {
+		s.gauge("pool_addresses",
+			"Number of addresses that Egresses and Services request from pools, by whether they work, or why not.",
+			n, "kind", key.kind, "state", key.state.String(), "reason", key.reason)
+	}
+	for name, pool := range env.Pools {
+		if usage := pool.Status.Usage; usage.Total > 0 { // otherwise the controller has not counted them
+			s.gauge("pool_free_addresses", "Number of addresses that an ExternalIPPool can still allocate.",
+				max(usage.Total-usage.Used, 0), "pool", name)
+		}
+	}
+	for dependency, n := range state.Of(env).LostDependencies() {
+		s.gauge("lost_dependencies", "Number of things that this node needs for pool addresses and has lost, by kind.",
+			n, "dependency", dependency)
+	}
 }

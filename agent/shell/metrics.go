@@ -211,6 +211,7 @@ func (i *Inspector) sampleLoop(s *sample, loop *agent.Loop) {
 	sampleEncryption(s, st.Encryption)
 	sampleTables(s, loop)
 	sampleEgresses(s, loop)
+	samplePools(s, loop)
 	sampleStats(s, loop.Stats())
 }
 

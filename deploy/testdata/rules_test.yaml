@@ -21,6 +21,17 @@ tests:
   - {series: 'towtank_agent_encryption_peers{node="node1",state="encrypted"}', values: 1x30}
   - {series: 'towtank_agent_encryption_peers{node="node2",state="no-handshake"}', values: 0x8 1x21}
   - {series: 'towtank_agent_egresses_without_holder{node="node1"}', values: 0x9 1x20}
+  - {series: 'towtank_agent_pool_addresses{node="node1",kind="Egress",state="working"}', values: 2x30}
+  - {series: 'towtank_agent_pool_addresses{kind="Egress",state="doubtful",reason="OutsideSubnet"}', values: 1x30}
+  - {series: 'towtank_agent_pool_addresses{kind="Egress",state="degraded",reason="NoTunnel"}', values: 0x9 1x20}
+  - {series: 'towtank_agent_pool_addresses{kind="Service",state="down",reason="AllocationError"}', values: 0x10 1x19}
+  - {series: 'towtank_agent_pool_free_addresses{node="node1",pool="full"}', values: 0x30}
+  - {series: 'towtank_agent_pool_free_addresses{node="node1",pool="spare"}', values: 3x30}
+  - {series: 'towtank_agent_lost_dependencies{node="node1",dependency="router"}', values: 0x9 1 0x20}
+  - {series: 'towtank_agent_lost_dependencies{node="node2",dependency="router"}', values: 0x9 1x20}
+  - {series: 'towtank_agent_cni_requests_total{node="node1",verb="ADD",code="0"}', values: 0+1x30}
+  - {series: 'towtank_agent_cni_requests_total{node="node1",verb="ADD",code="11"}', values: 0x15 1x14}
+  - {series: 'towtank_agent_cni_requests_total{node="node2",verb="ADD",code="11"}', values: 0x9 1+1x20}
   promql_expr_test:
   - {expr: 'ALERTS{alertstate="firing"}', eval_time: 11m}
   - expr: count by (alertname, node) (ALERTS{alertstate="firing"})
@@ -35,3 +46,8 @@ tests:
     - {labels: '{alertname="TowtankNoLeader"}', value: 1}
     - {labels: '{alertname="TowtankPeersWithoutEncryption"}', value: 1}
     - {labels: '{alertname="TowtankEgressWithoutHolder"}', value: 1}
+    - {labels: '{alertname="TowtankPoolAddressDown"}', value: 1}
+    - {labels: '{alertname="TowtankPoolAddressDegraded"}', value: 1}
+    - {labels: '{alertname="TowtankPoolExhausted"}', value: 1}
+    - {labels: '{alertname="TowtankDependencyLost",node="node2"}', value: 1}
+    - {labels: '{alertname="TowtankCNICallsFailing",node="node2"}', value: 1}

@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/agent/addresshealth"
 	"towtank/internal/lib/escape"
 	"towtank/sim/kube"
 )
@@ -204,7 +205,7 @@ func nodeRow(n *corev1.Node) []any {
 	return []any{status, strings.Join(ips, ","), strings.Join(n.Spec.PodCIDRs, ","), formatLabels(n.Labels)}
 }
 
-// egressRow returns the cells of an Egress. The last one matches the column PROBLEM that the CRD defines for kubectl.
+// egressRow returns the cells of an Egress. The last one is the column PROBLEM, which the CRD also defines for kubectl.
 func egressRow(e *v1beta1.Egress) []any {
 	message := ""
 	for _, c := range e.Status.Conditions {
@@ -215,20 +216,15 @@ func egressRow(e *v1beta1.Egress) []any {
 	return []any{strings.Join(e.IPs(), ","), strings.Join(e.Status.Holders(), ","), message, egressProblem(e)}
 }
 
-// egressProblem returns the first warning of an Egress, or else the reason of its first false condition, or else the
-// reason why it is unused.
+// egressProblem returns the reason why the address of an Egress may not work, or else the reason why it is unused.
 func egressProblem(e *v1beta1.Egress) string {
-	var warning, failure, unused string
+	unused := ""
 	for _, c := range e.Status.Conditions {
-		warning = cmp.Or(warning, c.Warning)
-		if c.Status == corev1.ConditionFalse {
-			failure = cmp.Or(failure, c.Reason)
-		}
 		if c.Type == v1beta1.Unused {
 			unused = c.Reason
 		}
 	}
-	return cmp.Or(warning, failure, unused)
+	return cmp.Or(addresshealth.Of(e).Reason, unused)
 }
 
 // Empty is the text that Objects and Events return for an empty list.

@@ -22,7 +22,8 @@ func newGet(t *terminal) *cobra.Command {
 		Short: "Show the Kubernetes objects of a simulated cluster",
 		Long: `Run a scenario, then print one object or all objects of a kind, like kubectl get -o wide. KIND may
 be a short name, such as svc or po. FILE may also be manifests, as for towtank try. For an Egress,
-PROBLEM is the same column as in kubectl get egress, and MESSAGE has the details.
+PROBLEM is the column of kubectl get egress, and MESSAGE has the details. It also shows NoAddress
+or NoHolder for an Egress that neither the controller nor an agent has handled.
 
 With --on, print the endpoints, flows and groups that one node uses for a Service, like
 towtank-agent service on a real node. You can then also name the Service by its address.

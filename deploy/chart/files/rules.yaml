@@ -56,6 +56,44 @@ groups:
     annotations:
       summary: No healthy node holds the address of an Egress, so its Pods are cut off or use another address.
       description: Run kubectl describe egress. The conditions IPAllocated and IPAssigned give the reason.
+  - alert: TowtankPoolAddressDown
+    expr: max by (kind) (towtank_agent_pool_addresses{state="down"}) > 0
+    for: 1m
+    labels: {severity: critical}
+    annotations:
+      summary: An address of the kind {{ $labels.kind }} from an ExternalIPPool does not work.
+      description: Run towtank check, which names the object and the reason.
+  - alert: TowtankPoolAddressDegraded
+    expr: max by (kind, reason) (towtank_agent_pool_addresses{state="degraded"}) > 0
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: An address of the kind {{ $labels.kind }} works only in part, for the reason {{ $labels.reason }}.
+      description: Run towtank check, which names the object.
+  # A pool may be full on purpose, so this fires only while an allocation fails.
+  - alert: TowtankPoolExhausted
+    expr: >-
+      min by (pool) (towtank_agent_pool_free_addresses) == 0
+      and on () towtank_agent_pool_addresses{reason="AllocationError"} > 0
+    for: 2m
+    labels: {severity: warning}
+    annotations:
+      summary: The ExternalIPPool {{ $labels.pool }} has no free address, and an Egress or a Service is waiting for one.
+      description: Add a range to the pool, or delete the Egresses and Services that no longer need their addresses.
+  - alert: TowtankDependencyLost
+    expr: towtank_agent_lost_dependencies > 0
+    for: 2m
+    labels: {severity: warning}
+    annotations:
+      summary: Node {{ $labels.node }} has lost its {{ $labels.dependency }}, so pool addresses have less redundancy.
+      description: Read the log of that node's agent. The line "Offering pool addresses" names the link or the router.
+  - alert: TowtankCNICallsFailing
+    expr: sum by (node, verb) (rate(towtank_agent_cni_requests_total{verb=~"ADD|DEL",code!="0"}[5m])) > 0
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: CNI {{ $labels.verb }} keeps failing on {{ $labels.node }}, so Pods do not start or stop there.
+      description: Run kubectl describe pod for a Pod that waits on that node. Its Events have the agent's error.
   - alert: TowtankPeersWithoutEncryption
     expr: count(towtank_agent_encryption_peers{state!="encrypted"} > 0)
     for: 15m
