@@ -9,6 +9,7 @@ import (
 	. "github.com/onsi/gomega"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/boundary"
 	"towtank/sim/kube"
 )
 
@@ -52,19 +53,19 @@ func TestLogExplainsMoves(t *testing.T) {
 	for _, line := range []string{
 		`n1 I "Added Pod" pod="default/client"`,
 		`n3 I "Took` + address + `"no node held it"`,
-		`n3 I "Released` + address + `"its pool does not select node n3"`,
-		`n3 I "Took` + address + `"it was on node n2, and failback prefers node n3"`,
+		`n3 I "Released` + address + `"its pool did not select node n3"`,
+		`n3 I "Took` + address + `"it was on node n2, and failback preferred node n3"`,
 		`n2 I "Released` + address + `"node n3 has taken it over"`,
 		`n2 I "Lost member" node="n3" reason=`,
-		`n2 I "Took` + address + `"node n3 does not answer"`,
+		`n2 I "Took` + address + `"node n3 did not answer"`,
 	} {
 		g.Expect(strings.Count(log.String(), line)).To(Equal(1), "%s in\n%s", line, &log)
 	}
 	g.Expect(log.String()).NotTo(ContainSubstring(` E "`))
 	g.Expect(w.Kube.Events(kube.KindEgress, "", "web")).To(ContainElements(
-		HaveField("Message", HaveSuffix("from Node n3; its pool does not select node n3")),
-		HaveField("Message", HaveSuffix("to Node n3; it was on node n2, and failback prefers node n3")),
-		HaveField("Message", HaveSuffix("to Node n2; node n3 does not answer"))))
+		HaveField("Message", HaveSuffix("from Node n3; its pool did not select node n3")),
+		HaveField("Message", HaveSuffix("to Node n3; it was on node n2, and failback preferred node n3")),
+		HaveField("Message", HaveSuffix("to Node n2; node n3 did not answer"))))
 }
 
 func TestLogNamesTheGrace(t *testing.T) {
@@ -110,4 +111,13 @@ spec: {appliedTo: {podSelector: {}}, externalIPPools: [pool, far]}
 	g.Expect(egressStatus(w).Conditions).To(ContainElements(
 		And(HaveField("Type", BeEquivalentTo("Address/172.18.0.51")), HaveField("Warning", "")),
 		And(HaveField("Type", BeEquivalentTo("Address/192.0.2.50")), HaveField("Warning", "OutsideSubnet"))))
+}
+
+func TestLogNamesWhatCNIGCRemoves(t *testing.T) {
+	var log strings.Builder
+	w := egressCluster(t, Options{AgentLog: func(e LogEntry) { fmt.Fprintln(&log, e) }})
+	privateNode{w.Node("n1")}.Loop().Handle(&boundary.CNIRequest{
+		Verb: boundary.CNIGC, Network: "towtank", Reply: func(boundary.CNIReply) {},
+	})
+	NewWithT(t).Expect(log.String()).To(MatchRegexp(`"Removing a Pod's interface" pod="default/client" .*CNI GC`))
 }

@@ -95,6 +95,7 @@ func (p *Pods) handleGC(req *boundary.CNIRequest) {
 		}
 		inUse := slices.ContainsFunc(p.calls[s.Attachment], func(c *call) bool { return c.req.Verb != boundary.CNIDel })
 		if here && !inUse && !slices.Contains(req.Valid, s.Attachment) {
+			p.logRemoval(s, "CNI GC does not list it as valid")
 			lost = append(lost, s.Attachment)
 		}
 		keep = append(keep, s.Attachment) // its DEL frees its address

@@ -96,6 +96,7 @@ func New(env *tables.Env) *Pods {
 	})
 	reads.Each(sandboxes, strings.Compare, p.watchPort)
 	reads.Each(sandboxes, strings.Compare, p.removeIfVanished)
+	watchInterfaces(env)
 	p.pooled = reads.Project(p.wanted.Table, func(_ string, s *state.Sandbox) (bool, bool) { return true, s.Pooled })
 	p.keepRecorded()
 	s.Pods.OnKey(func(key string) { delete(p.reportedNotReady, key) })
@@ -156,6 +157,12 @@ func (p *Pods) markLeaving(s *state.Sandbox, isLeaving bool) {
 			p.state.LeavingPooled.Put(ip.Addr(), true, isLeaving)
 		}
 	}
+}
+
+// logRemoval reports that the sandbox s is being removed, although the container runtime has sent no DEL for it.
+func (p *Pods) logRemoval(s *state.Sandbox, reason string) {
+	p.env.Log.Info("Removing a Pod's interface", "pod", s.PodKey(), "container", s.ContainerID, "interface", s.Ifname,
+		"reason", reason)
 }
 
 // finishRemovals completes the removal of each terminating sandbox whose link, port, flows and conntrack entries are

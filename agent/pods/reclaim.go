@@ -44,6 +44,7 @@ func (p *Pods) removeIfVanished(unit string) {
 	pod := p.state.Pods.Get(s.PodKey())
 	switch {
 	case p.isSuperseded(s):
+		p.logRemoval(s, "its link is gone, and the Pod has a newer container")
 		p.removeSandbox(s)
 	case pod == nil || !p.view.IsOfItsPod(s) || hasFinished(pod):
 		p.removeIfPodGone(s)
@@ -76,6 +77,7 @@ func (c *call) reclaimed() bool {
 	podKey := c.req.PodNamespace + "/" + c.req.PodName
 	for _, s := range slices.Clone(p.view.SandboxesOf.Get(podKey)) {
 		if p.wanted.Get(s.Unit()) == s && p.hasVanished(s) {
+			p.logRemoval(s, "its link is gone, and the Pod is starting a newer container")
 			c.predecessors = append(c.predecessors, s.Unit())
 			p.removeSandbox(s)
 			p.env.Wake()

@@ -97,6 +97,7 @@ func (p *Pods) removeIfPodGone(s *state.Sandbox) {
 		case p.wanted.Get(s.Unit()) != s: // A DEL has removed it.
 		case err == nil && pod != nil && pod.Spec.NodeName == p.env.Cfg.NodeName && !p.isAbandoned(s, pod):
 		case err == nil || apierrors.IsNotFound(err):
+			p.logRemoval(s, "its Pod no longer runs on this node")
 			p.removeSandbox(s)
 			p.env.Wake()
 		default:

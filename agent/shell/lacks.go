@@ -2,6 +2,8 @@ package shell
 
 import (
 	"maps"
+	"os"
+	"path/filepath"
 	"sync"
 	"time"
 
@@ -14,12 +16,15 @@ import (
 // Lacks reports missing prerequisites of the agent, such as a kernel module or an RBAC permission, as Warning Events on
 // the agent's Node. It uses Events because users rarely read the log of an agent that they have just installed.
 type Lacks struct {
+	// Dir, if set, is a directory in which each Warning leaves an empty file until it is resolved. By these files, the
+	// next process knows which Warnings it must end. Set Dir before the first use.
+	Dir string
+
 	recorder record.EventRecorder
 	node     *corev1.ObjectReference
 
 	mu       sync.Mutex
 	byReason map[string]*missingPrerequisite
-	passed   map[string]bool // the reasons for which Pass was called
 }
 
 // missingPrerequisite records when one missing prerequisite of the agent was first seen, last seen and last reported.
@@ -43,7 +48,7 @@ const (
 // UID.
 func NewLacks(recorder record.EventRecorder, node string) *Lacks {
 	ref := &corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: node, UID: types.UID(node)}
-	return &Lacks{recorder: recorder, node: ref, byReason: map[string]*missingPrerequisite{}, passed: map[string]bool{}}
+	return &Lacks{recorder: recorder, node: ref, byReason: map[string]*missingPrerequisite{}}
 }
 
 // Say notes that a prerequisite is missing; call it each time a check fails. It records a Warning Event once the same
@@ -68,7 +73,24 @@ func (l *Lacks) say(reason, subject, message string) {
 	if now.Sub(missing.firstSeen) >= firstEventDelay && now.Sub(missing.lastReported) >= eventInterval {
 		missing.lastReported = now
 		l.recorder.Event(l.node, corev1.EventTypeWarning, reason, message)
+		l.remember(reason)
 	}
+}
+
+// remember notes in l.Dir that a Warning was recorded. If that fails, the Warning still expires after some minutes.
+func (l *Lacks) remember(reason string) {
+	if l.Dir != "" && os.MkdirAll(l.Dir, 0o700) == nil {
+		_ = os.WriteFile(filepath.Join(l.Dir, reason), nil, 0o600)
+	}
+}
+
+// forget undoes remember, and reports whether this process or an earlier one had called it.
+func (l *Lacks) forget(reason string) bool {
+	return l.Dir != "" && os.Remove(filepath.Join(l.Dir, reason)) == nil
+}
+
+func (l *Lacks) recordEnd(reason string) {
+	l.recorder.Event(l.node, corev1.EventTypeNormal, reason+"Resolved", "The cause of the warning "+reason+" is gone.")
 }
 
 // Resolve notes that the prerequisite with the given reason is present; call it each time a check passes. If Say has
@@ -94,25 +116,21 @@ func (l *Lacks) resolve(reason, subject string) {
 		return
 	}
 	missing.lastReported = time.Time{} // if the problem returns, the next Say reports it at once
-	l.recorder.Event(l.node, corev1.EventTypeNormal, reason+"Resolved", "The cause of the warning "+reason+" is gone.")
+	l.forget(reason)
+	l.recordEnd(reason)
 }
 
-// Pass is like Resolve, but its first call for a reason records the Event even if this process has recorded no Warning,
-// because an earlier process may have. Use it for a problem that the agent is slow to report and that leaves the agent
-// ready. For such a problem, towtank check cannot take the silence of a new process as its end.
+// Pass is like Resolve, but also ends a Warning that an earlier process has recorded; see Dir. Use it for a problem
+// that the agent is slow to report and that leaves the agent ready. For such a problem, towtank check cannot take the
+// silence of a new process as its end.
 func (l *Lacks) Pass(reason string) {
 	if l == nil || l.recorder == nil {
 		return
 	}
-	l.mu.Lock()
-	missing := l.byReason[reason]
-	if !l.passed[reason] && (missing == nil || missing.lastReported.IsZero()) {
-		l.recorder.Event(l.node, corev1.EventTypeNormal, reason+"Resolved",
-			"The agent has started, and finds no cause for the warning "+reason+".")
-	}
-	l.passed[reason] = true
-	l.mu.Unlock()
 	l.Resolve(reason)
+	if l.forget(reason) {
+		l.recordEnd(reason)
+	}
 }
 
 // noteList takes the result of listing the given kind of API object, by a list request or a streamed list.

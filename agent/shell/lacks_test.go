@@ -62,3 +62,32 @@ func TestTheEndOfALackIsReported(t *testing.T) {
 		}
 	})
 }
+
+// A process ends the warning of an earlier process once, and records nothing if there was no warning.
+func TestAStartEndsOnlyWarningsThatWereRecorded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		recorder := record.NewFakeRecorder(100)
+		dir := t.TempDir()
+		start := func() *shell.Lacks {
+			lacks := shell.NewLacks(recorder, "n1")
+			lacks.Dir = dir
+			return lacks
+		}
+		first := start()
+		first.Pass("OtherCNIPlugin")
+		first.Say("OtherCNIPlugin", "flannel")
+		// Virtual time: wait until the problem has lasted.
+		time.Sleep(10 * time.Second)
+		first.Say("OtherCNIPlugin", "flannel")
+		start().Pass("OtherCNIPlugin")
+		start().Pass("OtherCNIPlugin")
+		close(recorder.Events)
+		var got []string
+		for e := range recorder.Events {
+			got = append(got, strings.Fields(e)[1])
+		}
+		if want := "OtherCNIPlugin OtherCNIPluginResolved"; strings.Join(got, " ") != want {
+			t.Errorf("got the Events %q, want %s", got, want)
+		}
+	})
+}

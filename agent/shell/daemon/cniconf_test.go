@@ -41,9 +41,6 @@ func TestRuntimeFindsNoConfiguration(t *testing.T) {
 			go reportCNIConfigProblems(ctx, o, shell.NewLacks(recorder, "n1"))
 			// Virtual time: one check passes, which is too early for an Event.
 			time.Sleep(59 * time.Second)
-			if e := <-recorder.Events; !strings.HasPrefix(e, "Normal OtherCNIPluginResolved ") {
-				t.Errorf("the first Event is %q, want the end of an earlier process's warning", e)
-			}
 			if n := len(recorder.Events); n != 0 {
 				t.Errorf("%s: %d Events within a minute", message, n)
 			}

@@ -22,7 +22,6 @@ func TestRuntimeFindsNoPlugin(t *testing.T) {
 	}
 	waiting := pod("dns", "", false)
 	const warns = "^Warning CNIPluginNotCalled .*cni.binDir=/usr/lib/cni"
-	const resolves = "^Normal CNIPluginNotCalledResolved "
 	for name, c := range map[string]struct {
 		events []any
 		want   string // a pattern for the Event
@@ -30,8 +29,8 @@ func TestRuntimeFindsNoPlugin(t *testing.T) {
 		"a Pod waits":           {[]any{pod("agent", "192.0.2.1", true), waiting}, warns},
 		"only the host network": {[]any{pod("agent", "", true)}, "^$"},
 		"the Pod is deleted":    {[]any{waiting, boundary.ObjectEvent{Kind: boundary.KindPod, Key: "dns"}}, "^$"},
-		"the plugin is called":  {[]any{waiting, &boundary.CNIRequest{}}, resolves},
-		"another Pod started":   {[]any{waiting, pod("web", "10.10.1.2", false)}, resolves},
+		"the plugin is called":  {[]any{waiting, &boundary.CNIRequest{}}, "^$"},
+		"another Pod started":   {[]any{waiting, pod("web", "10.10.1.2", false)}, "^$"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var u cniWatchdog

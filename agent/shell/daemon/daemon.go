@@ -103,6 +103,9 @@ func Run(ctx context.Context, o Options) error {
 	}
 	defer stopStartupProbes()
 	lacks := shell.NewLacks(o.Recorder, o.Node)
+	if o.StateDir != "" {
+		lacks.Dir = filepath.Join(o.StateDir, "warnings")
+	}
 	if o.CNIConfDir != "" {
 		go reportCNIConfigProblems(ctx, o, lacks)
 	}

@@ -35,9 +35,8 @@ func TestKubeProxyLeftovers(t *testing.T) {
 			g := NewWithT(t)
 			if want != "" {
 				g.Expect(<-recorder.Events).To(HaveSuffix(want))
+				g.Expect(<-recorder.Events).To(HavePrefix("Normal KubeProxyLeftoversResolved "))
 			}
-			// Without tables, this Event ends the warning of an earlier process.
-			g.Expect(<-recorder.Events).To(HavePrefix("Normal KubeProxyLeftoversResolved "))
 			g.Expect(recorder.Events).To(BeEmpty())
 		})
 	}
