@@ -31,6 +31,18 @@ func (m permissionError) Error() string { return "missing rights: " + m.error.Er
 
 func (m permissionError) Unwrap() []error { return []error{ErrNoCluster, m.error} }
 
+// errTimeUp replaces the errors of client-go about a deadline, which speak of its rate limiter or of a context.
+var errTimeUp = errors.New("the time was up before the API server answered (see --timeout)")
+
+// explainTimeout returns errTimeUp if a request has failed with err because of the deadline of ctx, and otherwise err.
+// The rate limiter of client-go fails shortly before the deadline, with an error that does not wrap the context's.
+func explainTimeout(ctx context.Context, err error) error {
+	if deadline, has := ctx.Deadline(); has && time.Until(deadline) < 100*time.Millisecond {
+		return errTimeUp
+	}
+	return err
+}
+
 // Options configures Run.
 type Options struct {
 	Kubeconfig string         // path of the kubeconfig file; "" finds it as kubectl does
@@ -83,14 +95,15 @@ const (
 
 // timeouts holds the time limits for the phases of one call of Run. Each limit is a fraction of Options.Timeout.
 type timeouts struct {
-	api      time.Duration // for each phase that reads from the API server
-	podStart time.Duration // for the test Pods to start
-	retry    time.Duration // how long failed connections are retried: a new Service takes a moment
+	api       time.Duration // for each phase that reads from the API server
+	nodeStart time.Duration // for the kubelets to notice that their agents are ready
+	podStart  time.Duration // for the test Pods to start
+	retry     time.Duration // how long failed connections are retried: a new Service takes a moment
 }
 
 func splitTimeout(timeout time.Duration) timeouts {
 	share := func(seconds time.Duration) time.Duration { return timeout / (DefaultTimeout / time.Second) * seconds }
-	return timeouts{api: share(10), podStart: share(30), retry: share(6)}
+	return timeouts{api: share(10), nodeStart: share(15), podStart: share(30), retry: share(6)}
 }
 
 // Run checks the cluster once, and returns the results. It deletes its test Namespace at the end, also on an error or a
@@ -101,7 +114,7 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 		return nil, fmt.Errorf("%w: %w", ErrNoCluster, err)
 	}
 	startPeer := func(namespace, pod string) (dialer, int, error) { return remoteCluster.Peer(namespace, pod) }
-	return (&cluster{remoteCluster, startPeer}).check(ctx, o)
+	return (&cluster{remoteCluster, startPeer, connectFromHere}).check(ctx, o)
 }
 
 func (c *cluster) check(ctx context.Context, o Options) (*Report, error) {
@@ -127,6 +140,7 @@ func (c *cluster) check(ctx context.Context, o Options) (*Report, error) {
 	case err != nil:
 		return nil, fmt.Errorf("%w: %w", ErrNoCluster, err)
 	}
+	c.awaitNodes(ctx, state, limits.nodeStart)
 	record(c.antreaSettings(ctx, state)...)
 	record(c.oldPoolChecks(ctx)...)
 	record(c.antreaProtections(ctx, state)...)
@@ -140,6 +154,9 @@ func (c *cluster) check(ctx context.Context, o Options) (*Report, error) {
 	}
 	record(state.agentChecks()...)
 	record(state.versionCheck())
+	controller := make(chan []Check, 1) // It takes some seconds, in which the test Pods can start.
+	go func(state *clusterState) { controller <- c.controllerChecks(ctx, state, limits.nodeStart+limits.retry) }(state)
+	record(c.interfaceChecks(ctx, limits.api/2)...)
 	unused := c.unusedEgresses(ctx, state, limits.api/2) // before an Egress can select the test Pods
 
 	s, err := c.newTestNamespace(ctx, limits, began.Add(o.Timeout), state.testServiceLabels())
@@ -180,6 +197,8 @@ func (c *cluster) check(ctx context.Context, o Options) (*Report, error) {
 	}
 	record(state.egressChecks(probes)...)
 	record(unused...)
+	record(s.loadBalancerChecks(ctx, state, clients)...)
+	record(<-controller...)
 	record(loadAdvice(probes)...)
 
 	// Read the state again, because the latest state explains failures best. Do so even if the run has timed out, and

@@ -1,7 +1,6 @@
 package check
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -9,11 +8,11 @@ import (
 	"strings"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/e2e/cleanup"
+	"towtank/internal/agent/addresshealth"
 	"towtank/internal/agent/egressuse"
 )
 
@@ -52,13 +51,16 @@ func (s *testNamespace) probeEgresses(
 			}
 		}
 		if err := s.createEgress(ctx, ip); err != nil {
-			return out, fmt.Errorf("cannot test Egress %s: %w", e.Name, err)
+			return out, fmt.Errorf("cannot test Egress %s: %w", e.Name, explainTimeout(ctx, err))
 		}
 		runProbes(ctx, list, s.timeouts.retry)
 		recheck(ctx, list)
 		out = append(out, list...)
+		if ctx.Err() != nil {
+			break // the temporary Egress is deleted with the Namespace
+		}
 		if err := s.CRD.Egresses().Delete(ctx, s.name, metav1.DeleteOptions{}); err != nil {
-			return out, fmt.Errorf("cannot delete the temporary Egress: %w", err)
+			return out, fmt.Errorf("cannot delete the temporary Egress: %w", explainTimeout(ctx, err))
 		}
 	}
 	return out, nil
@@ -75,14 +77,13 @@ func (f *clusterState) egressChecks(probes []*probe) (out []Check) {
 
 func egressCheck(e *v1beta1.Egress, probes []*probe) Check {
 	c := Check{What: "Egress", To: e.Name}
+	health := addresshealth.Of(e)
 	doubt := "" // a problem that only packets can confirm
-	for _, cond := range e.Status.Conditions {
-		text := fmt.Sprintf("Egress %s: %s: %s", e.Name, cmp.Or(cond.Warning, cond.Reason), cond.Message)
-		if cond.Status == corev1.ConditionFalse {
-			c.Why = text
-		} else if cond.Warning != "" {
-			doubt = text
-		}
+	switch text := fmt.Sprintf("Egress %s: %s", e.Name, health); health.State {
+	case addresshealth.Doubtful:
+		doubt = text
+	case addresshealth.Degraded, addresshealth.Down:
+		c.Why = text
 	}
 	var sent, failed, outside, reported bool
 	var source netip.Addr
@@ -100,8 +101,6 @@ func egressCheck(e *v1beta1.Egress, probes []*probe) Check {
 	status := fmt.Sprintf("%s has %s on %s according to its status", e.Name, ip, node)
 	switch {
 	case c.Why != "":
-	case node == "":
-		c.Why = fmt.Sprintf("Egress %s: no node has its address %s", e.Name, ip)
 	case failed && doubt != "":
 		c.Why = doubt
 	case failed:
@@ -134,7 +133,8 @@ func (c *cluster) unusedEgresses(ctx context.Context, f *clusterState, limit tim
 	defer cancel()
 	findings, err := egressuse.Find(ctx, c.Kube.CoreV1(), f.egress, f.settings.StrictEgress)
 	if err != nil {
-		return []Check{{What: "Egress", To: "cannot tell which are in use: " + err.Error(), OK: true, Untested: true}}
+		text := fmt.Sprintf("cannot tell which are in use: %v", explainTimeout(ctx, err))
+		return []Check{{What: "Egress", To: text, OK: true, Untested: true}}
 	}
 	for i := range f.egress {
 		name := f.egress[i].Name

@@ -77,6 +77,8 @@ func (l *largeCluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		answer = largeNodeList()
 	case "GET pods":
 		answer = largeAgentList()
+	case "GET " + controllerName:
+		answer = renewedLease()
 	case "GET kubernetes":
 		answer = corev1.Service{Spec: corev1.ServiceSpec{
 			ClusterIPs: []string{"10.96.0.1"}, Ports: []corev1.ServicePort{{Port: 443}}}}
@@ -113,18 +115,25 @@ func largeAgentList() (list corev1.PodList) {
 	return list
 }
 
-// check runs a whole check with the default options.
-func (l *largeCluster) check(t testing.TB) *Report {
+// clusterAt returns a cluster whose API server is the given handler.
+func clusterAt(t testing.TB, api http.Handler) *cluster {
 	g := NewWithT(t)
-	server := httptest.NewServer(l)
-	defer server.Close()
+	server := httptest.NewServer(api)
+	t.Cleanup(server.Close)
 	file := filepath.Join(t.TempDir(), "kubeconfig")
 	text := fmt.Appendf(nil, "clusters: [{name: c, cluster: {server: %q}}]\n"+
 		"contexts: [{name: c, context: {cluster: c}}]\n", server.URL)
 	g.Expect(os.WriteFile(file, text, 0o600)).To(Succeed())
 	way, err := remote.ConnectTo(file, "c")
 	g.Expect(err).NotTo(HaveOccurred())
-	c := &cluster{way, func(string, string) (dialer, int, error) { return l, 1450, nil }}
+	return &cluster{Cluster: way}
+}
+
+// check runs a whole check with the default options.
+func (l *largeCluster) check(t testing.TB) *Report {
+	g := NewWithT(t)
+	c := clusterAt(t, l)
+	c.startPeer = func(string, string) (dialer, int, error) { return l, 1450, nil }
 	r, err := c.check(t.Context(), Options{Say: func(Check) {}})
 	g.Expect(err).NotTo(HaveOccurred())
 	return r

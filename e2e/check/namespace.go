@@ -33,6 +33,8 @@ type cluster struct {
 	*remote.Cluster
 	// startPeer starts the peer in a Pod, and also returns the MTU of the Pod's interface. Tests replace it.
 	startPeer func(namespace, pod string) (dialer, int, error)
+	// connectFromHere opens and closes a TCP connection from the machine that runs the check. Tests replace it.
+	connectFromHere func(context.Context, netip.AddrPort) error
 }
 
 // testNamespace is the temporary Namespace that holds the test Pods and the test Service of one run.

@@ -133,7 +133,7 @@ func (s *testNamespace) startClient(ctx context.Context, pod *corev1.Pod) (*clie
 	pods := s.Kube.CoreV1().Pods(s.name)
 	got, err := pods.Create(ctx, pod, metav1.CreateOptions{})
 	if err != nil {
-		return nil, err
+		return nil, explainTimeout(ctx, err)
 	}
 	for got.Status.Phase != corev1.PodRunning || len(got.Status.PodIPs) == 0 {
 		select {
@@ -185,7 +185,7 @@ func (s *testNamespace) diagnosePod(pod *corev1.Pod) string {
 	of := metav1.ListOptions{FieldSelector: "involvedObject.name=" + pod.Name}
 	list, err := s.Kube.CoreV1().Events(s.name).List(ctx, of)
 	if err != nil {
-		return err.Error()
+		return explainTimeout(ctx, err).Error()
 	}
 	return whyNotStarted(pod, list.Items)
 }

@@ -87,7 +87,7 @@ func TestSlowPodStarts(t *testing.T) {
 			k := slowKubelet{time.Now().Add(delay), make(chan string, 2)}
 			api := kubernetes.NewForConfigOrDie(&rest.Config{Transport: k, QPS: -1})
 			startPeer := func(string, string) (dialer, int, error) { return &largeCluster{}, 1450, nil }
-			c := &cluster{&remote.Cluster{Kube: api}, startPeer}
+			c := &cluster{Cluster: &remote.Cluster{Kube: api}, startPeer: startPeer}
 			s := &testNamespace{cluster: c, name: "test", timeouts: splitTimeout(DefaultTimeout)}
 			_, checks, err := s.startClients(t.Context(), healthy(), healthy().nodes[:1], "image")
 			g.Expect(checks, err).To(ConsistOf(HaveField("OK", wantOK)))

@@ -17,6 +17,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/utils/ptr"
 	"sigs.k8s.io/yaml"
 
@@ -37,6 +38,7 @@ type clusterState struct {
 	hasSettings       bool // false if the agents' ConfigMap could not be read
 	egress            []v1beta1.Egress
 	apiAddrs          []netip.AddrPort            // addresses of the Service default/kubernetes
+	balancers         []corev1.Service            // the Services of type LoadBalancer
 	dns               *corev1.Service             // nil if none was found
 	nodesByService    map[string][]string         // the node of each ready endpoint
 	backendsByService map[string][]netip.AddrPort // the addresses of the ready endpoints
@@ -78,10 +80,20 @@ func (c *cluster) readState(ctx context.Context) (*clusterState, error) {
 	for _, ip := range parseAddrs(api.Spec.ClusterIPs) {
 		f.apiAddrs = append(f.apiAddrs, netip.AddrPortFrom(ip, uint16(api.Spec.Ports[0].Port)))
 	}
-	// The Service only improves the reasons, so a run goes on without it.
-	if system, err := core.Services(metav1.NamespaceSystem).List(ctx, metav1.ListOptions{}); err == nil {
-		f.dns = findDNS(system.Items)
+	services, err := core.Services("").List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return nil, err
 	}
+	var system []corev1.Service
+	for _, svc := range services.Items {
+		if svc.Namespace == metav1.NamespaceSystem {
+			system = append(system, svc)
+		}
+		if svc.Spec.Type == corev1.ServiceTypeLoadBalancer && svc.DeletionTimestamp == nil {
+			f.balancers = append(f.balancers, svc)
+		}
+	}
+	f.dns = findDNS(system)
 	egress, err := c.CRD.Egresses().List(ctx, metav1.ListOptions{})
 	if err == nil {
 		f.egress = egress.Items
@@ -132,6 +144,35 @@ func whyNotReady(n *corev1.Node) string {
 	return fmt.Sprintf("Node %s is not ready: no kubelet has written its status", n.Name)
 }
 
+// awaitNodes waits up to limit while a Node is about to become ready, and updates f.nodes. A kubelet notices
+// its network plugin some seconds after the rollout of the agents has ended.
+func (c *cluster) awaitNodes(ctx context.Context, f *clusterState, limit time.Duration) {
+	if !f.hasStartingNode() {
+		return
+	}
+	haveStarted := func(ctx context.Context) (bool, error) {
+		if nodes, err := c.Kube.CoreV1().Nodes().List(ctx, metav1.ListOptions{}); err == nil {
+			f.nodes = nodes.Items
+		}
+		return !f.hasStartingNode(), nil
+	}
+	_ = wait.PollUntilContextTimeout(ctx, time.Second, limit, true, haveStarted) // agentChecks reports the others
+}
+
+// hasStartingNode reports whether a Node has a ready agent, and a kubelet that still reports it as not ready.
+func (f *clusterState) hasStartingNode() bool {
+	isNotReady := func(c corev1.NodeCondition) bool {
+		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionFalse
+	}
+	return slices.ContainsFunc(f.nodes, func(n corev1.Node) bool {
+		if f.agents[n.Name] == nil {
+			return false
+		}
+		_, isAgentReady := readySince(f.agents[n.Name])
+		return isAgentReady && slices.ContainsFunc(n.Status.Conditions, isNotReady)
+	})
+}
+
 // nodeProblem describes what is wrong with the named node, according to the Kubernetes API. It detects a Node that is
 // not ready, an agent that is missing or not ready, and a problem that the agent reports in an Event. It returns "" for
 // a healthy or unknown node.
@@ -145,7 +186,7 @@ func (f *clusterState) nodeProblem(node string) string {
 	if agent == nil {
 		return cmp.Or(notReady, "no agent of Towtank runs on "+node)
 	}
-	if why := initFailure(agent); why != "" {
+	if why := startFailure(agent); why != "" {
 		return fmt.Sprintf("the agent on %s cannot start: %s", node, why)
 	}
 	_, ready := readySince(agent)

@@ -54,6 +54,9 @@ func dial(f *Flow) (c *conn, r Result, err error) {
 	if isStream(f.Proto) {
 		c.lines = bufio.NewReader(nc)
 	}
+	if f.ConnectOnly && isStream(f.Proto) {
+		return c, Result{Verdict: OK, To: f.To, Port: f.Port}, nil
+	}
 	if f.HTTP {
 		return c, c.httpGet(), nil
 	}

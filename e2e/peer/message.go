@@ -60,6 +60,8 @@ type Flow struct {
 	// Finish makes Dial close a TCP connection with a FIN, and wait for the server's FIN. Otherwise Dial closes it with
 	// an RST.
 	Finish bool `json:"finish,omitempty"`
+	// ConnectOnly makes a TCP flow succeed as soon as it is connected, without sending data.
+	ConnectOnly bool `json:"connectOnly,omitempty"`
 	// Reply, if set, is the data that the server should send instead of its usual answer.
 	Reply *Reply `json:"reply,omitempty"`
 }

@@ -29,6 +29,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1/clientset"
 	"towtank/agent/apis/kubernetes"
 	"towtank/e2e/peer"
+	"towtank/internal/lib/execerror"
 )
 
 // AgentPods is the label selector for the agents' Pods (deploy/agent.yaml).
@@ -106,6 +107,7 @@ func (c *Cluster) Exec(namespace, pod string, command ...string) (io.WriteCloser
 	go func() {
 		quiet := logr.NewContext(context.Background(), logr.Discard()) // client-go would log a broken stream
 		err := e.StreamWithContext(quiet, remotecommand.StreamOptions{Stdin: in, Stdout: out, Stderr: stderr})
+		err = execerror.Explain(err)
 		if text := strings.TrimSpace(stderr.String()); text != "" {
 			err = errors.New(text)
 		}

@@ -9,7 +9,9 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/go-logr/logr"
 	"github.com/spf13/cobra"
+	"k8s.io/klog/v2"
 
 	"towtank/e2e/check"
 	"towtank/e2e/cleanup"
@@ -26,7 +28,8 @@ func newCheck(t *terminal) *cobra.Command {
 		Short: "Test the network of a real cluster",
 		Long: `Test a real cluster after an installation or an upgrade. Within a minute, check verifies that Pods
 on different nodes can reach each other (also with full-size packets), Services, node ports, DNS and the
-Kubernetes API. It prints a reason for each failure.
+Kubernetes API. It also checks the controller, the status of Egresses, and load balancers with an
+address from a pool, to which it connects from this machine. It prints a reason for each failure.
 
 check creates a Namespace with two Pods on each tested node, and always removes it afterwards. If the
 server given by --outside answers /clientip, check also tests each Egress IP, using a temporary
@@ -72,6 +75,8 @@ func (t *terminal) check(ctx context.Context, o check.Options, asJSON bool) erro
 			fmt.Fprintln(t.out, c.Line())
 		}
 	}
+	// client-go logs the streams to a stopped node with its global logger. The report names that node itself.
+	klog.SetLogger(logr.Discard())
 	r, err := check.Run(ctx, o)
 	if cleanup.Ending() != nil {
 		cleanup.Run() // does not return; any failure was caused by the signal

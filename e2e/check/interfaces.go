@@ -1,0 +1,73 @@
+package check
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"towtank/internal/agent/podinterface"
+	"towtank/internal/app/try/lists"
+)
+
+// interfaceChecks returns a failed Check for each node with running Pods that have no interface, according to the
+// Events of its agent. The test Pods cannot show that, because they are new.
+func (c *cluster) interfaceChecks(ctx context.Context, limit time.Duration) (out []Check) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	podsByNode, err := c.podsWithoutInterface(ctx)
+	if err != nil {
+		text := fmt.Sprintf("cannot tell whether all Pods have one: %v", explainTimeout(ctx, err))
+		return []Check{{What: "Interfaces", To: text, OK: true, Untested: true}}
+	}
+	for _, node := range slices.Sorted(maps.Keys(podsByNode)) {
+		why := fmt.Sprintf("a running Pod has no interface on %s (%s): %s", node, lists.Summarize(podsByNode[node]),
+			podinterface.Remedy)
+		out = append(out, Check{What: "Interfaces", To: node, Why: why})
+	}
+	return out
+}
+
+// podsWithoutInterface returns the namespace/name of each Pod whose warning still applies, by node.
+func (c *cluster) podsWithoutInterface(ctx context.Context) (map[string][]string, error) {
+	eventsByPod := map[types.UID][]corev1.Event{}
+	namespaces := map[string]bool{}
+	for _, reason := range []string{podinterface.Missing, podinterface.Resolved} {
+		list, err := c.Kube.CoreV1().Events("").List(ctx, metav1.ListOptions{FieldSelector: "reason=" + reason})
+		if err != nil {
+			return nil, err
+		}
+		for _, e := range list.Items {
+			if strings.HasPrefix(e.Source.Component, "towtank") {
+				eventsByPod[e.InvolvedObject.UID] = append(eventsByPod[e.InvolvedObject.UID], e)
+			}
+		}
+	}
+	isWarned := map[types.UID]bool{}
+	for uid, events := range eventsByPod {
+		events = currentEvents(events, time.Now())
+		if warning := newestWarning(events); warning != nil && !hasEndEvent(warning, events) {
+			isWarned[uid] = true
+			namespaces[warning.InvolvedObject.Namespace] = true
+		}
+	}
+	podsByNode := map[string][]string{}
+	for _, namespace := range slices.Sorted(maps.Keys(namespaces)) {
+		pods, err := c.Kube.CoreV1().Pods(namespace).List(ctx, metav1.ListOptions{})
+		if err != nil {
+			return nil, err
+		}
+		for i := range pods.Items {
+			if pod := &pods.Items[i]; isWarned[pod.UID] && podinterface.IsExpected(pod) {
+				podsByNode[pod.Spec.NodeName] = append(podsByNode[pod.Spec.NodeName], namespace+"/"+pod.Name)
+			}
+		}
+	}
+	return podsByNode, nil
+}
