@@ -357,6 +357,20 @@ func TestSameSeedSameEvents(t *testing.T) {
 	}
 }
 
+func TestADashNamesNoOutputFile(t *testing.T) {
+	path := file(t, good)
+	t.Chdir(t.TempDir())
+	_, out, _ := call(t, "", "run", "--events", "-", path)
+	contains(t, "the output", out, " flush zone=0 source=10.10.")
+	for _, flag := range []string{"--junit", "--pcap", "--report"} {
+		_, _, errs := call(t, "", "run", flag, "-", path)
+		contains(t, "the error", errs, flag+": found -, allowed: the name of a file")
+	}
+	if _, err := os.Stat("-"); err == nil {
+		t.Error("a file named - was created")
+	}
+}
+
 func TestEventsDescribeFlushes(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "events")
 	if code, _, errs := call(t, "", "run", "--events", name, file(t, good)); code != 0 {

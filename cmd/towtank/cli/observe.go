@@ -111,9 +111,6 @@ func (o *observeOptions) check(args []string) error {
 	if err := checkOutput("--save", o.save, o.kubeconfig); err != nil {
 		return err
 	}
-	if o.save == stdin {
-		return invalidf("--save: found %s, allowed: the name of a file", escape.Word(o.save))
-	}
 	if len(args) == 0 {
 		return nil
 	}

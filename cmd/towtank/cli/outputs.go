@@ -10,12 +10,14 @@ import (
 	"towtank/internal/lib/manifest"
 )
 
-// checkOutput returns an error if the output file of a flag is one of the command's inputs.
+// checkOutput returns an error if the output file of a flag is one of the command's inputs, or is "-".
 //
 // It protects all scenarios and manifests too. In "run --junit *.scenario", the flag takes the first scenario as its
 // value, and scenarios, directories and kustomizations refer to manifests that the command line does not name.
 func checkOutput(flag, file string, inputs ...string) error {
 	switch {
+	case file == stdin:
+		return invalidf("%s: found %s, allowed: the name of a file, such as /dev/stdout", flag, file)
 	case !isRegularFile(file):
 		return nil
 	case strings.HasSuffix(file, scenarioSuffix):

@@ -101,7 +101,8 @@ the backend cannot run here, or every file was skipped.`,
 	f.StringVar(&o.report, "report", "", "write a self-contained HTML report to this `file`")
 	f.StringVar(&o.pcap, "pcap", "",
 		"capture all packets in this `file`, for Wireshark (one scenario only, in the simulator)")
-	f.StringVar(&o.events, "events", "", "write the event log of the run to this `file` (one scenario only)")
+	f.StringVar(&o.events, "events", "",
+		"write the event log to this `file`, or with - to standard output (one scenario only)")
 	f.BoolVar(&o.agentLog, "agent-log", false, agentLogUsage+" (one scenario only)")
 	o.backendOptions.flags(f)
 	_ = c.RegisterFlagCompletionFunc("backend", cobra.FixedCompletions(slices.Sorted(maps.Keys(backends)),
@@ -170,8 +171,11 @@ func (t *terminal) run(o *runOptions, args []string) error {
 	if err := t.checkSingleFileFlags(o, paths); err != nil {
 		return err
 	}
-	err = cmp.Or(checkOutput("--events", o.events, paths...), checkOutput("--junit", o.junit, paths...),
-		checkOutput("--pcap", o.pcap, paths...), checkOutput("--report", o.report, paths...))
+	if o.events != stdin {
+		err = checkOutput("--events", o.events, paths...)
+	}
+	err = cmp.Or(err, checkOutput("--junit", o.junit, paths...), checkOutput("--pcap", o.pcap, paths...),
+		checkOutput("--report", o.report, paths...))
 	if err != nil {
 		return err
 	}
@@ -247,6 +251,9 @@ func (t *terminal) checkSingleFileFlags(o *runOptions, paths []string) error {
 	if o.events != "" && len(paths) != 1 {
 		return invalidf("--events: want one scenario file, found %d", len(paths))
 	}
+	if o.events == stdin && o.json {
+		return invalidf("--events: found - beside --json, allowed: the name of a file")
+	}
 	if o.events != "" && inRealTime(o.backend) {
 		fmt.Fprintf(t.err, "--events: the backend %s has no event log, so %s will be empty\n", o.backend, o.events)
 	}
@@ -319,7 +326,9 @@ func (t *terminal) runFile(b backend, o *runOptions, path string, x *fileResult,
 		x.run, opts = r.Run, r.Watch(opts)
 		obs.Observer = teeObserver{obs.Observer, r}
 	}
-	if o.events != "" {
+	if o.events == stdin {
+		opts.LogTo = w
+	} else if o.events != "" {
 		log, err := os.Create(o.events)
 		if err != nil {
 			x.invalidErr = err
