@@ -241,7 +241,7 @@ conformance-serve: ## Run upstream's policy tests against towtank serve (needs t
 
 test-chart: ## Test the Helm chart, and try with charts (needs Helm and promtool)
 	TOWTANK_CHART=1 $(GO) test -count=1 ./deploy -run 'Chart|UninstallManifest'
-	TOWTANK_CHART=1 $(GO) test $(TAGS) -count=1 ./cmd/towtank/cli -run Helm
+	TOWTANK_CHART=1 $(GO) test $(TAGS) -count=1 ./cmd/towtank/cli -run 'Helm|ToolsAgree'
 
 # This is a separate module because the API server has many dependencies.
 crds: ## Compare the CRDs, in the API server's own code, with the simulator

@@ -2,6 +2,7 @@ package scenarios
 
 import (
 	"fmt"
+	"net/netip"
 	"strings"
 	"time"
 
@@ -121,6 +122,9 @@ func (s simulator) nodes(t lang.Nodes) error {
 }
 
 func (s simulator) network(t lang.Network) error {
+	if t.Gateway.IsValid() {
+		return private.Of(s.World).AddGateway(t.Name, netip.PrefixFrom(t.Gateway, t.CIDR.Bits()), t.VLAN)
+	}
 	if t.VLAN != 0 {
 		return s.AddNetwork(t.Name, t.CIDR, t.VLAN)
 	}

@@ -178,7 +178,7 @@ func (n *Node) replaceAddress(ip netip.Addr) error {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(w.nets)) {
-		if nw := w.nets[name]; !n.ns.SourceTo(nw.cidr.Addr().Next()).IsValid() && ip.Is4() && nw.router.Is4() {
+		if nw := w.nets[name]; !n.ns.SourceTo(nw.gateway()).IsValid() && ip.Is4() && nw.router.Is4() {
 			w.addRouteTo(n.ns, nw, Uplink)
 		}
 	}

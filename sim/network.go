@@ -54,11 +54,25 @@ type network struct {
 	// router is the router's address on the nodes' subnet.
 	router netip.Addr
 	ns     *host.Netns // of the router
+	// isOnUplinks is set for a network from AddGateway. The address router is then inside cidr.
+	isOnUplinks bool
+}
+
+// gateway returns the router's address in the network.
+func (nw *network) gateway() netip.Addr {
+	if nw.isOnUplinks {
+		return nw.router
+	}
+	return nw.cidr.Addr().Next()
 }
 
 // addRouteTo adds a route in namespace ns to the network nw, through that network's router, unless ns is a node that
 // needs none. dev is the link that connects ns to the nodes' subnet.
 func (w *World) addRouteTo(ns *host.Netns, nw *network, dev string) {
+	if nw.isOnUplinks {
+		w.addRouteToGateway(ns, nw, dev)
+		return
+	}
 	if !w.separateNets.NeedsRoute(ns.Name(), nw.name) {
 		return
 	}
@@ -74,7 +88,7 @@ func (w *World) addRouteTo(ns *host.Netns, nw *network, dev string) {
 // host address. If so, it also returns the network's VLAN ID.
 func (w *World) RouterAt(a netip.Addr) (vlan int, found bool) {
 	for _, name := range slices.Sorted(maps.Keys(w.nets)) {
-		if n := w.nets[name]; n.cidr.Addr().Next() == a {
+		if n := w.nets[name]; n.gateway() == a {
 			return int(n.vlan), true
 		}
 	}
@@ -208,6 +222,9 @@ func (w *World) AddExternal(c ExternalConfig) (*External, error) {
 		vlan = nw.vlan
 	}
 	w.attach(c.Name, x.ns, macOf(c.Name), vlan, x.addrs)
+	for _, name := range slices.Sorted(maps.Keys(w.nets)) {
+		w.joinGatewayVLAN(x, w.nets[name])
+	}
 	if nw, isSeparate := w.separateNets.Named(c.Net); isSeparate {
 		if err := w.fabric.SetSegment(c.Name, nw.Segment()); err != nil {
 			return nil, err
@@ -218,7 +235,7 @@ func (w *World) AddExternal(c ExternalConfig) (*External, error) {
 		if nw.cidr.Addr().Is6() {
 			anywhere = netip.PrefixFrom(netip.IPv6Unspecified(), 0)
 		}
-		if err := x.ns.AddRoute(datahost.Route{Dst: anywhere, Via: nw.cidr.Addr().Next(), Dev: Uplink}); err != nil {
+		if err := x.ns.AddRoute(datahost.Route{Dst: anywhere, Via: nw.gateway(), Dev: Uplink}); err != nil {
 			w.reportProblem(c.Name + ": " + err.Error())
 		}
 	} else {
@@ -256,7 +273,7 @@ func (w *World) attach(name string, ns *host.Netns, mac packet.MAC, vlan uint16,
 // VLAN network that contains the address, or else the length of its Subnet.
 func (w *World) prefixLen(a netip.Addr) int {
 	for _, name := range slices.Sorted(maps.Keys(w.nets)) { // two may overlap
-		if nw := w.nets[name]; nw.cidr.Contains(a) {
+		if nw := w.nets[name]; nw.cidr.Contains(a) && !nw.isOnUplinks {
 			return nw.cidr.Bits()
 		}
 	}

@@ -30,7 +30,7 @@ cluster-upgrade: helm ## Create the cluster with the release RELEASED, then upgr
 	@RELEASE=$(RELEASED) bash e2e/cluster/cluster.sh up
 	$(OPERATOR) -run Upgrade
 
-cluster-diagnose: ## Break the cluster, and check that trace and bundle find the cause
+cluster-diagnose: ## Break the cluster, and test that check, trace and bundle find the cause
 	$(OPERATOR) -run Diagnose
 
 cluster-default-deny: helm ## Observe an application, suggest and apply policies, and check what they block

@@ -43,6 +43,10 @@ func (c *cluster) addNetwork(t lang.Network) error {
 	if c.network(t.Name) != nil {
 		return fmt.Errorf("network %s exists", t.Name)
 	}
+	if !t.RunsOnRealNodes() {
+		return fmt.Errorf("network %s: found gateway=%s, allowed on real nodes: the first address of a VLAN", t.Name,
+			t.Gateway)
+	}
 	t.CIDR = t.CIDR.Masked()
 	n := &network{Network: t, router: addressOf(offsetRouters, len(c.networks)+1, t.CIDR.Addr().Is6())}
 	var err error

@@ -86,6 +86,9 @@ type Network struct {
 	// DefaultRoute is the card, eth0 or eth1, by which the default route of these nodes leads to the network's router.
 	// If it is empty, the nodes get no default route.
 	DefaultRoute string
+	// Gateway, if valid, is the address of the router. The network is then on the nodes' uplinks even without a VLAN,
+	// and its router reaches every external host.
+	Gateway netip.Addr
 }
 
 // NodeNames returns the names of the nodes whose second card is in the network.
@@ -94,6 +97,12 @@ func (s Network) NodeNames() []string {
 		return nil
 	}
 	return strings.Split(s.Nodes, ",")
+}
+
+// RunsOnRealNodes reports whether the backends with real nodes can build the network. They build a network with a
+// Gateway only if it is a VLAN whose router has the first address.
+func (s Network) RunsOnRealNodes() bool {
+	return !s.Gateway.IsValid() || (s.VLAN != 0 && s.Gateway == s.CIDR.Masked().Addr().Next())
 }
 
 func (s Network) String() string { return text(s) }
@@ -109,7 +118,9 @@ func (s Network) syntax(x *syntax) Step {
 		}
 	})
 	x.options(required(network("cidr", &s.CIDR)), number("vlan", &s.VLAN, 1, 4094), members,
-		choice("default-route", &s.DefaultRoute, cards...))
+		choice("default-route", &s.DefaultRoute, cards...), ipAddress("gateway", &s.Gateway))
+	x.failIf(s.Gateway.IsValid() && s.Nodes != "", "found gateway and nodes, allowed: one of them")
+	x.failIf(s.Gateway.IsValid() && !s.CIDR.Contains(s.Gateway), "found a gateway outside cidr, allowed: one inside")
 	x.failIf(s.VLAN != 0 && s.Nodes != "", "found vlan and nodes, allowed: one of them")
 	x.failIf(s.DefaultRoute != "" && s.Nodes == "", "default-route needs nodes=N,…")
 	return s

@@ -110,13 +110,23 @@ func realShop(t *testing.T, commands string) (*bundle.Source, *[]string) {
 
 // realCluster is like realShop for any scenario with the same nodes, tunnel and agents.
 func realCluster(t *testing.T, scenario string) (*bundle.Source, *[]string) {
+	return serveCluster(t, liveCluster(t, scenario).World())
+}
+
+// liveCluster runs the scenario, and leaves it open for further steps.
+func liveCluster(t *testing.T, scenario string) (live *scenarios.Live) {
 	g := NewWithT(t)
 	f, err := lang.Parse("shop", []byte(scenario))
 	g.Expect(err).NotTo(HaveOccurred())
-	var w *sim.World
-	_, err = scenarios.Run(f, scenarios.Options{NoEnd: true, Live: func(l *scenarios.Live) { w = l.World() }},
+	_, err = scenarios.Run(f, scenarios.Options{NoEnd: true, Live: func(l *scenarios.Live) { live = l }},
 		&lastStepObserver{})
 	g.Expect(err).NotTo(HaveOccurred())
+	return live
+}
+
+// serveCluster returns a source for the simulated cluster w, and the list of nodes that have been read from it.
+func serveCluster(t *testing.T, w *sim.World) (*bundle.Source, *[]string) {
+	g := NewWithT(t)
 	var mu sync.Mutex
 	o := clusterOptions{context: "real", kubeconfig: kubeconfigOf(t, func(answer http.ResponseWriter, r *http.Request) {
 		mu.Lock()
@@ -241,7 +251,8 @@ func TestBundleNamesWhatDiffers(t *testing.T) {
 				*read = nil
 				g.Expect((&terminal{out: &out, err: &out}).trace(t.Context(), &inspectOptions{seed: 1}, s,
 					traceDetail{}, []string{"the cluster", "default/client", "svc/default/" + to})).To(Succeed())
-				g.Expect(*read).To(ConsistOf("n1", "n2"), "only the nodes on the way are read")
+				g.Expect(*read).To(ConsistOf("n1", "n2", "n1", "n2"),
+					"only the nodes on the way are read, a second time to confirm the difference")
 				reason := strings.Split(out.String(), "\n")[1]
 				g.Expect(strings.Contains(reason, c.says)).To(Equal(broken), out.String())
 				g.Expect(reason).NotTo(ContainSubstring("tp_dst=9"))

@@ -173,6 +173,9 @@ func (t *terminal) trace(ctx context.Context, o *inspectOptions, realCluster *bu
 	if t.input.mode.Enforce && (realCluster != nil || x.plan == nil) {
 		return invalidf("--enforce: found a scenario or a real cluster, allowed: manifests or a bundle")
 	}
+	if x.HasNoPath {
+		return t.showTrace(o, x, scenarios.Step{Text: x.Command(), Outcome: scenarios.Info}, detail)
+	}
 	return t.inspectFile(o, words[0], x.plan, x.file, x.Command(), func(s scenarios.Step, live *scenarios.Live) error {
 		if s.Outcome == scenarios.Fail && !o.json { // an address does not exist
 			return invalidf("%s: %s", x.Command(), s.Detail)
@@ -180,23 +183,30 @@ func (t *terminal) trace(ctx context.Context, o *inspectOptions, realCluster *bu
 		if x.plan != nil {
 			addRealNodeNotes(x.plan, o.seed, &s, live)
 		}
-		s.Detail = strings.TrimSpace(strings.Join(x.Notes, "\n") + "\n" + s.Detail)
-		path := report.Path{All: detail.all, Drop: s.Got.Verdict == "drop", Mark: report.Mark(t.color)}
-		if x.Unknown != "" {
-			s.Got = scenarios.Got{Verdict: verdictUnknown}
-			s.Why = x.Unknown
-			s.Detail = strings.TrimSpace("A real packet may not take the path above.\n" + s.Detail)
-		}
-		if o.json {
-			(&report.JSON{W: t.out}).Step(s)
-		} else {
-			t.printTrace(s, path, detail.brief)
-		}
-		if x.Unknown != "" {
-			return &exitError{code: exitFailed}
-		}
-		return nil
+		return t.showTrace(o, x, s, detail)
 	})
+}
+
+// showTrace prints the result s of the trace x. It returns an error if the verdict is unknown.
+func (t *terminal) showTrace(o *inspectOptions, x *preparedTrace, s scenarios.Step, detail traceDetail) error {
+	s.Detail = strings.TrimSpace(strings.Join(x.Notes, "\n") + "\n" + s.Detail)
+	path := report.Path{All: detail.all, Drop: s.Got.Verdict == "drop", Mark: report.Mark(t.color)}
+	if x.Unknown != "" {
+		s.Got = scenarios.Got{Verdict: verdictUnknown}
+		s.Why = x.Unknown
+	}
+	if x.Unknown != "" && len(s.Trace) > 0 {
+		s.Detail = strings.TrimSpace("A real packet may not take the path above.\n" + s.Detail)
+	}
+	if o.json {
+		(&report.JSON{W: t.out}).Step(s)
+	} else {
+		t.printTrace(s, path, detail.brief)
+	}
+	if x.Unknown != "" {
+		return &exitError{code: exitFailed}
+	}
+	return nil
 }
 
 func (t *terminal) printTrace(s scenarios.Step, path report.Path, brief bool) {

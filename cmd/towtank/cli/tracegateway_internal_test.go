@@ -1,8 +1,10 @@
 package cli
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	. "github.com/onsi/gomega"
@@ -39,23 +41,58 @@ metadata: {name: closed}
 spec: {podSelector: {}, policyTypes: [Ingress, Egress]}
 `
 
-// The simulation has no router at a pool's gateway. That is no evidence of a drop, but a policy is.
-func TestAGatewayThatIsNotSimulated(t *testing.T) {
-	g := NewWithT(t)
-	open := filepath.Join(t.TempDir(), "open.yaml")
-	closed := filepath.Join(t.TempDir(), "closed.yaml")
-	g.Expect(os.WriteFile(open, []byte(publicPool), 0o600)).To(Succeed())
-	g.Expect(os.WriteFile(closed, []byte(publicPool+denyAll), 0o600)).To(Succeed())
-	for _, ends := range [][2]string{
-		{"web", "ext"}, {"web", "198.51.100.7:443"}, {"ext", "lb/default/front"}, {"198.51.100.7", "lb/default/front"},
+// The simulation has a router at a pool's gateway, wherever that is in the subnet, and with any addresses of the nodes.
+func TestThePoolsGatewayIsSimulated(t *testing.T) {
+	const node = `---
+{apiVersion: v1, kind: Node, metadata: {name: gw, labels: {gateway: "yes"}},
+  status: {addresses: [{type: InternalIP, address: %s}]}}
+---
+{apiVersion: v1, kind: Node, metadata: {name: a-worker}}
+`
+	const info = "gateway: 203.0.113.1, prefixLength: 24"
+	const vlan = "gateway: 203.0.113.254, prefixLength: 24, vlan: 7"
+	for name, c := range map[string]struct{ info, nodes string }{
+		"untagged":                 {info, ""},
+		"VLAN":                     {vlan, ""},
+		"untagged, with own nodes": {info, fmt.Sprintf(node, "192.168.7.1")},
+		"VLAN, with own nodes":     {vlan, fmt.Sprintf(node, "192.168.7.1")},
+		"VLAN beside the nodes":    {vlan, fmt.Sprintf(node, "203.0.112.1")},
+		"the nodes' subnet":        {info, fmt.Sprintf(node, "203.0.113.11")},
 	} {
-		g.Expect(outputOf(t, exitFailed, "trace", "--brief", open, ends[0], ends[1])).
-			To(MatchRegexp(`its gateway 203.0.113.1 is not simulated.* verdict: unknown`))
-		g.Expect(outputOf(t, exitOK, "trace", "--brief", closed, ends[0], ends[1])).
-			To(And(ContainSubstring("verdict: drop"), Not(ContainSubstring("gateway 203.0.113.1"))))
+		t.Run(name, func(t *testing.T) {
+			g := NewWithT(t)
+			manifests := strings.Replace(publicPool, info, c.info, 1) + c.nodes
+			open := filepath.Join(t.TempDir(), "open.yaml")
+			closed := filepath.Join(t.TempDir(), "closed.yaml")
+			g.Expect(os.WriteFile(open, []byte(manifests), 0o600)).To(Succeed())
+			g.Expect(os.WriteFile(closed, []byte(manifests+denyAll), 0o600)).To(Succeed())
+			for ends, want := range map[[2]string]string{
+				{"web", "ext"}:                       `verdict: ok source=203.0.113.5. `,
+				{"web", "198.51.100.7:443"}:          `verdict: ok source=203.0.113.5. `,
+				{"web", "203.0.113.9:443"}:           `verdict: ok source=203.0.113.5. `,
+				{"ext", "lb/default/front"}:          `verdict: ok `,
+				{"198.51.100.7", "lb/default/front"}: `verdict: ok `,
+			} {
+				g.Expect(outputOf(t, exitOK, "trace", "--brief", open, ends[0], ends[1])).To(MatchRegexp(want))
+				g.Expect(outputOf(t, exitOK, "trace", "--brief", closed, ends[0], ends[1])).
+					To(ContainSubstring("verdict: drop"))
+			}
+			g.Expect(outputOf(t, exitOK, "try", open)).To(And(Not(MatchRegexp("[✗?]")),
+				ContainSubstring("the gateway of ExternalIPPool public, answers")))
+		})
 	}
-	g.Expect(outputOf(t, exitOK, "try", open)).To(And(Not(ContainSubstring("✗")),
-		MatchRegexp(`Service default/front answers from 203.0.113.5. by the gateway 203.0.113.1`)))
+}
+
+func TestAnIPv6GatewayIsSimulated(t *testing.T) {
+	for _, vlan := range []string{"0", "7"} {
+		manifests := strings.NewReplacer("203.0.113.1, prefixLength: 24", "203.0.113.1, prefixLength: 64, vlan: "+vlan).
+			Replace(publicPool)
+		file := filepath.Join(t.TempDir(), "six.yaml")
+		manifests = strings.ReplaceAll(manifests, "203.0.113.", "2001:db8:7::a")
+		NewWithT(t).Expect(os.WriteFile(file, []byte(manifests), 0o600)).To(Succeed())
+		NewWithT(t).Expect(outputOf(t, exitOK, "trace", "--brief", file, "web", "[2001:db8:9::7]:443")).
+			To(ContainSubstring("verdict: ok source=2001:db8:7::a5"))
+	}
 }
 
 func TestTraceReportsAHolderWithoutItsRouter(t *testing.T) {

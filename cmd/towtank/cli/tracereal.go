@@ -19,22 +19,46 @@ import (
 	"towtank/sim"
 )
 
-// maxWitnesses limits how many nodes off the path prepareCluster tries to read. Each attempt can last until a timeout.
+// maxWitnesses limits how many nodes off the path are tried. Each attempt can last until a timeout.
 const maxWitnesses = 3
 
 // slowRead is how long trace reads nodes before it says that it is waiting.
 const slowRead = 2 * time.Second
 
-// prepareCluster rebuilds a real cluster in the simulator, and resolves trace request r against it. It reads the state
-// of only the nodes on the packet's path. To find those nodes, it first computes the path from the Kubernetes objects
-// alone. It then reads the nodes on the path and computes the path again, until no unread node appears.
-//
-// If none of these nodes can be read, it reads another node as a witness, whose agent knows which nodes are down.
+// maxCollections limits how often prepareCluster reads a cluster that keeps changing.
+const maxCollections = 3
+
+// prepareCluster is like collectAndPrepare, but reads the cluster again if its nodes differ from their desired state.
+// Only the differences that two collections in a row show are real; the others come from a change in between.
 func (t *terminal) prepareCluster(ctx context.Context, o *inspectOptions, s *bundle.Source,
 	r tracing.Request) (*preparedTrace, error) {
+	x, err := t.collectAndPrepare(ctx, o, s, r, nil)
+	if err != nil || len(x.plan.Real.Differences)+len(x.plan.Real.Detached) == 0 {
+		return x, err
+	}
+	for range maxCollections - 1 {
+		x, err = t.collectAndPrepare(ctx, o, s, r, &x.plan.Real)
+		if err != nil || len(x.plan.Real.Unconfirmed) == 0 {
+			break
+		}
+	}
+	return x, err
+}
+
+// collectAndPrepare rebuilds a real cluster in the simulator, and resolves trace request r against it. It reads the
+// state of only the nodes on the packet's path. To find those nodes, it first computes the path from the Kubernetes
+// objects alone. It then reads the nodes on the path and computes the path again, until no unread node appears.
+//
+// If none of these nodes can be read, it reads another node as a witness, whose agent knows which nodes are down.
+// The argument earlier has the result of the previous collection, or is nil.
+func (t *terminal) collectAndPrepare(ctx context.Context, o *inspectOptions, s *bundle.Source,
+	r tracing.Request, earlier *plan.Real) (*preparedTrace, error) {
 	b, err := s.Read(ctx)
 	if err != nil {
 		return nil, &exitError{exitUnavailable, err}
+	}
+	if earlier != nil {
+		b.ConfirmWith(earlier)
 	}
 	var alreadyRead []string
 	wasRead := func(node string) bool { return slices.Contains(alreadyRead, node) }
@@ -100,8 +124,13 @@ func addRealNodeNotes(p *plan.Plan, seed uint64, s *scenarios.Step, live *scenar
 	if !ok || s.Outcome == scenarios.Fail {
 		return
 	}
-	nodes := tracing.Nodes(live, lang.Probe{From: traced.From, To: traced.To, Flow: traced.Flow}, s.Trace,
-		s.Got.Verdict == string(sim.OK))
+	probe := lang.Probe{From: traced.From, To: traced.To, Flow: traced.Flow}
+	gotReply := s.Got.Verdict == string(sim.OK)
+	nodes := tracing.Nodes(live, probe, s.Trace, gotReply)
+	if detached, found := tracing.DetachedEnd(live, p, probe); found && !gotReply {
+		nodes = append(nodes, detached.Node)
+		s.Why = detached.String()
+	}
 	s.Detail = strings.Join(
 		slices.Concat(format.Differences(p, nodes...), p.Real.Warnings, assumedPortsNote(p, s, traced.From)), "\n")
 	s.Why = cmp.Or(decisiveDifferences(p, seed, traced, s.Got.Verdict), s.Why)

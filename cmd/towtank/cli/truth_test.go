@@ -119,9 +119,9 @@ var truths = []struct {
 	{"a pool with a gateway", strings.Replace(deployment("api")+egressOf("podSelector: {}", "198.51.100.9"),
 		"nodeSelector",
 		"subnetInfo: {gateway: 198.51.100.1, prefixLength: 24, vlan: 7}, nodeSelector", 1), 0, `✓ as 198.51.100.9`},
-	{"a pool with an unknown gateway", strings.Replace(deployment("api")+egressOf("podSelector: {}", "198.51.100.9"),
+	{"a pool with an untagged gateway", strings.Replace(deployment("api")+egressOf("podSelector: {}", "198.51.100.9"),
 		"nodeSelector", "subnetInfo: {gateway: 198.51.100.254, prefixLength: 24}, nodeSelector", 1), 0,
-		`outside the cluster +\? \(1\)(?s).*by the gateway 198.51.100.254`},
+		`✓ as 198.51.100.9(?s).*198.51.100.254, the gateway of ExternalIPPool out, answers`},
 	{"an IPPool", object("IPPool", "own", "spec: {ipRanges: [{cidr: 10.77.0.8/32}]}") +
 		object("Namespace", "default, annotations: {ipam.antrea.io/ippools: own}", "") + api, 0,
 		`api-0 .* 10.77.0.8 (?s).*` + apiReached},

@@ -56,7 +56,7 @@ func (c *Conditions) meetLinkFaults() {
 func (n *network) add(step lang.Step) {
 	switch s := step.(type) {
 	case lang.Network:
-		if s.VLAN == 0 && s.Nodes == "" {
+		if s.VLAN == 0 && s.Nodes == "" && !s.Gateway.IsValid() {
 			n.routedNets = append(n.routedNets, s.Name)
 		}
 	case lang.External:

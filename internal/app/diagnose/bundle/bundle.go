@@ -4,7 +4,7 @@
 //   - collect.go reads the cluster, and objects.go removes the fields that may hold secrets.
 //   - write.go writes the archive (FILE.tar.gz), and read.go loads it as a Bundle. For towtank trace, Source.Read
 //     returns a Bundle without an archive.
-//   - compare.go compares each node with a dry run of its agent.
+//   - compare.go compares each node with a dry run of its agent, and changing.go rules out passing changes.
 //   - plan.go builds a scenario that has the real container IDs and port numbers, and down.go finds the dead
 //     nodes.
 //
@@ -53,4 +53,6 @@ type Bundle struct {
 	snapshotByNode   map[string][]byte // the JSON of each snapshot.Node
 	connectionCounts []byte            // the content of flowrecord.BundleFile; nil if the bundle has none
 	problems         []string          // a message for each node that could not be read
+	// earlier has the findings of the previous collection. It is nil unless ConfirmWith was called.
+	earlier map[finding]bool
 }

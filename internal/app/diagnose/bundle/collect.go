@@ -24,6 +24,7 @@ import (
 
 	"towtank/e2e/remote"
 	"towtank/internal/lib/escape"
+	"towtank/internal/lib/execerror"
 )
 
 // Timeouts and limits for reading a cluster.
@@ -116,13 +117,10 @@ func (s *Source) stream(ctx context.Context, agent *corev1.Pod, out io.Writer, c
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	if _, cause, found := strings.Cut(fmt.Sprint(err), "error dialing backend: "); found {
-		return errors.New("the API server does not reach its kubelet: " + cause)
-	}
 	if text := strings.TrimSpace(string(stderr.Bytes())); err != nil && text != "" {
 		err = errors.New(text)
 	}
-	return err
+	return execerror.Explain(err)
 }
 
 // lockedBuffer is a buffer that is safe for concurrent use, because a stream that has timed out may still write to it

@@ -21,10 +21,12 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/openflow"
 	"towtank/datapath/ovsdb"
+	"towtank/internal/agent/podinterface"
 	"towtank/internal/agent/snapshot"
 	"towtank/internal/agent/unit"
 	"towtank/internal/app/try/plan"
 	"towtank/internal/lib/version"
+	"towtank/scenarios/lang"
 	"towtank/sim/dryrun"
 )
 
@@ -202,6 +204,28 @@ func (n *parsedNode) compare(a *apiObjects) ([]plan.Difference, error) {
 		return cmp.Or(datapath.Rank(a.Kind)-datapath.Rank(b.Kind), a.Compare(b))
 	})
 	return out, nil
+}
+
+// detachedPods returns the running Pods of the node that have no port with a link, sorted by namespace and name.
+func (n *parsedNode) detachedPods(a *apiObjects) (out []plan.DetachedPod) {
+	hasLink := map[string]bool{}
+	for _, l := range n.Links {
+		hasLink[l.Name] = true
+	}
+	isAttached := map[string]bool{}
+	for _, p := range n.sandboxes {
+		if p.ExternalID(idIfname) == boundary.FirstInterface && hasLink[p.Name()] {
+			isAttached[podOf(p)] = true
+		}
+	}
+	for key, pod := range a.Pods {
+		if pod.Spec.NodeName == n.Config.NodeName && podinterface.IsExpected(pod) && !isAttached[key] {
+			ref := lang.PodRef{Namespace: pod.Namespace, Name: pod.Name}
+			out = append(out, plan.DetachedPod{Pod: ref, Node: pod.Spec.NodeName})
+		}
+	}
+	slices.SortFunc(out, func(x, y plan.DetachedPod) int { return strings.Compare(x.Pod.String(), y.Pod.String()) })
+	return out
 }
 
 // otherRelease returns the release of the node's agent, or "" if it is the same as this program's release.

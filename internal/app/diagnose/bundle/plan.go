@@ -64,6 +64,7 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 		alive.add(n)
 		real.Compared = append(real.Compared, name)
 		real.Differences = append(real.Differences, found...)
+		real.Detached = append(real.Detached, n.detachedPods(cluster)...)
 		if n.Config.NetworkPolicy != config.PolicyEnforce {
 			real.NotEnforcing = append(real.NotEnforcing, name)
 		}
@@ -86,6 +87,7 @@ func (b *Bundle) Plan(namespace string, more ...lang.Manifest) (*plan.Plan, erro
 		doubt("%s runs release %s, and is compared with what %s writes", strings.Join(versions[release], ", "), release,
 			version.Release)
 	}
+	b.dropUnconfirmed(&real)
 	real.Down = alive.downNodes(cluster)
 	real.Unread = slices.DeleteFunc(slices.Sorted(maps.Keys(cluster.Nodes)), func(name string) bool {
 		isNode := func(d plan.DownNode) bool { return d.Name == name }

@@ -199,7 +199,8 @@ func (r *bundleReader) readFile(name string, size int64, from io.Reader) error {
 		r.snapshotByNode[path.Base(path.Dir(name))] = manifest.Text(data)
 	case problemsFile:
 		for line := range strings.Lines(string(manifest.Text(data))) {
-			if strings.HasPrefix(line, "Node ") { // the other lines are about files that are not loaded
+			// The other lines are about files that are not loaded.
+			if strings.HasPrefix(line, "Node ") || strings.HasPrefix(line, changingPrefix) {
 				r.problems = append(r.problems, escape.Line(strings.TrimSpace(line)))
 			}
 		}

@@ -120,6 +120,9 @@ func (s *Source) Write(ctx context.Context, w io.Writer, nodes []string, now tim
 	if err := s.runStage("flows", nodes, func(node string) error { return s.writeSnapshot(ctx, a, node) }); err != nil {
 		return nil, err
 	}
+	if warning := s.changesSince(ctx, b); warning != "" {
+		a.problems = append(a.problems, warning)
+	}
 	if err := s.runStage("status", nodes, func(node string) error { return s.writeTexts(ctx, a, node) }); err != nil {
 		return nil, err
 	}

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/internal/agent/addresshealth"
 	"towtank/internal/agent/egressuse"
 	"towtank/internal/app/try/lists"
 	"towtank/internal/lib/escape"
@@ -44,9 +45,8 @@ func (x *preparation) explainEgresses() {
 		switch {
 		case used == nil:
 			isSource := slices.Contains(e.IPs(), sent.Result.Source.String())
-			lacksGateway := x.checkGateway("Egress "+e.Name, e, sent)
-			x.checkEgress(e, pod, lacksGateway || (isSource && sent.Result.Verdict == sim.OK))
-			if lacksGateway || isSource || egressuse.KeepsPods(e, x.world.Options().StrictEgress) {
+			x.checkEgress(e, pod, isSource && sent.Result.Verdict == sim.OK)
+			if isSource || egressuse.KeepsPods(e, x.world.Options().StrictEgress) {
 				used = e
 			}
 		case egressuse.MatchLength(used, f.To) > egressuse.MatchLength(e, f.To):
@@ -142,47 +142,41 @@ func (x *preparation) isExcepted(ip netip.Addr) bool {
 // real cluster to the simulated one. The argument works is set if the simulated connection succeeds with e's address,
 // as far as it is simulated.
 func (x *preparation) checkEgress(e *v1beta1.Egress, pod *corev1.Pod, works bool) {
-	var real *v1beta1.EgressStatus
+	var real *v1beta1.Egress
 	if x.plan != nil {
-		real = x.plan.EgressStatuses[e.Name]
+		real = x.plan.RealEgresses[e.Name]
 	}
+	id := "Egress " + e.Name
 	if real != nil {
-		x.compareHolders("Egress "+e.Name, &e.Status, real, works)
+		x.compareHolders(id, &e.Status, &real.Status, works)
 	}
-	status := cmp.Or(real, &e.Status)
-	problem, found := problemOf(status, pod.Spec.NodeName)
-	text := escape.Line(fmt.Sprintf("Egress %s reports %s: %s", e.Name, problem.Reason, problem.Message))
-	simulated, _ := problemOf(&e.Status, pod.Spec.NodeName)
+	simulated := healthFor(e, pod.Spec.NodeName)
+	health := healthFor(cmp.Or(real, e), pod.Spec.NodeName)
+	text := escape.Line(fmt.Sprintf("%s reports %s", id, health))
 	switch {
-	case !found && simulated.Reason == v1beta1.ReasonNoTunnel && !works:
-		x.Unknown = fmt.Sprintf("Egress %s works only on its holder, and the simulation chose another holder", e.Name)
-	case !found:
-	case !works:
+	case health.State == addresshealth.Working && simulated.Reason == v1beta1.ReasonNoTunnel && !works:
+		x.Unknown = fmt.Sprintf("%s works only on its holder, and the simulation chose another holder", id)
+	case health.State == addresshealth.Working:
+	case health.State == addresshealth.Degraded, !works:
 		x.note("%s.", text)
 	case real == nil:
-	case problem.Reason == v1beta1.ReasonOutsideSubnet:
+	case health.State == addresshealth.Doubtful:
 		x.note("%s. This trace assumes that it is routed.", text)
 	default:
-		x.Unknown = text
+		x.Unknown = cmp.Or(x.Unknown, text)
 	}
 }
 
-// problemOf returns the condition that explains why an Egress may not work for the Pods of the given node. If the
-// condition has a Warning, that replaces its Reason.
-func problemOf(status *v1beta1.EgressStatus, node string) (v1beta1.EgressCondition, bool) {
-	var doubt v1beta1.EgressCondition
-	holders := status.Holders()
-	for _, c := range status.Conditions {
-		c.Reason = cmp.Or(c.Warning, c.Reason)
-		switch {
-		case c.Reason == v1beta1.ReasonOutsideSubnet:
-			doubt = c // A certain fault takes precedence.
-		case c.Reason == v1beta1.ReasonNoLink, c.Reason == v1beta1.ReasonNoRouter,
-			c.Reason == v1beta1.ReasonNoTunnel && !slices.Contains(holders, node),
-			c.Status == corev1.ConditionFalse && len(holders) == 0,
-			c.Status == corev1.ConditionFalse && c.Type == v1beta1.IPAssigned && status.EgressNode != "":
-			return c, true
-		}
+// healthFor returns the health of an Egress for the Pods of the given node. Without tunnels, an Egress works on its
+// holder, and nowhere else.
+func healthFor(e *v1beta1.Egress, node string) addresshealth.Health {
+	health := addresshealth.Of(e)
+	switch {
+	case health.Reason != v1beta1.ReasonNoTunnel:
+	case slices.Contains(e.Status.Holders(), node):
+		return addresshealth.Health{}
+	default:
+		health.State = addresshealth.Down
 	}
-	return doubt, doubt.Reason != ""
+	return health
 }

@@ -6,10 +6,15 @@ import (
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/serviceip"
+	"towtank/internal/agent/addresshealth"
 	"towtank/internal/lib/escape"
+	"towtank/scenarios/lang"
 	"towtank/sim"
+	"towtank/sim/kube"
 )
 
 // compareHolders reports if the simulation has an Egress or a Service on other nodes than its real status. The
@@ -40,35 +45,70 @@ func (x *preparation) isOff(node string) bool {
 }
 
 // checkLoadBalancer sets x.Unknown if the connection f goes to a load-balancer IP from a pool, and the real status of
-// the Service has another address or holder than the simulation.
+// the Service has another address or holder than the simulation, or shows that the address does not work.
 func (x *preparation) checkLoadBalancer(f sim.Flow) {
 	target := frontendAt(x.world, f)
 	if target.kind != loadBalancerIP {
 		return
 	}
-	key := target.service.Namespace + "/" + target.service.Name
-	status := x.plan.ServiceStatuses[key]
-	simulated := serviceip.Egress(target.service, serviceip.Agent)
-	if status == nil || simulated == nil {
+	real := x.realLoadBalancer(target.service)
+	if real == nil {
 		return
 	}
-	inCluster := *target.service
-	inCluster.Status = *status
-	real := serviceip.Egress(&inCluster, serviceip.Agent)
-	id := "Service " + key
-	cause := ""
-	if problem, found := problemOf(&real.Status, ""); found {
-		cause = fmt.Sprintf("; it reports %s: %s", problem.Reason, problem.Message)
-	}
+	simulated := serviceip.Egress(target.service, serviceip.Agent)
+	id := "Service " + real.Name
+	health := addresshealth.Of(real)
 	holder := nodeAt(x.world, f)
+	isHeld := holder != nil && holder.Up()
 	switch {
 	case real.Spec.EgressIP != simulated.Spec.EgressIP:
-		x.Unknown = escape.Line(fmt.Sprintf("in the cluster, %s has %s, but the simulation gave it %s%s", id,
-			cmp.Or(real.Spec.EgressIP, "no load-balancer IP"), f.To, cause))
+		x.Unknown = escape.Line(fmt.Sprintf("in the cluster, %s has %s, but the simulation gave it %s", id,
+			cmp.Or(real.Spec.EgressIP, "no load-balancer IP"), f.To))
 	case f.From.Ext == nil || f.Next != nil: // the connection does not go to the holder
-	case real.Status.Assigned():
+	case !isHeld && !x.connects(): // the simulation drops the connection too
+		x.compareHolders(id, &simulated.Status, &real.Status, false)
+	case !real.Status.Assigned():
+		const format = "in the cluster, no node holds the address of %s; it reports %s"
+		x.Unknown = escape.Line(fmt.Sprintf(format, id, health))
+	case health.State == addresshealth.Down:
+		x.Unknown = escape.Line(fmt.Sprintf("%s reports %s", id, health))
+	case !isHeld:
+		// The simulated client sends to any node if none answers for the address, which a real router does not.
+		x.Unknown = escape.Line(fmt.Sprintf("no running node holds the address of %s", id))
+	default:
 		x.compareHolders(id, &simulated.Status, &real.Status, true)
-	case holder == nil || holder.Up(): // otherwise the simulation drops the connection too
-		x.Unknown = escape.Line(fmt.Sprintf("in the cluster, no node holds the address of %s%s", id, cause))
 	}
+}
+
+// connects reports whether the traced connection works in the simulation.
+func (x *preparation) connects() bool {
+	sent, err := x.live.Try(x.probe)
+	return err == nil && sent.Result.Verdict == sim.OK
+}
+
+// checkPending sets x.Unknown and x.HasNoPath if the target is the load-balancer IP of a Service that has none in the
+// real cluster.
+func (x *preparation) checkPending() {
+	to := x.probe.To
+	svc := get[*corev1.Service](x.world, kube.KindService, to.Namespace, to.Name)
+	if to.Kind != lang.AddrLB || svc == nil {
+		return
+	}
+	if real := x.realLoadBalancer(svc); real != nil && real.Spec.EgressIP == "" {
+		x.HasNoPath = true
+		x.Unknown = escape.Line(fmt.Sprintf("in the cluster, Service %s has no load-balancer IP, and reports %s",
+			real.Name, addresshealth.Of(real)))
+	}
+}
+
+// realLoadBalancer returns the simulated Service as an Egress with the status that it has in the real cluster. It
+// returns nil if that status is unknown, or the Service uses no pool.
+func (x *preparation) realLoadBalancer(svc *corev1.Service) *v1beta1.Egress {
+	status := x.plan.ServiceStatuses[svc.Namespace+"/"+svc.Name]
+	if status == nil {
+		return nil
+	}
+	inCluster := *svc
+	inCluster.Status = *status
+	return serviceip.Egress(&inCluster, serviceip.Agent)
 }

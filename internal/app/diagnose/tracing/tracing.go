@@ -65,6 +65,9 @@ type Prepared struct {
 	// Unknown explains why a real connection may get a different verdict than the trace. It is "" if there is no such
 	// doubt.
 	Unknown string
+	// HasNoPath is set if the target has no address in the real cluster, so that any path would be made up. Unknown is
+	// then set too.
+	HasNoPath bool
 	// Nodes are the nodes that decide the verdict.
 	Nodes []string
 }
@@ -111,6 +114,10 @@ func Prepare(live *scenarios.Live, p *plan.Plan, r Request) (Prepared, error) {
 	for _, down := range p.Down {
 		x.note("Assumed: %s.", down)
 	}
+	x.checkPending()
+	if x.HasNoPath {
+		return x.Prepared, nil
+	}
 	if err := x.lookUpTarget(); err != nil {
 		return x.Prepared, fmt.Errorf("%s: %w", r.Command(), err)
 	}
@@ -125,7 +132,6 @@ func Prepare(live *scenarios.Live, p *plan.Plan, r Request) (Prepared, error) {
 		if err := x.checkService(f); err != nil {
 			return x.Prepared, fmt.Errorf("%s: %w", r.Command(), err)
 		}
-		x.checkReplyGateway(f)
 		x.checkLoadBalancer(f)
 		if !p.Real.IsSet() && x.Unknown == "" {
 			x.Unknown = paths.Doubt(live, p, f)
@@ -199,6 +205,20 @@ func Nodes(live *scenarios.Live, p lang.Probe, traceLines []scenarios.TraceLine,
 	}
 	maps.Copy(visited, unready)
 	return append([]string{}, slices.Sorted(maps.Keys(visited))...)
+}
+
+// DetachedEnd returns the first Pod at an end of the connection that has no interface in the real cluster of the plan.
+func DetachedEnd(live *scenarios.Live, p *plan.Plan, connection lang.Probe) (plan.DetachedPod, bool) {
+	if len(p.Real.Detached) == 0 {
+		return plan.DetachedPod{}, false
+	}
+	for _, pod := range podsAtEnds(live, connection) {
+		end := plan.DetachedPod{Pod: lang.PodRef{Namespace: pod.Namespace, Name: pod.Name}, Node: pod.Spec.NodeName}
+		if slices.Contains(p.Real.Detached, end) {
+			return end, true
+		}
+	}
+	return plan.DetachedPod{}, false
 }
 
 // podsAtEnds returns the Pods at both ends of the connection p: the client Pod, and the target Pod or the Pods that the

@@ -16,6 +16,16 @@ func Differences(p *plan.Plan, nodes ...string) (out []string) {
 		func(n string) bool { return nodes != nil && !slices.Contains(nodes, n) })
 	same := slices.Clone(compared)
 	more := 0
+	for _, d := range p.Real.Detached {
+		same = slices.DeleteFunc(same, func(n string) bool { return n == d.Node })
+		switch {
+		case !slices.Contains(compared, d.Node):
+		case len(out) == maxListedDifferences:
+			more++
+		default:
+			out = append(out, d.String())
+		}
+	}
 	for i := range p.Real.Differences {
 		d := &p.Real.Differences[i]
 		same = slices.DeleteFunc(same, func(n string) bool { return n == d.Node })

@@ -9,8 +9,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"towtank/agent/apis/crd/v1beta1"
-	"towtank/agent/serviceip"
 	"towtank/internal/app/try/bitset"
 	"towtank/internal/app/try/facts"
 	"towtank/internal/app/try/judge"
@@ -181,10 +179,7 @@ func (c *Dialler) DialOutside(o *facts.Outcome, p *model.Pod, d model.Destinatio
 		if b.Verdict != sim.OK && (b.Verdict != sim.Reject || b.At != d.At()) {
 			a.cause = c.dropCause(f, b)
 			if a.cause == nil {
-				c.recordGatewaySources(o, to, applied)
-			}
-			if a.cause == nil && (usual || c.gatewayCause(applied) == nil) {
-				a.cause = cmp.Or(c.gatewayCause(applied), c.tracedCause(p.Of.ID+" leaves", probe, b))
+				a.cause = c.tracedCause(p.Of.ID+" leaves", probe, b)
 			}
 		}
 		failed := o.Failed
@@ -322,70 +317,4 @@ func (c *Dialler) describeSource(source netip.Addr, applied []model.AppliedEgres
 	}
 	// a Pod's own address is not chosen by the user either
 	return source.String(), facts.Source{Name: facts.NodeSource}
-}
-
-// gatewayCause returns a Cause with the verdict Unknown if one of the given Egress objects sends its traffic through
-// the gateway that its ExternalIPPool configures. The simulation has no such gateway, so that traffic cannot be tested.
-// Otherwise gatewayCause returns nil.
-func (c *Dialler) gatewayCause(applied []model.AppliedEgress) *facts.Cause {
-	for _, e := range applied {
-		for _, a := range e.Spec.Addresses() {
-			if gateway := c.gatewayOf(e, a); gateway != "" {
-				return facts.Because(facts.Unknown,
-					"The Pods of Egress %s leave as %s by the gateway %s, which is outside the "+
-						"simulation",
-					e.Name, a.IP, gateway)
-			}
-		}
-	}
-	return nil
-}
-
-// gatewayOf returns the gateway in the subnetInfo of the pool from which the Egress e has the address a. It returns ""
-// if there is no such gateway, or if no node holds the Egress.
-func (c *Dialler) gatewayOf(e model.AppliedEgress, a v1beta1.EgressAddress) string {
-	if c.Plan == nil || len(e.Status.Holders()) == 0 {
-		return ""
-	}
-	return GatewayOfPool(c.World, a.Pool)
-}
-
-// GatewayOfPool returns the gateway in the subnetInfo of the named ExternalIPPool, or "" if there is none.
-func GatewayOfPool(w *sim.World, name string) string {
-	o, _ := w.Kube.Get(kube.KindExternalIPPool, "", name)
-	pool, ok := o.(*v1beta1.ExternalIPPool)
-	if !ok || pool.Spec.SubnetInfo == nil {
-		return ""
-	}
-	return pool.Spec.SubnetInfo.Gateway
-}
-
-// replyGatewayCause is like gatewayCause for a connection f from outside to the Service svc. The replies of a
-// load-balancer IP from a pool leave by that pool's gateway.
-func (c *Dialler) replyGatewayCause(svc *facts.Service, f sim.Flow) *facts.Cause {
-	balancer := serviceip.Egress(svc.Service, serviceip.Agent)
-	if c.Plan == nil || f.From.Ext == nil || balancer == nil || balancer.Status.EgressIP != f.To.String() {
-		return nil
-	}
-	gateway := GatewayOfPool(c.World, balancer.Spec.ExternalIPPool)
-	if gateway == "" {
-		return nil
-	}
-	return facts.Because(facts.Unknown, "%s answers from %s by the gateway %s, which is outside the simulation",
-		svc.ID, f.To, gateway)
-}
-
-// recordGatewaySources adds to o.Seen the Egress IPs with which packets to the destination leave by a gateway that is
-// not simulated. No packet arrives, but a comparison must still show a change of those addresses.
-func (c *Dialler) recordGatewaySources(o *facts.Outcome, destination netip.Addr, applied []model.AppliedEgress) {
-	for _, e := range applied {
-		for _, a := range e.Spec.Addresses() {
-			ip, err := netip.ParseAddr(a.IP)
-			if err == nil && ip.Is6() == destination.Is6() && c.gatewayOf(e, a) != "" {
-				seen, _ := c.describeSource(ip, applied)
-				o.Seen = lists.Union(o.Seen, seen)
-				o.As = lists.Union(o.As, ip.String())
-			}
-		}
-	}
 }

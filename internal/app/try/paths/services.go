@@ -459,10 +459,7 @@ func (c *Dialler) branchCause(sp *facts.ServicePort, a attempt, node string,
 	case sp.Foreign != nil:
 		why = sp.Foreign
 	default:
-		if b.Arrived {
-			why = c.replyGatewayCause(sp.Service, f)
-		}
-		why = cmp.Or(why, c.tracedCause(probe.To.String(), probe, b))
+		why = c.tracedCause(probe.To.String(), probe, b)
 	}
 	return why, probe
 }

@@ -124,7 +124,7 @@ func (p *Plan) assignAddresses() {
 	}
 	families := p.chooseFamilies()
 	pools := p.poolRanges(kube.KindExternalIPPool)
-	used := slices.Concat(machines, pools, p.poolRanges(kube.KindIPPool))
+	used := slices.Concat(machines, pools, p.poolGateways(), p.poolRanges(kube.KindIPPool))
 	used = append(used, p.chooseServiceCIDRs(families, used, p.referencedAddresses())...)
 	used = append(used, p.referencedAddresses()...)
 	needsExplicitAddresses := len(machines) > 0 || p.hasNodeObjects()
@@ -175,7 +175,7 @@ func (p *Plan) assignAddresses() {
 		}
 	}
 	p.placeStaticAddresses()
-	p.addPoolNetworks(outside, !needsExplicitAddresses)
+	p.addPoolNetworks(outside)
 	p.widenNodePortRange()
 }
 
@@ -369,9 +369,8 @@ func clusterIPs(o *object) []netip.Addr {
 // addresses of ExternalIPPools, and static Egress IPs. The argument externalHostIPs has the addresses of that host.
 //
 // The addresses of a pool without subnetInfo become directly reachable on the nodes' network. A pool with subnetInfo
-// gets a VLAN with a router at the pool's gateway, if the simulator supports the pool's subnet, gateway and VLAN ID in
-// this cluster. VLANs need hasDefaultAddresses, which means that all machines have the simulator's default addresses.
-func (p *Plan) addPoolNetworks(externalHostIPs []netip.Addr, hasDefaultAddresses bool) {
+// gets a router at the pool's gateway.
+func (p *Plan) addPoolNetworks(externalHostIPs []netip.Addr) {
 	var onLink []string
 	for _, static := range p.staticAddresses {
 		if !slices.ContainsFunc(externalHostIPs, func(a netip.Addr) bool { return sim.Subnet(a).Contains(static.IP) }) {
@@ -384,16 +383,7 @@ func (p *Plan) addPoolNetworks(externalHostIPs []netip.Addr, hasDefaultAddresses
 		}
 		info := o.Map("spec", "subnetInfo")
 		for _, gateway := range parseAddrs(info.Text("gateway")) {
-			n := lang.Network{Name: fmt.Sprint("vlan", info.Number("vlan")), VLAN: info.Number("vlan"),
-				CIDR: netip.PrefixFrom(gateway, info.Number("prefixLength")).Masked()}
-			isSupported := n.CIDR.Addr().Next() == gateway && n.VLAN >= 1 && n.VLAN <= 4094
-			hasSameFamily := func(a netip.Addr) bool { return a.Is6() == gateway.Is6() }
-			conflicts := func(o lang.Network) bool { return o.VLAN == n.VLAN || o.CIDR.Overlaps(n.CIDR) }
-			if isSupported && hasDefaultAddresses &&
-				!n.CIDR.Overlaps(sim.Subnet(firstNodeIP[policy.Family(gateway)])) &&
-				slices.ContainsFunc(externalHostIPs, hasSameFamily) && !slices.ContainsFunc(p.networks, conflicts) {
-				p.networks = append(p.networks, n)
-			}
+			p.addGateway(o, netip.PrefixFrom(gateway, info.Number("prefixLength")), info.Number("vlan"))
 		}
 		if p.Real.Served {
 			continue
@@ -413,6 +403,38 @@ func (p *Plan) addPoolNetworks(externalHostIPs []netip.Addr, hasDefaultAddresses
 	if len(onLink) > 0 {
 		p.options = append(p.options, lang.Setting{Key: "onLink", Value: strings.Join(onLink, ",")})
 	}
+}
+
+// addGateway adds the router with the given address and VLAN for the pool, unless another pool has added it, a node has
+// that address, or the cluster lacks its IP family. It ignores invalid values, which the API server reports.
+func (p *Plan) addGateway(pool *object, address netip.Prefix, vlan int) {
+	gateway := address.Addr()
+	family := policy.Family(gateway)
+	isValid := address.Bits() > 0 && !address.IsSingleIP() && gateway.IsGlobalUnicast() && vlan >= 0 && vlan <= 4094
+	hasFamily := slices.ContainsFunc(p.externalHostIPs, func(a netip.Addr) bool { return policy.Family(a) == family })
+	isNode := slices.ContainsFunc(p.nodes, func(n *node) bool { return n.addresses[family] == gateway })
+	isSameRouter := func(n lang.Network) bool { return n.Gateway == gateway && n.VLAN == vlan }
+	if !isValid || !hasFamily || isNode || slices.ContainsFunc(p.networks, isSameRouter) {
+		return
+	}
+	name := fmt.Sprint("router", len(p.networks)+1)
+	for p.hasNode(name) {
+		name += "-net"
+	}
+	p.networks = append(p.networks, lang.Network{Name: name, CIDR: address.Masked(), VLAN: vlan, Gateway: gateway})
+	p.assume("%s, the gateway of %s, answers the pool's nodes and reaches every outside host", gateway, pool.id())
+}
+
+// poolGateways returns the addresses of the gateways in the subnetInfo of ExternalIPPools.
+func (p *Plan) poolGateways() (out addrRanges) {
+	for _, o := range p.kept {
+		for _, a := range parseAddrs(o.Text("spec", "subnetInfo", "gateway")) {
+			if o.is(kube.KindExternalIPPool) {
+				out = append(out, addrRange{a, a})
+			}
+		}
+	}
+	return out
 }
 
 // widenNodePortRange widens the node port range if a Service has a node port outside the default range.

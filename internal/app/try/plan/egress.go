@@ -107,16 +107,19 @@ func (p *Plan) staticHolder(egress *object, ip netip.Addr) *node {
 	return p.nodes[0]
 }
 
-// keepEgressStatuses fills in p.EgressStatuses. It keeps none if the input changes a pool or a Node, because that may
+// keepEgressStatuses fills in p.RealEgresses. It keeps none if the input changes a pool or a Node, because that may
 // correct what the statuses report.
 func (p *Plan) keepEgressStatuses() {
 	if p.changesPlacement() {
 		return
 	}
-	p.EgressStatuses = map[string]*v1beta1.EgressStatus{}
+	p.RealEgresses = map[string]*v1beta1.Egress{}
 	for _, o := range p.kept {
 		if o.is(kube.KindEgress) && o.live && (o.Map("status") != nil || p.Real.IsSet()) {
-			p.EgressStatuses[o.name] = decodeAs[v1beta1.EgressStatus](o.Map("status"))
+			p.RealEgresses[o.name] = &v1beta1.Egress{
+				Spec:   *decodeAs[v1beta1.EgressSpec](o.Map("spec")),
+				Status: *decodeAs[v1beta1.EgressStatus](o.Map("status")),
+			}
 		}
 	}
 }

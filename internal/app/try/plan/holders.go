@@ -10,6 +10,7 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/serviceip"
+	"towtank/internal/agent/addresshealth"
 	"towtank/internal/agent/settings"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
@@ -80,6 +81,35 @@ func (p *Plan) keepServiceStatuses() {
 			p.ServiceStatuses[o.key()] = status
 		}
 	}
+}
+
+// splitOffUnallocated separates from the list the Egresses and Services for which no controller of the real cluster has
+// allocated an address. The scenario applies them without a controller, which would make addresses up.
+func (p *Plan) splitOffUnallocated(list []*object) (unallocated, others []*object) {
+	for _, o := range list {
+		if p.Real.IsSet() && p.realHealth(o).Reason == addresshealth.ReasonNoAddress {
+			unallocated = append(unallocated, o)
+		} else {
+			others = append(others, o)
+		}
+	}
+	return unallocated, others
+}
+
+// realHealth returns the health of the object's address in the cluster that it comes from. It returns the zero value
+// unless the object is an Egress or a Service whose status was kept.
+func (p *Plan) realHealth(o *object) addresshealth.Health {
+	if eg := p.RealEgresses[o.name]; eg != nil && o.is(kube.KindEgress) {
+		return addresshealth.Of(eg)
+	}
+	status := p.ServiceStatuses[o.key()]
+	if status == nil || !o.is(kube.KindService) {
+		return addresshealth.Health{}
+	}
+	svc := decodeAs[corev1.Service](o.Fields)
+	svc.Status = *status
+	health, _ := addresshealth.OfService(svc)
+	return health
 }
 
 // withConditions returns a copy of a status with only the true conditions whose type begins with the given prefix.

@@ -67,8 +67,8 @@ type Plan struct {
 
 	// Objects holds the objects that affect the result, by ID. Most fields that have no effect are removed.
 	Objects map[string]Fields
-	// EgressStatuses has the statuses of the Egresses that come from a cluster, by name.
-	EgressStatuses map[string]*v1beta1.EgressStatus
+	// RealEgresses has the spec and the status of the Egresses that come from a cluster, by name.
+	RealEgresses map[string]*v1beta1.Egress
 	// ServiceStatuses has the statuses of the Services that come from a cluster and use a pool, by namespace/name.
 	ServiceStatuses map[string]*corev1.ServiceStatus
 	// Down are the nodes that the simulation powers off.

@@ -3,12 +3,15 @@ package plan
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"towtank/datapath"
 	"towtank/datapath/openflow"
+	"towtank/internal/agent/podinterface"
 	"towtank/internal/agent/settings"
 	"towtank/internal/lib/escape"
+	"towtank/scenarios/lang"
 	"towtank/sim"
 )
 
@@ -30,6 +33,10 @@ type Real struct {
 	Down []DownNode
 	// Differences are the datapath objects on real nodes that differ from what their agents should have written.
 	Differences []Difference
+	// Unconfirmed are further differences, which an earlier collection has not shown. They are not simulated.
+	Unconfirmed []Difference
+	// Detached are the running Pods that have no interface on their real nodes.
+	Detached []DetachedPod
 	// Answers are the DNS answers that the nodes have stored for rules with domain names.
 	Answers []DNSAnswer
 	// Warnings are messages about parts of the bundle that were not read or not understood.
@@ -91,6 +98,31 @@ func (r Real) IsSet() bool { return len(r.Compared)+len(r.Unread)+len(r.Down) > 
 type DownNode struct{ Name, Evidence string }
 
 func (d DownNode) String() string { return escape.Line(d.Name + " is down, because " + d.Evidence) }
+
+// DetachedPod is a running Pod of a real cluster that has no interface on its node.
+type DetachedPod struct {
+	Pod  lang.PodRef
+	Node string
+}
+
+func (d DetachedPod) String() string {
+	return escape.Line(fmt.Sprintf("Pod %s runs, but has no interface on %s: %s", d.Pod, d.Node, podinterface.Remedy))
+}
+
+// detachSteps returns the steps that remove the interfaces of the Pods in p.Real.Detached. The Pods keep their
+// statuses, so they remain endpoints, as they do in the real cluster.
+func (p *Plan) detachSteps() (steps []lang.Step) {
+	for _, d := range p.Real.Detached {
+		pod := p.byID["Pod "+d.Pod.String()]
+		if pod != nil && pod.live && pod.Text("spec", "nodeName") == d.Node && slices.Contains(p.kept, pod) {
+			steps = append(steps, lang.CNI{Op: "del", ID: "-", Pod: d.Pod, Node: lang.NodeRef{Name: d.Node}})
+		}
+	}
+	if steps == nil {
+		return nil
+	}
+	return append(steps, lang.Settle{})
+}
 
 // Difference describes a datapath object, such as a flow, that is missing, changed or unexpected on a real node.
 type Difference struct {

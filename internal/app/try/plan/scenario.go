@@ -101,7 +101,7 @@ func (p *Plan) writeScenario(name string, originalText []byte) {
 	}
 
 	nodes, addressed, workloads, rest := p.stages()
-	if len(nodes) > 0 ||
+	if len(nodes) > 0 || slices.ContainsFunc(p.networks, func(n lang.Network) bool { return !n.RunsOnRealNodes() }) ||
 		slices.ContainsFunc(p.options, func(s lang.Setting) bool {
 			return s.Key == "nodePortRange" ||
 				s.Key == "onLink"
@@ -149,6 +149,7 @@ func (p *Plan) writeScenario(name string, originalText []byte) {
 	if len(p.holderStatuses) > 0 && len(addressed)+len(workloads) == 0 {
 		do(lang.Settle{}) // an address stays on its holder only if the agents already hear each other
 	}
+	unallocated, rest := p.splitOffUnallocated(rest)
 	older, rest := splitOffOlderEgresses(rest)
 	for i, batch := range older {
 		apply(fmt.Sprint("egresses-", i+1, ".yaml"), batch)
@@ -162,6 +163,15 @@ func (p *Plan) writeScenario(name string, originalText []byte) {
 	if len(workloads) == 0 && len(p.podStateSteps) > 0 {
 		states()
 		do(lang.Settle{})
+	}
+	if len(unallocated) > 0 {
+		comment("In the cluster, no controller has allocated the addresses of these objects.")
+		do(lang.Agent{Node: lang.NodeRef{Name: lang.Controller}, Op: "stop"})
+		apply("unallocated.yaml", unallocated)
+		do(lang.Settle{})
+	}
+	for _, step := range p.detachSteps() {
+		do(step)
 	}
 	for _, step := range p.powerOffSteps(f.Options("sim").MemberTimeout) {
 		do(step)
