@@ -38,6 +38,60 @@ func TestBalancerReports(t *testing.T) {
 	}
 }
 
+func TestNewReasonsFailWithOlderDefaults(t *testing.T) {
+	for reason, lines := range map[string]string{
+		"balancer-undecided": throughBalancer + "aws-classic\nagent n2 kill\nadvance 3s\nstream-stop s expect lost=0",
+		"interval-too-long": "stream s default/client -> default/web every=10s\nadvance 5s\npartition n3 | ext\n" +
+			"advance 2s\nheal\nadvance 20s\nstream-stop s expect outage<=1s",
+	} {
+		got := runInShop("defaults=0.7", lines)
+		NewWithT(t).Expect(got.outcome).To(Equal("fail "+reason), got.report)
+	}
+}
+
+// Each fault begins and ends between two regular samples of the stream.
+func TestBalancerSeesAShortFailureOfTheHealthCheck(t *testing.T) {
+	for _, fault := range []string{
+		"azure\nadvance 1100ms\nagent n2 kill\nadvance 700ms\nagent n2 start",
+		"azure\nadvance 1100ms\nagent n2 restart",
+		"azure\nadvance 1100ms\npartition ext | n2\nadvance 700ms\nheal",
+	} {
+		got := runInShop("defaults=0.8", throughBalancer+fault+"\nsettle\nadvance 30s\nstream-stop s expect lost=0")
+		NewWithT(t).Expect(got.outcome).To(Equal("fail"), "%s\n%s", fault, got.report)
+	}
+}
+
+// The Deployment has all the minimums of these balancers, so no advice may name one of its fields.
+func TestBalancerAdvisesOnlyWhatCanHelp(t *testing.T) {
+	const (
+		stream  = "stream s ext -> lb/default/web every=100ms balancer="
+		exclude = " node.kubernetes.io/exclude-from-external-load-balancers=true\n"
+		start   = "apply web.yaml\nsettle\n"
+	)
+	_, manifests, _ := strings.Cut(fmt.Sprintf(balancedRollout, "", "", "", "Local"), "-- web.yaml --\n")
+	for want, lines := range map[string]string{
+		"drain the next node only when the new Pods have been ready for 15 seconds": start + stream +
+			"azure\nnode-cordon n2\nnode-drain n1\nadvance 3s\nnode-drain n2",
+		"The Pod on n1 stopped after 25s.*Keep the Pods on different nodes": "node-cordon n2\nnode-cordon n3\n" +
+			"node-cordon n4\n" + start + "node-uncordon n2\n" + stream + "aws-nlb\nnode-cordon n1\n" +
+			"delete pod default/web-0\nadvance 13s\ndelete pod default/web-1",
+		"have the label node.kubernetes.io/exclude-from-external-load-balancers: n1, n2": start + stream +
+			"azure\nadvance 1s\nlabel node/n1" + exclude + "label node/n2" + exclude,
+	} {
+		text := "nodes n1 n2 n3 n4\nexternal ext\n" + lines + "\nsettle\nadvance 60s\nstream-stop s expect lost=0\n"
+		var out strings.Builder
+		_, err := scenarios.Run(mustParse(t, text+"-- web.yaml --\n"+manifests), scenarios.Options{Seed: 1},
+			&report.Text{W: &out})
+		NewWithT(t).Expect(err).NotTo(HaveOccurred())
+		NewWithT(t).Expect(out.String()).To(And(MatchRegexp(want), Not(ContainSubstring("at least"))))
+	}
+}
+
+func TestStreamSaysThatItsClientIsGone(t *testing.T) {
+	got := runInShop("defaults=0.8", outStream+"pod-delete default/client\nadvance 5s\nstream-stop s expect lost=0")
+	NewWithT(t).Expect(got.report).To(ContainSubstring("the client Pod default/client was deleted or replaced"))
+}
+
 const balancedRollout = `option defaults=0.8
 nodes %s
 external ext

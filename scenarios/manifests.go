@@ -3,7 +3,9 @@ package scenarios
 import (
 	"errors"
 	"fmt"
+	"path"
 	"slices"
+	"strings"
 
 	"towtank/internal/agent/defaults"
 	"towtank/internal/lib/manifest"
@@ -36,7 +38,30 @@ func (r *Runner) applyFile(in *lang.Instance, t lang.Apply, s *Step) error {
 		}
 	}
 	r.checkApplied(t, data, results, err)
+	r.checkSubdirectories(parts, manifest.SkippedDirectories(data))
 	return checkAPIResult(s, t.Expect, err)
+}
+
+// checkSubdirectories reports, at the end of the run, the skipped subdirectories from which no line has applied a file.
+func (r *Runner) checkSubdirectories(applied []manifest.Part, skipped []string) {
+	x := r.subjects
+	if x == nil {
+		return
+	}
+	for _, p := range applied {
+		x.appliedDirectories[path.Dir(p.Name)] = true
+	}
+	if len(skipped) == 0 {
+		return
+	}
+	x.Later(func() subject.Finding {
+		missing := slices.DeleteFunc(slices.Clone(skipped), func(dir string) bool { return x.appliedDirectories[dir] })
+		if len(missing) == 0 {
+			return subject.Finding{}
+		}
+		return subject.FilesSkipped.Textf("apply reads no subdirectory, so it skipped the manifests in %s",
+			strings.Join(missing, ", "))
+	})
 }
 
 // lostObjects returns an error for each place where two manifests lack the line --- between them. Like kubectl, the

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	. "github.com/onsi/gomega"
@@ -61,7 +62,9 @@ func TestApplyReadsDirectoriesAndCustomResources(t *testing.T) {
 		{"a directory",
 			"apply app/\nsettle\nprobe node/n1 -> svc/default/web expect backend=default/web\ndelete app/\nsettle\n" +
 				"expect-status service default/web count=0",
-			files{"app/a.yaml": webService, "app/b.json": webPod, "app/notes.txt": "x", "app/sub/c.yaml": "x"}, passes},
+			files{"app/a.yaml": webService, "app/b.json": webPod, "app/notes.txt": "x", "app/sub/c.txt": "x"}, passes},
+		{"a subdirectory that another line applies", "apply app\napply app/sub/",
+			files{"app/a.yaml": webService, "app/sub/b.json": webPod}, passes},
 		{"a mistake in its second file", "apply app",
 			files{"app/a.yaml": webService, "app/b.yaml": webService + "sepc: {}\n"}, `app/b.yaml:5: .*sepc`},
 		{"no manifest in it", "apply app", files{"app/notes.txt": "x"}, `x.scenario:3: apply: app: found a directory without`},
@@ -81,6 +84,10 @@ func TestApplyReadsDirectoriesAndCustomResources(t *testing.T) {
 			NewWithT(t).Expect(got).To(And(MatchRegexp(c.want), Not(ContainSubstring("notes="))))
 		})
 	}
+	nested := runBeside(t, "0.8", "apply app", files{"app/a.yaml": webService, "app/sub/deep/b.json": webPod})
+	NewWithT(t).Expect(nested).To(MatchRegexp(`(?s)skipped the manifests in app/sub/deep\..*notes=1`))
+	custom := runBeside(t, "0.8", "apply crd.yaml", files{"crd.yaml": widgets})
+	NewWithT(t).Expect(strings.Count(custom, "effect here")).To(Equal(1), custom)
 	got := runBeside(t, "0.7", "apply two.yaml", files{"two.yaml": widgets + webService})
 	NewWithT(t).Expect(got).To(MatchRegexp(`(?s)is a line --- missing\?.*PASS`))
 }

@@ -153,7 +153,8 @@ func noteIgnoredObjects(s *Step, results []kube.Result) {
 		}
 	}
 	if len(none) > 0 {
-		s.Outcome, s.Detail = Info, "without effect here: "+strings.Join(none, ", ")
+		s.Outcome = Info
+		s.Detail = strings.Join(none, ", ")
 	}
 }
 

@@ -29,6 +29,9 @@ func (r *Runner) noteChangeInStreams(step lang.Step, s *Step, began time.Duratio
 	if len(r.streamsByName) == 0 || !changesTraffic(step, s) {
 		return
 	}
+	if simulated, isSimulated := r.tank.(simulator); isSimulated {
+		private.Of(simulated.World).SampleNodes()
+	}
 	text := s.Text
 	if patch, isPatch := step.(lang.Patch); isPatch { // its JSON would hide the cause that follows
 		text = fmt.Sprint("patch ", patch.Object.Kind, " ", patch.Object)

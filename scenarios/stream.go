@@ -6,10 +6,13 @@ import (
 	"slices"
 	"time"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
 	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/failure"
 	"towtank/scenarios/lang"
 	"towtank/sim"
+	"towtank/sim/kube"
 )
 
 // startOrStopStream runs the steps stream and stream-stop.
@@ -115,6 +118,21 @@ func (r *Runner) explainLoss(x *trackedStream, s *Step) {
 	r.reportFailedPacket(x.step.From, x.step.To, res, s)
 }
 
+// explainDeletedClient adds to the failed step s that the stream's client Pod is gone, if that is why the stream's last
+// connection was not sent.
+func (r *Runner) explainDeletedClient(from lang.Address, last sim.Result, s *Step) {
+	wasSent := last.Cause != sim.CauseSendFailed && !last.Cause.Unsent()
+	if from.Kind != lang.AddrPod || wasSent {
+		return
+	}
+	var err error
+	r.tank.API(func(k *kube.Cluster) { _, err = k.Get(kube.KindPod, from.Namespace, from.Name) })
+	if apierrors.IsNotFound(err) {
+		s.fail("the client Pod %s was deleted or replaced, and has sent nothing since. "+
+			"A stream does not move to a new Pod, so send from a Pod that stays", from)
+	}
+}
+
 // checkStream records the results of the stream x in s, and checks them against the expectations of the stream-stop
 // step c.
 func (r *Runner) checkStream(c lang.StreamStop, x *trackedStream, results []sim.Result, s *Step) {
@@ -171,6 +189,7 @@ func (r *Runner) checkStream(c lang.StreamStop, x *trackedStream, results []sim.
 	}
 	if s.Outcome == Fail && lost > 0 {
 		r.explainLoss(x, s)
+		r.explainDeletedClient(x.step.From, results[len(results)-1], s)
 		wasRejected := x.step.OneFlow && results[len(results)-1].Verdict == sim.Reject
 		if s.Why == "" && wasRejected {
 			s.setReason(failure.Reset.Of().Textf("the stream's open connection was reset or refused"))

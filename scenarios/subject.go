@@ -37,6 +37,8 @@ type subjects struct {
 	losses int
 	// rejected holds the manifests that the API server has rejected, as a step expected.
 	rejected [][]byte
+	// appliedDirectories has the directories from which a step has applied a file.
+	appliedDirectories map[string]bool
 	// absentTexts has the texts of the file's "lacks" expectations, and whether a dump has had each of them.
 	absentTexts map[string]bool
 	// checks counts the expectations that have run. firstSkippedCheck is the first expectation that has not.
@@ -67,6 +69,7 @@ func (r *Runner) followSubjects() {
 	x := &subjects{Ledger: &subject.Ledger{Strict: defaults.AtLeast(r.fileOpts.Defaults, subject.StrictDefaults)}}
 	r.tank.API(func(k *kube.Cluster) { x.history = subject.NewHistory(k) })
 	x.conditions = subject.NewConditions(x.history)
+	x.appliedDirectories = map[string]bool{}
 	x.absentTexts = absentTexts(r.instances)
 	r.subjects = x
 }

@@ -322,3 +322,19 @@ func TestManualListsEachReason(t *testing.T) {
 		g.Expect(row.Match(manual)).To(BeTrue(), "the table has no row that says %q of %s", effect, reason)
 	}
 }
+
+// n2 reaches far through the routers of public and then wan, so only public is its neighbour.
+func TestPartitionNoteNamesTheFirstRouter(t *testing.T) {
+	const networks = "network public cidr=203.0.113.0/24 nodes=n2 default-route=eth1\n" +
+		"network wan cidr=198.51.100.0/24\nexternal far net=wan\n"
+	g := NewWithT(t)
+	for _, other := range []string{"far", "wan"} {
+		got := runInShop("defaults=0.8 nics=2", networks+"partition n2 | "+other+"\nadvance 1s")
+		g.Expect(got.outcome).To(Equal("pass cuts-no-link"), got.report)
+		g.Expect(got.report).To(ContainSubstring("The first router from n2 to " + other + " is that of public"))
+	}
+	for _, groups := range []string{"n2 | public", "n1 | wan"} {
+		got := runInShop("defaults=0.8 nics=2", networks+"partition "+groups+"\nadvance 1s")
+		g.Expect(got.outcome).To(Equal("pass"), got.report)
+	}
+}

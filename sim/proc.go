@@ -430,6 +430,7 @@ func (w *World) endAgent(p *proc) {
 	if p.node.ns != nil {
 		p.node.ns.CloseHealth()
 		p.setProxyHealthHandler(nil)
+		w.sampleSoon(p.node) // the ports may be open again before the next regular health check
 	}
 	containerRuntime{w}.connectionLost(p)
 }

@@ -258,3 +258,27 @@ func (w *World) afterEffect(n *Node) {
 		w.AfterEffect()
 	}
 }
+
+// SampleNodes makes the streams that are limited to one node send now. The runner calls it after a step, whose effect
+// on a health check may be over before the next regular send.
+func (p privateWorld) SampleNodes() {
+	for _, s := range slices.Clone(p.world.streams) {
+		if private.Of(s).Node != nil {
+			s.beat()
+		}
+	}
+}
+
+// sampleSoon makes the streams that are limited to the node n send when the current event is over.
+func (w *World) sampleSoon(n *Node) {
+	for _, s := range w.streams {
+		if private.Of(s).Node != n {
+			continue
+		}
+		w.queue.After(0, boundary.Background, "stream "+s.name, "beat", func() {
+			if !s.ended {
+				s.beat()
+			}
+		})
+	}
+}

@@ -94,6 +94,8 @@ func TestErrors(t *testing.T) {
 		{"stream-stop s lost=0", `found "lost=0" without "expect"`},
 		{"probe default/a->ext expect ok", `found "default/a->ext", but -> needs a space on each side: default/a -> ext`},
 		{"restart service web", `allowed: daemonset, deployment, statefulset`},
+		{"restart deployment/web", `did you mean "restart deployment web"?`},
+		{"stream-stop s expect outage<5s", `did you mean "outage<=5s"?`},
 		{"cordon n1", `did you mean "node-cordon"?`},
 		{"stream-stop s", `unknown stream "s"`},
 		{"inject default/a nw_scr=1.2.3.4",

@@ -75,7 +75,13 @@ func (s Restart) String() string { return text(s) }
 
 func (s Restart) syntax(x *syntax) Step {
 	x.command("restart", "replaces the Pods of a Deployment, StatefulSet or DaemonSet, as kubectl rollout restart does")
-	parse := func(w string) (string, error) { return parseKind(w, restartableKinds) }
+	parse := func(w string) (string, error) {
+		kind, name, hasSlash := strings.Cut(w, "/")
+		if _, err := parseKind(kind, restartableKinds); hasSlash && err == nil {
+			return "", fmt.Errorf("found %q, allowed: two words; did you mean %q?", w, "restart "+kind+" "+name)
+		}
+		return parseKind(w, restartableKinds)
+	}
 	x.arg(field("KIND", "", &s.Object.Kind, parse, identity), objectName(&s.Object))
 	return s
 }

@@ -78,7 +78,8 @@ func (g *Gap) Advice() string {
 		return text + "Raise the grace period"
 	case g.Stop.Hook == kube.UnknownHook:
 		return text + "Its preStop hook does not begin with a sleep, so it is assumed to take no time. If the hook " +
-			"keeps the server running, state for how long in the annotation " + kube.StopAfterAnnotation
+			"keeps the server running, state for how long in the annotation " + kube.StopAfterAnnotation +
+			" of the Pod template, with a duration such as 15s"
 	case g.Stop.Hook == kube.SleepHook && g.After > 0:
 		return text + "Let its preStop hook sleep longer"
 	}

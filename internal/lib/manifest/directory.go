@@ -3,13 +3,16 @@ package manifest
 import (
 	"bytes"
 	"fmt"
+	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
 	"slices"
+	"strings"
 )
 
-// partMarker begins the line that precedes each file in the result of ReadDirectory. The file's name follows it.
+// partMarker begins the line that precedes each file in the result of ReadDirectory. The file's name follows it. A name
+// that ends with a slash stands for a subdirectory whose manifests were not read.
 const partMarker = "--- # towtank/file: "
 
 // ReadDirectory returns the YAML and JSON files directly inside the directory dir as one text, in the order of their
@@ -25,7 +28,7 @@ func ReadDirectory(dir, name string) ([]byte, error) {
 			return nil, fmt.Errorf("%s: found %s, allowed: plain manifests; render the directory into a file first",
 				name, e.Name())
 		}
-		if e.IsDir() || !slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(e.Name())) {
+		if e.IsDir() || !isManifestName(e.Name()) {
 			continue
 		}
 		data, err := ReadFile(filepath.Join(dir, e.Name()))
@@ -41,7 +44,31 @@ func ReadDirectory(dir, name string) ([]byte, error) {
 	if joined == nil {
 		return nil, fmt.Errorf("%s: found a directory without a .yaml, .yml or .json file", name)
 	}
+	for _, sub := range subdirectoriesWithManifests(dir) {
+		joined = fmt.Appendf(joined, "%s%s/\n", partMarker, path.Join(name, sub))
+	}
 	return joined, nil
+}
+
+func isManifestName(name string) bool {
+	return slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(name))
+}
+
+// subdirectoriesWithManifests returns the paths, relative to dir, of the directories at any depth that have a manifest.
+// It omits hidden and unreadable directories.
+func subdirectoriesWithManifests(dir string) (found []string) {
+	_ = fs.WalkDir(os.DirFS(dir), ".", func(name string, e fs.DirEntry, err error) error {
+		parent := path.Dir(name)
+		switch {
+		case err != nil || name == ".":
+		case e.IsDir() && strings.HasPrefix(e.Name(), "."):
+			return fs.SkipDir
+		case !e.IsDir() && parent != "." && isManifestName(name) && !slices.Contains(found, parent):
+			found = append(found, parent)
+		}
+		return nil
+	})
+	return found
 }
 
 // Part is one file of manifests.
@@ -52,7 +79,23 @@ type Part struct {
 
 // Parts returns the files of a result of ReadDirectory, so that messages can name a file and its line. Any other data
 // is one Part with the given name.
-func Parts(name string, data []byte) (parts []Part) {
+func Parts(name string, data []byte) []Part {
+	return slices.DeleteFunc(split(name, data), Part.isSkipped)
+}
+
+// SkippedDirectories returns the subdirectories with manifests that a result of ReadDirectory lacks.
+func SkippedDirectories(data []byte) (names []string) {
+	for _, p := range split("", data) {
+		if p.isSkipped() {
+			names = append(names, path.Clean(p.Name))
+		}
+	}
+	return names
+}
+
+func (p Part) isSkipped() bool { return strings.HasSuffix(p.Name, "/") && len(p.Data) == 0 }
+
+func split(name string, data []byte) (parts []Part) {
 	rest, isDirectory := bytes.CutPrefix(data, []byte(partMarker))
 	if !isDirectory {
 		return []Part{{name, data}}

@@ -39,6 +39,9 @@ type Balancer struct {
 	Check
 	// FailsOpen is set if the balancer sends to all nodes when none is healthy. Otherwise it then drops connections.
 	FailsOpen bool
+	// CheckAnnotation is the key of the Service's annotation that has changed the port or the protocol of the check, or
+	// "" if both are the provider's defaults.
+	CheckAnnotation string
 	// removesLeaving is set if its controller also removes the nodes that are not ready, or that an autoscaler removes.
 	removesLeaving bool
 }
@@ -83,7 +86,7 @@ type Minimums struct {
 	// GracePeriod leaves the server some time to stop after that.
 	GracePeriod int `json:"terminationGracePeriodSeconds"`
 	// MinReady keeps an old Pod until the node of its successor is accepted. It is 0 if the balancer accepts a node
-	// sooner than it can remove one.
+	// sooner than it can remove one. A drain ignores minReadySeconds, so it needs a pause of this length instead.
 	MinReady int `json:"minReadySeconds"`
 }
 

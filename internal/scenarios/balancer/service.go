@@ -49,8 +49,16 @@ func (s Spec) For(svc *corev1.Service) (Balancer, error) {
 		b.Port = uint16(svc.Spec.HealthCheckNodePort)
 		b.HTTP = true
 	}
+	byDefault := b.Check
 	if err := b.readAnnotations(svc, p.annotations); err != nil {
 		return Balancer{}, err
+	}
+	switch {
+	case s.own.Port == ProxyPort: // it replaces both annotations
+	case b.Port != byDefault.Port:
+		b.CheckAnnotation = p.annotations.port
+	case b.HTTP != byDefault.HTTP:
+		b.CheckAnnotation = p.annotations.protocol
 	}
 	b.Interval = cmp.Or(s.own.Interval, b.Interval)
 	b.Timeout = cmp.Or(s.own.Timeout, b.Timeout)
@@ -66,7 +74,8 @@ func (s Spec) For(svc *corev1.Service) (Balancer, error) {
 	return b, nil
 }
 
-func annotationField(key string) string { return "metadata.annotations[" + key + "]" }
+// AnnotationField returns the path of the annotation with the given key.
+func AnnotationField(key string) string { return "metadata.annotations[" + key + "]" }
 
 // readAnnotations replaces the values of c for which the Service has one of the annotations.
 func (c *Check) readAnnotations(svc *corev1.Service, keys annotationKeys) error {
@@ -100,7 +109,7 @@ func (c *Check) readAnnotations(svc *corev1.Service, keys annotationKeys) error 
 			continue
 		}
 		if err := a.read(text); err != nil {
-			return &FieldError{annotationField(a.key), err}
+			return &FieldError{AnnotationField(a.key), err}
 		}
 	}
 	// No container runs, so a check of the workload itself passes whenever it connects.
@@ -153,9 +162,9 @@ const (
 func podTargetField(svc *corev1.Service) string {
 	switch target := svc.Annotations[awsTargetType]; {
 	case svc.Annotations[awsType] == "nlb-ip":
-		return annotationField(awsType)
+		return AnnotationField(awsType)
 	case target == "ip" && svc.Annotations[awsType] != "nlb": // cloud-provider-aws ignores the target type
-		return annotationField(awsTargetType)
+		return AnnotationField(awsTargetType)
 	case target == "" && ptr.Deref(svc.Spec.LoadBalancerClass, "") == eksClass:
 		return "spec.loadBalancerClass"
 	}
@@ -214,4 +223,10 @@ func presetOf(key string, annotations map[string]string) string {
 		return azure
 	}
 	return ""
+}
+
+// ChecksOtherPort reports whether the check goes to a port that is neither the Service's node port nor a health port of
+// the agent.
+func (c Check) ChecksOtherPort(svc *corev1.Service) bool {
+	return c.Port != NodePort && c.Port != ProxyPort && int32(c.Port) != svc.Spec.HealthCheckNodePort
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -32,6 +33,10 @@ const (
 	PortsClosed
 	// NoneHealthy means that no node was registered, or that none passed the health check.
 	NoneHealthy
+	// WrongCheck means that an annotation has changed the health check, which then does not show where the Pods are.
+	WrongCheck
+	// SharedNode means that a Pod served long enough, but that another Pod kept its node a target for longer.
+	SharedNode
 )
 
 // Loss is a time during which connections may have been lost for one cause. Its Why states the cause.
@@ -40,9 +45,12 @@ type Loss struct {
 	Cause Cause
 	// Node is the node that lost the connections, or "" if the balancer had no healthy node.
 	Node string
-	// Pod is the deleted Pod, for the causes PodStopped and NotAccepted. Stop is its container, for PodStopped.
+	// Pod is the deleted Pod, for the causes PodStopped and NotAccepted. It is set only if a setting of its workload is
+	// below the minimum. It is also set for SharedNode. Stop is its container, for PodStopped.
 	Pod  *corev1.Pod
 	Stop kube.Stop
+	// Annotation is the key of the Service's annotation that may have caused the loss, or "".
+	Annotation string
 	// Remedy is a sentence without its full stop, which names the field to change. It may be empty.
 	Remedy string
 }
@@ -80,14 +88,16 @@ func (e *evaluation) explainLoss(i int, gap outage.Gap) Loss {
 		loss.Why = fmt.Sprintf("%s passed the health check of %s, but lost connections", loss.Node, b.Name)
 		if gap.First.Gap != nil {
 			loss.Why = gap.First.Gap.String()
+		} else if isLocal && b.CheckAnnotation != "" && b.Port != balancer.NodePort {
+			loss.blameAnnotation(b, "With Local, only an HTTP check of the healthCheckNodePort fails on a node without a Pod")
 		}
+	case deleted != nil && isLocal && b.Port == balancer.NodePort:
+		loss.Cause = WrongCheck
+		loss.Why = fmt.Sprintf("%s checks the traffic port, so it notices the end of the Pod on %s only when "+
+			"connections fail, and sends to that node for up to %s more", b.Name, loss.Node, b.Notice(outcome))
+		loss.blameAnnotation(b, "No preStop hook prevents that")
 	case deleted != nil && isLocal && (outcome == balancer.Refused || !b.HTTP):
-		loss.Cause = PodStopped
-		loss.Pod = deleted.pod
-		loss.Stop = stopOf(deleted.pod, gap.First)
-		served := (gap.From - deleted.at).Truncate(time.Second)
-		loss.Why = fmt.Sprintf("the Pod on %s stopped after %s, %s", loss.Node, served, stillSends)
-		loss.Remedy = stopRemedy(loss, b.Minimums())
+		e.explainStop(&loss, *deleted, stillSends)
 	case outcome == balancer.Silent:
 		loss.Cause = NodeFailed
 		loss.Why = fmt.Sprintf("%s stopped answering, %s", loss.Node, stillSends)
@@ -97,6 +107,40 @@ func (e *evaluation) explainLoss(i int, gap outage.Gap) Loss {
 		loss.Why = fmt.Sprintf("%s stopped serving when its health check began to fail, %s", loss.Node, stillSends)
 	}
 	return loss
+}
+
+// blameAnnotation advises removing the annotation that has changed the check of b. why is a sentence without its full
+// stop.
+func (l *Loss) blameAnnotation(b balancer.Balancer, why string) {
+	l.Annotation = b.CheckAnnotation
+	l.Remedy = fmt.Sprintf("%s. Remove the Service's annotation %s", why, b.CheckAnnotation)
+}
+
+// explainStop completes a loss on a node that failed its health check after the deletion last.
+func (e *evaluation) explainStop(loss *Loss, last deletion, stillSends string) {
+	m := e.stream.cfg.Balancer.Minimums()
+	own := last
+	for _, d := range e.stream.deletions {
+		isNamed := loss.First.Gap != nil && loss.First.Gap.Pod == d.pod.Namespace+"/"+d.pod.Name
+		if isNamed && d.at <= loss.From {
+			own = d
+		}
+	}
+	served := (loss.From - own.at).Truncate(time.Second)
+	loss.Cause = PodStopped
+	loss.Stop = stopOf(own.pod, loss.First)
+	loss.Why = fmt.Sprintf("the Pod on %s stopped after %s, %s", loss.Node, served, stillSends)
+	switch {
+	case loss.Stop.After < time.Duration(m.PreStop)*time.Second:
+		loss.Pod = own.pod
+		loss.Remedy = stopRemedy(*loss, m)
+	case own.pod.UID != last.pod.UID:
+		loss.Cause = SharedNode
+		loss.Why += fmt.Sprintf(" after the deletion of its last Pod, which came %s later",
+			(last.at - own.at).Truncate(time.Second))
+		loss.Pod = own.pod
+		loss.Remedy = SpreadAdvice
+	}
 }
 
 // failureAround returns how the node with the index i failed its health check when the gap began, or just afterwards.
@@ -152,8 +196,12 @@ func (e *evaluation) explainNoneHealthy(gap outage.Gap) Loss {
 	b := e.stream.cfg.Balancer
 	// These name a node that is registered, one that also passes its checks, and one whose port was closed lately.
 	var registered, passing, closed string
+	var excluded []string // the nodes that pass their checks, but have the label
 	for i, n := range e.stream.nodes {
 		if !balancer.Spans(e.views[i].Registered).Contains(gap.From) {
+			if e.stream.wasExcluded[n.name] && e.views[i].OutcomeAt(gap.From) == balancer.Pass {
+				excluded = append(excluded, n.name)
+			}
 			continue
 		}
 		registered = n.name
@@ -170,6 +218,14 @@ func (e *evaluation) explainNoneHealthy(gap outage.Gap) Loss {
 	switch {
 	case registered == "":
 		loss.Why = b.Name + " has no node, because all are excluded from it"
+	case passing == "" && len(excluded) > 0:
+		loss.Why = fmt.Sprintf("the only nodes that pass the health check of %s have the label %s: %s",
+			b.Name, corev1.LabelNodeExcludeBalancers, strings.Join(excluded, ", "))
+		loss.Remedy = "Move a Pod to another node before you exclude these nodes"
+	case closed != "" && b.ChecksOtherPort(e.stream.cfg.Service):
+		loss.Cause = WrongCheck
+		loss.Why = fmt.Sprintf("%s checks port %d of the nodes, but nothing listens there on %s", b.Name, b.Port, closed)
+		loss.blameAnnotation(b, "The check goes to the node, and not to a Pod")
 	case closed != "":
 		loss.Cause = PortsClosed
 		loss.Why = fmt.Sprintf("the health port of %s was closed, as it is while no agent runs, so %s may have "+
@@ -182,12 +238,27 @@ func (e *evaluation) explainNoneHealthy(gap outage.Gap) Loss {
 		loss.Cause = NotAccepted
 		loss.Why = fmt.Sprintf("%s needs up to %s to accept %s, and may have removed the other nodes before that",
 			b.Name, b.Acceptance(), passing)
-		if deleted := e.lastDeletion("", gap.From); deleted != nil && b.Minimums().MinReady > 0 {
+		minReady := b.Minimums().MinReady
+		switch deleted := e.lastDeletion("", gap.From); {
+		case deleted == nil || minReady == 0:
+		case deleted.minReady < minReady:
 			loss.Pod = deleted.pod
-			loss.Remedy = fmt.Sprintf("Set spec.minReadySeconds of the workload to at least %d", b.Minimums().MinReady)
+			loss.Remedy = fmt.Sprintf("Set spec.minReadySeconds of the workload to at least %d. %s", minReady,
+				DrainAdvice(minReady))
+		default:
+			loss.Remedy = DrainAdvice(minReady)
 		}
 	default:
 		loss.Why = "no node passed the health check of " + b.Name
 	}
 	return loss
+}
+
+// SpreadAdvice is the remedy for the cause SharedNode. It has no final full stop.
+const SpreadAdvice = "Keep the Pods on different nodes, for example with a required podAntiAffinity"
+
+// DrainAdvice says how to drain nodes behind a balancer that needs the given pause. It has no final full stop.
+func DrainAdvice(pauseSeconds int) string {
+	return fmt.Sprintf("A drain ignores minReadySeconds, so keep the Pods on different nodes, and drain the next node "+
+		"only when the new Pods have been ready for %d seconds", pauseSeconds)
 }

@@ -11,7 +11,9 @@ import (
 	"slices"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -89,6 +91,8 @@ type Stream struct {
 	registrations map[string]*balancer.Node // by the node's name, without answers
 	deletions     []deletion
 	isDeleted     map[types.UID]bool
+	// wasExcluded has the names of the nodes that had the label which excludes them from balancers, at any time.
+	wasExcluded map[string]bool
 }
 
 // node has the ordinary streams to one node.
@@ -104,6 +108,8 @@ type node struct {
 type deletion struct {
 	at  time.Duration
 	pod *corev1.Pod
+	// minReady is the minReadySeconds of the Pod's workload. Stop sets it.
+	minReady int
 }
 
 // forever is the end of a registration that has not ended.
@@ -116,10 +122,13 @@ func Start(cfg Config) *Stream {
 		began:         cfg.Cluster.Now(),
 		registrations: map[string]*balancer.Node{},
 		isDeleted:     map[types.UID]bool{},
+		wasExcluded:   map[string]bool{},
 	}
 	cfg.Cluster.API(func(k *kube.Cluster) {
 		for _, o := range k.List(kube.KindNode) {
-			if n := o.(*corev1.Node); cfg.Balancer.Registers(n) {
+			n := o.(*corev1.Node)
+			s.recordExclusion(n)
+			if cfg.Balancer.Registers(n) {
 				s.registrations[n.Name] = &balancer.Node{Registered: []balancer.Span{{To: forever}}, WasRegistered: true}
 			}
 		}
@@ -137,14 +146,43 @@ func (s *Stream) observe(e kube.Event) {
 	}
 	switch o := e.Object.(type) {
 	case *corev1.Node:
+		s.recordExclusion(o)
 		s.setRegistered(o.Name, e.Type != kube.Deleted && s.cfg.Balancer.Registers(o))
 	case *corev1.Pod:
 		isEnding := e.Type == kube.Deleted || o.DeletionTimestamp != nil
 		if isEnding && !s.isDeleted[o.UID] && s.selects(o) {
 			s.isDeleted[o.UID] = true
-			s.deletions = append(s.deletions, deletion{s.now(), o})
+			s.deletions = append(s.deletions, deletion{at: s.now(), pod: o})
 		}
 	}
+}
+
+func (s *Stream) recordExclusion(n *corev1.Node) {
+	if _, isExcluded := n.Labels[corev1.LabelNodeExcludeBalancers]; isExcluded {
+		s.wasExcluded[n.Name] = true
+	}
+}
+
+// minReadyOf returns the minReadySeconds of the workload that owns the Pod, or 0 if there is no such workload.
+func minReadyOf(k *kube.Cluster, pod *corev1.Pod) int {
+	ref := metav1.GetControllerOf(pod)
+	for ref != nil {
+		owner, _ := k.Get(kube.Kind(ref.Kind), pod.Namespace, ref.Name) // a missing owner matches no case
+		ref = nil
+		switch w := owner.(type) {
+		case *appsv1.Deployment:
+			return int(w.Spec.MinReadySeconds)
+		case *appsv1.StatefulSet:
+			return int(w.Spec.MinReadySeconds)
+		case *appsv1.DaemonSet:
+			return int(w.Spec.MinReadySeconds)
+		case *appsv1.ReplicaSet:
+			if deployment := metav1.GetControllerOf(w); deployment != nil && deployment.Kind == "Deployment" {
+				ref = deployment
+			}
+		}
+	}
+	return 0
 }
 
 func (s *Stream) selects(pod *corev1.Pod) bool {
@@ -215,7 +253,12 @@ func (n *node) stop() {
 
 // Stop ends the stream, and returns what its clients would have experienced in the worst phase of the health checks.
 func (s *Stream) Stop() Result {
-	s.cfg.Cluster.API(func(*kube.Cluster) { s.hasStopped = true })
+	s.cfg.Cluster.API(func(k *kube.Cluster) {
+		s.hasStopped = true
+		for i, d := range s.deletions {
+			s.deletions[i].minReady = minReadyOf(k, d.pod)
+		}
+	})
 	// Real nodes are stopped one after the other, so only the samples up to now cover all of them.
 	end := s.now() + 1
 	for _, n := range s.nodes {

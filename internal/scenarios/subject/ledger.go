@@ -200,7 +200,7 @@ func (l *Ledger) VerdictOf(s Step, position string, f Finding) Verdict {
 }
 
 func (l *Ledger) fails(f Finding) bool {
-	return f.severity() == failsAtOnce || (f.severity() == failsIfStrict && l.Strict)
+	return f.severity() >= failsAlways || (f.severity() == failsIfStrict && l.Strict)
 }
 
 func (l *Ledger) message(f Finding) string {

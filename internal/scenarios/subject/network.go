@@ -1,6 +1,8 @@
 package subject
 
 import (
+	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -10,7 +12,9 @@ import (
 // network holds the faults of the network between the machines, and the hosts that faults cannot reach directly.
 type network struct {
 	// routedNets has the networks that are connected to the nodes only by their router.
-	routedNets []string
+	routedNets []lang.Network
+	// uplinks has the networks to whose router the default route of some nodes leads, by their second card.
+	uplinks []lang.Network
 	// netByRoutedHost has the external hosts in those networks.
 	netByRoutedHost map[string]string
 
@@ -57,26 +61,69 @@ func (n *network) add(step lang.Step) {
 	switch s := step.(type) {
 	case lang.Network:
 		if s.VLAN == 0 && s.Nodes == "" && !s.Gateway.IsValid() {
-			n.routedNets = append(n.routedNets, s.Name)
+			n.routedNets = append(n.routedNets, s)
+		}
+		if s.DefaultRoute == "eth1" {
+			n.uplinks = append(n.uplinks, s)
 		}
 	case lang.External:
 		if n.netByRoutedHost == nil {
 			n.netByRoutedHost = map[string]string{}
 		}
-		if slices.Contains(n.routedNets, s.Net) {
+		if _, isRouted := n.routedNet(s.Net); isRouted {
 			n.netByRoutedHost[s.Name] = s.Net
 		}
 	}
 }
 
-// shareLink reports whether two machines, or cards, may be on one link.
+func (n *network) routedNet(name string) (net lang.Network, found bool) {
+	i := slices.IndexFunc(n.routedNets, func(net lang.Network) bool { return net.Name == name })
+	if i < 0 {
+		return lang.Network{}, false
+	}
+	return n.routedNets[i], true
+}
+
+// uplinkTo returns the network through whose router the node, or its second card, reaches the routed network with the
+// given name. It returns "" if the node has a direct route, or if there is no such network.
+func (n *network) uplinkTo(node, name string) string {
+	target, isRouted := n.routedNet(name)
+	for _, uplink := range n.uplinks {
+		isMember := slices.Contains(uplink.NodeNames(), strings.TrimSuffix(node, "/eth1"))
+		if isRouted && isMember && uplink.CIDR.Addr().Is6() == target.CIDR.Addr().Is6() {
+			return uplink.Name
+		}
+	}
+	return ""
+}
+
+// describePath returns a sentence that names the first router between two machines of different groups, with a leading
+// full stop. It returns "" if no router is between them.
+func (n *network) describePath(groups [][]lang.NodeRef) string {
+	for i, group := range groups {
+		others := slices.Concat(slices.Concat(groups[:i], groups[i+1:])...)
+		for _, from := range group {
+			for _, to := range others {
+				hostNet := n.netByRoutedHost[to.Name]
+				router := cmp.Or(n.uplinkTo(from.Name, cmp.Or(hostNet, to.Name)), hostNet)
+				if router != "" && n.netByRoutedHost[from.Name] == "" {
+					return fmt.Sprintf(". The first router from %s to %s is that of %s", from, to, router)
+				}
+			}
+		}
+	}
+	return ""
+}
+
+// shareLink reports whether two machines, or cards, may send frames directly to each other.
 func (n *network) shareLink(a, b string) bool {
 	reaches := func(host, other string) bool {
 		net, isRouted := n.netByRoutedHost[host]
 		router, _, _ := strings.Cut(other, "/")
 		return !isRouted || other == lang.AllNodes || router == net || n.netByRoutedHost[other] == net
 	}
-	return reaches(a, b) && reaches(b, a)
+	isDirect := n.uplinkTo(a, b) == "" && n.uplinkTo(b, a) == ""
+	return isDirect && reaches(a, b) && reaches(b, a)
 }
 
 // cutsLink reports whether any two machines in different groups share a link.
@@ -100,7 +147,7 @@ func (c *Conditions) partition(s lang.Partition) Check {
 	fault := &linkFault{value: s.String(), groups: s.Groups}
 	n.partition = fault
 	if !n.cutsLink(s.Groups) {
-		return CutsNoLink.Textf("these groups share no link, so the partition dropped no frame").Check()
+		return CutsNoLink.Textf("these groups are not neighbours on any route%s", n.describePath(s.Groups)).Check()
 	}
 	f := FaultNotMet.Textf("no time passed and no packet was sent while the partition separated running machines. " +
 		"A new partition replaces the previous one")
@@ -151,7 +198,8 @@ func (c *Conditions) loss(s lang.Loss) Check {
 	case len(begun) == 0:
 		return Unchanged.Textf("this loss was already in place").Check()
 	case !n.shareLink(s.A.Name, s.B.Name):
-		return CutsNoLink.Textf("%s and %s share no link, so no frame was lost", s.A, s.B).Check()
+		path := n.describePath(begun[0].groups)
+		return CutsNoLink.Textf("%s and %s are not neighbours on any route%s", s.A, s.B, path).Check()
 	}
 	f := FaultNotMet.Textf("no time passed and no packet was sent during the loss, while both machines ran")
 	return f.Unless(func() bool { return begun[0].wasMet })

@@ -50,6 +50,7 @@ const (
 	WrongState      Reason = "wrong-state"
 	NeverRead       Reason = "never-read"
 	NeverApplied    Reason = "never-applied"
+	FilesSkipped    Reason = "files-skipped"
 	Unchanged       Reason = "unchanged"
 	SelectsNoPod    Reason = "selects-no-pod"
 	FaultNotMet     Reason = "fault-not-met"
@@ -69,6 +70,8 @@ const (
 	notes severity = iota
 	// failsIfStrict fails the run from StrictDefaults on, and prints a note before.
 	failsIfStrict
+	// failsAlways fails the run with any defaults. It is for options that no file of an earlier release can have.
+	failsAlways
 	// failsAtOnce fails the step itself in every file, because its pass would contradict the manual.
 	failsAtOnce
 )
@@ -130,14 +133,14 @@ var rules = map[Reason]rule{
 		goRemedy: "Let it run until it has recovered. If the outage is meant to last, use Tank.NoOp",
 	},
 	BalancerUndecided: {
-		severity:     failsIfStrict,
+		severity:     failsAlways,
 		mayBeMeant:   true,
 		failsMatcher: true,
 		remedy:       "Add advance before this line, so that the stream sees what the removal causes",
 		goRemedy:     "Call Advance first, so that the stream sees what the removal causes",
 	},
 	IntervalTooLong: {
-		severity:     failsIfStrict,
+		severity:     failsAlways,
 		failsMatcher: true,
 		remedy:       "Give the stream a shorter interval with every=D",
 	},
@@ -225,6 +228,11 @@ var rules = map[Reason]rule{
 		severity: failsIfStrict,
 		remedy:   "Apply the file, or remove it",
 	},
+	FilesSkipped: {
+		severity:   notes,
+		mayBeMeant: true,
+		remedy:     "Add an apply line for each subdirectory",
+	},
 	Unchanged: {
 		severity:   notes,
 		mayBeMeant: true,
@@ -246,7 +254,7 @@ var rules = map[Reason]rule{
 	},
 	CutsNoLink: {
 		severity: notes,
-		remedy:   "To cut off a host behind a router, name its network instead",
+		remedy:   "To cut off a host behind a router, name the network of the first router on the path instead",
 	},
 	TableNotUsed: {
 		severity: notes,
@@ -269,7 +277,12 @@ var rules = map[Reason]rule{
 
 // Reasons returns what each reason does to a run: "fails", "fails from 0.8" or "note".
 func Reasons() map[Reason]string {
-	effects := map[severity]string{failsAtOnce: "fails", failsIfStrict: "fails from " + StrictDefaults, notes: "note"}
+	effects := map[severity]string{
+		failsAtOnce:   "fails",
+		failsAlways:   "fails",
+		failsIfStrict: "fails from " + StrictDefaults,
+		notes:         "note",
+	}
 	all := map[Reason]string{}
 	//determinism:ignore it fills a map
 	for reason, r := range rules {

@@ -94,4 +94,7 @@ var otherStageChecks = []*Check{
 		Doc: "With --rollout: a container stops sooner after its Pod is deleted than a real cluster may need.",
 		Remedy: "Let it serve for at least five seconds, for example with a preStop hook. A cloud's load balancer " +
 			"needs longer; --balancer says how long."},
+	{ID: finding.BalancerUnused, Level: finding.Warning,
+		Doc:    "With --rollout: no Service uses the load balancer that --balancer names.",
+		Remedy: "Add the LoadBalancer Service to the input, or remove the flag."},
 }

@@ -93,4 +93,5 @@ const (
 	RolloutStuck       = "rollout-stuck"
 	RolloutNotTested   = "rollout-not-tested"
 	ShortStop          = "container-stops-early"
+	BalancerUnused     = "balancer-unused"
 )

@@ -1,15 +1,16 @@
 package rollout
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/serviceip"
+	"towtank/internal/app/try/finding"
 	"towtank/internal/app/try/lists"
 	"towtank/internal/scenarios/balancer"
 	"towtank/internal/scenarios/lbstream"
@@ -24,7 +25,13 @@ type Outside struct {
 	// Balancer is the preset through which the Service was tested. If it is empty, NotTested gives the reason.
 	Balancer  string `json:"balancer,omitempty"`
 	NotTested string `json:"notTested,omitempty"`
+	// DrainPause is how many seconds the new Pods must have been ready before the next node is drained. The simulated
+	// drains wait for minReadySeconds instead, which real drains do not.
+	DrainPause int `json:"drainPauseSeconds,omitempty"`
 }
+
+// errFailsAlready marks a Service that loses connections from outside before any Pod is replaced.
+var errFailsAlready = errors.New("fails from outside without a rollout")
 
 // findBalancers sets the balancer of each Service that a cloud's load balancer serves, and lists those Services in the
 // report. given is the balancer that the user has named, or nil.
@@ -38,32 +45,56 @@ func (r *runner) findBalancers(given *balancer.Spec) {
 			}
 		}
 	}
+	if given != nil && len(services) == 0 {
+		r.warnings = append(r.warnings, finding.Finding{
+			Check: finding.BalancerUnused,
+			Text: "--balancer has no effect, because no Service with ready Pods has the type LoadBalancer and no " +
+				"ExternalIPPool. Traffic from outside was not tested.",
+		})
+	}
 	for _, svc := range services {
 		outside := Outside{Service: svc.key()}
 		var invalid *balancer.FieldError
 		switch err := r.setBalancer(svc, given); {
 		case err == nil:
 			outside.Balancer = svc.balancer.Name
+			outside.DrainPause = svc.drainPause()
 			r.assumeBalancer(svc)
 		case errors.Is(err, balancer.ErrPodTargets):
 			outside.NotTested = "its load balancer sends to Pod IPs"
-		case errors.As(err, &invalid) && given != nil: // the user has asked for this test
-			outside.NotTested = "of " + err.Error()
-			r.addFinding(Finding{
-				Service: svc.key(),
-				Kind:    NotTested,
-				During:  Start,
-				Object:  "Service " + svc.key(),
-				Field:   invalid.Field,
-				Reason:  invalid.Err.Error(),
-			})
-		case invalid != nil:
-			outside.NotTested = "of " + err.Error()
+		case errors.Is(err, errFailsAlready) && errors.As(err, &invalid):
+			outside.NotTested = "it fails even without a rollout"
+			r.reportField(svc, invalid)
+		case errors.As(err, &invalid):
+			outside.NotTested = "its load balancer cannot be modelled (" + err.Error() + ")"
+			if given != nil { // the user has asked for this test
+				r.reportField(svc, invalid)
+			}
 		default:
 			outside.NotTested = err.Error()
 		}
 		r.report.Outside = append(r.report.Outside, outside)
 	}
+}
+
+// reportField adds a finding for a field of the Service that prevents the test from outside.
+func (r *runner) reportField(svc *service, invalid *balancer.FieldError) {
+	r.addFinding(Finding{
+		Service: svc.key(),
+		Kind:    NotTested,
+		During:  Start,
+		Object:  "Service " + svc.key(),
+		Field:   invalid.Field,
+		Reason:  invalid.Err.Error(),
+	})
+}
+
+// fieldOf returns the field of the Service that has caused the loss, or "".
+func fieldOf(loss lbstream.Loss) string {
+	if loss.Annotation == "" {
+		return ""
+	}
+	return balancer.AnnotationField(loss.Annotation)
 }
 
 // setBalancer sets svc.balancer, if each port of the Service works through that balancer before the rollout.
@@ -78,6 +109,10 @@ func (r *runner) setBalancer(svc *service, given *balancer.Spec) error {
 	if err != nil {
 		return err
 	}
+	if b.ChecksOtherPort(svc.Service) && r.mayListenOnNode(svc, b.Port) {
+		err := fmt.Errorf("a Pod may answer the check on port %d of its node, and no container runs here", b.Port)
+		return &balancer.FieldError{Field: balancer.AnnotationField(b.CheckAnnotation), Err: err}
+	}
 	// A real cluster usually has more nodes than the simulated one, and with Local a node without a Pod drops its share.
 	if slices.ContainsFunc(svc.workloads, (*workload).canMove) && svc.keepsTrafficLocal() {
 		b.FailsOpen = false
@@ -88,12 +123,33 @@ func (r *runner) setBalancer(svc *service, given *balancer.Spec) error {
 			return &balancer.FieldError{Field: field, Err: errors.New("the port has no node port")}
 		}
 		if losses := r.dialPortFromOutside(svc, b, port).Stop().Losses; len(losses) > 0 {
-			err := fmt.Errorf("port %d fails from outside without a rollout: %s", port.Port, losses[0].Why)
-			return &balancer.FieldError{Field: field, Err: err}
+			err := fmt.Errorf("port %d %w: %s", port.Port, errFailsAlready, losses[0])
+			return &balancer.FieldError{Field: cmp.Or(fieldOf(losses[0]), field), Err: err}
 		}
 	}
 	svc.balancer = &b
 	return nil
+}
+
+// mayListenOnNode reports whether a Pod of the Service may serve the given port on the address of its node.
+func (r *runner) mayListenOnNode(svc *service, port uint16) bool {
+	isHostPort := func(p corev1.ContainerPort) bool { return p.HostPort == int32(port) }
+	hasHostPort := func(c corev1.Container) bool { return slices.ContainsFunc(c.Ports, isHostPort) }
+	mayListen := func(pod *corev1.Pod) bool {
+		return pod.Spec.HostNetwork || slices.ContainsFunc(pod.Spec.Containers, hasHostPort)
+	}
+	hasListener := func(w *workload) bool { return slices.ContainsFunc(r.podsOf(w), mayListen) }
+	return slices.ContainsFunc(svc.workloads, hasListener)
+}
+
+// sharesNodes reports whether two Pods of the workload are on one node.
+func (r *runner) sharesNodes(w *workload) bool {
+	pods := r.podsOf(w)
+	nodes := map[string]bool{}
+	for _, pod := range pods {
+		nodes[pod.Spec.NodeName] = true
+	}
+	return len(nodes) < len(pods)
 }
 
 func (r *runner) assumeBalancer(svc *service) {
@@ -101,10 +157,14 @@ func (r *runner) assumeBalancer(svc *service) {
 	r.report.Assumed = lists.Union(r.report.Assumed,
 		fmt.Sprintf("the load balancer of %s is %s, which removes a node within %s and accepts one within %s. "+
 			"Real balancers can take longer", svc.key(), b.Name, b.Notice(balancer.Refused), b.Acceptance()))
-	if svc.keepsTrafficLocal() && b.Minimums().MinReady > 0 {
-		r.report.Assumed = lists.Union(r.report.Assumed, "a drain waits for minReadySeconds between two evictions. "+
-			"kubectl drain does not, so keep the Pods behind a load balancer on different nodes")
+}
+
+// drainPause returns the value of Outside.DrainPause for a Service with a balancer. A drain evicts no Pod of a DaemonSet.
+func (s *service) drainPause() int {
+	if !s.keepsTrafficLocal() || !slices.ContainsFunc(s.workloads, (*workload).canMove) {
+		return 0
 	}
+	return s.balancer.Minimums().MinReady
 }
 
 // keepsTrafficLocal reports whether a node sends the Service's traffic from outside only to its own Pods.
@@ -198,7 +258,7 @@ func (t *traffic) explainTiming(svc *service, losses []lbstream.Loss) (f Finding
 			w := ownerOf(loss.Pod)
 			f = Finding{Object: w.id(), Minimums: &m}
 			switch {
-			case cause == lbstream.PodStopped && loss.Stop.After < time.Duration(m.PreStop)*time.Second:
+			case cause == lbstream.PodStopped:
 				f.Field = w.field(loss.StopField())
 			case cause == lbstream.NotAccepted && !t.lostEndpoints[svc] && w.kind != kube.KindPod:
 				f.Field = "spec.minReadySeconds"
@@ -207,9 +267,12 @@ func (t *traffic) explainTiming(svc *service, losses []lbstream.Loss) (f Finding
 			}
 			f.Reason = fmt.Sprintf("from outside, %s. Set at least: a preStop sleep of %d seconds, "+
 				"terminationGracePeriodSeconds: %d, minReadySeconds: %d", loss.Why, m.PreStop, m.GracePeriod, m.MinReady)
+			if t.sharesNodes[svc] {
+				f.Reason += ". " + lbstream.SpreadAdvice
+			}
 			if loss.Stop.Hook == kube.UnknownHook {
-				f.Reason += ". If the present hook keeps the server running, state for how long in the annotation " +
-					kube.StopAfterAnnotation
+				f.Reason += ". The present hook is assumed to take no time. If it keeps the server running, state for " +
+					"how long in the annotation " + kube.StopAfterAnnotation + " of the Pod template, with a duration such as 15s"
 			}
 			return f, true
 		}

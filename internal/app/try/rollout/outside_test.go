@@ -104,3 +104,78 @@ func TestWhichServicesAreTestedFromOutside(t *testing.T) {
 		})
 	}
 }
+
+// Three replicas occupy all nodes of the generated cluster, so only spare nodes can show the missing minReadySeconds.
+func TestNewPodsStartOnNodesThatAreNotAcceptedYet(t *testing.T) {
+	const surge = "replicas: 3\n  strategy: {rollingUpdate: {maxSurge: 100%, maxUnavailable: 0}}"
+	g := NewWithT(t)
+	run := func(minReady int) *rollout.Report {
+		text := withMinimums(t, balancer.Minimums{PreStop: 25, GracePeriod: 30, MinReady: minReady})
+		return reportWith(t, strings.Replace(text, "replicas: 2", surge, 1), behind(t, "aws-nlb"))
+	}
+	report := run(0)
+	isOfRestart := And(HaveField("Field", "spec.minReadySeconds"), HaveField("During", rollout.Restart))
+	g.Expect(report.Findings).To(ConsistOf(isOfRestart), "%s", report)
+	report = run(15)
+	g.Expect(report.OK).To(BeTrue(), "%s", report)
+}
+
+func TestAPassSaysWhatADrainNeeds(t *testing.T) {
+	g := NewWithT(t)
+	text := withMinimums(t, balancer.Minimums{PreStop: 10, GracePeriod: 15, MinReady: 15})
+	report := reportWith(t, text, behind(t, "azure"))
+	g.Expect(report.OK).To(BeTrue(), "%s", report)
+	g.Expect(report.String()).To(ContainSubstring("through azure, but only with a pause of 15 seconds between drains"))
+	g.Expect(report.String()).To(ContainSubstring("keep the Pods on different nodes"))
+
+	daemons := strings.NewReplacer("kind: Deployment", "kind: DaemonSet", "  replicas: 2\n", "").Replace(text)
+	g.Expect(reportWith(t, daemons, behind(t, "azure")).String()).NotTo(ContainSubstring("minReadySeconds"))
+}
+
+func TestAWrongHealthCheckFailsAndNamesItsAnnotation(t *testing.T) {
+	for _, c := range []struct{ key, value, want string }{
+		{"protocol", "TCP", "only an HTTP check of the healthCheckNodePort"},
+		{"port", "10254", "checks port 10254 of the nodes, but nothing listens there"},
+		{"port", "traffic-port", "No preStop hook prevents that"},
+	} {
+		g := NewWithT(t)
+		report := reportOf(t, annotated(t, fmt.Sprintf("AWS-type: nlb, AWS-healthcheck-%s: %q", c.key, c.value)))
+		field := "metadata.annotations[service.beta.kubernetes.io/aws-load-balancer-healthcheck-" + c.key + "]"
+		g.Expect(report.OK).To(BeFalse(), "%s", report)
+		g.Expect(report.Findings).To(ConsistOf(HaveField("Field", field)), "%s", report)
+		g.Expect(report.String()).To(ContainSubstring(c.want))
+		g.Expect(report.Outside[0].NotTested).NotTo(HavePrefix("of "))
+	}
+}
+
+func TestAnUnusedBalancerGetsAWarning(t *testing.T) {
+	report := reportWith(t, ingress(t, "type: LoadBalancer", "type: NodePort"), behind(t, "gcp"))
+	NewWithT(t).Expect(report.Warnings).To(ConsistOf(ContainSubstring("--balancer has no effect")))
+}
+
+// Only the container could tell what it answers, so the Service is not known to fail.
+func TestACheckOfAPodInTheHostNetworkIsNotModelled(t *testing.T) {
+	g := NewWithT(t)
+	text := annotated(t, `AWS-type: nlb, AWS-healthcheck-port: "10254"`)
+	report := reportOf(t, strings.Replace(text, "      containers:", "      hostNetwork: true\n      containers:", 1))
+	g.Expect(report.OK).To(BeTrue(), "%s", report)
+	g.Expect(report.String()).To(ContainSubstring("was not tested, because its load balancer cannot be modelled"))
+}
+
+// A Pod that stops can lose connections while a later deletion on its node keeps that node a target.
+func TestPodsThatShareANodePassAfterTheAdvisedEdits(t *testing.T) {
+	slow.Test(t)
+	const apart = "      affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: " +
+		"[{labelSelector: {matchLabels: {app: ingress}}, topologyKey: kubernetes.io/hostname}]}}\n"
+	g := NewWithT(t)
+	many := strings.NewReplacer("replicas: 2", "replicas: 6", "initialDelaySeconds: 10", "periodSeconds: 1")
+	report := reportWith(t, many.Replace(ingress(t)), behind(t, "aws-nlb"))
+	g.Expect(report.Findings[0].Reason).To(ContainSubstring("podAntiAffinity"))
+
+	text := many.Replace(withMinimums(t, *report.Findings[0].Minimums))
+	report = reportWith(t, text, behind(t, "aws-nlb"))
+	g.Expect(report.Findings).To(ConsistOf(HaveField("Field", "spec.template.spec.affinity")), "%s", report)
+
+	report = reportWith(t, strings.Replace(text, "      containers:", apart+"      containers:", 1), behind(t, "aws-nlb"))
+	g.Expect(report.OK).To(BeTrue(), "%s", report)
+}

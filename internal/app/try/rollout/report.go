@@ -11,6 +11,7 @@ import (
 	"towtank/internal/app/try/lists"
 	"towtank/internal/lib/escape"
 	"towtank/internal/scenarios/balancer"
+	"towtank/internal/scenarios/lbstream"
 )
 
 // Kind is the kind of problem that a Finding reports.
@@ -178,6 +179,10 @@ func (r *Report) Notes() format.Notes {
 		if o.NotTested != "" {
 			n.LeftOut = append(n.LeftOut, "traffic from outside to Service "+o.Service+", because "+o.NotTested)
 		}
+		if o.DrainPause > 0 {
+			n.LeftOut = append(n.LeftOut, "drains without a pause, in which Service "+o.Service+" can lose connections "+
+				"from outside. "+lbstream.DrainAdvice(o.DrainPause))
+		}
 	}
 	return n
 }
@@ -220,6 +225,9 @@ func (r *Report) scopeOf(service string) string {
 		return ""
 	case r.Outside[i].NotTested != "":
 		return ", only from inside the cluster"
+	case r.Outside[i].DrainPause > 0:
+		return fmt.Sprintf(", also through %s, but only with a pause of %d seconds between drains", r.Outside[i].Balancer,
+			r.Outside[i].DrainPause)
 	}
 	return ", also through " + r.Outside[i].Balancer
 }
@@ -278,6 +286,10 @@ func (r *Report) String() string {
 	for _, o := range r.Outside {
 		if o.NotTested != "" {
 			line("Traffic from outside to %s was not tested, because %s.", o.Service, o.NotTested)
+		}
+		if o.DrainPause > 0 {
+			line("Drains without a pause can lose connections from outside to %s. %s.", o.Service,
+				lbstream.DrainAdvice(o.DrainPause))
 		}
 	}
 	for _, text := range r.Warnings {

@@ -213,6 +213,9 @@ func (r *runner) restart(w *workload) error {
 	}
 	mustMove := w.mayOutrunBalancer()
 	if mustMove {
+		if err := r.addSpareNodes(w); err != nil {
+			return err
+		}
 		if err := r.cordonNodesOf(w); err != nil {
 			return err
 		}

@@ -53,6 +53,8 @@ type traffic struct {
 	balanced map[*service][]*lbstream.Stream
 	// lostEndpoints holds the Services that had no ready endpoint at some moment.
 	lostEndpoints map[*service]bool
+	// sharesNodes holds the Services with a workload that had two Pods on one node when the traffic began.
+	sharesNodes map[*service]bool
 	// owners maps each Pod seen so far to its workload, because a finding may concern a Pod that is already deleted.
 	owners map[string]*workload
 }
@@ -67,6 +69,7 @@ func (r *runner) startTraffic(services []*service, during Phase, drainedNode str
 	t := &traffic{
 		r: r, during: during, streams: map[*service][]*sim.Stream{}, lostEndpoints: map[*service]bool{},
 		owners: map[string]*workload{}, balanced: map[*service][]*lbstream.Stream{},
+		sharesNodes: map[*service]bool{},
 	}
 	for _, svc := range services {
 		// Skip a Service that an earlier drain left without endpoints. It was reported then.
@@ -74,6 +77,7 @@ func (r *runner) startTraffic(services []*service, during Phase, drainedNode str
 			t.services = append(t.services, svc)
 			t.dial(svc, drainedNode)
 			t.balanced[svc] = r.dialFromOutside(svc)
+			t.sharesNodes[svc] = slices.ContainsFunc(svc.workloads, r.sharesNodes)
 		}
 	}
 	r.world.AfterEffect = t.checkEndpoints
@@ -210,7 +214,14 @@ func (t *traffic) stop(advice func(*service) Finding) {
 		case lost && len(gaps) == 0:
 			add(advice(svc), LosesConnections)
 		case !lost && !isTooQuick && len(outsideLosses) > 0:
-			add(Finding{Object: "Service " + svc.key(), Reason: "from outside, " + outsideLosses[0].Why}, LosesConnections)
+			loss := outsideLosses[0]
+			f := Finding{Object: "Service " + svc.key(), Field: fieldOf(loss), Reason: "from outside, " + loss.String()}
+			if loss.Cause == lbstream.SharedNode {
+				w := ownerOf(loss.Pod)
+				f.Object = w.id()
+				f.Field = w.field("affinity")
+			}
+			add(f, LosesConnections)
 		}
 	}
 }
