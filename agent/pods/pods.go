@@ -96,6 +96,7 @@ func New(env *tables.Env) *Pods {
 	})
 	reads.Each(sandboxes, strings.Compare, p.watchPort)
 	reads.Each(sandboxes, strings.Compare, p.removeIfVanished)
+	reads.Each(sandboxes, strings.Compare, p.renderer.bindings.update)
 	watchInterfaces(env)
 	p.pooled = reads.Project(p.wanted.Table, func(_ string, s *state.Sandbox) (bool, bool) { return true, s.Pooled })
 	p.keepRecorded()

@@ -23,6 +23,7 @@ type renderer struct {
 	onNode   func(datapath.Object) bool
 	// segments maps a segment to the port names of its secondary interfaces.
 	segments *reads.Table[boundary.Wire, []string]
+	bindings portBindings
 }
 
 func newRenderer(env *tables.Env) *renderer {
@@ -33,7 +34,8 @@ func newRenderer(env *tables.Env) *renderer {
 				add(segmentOf(s.Wire), s.HostIf)
 			}
 		})
-	return &renderer{v, concern.Pipeline(env), concern.OnNode(env), segments}
+	bindings := portBindings{v, reads.NewTable[string, portBinding](state.Of(env).Graph)}
+	return &renderer{v, concern.Pipeline(env), concern.OnNode(env), segments, bindings}
 }
 
 // renderSandbox renders the link and the OVS port of a sandbox. Once the port has an OpenFlow port number, it also
@@ -50,7 +52,9 @@ func (r *renderer) renderSandbox(l *pipeline.List, a boundary.Attachment) (rank 
 		return rank
 	}
 	r.renderLink(l, s, host.MAC(mac))
-	addPort(l, s)
+	if !r.bindings.isStale(name) {
+		addPort(l, s)
+	}
 	for _, ip := range s.IPs {
 		if s.First() && r.Cfg.Exposes(ip.Addr()) {
 			l.Say(boundary.Ref{Kind: "Node", Name: r.Cfg.NodeName}, "OutsideClusterCIDRs",
