@@ -30,7 +30,9 @@ func (n privateNode) CardAddress(l *List, ip netip.Addr, link string) {
 
 // CardRoute adds a copy of the route r of other software to the route table of an Egress subnet.
 func (n privateNode) CardRoute(l *List, r datapath.LinkRoute, table uint32) {
-	route, err := host.NewRoute(host.Route{Dst: r.Dst, Via: r.Router, Dev: r.Link, Onlink: r.Onlink, Table: table})
+	// The original shows that the router is on the link, so the copy needs no route to that router.
+	isOnlink := r.Onlink || r.Router.Is4()
+	route, err := host.NewRoute(host.Route{Dst: r.Dst, Via: r.Router, Dev: r.Link, Onlink: isOnlink, Table: table})
 	Add(l, route, err)
 }
 
