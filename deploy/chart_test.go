@@ -263,6 +263,36 @@ func TestChartAlerts(t *testing.T) {
 	}
 }
 
+func TestMetricsReferenceNamesEveryAlert(t *testing.T) {
+	manual := read(t, "../docs/reference/metrics.md")
+	for _, m := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(read(t, "chart/files/rules.yaml"), -1) {
+		if !strings.Contains(manual, "`"+m[1]+"`") {
+			t.Errorf("docs/reference/metrics.md does not name the alert %s", m[1])
+		}
+	}
+}
+
+// helm template does not print NOTES.txt, so a copy of the chart renders it as a manifest.
+func TestChartWarnsIfOpenVSwitchLacksAToleration(t *testing.T) {
+	g := NewWithT(t)
+	chart := t.TempDir()
+	g.Expect(os.CopyFS(chart, os.DirFS("chart"))).To(Succeed())
+	notes := `{{ define "notes" }}` + read(t, "chart/templates/NOTES.txt") + `{{ end }}` +
+		`notes: {{ include "notes" . | quote }}`
+	g.Expect(os.WriteFile(chart+"/templates/shown.yaml", []byte(notes), 0o600)).To(Succeed())
+	for values, warns := range map[string]bool{
+		"agent.tolerations[0].key=a":                                            false,
+		"agent.tolerations[0].key=a,ovs.tolerations[0].key=a":                   false,
+		"agent.tolerations[0].key=a,ovs.tolerations[0].key=b,ovs.enabled=false": false,
+		"agent.tolerations[0].key=a,ovs.tolerations[0].key=b":                   true,
+		"ovs.tolerations[0].key=b":                                              true,
+	} {
+		text, err := program(t, "helm", "template", "towtank", chart, "--kube-version=1.31.0", "--set="+values)
+		g.Expect(err).NotTo(HaveOccurred(), text)
+		g.Expect(strings.Contains(text, "that ovs.tolerations lacks")).To(Equal(warns), values)
+	}
+}
+
 // TestOneVersion does not need helm.
 func TestOneVersion(t *testing.T) {
 	g := NewWithT(t)

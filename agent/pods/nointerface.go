@@ -14,13 +14,8 @@ import (
 	"towtank/internal/agent/podinterface"
 )
 
-const (
-	// interfaceGrace is how long a running Pod may lack its interface without an Event. The status of a Pod lags behind
-	// when its kubelet replaces the sandbox.
-	interfaceGrace = 20 * time.Second
-	// interfaceReminder is the interval at which the Event is repeated, because towtank check ignores old Events.
-	interfaceReminder = time.Minute
-)
+// interfaceReminder is the interval at which the Event is repeated, because towtank check ignores old Events.
+const interfaceReminder = time.Minute
 
 // interfaceWatcher records Events on the running Pods of this node that have no interface. Nothing else shows such a
 // Pod: it stays Ready and an endpoint of its Services, unless it has a readiness probe.
@@ -54,7 +49,7 @@ func (w *interfaceWatcher) update(key string) {
 	switch missing := w.byPod[key]; {
 	case isMissing && missing == nil:
 		w.byPod[key] = &missingInterface{}
-		w.scheduleWarning(key, interfaceGrace)
+		w.scheduleWarning(key, podinterface.Grace)
 	case !isMissing && missing != nil:
 		missing.timer.Stop()
 		delete(w.byPod, key)

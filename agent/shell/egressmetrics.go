@@ -6,10 +6,13 @@ import (
 	"sync"
 	"time"
 
+	"k8s.io/utils/ptr"
+
 	"towtank/agent"
 	"towtank/agent/boundary"
 	"towtank/agent/internal/state"
 	"towtank/agent/serviceip"
+	"towtank/agent/tables"
 	"towtank/datapath"
 	"towtank/internal/agent/addresshealth"
 )
@@ -77,6 +80,27 @@ func sampleEgresses(s *sample, loop *agent.Loop) {
 // samplePools adds the gauges about the addresses of ExternalIPPools to the scrape s.
 func samplePools(s *sample, loop *agent.Loop) {
 	env := loop.Env()
+	// The alerts take the maximum of all agents, so one outdated cache would keep them firing.
+	if !state.IsStale(state.Of(env).View) {
+		samplePoolAddresses(s, env)
+	}
+	for name, pool := range env.Pools {
+		if usage := pool.Status.Usage; usage.Total > 0 { // otherwise the controller has not counted them
+			s.gauge("pool_free_addresses", "Number of addresses that an ExternalIPPool can still allocate.",
+				max(usage.Total-usage.Used, 0), "pool", name)
+		}
+	}
+	if !env.Cfg.ReleaseUnhealthy {
+		return // the agent does not track its dependencies, so a zero would prove nothing
+	}
+	for dependency, n := range state.Of(env).LostDependencies() {
+		s.gauge("lost_dependencies", "Number of things that this node needs for pool addresses and has lost, by kind.",
+			n, "dependency", dependency)
+	}
+}
+
+// samplePoolAddresses adds the gauge pool_addresses to the scrape s.
+func samplePoolAddresses(s *sample, env *tables.Env) {
 	type series struct {
 		kind   string
 		state  addresshealth.State
@@ -85,10 +109,12 @@ func samplePools(s *sample, loop *agent.Loop) {
 	counts := map[series]int{{kind: boundary.KindEgress}: 0, {kind: boundary.KindService}: 0}
 	for _, eg := range env.Egresses {
 		health := addresshealth.Of(eg)
-		key := series{boundary.KindEgress, health.State, health.Reason}
+		kind := boundary.KindEgress
 		if serviceip.IsService(eg) {
-			key.kind = boundary.KindService
+			kind = boundary.KindService
+			health, _ = addresshealth.WithEndpoints(env.Services[eg.Name], hasReadyEndpoint(env, eg.Name))
 		}
+		key := series{kind, health.State, health.Reason}
 		for _, a := range eg.Spec.Addresses() {
 			if a.Pool != "" {
 				counts[key]++
@@ -100,14 +126,16 @@ func samplePools(s *sample, loop *agent.Loop) {
 			"Number of addresses that Egresses and Services request from pools, by whether they work, or why not.",
 			n, "kind", key.kind, "state", key.state.String(), "reason", key.reason)
 	}
-	for name, pool := range env.Pools {
-		if usage := pool.Status.Usage; usage.Total > 0 { // otherwise the controller has not counted them
-			s.gauge("pool_free_addresses", "Number of addresses that an ExternalIPPool can still allocate.",
-				max(usage.Total-usage.Used, 0), "pool", name)
+}
+
+// hasReadyEndpoint reports whether the Service with the given namespace/name has a ready endpoint.
+func hasReadyEndpoint(env *tables.Env, service string) bool {
+	for _, slice := range env.Slices[service] {
+		for i := range slice.Endpoints {
+			if ptr.Deref(slice.Endpoints[i].Conditions.Ready, true) {
+				return true
+			}
 		}
 	}
-	for dependency, n := range state.Of(env).LostDependencies() {
-		s.gauge("lost_dependencies", "Number of things that this node needs for pool addresses and has lost, by kind.",
-			n, "dependency", dependency)
-	}
+	return false
 }

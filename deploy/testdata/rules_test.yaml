@@ -51,3 +51,24 @@ tests:
     - {labels: '{alertname="TowtankPoolExhausted"}', value: 1}
     - {labels: '{alertname="TowtankDependencyLost",node="node2"}', value: 1}
     - {labels: '{alertname="TowtankCNICallsFailing",node="node2"}', value: 1}
+# No agent is scraped.
+- interval: 1m
+  input_series:
+  - {series: towtank_controller_leading, values: 1x30}
+  promql_expr_test:
+  - expr: count by (alertname) (ALERTS{alertstate="firing"})
+    eval_time: 25m
+    exp_samples:
+    - {labels: '{alertname="TowtankNoAgentScraped"}', value: 1}
+# One Service is scaled to zero, and another has lost its router.
+- interval: 1m
+  input_series:
+  - {series: towtank_controller_leading, values: 1x30}
+  - {series: towtank_agent_ready, values: 1x30}
+  - {series: 'towtank_agent_pool_addresses{kind="Service",state="down",reason="NoEndpoints"}', values: 1x30}
+  - {series: 'towtank_agent_pool_addresses{kind="Service",state="down",reason="NoRouter"}', values: 1x30}
+  promql_expr_test:
+  - expr: count by (alertname, reason) (ALERTS{alertstate="firing"})
+    eval_time: 25m
+    exp_samples:
+    - {labels: '{alertname="TowtankPoolAddressDown",reason="NoRouter"}', value: 1}

@@ -44,10 +44,19 @@ func (c *cluster) egressAdvice(ctx context.Context, f *clusterState) (out []Chec
 		// If the CRD cannot be read, the advice about it is left out.
 		definition, _ = c.Dynamic.Resource(definitions).Get(ctx, "egresses.crd.antrea.io", metav1.GetOptions{})
 	}
-	for _, text := range f.egressAdvice(hasPools, definition) {
+	for _, text := range slices.Concat(f.egressAdvice(hasPools, definition), f.routerAdvice(hasPools)) {
 		out = append(out, Check{What: "Advice", To: text, OK: true, Advice: true})
 	}
 	return out
+}
+
+// routerAdvice warns that the status of a pool address cannot show a lost router, if the agents do not probe routers.
+func (f *clusterState) routerAdvice(hasPools bool) []string {
+	if !hasPools || !f.hasSettings || f.settings.ReleaseUnhealthy {
+		return nil
+	}
+	return []string{"set releaseUnhealthy: true once all agents run 0.7.0 or later; without it, routers are not " +
+		"probed, so the status of a pool address does not show a lost router"}
 }
 
 // withoutDestinations matches the container images of Towtank 0.1 to 0.3. Those releases ignore the field spec.to of an

@@ -66,3 +66,12 @@ func TestEgressAdvice(t *testing.T) {
 	f.settings.TrafficMode = "noEncap"
 	g.Expect(f.egressAdvice(true, definition(ours))).To(BeEmpty())
 }
+
+func TestRouterAdvice(t *testing.T) {
+	g := NewWithT(t)
+	f := &clusterState{hasSettings: true}
+	g.Expect(f.routerAdvice(true)).To(ConsistOf(ContainSubstring("routers are not probed")))
+	g.Expect(f.routerAdvice(false)).To(BeEmpty())
+	f.settings.ReleaseUnhealthy = true
+	g.Expect(f.routerAdvice(true)).To(BeEmpty())
+}

@@ -156,7 +156,6 @@ func (c *cluster) check(ctx context.Context, o Options) (*Report, error) {
 	record(state.versionCheck())
 	controller := make(chan []Check, 1) // It takes some seconds, in which the test Pods can start.
 	go func(state *clusterState) { controller <- c.controllerChecks(ctx, state, limits.nodeStart+limits.retry) }(state)
-	record(c.interfaceChecks(ctx, limits.api/2)...)
 	unused := c.unusedEgresses(ctx, state, limits.api/2) // before an Egress can select the test Pods
 
 	s, err := c.newTestNamespace(ctx, limits, began.Add(o.Timeout), state.testServiceLabels())
@@ -211,6 +210,8 @@ func (c *cluster) check(ctx context.Context, o Options) (*Report, error) {
 	if slices.ContainsFunc(probes, func(t *probe) bool { return !t.ok }) {
 		state.policies = s.readPolicies(last, state)
 	}
+	record(state.awaitInterfaceEvents(ctx)...)
+	record(c.interfaceChecks(unlimited, limits.api/2)...)
 	r.Checks = append(r.Checks, state.explain(probes)...)
 	r.Seconds = time.Since(began).Seconds()
 	return r, nil

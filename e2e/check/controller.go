@@ -2,6 +2,7 @@ package check
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -16,6 +17,8 @@ const (
 	// controllerName is the name of the controller's Deployment and Lease.
 	controllerName = "towtank-controller"
 	controllerPods = "app.kubernetes.io/name=towtank,app.kubernetes.io/component=controller"
+	// minLeaseWatch is how long the Lease must be seen without a renewal before the controller counts as missing.
+	minLeaseWatch = 5 * time.Second
 )
 
 // controllerChecks returns a Check that passes if a controller renews its Lease within the given time. Watching a
@@ -29,11 +32,25 @@ func (c *cluster) controllerChecks(ctx context.Context, f *clusterState, limit t
 	began := time.Now()
 	var firstRenewal *metav1.MicroTime
 	leader := ""
+	var firstReply, lastReply time.Time // of the replies that had the Lease, or said that there is none
+	readErr := errTimeUp
 	isRenewed := func(ctx context.Context) (bool, error) {
 		lease, err := c.Kube.CoordinationV1().Leases(namespace).Get(ctx, controllerName, metav1.GetOptions{})
 		if apierrors.IsForbidden(err) {
 			return false, err
-		} else if err != nil {
+		}
+		if err != nil && !apierrors.IsNotFound(err) {
+			if explained := explainTimeout(ctx, err); !errors.Is(explained, errTimeUp) {
+				readErr = explained
+			}
+			return false, nil
+		}
+		readErr = nil
+		lastReply = time.Now()
+		if firstReply.IsZero() {
+			firstReply = lastReply
+		}
+		if err != nil {
 			return false, nil
 		}
 		if firstRenewal == nil {
@@ -49,6 +66,10 @@ func (c *cluster) controllerChecks(ctx context.Context, f *clusterState, limit t
 	case apierrors.IsForbidden(err):
 		result.Untested = true
 		result.To = "its Lease was not read: " + err.Error()
+	case lastReply.Sub(firstReply) < minLeaseWatch && readErr != nil:
+		result.leaveUntested("its Lease was not read: %v", readErr)
+	case lastReply.Sub(firstReply) < minLeaseWatch:
+		result.leaveUntested("the time was up before it renewed its Lease (see --timeout)")
 	default:
 		result.OK = false
 		result.Why = fmt.Sprintf("no controller has renewed the Lease %s/%s within %.0f s, so new Egresses and "+

@@ -43,7 +43,8 @@ func (c *cluster) loadBalancerChecks(ctx context.Context, f *clusterState, clien
 		name := svc.Namespace + "/" + svc.Name
 		checks[i] = Check{What: "Load balancer", To: name}
 		result := &checks[i]
-		switch health, isPooled := addresshealth.OfService(svc); {
+		hasEndpoint := len(f.nodesByService[name]) > 0
+		switch health, isPooled := addresshealth.WithEndpoints(svc, hasEndpoint); {
 		case !isPooled && len(svc.Status.LoadBalancer.Ingress) > 0:
 			*result = Check{} // Another program provides it.
 		case !isPooled:
@@ -51,7 +52,9 @@ func (c *cluster) loadBalancerChecks(ctx context.Context, f *clusterState, clien
 				serviceip.PoolAnnotation)
 		case !serviceip.IsGiven(svc):
 			result.Why = fmt.Sprintf("Service %s is <pending>: %s", name, health)
-		case len(f.nodesByService[name]) == 0 && health.State == addresshealth.Working:
+		case health.Reason == addresshealth.ReasonNoEndpoints:
+			result.advise("no node holds the address of %s: %s", name, health)
+		case !hasEndpoint && health.State == addresshealth.Working:
 			result.advise("%s has no ready endpoint", name)
 		case health.State >= addresshealth.Degraded:
 			result.Why = fmt.Sprintf("Service %s: %s", name, health)
@@ -99,16 +102,21 @@ func (c *cluster) connectToLoadBalancer(ctx context.Context, svc *corev1.Service
 	case inside.skipped:
 		result.advise("%s, and the time was up before a Pod could try it (see --timeout)", silence)
 	case len(svc.Spec.LoadBalancerSourceRanges) > 0 || c.mayHavePolicies(ctx, svc.Namespace):
-		result.advise("%s or a Pod, which its loadBalancerSourceRanges or a NetworkPolicy may intend", silence)
+		result.advise("%s or a Pod, which its loadBalancerSourceRanges or a network policy may intend", silence)
 	default:
 		result.Why = fmt.Sprintf("Service %s or %s: %s", silence, inside.from.name, describeFailure(inside))
 	}
 }
 
-// mayHavePolicies reports whether the namespace has a NetworkPolicy, or its policies cannot be listed.
+// mayHavePolicies reports whether the namespace has a NetworkPolicy, or the cluster has a ClusterNetworkPolicy. It also
+// returns true if the policies cannot be listed.
 func (c *cluster) mayHavePolicies(ctx context.Context, namespace string) bool {
 	list, err := c.Kube.NetworkingV1().NetworkPolicies(namespace).List(ctx, metav1.ListOptions{Limit: 1})
-	return err != nil || len(list.Items) > 0
+	if err != nil || len(list.Items) > 0 {
+		return true
+	}
+	clusterWide, err := c.clusterPolicies(ctx)
+	return err != nil || len(clusterWide) > 0
 }
 
 func (c *Check) advise(format string, a ...any) {

@@ -9,6 +9,7 @@ import (
 	"path"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	. "github.com/onsi/gomega"
@@ -49,8 +50,61 @@ func TestAControllerMustRenewItsLease(t *testing.T) {
 
 	last := renewedLease()
 	c = clusterAt(t, answers{controllerName: func(*http.Request) any { return last }})
-	g.Expect(c.controllerChecks(t.Context(), healthy(), time.Second)[0].Line()).
+	g.Expect(c.controllerChecks(t.Context(), healthy(), minLeaseWatch+2*time.Second)[0].Line()).
 		To(MatchRegexp("^✗ Controller: no controller has renewed .* towtank-controller has no Pod$"))
+}
+
+func TestAControllerIsNotBlamedWithoutEvidence(t *testing.T) {
+	g := NewWithT(t)
+	last := renewedLease()
+	c := clusterAt(t, answers{controllerName: func(*http.Request) any { return last }})
+	g.Expect(c.controllerChecks(t.Context(), healthy(), time.Second)[0].Line()).
+		To(MatchRegexp(`^\? Controller: .*--timeout`))
+
+	c = clusterAt(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusInternalServerError)
+	}))
+	g.Expect(c.controllerChecks(t.Context(), healthy(), time.Second)[0].Line()).
+		To(HavePrefix("? Controller: its Lease was not read"))
+}
+
+// Right after an installation, no agent has recorded an Event yet.
+func TestCheckWaitsForTheFirstEventsAboutInterfaces(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := NewWithT(t)
+		f := healthy()
+		f.agents["n1"].Spec.Containers = []corev1.Container{{Image: "towtank:0.10.0"}}
+		f.agents["n2"].Spec.Containers = []corev1.Container{{Image: "towtank:0.8.0"}}
+		began := time.Now()
+		f.agents["n2"].Status.Conditions[0].LastTransitionTime = metav1.NewTime(began)
+
+		short, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		g.Expect(f.awaitInterfaceEvents(short)).
+			To(ConsistOf(HaveField("Line()", MatchRegexp(`^\? .* on n2 .*just started`))))
+		g.Expect(f.awaitInterfaceEvents(t.Context())).To(BeEmpty())
+		g.Expect(time.Since(began)).To(Equal(firstEventDelay))
+
+		f.agents["n1"].Spec.Containers[0].Image = "towtank:0.7.0"
+		g.Expect(f.awaitInterfaceEvents(t.Context())).
+			To(ConsistOf(HaveField("Line()", MatchRegexp(`^\? .* on n1 .*older than 0.8`))))
+	})
+}
+
+// clusterPolicyList returns a reply with the given number of ClusterNetworkPolicies.
+func clusterPolicyList(count int) func(*http.Request) any {
+	items := []any{}
+	for range count {
+		items = append(items, map[string]any{"kind": "ClusterNetworkPolicy"})
+	}
+	return func(*http.Request) any { return map[string]any{"kind": "ClusterNetworkPolicyList", "items": items} }
+}
+
+func TestAClusterNetworkPolicyMayCloseALoadBalancer(t *testing.T) {
+	c := clusterAt(t, answers{"clusternetworkpolicies": clusterPolicyList(1)})
+	g := NewWithT(t)
+	g.Expect(c.clusterPolicies(t.Context())).To(HaveLen(1))
+	g.Expect(c.mayHavePolicies(t.Context(), "shop")).To(BeTrue())
 }
 
 func TestCheckWaitsForAKubeletButNotForAStoppedNode(t *testing.T) {
@@ -135,6 +189,11 @@ func TestLoadBalancers(t *testing.T) {
 	type service = corev1.Service
 	unchanged := func(*service) {}
 	pending := func(s *service) { s.Status = corev1.ServiceStatus{} }
+	unheld := func(s *service) {
+		s.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
+		s.Status.LoadBalancer.Ingress[0].Hostname = ""
+		s.Status.Conditions[1] = metav1.Condition{Type: "IPAssigned", Status: "False", Reason: "AssignmentError"}
+	}
 	for want, c := range map[string]struct {
 		change            func(*service)
 		fromHere, fromPod bool // whether the address answers these clients
@@ -147,6 +206,13 @@ func TestLoadBalancers(t *testing.T) {
 		"^✗ .*shop/web: NoRouter": {func(s *service) { s.Status.Conditions[1].Reason = "NoRouter" }, true, true},
 		"^! .*no ready endpoint":  {func(s *service) { s.Name = "idle" }, false, false},
 		"^. .*only TCP ports":     {func(s *service) { s.Spec.Ports[0].Protocol = "UDP" }, true, true},
+		"^✗ .*AssignmentError":    {unheld, false, false},
+		"^! .*NoEndpoints": {
+			func(s *service) {
+				unheld(s)
+				s.Name = "idle"
+			}, false, false,
+		},
 		"^! .*may intend": {
 			func(s *service) { s.Spec.LoadBalancerSourceRanges = []string{"198.51.100.0/24"} }, false, false,
 		},
@@ -170,7 +236,7 @@ func TestLoadBalancers(t *testing.T) {
 		f := healthy()
 		f.balancers = []service{svc}
 		f.nodesByService["shop/web"] = []string{"n1"}
-		api := clusterAt(t, answers{})
+		api := clusterAt(t, answers{"clusternetworkpolicies": clusterPolicyList(0)})
 		api.connectFromHere = func(context.Context, netip.AddrPort) error {
 			return map[bool]error{false: errors.New("timeout")}[c.fromHere]
 		}

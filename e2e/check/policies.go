@@ -5,6 +5,7 @@ import (
 	"net/netip"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
@@ -49,17 +50,21 @@ func (s *testNamespace) readPolicies(ctx context.Context, f *clusterState) *netp
 			}
 		}
 	}
-	all[kube.KindClusterNetworkPolicy] = s.clusterPolicies(ctx)
+	all[kube.KindClusterNetworkPolicy], _ = s.clusterPolicies(ctx)
 	return netpol.Read(all)
 }
 
-func (c *cluster) clusterPolicies(ctx context.Context) (out []runtime.Object) {
+// clusterPolicies returns the ClusterNetworkPolicies. A cluster without their definition has none, which is no error.
+func (c *cluster) clusterPolicies(ctx context.Context) (out []runtime.Object, failure error) {
 	for _, version := range []string{"v1beta1", "v1alpha2"} {
 		resource := schema.GroupVersionResource{
 			Group: policyv1beta1.GroupName, Version: version, Resource: "clusternetworkpolicies",
 		}
 		list, err := c.Dynamic.Resource(resource).List(ctx, metav1.ListOptions{})
 		if err != nil {
+			if !apierrors.IsNotFound(err) {
+				failure = err
+			}
 			continue
 		}
 		for i := range list.Items {
@@ -68,9 +73,9 @@ func (c *cluster) clusterPolicies(ctx context.Context) (out []runtime.Object) {
 				out = append(out, p)
 			}
 		}
-		break
+		return out, nil
 	}
-	return out
+	return nil, failure
 }
 
 // whyDenied explains which network policy may deny the connection of probe t. It returns "" if it finds no such policy.

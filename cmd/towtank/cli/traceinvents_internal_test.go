@@ -93,3 +93,74 @@ func TestAChangeDuringTheCollectionIsNoDifference(t *testing.T) {
 	g.Expect(outputOf(t, exitOK, "trace", "--brief", bundleOf(t, changingShop(1)), "client", "default/web")).
 		To(MatchRegexp(changing + ".* Service default/s0 came or went"))
 }
+
+// In each collection, a Pod goes away after the API objects were read, and before its node is.
+func TestAPodDeletedDuringTheCollectionIsNotReported(t *testing.T) {
+	pods := ""
+	for i := range maxCollections {
+		pods += fmt.Sprintf("pod default/p%d node=n1\n", i)
+	}
+	live := liveCluster(t, fmt.Sprintf(shopScenario, pods+"settle"))
+	s, _ := serveCluster(t, live.World())
+	exec := s.Exec
+	remaining := maxCollections
+	var mu sync.Mutex
+	s.Exec = func(ctx context.Context, agent *corev1.Pod, command ...string) ([]byte, error) {
+		mu.Lock()
+		defer mu.Unlock()
+		if remaining > 0 && agent.Spec.NodeName == "n1" && command[1] == "node" {
+			remaining--
+			do(t, live, fmt.Sprint("delete pod default/p", remaining), "settle")
+		}
+		return exec(ctx, agent, command...)
+	}
+	NewWithT(t).Expect(traceCluster(t, s, "default/client", "default/web")).
+		To(And(ContainSubstring("the cluster was changing"), Not(ContainSubstring("has no interface"))))
+}
+
+// Without releaseUnhealthy, neither the metrics nor trace may claim that a router works.
+func TestToolsSayThatRoutersAreNotProbed(t *testing.T) {
+	for _, isProbed := range []bool{false, true} {
+		g := NewWithT(t)
+		scenario := fmt.Sprintf(shopScenario, "apply gateway.yaml\nsettle\nadvance 20s") + gatewayManifests
+		if isProbed {
+			scenario = strings.Replace(scenario, "=vxlan", "=vxlan releaseUnhealthy=true", 1)
+		}
+		w := liveCluster(t, scenario).World()
+		metrics := strings.Join(scrape(t, w), "\n")
+		g.Expect(strings.Contains(metrics, "lost_dependencies")).To(Equal(isProbed))
+		s, _ := serveCluster(t, w)
+		for _, ends := range [][2]string{{"default/client", "ext"}, {"ext", "lb/default/front"}} {
+			out := traceCluster(t, s, ends[0], ends[1])
+			g.Expect(out).To(ContainSubstring("verdict: ok"))
+			g.Expect(strings.Contains(out, "Routers are not probed")).To(Equal(!isProbed), out)
+		}
+	}
+}
+
+func TestPoolAddressesOfAnIdleServiceAndOfAStaleAgent(t *testing.T) {
+	g := NewWithT(t)
+	live := liveCluster(t, `option defaults=0.8
+nodes n1 n2
+apply idle.yaml
+settle
+advance 90s
+-- idle.yaml --
+apiVersion: crd.antrea.io/v1beta1
+kind: ExternalIPPool
+metadata: {name: shop}
+spec: {ipRanges: [{start: 172.18.0.160, end: 172.18.0.169}], nodeSelector: {}}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: front, namespace: default, annotations: {service.antrea.io/external-ip-pool: shop}}
+spec: {type: LoadBalancer, externalTrafficPolicy: Local, selector: {app: web}, ports: [{port: 80}]}
+`)
+	isIdleOn := func(node string) OmegaMatcher {
+		return ContainElement(MatchRegexp(`pool_addresses\{node=%q.*reason="NoEndpoints".*\} 1`, node))
+	}
+	g.Expect(scrape(t, live.World())).To(And(isIdleOn("n1"), isIdleOn("n2")))
+	do(t, live, "partition n2 | api", "advance 2m")
+	g.Expect(scrape(t, live.World())).
+		To(And(isIdleOn("n1"), Not(ContainElement(ContainSubstring(`pool_addresses{node="n2"`)))))
+}

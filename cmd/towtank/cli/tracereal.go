@@ -38,7 +38,7 @@ func (t *terminal) prepareCluster(ctx context.Context, o *inspectOptions, s *bun
 	}
 	for range maxCollections - 1 {
 		x, err = t.collectAndPrepare(ctx, o, s, r, &x.plan.Real)
-		if err != nil || len(x.plan.Real.Unconfirmed) == 0 {
+		if err != nil || len(x.plan.Real.Unconfirmed)+len(x.plan.Real.UnconfirmedDetached) == 0 {
 			break
 		}
 	}

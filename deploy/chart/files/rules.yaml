@@ -8,6 +8,13 @@ groups:
     annotations:
       summary: No Pod starts on {{ $labels.node }}, and its Services and policies do not change.
       description: Read the log of its Pod of the DaemonSet towtank-agent. If that runs, open port 10352 to Prometheus.
+  - alert: TowtankNoAgentScraped
+    expr: absent(towtank_agent_ready)
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: Prometheus has the metrics of no agent, so most alerts of Towtank cannot fire.
+      description: Check that the DaemonSet towtank-agent has Pods, and that Prometheus selects the PodMonitor towtank.
   - alert: TowtankAgentNotReady
     expr: towtank_agent_ready == 0
     for: 10m
@@ -57,12 +64,12 @@ groups:
       summary: No healthy node holds the address of an Egress, so its Pods are cut off or use another address.
       description: Run kubectl describe egress. The conditions IPAllocated and IPAssigned give the reason.
   - alert: TowtankPoolAddressDown
-    expr: max by (kind) (towtank_agent_pool_addresses{state="down"}) > 0
+    expr: max by (kind, reason) (towtank_agent_pool_addresses{state="down",reason!="NoEndpoints"}) > 0
     for: 1m
     labels: {severity: critical}
     annotations:
-      summary: An address of the kind {{ $labels.kind }} from an ExternalIPPool does not work.
-      description: Run towtank check, which names the object and the reason.
+      summary: An address of the kind {{ $labels.kind }} does not work, for the reason {{ $labels.reason }}.
+      description: Run towtank check, which names the object.
   - alert: TowtankPoolAddressDegraded
     expr: max by (kind, reason) (towtank_agent_pool_addresses{state="degraded"}) > 0
     for: 10m

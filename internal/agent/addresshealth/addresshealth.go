@@ -37,10 +37,14 @@ const (
 	ReasonNoHolder  = "NoHolder"  // no agent has taken the address
 )
 
+// ReasonNoEndpoints is the reason for a Service that no node may hold, because its externalTrafficPolicy is Local and
+// it has no ready endpoint. That is no fault of the network: the workload may have been scaled to zero.
+const ReasonNoEndpoints = "NoEndpoints"
+
 // Health says whether an address works, or why not. The zero value means that it works.
 type Health struct {
 	State State
-	// Reason is the reason or the warning of a condition, ReasonNoAddress or ReasonNoHolder. Message has the details.
+	// Reason is the reason or the warning of a condition, or a reason of this package. Message has the details.
 	Reason, Message string
 }
 
@@ -52,6 +56,21 @@ func OfService(svc *corev1.Service) (Health, bool) {
 	eg := serviceip.Egress(svc, serviceip.Agent)
 	if eg == nil {
 		return Health{}, false
+	}
+	return Of(eg), true
+}
+
+// WithEndpoints is like OfService, but returns ReasonNoEndpoints if the lack of a ready endpoint explains why no node
+// holds the address. The status of a Service does not show its endpoints.
+func WithEndpoints(svc *corev1.Service, hasReadyEndpoint bool) (Health, bool) {
+	eg := serviceip.Egress(svc, serviceip.Agent)
+	if eg == nil {
+		return Health{}, false
+	}
+	isLocal := svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
+	isAllocated := eg.Spec.EgressIP != ""
+	if isLocal && isAllocated && !hasReadyEndpoint && !eg.Status.Assigned() {
+		return Health{Down, ReasonNoEndpoints, "externalTrafficPolicy is Local, and no endpoint is ready"}, true
 	}
 	return Of(eg), true
 }

@@ -2,7 +2,15 @@
 // one. The agent, towtank check and towtank trace share it.
 package podinterface
 
-import corev1 "k8s.io/api/core/v1"
+import (
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+// Grace is how long a running Pod may lack its interface without an Event. The status of a Pod lags behind when its
+// kubelet replaces the sandbox.
+const Grace = 20 * time.Second
 
 // The reasons of the Events of a Pod. The agent repeats Missing every minute, and records Resolved when the Pod has an
 // interface again.

@@ -55,4 +55,6 @@ type Bundle struct {
 	problems         []string          // a message for each node that could not be read
 	// earlier has the findings of the previous collection. It is nil unless ConfirmWith was called.
 	earlier map[finding]bool
+	// earlierDetached has the Pods that had no interface in the previous collection.
+	earlierDetached []plan.DetachedPod
 }

@@ -39,9 +39,11 @@ func (b *Bundle) ConfirmWith(earlier *plan.Real) {
 	for _, d := range slices.Concat(earlier.Differences, earlier.Unconfirmed) {
 		b.earlier[findingOf(d)] = true
 	}
+	b.earlierDetached = slices.Concat(earlier.Detached, earlier.UnconfirmedDetached)
 }
 
 // dropUnconfirmed moves the differences that the earlier collection lacks to real.Unconfirmed, and warns about them.
+// It does the same for Pods without an interface.
 func (b *Bundle) dropUnconfirmed(real *plan.Real) {
 	if b.earlier == nil {
 		return
@@ -55,7 +57,16 @@ func (b *Bundle) dropUnconfirmed(real *plan.Real) {
 		}
 	}
 	real.Differences = confirmed
-	if n := len(real.Unconfirmed); n > 0 {
+	var detached []plan.DetachedPod
+	for _, pod := range real.Detached {
+		if slices.Contains(b.earlierDetached, pod) {
+			detached = append(detached, pod)
+		} else {
+			real.UnconfirmedDetached = append(real.UnconfirmedDetached, pod)
+		}
+	}
+	real.Detached = detached
+	if n := len(real.Unconfirmed) + len(real.UnconfirmedDetached); n > 0 {
 		real.Warnings = append(real.Warnings,
 			fmt.Sprintf("%s: %d differences that did not last are left out", changingPrefix, n))
 	}

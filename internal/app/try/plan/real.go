@@ -37,6 +37,8 @@ type Real struct {
 	Unconfirmed []Difference
 	// Detached are the running Pods that have no interface on their real nodes.
 	Detached []DetachedPod
+	// UnconfirmedDetached are further such Pods, which an earlier collection has not shown. They are not simulated.
+	UnconfirmedDetached []DetachedPod
 	// Answers are the DNS answers that the nodes have stored for rules with domain names.
 	Answers []DNSAnswer
 	// Warnings are messages about parts of the bundle that were not read or not understood.
