@@ -11,7 +11,6 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
-	"towtank/agent"
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/datapath"
@@ -73,8 +72,8 @@ func (n *Node) Store() *datapath.Store {
 	return loopOf(n.agent).Env().Store
 }
 
-// Loop returns the event loop of the node's agent, which must be running.
-func (p privateNode) Loop() *agent.Loop { return loopOf(p.node.agent) }
+// Loop returns the *agent.Loop of the node's agent, which must be running. opaque.go explains the result's type.
+func (p privateNode) Loop() any { return p.node.agent.loop }
 
 // PodOfSandbox returns the namespace/name of the Pod that a sandbox belongs to. The argument is the agent's unit name
 // for the sandbox, as in effects.Entry.Units. The result is "" if the agent has no such sandbox.

@@ -20,6 +20,7 @@ import (
 	. "github.com/onsi/gomega"
 	corev1 "k8s.io/api/core/v1"
 
+	"towtank/agent"
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/shell"
 	"towtank/internal/agent/addresshealth"
@@ -213,7 +214,8 @@ func agentSnapshot(n *sim.Node) ([]byte, error) {
 	if !n.Online() || !n.AgentRuns() || !n.SwitchUp() {
 		return nil, errors.New("the agent does not answer")
 	}
-	taken := snapshot.Of(private.Of(n).Loop().Env().Tables, append(n.Switch().DumpAll(), n.Netns().Dump()...))
+	loop := private.Of(n).Loop().(*agent.Loop)
+	taken := snapshot.Of(loop.Env().Tables, append(n.Switch().DumpAll(), n.Netns().Dump()...))
 	taken.Networks = private.Of(n.Netns()).Networks()
 	return json.Marshal(taken)
 }
@@ -232,7 +234,7 @@ func scrape(t *testing.T, w *sim.World) (series []string) {
 		go queue.Run(t.Context())
 		inspector := &shell.Inspector{
 			Queue:   queue,
-			Subject: private.Of(n).Loop(),
+			Subject: private.Of(n).Loop().(*agent.Loop),
 			Cluster: shell.NewCluster(queue, nil, nil, nil, nil, logr.Discard()),
 			Journal: shell.NewJournal(nil),
 		}
