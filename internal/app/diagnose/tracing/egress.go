@@ -173,10 +173,16 @@ func (x *preparation) checkEgress(e *v1beta1.Egress, pod *corev1.Pod, works bool
 // healthFor returns the health of an Egress for the Pods of the given node. Without tunnels, an Egress works on its
 // holder, and nowhere else.
 func healthFor(e *v1beta1.Egress, node string) addresshealth.Health {
+	if slices.Contains(e.Status.Holders(), node) {
+		e = e.DeepCopy()
+		e.Status.Conditions = slices.DeleteFunc(e.Status.Conditions, func(c v1beta1.EgressCondition) bool {
+			return c.Type == v1beta1.TunnelAvailable
+		})
+	}
 	health := addresshealth.Of(e)
 	switch {
 	case health.Reason != v1beta1.ReasonNoTunnel:
-	case slices.Contains(e.Status.Holders(), node):
+	case slices.Contains(e.Status.Holders(), node): // The condition of a single address has that warning.
 		return addresshealth.Health{}
 	default:
 		health.State = addresshealth.Down
