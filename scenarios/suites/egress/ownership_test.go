@@ -82,7 +82,8 @@ var _ = suite.Describe("The owner of an Egress IP", func() {
 		unlabel(k, standby(holder)).Settle()
 
 		k.Do("ovs " + holder + " kill").Advance(6 * time.Second)
-		Expect(k.Holders(ip)).To(ConsistOf(holder))
+		// Holders would settle first. On real nodes, that outlasts the time for which the holder keeps the address.
+		k.Do("expect-owner " + ip + " node=" + holder)
 		k.Do("ovs " + holder + " start")
 		expectLeaving(k, ip, holder)
 	})
