@@ -81,9 +81,9 @@ var _ = suite.Describe("The owner of an Egress IP", func() {
 		holder := k.Holder(ip)
 		unlabel(k, standby(holder)).Settle()
 
-		k.Do("ovs " + holder + " kill").Advance(6 * time.Second)
-		// Holders would settle first. On real nodes, that outlasts the time for which the holder keeps the address.
-		k.Do("expect-owner " + ip + " node=" + holder)
+		k.Do("ovs " + holder + " kill")
+		isDropped := func() bool { return len(k.Holders(ip)) == 0 }
+		Expect(k.AdvanceUntil(6*time.Second, isDropped)).To(BeFalse(), "%s has dropped the address", holder)
 		k.Do("ovs " + holder + " start")
 		expectLeaving(k, ip, holder)
 	})
