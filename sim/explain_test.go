@@ -116,7 +116,7 @@ spec: {appliedTo: {podSelector: {}}, externalIPPools: [pool, far]}
 func TestLogNamesWhatCNIGCRemoves(t *testing.T) {
 	var log strings.Builder
 	w := egressCluster(t, Options{AgentLog: func(e LogEntry) { fmt.Fprintln(&log, e) }})
-	privateNode{w.Node("n1")}.Loop().Handle(&boundary.CNIRequest{
+	loopOf(w.Node("n1").agent).Handle(&boundary.CNIRequest{
 		Verb: boundary.CNIGC, Network: "towtank", Reply: func(boundary.CNIReply) {},
 	})
 	NewWithT(t).Expect(log.String()).To(MatchRegexp(`"Removing a Pod's interface" pod="default/client" .*CNI GC`))
