@@ -32,7 +32,7 @@ type privateStream struct {
 	Worst []worstResult
 	// OnOutage, if set, is called whenever a loss follows a reply in Worst. It may send packets only inside World.Peek.
 	OnOutage func()
-	// Node, if set, limits the writes after which the stream sends to those of this node's agent.
+	// Node, if set, makes the stream send extra probes only after writes by this node's agent, not by any agent.
 	Node *Node
 }
 

@@ -99,12 +99,12 @@ func attach(ip netip.Addr, info *v1beta1.SubnetInfo, n nodeNetworks, byHand stri
 type nodeNetworks struct {
 	uplink string
 	datapath.NetworksEvent
-	// lost has those of the Subnets in which the device has recently lost its address; see cardMemory.
+	// lost lists the entries of Subnets whose device has recently lost its own address; see cardMemory.
 	lost []datapath.LinkSubnet
 }
 
 // cardFor returns the most specific subnet that contains the address ip, with its device. Among equal subnets, it
-// prefers that of the uplink. It returns false if no subnet contains the address.
+// prefers the uplink's subnet. It returns false if no subnet contains the address.
 func (n nodeNetworks) cardFor(ip netip.Addr, info *v1beta1.SubnetInfo) (card datapath.LinkSubnet, found bool) {
 	for _, s := range n.Subnets {
 		if !s.Prefix.Contains(ip) || (s.Link != n.uplink && isWiderThanPool(s.Prefix, info)) {
@@ -119,7 +119,7 @@ func (n nodeNetworks) cardFor(ip netip.Addr, info *v1beta1.SubnetInfo) (card dat
 }
 
 // isWiderThanPool reports whether the subnet p has a shorter prefix than a pool's subnetInfo, which may be nil. Such a
-// subnet is another network that only overlaps the pool's, such as that of Docker's bridge or of a VPN.
+// subnet is another network that only overlaps the pool's, such as Docker's bridge network or a VPN.
 func isWiderThanPool(p netip.Prefix, info *v1beta1.SubnetInfo) bool {
 	return info != nil && p.Bits() < int(info.PrefixLength)
 }
