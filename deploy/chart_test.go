@@ -132,12 +132,22 @@ func TestChartKeepsTheLastErrorOfOurPrograms(t *testing.T) {
 	}
 }
 
+func TestChartWithOlderDefaultsKeepsAWorkloadOffTheControlPlane(t *testing.T) {
+	for _, name := range []string{"agent", "controller", "ovs"} {
+		for _, defaults := range []string{"", ",settings.defaults=0.7"} {
+			pod := podTemplate(t, name+".yaml", "--set="+name+".tolerations[0].key=infra"+defaults)
+			NewWithT(t).Expect(pod.Spec.Tolerations).To(And(ContainElement(HaveField("Key", "infra")),
+				Not(ContainElement(noSchedule("node-role.kubernetes.io/control-plane")))), name+defaults)
+		}
+	}
+}
+
 func TestChartPlacesAndLabelsEachWorkload(t *testing.T) {
 	for _, name := range []string{"agent", "controller", "ovs"} {
 		g := NewWithT(t)
 		pod := podTemplate(t, name+".yaml", "--set-json="+name+`={"nodeSelector": {"net": "true"},
 			"affinity": {"podAntiAffinity": {}}, "tolerations": [{"key": "infra", "operator": "Exists"}],
-			"podLabels": {"team": "a, b"}, "podAnnotations": {"owner": "7"}}`)
+			"podLabels": {"team": "a, b"}, "podAnnotations": {"owner": "7"}}`, "--set=settings.defaults=0.8")
 		g.Expect(pod.Spec.NodeSelector).To(Equal(map[string]string{"kubernetes.io/os": "linux", "net": "true"}), name)
 		g.Expect(pod.Spec.Affinity).To(HaveField("PodAntiAffinity", Not(BeNil())), name)
 		want := []any{HaveField("Key", "infra"), noSchedule("node-role.kubernetes.io/control-plane")}

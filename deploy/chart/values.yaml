@@ -46,8 +46,9 @@ agent:
   # Further labels that a node must have, besides kubernetes.io/os: linux. A node without an agent cannot run Pods.
   nodeSelector: {}
   affinity: {}
-  # By default, the agents tolerate every taint. With a list, they tolerate its taints, and those of a control-plane
-  # node and of a node that is not initialized or not ready yet. To leave nodes out, use nodeSelector or affinity.
+  # By default, the agents tolerate every taint. With a list, they tolerate its taints, and those of a node that is not
+  # initialized or not ready yet. From settings.defaults "0.8" on, they also tolerate that of a control-plane node. To
+  # leave nodes out, use nodeSelector or affinity.
   tolerations: []
   podLabels: {}
   podAnnotations: {}
@@ -56,9 +57,9 @@ controller:
   replicas: 2
   resources:
     requests: {cpu: 10m, memory: 32Mi}
-  # These work as for the agent. The controller always tolerates the taint of control-plane nodes. By default, it
-  # leaves a node that is unreachable after 10 s, or not ready after 30 s. A list of your own replaces these two
-  # tolerations, and Kubernetes then waits 300 s.
+  # These work as for the agent. By default, the controller tolerates the taint of control-plane nodes, and leaves a
+  # node that is unreachable after 10 s, or not ready after 30 s. A list of your own replaces the last two tolerations,
+  # and Kubernetes then waits 300 s. Before settings.defaults "0.8", it replaces all three.
   nodeSelector: {}
   affinity: {}
   tolerations: []

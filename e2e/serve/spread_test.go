@@ -75,7 +75,7 @@ func TestOwnTolerationsOnAFreshNode(t *testing.T) {
   status: {capacity: {cpu: "2", memory: 2Gi, pods: "10"}}}`)
 	s.apply(t, s.run("helm template towtank ../../deploy/chart -n kube-system "+
 		"-s templates/agent.yaml -s templates/ovs.yaml "+
-		"--set agent.tolerations[0].key=infra,ovs.tolerations[0].key=infra"))
+		"--set settings.defaults=0.8,agent.tolerations[0].key=infra,ovs.tolerations[0].key=infra"))
 	s.eventually("kubectl -n kube-system get pods -o jsonpath={..spec.nodeName}").Should(Equal("n1 n1"))
 }
 

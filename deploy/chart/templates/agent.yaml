@@ -111,7 +111,7 @@ spec:
       terminationGracePeriodSeconds: 10
       {{- include "towtank.placement" .Values.agent }}
       {{- include "towtank.pullSecrets" . }}
-      {{- include "towtank.nodeTolerations" .Values.agent }}
+      {{- include "towtank.nodeTolerations" (dict "root" $ "tolerations" .Values.agent.tolerations) }}
       initContainers:
       - name: install-cni
         image: {{ include "towtank.image" (list . "towtank") }}

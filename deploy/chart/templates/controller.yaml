@@ -83,10 +83,11 @@ spec:
       {{- include "towtank.placement" .Values.controller }}
       {{- include "towtank.pullSecrets" . }}
       tolerations:
-      - {key: node-role.kubernetes.io/control-plane, operator: Exists, effect: NoSchedule}
       {{- with .Values.controller.tolerations }}
       {{- toYaml . | nindent 6 }}
+      {{- include "towtank.addedControlPlaneToleration" $ }}
       {{- else }}
+      - {key: node-role.kubernetes.io/control-plane, operator: Exists, effect: NoSchedule}
       # Replicas that were placed before other nodes joined share a node. Replace them soon if that node fails.
       - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 10}
       - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 30}

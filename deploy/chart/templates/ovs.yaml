@@ -36,7 +36,7 @@ spec:
       hostNetwork: true
       {{- include "towtank.placement" .Values.ovs }}
       {{- include "towtank.pullSecrets" . }}
-      {{- include "towtank.nodeTolerations" .Values.ovs }}
+      {{- include "towtank.nodeTolerations" (dict "root" $ "tolerations" .Values.ovs.tolerations) }}
       containers:
       - name: ovsdb
         image: {{ $image }}

@@ -21,7 +21,7 @@ spec:
       hostNetwork: true
       {{- include "towtank.placement" .Values.agent }}
       {{- include "towtank.pullSecrets" . }}
-      {{- include "towtank.nodeTolerations" .Values.agent }}
+      {{- include "towtank.nodeTolerations" (dict "root" $ "tolerations" .Values.agent.tolerations) }}
       initContainers:
       - name: uninstall
         image: {{ include "towtank.image" (list . "towtank") }}
