@@ -36,6 +36,9 @@ type channel struct {
 	done       chan struct{}
 	flowCount  atomic.Uint64 // estimate: the flows of the last dump plus the ops since
 
+	// onDumped, if not nil, may change each batch of a dump's replies before it is used. An error ends the dump.
+	onDumped func([]openflow.Message) error
+
 	mu      sync.Mutex // never held while anything is read or written
 	xid     uint32
 	waiters map[uint32]func(openflow.Message, error) // by xid; a reply may have several parts

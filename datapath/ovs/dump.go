@@ -110,13 +110,20 @@ func (ch *channel) exchange(requests []request, visit func(raw []byte, m openflo
 	if err != nil {
 		return err
 	}
-	for _, raw := range replies {
-		_, m, err := openflow.Decode(raw)
-		if err != nil {
+	messages := make([]openflow.Message, len(replies))
+	for i, raw := range replies {
+		if _, messages[i], err = openflow.Decode(raw); err != nil {
 			ch.close(err) // later messages cannot be trusted
 			return err
 		}
-		visit(raw, m)
+	}
+	if ch.onDumped != nil {
+		if err := ch.onDumped(messages); err != nil {
+			return err
+		}
+	}
+	for i, m := range messages {
+		visit(replies[i], m)
 	}
 	return nil
 }

@@ -55,3 +55,34 @@ func TestAuditOfALargeSwitch(t *testing.T) {
 		g.Expect(l.CookiesSuffice()).To(BeTrue())
 	}
 }
+
+func TestDumpReusesOnlyEqualObjects(t *testing.T) {
+	g := NewWithT(t)
+	l := start(t)
+	sameFlow := flow(t, "cookie=0x100000000000001,table=1,priority=1,actions=drop")
+	sameGroup := group(t, "group_id=1,type=all,bucket=bucket_id:0,actions=output:1")
+	changedFlow := flow(t, "cookie=0x100000000000001,table=1,priority=2,actions=drop")
+	changedGroup := group(t, "group_id=2,type=all,bucket=bucket_id:0,actions=output:1")
+	unknownFlow := flow(t, "cookie=0x100000000000001,table=1,priority=3,actions=drop")
+	l.mustApply(datapath.StageBundle, put(sameGroup, changedGroup, sameFlow, changedFlow, unknownFlow)...)
+	want := l.dump()
+
+	known := map[datapath.Key]datapath.Object{
+		sameFlow.Key():     sameFlow,
+		sameGroup.Key():    sameGroup,
+		changedFlow.Key():  flow(t, "cookie=0x100000000000001,table=1,priority=2,actions=output:2"),
+		changedGroup.Key(): group(t, "group_id=2,type=all,bucket=bucket_id:0,actions=output:2"),
+	}
+	reader := *l
+	reader.cfg.Known = func(k datapath.Key) datapath.Object { return known[k] }
+	var err error
+	reader.Switch, err = ovs.Connect(reader.cfg)
+	g.Expect(err).NotTo(HaveOccurred())
+	defer reader.Close()
+	g.Expect(reader.dump()).To(Equal(want))
+
+	var dumped []datapath.Object
+	reader.Dump(func(objects []datapath.Object, _ error) { dumped = objects })
+	reader.until("dump", func() bool { return dumped != nil })
+	g.Expect(dumped).To(ContainElements(BeIdenticalTo(sameFlow), BeIdenticalTo(sameGroup)))
+}

@@ -48,6 +48,10 @@ type Config struct {
 	Disconnect func(datapath.DisconnectEvent)
 	PacketIn   func(*openflow.PacketIn)
 
+	// Known, if not nil, returns the object that the caller believes to be on the switch under a key, or nil. A dump
+	// then contains that object instead of an equal copy, which saves memory. Known is called through Post.
+	Known func(datapath.Key) datapath.Object
+
 	// Strange, if not nil, is called once, for the first conntrack entry that cannot be parsed and is skipped. It
 	// is not called through Post.
 	Strange func(error)
@@ -155,6 +159,7 @@ func (s *Switch) connect(ctx context.Context) (err error) {
 			of.close(err)
 		}
 	}()
+	of.onDumped = func(replies []openflow.Message) error { return s.reuseKnown(replies, of.done) }
 	s.portMu.Lock()
 	s.attempt++
 	attempt, before := s.attempt, slices.Collect(maps.Keys(s.reportedPorts))

@@ -19,9 +19,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netns"
-	"golang.org/x/sys/unix"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/tools/record"
 	"k8s.io/klog/v2"
@@ -33,11 +30,9 @@ import (
 	"towtank/agent/config"
 	"towtank/agent/pipeline"
 	"towtank/agent/shell"
-	"towtank/agent/tables"
 	"towtank/datapath"
 	"towtank/datapath/linux"
 	"towtank/datapath/ovs"
-	"towtank/internal/datapath/ctscan"
 	"towtank/internal/lib/private"
 )
 
@@ -211,51 +206,6 @@ func (n *node) close() {
 	}
 }
 
-// leaveTimeout bounds how long a leaving agent waits until it has released the addresses that other nodes take over.
-const leaveTimeout = 2 * time.Second
-
-// leave runs before the agent stops. It first waits until this node has removed the addresses, such as Egress IPs, that
-// are already moving to other nodes. Such a move is usually under way if the node is shutting down.
-//
-// If agent.Loop.ShouldLeave says so, leave then gives up all other addresses from pools too. It announces to the other
-// agents that this node leaves, and waits until the node has released the addresses. Without that wait, two nodes could
-// answer for the same Egress IP. Each of the two waits ends after leaveTimeout at the latest.
-func (n *node) leave() {
-	select {
-	case <-n.running:
-	default:
-		return // the loop has not started
-	}
-	n.awaitRelease()
-	if n.o.Settings.LeaveOnStop || n.shouldLeave() {
-		n.members.Leave()
-		n.q.Post(func() { n.dispatch(n.loop.Leaving()) })
-		n.awaitRelease()
-	}
-}
-
-// shouldLeave returns the result of agent.Loop.ShouldLeave, or false if the loop does not answer within leaveTimeout.
-func (n *node) shouldLeave() bool {
-	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
-	defer cancel()
-	var result atomic.Bool // the loop may still answer after the timeout
-	n.q.Do(ctx, func() { result.Store(n.loop.ShouldLeave()) })
-	return result.Load()
-}
-
-// awaitRelease waits until this node has removed the addresses that other nodes should take over, such as Egress IPs.
-// It gives up after leaveTimeout.
-func (n *node) awaitRelease() {
-	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
-	defer cancel()
-	// Poll, because only the loop receives the events that confirm the removal of an address.
-	var left atomic.Bool // the loop may still answer after the timeout
-	for ctx.Err() == nil && !left.Load() {
-		n.q.Do(ctx, func() { left.Store(n.loop.Left()) })
-		time.Sleep(5 * time.Millisecond) // sleep, so that polling leaves the loop time for those events
-	}
-}
-
 // handle passes an event to the loop. It runs on the queue, which starts only after assemble has set n.dispatch.
 func (n *node) handle(ev any) { n.dispatch(ev) }
 
@@ -267,79 +217,6 @@ func (n *node) postSynced(facts ...string) {
 			n.handle(boundary.SyncedEvent{Kind: f})
 		}
 	})
-}
-
-// open connects to Open vSwitch and the kernel.
-func (n *node) open(ctx context.Context, uplink string) (err error) {
-	if err := n.openSwitch(ctx, uplink); err != nil {
-		return err
-	}
-	err = awaitKernel(ctx, n.o, n.lacks, func() error { return checkDatapath(n.o.Settings, n.sw.Features()) })
-	if err != nil {
-		return err
-	}
-	// Retry, because netlink dumps are interrupted while links are being added or removed, as when many Pods start.
-	for {
-		if err := n.openKernel(); !errors.Is(err, netlink.ErrDumpInterrupted) || !waitToRetry(ctx) {
-			return err
-		}
-	}
-}
-
-func (n *node) openSwitch(ctx context.Context, uplink string) (err error) {
-	if n.sw, err = n.connect(ctx, uplink); err != nil {
-		return err
-	}
-	n.closers = append(n.closers, n.sw.Close)
-	n.postSynced(tables.FactPorts)
-	return nil
-}
-
-func (n *node) openKernel() (err error) {
-	n.kernel, err = linux.Open(linux.Config{
-		Netns: n.o.Netns, StateFile: filepath.Join(n.o.StateDir, "state.json"), Post: n.q.Post,
-		Address: func(e datapath.AddressEvent) { n.handle(e) }, Link: func(e datapath.LinkEvent) { n.handle(e) },
-		Gone: func(e datapath.GoneEvent) { n.handle(e) }, Routes: func(e ctscan.RoutesEvent) { n.handle(e) },
-		WireGuard: func(e datapath.WireGuardEvent) {
-			n.wireGuard = e
-			n.handle(e)
-		},
-		LocalRoutes: func(e datapath.LocalRoutesEvent) {
-			n.localRoutes = e.Dsts
-			n.handle(e)
-		},
-		Networks: func(e datapath.NetworksEvent) {
-			n.networks = e
-			n.handle(e)
-		},
-		Foreign: func(what string) {
-			n.o.Log.Info("Ignoring an ipset that has a Towtank name but was not created by Towtank", "ipset", what)
-		},
-	})
-	if err != nil {
-		return err
-	}
-	n.closers = append(n.closers, n.kernel.Close)
-	n.postSynced(tables.FactLinks, tables.FactAddresses)
-	return nil
-}
-
-// startMembership starts the gossip with the other agents (n.members), and creates the prober of routers and API
-// servers (n.witnesses). It registers the functions that stop the gossip in n.closers.
-func (n *node) startMembership(cfg *config.Config) (err error) {
-	cfg.GossipPort = n.o.GossipPort
-	n.witnesses = newWitnesses(n.o, cfg)
-	n.gateways = newGateways(cfg, n.currentPipeline, n.send)
-	var closeMembers func()
-	if n.members, closeMembers, err = n.newMembers(cfg); err != nil {
-		return err
-	}
-	n.closers = append(n.closers, closeMembers, func() {
-		if n.o.Settings.LeaveOnStop && !n.restarting {
-			n.members.Leave()
-		}
-	})
-	return nil
 }
 
 // assemble creates the agent's loop, and connects it to the switch, the kernel, the API server and the other agents. It
@@ -451,102 +328,8 @@ func sleep(ctx context.Context, length time.Duration) bool {
 	}
 }
 
-// connect connects to Open vSwitch, retrying until it succeeds or ctx ends.
-func (n *node) connect(ctx context.Context, uplink string) (*ovs.Switch, error) {
-	o := &n.o
-	waiting := waitLog{log: o.Log.WithValues("bridge", o.Bridge), message: "Waiting for Open vSwitch"}
-	for {
-		sw, err := ovs.ConnectContext(ctx, ovs.Config{
-			Bridge: o.Bridge, Database: o.Database, OpenFlow: o.OpenFlow, Control: o.Control, Post: n.q.Post,
-			Offload: o.Settings.HardwareOffload, ChecksWindows: kernelChecksTCPWindows(),
-			Port:       func(e datapath.PortEvent) { n.handle(e) },
-			Disconnect: func(e datapath.DisconnectEvent) { n.handle(e) },
-			PacketIn:   n.packetIn,
-			Strange: func(err error) {
-				o.Log.Error(err, "Failed to parse some conntrack entries; UDP and SCTP connections among them will "+
-					"not be flushed")
-			},
-			LearnedTables: []uint8{pipeline.TableAffinity}, MostLearned: n.maxLearnedFlows,
-			// Tunnel traffic leaves through a bridge whose local port has the node's address, so the bridge has the
-			// same name as the uplink.
-			Neighbour: (&neighbourResolver{ns: o.Netns, uplink: uplink}).find, NeighbourBridge: uplink,
-		})
-		if err == nil {
-			n.sharedSwitch.Store(sw)
-			n.lacks.Resolve("OpenVSwitchMissing")
-			return sw, nil
-		}
-		if lacksSwitchModule(ctx, *o) {
-			err = errNoSwitchModule
-		}
-		waiting.failed(err, time.Now())
-		n.lacks.Say("OpenVSwitchMissing", "Open vSwitch does not answer, or has no bridge "+o.Bridge+": "+err.Error())
-		if !waitToRetry(ctx) {
-			return nil, err
-		}
-	}
-}
-
 func secureRandom() uint32 {
 	var b [4]byte
 	_, _ = rand.Read(b[:]) // it never fails
 	return binary.BigEndian.Uint32(b[:])
-}
-
-// newMembers starts the gossip with the other agents. If Options.GossipPort is 0, it returns a singleNodeMembers
-// instead. The returned function stops the gossip without announcing that to the other agents.
-func (n *node) newMembers(cfg *config.Config) (m boundary.Members, end func(), err error) {
-	o := n.o
-	q := n.q
-	handle := n.handle
-	if o.GossipPort == 0 {
-		return singleNodeMembers(func() {
-			q.Post(func() {
-				handle(boundary.MembersEvent{Alive: []string{o.Node}, Joined: true})
-			})
-		}), func() {}, nil
-	}
-	addr, ok := cfg.Transport(false)
-	if !ok {
-		addr, _ = cfg.Transport(true)
-	}
-	timeout, rejoin, err := o.Settings.file().Members()
-	if err != nil {
-		return nil, nil, err
-	}
-	grace, err := o.Settings.file().Grace()
-	if err != nil {
-		return nil, nil, err
-	}
-	list, err := shell.NewMembers(q, shell.MembersConfig{
-		Node: o.Node, Bind: netip.AddrPortFrom(addr, o.GossipPort), Key: o.GossipKey, Keys: o.GossipKeys,
-		Timeout: timeout, Grace: grace, Rejoin: rejoin, Readiness: boundary.Recovering, Witness: n.witnesses.probe,
-		PingThroughSwitch: n.gateways.ping, ReleaseUnhealthy: o.Settings.ReleaseUnhealthy,
-	}, handle, o.Log)
-	if err != nil {
-		return nil, nil, err
-	}
-	return list, func() { list.Close() }, nil
-}
-
-// singleNodeMembers implements boundary.Members when gossip is disabled. It is a function that posts a MembersEvent in
-// which only this node is alive, and SetPeers calls it.
-type singleNodeMembers func()
-
-func (postEvent singleNodeMembers) SetPeers(map[string]netip.Addr) { postEvent() }
-
-func (singleNodeMembers) Leave() {}
-
-// netlinkHandle opens a netlink handle in the named network namespace, or in the namespace of the process if ns is
-// empty.
-func netlinkHandle(ns string) (*netlink.Handle, error) {
-	if ns == "" {
-		return netlink.NewHandle(unix.NETLINK_ROUTE)
-	}
-	h, err := netns.GetFromName(ns)
-	if err != nil {
-		return nil, fmt.Errorf("network namespace %s: %w", ns, err)
-	}
-	defer func() { _ = h.Close() }()
-	return netlink.NewHandleAt(h, unix.NETLINK_ROUTE)
 }

@@ -160,17 +160,20 @@ func preflight() *cobra.Command {
 // For the first startupDuration, the agent runs with GOGC set to startupGCPercent. During startup the agent loads all
 // its state and keeps most of it, so garbage collection frees little. With Go's default GOGC, the collector would use a
 // sixth of the CPU time.
+//
+// Afterwards, the agent creates little garbage. With the default, that garbage would still grow as large as the state.
 const (
 	startupGCPercent = 400 // GOGC, in percent
 	startupDuration  = 10 * time.Second
+	steadyGCPercent  = 50 // GOGC after startupDuration
 )
 
-// reduceStartupGC makes the garbage collector run less often for the first startupDuration. It does nothing if the
-// environment sets GOGC.
-func reduceStartupGC() {
+// tuneGC makes the garbage collector run less often for the first startupDuration, and more often afterwards. It does
+// nothing if the environment sets GOGC.
+func tuneGC() {
 	if os.Getenv("GOGC") == "" {
-		usual := debug.SetGCPercent(startupGCPercent)
-		time.AfterFunc(startupDuration, func() { debug.SetGCPercent(usual) })
+		debug.SetGCPercent(startupGCPercent)
+		time.AfterFunc(startupDuration, func() { debug.SetGCPercent(steadyGCPercent) })
 	}
 }
 
@@ -192,7 +195,7 @@ func readGossipKey(file string) ([]byte, error) {
 
 // run validates the flags, connects to the API server, and runs the agent until it fails or ctx is cancelled.
 func run(ctx context.Context, f flags, inject Injector) error {
-	reduceStartupGC()
+	tuneGC()
 	if f.node == "" {
 		return errors.New("--node is required if NODE_NAME is not set")
 	}
