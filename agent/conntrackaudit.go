@@ -22,7 +22,8 @@ import (
 // A change to a Service or an Egress needs no audit, because its effects know which entries it makes stale. The audit
 // follows the changes for which nothing knows that: a start, a repair, a late write, and a changed route.
 type conntrackAudit struct {
-	// scope has what has changed since the last audit began. It may grow before limit lets the audit become due.
+	// scope has the addresses whose conntrack entries the next audit must check, because a change has affected them
+	// since the last audit began. It may grow while limit delays the audit.
 	scope        auditScope
 	due, running bool
 	// notBefore is the end of the pause after the last audit. waiting is set while a timer runs until then.
@@ -47,7 +48,8 @@ func (a *conntrackAudit) requestAll() {
 // adds a route for each new Pod with an IPPool address, and a routing daemon may change routes all the time. A busy
 // node would otherwise never stop reading conntrack.
 type routeAuditLimit struct {
-	// credit grows with the time since updated. Each audit costs routeAuditInterval.
+	// credit is the content of the bucket at the time updated. It grows as time passes, and each audit costs
+	// routeAuditInterval. If it is negative, the audit is delayed by that much.
 	credit  time.Duration
 	updated time.Time
 	waiting bool // a timer will request the next audit

@@ -51,7 +51,8 @@ type kubeProxyCleaner struct {
 	// absentPolls is the number of polls since one found kube-proxy, and hasEverRun is set if any has.
 	absentPolls int
 	hasEverRun  bool
-	// pollsToSkip is the rest of a pause, which a Pod of kube-proxy ends.
+	// pollsToSkip is how many more polls are skipped; see quietPolls. No poll is skipped while the node has a Pod of
+	// kube-proxy.
 	pollsToSkip int
 	// hasRemoved is set if the agent has removed active rules, and no poll has found kube-proxy since.
 	hasRemoved bool

@@ -126,8 +126,8 @@ type Loop struct {
 	readiness        readiness
 	conntrackAudit   conntrackAudit
 	kubeProxy        kubeProxyCleaner
-	// orphanSearches has, for each search for orphans since the Store last got new ones, the kinds of units that were
-	// not rendered at that time.
+	// orphanSearches lets the Loop skip a search for orphans that could find nothing new. It has one element for each
+	// search since the Store last got new orphans: the kinds of units that were not rendered at that time.
 	orphanSearches []unit.KindSet
 
 	wiring         map[string]bool             // sandbox units with a link op in flight

@@ -14,7 +14,7 @@ import (
 
 // staleEntries is the result of one scan of the conntrack audit.
 type staleEntries struct {
-	// inSwitch and onHost select the stale entries.
+	// inSwitch and onHost match the stale conntrack entries in the switch's zones and in the host's zone.
 	inSwitch, onHost []datapath.Tuple
 	seen             map[datapath.Tuple]bool
 	// hasFlowToPod is set if an entry of the host goes to a Pod in auditScope.inSwitch.

@@ -109,7 +109,8 @@ func (r *Runner) runObjectStep(in *lang.Instance, st lang.Step, s *Step) error {
 	case lang.NodeUncordon:
 		return r.setUnschedulable(t.Node, false)
 	case lang.Restart:
-		// The number of the step stands for kubectl's time, which two steps could share.
+		// kubectl sets this annotation to the time. The step's number is used instead, because two steps can run at the
+		// same time.
 		const format = `{"spec":{"template":{"metadata":{"annotations":{%q:"step %d"}}}}}`
 		patch := lang.Patch{Object: t.Object, JSON: fmt.Sprintf(format, subject.RestartedAt, r.steps)}
 		return r.runObjectStep(in, patch, s)

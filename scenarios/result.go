@@ -47,8 +47,9 @@ type Step struct {
 	Partly bool
 	// Resolved maps each reference of the step, such as owner/IP or backend/NAME, to the name that it stood for.
 	Resolved map[string]string
-	// NoSubject is set if the step failed because it proved nothing. It is a reason from docs/reference/scenarios.md.
-	// Most such failures show only at the end of the file. The Observer then receives the step a second time.
+	// NoSubject is set if the step failed because it checked or changed nothing. Its value is one of the reasons in
+	// docs/reference/scenarios.md, such as "stream-never-arrived". Most such failures show only at the end of the file.
+	// The Observer then receives the step a second time.
 	NoSubject string
 
 	//lint:ignore U1000 private.Of uses it
@@ -214,7 +215,7 @@ type End struct {
 type Note struct {
 	Line int    `json:"line"`
 	Step string `json:"step"`
-	// Reason is one of those in docs/reference/scenarios.md.
+	// Reason identifies the kind of mistake, such as "same-by-luck". docs/reference/scenarios.md lists the values.
 	Reason string `json:"reason"`
 	// Text names the mistake and gives the remedy. It has no final full stop.
 	Text string `json:"text"`

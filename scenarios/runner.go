@@ -48,7 +48,7 @@ type Runner struct {
 	keptNodes map[string]string
 	// resolved holds what the references of the current step stand for; see Step.Resolved.
 	resolved map[string]string
-	// subjects is nil unless the run looks for steps without a subject.
+	// subjects finds the steps that check or change nothing. It is nil if the run does not look for such steps.
 	subjects *subjects
 	notes    []Note
 }

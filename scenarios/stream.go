@@ -74,7 +74,7 @@ type trackedStream struct {
 	step  lang.Stream
 	flow  Flow
 	began time.Duration
-	// lasted is set when a step stops the stream.
+	// lasted is how long the stream ran. It is set when a step stops the stream.
 	lasted time.Duration
 	loss   Sent
 	// changes has the steps that may have changed what happens to packets while the stream ran.
@@ -83,9 +83,10 @@ type trackedStream struct {
 	whyByOutage map[time.Duration]string
 	// changeAtStart is the last change before the stream began.
 	changeAtStart change
-	// hasLastPacket is set unless chance decides whether the stream has sent since the last change.
+	// hasLastPacket is set if the stream is known to have sent a packet after the last change; see awaitLastPacket.
 	hasLastPacket bool
-	// uncheckedResults are set if the stream ran until the end of the file.
+	// uncheckedResults has the results of a stream that ran until the end of the file, so that no step has checked
+	// them.
 	uncheckedResults []sim.Result
 }
 

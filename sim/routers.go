@@ -23,7 +23,7 @@ type routerWatch struct {
 	// reported is the last result that the agent has received. It is valid once hasReported is set.
 	reported    routerprobe.Result
 	hasReported bool
-	// probe is the timer until the next result, or nil while the last result is true.
+	// probe is the timer that delivers the next result. It is nil while reported matches the router's state.
 	probe boundary.Timer
 }
 

@@ -43,9 +43,9 @@ const (
 	GradeVacant
 )
 
-// GradeImpaired means that the node lacks the link, the card or the router of the address, or is shutting down. It
-// shares the number of GradeRefused, because agents of version 0.6 know no other between GradeUnsure and GradeBarred.
-// The number only orders nodes; an agent tells these states apart by their cause.
+// GradeImpaired means that the node lacks the link, the network card or the router that the address needs, or is
+// shutting down. It has the same number as GradeRefused, because agents of version 0.6 know no other grade between
+// GradeUnsure and GradeBarred. The number only orders nodes; an agent distinguishes these states by their cause.
 const GradeImpaired = GradeRefused
 
 // Compare orders two claims for the same address, and returns -1, 0 or +1. The greater claim wins. It compares Term,

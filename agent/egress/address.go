@@ -36,7 +36,8 @@ type role struct {
 	// expectsSuccessor is set while this node holds the address and a better node should be taking it, for at most
 	// maxRetention.
 	expectsSuccessor bool
-	// isUnconfirmed is set while this node has the address, but waits whether the node in the status claims it.
+	// isUnconfirmed is set while this node has the address, but waits to see whether the node that the status names
+	// claims it.
 	isUnconfirmed bool
 }
 
@@ -70,9 +71,11 @@ type address struct {
 	departure      departure
 	departureTimer timer
 
-	// startProbation runs after the first decision, if another node held the address then and had a fault.
+	// startProbation keeps an agent that has just started from taking the address from an unhealthy holder at once. It
+	// starts at the agent's first decision about the address, if another node holds the address and has a fault.
 	startProbation timer
-	// claimWait runs after the first decision until a claim arrives; see ownership.Situation.AwaitsClaims.
+	// claimWait limits how long an agent that has just started waits for another node's claim to the address. It stops
+	// when a claim arrives; see ownership.Situation.AwaitsClaims.
 	claimWait timer
 
 	// failuresSeen is the number of consecutive failures at the last decision. The timers start after a failure.

@@ -18,7 +18,8 @@ type attachment struct {
 	// isSecondCard is set if subnet is on another device than the uplink. isCardLost is set if that device has recently
 	// lost its own address in subnet.
 	isSecondCard, isCardLost bool
-	// card is the device of other software that carries the address's packets. Without a subnet, it is the uplink.
+	// card is the network device that carries the address's packets. The agent does not create this device. If subnet
+	// is invalid, card is the uplink.
 	card string
 	// vlan is the ID of the agent's own VLAN device on the card, or 0 if the address needs none.
 	vlan uint16
@@ -37,7 +38,7 @@ type attachment struct {
 type routing int
 
 const (
-	// byNodeRoutes means all routes of the node, on whichever card.
+	// byNodeRoutes means that the address's traffic follows the node's ordinary routes, through any network card.
 	byNodeRoutes routing = iota
 	// byCardRoutes means the routes that the node has on the address's card, which include a default route.
 	byCardRoutes

@@ -161,7 +161,8 @@ type candidate struct {
 	isSilent bool
 	// refusedAt is when the node reported that it failed to configure the address, if it did.
 	refusedAt time.Time
-	// isWithoutCard is set if the node lacks a card for the addresses that another node has.
+	// isWithoutCard is set if the node has no network card for the addresses, although another node of the pool has
+	// one.
 	isWithoutCard bool
 }
 

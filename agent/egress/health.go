@@ -33,9 +33,9 @@ var dependencyKinds = [...]struct {
 	// holderDelay is how long a holder keeps its grade without the dependency. It exceeds the time by which two nodes
 	// may differ in noticing the same fault, and the time of an ordinary restart of Open vSwitch.
 	holderDelay time.Duration
-	// probation is how long a candidate holds back after the dependency has returned.
+	// probation is how long a node remains a worse candidate for addresses after it has regained the dependency.
 	probation time.Duration
-	// readiness is what the node announces by gossip.
+	// readiness is the state that the node announces by gossip when it has lost the dependency.
 	readiness boundary.Readiness
 	// label is the kind's value in the label of a metric. noun names it in a sentence, after "has lost".
 	label, noun string

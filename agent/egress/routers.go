@@ -32,8 +32,8 @@ const (
 type path struct {
 	card string
 	vlan uint16
-	// router is unspecified if any default route of the node will do. isFromRoute is set if router is that of the
-	// default route on a second card.
+	// router is the next hop of the addresses' traffic. It is 0.0.0.0 or :: if any default route of the node may be
+	// used. isFromRoute is set if router comes from the default route of a second network card.
 	router      netip.Addr
 	isFromRoute bool
 }
@@ -70,11 +70,13 @@ type pathUse struct {
 	path   path
 	pool   string
 	isHeld bool
-	// source is the routerprobe.NextHop.Source that the address offers for the probes.
+	// source is the sender address for probes of the router, on a node that has no address of its own in the router's
+	// subnet. It is either ip or 0.0.0.0; see routers.sourceOf.
 	source netip.Addr
 	// lacksCard and lacksRoute are set if the address's card has lost its own address, or its default route.
 	lacksCard, lacksRoute bool
-	// holder is Failing if another node holds the address and announces a fault, and Failed if its claim shows it too.
+	// holder is the health of another node that holds the address. It is Failing if that node announces a fault, and
+	// Failed if the node's claim shows the fault too.
 	holder ownership.Stage
 }
 

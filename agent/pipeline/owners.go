@@ -35,8 +35,9 @@ type ownerFinder struct {
 	onNode  func(datapath.Key) bool
 	// podIPCookies has the cookies of the unowned flows to remote Pods with IPPool addresses.
 	podIPCookies map[uint64]bool
-	// formerSetup has the kinds that the unowned flows of the node's basic setup wait for. An upgrade or a changed
-	// setting leaves such flows. They may need the rules and ports that came with them, so all are deleted together.
+	// formerSetup has the kinds of units that must be rendered before obsolete flows of the node's basic setup can be
+	// deleted. An upgrade or a changed setting leaves such flows. They may need the rules and ports that came with
+	// them, so all are deleted together.
 	formerSetup unit.KindSet
 }
 

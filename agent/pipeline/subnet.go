@@ -14,7 +14,9 @@ type Subnet struct {
 	Bits    int
 	VLAN    uint16 // 0: untagged, on the uplink
 	Table   uint32 // route table of the subnet on this node
-	Link    string // the device of other software that leads to the subnet; "" for the VLAN device or the uplink
+	// Link is the network device that leads to the subnet, if the agent does not create that device. It is "" if the
+	// subnet is on the agent's VLAN device or on the uplink.
+	Link string
 	// TunnelsByUplink is set if Link is not the uplink, although the tunnel packets for the addresses arrive there.
 	TunnelsByUplink bool
 }

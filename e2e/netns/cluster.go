@@ -87,7 +87,7 @@ type cluster struct {
 	mu             sync.Mutex
 	groups         [][]string // the groups of the current partition
 	problems       []string
-	supervised     []namedProcess    // see takeCrashes
+	supervised     []namedProcess    // the processes whose unexpected exit is reported as a crash
 	violations     []check.Result    // invariant violations since the last check
 	settledVersion uint64            // API version at the last settle, or 0 if a node was not quiet then
 	networkFaulted bool              // set by a partition or loss step

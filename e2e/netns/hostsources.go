@@ -33,7 +33,8 @@ const gatewayPort = "gw0"
 // shell command, because the frame's card then tells the device.
 type exitDevice struct {
 	name string
-	// addresses are the device's global addresses, and all those of every device. Both lack those of the agent.
+	// addresses has the global addresses of this device, and all has the global addresses of every device of the node.
+	// Both omit the Egress IPs that the agent has added.
 	addresses, all []netip.Addr
 	commandEdges   int // hostSources.commandEdges at the time of the lookup
 }

@@ -33,7 +33,7 @@ var errRetry = errors.New("a retry of the kubelet waits")
 
 // progress identifies how far a cluster has come. It changes with each write to the API or to a node.
 type progress struct {
-	version uint64 // of the API
+	version uint64 // the API server's resourceVersion
 	writes  uint64 // the sum of the agents' shell.Report.LastWrite
 }
 

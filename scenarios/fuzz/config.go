@@ -11,7 +11,8 @@ import (
 
 // Config determines what kind of scenarios are generated.
 type Config struct {
-	Steps   int    // about how many steps come before the episodes, from MinSteps to MaxSteps
+	// Steps is the approximate number of steps before the scripted sequences (episodes), from MinSteps to MaxSteps.
+	Steps   int
 	Nodes   int    // from 1 to MaxNodes
 	Profile string // one of Profiles
 	// Datapath is the datapath that the simulator models: lang.Kernel or lang.Userspace. If it is empty, even seeds use

@@ -21,7 +21,8 @@ const (
 	// valuesPerField is the number of values that a field gets in turn. The first change may also touch other fields,
 	// but the later ones change only this field.
 	valuesPerField = 3
-	// rowStride is the distance between the rows that a seed takes. As a prime, it reaches every row of a Scene.
+	// rowStride is the distance between the rows of Scene.Fields that a seed changes one after another. It is a prime,
+	// so that every row gets its turn.
 	rowStride = 101
 )
 
@@ -87,7 +88,8 @@ func (g *generator) addOptional(add func()) {
 
 // chooseFieldCluster chooses the IP family and the nodes for the variables of the table.
 func (g *generator) chooseFieldCluster() fields.Cluster {
-	// firstServer is the number of an address that fits into the smallest Pod CIDR, and that no Pod has yet.
+	// firstServer is the offset of the first server's address in its node's Pod CIDR. That address fits into the
+	// smallest Pod CIDR, and no Pod has it yet.
 	const firstServer = 12
 	c := fields.Cluster{DualStack: g.opts.IP == "dual"}
 	c.IPv6 = g.opts.IP == "v6" || (c.DualStack && g.chance(40))

@@ -95,7 +95,8 @@ type generator struct {
 	usesSeveralPools bool
 	// roundsEnd is the number of lines after which no further round begins.
 	roundsEnd int
-	// hasFieldChanges and optionalCount are for addOptional.
+	// hasFieldChanges is set if the scenario changes fields from the table in package fields. addOptional then omits
+	// half of the optional sequences. optionalCount counts its calls, so that each call has its own random choice.
 	hasFieldChanges bool
 	optionalCount   uint64
 	clusterState

@@ -142,7 +142,7 @@ type findingCollector struct {
 	until func(*Finding) bool
 	line  int    // the line of the last step
 	step  string // the text of the last step
-	// connection belongs to the next violated invariant.
+	// connection is the connection that has caused the violation which the collector receives next, or nil.
 	connection *lang.Probe
 }
 

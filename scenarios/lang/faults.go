@@ -28,9 +28,10 @@ func (s Agent) syntax(x *syntax) Step {
 // Protocol is the step that restarts the agent of a node with the protocol level of an earlier release. The agent keeps
 // that level until its next restart.
 type Protocol struct {
-	// Node may also be AllNodes.
+	// Node is the node whose agent restarts, or AllNodes.
 	Node NodeRef
-	// Level is 2, 3 or 4.
+	// Level is the version of the gossip protocol that the agent uses: "2" for release 0.3, "3" for 0.4, or "4" for
+	// 0.5.
 	Level string
 }
 

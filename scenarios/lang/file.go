@@ -34,7 +34,7 @@ type Line struct {
 	// Only and Except are the backends in prefixes [NAME] and [!NAME]. The line runs on backends that are in Only, or
 	// on all if that is empty, and not in Except.
 	Only, Except []string
-	// NoOp is set by the prefix [noop], which declares that the step is meant to have no subject.
+	// NoOp is set by the prefix [noop], which declares that the step checks or changes nothing on purpose.
 	NoOp bool
 	Step Step
 	Loop *Loop

@@ -5,7 +5,7 @@ package lang
 type NodeSetting struct {
 	// Node may also be AllNodes.
 	Node NodeRef
-	// Name is noSNAT, transportInterface or assignBySubnet.
+	// Name is the option to turn on or off: noSNAT, transportInterface or assignBySubnet.
 	Name string
 	// State is on or off.
 	State string

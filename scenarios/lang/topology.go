@@ -78,7 +78,7 @@ func (s External) syntax(x *syntax) Step {
 type Network struct {
 	Name string
 	CIDR netip.Prefix
-	// VLAN is 1 to 4094, or 0 for a network on a link of its own.
+	// VLAN is the network's VLAN ID, from 1 to 4094, or 0 for a network on a link of its own.
 	VLAN int
 	// Nodes lists the nodes whose second card is in the network, separated by commas. It is a string so that a Network
 	// is comparable; see NodeNames.

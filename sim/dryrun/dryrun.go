@@ -49,7 +49,8 @@ type nodePart = private.Part[privateNode]
 
 // privateNode has the fields of a Node that only the simulator sets, with private.Of.
 type privateNode struct {
-	// Late, if set, is the kind of a watch that syncs only after the agent has done all that it can do without it.
+	// Late, if set, is the kind of the watch that syncs last, once the agent has finished all work that does not need
+	// that watch.
 	Late string
 	// ProbeRouter, if set, returns the results of the agent's probes of a router.
 	ProbeRouter func(routerprobe.NextHop) []routerprobe.Result

@@ -29,7 +29,8 @@ type agent struct {
 	// isEventPostponed is set while Config.Postpone delays a MembersEvent.
 	isEventPostponed bool
 
-	// timer calls Tick at the time deadline. isTimerAwaited is set if Config.Starting has created it.
+	// timer calls Tick at the time deadline. isTimerAwaited is set if a settle waits for the timer; see
+	// Config.Starting.
 	timer          boundary.Timer
 	deadline       time.Time
 	isTimerAwaited bool

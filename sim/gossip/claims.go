@@ -13,7 +13,8 @@ type rumour struct {
 	claims []boundary.Claim
 	// recipients has the agents that know the claims, or will receive them.
 	recipients map[*agent]bool
-	// starts and numAgents are those fields of Members at the time when the rumour began.
+	// starts and numAgents are the values of Members.starts and Members.numAgents when the rumour began. They show
+	// whether recipients has all running agents.
 	starts, numAgents int
 }
 

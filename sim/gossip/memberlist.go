@@ -18,7 +18,7 @@ type entry struct {
 	isReported bool
 	// isRefuting is set for a member that was declared dead, until its refutation has arrived.
 	isRefuting bool
-	// serial is that of the node's agent when it was last heard of, or 0 if it never was.
+	// serial is the agent.serial of the node's agent process that was last heard of, or 0 if none ever was.
 	serial   int
 	metadata membership.Metadata
 	// timeout runs while the member does not respond.

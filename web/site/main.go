@@ -28,8 +28,8 @@ import (
 // maxBytes limits the total size of the site's files. The recorded runs that the flag -bugs adds do not count.
 const maxBytes = 9_000_000
 
-// These are qualities of Brotli. The second takes about two minutes, and makes the download a tenth smaller than
-// quality 9 does.
+// These are Brotli compression levels. smallQuality takes about two minutes, and makes the download a tenth smaller
+// than level 9 does.
 const (
 	quickQuality = 4
 	smallQuality = 10

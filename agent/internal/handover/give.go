@@ -31,7 +31,8 @@ type replyState struct {
 	sent     *sentReply
 	asHolder []boundary.EgressConnection
 	ofPods   []datapath.OpenConnection
-	// heldIPs are the addresses whose connections this node was asked for as their holder, at the time askedAt.
+	// heldIPs are the Egress IPs whose connections the other node has requested from this node, their holder. askedAt
+	// is the time of that request.
 	heldIPs []netip.Addr
 	askedAt time.Time
 }

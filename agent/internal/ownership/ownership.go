@@ -48,7 +48,7 @@ type Named struct {
 type Situation struct {
 	// Holds is set if this node has taken the address and has not dropped it since.
 	Holds bool
-	// Grade is this node's own grade, without regard to the three stages below.
+	// Grade says how suitable this node is as the holder of the address, before Switch, Path and API are considered.
 	Grade boundary.Grade
 	// Switch is the stage of this node's Open vSwitch. Without it, the node is worse than any node that forwards.
 	Switch Stage

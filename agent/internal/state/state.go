@@ -53,15 +53,16 @@ type State struct {
 	Sandboxes    reads.Mutable[string, *Sandbox]
 	Held, Served reads.Mutable[netip.Addr, bool]
 	StrictPods   reads.Mutable[string, []netip.Addr] // written by egress
-	// LeavingPooled has the IPPool addresses of the sandboxes that pods is removing.
+	// LeavingPooled has the IPPool addresses of the Pod sandboxes that package pods is removing.
 	LeavingPooled reads.Mutable[netip.Addr, bool]
 
-	// nodes restores these tables from the objects of the previous agent. FormerNodePortAddresses has the addresses on
-	// which node ports were served. FormerPooled maps the IPPool address of a remote Pod to the address of its node.
+	// Package nodes restores these two tables from the datapath objects that the previous agent process has left.
+	// FormerNodePortAddresses has the addresses on which that process served node ports. FormerPooled maps the IPPool
+	// address of a remote Pod to the address of its node.
 	FormerNodePortAddresses reads.Mutable[netip.Addr, bool]
 	FormerPooled            reads.Mutable[netip.Addr, netip.Addr]
-	// policies restores FormerRuleDestinations. It has the single addresses that each egress rule matched as its peers,
-	// by the rule's conjunction ID.
+	// FormerRuleDestinations has the single addresses that each egress rule matched as its peers under the previous
+	// agent process, by the rule's conjunction ID. Package policies restores it.
 	FormerRuleDestinations reads.Mutable[uint32, []netip.Addr]
 
 	// Refusals has the error with which the node rejected a unit or an effect, until the node has accepted it. A unit
@@ -91,9 +92,10 @@ type State struct {
 	// PacketOut is nil if the agent was started without agent.Seams.PacketOut.
 	PacketOut func(port uint32, actions []openflow.Action, frame []byte)
 
-	// WatchRouter is nil if the agent was started without that seam.
+	// WatchRouter probes the router of a pool address. It is nil if the agent was started without that seam.
 	WatchRouter routerprobe.Watcher
-	// Impairment is boundary.NoLink or boundary.NoRouter while this node should announce that readiness.
+	// Impairment is the fault that this node should announce by gossip, if any: boundary.NoLink or boundary.NoRouter,
+	// for the loss of the link or the router of a pool address.
 	Impairment *reads.Value[boundary.Readiness]
 	// LostDependencies counts the links, routers and other things that this node needs for pool addresses and has lost,
 	// by the name of their kind. Package egress sets it.

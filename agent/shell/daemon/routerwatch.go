@@ -16,7 +16,8 @@ import (
 	"towtank/internal/agent/routerprobe"
 )
 
-// rereadFactor limits the time spent on reading routes to 0.5 %, because a node may have a route for each other node.
+// rereadFactor is how long the default routes are cached, as a multiple of the time that it took to read them. That
+// limits reading to 0.5 % of the time, which matters because a node may have a route for each other node.
 const rereadFactor = 200
 
 // routerWatcher returns the routerprobe.Watcher of a real node. Its watches end with ctx at the latest.

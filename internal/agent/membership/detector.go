@@ -84,7 +84,7 @@ type member struct {
 	// stops keeping its addresses; see Detector.SetGrace.
 	switchResult SwitchResult
 	graceEnd     time.Time
-	// switchCheck is used only after Detector.WatchSwitches.
+	// switchCheck tracks whether the node's Open vSwitch forwards. It is used only after Detector.WatchSwitches.
 	switchCheck switchCheck
 	// isHearsay is set if switchResult comes from another agent.
 	isHearsay bool

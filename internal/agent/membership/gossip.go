@@ -51,7 +51,8 @@ type Gossip struct {
 	nodes map[string]netip.Addr
 	// nodesByAddr is the reverse of nodes. A Node and its replacement may share an address.
 	nodesByAddr map[netip.Addr][]string
-	// peers has the record of each node about which anything else is known. Only setPeer writes it and counts.
+	// peers has the gossip state of other nodes, by name. A node about which nothing is known has no entry. Only
+	// setPeer may write peers and counts, so that the two stay consistent.
 	peers  map[string]peer
 	counts peerCounts
 

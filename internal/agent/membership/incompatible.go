@@ -48,7 +48,7 @@ type incompatibility struct {
 	isReported bool
 	// hasMetadata is set if the peer's greeting has its protocol level and its readiness.
 	hasMetadata bool
-	// isLasting is set once the period has lasted for incompatibleGrace.
+	// isLasting is set once the peer has been incompatible for incompatibleGrace.
 	isLasting bool
 }
 

@@ -12,15 +12,19 @@ type Level string
 
 // The protocol levels. The earliest releases advertise none.
 const (
-	// LevelPingsAlone places shared addresses as all later levels do. From level 2, agents take turns to ping.
+	// LevelPingsAlone is the level of agents that do not take turns to ping a silent node, as agents of all later
+	// levels do. They place shared addresses as later levels do.
 	LevelPingsAlone Level = "1"
-	// LevelHashOnly places addresses without regard to readiness and present holders.
+	// LevelHashOnly is the level of release 0.3. Its agents choose the node for an address by a hash, without regard to
+	// the nodes' readiness or to the present holder.
 	LevelHashOnly Level = "2"
-	// LevelClaimless adds readiness.
+	// LevelClaimless is the level of release 0.4. Its agents also advertise their readiness, but send no claims.
 	LevelClaimless Level = "3"
-	// LevelGradeless adds claims.
+	// LevelGradeless is the level of release 0.5. Its agents also send claims for the addresses that they hold, but the
+	// claims have no boundary.Grade.
 	LevelGradeless Level = "4"
-	// CurrentLevel adds grades.
+	// CurrentLevel is the level of this release. Each claim has a boundary.Grade, which says how suitable its holder
+	// is.
 	CurrentLevel Level = "5"
 )
 

@@ -79,7 +79,8 @@ type Result struct {
 	OK       bool
 	Switch   SwitchResult
 	Upstream UpstreamResult
-	// Kind is NotIncompatible if the agent is down, or can be a member.
+	// Kind says why the target's agent cannot gossip with this agent. It is NotIncompatible if that agent is down, or
+	// can be a member.
 	Kind PeerKind
 	// Metadata is empty unless the agent has included it in its greeting.
 	Metadata Metadata

@@ -23,8 +23,9 @@ type Setting struct {
 	Topic, Description string
 	// DefaultText replaces Default in the manual, if the default needs words.
 	DefaultText string
-	// Older says in Markdown what differs for a cluster whose "defaults" lack the setting. Only the settings that
-	// package defaults recommends have it, because the rest of the manual assumes their recommended values.
+	// Older is Markdown text for the manual. It describes how a cluster behaves if its "defaults" version does not
+	// include this setting. It is set only for the settings that package defaults recommends, because the rest of the
+	// manual assumes their recommended values.
 	Older string
 
 	// Option is a second name of the setting in scenarios. Only settings whose option was released under another name
@@ -34,7 +35,8 @@ type Setting struct {
 	ScenarioDefault any
 
 	Simulation Simulation
-	// Assumption says what the tools simulate instead, unless Simulation is Simulated.
+	// Assumption says what the tools assume because they do not simulate the setting, such as "nodes reach each other
+	// at their InternalIPs". It is not used if Simulation is Simulated.
 	Assumption string
 }
 

@@ -21,7 +21,7 @@ type Scanner func(r Request, visit func(Batch), done func(error))
 // addresses. Nothing may change a Request during its scan.
 type Request struct {
 	Zones []uint16
-	// Scope must contain one of the four addresses of an entry.
+	// Scope selects entries by address. It must contain an entry's source or destination, in either direction.
 	Scope Scope
 	// ExitsOf lists source addresses. The scan looks up the route of each entry of the host whose source is translated
 	// to one of them, for a packet that arrives on the device Ingress.

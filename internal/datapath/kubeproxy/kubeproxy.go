@@ -80,7 +80,8 @@ type Leftovers struct {
 	// IsActive is set if packets can reach the rules for Services. It is not set for what a removal may find later,
 	// such as the chains that portmap no longer needs.
 	IsActive bool
-	// Disable and Delete have the steps before and after the flush of conntrack, in order.
+	// Disable has the steps that take the leftovers out of use, and Delete has the steps that remove the rest. Run each
+	// list in order, and flush conntrack between the two.
 	Disable, Delete []Step
 
 	frontends map[Frontend]bool

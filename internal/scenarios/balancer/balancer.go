@@ -83,10 +83,11 @@ func (c Check) Acceptance() time.Duration { return time.Duration(c.Healthy) * c.
 type Minimums struct {
 	// PreStop is how long a deleted Pod must keep serving.
 	PreStop int `json:"preStopSeconds"`
-	// GracePeriod leaves the server some time to stop after that.
+	// GracePeriod is the minimum terminationGracePeriodSeconds. It leaves the server time to stop after PreStop.
 	GracePeriod int `json:"terminationGracePeriodSeconds"`
-	// MinReady keeps an old Pod until the node of its successor is accepted. It is 0 if the balancer accepts a node
-	// sooner than it can remove one. A drain ignores minReadySeconds, so it needs a pause of this length instead.
+	// MinReady is the minimum minReadySeconds, which keeps an old Pod until the balancer treats the new Pod's node
+	// as healthy. It is 0 if the balancer accepts a node sooner than it can remove one. A drain ignores
+	// minReadySeconds, so it needs a pause of this length instead.
 	MinReady int `json:"minReadySeconds"`
 }
 

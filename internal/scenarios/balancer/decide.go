@@ -18,7 +18,7 @@ import (
 // Each node has its own phase, and Decide assumes the worst for each. So n1 may get connections until the end of its
 // dotted line, and during the dotted lines no node may be healthy.
 
-// Outcome is what happens to one health check.
+// Outcome is the result of one health check that a load balancer sends to a node.
 type Outcome int
 
 // The outcomes of a health check.
@@ -34,14 +34,15 @@ type Answer struct {
 	Outcome Outcome
 }
 
-// Node is what a balancer could see of one node during a stream.
+// Node is the history of one node during a stream of test connections, as a load balancer sees it: when the node was in
+// the balancer's list of targets, and how it responded to health checks.
 type Node struct {
-	// Registered has the times at which the balancer's controller listed the node, in order.
+	// Registered has the periods in which the cloud controller listed the node as a target of the balancer, in order.
 	Registered []Span
-	// WasRegistered is set if the first of those times began before the stream. The balancer then starts in the state
-	// that the first answer leads to. A node that is registered later starts as unhealthy.
+	// WasRegistered is set if the first of those periods began before the stream. The node then starts as healthy if
+	// the first element of Answers is a Pass. A node that is registered later starts as unhealthy.
 	WasRegistered bool
-	// Answers are sorted by time. Before the first answer, the node is silent.
+	// Answers has the outcomes of the node's health checks, sorted by time. A check before the first element times out.
 	Answers []Answer
 }
 
@@ -56,9 +57,11 @@ func (n Node) OutcomeAt(t time.Duration) Outcome {
 
 // Target says when a balancer may use one node.
 type Target struct {
-	// MayBeHealthy has the times at which the node is healthy in some phase of its checks.
+	// MayBeHealthy has the periods in which the balancer may treat the node as healthy. Whether it does depends on the
+	// moments at which its checks start, which are unknown.
 	MayBeHealthy Spans
-	// MayReceive adds the times at which a balancer that fails open may use the node although it is unhealthy.
+	// MayReceive has the periods in which the node may get connections. They include MayBeHealthy and, for a balancer
+	// that fails open, the periods in which the node is registered and all nodes may be unhealthy.
 	MayReceive Spans
 }
 

@@ -8,7 +8,7 @@ type preset struct {
 	// local and cluster are the checks for each externalTrafficPolicy. With Local, the port is always the Service's
 	// healthCheckNodePort.
 	local, cluster Check
-	// See Balancer for these.
+	// failsOpen and removesLeaving are the provider's values for Balancer.FailsOpen and Balancer.removesLeaving.
 	failsOpen, removesLeaving bool
 	// annotations name the Service annotations that the provider reads.
 	annotations annotationKeys
@@ -48,7 +48,7 @@ const (
 	gcpIngress    = "gcp-ingress-gce"
 	azure         = "azure"
 	kind          = "kind"
-	// custom has no timing, so the user must give it.
+	// custom is the preset for any other balancer. The user must give its interval and its two thresholds.
 	custom = "custom"
 )
 

@@ -28,8 +28,10 @@ func (e *FieldError) Unwrap() error { return e.Err }
 // ErrPodTargets is the error for a balancer that bypasses the nodes.
 var ErrPodTargets = errors.New("the balancer sends to Pod IPs, and only balancers that send to nodes are modelled")
 
-// For returns the balancer of the Service. The user's values replace those of the annotations, which replace those of
-// the preset. The error is a *FieldError.
+// For returns the Balancer that s describes for the Service svc. It starts with the preset's health check for the
+// Service's externalTrafficPolicy, applies the Service's annotations, and then applies the user's overrides. It returns
+// a *FieldError if the Service is not of type LoadBalancer, has an invalid annotation, or has a balancer that sends
+// directly to Pod IPs.
 func (s Spec) For(svc *corev1.Service) (Balancer, error) {
 	p := s.preset
 	if svc.Spec.Type != corev1.ServiceTypeLoadBalancer {

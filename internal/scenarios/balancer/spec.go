@@ -11,13 +11,14 @@ import (
 	"towtank/internal/lib/spelling"
 )
 
-// Spec is a balancer as a user writes it: a preset, and the values that replace those of the preset. Spec.For completes
-// it with a Service.
+// Spec is a user's description of a cloud load balancer, such as "aws-nlb,interval=5s". It has a preset with a
+// provider's defaults, and optional overrides. The health check also depends on the Service, so [Spec.For] combines a
+// Spec and a Service into a Balancer.
 type Spec struct {
 	preset *preset
-	// own has the user's values. Its other fields are zero.
+	// own has the health check settings that the user has overridden. A zero field is not overridden.
 	own Check
-	// failsOpen is nil unless the user has set it.
+	// failsOpen is the user's override of Balancer.FailsOpen, or nil to use the preset's value.
 	failsOpen *bool
 }
 

@@ -27,7 +27,7 @@ type Reason struct {
 	Cause Cause
 	// Text has no final full stop.
 	Text string
-	// Opinion is only set while a scenario is shrunk.
+	// Opinion is the reference model's view of the failed expectation. It is set only while a scenario is shrunk.
 	Opinion Opinion
 }
 

@@ -33,7 +33,7 @@ type Field struct {
 
 	// ChangedBy names the component or the part of the generator that changes a field without Values or Steps.
 	ChangedBy string
-	// Exempt is the reason why no seed has to judge a connection after a change of the field.
+	// Exempt, if set, is the reason why generated scenarios need not change the field and then test a connection.
 	Exempt string
 }
 

@@ -30,7 +30,7 @@ type resultPart = private.Part[Symptom]
 // Symptom distinguishes violations of one invariant, without names and addresses. The shrinker compares it.
 type Symptom struct {
 	Rule *Rule
-	// Fate is the zero value unless the violation is about the result of a connection.
+	// Fate is how the connection has ended. It is the zero value unless the violation is about a connection's result.
 	Fate
 }
 

@@ -45,8 +45,9 @@ type Loss struct {
 	Cause Cause
 	// Node is the node that lost the connections, or "" if the balancer had no healthy node.
 	Node string
-	// Pod is the deleted Pod, for the causes PodStopped and NotAccepted. It is set only if a setting of its workload is
-	// below the minimum. It is also set for SharedNode. Stop is its container, for PodStopped.
+	// Pod is the deleted Pod that has caused the loss. For the causes PodStopped and NotAccepted, it is set only if a
+	// setting of its workload is below balancer.Minimums. For SharedNode, it is always set. Stop describes how the
+	// Pod's container stops, for PodStopped.
 	Pod  *corev1.Pod
 	Stop kube.Stop
 	// Annotation is the key of the Service's annotation that may have caused the loss, or "".

@@ -17,7 +17,7 @@ type Dependencies struct {
 	// by what happened there, for example which Pod answered, so a smaller scenario must repeat that.
 	Witnesses []int
 
-	texts [groupCount][]string // in the order of the scenario
+	texts [groupCount][]string // the Change.text of each dependency, by group, in the scenario's order
 }
 
 // group is a set of dependencies. Each group but the first may be removed, though only as a whole.
@@ -25,8 +25,8 @@ type group int
 
 const (
 	required group = iota
-	// A stream that should lose few packets loses no more without faults, without policies, or without Egresses.
-	// Without only some of their steps it may, for example if an agent is never started again.
+	// The groups faults, policies and egresses matter for a stream that should lose few packets. Removing a whole group
+	// cannot increase its loss. Removing only some steps can, for example if an agent is never started again.
 	faults
 	policies
 	egresses

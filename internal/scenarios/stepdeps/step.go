@@ -40,7 +40,8 @@ type Step struct {
 // Change is what a step does to one object.
 type Change struct {
 	Object Object
-	// text distinguishes different changes. It covers the object's document in a manifest.
+	// text identifies the change, so that two scenarios can be compared. For a manifest, it includes the object's
+	// document.
 	text string
 	// content is that document, or the body of a patch.
 	content map[string]any

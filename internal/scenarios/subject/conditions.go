@@ -129,7 +129,8 @@ func (c *Conditions) setPod(key string, state podState) Check {
 type period struct {
 	counter func() int
 	start   int
-	// wasMet is final once isOver is set.
+	// isOver is set once the fault has ended. wasMet is set if the fault has affected anything, and is final once
+	// isOver is set.
 	isOver, wasMet bool
 }
 

@@ -11,7 +11,8 @@ import (
 //
 // A step reports with Lacks, Later and Acts, and the runner then calls EndRound.
 type Ledger struct {
-	// Strict is set if the run has StrictDefaults, or later ones.
+	// Strict is set if the run's option defaults is StrictDefaults or later. Findings of the severity failsIfStrict
+	// then fail the run.
 	Strict bool
 	// Caller is set in Go tests. It identifies the call that runs the current step, which takes the place of the line.
 	Caller func() Caller
@@ -24,7 +25,7 @@ type Ledger struct {
 
 // Caller identifies a call in a Go test. The rounds of a loop have the same Caller.
 type Caller struct {
-	// Stack is only for comparison.
+	// Stack identifies the call by its call stack. It is only compared, and never printed.
 	Stack string
 	// Position is the file and line of the call.
 	Position string
@@ -44,7 +45,7 @@ type Step struct {
 // place identifies a line of a file by its number, or a call in a Go test by its stack.
 type place struct {
 	line int
-	// One call can run several commands.
+	// stack is Caller.Stack. command is the step's command, because one call in a Go test can run several commands.
 	stack, command string
 }
 
@@ -61,7 +62,8 @@ type entry struct {
 type round struct {
 	// The step had a subject if none of checks reports a finding, and if any of actions reports none.
 	checks, actions []Check
-	// isJudged is set if the step is marked, or if a matcher has already returned the round's finding to its caller.
+	// isJudged is set if the step is marked with [noop], or if a matcher has already returned the round's finding to
+	// its caller.
 	isJudged bool
 }
 

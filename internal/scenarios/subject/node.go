@@ -25,7 +25,8 @@ type node struct {
 	agent        agentState
 	pause        *period
 	skew         time.Duration
-	// unread has a flag for each setting that has changed since the agent started. The next start sets the flags.
+	// unread has the settings that have changed since the agent started, by name. The agent's next start sets each bool
+	// to true, which shows that an agent has read the new value.
 	unread  map[string]*bool
 	watches []*watchFault
 	faults  []*injectedFault
@@ -149,7 +150,7 @@ func (n *node) setSkew(skew time.Duration) Check {
 
 // watchFault is a watch that is held, closed or lagging.
 type watchFault struct {
-	// kind is empty for all kinds.
+	// kind is the kind of API objects whose watch is affected, or "" for all kinds.
 	kind   kube.Kind
 	op     string
 	period *period

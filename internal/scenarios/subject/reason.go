@@ -10,7 +10,8 @@ package subject
 
 import "fmt"
 
-// StrictDefaults is the first value of the option defaults with which a step without a subject fails the run.
+// StrictDefaults is the lowest version in the scenario option defaults with which a step without a subject fails the
+// run.
 const StrictDefaults = "0.8"
 
 // Reason says why a step had no subject. Its values appear in JSON results.
@@ -81,7 +82,8 @@ type rule struct {
 	severity severity
 	// failsMatcher is set if the reason fails a matcher of package tank, whatever the severity and the defaults.
 	failsMatcher bool
-	// mayBeMeant is set if honest tests have such lines, so that the message should mention the mark for them.
+	// mayBeMeant is set if a correct test may have such a line on purpose, so the message should explain how to mark
+	// it.
 	mayBeMeant bool
 	// remedy is a sentence without its full stop.
 	remedy string

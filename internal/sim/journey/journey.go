@@ -28,7 +28,8 @@ type Journey struct {
 	// Drop says which part of a node or Pod has dropped the last packet. Unlike End, it ignores a rejection that
 	// travels back to the client. It is the zero value if no such part has dropped the packet.
 	Drop Drop
-	// Diversion is set if a typed rule has changed the destination of a packet, or has hidden it from conntrack.
+	// Diversion is set if a rule from a command of the scenario has changed the destination of a packet, or has hidden
+	// the packet from conntrack.
 	Diversion Drop
 }
 

@@ -18,7 +18,7 @@ import (
 // The API objects and the nodes are read at different times. An object that comes or goes in between looks like many
 // differences on every node.
 
-// changingPrefix starts the warnings about such changes.
+// changingPrefix starts the warnings about objects that were created or deleted while the bundle was collected.
 const changingPrefix = "the cluster was changing while it was read"
 
 // finding identifies a difference across collections.

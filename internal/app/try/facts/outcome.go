@@ -44,7 +44,8 @@ type Outcome struct {
 // Source tells where a connection that leaves the cluster gets its source address: from an Egress object, or from the
 // client's node. Its values are spelled as in the "as" clause of an expectations file.
 type Source struct {
-	// Name is NodeSource, PodSource, or EgressPrefix and an Egress's name. Address is "" unless the input has it.
+	// Name says whose address the connection gets. It is NodeSource, PodSource, or EgressPrefix followed by the name of
+	// an Egress. Address is the IP address itself, or "" if the input does not contain it.
 	Name, Address string
 }
 

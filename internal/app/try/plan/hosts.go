@@ -29,7 +29,8 @@ type dialTarget struct {
 	port    int
 	// dangling is set if host looks like the name of a Service, but the input has no such Service.
 	dangling bool
-	// announced is set if the name of the setting says that this is the program's own address.
+	// announced is set if the name of the setting suggests that the program advertises this address or listens on it,
+	// instead of connecting to it.
 	announced bool
 }
 

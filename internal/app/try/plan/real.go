@@ -23,7 +23,8 @@ type Real struct {
 	Datapath string
 	// KubeProxy is set if the agents run without proxyAll, and IPVS if a node has the link of kube-proxy's IPVS mode.
 	KubeProxy, IPVS bool
-	// OnLink is the option onLink of towtank serve.
+	// OnLink lists the networks, besides the node subnets, that all machines treat as directly connected. It is the
+	// option onLink of towtank serve.
 	OnLink []netip.Prefix
 	// Served is set if the objects come from towtank serve. Its network is known, so none is assumed for pools.
 	Served bool

@@ -69,8 +69,9 @@ type Checker struct {
 	// Thorough enables stricter checks for generated scenarios. The source address of every connection is checked, and
 	// replies from external hosts must arrive. A handwritten scenario may have removed the routes for these replies.
 	Thorough bool
-	// StrictCommands makes a command of the scenario excuse only the packets that it has ended. Otherwise it excuses
-	// every loss on its node or of its Pod. Thorough implies it.
+	// StrictCommands narrows the exemption for commands that a scenario runs on a node or in a Pod. If it is set, a
+	// command excuses only the lost packets that it has stopped. Otherwise the command excuses every loss on its node
+	// or of its Pod. Thorough implies StrictCommands.
 	StrictCommands bool
 
 	world    *sim.World

@@ -21,8 +21,8 @@ type TypedCommandLoss struct {
 	Node string
 	// Connection names the client and the dialled address, as in "default/a -> 172.18.0.101:8080".
 	Connection string
-	// EndedByCommand is set if a typed object has ended the connection. Otherwise the loss was excused only because
-	// Checker.StrictCommands is not set.
+	// EndedByCommand is set if the connection was ended by an object, such as a rule or a route, that a command of the
+	// scenario has changed. Otherwise the loss was excused only because Checker.StrictCommands is not set.
 	EndedByCommand bool
 }
 

@@ -51,7 +51,8 @@ type lacks struct {
 	wayOutages      map[Way]outages
 	apiOutages      outages
 	probationEndsAt time.Duration
-	// life is the node's sim.Node.Life, and startedAt is the latest time at which that agent may have started to run.
+	// life identifies the run of the node's agent; see sim.Node.Life. startedAt is the latest time at which that agent
+	// may have started to run.
 	life      int
 	startedAt time.Duration
 }
