@@ -4,7 +4,8 @@
 //
 // Start with buildPlan in plan.go, which lists the stages. The main ones are:
 //
-//	manifests ─▶ select.go: select the objects ─▶ workloads.go: find the workloads and their listening ports
+//	manifests ─▶ read.go: parse the objects
+//	          ─▶ select.go: select the objects ─▶ workloads.go: find the workloads and their listening ports
 //	          ─▶ nodes.go, addresses.go: choose nodes and networks ─▶ scenario.go: write the scenario
 //
 // Terms:
@@ -24,20 +25,15 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"math"
 	"net/netip"
 	"slices"
-	"strings"
-	"unicode"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/internal/app/try/finding"
 	"towtank/internal/lib/escape"
-	"towtank/internal/lib/manifest"
-	"towtank/internal/lib/spelling"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 )
@@ -137,36 +133,6 @@ type Plan struct {
 	configuredFamilies [2]bool // whether the agents' ConfigMap has IPv4 and IPv6 networks
 }
 
-// object is one Kubernetes object. It either comes from the user's manifests, or is generated for the simulated
-// cluster.
-type object struct {
-	Fields
-	manifest              *kube.Manifest
-	kind, namespace, name string
-	// live is set if the object was read from a cluster, whose API server has accepted it.
-	live bool
-	// isPart is set if another object of the input owns this one, or if a Rollout uses its Pod template.
-	isPart bool
-	// created is the creationTimestamp in the cluster, or "" if the object is not in one.
-	created string
-	// liveSpec is the spec of the Egress in the cluster that this manifest is applied over, or nil.
-	liveSpec Fields
-}
-
-func (o *object) key() string { return strings.TrimPrefix(o.namespace+"/"+o.name, "/") }
-
-func (o *object) id() string { return o.kind + " " + o.key() }
-
-// is reports whether o has one of the given kinds. A kind with the same name in another API group does not match.
-func (o *object) is(kinds ...kube.Kind) bool {
-	return slices.Contains(kinds, kube.Kind(o.kind)) && o.group() == group(kube.Kind(o.kind).APIVersion())
-}
-
-func (o *object) group() string { return group(o.Text("apiVersion")) }
-
-// group returns the API group of apiVersion, which is "" for the core group.
-func group(apiVersion string) string { return apiVersion[:max(0, strings.IndexByte(apiVersion, '/'))] }
-
 // Planner is a function that returns the Plan for a fixed set of manifests. Any manifests passed as arguments are
 // applied after that set.
 type Planner func(more ...lang.Manifest) (*Plan, error)
@@ -251,113 +217,6 @@ func joinFirstErrors(errs []error) error {
 	return errors.Join(errs...)
 }
 
-// read parses files into p.all. If two objects have the same ID, the last one wins, as with kubectl apply.
-func (p *Plan) read(namespace string, files []lang.Manifest) {
-	size := 0
-	for _, f := range files {
-		size += len(f.Data)
-		if size > manifest.MaxBytes {
-			p.errs = append(p.errs, fmt.Errorf("%s: %w", f.Name, manifest.ErrTooLarge))
-			return
-		}
-	}
-	for _, f := range files {
-		if err := refuseLongList(f); err != nil {
-			p.errs = append(p.errs, err)
-			continue
-		}
-		list, err := kube.ReadManifests(f.Data, f.Name)
-		p.errs = append(p.errs, leafErrors(err)...)
-		if err != nil {
-			continue
-		}
-		for i := range list {
-			p.add(&list[i], namespace)
-		}
-	}
-	p.labelNamespaces()
-	p.all = slices.DeleteFunc(p.all, func(o *object) bool { return o.Fields == nil })
-	switch {
-	case len(files) == 0:
-		p.errs = append(p.errs, errors.New("found no file"))
-	case len(p.all)+len(p.errs) == 0:
-		p.errs = append(p.errs, fmt.Errorf(
-			"%s: found no Kubernetes object, allowed: manifests, or the output of %s", files[0].Name, DumpCommand))
-	}
-}
-
-// labelNamespaces adds the labels in p.Real.NamespaceLabels to the Namespace objects, and creates any missing
-// Namespace. A label that a Namespace already has keeps its value.
-func (p *Plan) labelNamespaces() {
-	for _, name := range slices.Sorted(maps.Keys(p.Real.NamespaceLabels)) {
-		if p.byID["Namespace "+name] == nil {
-			text := asJSON(Fields{"apiVersion": "v1", "kind": "Namespace", "metadata": Fields{"name": name}})
-			list, _ := kube.ReadManifests([]byte(text), "managedNamespaceMetadata") // it is valid JSON
-			p.add(&list[0], "")
-		}
-		has := p.byID["Namespace "+name].ensureMap("metadata", "labels")
-		for key, value := range p.Real.NamespaceLabels[name] {
-			if has[key] == nil {
-				has[key] = value
-			}
-		}
-	}
-}
-
-func (p *Plan) add(m *kube.Manifest, namespace string) {
-	o := &object{Fields: m.Fields, manifest: m}
-	meta := o.Map("metadata")
-	o.kind = o.Text("kind")
-	o.namespace = meta.Text("namespace")
-	o.name = meta.Text("name")
-	o.created = meta.Text("creationTimestamp")
-	o.live = meta.Text("uid")+meta.Text("resourceVersion")+o.created != ""
-	for _, field := range []string{"apiVersion", "kind"} {
-		if problem := typeFieldProblem(o, field); problem != "" {
-			p.errs = append(p.errs, &kube.InvalidError{File: m.File, Object: o.key(),
-				Problems: []kube.Problem{{Field: field, Text: problem, Line: m.Line(field)}}})
-			return
-		}
-	}
-	if prefix := meta.Text("generateName"); o.name == "" && prefix != "" {
-		o.name = fmt.Sprint(prefix, len(p.all))
-	}
-	kind := kube.Kind(o.kind)
-	isBuiltIn := kind.APIVersion() != "" && o.is(kind)
-	if (isBuiltIn && !kind.Namespaced()) || slices.Contains(clusterScopedPolicies, o.kind+" "+o.group()) {
-		o.namespace = "" // the API server ignores it
-	} else {
-		o.namespace = cmp.Or(o.namespace, namespace)
-	}
-	id := o.id()
-	if !o.is(kube.Kind(o.kind)) {
-		if kube.Kind(o.kind).APIVersion() == "" {
-			p.customObjects[id] = o
-		}
-		id += " " + o.group()
-	}
-	p.hasHostEndpoints = p.hasHostEndpoints || (o.kind == "HostEndpoint" && strings.HasSuffix(o.group(), calicoAPI))
-	if before := p.byID[id]; before != nil && o.name != "" {
-		p.applyOverLive(o, before)
-		p.recordHiddenCopy(before, o)
-		before.Fields = nil
-		if o.is(simulatedKinds...) || o.template() != nil || o.is("Ingress") ||
-			o.group() == gatewayAPI || o.isAdminPolicy() {
-			p.warn(finding.DuplicateObject, o, "", "%s is in %s:%d, too: the last one counts",
-				o.id(), before.manifest.File, before.manifest.Line(""))
-		}
-	}
-	p.all = append(p.all, o)
-	p.byID[id] = o
-	for _, text := range m.Warnings {
-		p.warn(finding.DuplicateKey, o, "", "%s", text)
-	}
-	delete(p.Ignored, o.id())
-	if list := meta.Text("annotations", IgnoreAnnotation); list != "" {
-		p.Ignored[o.id()] = strings.Fields(strings.ReplaceAll(list, ",", " "))
-	}
-}
-
 // IgnoreAnnotation is the annotation that suppresses findings about an object. Its value is a comma-separated list of
 // check IDs.
 const IgnoreAnnotation = "towtank/ignore"
@@ -380,97 +239,11 @@ func (p *Plan) warn(check string, o *object, field, format string, a ...any) {
 	p.Findings = append(p.Findings, f)
 }
 
-// applyOverLive imitates applying the manifest o with kubectl to a cluster that already has the same object,
-// earlierCopy. It does nothing unless earlierCopy was exported from a live cluster and o was not.
-//
-// If o is a Service without a ClusterIP, and not of type ExternalName, it gets the ClusterIP of earlierCopy. Any wrong
-// flows that real nodes have for the object are dropped from p.Real.Differences, because the agents would rewrite those
-// flows. An Egress keeps its age and its status, which names the node that has a static address.
-func (p *Plan) applyOverLive(o, earlierCopy *object) {
-	if o.live || !earlierCopy.live {
-		return
-	}
-	p.Real.Differences = slices.DeleteFunc(p.Real.Differences, func(d Difference) bool { return d.OwnerID == o.id() })
-	if o.is(kube.KindEgress) {
-		o.Fields["status"] = earlierCopy.Fields["status"]
-		o.created = earlierCopy.created
-		o.liveSpec = earlierCopy.Map("spec")
-	}
-	if spec := o.Map("spec"); spec != nil && len(clusterIPs(earlierCopy)) > 0 && spec["clusterIP"] == nil &&
-		spec["clusterIPs"] == nil && spec.Text("type") != "ExternalName" {
-		spec["clusterIP"] = clusterIPs(earlierCopy)[0].String()
-	}
-}
-
-// typeFieldProblem checks the "apiVersion" or "kind" field of the object o, and returns a description of the mistake.
-// It returns "" if the value is valid or may belong to a custom resource.
-func typeFieldProblem(o *object, field string) string {
-	switch {
-	case o.Text(field) == "":
-		return "is required"
-	case strings.ContainsFunc(o.Text(field), func(r rune) bool { return r > unicode.MaxASCII }):
-		// The value may look like a known kind, but the object would be omitted as an unknown one.
-		return fmt.Sprintf("found %+q, allowed: ASCII characters", o.Text(field))
-	case field != "kind":
-		return ""
-	}
-	if version := kube.Kind(o.kind).APIVersion(); version != "" && o.is(kube.Kind(o.kind)) {
-		return ""
-	} else if version != "" && !strings.Contains(o.group(), ".") {
-		// Groups without a dot are reserved for Kubernetes, so this cannot be a custom resource.
-		return fmt.Sprintf("found %s with apiVersion %s, allowed: %s", o.kind, o.Text("apiVersion"), version)
-	}
-	var same []string
-	for _, k := range kube.AllKinds() {
-		if group(k.APIVersion()) == o.group() {
-			same = append(same, string(k))
-		}
-	}
-	if hint := spelling.Hint(o.kind, same); hint != "" {
-		return fmt.Sprintf("unknown kind %q%s", o.kind, hint)
-	}
-	return ""
-}
-
 // IsAPIServer reports whether the address a refers to the Service default/kubernetes, by name or by ClusterIP. It is
 // false if the input lacks that Service. Even if the input has the Service, it is left out of the simulated cluster.
 func (p *Plan) IsAPIServer(a lang.Address) bool {
 	o := p.byID["Service default/kubernetes"]
 	return o != nil && (a.String() == "svc/default/kubernetes" || slices.Contains(clusterIPs(o), a.IP))
-}
-
-// Where returns the message prefix "FILE:LINE: " for a field of the object with the given ID. It returns "" if the
-// input lacks the object.
-func (p *Plan) Where(id, field string) string {
-	if file, line := p.Place(id, field); file != "" {
-		return fmt.Sprintf("%s:%d: ", file, line)
-	}
-	return ""
-}
-
-// Place returns the file and line of a field of the object with the given ID. It returns "" and 0 if the input lacks
-// the object. For an object that was generated from an input object, it returns the position in that input object.
-func (p *Plan) Place(id, field string) (file string, line int) {
-	for _, id := range []string{id, p.InputIDs[id]} {
-		if o := cmp.Or(p.byID[id], p.customObjects[id]); o != nil {
-			return o.manifest.File, o.manifest.Line(o.originalField(field))
-		}
-	}
-	return "", 0
-}
-
-// originalField converts a field path of a simulated object into the matching path of o, the input object from which
-// the simulated object was generated. The paths differ only if o is a CronJob, an AdminNetworkPolicy or a
-// BaselineAdminNetworkPolicy.
-func (o *object) originalField(field string) string {
-	if o.is(kindCronJob) && strings.HasPrefix(field, "spec.template") {
-		return "spec.jobTemplate." + field
-	}
-	if rule, rest, found := strings.Cut(field, ".protocols"); found && o.isAdminPolicy() {
-		index, _, _ := strings.Cut(rest, ".")
-		return rule + ".ports" + index
-	}
-	return field
 }
 
 // refuse records a validation error with a formatted message, which makes planning fail. The argument field is the path
@@ -485,75 +258,4 @@ func (p *Plan) assume(format string, a ...any) {
 	if text := escape.Line(fmt.Sprintf(format, a...)); !slices.Contains(p.Assumptions, text) {
 		p.Assumptions = append(p.Assumptions, text)
 	}
-}
-
-// Locate rewrites the validation errors in err so that they point to files and lines of the user's manifests, instead
-// of the scenario's generated files. It returns err unchanged if err contains no validation error.
-func (p *Plan) Locate(err error) error {
-	var found []error
-	for _, e := range InvalidObjects(err) {
-		found = append(found, p.locateError(*e))
-	}
-	if len(found) == 0 {
-		return err
-	}
-	return joinFirstErrors(found)
-}
-
-// InvalidObjects returns all kube.InvalidErrors that err wraps or joins.
-func InvalidObjects(err error) (out []*kube.InvalidError) {
-	for _, leaf := range leafErrors(err) {
-		if e, ok := leaf.(*kube.InvalidError); ok {
-			out = append(out, e)
-		}
-	}
-	return out
-}
-
-// leafErrors unwraps err recursively, and returns the errors that wrap no others.
-func leafErrors(err error) (out []error) {
-	switch e := err.(type) {
-	case nil:
-		return nil
-	case interface{ Unwrap() error }:
-		return leafErrors(e.Unwrap())
-	case interface{ Unwrap() []error }:
-		for _, x := range e.Unwrap() {
-			out = append(out, leafErrors(x)...)
-		}
-		return out
-	}
-	return []error{err}
-}
-
-func (p *Plan) locateError(e kube.InvalidError) error {
-	id := e.Object
-	if p.byID[id] == nil && p.InputIDs[id] == "" {
-		id = strings.Replace(id, " ", " default/", 1)
-	}
-	if of := p.InputIDs[id]; of != "" && p.byID[id] == nil {
-		id = of
-		e.Object = of
-	}
-	o := p.byID[id]
-	if o == nil {
-		i := slices.IndexFunc(p.all, func(o *object) bool {
-			return o.id() == id ||
-				strings.TrimSpace(o.kind) == e.Object ||
-				// The API server's error omits the kind if the object's apiVersion is not served.
-				((o.key() == e.Object || o.name == e.Object) && o.is(simulatedKinds...) &&
-					o.Text("apiVersion") != kube.Kind(o.kind).APIVersion())
-		})
-		if i < 0 {
-			return &e
-		}
-		o = p.all[i]
-	}
-	e.File, e.Problems = o.manifest.File, slices.Clone(e.Problems[:min(len(e.Problems), lang.MaxErrors)])
-	for i := range e.Problems {
-		problem := &e.Problems[i]
-		problem.Field = o.originalField(problem.Field)
-		problem.Line = o.manifest.Line(problem.Field)
-	}
-	return &e
 }
