@@ -377,21 +377,14 @@ kernel-tools:
 bench: ## Run the Go benchmarks
 	$(GO) test -run '^$$' -timeout 1h -bench . -benchmem ./...
 
-# It fails if a ratio is 25% worse than in docs/reference/benchmarks.md.
 BENCH = $(GO) test -run '^$$' -timeout 1h -bench
 BUILD_KUBE_PROXY = CGO_ENABLED=0 $(GO) build -C e2e/cluster/kubernetes -o ../../../bin/kube-proxy \
 	k8s.io/kubernetes/cmd/kube-proxy
-bench-real: build ## Compare the agent with kube-proxy and other baselines (root)
-	$(BUILD_KUBE_PROXY)
-	export TOWTANK_AGENT="$(CURDIR)/bin/towtank-agent" TOWTANK_KUBE_PROXY="$(CURDIR)/bin/kube-proxy"; { \
-	$(BENCH) BenchmarkColdStart -benchtime 1x -count 3 ./agent/shell/daemon; \
-	$(BENCH) ServiceUpdate -benchtime 200x ./agent/shell/daemon; \
-	$(BENCH) PolicyChange -benchtime 200x ./agent/shell/daemon; \
-	$(BENCH) PolicyColdStart -benchtime 7x ./agent/shell/daemon; \
-	$(BENCH) PodsAtOnce -benchtime 5x ./e2e/netns; \
-	$(BENCH) SwitchRestart -benchtime 10x ./e2e/netns; \
-	$(BENCH) EgressDeath -benchtime 30x ./e2e/netns; } | tee bin/bench-real.txt
-	$(GO) run ./tools/benchcheck docs/reference/benchmarks.md bin/bench-real.txt
+
+# It fails if a ratio is 25% worse than that of the last release. For some benchmarks only: ONLY=ColdStart
+bench-real: ## Compare the agent with kube-proxy, other baselines and the last release (root)
+	$(if $(filter file,$(origin KUBE_PROXY)),$(BUILD_KUBE_PROXY))
+	$(GO) run ./tools/benchcheck -release $(RELEASED) -kube-proxy "$(KUBE_PROXY)" -only '$(or $(ONLY),.)'
 
 bench-kernel: bench-paths ## Run bench-paths, and the other benchmarks of the kernel datapath (root)
 	TOWTANK_PROGRAMS="$(CURDIR)/bin" $(BENCH) Datapath -benchtime 3x $(GUEST) ./e2e/netns

@@ -68,10 +68,15 @@ func BenchmarkIdle(b *testing.B) {
 	}
 }
 
-// idleCluster starts three nodes with the production agent, two Pods, a Service and an Egress.
+// idleCluster starts three nodes with the production agent, two Pods, a Service and an Egress. The pool selects every
+// node, so each agent probes its router.
 func idleCluster(b *testing.B) *cluster {
 	c := nodesOf(b, withRecommended+`nodes n1 n2 n3
-label node/n2 egress=yes
+external router next=none
+for N in n1,n2,n3 {
+  host $N : ip route add default via 172.18.0.101
+  label node/$N egress=yes
+}
 pod default/a node=n1 app=web
 pod default/b node=n3 app=b
 apply s.yaml

@@ -11,6 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vishvananda/netlink"
+
+	"towtank/e2e/space"
 	"towtank/sim/kube"
 )
 
@@ -93,7 +96,10 @@ func (p loadPath) on(t *testbed) load {
 
 // sample is one measurement of a load.
 type sample struct {
-	connectionsPerSecond, bitsPerSecond float64
+	connectionsPerSecond float64
+	// packetsPerSecond is the rate of the client's packets during a bulk transfer. The rate of bytes would also depend
+	// on how TCP happens to cut them into packets.
+	packetsPerSecond float64
 	// upcalls and entries (of conntrack) are per connection, on all nodes together.
 	upcalls, entries float64
 }
@@ -106,7 +112,7 @@ const (
 	bulkChunks          = 128
 )
 
-// measure measures a load. It warms the caches before each figure. The throughput of UDP is not measured.
+// measure measures a load. It warms the caches before each figure. UDP has no bulk transfer.
 func (t *testbed) measure(tb testing.TB, l load) (s sample) {
 	tb.Helper()
 	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // the heap is mostly the API server's
@@ -120,7 +126,9 @@ func (t *testbed) measure(tb testing.TB, l load) (s sample) {
 	}
 	if !l.udp { // first, because the switch goes on revalidating after many learned flows
 		timed(parallelConnections, 1)
-		s.bitsPerSecond = 8 * bulkConnections * bulkChunks * chunkBytes / timed(bulkConnections, bulkChunks)
+		packets := packetsOf(tb, l.from)
+		seconds := timed(bulkConnections, bulkChunks)
+		s.packetsPerSecond = float64(packetsOf(tb, l.from)-packets) / seconds
 	}
 	timed(warmingConnections, 0)
 	entries := t.entries(tb)
@@ -130,6 +138,20 @@ func (t *testbed) measure(tb testing.TB, l load) (s sample) {
 	s.entries = float64(t.entries(tb)-entries) / measuredConnections
 	t.flushCaches(tb)
 	return s
+}
+
+// packetsOf returns how many packets a host has sent and received.
+func packetsOf(tb testing.TB, host *space.Space) uint64 {
+	var link netlink.Link
+	err := host.Do(func() (err error) {
+		link, err = netlink.LinkByName("eth0")
+		return err
+	})
+	if err != nil {
+		tb.Fatal(err)
+	}
+	counters := link.Attrs().Statistics
+	return counters.TxPackets + counters.RxPackets
 }
 
 // profile prints where the processor's time goes during a load.
@@ -211,7 +233,7 @@ func benchmarkPath(b *testing.B, p loadPath, all []*testbed) {
 		}
 	}
 	rate := func(s sample) float64 { return s.connectionsPerSecond }
-	throughput := func(s sample) float64 { return s.bitsPerSecond }
+	packets := func(s sample) float64 { return s.packetsPerSecond }
 	own := samples[ours.name]
 	delete(samples, ours.name)
 	b.ReportMetric(0, "ns/op")
@@ -221,7 +243,7 @@ func benchmarkPath(b *testing.B, p loadPath, all []*testbed) {
 	for name, theirs := range samples {
 		b.ReportMetric(medianOf(own, rate)/medianOf(theirs, rate), "rate/"+name)
 		if !p.load.udp {
-			b.ReportMetric(medianOf(own, throughput)/medianOf(theirs, throughput), "throughput/"+name)
+			b.ReportMetric(medianOf(own, packets)/medianOf(theirs, packets), "packets/"+name)
 		}
 	}
 	if p.learns {
@@ -229,13 +251,19 @@ func benchmarkPath(b *testing.B, p loadPath, all []*testbed) {
 	}
 }
 
-// switchShare returns the share of a processor that ovs-vswitchd uses on all nodes, at 100 connections a second.
+// switchShare returns the share of a processor that ovs-vswitchd uses on all nodes, at 100 connections a second. Its
+// work grows with the flow cache, so the measurement begins when the cache is full: flows expire after ten seconds.
 func (t *testbed) switchShare(tb testing.TB, l load) float64 {
+	defer t.flushCaches(tb)
+	connectFor := func(d time.Duration) {
+		const interval = 10 * time.Millisecond
+		if err := l.paced(int(d/interval), interval); err != nil {
+			tb.Fatal(err)
+		}
+	}
+	connectFor(12 * time.Second)
 	began := time.Now()
 	used := t.switchTime(tb)
-	if err := l.paced(300, 10*time.Millisecond); err != nil {
-		tb.Fatal(err)
-	}
-	defer t.flushCaches(tb)
+	connectFor(5 * time.Second)
 	return float64(t.switchTime(tb)-used) / float64(time.Since(began))
 }

@@ -1,117 +1,138 @@
-// Command benchcheck compares the output of make bench-real with the ratios in the benchmark documentation. It fails if
-// a measured ratio is more than 25% above the documented one.
+// Command benchcheck runs the benchmarks of make bench-real on the last release and on the working tree, in turn. It
+// fails if a ratio to a baseline is more than 25% above that of the release. Such ratios depend on the processor, so
+// only results from the same run can be compared.
 //
-//	benchcheck docs/reference/benchmarks.md bin/bench-real.txt
+//	benchcheck -release d45b3646 -kube-proxy bin/kube-proxy
 package main
 
 import (
+	"bytes"
 	"errors"
+	"flag"
 	"fmt"
+	"io"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"regexp"
-	"slices"
-	"strconv"
-	"strings"
 )
 
-// tolerance is the factor by which a measured ratio may exceed the documented one.
-const tolerance = 1.25
+// benchmark is one call of go test.
+type benchmark struct {
+	name, pkg string
+	// rounds is the value of -benchtime, and count that of -count.
+	rounds, count int
+}
 
-// resultsByRow lists the benchmark results from which each ratio in the benchmark documentation is computed. The key is
-// the title of a table row. The value names either one result, which is the ratio itself, or a numerator and a
-// denominator. Each name has the form "BENCHMARK UNIT".
-var resultsByRow = map[string][]string{
-	"Cold start, 10,000 Services":                      {"ColdStart/agent s-median", "ColdStart/kube-proxy s-median"},
-	"Cold start, compared with OVS alone":              {"ColdStart/agent cold/floor"},
-	"Endpoint change, from the watch event":            {"ServiceUpdate heard/floor-median"},
-	"Endpoint change, from the watch event, p99":       {"ServiceUpdate heard/floor-p99"},
-	"Endpoint change without an audit, p99":            {"ServiceUpdate calm/floor-p99"},
-	"Endpoint change, from the API write":              {"ServiceUpdate written/floor-median"},
-	"Endpoint change, from the API write, p99":         {"ServiceUpdate written/floor-p99"},
-	"Label change of a peer, 30,000 Pods and policies": {"PolicyChange label/floor-median"},
-	"Port change in a policy, same cluster":            {"PolicyChange policy/floor-median"},
-	"Label change of a peer, p99":                      {"PolicyChange label/floor-p99"},
-	"Port change in a policy, p99":                     {"PolicyChange policy/floor-p99"},
-	"Megaflows of 50 established connections":          {"PolicyChange megaflows/without"},
-	"Cold start, 30,000 Pods and policies": {"PolicyColdStart/pods=30000 s",
-		"PolicyColdStart/pods=30000 floor-s"},
-	"Cold start, 100,000 Pods, 75,000 policies": {"PolicyColdStart/pods=100000 s",
-		"PolicyColdStart/pods=100000 floor-s"},
-	"CNI ADD, 100 Pods at once":          {"PodsAtOnce add/bare-p50"},
-	"CNI ADD, 100 Pods at once, p99":     {"PodsAtOnce add/bare-p99"},
-	"Outage at an ovs-vswitchd restart":  {"SwitchRestart service/bare"},
-	"Egress failover":                    {"EgressDeath ms-median", "EgressDeath detected-ms-median"},
-	"Egress failover, worst of 30":       {"EgressDeath ms-worst", "EgressDeath detected-ms-median"},
-	"Egress failover, without detection": {"EgressDeath told-ms-median", "EgressDeath detected-ms-median"},
+const (
+	oneAgent     = "./agent/shell/daemon"
+	severalNodes = "./e2e/netns"
+)
+
+var benchmarks = []benchmark{
+	{name: "ColdStart", pkg: oneAgent, rounds: 1, count: 3},
+	{name: "IdleAmongServices", pkg: oneAgent, rounds: 1, count: 1},
+	{name: "ServiceUpdate", pkg: oneAgent, rounds: 200, count: 1},
+	{name: "PolicyChange", pkg: oneAgent, rounds: 200, count: 1},
+	{name: "PolicyColdStart", pkg: oneAgent, rounds: 7, count: 1},
+	{name: "PodsAtOnce", pkg: severalNodes, rounds: 5, count: 1},
+	{name: "SwitchRestart", pkg: severalNodes, rounds: 10, count: 1},
+	{name: "EgressDeath", pkg: severalNodes, rounds: 30, count: 1},
 }
 
 func main() {
-	if len(os.Args) != 3 {
-		fmt.Fprintln(os.Stderr, "usage: benchcheck PAGE RESULTS")
+	release := flag.String("release", "", "the commit to compare with")
+	kubeProxy := flag.String("kube-proxy", "", "the path of kube-proxy")
+	only := flag.String("only", ".", "run only the benchmarks whose names match this regular expression")
+	flag.Parse()
+	selection, err := regexp.Compile(*only)
+	if err != nil || *release == "" || *kubeProxy == "" || flag.NArg() > 0 {
+		flag.Usage()
 		os.Exit(2)
 	}
-	page, err := os.ReadFile(os.Args[1])
-	output, errOutput := os.ReadFile(os.Args[2])
-	if err = errors.Join(err, errOutput); err == nil {
-		var report string
-		report, err = compare(string(page), parseResults(string(output)))
-		fmt.Print(report)
-	}
-	if err != nil {
+	if err := check(*release, *kubeProxy, selection); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
 }
 
-var resultLine = regexp.MustCompile(`(?m)^Benchmark(\S+?)(?:-\d+)?\s+\d+\s+(.*)$`)
-
-// parseResults returns the median of each benchmark metric in the output of go test, keyed by "BENCHMARK UNIT".
-func parseResults(output string) map[string]float64 {
-	all := map[string][]float64{}
-	for _, m := range resultLine.FindAllStringSubmatch(output, -1) {
-		for pair := range slices.Chunk(strings.Fields(m[2]), 2) {
-			if v, err := strconv.ParseFloat(pair[0], 64); err == nil && len(pair) == 2 {
-				all[m[1]+" "+pair[1]] = append(all[m[1]+" "+pair[1]], v)
-			}
+// check runs the selected benchmarks in both trees, and prints the comparison.
+func check(release, kubeProxy string, selection *regexp.Regexp) error {
+	releaseDir, err := os.MkdirTemp("", "towtank-release-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(releaseDir)
+	if err := extract(release, releaseDir); err != nil {
+		return err
+	}
+	released := &tree{name: release, dir: releaseDir}
+	current := &tree{name: "the working tree", dir: "."}
+	trees := []*tree{released, current}
+	for _, t := range trees {
+		if err := t.command("make", "build").Run(); err != nil {
+			return fmt.Errorf("building %s: %w", t.name, err)
 		}
 	}
-	medians := map[string]float64{}
-	for name, values := range all {
-		slices.Sort(values)
-		medians[name] = values[len(values)/2]
+	var selected []row
+	var failures error
+	for _, b := range benchmarks {
+		if !selection.MatchString(b.name) {
+			continue
+		}
+		selected = append(selected, rowsOf(b.name)...)
+		for _, t := range trees {
+			failures = errors.Join(failures, t.measure(b, kubeProxy))
+		}
 	}
-	return medians
+	report, err := compare(selected, parseResults(released.output.String()), parseResults(current.output.String()))
+	fmt.Print(report)
+	return errors.Join(failures, err)
 }
 
-var pageRow = regexp.MustCompile("(?m)^\\| (.*?) \\|.*\\| (\\S+) \\| `make bench-real` \\|$")
+// extract writes the files of a commit into dir.
+func extract(commit, dir string) error {
+	archive := filepath.Join(dir, "source.tar")
+	for _, args := range [][]string{{"git", "archive", "-o", archive, commit}, {"tar", "-xf", archive, "-C", dir}} {
+		if out, err := exec.Command(args[0], args[1:]...).CombinedOutput(); err != nil {
+			return fmt.Errorf("extracting %s: %w: %s", commit, err, out)
+		}
+	}
+	return nil
+}
 
-// compare checks the measured results against the text of the benchmark documentation page. The report has the
-// documented and the measured ratio of each table row that make bench-real covers. The error lists the rows that exceed
-// the tolerance or could not be compared.
-func compare(page string, measured map[string]float64) (report string, err error) {
-	rows := pageRow.FindAllStringSubmatch(page, -1)
-	if len(rows) == 0 {
-		return "", errors.New("the page has no row of make bench-real")
+// tree is one version of Towtank's source.
+type tree struct {
+	name, dir string
+	// output is what its benchmarks have printed.
+	output bytes.Buffer
+}
+
+func (t *tree) command(program string, args ...string) *exec.Cmd {
+	c := exec.Command(program, args...)
+	c.Dir = t.dir
+	c.Stdout = os.Stdout
+	c.Stderr = os.Stderr
+	return c
+}
+
+// measure runs the tree's own version of a benchmark, with the tree's own programs.
+func (t *tree) measure(b benchmark, kubeProxy string) error {
+	programs, err := filepath.Abs(filepath.Join(t.dir, "bin"))
+	if err != nil {
+		return err
 	}
-	for _, row := range rows {
-		stated, parseErr := strconv.ParseFloat(row[2], 64)
-		names := resultsByRow[row[1]]
-		if parseErr != nil || names == nil {
-			err = errors.Join(err, fmt.Errorf("%s: want a number as its ratio, and an entry in benchcheck", row[1]))
-			continue
-		}
-		if i := slices.IndexFunc(names, func(name string) bool { return measured[name] == 0 }); i >= 0 {
-			err = errors.Join(err, fmt.Errorf("%s: no result %s", row[1], names[i]))
-			continue
-		}
-		ratio := measured[names[0]]
-		if len(names) > 1 {
-			ratio /= measured[names[1]]
-		}
-		report += fmt.Sprintf("%-45s stated %-6g measured %.3g\n", row[1], stated, ratio)
-		if ratio > stated*tolerance {
-			err = errors.Join(err, fmt.Errorf("%s: %.3g is over a quarter worse than %g", row[1], ratio, stated))
-		}
+	if kubeProxy, err = filepath.Abs(kubeProxy); err != nil {
+		return err
 	}
-	return report, err
+	fmt.Printf("%s of %s:\n", b.name, t.name)
+	c := t.command("go", "test", "-run=^$", "-timeout=1h", "-bench=^Benchmark"+b.name+"$",
+		fmt.Sprintf("-benchtime=%dx", b.rounds), fmt.Sprintf("-count=%d", b.count), b.pkg)
+	c.Env = append(os.Environ(), "TOWTANK_PROGRAMS="+programs,
+		"TOWTANK_AGENT="+filepath.Join(programs, "towtank-agent"), "TOWTANK_KUBE_PROXY="+kubeProxy)
+	c.Stdout = io.MultiWriter(os.Stdout, &t.output)
+	if err := c.Run(); err != nil {
+		return fmt.Errorf("%s of %s: %w", b.name, t.name, err)
+	}
+	return nil
 }

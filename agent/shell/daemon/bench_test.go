@@ -3,20 +3,14 @@
 package daemon_test
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"math"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
-	goruntime "runtime"
 	"slices"
-	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -36,7 +30,6 @@ import (
 	"towtank/agent/shell/daemon"
 	"towtank/datapath"
 	"towtank/datapath/ovs"
-	"towtank/datapath/unixctl"
 	"towtank/internal/agent/defaults"
 	"towtank/sim/kube"
 )
@@ -310,100 +303,6 @@ func readServices(tb testing.TB, node *realNode) {
 	}
 }
 
-// BenchmarkColdStart measures how long a program takes from its start until it serves 10,000 Services of 2 endpoints,
-// in a network namespace of its own: the agent with Open vSwitch, and kube-proxy in nftables mode, with the same
-// objects from the same kind of API server. TOWTANK_AGENT and TOWTANK_KUBE_PROXY are the programs (make bench-real).
-func BenchmarkColdStart(b *testing.B) {
-	b.Run("agent", func(b *testing.B) {
-		coldStart(b, "TOWTANK_AGENT", func(node *realNode, kubeconfig string) []string {
-			return []string{
-				"--node", "n1",
-				"--settings", node.recommendedFile(b, benchServiceCIDRs),
-				"--kubeconfig", kubeconfig,
-				"--ovs-run-dir", filepath.Dir(node.options.Database),
-				"--cni-socket", node.options.Socket,
-				"--status-socket", node.options.StatusSocket,
-				"--state-dir", node.options.StateDir,
-				"--address-dir", node.options.AddressDir,
-			}
-		}, func(node *realNode) bool {
-			// The status lists all pending units, which slows the agent down. So request it only once the switch has
-			// the flows.
-			if node.flows(b) < benchServices*(benchEndpoints+2) {
-				return false
-			}
-			var r shell.Report
-			err := shell.Ask(b.Context(), node.options.StatusSocket, "/status", &r)
-			return err == nil && r.Settled && len(node.api.Behind("n1", r.Kinds)) == 0
-		}, func(node *realNode) int {
-			groups := node.run(b, "ovs-ofctl", "-O", "OpenFlow15", "dump-groups", node.options.OpenFlow)
-			return strings.Count(groups, "group_id=")
-		})
-	})
-	b.Run("kube-proxy", func(b *testing.B) {
-		const metrics = "127.0.0.1:10249"
-		coldStart(b, "TOWTANK_KUBE_PROXY", func(node *realNode, kubeconfig string) []string {
-			config := fmt.Sprintf(kubeProxyConfig, kubeconfig, metrics)
-			return []string{"--config=" + node.file(b, "kube-proxy.yaml", config)}
-		}, func(node *realNode) bool {
-			// kube-proxy has written all the changes that it has received.
-			text := node.get("http://" + metrics + "/metrics")
-			return strings.Contains(text, "kubeproxy_sync_proxy_rules_last_timestamp_seconds{ip_family=\"IPv4\"} 1.") &&
-				strings.Contains(text, "\nkubeproxy_sync_proxy_rules_endpoint_changes_pending 0\n") &&
-				strings.Contains(text, "\nkubeproxy_sync_proxy_rules_service_changes_pending 0\n") &&
-				node.elements() >= benchServices
-		}, (*realNode).elements)
-	})
-}
-
-// kubeProxyConfig makes kube-proxy write as soon as it can, and leave the machine's conntrack settings alone.
-const kubeProxyConfig = `
-apiVersion: kubeproxy.config.k8s.io/v1alpha1
-kind: KubeProxyConfiguration
-mode: nftables
-hostnameOverride: n1
-clientConnection: {kubeconfig: %q}
-metricsBindAddress: %q
-conntrack: {maxPerCore: 0, tcpEstablishedTimeout: 0s, tcpCloseWaitTimeout: 0s}
-nftables: {syncPeriod: 1h, minSyncPeriod: 0s}
-`
-
-// flows returns the number of flows in Open vSwitch, using a cheap query.
-func (node *realNode) flows(tb testing.TB) (n int) {
-	c, err := unixctl.Dial(node.options.Control)
-	if err != nil {
-		tb.Fatal(err)
-	}
-	defer c.Close()
-	text, err := c.Call("memory/show")
-	_, count, _ := strings.Cut(text, "rules:")
-	if _, bad := fmt.Sscan(count, &n); err != nil || bad != nil {
-		tb.Fatalf("memory/show: %q: %v", text, errors.Join(err, bad))
-	}
-	return n
-}
-
-// elements counts the Services that kube-proxy serves.
-func (node *realNode) elements() (n int) {
-	node.do(func() {
-		// The map does not exist before kube-proxy's first write.
-		out, _ := exec.Command("nft", "list", "map", "ip", "kube-proxy", "service-ips").Output()
-		n = strings.Count(string(out), "goto ")
-	})
-	return n
-}
-
-// get returns the body of url, fetched from the node's namespace, or "" if the request fails.
-func (node *realNode) get(url string) (text string) {
-	node.do(func() {
-		out, err := exec.Command("curl", "-s", url).Output()
-		if err == nil {
-			text = string(out)
-		}
-	})
-	return text
-}
-
 // file writes a temporary file and returns its path.
 func (node *realNode) file(tb testing.TB, name, text string) string {
 	path := filepath.Join(tb.TempDir(), name)
@@ -411,105 +310,6 @@ func (node *realNode) file(tb testing.TB, name, text string) string {
 		tb.Fatal(err)
 	}
 	return path
-}
-
-// coldStart measures how long a program takes on a new node until ready returns true. program names the environment
-// variable with the program's path. After each start, served must count all Services.
-func coldStart(
-	b *testing.B, program string, args func(node *realNode, kubeconfig string) []string,
-	ready func(*realNode) bool, served func(*realNode) int,
-) {
-	path := os.Getenv(program)
-	if path == "" {
-		b.Skipf("%s does not say which program to measure", program)
-	}
-	var took, floor []time.Duration
-	for i := 0; b.Loop(); i++ {
-		b.StopTimer()
-		node := newBenchNode(b, fmt.Sprint("cold", i))
-		createServices(b, node)
-		readServices(b, node)
-		kubeconfig := node.serveAPI(b)
-		c := exec.Command(path, args(node, kubeconfig)...)
-		var stderr bytes.Buffer
-		c.Stderr = &stderr
-		goruntime.GC() // collect the setup's garbage now, or the GC takes a CPU from the program
-		b.StartTimer()
-		began := time.Now()
-		node.do(func() {
-			if err := c.Start(); err != nil {
-				b.Fatal(err)
-			}
-		})
-		// Poll for at most 3 minutes, because kube-proxy does not signal when it is done.
-		for end := began.Add(3 * time.Minute); !ready(node); time.Sleep(pollInterval(began)) {
-			if time.Now().After(end) || c.Process.Signal(syscall.Signal(0)) != nil {
-				_ = c.Process.Kill()
-				_ = c.Wait()
-				b.Fatalf("%s is not ready after %s\n%s", path, time.Since(began), stderr.String())
-			}
-		}
-		took = append(took, time.Since(began))
-		b.StopTimer()
-		if n := served(node); n < benchServices {
-			b.Errorf("%d Services are served, want %d", n, benchServices)
-		}
-		_ = c.Process.Signal(syscall.SIGTERM)
-		_ = c.Wait() // how it ends is not what is measured
-		if node.flows(b) > benchServices {
-			floor = append(floor, sameBundle(b, node, newBenchNode(b, fmt.Sprint("floor", i))))
-		}
-		b.StartTimer()
-	}
-	slices.Sort(took)
-	b.ReportMetric(took[len(took)/2].Seconds(), "s-median")
-	slices.Sort(floor)
-	if len(floor) > 0 {
-		b.ReportMetric(floor[len(floor)/2].Seconds(), "floor-s")
-		b.ReportMetric(took[len(took)/2].Seconds()/floor[len(floor)/2].Seconds(), "cold/floor")
-	}
-}
-
-// sameBundle copies the flows and groups of the node of to the empty switch of the node to, as one bundle. It returns
-// how long the commit took.
-func sameBundle(tb testing.TB, of, to *realNode) time.Duration {
-	connect := func(node *realNode) *ovs.Switch {
-		o := node.options
-		sw, err := ovs.Connect(ovs.Config{Bridge: o.Bridge, Database: o.Database, OpenFlow: o.OpenFlow,
-			Control: o.Control, Post: func(f func()) { f() }})
-		if err != nil {
-			tb.Fatal(err)
-		}
-		tb.Cleanup(sw.Close)
-		return sw
-	}
-	read := make(chan ovs.Tables)
-	sw := connect(to)
-	connect(of).DumpTables(func(t ovs.Tables, _ error) { read <- t })
-	tables := <-read
-	var ops []datapath.Op
-	for _, m := range tables.Meters {
-		done := make(chan []datapath.OpResult, 1)
-		sw.Apply(datapath.StageMeterAdd, []datapath.Op{{New: m}}, func(r []datapath.OpResult) { done <- r })
-		<-done
-	}
-	for _, g := range tables.Groups {
-		ops = append(ops, datapath.Op{New: g})
-	}
-	for _, f := range tables.Flows {
-		ops = append(ops, datapath.Op{New: f})
-	}
-	if len(ops) < benchServices {
-		tb.Fatalf("found %d flows and groups", len(ops))
-	}
-	goruntime.GC()
-	return commit(tb, sw, ops)
-}
-
-// pollInterval returns the time until the next readiness check. Checks cost time too, so the interval grows, and the
-// result is accurate to 2 % or 10 ms.
-func pollInterval(began time.Time) time.Duration {
-	return max(10*time.Millisecond, time.Since(began)/50)
 }
 
 // serveAPI makes the API server also listen in the node's namespace, and returns the path of a kubeconfig for it.
