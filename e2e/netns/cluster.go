@@ -69,6 +69,8 @@ type cluster struct {
 	containers    *containers
 	// machines is replaced as a whole, because nodes join and leave while other goroutines read it. See nodes.
 	machines atomic.Pointer[[]*machine]
+	// timersAtSettle is the value of containers.firedTimers when the cluster last settled.
+	timersAtSettle atomic.Uint64
 	// flowsChanged is the time of the last call of noteFlowChange, or nil if the switches have revalidated since.
 	flowsChanged    atomic.Pointer[time.Time]
 	machinesCreated int      // includes the machines that were removed

@@ -47,6 +47,7 @@ func newInvariants(c *cluster) invariants {
 }
 
 func (i invariants) AfterSettle() []check.Result {
+	defer i.c.holdSettled()()
 	out := i.c.takeViolations()
 	var settled []*machine
 	for _, m := range i.c.nodes() {
@@ -214,6 +215,7 @@ func (i invariants) Clean(node string) []string {
 	if m == nil {
 		return nil // the controller has no datapath objects
 	}
+	defer i.c.holdSettled()()
 	var out []string
 	if why := m.audit(); why != "" {
 		out = append(out, why)

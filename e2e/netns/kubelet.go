@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"towtank/agent/boundary"
@@ -24,6 +25,10 @@ type containers struct {
 	mu      sync.Mutex
 	kubelet *kubelet.Kubelet[*podNetns]
 	closed  bool // set by close; do then no longer calls its function
+
+	// timerMu is held while a timer fires, and by whoever keeps timers from firing. Take it before mu.
+	timerMu     sync.Mutex
+	firedTimers atomic.Uint64
 
 	queueMu        sync.Mutex       // guards the fields below; may be taken while mu or the API server's lock is held
 	work           []string         // keys of the Pods to sync, in the order of their changes
@@ -270,9 +275,12 @@ func (k *containers) startTimer(d time.Duration, weight int, f func()) boundary.
 	r := &kubeletTimer{k: k, weight: weight}
 	k.count(0, weight)
 	r.timer = time.AfterFunc(d, func() {
+		k.timerMu.Lock()
+		defer k.timerMu.Unlock()
 		k.do(func(*kubelet.Kubelet[*podNetns]) {
 			if !r.stopped {
 				k.count(1, 0) // stay busy until f has started its own work
+				k.firedTimers.Add(1)
 				r.Stop()
 				f()
 				k.count(-1, 0)

@@ -31,17 +31,19 @@ import (
 // limited time.
 var errRetry = errors.New("a retry of the kubelet waits")
 
-// progress identifies how far a cluster has come. It changes with each write to the API or to a node.
+// progress identifies how far a cluster has come. It changes with each write to the API or to a node, and with each
+// timer of the kubelet.
 type progress struct {
 	version uint64 // the API server's resourceVersion
 	writes  uint64 // the sum of the agents' shell.Report.LastWrite
+	timers  uint64 // how many timers of the kubelet have fired
 }
 
 // pendingWork returns an error that describes unfinished work of the kubelet, the controller or an agent. If there is
 // none, it returns the cluster's progress. A scheduled retry of an agent or the controller counts as work if it is due
 // before retryDeadline. A retry of the kubelet counts as work until retryDeadline has passed.
 func (c *cluster) pendingWork(retryDeadline time.Time) (progress, error) {
-	now := progress{version: c.version()}
+	now := progress{version: c.version(), timers: c.containers.firedTimers.Load()}
 	idle, later := c.containers.idle()
 	if !idle {
 		return now, errors.New("the kubelet still works")

@@ -85,3 +85,25 @@ func TestSettleSeesEachKindOfWork(t *testing.T) {
 		})
 	}
 }
+
+// The checks run without a break, so each retry of the kubelet becomes due during one of them.
+func TestRetryOfTheKubeletIsNoRepair(t *testing.T) {
+	g := NewWithT(t)
+	c := nodesOf(t, `nodes n1
+apply pod.yaml
+settle within=1s
+-- pod.yaml --
+apiVersion: v1
+kind: Pod
+metadata: {name: a, annotations: {ipam.antrea.io/ippools: missing}}
+spec: {nodeName: n1, containers: [{name: c, image: c}]}
+`)
+	checks := newInvariants(c)
+	before := c.containers.firedTimers.Load()
+	for end := time.Now().Add(waitTimeout); c.containers.firedTimers.Load() < before+2; {
+		g.Expect(checks.AfterSettle()).To(BeEmpty())
+		g.Expect(time.Now()).To(BeTemporally("<", end), "the kubelet does not retry")
+	}
+	g.Expect(checks.AfterSettle()).To(BeEmpty())
+	g.Expect(c.Problems()).To(BeEmpty())
+}

@@ -53,6 +53,7 @@ func (c *cluster) settle(timeout time.Duration) error {
 		pause := settleEvery
 		switch {
 		case why == nil && last != nil && *last == now:
+			c.timersAtSettle.Store(now.timers)
 			return c.finishSettle(now.version)
 		case why == nil:
 			last = &now
@@ -87,6 +88,17 @@ func (c *cluster) finishSettle(version uint64) error {
 	c.mu.Unlock()
 	c.flowsChanged.Store(nil)
 	return c.awaitRevalidation()
+}
+
+// holdSettled keeps the kubelet's timers from firing until release is called. A settled cluster may still have such
+// timers, for example to retry a Pod. Checks take time on real nodes, and would mistake the retry's writes for repairs.
+// If a timer has fired since the last settle, holdSettled waits for the work that has followed.
+func (c *cluster) holdSettled() (release func()) {
+	c.containers.timerMu.Lock()
+	if c.containers.firedTimers.Load() != c.timersAtSettle.Load() {
+		c.recordProblem(c.settle(0))
+	}
+	return c.containers.timerMu.Unlock
 }
 
 // allQuiet reports whether every node's agent and switch are running, and no injected fault or partition affects any
