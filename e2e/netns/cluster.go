@@ -69,8 +69,11 @@ type cluster struct {
 	containers    *containers
 	// machines is replaced as a whole, because nodes join and leave while other goroutines read it. See nodes.
 	machines atomic.Pointer[[]*machine]
-	// timersAtSettle is the value of containers.firedTimers when the cluster last settled.
-	timersAtSettle atomic.Uint64
+	// kubeletAtSettle is the value of containers.activity when the cluster last settled.
+	kubeletAtSettle atomic.Uint64
+	// nextTimer is when the first timer of an agent or the controller is due that the last settle did not wait for. It
+	// is nil if there was none.
+	nextTimer atomic.Pointer[time.Time]
 	// flowsChanged is the time of the last call of noteFlowChange, or nil if the switches have revalidated since.
 	flowsChanged    atomic.Pointer[time.Time]
 	machinesCreated int      // includes the machines that were removed

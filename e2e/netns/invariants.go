@@ -79,7 +79,7 @@ func (m *machine) checkSettled() (out []check.Result) {
 	}
 	// Check ownership before the next audit, which would remove unwanted objects.
 	out = append(out, m.checkOwnership(false)...)
-	if why := m.auditOnce(); why != "" {
+	if why := m.auditSettled(); why != "" {
 		out = append(out, check.Result{ID: 1, Node: m.name, Detail: why})
 	}
 	m.c.recordProblem(m.recordForeign())
@@ -156,6 +156,21 @@ func (m *machine) audit() string {
 	return m.auditOnce()
 }
 
+// maxAudits limits how often auditSettled audits a node.
+const maxAudits = 5
+
+// auditSettled is like auditOnce, for a cluster that has just settled. Only the kubelet's timers can be held, so other
+// work may resume during the audit. If it has, and the audit reports writes, auditSettled settles and audits again.
+func (m *machine) auditSettled() string {
+	for audits := 1; ; audits++ {
+		why := m.auditOnce()
+		if why == "" || !m.c.hasResumedWork() || audits == maxAudits {
+			return why
+		}
+		m.c.recordProblem(m.c.settle(0))
+	}
+}
+
 func (m *machine) auditOnce() string {
 	before, err := m.lastWrite()
 	if err == nil {
@@ -215,7 +230,6 @@ func (i invariants) Clean(node string) []string {
 	if m == nil {
 		return nil // the controller has no datapath objects
 	}
-	defer i.c.holdSettled()()
 	var out []string
 	if why := m.audit(); why != "" {
 		out = append(out, why)

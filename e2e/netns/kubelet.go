@@ -27,8 +27,9 @@ type containers struct {
 	closed  bool // set by close; do then no longer calls its function
 
 	// timerMu is held while a timer fires, and by whoever keeps timers from firing. Take it before mu.
-	timerMu     sync.Mutex
-	firedTimers atomic.Uint64
+	timerMu sync.Mutex
+	// activity grows whenever an operation begins or ends.
+	activity atomic.Uint64
 
 	queueMu        sync.Mutex       // guards the fields below; may be taken while mu or the API server's lock is held
 	work           []string         // keys of the Pods to sync, in the order of their changes
@@ -152,6 +153,9 @@ func (k *containers) processNext() bool {
 }
 
 func (k *containers) count(busy, later int) {
+	if busy != 0 {
+		k.activity.Add(1)
+	}
 	k.queueMu.Lock()
 	defer k.queueMu.Unlock()
 	k.busy = k.busy + busy
@@ -280,7 +284,6 @@ func (k *containers) startTimer(d time.Duration, weight int, f func()) boundary.
 		k.do(func(*kubelet.Kubelet[*podNetns]) {
 			if !r.stopped {
 				k.count(1, 0) // stay busy until f has started its own work
-				k.firedTimers.Add(1)
 				r.Stop()
 				f()
 				k.count(-1, 0)

@@ -32,18 +32,19 @@ import (
 var errRetry = errors.New("a retry of the kubelet waits")
 
 // progress identifies how far a cluster has come. It changes with each write to the API or to a node, and with each
-// timer of the kubelet.
+// operation of the kubelet.
 type progress struct {
 	version uint64 // the API server's resourceVersion
 	writes  uint64 // the sum of the agents' shell.Report.LastWrite
-	timers  uint64 // how many timers of the kubelet have fired
+	kubelet uint64 // see containers.activity
 }
 
 // pendingWork returns an error that describes unfinished work of the kubelet, the controller or an agent. If there is
 // none, it returns the cluster's progress. A scheduled retry of an agent or the controller counts as work if it is due
 // before retryDeadline. A retry of the kubelet counts as work until retryDeadline has passed.
 func (c *cluster) pendingWork(retryDeadline time.Time) (progress, error) {
-	now := progress{version: c.version(), timers: c.containers.firedTimers.Load()}
+	now := progress{version: c.version(), kubelet: c.containers.activity.Load()}
+	c.nextTimer.Store(nil)
 	idle, later := c.containers.idle()
 	if !idle {
 		return now, errors.New("the kubelet still works")
@@ -68,6 +69,7 @@ func (c *cluster) pendingWork(retryDeadline time.Time) (progress, error) {
 		case err == nil:
 			err = m.pendingWork(r, retryDeadline)
 			reports[m.name] = r
+			c.noteTimers(r)
 		}
 		if err != nil {
 			return now, err
@@ -77,6 +79,13 @@ func (c *cluster) pendingWork(retryDeadline time.Time) (progress, error) {
 		return now, errChanging
 	}
 	return now, c.pendingGossip(reports)
+}
+
+// noteTimers lowers c.nextTimer to the first timer for work of the process with status r.
+func (c *cluster) noteTimers(r shell.Report) {
+	if next := c.nextTimer.Load(); len(r.Due) > 0 && (next == nil || r.Due[0].Before(*next)) {
+		c.nextTimer.Store(&r.Due[0])
+	}
 }
 
 // pendingGossip returns an error if one agent does not know yet what another agent has announced. The map reports holds
@@ -245,6 +254,7 @@ func (o *controller) pendingWork(retries time.Time) error {
 	if err := o.status().get("/status", &r); err != nil {
 		return err
 	}
+	o.c.noteTimers(r)
 	if behind := o.c.api.Behind(sim.ControllerName, r.Kinds); len(behind) > 0 {
 		return fmt.Errorf("controller: %s", strings.Join(behind, ", "))
 	}

@@ -13,6 +13,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/shell"
+	"towtank/sim/kube"
 )
 
 // freezeStatus replaces the status server of a process with one that always returns *r. It sets *r to the present
@@ -99,11 +100,44 @@ metadata: {name: a, annotations: {ipam.antrea.io/ippools: missing}}
 spec: {nodeName: n1, containers: [{name: c, image: c}]}
 `)
 	checks := newInvariants(c)
-	before := c.containers.firedTimers.Load()
-	for end := time.Now().Add(waitTimeout); c.containers.firedTimers.Load() < before+2; {
+	end := time.Now().Add(waitTimeout)
+	for range 2 {
+		for before := c.containers.activity.Load(); c.containers.activity.Load() == before; {
+			g.Expect(checks.AfterSettle()).To(BeEmpty())
+			g.Expect(time.Now()).To(BeTemporally("<", end), "the kubelet does not retry")
+		}
 		g.Expect(checks.AfterSettle()).To(BeEmpty())
-		g.Expect(time.Now()).To(BeTemporally("<", end), "the kubelet does not retry")
 	}
-	g.Expect(checks.AfterSettle()).To(BeEmpty())
+	g.Expect(c.Problems()).To(BeEmpty())
+}
+
+// The reply to the allocation of an address is lost, so the ADD hangs for longer than a short settle. The node n2 adds
+// its route to the address, and deletes it when the ADD fails. Its audits run without a break, and meet those writes.
+func TestDelayedCallIsNoRepair(t *testing.T) {
+	g := NewWithT(t)
+	c := nodesOf(t, `nodes n1 n2
+apply pool.yaml
+settle
+-- pool.yaml --
+apiVersion: crd.antrea.io/v1beta1
+kind: IPPool
+metadata: {name: pool}
+spec: {ipRanges: [{start: 10.50.0.1, end: 10.50.0.3}]}
+`)
+	n2 := c.machine("n2")
+	before, err := n2.lastWrite()
+	g.Expect(err).NotTo(HaveOccurred())
+	doSteps(t, c, "fail n1 api-status mode=lost-reply")
+	change(t, c, func(k *kube.Cluster) error {
+		_, err := k.Apply([]byte(`{apiVersion: v1, kind: Pod,
+  metadata: {name: a, annotations: {ipam.antrea.io/ippools: pool}},
+  spec: {nodeName: n1, containers: [{name: c, image: c}]}}`), "pod.yaml")
+		return err
+	})
+	const writesOfBothChanges = 6
+	g.Eventually(func() (uint64, error) {
+		g.Expect(n2.auditSettled()).To(BeEmpty())
+		return n2.lastWrite()
+	}, waitTimeout, time.Microsecond).Should(BeNumerically(">=", before+writesOfBothChanges))
 	g.Expect(c.Problems()).To(BeEmpty())
 }

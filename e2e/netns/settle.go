@@ -53,7 +53,7 @@ func (c *cluster) settle(timeout time.Duration) error {
 		pause := settleEvery
 		switch {
 		case why == nil && last != nil && *last == now:
-			c.timersAtSettle.Store(now.timers)
+			c.kubeletAtSettle.Store(now.kubelet)
 			return c.finishSettle(now.version)
 		case why == nil:
 			last = &now
@@ -90,12 +90,21 @@ func (c *cluster) finishSettle(version uint64) error {
 	return c.awaitRevalidation()
 }
 
-// holdSettled keeps the kubelet's timers from firing until release is called. A settled cluster may still have such
-// timers, for example to retry a Pod. Checks take time on real nodes, and would mistake the retry's writes for repairs.
-// If a timer has fired since the last settle, holdSettled waits for the work that has followed.
+// hasResumedWork reports whether work that the last settle did not wait for has gone on since: a retry, or a CNI call
+// that a fault has delayed. Checks take time on real nodes, and would mistake the writes of such work for repairs.
+func (c *cluster) hasResumedWork() bool {
+	if idle, _ := c.containers.idle(); !idle || c.containers.activity.Load() != c.kubeletAtSettle.Load() {
+		return true
+	}
+	next := c.nextTimer.Load()
+	return next != nil && next.Before(time.Now())
+}
+
+// holdSettled keeps the kubelet's timers from firing until release is called. If work has resumed since the last
+// settle, it waits for that work.
 func (c *cluster) holdSettled() (release func()) {
 	c.containers.timerMu.Lock()
-	if c.containers.firedTimers.Load() != c.timersAtSettle.Load() {
+	if c.hasResumedWork() {
 		c.recordProblem(c.settle(0))
 	}
 	return c.containers.timerMu.Unlock
