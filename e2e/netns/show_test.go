@@ -95,7 +95,7 @@ func observedNodesWith(t testing.TB, p *programs, opts scenarios.Options, text s
 	})
 	var b bytes.Buffer
 	opts.NoEnd = true
-	opts.Backend = "netns"
+	opts.Backend = backend()
 	opts.Cannot = unsupportedFlow
 	opts.NewTank = func(o lang.Options, _ func([]check.Result)) (scenarios.Tank, error) {
 		var err error
