@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"towtank/e2e/vswitchd"
 	"towtank/internal/e2e/pressure"
 )
 
@@ -30,7 +31,27 @@ func (c *cluster) awaitNotedChanges() {
 
 // awaitRevalidation waits until every running switch has revalidated its cached datapath flows, so that they reflect
 // the latest change to its OpenFlow tables. The caller must have waited at least settleEvery since that change.
-func (c *cluster) awaitRevalidation() error { return c.onSwitches((*machine).awaitRevalidation) }
+func (c *cluster) awaitRevalidation() error {
+	return c.onSwitches(func(m *machine) error {
+		if err := m.awaitRevalidation(); err != nil {
+			return err
+		}
+		return m.purgeUnreliableCache()
+	})
+}
+
+var switchVersion = sync.OnceValues(vswitchd.Version)
+
+// purgeUnreliableCache removes the switch's cached flows if revalidation may have left a wrong one. When two cached
+// flows overlap, the userspace datapath of OVS 3.1.0 to 3.1.2 can give the new actions of one to the other.
+func (m *machine) purgeUnreliableCache() error {
+	version, err := switchVersion()
+	if err != nil || onKernel() || !version.Before(3, 2) {
+		return err
+	}
+	_, err = m.ovs.Call("revalidator/purge")
+	return err
+}
 
 // awaitRevalidation waits until the datapath flows that the node's switch has cached reflect the latest change to its
 // OpenFlow tables. The caller must have waited at least settleEvery since that change.
