@@ -60,7 +60,8 @@ func TestOnlyTheFirstFailuresAreRepeated(t *testing.T) {
 
 func TestStallExcusesAFailureBeyondTheLimitOfRepeats(t *testing.T) {
 	_, _, summary, _ := runAll(t, oneStall, append(alwaysFailing(), scripted("last", 1, failed, passed))...)
-	NewWithT(t).Expect(summary).To(HaveSuffix("e2e: 1 passed, 5 failed, 0 skipped\n"))
+	NewWithT(t).Expect(summary).To(HaveSuffix(
+		"e2e: 1 passed (1 only when repeated: see REPEATED above), 5 failed, 0 skipped\n"))
 }
 
 // A real shell splits the command, and the resulting pattern must select the spec but not one with a longer name.

@@ -24,6 +24,8 @@ import (
 type tally struct {
 	verdicts map[verdict]int
 	cpu      time.Duration
+	// excused is the number of passed tests whose first run failed during a stall.
+	excused int
 }
 
 func tallyOf(results []result) tally {
@@ -31,6 +33,9 @@ func tallyOf(results []result) tally {
 	for _, r := range results {
 		t.verdicts[r.verdict]++
 		t.cpu += r.cpu
+		if r.firstRun != nil {
+			t.excused++
+		}
 	}
 	return t
 }
@@ -90,7 +95,11 @@ func summarize(w io.Writer, results []result, took time.Duration, stalls []press
 	}
 	took = took.Round(time.Second)
 	fmt.Fprintf(w, "The tests took %s, and the machine stalled for %.1fs.\n", took, stalled.Seconds())
-	fmt.Fprintf(w, "e2e: %d passed, %d failed, %d skipped\n", all.verdicts[passed], all.verdicts[failed],
+	excused := ""
+	if all.excused > 0 {
+		excused = fmt.Sprintf(" (%d only when repeated: see REPEATED above)", all.excused)
+	}
+	fmt.Fprintf(w, "e2e: %d passed%s, %d failed, %d skipped\n", all.verdicts[passed], excused, all.verdicts[failed],
 		all.verdicts[skipped])
 	return all.verdicts[failed] == 0 && all.verdicts[passed] > 0 && len(skippedParts) == 0
 }
