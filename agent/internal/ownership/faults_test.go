@@ -1,6 +1,10 @@
 package ownership
 
-import "slices"
+import (
+	"slices"
+
+	"towtank/agent/boundary"
+)
 
 // This file defines the faults, and the events that an administrator causes. Both can happen in any state.
 
@@ -136,6 +140,9 @@ func (m *model) addEvents(l *stepList) {
 func (w *world) repair(id nodeID) {
 	n := &w.nodes[id]
 	wasRunning := n.runsAgent()
+	if n.fault == gossipBlocked && w.hasStatusOverruledClaim() {
+		w.cause = outage
+	}
 	n.fault = healthy
 	if wasRunning {
 		return
@@ -151,4 +158,26 @@ func (w *world) repair(id nodeID) {
 			n.claim = peer.claim
 		}
 	}
+}
+
+// hasStatusOverruledClaim reports whether a node yields to the holder in the status, while some agent still has that
+// node's claim, and the claim supersedes the holder's. This is a known limit: if the gossip returns at that moment, the
+// holder yields too. The search allows that gap, but a node must take the address again without any timeout.
+func (w *world) hasStatusOverruledClaim() bool {
+	holder := w.api.status
+	if holder == noNode || !w.nodes[holder].holds {
+		return false
+	}
+	for id := range numNodes {
+		c := w.nodes[id].claim
+		rival := c.claimant()
+		if rival == noNode || rival == holder || c.grade == boundary.GradeVacant {
+			continue
+		}
+		yields := !w.nodes[rival].holds || w.nodes[rival].wasInStatus
+		if yields && c.supersedes(w.nodes[holder].claim) {
+			return true
+		}
+	}
+	return false
 }

@@ -139,6 +139,13 @@ func TestSimplerRulesFail(t *testing.T) {
 		},
 		violates: plannedMoveNoGap,
 	}, {
+		name: "a holder drops the address just as its gossip returns",
+		model: model{
+			decide:    assuming(func(s *Situation) { s.Unable = s.Unable || s.Alone }),
+			maxFaults: 1, maxEvents: 2, faultKinds: []fault{gossipBlocked},
+		},
+		violates: plannedMoveNoGap,
+	}, {
 		name: "a holder without its router keeps its grade",
 		model: model{
 			decide:           assuming(func(s *Situation) { s.Path = min(s.Path, Failing) }),
