@@ -32,7 +32,7 @@ func (v *view) renderHop(l *pipeline.List, ip netip.Addr) (rank datapath.Precede
 
 // holderAsRouter returns the transport address of the node that holds the Egress IP ip, if tunnel packets should be
 // routed through that address. They should if the holder is another node in this node's subnet, and the Egress IP comes
-// from a pool in one of the holder's further subnets.
+// from a pool in a further subnet of the holder or of this node.
 func (v *view) holderAsRouter(ip netip.Addr) (netip.Addr, bool) {
 	subnet := v.Cfg.TransportSubnet(ip.Is6())
 	if len(v.cardNodes.subnetsWith(ip)) == 0 || !v.assignedNode.Has(ip) || !v.isUsedByEgress(ip) {
@@ -45,7 +45,7 @@ func (v *view) holderAsRouter(ip netip.Addr) (netip.Addr, bool) {
 		return former, former.IsValid() && !v.isLocal(ip)
 	}
 	node := v.Nodes.Get(holder)
-	if node == nil || !v.attachmentOn(holder, ip).isSecondCard {
+	if node == nil || !(v.attachmentOn(holder, ip).isSecondCard || v.attachmentOf(ip).isSecondCard) {
 		return netip.Addr{}, false
 	}
 	transport, _ := node.Transport(ip.Is6())
