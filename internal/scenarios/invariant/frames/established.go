@@ -102,6 +102,9 @@ func (c *Checker) isLosingEgressIP(n *sim.Node, f history.PodFamily, ip netip.Ad
 // Pod and the IP family.
 func (c *Checker) egressKey(n *sim.Node, f history.PodFamily) string {
 	l := c.cluster.Leaving(n, f)
+	if len(l.IPs) == 0 && !l.Undecided {
+		return fmt.Sprint(l, n.Transport(f.V6)) // Without an Egress, the source is the node's address.
+	}
 	if v := c.cluster.View(n); l.Undecided || (len(l.IPs) > 1 && v.IsSplit(v.Egresses[l.Egress])) {
 		// The source of a connection then also depends on destinations, zones and holders.
 		return fmt.Sprint(l, c.cluster.PlacementChanges(n))
