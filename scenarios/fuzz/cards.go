@@ -79,6 +79,9 @@ func (c cardLayout) addNetworks(options lang.Options) {
 	if slices.ContainsFunc(c.lines, setsReversePathFilter) {
 		filter = 1
 	}
+	if options.NoSNAT && options.TransportInterface != "" {
+		filter = 2 // see addUnderlayOptions
+	}
 	if filter == 1 && (!options.AssignBySubnet || options.NoSNAT) {
 		// If a request has left by eth1, the strict filter drops the replies on eth0: those to a Pod's own address, and
 		// without assignBySubnet those to an Egress IP.

@@ -19,14 +19,17 @@ func (g *generator) addUnderlayOptions() {
 	if g.cfg.Profile == SweepProfile || g.usesAntrea || g.keepsAntrea {
 		return
 	}
-	if g.chance(8) && !g.setsInternalIPs {
+	hasTransportInterface := g.chance(8) && !g.setsInternalIPs
+	if hasTransportInterface {
 		g.prependOption(underlay.TransportInterface, "eth0")
 	}
 	// External hosts have routes only to the Pod CIDRs, and a dirty node masquerades Pods by flannel's rules.
 	hasIPPool := func(m lang.Manifest) bool { return bytes.Contains(m.Data, []byte("kind: IPPool")) }
 	routable := !slices.ContainsFunc(g.files, hasIPPool) && !g.usesNetworks && !g.dirty
 	isRouted := slices.Contains([]config.Traffic{config.NoEncap, config.Hybrid}, config.Traffic(g.opts.Traffic))
-	if isRouted && routable && g.chance(50) {
+	// With both options, a strict rp_filter drops the replies from an InternalIP, as the manual says.
+	isFiltered := hasTransportInterface && slices.ContainsFunc(g.lines, setsReversePathFilter)
+	if isRouted && routable && !isFiltered && g.chance(50) {
 		g.prependOption(underlay.NoSNAT, "true")
 	}
 }
