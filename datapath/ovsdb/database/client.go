@@ -55,6 +55,8 @@ type Client struct {
 	lastEvents map[string]datapath.PortEvent
 	curCfg     int64
 	cfgWaiters []cfgWaiter
+	// deletions counts, for each port name, the deletions that ovs-vswitchd may not have applied yet.
+	deletions map[string]int
 }
 
 // row maps column names to decoded values. Rows are cached in decoded form, because each update scans all ports.
@@ -89,7 +91,7 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 		return nil, fmt.Errorf("ovsdb: %w", err)
 	}
 	c := &Client{bridge: cfg.Bridge, changed: cfg.Changed, rows: map[string]map[string]row{},
-		lastEvents: map[string]datapath.PortEvent{}}
+		lastEvents: map[string]datapath.PortEvent{}, deletions: map[string]int{}}
 	for _, name := range cfg.Before {
 		// the last state is unknown; any port with a number differs from this
 		c.lastEvents[name] = datapath.PortEvent{}
@@ -310,12 +312,13 @@ func (c *Client) DatapathType() string {
 }
 
 // Apply creates, updates and deletes ports in one transaction. If a transaction with several ops is refused, Apply
-// retries each op in its own transaction, to find the op at fault.
+// retries each op in its own transaction, to find the op at fault. If a port was just deleted, Apply waits for
+// ovs-vswitchd before it creates that port again.
 //
 // The callback done is called once, usually from another goroutine. If the transaction cannot be sent, done is called
 // before Apply returns.
 func (c *Client) Apply(ops []datapath.Op, done func([]datapath.OpResult)) {
-	c.transact(ops, func(err error) {
+	c.transactAfterDeletions(ops, func(err error) {
 		var serverErr *jsonrpc.Error
 		switch {
 		case err == nil:
