@@ -76,6 +76,14 @@ func (n *node) openKernel() (err error) {
 	return nil
 }
 
+// known returns the agent's record of the object with the key k, or nil. During Uninstall, there is no agent.
+func (n *node) known(k datapath.Key) datapath.Object {
+	if n.loop == nil {
+		return nil
+	}
+	return n.loop.Env().Store.Known(k)
+}
+
 // connect connects to Open vSwitch, retrying until it succeeds or ctx ends.
 func (n *node) connect(ctx context.Context, uplink string) (*ovs.Switch, error) {
 	o := &n.o
@@ -87,7 +95,7 @@ func (n *node) connect(ctx context.Context, uplink string) (*ovs.Switch, error) 
 			Port:       func(e datapath.PortEvent) { n.handle(e) },
 			Disconnect: func(e datapath.DisconnectEvent) { n.handle(e) },
 			PacketIn:   n.packetIn,
-			Known:      func(k datapath.Key) datapath.Object { return n.loop.Env().Store.Known(k) },
+			Known:      n.known,
 			Strange: func(err error) {
 				o.Log.Error(err, "Failed to parse some conntrack entries; UDP and SCTP connections among them will "+
 					"not be flushed")
