@@ -56,14 +56,18 @@ func (r *Runner) checkResults(s *Step, e *lang.Expect, results []sim.Result) int
 		return last
 	}
 	s.Want = map[string]string{"expect": strings.TrimPrefix(lang.ExpectText(e), "expect ")}
-	if r.opts.Unseen != nil && (e.Via != nil || e.ReplyVia != nil) {
+	_, simulated := r.tank.(simulator)
+	lacksPath := func(res sim.Result) bool { return res.Via == "" }
+	isPathUnseen := r.opts.Unseen != nil || (!simulated && slices.ContainsFunc(results, lacksPath))
+	if isPathUnseen && (e.Via != nil || e.ReplyVia != nil) {
 		seen := *e
+		seen.Verdict = e.Want()
 		seen.Via = nil
 		seen.ReplyVia = nil
 		e = &seen
 		s.Detail = "by which node packets go is not seen here, and not compared"
 	}
-	if _, simulated := r.tank.(simulator); !simulated && e.Tunnel != "" {
+	if !simulated && e.Tunnel != "" {
 		seen := *e
 		seen.Verdict = e.Want()
 		seen.Tunnel = ""

@@ -85,3 +85,26 @@ probe default/a -> default/b expect drop via=n2
 		t.Errorf("steps: %v, want %v", o.list, want)
 	}
 }
+
+// The expectation via= implies a reply, also on a backend that does not compare the path.
+func TestUnseenPathStillNeedsAReply(t *testing.T) {
+	f, err := lang.Parse("x.scenario", []byte(`nodes n1 n2
+pod default/a node=n1
+pod default/b node=n2
+settle
+node-down n2
+probe default/a -> default/b expect via=n1
+`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	skipsNothing := func(lang.Step) string { return "" }
+	var o outcomeRecorder
+	if _, err := scenarios.Run(f, scenarios.Options{Seed: 1, Unseen: skipsNothing}, &o); err != nil {
+		t.Fatal(err)
+	}
+	want := []string{"pass", "pass", "pass", "pass", "pass", "fail"}
+	if !slices.Equal(o.list, want) {
+		t.Errorf("steps: %v, want %v", o.list, want)
+	}
+}

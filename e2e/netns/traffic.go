@@ -230,10 +230,13 @@ func (k *conn) exchange(send func() (peer.Result, error), keepOpen bool) error {
 //   - the backend, if the reply does not name one: this is the machine or Pod that has the destination address
 func (c *cluster) completeResult(f scenarios.Flow, from *source, r peer.Result, w fabric.Way) sim.Result {
 	out := sim.Result{Verdict: sim.Verdict(r.Verdict), Note: r.Note, HTTP: r.HTTP, Via: w.Question, ReplyVia: w.Answer}
-	if out.Via == "" && from.m != nil {
+	isAnswered := r.Verdict == peer.OK || r.Verdict == peer.Unclosed
+	// The capture recognises a request by its data, and TCP sends none if the handshake fails.
+	isVisible := isAnswered || f.Proto != packet.ProtoTCP
+	if out.Via == "" && from.m != nil && isVisible {
 		out.Via = from.m.name
 	}
-	if r.Verdict != peer.OK && r.Verdict != peer.Unclosed {
+	if !isAnswered {
 		return out
 	}
 	out.Arrived = true

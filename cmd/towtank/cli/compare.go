@@ -212,7 +212,9 @@ func compareSteps(simStep, otherStep *scenarios.Step, compareAddresses bool) (ou
 		maps.EqualFunc(simStep.Got.Backends, otherStep.Got.Backends, func(int, int) bool { return true }) {
 		add("source", simStep.Got.Source, otherStep.Got.Source)
 		add("to", simStep.Got.To, otherStep.Got.To)
-		add("via", simStep.Got.Via, otherStep.Got.Via)
+		if otherStep.Got.Via != "" { // Real nodes do not show the path of a TCP handshake that fails.
+			add("via", simStep.Got.Via, otherStep.Got.Via)
+		}
 		add("reply-via", simStep.Got.ReplyVia, otherStep.Got.ReplyVia)
 	}
 	return out
