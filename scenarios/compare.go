@@ -56,18 +56,17 @@ func (r *Runner) checkResults(s *Step, e *lang.Expect, results []sim.Result) int
 		return last
 	}
 	s.Want = map[string]string{"expect": strings.TrimPrefix(lang.ExpectText(e), "expect ")}
-	_, simulated := r.tank.(simulator)
-	lacksPath := func(res sim.Result) bool { return res.Via == "" }
-	isPathUnseen := r.opts.Unseen != nil || (!simulated && slices.ContainsFunc(results, lacksPath))
-	if isPathUnseen && (e.Via != nil || e.ReplyVia != nil) {
-		seen := *e
-		seen.Verdict = e.Want()
-		seen.Via = nil
-		seen.ReplyVia = nil
-		e = &seen
+	if r.opts.Unseen != nil {
+		results = slices.Clone(results)
+		for i := range results {
+			results[i].PathUnseen = true
+		}
+	}
+	isPathUnseen := func(res sim.Result) bool { return res.PathUnseen }
+	if (e.Via != nil || e.ReplyVia != nil) && slices.ContainsFunc(results, isPathUnseen) {
 		s.Detail = "by which node packets go is not seen here, and not compared"
 	}
-	if !simulated && e.Tunnel != "" {
+	if _, simulated := r.tank.(simulator); !simulated && e.Tunnel != "" {
 		seen := *e
 		seen.Verdict = e.Want()
 		seen.Tunnel = ""
@@ -150,12 +149,7 @@ func (r *Runner) compare(e *lang.Expect, res sim.Result) string {
 	if why := compareField(e.To, res.Arrived, "to", isTo, formatSeenAddress(res.To)); why != "" {
 		return why
 	}
-	isVia := func(n lang.NodeRef) bool { return r.isNode(n, res.Via) }
-	if why := compareField(e.Via, res.Via != "", "via", isVia, res.Via); why != "" {
-		return why
-	}
-	isReplyVia := func(n lang.NodeRef) bool { return r.isNode(n, res.ReplyVia) }
-	if why := compareField(e.ReplyVia, res.ReplyVia != "", "reply-via", isReplyVia, res.ReplyVia); why != "" {
+	if why := r.comparePath(e, res); why != "" {
 		return why
 	}
 	if got := tunnelOf(res); e.Tunnel != "" && e.Tunnel != got {
@@ -169,6 +163,19 @@ func (r *Runner) compare(e *lang.Expect, res sim.Result) string {
 		return r.compareSameAs(e.SameAs, res)
 	}
 	return ""
+}
+
+// comparePath is the part of compare for via= and reply-via=. It accepts a path that the backend has not seen.
+func (r *Runner) comparePath(e *lang.Expect, res sim.Result) string {
+	if res.PathUnseen {
+		return ""
+	}
+	isVia := func(n lang.NodeRef) bool { return r.isNode(n, res.Via) }
+	if why := compareField(e.Via, res.Via != "", "via", isVia, res.Via); why != "" {
+		return why
+	}
+	isReplyVia := func(n lang.NodeRef) bool { return r.isNode(n, res.ReplyVia) }
+	return compareField(e.ReplyVia, res.ReplyVia != "", "reply-via", isReplyVia, res.ReplyVia)
 }
 
 // tunnelOf returns how a connection's packets travelled between nodes. It returns "clear" if any packet was

@@ -65,6 +65,9 @@ type Result struct {
 	SPort      uint16 // of the client; 0: not known
 	Via        string // the last node or host that the request left
 	ReplyVia   string // the last node or host that the reply left
+	// PathUnseen is set if the backend could not follow the request, so that Via and ReplyVia are empty. The simulator
+	// never sets it.
+	PathUnseen bool
 	// Encrypted is set if a packet crossed between nodes encrypted, and Clear if one crossed unencrypted, in either
 	// direction. Only the simulator sets them.
 	Encrypted, Clear bool

@@ -217,10 +217,16 @@ func (k *conn) exchange(send func() (peer.Result, error), keepOpen bool) error {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	isHandshake := k.to.Proto == "tcp" && !k.open
 	k.open = keepOpen && (k.id != 0 || k.to.Proto == "icmp")
 	refused := r.Verdict == peer.Reject && k.to.Proto == "tcp"
 	k.rst = k.rst || r.Reset || refused
 	k.last = k.c.completeResult(k.flow, k.from, r, w)
+	// The capture recognises a request by its data, and TCP sends none if the handshake fails.
+	if isHandshake && !k.last.Arrived && w.Question == "" {
+		k.last.Via = ""
+		k.last.PathUnseen = true
+	}
 	return nil
 }
 
@@ -230,13 +236,10 @@ func (k *conn) exchange(send func() (peer.Result, error), keepOpen bool) error {
 //   - the backend, if the reply does not name one: this is the machine or Pod that has the destination address
 func (c *cluster) completeResult(f scenarios.Flow, from *source, r peer.Result, w fabric.Way) sim.Result {
 	out := sim.Result{Verdict: sim.Verdict(r.Verdict), Note: r.Note, HTTP: r.HTTP, Via: w.Question, ReplyVia: w.Answer}
-	isAnswered := r.Verdict == peer.OK || r.Verdict == peer.Unclosed
-	// The capture recognises a request by its data, and TCP sends none if the handshake fails.
-	isVisible := isAnswered || f.Proto != packet.ProtoTCP
-	if out.Via == "" && from.m != nil && isVisible {
+	if out.Via == "" && from.m != nil {
 		out.Via = from.m.name
 	}
-	if !isAnswered {
+	if r.Verdict != peer.OK && r.Verdict != peer.Unclosed {
 		return out
 	}
 	out.Arrived = true
