@@ -93,12 +93,13 @@ func (a *agent) hearOf(other *agent) {
 	}
 }
 
-// advertise takes over the metadata of the agent's Gossip, and sends it to the connected agents that have this member.
+// advertise takes over the metadata of the agent's Gossip, and sends it to the connected agents that have this member,
+// or are its members. An agent that has just replaced a member thus hears of this one without an exchange.
 func (a *agent) advertise() {
 	*a.entry(a.id) = entry{isMember: true, serial: a.serial, metadata: a.gossip.Metadata()}
 	a.report(a.id)
 	for _, other := range a.members.agents {
-		if other != nil && other != a && other.hasMember(a.id) && a.reaches(other) {
+		if other != a && a.reaches(other) && (other.hasMember(a.id) || a.hasMember(other.id)) {
 			other.hearOf(a)
 		}
 	}

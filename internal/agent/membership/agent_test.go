@@ -85,9 +85,10 @@ func startingAgent(t *testing.T) *testAgent {
 func joinedAgent(t *testing.T, nodes int) *testAgent {
 	a := startingAgent(t)
 	for _, name := range firstNames(nodes) {
-		a.join(name, ready)
+		a.joinable[name] = ready
 	}
 	a.setNodes(firstNames(nodes)...)
+	clear(a.joinable)
 	a.outputs = nil
 	return a
 }

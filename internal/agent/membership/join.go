@@ -51,10 +51,10 @@ func (g *Gossip) joinUntil(timeout *timer) {
 	if !timeout.isPending() {
 		return
 	}
-	g.joinNonMembers(func(hasFoundAll bool) {
+	g.startRound(func(hasFoundAll bool) {
 		switch {
 		case !timeout.isPending():
-		case hasFoundAll, g.hasInformant():
+		case hasFoundAll && len(g.membersToJoin()) == 0, g.hasInformant():
 			timeout.stop()
 			g.finishInitialJoin()
 		default:
@@ -63,6 +63,15 @@ func (g *Gossip) joinUntil(timeout *timer) {
 			g.after(delay, func() { g.joinUntil(timeout) })
 		}
 	})
+}
+
+// membersToJoin returns the other members until a join has succeeded, and then none. Gossip packets can make an agent a
+// member before any exchange with it, but only an exchange brings the claims that have already spread.
+func (g *Gossip) membersToJoin() []Target {
+	if g.hasExchanged {
+		return nil
+	}
+	return g.otherNodesWhere(func(p peer) bool { return p.isMember })
 }
 
 // hasInformant reports whether this starting agent has a ready member that sends its silent nodes in an exchange. That
@@ -137,7 +146,7 @@ func (g *Gossip) Rejoin(now time.Time) {
 		return
 	}
 	g.rejoin.isRunning = true
-	g.joinNonMembers(func(bool) {
+	g.startRound(func(bool) {
 		isQueued := g.rejoin.isQueued
 		g.rejoin = rejoinState{}
 		if isQueued {
@@ -146,7 +155,7 @@ func (g *Gossip) Rejoin(now time.Time) {
 	})
 }
 
-// joinRound is one attempt to join each Node that is not a member.
+// joinRound is one attempt to join the Nodes that startRound has chosen.
 type joinRound struct {
 	// waiting has the Nodes that have not been tried yet.
 	waiting []Target
@@ -159,13 +168,13 @@ type joinRound struct {
 	done func(hasFoundAll bool)
 }
 
-// joinNonMembers tries to join the Nodes that are not members, in random order, and then passes done to
-// checkNonMembers. A successful join alone does not show that an agent was found, because an agent that has just begun
-// to listen does not yet list itself as a member.
-func (g *Gossip) joinNonMembers(done func(hasFoundAll bool)) {
-	missing := g.nonMembersOf(g.nodes)
+// startRound tries to join the Nodes that are not members and those of membersToJoin, in random order. It then passes
+// done to checkNonMembers. A successful join alone does not show that an agent was found, because an agent that has
+// just begun to listen does not yet list itself as a member.
+func (g *Gossip) startRound(done func(hasFoundAll bool)) {
+	targets := append(g.nonMembersOf(g.nodes), g.membersToJoin()...)
 	g.continueRound(&joinRound{
-		waiting:      g.sample(missing, len(missing)),
+		waiting:      g.sample(targets, len(targets)),
 		staggerDelay: max(minJoinStagger, time.Duration(len(g.nodes))*joinStaggerPerPeer),
 		done:         done,
 	})

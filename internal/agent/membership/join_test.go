@@ -142,3 +142,21 @@ func TestOnlyAStartingAgentAdoptsSilentNodes(t *testing.T) {
 		expect(t, "event", a.describe(), want)
 	}
 }
+
+// Gossip packets can introduce all other agents before the Nodes arrive. They carry no earlier claims, so the agent
+// must still join one of them. It would otherwise take addresses from their healthy holders.
+func TestAgentThatHasHeardAllOthersStillJoins(t *testing.T) {
+	a := startingAgent(t)
+	a.join("n2", ready)
+	a.setNodes("n1", "n2")
+	expect(t, "joins", a.requested(Join), []string{"n2"})
+	expect(t, "has joined after a failure", a.lastEvent().Joined, false)
+
+	a.joinable["n2"] = ready
+	a.wait(minJoinRetryDelay)
+	expect(t, "joins", a.requested(Join), []string{"n2", "n2"})
+	expect(t, "has joined", a.lastEvent().Joined, true)
+
+	a.wait(a.cfg.Rejoin)
+	expect(t, "joins after the exchange", a.requested(Join), []string{"n2", "n2"})
+}
