@@ -167,9 +167,31 @@ func (e executor) run(pod string, command []string, stdin io.Reader, stdout, std
 	return r
 }
 
+// inputGrace is how long a finished command waits for the client to close its standard input.
+const inputGrace = time.Second
+
+// awaitEndOfInput discards stdin until the client closes it, or for inputGrace. If the end of the input arrives after
+// this server has closed the connection, the client may lose output that is still on its way. A terminal sends no such
+// end, so there is no wait for one.
+func awaitEndOfInput(stdin io.Reader, tty bool) {
+	if stdin == nil || tty {
+		return
+	}
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		_, _ = io.Copy(io.Discard, stdin) // It ends with the connection at the latest.
+	}()
+	select {
+	case <-ended:
+	case <-time.After(inputGrace):
+	}
+}
+
 func (e executor) ExecInContainer(_ context.Context, pod, _, _ string, command []string, stdin io.Reader,
 	stdout, stderr io.WriteCloser, tty bool, _ <-chan remotecommand.TerminalSize, _ time.Duration,
 ) error {
+	defer awaitEndOfInput(stdin, tty)
 	if r := e.run(pod, command, stdin, stdout, stderr, tty); r.Status != 0 {
 		return exec.CodeExitError{Err: fmt.Errorf("exit status %d", r.Status), Code: r.Status}
 	}
@@ -181,6 +203,7 @@ func (e executor) ExecInContainer(_ context.Context, pod, _, _ string, command [
 func (e executor) AttachContainer(_ context.Context, key, _, _ string, stdin io.Reader, stdout, stderr io.WriteCloser,
 	tty bool, _ <-chan remotecommand.TerminalSize,
 ) error {
+	defer awaitEndOfInput(stdin, tty)
 	e.n.Lock()
 	pod := e.n.pod(key)
 	e.n.Unlock()
