@@ -248,6 +248,18 @@ func benchmarkPath(b *testing.B, p loadPath, all []*testbed) {
 	}
 	if p.learns {
 		b.ReportMetric(100*ours.switchShare(b, p.on(ours)), "%-switch-at-100/s")
+		ours.configureSwitches(b, "set Open_vSwitch . other_config:max-idle=1000")
+		b.ReportMetric(100*ours.switchShare(b, p.on(ours)), "%-switch-with-max-idle")
+		ours.configureSwitches(b, "remove Open_vSwitch . other_config max-idle")
+	}
+}
+
+// configureSwitches runs ovs-vsctl with the given arguments on all nodes.
+func (t *testbed) configureSwitches(tb testing.TB, arguments string) {
+	for _, m := range t.cluster.nodes() {
+		if _, err := m.exec("ovs-vsctl " + arguments); err != nil {
+			tb.Fatal(err)
+		}
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/openflow"
 	"towtank/sim"
+	"towtank/sim/kube"
 	"towtank/sim/packet"
 )
 
@@ -85,4 +86,24 @@ func TestDrainingPodLosesItsFlow(t *testing.T) {
 		w.Node("n1").Switch().FlushConntrack([]datapath.Tuple{{Zone: e.Zone, Proto: e.Proto, Frontend: e.OrigDst}})
 	}
 	expectFailure(t, send(), 5, "n1", "moved from default/old to default/new")
+}
+
+// A node may use its former view only while its agent is busy. That must also end if no further event arrives.
+func TestFormerEgressExcusesNoSourceOfAnIdleAgent(t *testing.T) {
+	w, c := quietWorld(t)
+	w.AfterEffect = func() {}
+	holder := w.Holders(addr("172.18.0.50"))[0]
+	pod(t, w, "former", holder, map[string]string{"app": "web"})
+	settle(t, w)
+	source, err := w.PodSource("default/former")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := w.Kube.ChangeLabels(kube.KindPod, "default", "former", nil, []string{"app"}); err != nil {
+		t.Fatal(err)
+	}
+	settle(t, w)
+	exec(t, w, holder, "iptables -t nat -I TOWTANK-POSTROUTING -s "+source.Addr(false).String()+
+		" -o eth0 -j SNAT --to-source 172.18.0.50")
+	expectFailure(t, c.AfterSettle(), 4, holder, "Pod default/former to ext has source 172.18.0.50; no Egress applies")
 }

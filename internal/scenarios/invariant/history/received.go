@@ -170,7 +170,7 @@ func (c *Cluster) MayUseRemovedAddress(n *sim.Node, a netip.Addr) bool {
 // HadSinceIdle reports whether the agent of node n has seen the address a on its node since it last had nothing to do.
 func (c *Cluster) HadSinceIdle(n *sim.Node, a netip.Addr) bool {
 	h := c.logOf(n)
-	return len(h.received.Addresses[a]) > 0 || slices.Contains(h.lostAddresses, a)
+	return len(h.received.Addresses[a]) > 0 || (!n.Idle() && slices.Contains(h.lostAddresses, a))
 }
 
 // StartedSinceIdle reports whether the agent of node n has replaced an earlier agent, and has been busy ever since.
@@ -257,6 +257,9 @@ func Lookup[T any, P interface {
 func (c *Cluster) Ever(n *sim.Node, condition func(*reference.View) bool) bool {
 	if condition(c.View(n)) {
 		return true
+	}
+	if n.Idle() {
+		return false // The log has earlier views until the next event, but the agent has finished with them.
 	}
 	h := c.logOf(n)
 	if c.anyEarlierState(n.Name(), h.received, h.undo, condition) {
