@@ -8,6 +8,7 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/openflow"
+	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/kube"
 	"towtank/sim/packet"
@@ -88,21 +89,42 @@ func TestDrainingPodLosesItsFlow(t *testing.T) {
 	expectFailure(t, send(), 5, "n1", "moved from default/old to default/new")
 }
 
-// A node may use its former view only while its agent is busy. That must also end if no further event arrives.
-func TestFormerEgressExcusesNoSourceOfAnIdleAgent(t *testing.T) {
-	w, c := quietWorld(t)
+// worldWithFormerEgress returns a settled world whose last event took the Pod former out of its Egress. That Pod runs
+// on the holder of the Egress IP.
+func worldWithFormerEgress(t *testing.T) (w *sim.World, c *Checker, holder string) {
+	t.Helper()
+	w, c = quietWorld(t)
 	w.AfterEffect = func() {}
-	holder := w.Holders(addr("172.18.0.50"))[0]
+	holder = w.Holders(addr("172.18.0.50"))[0]
 	pod(t, w, "former", holder, map[string]string{"app": "web"})
 	settle(t, w)
-	source, err := w.PodSource("default/former")
-	if err != nil {
-		t.Fatal(err)
-	}
 	if err := w.Kube.ChangeLabels(kube.KindPod, "default", "former", nil, []string{"app"}); err != nil {
 		t.Fatal(err)
 	}
 	settle(t, w)
+	return w, c, holder
+}
+
+// A view that the agent has finished with does not count again when that agent stops.
+func TestFormerEgressIsForgottenAfterAStep(t *testing.T) {
+	w, c, holder := worldWithFormerEgress(t)
+	c.AfterStep()
+	if err := w.AgentOp(w.Node(holder), "kill"); err != nil {
+		t.Fatal(err)
+	}
+	hasEgress := func(v *reference.View) bool { return len(v.Leaves("default/former", false).IPs) > 0 }
+	if c.rules.Cluster.Ever(w.Node(holder), hasEgress) {
+		t.Error("the Pod may still use its former Egress")
+	}
+}
+
+// A node may use its former view only while its agent is busy. That must also end if no further event arrives.
+func TestFormerEgressExcusesNoSourceOfAnIdleAgent(t *testing.T) {
+	w, c, holder := worldWithFormerEgress(t)
+	source, err := w.PodSource("default/former")
+	if err != nil {
+		t.Fatal(err)
+	}
 	exec(t, w, holder, "iptables -t nat -I TOWTANK-POSTROUTING -s "+source.Addr(false).String()+
 		" -o eth0 -j SNAT --to-source 172.18.0.50")
 	expectFailure(t, c.AfterSettle(), 4, holder, "Pod default/former to ext has source 172.18.0.50; no Egress applies")

@@ -156,10 +156,10 @@ func (c *Checker) Answered(f sim.Flow, x simdns.Exchange, r sim.Result) {
 // query's result. Only replies from trusted resolvers may be copied. A configured resolver address loses that trust if
 // a Service has taken the address, and the switch has redirected the query to that Service.
 func (c *Checker) mayCopy(f sim.Flow, r sim.Result) bool {
-	if c.everTrusted[f.To] {
+	n := f.From.Node
+	if mayTrust, _ := c.trusts(n, f, r); mayTrust && c.everTrusted[f.To] {
 		return true
 	}
-	n := f.From.Node
 	client := reference.Client{Addr: f.From.AddrTo(f.To), Kind: reference.LocalPod}
 	taken := r.To != f.To && c.cluster.Options.ProxyAll && n.Unquiet() == "" && n.Idle() &&
 		len(c.cluster.View(n).Dial(client, netip.AddrPortFrom(f.To, f.Port), f.Proto).Backends) > 0
@@ -214,6 +214,9 @@ func (c *Checker) recordAnswer(f sim.Flow, x simdns.Exchange, r sim.Result, arri
 			other.doubtIf(other.skew != a.skew, policy.Unread)
 			a.doubtIf(other.skew != a.skew, policy.Unread)
 		}
+	}
+	if a.mustBeAllowed() {
+		a.ttlStart = a.at // A settled agent reads the answer at once.
 	}
 }
 

@@ -148,9 +148,13 @@ func (c *Cluster) Trust(n *sim.Node) { c.trustedCommandCount[n] = n.Commands() }
 // plus a margin.
 const announcementInterval = 65 * time.Second
 
-// AfterStep must be called after each step of a scenario. It tracks when faults begin and end.
+// AfterStep must be called after each step of a scenario. It tracks when faults begin and end, and which agents have
+// finished their work.
 func (c *Cluster) AfterStep() {
 	c.RecordFaults()
+	for _, n := range c.World.Nodes() {
+		c.forgetIfIdle(n)
+	}
 	if c.lossy || c.World.Lossy() {
 		c.lossy, c.lossyUntil = c.World.Lossy(), c.World.Now()+announcementInterval
 	}

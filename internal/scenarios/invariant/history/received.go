@@ -56,13 +56,8 @@ func (c *Cluster) BeforeTold(n *sim.Node, ev any) {
 	case boundary.SyncedEvent, boundary.PeersSyncedEvent, *boundary.CNIRequest, runtime.Object:
 		return
 	}
+	c.forgetIfIdle(n)
 	h := c.logOf(n)
-	if n.Idle() {
-		h.undo = nil
-		h.earlierLives = nil
-		h.lostAddresses = nil
-		h.handVersion = n.HandVersion()
-	}
 	switch e := ev.(type) {
 	case datapath.AddressEvent:
 		if !e.Present {
@@ -88,6 +83,19 @@ func (c *Cluster) BeforeTold(n *sim.Node, ev any) {
 			h.undo = append(h.undo, record)
 		}
 	}
+}
+
+// forgetIfIdle empties the log of node n if its agent has finished with all events. Otherwise, the earlier views would
+// count again as soon as that agent is busy, or has stopped.
+func (c *Cluster) forgetIfIdle(n *sim.Node) {
+	if !n.Idle() {
+		return
+	}
+	h := c.logOf(n)
+	h.undo = nil
+	h.earlierLives = nil
+	h.lostAddresses = nil
+	h.handVersion = n.HandVersion()
 }
 
 func (c *Cluster) invalidateEgress(n *sim.Node, h *eventLog) {
@@ -259,7 +267,7 @@ func (c *Cluster) Ever(n *sim.Node, condition func(*reference.View) bool) bool {
 		return true
 	}
 	if n.Idle() {
-		return false // The log has earlier views until the next event, but the agent has finished with them.
+		return false // The log has earlier views until the next event or step, but the agent has finished with them.
 	}
 	h := c.logOf(n)
 	if c.anyEarlierState(n.Name(), h.received, h.undo, condition) {

@@ -38,6 +38,7 @@ func (c *Checker) EndFaults() error {
 		if err := c.world.Advance(c.world.Options().AuditEvery); err != nil {
 			return err
 		}
+		c.checkAudited()
 	}
 	if slices.ContainsFunc(c.world.Nodes(), func(n *sim.Node) bool { return n.Netns().WireGuard().PublicKey != "" }) {
 		// A link that is no longer wanted stays until its sessions have expired.
@@ -46,6 +47,17 @@ func (c *Checker) EndFaults() error {
 		}
 	}
 	return nil
+}
+
+// checkAudited reports each node that still waits for an audit, although its faults have ended and one is overdue. No
+// other rule judges such a node.
+func (c *Checker) checkAudited() {
+	for _, n := range c.world.Nodes() {
+		if n.AgentRuns() && n.HasFault() {
+			failure := invariant.Failf(n.Name(), "the node has not recovered after the last fault: %s", n.Unquiet())
+			c.judge.Record(desiredRule, invariant.Decide(failure))
+		}
+	}
 }
 
 // Settle waits up to endSettleTimeout for the simulated cluster to finish its pending work at the end of a scenario.
