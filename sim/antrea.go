@@ -244,6 +244,9 @@ func (a *antreaConverter) convertHost(objs []datapath.Object) {
 		a.add("ip neigh replace %s", a.translateNames(t))
 	}
 	for _, t := range sections[datapath.KindRoute] {
+		if strings.Contains(t, " via fc01:") {
+			t += " onlink" // Antrea sets this flag in both IP families
+		}
 		if strings.Contains(t, " via ") || strings.HasPrefix(t, "169.254.") || strings.HasPrefix(t, "fc01:") {
 			a.add("ip route replace %s", a.translateNames(t)) // the kernel creates the other routes
 		}

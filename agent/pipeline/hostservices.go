@@ -72,9 +72,7 @@ func (n *Node) OwnExternal(l *List, ip, virtual netip.Addr, proto uint8, port ui
 		n.routeViaBridge(l, hostPrefix(ip))
 		return
 	}
-	r, err := host.NewRoute(host.Route{Dst: hostPrefix(ip), Via: ServiceVIP(v6), Dev: n.Cfg.ToHost.Name, Onlink: true,
-		Table: fallbackTable})
-	Add(l, r, err)
+	n.routeViaBridgeIn(l, fallbackTable, hostPrefix(ip))
 	last, err := host.NewRule(host.Rule{Family: family(v6), Priority: priorityFallback, Table: fallbackTable})
 	Add(l, last, err)
 }

@@ -79,8 +79,21 @@ func (n *Node) route(l *List, r host.Route) {
 }
 
 // routeViaBridge adds the host route that sends packets for dst to the bridge.
-func (n *Node) routeViaBridge(l *List, dst netip.Prefix) {
-	n.route(l, host.Route{Dst: dst, Via: ServiceVIP(dst.Addr().Is6()), Dev: n.Cfg.ToHost.Name, Onlink: true})
+func (n *Node) routeViaBridge(l *List, dst netip.Prefix) { n.routeViaBridgeIn(l, hostTable, dst) }
+
+// routeViaBridgeIn is like routeViaBridge, but uses the given route table.
+//
+// An IPv6 route does not have the flag onlink. Linux refuses that flag if another device has a route in the main table
+// that covers the next hop, such as fc00::/7. Without the flag, it looks the next hop up in the route's own table.
+func (n *Node) routeViaBridgeIn(l *List, table uint32, dst netip.Prefix) {
+	v6 := dst.Addr().Is6()
+	gateway := n.Cfg.ToHost.Name
+	if v6 && table != hostTable { // hostTable always has this route
+		nextHop, err := host.NewRoute(host.Route{Dst: hostPrefix(ServiceVIP(v6)), Dev: gateway, Table: table})
+		Add(l, nextHop, err)
+	}
+	r, err := host.NewRoute(host.Route{Dst: dst, Via: ServiceVIP(v6), Dev: gateway, Onlink: !v6, Table: table})
+	Add(l, r, err)
 }
 
 func hostPrefix(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
@@ -109,9 +122,7 @@ func (n *Node) PeerRoutes(l *List, cidr netip.Prefix, peer netip.Addr) {
 		return
 	}
 	if n.Cfg.Traffic == config.Hybrid { // see repliesByTunnel
-		r, err := host.NewRoute(host.Route{Dst: cidr, Via: ServiceVIP(v6), Dev: n.Cfg.ToHost.Name, Onlink: true,
-			Table: replyTable})
-		Add(l, r, err)
+		n.routeViaBridgeIn(l, replyTable, cidr)
 	}
 	// For a peer in another subnet, only the network between the nodes can have a route.
 	for _, device := range n.Cfg.Interfaces() {
