@@ -5,6 +5,10 @@ import (
 	"slices"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/datapath/host"
 	"towtank/internal/agent/routerprobe"
@@ -91,11 +95,18 @@ func (c *Cluster) recordLacks() {
 	for _, n := range c.World.Nodes() {
 		record := &c.faultsOf(n).lacks
 		isOffline := n.Up() && !n.Online()
-		var lost []Way
+		var lost, probed []Way
 		for _, o := range pools {
-			for _, way := range c.waysOf(n, &o.(*v1beta1.ExternalIPPool).Spec) {
-				if n.Up() && record.mayHaveLost(n, way) && !slices.Contains(lost, way) {
+			pool := o.(*v1beta1.ExternalIPPool)
+			for _, way := range c.waysOf(n, &pool.Spec) {
+				if !n.Up() || !record.mayHaveLost(n, way) {
+					continue
+				}
+				if !slices.Contains(lost, way) {
 					lost = append(lost, way)
+				}
+				if c.probesFor(n, pool) {
+					probed = append(probed, way)
 				}
 			}
 		}
@@ -116,6 +127,30 @@ func (c *Cluster) recordLacks() {
 		if !slices.Equal(lost, record.lostWays) {
 			record.setLostWays(lost, now, c.noticeTime())
 			c.faults.changedAt = now
+		}
+		record.restartUnprobedLosses(probed, now)
+	}
+}
+
+// probesFor reports whether the agent of node n must probe the router of the given pool: the pool selects the node, and
+// one of its addresses is in use.
+func (c *Cluster) probesFor(n *sim.Node, pool *v1beta1.ExternalIPPool) bool {
+	node, err := c.World.Kube.Get(kube.KindNode, "", n.Name())
+	if err != nil || pool.Status.Usage.Used == 0 {
+		return false
+	}
+	selector, err := metav1.LabelSelectorAsSelector(&pool.Spec.NodeSelector)
+	return err == nil && selector.Matches(labels.Set(node.(*corev1.Node).Labels))
+}
+
+// restartUnprobedLosses lets the loss of each way that is not among probed begin now, because the agent cannot have
+// noticed it yet.
+func (l *lacks) restartUnprobedLosses(probed []Way, now time.Duration) {
+	for _, way := range l.lostWays {
+		if !slices.Contains(probed, way) {
+			record := l.wayOutages[way]
+			record.lostAt = now
+			l.wayOutages[way] = record
 		}
 	}
 }
