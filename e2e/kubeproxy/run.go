@@ -1,11 +1,9 @@
 package main
 
 import (
-	"fmt"
 	"io"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	received "towtank/internal/scenarios/invariant/history"
@@ -75,20 +73,32 @@ type judge struct {
 	failuresAtSettle map[*kubeProxy]int
 }
 
+// routesToEverywhere returns the commands that give a node a route to every address, which kube-proxy needs and
+// simulated nodes lack. The routes lead to a router that drops everything. Each covers half of the addresses, because
+// an agent would probe the router of a default route, and count its node as unhealthy.
+func routesToEverywhere(v6 bool) []string {
+	if v6 {
+		return []string{
+			"ip -6 neigh replace fd00:18::1 lladdr 02:00:00:00:00:01 dev eth0 nud permanent",
+			"ip -6 route replace ::/1 via fd00:18::1 dev eth0",
+			"ip -6 route replace 8000::/1 via fd00:18::1 dev eth0",
+		}
+	}
+	return []string{
+		"ip neigh replace 172.18.0.1 lladdr 02:00:00:00:00:01 dev eth0 nud permanent",
+		"ip route replace 0.0.0.0/1 via 172.18.0.1 dev eth0",
+		"ip route replace 128.0.0.0/1 via 172.18.0.1 dev eth0",
+	}
+}
+
 // start starts kube-proxy in the process p, and returns its handler for watch events.
 func (j *judge) start(p *sim.Process) (func(kube.Event), error) {
-	// kube-proxy needs a default route, which simulated nodes lack. This one leads to a router that drops everything.
-	for _, router := range []string{"172.18.0.1", "fd00:18::1"} {
-		ip, v6 := "ip", strings.Contains(router, ":")
-		if v6 {
-			ip = "ip -6"
-		}
+	for _, v6 := range []bool{false, true} {
 		if !p.Node.Transport(v6).IsValid() {
 			continue
 		}
-		for _, format := range []string{"%s neigh replace %s lladdr 02:00:00:00:00:01 dev eth0 nud permanent",
-			"%s route replace default via %s dev eth0"} {
-			if _, err := p.Node.Netns().Exec(fmt.Sprintf(format, ip, router)); err != nil {
+		for _, command := range routesToEverywhere(v6) {
+			if _, err := p.Node.Netns().Exec(command); err != nil {
 				return nil, err
 			}
 		}
