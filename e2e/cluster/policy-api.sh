@@ -33,6 +33,8 @@ done
 
 crd=$module/config/crd/experimental/policy.networking.k8s.io_clusternetworkpolicies.yaml
 ./kubectl apply --server-side -f "$crd" >/dev/null
+# The second command fails for an object that has no conditions yet.
+./kubectl wait --for='jsonpath={.status.conditions[0].type}' -f "$crd" >/dev/null
 ./kubectl wait --for=condition=Established -f "$crd" >/dev/null
 # A running agent takes up to 90 s to notice the definition, which is longer than the first test waits.
 ./kubectl -n kube-system rollout restart daemonset/towtank-agent >/dev/null

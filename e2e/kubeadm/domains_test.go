@@ -17,7 +17,10 @@ func (o *operator) domains() {
 		objects = "sed s/OUTSIDE/" + outsideIP + "/ e2e/kubeadm/testdata/domains.yaml"
 	)
 	o.createShop(version.Image)
-	o.run("kubectl apply --server-side -f %s; kubectl wait --for=condition=Established -f %[1]s", crd)
+	o.run("kubectl apply --server-side -f %s", crd)
+	// The second command fails for an object that has no conditions yet.
+	o.run("kubectl wait --for='jsonpath={.status.conditions[0].type}' -f %s", crd)
+	o.run("kubectl wait --for=condition=Established -f %s", crd)
 	o.run("%s | kubectl apply -f -", objects)
 	for _, client := range []string{"client1", "client2"} {
 		toOutside := path{from: client, to: "outside"}

@@ -53,6 +53,8 @@ func TestAntreaProtections(t *testing.T) {
 		policies += fmt.Sprintf("{apiVersion: %s/%s, kind: %s, metadata: {name: deny}}\n---\n", k[0], k[4], k[2])
 	}
 	s.apply(t, crds)
+	// The second command fails for an object that has no conditions yet.
+	s.run("kubectl wait --for='jsonpath={.status.conditions[0].type}' crd --all --timeout=3m")
 	s.run("kubectl wait --for=condition=Established crd --all --timeout=3m")
 	settings("None")
 	s.Expect(find()).To(BeEmpty(), "without policies")

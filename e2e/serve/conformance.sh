@@ -7,6 +7,8 @@ cd "$(dirname "$0")/../.."
 module=$(go list -m -f '{{.Dir}}' sigs.k8s.io/network-policy-api)
 crd=$module/config/crd/experimental/policy.networking.k8s.io_clusternetworkpolicies.yaml
 kubectl apply --server-side -f "$crd"
+# The second command fails for an object that has no conditions yet.
+kubectl wait --for='jsonpath={.status.conditions[0].type}' -f "$crd"
 kubectl wait --for=condition=Established -f "$crd"
 
 # The specs mostly wait, so that many can run at once. The others' policies are for all namespaces: they come after.
