@@ -54,7 +54,7 @@ func TestAntreaProtections(t *testing.T) {
 	}
 	s.apply(t, crds)
 	// The second command fails for an object that has no conditions yet.
-	s.run("kubectl wait --for='jsonpath={.status.conditions[0].type}' crd --all --timeout=3m")
+	s.run("kubectl wait --for=jsonpath={.status.conditions[0].type} crd --all --timeout=3m")
 	s.run("kubectl wait --for=condition=Established crd --all --timeout=3m")
 	settings("None")
 	s.Expect(find()).To(BeEmpty(), "without policies")
