@@ -194,6 +194,8 @@ func (w *ownerFinder) ofRoute(r host.Route) unit.KindSet {
 		return ofHost | ofEgress
 	case !r.Dst.IsSingleIP():
 		return ofHost | ofNode
+	case r.Table == replyTable && r.Dst.Addr() == ServiceVIP(true):
+		return ofNode // the next hop of the routes to other nodes' Pods
 	case !r.Via.IsValid():
 		return ofHost | ofSandbox
 	}
