@@ -24,6 +24,7 @@ type faultHistory struct {
 	byNode    map[*sim.Node]*nodeFaults
 	partition [][]string // also has a group for each node that has lost its link
 	lossy     bool
+	nodeCount int // shows the removal of a machine, which is then no longer among the nodes
 	changedAt time.Duration
 	// rejoinedAt is the time by which the agents have found each other again after a partition or packet loss.
 	rejoinedAt time.Duration
@@ -64,6 +65,10 @@ func (c *Cluster) RecordFaults() {
 		}
 		f.partition = partition
 		f.lossy = w.Lossy()
+		f.changedAt = now
+	}
+	if count := len(w.Nodes()); count != f.nodeCount {
+		f.nodeCount = count
 		f.changedAt = now
 	}
 	for _, n := range w.Nodes() {
