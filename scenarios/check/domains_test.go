@@ -35,7 +35,8 @@ func worldWithDomainRule(t *testing.T) (*sim.World, *Checker) {
 	t.Helper()
 	w, c := quietWorld(t)
 	pod(t, w, "client", "n1", map[string]string{"app": "client"})
-	resolver := kube.PodConfig{Namespace: "kube-system", Name: "dns", Node: "n1", Labels: map[string]string{"app": "dns"}}
+	labels := map[string]string{"app": "dns"}
+	resolver := kube.PodConfig{Namespace: "kube-system", Name: "dns", Node: "n1", Labels: labels}
 	if err := w.Kube.CreatePod(resolver); err != nil {
 		t.Fatal(err)
 	}
