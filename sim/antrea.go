@@ -243,12 +243,17 @@ func (a *antreaConverter) convertHost(objs []datapath.Object) {
 		}
 		a.add("ip neigh replace %s", a.translateNames(t))
 	}
+	// The routes to the virtual next hops come first, because other routes need them. The kernel creates the remaining
+	// routes that have no next hop.
 	for _, t := range sections[datapath.KindRoute] {
-		if strings.Contains(t, " via fc01:") {
-			t += " onlink" // Antrea sets this flag in both IP families
+		isVirtual := strings.HasPrefix(t, "169.254.") || strings.HasPrefix(t, "fc01:")
+		if isVirtual && !strings.Contains(t, " via ") {
+			a.add("ip route replace %s", a.translateNames(t))
 		}
-		if strings.Contains(t, " via ") || strings.HasPrefix(t, "169.254.") || strings.HasPrefix(t, "fc01:") {
-			a.add("ip route replace %s", a.translateNames(t)) // the kernel creates the other routes
+	}
+	for _, t := range sections[datapath.KindRoute] {
+		if strings.Contains(t, " via ") {
+			a.add("ip route replace %s", a.translateNames(t))
 		}
 	}
 	for _, t := range sections[datapath.KindRule] {
