@@ -53,6 +53,21 @@ func (n *Node) FragmentsTo(l *List, a netip.Addr) {
 	}
 }
 
+// DropUnopenedFragments adds the flow that drops a Pod's fragmented UDP datagram for the given Service port if the agent
+// could not open its connection, for example because the Pod is outside the source ranges. Call it with FragmentsTo.
+// Without the flow, the fragments would leave for the machine that has the address, like those for its other ports.
+//
+// Conntrack knows the port only in the first fragment. The others are useless without it.
+func (n *Node) DropUnopenedFragments(l *List, to netip.AddrPort) {
+	if !n.MarkInMAC { // the kernel's datapath has put the fragments together
+		return
+	}
+	flow(l, Cookie(CookieAddress, to.Addr().String()), TableServiceLB, 146, terms(of.IPFamily(to.Addr().Is6()),
+		of.DstAddr(to.Addr()), of.IPFrag.IsMasked(of.Num(of.FragAny), of.Num(of.FragAny)),
+		of.CTStateText("+new+trk"), of.CTNwProto.Is(uint64(of.ProtoUDP)), of.CTTpDst.Is(uint64(to.Port())),
+		regSource.Is(fromPod), regHandled.Is(1), regLB.Is(lbSelect)))
+}
+
 // addFragmentFlows adds the static flows for connections that begin with a fragment.
 func (n *Node) addFragmentFlows(l *List, c uint64) {
 	for _, v6 := range n.Cfg.Families() {

@@ -196,6 +196,7 @@ func (r *renderer) renderAddresses(l *pipeline.List, p *pipeline.Node, sp *servi
 			p.ServiceAddress(l, x.Addr)
 		} else if sp.Proto == openflow.ProtoUDP {
 			p.FragmentsTo(l, x.Addr)
+			p.DropUnopenedFragments(l, netip.AddrPortFrom(x.Addr, sp.port))
 		}
 		if !r.Cfg.ProxyAll || !hostReady {
 			continue

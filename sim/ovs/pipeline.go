@@ -201,18 +201,22 @@ func cookieOf(r *rule) uint64 {
 // match returns the rule that the packet matches in table t, or nil.
 //
 // If the packet is a fragment, its transport ports are treated as zero, even in the first fragment. The conntrack ports
-// (ct_tp_src, ct_tp_dst) are also treated as zero, unless the packet is a first fragment on its own.
+// (ct_tp_src, ct_tp_dst) are also treated as zero, except in the first fragment. A packet that stands for all its
+// fragments follows the later ones, unless the first is dropped, which loses the whole packet.
 func (r *packetRun) match(t uint8) *rule {
-	k := &r.k
-	if k.isFragment() {
-		without := *k
-		without[wL4] &= 0xffffffff
-		if r.pkt.Frag != 1 {
-			without[wCTL4] &= 0xffffffff
-		}
-		k = &without
+	if !r.k.isFragment() {
+		return r.s.tables[t].lookup(&r.k)
 	}
-	return r.s.tables[t].lookup(k)
+	k := r.k
+	k[wL4] &= 0xffffffff
+	if r.pkt.Frag == 1 || r.pkt.Fragmented() {
+		first := r.s.tables[t].lookup(&k)
+		if r.pkt.Frag == 1 || (first != nil && len(first.flow.Actions()) == 0) {
+			return first
+		}
+	}
+	k[wCTL4] &= 0xffffffff
+	return r.s.tables[t].lookup(&k)
 }
 
 // lookup finds the matching flow in table t and runs its actions. It follows goto_table until the pipeline ends.
