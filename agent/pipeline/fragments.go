@@ -53,19 +53,32 @@ func (n *Node) FragmentsTo(l *List, a netip.Addr) {
 	}
 }
 
-// DropUnopenedFragments adds the flow that drops a Pod's fragmented UDP datagram for the given Service port if the agent
-// could not open its connection, for example because the Pod is outside the source ranges. Call it with FragmentsTo.
-// Without the flow, the fragments would leave for the machine that has the address, like those for its other ports.
-//
-// Conntrack knows the port only in the first fragment. The others are useless without it.
-func (n *Node) DropUnopenedFragments(l *List, to netip.AddrPort) {
+// DropUnopenedFragments adds the flow that drops a Pod's fragmented packet for the Service address and port f if no
+// connection was opened for it, for example because the Pod is outside the source ranges. Call it for an address at
+// which Services use only some ports. Without the flow, the fragments would leave for the machine that has the address.
+func (n *Node) DropUnopenedFragments(l *List, proto uint8, f Frontend) {
+	from := terms(regSource.Is(fromPod), regLB.Is(lbSelect))
+	if f.OnlyStrict {
+		from = append(from, regStrict.Is(1))
+	}
+	to := netip.AddrPortFrom(f.Addr, f.Port)
+	n.dropFirstFragments(l, Cookie(CookieAddress, f.Addr.String()), 144, proto, to, from) // below FragmentsTo's flows
+}
+
+// dropFirstFragments adds a flow to TableServiceLB that drops the first fragment of a new connection to the given
+// address and port, if it also matches the terms in from. The other fragments are useless without the first, which is
+// the only one whose port conntrack knows.
+func (n *Node) dropFirstFragments(l *List, c uint64, priority uint16, proto uint8, to netip.AddrPort, from []of.Term) {
 	if !n.MarkInMAC { // the kernel's datapath has put the fragments together
 		return
 	}
-	flow(l, Cookie(CookieAddress, to.Addr().String()), TableServiceLB, 146, terms(of.IPFamily(to.Addr().Is6()),
-		of.DstAddr(to.Addr()), of.IPFrag.IsMasked(of.Num(of.FragAny), of.Num(of.FragAny)),
-		of.CTStateText("+new+trk"), of.CTNwProto.Is(uint64(of.ProtoUDP)), of.CTTpDst.Is(uint64(to.Port())),
-		regSource.Is(fromPod), regHandled.Is(1), regLB.Is(lbSelect)))
+	match := terms(of.IPFamily(to.Addr().Is6()), of.DstAddr(to.Addr()),
+		of.IPFrag.IsMasked(of.Num(of.FragAny), of.Num(of.FragAny)), of.CTStateText("+new+trk"),
+		of.CTNwProto.Is(uint64(proto)))
+	if proto != of.ProtoSCTP { // the userspace datapath tracks no SCTP ports
+		match = append(match, of.CTTpDst.Is(uint64(to.Port())))
+	}
+	flow(l, c, TableServiceLB, priority, append(match, from...))
 }
 
 // addFragmentFlows adds the static flows for connections that begin with a fragment.

@@ -181,22 +181,29 @@ func (r *renderer) inServiceNetwork(ip netip.Addr) bool {
 	return slices.ContainsFunc(r.Cfg.ServiceCIDRs, func(c netip.Prefix) bool { return c.Contains(ip) })
 }
 
+// renderFragments adds the flows for IP fragments to a frontend whose address has other ports that are not a Service's.
+func renderFragments(l *pipeline.List, p *pipeline.Node, proto uint8, f pipeline.Frontend) {
+	if proto == openflow.ProtoUDP {
+		p.FragmentsTo(l, f.Addr)
+	}
+	p.DropUnopenedFragments(l, proto, f)
+}
+
 // renderAddresses adds the objects that the addresses of a Service port need apart from load balancing: flows that
 // reject other ports, host routes and rules, and ipset entries for the node port.
 func (r *renderer) renderAddresses(l *pipeline.List, p *pipeline.Node, sp *servicePort) {
 	p.ServiceAddress(l, sp.Frontends[0].Addr)
 	for _, f := range sp.Frontends {
-		if f.OnlyStrict && sp.Proto == openflow.ProtoUDP {
-			p.FragmentsTo(l, f.Addr)
+		if f.OnlyStrict {
+			renderFragments(l, p, sp.Proto, f)
 		}
 	}
 	hostReady := r.HasGateway()
 	for _, x := range sp.external {
-		if !x.shared {
+		if x.shared {
+			renderFragments(l, p, sp.Proto, pipeline.Frontend{Addr: x.Addr, Port: sp.port})
+		} else {
 			p.ServiceAddress(l, x.Addr)
-		} else if sp.Proto == openflow.ProtoUDP {
-			p.FragmentsTo(l, x.Addr)
-			p.DropUnopenedFragments(l, netip.AddrPortFrom(x.Addr, sp.port))
 		}
 		if !r.Cfg.ProxyAll || !hostReady {
 			continue

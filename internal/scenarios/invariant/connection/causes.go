@@ -13,7 +13,6 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/internal/lib/modes"
 	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/addresses"
@@ -404,17 +403,8 @@ func (a *Attempt) leftWithFormerAddress() bool {
 }
 
 // wasUnrefusedFragment reports whether a fragmented datagram that a Service should have rejected was silently dropped
-// instead. This can happen because only the first fragment has a port number, so the later fragments do not match the
-// Service. A switch may drop them, or they may be routed towards the dialled address and get lost on the way.
+// in a switch instead. This can happen because only the first fragment has a port number.
 func (a *Attempt) wasUnrefusedFragment() bool {
-	from, awaited := a.Flow.From, a.Journey.AwaitedNeighbour()
-	_, inTunnel := a.Journey.End.(packet.NoTunnelNeighbour)
-	o := a.cluster.World.Options()
-	userspace := o.Datapath != modes.KernelDatapath
-	byHost := awaited == a.Flow.To && o.NoProxyAll && userspace && a.Flow.Size > podMTU(a.cluster.World)
-	wentOn := from.Pod != "" && (byHost ||
-		(inTunnel && slices.Contains(a.cluster.View(from.Node).LeavesFor(from.Pod, a.Flow.To).IPs, awaited)))
 	mayFragment := a.Flow.Size > 0 && !a.Flow.DF
-	return mayFragment && (a.Journey.EndedInSwitch() || wentOn) && a.dial != nil &&
-		a.dial.Answer.Allows(reference.Reject)
+	return mayFragment && a.Journey.EndedInSwitch() && a.dial != nil && a.dial.Answer.Allows(reference.Reject)
 }
