@@ -212,3 +212,21 @@ func TestFilesThatNeedTheClustersOwnObjectsAreSkipped(t *testing.T) {
 		}
 	}
 }
+
+func TestFilesWhosePodsStartLateOrExitAreSkipped(t *testing.T) {
+	for manifest, skipped := range map[string]bool{
+		"metadata: {annotations: {towtank/start-after: 20s}}": true,
+		"metadata: {annotations: {towtank/run-for: 5s}}":      true,
+		"kind: Job": true,
+		"metadata: {annotations: {towtank/stop-after: 5s}}": false,
+		"kind: Pod # not towtank/start-after":               false,
+	} {
+		f, err := lang.Parse("x", []byte("nodes n1\napply m.yaml\n-- m.yaml --\n"+manifest+"\n"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, why, err := twoNodes(t).translate(f); err != nil || (why != "") != skipped {
+			t.Errorf("%s: skipped for %q, error %v", manifest, why, err)
+		}
+	}
+}

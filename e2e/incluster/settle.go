@@ -26,10 +26,10 @@ const (
 	// minSettleTimeout is the least time that settle allows. A real cluster needs it to start containers, which the
 	// simulator does instantly.
 	minSettleTimeout = 90 * time.Second
-	// quietPeriod is how long nothing may change before the cluster counts as settled. egressQuietPeriod replaces it if
-	// there are Egresses, because the controller and the agents update an Egress one after the other.
+	// quietPeriod is how long nothing may change before the cluster counts as settled. statusQuietPeriod replaces it if
+	// there are Egresses or IPPools, because the controller and the agents update them one after the other.
 	quietPeriod       = 250 * time.Millisecond
-	egressQuietPeriod = 1500 * time.Millisecond
+	statusQuietPeriod = 1500 * time.Millisecond
 	// flowCacheDelay is how long Open vSwitch may keep forwarding by stale cached flows.
 	flowCacheDelay = 500 * time.Millisecond
 )
@@ -82,8 +82,8 @@ func (t *tank) refusedError() error {
 func (t *tank) quietPeriod() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if len(t.model.List(kube.KindEgress)) > 0 {
-		return egressQuietPeriod
+	if len(t.model.List(kube.KindEgress))+len(t.model.List(kube.KindIPPool)) > 0 {
+		return statusQuietPeriod
 	}
 	return quietPeriod
 }

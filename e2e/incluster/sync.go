@@ -9,22 +9,22 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/utils/ptr"
 
-	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/sim/kube"
 )
 
-// syncFromCluster copies Pod addresses, Pod readiness and Egress statuses from the real cluster to the scenario's
-// simulated Kubernetes. It starts the test traffic program in new Pods, and writes any resulting changes back to the
-// real cluster. It returns a description of work that the cluster has not finished yet, or "" if there is none.
+// syncFromCluster copies Pod addresses, Pod readiness and the statuses of Egresses and pools from the real cluster to
+// the scenario's simulated Kubernetes. It starts the test traffic program in new Pods, and writes any resulting changes
+// back to the real cluster. It returns a description of work that the cluster has not finished yet, or "" if there is
+// none.
 func (t *tank) syncFromCluster(ctx context.Context) (busy string, err error) {
 	pods, err := t.Kube.CoreV1().Pods("").List(ctx, t.runSelector())
 	if err != nil {
@@ -48,7 +48,10 @@ func (t *tank) syncFromCluster(ctx context.Context) (busy string, err error) {
 	}
 	t.startPeers(real)
 	for _, x := range t.model.List(kube.KindPod) {
-		if p := x.(*corev1.Pod); t.node(p.Spec.NodeName) != nil {
+		switch p := x.(*corev1.Pod); {
+		case t.model.Terminates(p):
+			waits(t.finishTermination(p))
+		case t.node(p.Spec.NodeName) != nil:
 			waits(t.syncPod(ctx, p, real[p.Namespace+"/"+p.Name]))
 		}
 	}
@@ -65,8 +68,22 @@ func (t *tank) syncFromCluster(ctx context.Context) (busy string, err error) {
 		}
 		waits(why)
 	}
+	if err := t.syncPools(ctx); err != nil {
+		return "", err
+	}
 	t.push() // the model may have reacted, for example by continuing a rolling update
 	return busy, nil
+}
+
+// finishTermination removes a deleted Pod once the preStop hooks in its manifest would have ended. The real Pod has no
+// such hooks, and serves until then (see keepRunning). The result describes the work that is left.
+func (t *tank) finishTermination(p *corev1.Pod) (busy string) {
+	grace := time.Duration(ptr.Deref(p.DeletionGracePeriodSeconds, 0)) * time.Second
+	deletedAt := p.DeletionTimestamp.Add(-grace) // the timestamp marks the end of the grace period
+	if time.Since(deletedAt) >= kube.Lingers(p) {
+		t.recordProblemLocked(t.model.RemovePod(p.Namespace, p.Name))
+	}
+	return "Pod " + p.Namespace + "/" + p.Name + " is terminating"
 }
 
 // runSelector returns list options that select the objects of this run.
@@ -227,74 +244,6 @@ func addReadyEndpoints(s *discoveryv1.EndpointSlice, into map[string]bool) {
 					s.Labels[discoveryv1.LabelServiceName])] = true
 			}
 		}
-	}
-}
-
-// syncEgresses copies the allocated IPs and statuses of Egresses, and the statuses of ExternalIPPools, from the real
-// cluster to the scenario's simulated Kubernetes. It returns a message about an Egress that the cluster has not yet
-// processed or deleted, or "" if there is no such Egress.
-func (t *tank) syncEgresses(ctx context.Context) (busy string, err error) {
-	if len(t.model.List(kube.KindEgress))+len(t.model.List(kube.KindExternalIPPool)) == 0 {
-		return "", nil
-	}
-	list, err := t.CRD.Egresses().List(ctx, t.runSelector())
-	if err != nil {
-		return "", err
-	}
-	for i := range list.Items {
-		real := &list.Items[i]
-		x, err := t.model.Get(kube.KindEgress, "", t.stripRunPrefix(real.Name))
-		if err != nil {
-			busy = "Egress " + t.stripRunPrefix(real.Name) + " is still there"
-			continue
-		}
-		e := x.DeepCopyObject().(*v1beta1.Egress)
-		e.Spec.EgressIP = real.Spec.EgressIP
-		e.Spec.EgressIPs = real.Spec.EgressIPs
-		real.Status.DeepCopyInto(&e.Status)
-		e.Status.EgressNode = t.scenarioNodeName(e.Status.EgressNode)
-		if len(e.Status.Conditions) == 0 && slices.ContainsFunc(e.Spec.Addresses(), awaitsAllocation) {
-			busy = "the controller has not looked at Egress " + e.Name
-		}
-		t.readBack(e)
-	}
-	pools, err := t.CRD.ExternalIPPools().List(ctx, t.runSelector())
-	if err != nil {
-		return "", err
-	}
-	for i := range pools.Items {
-		if x, err := t.model.Get(kube.KindExternalIPPool, "", t.stripRunPrefix(pools.Items[i].Name)); err == nil {
-			p := x.DeepCopyObject().(*v1beta1.ExternalIPPool)
-			p.Status = pools.Items[i].Status
-			t.readBack(p)
-		}
-	}
-	return busy, nil
-}
-
-// awaitsAllocation reports whether an Egress address names a pool, but has not been given an IP from that pool yet.
-func awaitsAllocation(a v1beta1.EgressAddress) bool { return a.Pool != "" && a.IP == "" }
-
-// readBack stores the object o in the scenario's simulated Kubernetes. The object is an Egress or ExternalIPPool with
-// data from the real cluster. readBack also marks the object as already written, so that push does not send the same
-// data back to the real cluster.
-func (t *tank) readBack(o runtime.Object) {
-	o.(metav1.Object).SetResourceVersion("")
-	_, err := t.model.Update(o)
-	if err == nil {
-		_, err = t.model.UpdateStatus(o)
-	}
-	t.recordProblemLocked(err)
-	kind := kube.KindEgress
-	if _, pool := o.(*v1beta1.ExternalIPPool); pool {
-		kind = kube.KindExternalIPPool
-	}
-	now, err := t.model.Get(kind, "", o.(metav1.Object).GetName())
-	if err != nil {
-		return
-	}
-	if w, err := t.desiredObject(kind, now); err == nil && t.pushed[w.String()] != nil {
-		t.pushed[w.String()] = w
 	}
 }
 

@@ -119,6 +119,18 @@ func findPodAddress(lines []string) (why string) {
 	return ""
 }
 
+// lifecyclePattern matches a line of a manifest that makes the processes of a simulated Pod start late or exit.
+var lifecyclePattern = regexp.MustCompile(`^[^#]*(towtank/(start-after|run-for|exit-code)|\bkind: *(Cron)?Job\b)`)
+
+// findLifecycle returns a reason for skipping a scenario file if its Pods start late or exit. Otherwise it returns "".
+// Such a file could pass without the gap in service that it is meant to test.
+func findLifecycle(lines []string) (why string) {
+	if i := slices.IndexFunc(lines, lifecyclePattern.MatchString); i >= 0 {
+		return fmt.Sprintf("line %d: the test Pods in a real cluster listen at once, and never exit", i+1)
+	}
+	return ""
+}
+
 // translate adapts the scenario file f to the real cluster, and returns the adapted copy. It replaces the scenario's
 // fixed node, host, Egress and Service addresses with real ones, makes the file IPv4-only, and drops unused nodes that
 // the cluster lacks. If the file cannot be adapted, translate returns f and a reason for skipping it.
@@ -129,6 +141,7 @@ func (t *Site) translate(f *lang.File) (*lang.File, string, error) {
 		t.dropSurplusNodes(lines),
 		findVariableAddress(lines),
 		findPodAddress(lines),
+		findLifecycle(lines),
 		t.lacksPolicies(lines),
 	)
 	if why != "" {
