@@ -100,7 +100,7 @@ func (n *Node) NotForStrictSources(l *List, unit string, proto uint8, to netip.A
 	v6 := to.Addr().Is6()
 	match := terms(regStrict.Is(1), of.DstAddr(to.Addr()))
 	flow(l, c, TableServiceLB, 221, append(terms(of.L4(v6, proto), of.DstPort(proto, to.Port())), match...))
-	n.dropFirstFragments(l, c, 222, proto, to, terms(regStrict.Is(1)))
+	n.dropFirstFragments(l, c, 222, v6, proto, to.Port(), match)
 	n.excludeGatewayPort(l, c, proto, to)
 }
 

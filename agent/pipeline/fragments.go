@@ -54,31 +54,37 @@ func (n *Node) FragmentsTo(l *List, a netip.Addr) {
 }
 
 // DropUnopenedFragments adds the flow that drops a Pod's fragmented packet for the Service address and port f if no
-// connection was opened for it, for example because the Pod is outside the source ranges. Call it for an address at
-// which Services use only some ports. Without the flow, the fragments would leave for the machine that has the address.
+// connection was opened for it, for example because the Pod is outside the source ranges. Call it for a node port, and
+// for an address at which Services use only some ports. Without the flow, the fragments would leave for the machine
+// that has the address.
 func (n *Node) DropUnopenedFragments(l *List, proto uint8, f Frontend) {
-	from := terms(regSource.Is(fromPod), regLB.Is(lbSelect))
+	match := terms(regSource.Is(fromPod), regLB.Is(lbSelect))
 	if f.OnlyStrict {
-		from = append(from, regStrict.Is(1))
+		match = append(match, regStrict.Is(1))
 	}
-	to := netip.AddrPortFrom(f.Addr, f.Port)
-	n.dropFirstFragments(l, Cookie(CookieAddress, f.Addr.String()), 144, proto, to, from) // below FragmentsTo's flows
+	if f.NodePort {
+		match = append(match, regNodePort.Is(1))
+	} else {
+		match = append(match, of.DstAddr(f.Addr))
+	}
+	const priority = 144 // below the flows that send fragments to the agent
+	n.dropFirstFragments(l, Cookie(CookieAddress, f.Addr.String()), priority, f.Addr.Is6(), proto, f.Port, match)
 }
 
-// dropFirstFragments adds a flow to TableServiceLB that drops the first fragment of a new connection to the given
-// address and port, if it also matches the terms in from. The other fragments are useless without the first, which is
-// the only one whose port conntrack knows.
-func (n *Node) dropFirstFragments(l *List, c uint64, priority uint16, proto uint8, to netip.AddrPort, from []of.Term) {
+// dropFirstFragments adds a flow to TableServiceLB that drops the first fragment of a new connection to the given port,
+// if it also matches the terms in more. The other fragments are useless without the first, which is the only one whose
+// port conntrack knows.
+func (n *Node) dropFirstFragments(l *List, c uint64, priority uint16, v6 bool, proto uint8, port uint16,
+	more []of.Term) {
 	if !n.MarkInMAC { // the kernel's datapath has put the fragments together
 		return
 	}
-	match := terms(of.IPFamily(to.Addr().Is6()), of.DstAddr(to.Addr()),
-		of.IPFrag.IsMasked(of.Num(of.FragAny), of.Num(of.FragAny)), of.CTStateText("+new+trk"),
-		of.CTNwProto.Is(uint64(proto)))
+	match := terms(of.IPFamily(v6), of.IPFrag.IsMasked(of.Num(of.FragAny), of.Num(of.FragAny)),
+		of.CTStateText("+new+trk"), of.CTNwProto.Is(uint64(proto)))
 	if proto != of.ProtoSCTP { // the userspace datapath tracks no SCTP ports
-		match = append(match, of.CTTpDst.Is(uint64(to.Port())))
+		match = append(match, of.CTTpDst.Is(uint64(port)))
 	}
-	flow(l, c, TableServiceLB, priority, append(match, from...))
+	flow(l, c, TableServiceLB, priority, append(match, more...))
 }
 
 // addFragmentFlows adds the static flows for connections that begin with a fragment.

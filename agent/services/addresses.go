@@ -197,6 +197,9 @@ func (r *renderer) renderAddresses(l *pipeline.List, p *pipeline.Node, sp *servi
 		if f.OnlyStrict {
 			renderFragments(l, p, sp.Proto, f)
 		}
+		if f.NodePort {
+			p.DropUnopenedFragments(l, sp.Proto, f)
+		}
 	}
 	hostReady := r.HasGateway()
 	for _, x := range sp.external {
