@@ -189,6 +189,9 @@ func TestFilesThatNeedTheClustersOwnObjectsAreSkipped(t *testing.T) {
 		"host n1 : ip addr del fd00:18::11/64 dev eth0":              true,
 		`patch service a/b {"spec":{"externalIPs":["fd00::9"]}}`:     true,
 		`patch service a/b {"spec":{"externalIPs":["2001:db8::9"]}}`: true,
+		`patch ippool p {"status":{"ipAddresses":[]}}`:               true,
+		`patch ippool p {"spec":{"ipRanges":[]}}`:                    false,
+		`patch service a/b {"status":{"loadBalancer":{}}}`:           false,
 		"node-down owner/fd00:18::50":                                true,
 		"external far ip=172.18.5.5,fd00:18::5:5":                    true,
 		"address n1 add fd00:18::60":                                 false,
@@ -213,10 +216,11 @@ func TestFilesThatNeedTheClustersOwnObjectsAreSkipped(t *testing.T) {
 	}
 }
 
-func TestFilesWhosePodsStartLateOrExitAreSkipped(t *testing.T) {
+func TestFilesThatNeedMoreThanTestPodsAreSkipped(t *testing.T) {
 	for manifest, skipped := range map[string]bool{
 		"metadata: {annotations: {towtank/start-after: 20s}}": true,
 		"metadata: {annotations: {towtank/run-for: 5s}}":      true,
+		"ports: [{containerPort: 80, hostPort: 80}]":          true,
 		"kind: Job": true,
 		"metadata: {annotations: {towtank/stop-after: 5s}}": false,
 		"kind: Pod # not towtank/start-after":               false,

@@ -4,6 +4,7 @@ package incluster
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"net/netip"
 	"regexp"
@@ -18,6 +19,7 @@ import (
 	"towtank/scenarios"
 	"towtank/scenarios/check"
 	"towtank/scenarios/lang"
+	"towtank/sim/kube"
 	"towtank/sim/packet"
 )
 
@@ -132,9 +134,7 @@ func (t *Site) whySkipFile(f *lang.File) (string, error) {
 				why = "a kubelet does not say any more that a Pod is not ready which is ending"
 			}
 		case lang.Patch:
-			if st.Object.Kind == "node" {
-				why = "the Nodes are the cluster's own"
-			}
+			why = whySkipPatch(st)
 		case lang.NodeCordon, lang.NodeUncordon:
 			why = "the Nodes are the cluster's own"
 		case lang.Annotate:
@@ -163,6 +163,20 @@ func (t *Site) whySkipFile(f *lang.File) (string, error) {
 		}
 	}
 	return "", nil
+}
+
+// whySkipPatch returns the reason why the patch would not reach the real cluster, or "" if it does.
+func whySkipPatch(st lang.Patch) string {
+	kind, _ := kube.KindNamed(st.Object.Kind) // the step itself reports an unknown kind
+	var patch struct{ Status any }
+	_ = json.Unmarshal([]byte(st.JSON), &patch) // the parser has checked it
+	switch {
+	case kind == kube.KindNode:
+		return "the Nodes are the cluster's own"
+	case patch.Status != nil && kind != kube.KindService:
+		return "only the statuses of Services are written to a real cluster"
+	}
+	return ""
 }
 
 // whySkipExternal returns the reason why this machine cannot act as the external host that the step st declares, or ""

@@ -27,7 +27,7 @@ const (
 	// simulator does instantly.
 	minSettleTimeout = 90 * time.Second
 	// quietPeriod is how long nothing may change before the cluster counts as settled. statusQuietPeriod replaces it if
-	// there are Egresses or IPPools, because the controller and the agents update them one after the other.
+	// there are Egresses or pools, because the controller and the agents update them one after the other.
 	quietPeriod       = 250 * time.Millisecond
 	statusQuietPeriod = 1500 * time.Millisecond
 	// flowCacheDelay is how long Open vSwitch may keep forwarding by stale cached flows.
@@ -36,9 +36,9 @@ const (
 
 // settle waits until the cluster's controllers, kubelets and agents have processed the last change, and no object has
 // changed for a short time (see quietPeriod). The timeout is the given duration or minSettleTimeout, whichever is
-// longer.
+// longer, plus the time that a Pod needs to terminate.
 func (t *tank) settle(within time.Duration) error {
-	ctx, cancel := context.WithTimeout(context.Background(), max(within, minSettleTimeout))
+	ctx, cancel := context.WithTimeout(context.Background(), max(within, minSettleTimeout)+t.longestTermination())
 	defer cancel()
 	timers := time.Now().Add(max(within, time.Second)) // wait for agent timers that fire before this
 	var last string
@@ -68,6 +68,30 @@ func (t *tank) settle(within time.Duration) error {
 	}
 }
 
+// advance lets the given time pass. Meanwhile, Pods start, become ready and terminate, as they do during settle.
+func (t *tank) advance(d time.Duration) error {
+	end := time.Now().Add(d)
+	ctx, cancel := context.WithTimeout(context.Background(), d+pushTimeout)
+	defer cancel()
+	for time.Now().Before(end) {
+		if _, err := t.syncFromCluster(ctx); err != nil {
+			return err
+		}
+		time.Sleep(min(settlePollInterval, time.Until(end)))
+	}
+	return nil
+}
+
+// longestTermination returns the longest time that one of the scenario's Pods needs to stop after its deletion.
+func (t *tank) longestTermination() (longest time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, p := range t.model.List(kube.KindPod) {
+		longest = max(longest, kube.Lingers(p.(*corev1.Pod)))
+	}
+	return longest
+}
+
 // refusedError returns an error that lists the objects which the real API server rejected the last time that the
 // scenario's changes were written (see push). It returns nil if none was rejected.
 func (t *tank) refusedError() error {
@@ -82,8 +106,10 @@ func (t *tank) refusedError() error {
 func (t *tank) quietPeriod() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if len(t.model.List(kube.KindEgress))+len(t.model.List(kube.KindIPPool)) > 0 {
-		return statusQuietPeriod
+	for _, kind := range []kube.Kind{kube.KindEgress, kube.KindExternalIPPool, kube.KindIPPool} {
+		if len(t.model.List(kind)) > 0 {
+			return statusQuietPeriod
+		}
 	}
 	return quietPeriod
 }

@@ -7,10 +7,12 @@ import (
 	"encoding/json"
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/serviceip"
 	"towtank/sim/kube"
 )
 
@@ -48,9 +50,8 @@ func (t *tank) syncEgresses(ctx context.Context) (busy string, err error) {
 // awaitsAllocation reports whether an Egress address names a pool, but has not been given an IP from that pool yet.
 func awaitsAllocation(a v1beta1.EgressAddress) bool { return a.Pool != "" && a.IP == "" }
 
-// readBack stores the object o in the scenario's simulated Kubernetes. The object is an Egress or a pool with data
-// from the real cluster. readBack also marks the object as already written, so that push does not send the same data
-// back to the real cluster.
+// readBack stores the object o in the scenario's simulated Kubernetes. The object has data from the real cluster.
+// readBack also marks the object as already written, so that push does not send the same data back to the real cluster.
 func (t *tank) readBack(kind kube.Kind, o runtime.Object) {
 	o.(metav1.Object).SetResourceVersion("")
 	_, err := t.model.Update(o)
@@ -58,13 +59,38 @@ func (t *tank) readBack(kind kube.Kind, o runtime.Object) {
 		_, err = t.model.UpdateStatus(o)
 	}
 	t.recordProblemLocked(err)
-	now, err := t.model.Get(kind, "", o.(metav1.Object).GetName())
+	now, err := t.model.Get(kind, o.(metav1.Object).GetNamespace(), o.(metav1.Object).GetName())
 	if err != nil {
 		return
 	}
 	if w, err := t.desiredObject(kind, now); err == nil && t.pushed[w.String()] != nil {
 		t.pushed[w.String()] = w
 	}
+}
+
+// syncServices copies the statuses of the Services that have their address from an ExternalIPPool. The scenario writes
+// the statuses of all other Services itself.
+func (t *tank) syncServices(ctx context.Context) error {
+	list, err := t.Kube.CoreV1().Services("").List(ctx, t.runSelector())
+	if err != nil {
+		return err
+	}
+	for _, realService := range list.Items {
+		stored, err := t.model.Get(kube.KindService, t.stripRunPrefix(realService.Namespace), realService.Name)
+		if err != nil {
+			continue // the scenario has deleted it
+		}
+		svc := stored.DeepCopyObject().(*corev1.Service)
+		if serviceip.Egress(svc, serviceip.Controller) == nil {
+			continue
+		}
+		svc.Status = realService.Status
+		if held := serviceip.Egress(svc, serviceip.Agent); held != nil && held.Status.EgressNode != "" {
+			svc.Status.LoadBalancer.Ingress[0].Hostname = serviceip.Hostname(t.scenarioNodeName(held.Status.EgressNode))
+		}
+		t.readBack(kube.KindService, svc)
+	}
+	return nil
 }
 
 // syncPools copies the statuses of ExternalIPPools and IPPools from the real cluster to the scenario's simulated

@@ -44,10 +44,7 @@ var steps = scenarios.NewSteps(
 	scenarios.Cannot[*tank, lang.CNI]("the kubelets of a real cluster call CNI themselves"),
 
 	scenarios.Does(func(t *tank, s lang.Settle) error { return t.settle(s.Within) }),
-	scenarios.Does(func(_ *tank, s lang.Advance) error {
-		time.Sleep(s.Duration)
-		return nil
-	}),
+	scenarios.Does(func(t *tank, s lang.Advance) error { return t.advance(s.Duration) }),
 	scenarios.Cannot[*tank, lang.StepEvents]("only the simulator has single events"),
 	scenarios.Does(func(*tank, lang.Mark) error { return nil }), // only matters for expect-writes, which is skipped
 

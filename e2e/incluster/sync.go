@@ -21,8 +21,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// syncFromCluster copies Pod addresses, Pod readiness and the statuses of Egresses and pools from the real cluster to
-// the scenario's simulated Kubernetes. It starts the test traffic program in new Pods, and writes any resulting changes
+// syncFromCluster copies Pod addresses, Pod readiness and the statuses that Towtank writes from the real cluster to the
+// scenario's simulated Kubernetes. It starts the test traffic program in new Pods, and writes any resulting changes
 // back to the real cluster. It returns a description of work that the cluster has not finished yet, or "" if there is
 // none.
 func (t *tank) syncFromCluster(ctx context.Context) (busy string, err error) {
@@ -68,7 +68,7 @@ func (t *tank) syncFromCluster(ctx context.Context) (busy string, err error) {
 		}
 		waits(why)
 	}
-	if err := t.syncPools(ctx); err != nil {
+	if err := errors.Join(t.syncPools(ctx), t.syncServices(ctx)); err != nil {
 		return "", err
 	}
 	t.push() // the model may have reacted, for example by continuing a rolling update

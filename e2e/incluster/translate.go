@@ -119,14 +119,18 @@ func findPodAddress(lines []string) (why string) {
 	return ""
 }
 
-// lifecyclePattern matches a line of a manifest that makes the processes of a simulated Pod start late or exit.
-var lifecyclePattern = regexp.MustCompile(`^[^#]*(towtank/(start-after|run-for|exit-code)|\bkind: *(Cron)?Job\b)`)
+// podFeaturePattern matches a line of a manifest that gives Pods a behaviour which the test Pods lack: they start late,
+// exit, or have a host port.
+var podFeaturePattern = regexp.MustCompile(
+	`^[^#]*\b(towtank/(start-after|run-for|exit-code)|kind: *(Cron)?Job|activeDeadlineSeconds|hostPort)\b`)
 
-// findLifecycle returns a reason for skipping a scenario file if its Pods start late or exit. Otherwise it returns "".
-// Such a file could pass without the gap in service that it is meant to test.
-func findLifecycle(lines []string) (why string) {
-	if i := slices.IndexFunc(lines, lifecyclePattern.MatchString); i >= 0 {
-		return fmt.Sprintf("line %d: the test Pods in a real cluster listen at once, and never exit", i+1)
+// findPodFeature returns a reason for skipping a scenario file if its Pods need more than the test Pods of a real
+// cluster can do. Otherwise it returns "". Such a file could pass without the behaviour that it is meant to test.
+func findPodFeature(lines []string) (why string) {
+	for i, l := range lines {
+		if found := podFeaturePattern.FindStringSubmatch(l); found != nil {
+			return fmt.Sprintf("line %d: the test Pods of a real cluster do not support %q", i+1, found[1])
+		}
 	}
 	return ""
 }
@@ -141,7 +145,7 @@ func (t *Site) translate(f *lang.File) (*lang.File, string, error) {
 		t.dropSurplusNodes(lines),
 		findVariableAddress(lines),
 		findPodAddress(lines),
-		findLifecycle(lines),
+		findPodFeature(lines),
 		t.lacksPolicies(lines),
 	)
 	if why != "" {
