@@ -127,6 +127,7 @@ func (t *tank) startPeers(realPods map[string]*corev1.Pod) {
 			}
 			mine.uid = string(p.UID)
 			mine.ports = ports
+			mine.targetPorts = nil
 			mine.ips = addressesOf(p.Status.PodIPs)
 		})
 	}
@@ -155,6 +156,7 @@ func (t *tank) syncPod(ctx context.Context, x, p *corev1.Pod) (busy string) {
 	case mine.uid != string(p.UID):
 		return "Pod " + key + " has not started: " + whyNotStarted(p)
 	}
+	t.followServices(x, mine)
 	ready := !mine.notReady
 	if open := hasCondition(p, readinessGate); open != ready {
 		if err := t.setGate(ctx, p, ready); err != nil && !isNotFound(err) {
@@ -172,6 +174,26 @@ func (t *tank) syncPod(ctx context.Context, x, p *corev1.Pod) (busy string) {
 		t.recordProblemLocked(t.model.SetPodReady(x.Namespace, x.Name, ready))
 	}
 	return busy
+}
+
+// followServices makes the Pod x listen on the target ports of its Services, if it declares no ports itself. The
+// argument mine is the state of that Pod.
+func (t *tank) followServices(x *corev1.Pod, mine *pod) {
+	if kube.DeclaresPorts(&x.Spec) || mine.onNode != nil {
+		return
+	}
+	wanted := t.model.TargetedPorts(x)
+	wanted = withoutPorts(wanted, kube.DefaultPorts()) // these are always open
+	t.recordProblemLocked(stopServing(mine.peer, withoutPorts(mine.targetPorts, wanted)))
+	if added := withoutPorts(wanted, mine.targetPorts); len(added) > 0 {
+		t.recordProblemLocked(serve(mine.peer, x.Namespace+"/"+x.Name, added))
+	}
+	mine.targetPorts = wanted
+}
+
+// withoutPorts returns the elements of ports that are not in excluded.
+func withoutPorts(ports, excluded []kube.PodPort) []kube.PodPort {
+	return slices.DeleteFunc(slices.Clone(ports), func(p kube.PodPort) bool { return slices.Contains(excluded, p) })
 }
 
 func hasCondition(p *corev1.Pod, typ corev1.PodConditionType) bool {

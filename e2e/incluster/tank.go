@@ -56,6 +56,8 @@ type pod struct {
 	onNode   *node // the node of a host-network Pod; otherwise nil
 	ports    []kube.PodPort
 	ips      []netip.Addr
+	// targetPorts are open in addition to the default ports, because the Pod's Services use them.
+	targetPorts []kube.PodPort
 }
 
 func newTank(s *Site) (*tank, error) {
