@@ -206,7 +206,7 @@ func (d *decider) situation() ownership.Situation {
 		d.first.eligibleTerm = d.claim.Term
 	}
 	s.ClaimantWasEligible = d.first.eligibleTerm == d.claim.Term
-	if !s.Holds && d.isPartlyClaimed() {
+	if (!s.Holds && d.isPartlyClaimed()) || d.hasWaitedForRival() {
 		s.Claimed = boundary.GradeBarred
 	}
 	s.Restarting = d.member(me).Readiness == boundary.Recovering

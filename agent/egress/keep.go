@@ -21,7 +21,9 @@ func (d *decider) keep(s ownership.Situation, decision ownership.Decision) outco
 	d.ranking.ownBid = grade // Unlike a candidate, a holder is not set back by a restart or by a short fault.
 	d.ranking.hasOwnRoom = true
 	successor := d.expectedSuccessor(grade)
-	d.expectDeparture(departure{successor, isBarred})
+	if !d.hasWaitedForRival() {
+		d.expectDeparture(departure{successor, isBarred})
+	}
 	d.awaitOpening(opening{})
 
 	isOverdue := d.first.departureTimer.hasRung
@@ -53,6 +55,13 @@ func (d *decider) yield(s ownership.Situation) outcome {
 		return outcome{}
 	}
 	return outcome{role{phase: holding, expectsSuccessor: true}, rest}
+}
+
+// hasWaitedForRival reports whether this node has yielded some addresses of the group to another node, which has not
+// claimed the rest within maxRetention. Like any candidate, this node may then replace that node. It need not drop the
+// rest first.
+func (d *decider) hasWaitedForRival() bool {
+	return d.first.departure.isBarred && d.first.departureTimer.hasRung && d.isPartlyClaimed()
 }
 
 // expectedSuccessor returns the node that should take the addresses over from this node, or "" if there is none. The
