@@ -51,6 +51,8 @@ type address struct {
 	sent         boundary.Claim
 	hasOutbid    bool
 	sentRecently timer
+	// wasClaimed is set if this node has claimed the address since it became the holder of the group.
+	wasClaimed bool
 
 	// wasInStatus is set if the status has named this node since it took the address, and no other node since.
 	wasInStatus bool

@@ -35,8 +35,11 @@ func (o *owners) newDecider(g *group) *decider {
 		}
 		d.phase = max(d.phase, o.phaseOf(ip))
 		claim := o.latestClaim(ip)
-		if d.weightOf(claim) > d.weightOf(d.claim) {
+		if d.prefers(claim) {
 			d.claim = claim
+		}
+		if claim.Holder == d.Cfg.NodeName && claim.Grade != boundary.GradeVacant {
+			o.addresses[ip].wasClaimed = true
 		}
 		d.statusNode = cmp.Or(d.statusNode, o.statusHolder.Get(ip))
 		o.noteHolder(ip, claim)
@@ -74,8 +77,19 @@ func (d *decider) inherit(ip netip.Addr) {
 	}
 }
 
-// weightOf returns how credible the gossip claim c is. The claims for the addresses of a group may name different nodes
-// after an Egress was edited. The first claim with the highest weight then counts for the whole group.
+// prefers reports whether the claim c should count for the whole group, instead of d.claim. The claims for the
+// addresses of a group may name different nodes, for example after an Egress was edited. The first claim with the
+// highest weight counts. A holder also heeds a rival that has outbid it for a later address, or both would keep that
+// address.
+func (d *decider) prefers(c boundary.Claim) bool {
+	if weight, best := d.weightOf(c), d.weightOf(d.claim); weight != best {
+		return weight > best
+	}
+	me := d.Cfg.NodeName
+	return d.claim.Holder == me && c.Holder != me && c.Holder != "" && d.addresses[c.IP].wasClaimed
+}
+
+// weightOf returns how credible the gossip claim c is.
 func (d *decider) weightOf(c boundary.Claim) int {
 	const none, lapsed, silent, heard = 0, 1, 2, 3
 	contact := d.contactWith(c.Holder)
@@ -148,6 +162,9 @@ func (d *decider) apply(next outcome, decision ownership.Decision) {
 	d.limitTake(d.group, d.first, next.phase == preparing || next.phase == configuring)
 	node := d.expectedNode(next.phase, decision)
 	for _, ip := range d.group.ips {
+		if next.phase != holding {
+			d.addresses[ip].wasClaimed = false
+		}
 		if next.phase == standby || slices.Contains(next.ips, ip) {
 			d.reportPhase(ip, next.phase)
 			d.setRole(ip, next.role)
