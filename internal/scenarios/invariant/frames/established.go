@@ -51,7 +51,7 @@ func (c *Checker) judgeEstablished(f frame) (verdict invariant.Verdict, isStale 
 	if !ok || isTrial || e.From.Pod == "" || e.From.Node == nil {
 		return invariant.PassBecause("no-connection-of-a-pod"), false
 	}
-	leavesThroughService := f.node == e.From.Node && c.cluster.ExternalAt(f.Dst) != nil
+	leavesThroughService := f.node == e.From.Node && c.isOutside(netip.AddrPortFrom(f.Dst, f.DstPort))
 	isDialled := f.Dst == e.Dialled || leavesThroughService
 	if !isDialled || c.cluster.PodNetwork(e.Src) == nil || c.cluster.IsTransport(f.Dst) {
 		return invariant.PassBecause("not-to-the-outside"), false
@@ -87,6 +87,19 @@ func (c *Checker) judgeEstablished(f frame) (verdict invariant.Verdict, isStale 
 	}
 	why := fmt.Sprintf("an established connection changed its address from %s", first)
 	return invariant.Decide(SourceFailure(f.node.Name(), why, f.Packet)), true
+}
+
+// isOutside reports whether the TCP server at the given address is on an external host, or on the nameless machine that
+// answers for the step "endpoints".
+func (c *Checker) isOutside(at netip.AddrPort) bool {
+	if c.cluster.ExternalAt(at.Addr()) != nil {
+		return true
+	}
+	if c.cluster.PodNetwork(at.Addr()) != nil {
+		return false
+	}
+	machine, listens := c.world.Answers(at, packet.ProtoTCP)
+	return listens && machine == ""
 }
 
 // isLosingEgressIP reports whether the Egress IP ip has ceased to apply to the Pod in f, but the agent of node n is
