@@ -51,8 +51,8 @@ type address struct {
 	sent         boundary.Claim
 	hasOutbid    bool
 	sentRecently timer
-	// wasClaimed is set if this node has claimed the address since it became the holder of the group.
-	wasClaimed bool
+	// wasReclaimed is set if this node, as the holder of the group, has replaced another node's claim for the address.
+	wasReclaimed bool
 
 	// wasInStatus is set if the status has named this node since it took the address, and no other node since.
 	wasInStatus bool

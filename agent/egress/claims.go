@@ -101,6 +101,7 @@ func (d *decider) claimAll(ips []netip.Addr, grade boundary.Grade) {
 		case isMine, a.hasOutbid, d.awaitsRival(ip), !d.status.holds(ips):
 		default:
 			a.hasOutbid = claim.Holder != ""
+			a.wasReclaimed = a.hasOutbid
 			d.claimAnew(ip, grade)
 		}
 	}

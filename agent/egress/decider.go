@@ -38,9 +38,6 @@ func (o *owners) newDecider(g *group) *decider {
 		if d.prefers(claim) {
 			d.claim = claim
 		}
-		if claim.Holder == d.Cfg.NodeName && claim.Grade != boundary.GradeVacant {
-			o.addresses[ip].wasClaimed = true
-		}
 		d.statusNode = cmp.Or(d.statusNode, o.statusHolder.Get(ip))
 		o.noteHolder(ip, claim)
 	}
@@ -79,14 +76,14 @@ func (d *decider) inherit(ip netip.Addr) {
 
 // prefers reports whether the claim c should count for the whole group, instead of d.claim. The claims for the
 // addresses of a group may name different nodes, for example after an Egress was edited. The first claim with the
-// highest weight counts. A holder also heeds a rival that has outbid it for a later address, or both would keep that
-// address.
+// highest weight counts, so the holder of the first address claims a later one back. If the rival outbids it again, the
+// rival's claim counts, or both would keep that address.
 func (d *decider) prefers(c boundary.Claim) bool {
 	if weight, best := d.weightOf(c), d.weightOf(d.claim); weight != best {
 		return weight > best
 	}
 	me := d.Cfg.NodeName
-	return d.claim.Holder == me && c.Holder != me && c.Holder != "" && d.addresses[c.IP].wasClaimed
+	return d.claim.Holder == me && c.Holder != me && c.Holder != "" && d.addresses[c.IP].wasReclaimed
 }
 
 // weightOf returns how credible the gossip claim c is.
@@ -163,7 +160,7 @@ func (d *decider) apply(next outcome, decision ownership.Decision) {
 	node := d.expectedNode(next.phase, decision)
 	for _, ip := range d.group.ips {
 		if next.phase != holding {
-			d.addresses[ip].wasClaimed = false
+			d.addresses[ip].wasReclaimed = false
 		}
 		if next.phase == standby || slices.Contains(next.ips, ip) {
 			d.reportPhase(ip, next.phase)
