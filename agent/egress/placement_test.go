@@ -138,3 +138,32 @@ func TestPlacement(t *testing.T) {
 		})
 	}
 }
+
+// After a partition, each of two holders may have the winning claim for one address. If both yielded, the group would
+// stay split, so the holder of the first address claims the second one back.
+func TestHolderOfTheFirstAddressReclaimsTheSecond(t *testing.T) {
+	p := newPlacement(t, "n1")
+	p.Cfg.MaxEgressIPsPerNode = 2
+	second := netip.MustParseAddr("172.18.0.200")
+	p.Apply(t, fmt.Sprintf(`kind: ExternalIPPool
+metadata: {name: q}
+spec: {ipRanges: [{start: %s, end: %[1]s}], nodeSelector: {}}`, second))
+	p.Apply(t, fmt.Sprintf(`kind: Egress
+metadata: {name: placed}
+spec: {appliedTo: {podSelector: {}}, externalIPPools: [p, q], egressIPs: [%s, %s]}`, p.ip, second))
+	p.Cfg.NoFailback = true
+	p.gossip(func(e *boundary.MembersEvent) {
+		e.Claims = []boundary.Claim{
+			{IP: p.ip, Holder: "n1", Term: 7, Revision: 1},
+			{IP: second, Holder: "n2", Term: 7, Revision: 1},
+		}
+	})
+	p.Converge(t)
+	want := []boundary.Claim{
+		{IP: p.ip, Holder: "n1", Term: 7, Revision: 1},
+		{IP: second, Holder: "n1", Term: 8, Revision: 1},
+	}
+	if !slices.Equal(p.Claims, want) {
+		t.Errorf("want the claims %+v, got %+v", want, p.Claims)
+	}
+}
