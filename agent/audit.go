@@ -16,6 +16,9 @@ import (
 // the flows, routes and other objects on the node with the agent's record of them.
 const auditBatchSize = 2000
 
+// objectsPerUnit converts a test's Thresholds.FirstPortion, which counts units, to a smaller batch for audits.
+const objectsPerUnit = 10
+
 // scheduleAudit starts the timer for the periodic comparison of the node with the desired state. The timer calls Audit
 // at the interval Config.AuditEvery, and skips a call if the previous audit is still running.
 func (l *Loop) scheduleAudit() {
@@ -70,7 +73,7 @@ func (l *Loop) compareThen(r *datapath.Reading, onFinished func()) func([]datapa
 		if l.auditing != r || l.turns.Stopped() {
 			return
 		}
-		n := min(len(dump), cmp.Or(l.env.Cfg.Thresholds.FirstPortion, auditBatchSize))
+		n := min(len(dump), cmp.Or(objectsPerUnit*l.env.Cfg.Thresholds.FirstPortion, auditBatchSize))
 		if err != nil || slices.ContainsFunc(dump[:n], isRound) { // readBack handles both
 			l.auditDue = l.cancelAudit()
 			l.turns.Wake()

@@ -7,7 +7,7 @@ type Thresholds struct {
 	GroupBits    int // bits of dp_hash that one group uses; at least 4, Open vSwitch's minimum
 	Buckets      int // buckets in a group that hashes header fields
 	GroupIDBits  int // bits of the hash of a unit's name that determine its group IDs
-	FirstPortion int // units of one kind that a cold start renders per turn; also objects in an audit batch
+	FirstPortion int // units of one kind that a cold start renders per turn; also scales the batches of an audit
 	Wirings      int // links that are created or deleted at once
 	Conjunctions int // conjunction actions in one policy flow
 	RuleHashBits int // bits of the hash in a policy rule's ID
