@@ -125,6 +125,9 @@ func (c *Owners) recordOwners() {
 			if err != nil || a.Pool == "" || slices.ContainsFunc(eg.Status.Conditions, isNodeCondition) {
 				continue
 			}
+			if previous[ip] == nil && c.cluster.MayBeUnaware(ip, a.Pool) {
+				continue
+			}
 			if t := c.ownerOf(eg, ip, schedules); t != nil {
 				c.owners[ip] = t
 			} else if previous[ip] != nil {

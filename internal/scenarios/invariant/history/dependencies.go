@@ -245,6 +245,16 @@ func (c *Cluster) WayOf(n *sim.Node, ip netip.Addr, pool *v1beta1.ExternalIPPool
 // LacksAnyWay reports whether node n has lost the link or the router of any pool.
 func (c *Cluster) LacksAnyWay(n *sim.Node) bool { return len(c.faultsOf(n).lacks.lostWays) > 0 }
 
+// MayBeUnaware reports whether some node lacks the gateway of the address ip from the named pool, and has no address in
+// that gateway's subnet. Unless the gateway has replied to it before, that node learns of the fault only by taking ip.
+func (c *Cluster) MayBeUnaware(ip netip.Addr, poolName string) bool {
+	pool, err := c.World.Kube.Get(kube.KindExternalIPPool, "", poolName)
+	return err == nil && slices.ContainsFunc(c.World.Nodes(), func(n *sim.Node) bool {
+		way := c.WayOf(n, ip, &pool.(*v1beta1.ExternalIPPool).Spec)
+		return isForeign(n, way) && slices.Contains(c.faultsOf(n).lacks.lostWays, way)
+	})
+}
+
 // MayGiveWay reports whether node n may lose its addresses because it has lost the API server, a link or a router. That
 // requires another node that does not have the same fault, and need not be on probation for it.
 func (c *Cluster) MayGiveWay(n *sim.Node) bool {
