@@ -63,7 +63,7 @@ func New(env *tables.Env) *Egress {
 		cardTimers: map[datapath.LinkSubnet]boundary.Timer{},
 	}
 	v.handovers = handover.New(env, handoverAdapter{e}, v.pipeline)
-	e.exits = &remoteExits{view: v, byPod: map[string][]podExit{}}
+	e.exits = &remoteExits{view: v, byPod: map[string][]podExit{}, isForgotten: map[string]bool{}}
 	// The order matters: each rule reads the tables that the earlier rules derive.
 	v.derivePools()
 	v.deriveHolders()
@@ -135,6 +135,7 @@ func (e *Egress) About(name string) (out []string) {
 func (e *Egress) restore(dump []datapath.Object) {
 	e.adoptMarks(dump)
 	flows := map[uint64][]datapath.Object{}
+	isSwitchEmpty := true
 	for _, o := range dump {
 		switch t := o.(type) {
 		case host.Rule:
@@ -144,6 +145,7 @@ func (e *Egress) restore(dump []datapath.Object) {
 				}
 			}
 		case *openflow.Flow:
+			isSwitchEmpty = isSwitchEmpty && t.Table() != pipeline.TableClassifier
 			if t.Cookie()>>56 == unit.PodEgress.Cookie {
 				flows[t.Cookie()] = append(flows[t.Cookie()], t)
 			}
@@ -163,6 +165,8 @@ func (e *Egress) restore(dump []datapath.Object) {
 			e.env.Store.Set(name, datapath.Precedence{}, list)
 			e.view.restoredFlows.Set(key, list)
 			e.exits.restore(key, list)
+		} else if isSwitchEmpty {
+			e.exits.isForgotten[key] = true
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"towtank/agent/internal/handover"
+	"towtank/agent/internal/reads"
 	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
@@ -17,6 +18,8 @@ import (
 type remoteExits struct {
 	*view
 	byPod map[string][]podExit // by Pod, as last realised
+	// isForgotten has the Pods whose earlier Egress IPs are unknown, because the agent and the switch have both restarted.
+	isForgotten map[string]bool
 }
 
 // podExit says that a Pod's address uses an Egress IP for one destination network. If to is invalid, it does so for all
@@ -94,9 +97,31 @@ func (r *remoteExits) update(pod string) {
 			r.handovers.RequestFlush(x.Exit, podIsGone)
 		}
 	}
+	if r.isForgotten[pod] && (len(now) > 0 || len(addresses) == 0) {
+		delete(r.isForgotten, pod)
+		r.flushOtherAddresses(now)
+	}
 	r.byPod[pod] = now
 	if len(now) == 0 {
 		delete(r.byPod, pod)
+	}
+}
+
+// flushOtherAddresses asks each node through which a Pod leaves to flush the Pod's connections from that node's other
+// Egress IPs. The argument exits has the Egress IPs that the Pod uses now. No other node receives its packets.
+func (r *remoteExits) flushOtherAddresses(exits []podExit) {
+	for _, x := range exits {
+		if !x.As.IsValid() || r.isLocal(x.As) {
+			continue
+		}
+		holder := r.likelyHolder(x.As)
+		for _, ip := range reads.Keys(r.users.Keyed, netip.Addr.Compare) {
+			other := handover.Exit{Pod: x.Pod, As: ip}
+			isInUse := slices.ContainsFunc(exits, func(used podExit) bool { return used.Exit == other })
+			if !isInUse && ip.Is6() == x.As.Is6() && r.isUsedByEgress(ip) && r.likelyHolder(ip) == holder {
+				r.handovers.RequestFlush(other, false)
+			}
+		}
 	}
 }
 
