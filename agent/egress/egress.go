@@ -63,7 +63,7 @@ func New(env *tables.Env) *Egress {
 		cardTimers: map[datapath.LinkSubnet]boundary.Timer{},
 	}
 	v.handovers = handover.New(env, handoverAdapter{e}, v.pipeline)
-	e.exits = &remoteExits{view: v, byPod: map[string][]podExit{}, isForgotten: map[string]bool{}}
+	e.exits = &remoteExits{view: v, byPod: map[string][]podExit{}, forgotten: map[podFamily]bool{}}
 	// The order matters: each rule reads the tables that the earlier rules derive.
 	v.derivePools()
 	v.deriveHolders()
@@ -166,7 +166,7 @@ func (e *Egress) restore(dump []datapath.Object) {
 			e.view.restoredFlows.Set(key, list)
 			e.exits.restore(key, list)
 		} else if isSwitchEmpty {
-			e.exits.isForgotten[key] = true
+			e.exits.forget(key)
 		}
 	}
 }

@@ -18,8 +18,14 @@ import (
 type remoteExits struct {
 	*view
 	byPod map[string][]podExit // by Pod, as last realised
-	// isForgotten has the Pods whose earlier Egress IPs are unknown, because the agent and the switch have both restarted.
-	isForgotten map[string]bool
+	// forgotten has the Pods whose earlier Egress IP is unknown, because the agent and the switch have both restarted.
+	forgotten map[podFamily]bool
+}
+
+// podFamily is one IP family of the Pod with the given key.
+type podFamily struct {
+	pod string
+	v6  bool
 }
 
 // podExit says that a Pod's address uses an Egress IP for one destination network. If to is invalid, it does so for all
@@ -97,9 +103,13 @@ func (r *remoteExits) update(pod string) {
 			r.handovers.RequestFlush(x.Exit, podIsGone)
 		}
 	}
-	if r.isForgotten[pod] && (len(now) > 0 || len(addresses) == 0) {
-		delete(r.isForgotten, pod)
-		r.flushOtherAddresses(now)
+	for _, v6 := range []bool{false, true} {
+		key := podFamily{pod, v6}
+		hasEgressIP := slices.ContainsFunc(now, func(x podExit) bool { return x.As.IsValid() && x.As.Is6() == v6 })
+		if r.forgotten[key] && (hasEgressIP || len(addresses) == 0) {
+			delete(r.forgotten, key)
+			r.flushOtherAddresses(now, v6)
+		}
 	}
 	r.byPod[pod] = now
 	if len(now) == 0 {
@@ -107,18 +117,28 @@ func (r *remoteExits) update(pod string) {
 	}
 }
 
+// forget records that the Egress IPs which a Pod has used so far are unknown.
+func (r *remoteExits) forget(pod string) {
+	r.forgotten[podFamily{pod, false}] = true
+	r.forgotten[podFamily{pod, true}] = true
+}
+
 // flushOtherAddresses asks each node through which a Pod leaves to flush the Pod's connections from that node's other
-// Egress IPs. The argument exits has the Egress IPs that the Pod uses now. No other node receives its packets.
-func (r *remoteExits) flushOtherAddresses(exits []podExit) {
+// Egress IPs of one family. The argument exits has the Egress IPs that the Pod uses now. If the holder of one is not
+// known yet, the holders of all other addresses are asked.
+func (r *remoteExits) flushOtherAddresses(exits []podExit, v6 bool) {
 	for _, x := range exits {
-		if !x.As.IsValid() || r.isLocal(x.As) {
+		if !x.As.IsValid() || x.As.Is6() != v6 || r.isLocal(x.As) {
 			continue
 		}
 		holder := r.likelyHolder(x.As)
 		for _, ip := range reads.Keys(r.users.Keyed, netip.Addr.Compare) {
 			other := handover.Exit{Pod: x.Pod, As: ip}
 			isInUse := slices.ContainsFunc(exits, func(used podExit) bool { return used.Exit == other })
-			if !isInUse && ip.Is6() == x.As.Is6() && r.isUsedByEgress(ip) && r.likelyHolder(ip) == holder {
+			if isInUse || ip.Is6() != v6 || !r.isUsedByEgress(ip) || r.isLocal(ip) {
+				continue
+			}
+			if holder == "" || r.likelyHolder(ip) == holder {
 				r.handovers.RequestFlush(other, false)
 			}
 		}
