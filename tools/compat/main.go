@@ -17,8 +17,8 @@ import (
 
 // releases are the released commits, the oldest first.
 var releases = []release{
-	{commit: "4fbce76", skipGoAPI: true, upgrade: gnostic},
-	{commit: "3c1e34c", upgrade: gnostic},
+	{commit: "4fbce76", skipGoAPI: true},
+	{commit: "3c1e34c"},
 	{commit: "72f57327"},
 	{commit: "efb23363"},
 	{commit: "f31c1351"},
@@ -26,11 +26,6 @@ var releases = []release{
 	{commit: "f793afca"},
 	{commit: "d45b3646"},
 }
-
-// gnostic is the version of the module gnostic-models that the working tree uses. The first releases use 0.7.0, and are
-// upgraded to this version before they are built. Most of client-go imports the module, so the upgrade lets the builds
-// share compiled packages.
-const gnostic = "github.com/google/gnostic-models@v0.7.1"
 
 // accepted lists the reported differences that do not break compatibility, each below a comment with the reason.
 //

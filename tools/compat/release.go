@@ -3,6 +3,8 @@ package main
 import (
 	"archive/tar"
 	"bytes"
+	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -17,22 +19,25 @@ type release struct {
 	commit string
 	// skipGoAPI disables the Go API comparison. It is set if a later release has already removed exported names.
 	skipGoAPI bool
-	// upgrade names an indirect dependency, as MODULE@VERSION, to upgrade in the release to the working tree's version.
-	// The two trees then share the compiled packages that import it.
-	upgrade string
 }
 
 // programNames are the programs whose commands and flags are compared.
 var programNames = []string{"towtank", "towtank-agent", "towtank-controller"}
 
 // source returns a directory with the release's source, and extracts it from git on first use. The directory is in the
-// user's cache, and its fixed path lets Go reuse its build cache.
+// user's cache, and its fixed path lets Go reuse its build cache. The release gets the working tree's versions of all
+// libraries, so that the builds share the compiled packages.
 func (r release) source() (string, error) {
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		return "", err
 	}
-	dir := filepath.Join(cache, "towtank", r.commit)
+	libraries, err := requiredModules()
+	if err != nil {
+		return "", err
+	}
+	digest := sha256.Sum256([]byte(strings.Join(libraries, " ")))
+	dir := filepath.Join(cache, "towtank", fmt.Sprintf("%s-%x", r.commit, digest[:4]))
 	if _, err := os.Stat(dir); err == nil {
 		return dir, nil
 	}
@@ -51,12 +56,29 @@ func (r release) source() (string, error) {
 	if err := unpack(archive, partial); err != nil {
 		return "", err
 	}
-	if r.upgrade != "" {
-		if _, err := run(partial, "go", "get", r.upgrade); err != nil {
-			return "", err
-		}
+	if _, err := run(partial, "go", append([]string{"get"}, libraries...)...); err != nil {
+		return "", err
 	}
 	return dir, os.Rename(partial, dir)
+}
+
+// requiredModules returns the requirements in the working tree's go.mod, each as MODULE@VERSION.
+func requiredModules() ([]string, error) {
+	data, err := run(".", "go", "mod", "edit", "-json")
+	if err != nil {
+		return nil, err
+	}
+	var file struct {
+		Require []struct{ Path, Version string }
+	}
+	if err := json.Unmarshal(data, &file); err != nil {
+		return nil, err
+	}
+	var list []string
+	for _, required := range file.Require {
+		list = append(list, required.Path+"@"+required.Version)
+	}
+	return list, nil
 }
 
 func unpack(archive []byte, dir string) error {
