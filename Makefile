@@ -18,7 +18,7 @@ TAGS = -tags kustomize_disable_go_plugin_support
 
 # Pinned, so that a new release cannot fail an old commit.
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
-HELM = helm.sh/helm/v4/cmd/helm@v4.3.2
+HELM = helm.sh/helm/v4/cmd/helm@v4.3.3
 
 # The last release. The upgrade tests start from it, and test-changed runs the scenarios that differ from it.
 RELEASED = d45b3646
@@ -123,7 +123,7 @@ lint: ## Run gofmt, the style rules, vet, staticcheck and the determinism analyz
 
 new = $(shell git ls-files --cached --others --exclude-standard $(1) \
 	| grep -vxF "$$(git ls-tree -r --name-only $(LINT_BASELINE))")
-lint-scripts: ## Run shellcheck and eslint on scripts newer than LINT_BASELINE (needs npm)
+lint-scripts: ## Run shellcheck and eslint on scripts newer than LINT_BASELINE (needs Node.js 26)
 	shellcheck .ci/run $(call new,'*.sh')
 	cd .ci/eslint && npm ci --no-audit --no-fund --silent
 	.ci/eslint/node_modules/.bin/eslint --max-warnings 0 -c .ci/eslint/eslint.config.mjs \

@@ -4,7 +4,7 @@
 #   docker buildx build -f deploy/Dockerfile --target towtank-ovs -t towtank-ovs:0.8.0 .
 #
 # With --platform, Go cross-compiles, and only apt-get needs emulation.
-FROM --platform=$BUILDPLATFORM golang:1.26 AS build
+FROM --platform=$BUILDPLATFORM golang:1.27 AS build
 ARG TARGETARCH
 # The CNI plugins are copied to nodes, so they must not need a C library. GOTOOLCHAIN lets a golang image that was
 # pulled long ago fetch the version that go.mod requires.

@@ -9,8 +9,8 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 	"k8s.io/klog/v2"
 
@@ -101,7 +101,7 @@ func run(ctx context.Context, f flags) error {
 	defer api.Close()
 	return controller.Run(ctx, controller.Options{
 		Kube: api.Kube, CRD: api.CRD, Recorder: api.Recorder, Log: klog.Background(),
-		Groups: f.membership == config.MembershipGroups, Elect: f.elect, Identity: host + "_" + uuid.NewString(),
+		Groups: f.membership == config.MembershipGroups, Elect: f.elect, Identity: host + "_" + uuid.New().String(),
 		Namespace: f.namespace, StatusSocket: f.socket, MetricsAddress: f.metrics,
 		ReleaseOutOfService: s.ReleaseOutOfService, StrictEgress: s.StrictEgress == true,
 	})

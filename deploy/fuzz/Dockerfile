@@ -1,7 +1,7 @@
 # The image of deploy/fuzz/job.yaml: towtank alone, on something that has a shell.
 #
 #   docker build -t towtank-fuzz:0.1 -f deploy/fuzz/Dockerfile .
-FROM golang:1.26 AS build
+FROM golang:1.27 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download

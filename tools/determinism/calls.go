@@ -27,6 +27,7 @@ var banned = map[string]struct {
 	"crypto/rand":  {[]string{"*"}, "is random in every run; take a *rand.Rand"},
 	"hash/maphash": {[]string{"*"}, "is seeded anew in every process; use hash/fnv"},
 	"os":           {[]string{"Getpid", "Getppid", "Hostname"}, "differs from process to process"},
+	"uuid":         {[]string{"New", "NewV4", "NewV7"}, "is random in every run; make the identifier from the seed"},
 	"github.com/google/uuid": {
 		[]string{"New", "NewString", "NewRandom", "NewUUID", "NewV6", "NewV7", "Must"},
 		"is random in every run; make the identifier from the seed",

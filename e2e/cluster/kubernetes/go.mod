@@ -1,7 +1,7 @@
 // Kubernetes' own programs and network specs, of one pinned release: a module of its own, so that nobody else builds them.
 module towtank/e2e/cluster/kubernetes
 
-go 1.26.0
+go 1.27.0
 
 tool k8s.io/kubernetes/test/images/agnhost
 
