@@ -211,6 +211,7 @@ func (n *Node) addDSRStaticFlows(l *List, c uint64, v6 bool) {
 			terms(of.L4(v6, of.ProtoTCP), regDSR.Is(1), regDSRKnown.Is(1), regStandIn.Is(0)), of.Goto(TableDSR))
 		flow(l, c, TableEndpointDNAT, 202, terms(of.IPFamily(v6), ctInvalid))
 		flow(l, c, TableDSR, 0, terms(of.IPFamily(v6)), regDSR.Set(0), of.Resubmit(TableEndpointDNAT))
+		n.addMovedConnectionFlows(l, c, v6)
 		addRelayStaticFlows(l, c, v6)
 		n.addDSRFragmentFlows(l, c, v6)
 		n.addSearchStaticFlows(l, c, v6)
@@ -218,6 +219,17 @@ func (n *Node) addDSRStaticFlows(l *List, c uint64, v6 bool) {
 			n.addDSRConntrackFlows(l, c, v6)
 		}
 	}
+}
+
+// addMovedConnectionFlows adds the flows for a connection that has begun at this node, and now arrives by direct server
+// return, because a router has moved it to another node. It keeps its endpoint. If that is no Pod, the packets must go
+// to the host as they did before, although they now come from the tunnel.
+func (n *Node) addMovedConnectionFlows(l *List, c uint64, v6 bool) {
+	ip := of.IPFamily(v6)
+	flow(l, c, TableL3Forwarding, 191, terms(ip, of.CTStateText("-rel-rpl+trk"), regSource.Is(fromTunnel),
+		ctService.Is(1), ctSource.Is(fromGateway)), regSource.Set(fromGateway), of.Resubmit(TableL3Forwarding))
+	flow(l, c, TableOutput, 211, terms(ip, of.InPort.Is(uint64(n.TUN)), regToPort.Is(1), ctHairpin.Is(1)),
+		of.OutputReg(regOut))
 }
 
 // addDSRPeerFlow adds the flow that tunnels direct server return packets to the node with the address peer, if their

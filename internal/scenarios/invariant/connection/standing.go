@@ -110,12 +110,27 @@ func (c *Checker) judgeStandingUDP(a *Attempt, fresh []sim.Branch) invariant.Ver
 		if r.Verdict == sim.OK || slices.ContainsFunc(peers, works) {
 			return invariant.NotJudged(invariant.NoExpectation)
 		}
-	case r.Arrived && !slices.ContainsFunc(peers, hasSource):
+	case r.Arrived && !slices.ContainsFunc(peers, hasSource) && !a.hasSourceOfFormerEntry():
 		failure = a.standingFailure("has the source %s, but a new flow has %s", r.Source, peers[0].Source)
 	case r.Verdict != sim.OK:
 		failure = a.standingFailure("has the result %s%s, but a new flow is answered", r.Verdict, noteSuffix(r))
 	}
 	return standingUDPCheck.Decide(a, failure)
+}
+
+// hasSourceOfFormerEntry reports whether an external client's packet was tunnelled untranslated to a second node, which
+// has sent it to an endpoint that is no Pod, from one of its own addresses. Direct server return chooses only Pods, so
+// the flow has begun at that second node, and rightly keeps the source that it got there.
+func (a *Attempt) hasSourceOfFormerEntry() bool {
+	j := &a.Journey
+	if a.Flow.From.Ext == nil || len(j.Translations) == 0 || a.cluster.PodNetwork(a.destination().Addr()) != nil {
+		return false
+	}
+	node := a.cluster.World.Node(j.Translations[0].Node)
+	isTunnelToNode := func(h journey.Hop) bool { return h.Tunnel && !h.Reply && h.To == node.Name() }
+	source := a.Result.Source
+	return node != nil && slices.ContainsFunc(j.Hops, isTunnelToNode) &&
+		(invariant.Unroutable(source) || node.Netns().HasAddress(source))
 }
 
 // judgeOutlastingFlow judges a standing flow whose packet a arrives, although no new flow does. That is a failure,
