@@ -161,7 +161,8 @@ var (
 	dsrSourceCheck = invariant.Allow(directRule, excuse(unsettledNode, (*Attempt).metUnsettledNode))
 	sourceCheck    = invariant.Allow(sourceRule, excuse(behindServices, (*Attempt).wasMasqueradedBehindServices),
 		excuse(capturedHost, (*Attempt).metCapturedHost), excuse(history.NATRulesRemoved, (*Attempt).missedSourceNAT),
-		excuse(holderWithoutClaim, (*Attempt).leftByUnclaimedHolder))
+		excuse(holderWithoutClaim, (*Attempt).leftByUnclaimedHolder),
+		excuse(displacedAddress, (*Attempt).leftBeforeDisplacement))
 	pathCheck = invariant.Allow(pathRule, invariant.When(addresses.TwoHolders, tunnelHop.wentToSecondHolder),
 		invariant.When(unannounced, tunnelHop.missedUnannounced))
 )

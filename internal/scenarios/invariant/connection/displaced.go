@@ -1,0 +1,35 @@
+package connection
+
+import (
+	"slices"
+
+	"towtank/internal/scenarios/invariant"
+	"towtank/scenarios/reference"
+)
+
+var displacedAddress = invariant.NewExemption(invariant.Exemption{
+	Name: "displaced-address", Kind: invariant.Gap,
+	Scenario: "check/testdata/displaced-address", Mutant: 2505,
+	NotGenerated: "A displaced address stays only for moments, which few seeds meet.",
+	Accepts: "Without `strictEgress`, a node still has an address whose room an older one needs. The Pod has left " +
+		"as it would if the younger address kept that room.",
+})
+
+// leftBeforeDisplacement reports whether the connection's source address is unexpected only because the nodes lack
+// room for all addresses, and are still giving that room to the oldest. The reference model predicts only the result.
+func (a *Attempt) leftBeforeDisplacement() bool {
+	node := a.Flow.From.Node
+	view := a.cluster.View(node)
+	isDisplacing := false
+	for ip, place := range view.Schedule() { //determinism:ignore any match gives the same result
+		isDisplacing = isDisplacing || (place.Fate == reference.Unplaced && len(a.cluster.World.Holders(ip)) > 0)
+	}
+	if !isDisplacing {
+		return false
+	}
+	view.Unready = true // The addresses may then have been placed in any order.
+	leaving := view.LeavesFor(a.Flow.From.Pod, a.Result.To)
+	source := a.Result.Source
+	isNodeAddress := node.Netns().HasAddress(source) && !a.cluster.IsEgressIP(source)
+	return slices.Contains(leaving.IPs, source) || (leaving.Plain && isNodeAddress)
+}
