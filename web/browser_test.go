@@ -162,7 +162,7 @@ func newAxe(t testing.TB) *axe {
 	pack.Dir = dir
 	out, err := pack.Output()
 	if err != nil {
-		t.Fatalf("npm pack axe-core: %v (apt-get install npm)", err)
+		t.Fatalf("npm pack axe-core: %v (it needs Node.js 26)", err)
 	}
 	data, err := os.ReadFile(filepath.Join(dir, strings.TrimSpace(string(out))))
 	if err != nil {

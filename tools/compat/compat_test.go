@@ -33,7 +33,7 @@ func moduleOf(t *testing.T, source string, internal ...string) *module {
 	if err := os.Mkdir(filepath.Join(dir, "internal"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	for name, text := range map[string]string{"go.mod": "module towtank\ngo 1.26\n", "node.go": source,
+	for name, text := range map[string]string{"go.mod": "module towtank\ngo 1.27\n", "node.go": source,
 		"internal/moved.go": "package internal\n" + strings.Join(internal, "\n")} {
 		data := []byte(strings.ReplaceAll(text, "~", "`"))
 		if err := os.WriteFile(filepath.Join(dir, name), data, 0o600); err != nil {
@@ -147,8 +147,10 @@ Flags:
       --seed uint   decides every order, as
                     --other says
   -v, --verbose     show every step
+      --quiet[=true|false]   print less
 `)
-	want := []string{"command towtank", "flag towtank --seed VALUE", "flag towtank -v", "flag towtank --verbose"}
+	want := []string{"command towtank", "flag towtank --seed VALUE", "flag towtank -v", "flag towtank --verbose",
+		"flag towtank --quiet"}
 	if !slices.Equal(lines, want) || !slices.Equal(below, []string{"run", "try"}) {
 		t.Errorf("got %q and the commands %q, want %q, run and try", lines, below, want)
 	}

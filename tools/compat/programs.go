@@ -177,12 +177,14 @@ func runsInSimulator(scenario []byte) bool {
 // of a failed test run. For the latest release, the test of direct server return also runs in a virtual machine,
 // because the kernel datapath tracks those connections differently.
 func updateNodes(r release) ([]string, error) {
+	isLatest := r == releases[len(releases)-1]
+	r.keepsLibraries = true // A library's upgrade may change the messages between agents.
 	p, err := r.build()
 	if err != nil {
 		return nil, err
 	}
 	runs := [][]string{{"-run=RollingUpdate"}}
-	if r == releases[len(releases)-1] {
+	if isLatest {
 		inGuest := "-exec=go run towtank/internal/e2e/guest/exec -with " + p.releasedBin
 		runs = append(runs, []string{"-run=RollingUpdateKeepsDirectConnections", inGuest})
 	}

@@ -19,22 +19,26 @@ type release struct {
 	commit string
 	// skipGoAPI disables the Go API comparison. It is set if a later release has already removed exported names.
 	skipGoAPI bool
+	// keepsLibraries builds the release with its own versions of all libraries, instead of the working tree's.
+	keepsLibraries bool
 }
 
 // programNames are the programs whose commands and flags are compared.
 var programNames = []string{"towtank", "towtank-agent", "towtank-controller"}
 
 // source returns a directory with the release's source, and extracts it from git on first use. The directory is in the
-// user's cache, and its fixed path lets Go reuse its build cache. The release gets the working tree's versions of all
-// libraries, so that the builds share the compiled packages.
+// user's cache, and its fixed path lets Go reuse its build cache. Unless r.keepsLibraries is set, the release gets the
+// working tree's versions of all libraries, so that the builds share the compiled packages.
 func (r release) source() (string, error) {
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		return "", err
 	}
-	libraries, err := requiredModules()
-	if err != nil {
-		return "", err
+	var libraries []string
+	if !r.keepsLibraries {
+		if libraries, err = requiredModules(); err != nil {
+			return "", err
+		}
 	}
 	digest := sha256.Sum256([]byte(strings.Join(libraries, " ")))
 	dir := filepath.Join(cache, "towtank", fmt.Sprintf("%s-%x", r.commit, digest[:4]))
@@ -56,8 +60,10 @@ func (r release) source() (string, error) {
 	if err := unpack(archive, partial); err != nil {
 		return "", err
 	}
-	if _, err := run(partial, "go", append([]string{"get"}, libraries...)...); err != nil {
-		return "", err
+	if len(libraries) > 0 {
+		if _, err := run(partial, "go", append([]string{"get"}, libraries...)...); err != nil {
+			return "", err
+		}
 	}
 	return dir, os.Rename(partial, dir)
 }
