@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/history"
 	"towtank/scenarios/reference"
 )
 
@@ -24,12 +25,13 @@ func (a *Attempt) leftBeforeDisplacement() bool {
 	for ip, place := range view.Schedule() { //determinism:ignore any match gives the same result
 		isDisplacing = isDisplacing || (place.Fate == reference.Unplaced && len(a.cluster.World.Holders(ip)) > 0)
 	}
-	if !isDisplacing {
+	if !isDisplacing || a.cluster.Options.StrictEgress {
 		return false
 	}
 	view.Unready = true // The addresses may then have been placed in any order.
 	leaving := view.LeavesFor(a.Flow.From.Pod, a.Result.To)
 	source := a.Result.Source
-	isNodeAddress := node.Netns().HasAddress(source) && !a.cluster.IsEgressIP(source)
-	return slices.Contains(leaving.IPs, source) || (leaving.Plain && isNodeAddress)
+	exits := history.UsedExitLinks(node, a.Result.To, &a.Journey)
+	isMasqueraded := slices.Contains(history.MasqueradeSources(node, exits, a.Result.To), source)
+	return slices.Contains(leaving.IPs, source) || (leaving.Plain && isMasqueraded)
 }

@@ -11,6 +11,7 @@ import (
 
 	"towtank/internal/agent/unit"
 	"towtank/internal/scenarios/invariant"
+	"towtank/internal/scenarios/invariant/history"
 	"towtank/internal/scenarios/invariant/trials"
 	"towtank/internal/sim/journey"
 	"towtank/scenarios/reference"
@@ -128,9 +129,12 @@ func (a *Attempt) hasSourceOfFormerEntry() bool {
 	}
 	node := a.cluster.World.Node(j.Translations[0].Node)
 	isTunnelToNode := func(h journey.Hop) bool { return h.Tunnel && !h.Reply && h.To == node.Name() }
-	source := a.Result.Source
-	return node != nil && slices.ContainsFunc(j.Hops, isTunnelToNode) &&
-		(invariant.Unroutable(source) || node.Netns().HasAddress(source))
+	if node == nil || !slices.ContainsFunc(j.Hops, isTunnelToNode) {
+		return false
+	}
+	to := a.destination().Addr()
+	masqueraded := history.MasqueradeSources(node, history.ExitLinks(node, to), to)
+	return invariant.Unroutable(a.Result.Source) || slices.Contains(masqueraded, a.Result.Source)
 }
 
 // judgeOutlastingFlow judges a standing flow whose packet a arrives, although no new flow does. That is a failure,
