@@ -146,11 +146,9 @@ A group of commands:
 Flags:
       --seed uint   decides every order, as
                     --other says
-  -v, --verbose     show every step
-      --quiet[=true|false]   print less
+  -v, --verbose[=true|false]   show every step
 `)
-	want := []string{"command towtank", "flag towtank --seed VALUE", "flag towtank -v", "flag towtank --verbose",
-		"flag towtank --quiet"}
+	want := []string{"command towtank", "flag towtank --seed VALUE", "flag towtank -v", "flag towtank --verbose"}
 	if !slices.Equal(lines, want) || !slices.Equal(below, []string{"run", "try"}) {
 		t.Errorf("got %q and the commands %q, want %q, run and try", lines, below, want)
 	}
