@@ -82,7 +82,7 @@ func TestLimits(t *testing.T) {
 
 		"objects.tar.gz": inflatingArchive(t, "objects.json", 900<<20, 0),
 		"log.tar.gz":     inflatingArchive(t, "nodes/n1/agent.log", 50<<30, 0),
-		"tail.tar.gz":    inflatingArchive(t, "empty", 0, 100),
+		"tail.tar.gz":    inflatingArchive(t, "empty", 0, 200),
 	}
 	for i := range 24 {
 		for _, side := range []string{"a", "b"} {
