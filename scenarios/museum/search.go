@@ -24,9 +24,6 @@ import (
 var scenarioDirByArea = map[string]string{"Egress": "egress", "Services": "services", "Pods": "pods", "OVS": "restart",
 	"Restart": "restart", "Policies": "policies", "Encryption": "encryption", "Domains": "domains"}
 
-// trialLimit is the timeout for running one scenario or fuzzing seed, which a planted bug may cause to hang.
-const trialLimit = 90 * time.Second
-
 // search looks for scenarios and fuzzing seeds that catch planted bugs (mutants).
 type search struct {
 	*options
@@ -91,8 +88,8 @@ func (s *search) try(ctx context.Context, m *mutant.Mutant) (*result, error) {
 // firstCatch runs the given trials (scenarios or seeds) against the planted bug r.m. It returns the first trial that
 // catches the bug, and the failure message. The message is "" if no trial catches the bug.
 //
-// If the worker process hangs or dies during a trial, the cause may be a busy machine. That trial is run again, and the
-// second result counts.
+// If the worker process hangs or dies during a trial, the cause may be the memory that earlier trials or other programs
+// have used. That trial is run again, and the second result counts.
 func (s *search) firstCatch(ctx context.Context, r *result, trials []trial) (trial, string, error) {
 	period := s.seedPeriod
 	if r.m.BySeeds {
@@ -232,22 +229,17 @@ func (s *search) firstFailure(
 	began := time.Now()
 	for i, t := range trials {
 		var found string
-		limit := time.AfterFunc(trialLimit+t.Within, stop)
 		err := findings.Decode(&found)
-		inTime := limit.Stop()
 		passed := err == nil && found == ""
 		if passed && (t.Seed == 0 || time.Since(began) < seedPeriod) {
 			continue
 		}
 		end()
-		switch {
-		case !inTime:
-			found = "it hangs"
-		case err != nil:
+		if err != nil {
 			reason, _, _ := strings.Cut(stderr.String(), "\n")
 			found = "the worker ended: " + reason
 		}
-		return workerResult{i + 1, found, !inTime || err != nil}, ctx.Err()
+		return workerResult{i + 1, found, err != nil}, ctx.Err()
 	}
 	end()
 	return workerResult{tried: len(trials)}, ctx.Err()

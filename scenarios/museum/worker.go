@@ -39,8 +39,9 @@ func runWorker(in io.Reader, out io.Writer) error {
 	if err := json.NewDecoder(in).Decode(&trials); err != nil {
 		return err
 	}
+	w := watchdog{usedTime: processorTime, ticks: time.Tick(time.Second)}
 	for _, t := range trials {
-		found, err := t.run()
+		found, err := w.run(t.run, trialLimit+t.Within)
 		if err != nil {
 			return err
 		}
