@@ -13,6 +13,7 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/conntrack"
 	"towtank/datapath/openflow"
+	"towtank/internal/datapath/ctscan"
 )
 
 // moveKey identifies one handover of Egress IPs. It has the name of the node that takes over the addresses, and the ID
@@ -117,13 +118,6 @@ func connectionOf(e datapath.OpenConnection, podSrc, snatSrc netip.AddrPort) bou
 		Closing: e.Closing, Seconds: e.Seconds}
 }
 
-// filteredConnections is an optional extension of datapath.KernelConnections, which can list conntrack entries by their
-// SNAT address.
-type filteredConnections interface {
-	// OpenConnectionsAs lists the entries whose source is translated to one of snatIPs. It may list other entries too.
-	OpenConnectionsAs(snatIPs []netip.Addr, done func([]datapath.OpenConnection, error))
-}
-
 // listConntrack lists the node's conntrack entries, and passes them to the callback together with a flag that is true
 // on success. It logs any error. The first parameter is an optional filter: if it has any addresses, the listing may
 // omit the entries that are not SNATed to one of them.
@@ -134,11 +128,7 @@ func (h *Handovers) listConntrack(as []netip.Addr, then func([]datapath.OpenConn
 		}
 		then(all, err == nil)
 	}
-	if f, ok := h.seams.KernelConnections.(filteredConnections); ok && len(as) > 0 {
-		f.OpenConnectionsAs(as, done)
-	} else {
-		h.seams.OpenConnections(done)
-	}
+	ctscan.OpenConnectionsAs(h.seams.KernelConnections, as, done)
 }
 
 func (h *Handovers) reply(a *replyState, to boundary.Handover, list []boundary.EgressConnection) {

@@ -144,6 +144,10 @@ func (c countedConnections) OpenConnections(done func([]datapath.OpenConnection,
 	c.kernel.OpenConnections(untilResult(c.o, done))
 }
 
+func (c countedConnections) OpenConnectionsAs(snatIPs []netip.Addr, done func([]datapath.OpenConnection, error)) {
+	ctscan.OpenConnectionsAs(c.kernel, snatIPs, untilResult(c.o, done))
+}
+
 func (c countedConnections) RestoreConnections(list []datapath.OpenConnection, done func(error)) {
 	c.kernel.RestoreConnections(list, c.o.untilDone(done))
 }

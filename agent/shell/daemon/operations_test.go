@@ -3,6 +3,7 @@
 package daemon
 
 import (
+	"net/netip"
 	"testing"
 	"time"
 
@@ -10,7 +11,9 @@ import (
 
 	"towtank/agent"
 	"towtank/datapath"
+	"towtank/datapath/linux"
 	"towtank/internal/agent/routerprobe"
+	"towtank/internal/datapath/ctscan"
 	"towtank/internal/lib/private"
 )
 
@@ -60,4 +63,32 @@ func TestARouterWatchCountsUntilItsFirstResult(t *testing.T) {
 	g.Expect(o.count()).To(Equal(1))
 	stopUnanswered()
 	g.Expect(o.count()).To(BeZero())
+}
+
+var _ ctscan.FilteredConnections = (*linux.Host)(nil)
+
+// filteringKernel records the addresses by which it should filter conntrack, and never replies.
+type filteringKernel struct {
+	datapath.KernelConnections
+	snatIPs []netip.Addr
+}
+
+func (k *filteringKernel) OpenConnections(func([]datapath.OpenConnection, error)) {}
+
+func (k *filteringKernel) OpenConnectionsAs(snatIPs []netip.Addr, _ func([]datapath.OpenConnection, error)) {
+	k.snatIPs = snatIPs
+}
+
+// A handover must not copy the whole conntrack table into the agent.
+func TestTheKernelFiltersCountedConnections(t *testing.T) {
+	g := NewWithT(t)
+	var o operations
+	kernel := &filteringKernel{}
+	seams := agent.Seams{Connections: kernel}
+	o.track(&seams)
+
+	egressIPs := []netip.Addr{netip.MustParseAddr("172.18.0.50")}
+	ctscan.OpenConnectionsAs(seams.Connections, egressIPs, func([]datapath.OpenConnection, error) {})
+	g.Expect(kernel.snatIPs).To(Equal(egressIPs))
+	g.Expect(o.count()).To(Equal(1))
 }

@@ -1,0 +1,28 @@
+package ctscan
+
+import (
+	"net/netip"
+
+	"towtank/datapath"
+)
+
+// FilteredConnections is a datapath.KernelConnections that can list conntrack entries by their SNAT address, which
+// saves reading the whole table. A type that wraps a datapath.KernelConnections must implement it with the function
+// OpenConnectionsAs, or it hides the filter of the wrapped value.
+type FilteredConnections interface {
+	datapath.KernelConnections
+	// OpenConnectionsAs lists the entries whose source is translated to one of snatIPs. It may list other entries too.
+	OpenConnectionsAs(snatIPs []netip.Addr, done func([]datapath.OpenConnection, error))
+}
+
+// OpenConnectionsAs lists at least the open connections of kernel whose source is translated to one of snatIPs. It
+// lists all open connections if snatIPs is empty, or if kernel has no filter.
+func OpenConnectionsAs(
+	kernel datapath.KernelConnections, snatIPs []netip.Addr, done func([]datapath.OpenConnection, error),
+) {
+	if filtered, ok := kernel.(FilteredConnections); ok && len(snatIPs) > 0 {
+		filtered.OpenConnectionsAs(snatIPs, done)
+		return
+	}
+	kernel.OpenConnections(done)
+}
