@@ -28,6 +28,7 @@ import (
 	"towtank/agent/shell"
 	"towtank/datapath"
 	"towtank/internal/datapath/ctscan"
+	"towtank/internal/datapath/kubeproxy"
 	"towtank/internal/lib/private"
 )
 
@@ -74,9 +75,9 @@ func New(config *rest.Config, log klog.Logger) (*Injector, error) {
 // Wrap adds fault injection to an agent. The parameters are the queue of the agent's loop, the agent's interfaces to
 // the outside (agent.Seams), and the agent's event handler. Fault injection runs until ctx ends.
 //
-// Wrap returns a copy of the interfaces in which Switch, Host, IPAM and the conntrack scan inject faults. It also
-// returns a replacement for the event handler. The replacement holds back the events of ports that a fault delays, and
-// passes on all other events.
+// Wrap returns a copy of the interfaces in which the same operations on the node meet faults as in the simulator. It
+// also returns a replacement for the event handler. The replacement holds back the events of ports that a fault delays,
+// and passes on all other events.
 func (i *Injector) Wrap(ctx context.Context, q *shell.Queue, s agent.Seams, handle func(any)) (agent.Seams, func(any)) {
 	i.loop = q
 	i.handle = handle
@@ -84,6 +85,12 @@ func (i *Injector) Wrap(ctx context.Context, q *shell.Queue, s agent.Seams, hand
 	s.Switch = faultySwitch{s.Switch, i}
 	s.Host = faultyHost{s.Host, i}
 	s.IPAM = faultyIPAM{s.IPAM, i}
+	if s.Connections != nil {
+		s.Connections = faultyConnections{s.Connections, i}
+	}
+	if cleaner := private.Of(&s).KubeProxy; cleaner != nil {
+		private.Of(&s).KubeProxy = faultyKubeProxy{cleaner, i}
+	}
 	if scan := private.Of(&s).ScanConntrack; scan != nil {
 		private.Of(&s).ScanConntrack = i.faultyScanner(scan)
 	}
@@ -312,4 +319,38 @@ func (m faultyIPAM) Add(a boundary.Attachment, done func([]netip.Prefix, error))
 
 func (m faultyIPAM) Del(a boundary.Attachment, done func(error)) {
 	m.i.runErrorEffect(shell.ClassIPAM, func(done func(error)) { m.IPAM.Del(a, done) }, done)
+}
+
+func (m faultyIPAM) GC(keep []boundary.Attachment, keepIPs []netip.Addr, done func(error)) {
+	m.i.runErrorEffect(shell.ClassIPAM, func(done func(error)) { m.IPAM.GC(keep, keepIPs, done) }, done)
+}
+
+type faultyConnections struct {
+	kernel datapath.KernelConnections
+	i      *Injector
+}
+
+func (c faultyConnections) OpenConnections(done func([]datapath.OpenConnection, error)) {
+	c.OpenConnectionsAs(nil, done)
+}
+
+func (c faultyConnections) OpenConnectionsAs(snatIPs []netip.Addr, done func([]datapath.OpenConnection, error)) {
+	c.i.runEffect(datapath.ClassDumpConntrack, func(then func(func()), _ bool) {
+		ctscan.OpenConnectionsAs(c.kernel, snatIPs, func(list []datapath.OpenConnection, err error) {
+			then(func() { done(list, err) })
+		})
+	}, func(err error, _ bool) { done(nil, err) })
+}
+
+func (c faultyConnections) RestoreConnections(list []datapath.OpenConnection, done func(error)) {
+	c.i.runErrorEffect(datapath.ClassFlush, func(done func(error)) { c.kernel.RestoreConnections(list, done) }, done)
+}
+
+type faultyKubeProxy struct {
+	kubeproxy.Host
+	i *Injector
+}
+
+func (k faultyKubeProxy) Run(step kubeproxy.Step, done func(error)) {
+	k.i.runErrorEffect(datapath.ClassIPTables, func(done func(error)) { k.Host.Run(step, done) }, done)
 }

@@ -21,6 +21,9 @@ import (
 	"towtank/e2e/apiserver"
 	"towtank/e2e/apiserver/apitest"
 	"towtank/e2e/faults"
+	"towtank/internal/datapath/ctscan"
+	"towtank/internal/datapath/kubeproxy"
+	"towtank/internal/lib/private"
 	"towtank/sim/effects"
 )
 
@@ -58,6 +61,36 @@ func (n *fakeNode) FlushConntrack(_ []datapath.Tuple, done func(error)) {
 }
 
 func (n *fakeNode) Add(boundary.Attachment, func([]netip.Prefix, error)) { n.record("ipam") }
+
+func (n *fakeNode) GC(_ []boundary.Attachment, _ []netip.Addr, done func(error)) {
+	n.record("gc")
+	done(nil)
+}
+
+func (n *fakeNode) OpenConnections(done func([]datapath.OpenConnection, error)) {
+	n.record("list all")
+	done(nil, nil)
+}
+
+func (n *fakeNode) OpenConnectionsAs(_ []netip.Addr, done func([]datapath.OpenConnection, error)) {
+	n.record("list some")
+	done(nil, nil)
+}
+
+func (n *fakeNode) RestoreConnections(_ []datapath.OpenConnection, done func(error)) {
+	n.record("restore")
+	done(nil)
+}
+
+type fakeKubeProxy struct {
+	kubeproxy.Host
+	node *fakeNode
+}
+
+func (k fakeKubeProxy) Run(_ kubeproxy.Step, done func(error)) {
+	k.node.record("remove kube-proxy")
+	done(nil)
+}
 
 // fakeSwitch and fakeHost adapt a fakeNode to datapath.Switch and datapath.Host.
 type fakeSwitch struct{ *fakeNode }
@@ -97,8 +130,9 @@ func newRig(t *testing.T) *rig {
 		t.Fatal(err)
 	}
 	r.node = &fakeNode{post: r.q.Post}
-	r.seams, r.handle = i.Wrap(ctx, r.q, agent.Seams{Switch: fakeSwitch{r.node}, Host: fakeHost{r.node}, IPAM: r.node},
-		func(ev any) { r.received = append(r.received, ev) })
+	seams := agent.Seams{Switch: fakeSwitch{r.node}, Host: fakeHost{r.node}, IPAM: r.node, Connections: r.node}
+	private.Of(&seams).KubeProxy = fakeKubeProxy{node: r.node}
+	r.seams, r.handle = i.Wrap(ctx, r.q, seams, func(ev any) { r.received = append(r.received, ev) })
 	go r.q.Run(ctx)
 	return r
 }
@@ -247,5 +281,43 @@ func TestOrder(t *testing.T) {
 		if want := []string{"flush", "ports"}[i%2]; what != want {
 			t.Fatalf("effect %d is %s, want %s", i, what, want)
 		}
+	}
+}
+
+// These operations meet the same class of fault as in the simulator, and reach the node once the fault is over.
+func TestOperationsOutsideOfChanges(t *testing.T) {
+	r := newRig(t)
+	list := func(snatIPs ...netip.Addr) func(done func(error)) {
+		return func(done func(error)) {
+			ctscan.OpenConnectionsAs(r.seams.Connections, snatIPs,
+				func(_ []datapath.OpenConnection, err error) { done(err) })
+		}
+	}
+	for _, c := range []struct {
+		name      string // as fakeNode records it
+		class     string
+		operation func(done func(error))
+	}{
+		{"list all", effects.DumpConntrack, list()},
+		{"list some", effects.DumpConntrack, list(netip.MustParseAddr("172.18.0.50"))},
+		{"restore", effects.Flush, func(done func(error)) { r.seams.Connections.RestoreConnections(nil, done) }},
+		{"gc", effects.IPAM, func(done func(error)) { r.seams.IPAM.GC(nil, nil, done) }},
+		{"remove kube-proxy", effects.IPTables,
+			func(done func(error)) { private.Of(&r.seams).KubeProxy.Run(kubeproxy.Step{}, done) }},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			g := gomega.NewWithT(t)
+			run := func() error {
+				result := make(chan error, 1)
+				r.q.Post(func() { c.operation(func(err error) { result <- err }) })
+				return <-result
+			}
+			r.api.ClearFaults("n1")
+			r.api.AddFault("n1", effects.Fault{Effect: c.class})
+			g.Expect(run()).NotTo(gomega.Succeed())
+			g.Expect(r.node.recorded()).NotTo(gomega.ContainElement(c.name))
+			g.Expect(run()).To(gomega.Succeed())
+			g.Expect(r.node.recorded()).To(gomega.ContainElement(c.name))
+		})
 	}
 }
