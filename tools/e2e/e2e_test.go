@@ -16,6 +16,8 @@ import (
 	. "github.com/onsi/gomega"
 
 	"towtank/internal/e2e/pressure"
+	"towtank/scenarios"
+	"towtank/scenarios/report"
 )
 
 // scripted returns a fake test whose successive runs have the given verdicts.
@@ -87,6 +89,23 @@ func TestProgramWithoutAReportFails(t *testing.T) {
 		g.Expect(got.verdict).To(Equal(failed))
 		g.Expect(got.reason).To(ContainSubstring(want))
 	}
+}
+
+func TestNotesOfAPassedFileAreReported(t *testing.T) {
+	g := NewWithT(t)
+	var suite report.JUnit
+	note := scenarios.Note{Line: 7, Step: "fail n1 flush", Text: "the fault never occurred"}
+	suite.Add("a.scenario", scenarios.End{Outcome: scenarios.Pass, Notes: []scenarios.Note{note}}, nil, "")
+	var written strings.Builder
+	g.Expect(suite.Write(&written)).To(Succeed())
+	bin := t.TempDir()
+	towtank := "#!/bin/sh\ncat >\"$7\" <<'END'\n" + written.String() + "\nEND\n"
+	g.Expect(os.WriteFile(filepath.Join(bin, "towtank"), []byte(towtank), 0o755)).To(Succeed())
+
+	results, _, summary, ok := runAll(t, nil, (&finder{bin: bin, dir: bin}).scenarioTest("a.scenario"))
+	g.Expect(ok).To(BeTrue(), summary)
+	g.Expect(summary).To(MatchRegexp(`NOTE a.scenario .*\n +a.scenario:7 note fail n1 flush\n +The fault never`))
+	g.Expect(junitCase(results[0]).SystemOut).To(ContainSubstring("a.scenario:7 note"))
 }
 
 func TestSkippedFileRunsOnTheKernelDatapathIfThereIsOne(t *testing.T) {

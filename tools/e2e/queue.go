@@ -55,7 +55,9 @@ const (
 type outcome struct {
 	verdict verdict
 	reason  string // why it failed or was skipped
-	cpu     time.Duration
+	// notes has what towtank run has printed about the lines of a passed scenario that proved nothing.
+	notes string
+	cpu   time.Duration
 	// onKernel is set if the test ran on the kernel datapath.
 	onKernel bool
 }

@@ -52,9 +52,11 @@ func byPart(results []result) map[string][]result {
 	return parts
 }
 
-// summarize prints the failures and a table of results, and reports whether the run succeeded. Success means that no
-// test failed, that at least one test passed, and that no group of tests, such as "scenarios", was skipped entirely.
+// summarize prints the notes, the failures and a table of results, and reports whether the run succeeded. Success means
+// that no test failed, that at least one test passed, and that no group of tests, such as "scenarios", was skipped
+// entirely.
 func summarize(w io.Writer, results []result, took time.Duration, stalls []pressure.Stall) bool {
+	printNotes(w, results)
 	for _, r := range results {
 		if r.firstRun != nil {
 			fmt.Fprintf(w, "\nREPEATED %s: %s when run alone. Its first run failed:\n", r.title(), r.verdict)
@@ -102,6 +104,17 @@ func summarize(w io.Writer, results []result, took time.Duration, stalls []press
 	fmt.Fprintf(w, "e2e: %d passed%s, %d failed, %d skipped\n", all.verdicts[passed], excused, all.verdicts[failed],
 		all.verdicts[skipped])
 	return all.verdicts[failed] == 0 && all.verdicts[passed] > 0 && len(skippedParts) == 0
+}
+
+// printNotes lists the passed scenarios with lines that proved nothing. The files get no note in the simulator, so a
+// note here shows that real nodes have tested less, for example because a fault never occurred.
+func printNotes(w io.Writer, results []result) {
+	for _, r := range results {
+		if r.notes != "" {
+			fmt.Fprintf(w, "\nNOTE %s passed, but some lines proved nothing:\n", r.title())
+			printIndented(w, r.notes)
+		}
+	}
 }
 
 // lineNumberPrefix matches the line number in a skip reason. It is removed so that equal reasons from different files
@@ -185,7 +198,7 @@ func writeJUnit(path string, results []result) error {
 }
 
 func junitCase(r result) reporters.JUnitTestCase {
-	c := reporters.JUnitTestCase{Name: r.title(), Classname: r.part, Time: r.took.Seconds()}
+	c := reporters.JUnitTestCase{Name: r.title(), Classname: r.part, Time: r.took.Seconds(), SystemOut: r.notes}
 	switch r.verdict {
 	case failed:
 		first, _, _ := strings.Cut(r.reason, "\n")
@@ -197,7 +210,7 @@ func junitCase(r result) reporters.JUnitTestCase {
 	if r.firstRun != nil {
 		var text strings.Builder
 		printReason(&text, *r.firstRun)
-		c.SystemOut = "The test was repeated alone. Its first run failed:\n" + text.String() + followUp(r)
+		c.SystemOut += "The test was repeated alone. Its first run failed:\n" + text.String() + followUp(r)
 	}
 	return c
 }

@@ -157,7 +157,7 @@ func (f *finder) scenarioTest(path string) test {
 		case e.err != nil || c.Failure != nil || c.Error != nil:
 			return e.failure()
 		}
-		return outcome{verdict: passed, cpu: e.cpu}
+		return outcome{verdict: passed, notes: suite.TestCases[0].SystemOut, cpu: e.cpu}
 	}
 	t := test{part: "scenarios", name: path, estimate: perStep, selector: selector, run: f.withKernelFallback(run)}
 	steps, err := netnsSteps(path)
