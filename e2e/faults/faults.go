@@ -75,9 +75,9 @@ func New(config *rest.Config, log klog.Logger) (*Injector, error) {
 // Wrap adds fault injection to an agent. The parameters are the queue of the agent's loop, the agent's interfaces to
 // the outside (agent.Seams), and the agent's event handler. Fault injection runs until ctx ends.
 //
-// Wrap returns a copy of the interfaces in which the same operations on the node meet faults as in the simulator. It
-// also returns a replacement for the event handler. The replacement holds back the events of ports that a fault delays,
-// and passes on all other events.
+// Wrap returns a copy of the interfaces in which Switch, Host, IPAM, Connections, the conntrack scan and the removal of
+// kube-proxy's rules inject faults. It also returns a replacement for the event handler. The replacement holds back the
+// events of ports that a fault delays, and passes on all other events.
 func (i *Injector) Wrap(ctx context.Context, q *shell.Queue, s agent.Seams, handle func(any)) (agent.Seams, func(any)) {
 	i.loop = q
 	i.handle = handle
@@ -306,6 +306,8 @@ func (h faultyHost) DumpConntrack(done func([]datapath.ConntrackEntry, error)) {
 	h.i.dumpConntrack(h.Host.DumpConntrack, done)
 }
 
+// faultyIPAM injects no fault into GC. The agent calls that method at each start, so it would use up a fault even if it
+// had nothing to free. The simulator can tell that case, and treats it as a read.
 type faultyIPAM struct {
 	boundary.IPAM
 	i *Injector
@@ -319,10 +321,6 @@ func (m faultyIPAM) Add(a boundary.Attachment, done func([]netip.Prefix, error))
 
 func (m faultyIPAM) Del(a boundary.Attachment, done func(error)) {
 	m.i.runErrorEffect(shell.ClassIPAM, func(done func(error)) { m.IPAM.Del(a, done) }, done)
-}
-
-func (m faultyIPAM) GC(keep []boundary.Attachment, keepIPs []netip.Addr, done func(error)) {
-	m.i.runErrorEffect(shell.ClassIPAM, func(done func(error)) { m.IPAM.GC(keep, keepIPs, done) }, done)
 }
 
 type faultyConnections struct {

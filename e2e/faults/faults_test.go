@@ -62,11 +62,6 @@ func (n *fakeNode) FlushConntrack(_ []datapath.Tuple, done func(error)) {
 
 func (n *fakeNode) Add(boundary.Attachment, func([]netip.Prefix, error)) { n.record("ipam") }
 
-func (n *fakeNode) GC(_ []boundary.Attachment, _ []netip.Addr, done func(error)) {
-	n.record("gc")
-	done(nil)
-}
-
 func (n *fakeNode) OpenConnections(done func([]datapath.OpenConnection, error)) {
 	n.record("list all")
 	done(nil, nil)
@@ -301,7 +296,6 @@ func TestOperationsOutsideOfChanges(t *testing.T) {
 		{"list all", effects.DumpConntrack, list()},
 		{"list some", effects.DumpConntrack, list(netip.MustParseAddr("172.18.0.50"))},
 		{"restore", effects.Flush, func(done func(error)) { r.seams.Connections.RestoreConnections(nil, done) }},
-		{"gc", effects.IPAM, func(done func(error)) { r.seams.IPAM.GC(nil, nil, done) }},
 		{"remove kube-proxy", effects.IPTables,
 			func(done func(error)) { private.Of(&r.seams).KubeProxy.Run(kubeproxy.Step{}, done) }},
 	} {

@@ -100,8 +100,8 @@ func (o ownershipEpisode) allAgentsRestart() {
 			o.add("agent %s kill", n)
 		}
 		o.add("advance 2s")
-		// The first agent gives up waiting for the others, and must find them by pings. The pause is long enough for it
-		// to take the address otherwise, and ends before the setting memberTimeout allows that.
+		// The first agent gives up waiting for the others, and must find them by pings. The pause is long enough for a
+		// faulty agent to take the address, and shorter than the setting memberTimeout.
 		pause := "9s"
 		for _, n := range slices.Backward(o.order) {
 			o.add("agent %s start", n)

@@ -88,8 +88,8 @@ func (s *search) try(ctx context.Context, m *mutant.Mutant) (*result, error) {
 // firstCatch runs the given trials (scenarios or seeds) against the planted bug r.m. It returns the first trial that
 // catches the bug, and the failure message. The message is "" if no trial catches the bug.
 //
-// If the worker process hangs or dies during a trial, the cause may be the memory that earlier trials or other programs
-// have used. That trial is run again, and the second result counts.
+// A worker process may die because earlier trials or other programs have used the memory. So a trial that ends its
+// worker is run again, and the second result counts.
 func (s *search) firstCatch(ctx context.Context, r *result, trials []trial) (trial, string, error) {
 	period := s.seedPeriod
 	if r.m.BySeeds {

@@ -106,8 +106,8 @@ func summarize(w io.Writer, results []result, took time.Duration, stalls []press
 	return all.verdicts[failed] == 0 && all.verdicts[passed] > 0 && len(skippedParts) == 0
 }
 
-// printNotes lists the passed scenarios with lines that proved nothing. The files get no note in the simulator, so a
-// note here shows that real nodes have tested less, for example because a fault never occurred.
+// printNotes lists the passed scenarios with lines that proved nothing. The repository's files get no note in the
+// simulator, so a note here shows that real nodes have tested less, for example because a fault never occurred.
 func printNotes(w io.Writer, results []result) {
 	for _, r := range results {
 		if r.notes != "" {

@@ -7,8 +7,8 @@ import (
 )
 
 // FilteredConnections is a datapath.KernelConnections that can list conntrack entries by their SNAT address, which
-// saves reading the whole table. A type that wraps a datapath.KernelConnections must implement it with the function
-// OpenConnectionsAs, or it hides the filter of the wrapped value.
+// saves reading the whole table. A wrapper must implement this interface by calling [OpenConnectionsAs] on the wrapped
+// value. Otherwise it hides the filter.
 type FilteredConnections interface {
 	datapath.KernelConnections
 	// OpenConnectionsAs lists the entries whose source is translated to one of snatIPs. It may list other entries too.
