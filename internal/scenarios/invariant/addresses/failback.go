@@ -444,7 +444,8 @@ func (c *Owners) judgeSegment(
 	case toServer && sender == holder.Name(), !toServer && netip.AddrPortFrom(p.Dst, p.DstPort) == e.ReplyDst:
 		return invariant.PassBecause("reset-by-its-own-end")
 	}
-	r := reset{c.cluster, e, holder, p.Dst, c.movedSince(p.Dst, e.OrigSrc)}
+	moved := c.movedSince(p.Dst, e.OrigSrc) || c.movedSince(e.ReplyDst.Addr(), e.OrigSrc)
+	r := reset{c.cluster, e, holder, p.Dst, moved}
 	return noResetCheck.Decide(r, invariant.Failf(holder.Name(),
 		"%s has reset the connection from %s to %s, although its holder of %s is healthy", sender,
 		e.OrigSrc, e.OrigDst, e.ReplyDst.Addr()))
