@@ -12,11 +12,11 @@ import (
 
 // EgressIP adds the flow for the Egress IP ip, which this node holds. The flow sets the given packet mark on the
 // packets that other nodes tunnel to that address. In hybrid mode, EgressIP also adds the rules that return the replies
-// through the tunnel. It adds nothing if the node has no tunnel.
+// through the tunnel.
+//
+// A node without a tunnel gets the flow too, although no packet matches it there. A node takes an address only after
+// its switch has accepted this flow, so a node whose writes to the switch fail leaves the address to another node.
 func (n *Node) EgressIP(l *List, unit string, ip netip.Addr, mark uint16) {
-	if !n.Cfg.HasTunnel() {
-		return
-	}
 	c := Cookie(CookieEgressIP, unit)
 	tunnelled := terms(of.IPFamily(ip.Is6()), tunDst(ip).IsAddr(ip), regSource.Is(fromTunnel))
 	flow(l, c, TableEgressMark, 200, tunnelled, n.markActions(mark)...)
