@@ -42,6 +42,23 @@ type connection struct {
 	dst netip.AddrPort
 }
 
+// tunnelled identifies a request by its trace ID, and has the destination with which the request has left its client's
+// node in a tunnel. For a Service, that is the endpoint that the client's node has chosen.
+type tunnelled struct {
+	trace uint64
+	dst   netip.Addr
+}
+
+// noteTunnelled records the destination inside the frame f, if the client's node sends f in a tunnel.
+func (c *Checker) noteTunnelled(f frame) {
+	if !f.isTunnel() {
+		return
+	}
+	if e, ok := c.world.Exchange(f.Packet); ok && e.From.Node == f.node {
+		c.lastTunnelled = tunnelled{f.Trace, f.Inner.Dst}
+	}
+}
+
 // judgeEstablished checks that the TCP segment f of a Pod's connection leaves the cluster with the same source address
 // as the connection's SYN. The agent flushes UDP, SCTP and ICMP flows on purpose, so the rule does not cover those.
 // isStale is set if the segment may have a source that the node no longer has, because its connection has lost it.
@@ -51,7 +68,8 @@ func (c *Checker) judgeEstablished(f frame) (verdict invariant.Verdict, isStale 
 	if !ok || isTrial || e.From.Pod == "" || e.From.Node == nil {
 		return invariant.PassBecause("no-connection-of-a-pod"), false
 	}
-	leavesThroughService := f.node == e.From.Node && c.isOutside(netip.AddrPortFrom(f.Dst, f.DstPort))
+	isTranslatedAtHome := f.node == e.From.Node || c.lastTunnelled == (tunnelled{f.Trace, f.Dst})
+	leavesThroughService := isTranslatedAtHome && c.isOutside(netip.AddrPortFrom(f.Dst, f.DstPort))
 	isDialled := f.Dst == e.Dialled || leavesThroughService
 	if !isDialled || c.cluster.PodNetwork(e.Src) == nil || c.cluster.IsTransport(f.Dst) {
 		return invariant.PassBecause("not-to-the-outside"), false

@@ -38,6 +38,7 @@ type Checker struct {
 
 	trace            uint64 // the trace ID of the exchange that sourceUses describes
 	sourceUses       []sourceUse
+	lastTunnelled    tunnelled
 	connectionsByPod map[history.PodFamily]*podConnections
 }
 
@@ -72,6 +73,7 @@ func (c *Checker) judgeSource(n *sim.Node, p *packet.Packet) invariant.Verdict {
 		return invariant.PassBecause("forwarded")
 	}
 	f := frame{cluster: c.cluster, node: n, Packet: p}
+	c.noteTunnelled(f)
 	if p.IsIP() && p.Inner == nil && p.Proto == packet.ProtoTCP {
 		verdict, isStale := c.judgeEstablished(f)
 		c.judge.Record(establishedRule, verdict)
