@@ -226,10 +226,16 @@ func mayKeep(view *reference.View, places map[netip.Addr]reference.Place, n *sim
 
 // wouldLeaveAs reports whether a new connection with the same client and server as the connection e could leave the
 // cluster with the source address ip. It returns false unless the client is a Pod and the server is an external host.
+//
+// If the Pod may use several addresses, its node must also have no fault. Otherwise the node may not yet have applied
+// the choice that follows from an earlier move of one of them.
 func (c *Owners) wouldLeaveAs(e datapath.OpenConnection, ip netip.Addr) bool {
 	pod := c.cluster.SourceAt(e.OrigSrc.Addr())
-	return pod != nil && c.cluster.ExternalAt(e.ReplySrc.Addr()) != nil &&
-		slices.Contains(c.cluster.View(pod.Node).LeavesFor(pod.Pod, e.ReplySrc.Addr()).IPs, ip)
+	if pod == nil || c.cluster.ExternalAt(e.ReplySrc.Addr()) == nil {
+		return false
+	}
+	choices := c.cluster.View(pod.Node).LeavesFor(pod.Pod, e.ReplySrc.Addr()).IPs
+	return slices.Contains(choices, ip) && (len(choices) == 1 || !pod.Node.Faulty())
 }
 
 // isIsolated reports whether a node reaches no other node, no external host and not the API server.
@@ -444,8 +450,7 @@ func (c *Owners) judgeSegment(
 	case toServer && sender == holder.Name(), !toServer && netip.AddrPortFrom(p.Dst, p.DstPort) == e.ReplyDst:
 		return invariant.PassBecause("reset-by-its-own-end")
 	}
-	moved := c.movedSince(p.Dst, e.OrigSrc) || c.movedSince(e.ReplyDst.Addr(), e.OrigSrc)
-	r := reset{c.cluster, e, holder, p.Dst, moved}
+	r := reset{c.cluster, e, holder, p.Dst, c.movedSince(p.Dst, e.OrigSrc)}
 	return noResetCheck.Decide(r, invariant.Failf(holder.Name(),
 		"%s has reset the connection from %s to %s, although its holder of %s is healthy", sender,
 		e.OrigSrc, e.OrigDst, e.ReplyDst.Addr()))

@@ -23,13 +23,13 @@ var (
 	addressReturns = invariant.NewExemption(invariant.Exemption{
 		Name: "address-returns", Kind: invariant.Limit, Doc: "reference/egress.md#one-pool-for-each-zone",
 		Scenario: "check/testdata/address-returns", Mutant: 2804,
-		Accepts: "A Pod has changed between two addresses of its Egress, one of which a node has configured since " +
-			"the connection last worked. Both addresses are in the Pod's zone, or neither is.",
+		Accepts: "A Pod has changed to an address of its Egress that a node has configured since the connection " +
+			"last worked. Both addresses are in the Pod's zone, or neither is.",
 		NotGenerated: "In few seeds does a Pod have a choice between two addresses.",
 	})
 
 	noResetCheck = invariant.Allow(resetRule, invariant.When(zoneReturns, reset.podChangedToItsZone),
-		invariant.When(addressReturns, reset.podChangedAfterMove))
+		invariant.When(addressReturns, reset.podChangedToReturnedAddress))
 )
 
 // reset describes a TCP connection that was reset, and the node that held the connection's Egress IP.
@@ -38,8 +38,7 @@ type reset struct {
 	datapath.OpenConnection
 	holder *sim.Node
 	to     netip.Addr // the destination of the reset, which is the source that the server has seen
-	// moved is set if a node has configured the connection's address, or the one in the field "to", since the
-	// connection last worked.
+	// moved is set if a node has configured the address in the field "to" since the connection last worked.
 	moved bool
 }
 
@@ -90,7 +89,7 @@ func (r reset) podChangedToItsZone() bool {
 	return changed && !c.fromOwnZone && c.toOwnZone
 }
 
-func (r reset) podChangedAfterMove() bool {
+func (r reset) podChangedToReturnedAddress() bool {
 	c, changed := r.change()
 	return changed && c.fromOwnZone == c.toOwnZone && r.moved
 }
