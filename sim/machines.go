@@ -150,6 +150,9 @@ func (w *World) ChangeNode(n *Node, ips []netip.Addr, mtu int) error {
 			return err
 		}
 	}
+	if n.agent != nil {
+		n.agent.addressChangedAt = new(w.Now())
+	}
 	w.addOnLinkRoutes(n.ns)
 	w.updateSubnetRoutes()
 	w.networkChanged()

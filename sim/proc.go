@@ -23,6 +23,8 @@ import (
 type proc struct {
 	// auditAwaited is the number of the first audit that can find a manual change, see checkSilentChange.
 	auditAwaited uint64
+	// addressChangedAt is when World.ChangeNode last replaced the node's address while this process ran, or nil.
+	addressChangedAt *time.Duration
 
 	node *Node
 	// loop and inbox are nil for the controller. See opaque.go.

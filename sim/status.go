@@ -193,6 +193,13 @@ func (p privateNode) WritesFail(classes ...string) bool {
 	})
 }
 
+// AddressChangedWithin reports whether World.ChangeNode has replaced the node's address at most d ago, and the node's
+// agent has not restarted since.
+func (p privateNode) AddressChangedWithin(d time.Duration) bool {
+	agent := p.node.agent
+	return agent != nil && agent.addressChangedAt != nil && p.node.world.Now()-*agent.addressChangedAt <= d
+}
+
 // neighbourSettleTime is how long neighbour tables take to notice that a machine has appeared or disappeared: the
 // kernel's delay_first_probe_time of 5 s, three probes of 1 s each, and one more second.
 const neighbourSettleTime = 9 * time.Second

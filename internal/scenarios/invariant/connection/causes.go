@@ -157,8 +157,14 @@ func (a *Attempt) nodes() (list []*sim.Node) {
 	return list
 }
 
+// maxRestartDelay is how long an agent may wait before it restarts for a new address of its node. With the setting
+// transportInterface, the other nodes learn that address only afterwards.
+const maxRestartDelay = 10 * time.Second
+
 func (a *Attempt) metUnsettledNode() bool {
-	return slices.ContainsFunc(a.nodes(), func(n *sim.Node) bool { return !a.cluster.Settled(n) })
+	return slices.ContainsFunc(a.nodes(), func(n *sim.Node) bool {
+		return !a.cluster.Settled(n) || private.Of(n).AddressChangedWithin(maxRestartDelay)
+	})
 }
 
 // endedAtBlocklist reports whether a node's firewall has dropped the connection, by an administrator's rule that lists
