@@ -129,6 +129,10 @@ func (c *Owners) recordOwners() {
 				continue
 			}
 			if t := c.ownerOf(eg, ip, schedules); t != nil {
+				hasStayed := previous[ip] != nil && previous[ip].node == t.node
+				t.open = slices.DeleteFunc(t.open, func(e datapath.OpenConnection) bool {
+					return c.mayChooseLate(e) && !(hasStayed && previous[ip].has(e))
+				})
 				c.owners[ip] = t
 			} else if previous[ip] != nil {
 				c.owners[ip] = previous[ip]
@@ -226,16 +230,25 @@ func mayKeep(view *reference.View, places map[netip.Addr]reference.Place, n *sim
 
 // wouldLeaveAs reports whether a new connection with the same client and server as the connection e could leave the
 // cluster with the source address ip. It returns false unless the client is a Pod and the server is an external host.
-//
-// If the Pod may use several addresses, its node must also have no fault. Otherwise the node may not yet have applied
-// the choice that follows from an earlier move of one of them.
 func (c *Owners) wouldLeaveAs(e datapath.OpenConnection, ip netip.Addr) bool {
 	pod := c.cluster.SourceAt(e.OrigSrc.Addr())
-	if pod == nil || c.cluster.ExternalAt(e.ReplySrc.Addr()) == nil {
-		return false
-	}
+	return pod != nil && c.cluster.ExternalAt(e.ReplySrc.Addr()) != nil &&
+		slices.Contains(c.cluster.View(pod.Node).LeavesFor(pod.Pod, e.ReplySrc.Addr()).IPs, ip)
+}
+
+// mayChooseLate reports whether the Pod of the connection e has several addresses to choose from, and its node has a
+// fault or is cut off. After one of those addresses has moved, such a node applies the Pod's new choice only later.
+func (c *Owners) mayChooseLate(e datapath.OpenConnection) bool {
+	pod := c.cluster.SourceAt(e.OrigSrc.Addr())
 	choices := c.cluster.View(pod.Node).LeavesFor(pod.Pod, e.ReplySrc.Addr()).IPs
-	return slices.Contains(choices, ip) && (len(choices) == 1 || !pod.Node.Faulty())
+	return len(choices) > 1 && c.cluster.StateOf(pod.Node) <= history.Detached
+}
+
+// has reports whether the connection e is recorded for t.
+func (t *owner) has(e datapath.OpenConnection) bool {
+	return slices.ContainsFunc(t.open, func(o datapath.OpenConnection) bool {
+		return o.OrigSrc == e.OrigSrc && o.OrigDst == e.OrigDst
+	})
 }
 
 // isIsolated reports whether a node reaches no other node, no external host and not the API server.

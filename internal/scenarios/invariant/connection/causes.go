@@ -157,9 +157,9 @@ func (a *Attempt) nodes() (list []*sim.Node) {
 	return list
 }
 
-// maxRestartDelay is how long an agent may wait before it restarts for a new address of its node. With the setting
-// transportInterface, the other nodes learn that address only afterwards.
-const maxRestartDelay = 10 * time.Second
+// maxRestartDelay is how long an agent may wait before it restarts for a new address of its node: the 10 s of
+// docs/reference/nodes.md, and a margin. With transportInterface, the other nodes learn that address only afterwards.
+const maxRestartDelay = 11 * time.Second
 
 func (a *Attempt) metUnsettledNode() bool {
 	return slices.ContainsFunc(a.nodes(), func(n *sim.Node) bool {

@@ -42,11 +42,10 @@ type connection struct {
 	dst netip.AddrPort
 }
 
-// tunnelled identifies a request by its trace ID, and has the destination with which the request has left its client's
-// node in a tunnel. For a Service, that is the endpoint that the client's node has chosen.
-type tunnelled struct {
-	trace uint64
-	dst   netip.Addr
+// tunnelledRequest is a request that the client's node has sent into a tunnel.
+type tunnelledRequest struct {
+	trace uint64     // the request's trace ID
+	dst   netip.Addr // its destination after that node's DNAT
 }
 
 // noteTunnelled records the destination inside the frame f, if the client's node sends f in a tunnel.
@@ -55,7 +54,7 @@ func (c *Checker) noteTunnelled(f frame) {
 		return
 	}
 	if e, ok := c.world.Exchange(f.Packet); ok && e.From.Node == f.node {
-		c.lastTunnelled = tunnelled{f.Trace, f.Inner.Dst}
+		c.lastTunnelled = tunnelledRequest{f.Trace, f.Inner.Dst}
 	}
 }
 
@@ -68,8 +67,8 @@ func (c *Checker) judgeEstablished(f frame) (verdict invariant.Verdict, isStale 
 	if !ok || isTrial || e.From.Pod == "" || e.From.Node == nil {
 		return invariant.PassBecause("no-connection-of-a-pod"), false
 	}
-	isTranslatedAtHome := f.node == e.From.Node || c.lastTunnelled == (tunnelled{f.Trace, f.Dst})
-	leavesThroughService := isTranslatedAtHome && c.isOutside(netip.AddrPortFrom(f.Dst, f.DstPort))
+	isChosenByClientNode := f.node == e.From.Node || c.lastTunnelled == (tunnelledRequest{f.Trace, f.Dst})
+	leavesThroughService := isChosenByClientNode && c.isOutside(netip.AddrPortFrom(f.Dst, f.DstPort))
 	isDialled := f.Dst == e.Dialled || leavesThroughService
 	if !isDialled || c.cluster.PodNetwork(e.Src) == nil || c.cluster.IsTransport(f.Dst) {
 		return invariant.PassBecause("not-to-the-outside"), false

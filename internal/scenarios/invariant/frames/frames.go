@@ -38,7 +38,7 @@ type Checker struct {
 
 	trace            uint64 // the trace ID of the exchange that sourceUses describes
 	sourceUses       []sourceUse
-	lastTunnelled    tunnelled
+	lastTunnelled    tunnelledRequest
 	connectionsByPod map[history.PodFamily]*podConnections
 }
 
