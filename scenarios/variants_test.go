@@ -13,10 +13,8 @@ var allOptions = flag.Bool("all-options", false,
 	"run each scenario on dirty nodes as well, under every option that it must hold under")
 
 // tunnelOnly lists the scenarios whose expectations hold only with tunnels. They check source addresses, direct server
-// return, an Egress IP on another node, or that no packet is lost while a Service's address moves
-// (docs/reference/services.md).
+// return, or an Egress IP on another node.
 var tunnelOnly = []string{
-	"EG-19-balancer-address-of-a-cordoned-node",
 	"S-020-nodeport-source", "S-073-direct-server-return", "S-074-direct-server-return-and-local",
 	"S-090-service-with-external-endpoint-and-egress", "balancer-shares-an-egress-ip-and-an-external-ip",
 	"dsr-behind-a-strict-firewall", "dsr-by-annotation", "dsr-with-a-pool-address", "dsr-with-a-pool-address-v6",

@@ -14,8 +14,8 @@ import (
 // packets that other nodes tunnel to that address. In hybrid mode, EgressIP also adds the rules that return the replies
 // through the tunnel.
 //
-// A node without a tunnel gets the flow too, although no packet matches it there. A node takes an address only after
-// its switch has accepted this flow, so a node whose writes to the switch fail leaves the address to another node.
+// A node without a tunnel gets the flow too, although no packet matches it there. A takeover waits for this flow (see
+// the type phase in package egress), so a node whose writes to the switch fail leaves the address to another node.
 func (n *Node) EgressIP(l *List, unit string, ip netip.Addr, mark uint16) {
 	c := Cookie(CookieEgressIP, unit)
 	tunnelled := terms(of.IPFamily(ip.Is6()), tunDst(ip).IsAddr(ip), regSource.Is(fromTunnel))
