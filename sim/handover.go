@@ -42,6 +42,8 @@ func (s connectionsSeam) RestoreConnections(list []datapath.OpenConnection, done
 	s.p.effect(effect{
 		class: effects.Flush, text: fmt.Sprintf("restore %d entries", len(list)), lane: "connections",
 		do: func() {
+			s.p.restored = list
+			s.p.restoredAt = n.world.Now()
 			for _, c := range list {
 				if c.Zone == 0 {
 					n.ns.RestoreConnection(c)

@@ -25,6 +25,9 @@ type proc struct {
 	auditAwaited uint64
 	// addressChangedAt is when World.ChangeNode last replaced the node's address while this process ran, or nil.
 	addressChangedAt *time.Duration
+	// restored has the conntrack entries that the process has last copied from another node, at the time restoredAt.
+	restored   []datapath.OpenConnection
+	restoredAt time.Duration
 
 	node *Node
 	// loop and inbox are nil for the controller. See opaque.go.

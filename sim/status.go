@@ -200,6 +200,16 @@ func (p privateNode) AddressChangedWithin(d time.Duration) bool {
 	return agent != nil && agent.addressChangedAt != nil && p.node.world.Now()-*agent.addressChangedAt <= d
 }
 
+// RestoredWithin returns the conntrack entries that the node's agent has last copied from another node, if that was at
+// most d ago.
+func (p privateNode) RestoredWithin(d time.Duration) []datapath.OpenConnection {
+	agent := p.node.agent
+	if agent == nil || p.node.world.Now()-agent.restoredAt > d {
+		return nil
+	}
+	return agent.restored
+}
+
 // neighbourSettleTime is how long neighbour tables take to notice that a machine has appeared or disappeared: the
 // kernel's delay_first_probe_time of 5 s, three probes of 1 s each, and one more second.
 const neighbourSettleTime = 9 * time.Second

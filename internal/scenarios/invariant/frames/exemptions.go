@@ -1,7 +1,13 @@
 package frames
 
 import (
+	"net/netip"
+	"slices"
+	"time"
+
+	"towtank/datapath"
 	"towtank/internal/lib/modes"
+	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/addresses"
 	"towtank/internal/scenarios/invariant/history"
@@ -39,6 +45,13 @@ var (
 		Accepts: "The node has given up the source address, but cannot yet remove the flows, rules and conntrack " +
 			"entries that use it: its writes fail, its switch is stopped, or it is still removing the deleted client.",
 	})
+	copiedConnection = invariant.NewExemption(invariant.Exemption{
+		Name: "copied-connection", Kind: invariant.Gap,
+		Scenario: "check/testdata/copied-connection", Mutant: 2806,
+		NotGenerated: "Seeds rarely change a Pod's Egress in that moment.",
+		Accepts: "The node has copied the packet's connection from the holder of its source address at most 100 ms " +
+			"ago, and has yet to add that address.",
+	})
 	queuedInClear = invariant.NewExemption(invariant.Exemption{
 		Name: "queued-before-encryption", Kind: invariant.Limit, Doc: "reference/encryption.md#limits",
 		Scenario: "encryption/queued-before-required", Mutant: 2104,
@@ -58,6 +71,7 @@ var (
 		invariant.When(deletedPod, frame.goesToDeletedPod),
 		invariant.When(addresses.Removed, frame.hasRemovedSource),
 		invariant.When(failingFormerHolder, frame.hasAbandonedSource),
+		invariant.When(copiedConnection, frame.belongsToCopiedConnection),
 		invariant.When(history.NATRulesRemoved, frame.missedSourceNAT),
 		invariant.When(kernelSource, frame.hasKernelChosenSource))
 	withoutNATRulesCheck = invariant.Allow(SourceRule,
@@ -111,6 +125,20 @@ func (f frame) hasAbandonedSource() bool {
 	isFromDeletedPod := known && e.From.Node == f.node && e.From.Pod != "" && !f.cluster.World.PodRuns(e.From.Pod)
 	removesClient := isFromDeletedPod && f.cluster.StartedSinceIdle(f.node)
 	return f.hasMachineSource() && (cannotWrite || removesClient) && f.cluster.HadSinceIdle(f.node, f.Src)
+}
+
+// maxAddressDelay is how long a node may take to add an address after it has copied the address's connections.
+const maxAddressDelay = 100 * time.Millisecond
+
+// belongsToCopiedConnection reports whether the node has just copied the packet's connection from another node.
+func (f frame) belongsToCopiedConnection() bool {
+	if !f.hasMachineSource() || !f.mayBeEstablished() {
+		return false
+	}
+	return slices.ContainsFunc(private.Of(f.node).RestoredWithin(maxAddressDelay), func(c datapath.OpenConnection) bool {
+		return c.Proto == f.Proto && c.ReplyDst == netip.AddrPortFrom(f.Src, f.SrcPort) &&
+			c.ReplySrc == netip.AddrPortFrom(f.Dst, f.DstPort)
+	})
 }
 
 // missedSourceNAT reports whether the packet has a source that the node would have translated, had a command not
