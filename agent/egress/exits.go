@@ -18,6 +18,9 @@ import (
 type remoteExits struct {
 	*view
 	byPod map[string][]podExit // by Pod, as last realised
+	// rendered has the exits that each Pod has been given since then. Their flows may have carried packets, even if they
+	// were replaced before the Pod's unit was realised.
+	rendered map[string][]podExit
 	// forgotten has the Pods whose earlier Egress IP is unknown, because the agent and the switch have both restarted.
 	forgotten map[podFamily]bool
 }
@@ -65,6 +68,30 @@ func destinationOf(o datapath.Object) netip.Prefix {
 	return netip.Prefix{}
 }
 
+// noteRendered records the exits for which the Pod's flows are about to be written.
+func (r *remoteExits) noteRendered(pod string) {
+	if r.restoredFlows.Has(pod) {
+		return
+	}
+	_, now := r.exitsOf(pod)
+	for _, x := range now {
+		if !slices.Contains(r.byPod[pod], x) && !slices.Contains(r.rendered[pod], x) {
+			r.rendered[pod] = append(r.rendered[pod], x)
+		}
+	}
+}
+
+// exitsOf returns the addresses of a Pod, and the exits that they should use now.
+func (r *remoteExits) exitsOf(pod string) (addresses []netip.Addr, exits []podExit) {
+	for _, s := range r.SandboxesOf.Get(pod) {
+		for _, a := range s.IPs {
+			addresses = append(addresses, a.Addr())
+			exits = append(exits, r.exitsFrom(pod, a.Addr())...)
+		}
+	}
+	return addresses, exits
+}
+
 // update finds the Egress IPs that a Pod has stopped using for some destination, and asks the other nodes that hold
 // them to flush the Pod's connections. It is called once the Pod's flows are installed, so that no new connection uses
 // an old address.
@@ -72,15 +99,10 @@ func (r *remoteExits) update(pod string) {
 	if r.restoredFlows.Has(pod) {
 		return
 	}
-	var addresses []netip.Addr
-	var now []podExit
-	for _, s := range r.SandboxesOf.Get(pod) {
-		for _, a := range s.IPs {
-			addresses = append(addresses, a.Addr())
-			now = append(now, r.exitsFrom(pod, a.Addr())...)
-		}
-	}
+	addresses, now := r.exitsOf(pod)
 	before := r.byPod[pod]
+	used := slices.Concat(before, r.rendered[pod])
+	delete(r.rendered, pod)
 	for _, x := range now {
 		if !slices.ContainsFunc(before, func(old podExit) bool { return old.Exit == x.Exit }) {
 			r.handovers.CancelFlush(x.Exit)
@@ -92,8 +114,9 @@ func (r *remoteExits) update(pod string) {
 			return x.Pod == from && x.to.IsValid() && !isKnown
 		})
 	}
-	for _, x := range before {
-		hasLostDestinations := !slices.Contains(now, x) || (!x.to.IsValid() && hasNewException(x.Pod))
+	for _, x := range used {
+		isNarrowed := !x.to.IsValid() && slices.Contains(before, x) && hasNewException(x.Pod)
+		hasLostDestinations := !slices.Contains(now, x) || isNarrowed
 		podIsGone := !slices.Contains(addresses, x.Pod)
 		switch {
 		case !x.As.IsValid() || !hasLostDestinations:

@@ -25,14 +25,14 @@ import (
 func (e *Egress) allocatePod(key string) {
 	v := e.view
 	e.pods[key] = true
-	if !v.restoredFlows.Has(key) {
-		return
+	if v.restoredFlows.Has(key) {
+		sandboxes := v.SandboxesOf.Get(key)
+		isListed := func(s *state.Sandbox) bool { return v.IsOfItsPod(s) && v.Namespaces.Has(s.PodNamespace) }
+		if len(sandboxes) == 0 || slices.ContainsFunc(sandboxes, isListed) {
+			v.restoredFlows.Delete(key)
+		}
 	}
-	sandboxes := v.SandboxesOf.Get(key)
-	isListed := func(s *state.Sandbox) bool { return v.IsOfItsPod(s) && v.Namespaces.Has(s.PodNamespace) }
-	if len(sandboxes) == 0 || slices.ContainsFunc(sandboxes, isListed) {
-		v.restoredFlows.Delete(key)
-	}
+	e.exits.noteRendered(key)
 }
 
 func (e *Egress) realisedPod(key string) {

@@ -133,7 +133,8 @@ func (h *Handovers) sendFlushRequests() {
 // a node other than the sender.
 //
 // While an address is moving, this node sends no acknowledgement, because a copy of the entries may be on its way. The
-// sender then repeats its request, which reaches the new holder after the move.
+// sender then repeats its request, which reaches the new holder after the move. The same applies until this node has
+// the address, because a Pod's packet may still wait for the address to be resolved.
 func (h *Handovers) flush(m boundary.Handover) {
 	var tuples []datapath.Tuple
 	var egressIPs []netip.Addr
@@ -159,7 +160,8 @@ func (h *Handovers) flush(m boundary.Handover) {
 				"node", m.From)
 			return
 		}
-		if !slices.ContainsFunc(egressIPs, h.isMoving) {
+		mayGetEntries := func(ip netip.Addr) bool { return h.isMoving(ip) || !h.addresses.IsUp(ip) }
+		if !slices.ContainsFunc(egressIPs, mayGetEntries) {
 			h.send(m.From, boundary.Handover{Step: boundary.Answer, ID: m.ID})
 		}
 	}
