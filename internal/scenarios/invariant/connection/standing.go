@@ -111,7 +111,8 @@ func (c *Checker) judgeStandingUDP(a *Attempt, fresh []sim.Branch) invariant.Ver
 		if r.Verdict == sim.OK || slices.ContainsFunc(peers, works) {
 			return invariant.NotJudged(invariant.NoExpectation)
 		}
-	case r.Arrived && !slices.ContainsFunc(peers, hasSource) && !a.hasSourceOfFormerEntry():
+	case r.Arrived && !slices.ContainsFunc(peers, hasSource) && !a.hasSourceOfFormerEntry() &&
+		!a.isServedByOwnNode():
 		failure = a.standingFailure("has the source %s, but a new flow has %s", r.Source, peers[0].Source)
 	case r.Verdict != sim.OK:
 		failure = a.standingFailure("has the result %s%s, but a new flow is answered", r.Verdict, noteSuffix(r))
@@ -135,6 +136,21 @@ func (a *Attempt) hasSourceOfFormerEntry() bool {
 	to := a.destination().Addr()
 	masqueraded := history.MasqueradeSources(node, history.ExitLinks(node, to), to)
 	return invariant.Unroutable(a.Result.Source) || slices.Contains(masqueraded, a.Result.Source)
+}
+
+// isServedByOwnNode reports whether a Pod's own node has translated the flow to an endpoint that is no Pod, and has
+// masqueraded it, as it should for a Pod without an Egress. A node serves the node ports of other nodes while the Pod
+// has an Egress, and a flow that has begun then rightly stays on that node.
+func (a *Attempt) isServedByOwnNode() bool {
+	from, to := a.Flow.From, a.destination().Addr()
+	translations := a.Journey.Translations
+	if from.Pod == "" || len(translations) == 0 || translations[0].Node != from.Node.Name() {
+		return false
+	}
+	if a.cluster.PodNetwork(to) != nil || len(a.leaving().IPs) > 0 {
+		return false
+	}
+	return slices.Contains(history.MasqueradeSources(from.Node, history.ExitLinks(from.Node, to), to), a.Result.Source)
 }
 
 // judgeOutlastingFlow judges a standing flow whose packet a arrives, although no new flow does. That is a failure,

@@ -59,10 +59,15 @@ type tuple struct {
 }
 
 // Frame must be called for each frame that a machine sends. A node that masquerades a Pod's connection uses a port that
-// one of its own processes may get later. The server's node then treats both as one connection.
+// one of its own processes may get later. The server's node then treats both as one connection. The same
+// happens inside a tunnel, when a node port gives two clients one source address.
 func (c *Checker) Frame(from string, p *packet.Packet) {
 	if c.trials.Sending() || c.world.Node(from) == nil {
 		return
+	}
+	p = p.Unsealed()
+	if p.Inner != nil && !p.IsICMPError() {
+		p = p.Inner
 	}
 	t := tuple{p.Proto, netip.AddrPortFrom(p.Src, p.SrcPort), netip.AddrPortFrom(p.Dst, p.DstPort)}
 	if c.onWire[t] == 0 {
@@ -103,8 +108,11 @@ func (c *Checker) Recording(f sim.Flow) func(sim.Result) {
 		}
 		x.client = cmp.Or(f.Bind, f.From.AddrTo(f.To))
 		from := netip.AddrPortFrom(x.client, r.SPort)
-		number, isOnWire := c.onWire[tuple{f.Proto, from, netip.AddrPortFrom(f.To, f.Port)}]
-		wasOnWire := isOnWire && number <= earlierTuples
+		isEarlier := func(t tuple) bool { return c.onWire[t] > 0 && c.onWire[t] <= earlierTuples }
+		wasOnWire := isEarlier(tuple{f.Proto, from, netip.AddrPortFrom(f.To, f.Port)})
+		if d := r.Denied; d != nil {
+			wasOnWire = wasOnWire || isEarlier(tuple{f.Proto, netip.AddrPortFrom(d.From, r.SPort), d.To})
+		}
 		x.fresh = c.usePort(clientPort{f.Proto, from}) && f.SPort == 0 && !wasOnWire
 		for _, n := range c.world.Nodes() {
 			first, known := before[n.Name()]

@@ -42,3 +42,17 @@ func TestVerdicts(t *testing.T) {
 		}
 	}
 }
+
+// The scenarios in testdata/shrunk meet a rare but correct behaviour only with one seed. The invariants must accept it.
+func TestShrunkSeeds(t *testing.T) {
+	seeds := map[string]uint64{
+		"flow-to-a-node-port-outlives-its-egress":      3,
+		"two-clients-with-one-port-behind-a-node-port": 1,
+	}
+	for name, seed := range seeds {
+		run := fuzz.Do(parse(t, filepath.Join("testdata/shrunk", name+".scenario")), fuzz.RunOptions{Seed: seed})
+		if run.Wrong != nil || len(run.Findings) > 0 {
+			t.Errorf("%s: %v %v", name, run.Wrong, run.Findings)
+		}
+	}
+}
