@@ -15,8 +15,9 @@ import (
 // handoverAdapter implements handover.Addresses.
 type handoverAdapter struct{ e *Egress }
 
-func (a handoverAdapter) IsOurs(ip netip.Addr) bool { return a.e.view.isOurs(ip) }
-func (a handoverAdapter) IsUp(ip netip.Addr) bool   { return a.e.status.isUp(ip) }
+func (a handoverAdapter) IsOurs(ip netip.Addr) bool  { return a.e.view.isOurs(ip) }
+func (a handoverAdapter) IsLocal(ip netip.Addr) bool { return a.e.view.isLocal(ip) }
+func (a handoverAdapter) IsUp(ip netip.Addr) bool    { return a.e.status.isUp(ip) }
 
 // HolderOf prefers a live holder to its expected successor, which has yet to copy the holder's connections.
 func (a handoverAdapter) HolderOf(ip netip.Addr) string {

@@ -138,6 +138,7 @@ func (h *Handovers) sendFlushRequests() {
 func (h *Handovers) flush(m boundary.Handover) {
 	var tuples []datapath.Tuple
 	var egressIPs []netip.Addr
+	hadAll := true // this node had all egressIPs before the flush
 	for _, c := range m.Connections {
 		pod := c.Pod.Addr()
 		as := c.As.Addr()
@@ -147,6 +148,7 @@ func (h *Handovers) flush(m boundary.Handover) {
 		}
 		podIsGone := c.Proto == openflow.ProtoTCP
 		egressIPs = append(egressIPs, as)
+		hadAll = hadAll && h.addresses.IsLocal(as)
 		h.exclude(Exit{pod, as}, podIsGone)
 		endedTuples := (&conntrack.EgressIP{IP: as, EndsTCP: podIsGone}).Ended()
 		for _, t := range endedTuples {
@@ -160,8 +162,7 @@ func (h *Handovers) flush(m boundary.Handover) {
 				"node", m.From)
 			return
 		}
-		mayGetEntries := func(ip netip.Addr) bool { return h.isMoving(ip) || !h.addresses.IsUp(ip) }
-		if !slices.ContainsFunc(egressIPs, mayGetEntries) {
+		if hadAll && !slices.ContainsFunc(egressIPs, h.isMoving) {
 			h.send(m.From, boundary.Handover{Step: boundary.Answer, ID: m.ID})
 		}
 	}

@@ -52,6 +52,8 @@ const (
 type Addresses interface {
 	// IsOurs reports whether this node holds an address or has been chosen to hold it.
 	IsOurs(netip.Addr) bool
+	// IsLocal reports whether an address is on this node, and an Egress uses it.
+	IsLocal(netip.Addr) bool
 	// IsUp reports whether this node forwards traffic for an address and has announced it.
 	IsUp(netip.Addr) bool
 	// HolderOf returns the node that most likely holds an address, or "".
