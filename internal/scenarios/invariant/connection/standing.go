@@ -147,7 +147,8 @@ func (a *Attempt) isServedByOwnNode() bool {
 	if from.Pod == "" || len(translations) == 0 || translations[0].Node != from.Node.Name() {
 		return false
 	}
-	if a.cluster.PodNetwork(to) != nil || len(a.leaving().IPs) > 0 {
+	isAtOtherNode := a.cluster.IsTransport(a.Flow.To) && !history.IsPrimary(from.Node, a.Flow.To)
+	if !isAtOtherNode || a.cluster.PodNetwork(to) != nil || len(a.leaving().IPs) > 0 {
 		return false
 	}
 	return slices.Contains(history.MasqueradeSources(from.Node, history.ExitLinks(from.Node, to), to), a.Result.Source)

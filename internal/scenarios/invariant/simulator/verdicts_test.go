@@ -43,9 +43,10 @@ func TestVerdicts(t *testing.T) {
 	}
 }
 
-// The scenarios in testdata/shrunk meet a rare but correct behaviour only with one seed. The invariants must accept it.
+// The scenarios in testdata/shrunk meet a rare case only with one seed. They must violate no invariant.
 func TestShrunkSeeds(t *testing.T) {
 	seeds := map[string]uint64{
+		"egress-ip-used-for-a-moment":                  2,
 		"flow-to-a-node-port-outlives-its-egress":      3,
 		"two-clients-with-one-port-behind-a-node-port": 1,
 	}
