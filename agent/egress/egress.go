@@ -63,7 +63,7 @@ func New(env *tables.Env) *Egress {
 		cardTimers: map[datapath.LinkSubnet]boundary.Timer{},
 	}
 	v.handovers = handover.New(env, handoverAdapter{e}, v.pipeline)
-	e.exits = &remoteExits{view: v, byPod: map[string][]podExit{}, rendered: map[string][]podExit{},
+	e.exits = &remoteExits{view: v, byPod: map[string][]podExit{}, rendered: map[string][][]podExit{},
 		forgotten: map[podFamily]bool{}}
 	// The order matters: each rule reads the tables that the earlier rules derive.
 	v.derivePools()

@@ -18,9 +18,9 @@ import (
 type remoteExits struct {
 	*view
 	byPod map[string][]podExit // by Pod, as last realised
-	// rendered has the exits that each Pod has been given since then. Their flows may have carried packets, even if they
-	// were replaced before the Pod's unit was realised.
-	rendered map[string][]podExit
+	// rendered has each set of exits that a Pod has been given since then. Their flows may have carried packets, even
+	// if they were replaced before the Pod's unit was realised.
+	rendered map[string][][]podExit
 	// forgotten has the Pods whose earlier Egress IP is unknown, because the agent and the switch have both restarted.
 	forgotten map[podFamily]bool
 }
@@ -74,10 +74,9 @@ func (r *remoteExits) noteRendered(pod string) {
 		return
 	}
 	_, now := r.exitsOf(pod)
-	for _, x := range now {
-		if !slices.Contains(r.byPod[pod], x) && !slices.Contains(r.rendered[pod], x) {
-			r.rendered[pod] = append(r.rendered[pod], x)
-		}
+	isSame := func(exits []podExit) bool { return slices.Equal(exits, now) }
+	if len(now) > 0 && !isSame(r.byPod[pod]) && !slices.ContainsFunc(r.rendered[pod], isSame) {
+		r.rendered[pod] = append(r.rendered[pod], now)
 	}
 }
 
@@ -101,29 +100,22 @@ func (r *remoteExits) update(pod string) {
 	}
 	addresses, now := r.exitsOf(pod)
 	before := r.byPod[pod]
-	used := slices.Concat(before, r.rendered[pod])
+	narrowed := narrowedExits(before, now)
+	for _, rendered := range r.rendered[pod] {
+		narrowed = append(narrowed, narrowedExits(rendered, now)...)
+	}
 	delete(r.rendered, pod)
 	for _, x := range now {
 		if !slices.ContainsFunc(before, func(old podExit) bool { return old.Exit == x.Exit }) {
 			r.handovers.CancelFlush(x.Exit)
 		}
 	}
-	hasNewException := func(from netip.Addr) bool {
-		return slices.ContainsFunc(now, func(x podExit) bool {
-			isKnown := slices.ContainsFunc(before, func(old podExit) bool { return old.to == x.to })
-			return x.Pod == from && x.to.IsValid() && !isKnown
-		})
-	}
-	for _, x := range used {
-		isNarrowed := !x.to.IsValid() && slices.Contains(before, x) && hasNewException(x.Pod)
-		hasLostDestinations := !slices.Contains(now, x) || isNarrowed
+	for _, x := range narrowed {
 		podIsGone := !slices.Contains(addresses, x.Pod)
-		switch {
-		case !x.As.IsValid() || !hasLostDestinations:
-		case r.isLocal(x.As):
-			r.handovers.FlushedHere(x.Exit, podIsGone)
-		default:
-			r.handovers.RequestFlush(x.Exit, podIsGone)
+		if r.isLocal(x.As) {
+			r.handovers.FlushedHere(x, podIsGone)
+		} else {
+			r.handovers.RequestFlush(x, podIsGone)
 		}
 	}
 	for _, v6 := range []bool{false, true} {
@@ -138,6 +130,24 @@ func (r *remoteExits) update(pod string) {
 	if len(now) == 0 {
 		delete(r.byPod, pod)
 	}
+}
+
+// narrowedExits returns the Egress IPs that lose some or all destinations when a Pod's exits change from before to now.
+func narrowedExits(before, now []podExit) (narrowed []handover.Exit) {
+	hasNewException := func(from netip.Addr) bool {
+		return slices.ContainsFunc(now, func(x podExit) bool {
+			isKnown := slices.ContainsFunc(before, func(old podExit) bool { return old.to == x.to })
+			return x.Pod == from && x.to.IsValid() && !isKnown
+		})
+	}
+	for _, x := range before {
+		isDefault := !x.to.IsValid()
+		hasLostDestinations := !slices.Contains(now, x) || isDefault && hasNewException(x.Pod)
+		if x.As.IsValid() && hasLostDestinations {
+			narrowed = append(narrowed, x.Exit)
+		}
+	}
+	return narrowed
 }
 
 // forget records that the Egress IPs which a Pod has used so far are unknown.
