@@ -2,6 +2,8 @@ package fuzz
 
 import (
 	"math/rand/v2"
+	"slices"
+	"strings"
 
 	"towtank/scenarios/lang"
 )
@@ -18,8 +20,8 @@ func (g *generator) addMovedRoute() {
 	}
 	file := lang.File{Lines: g.lines}
 	options := file.Options("sim")
-	if g.dirty && !options.AssignBySubnet {
-		// A dirty node has a strict rp_filter. It would drop the replies to an Egress IP, which come by the uplink.
+	if g.hasStrictReversePathFilter() && !options.AssignBySubnet {
+		// The filter would drop the replies to an Egress IP, which come by the uplink.
 		return
 	}
 	g.cleanupSteps = nil // They belong to the lifecycle events; see addSecondCards.
@@ -39,6 +41,16 @@ func (g *generator) addMovedRoute() {
 	g.add("host %s : ip link del vpn0", f.node)
 	f.await()
 	g.endEpisode()
+}
+
+// hasStrictReversePathFilter reports whether the steps so far leave nodes with rp_filter=1, which dirty nodes have too.
+func (g *generator) hasStrictReversePathFilter() bool {
+	for _, line := range slices.Backward(g.lines) {
+		if setsReversePathFilter(line) {
+			return g.dirty || strings.HasSuffix(line.Step.(lang.Host).Text, "=1")
+		}
+	}
+	return g.dirty
 }
 
 func (f *flowIncidents) vpnNetwork() string { return f.inFamily("100.64.7.0/24", "fd00:64:7::/64") }
