@@ -78,7 +78,11 @@ func (l *Loop) requestConntrackAudit(op datapath.Op) {
 	a := &l.conntrackAudit
 	affectsAll := func(name string) bool { return unit.KindOf(name) == unit.Host.Kind || l.quarantined[name] != nil }
 	isNode := func(name string) bool { return unit.KindOf(name) == unit.Node.Kind }
-	isPoolRoute := func(name string) bool { return unit.KindOf(name) == unit.PodIP.Kind }
+	isPoolRoute := func(name string) bool {
+		// A local Pod has a route of its own only if its address is outside the node's Pod CIDR.
+		isToLocalPod := unit.KindOf(name) == unit.Sandbox.Kind && op.Kind() == datapath.KindRoute
+		return isToLocalPod || unit.KindOf(name) == unit.PodIP.Kind
+	}
 	addDestination := func() bool {
 		network, ok := destinationOf(objectOf(op))
 		if ok {
