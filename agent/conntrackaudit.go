@@ -44,9 +44,9 @@ func (a *conntrackAudit) requestAll() {
 	a.due = true
 }
 
-// routeAuditLimit is a token bucket for the audits that the routes of IPPools and of other software cause. Every node
-// adds a route for each new Pod with an IPPool address, and a routing daemon may change routes all the time. A busy
-// node would otherwise never stop reading conntrack.
+// routeAuditLimit is a token bucket for the audits that routes to single Pods and those of other software cause. Every
+// node adds a route for each new Pod with an IPPool address, and a routing daemon may change routes all the time. A
+// busy node would otherwise never stop reading conntrack.
 type routeAuditLimit struct {
 	// credit is the content of the bucket at the time updated. It grows as time passes, and each audit costs
 	// routeAuditInterval. If it is negative, the audit is delayed by that much.
@@ -73,12 +73,12 @@ var conntrackAuditName = state.EffectName(datapath.Key{Kind: datapath.KindConntr
 
 // requestConntrackAudit requests an audit if op, a successful write, may have made conntrack entries stale that no
 // effect flushes. All entries are affected if op changes the node's basic setup, or if its unit had failed before. If
-// op changes the way to another node or its Pods, only the entries with those addresses are.
+// op changes the way to another node or to some Pods, only the entries with those addresses are.
 func (l *Loop) requestConntrackAudit(op datapath.Op) {
 	a := &l.conntrackAudit
 	affectsAll := func(name string) bool { return unit.KindOf(name) == unit.Host.Kind || l.quarantined[name] != nil }
 	isNode := func(name string) bool { return unit.KindOf(name) == unit.Node.Kind }
-	isPoolRoute := func(name string) bool {
+	isPodRoute := func(name string) bool {
 		// A local Pod has a route of its own only if its address is outside the node's Pod CIDR.
 		isToLocalPod := unit.KindOf(name) == unit.Sandbox.Kind && op.Kind() == datapath.KindRoute
 		return isToLocalPod || unit.KindOf(name) == unit.PodIP.Kind
@@ -98,7 +98,7 @@ func (l *Loop) requestConntrackAudit(op datapath.Op) {
 		a.requestAll()
 	case slices.ContainsFunc(op.Units, isNode):
 		a.due = addDestination() || a.due
-	case !op.Delete() && slices.ContainsFunc(op.Units, isPoolRoute) && addDestination():
+	case !op.Delete() && slices.ContainsFunc(op.Units, isPodRoute) && addDestination():
 		l.requestRouteAudit()
 	}
 }
