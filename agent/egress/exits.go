@@ -106,8 +106,13 @@ func (r *remoteExits) update(pod string) {
 	}
 	delete(r.rendered, pod)
 	for _, x := range now {
-		if !slices.ContainsFunc(before, func(old podExit) bool { return old.Exit == x.Exit }) {
-			r.handovers.CancelFlush(x.Exit)
+		if slices.ContainsFunc(before, func(old podExit) bool { return old.Exit == x.Exit }) {
+			continue
+		}
+		wasPending := r.handovers.CancelFlush(x.Exit)
+		hasExceptions := slices.ContainsFunc(now, func(y podExit) bool { return y.Pod == x.Pod && y.to.IsValid() })
+		if wasPending && hasExceptions { // the address may not have regained all the destinations that it lost
+			narrowed = append(narrowed, x.Exit)
 		}
 	}
 	for _, x := range narrowed {
@@ -132,7 +137,7 @@ func (r *remoteExits) update(pod string) {
 	}
 }
 
-// narrowedExits returns the Egress IPs that lose some or all destinations when a Pod's exits change from before to now.
+// narrowedExits returns the exits that lose some or all destinations when a Pod's exits change from before to now.
 func narrowedExits(before, now []podExit) (narrowed []handover.Exit) {
 	hasNewException := func(from netip.Addr) bool {
 		return slices.ContainsFunc(now, func(x podExit) bool {

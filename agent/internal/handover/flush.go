@@ -43,9 +43,13 @@ func (h *Handovers) RequestFlush(x Exit, podIsGone bool) {
 	}
 }
 
-// CancelFlush cancels the pending RequestFlush for x. It is called when a Pod with the address x.Pod uses the Egress IP
-// x.As again.
-func (h *Handovers) CancelFlush(x Exit) { delete(h.flushRequests, x) }
+// CancelFlush cancels the pending RequestFlush for x, and reports whether there was one. It is called when a Pod with
+// the address x.Pod uses the Egress IP x.As again.
+func (h *Handovers) CancelFlush(x Exit) bool {
+	_, wasPending := h.flushRequests[x]
+	delete(h.flushRequests, x)
+	return wasPending
+}
 
 // FlushedHere tells the handovers that this node, which has the Egress IP x.As, flushes the entries of x itself. If the
 // address is moving to or from this node, the other node's copy of the entries must not survive.
