@@ -38,8 +38,8 @@ func (c *cluster) viewOf(k *kube.Cluster, node string, aliveNodes []string) *ref
 		Node: node, Options: c.reference, Services: map[string]*corev1.Service{},
 		Slices: map[string]map[string]*discoveryv1.EndpointSlice{},
 		Nodes:  map[string]*corev1.Node{}, Pods: map[string]*corev1.Pod{}, Namespaces: map[string]*corev1.Namespace{},
-		Egresses: map[string]*v1beta1.Egress{},
-		Pools:    map[string]*v1beta1.ExternalIPPool{}, Alive: aliveNodes,
+		Egresses: map[string]*v1beta1.Egress{}, IPPools: map[string]*v1beta1.IPPool{},
+		Pools: map[string]*v1beta1.ExternalIPPool{}, Alive: aliveNodes,
 	}
 	for _, x := range k.List(kube.KindNode) {
 		n := x.(*corev1.Node)
@@ -64,6 +64,10 @@ func (c *cluster) viewOf(k *kube.Cluster, node string, aliveNodes []string) *ref
 	for _, x := range k.List(kube.KindExternalIPPool) {
 		p := x.(*v1beta1.ExternalIPPool)
 		v.Pools[p.Name] = p
+	}
+	for _, x := range k.List(kube.KindIPPool) {
+		p := x.(*v1beta1.IPPool)
+		v.IPPools[p.Name] = p
 	}
 	if c.opts.Membership == config.MembershipGroups {
 		v.Groups = map[string]*v1beta1.EgressGroup{}
