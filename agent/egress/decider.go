@@ -272,7 +272,7 @@ func (d *decider) ownGrade() boundary.Grade {
 	}
 	grade := d.ranking.baseGrade(d.Cfg.NodeName)
 	switch {
-	case slices.ContainsFunc(d.group.ips, d.isUnremovable) && d.ranking.hasEndpoints(d.Cfg.NodeName):
+	case slices.ContainsFunc(d.group.ips, d.isUnremovable) && d.couldServe():
 		return boundary.GradePresent
 	case grade == boundary.GradeBarred:
 		d.room.demands.Delete(d.group.ips[0])
@@ -284,6 +284,16 @@ func (d *decider) ownGrade() boundary.Grade {
 		return boundary.GradePresent
 	}
 	return grade
+}
+
+// couldServe reports whether the group's addresses would work on this node, even if it is no candidate for them. Nodes
+// that need a hop to the holder (see renderHop) send an Egress's traffic only to nodes of its pool.
+func (d *decider) couldServe() bool {
+	needsHop := func(ip netip.Addr) bool {
+		return d.isUsedByEgress(ip) && (d.Cfg.Encrypts() || d.attachmentOf(ip).isSecondCard)
+	}
+	isReachable := d.isSelected(d.group.egress, d.Cfg.NodeName) || !slices.ContainsFunc(d.group.ips, needsHop)
+	return isReachable && d.ranking.hasEndpoints(d.Cfg.NodeName)
 }
 
 // isDisplaced reports whether this node must give up the group's addresses because its capacity is used up by the
