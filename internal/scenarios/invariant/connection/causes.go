@@ -370,7 +370,8 @@ func (a *Attempt) wasChainedAtHolder() bool {
 // wasMasqueradedBehindServices reports whether the connection passed through a Service and then had its source replaced
 // by a node's address. It returns true if all of the following hold:
 //   - The connection passed through more than one Service, or a node other than the client's chose its endpoint.
-//   - The source that the server saw is the address of the last node on the path.
+//   - The source that the server saw is the address of the last node on the path, or that of the client's node if the
+//     client has dialled a node port.
 //   - The setting strictEgress is off, or a node on the path has a fault or unfinished work.
 func (a *Attempt) wasMasqueradedBehindServices() bool {
 	path := &a.Journey
@@ -379,7 +380,15 @@ func (a *Attempt) wasMasqueradedBehindServices() bool {
 		return false
 	}
 	direct := policy.CountServices(path) == 1 && path.Translations[len(path.Translations)-1].Node == path.Start
-	return !direct && a.leftAsNodeOnPath()
+	return !direct && (a.leftAsNodeOnPath() || a.keptSourceAtNodePort())
+}
+
+// keptSourceAtNodePort reports whether the client has dialled a node port, and the server saw the address with which
+// the client's node sends to that port. kube-proxy keeps that source if the Service has the policy Local.
+func (a *Attempt) keptSourceAtNodePort() bool {
+	n := a.Flow.From.Node
+	sources := history.MasqueradeSources(n, history.ExitLinks(n, a.Flow.To), a.Flow.To)
+	return a.cluster.IsTransport(a.Flow.To) && slices.Contains(sources, a.Result.Source)
 }
 
 // leftAsNodeOnPath reports whether the server saw an address of the device by which the request has left the last node
