@@ -157,6 +157,9 @@ func (c sourceCheck) isStaleOnHost(e datapath.ConntrackEntry) bool {
 		return false
 	case to == atRoutedPod && translatedForBridge: // the server's node was behind a tunnel when the flow began
 		return true
+	case client == gateway && redirected && to == atOutside:
+		// kube-proxy leaves the masquerading of this address to Towtank, because it is in the Pod CIDR.
+		return source == client && !c.node.Cfg.NoSNAT && !c.hasRouteToBridge(e.ReplySrc.Addr())
 	case from == atHost:
 		entersBridge := to == atBridge || to == atLocalPod || to == atTunnelledPod
 		return entersBridge && source == client && client != gateway

@@ -96,9 +96,14 @@ func TestBesideTheAgent(t *testing.T) {
 func TestDocumentedCases(t *testing.T) {
 	for _, name := range []string{
 		"masqueraded-pod", "ignored-service", "node-port-leads-back", "strict-egress", "host-firewall", "busy-clients",
+		"local-node-port-leads-outside",
 	} {
 		t.Run(name, func(t *testing.T) { expectPass(t, &tank{}, loadScenario(t, name), 1) })
 	}
+}
+
+func TestNodeFlowThatPrecedesTheNATRules(t *testing.T) {
+	expectPass(t, &tank{}, loadScenario(t, "gateway-before-nat-rules"), 1)
 }
 
 func TestFlushOfTheFilterTable(t *testing.T) {

@@ -142,9 +142,12 @@ func (f frame) belongsToCopiedConnection() bool {
 }
 
 // missedSourceNAT reports whether the packet has a source that the node would have translated, had a command not
-// removed its rules.
+// removed its rules. Before a node has its first rules, only its own processes can send, from the gateway's address.
 func (f frame) missedSourceNAT() bool {
-	return f.IsIP() && !f.isTunnel() && !f.hasMachineSource() && f.cluster.LostNATRules(f.node)
+	if !f.IsIP() || f.isTunnel() || f.hasMachineSource() {
+		return false
+	}
+	return f.cluster.LostNATRules(f.node) || (f.Src == f.node.Gateway(f.Src.Is6()) && f.cluster.AwaitsNATRules(f.node))
 }
 
 // goesToDeletedPod reports whether the packet may belong to an existing connection from a Pod to a Pod that is now

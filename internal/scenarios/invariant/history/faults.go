@@ -35,9 +35,10 @@ type nodeFaults struct {
 	state     faultState
 	changedAt time.Duration
 	// backoffEndsAt is the time by which the agent has repeated all writes that an injected fault has made fail.
-	backoffEndsAt time.Duration
-	lostNATRules  bool // see Cluster.LostNATRules
-	lacks         lacks
+	backoffEndsAt  time.Duration
+	lostNATRules   bool // see Cluster.LostNATRules
+	awaitsNATRules bool // see Cluster.AwaitsNATRules
+	lacks          lacks
 }
 
 // faultState is a comparable value that changes whenever a fault of a node begins or ends.
@@ -80,6 +81,7 @@ func (c *Cluster) RecordFaults() {
 			record.backoffEndsAt = now + maxBackoff
 		}
 		record.lostNATRules = c.LostNATRules(n) || (state.commands != record.state.commands && !hasNATRules(n))
+		record.awaitsNATRules = record.awaitsNATRules && !c.Settled(n)
 		if state != record.state {
 			record.state = state
 			record.changedAt = now

@@ -8,12 +8,14 @@ import (
 	"towtank/sim"
 )
 
-// NATRulesRemoved is the exemption for packets that leave a node untranslated while Cluster.LostNATRules is true.
+// NATRulesRemoved is the exemption for packets that leave a node untranslated while Cluster.LostNATRules or
+// Cluster.AwaitsNATRules is true.
 var NATRulesRemoved = invariant.NewExemption(invariant.Exemption{
 	Name: "nat-rules-removed", Kind: invariant.Fault,
 	Scenario: "egress/udp-flow-after-a-nat-flush", Mutant: 3302,
 	Accepts: "A packet has left with an untranslated source after a command removed the node's rules for source NAT, " +
-		"and before the node has settled again.",
+		"and before the node has settled again. The same holds for the gateway's address on a node that has booted " +
+		"without those rules.",
 })
 
 // LostNATRules reports whether a command has removed the rules with which node n masquerades, and the node has not
@@ -24,6 +26,14 @@ func (c *Cluster) LostNATRules(n *sim.Node) bool {
 		record.lostNATRules = false
 	}
 	return record.lostNATRules
+}
+
+// AwaitsNATRules reports whether a call has found node n without the rules with which it masquerades, and the node has
+// not settled since. After a boot, the agent writes its routes before those rules.
+func (c *Cluster) AwaitsNATRules(n *sim.Node) bool {
+	record := c.faultsOf(n)
+	record.awaitsNATRules = !c.Settled(n) && (record.awaitsNATRules || !hasNATRules(n))
+	return record.awaitsNATRules
 }
 
 // hasNATRules reports whether Towtank has a jump from POSTROUTING and a MASQUERADE rule in each IP family of node n.
