@@ -96,7 +96,7 @@ func TestBesideTheAgent(t *testing.T) {
 func TestDocumentedCases(t *testing.T) {
 	for _, name := range []string{
 		"masqueraded-pod", "ignored-service", "node-port-leads-back", "strict-egress", "host-firewall", "busy-clients",
-		"local-node-port-leads-outside",
+		"local-node-port-leads-outside", "node-port-after-a-reboot",
 	} {
 		t.Run(name, func(t *testing.T) { expectPass(t, &tank{}, loadScenario(t, name), 1) })
 	}
