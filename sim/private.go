@@ -47,6 +47,8 @@ type worstResult struct {
 type privateTold struct {
 	// PeerLists says which Namespaces Told.Peers covers. Told.Peers is a new map whenever PeerLists changes.
 	PeerLists *belief.PeerLists
+	// Unheard lists the nodes from which no gossip arrives, but which may still be serving their addresses.
+	Unheard []string
 }
 
 // privateBranch has the fields of a Branch that are not for users.

@@ -13,6 +13,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/datapath"
+	"towtank/internal/lib/private"
 )
 
 // newTold returns an empty record of an agent's input.
@@ -40,6 +41,7 @@ func (t *Told) apply(ev any) {
 		t.Alive = e.Alive
 		t.Readiness = e.Readiness
 		t.Claimed = claimedAddresses(e)
+		private.Of(t).Unheard = slices.Concat(e.Forwarding, e.Unreachable)
 		t.members = e
 	case datapath.DisconnectEvent:
 		t.SwitchDown = !e.Connected
