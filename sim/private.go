@@ -47,7 +47,7 @@ type worstResult struct {
 type privateTold struct {
 	// PeerLists says which Namespaces Told.Peers covers. Told.Peers is a new map whenever PeerLists changes.
 	PeerLists *belief.PeerLists
-	// Unheard lists the nodes from which no gossip arrives, but which may still be serving their addresses.
+	// Unheard lists the nodes that may still be serving their addresses, but from which no claim has arrived.
 	Unheard []string
 }
 

@@ -287,7 +287,7 @@ func (d *decider) ownGrade() boundary.Grade {
 }
 
 // couldServe reports whether the group's addresses would work on this node, even if it is no candidate for them. Nodes
-// that need a hop to the holder (see renderHop) send an Egress's traffic only to nodes of its pool.
+// that need a hop to the holder (see renderHop) never move an Egress's traffic to a node outside its pool.
 func (d *decider) couldServe() bool {
 	needsHop := func(ip netip.Addr) bool {
 		return d.isUsedByEgress(ip) && (d.Cfg.Encrypts() || d.attachmentOf(ip).isSecondCard)

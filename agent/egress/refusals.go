@@ -122,6 +122,7 @@ func (o *owners) startRefusalBackoff(ip netip.Addr, a *address, since time.Time)
 // noteFailedRemoval records that the kernel has refused to remove the address ip, which this node has given up. Two
 // nodes then answer for it, and a connection breaks if its two directions meet different ones. So after repeated
 // failures, this node takes the address back as if it had been added by hand, and offers it again after removalBackoff.
+// It does so only if the address would work here (see decider.couldServe).
 func (o *owners) noteFailedRemoval(ip netip.Addr) {
 	a := o.addresses[ip]
 	if a == nil {

@@ -383,12 +383,13 @@ func (a *Attempt) wasMasqueradedBehindServices() bool {
 	return !direct && (a.leftAsNodeOnPath() || a.keptSourceAtNodePort())
 }
 
-// keptSourceAtNodePort reports whether the client has dialled a node port, and the server saw the address with which
-// the client's node sends to that port. kube-proxy keeps that source if the Service has the policy Local.
+// keptSourceAtNodePort reports whether the client has dialled a node port that kube-proxy serves, and the server saw
+// the address with which the client's node sends there. kube-proxy keeps that source for the policy Local.
 func (a *Attempt) keptSourceAtNodePort() bool {
 	n := a.Flow.From.Node
 	sources := history.MasqueradeSources(n, history.ExitLinks(n, a.Flow.To), a.Flow.To)
-	return a.cluster.IsTransport(a.Flow.To) && slices.Contains(sources, a.Result.Source)
+	isByKubeProxy := a.cluster.IsTransport(a.Flow.To) && !a.cluster.Options.ProxyAll
+	return isByKubeProxy && slices.Contains(sources, a.Result.Source)
 }
 
 // leftAsNodeOnPath reports whether the server saw an address of the device by which the request has left the last node

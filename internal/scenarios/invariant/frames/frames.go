@@ -198,7 +198,7 @@ func (c *Checker) badInnerSource(n *sim.Node, p *packet.Packet) string {
 	if n.Netns().HasAddress(p.Src) {
 		return ""
 	}
-	if home := e.From.Node; home != nil && n.Netns().HasAddress(e.Dialled) && home.Netns().HasAddress(p.Src) {
+	if home := e.From.Node; home != nil && history.IsPrimary(n, e.Dialled) && history.IsPrimary(home, p.Src) {
 		return "" // The client's own node has given it that address on the way to a node port.
 	}
 	return "the source inside the tunnel is neither the client's nor the node's"

@@ -81,7 +81,7 @@ func (c *Cluster) RecordFaults() {
 			record.backoffEndsAt = now + maxBackoff
 		}
 		record.lostNATRules = c.LostNATRules(n) || (state.commands != record.state.commands && !hasNATRules(n))
-		record.awaitsNATRules = record.awaitsNATRules && !c.Settled(n)
+		record.awaitsNATRules = record.awaitsNATRules && !hasStarted(n)
 		if state != record.state {
 			record.state = state
 			record.changedAt = now
