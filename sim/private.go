@@ -47,8 +47,6 @@ type worstResult struct {
 type privateTold struct {
 	// PeerLists says which Namespaces Told.Peers covers. Told.Peers is a new map whenever PeerLists changes.
 	PeerLists *belief.PeerLists
-	// Unheard lists the nodes that may still be serving their addresses, but from which no claim has arrived.
-	Unheard []string
 }
 
 // privateBranch has the fields of a Branch that are not for users.

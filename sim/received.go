@@ -13,7 +13,6 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/datapath"
-	"towtank/internal/lib/private"
 )
 
 // newTold returns an empty record of an agent's input.
@@ -41,7 +40,6 @@ func (t *Told) apply(ev any) {
 		t.Alive = e.Alive
 		t.Readiness = e.Readiness
 		t.Claimed = claimedAddresses(e)
-		private.Of(t).Unheard = unheardNodes(e)
 		t.members = e
 	case datapath.DisconnectEvent:
 		t.SwitchDown = !e.Connected
@@ -69,13 +67,6 @@ func claimedAddresses(e boundary.MembersEvent) (addresses []netip.Addr) {
 		}
 	}
 	return addresses
-}
-
-// unheardNodes returns the nodes that may still be serving their addresses, but of which the event e has no claim.
-func unheardNodes(e boundary.MembersEvent) []string {
-	return slices.DeleteFunc(slices.Concat(e.Forwarding, e.Unreachable), func(node string) bool {
-		return slices.ContainsFunc(e.Claims, func(c boundary.Claim) bool { return c.Holder == node })
-	})
 }
 
 func (t *Told) applyObject(e boundary.ObjectEvent) {

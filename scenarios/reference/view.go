@@ -79,8 +79,8 @@ type View struct {
 	Unready bool
 	// Unable lists the members whose agents run but cannot forward traffic.
 	Unable []string
-	// Claimed lists the addresses that some node holds, according to its claim or a status. Pods may use such an
-	// address although no node is eligible according to this view, which may be out of date.
+	// Claimed lists the addresses that some node says it holds. Pods may use such an address although no node is
+	// eligible according to this view, which may be out of date.
 	Claimed []netip.Addr
 
 	parsed       []parsedNode // caches the parsed Nodes during one call of Dial; otherwise nil

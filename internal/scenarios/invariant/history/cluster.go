@@ -9,14 +9,12 @@ package history
 
 import (
 	"net/netip"
-	"slices"
 	"time"
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
 	"towtank/internal/agent/settings"
 	"towtank/internal/lib/modes"
-	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/invariant"
 	"towtank/scenarios/reference"
 	"towtank/sim"
@@ -85,7 +83,7 @@ func (c *Cluster) viewOf(node string, t sim.Told) *reference.View {
 		Node: node, Options: c.Options, Services: t.Services, Slices: t.Slices, Nodes: t.Nodes, Pods: t.Pods,
 		Namespaces: t.Namespaces,
 		Egresses:   t.Egresses, Pools: t.Pools, IPPools: t.IPPools, Alive: t.Alive, Unready: len(t.Readiness) > 0,
-		Claimed: claimedAddresses(t),
+		Claimed: t.Claimed,
 	}
 	for name, r := range t.Readiness { //determinism:ignore it is a set
 		if r == boundary.Unable {
@@ -96,27 +94,6 @@ func (c *Cluster) viewOf(node string, t sim.Told) *reference.View {
 		v.Groups = t.Groups
 	}
 	return v
-}
-
-// claimedAddresses returns the addresses that a node holds, as far as the receiver of t can know. An agent that starts
-// gets no claims from the nodes that it cannot hear, so for those it relies on the statuses.
-func claimedAddresses(t sim.Told) []netip.Addr {
-	unheard := private.Of(&t).Unheard
-	if len(unheard) == 0 {
-		return t.Claimed
-	}
-	claimed := slices.Clone(t.Claimed)
-	for _, e := range t.Egresses { //determinism:ignore it is a set
-		if !slices.Contains(unheard, e.Status.EgressNode) {
-			continue
-		}
-		for _, text := range e.Status.IPs() {
-			if ip, err := netip.ParseAddr(text); err == nil {
-				claimed = append(claimed, ip)
-			}
-		}
-	}
-	return claimed
 }
 
 // usesEgressGroups reports whether agents read the Pods of an Egress from EgressGroups instead of evaluating selectors.

@@ -12,7 +12,6 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/datapath"
-	"towtank/internal/lib/private"
 	"towtank/scenarios/reference"
 	"towtank/sim"
 	"towtank/sim/kube"
@@ -48,7 +47,6 @@ type undoRecord struct {
 	alive     []string       // the previous members, if kind is empty
 	readiness map[string]boundary.Readiness
 	claimed   []netip.Addr
-	unheard   []string
 }
 
 // BeforeTold must be called before the agent of node n receives the event ev. It saves the state that the event
@@ -69,8 +67,7 @@ func (c *Cluster) BeforeTold(n *sim.Node, ev any) {
 		c.invalidateEgress(n, h)
 		h.placementChanges++
 		before := h.received
-		h.undo = append(h.undo, undoRecord{alive: before.Alive, readiness: before.Readiness, claimed: before.Claimed,
-			unheard: private.Of(&before).Unheard})
+		h.undo = append(h.undo, undoRecord{alive: before.Alive, readiness: before.Readiness, claimed: before.Claimed})
 	case boundary.ObjectEvent:
 		if pool, ok := e.Object.(*v1beta1.IPPool); ok && pool != nil {
 			for _, s := range pool.Status.IPAddresses {
@@ -310,7 +307,6 @@ func (c *Cluster) anyEarlierState(
 			t.Alive = u.alive
 			t.Readiness = u.readiness
 			t.Claimed = u.claimed
-			private.Of(&t).Unheard = u.unheard
 		case boundary.KindEgress:
 			restore(t.Egresses, u, func(o runtime.Object) *v1beta1.Egress { return o.(*v1beta1.Egress) })
 		case boundary.KindExternalIPPool:
