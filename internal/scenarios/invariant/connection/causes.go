@@ -370,8 +370,8 @@ func (a *Attempt) wasChainedAtHolder() bool {
 // wasMasqueradedBehindServices reports whether the connection passed through a Service and then had its source replaced
 // by a node's address. It returns true if all of the following hold:
 //   - The connection passed through more than one Service, or a node other than the client's chose its endpoint.
-//   - The source that the server saw is the address of the last node on the path, or that of the client's node if the
-//     client has dialled a node port.
+//   - The server saw the IP of the last node on the path as the source. Behind a NodePort that kube-proxy serves, it
+//     may see the IP of the client's node instead, because externalTrafficPolicy Local keeps that source.
 //   - The setting strictEgress is off, or a node on the path has a fault or unfinished work.
 func (a *Attempt) wasMasqueradedBehindServices() bool {
 	path := &a.Journey
