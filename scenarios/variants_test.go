@@ -19,6 +19,10 @@ var tunnelOnly = []string{
 	"S-090-service-with-external-endpoint-and-egress", "balancer-shares-an-egress-ip-and-an-external-ip",
 	"dsr-behind-a-strict-firewall", "dsr-by-annotation", "dsr-with-a-pool-address", "dsr-with-a-pool-address-v6",
 	"dsr-holder-dies-with-an-endpoint", "dsr-move-with-an-unready-endpoint",
+	"dsr-reply-from-the-holder-of-its-address", "node-port-forgets-a-masqueraded-client",
+	"node-sends-from-a-captured-address",
+	// Without tunnels, Linux drops one packet of these flows when their route leaves a dirty node's VPN device.
+	"udp-flow-before-its-route", "udp-flow-to-a-pool-during-churn",
 }
 
 // handoverScenario counts every packet while an address moves from one Service to another. With direct server return,
