@@ -20,7 +20,7 @@ var tunnelOnly = []string{
 	"dsr-behind-a-strict-firewall", "dsr-by-annotation", "dsr-with-a-pool-address", "dsr-with-a-pool-address-v6",
 	"dsr-holder-dies-with-an-endpoint", "dsr-move-with-an-unready-endpoint",
 	"dsr-reply-from-the-holder-of-its-address", "node-port-forgets-a-masqueraded-client",
-	"node-sends-from-a-captured-address",
+	"node-sends-from-a-captured-address", "shared-address-outlives-its-pool",
 	// Without tunnels, Linux drops one packet of these flows when their route leaves a dirty node's VPN device.
 	"udp-flow-before-its-route", "udp-flow-to-a-pool-during-churn",
 }

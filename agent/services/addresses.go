@@ -134,7 +134,7 @@ func sourceRanges(svc *corev1.Service, v6 bool) []netip.Prefix {
 
 // mayRoute reports whether the host may route a Service's external address ip into the bridge. The result is false if
 // another node holds the address as an Egress IP, because tunnel packets for that node are sent to the address. As an
-// exception, the result is true if that node is dead and the Egress IP is not from a pool.
+// exception, the result is true if that node is dead and no other node will take the address.
 //
 // Until the agent knows which node holds the address, the result is true only if the route is already installed.
 func (r *renderer) mayRoute(p *pipeline.Node, ip netip.Addr) bool {
@@ -143,8 +143,10 @@ func (r *renderer) mayRoute(p *pipeline.Node, ip netip.Addr) bool {
 		if e.Holder == "" || e.Holder == r.Cfg.NodeName || e.OfService {
 			continue
 		}
-		// A pool address moves to another node, or its status is updated to have no holder.
-		if e.FromPool || r.IsAlive(e.Holder) {
+		holder := state.MemberOf(r.View, e.Holder)
+		mayForward := holder.Forwarding || holder.Unreachable || (holder.Unattended && !holder.Switchless)
+		isAboutToMove := !e.IsUnassigned
+		if holder.Alive || (e.FromPool && (mayForward || isAboutToMove)) {
 			return false
 		}
 		known = known && r.Synced(state.Gossip)

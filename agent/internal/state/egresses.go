@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -22,6 +23,9 @@ type EgressAt struct {
 	FromPool, OfService bool
 	// Holder is the node that holds the address according to the status, or "" if there is none.
 	Holder string
+	// IsUnassigned is set if the status reports that no node can take the address. With strictEgress, the status then
+	// still names the last holder.
+	IsUnassigned bool
 }
 
 // Group has the name of an EgressGroup, and the UID of the Egress that owns it.
@@ -54,6 +58,9 @@ func (s *State) indexEgresses() {
 				for _, c := range e.Status.Conditions {
 					if string(c.Type) == v1beta1.AddressCondition+ip.String() {
 						at.Holder = cmp.Or(at.Holder, c.Node)
+					}
+					if c.Type == v1beta1.IPAssigned {
+						at.IsUnassigned = c.Status == corev1.ConditionFalse
 					}
 				}
 				add(ip, at)
