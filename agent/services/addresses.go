@@ -53,7 +53,7 @@ func (r *renderer) addFrontends(l *pipeline.List, sp *servicePort, svc *corev1.S
 		near := r.Cfg.TransportSubnet(sp.V6).Contains(a.Addr) || r.Cfg.Internal.Address(sp.V6).Contains(a.Addr)
 		// A tenant's external IP never takes over a whole Egress IP: the host route would send tunnel packets into the
 		// bridge.
-		needed := r.APIServers.Has(a.Addr) || (!a.balancer && r.mayBeEgressIP(x))
+		needed := r.APIServers.Has(a.Addr) || (!a.balancer && r.mayBeEgressIP(x)) || r.hasLostItsHolder(a.Addr)
 		mayBeOfMachine := x.perPort || (!dsr && (near || !a.balancer))
 		if (foreign && mayBeOfMachine) || needed {
 			x.perPort = true
@@ -132,9 +132,19 @@ func sourceRanges(svc *corev1.Service, v6 bool) []netip.Prefix {
 	return out
 }
 
+// hasLostItsHolder reports whether ip is an Egress IP from a pool whose status names another node, but also reports
+// that it is not assigned. That node may be dead, or may still forward without its agent. So this node must serve the
+// Service's ports itself, but must not intercept the tunnel packets to the address.
+func (r *renderer) hasLostItsHolder(ip netip.Addr) bool {
+	return slices.ContainsFunc(r.EgressesAt.Get(ip), func(e state.EgressAt) bool {
+		isElsewhere := e.Holder != "" && e.Holder != r.Cfg.NodeName
+		return e.FromPool && !e.OfService && e.IsUnassigned && isElsewhere
+	})
+}
+
 // mayRoute reports whether the host may route a Service's external address ip into the bridge. The result is false if
 // another node holds the address as an Egress IP, because tunnel packets for that node are sent to the address. As an
-// exception, the result is true if that node is dead and no other node will take the address.
+// exception, the result is true if that node is dead and the Egress IP is not from a pool.
 //
 // Until the agent knows which node holds the address, the result is true only if the route is already installed.
 func (r *renderer) mayRoute(p *pipeline.Node, ip netip.Addr) bool {
@@ -143,10 +153,8 @@ func (r *renderer) mayRoute(p *pipeline.Node, ip netip.Addr) bool {
 		if e.Holder == "" || e.Holder == r.Cfg.NodeName || e.OfService {
 			continue
 		}
-		holder := state.MemberOf(r.View, e.Holder)
-		mayForward := holder.Forwarding || holder.Unreachable || (holder.Unattended && !holder.Switchless)
-		isAboutToMove := !e.IsUnassigned
-		if holder.Alive || (e.FromPool && (mayForward || isAboutToMove)) {
+		// A pool address moves to another node, or its status reports that none has it (see hasLostItsHolder).
+		if e.FromPool || r.IsAlive(e.Holder) {
 			return false
 		}
 		known = known && r.Synced(state.Gossip)

@@ -23,8 +23,8 @@ type EgressAt struct {
 	FromPool, OfService bool
 	// Holder is the node that holds the address according to the status, or "" if there is none.
 	Holder string
-	// IsUnassigned is set if the status reports that no node can take the address. With strictEgress, the status then
-	// still names the last holder.
+	// IsUnassigned is set if the Egress has the condition IPAssigned=False. With strictEgress, the status may then
+	// still name the last holder.
 	IsUnassigned bool
 }
 
