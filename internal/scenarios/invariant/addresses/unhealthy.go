@@ -39,7 +39,7 @@ func (l *Liveness) judgeRelease(
 	canReplace := func(name string) bool {
 		n := l.world.Node(name)
 		isFit := c.HealthyFor(n, history.MaxProbation) && !c.MayBeOnProbation(n) && !isShuttingDown(view.Nodes[name])
-		return isFit && c.Connected(n, holder) && c.WayOf(n, ip, pool) == way
+		return isFit && c.Connected(n, holder) && c.WayOf(n, ip, pool) == way && !l.isFull(view, name, ip)
 	}
 	successor := slices.IndexFunc(place.Nodes, canReplace)
 	if successor < 0 || !holder.AgentRuns() || !holder.Heard() {
@@ -61,6 +61,18 @@ func (l *Liveness) judgeRelease(
 		l.unchangedFor().Truncate(time.Second), place.Nodes[successor])
 	failure.Cause = ip.String()
 	return invariant.Decide(failure)
+}
+
+// isFull reports whether the named node cannot take the address ip because it holds too many other addresses from
+// pools. With failback the result is false, because an older address then displaces a younger one.
+func (l *Liveness) isFull(view *reference.View, node string, ip netip.Addr) bool {
+	held := 0
+	for other := range view.Schedule() { //determinism:ignore it only counts
+		if slices.Contains(l.cluster.Holders(other), node) {
+			held++
+		}
+	}
+	return view.Options.NoFailback && held+roomNeeded(view, ip) > view.Capacity(node)
 }
 
 // poolOf returns the pool from which an Egress or a Service in the view has the address ip. It returns nil if there is
