@@ -17,11 +17,13 @@ import (
 type conntrackEffect struct {
 	from netip.Addr
 	zone uint16 // 0 for the kernel; the Service zone stands for all zones of the switch
-	// elsewhere reports whether a Pod on another node has the address by now. The entries then belong to that Pod.
+	// elsewhere reports whether a Pod on another node has the address by now. Most entries then belong to that Pod.
 	elsewhere func(netip.Addr) bool
 	// flushInbound is set if connections to the Pod are flushed too, because policies do not check established
 	// connections.
 	flushInbound bool
+	// nodeIPs are the addresses to which this node masquerades its Pods. They are set only for the host's zone.
+	nodeIPs []netip.Addr
 }
 
 // conntrackEffects returns the objects whose removal flushes the conntrack entries of a sandbox's addresses. Secondary
@@ -33,11 +35,33 @@ func (r *renderer) conntrackEffects(s *state.Sandbox) (list []datapath.Object) {
 	}
 	for _, ip := range s.IPs {
 		if a := ip.Addr(); s.First() {
-			list = append(list, &conntrackEffect{a, 0, elsewhere, false},
-				&conntrackEffect{a, pipeline.ServiceZone(a.Is6()), elsewhere, r.Cfg.HasPolicies()})
+			list = append(list, &conntrackEffect{a, 0, elsewhere, false, r.nodeIPs(a.Is6())},
+				&conntrackEffect{a, pipeline.ServiceZone(a.Is6()), elsewhere, r.Cfg.HasPolicies(), nil})
 		}
 	}
 	return list
+}
+
+// nodeIPs returns this node's transport address and InternalIP in one IP family.
+func (r *renderer) nodeIPs(v6 bool) (addresses []netip.Addr) {
+	for _, device := range r.Cfg.Interfaces() {
+		if own := device.Address(v6); own.IsValid() {
+			addresses = append(addresses, own.Addr())
+		}
+	}
+	return addresses
+}
+
+// masqueradedFlows returns the tuples of the UDP and SCTP flows that have left with this node's address. If the Pod's
+// address has moved to a Pod of another node, and this node holds that Pod's Egress IP, such an entry would give a new
+// flow with the same ports the node's address.
+func (c *conntrackEffect) masqueradedFlows() (tuples []datapath.Tuple) {
+	for _, ip := range c.nodeIPs {
+		for _, proto := range []uint8{openflow.ProtoUDP, openflow.ProtoSCTP} {
+			tuples = append(tuples, datapath.Tuple{Proto: proto, Source: c.from, As: ip})
+		}
+	}
+	return tuples
 }
 
 // isFlushing reports whether the conntrack flush for the removed sandbox s is still pending. A failed flush is retried,
@@ -65,7 +89,7 @@ func (c *conntrackEffect) Allows(datapath.ConntrackEntry) bool { return true }
 func (c *conntrackEffect) Ended() (tuples []datapath.Tuple) {
 	switch {
 	case c.elsewhere(c.from):
-		return nil
+		return c.masqueradedFlows()
 	case c.zone == 0:
 		return []datapath.Tuple{{Source: c.from}}
 	}
