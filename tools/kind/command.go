@@ -36,11 +36,13 @@ func output(cmd *exec.Cmd) (string, error) {
 	return strings.TrimSpace(string(out)), nil
 }
 
-// retry calls try every second until it succeeds. After the timeout, it returns the last error.
+// retry calls try every second until it succeeds. It gives up when a call that began after the timeout fails,
+// because a slow call, such as towtank check, can report a state that has already passed.
 func retry(timeout time.Duration, try func() error) error {
 	deadline := time.Now().Add(timeout)
 	for {
-		if err := try(); err == nil || time.Now().After(deadline) {
+		isLast := time.Now().After(deadline)
+		if err := try(); err == nil || isLast {
 			return err
 		}
 		time.Sleep(time.Second)
