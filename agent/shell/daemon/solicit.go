@@ -11,6 +11,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/vishvananda/netlink"
@@ -26,7 +27,7 @@ const (
 	unicastSolicitations = 2
 	// maxReplyLength is how many bytes of a reply are read.
 	maxReplyLength = 128
-	// readRetry is the pause after a failure to receive, such as the error with which a socket reports a lost link.
+	// readRetry is the pause after a failure to wait for packets, which a lost link can cause.
 	readRetry = 100 * time.Millisecond
 )
 
@@ -77,6 +78,7 @@ func (s *routerSockets) open(hop nextHop) (*routerSocket, error) {
 		s.byHop = map[nextHop]*routerSocket{}
 	}
 	s.byHop[hop] = socket
+	go socket.receive()
 	return socket, nil
 }
 
@@ -97,6 +99,7 @@ func (s *routerSockets) keepOnly(hops ...nextHop) {
 type routerSocket struct {
 	hop  nextHop
 	file *os.File
+	raw  syscall.RawConn
 
 	mu sync.Mutex
 	// replied is closed and replaced at each reply of the router, and heard at each of its ARP packets.
@@ -129,7 +132,9 @@ func openRouterSocket(hop nextHop) (*routerSocket, error) {
 		replied: make(chan struct{}),
 		heard:   make(chan struct{}),
 	}
-	go s.receive()
+	if s.raw, err = s.file.SyscallConn(); err != nil {
+		return nil, errors.Join(err, s.file.Close())
+	}
 	return s, nil
 }
 
@@ -169,23 +174,34 @@ func setUpNeighbourDiscovery(fd int, hop nextHop) error {
 
 // receive reads packets until the socket is closed.
 func (s *routerSocket) receive() {
-	buffer := make([]byte, maxReplyLength)
-	for {
-		n, err := s.file.Read(buffer)
-		switch {
-		case errors.Is(err, os.ErrClosed):
-			return
-		case err != nil:
-			time.Sleep(readRetry)
-		default:
-			s.handle(buffer[:n])
-		}
+	readUntilClosed := func(uintptr) bool { return s.readQueued() != nil }
+	for s.readQueued() == nil {
+		_ = s.raw.Read(readUntilClosed) // Read calls the function whenever the socket becomes readable.
+		time.Sleep(readRetry)
 	}
 }
 
-func (s *routerSocket) handle(packet []byte) {
+// readQueued handles the packets that have already arrived. It fails only if the socket is closed.
+func (s *routerSocket) readQueued() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	return s.raw.Control(func(fd uintptr) {
+		buffer := make([]byte, maxReplyLength)
+		for {
+			n, err := unix.Read(int(fd), buffer)
+			if errors.Is(err, unix.ENETDOWN) {
+				continue // The socket reports a lost link once, before its packets.
+			}
+			if err != nil {
+				return
+			}
+			s.handle(buffer[:n])
+		}
+	})
+}
+
+// handle wakes the goroutines that wait for a packet of this kind. The caller holds mu.
+func (s *routerSocket) handle(packet []byte) {
 	signal := func(c *chan struct{}) {
 		close(*c)
 		*c = make(chan struct{})
@@ -215,6 +231,10 @@ func (s *routerSocket) nextPacket() <-chan struct{} {
 // soon as the router replies. The argument source is the sender in ARP requests. If it is invalid, the kernel of the
 // calling thread's network namespace chooses one, as it always does for IPv6.
 func (s *routerSocket) solicit(link *netlink.LinkAttrs, source netip.Addr, requests int, interval time.Duration) error {
+	// A reply to an earlier request does not show that the router is still there.
+	if err := s.readQueued(); err != nil {
+		return errNoReply
+	}
 	s.mu.Lock()
 	replied, mac := s.replied, s.mac
 	s.mu.Unlock()
@@ -284,12 +304,8 @@ func (s *routerSocket) sendSolicitation(link *netlink.LinkAttrs) error {
 }
 
 func (s *routerSocket) send(packet []byte, to unix.Sockaddr) error {
-	raw, err := s.file.SyscallConn()
-	if err != nil {
-		return err
-	}
 	var sendErr error
-	err = raw.Control(func(fd uintptr) { sendErr = unix.Sendto(int(fd), packet, 0, to) })
+	err := s.raw.Control(func(fd uintptr) { sendErr = unix.Sendto(int(fd), packet, 0, to) })
 	return errors.Join(err, sendErr)
 }
 

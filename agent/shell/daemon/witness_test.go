@@ -3,13 +3,17 @@
 package daemon
 
 import (
+	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/onsi/gomega"
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"towtank/e2e/space"
 	"towtank/internal/e2e/namespace"
@@ -106,6 +110,35 @@ func TestRouterIsSolicited(t *testing.T) {
 			}
 		})
 	}
+}
+
+// On a busy machine, the reply to one request can still be unread when the next probe begins.
+func TestUnreadReplyDoesNotAnswerALaterProbe(t *testing.T) {
+	n := newRoutedNode(t)
+	g := gomega.NewWithT(t)
+	var socket *routerSocket
+	var link netlink.Link
+	g.Expect(n.node.Do(func() (err error) {
+		if link, err = netlink.LinkByName("eth0"); err != nil {
+			return err
+		}
+		socket, err = openRouterSocket(nextHop{link.Attrs().Index, netip.MustParseAddr("192.0.2.1")})
+		return err
+	})).To(gomega.Succeed())
+	defer socket.file.Close()
+	source := netip.MustParseAddr("192.0.2.11")
+	g.Expect(socket.sendARP(link.Attrs(), source, nil)).To(gomega.Succeed())
+	g.Eventually(func() error {
+		var peekErr error
+		err := socket.raw.Control(func(fd uintptr) {
+			_, _, peekErr = unix.Recvfrom(int(fd), make([]byte, 1), unix.MSG_PEEK)
+		})
+		return errors.Join(err, peekErr)
+	}).WithTimeout(time.Minute).Should(gomega.Succeed())
+	n.run(n.router, "ip addr flush dev eth0")
+
+	time.AfterFunc(solicitInterval, socket.receive)
+	g.Expect(socket.solicit(link.Attrs(), source, maxSolicitations, solicitInterval)).To(gomega.MatchError(errNoReply))
 }
 
 func TestRouterIsPingedOnALinkWithoutARP(t *testing.T) {
