@@ -8,6 +8,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/internal/agent/membership"
+	"towtank/internal/lib/private"
 	"towtank/sim/gossip"
 	"towtank/sim/ovs"
 )
@@ -67,7 +68,8 @@ func (w *World) connected(a, b string) bool {
 
 // pingThroughSwitch models a ping from the node named from to the gateway address of the node named to. Such a ping is
 // sent only if it goes through a tunnel: because the route does, or because the agent has the setting releaseUnhealthy
-// and tunnels work. It gets a reply if both nodes are connected, their switches run, and the target's switch has flows.
+// and tunnels work. It gets a reply if both nodes are connected, their switches run, and the target has flows and
+// a route back. It has no such route to a node that has joined since its agent stopped.
 func (w *World) pingThroughSwitch(from, to string) (replied, isSent bool) {
 	a := w.nodes[from]
 	b := w.nodes[to]
@@ -76,10 +78,16 @@ func (w *World) pingThroughSwitch(from, to string) (replied, isSent bool) {
 	}
 	cfg := a.config()
 	isForced := cfg.ReleaseUnhealthy && cfg.HasTunnel() && (w.usesKernelDatapath() || !w.opts.PlainUplinks)
-	if !isForced && !slices.ContainsFunc(b.addresses(), cfg.NeedsTunnel) {
+	isRouted := slices.ContainsFunc(b.addresses(), cfg.NeedsTunnel)
+	switch {
+	case !isForced && !isRouted:
 		return false, false
+	case !w.connected(from, to) || !a.ovsUp || !b.ovsUp || !b.hasFlows():
+		return false, true
+	case !slices.ContainsFunc(a.podCIDRs, private.Of(b.ns).HasRouteTo):
+		return false, isRouted // A real agent counts a forced ping as sent only after a first reply.
 	}
-	return w.connected(from, to) && a.ovsUp && b.ovsUp && b.hasFlows(), true
+	return true, true
 }
 
 func (n *Node) hasFlows() bool {

@@ -45,6 +45,19 @@ func (d eventDelegate) setSuspicionTimeout() {
 	}
 }
 
+// mergeDelegate is the memberlist.MergeDelegate of Members. It sees the other side's list in each join.
+type mergeDelegate struct{ m *Members }
+
+// NotifyMerge passes on the members that the other side suspects. It never refuses a join.
+func (d mergeDelegate) NotifyMerge(nodes []*memberlist.Node) error {
+	for _, node := range nodes {
+		if node.State == memberlist.StateSuspect {
+			d.m.step(func(now time.Time) { d.m.gossip.PeerSuspects(now, node.Name, membership.Metadata(node.Meta)) })
+		}
+	}
+	return nil
+}
+
 // gossipDelegate is the memberlist.Delegate of Members. It provides this node's metadata, and exchanges messages and
 // state with other agents.
 type gossipDelegate struct{ m *Members }

@@ -2,6 +2,7 @@ package shell_test
 
 import (
 	"net/netip"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -66,6 +67,30 @@ func TestGossipPassesOnTheGrace(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		g.Expect(n4.last().Forwarding).To(BeEmpty())
 	})
+}
+
+// An agent starts before a silent node times out, and never gets a reply through its switch. The other agents' pings
+// tell whether that switch has stopped or only has no route to the new node.
+func TestNewAgentFollowsTheOthersAboutASwitch(t *testing.T) {
+	for _, forwards := range []bool{true, false} {
+		onNetwork(t, 3, func(w *network) {
+			replying := func(replies bool) shell.MembersConfig {
+				ping := func(string) (replied, isSent bool) { return replies, true }
+				return shell.MembersConfig{Grace: time.Minute, PingThroughSwitch: ping}
+			}
+			w.start("n1", replying(forwards))
+			n3 := w.start("n3", replying(true))
+			time.Sleep(5 * time.Second)
+			n3.Close()
+			time.Sleep(2 * time.Second)
+
+			n2 := w.start("n2", replying(false))
+			time.Sleep(18 * time.Second)
+			g := NewWithT(w.t)
+			g.Expect(n2.last().Unattended).To(ConsistOf("n3"))
+			g.Expect(slices.Contains(n2.last().Forwarding, "n3")).To(Equal(forwards))
+		})
+	}
 }
 
 // In a large cluster, an agent whose gossip is blocked must notice that it hears no other agent before the first of

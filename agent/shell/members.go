@@ -157,6 +157,7 @@ func (m *Members) start() (err error) {
 	configureFastDetection(c)
 	c.Events = eventDelegate{m, c}
 	c.Delegate = gossipDelegate{m}
+	c.Merge = mergeDelegate{m}
 	// A node that comes back under another address takes its name back at once.
 	c.DeadNodeReclaimTime = 10 * time.Millisecond
 	if m.keys != nil {

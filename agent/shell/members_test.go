@@ -67,6 +67,26 @@ func TestGossipNoticesADeadNodeAtOnce(t *testing.T) {
 	})
 }
 
+// An agent starts before, during or after memberlist's suspicion of a member whose agent has just stopped. It counts
+// that member as alive from its first event on.
+func TestStartingAgentKnowsAMemberThatHasJustStopped(t *testing.T) {
+	for pause := time.Duration(0); pause < time.Second; pause += 50 * time.Millisecond {
+		t.Run(pause.String(), func(t *testing.T) {
+			onNetwork(t, 3, func(w *network) {
+				cfg := shell.MembersConfig{}
+				w.start("n1", cfg)
+				n3 := w.start("n3", cfg)
+				time.Sleep(5 * time.Second)
+				n3.Close()
+				time.Sleep(pause)
+				n2 := w.start("n2", cfg)
+				time.Sleep(5 * time.Second)
+				n2.expectAlwaysAlive("n1 n2 n3")
+			})
+		})
+	}
+}
+
 // A booting node starts to answer pings only after its agent has joined. Its failure is still noticed at once.
 func TestGossipWithANodeThatAnswersPingsLater(t *testing.T) {
 	onNetwork(t, 2, func(w *network) {

@@ -2,7 +2,8 @@
 // agent makes its decisions with the same code as a real agent. Only hashicorp/memberlist and pings are models. Start
 // with Members.
 //
-//   - A join exchanges the members and the claims of two agents, and introduces their members to each other.
+//   - A join exchanges the members and the claims of two agents, and introduces their members to each other. It
+//     leaves out an unreachable member that memberlist already suspects.
 //   - Joins, metadata and claims reach an agent as separate messages, in a random order.
 //   - After 600 ms, an unresponsive agent is reported to its peers' failure detectors. The peers drop the agent after
 //     NodeTimeout if its node does not answer pings, and otherwise after Config.Timeout.
@@ -74,6 +75,9 @@ const (
 
 	// memberlistTimeout is how long memberlist takes to declare an agent dead, and pingTime is the timeout of a ping.
 	memberlistTimeout, pingTime = 600 * time.Millisecond, 200 * time.Millisecond
+	// probeTime is the part of memberlistTimeout that passes before memberlist suspects the agent. The rest is longer
+	// than the real suspicion in a small cluster, so that more joins fall into it.
+	probeTime = 300 * time.Millisecond
 	// maxRefutationTime is how long an agent may take to refute that it was declared dead.
 	maxRefutationTime = 100 * time.Millisecond
 )

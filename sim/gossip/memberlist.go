@@ -23,6 +23,8 @@ type entry struct {
 	metadata membership.Metadata
 	// timeout runs while the member does not respond.
 	timeout boundary.Timer
+	// suspectedAt is when memberlist begins to suspect the member. It is valid while timeout runs.
+	suspectedAt time.Time
 }
 
 // entry returns the agent's entry for a node. The pointer is valid until the next call.
@@ -34,6 +36,10 @@ func (a *agent) entry(id nodeID) *entry {
 }
 
 func (a *agent) hasMember(id nodeID) bool { return int(id) < len(a.list) && a.list[id].isMember }
+
+func (e *entry) isSuspected(now time.Time) bool {
+	return e.timeout != nil && !now.Before(e.suspectedAt)
+}
 
 func (e *entry) stopTimeout() {
 	if e.timeout != nil {
@@ -150,7 +156,8 @@ func (a *agent) membersUnknownTo(other *agent) []*agent {
 }
 
 // mergeList adds the members of the other agent to this agent's list, and reports them at once. A member that does not
-// respond is added only if this agent has never heard of it, because it cannot refute a death.
+// respond is added only if this agent has never heard of it, because it cannot refute a death. If the other agent
+// already suspects such a member, the member is passed to Gossip.PeerSuspects instead.
 func (a *agent) mergeList(other *agent) {
 	for i, theirs := range other.list {
 		id := nodeID(i)
@@ -159,6 +166,8 @@ func (a *agent) mergeList(other *agent) {
 		case a.reaches(member):
 			a.admit(member)
 			a.report(id)
+		case theirs.isSuspected(a.members.time()):
+			a.gossip.PeerSuspects(a.members.time(), a.members.names[id], theirs.metadata)
 		case ours.serial == 0:
 			*ours = entry{isMember: true, serial: theirs.serial, metadata: theirs.metadata}
 			a.report(id)
@@ -197,6 +206,7 @@ func (a *agent) probeMembers() {
 
 // startTimeout declares a member dead after memberlistTimeout, unless the member responds by then.
 func (a *agent) startTimeout(id nodeID) {
+	a.entry(id).suspectedAt = a.members.time().Add(probeTime)
 	a.entry(id).timeout = a.postAfter(memberlistTimeout, false, "misses "+a.members.names[id], func() {
 		e := a.entry(id)
 		e.stopTimeout()

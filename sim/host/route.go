@@ -127,6 +127,16 @@ func (t *fib) all() []*route {
 	return out
 }
 
+// HasRouteTo reports whether any routing table has a route with exactly the destination dst.
+func (p privateNetns) HasRouteTo(dst netip.Prefix) bool {
+	for _, t := range p.ns.ip[famIndex(dst.Addr())].tables {
+		if len(t.bucket(dst)) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
 // deleteRoutesOf deletes the routes that use the link l and for which the function match returns true. It skips the
 // scan of the routing tables if the link has no routes.
 func (st *ipState) deleteRoutesOf(l *Link, match func(*route) bool) {

@@ -86,8 +86,11 @@ type member struct {
 	graceEnd     time.Time
 	// switchCheck tracks whether the node's Open vSwitch forwards. It is used only after Detector.WatchSwitches.
 	switchCheck switchCheck
-	// isHearsay is set if switchResult comes from another agent.
+	// isHearsay is set while this agent relies on other agents to tell whether the member's switch forwards.
 	isHearsay bool
+	// nextExchange is when this agent next asks another agent about that, and exchangeDelay is the last pause.
+	nextExchange  time.Time
+	exchangeDelay time.Duration
 	// reportedDoubt is the last result of Detector.mayStillHold that was reported through Seams.Changed.
 	reportedDoubt bool
 }
@@ -212,7 +215,7 @@ func (d *Detector) Adopt(name string, isUnattended bool) {
 	if d.members[name] != nil || name == d.self {
 		return
 	}
-	m := &member{name: name, state: suspected, pingable: isUnattended}
+	m := &member{name: name, state: suspected, pingable: isUnattended, isHearsay: !isUnattended}
 	if isUnattended {
 		m.state = unattended
 	}
@@ -417,6 +420,7 @@ func (d *Detector) tick() {
 		d.MaybeJoin(name) // the gossip library stops contacting a member that it considers dead
 		d.tickFor(m)
 	}
+	d.checkHearsay()
 }
 
 func (d *Detector) forget(m *member) {

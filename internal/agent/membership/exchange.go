@@ -43,19 +43,33 @@ func (g *Gossip) LocalState(now time.Time) State {
 	return state
 }
 
-// MergeState merges the result of another agent's LocalState. It accepts reports about silent nodes only until the
-// initial join has finished. After that, this agent detects such nodes itself.
+// MergeState merges the result of another agent's LocalState. It adopts silent nodes only until the initial join has
+// finished. After that, this agent detects such nodes itself, and only learns which ones have no grace left.
 func (g *Gossip) MergeState(now time.Time, state State) {
 	g.ReceiveClaims(now, state.Claims)
 	if g.isStopped {
 		return
 	}
-	if !g.hasJoined {
-		for _, node := range state.Silent {
+	for _, node := range state.Silent {
+		if !g.hasJoined {
 			g.adopt(node)
+		}
+		if node.IsUnattended && node.GraceLeft == 0 {
+			g.detector.EndHearsay(node.Name)
 		}
 	}
 	g.detector.Exchanged()
+}
+
+// PeerSuspects records that the other agent in a join suspects the named node. The local memberlist ignores a suspect
+// that it does not know, and the other agent lists the node in State.Silent only after the suspicion has timed out.
+// Without this report, a starting agent would treat the node as dead and take its addresses. Like MergeState,
+// PeerSuspects accepts the report only until the initial join has finished.
+func (g *Gossip) PeerSuspects(now time.Time, name string, metadata Metadata) {
+	g.now = now
+	if !g.isStopped && !g.hasJoined && metadata != Leaving {
+		g.adopt(SilentNode{Name: name, Metadata: metadata})
+	}
 }
 
 // adopt passes another agent's report about a silent node to the failure detector.

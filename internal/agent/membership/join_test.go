@@ -143,6 +143,34 @@ func TestOnlyAStartingAgentAdoptsSilentNodes(t *testing.T) {
 	}
 }
 
+// Until memberlist's suspicion times out, a node is neither in the list that a join brings nor among the silent nodes.
+func TestStartingAgentCountsASuspectedNodeAsAlive(t *testing.T) {
+	type event = boundary.MembersEvent
+	for _, c := range []struct {
+		name      string
+		metadata  Metadata
+		hasJoined bool
+		want      event
+	}{
+		{"starting", ready, false, event{Joined: true, Alive: firstNames(3), Silent: []string{"n3"}}},
+		{"the node was leaving", Leaving, false, event{Joined: true, Alive: firstNames(2)}},
+		{"after the initial join", ready, true, event{Joined: true, Alive: firstNames(2)}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			a := startingAgent(t)
+			a.joinable["n2"] = ready
+			a.isSlow["n3"] = !c.hasJoined // keeps the initial join from ending before the report
+			a.setNodes(firstNames(3)...)
+			a.isSlow["n3"] = false
+			expect(t, "has joined", a.HasJoined(), c.hasJoined)
+			a.PeerSuspects(a.clock, "n3", c.metadata)
+			a.settle()
+			a.wait(initialJoinTimeout)
+			expect(t, "event", a.describe(), c.want)
+		})
+	}
+}
+
 // Gossip packets can introduce all other agents before the Nodes arrive. They carry no earlier claims, so the agent
 // must still join one of them. It would otherwise take addresses from their healthy holders.
 func TestAgentThatHasHeardAllOthersStillJoins(t *testing.T) {

@@ -1,6 +1,8 @@
 package membership
 
 import (
+	"maps"
+	"slices"
 	"time"
 
 	"towtank/agent/boundary"
@@ -56,6 +58,31 @@ func (d *Detector) AdoptGrace(name string, left time.Duration) {
 		m.isHearsay = true
 		d.reportDoubt(m)
 	}
+}
+
+// EndHearsay records that another agent reports the named node as unattended, with no grace left. From now on, this
+// agent's own pings through the node's switch decide.
+func (d *Detector) EndHearsay(name string) {
+	if m := d.watched[name]; m != nil {
+		m.isHearsay = false
+	}
+}
+
+// checkHearsay exchanges the gossip state with a random responsive agent if a node keeps its addresses on hearsay
+// alone. That state reports whether the node has any grace left. The pause between two exchanges doubles each time.
+func (d *Detector) checkHearsay() {
+	now := d.seams.Now()
+	due := d.watchedWhere(func(m *member) bool { return m.isHearsay && d.isDoubted(m) && !now.Before(m.nextExchange) })
+	if len(due) == 0 || !d.hearsAnyAgent() {
+		return
+	}
+	for _, name := range due {
+		m := d.watched[name]
+		m.exchangeDelay = max(2*m.exchangeDelay, slowTick)
+		m.nextExchange = now.Add(m.exchangeDelay)
+	}
+	responsive := slices.DeleteFunc(slices.Sorted(maps.Keys(d.members)), d.IsWatched)
+	d.seams.Join(responsive[d.seams.Random(len(responsive))])
 }
 
 func (d *Detector) hasGrace() bool { return d.grace > d.timeout }
@@ -148,10 +175,14 @@ func (d *Detector) probeSwitch(m *member, done func()) {
 // recordSwitchResult records the result of a ping through the switch of the member m. A missing reply is not held
 // against the member in two cases:
 //   - This node's own switch is down, or has only just come back.
-//   - Only another agent has reported that the switch forwards. This node may have joined after the member's agent
-//     stopped, and the member then has no route to this node.
+//   - This agent knows the member only from another agent's report, and has had no reply yet. This node may have joined
+//     after the member's agent stopped, and the member then has no route to this node. See also EndHearsay.
 func (d *Detector) recordSwitchResult(m *member, result SwitchResult) {
 	isOwnFault := d.isOwnSwitchDown || d.seams.Now().Before(d.ownSwitchTrustedAt)
+	if result == SwitchUnknown && m.isHearsay && d.watchesSwitches {
+		// If no route uses the tunnel, lost pings have this result until the first reply.
+		result = SwitchStopped
+	}
 	switch {
 	case result != SwitchStopped:
 		m.switchResult = result

@@ -42,6 +42,7 @@ func (d *Detector) CheckSwitch(name string) {
 func (d *Detector) awaitSwitchReply(m *member, retryAfter time.Duration) {
 	d.seams.PingThroughSwitch(m.name, func(result SwitchResult) {
 		m.switchCheck.hasReplied = result == SwitchForwards
+		m.isHearsay = m.isHearsay && !m.switchCheck.hasReplied
 		if m.switchCheck.hasReplied || retryAfter >= time.Minute {
 			m.switchCheck.isRunning = false
 			return
