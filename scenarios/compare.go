@@ -82,8 +82,10 @@ func (r *Runner) checkResults(s *Step, e *lang.Expect, results []sim.Result) int
 			if len(results) > 1 {
 				why = fmt.Sprintf("connection %d of %d: %s", i+1, len(results), why)
 			}
+			isRight := func(other sim.Result) bool { return r.compare(e, other) == "" }
 			s.fail("%s", why)
-			s.Partly = slices.ContainsFunc(results, func(other sim.Result) bool { return r.compare(e, other) == "" })
+			s.TimedOut = allTimedOut(slices.DeleteFunc(slices.Clone(results), isRight))
+			s.Partly = slices.ContainsFunc(results, isRight)
 			return i
 		}
 	}
@@ -100,6 +102,14 @@ func (r *Runner) checkResults(s *Step, e *lang.Expect, results []sim.Result) int
 		return r.checkBackendSet(s, e.Backends, results)
 	}
 	return last
+}
+
+// allTimedOut reports whether each of the connections was sent, and is not known to have arrived or to have been
+// refused.
+func allTimedOut(results []sim.Result) bool {
+	return !slices.ContainsFunc(results, func(res sim.Result) bool {
+		return res.Verdict != sim.Drop || res.Arrived || res.Cause.Unsent()
+	})
 }
 
 // checkBackendSet fails the step s unless the servers that answered are exactly the set wantBackends. It returns the

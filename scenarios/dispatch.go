@@ -321,15 +321,30 @@ func (r *Runner) runTimeStep(st lang.Step, s *Step) error {
 			s.Why = strings.Join((&reason.Cluster{Objects: k}).NotStarted(), ". ")
 		})
 	case lang.Advance:
-		err = r.runOnTank(t, s)
+		err = r.advance(t, s)
 	case lang.StepEvents:
 		t.N = max(t.N, 1)
 		return r.runOnTank(t, s)
 	}
-	if err != nil {
+	if errors.Is(err, ErrBusy) {
+		s.timeOut("%v", err)
+	} else if err != nil {
 		s.fail("%v", err)
 	}
 	return nil
+}
+
+// advance runs an advance step. In the simulator, work takes a few milliseconds, so files rely on two things: the
+// timers that earlier steps cause start at once, and the work that a timer causes is done when the step ends. On a
+// slower machine, the step keeps both true by waiting for the work before and after the given time.
+func (r *Runner) advance(t lang.Advance, s *Step) error {
+	if err := r.tank.AwaitWork(); err != nil {
+		return err
+	}
+	if err := r.runOnTank(t, s); err != nil {
+		return err
+	}
+	return r.tank.AwaitWork()
 }
 
 // netlinkNotFound is the error message of "ip route del" for a route that does not exist.

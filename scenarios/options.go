@@ -41,6 +41,8 @@ type Options struct {
 	NoInvariants bool
 	// RestartAfterDeath, if positive, is the delay after which an agent restarts when an injected fault has killed it.
 	RestartAfterDeath time.Duration
+	// Slowdown, if above 1, makes the simulator play a machine that is this many times slower.
+	Slowdown int
 	// Backend is the name of the backend that runs the file; the default is "sim". NewSwitch creates the simulator's
 	// switches; if it is nil, they use the OVS model.
 	Backend   string

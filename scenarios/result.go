@@ -42,6 +42,8 @@ type Step struct {
 	Trace   []TraceLine
 	// ModelFailed is set if the step failed because a model in the simulator met a feature that it does not implement.
 	ModelFailed bool
+	// TimedOut is set if the step failed only because a reply or the end of some work did not come in time.
+	TimedOut bool
 	// Partly is set if only some of the step's connections failed, or only some of the endpoints that they can be sent
 	// to.
 	Partly bool
@@ -195,6 +197,8 @@ type End struct {
 	Time    time.Duration // virtual
 	Wall    time.Duration
 	LogHash string
+	// TimedOut is set if the file failed, and all its failures are steps with Step.TimedOut.
+	TimedOut bool
 	// Ended is set if the end of the file was reached and checked.
 	Ended        bool
 	FaultsUnused []string

@@ -31,6 +31,7 @@ type Runner struct {
 	skipReasons map[string]string
 	domains     domainState
 	failed      int
+	timedOut    int // number of failed steps with Step.TimedOut
 	steps       int
 	ended       bool
 	line        int // line number of the current step
@@ -44,6 +45,8 @@ type Runner struct {
 
 	instances []lang.Instance // all steps of the file
 	skipped   int             // number of skipped steps
+	// checks and skippedChecks count the steps with an expectation that have run, and that were skipped.
+	checks, skippedChecks int
 	// keptNodes maps the names that as= has given to nodes to their real names.
 	keptNodes map[string]string
 	// resolved holds what the references of the current step stand for; see Step.Resolved.
@@ -176,6 +179,10 @@ func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 	end.Err = err
 	if r.failed > 0 || err != nil {
 		end.Outcome = Fail
+		end.TimedOut = err == nil && r.timedOut == r.failed
+	} else if r.hasSkippedAllChecks() {
+		end.Outcome = Skip
+		end.Why = "this backend skips every expectation of the file"
 	}
 	obs.End(end)
 	if r.tank != nil && r.opts.Live != nil && r.opts.NoEnd {
@@ -267,7 +274,7 @@ func (r *Runner) runInstance(index int, in *lang.Instance) error {
 	if r.tank != nil {
 		s.Time = r.tank.Now()
 		for _, p := range r.tank.Problems() {
-			s.Outcome, s.Detail = Fail, strings.TrimSpace(s.Detail+"\n"+"in the model: "+p)
+			s.fail("in the model: %s", p)
 			s.ModelFailed = true
 		}
 		r.tank.Note(fmt.Sprint(in.Line.Number), string(s.Outcome)+" "+s.Got.String())
@@ -304,11 +311,17 @@ func (r *Runner) runInstance(index int, in *lang.Instance) error {
 		r.reportSkipped(in, s)
 		return nil
 	}
+	if hasExpectation(in.Step) {
+		r.checks++
+	}
 	r.followNodes(in.Step)
 	r.noteChangeInStreams(in.Step, &s, began)
 	r.afterStep(in, &s, began)
 	if s.Outcome == Fail {
 		r.failed++
+	}
+	if s.TimedOut {
+		r.timedOut++
 	}
 	r.observer.Step(s)
 	if changesAPIObjects(in.Step) {
@@ -331,14 +344,30 @@ func (r *Runner) reportSkipped(in *lang.Instance, s Step) {
 	if _, isOption := in.Step.(lang.Option); !isOption {
 		r.skipped++
 	}
-	r.noteSkipped(in, &s)
+	if hasExpectation(in.Step) {
+		r.skippedChecks++
+	}
+	r.dropRound()
 	r.observer.Step(s)
+}
+
+// hasSkippedAllChecks reports whether the whole file has run without any of its expectations.
+func (r *Runner) hasSkippedAllChecks() bool {
+	return !r.opts.NoEnd && r.opts.StopAfter == 0 && r.checks == 0 && r.skippedChecks > 0
 }
 
 // fail marks the step as failed, and appends a line to its Detail.
 func (s *Step) fail(format string, args ...any) {
 	s.Outcome = Fail
+	s.TimedOut = false
 	s.Detail = strings.TrimSpace(s.Detail + "\n" + fmt.Sprintf(format, args...))
+}
+
+// timeOut is like fail, for a failure that a stall of the machine can cause.
+func (s *Step) timeOut(format string, args ...any) {
+	hasOtherFailure := s.Outcome == Fail && !s.TimedOut
+	s.fail(format, args...)
+	s.TimedOut = !hasOtherFailure
 }
 
 // ensureTank creates the backend, unless it already exists.

@@ -59,6 +59,7 @@ func worldOptions(o lang.Options, run Options) sim.Options {
 		AgentLog:          run.AgentLog,
 		NewSwitch:         run.NewSwitch,
 		RestartAfterDeath: run.RestartAfterDeath,
+		Slowdown:          run.Slowdown,
 	}
 	if o.Datapath == lang.Kernel {
 		world.Datapath = modes.KernelDatapath

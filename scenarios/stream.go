@@ -181,12 +181,16 @@ func (r *Runner) checkStream(c lang.StreamStop, x *trackedStream, results []sim.
 				first.Round(time.Millisecond), last.Round(time.Millisecond))
 		}
 	}
+	if e.Outage > 0 {
+		checkOutage(e.Outage, gaps, s)
+	}
+	// So far, only losses can have failed the step. Each later failure resets TimedOut.
+	losses := slices.DeleteFunc(slices.Clone(results), func(b sim.Result) bool { return b.Verdict == sim.OK })
+	lostTooFew := e.Lost != nil && !e.Lost.AtMost && lost < e.Lost.N
+	s.TimedOut = s.Outcome == Fail && !lostTooFew && allTimedOut(losses)
 	arrived := slices.DeleteFunc(slices.Clone(results), func(b sim.Result) bool { return !b.Arrived })
 	if e.Arrived != nil && !e.Arrived.Holds(len(arrived)) {
 		s.fail("want %s, got arrived=%d of %d", formatBound("arrived", e.Arrived), len(arrived), len(results))
-	}
-	if e.Outage > 0 {
-		checkOutage(e.Outage, gaps, s)
 	}
 	if s.Outcome == Fail && lost > 0 {
 		r.explainLoss(x, s)

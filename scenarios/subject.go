@@ -40,11 +40,8 @@ type subjects struct {
 	// appliedDirectories has the directories from which a step has applied a file.
 	appliedDirectories map[string]bool
 	// absentTexts has the texts of the file's "lacks" expectations, and whether a dump has had each of them.
-	absentTexts map[string]bool
-	// checks counts the expectations that have run. firstSkippedCheck is the first expectation that has not.
-	checks            int
-	firstSkippedCheck subject.Step
-	firstHostCommand  subject.Step
+	absentTexts      map[string]bool
+	firstHostCommand subject.Step
 }
 
 // change is a step that has changed the cluster.
@@ -164,9 +161,6 @@ func (r *Runner) afterStep(in *lang.Instance, s *Step, began time.Duration) {
 	step.Failed = s.Outcome == Fail
 	x.EndRound(step)
 
-	if hasExpectation(in.Step) {
-		x.checks++
-	}
 	if letsTimePass(in.Step) {
 		if _, runsEvents := in.Step.(lang.StepEvents); runsEvents || r.tank.Now() > began { // settle may do nothing
 			x.conditions.Active()
@@ -201,17 +195,10 @@ func (r *Runner) dropRound() {
 	}
 }
 
-// noteSkipped records a step that does not run on this backend.
-func (r *Runner) noteSkipped(in *lang.Instance, s *Step) {
-	r.dropRound()
-	if x := r.subjects; x != nil && hasExpectation(in.Step) && x.firstSkippedCheck.Text == "" {
-		x.firstSkippedCheck = identify(in, s)
-	}
-}
-
 // failFor marks s as failed, because it had no subject.
 func (s *Step) failFor(v subject.Verdict) {
 	s.Outcome = Fail
+	s.TimedOut = false
 	s.Why = v.Message
 	s.NoSubject = string(v.Reason)
 }
@@ -226,10 +213,6 @@ func (r *Runner) verdicts() []subject.Verdict {
 	r.recordMachines()
 	r.tank.API(x.selectors.Update)
 	verdicts := x.Judge()
-	if x.checks == 0 && x.firstSkippedCheck.Text != "" && !x.firstSkippedCheck.NoOp {
-		f := subject.NothingChecked.Textf("every expectation of the file was skipped")
-		verdicts = append(verdicts, x.VerdictOf(x.firstSkippedCheck, "", f))
-	}
 	if f := r.excusedLoss(); f.Found() && !x.firstHostCommand.NoOp {
 		verdicts = append(verdicts, x.VerdictOf(x.firstHostCommand, "", f))
 	}

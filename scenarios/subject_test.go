@@ -225,9 +225,6 @@ var mistakes = []struct {
 		"host n1 : ip route add blackhole 10.77.0.0/24\nhost n1 : ip route del blackhole 10.77.0.0/24\n" +
 			"expect-dump n1 host lacks 10.77.0.0"},
 	{subject.StreamUnchecked, outStream + holderDies, outStream},
-	{subject.NothingChecked,
-		"[netns] probe " + toWeb + " expect ok",
-		"[netns] probe " + toWeb + " expect ok\n[sim] probe " + toWeb + " expect ok"},
 	{subject.TinyDuration, "advance 30ns", "advance 1ms"},
 	{subject.WrongState,
 		bothInPool + holderDies + "node-up owner/172.18.0.50",

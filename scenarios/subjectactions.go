@@ -94,7 +94,7 @@ func (r *Runner) excusedLoss() (f subject.Finding) {
 			return subject.LossUnexplained.Textf("the connection %s is lost on %s, although no host command has ended it",
 				loss.Connection, loss.Node)
 		}
-		if r.subjects.checks == 0 {
+		if r.checks == 0 {
 			f = subject.LossExcused.Textf("a host command ends the connection %s, and the file has no expectation",
 				loss.Connection)
 		}

@@ -22,6 +22,9 @@ type Tank interface {
 	// the output of a host command. The Runner has already resolved references such as owner/IP and backend/NAME to
 	// plain names. If a CNI call fails, the error is a *boundary.CNIError.
 	Do(st lang.Step) (text string, err error)
+	// AwaitWork waits for the work whose duration depends on the machine's speed: the start of a Pod, a process or a
+	// watch, and each write. It does not wait for timers, or for work that a fault holds up.
+	AwaitWork() error
 
 	// Nodes and Externals return the nodes and the external hosts, in the order in which the file declares them.
 	Nodes() []Machine
@@ -69,6 +72,9 @@ type Tank interface {
 // ErrTank is wrapped by errors that are the fault of the backend and not of the scenario, for example when a program
 // does not start, or a machine runs out of resources.
 var ErrTank = errors.New("the tank failed")
+
+// ErrBusy is wrapped by the error of a real backend that has waited in vain for its nodes to finish their work.
+var ErrBusy = errors.New("the cluster is still busy")
 
 // Report summarises a backend's run so far.
 type Report struct {

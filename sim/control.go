@@ -32,6 +32,7 @@ func (w *World) AgentOp(n *Node, op string) error {
 		if n == w.controllerNode {
 			w.startController()
 		} else {
+			w.awaitStart()
 			w.startAgent(n)
 		}
 	}
@@ -70,10 +71,14 @@ func (w *World) AgentOp(n *Node, op string) error {
 // When ovs-vswitchd stops, its flows, groups and meters are lost. The userspace datapath also loses its conntrack
 // entries. OVSDB is kept.
 func (w *World) OVSOp(n *Node, op string) error {
+	if op == "start" {
+		w.awaitStart()
+	}
 	wasDown := w.uplinkDown(n.name)
 	switch op {
 	case "restart":
 		w.stopOVS(n)
+		w.awaitStart()
 		w.startOVS(n, nil)
 	case "kill":
 		w.stopOVS(n)
@@ -197,6 +202,7 @@ func (w *World) NodeDown(n *Node, silent bool) {
 // flows, netfilter and conntrack do not. Each address in ips replaces the node's address of the same IP family. If the
 // node is already on, NodeUp ignores ips, and only starts the agent.
 func (w *World) NodeUp(n *Node, ips []netip.Addr) error {
+	w.awaitStart()
 	if n.up {
 		// After a silent death only the agent has to start.
 		w.startAgent(n)

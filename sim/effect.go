@@ -60,7 +60,7 @@ func (p *proc) effect(e effect) {
 		n.ipamFree = n.ipamFree.Add(cost)
 		cost = n.ipamFree.Sub(w.queue.Now())
 	}
-	w.queue.After(cost, boundary.Work, n.name+"/"+e.lane, e.class, func() {
+	w.queue.After(w.beginWork(cost), boundary.Work, n.name+"/"+e.lane, e.class, func() {
 		if p.dead {
 			return
 		}

@@ -28,6 +28,7 @@ func (w *World) JoinNode(c kube.NodeConfig) (*Node, error) {
 	for _, p := range c.PodCIDRs {
 		cidrs[familyIndex(p.Addr())] = cmp.Or(cidrs[familyIndex(p.Addr())], p)
 	}
+	w.awaitStart()
 	n, err := w.addMachine(c.Name, ips, cidrs)
 	if err != nil {
 		return nil, err

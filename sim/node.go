@@ -163,6 +163,7 @@ func (w *World) AddNode(name string) (*Node, error) {
 }
 
 func (w *World) addNode(name string, v4, v6 netip.Addr) (*Node, error) {
+	w.awaitStart()
 	given := w.nodeObject(name)
 	n, err := w.addMachine(name, [2]netip.Addr{v4, v6}, podCIDRsOf(given))
 	if err != nil {

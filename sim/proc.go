@@ -41,6 +41,8 @@ type proc struct {
 	dead        bool
 	paused      bool
 	isStale     bool // the last boundary.WatchesEvent had Stale set
+	// hasOpenWatches is set once the events of stream may be delivered.
+	hasOpenWatches bool
 	// sawSwitch is set once the agent has dumped the switch. Before that, it changes nothing on the host either.
 	sawSwitch      bool
 	deliveryQueued map[kube.Kind]bool // kinds whose next watch event is already queued
@@ -193,7 +195,10 @@ func (p *proc) watch() {
 		stream.Suspend()
 	}
 	p.reportWatches()
-	p.pump()
+	w.afterStart(p.lane, "watches", func() {
+		p.hasOpenWatches = true
+		p.pump()
+	})
 }
 
 // reportWatches tells an agent if its watches have lost the API server or have found it again. An agent does not notice
@@ -262,7 +267,7 @@ func (p *proc) post(label string, fn func()) {
 func (p *proc) read(lane, label string, fetchData func() func()) {
 	w := p.node.world
 	cost := time.Millisecond + time.Duration(w.chance.Order.Int64N(int64(time.Millisecond)))
-	w.queue.After(cost, boundary.Work, p.node.name+"/"+lane, label, func() {
+	w.queue.After(w.beginWork(cost), boundary.Work, p.node.name+"/"+lane, label, func() {
 		if !p.dead {
 			p.post(label, fetchData())
 		}
@@ -290,7 +295,7 @@ func (p *proc) readConntrack(lane string, fetchData func() func(), onError func(
 // pump schedules the delivery of the next pending watch event of each kind to the process. Each delivery calls pump
 // again, until no event is pending.
 func (p *proc) pump() {
-	if p.stream == nil || p.dead {
+	if !p.hasOpenWatches || p.dead {
 		return
 	}
 	for _, k := range p.stream.Pending() {

@@ -132,7 +132,7 @@ func (c containerRuntime) Call(verb boundary.CNIVerb, s *sandbox, done func(boun
 	if s.Conf == "" {
 		done = c.w.nodes[s.Node].withPortmap(verb, s, done)
 	}
-	c.callChain(verb, s, plugins, prev, done)
+	c.w.afterStart("kubelet/"+s.Node, "exec "+string(verb), func() { c.callChain(verb, s, plugins, prev, done) })
 }
 
 func (c containerRuntime) postReply(

@@ -96,6 +96,8 @@ type Options struct {
 	NewSwitch func(node string, c ovs.Config) (Switch, error)
 	// RestartAfterDeath, if positive, is how long after a fault has killed an agent it is started again.
 	RestartAfterDeath time.Duration
+	// Slowdown, if above 1, makes the world play a machine that is this many times slower; see slow.go.
+	Slowdown int
 }
 
 func (o *Options) defaults() {
@@ -160,6 +162,9 @@ type World struct {
 	machinesCreated int // including removed ones
 
 	program *Program // see SetProgram
+
+	// busyUntil is when a slow machine will have finished the work that it has begun.
+	busyUntil time.Duration
 
 	gossipSettlesAt   time.Time
 	lastNetworkChange time.Time // when connectivity between machines last changed
@@ -329,7 +334,8 @@ func (w *World) Settle(within time.Duration) error {
 			loopOf(n.agent).CountDirty()
 		}
 	}
-	if err := w.settleQueue(within); err != nil {
+	// As on real nodes, the limit does not apply to the work that is in progress on a slow machine.
+	if err := errors.Join(w.AwaitWork(), w.settleQueue(within), w.AwaitWork()); err != nil {
 		return fmt.Errorf("%w; most often dirty: %s", err, w.mostDirtyUnits())
 	}
 	if w.unsettled() == nil {

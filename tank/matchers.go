@@ -224,7 +224,7 @@ func (k *Tank) replaceStep(index int, step lang.Step) {
 
 func (m *matcher) FailureMessage(any) string {
 	m.k.replaceStep(m.last.index, m.step)
-	return m.last.report
+	return m.k.failureOf(m.last)
 }
 
 func (m *matcher) NegatedFailureMessage(actual any) string {

@@ -166,7 +166,7 @@ func (s Stream) checkConclusive(totals scenarios.Got) error {
 	return s.probe.ambiguousPort
 }
 
-func (m *streamMatcher) FailureMessage(any) string { return m.last.report }
+func (m *streamMatcher) FailureMessage(actual any) string { return actual.(Stream).k.failureOf(m.last) }
 
 func (m *streamMatcher) NegatedFailureMessage(actual any) string {
 	return fmt.Sprintf("%s\n  want  not %s\n  got   %s\n", actual.(Stream).text, m.expect, m.last.Got)

@@ -92,7 +92,8 @@ type Tank struct {
 	foreignPolicies map[string]foreignPolicy // by kind and name
 
 	polling    pollTracker
-	violations int // number of steps that have violated an invariant
+	violations int  // number of steps that have violated an invariant
+	timedOut   bool // see TimedOut
 
 	declinesProxyAll bool // the test itself has set proxyAll=false
 
@@ -288,7 +289,7 @@ func (k *Tank) mustRunStep(line string) scenarios.Step {
 	} else if err != nil {
 		k.t.Fatalf("%v", err)
 	} else if done.report != "" {
-		k.t.Fatalf("%s", done.report)
+		k.t.Fatalf("%s", k.failureOf(done))
 	}
 	return done.Step
 }
@@ -300,6 +301,16 @@ type stepResult struct {
 	violated bool   // an invariant or a model failed, regardless of the step's expectation
 	index    int    // the step's index in Tank.file.Lines
 }
+
+// failureOf returns the message with which the step s fails the test.
+func (k *Tank) failureOf(s stepResult) string {
+	k.timedOut = s.TimedOut && k.violations == 0
+	return s.report
+}
+
+// TimedOut reports whether the test is failing only because a reply or the end of some work did not come in time. On
+// real nodes, an overloaded machine can cause such a failure.
+func (k *Tank) TimedOut() bool { return k.timedOut }
 
 func parseLine(text string) (lang.Line, error) {
 	line, err := lang.ParseLine(text)
@@ -341,6 +352,7 @@ func (k *Tank) recordLine(line lang.Line) lang.Line {
 	k.file.Lines = append(k.file.Lines, line)
 	k.settleState.observe(line.Step)
 	k.lastHoldersQuery = netip.Addr{}
+	k.timedOut = false
 	return line
 }
 

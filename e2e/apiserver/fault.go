@@ -109,6 +109,9 @@ func (s *Server) serveEffects(c *client, w http.ResponseWriter, hr *http.Request
 	if isEffect && !cut && hr.Method == http.MethodPost {
 		mode = c.faults.Hit(class)
 	}
+	if mode == effects.Timeout || mode == effects.LostReply {
+		c.droppedEffects = append(c.droppedEffects, time.Now())
+	}
 	s.mu.Unlock()
 	switch {
 	case cut:
@@ -165,6 +168,17 @@ func (s *Server) Unspent(client string) bool {
 	defer s.mu.Unlock()
 	c := s.client(client)
 	return c.hungRequests > 0 || c.faults.Unspent()
+}
+
+// Hanging returns how many of the named client's requests and operations on its node wait for a reply that a fault has
+// dropped.
+func (s *Server) Hanging(client string) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c := s.client(client)
+	hasTimedOut := func(dropped time.Time) bool { return time.Since(dropped) >= s.cfg.Unanswered }
+	c.droppedEffects = slices.DeleteFunc(c.droppedEffects, hasTimedOut)
+	return c.hungRequests + len(c.droppedEffects)
 }
 
 // FaultHits returns how often each fault of the named client has triggered, in the order of AddFault.

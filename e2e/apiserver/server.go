@@ -98,12 +98,14 @@ type client struct {
 	conns        map[net.Conn]bool
 	faults       effects.Faults
 	hungRequests int // number of requests that a fault is blocking
-	journal      []effects.Entry
-	journalMark  int // length of journal at the last Mark
-	views        map[kube.Kind]*view
-	accesses     map[Access]bool
-	account      string // the ServiceAccount set by Restrict; if empty, the client may do everything
-	grants       []Grant
+	// droppedEffects has the times at which a fault dropped an operation on the node, or its reply.
+	droppedEffects []time.Time
+	journal        []effects.Entry
+	journalMark    int // length of journal at the last Mark
+	views          map[kube.Kind]*view
+	accesses       map[Access]bool
+	account        string // the ServiceAccount set by Restrict; if empty, the client may do everything
+	grants         []Grant
 }
 
 // New returns a server that does not listen yet.

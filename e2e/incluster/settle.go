@@ -18,6 +18,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/shell"
+	"towtank/scenarios"
 	"towtank/sim/kube"
 )
 
@@ -68,13 +69,29 @@ func (t *tank) settle(within time.Duration) error {
 	}
 }
 
+// AwaitWork implements scenarios.Tank. A scenario cannot inject faults here, so only timers are left out.
+func (t *tank) AwaitWork() error {
+	ctx, cancel := context.WithTimeout(context.Background(), minSettleTimeout)
+	defer cancel()
+	for {
+		work, _, err := t.pollOnce(ctx, time.Time{})
+		switch {
+		case ctx.Err() != nil:
+			return fmt.Errorf("%w after %s: %s", scenarios.ErrBusy, minSettleTimeout, work)
+		case err != nil || work == "":
+			return err
+		}
+		time.Sleep(settlePollInterval)
+	}
+}
+
 // advance lets the given time pass. Meanwhile, Pods start, become ready and terminate, as they do during settle.
 func (t *tank) advance(d time.Duration) error {
 	end := time.Now().Add(d)
 	ctx, cancel := context.WithTimeout(context.Background(), d+pushTimeout)
 	defer cancel()
 	for time.Now().Before(end) {
-		if _, err := t.syncFromCluster(ctx); err != nil {
+		if _, err := t.syncFromCluster(ctx, false); err != nil {
 			return err
 		}
 		time.Sleep(min(settlePollInterval, time.Until(end)))
@@ -116,12 +133,13 @@ func (t *tank) quietPeriod() time.Duration {
 
 // pollOnce checks once whether the cluster has settled. It first copies the real cluster's state into the scenario's
 // simulated Kubernetes. It then checks that the agent on each of the scenario's nodes is up to date and idle, and has
-// no retry scheduled before the time retryHorizon.
+// no retry scheduled before the time retryHorizon. If that time is zero, no timer counts as work, not even the preStop
+// hook of a terminating Pod.
 //
 // The result pendingWork describes the first unfinished work. If there is no such work, pendingWork is "", and the
 // fingerprint is a string that changes whenever a relevant object changes.
 func (t *tank) pollOnce(ctx context.Context, retryHorizon time.Time) (pendingWork, fingerprint string, err error) {
-	if pendingWork, err = t.syncFromCluster(ctx); pendingWork != "" || err != nil {
+	if pendingWork, err = t.syncFromCluster(ctx, !retryHorizon.IsZero()); pendingWork != "" || err != nil {
 		return pendingWork, "", err
 	}
 	kinds, err := t.expectedKinds(ctx)

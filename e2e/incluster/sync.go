@@ -25,7 +25,9 @@ import (
 // scenario's simulated Kubernetes. It starts the test traffic program in new Pods, and writes any resulting changes
 // back to the real cluster. It returns a description of work that the cluster has not finished yet, or "" if there is
 // none.
-func (t *tank) syncFromCluster(ctx context.Context) (busy string, err error) {
+//
+// A Pod that waits for its preStop hooks counts as work only if awaitsHooks is set.
+func (t *tank) syncFromCluster(ctx context.Context, awaitsHooks bool) (busy string, err error) {
 	pods, err := t.Kube.CoreV1().Pods("").List(ctx, t.runSelector())
 	if err != nil {
 		return "", err
@@ -50,7 +52,9 @@ func (t *tank) syncFromCluster(ctx context.Context) (busy string, err error) {
 	for _, x := range t.model.List(kube.KindPod) {
 		switch p := x.(*corev1.Pod); {
 		case t.model.Terminates(p):
-			waits(t.finishTermination(p))
+			if why := t.finishTermination(p); awaitsHooks {
+				waits(why)
+			}
 		case t.node(p.Spec.NodeName) != nil:
 			waits(t.syncPod(ctx, p, real[p.Namespace+"/"+p.Name]))
 		}

@@ -4,6 +4,7 @@ package netns
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -192,6 +193,17 @@ func (k *containers) idle() (idle, retryPending bool) {
 		hanging += k.calls[m]
 	}
 	return k.busy == hanging && len(k.work) == 0, k.waitingRetries+hanging > 0
+}
+
+// callsInProgress returns the number of CNI calls in progress on each node, and whether the kubelet has other work.
+func (k *containers) callsInProgress() (byNode map[*machine]int, hasOtherWork bool) {
+	k.queueMu.Lock()
+	defer k.queueMu.Unlock()
+	total := 0
+	for _, calls := range k.calls {
+		total += calls
+	}
+	return maps.Clone(k.calls), k.busy > total || len(k.work) > 0
 }
 
 // awaitsPods reports whether a Pod is terminating, or is waiting to listen or to become ready for the first time.

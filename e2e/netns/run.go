@@ -123,6 +123,11 @@ const maxSegment = 1430
 // Unable returns the reason why a file cannot run on real nodes with the default Settings, or "" if it can.
 func Unable(f *lang.File) (string, error) { return Settings{}.skipReason(f, thisPlatform()) }
 
+// UnableOn is like Unable for the given backend, "netns" or "kernel", on a machine whose kernel has all features.
+func (s Settings) UnableOn(backend string, f *lang.File) (string, error) {
+	return s.skipReason(f, platform{backend: backend, has: func(prereq.Feature) bool { return true }})
+}
+
 func (s Settings) skipReason(f *lang.File, p platform) (string, error) {
 	list, err := f.Expand()
 	if err != nil {

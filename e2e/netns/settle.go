@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"towtank/internal/e2e/pressure"
+	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 )
@@ -67,7 +68,7 @@ func (c *cluster) settle(timeout time.Duration) error {
 		// Real nodes need time for work that is instant in the simulator, so the timeout is at least the default.
 		late := time.Since(from) - max(timeout, lang.DefaultSettle)
 		if late > settleGrace && (late > contendedGrace || !pressure.Contended()) {
-			return why
+			return fmt.Errorf("%w: %w", scenarios.ErrBusy, why)
 		}
 		time.Sleep(pause) // nothing signals the end of work, so poll
 	}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"strings"
 
+	"towtank/internal/scenarios/failure"
 	"towtank/scenarios"
 )
 
@@ -44,6 +45,7 @@ type junitProperty struct {
 
 type junitText struct {
 	Message string `xml:"message,attr"`
+	Type    string `xml:"type,attr,omitempty"`
 	Text    string `xml:",chardata"`
 }
 
@@ -56,10 +58,13 @@ func (j *JUnit) Add(file string, e scenarios.End, err error, output string) {
 	switch {
 	case err != nil:
 		first, _, _ = strings.Cut(err.Error(), "\n")
-		c.Error = &junitText{first, output + err.Error()}
+		c.Error = &junitText{Message: first, Text: output + err.Error()}
 		j.Errors++
 	case e.Outcome == scenarios.Fail:
-		c.Failure = &junitText{first, output}
+		c.Failure = &junitText{Message: first, Text: output}
+		if e.TimedOut {
+			c.Failure.Type = failure.Timeout
+		}
 		j.Failures++
 	case e.Outcome == scenarios.Skip:
 		c.Skipped = &junitText{Message: e.Why}

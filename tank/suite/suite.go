@@ -24,6 +24,7 @@ import (
 	"github.com/onsi/gomega"
 
 	"towtank/internal/scenarios/backend"
+	"towtank/internal/scenarios/failure"
 	"towtank/tank"
 )
 
@@ -56,6 +57,9 @@ var runningTanks []*tank.Tank
 
 // Fail is like Ginkgo's Fail, and appends the [tank.Tank.Report] of each cluster that the spec has started.
 func Fail(message string, callerSkip ...int) {
+	if slices.ContainsFunc(runningTanks, (*tank.Tank).TimedOut) {
+		ginkgo.AddReportEntry(failure.Timeout, ginkgo.ReportEntryVisibilityNever)
+	}
 	for _, k := range runningTanks {
 		message = strings.TrimRight(message, "\n") + "\n\n" + k.Report()
 	}

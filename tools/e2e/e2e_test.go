@@ -20,12 +20,12 @@ import (
 	"towtank/scenarios/report"
 )
 
-// scripted returns a fake test whose successive runs have the given verdicts.
+// scripted returns a fake test whose successive runs have the given verdicts. Its failures are time-outs.
 func scripted(name string, estimate time.Duration, verdicts ...verdict) test {
 	run := func(context.Context, []string) outcome {
 		v := verdicts[0]
 		verdicts = verdicts[1:]
-		return outcome{verdict: v, reason: "the reason of " + name}
+		return outcome{verdict: v, timedOut: v == failed, reason: "the reason of " + name}
 	}
 	return test{part: "files", name: name, estimate: estimate, selector: nameSelector(name), run: run}
 }

@@ -31,15 +31,18 @@ const (
 	timerSlack      = 2 * time.Millisecond
 )
 
-// executeShared is like execute, but for a test that runs in parallel with many others. It sets GOMAXPROCS=1 and a
-// timer slack to reduce idle CPU use.
+// rareCollectionEnv saves most garbage collections of a test's processes, whose heaps are small and short-lived.
+const rareCollectionEnv = "GOGC=400"
+
+// executeShared is like execute, but for a test that runs in parallel with many others. It applies the settings above
+// to save CPU time.
 func executeShared(ctx context.Context, dir string, env []string, args ...string) execution {
 	runtime.LockOSThread() // a program inherits the slack of the thread that starts it
 	defer runtime.UnlockOSThread()
 	if unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(timerSlack.Nanoseconds()), 0, 0, 0) == nil {
 		defer func() { _ = unix.Prctl(unix.PR_SET_TIMERSLACK, 0, 0, 0, 0) }() // 0 restores the default
 	}
-	return execute(ctx, dir, append(env, singleThreadEnv), args...)
+	return execute(ctx, dir, append(env, singleThreadEnv, rareCollectionEnv), args...)
 }
 
 // execute runs the command line args in directory dir, with the extra environment variables in env. It waits for the

@@ -55,6 +55,8 @@ const (
 type outcome struct {
 	verdict verdict
 	reason  string // why it failed or was skipped
+	// timedOut is set if the test failed only because a reply or the end of some work did not come in time.
+	timedOut bool
 	// notes has what towtank run has printed about the lines of a passed scenario that proved nothing.
 	notes string
 	cpu   time.Duration

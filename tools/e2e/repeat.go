@@ -28,7 +28,7 @@ func (q *queue) repeatFailures(ctx context.Context, results []result) {
 		switch {
 		case failures < maxRepeatedFailures:
 			runs = repeatsPerFailure
-		case len(first.stalls) > 0:
+		case first.isExcusable():
 			runs = 1
 		}
 		results[i] = q.repeat(ctx, first, runs)
@@ -38,13 +38,17 @@ func (q *queue) repeatFailures(ctx context.Context, results []result) {
 	}
 }
 
-// repeat runs the test that failed in first up to runs times, and returns the test's final result. The failure is
-// excused only if the machine stalled shortly before it (see stallWindow) and the very next run passes.
+// isExcusable reports whether a stall of the machine shortly before the failure (see stallWindow) can explain it. A
+// stall explains only a time-out, and never a violated invariant or a packet that arrived.
+func (r result) isExcusable() bool { return r.timedOut && len(r.stalls) > 0 }
+
+// repeat runs the test that failed in first up to runs times, and returns the test's final result. An excusable
+// failure is excused if the very next run passes.
 func (q *queue) repeat(ctx context.Context, first result, runs int) result {
 	for i := 0; i < runs && ctx.Err() == nil; i++ {
 		again := q.runOne(ctx, first.test, discardLogs)
 		q.print(ctx, "again", again)
-		if i == 0 && len(first.stalls) > 0 && again.verdict == passed {
+		if i == 0 && first.isExcusable() && again.verdict == passed {
 			again.firstRun = &first
 			return again
 		}

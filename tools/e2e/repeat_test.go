@@ -3,6 +3,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"os/exec"
 	"regexp"
@@ -41,6 +42,18 @@ func TestOnlyTheFirstRepeatExcusesAFailureDuringAStall(t *testing.T) {
 		g.Expect(summary).To(MatchRegexp(heading + ` b.*\n +the reason of b\n +The machine stalled.*fired 2s late`))
 		g.Expect(summary).To(ContainSubstring("Logs of the first failure: "))
 	}
+}
+
+func TestStallExcusesOnlyATimeout(t *testing.T) {
+	leak := scripted("leak", 1, failed, passed, passed, passed)
+	run := leak.run
+	leak.run = func(ctx context.Context, env []string) outcome {
+		o := run(ctx, env)
+		o.timedOut = false
+		return o
+	}
+	_, _, summary, _ := runAll(t, oneStall, scripted("a", 1, passed), leak)
+	NewWithT(t).Expect(summary).To(HaveSuffix("e2e: 1 passed, 1 failed, 0 skipped\n"))
 }
 
 // alwaysFailing returns as many tests as are repeated at most. Each fails in its first run and in all repeats.

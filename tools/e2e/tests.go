@@ -23,6 +23,7 @@ import (
 
 	"towtank/internal/e2e/prereq"
 	"towtank/internal/lib/manifest"
+	"towtank/internal/scenarios/failure"
 	"towtank/scenarios/lang"
 )
 
@@ -155,7 +156,9 @@ func (f *finder) scenarioTest(path string) test {
 		case c.Skipped != nil:
 			return outcome{verdict: skipped, reason: c.Skipped.Message, cpu: e.cpu}
 		case e.err != nil || c.Failure != nil || c.Error != nil:
-			return e.failure()
+			o := e.failure()
+			o.timedOut = c.Failure != nil && c.Failure.Type == failure.Timeout
+			return o
 		}
 		return outcome{verdict: passed, notes: suite.TestCases[0].SystemOut, cpu: e.cpu}
 	}
@@ -228,12 +231,16 @@ func (f *finder) specTest(pkg, suite, text string) test {
 		focus := "-ginkgo.focus=^" + regexp.QuoteMeta(suite+" "+text) + "$"
 		e := f.goTest(ctx, d, pkg, focus, "-ginkgo.no-color", "-ginkgo.silence-skips", "-ginkgo.json-report="+report)
 		var suites []types.Report
-		if cmp.Or(e.err, readReport(report, json.Unmarshal, &suites)) != nil || len(suites) != 1 {
+		if readReport(report, json.Unmarshal, &suites) != nil || len(suites) != 1 {
 			return e.failure()
 		}
 		for _, spec := range suites[0].SpecReports {
 			switch {
 			case spec.FullText() != text:
+			case e.err != nil:
+				o := e.failure()
+				o.timedOut = hasTimedOut(spec)
+				return o
 			case spec.State == types.SpecStatePassed:
 				return outcome{verdict: passed, cpu: e.cpu}
 			// no message means filtered out by the focus
@@ -252,6 +259,12 @@ func (f *finder) specTest(pkg, suite, text string) test {
 		selector:    nameSelector(name),
 		run:         f.withKernelFallback(run),
 	}
+}
+
+// hasTimedOut reports whether the only failure of a spec is a time-out.
+func hasTimedOut(spec types.SpecReport) bool {
+	isTimeout := func(entry types.ReportEntry) bool { return entry.Name == failure.Timeout }
+	return len(spec.AdditionalFailures) == 0 && slices.ContainsFunc(spec.ReportEntries, isTimeout)
 }
 
 // nodeTests returns a test for each Go test in package pkg whose name starts with TestShow. These tests cover behaviour

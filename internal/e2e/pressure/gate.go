@@ -9,28 +9,60 @@ import (
 	"time"
 )
 
-// These constants control when a Gate lets a test start. A test starts at once if few tests are running: fewer than
-// ungatedPerProcessor for each processor. Otherwise it waits until the CPU utilization is below maxBusy.
-//
-// One measurement of the utilization lasts for the duration gateWindow. Tests use the CPU in bursts, so both the latest
-// measurement and the recent average must be below the limit. The number of measurements in that average is
-// gateWindows.
+// These constants control when a Gate lets a test start.
 const (
+	// ungatedPerProcessor is how many tests may run for each processor, whatever the load is.
 	ungatedPerProcessor = 2
-	gateWindow          = 400 * time.Millisecond
-	gateWindows         = 4
-	maxBusy             = 0.88
+	// Tests use the CPU in bursts, so both the latest measurement of the load and the average of the last gateWindows
+	// measurements must leave room. A measurement lasts for gateWindow, and counts the runnable threads gateSamples
+	// times.
+	gateWindow  = 400 * time.Millisecond
+	gateWindows = 4
+	gateSamples = 20
+	// maxBusy is the CPU utilization below which the processors have time to spare.
+	maxBusy = 0.88
 	// maxWaiting limits the runnable threads per processor. Niced programs in another scheduling group do not yield to
 	// the tests, and only this count reveals their load.
 	maxWaiting = 4
+	// shortQueue is the number of runnable threads per processor up to which a thread that wakes up runs promptly, even
+	// if other programs use all the remaining time.
+	shortQueue = 2
 )
+
+// load is the result of one measurement.
+type load struct {
+	busy     float64 // the CPU utilization, from 0 to 1
+	runnable float64 // the average number of runnable threads per processor
+}
+
+func (l load) hasRoom() bool {
+	return (l.busy < maxBusy && l.runnable <= maxWaiting) || l.runnable <= shortQueue
+}
+
+func measureLoad() load {
+	before := readTicks()
+	threads := 0
+	for range gateSamples {
+		time.Sleep(gateWindow / gateSamples)
+		threads += max(runnable()-1, 0) // without this thread
+	}
+	return load{busy: readTicks().busySince(before), runnable: float64(threads) / float64(gateSamples*processors())}
+}
+
+func average(loads []load) (mean load) {
+	for _, l := range loads {
+		mean.busy += l.busy / float64(len(loads))
+		mean.runnable += l.runnable / float64(len(loads))
+	}
+	return mean
+}
 
 // Gate delays the start of tests while the CPUs are busy. It admits one test at a time. The zero value is ready to use.
 type Gate struct {
 	admitMu sync.Mutex
 	running atomic.Int64
-	// recent has the CPU counters at the start of each of the last gateWindows windows.
-	recent []ticks
+	// recent has the last gateWindows measurements.
+	recent []load
 }
 
 // Admit blocks until the load allows another test to start. The caller must call done when the test has finished.
@@ -38,11 +70,9 @@ func (g *Gate) Admit() (done func()) {
 	g.admitMu.Lock()
 	defer g.admitMu.Unlock()
 	for g.running.Load() >= int64(ungatedPerProcessor*runtime.GOMAXPROCS(0)) {
-		before := readTicks()
-		time.Sleep(gateWindow) // the measurement window
-		g.recent = append(g.recent[max(0, len(g.recent)+1-gateWindows):], before)
-		now := readTicks()
-		if max(now.busySince(before), now.busySince(g.recent[0])) < maxBusy && runnable() <= maxWaiting*processors() {
+		latest := measureLoad()
+		g.recent = append(g.recent[max(0, len(g.recent)+1-gateWindows):], latest)
+		if latest.hasRoom() && average(g.recent).hasRoom() {
 			break
 		}
 	}

@@ -3,8 +3,8 @@
 // Package pressure measures how busy this machine is, for tests on real nodes.
 //
 // These tests spend most of their time waiting, so many can run at once. But they need free processors: on a saturated
-// machine, gossip and probes time out and are retried, which adds to the load. A Gate starts tests only while there is
-// spare CPU time, and a monitor (control.go) records when the machine stalls anyway.
+// machine, gossip and probes time out and are retried, which adds to the load. A Gate starts tests only while threads
+// need not wait long for a processor, and a monitor (control.go) records when the machine stalls anyway.
 package pressure
 
 import (

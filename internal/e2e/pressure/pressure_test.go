@@ -41,3 +41,11 @@ func TestOnlyStallsAreRecorded(t *testing.T) {
 	g.Expect(c.During(resumed, now)).To(ConsistOf(HaveField("RunQueue", 30)))
 	g.Expect(c.During(start, calm)).To(BeEmpty(), "a stall after a test says nothing about it")
 }
+
+func TestGateLooksAtTheRunQueueOfABusyMachine(t *testing.T) {
+	g := NewWithT(t)
+	g.Expect(load{busy: 1, runnable: 1.5}.hasRoom()).To(BeTrue(), "another program keeps each processor busy")
+	g.Expect(load{busy: 1, runnable: 3}.hasRoom()).To(BeFalse(), "the tests compete too")
+	g.Expect(load{busy: 0.3, runnable: 3}.hasRoom()).To(BeTrue(), "niced programs yield")
+	g.Expect(load{busy: 0.3, runnable: 5}.hasRoom()).To(BeFalse(), "niced programs of another group do not")
+}

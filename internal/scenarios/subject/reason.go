@@ -41,7 +41,6 @@ const (
 	NodeIsOff            Reason = "node-is-off"
 	TextNeverSeen        Reason = "text-never-seen"
 	StreamUnchecked      Reason = "stream-unchecked"
-	NothingChecked       Reason = "nothing-checked"
 	NegatedInVain        Reason = "negated-in-vain"
 	TinyDuration         Reason = "tiny-duration"
 )
@@ -203,10 +202,6 @@ var rules = map[Reason]rule{
 		mayBeMeant: true,
 		remedy:     "End the stream with stream-stop and an expectation",
 		goRemedy:   "Check the stream with a matcher, such as LoseNothing",
-	},
-	NothingChecked: {
-		severity: notes,
-		remedy:   "Check the prefixes of the lines, and the option datapath",
 	},
 	NegatedInVain: {
 		severity: failsIfStrict,

@@ -11,4 +11,6 @@ import (
 
 func TestEgressMigration(t *testing.T) { harness.Run(t, "Egress migration") }
 
+func TestOnSlowMachine(t *testing.T) { harness.RunOnSlowMachine(t) }
+
 var _ = harness.Scenarios("egress")

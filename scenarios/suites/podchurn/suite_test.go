@@ -10,4 +10,6 @@ import (
 
 func TestPodChurn(t *testing.T) { harness.Run(t, "Pod churn") }
 
+func TestOnSlowMachine(t *testing.T) { harness.RunOnSlowMachine(t) }
+
 var _ = harness.Scenarios("pods", "policies", "lifecycle", "restart")

@@ -10,4 +10,6 @@ import (
 
 func TestServiceUpdates(t *testing.T) { harness.Run(t, "Service updates") }
 
+func TestOnSlowMachine(t *testing.T) { harness.RunOnSlowMachine(t) }
+
 var _ = harness.Scenarios("services", "foreign")

@@ -15,6 +15,7 @@ import (
 	"towtank/internal/agent/defaults"
 	"towtank/internal/lib/mutant"
 	"towtank/internal/scenarios/backend"
+	"towtank/internal/scenarios/slowmachine"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/spec"
@@ -29,6 +30,9 @@ var Core = ginkgo.Label("core")
 func Run(t *testing.T, name string) {
 	if os.Getenv(mutant.Variable) != "" {
 		prepareMutantRun(t)
+	}
+	if isSlowMachine() {
+		spec.On(slowmachine.Run, true)
 	}
 	if os.Getenv("GOGC") == "" { // less garbage collection saves a third of the run time
 		defer debug.SetGCPercent(debug.SetGCPercent(400))

@@ -19,7 +19,7 @@ import (
 // The real backends take long to compile and link, so they are included only with the build tag towtank_real. If a
 // backend other than the simulator is requested, init rebuilds this test binary with the tag, and executes it.
 func init() {
-	if backend.Requested() == "" {
+	if backend.Requested() == "" || isSlowMachine() {
 		return
 	}
 	if !slices.Contains(lang.Backends, backend.Requested()) {

@@ -1,0 +1,22 @@
+// Package slowmachine runs what real nodes would run, in a simulator that plays a slow machine. A scenario or spec that
+// fails there depends on the machine's speed, and will fail on real nodes sooner or later.
+package slowmachine
+
+import (
+	"cmp"
+
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+)
+
+// Slowdown is how many times slower the machine is. A Pod or an agent then needs about five seconds to start.
+const Slowdown = 50
+
+// Run is like scenarios.Run. It runs the lines that are meant for opts.Backend, by default netns. It checks no
+// invariants, because the simulator's invariants limit times which those of real nodes do not.
+func Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
+	opts.Backend = cmp.Or(opts.Backend, "netns")
+	opts.Slowdown = Slowdown
+	opts.NoInvariants = true
+	return scenarios.Run(f, opts, obs)
+}
