@@ -7,10 +7,6 @@ export PATH := $(PATH):/usr/local/go/bin:$(CURDIR)/bin/tools
 SCENARIOS ?= scenarios/
 GO ?= go
 
-# The scenarios run as on a new installation, whatever their own option defaults says. DEFAULTS= runs them as written.
-DEFAULTS ?= latest
-INSTALLED = $(if $(DEFAULTS),--defaults $(DEFAULTS))
-
 # Compilers and simulations keep little memory, so they save time by collecting garbage less often. The tag leaves out
 # kustomize's Go plugins, which Towtank never loads, and halves the time to link.
 QUICK_GO = GOGC=400 $(GO)
@@ -21,7 +17,7 @@ STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
 HELM = helm.sh/helm/v4/cmd/helm@v4.3.3
 
 # The last release. The upgrade tests start from it, and test-changed runs the scenarios that differ from it.
-RELEASED = d45b3646
+RELEASED = ce98227a
 
 # The scripts of this commit are older than lint-scripts, and are left out of it.
 LINT_BASELINE = 3c1e34c
@@ -46,7 +42,7 @@ FRESH := $(shell echo $$(($$(date +%s) / 3600)))
 
 # Other files or flags: make run SCENARIOS="-v scenarios/tour/first.scenario"
 run: ## Run the scenarios in the simulator (the default target)
-	@$(QUICK_GO) run $(TAGS) ./cmd/towtank run $(INSTALLED) $(SCENARIOS)
+	@$(QUICK_GO) run $(TAGS) ./cmd/towtank run $(SCENARIOS)
 
 build: ## Build all programs into bin/
 	$(QUICK_GO) build $(TAGS) -o bin/ ./cmd/...
@@ -136,11 +132,11 @@ tidy: ## Check that the go.mod files are tidy
 ##@ More tests in the simulator
 
 test-datapath: ## Run all scenarios on the model of the userspace datapath
-	GOGC=400 $(GO) run $(TAGS) ./cmd/towtank run $(INSTALLED) --datapath userspace scenarios/
+	GOGC=400 $(GO) run $(TAGS) ./cmd/towtank run --datapath userspace scenarios/
 
 .PHONY: test-variants
-test-variants: ## Run the specs of the suites with the oldest defaults, and the replays on nine other kinds of clusters
-	$(QUICK_GO) test $(TAGS) -vet=off -timeout 1h $(SUITE_PACKAGES) -ginkgo.label-filter 'released-defaults || other-cluster'
+test-variants: ## Run the specs of the suites on the userspace datapath, and the replays on nine other kinds of clusters
+	$(QUICK_GO) test $(TAGS) -vet=off -timeout 1h $(SUITE_PACKAGES) -ginkgo.label-filter 'userspace || other-cluster'
 
 # SEEDS=20 includes what make seeds runs.
 SEEDS ?= 2
@@ -306,8 +302,8 @@ CHANGED = $(sort scenarios/tour/first.scenario $(wildcard \
 	$(shell git ls-files --others --exclude-standard $(SCENARIO_PATHS))))
 test-changed: build ## Run the scenarios that differ from the last release: with five seeds, and on netns
 	git cat-file -e $(RELEASED)
-	for seed in 1 2 3 4 5; do bin/towtank run $(INSTALLED) --seed $$seed $(CHANGED) || exit; done
-	bin/towtank run $(INSTALLED) --backend netns --max-advance 5m --jobs $$((4 * $$(nproc))) $(CHANGED)
+	for seed in 1 2 3 4 5; do bin/towtank run --seed $$seed $(CHANGED) || exit; done
+	bin/towtank run --backend netns --max-advance 5m --jobs $$((4 * $$(nproc))) $(CHANGED)
 
 # Guests have the Open vSwitch of the image.
 OPENVSWITCH ?= 3.5
@@ -317,7 +313,7 @@ GUEST = -exec "'$(CURDIR)/bin/exec' -openvswitch $(OPENVSWITCH)"
 # make e2e-kernel LIST=e2e/kernel.txt KERNEL="--linux 5.10 --jobs 1"
 LIST ?= e2e/core.txt
 e2e-kernel: build kernel-tools ## Run scenarios on the kernel datapath, in virtual machines
-	bin/towtank run $(INSTALLED) --backend kernel --openvswitch $(OPENVSWITCH) $(KERNEL) \
+	bin/towtank run --backend kernel --openvswitch $(OPENVSWITCH) $(KERNEL) \
 		$(if $(filter file,$(origin SCENARIOS)),$(shell grep ^scenarios $(LIST)),$(SCENARIOS))
 
 test-kernel: ## Run five scenarios that way: switch restarts, direct server return, records and encryption

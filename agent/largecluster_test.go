@@ -39,7 +39,7 @@ func newLargeCluster(tb testing.TB, nodes, egresses int) *largeCluster {
 		PodCIDRs:            []netip.Prefix{netip.MustParsePrefix("10.0.0.0/24")},
 		MaxEgressIPsPerNode: 255,
 	}
-	settingstest.Recommend(cfg)
+	settingstest.TurnOnDefaults(cfg)
 	fake := fakeNode{cluster: c}
 	loop, err := New(cfg, Seams{
 		Switch: fake, Host: fakeHost{fake}, Cluster: fake, IPAM: fake, Members: fake, Clock: fake,

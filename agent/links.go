@@ -43,12 +43,11 @@ func (l *Loop) retryOnLinks(links []string) {
 	}
 }
 
-// isCard reports whether the agent may have routes on the named link of other software. That is so for the uplink and,
-// with the setting assignBySubnet, for each link with a global IPv4 address. A link loses its IPv6 addresses together
-// with its routes.
+// isCard reports whether the agent may have routes on the named link of other software. That is so for the uplink, and
+// for each link with a global IPv4 address. A link loses its IPv6 addresses together with its routes.
 func (l *Loop) isCard(link string) bool {
 	cfg := l.env.Cfg
-	if link == cfg.Uplink || !cfg.AssignBySubnet || link == cfg.ToHost.Name {
+	if link == cfg.Uplink || link == cfg.ToHost.Name {
 		return link == cfg.Uplink
 	}
 	for ip, links := range l.env.Addresses {

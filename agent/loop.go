@@ -81,7 +81,7 @@ type seamsPart = private.Part[privateSeams]
 
 // privateSeams has the fields of Seams that only Towtank's own packages can set, with private.Of.
 type privateSeams struct {
-	// WatchRouter, if set, probes the routers of pool addresses for the setting releaseUnhealthy.
+	// WatchRouter, if set, probes the routers of pool addresses.
 	WatchRouter routerprobe.Watcher
 	// KubeProxy, if set, finds and removes the leftovers of kube-proxy for the setting removeKubeProxyRules.
 	KubeProxy kubeproxy.Host
@@ -242,10 +242,10 @@ func (l *Loop) Stop() {
 }
 
 // ShouldLeave reports whether an agent that is stopped now should leave the gossip, and give up its addresses from
-// pools. That is so with the setting leaveOnStop. With releaseUnhealthy it is also so if Open vSwitch is down, because
-// the node is then probably shutting down, and cannot forward until an agent runs again.
+// pools. That is so with the setting leaveOnStop. It is also so if Open vSwitch is down, because the node is then
+// probably shutting down, and cannot forward until an agent runs again.
 func (l *Loop) ShouldLeave() bool {
-	return l.env.Cfg.LeaveOnStop || (l.env.Cfg.ReleaseUnhealthy && !l.connected)
+	return l.env.Cfg.LeaveOnStop || !l.connected
 }
 
 // Leaving returns a MembersEvent that lists the live nodes without this node. Passing the event to Handle makes this

@@ -1,6 +1,4 @@
 # Made of deploy/chart by make manifests.
-# This file lacks the recommended settings. For a new installation, use
-# towtank-recommended.yaml, which is in deploy/recommended and in a release.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

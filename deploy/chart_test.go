@@ -14,7 +14,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"towtank/agent/shell/daemon"
-	"towtank/internal/agent/defaults"
+	"towtank/internal/agent/settings"
 	"towtank/internal/lib/version"
 )
 
@@ -57,15 +57,10 @@ func renderManifest(t *testing.T, file string, args ...string) string {
 
 func TestChartMakesTheManifests(t *testing.T) {
 	made := map[string]string{}
-	var recommended []string
 	for _, file := range manifestFiles {
 		made[file] = renderManifest(t, file)
-		recommended = append(recommended, renderManifest(t, file, "--set=settings.defaults="+defaults.Latest))
 	}
 	made["uninstall.yaml"] = renderManifest(t, "uninstall.yaml", "--set=uninstall=true")
-	made["agent.yaml"] = notRecommended + made["agent.yaml"]
-	made[recommendedManifest] = "# All of Towtank with the recommended settings. See docs/plugin/install.md.\n" +
-		strings.Join(recommended, "---\n")
 	for file, text := range made {
 		text = "# Made of deploy/chart by make manifests.\n" + text
 		if *update {
@@ -132,22 +127,12 @@ func TestChartKeepsTheLastErrorOfOurPrograms(t *testing.T) {
 	}
 }
 
-func TestChartWithOlderDefaultsKeepsAWorkloadOffTheControlPlane(t *testing.T) {
-	for _, name := range []string{"agent", "controller", "ovs"} {
-		for _, defaults := range []string{"", ",settings.defaults=0.7"} {
-			pod := podTemplate(t, name+".yaml", "--set="+name+".tolerations[0].key=infra"+defaults)
-			NewWithT(t).Expect(pod.Spec.Tolerations).To(And(ContainElement(HaveField("Key", "infra")),
-				Not(ContainElement(noSchedule("node-role.kubernetes.io/control-plane")))), name+defaults)
-		}
-	}
-}
-
 func TestChartPlacesAndLabelsEachWorkload(t *testing.T) {
 	for _, name := range []string{"agent", "controller", "ovs"} {
 		g := NewWithT(t)
 		pod := podTemplate(t, name+".yaml", "--set-json="+name+`={"nodeSelector": {"net": "true"},
 			"affinity": {"podAntiAffinity": {}}, "tolerations": [{"key": "infra", "operator": "Exists"}],
-			"podLabels": {"team": "a, b"}, "podAnnotations": {"owner": "7"}}`, "--set=settings.defaults=0.8")
+			"podLabels": {"team": "a, b"}, "podAnnotations": {"owner": "7"}}`)
 		g.Expect(pod.Spec.NodeSelector).To(Equal(map[string]string{"kubernetes.io/os": "linux", "net": "true"}), name)
 		g.Expect(pod.Spec.Affinity).To(HaveField("PodAntiAffinity", Not(BeNil())), name)
 		want := []any{HaveField("Key", "infra"), noSchedule("node-role.kubernetes.io/control-plane")}
@@ -206,10 +191,10 @@ func TestChartOptsOutOfEviction(t *testing.T) {
 	g.Expect(template(t, "--show-only=templates/ovs.yaml", "--set=ovs.tag=0.5.0")).NotTo(optsOut)
 }
 
-func TestChartAcceptsDefaultsAndAgentGrace(t *testing.T) {
+func TestChartAcceptsRetiredSettingsAndAgentGrace(t *testing.T) {
 	values := []string{"agentGrace=5m", "agentGrace=0s"}
-	for _, v := range defaults.Versions() {
-		values = append(values, "defaults="+v)
+	for _, name := range settings.RetiredNames() {
+		values = append(values, name+"=0.5", name+"=false")
 	}
 	for _, value := range values {
 		text, err := template(t, "--set=settings."+value)
@@ -217,15 +202,16 @@ func TestChartAcceptsDefaultsAndAgentGrace(t *testing.T) {
 	}
 }
 
-func TestChartSpreadsTheControllersFromDefaults06On(t *testing.T) {
+func TestChartSpreadsTheControllers(t *testing.T) {
+	NewWithT(t).Expect(template(t, "--show-only=templates/controller.yaml")).To(
+		ContainSubstring("whenUnsatisfiable: DoNotSchedule"))
+}
+
+func TestChartPausesBetweenAgentsWithProxyAll(t *testing.T) {
 	g := NewWithT(t)
-	required := ContainSubstring("whenUnsatisfiable: DoNotSchedule")
-	const controller = "--show-only=templates/controller.yaml"
-	g.Expect(template(t, controller)).NotTo(required)
-	g.Expect(template(t, controller, "--set=settings.defaults=0.5")).NotTo(required)
-	for _, v := range defaults.Versions()[1:] {
-		g.Expect(template(t, controller, "--set=settings.defaults="+v)).To(required, v)
-	}
+	const agent, proxyAll = "--show-only=templates/agent.yaml", "--set=settings.proxyAll=true,apiServer.host=api"
+	g.Expect(template(t, agent, proxyAll)).To(ContainSubstring("\n  minReadySeconds: 30\n"))
+	g.Expect(template(t, agent, proxyAll, "--set=agent.minReadySeconds=0")).NotTo(ContainSubstring("minReadySeconds"))
 }
 
 func TestChartRefuses(t *testing.T) {
@@ -237,7 +223,6 @@ func TestChartRefuses(t *testing.T) {
 		"settings.auditEvery=1.2.3s":               `settings.auditEvery: found "1.2.3s"`,
 		"settings.memberTimeout=500ms":             "allowed: 1s and more",
 		"settings.agentGrace=500ms":                "allowed: 0s, or 1s and more",
-		"settings.defaults=0.4":                    "defaults",
 		"settings.proxyAll=true":                   "apiServer.host: is required",
 		"apiServer.host=https://api:6443":          "without a port",
 		"ovs.datapath=kernel":                      "datapath",
@@ -307,7 +292,7 @@ func TestChartWarnsIfOpenVSwitchLacksAToleration(t *testing.T) {
 func TestOneVersion(t *testing.T) {
 	g := NewWithT(t)
 	g.Expect(read(t, "chart/Chart.yaml")).To(ContainSubstring("\nversion: %s\nappVersion: %[1]q\n", version.Release))
-	files := []string{"towtank.yaml", recommendedManifest, "uninstall.yaml", "Dockerfile", "../docs/plugin/install.md"}
+	files := []string{"towtank.yaml", "uninstall.yaml", "Dockerfile", "../docs/plugin/install.md"}
 	for _, file := range files {
 		tags := regexp.MustCompile(`towtank(?:-ovs)?[:_-](\d+(?:\.\d+)+)`).FindAllStringSubmatch(read(t, file), -1)
 		g.Expect(tags).To(HaveEach(ContainElement(version.Release)), file)

@@ -33,7 +33,7 @@ rules:
 - {apiGroups: [crd.antrea.io], resources: [ippools/status], verbs: [update]}
 - {apiGroups: [""], resources: [nodes], verbs: [get, list, watch]}
 - {apiGroups: [apps], resources: [statefulsets], verbs: [get, list, watch]}
-# With the setting releaseOutOfService only.
+# To release the addresses of deleted Pods on a Node that is out of service.
 - {apiGroups: [""], resources: [pods], verbs: [get]}
 # With --membership=egressgroup only.
 - {apiGroups: [crd.antrea.io], resources: [egressgroups], verbs: [create, list, watch, update]}
@@ -102,7 +102,7 @@ spec:
       topologySpreadConstraints:
       - topologyKey: kubernetes.io/hostname
         maxSkew: 1
-        whenUnsatisfiable: ScheduleAnyway
+        whenUnsatisfiable: DoNotSchedule
         matchLabelKeys: [pod-template-hash]
         labelSelector:
           matchLabels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}

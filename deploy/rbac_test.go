@@ -422,7 +422,7 @@ spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}
 	go func() {
 		ended <- controller.Run(ctx, controller.Options{
 			Kube: k, CRD: crd, Recorder: recorder, Log: klog.Background(), Groups: true, Elect: true,
-			Identity: "one", Namespace: "kube-system", ReleaseOutOfService: true,
+			Identity: "one", Namespace: "kube-system",
 			LeaseDuration: 3 * time.Second, RenewDeadline: 2 * time.Second, RetryPeriod: 100 * time.Millisecond,
 		})
 	}()

@@ -19,7 +19,7 @@ func TestGatewaysWithTwoCards(t *testing.T) {
 		t.Fatal("plugin/egress.md: the section about two cards has no YAML file")
 	}
 	gateways := []string{"n2", "n3"}
-	k := tank.Start(t, tank.Nodes("n1", "n2", "n3"), tank.With("defaults=0.8", "nics=2"))
+	k := tank.Start(t, tank.Nodes("n1", "n2", "n3"), tank.With("nics=2"))
 	k.AddNetwork(tank.Network{Name: "public", CIDR: "203.0.113.0/24", Nodes: gateways, DefaultRoute: "eth0"})
 	k.AddNetwork(tank.Network{Name: "internet", CIDR: "198.51.100.0/24", Hosts: []string{"partner"}})
 	for _, node := range gateways {

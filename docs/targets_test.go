@@ -76,10 +76,10 @@ func TestSelects(t *testing.T) {
 		"go test ./agent/internal/ownership -deep ":                     true,
 		"go test ./agent/... -run TestSearch -deep ":                    true,
 		"go test ./agent/internal/ownership -run 'TestSearch$$' -deep ": false,
-		"go test ./agent/internal/ownership -skip Unhealthy -deep ":     false,
+		"go test ./agent/internal/ownership -skip Faults -deep ":        false,
 		"go test ./scenarios -deep ":                                    false,
 	} {
-		if got := selects(command, "agent/internal/ownership", "TestSearchWithReleaseUnhealthy"); got != want {
+		if got := selects(command, "agent/internal/ownership", "TestSearchWithFaults"); got != want {
 			t.Errorf("%s: got %t, want %t", command, got, want)
 		}
 	}

@@ -32,19 +32,19 @@ func TestBalancerReports(t *testing.T) {
 		{throughBalancer + "aws", "invalid", `shop.scenario:9: stream: balancer: found "aws", allowed: aws-classic`},
 	} {
 		g := NewWithT(t)
-		got := runInShop("defaults=0.8", c.lines)
+		got := runInShop("", c.lines)
 		g.Expect(got.outcome).To(Equal(c.outcome), "%s\n%s", c.lines, got.report)
 		g.Expect(got.report).To(ContainSubstring(c.text))
 	}
 }
 
-func TestNewReasonsFailWithOlderDefaults(t *testing.T) {
+func TestUndecidedStreamsFail(t *testing.T) {
 	for reason, lines := range map[string]string{
 		"balancer-undecided": throughBalancer + "aws-classic\nagent n2 kill\nadvance 3s\nstream-stop s expect lost=0",
 		"interval-too-long": "stream s default/client -> default/web every=10s\nadvance 5s\npartition n3 | ext\n" +
 			"advance 2s\nheal\nadvance 20s\nstream-stop s expect outage<=1s",
 	} {
-		got := runInShop("defaults=0.7", lines)
+		got := runInShop("", lines)
 		NewWithT(t).Expect(got.outcome).To(Equal("fail "+reason), got.report)
 	}
 }
@@ -56,7 +56,7 @@ func TestBalancerSeesAShortFailureOfTheHealthCheck(t *testing.T) {
 		"azure\nadvance 1100ms\nagent n2 restart",
 		"azure\nadvance 1100ms\npartition ext | n2\nadvance 700ms\nheal",
 	} {
-		got := runInShop("defaults=0.8", throughBalancer+fault+"\nsettle\nadvance 30s\nstream-stop s expect lost=0")
+		got := runInShop("", throughBalancer+fault+"\nsettle\nadvance 30s\nstream-stop s expect lost=0")
 		NewWithT(t).Expect(got.outcome).To(Equal("fail"), "%s\n%s", fault, got.report)
 	}
 }
@@ -88,12 +88,11 @@ func TestBalancerAdvisesOnlyWhatCanHelp(t *testing.T) {
 }
 
 func TestStreamSaysThatItsClientIsGone(t *testing.T) {
-	got := runInShop("defaults=0.8", outStream+"pod-delete default/client\nadvance 5s\nstream-stop s expect lost=0")
+	got := runInShop("", outStream+"pod-delete default/client\nadvance 5s\nstream-stop s expect lost=0")
 	NewWithT(t).Expect(got.report).To(ContainSubstring("the client Pod default/client was deleted or replaced"))
 }
 
-const balancedRollout = `option defaults=0.8
-nodes %s
+const balancedRollout = `nodes %s
 external ext
 apply web.yaml
 settle

@@ -151,7 +151,6 @@ func (r *Runner) validateStep(st lang.Step) error {
 	case lang.NodeSetting:
 		isSet := map[string]bool{
 			underlay.NoSNAT: r.fileOpts.NoSNAT, underlay.TransportInterface: r.fileOpts.TransportInterface != "",
-			underlay.AssignBySubnet: r.fileOpts.AssignBySubnet,
 		}
 		if !isSet[t.Name] {
 			return callErrorf("%s needs the option of that name, which builds the network for it", t.Name)

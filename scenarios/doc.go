@@ -1,7 +1,6 @@
 // Package scenarios runs scenario files. A scenario lists what happens to a Kubernetes cluster, and what must then
 // happen to its packets:
 //
-//	option defaults=0.8
 //	nodes n1 n2
 //	pod default/client node=n1
 //	pod default/web node=n2

@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"towtank/internal/agent/defaults"
 	"towtank/internal/lib/slow"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
@@ -31,16 +30,11 @@ var slowFiles = []string{
 	"services/S-091-thousand-endpoints.scenario",
 }
 
-// installed runs a file as on a new installation.
-var installed = scenarios.Options{Seed: 1, Defaults: defaults.Latest}
+var firstSeed = scenarios.Options{Seed: 1}
 
-// TestFiles runs every scenario file below this directory as installed. A file's own options take precedence, so a file
-// that depends on an older behaviour names it:
-//
-//	option failback=true # the address must return to n2
-//
-// No file may get a note. Two flags add runs for make test-long and make seeds. -all-options runs each variant of a
-// file on dirty nodes, with both datapaths. -seeds runs each file with several seeds, twice with each.
+// TestFiles runs every scenario file below this directory. No file may get a note. Two flags add runs for make test-long
+// and make seeds. -all-options runs each variant of a file on dirty nodes, with both datapaths. -seeds runs each file
+// with several seeds, twice with each.
 func TestFiles(t *testing.T) {
 	files := scenarioFiles(t)
 	wanted := &corpus{shapes: map[string]string{}, seen: map[string]bool{}}
@@ -53,18 +47,17 @@ func TestFiles(t *testing.T) {
 				if slices.Contains(slowFiles, name) {
 					slow.Test(t)
 				}
-				for _, note := range run(t, f, installed, wanted).Notes {
+				for _, note := range run(t, f, firstSeed, wanted).Notes {
 					t.Errorf("%s:%d: note: %s: %s", name, note.Line, note.Step, note.Text)
 				}
 				filesRun.Add(1)
 				if *allOptions {
-					run(t, f, scenarios.Options{Seed: 1}, wanted)
-					for _, variant := range variants(installed.WithDefaults(f)) {
+					for _, variant := range variants(f) {
 						runVariant(t, variant)
 					}
 				}
 				for seed := uint64(1); seed <= *seeds && *seeds > 1; seed++ {
-					if report := spec.Check(f, scenarios.Options{Seed: seed, Defaults: defaults.Latest}, 2); report != "" {
+					if report := spec.Check(f, scenarios.Options{Seed: seed}, 2); report != "" {
 						t.Fatal(report)
 					}
 				}

@@ -26,7 +26,7 @@ var boundedHistories = map[string]bool{
 // Objects of every kind are created, used and deleted under new names. No map or slice of the agents or the controller
 // may be longer after five such rounds than after two.
 func TestStateDoesNotOutliveObjects(t *testing.T) {
-	for _, variant := range []string{"membership=local defaults=0.6", "membership=egressgroup"} {
+	for _, variant := range []string{"membership=local", "membership=egressgroup"} {
 		t.Run(variant, func(t *testing.T) { compareRounds(t, variant) })
 	}
 }

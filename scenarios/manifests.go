@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/agent/defaults"
 	"towtank/internal/lib/manifest"
 	"towtank/internal/lib/private"
 	"towtank/internal/scenarios/subject"
@@ -30,12 +29,7 @@ func (r *Runner) applyFile(in *lang.Instance, t lang.Apply, s *Step) error {
 	})
 	noteIgnoredObjects(s, results)
 	if lost := lostObjects(parts); lost != nil {
-		if err != nil || defaults.AtLeast(r.fileOpts.Defaults, subject.StrictDefaults) {
-			err = errors.Join(lost, err)
-		} else {
-			s.Outcome = Info
-			s.Detail = lost.Error()
-		}
+		err = errors.Join(lost, err)
 	}
 	r.checkApplied(t, data, results, err)
 	r.checkSubdirectories(parts, manifest.SkippedDirectories(data))

@@ -29,7 +29,7 @@ spec: {group: example.com, scope: Namespaced, names: {kind: Widget, plural: widg
 )
 
 // runBeside runs the lines on one node, with the given files on disk. It returns the report, or the error.
-func runBeside(t *testing.T, defaults, lines string, files map[string]string) string {
+func runBeside(t *testing.T, lines string, files map[string]string) string {
 	t.Helper()
 	g := NewWithT(t)
 	dir := t.TempDir()
@@ -38,7 +38,7 @@ func runBeside(t *testing.T, defaults, lines string, files map[string]string) st
 		g.Expect(os.MkdirAll(filepath.Dir(path), 0o755)).To(Succeed())
 		g.Expect(os.WriteFile(path, []byte(text), 0o644)).To(Succeed())
 	}
-	text := "option defaults=" + defaults + "\nnodes n1\n" + lines + "\n"
+	text := "nodes n1\n" + lines + "\n"
 	f, err := lang.ParseBeside("x.scenario", []byte(text), lang.FilesIn(dir))
 	if err != nil {
 		return err.Error()
@@ -67,7 +67,7 @@ func TestApplyReadsDirectoriesAndCustomResources(t *testing.T) {
 			files{"app/a.yaml": webService, "app/sub/b.json": webPod}, passes},
 		{"a mistake in its second file", "apply app",
 			files{"app/a.yaml": webService, "app/b.yaml": webService + "sepc: {}\n"}, `app/b.yaml:5: .*sepc`},
-		{"no manifest in it", "apply app", files{"app/notes.txt": "x"}, `x.scenario:3: apply: app: found a directory without`},
+		{"no manifest in it", "apply app", files{"app/notes.txt": "x"}, `x.scenario:2: apply: app: found a directory without`},
 		{"a chart", "apply app", files{"app/Chart.yaml": "name: app"}, `found Chart.yaml, allowed: plain manifests`},
 		{"a custom resource", "apply crd.yaml\napply w.yaml\ndelete w.yaml", files{"crd.yaml": widgets, "w.yaml": v1},
 			`(?s)widget default/w created \(has no effect here\).*` + passes},
@@ -80,14 +80,12 @@ func TestApplyReadsDirectoriesAndCustomResources(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			got := runBeside(t, "0.8", c.lines, c.files)
+			got := runBeside(t, c.lines, c.files)
 			NewWithT(t).Expect(got).To(And(MatchRegexp(c.want), Not(ContainSubstring("notes="))))
 		})
 	}
-	nested := runBeside(t, "0.8", "apply app", files{"app/a.yaml": webService, "app/sub/deep/b.json": webPod})
+	nested := runBeside(t, "apply app", files{"app/a.yaml": webService, "app/sub/deep/b.json": webPod})
 	NewWithT(t).Expect(nested).To(MatchRegexp(`(?s)skipped the manifests in app/sub/deep\..*notes=1`))
-	custom := runBeside(t, "0.8", "apply crd.yaml", files{"crd.yaml": widgets})
+	custom := runBeside(t, "apply crd.yaml", files{"crd.yaml": widgets})
 	NewWithT(t).Expect(strings.Count(custom, "effect here")).To(Equal(1), custom)
-	got := runBeside(t, "0.7", "apply two.yaml", files{"two.yaml": widgets + webService})
-	NewWithT(t).Expect(got).To(MatchRegexp(`(?s)is a line --- missing\?.*PASS`))
 }

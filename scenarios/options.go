@@ -29,11 +29,8 @@ type Options struct {
 	// dirty=false.
 	Dirty bool
 	// Datapath is lang.Kernel or lang.Userspace. It applies only if the file does not set option datapath. If it is
-	// empty, the option defaults decides, and then the backend's default, which is userspace in the simulator.
+	// empty, a backend that has the kernel datapath uses it.
 	Datapath string
-	// Defaults, if set, is a version that replaces the file's option defaults. The file's other options still apply.
-	// Backends other than the simulator look at the file first, so pass them the result of WithDefaults too.
-	Defaults string
 	// NoEnd skips the cleanup and the checks at the end of the file.
 	NoEnd bool
 	// NoInvariants disables the invariants, which every run checks by default. They take a third of the run time, so
@@ -89,16 +86,8 @@ type shrinkerOptions struct {
 	ViolatedBy func(lang.Probe)
 }
 
-// WithDefaults returns f with o.Defaults as its option defaults, or f itself if o.Defaults is empty.
-func (o *Options) WithDefaults(f *lang.File) *lang.File {
-	if o.Defaults == "" {
-		return f
-	}
-	return f.WithOption(lang.Setting{Key: "defaults", Value: o.Defaults})
-}
-
 // datapathOf returns the datapath on which f runs, or "" for the backend's own. The file's option datapath comes first,
-// then o.Datapath, and then the datapath that the file's defaults imply.
+// then o.Datapath, and then the kernel datapath if the backend has it.
 func (o *Options) datapathOf(f *lang.File) string {
 	return cmp.Or(f.OwnDatapath(o.Backend), o.Datapath, f.Options(o.Backend).Datapath)
 }
@@ -108,9 +97,6 @@ func (o *Options) Replay(file string) string {
 	flags := ""
 	if o.Backend != "" && o.Backend != "sim" {
 		flags += "--backend " + o.Backend + " "
-	}
-	if o.Defaults != "" {
-		flags += "--defaults " + o.Defaults + " "
 	}
 	if o.Dirty {
 		flags += "--dirty "

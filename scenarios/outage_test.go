@@ -32,7 +32,7 @@ func TestOutages(t *testing.T) {
 		{stream + "stream-stop s expect outage=1s", "invalid", `found "outage=1s", allowed: outage<=…`},
 	} {
 		g := NewWithT(t)
-		got := runInShop("defaults=0.8", c.lines)
+		got := runInShop("", c.lines)
 		g.Expect(got.outcome).To(Equal(c.outcome), "%s\n%s", c.lines, got.report)
 		g.Expect(got.report).To(MatchRegexp(c.pattern))
 	}

@@ -211,7 +211,7 @@ type End struct {
 	Skipped int
 	// Notes lists the lines that probably prove less than their author meant.
 	Notes []Note
-	// LacksKernelDatapath is set if the file's defaults select the kernel datapath, but the backend used its own.
+	// LacksKernelDatapath is set if the backend used the userspace datapath in place of the default.
 	LacksKernelDatapath bool
 }
 

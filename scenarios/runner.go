@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
-	"towtank/internal/agent/defaults"
 	"towtank/internal/lib/escape"
 	"towtank/internal/lib/private"
 	"towtank/scenarios/lang"
@@ -121,7 +121,6 @@ var ErrCall = errors.New("the scenario cannot be run as it is written")
 // backend's error.
 func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 	started := time.Now()
-	file = opts.WithDefaults(file)
 	r := &Runner{
 		file:          file,
 		opts:          opts,
@@ -143,10 +142,6 @@ func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 	r.fileOpts.Datapath = datapath
 	r.fileOpts.Dirty = r.fileOpts.Dirty || (opts.Dirty && !file.Sets("dirty"))
 	end := End{File: file.Name, Backend: r.opts.Backend, Seed: opts.Seed, Replay: opts.Replay(escape.Word(file.Name))}
-	if v := opts.Defaults; v != "" && defaults.Of(v) == nil {
-		end.Outcome = Fail
-		return end, fmt.Errorf("%w: defaults: found %q, allowed: %s", ErrCall, v, strings.Join(defaults.Versions(), ", "))
-	}
 	if d := opts.Datapath; d != "" && d != lang.Kernel && d != lang.Userspace {
 		end.Outcome = Fail
 		return end, fmt.Errorf("%w: datapath: found %q, allowed: %s, %s", ErrCall, d, lang.Kernel, lang.Userspace)
@@ -161,7 +156,7 @@ func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 		obs.End(end)
 		return end, nil
 	}
-	end.LacksKernelDatapath = r.fileOpts.IsInstalled() && datapath == "" && r.opts.Backend != "cluster"
+	end.LacksKernelDatapath = datapath == "" && r.opts.Backend != "cluster"
 	err := r.run()
 	if r.tank != nil {
 		report := r.tank.Report()
@@ -262,13 +257,19 @@ func (r *Runner) runInstance(index int, in *lang.Instance) error {
 	}
 	r.steps++
 	s.Outcome = Pass
+	if lang.IsDeclaration(in.Step) { // it must not affect the event log
+		r.noteRetired(in)
+		r.observer.Step(s)
+		return nil
+	}
 	var began time.Duration
-	if r.tank != nil {
+	r.resolved = nil
+	err := r.ensureTank()
+	if err == nil {
 		r.tank.BeginStep(fmt.Sprint(in.Line.Number), s.Text)
 		began = r.tank.Now()
+		err = r.do(in, &s)
 	}
-	r.resolved = nil
-	err := r.do(in, &s)
 	s.Resolved = r.resolved
 	r.resolved = nil
 	if r.tank != nil {
@@ -339,6 +340,16 @@ func (r *Runner) runInstance(index int, in *lang.Instance) error {
 	return nil
 }
 
+// noteRetired adds a note for each retired setting in the step that asks for another behaviour, unless the run already
+// has that note.
+func (r *Runner) noteRetired(in *lang.Instance) {
+	for _, text := range lang.RetiredNotes(in.Step) {
+		if !slices.ContainsFunc(r.notes, func(n Note) bool { return n.Text == text }) {
+			r.notes = append(r.notes, Note{Line: in.Line.Number, Step: in.Step.String(), Reason: "retired", Text: text})
+		}
+	}
+}
+
 // reportSkipped counts a step that does not run on this backend, and passes it to the Observer.
 func (r *Runner) reportSkipped(in *lang.Instance, s Step) {
 	if _, isOption := in.Step.(lang.Option); !isOption {
@@ -392,9 +403,6 @@ func (r *Runner) ensureTank() error {
 
 // do runs one step by calling the handler for the step's type. The handler records the result in s.
 func (r *Runner) do(in *lang.Instance, s *Step) error {
-	if err := r.ensureTank(); err != nil {
-		return err
-	}
 	if tank, simulated := r.tank.(simulator); simulated && tank.checker != nil {
 		defer tank.checker.AfterStep()
 	}
@@ -407,8 +415,6 @@ func (r *Runner) do(in *lang.Instance, s *Step) error {
 		return r.setDNSRecords(st, s)
 	case lang.Lookup:
 		return r.lookup(st, s)
-	case lang.BackendList, lang.Option:
-		return nil
 	case lang.Keep:
 		r.keep = true
 		return nil

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"towtank/agent/inspect"
-	"towtank/internal/agent/defaults"
 	"towtank/internal/agent/settings"
 	"towtank/internal/lib/modes"
 	"towtank/internal/scenarios/invariant"
@@ -33,7 +32,6 @@ func (r *Runner) newSimulator(o lang.Options, onViolation func([]check.Result)) 
 	if !r.opts.NoInvariants {
 		c = rules.New(w, cmp.Or(r.opts.Judge, &invariant.Judge{}))
 		c.Connections.Thorough = r.opts.CheckProbes
-		c.Connections.StrictCommands = defaults.AtLeast(o.Defaults, "0.8")
 		w.AfterEffect = func() { onViolation(c.AtStep()) }
 	}
 	if r.opts.Hook != nil {

@@ -23,8 +23,8 @@ func TestFilesOnSlowMachine(t *testing.T) {
 	for _, name := range scenarioFiles(t) {
 		t.Run(strings.TrimSuffix(name, ".scenario"), func(t *testing.T) {
 			t.Parallel()
-			opts := installed
-			f := opts.WithDefaults(spec.File(t, name))
+			opts := firstSeed
+			f := spec.File(t, name)
 			opts.Backend = realBackendOf(t, f)
 			for _, s := range failuresOfSpeed(f, opts) {
 				var text strings.Builder

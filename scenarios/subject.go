@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"towtank/internal/agent/defaults"
 	"towtank/internal/scenarios/subject"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
@@ -63,7 +62,7 @@ func (o *Options) judgesSubjects() bool {
 
 // followSubjects starts to record whether steps have a subject. The backend must exist.
 func (r *Runner) followSubjects() {
-	x := &subjects{Ledger: &subject.Ledger{Strict: defaults.AtLeast(r.fileOpts.Defaults, subject.StrictDefaults)}}
+	x := &subjects{Ledger: &subject.Ledger{}}
 	r.tank.API(func(k *kube.Cluster) { x.history = subject.NewHistory(k) })
 	x.conditions = subject.NewConditions(x.history)
 	x.appliedDirectories = map[string]bool{}

@@ -95,7 +95,10 @@ type judged struct {
 
 // runInShop runs the lines in the cluster shop. It leaves out the invariants, so that only the lines can fail.
 func runInShop(options, lines string) judged {
-	text := "option " + options + "\n" + shop + lines + "\n"
+	text := "\n" + shop + lines + "\n"
+	if options != "" {
+		text = "option " + options + text
+	}
 	for _, name := range regexp.MustCompile(`[a-z-]+\.yaml`).FindAllString(text, -1) {
 		if marker := "-- " + name + " --\n"; shopFiles[name] != "" && !strings.Contains(text, marker) {
 			text += marker + shopFiles[name]
@@ -266,15 +269,11 @@ func TestLinesWithoutASubject(t *testing.T) {
 		t.Run(string(c.reason), func(t *testing.T) {
 			t.Parallel()
 			g := NewWithT(t)
-			effect := subject.Reasons()[c.reason]
-			for version, fails := range map[string]bool{"0.8": effect != "note", "0.7": effect == "fails"} {
-				options := "datapath=kernel defaults=" + version
-				want := map[bool]string{true: "fail ", false: "pass "}[fails] + string(c.reason)
-				got := runInShop(options, c.mistake)
-				g.Expect(got.outcome).To(Equal(want), "%s:\n%s", options, got.report)
-				got = runInShop(options, c.honest)
-				g.Expect(got.outcome).To(Equal("pass"), "%s:\n%s", options, got.report)
-			}
+			want := map[string]string{"fails": "fail ", "note": "pass "}[subject.Reasons()[c.reason]] + string(c.reason)
+			got := runInShop("", c.mistake)
+			g.Expect(got.outcome).To(Equal(want), got.report)
+			got = runInShop("", c.honest)
+			g.Expect(got.outcome).To(Equal("pass"), got.report)
 		})
 	}
 }
@@ -282,32 +281,32 @@ func TestLinesWithoutASubject(t *testing.T) {
 func TestFullTableNeedsTheKernelDatapath(t *testing.T) {
 	const lines = "conntrack-fill n1 600000\nprobe default/client -> default/web"
 	g := NewWithT(t)
-	g.Expect(runInShop("defaults=0.7", lines+" expect ok").outcome).To(Equal("pass table-not-used"))
-	g.Expect(runInShop("defaults=0.8", lines+" expect drop").outcome).To(Equal("pass"))
+	g.Expect(runInShop("datapath=userspace", lines+" expect ok").outcome).To(Equal("pass table-not-used"))
+	g.Expect(runInShop("", lines+" expect drop").outcome).To(Equal("pass"))
 }
 
 func TestLossThatOnlyAHostCommandExcuses(t *testing.T) {
 	const text = "nodes n1\nexternal ext\npod default/a node=n1\nhost n1 : ip route add blackhole 172.18.0.101\nsettle\n"
 	g := NewWithT(t)
-	end, err := scenarios.Run(mustParse(t, text), installed, &outcomeRecorder{})
+	end, err := scenarios.Run(mustParse(t, text), firstSeed, &outcomeRecorder{})
 	g.Expect(err).NotTo(HaveOccurred())
 	g.Expect(end.Notes).To(ConsistOf(HaveField("Reason", string(subject.LossExcused))))
-	end, err = scenarios.Run(mustParse(t, text+"probe default/a -> ext expect drop\n"), installed, &outcomeRecorder{})
+	end, err = scenarios.Run(mustParse(t, text+"probe default/a -> ext expect drop\n"), firstSeed, &outcomeRecorder{})
 	g.Expect(err).NotTo(HaveOccurred())
 	g.Expect(end.Notes).To(BeEmpty())
 }
 
 func TestProbeIsNotComparedWithItself(t *testing.T) {
-	got := runInShop("defaults=0.7", "probe default/client -> ext as=p\nprobe "+toWeb+" as=p expect same-as=p")
+	got := runInShop("", "probe default/client -> ext as=p\nprobe "+toWeb+" as=p expect same-as=p")
 	NewWithT(t).Expect(got.report).To(ContainSubstring("want the same backend as p (ext:8080)"))
 }
 
 func TestExpectDenied(t *testing.T) {
 	const probe = "probe " + toWeb + " expect denied"
 	g := NewWithT(t)
-	g.Expect(runInShop("defaults=0.8", "apply deny.yaml\nsettle\n"+probe).outcome).To(Equal("pass"))
-	g.Expect(runInShop("defaults=0.8", probe).report).To(ContainSubstring("want  denied\n  got   ok"))
-	g.Expect(runInShop("defaults=0.8", "node-down n2\n"+probe).report).To(ContainSubstring("no policy denies it"))
+	g.Expect(runInShop("", "apply deny.yaml\nsettle\n"+probe).outcome).To(Equal("pass"))
+	g.Expect(runInShop("", probe).report).To(ContainSubstring("want  denied\n  got   ok"))
+	g.Expect(runInShop("", "node-down n2\n"+probe).report).To(ContainSubstring("no policy denies it"))
 }
 
 func TestManualListsEachReason(t *testing.T) {
@@ -326,12 +325,12 @@ func TestPartitionNoteNamesTheFirstRouter(t *testing.T) {
 		"network wan cidr=198.51.100.0/24\nexternal far net=wan\n"
 	g := NewWithT(t)
 	for _, other := range []string{"far", "wan"} {
-		got := runInShop("defaults=0.8 nics=2", networks+"partition n2 | "+other+"\nadvance 1s")
+		got := runInShop("nics=2", networks+"partition n2 | "+other+"\nadvance 1s")
 		g.Expect(got.outcome).To(Equal("pass cuts-no-link"), got.report)
 		g.Expect(got.report).To(ContainSubstring("The first router from n2 to " + other + " is that of public"))
 	}
 	for _, groups := range []string{"n2 | public", "n1 | wan"} {
-		got := runInShop("defaults=0.8 nics=2", networks+"partition "+groups+"\nadvance 1s")
+		got := runInShop("nics=2", networks+"partition "+groups+"\nadvance 1s")
 		g.Expect(got.outcome).To(Equal("pass"), got.report)
 	}
 }

@@ -89,15 +89,9 @@ func (r *Runner) excusedLoss() (f subject.Finding) {
 	if !isSimulated || tank.checker == nil {
 		return subject.Finding{}
 	}
-	for _, loss := range tank.checker.TypedCommandLosses() {
-		if !loss.EndedByCommand {
-			return subject.LossUnexplained.Textf("the connection %s is lost on %s, although no host command has ended it",
-				loss.Connection, loss.Node)
-		}
-		if r.checks == 0 {
-			f = subject.LossExcused.Textf("a host command ends the connection %s, and the file has no expectation",
-				loss.Connection)
-		}
+	if losses := tank.checker.TypedCommandLosses(); len(losses) > 0 && r.checks == 0 {
+		f = subject.LossExcused.Textf("a host command ends the connection %s, and the file has no expectation",
+			losses[0].Connection)
 	}
 	return f
 }

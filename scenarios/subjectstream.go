@@ -28,7 +28,7 @@ func (r *Runner) awaitLastPacket(stream *trackedStream) bool {
 		return isSimulated
 	}
 	sender, canWait := stream.Stream.(realStream)
-	if !canWait || !x.Strict || stream.step.Every > maxStreamWait {
+	if !canWait || stream.step.Every > maxStreamWait {
 		return false
 	}
 	if x.lastChange != stream.changeAtStart {

@@ -12,7 +12,7 @@ import (
 // A use is a line that has a subject in the cluster shop, with the lines that it needs before and after it.
 type use struct {
 	before, line, after string
-	// options are added to defaults=0.8.
+	// options are the options of the cluster.
 	options string
 	// accepted gives, for each spoilt variant of the line that still passes without a note, the reason why that is
 	// right. See spoil for the keys.
@@ -147,7 +147,6 @@ var uses = []use{
 	{line: "host n2 : ip route add blackhole 10.77.0.0/24"},
 	{line: "address n2 add 172.18.0.70/16"},
 	{line: "encryption n2 preferred", after: "agent n2 restart"},
-	{line: "setting n2 assignBySubnet off", after: "agent n2 restart"},
 	{line: "protocol n2 4", accepted: reasons{repeat: actsAgain}},
 
 	{line: "node-join n4"},
@@ -241,7 +240,7 @@ func TestNoUsePassesWithoutASubject(t *testing.T) {
 	for _, u := range uses {
 		t.Run(u.line, func(t *testing.T) {
 			t.Parallel()
-			options := "defaults=0.8 " + u.options
+			options := u.options
 			if got := runInShop(options, u.before+"\n"+u.line+"\n"+u.after); got.outcome != "pass" {
 				t.Fatalf("the use itself has the outcome %q:\n%s", got.outcome, got.report)
 			}

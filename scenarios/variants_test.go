@@ -57,6 +57,6 @@ func otherOptions(f *lang.File) []lang.Setting {
 			out = append(out, lang.Setting{Key: "membership", Value: "egressgroup"})
 		}
 	}
-	out = append(out, lang.Setting{Key: "fastPath", Value: "true"})
+	out = append(out, lang.Setting{Key: "fastPath", Value: "false"})
 	return slices.DeleteFunc(out, func(s lang.Setting) bool { return f.Sets(s.Key) })
 }

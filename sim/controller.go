@@ -41,7 +41,6 @@ func (w *World) startController() {
 	}
 	allocation := pools.New(seams)
 	owners := pools.NewOwners(seams)
-	owners.ReleaseOutOfService = w.opts.ReleaseOutOfService
 	parts := []any{allocation, owners}
 	p.handle = func(ev any) {
 		allocation.Handle(ev)

@@ -17,7 +17,6 @@ import (
 func newMembers(w *World) *gossip.Members {
 	return gossip.New(gossip.Config{
 		Timeout: w.opts.MemberTimeout, Grace: w.opts.AgentGrace, Rejoin: w.opts.MemberRejoin, Reachable: w.connected,
-		ReleaseUnhealthy: w.opts.ReleaseUnhealthy,
 		After: func(d time.Duration, label string, f func()) boundary.Timer {
 			return w.queue.After(d, boundary.Background, "gossip", label, f)
 		},
@@ -67,9 +66,9 @@ func (w *World) connected(a, b string) bool {
 }
 
 // pingThroughSwitch models a ping from the node named from to the gateway address of the node named to. Such a ping is
-// sent only if it goes through a tunnel: because the route does, or because the agent has the setting releaseUnhealthy
-// and tunnels work. It gets a reply if both nodes are connected, their switches run, and the target has flows and
-// a route back. It has no such route to a node that has joined since its agent stopped.
+// sent only if it goes through a tunnel: because the route does, or because tunnels work, so that the agent can force
+// it into one. It gets a reply if both nodes are connected, their switches run, and the target has flows and a route
+// back. It has no such route to a node that has joined since its agent stopped.
 func (w *World) pingThroughSwitch(from, to string) (replied, isSent bool) {
 	a := w.nodes[from]
 	b := w.nodes[to]
@@ -77,7 +76,7 @@ func (w *World) pingThroughSwitch(from, to string) (replied, isSent bool) {
 		return false, false
 	}
 	cfg := a.config()
-	isForced := cfg.ReleaseUnhealthy && cfg.HasTunnel() && (w.usesKernelDatapath() || !w.opts.PlainUplinks)
+	isForced := cfg.HasTunnel() && (w.usesKernelDatapath() || !w.opts.PlainUplinks)
 	isRouted := slices.ContainsFunc(b.addresses(), cfg.NeedsTunnel)
 	switch {
 	case !isForced && !isRouted:

@@ -41,7 +41,6 @@ func (n *Node) readNodeConfig() error {
 	if err := nodeconfig.Learn(&l.Config, node, n.findAddress); err != nil {
 		return err
 	}
-	l.AssignBySubnet = n.world.opts.AssignBySubnet && !n.settingsOff[underlay.AssignBySubnet]
 	l.NoSNAT = n.world.opts.NoSNAT && !n.settingsOff[underlay.NoSNAT]
 	if !n.settingsOff[underlay.TransportInterface] {
 		l.TransportInterface = n.world.opts.TransportInterface
@@ -145,7 +144,6 @@ func (n *Node) config() *config.Config {
 	settings.Copy(c, &o)
 	c.MaxEgressIPsPerNode = max(o.MaxEgressIPsPerNode, 0)
 	// A scenario can change these settings on single nodes.
-	c.AssignBySubnet = l.AssignBySubnet
 	c.NoSNAT = l.NoSNAT
 	c.TransportInterface = l.TransportInterface
 	c.Encryption = n.encryption.running

@@ -22,7 +22,7 @@ func applyYAML(tb testing.TB, w *World, format string, args ...any) {
 func tenantWorld(tb testing.TB, byNamespace bool, namespaces, podsEach int) *World {
 	tb.Helper()
 	options := Options{Seed: 1, WatchByNamespace: byNamespace}
-	settingstest.Recommend(&options)
+	settingstest.TurnOnDefaults(&options)
 	w, err := New(options)
 	if err != nil {
 		tb.Fatal(err)

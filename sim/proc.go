@@ -395,7 +395,7 @@ func (w *World) leave(n *Node) error {
 		return nil
 	}
 	// The signal arrives after the events of a switch that has already stopped.
-	isSignalled := !w.opts.ReleaseUnhealthy || n.ovsUp
+	isSignalled := n.ovsUp
 	if !isSignalled {
 		p.post("signal", func() { isSignalled = true })
 	}

@@ -66,7 +66,7 @@ func scaleWorld(tb testing.TB) *World {
 func auditedWorld(tb testing.TB, every time.Duration) *World {
 	tb.Helper()
 	options := Options{Seed: 1, AuditEvery: every}
-	settingstest.Recommend(&options)
+	settingstest.TurnOnDefaults(&options)
 	w, err := New(options)
 	if err != nil {
 		tb.Fatal(err)

@@ -13,6 +13,8 @@ import (
 const (
 	// startLatency is how long an idle machine needs to start a process or its watches.
 	startLatency = 50 * time.Millisecond
+	// checkLatency is how long an idle machine needs to find out that no work is in progress.
+	checkLatency = 2 * time.Millisecond
 	// maxWorkWait limits AwaitWork.
 	maxWorkWait = time.Minute
 )
@@ -56,6 +58,7 @@ func (w *World) AwaitWork() error {
 	if !w.isSlow() {
 		return nil
 	}
+	w.beginWork(checkLatency)
 	for deadline := w.Now() + maxWorkWait; w.Now() < deadline; {
 		if err := w.queue.Advance(max(w.busyUntil-w.Now(), 0)); err != nil {
 			return err

@@ -18,8 +18,8 @@ import (
 
 // This file builds the networks for Options.TransportInterface and Options.NoSNAT; see the package underlay.
 
-// SwitchSetting turns the setting noSNAT, transportInterface or assignBySubnet of the World's Options off, or on again,
-// for the node's next agent.
+// SwitchSetting turns the setting noSNAT or transportInterface of the World's Options off, or on again, for the node's
+// next agent.
 func (p privateNode) SwitchSetting(name string, on bool) {
 	n := p.node
 	if n.settingsOff == nil {
@@ -35,8 +35,6 @@ func (p privateNode) HasSetting(name string) (on, switched bool) {
 	_, switched = n.settingsOff[name]
 	switch {
 	case n.nodeConfig == nil:
-	case name == underlay.AssignBySubnet:
-		on = n.nodeConfig.AssignBySubnet
 	case name == underlay.NoSNAT:
 		on = n.nodeConfig.NoSNAT
 	case name == underlay.TransportInterface:

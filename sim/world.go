@@ -76,8 +76,6 @@ type Options struct {
 	RecordsPerSecond, DomainRepliesPerSecond int
 	// WatchByNamespace makes agents watch Pods only in the Namespaces that their policies can select.
 	WatchByNamespace bool
-	// ReleaseOutOfService makes the controller free the IPPool addresses of deleted Pods whose node is out of service.
-	ReleaseOutOfService bool
 	// AgentGrace is how long a node keeps its addresses from pools while its agent is silent but its switch still
 	// forwards. It has no effect unless it is longer than MemberTimeout.
 	AgentGrace time.Duration
@@ -301,7 +299,7 @@ func (w *World) LogHash() string { return w.log.Hash() }
 
 // Note adds a line of text to the event log, such as a scenario step and its verdict. originator names the source of
 // the line.
-func (w *World) Note(originator, text string) { w.log.Add(w.queue.Now(), "step", originator, text) }
+func (w *World) Note(originator, text string) { w.log.AddStep(w.queue.Now(), originator, text) }
 
 // Events returns the number of events that ran so far.
 func (w *World) Events() uint64 { return w.queue.Ran() }

@@ -2,7 +2,7 @@
 // can create Pods, Services and Egresses, inject failures, and check what happens to connections. It works with package
 // testing and with Ginkgo, and needs neither root nor other programs.
 //
-//	g, k := gomega.NewWithT(t), tank.Start(t, tank.AutoSettle(), tank.With("defaults=0.8"))
+//	g, k := gomega.NewWithT(t), tank.Start(t, tank.AutoSettle())
 //	k.Apply(deployment, service).CreatePod("default/client", "n1")
 //	g.Expect(k.Connection("default/client", "svc/default/web")).To(tank.BeAnswered())
 //

@@ -22,7 +22,7 @@ func (*exampleT) Skipf(format string, args ...any)  { panic(fmt.Sprintf(format, 
 
 func Example() {
 	t := &exampleT{}
-	k := tank.Start(t, tank.AutoSettle(), tank.With("defaults=0.8"))
+	k := tank.Start(t, tank.AutoSettle())
 	defer t.cleanup()
 
 	k.Apply(deployment(2), service()).CreatePod("default/client", "n1")
@@ -34,7 +34,7 @@ func Example() {
 func Example_podChurn() {
 	t := &exampleT{} // in a test, use its *testing.T or GinkgoT()
 	g := gomega.NewWithT(t)
-	k := tank.Start(t, tank.AutoSettle(), tank.With("defaults=0.8"))
+	k := tank.Start(t, tank.AutoSettle())
 	defer t.cleanup()
 
 	k.CreatePod("default/db", "n1", tank.Labels{"app": "db"}).Apply(`
@@ -60,7 +60,7 @@ func Example_podChurn() {
 func Example_serviceUpdate() {
 	t := &exampleT{} // in a test, use its *testing.T or GinkgoT()
 	g := gomega.NewWithT(t)
-	k := tank.Start(t, tank.AutoSettle(), tank.With("defaults=0.8"))
+	k := tank.Start(t, tank.AutoSettle())
 	defer t.cleanup()
 
 	k.CreatePod("default/blue", "n1", tank.Labels{"version": "blue"})
@@ -89,7 +89,7 @@ func Example_serviceUpdate() {
 func Example_egressMigration() {
 	t := &exampleT{} // in a test, use its *testing.T or GinkgoT()
 	g := gomega.NewWithT(t)
-	k := tank.Start(t, tank.AutoSettle(), tank.Nodes("n1", "n2", "n3"), tank.With("defaults=0.8"))
+	k := tank.Start(t, tank.AutoSettle(), tank.Nodes("n1", "n2", "n3"))
 	defer t.cleanup()
 
 	const ip = "172.18.0.50"
@@ -124,7 +124,7 @@ func Example_egressMigration() {
 func ExampleBeDenied() {
 	t := &exampleT{}
 	g := gomega.NewWithT(t)
-	k := tank.Start(t, tank.AutoSettle(), tank.With("defaults=0.8"))
+	k := tank.Start(t, tank.AutoSettle())
 	defer t.cleanup()
 
 	k.Apply(deployment(1), closed).CreatePod("default/client", "n2")
@@ -136,7 +136,7 @@ func ExampleBeDenied() {
 // A node keeps forwarding while its agent is down, until its switch restarts and loses its flows.
 func ExampleTank_Do() {
 	t := &exampleT{}
-	k := tank.Start(t, tank.AutoSettle(), tank.Nodes("a", "b"), tank.With("defaults=0.8", "ip=dual"))
+	k := tank.Start(t, tank.AutoSettle(), tank.Nodes("a", "b"), tank.With("ip=dual"))
 	defer t.cleanup()
 
 	k.CreatePod("default/one", "a").CreatePod("default/two", "b").Settle()

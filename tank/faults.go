@@ -12,7 +12,7 @@ func (k *Tank) KillAgent(node string) *Tank {
 }
 
 // StopAgent stops a node's agent gracefully. The agent first gives up its Egress IPs, unless the cluster has the option
-// leaveOnStop=false. [Installed] and defaults=0.8 set that option.
+// leaveOnStop=false.
 func (k *Tank) StopAgent(node string) *Tank {
 	k.t.Helper()
 	return k.Do("agent " + node + " stop")

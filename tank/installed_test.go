@@ -1,17 +1,15 @@
 package tank_test
 
 import (
-	"fmt"
+	"encoding/json"
+	"maps"
 	"os"
-	"regexp"
-	"strings"
+	"slices"
 	"testing"
-	"time"
 
 	. "github.com/onsi/gomega"
 	"sigs.k8s.io/yaml"
 
-	recommended "towtank/internal/agent/defaults"
 	"towtank/internal/agent/settings"
 	"towtank/scenarios/lang"
 	"towtank/tank"
@@ -23,61 +21,31 @@ func optionsOf(g Gomega, scenario string) lang.Options {
 	return f.Options("sim")
 }
 
-func TestInstalledIsAsDocumented(t *testing.T) {
+// differencesFromChart has each setting in which a simulated cluster differs from a plain helm install, with the reason.
+var differencesFromChart = map[string]string{
+	"proxyAll":     "no kube-proxy runs in the simulator; Installed turns the setting off",
+	"serviceCIDRs": "the simulated API server has no ServiceCIDR objects from which the agents could read them",
+}
+
+func TestSimulatedClusterIsTheChart(t *testing.T) {
 	g := NewWithT(t)
 	var chart struct {
-		Settings map[string]any
+		Settings json.RawMessage
 		OVS      struct{ Datapath string }
 	}
 	values, err := os.ReadFile("../deploy/chart/values.yaml")
 	g.Expect(err).NotTo(HaveOccurred())
 	g.Expect(yaml.Unmarshal(values, &chart)).To(Succeed())
-	readme, err := os.ReadFile("../README.md")
+	installed, err := settings.Parse[settings.Mode](chart.Settings)
 	g.Expect(err).NotTo(HaveOccurred())
-	const helm = "`helm install towtank deploy/chart -n kube-system --set ([^ `]+)`"
-	command := regexp.MustCompile(helm).FindSubmatch(readme)
-	g.Expect(command).To(HaveLen(2), "the README has no such helm command")
+	g.Expect(settings.Changes(installed)).To(BeEmpty(), "an agent without a settings file must behave like the chart's")
+	g.Expect(os.ReadFile("../README.md")).To(ContainSubstring("`helm install towtank deploy/chart -n kube-system`"))
 
-	// These agent defaults differ from the scenario defaults. The chart and the install command override them.
-	var defaults settings.File[string]
-	documented := map[string]any{"proxyAll": defaults.ProxyAll, "leaveOnStop": defaults.LeaveOnStop}
-	documented["networkPolicy"] = "off"
-	documented["datapath"] = map[string]string{"system": "kernel", "netdev": "userspace"}[chart.OVS.Datapath]
-	renamed := strings.NewReplacer("trafficMode", "traffic", "tunnelType", "tunnel")
-	for key, value := range chart.Settings {
-		if list, is := value.([]any); !is || len(list) > 0 {
-			documented[renamed.Replace(key)] = value
-		}
-	}
-	for set := range strings.SplitSeq(string(command[1]), ",") {
-		key, value, _ := strings.Cut(strings.TrimPrefix(set, "settings."), "=")
-		documented[renamed.Replace(key)] = value
-	}
-	line := "option"
-	for key, value := range documented {
-		line += fmt.Sprintf(" %s=%v", key, value)
-	}
-	k := tank.Start(t, tank.Installed(), tank.With("defaults="+recommended.Latest))
-	g.Expect(optionsOf(g, k.Scenario())).To(Equal(optionsOf(g, line+"\nnodes n1\n")))
-}
-
-func TestInstalledKeepsItsDefaults(t *testing.T) {
-	g := NewWithT(t)
-	o := optionsOf(g, tank.Start(t, tank.Installed()).Scenario())
-	g.Expect(o.Defaults).To(Equal("0.5"))
-	g.Expect(o.AgentGrace).To(BeZero())
-}
-
-func TestAgentGraceOption(t *testing.T) {
-	g := NewWithT(t)
-	for options, want := range map[string]time.Duration{
-		"option agentGrace=90s":             90 * time.Second,
-		"option defaults=0.5":               0,
-		"option defaults=0.6":               5 * time.Minute,
-		"option agentGrace=0s defaults=0.6": 0,
-	} {
-		g.Expect(optionsOf(g, options+"\nnodes n1\n").AgentGrace).To(Equal(want), options)
-	}
+	simulated := optionsOf(g, tank.Start(t).Scenario())
+	differences := settings.Changes(settings.Of(&simulated))
+	g.Expect(slices.Sorted(maps.Keys(differences))).To(Equal(slices.Sorted(maps.Keys(differencesFromChart))))
+	g.Expect([]string{simulated.Datapath, chart.OVS.Datapath}).To(HaveExactElements(lang.Kernel, "system"))
+	g.Expect(optionsOf(g, tank.Start(t, tank.Installed()).Scenario()).ProxyAll).To(BeFalse())
 }
 
 func TestWithOverridesInstalled(t *testing.T) {

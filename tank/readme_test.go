@@ -48,7 +48,7 @@ func TestReadmeShowsTestDatabase(t *testing.T) {
 }
 
 func TestDatabase(t *testing.T) {
-	g, k := NewWithT(t), tank.Start(t, tank.AutoSettle(), tank.With("defaults=0.8"))
+	g, k := NewWithT(t), tank.Start(t, tank.AutoSettle())
 	k.Apply(manifests).CreatePod("default/stranger", "n1")
 	db := k.Connection("default/web-0", "svc/default/db")
 	g.Expect(db).To(tank.BeAnsweredBy("default/db-0"))

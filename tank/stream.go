@@ -88,8 +88,8 @@ func HaveOutageAtMost(limit time.Duration) types.GomegaMatcher {
 func NeverArrive() types.GomegaMatcher { return &streamMatcher{expect: "arrived=0"} }
 
 // OnlyArriveFrom stops a [Stream], and succeeds if at least one connection got a reply, and the server saw only the
-// given source addresses. Unlike [ArriveFrom], it accepts lost connections, such as those during a failover. From
-// defaults=0.8 on, a connection must have arrived since the last change of the cluster.
+// given source addresses. Unlike [ArriveFrom], it accepts lost connections, such as those during a failover. A
+// connection must have arrived since the last change of the cluster.
 func OnlyArriveFrom(sources ...string) types.GomegaMatcher {
 	return &streamMatcher{expect: "source=" + strings.Join(sources, "|"), strict: true}
 }

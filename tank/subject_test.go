@@ -117,7 +117,7 @@ func (s *shop) closed() *shop {
 }
 
 // run runs the test in a new cluster with the given defaults.
-func (s *shop) run(defaults string, test func(*shop)) *isolatedT {
+func (s *shop) run(test func(*shop)) *isolatedT {
 	t := &isolatedT{}
 	inGoroutine := func(f func()) { // Fatalf ends the goroutine
 		done := make(chan struct{})
@@ -129,7 +129,7 @@ func (s *shop) run(defaults string, test func(*shop)) *isolatedT {
 	}
 	inGoroutine(func() {
 		s.Gomega = NewWithT(t)
-		s.k = tank.Start(t, tank.AutoSettle(), tank.With("defaults="+defaults))
+		s.k = tank.Start(t, tank.AutoSettle())
 		s.k.Do("label node/n2 egress=yes", "external ext", "pod default/client node=n1 app=client",
 			"pod default/web node=n2 app=web").Apply(shopObjects).Settle()
 		test(s)
@@ -231,7 +231,7 @@ func TestNoMatcherPassesWithoutASubject(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			plain := &shop{}
-			if got := plain.run("0.8", use.test); got.outcome() != "passes" {
+			if got := plain.run(use.test); got.outcome() != "passes" {
 				t.Fatalf("the use itself has the outcome %q:\n%s", got.outcome(), &got.output)
 			}
 			variants := []*shop{{off: "n1"}, {off: "n2"}}
@@ -240,7 +240,7 @@ func TestNoMatcherPassesWithoutASubject(t *testing.T) {
 			}
 			for _, s := range variants {
 				key := cmp.Or(s.off, "misspelt "+s.misspelt)
-				passes := s.run("0.8", use.test).outcome() == "passes"
+				passes := s.run(use.test).outcome() == "passes"
 				if _, isAccepted := use.accepted[key]; passes != isAccepted {
 					t.Errorf("with %s spoilt: passes without a note: %t, is accepted: %t", key, passes, isAccepted)
 				}
@@ -270,21 +270,21 @@ func TestEachMatcherHasAUse(t *testing.T) {
 
 func TestCallsWithoutASubject(t *testing.T) {
 	for text, c := range map[string]struct {
-		test           func(*shop)
-		with08, with07 string
+		test func(*shop)
+		want string
 	}{
 		"counts nanoseconds": {
-			func(s *shop) { s.Expect(s.connection(svc)).To(s.k.Throughout(30, tank.BeAnswered())) }, "fails", "note",
+			func(s *shop) { s.Expect(s.connection(svc)).To(s.k.Throughout(30, tank.BeAnswered())) }, "fails",
 		},
 		"the negation of \"denied\" proves nothing": {
 			func(s *shop) { s.Expect(s.k.PowerOff("n2").Connection("default/client", svc)).NotTo(tank.BeDenied()) },
-			"fails", "note",
+			"fails",
 		},
 		"The fault never occurred": {
-			func(s *shop) { s.k.InjectFault("n1", tank.Fault{Operation: "route"}).Settle() }, "note", "note",
+			func(s *shop) { s.k.InjectFault("n1", tank.Fault{Operation: "route"}).Settle() }, "note",
 		},
 		"subject_test.go:": {
-			func(s *shop) { s.k.Do("agent n1 kill", "agent n1 kill") }, "fails", "note",
+			func(s *shop) { s.k.Do("agent n1 kill", "agent n1 kill") }, "fails",
 		},
 		"": { // one round of a loop is enough, and a mark is too
 			func(s *shop) {
@@ -292,14 +292,12 @@ func TestCallsWithoutASubject(t *testing.T) {
 					s.k.KillAgent("n1")
 				}
 				s.k.Do("[noop] heal").NoOp(func() { s.k.Heal().Apply(shopObjects) })
-			}, "passes", "passes",
+			}, "passes",
 		},
 	} {
 		g := NewWithT(t)
-		for defaults, want := range map[string]string{"0.8": c.with08, "0.7": c.with07} {
-			got := (&shop{}).run(defaults, c.test)
-			g.Expect(got.outcome()).To(Equal(want), "%s: %s", defaults, &got.output)
-			g.Expect(got.output.String()).To(ContainSubstring(text))
-		}
+		got := (&shop{}).run(c.test)
+		g.Expect(got.outcome()).To(Equal(c.want), "%s", &got.output)
+		g.Expect(got.output.String()).To(ContainSubstring(text))
 	}
 }

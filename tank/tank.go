@@ -68,7 +68,7 @@ func applyOptions(t T, options []Option) startConfig {
 	}
 	s.declinesProxyAll = slices.Contains(strings.Fields(strings.Join(s.settings, " ")), "proxyAll=false")
 	if s.installed {
-		s.addInstallation(t)
+		s.addInstallation()
 	}
 	return s
 }
@@ -173,11 +173,20 @@ func Start(t T, options ...Option) *Tank {
 	if failed := k.results.takeFailures(); failed != "" || k.results.end.Err != nil {
 		t.Fatalf("%s%v", failed, k.results.end.Err)
 	}
-	if k.results.end.LacksKernelDatapath && !s.installed {
+	if k.results.end.LacksKernelDatapath {
 		t.Logf(lacksKernelDatapath, backend.Requested())
 	}
+	k.logNotes()
 	k.client = k.newClient()
 	return k
+}
+
+// logNotes logs the notes about the cluster's options.
+func (k *Tank) logNotes() {
+	k.t.Helper()
+	for _, note := range k.results.end.Notes {
+		k.t.Logf("tank: note: %s", note.Text)
+	}
 }
 
 // end is called when the test ends. Unless the test has already failed, it judges the calls that had no subject,

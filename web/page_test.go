@@ -327,7 +327,7 @@ stream-stop s expect lost=0
 
 // Each gap of a stream has a band of its own, and a gateway that has lost its router does not look healthy.
 func TestPageShowsEachGapAndALostRouter(t *testing.T) {
-	p := openScenario(t, "x.scenario", `option defaults=0.8 nics=2
+	p := openScenario(t, "x.scenario", `option nics=2
 nodes n1 n2
 network public cidr=172.20.0.0/24 nodes=n2 default-route=eth1
 network internet cidr=198.51.100.0/24

@@ -29,11 +29,10 @@ const (
 	GradePresent Grade = iota - 1
 	// GradeReady is the grade of an ordinary node of the pool.
 	GradeReady
-	// GradeCordoned means that the node is cordoned or is about to be removed. Without the setting
-	// releaseUnhealthy, a node that is shutting down has this grade too.
+	// GradeCordoned means that the node is cordoned or is about to be removed.
 	GradeCordoned
 	// GradeUnsure is the grade of a candidate that is restarting, silent or cut off from the API server. It appears
-	// in a claim only with the setting releaseUnhealthy, once the holder has been without the API server for a while.
+	// in a claim only once the holder has been without the API server for a while.
 	GradeUnsure
 	// GradeRefused means that the node has recently failed to configure the address.
 	GradeRefused

@@ -112,7 +112,7 @@ func (c *Config) Defaults() {
 		c.Membership = MembershipLocal
 	}
 	if c.NetworkPolicy == "" {
-		c.NetworkPolicy = PolicyOff
+		c.NetworkPolicy = PolicyEnforce
 	}
 	if c.Uplink == "" {
 		c.Uplink = "eth0"

@@ -9,12 +9,6 @@ type SharedSettings struct {
 	ServiceProxyName string `json:"serviceProxyName,omitempty"`
 	// RemoveKubeProxyRules makes an agent that replaces kube-proxy remove what a stopped kube-proxy has left.
 	RemoveKubeProxyRules bool `json:"removeKubeProxyRules,omitempty"`
-	// ExtendAffinity makes the timeout of session affinity count from a client's last connection, instead of its first.
-	ExtendAffinity bool `json:"extendAffinity,omitempty"`
-	// ReleaseUnhealthy makes a node that cannot serve a pool address give it up to a node that can.
-	ReleaseUnhealthy bool `json:"releaseUnhealthy,omitempty"`
-	// AssignBySubnet puts a pool address on the network device whose subnet contains it, instead of the uplink.
-	AssignBySubnet bool `json:"assignBySubnet,omitempty"`
 	// AcceptVirtualSources accepts packets whose source is one of Towtank's virtual addresses before the host's own
 	// iptables rules see them.
 	AcceptVirtualSources bool `json:"acceptVirtualSources,omitempty"`

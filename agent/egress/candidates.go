@@ -110,7 +110,7 @@ func (v *view) isShuttingDown(node string) bool {
 
 func (v *view) isOutOfService(node string) bool {
 	traits := v.NodeTraits.Get(node)
-	return v.Cfg.ReleaseUnhealthy && traits != nil && traits.OutOfService && !v.gossip().WithoutGrades
+	return traits != nil && traits.OutOfService && !v.gossip().WithoutGrades
 }
 
 func (v *view) hasLiveKubelet(node string) bool {
@@ -130,7 +130,7 @@ func (r *ranking) baseGrade(node string) boundary.Grade {
 		return boundary.GradeBarred
 	case r.capacity(node) < len(r.ips), slices.ContainsFunc(r.ips, isInUse):
 		return boundary.GradeBarred
-	case r.Cfg.ReleaseUnhealthy && r.isShuttingDown(node):
+	case r.isShuttingDown(node):
 		return boundary.GradeImpaired
 	case r.IsCordoned(node):
 		return boundary.GradeCordoned

@@ -19,7 +19,7 @@ import (
 )
 
 // cardNodes indexes the subnets that the nodes publish in boundary.SubnetsAnnotation. A node with a single subnet
-// publishes nothing, and neither does an agent without the setting assignBySubnet.
+// publishes nothing.
 type cardNodes struct {
 	nodesBySubnet *reads.Table[netip.Prefix, []string]
 	nodesByLength *reads.Table[int, []string]
@@ -28,7 +28,7 @@ type cardNodes struct {
 func newCardNodes(s *state.State) cardNodes {
 	subnets := reads.Project(s.Nodes.Table, func(_ string, n *corev1.Node) (list []netip.Prefix, has bool) {
 		for text := range strings.SplitSeq(n.Annotations[boundary.SubnetsAnnotation], ",") {
-			if p, err := netip.ParsePrefix(text); err == nil && s.View.Cfg.AssignBySubnet {
+			if p, err := netip.ParsePrefix(text); err == nil {
 				list = append(list, p.Masked())
 			}
 		}

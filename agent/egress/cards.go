@@ -7,39 +7,23 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/agent/config"
 	"towtank/agent/internal/reads"
 	"towtank/datapath"
 	"towtank/datapath/host"
 	"towtank/internal/datapath/cards"
 )
 
-// With the setting assignBySubnet, a pool address lives on its card: the network device whose subnet contains the
-// address. Without the setting, the agent knows only the subnets of the node's transport addresses.
+// A pool address lives on its card: the network device whose subnet contains the address.
 
 // cardMemory is how long a card keeps its pool addresses after it has lost its own address. A network manager removes
 // that address whenever it configures the card again, or finds its link down. Meanwhile the card counts as a lost
 // dependency, so a node whose card works can take over.
 const cardMemory = time.Minute
 
-// initialNetworks returns the networks of this node that its configuration implies.
-func initialNetworks(cfg *config.Config) *nodeNetworks {
-	n := &nodeNetworks{uplink: cfg.Uplink}
-	for _, v6 := range []bool{false, true} {
-		if p := cfg.TransportSubnet(v6); p.IsValid() && !cfg.AssignBySubnet {
-			n.Subnets = append(n.Subnets, datapath.LinkSubnet{Link: cfg.Uplink, Prefix: p})
-		}
-	}
-	return n
-}
-
 // networksChanged stores the node's subnets and routes, without those on the links of Towtank and Antrea. A subnet with
 // pool addresses stays for cardMemory after it has disappeared, unless another subnet replaces it.
 func (e *Egress) networksChanged(event datapath.NetworksEvent) {
 	v := e.view
-	if !v.Cfg.AssignBySubnet {
-		return
-	}
 	event.Subnets = slices.DeleteFunc(slices.Clone(event.Subnets), func(s datapath.LinkSubnet) bool {
 		return s.Link == v.Cfg.ToHost.Name || s.Link == ipvsLink || host.IsAntreaLink(s.Link)
 	})
@@ -73,11 +57,7 @@ func (v *view) hasPoolAddress(s datapath.LinkSubnet) bool {
 
 // forgetCardLater starts the timer after which this node no longer has the lost subnet s.
 func (e *Egress) forgetCardLater(s datapath.LinkSubnet) boundary.Timer {
-	memory, class := cardMemory, boundary.Background
-	if !e.env.Cfg.ReleaseUnhealthy { // Only forgetting the card makes the address move.
-		memory, class = dependencyKinds[cardDependency].holderDelay, boundary.Work
-	}
-	return e.env.Clock.AfterFunc(memory, class, func() {
+	return e.env.Clock.AfterFunc(cardMemory, boundary.Background, func() {
 		delete(e.cardTimers, s)
 		e.env.Log.Info("Card has not regained its address; its pool addresses no longer use it", "card", s.Link,
 			"subnet", s.Prefix)
@@ -93,7 +73,7 @@ func (e *Egress) forgetCardLater(s datapath.LinkSubnet) boundary.Timer {
 // false if an rp_filter cannot drop them there, because the node's routes lead nowhere else, or because
 // pipeline.SubnetDevice deals with it.
 func (v *view) filteredCard(ip netip.Addr, a attachment) (cards.Card, bool) {
-	if !v.Cfg.AssignBySubnet || ip.Is6() {
+	if ip.Is6() {
 		return cards.Card{}, false
 	}
 	networks := v.networks.Get()

@@ -92,15 +92,13 @@ func New(env *tables.Env) *Egress {
 	concern.Bind(e.base, unit.EgressLocal, concern.Units[string]{
 		Keys: concern.Only(env), Needs: v.EgressSources(), Render: v.renderLocal,
 	})
-	if env.Cfg.Encrypts() || (env.Cfg.AssignBySubnet && env.Cfg.HasTunnel()) {
+	if env.Cfg.Encrypts() || env.Cfg.HasTunnel() {
 		concern.Bind(e.base, unit.EgressHop, concern.Units[netip.Addr]{
 			Keys: concern.In(v.egressesByIP.Keyed), Needs: v.EgressSources(), Render: v.renderHop,
 			About: func(ip netip.Addr) []string { return objectsOf(v.egressesByIP.Get(ip)) },
 		})
 	}
-	if env.Cfg.ReleaseUnhealthy {
-		e.bindVLANs()
-	}
+	e.bindVLANs()
 	return e
 }
 

@@ -72,7 +72,7 @@ func (d *decider) restoreProbation() {
 func (v *view) announcedLoss(node string) (kind dependencyKind, isLost bool) {
 	readiness := v.member(node).Readiness
 	for _, kind := range []dependencyKind{linkDependency, routerDependency, apiDependency} {
-		if v.Cfg.ReleaseUnhealthy && dependencyKinds[kind].readiness == readiness {
+		if dependencyKinds[kind].readiness == readiness {
 			return kind, true
 		}
 	}

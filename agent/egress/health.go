@@ -47,7 +47,7 @@ var dependencyKinds = [...]struct {
 	apiDependency:    {45 * time.Second, 80 * time.Second, boundary.Stale, "apiserver", "the API server"},
 }
 
-// health tracks the ownership.Stage of each dependency. With releaseUnhealthy off, all dependencies count as working.
+// health tracks the ownership.Stage of each dependency.
 type health struct {
 	env *tables.Env
 	// stages has the dependencies that are not working. timers has the timer that ends the stage of a dependency.
@@ -71,7 +71,7 @@ func newHealth(env *tables.Env) *health {
 // observe records whether the dependency dep is lost at present.
 func (h *health) observe(dep dependency, isLost bool) {
 	switch {
-	case !h.env.Cfg.ReleaseUnhealthy, isLost == h.stages.Peek(dep).IsLost():
+	case isLost == h.stages.Peek(dep).IsLost():
 	case isLost:
 		h.enter(dep, ownership.Failing)
 	case dependencyKinds[dep.kind].probation > 0:

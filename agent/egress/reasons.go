@@ -56,7 +56,7 @@ func (v *view) whyUnfit(eg *v1beta1.Egress, node string) string {
 // Without leaveOnStop, an agent leaves the gossip on purpose only for that reason; see agent.Loop.ShouldLeave.
 func (v *view) hasLostSwitch(node string) bool {
 	m := v.member(node)
-	return m.Switchless || (m.Left && v.Cfg.ReleaseUnhealthy && !v.Cfg.LeaveOnStop)
+	return m.Switchless || (m.Left && !v.Cfg.LeaveOnStop)
 }
 
 // isOwnNodeCordoned reports whether this node is cordoned. The cordon of another node then does not explain a move.

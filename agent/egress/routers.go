@@ -124,9 +124,6 @@ type watchPlan struct {
 func newRouters(env *tables.Env, v *view) *routers {
 	s := state.Of(env)
 	r := &routers{view: v, env: env, watches: map[path]*routerWatch{}, reported: reads.NewWatch[path](s.Graph)}
-	if !env.Cfg.ReleaseUnhealthy {
-		return r
-	}
 	byAddress := func(a, b pathUse) int { return a.ip.Compare(b.ip) }
 	r.usesByPath = reads.Index(v.pathUses.Table, byAddress,
 		func(_ netip.Addr, use pathUse, add func(path, pathUse)) { add(use.path, use) })

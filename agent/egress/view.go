@@ -40,7 +40,7 @@ type view struct {
 	room     room
 	refusals refusals
 	health   *health
-	// pathUses has the path of each pool address that this node holds or could take, with releaseUnhealthy on.
+	// pathUses has the path of each pool address that this node holds or could take.
 	pathUses reads.Mutable[netip.Addr, pathUse]
 
 	// Addresses shadows state.View.Addresses. It omits kube-proxy's copies (see ipvsLink) and includes proxy entries.
@@ -128,7 +128,7 @@ func newView(env *tables.Env) *view {
 		conflicts:      reads.NewValue(g, &conflictState{}),
 		marks:          marks{env.Marks, reads.NewWatch[netip.Addr](g)},
 		subnets:        newSubnets(g),
-		networks:       reads.NewValue(g, initialNetworks(v.Cfg)),
+		networks:       reads.NewValue(g, &nodeNetworks{uplink: v.Cfg.Uplink}),
 		cardNodes:      newCardNodes(state.Of(env)),
 	}
 	v.Addresses.Follow(func(ip netip.Addr, _, _ []string, _, _ bool) { own.syncAddress(ip) })
@@ -170,7 +170,7 @@ func (v *view) shouldInstall(ip netip.Addr) bool {
 // noteFound records that the address ip was on the named link when the agent started. A copy on the uplink does not
 // count if another link has the address too (see renderAddress).
 func (v *view) noteFound(ip netip.Addr, link string) {
-	if link != v.Cfg.Uplink || !v.Cfg.AssignBySubnet || !v.foundAtStart.Holds(ip) {
+	if link != v.Cfg.Uplink || !v.foundAtStart.Holds(ip) {
 		v.foundAtStart.Set(ip, link)
 	}
 }

@@ -75,7 +75,6 @@ type Service struct {
 	PodGroups          []PodGroup // for each traffic policy, the strict group comes last
 	Search             Search
 	tracksDSR          bool // conntrack records the DSR node, see addDSRConntrackFlows
-	extendsAffinity    bool // the setting extendAffinity
 }
 
 // ServiceFlows adds the OpenFlow groups and flows that load-balance one Service port in one IP family.
@@ -83,7 +82,6 @@ func (n *Node) ServiceFlows(l *List, s *Service) {
 	c := Cookie(CookieService, s.Unit)
 	s.limits = limitsOf(n.Cfg)
 	s.tracksDSR = !n.MarkInMAC && s.Proto == of.ProtoTCP
-	s.extendsAffinity = n.Cfg != nil && n.Cfg.ExtendAffinity
 	if s.Made == nil {
 		s.Made = &Endpoints{}
 	}
@@ -252,8 +250,7 @@ func EntryKey(proto uint8, at netip.AddrPort) datapath.Key {
 }
 
 // learnAffinity returns the learn action that stores a client's endpoint for session affinity at the Service address
-// and port f. The learned flow expires s.AffinitySeconds after the client's first connection, or with extendAffinity
-// after its last one.
+// and port f. The learned flow expires s.AffinitySeconds after the client's last connection.
 //
 // The cookie of the learned flows depends on the address, the port, the traffic policy and the source ranges. The
 // switch deletes the learned flows once no flow has a learn action with their cookie. So they disappear when the
@@ -290,13 +287,9 @@ func (s *Service) learnAffinity(f *Frontend) of.Action {
 	learn := of.Learn{
 		Table: TableAffinity, Priority: 200, Cookie: s.learnCookie("affinity", f), DeleteLearned: true, Specs: specs,
 	}
-	if s.extendsAffinity {
-		// Only the first packet of a connection searches TableAffinity, so open connections leave the flow idle. The
-		// switch takes the time of use from the counters of its cached flows, without an upcall or a revalidation.
-		learn.IdleTimeout = s.AffinitySeconds
-	} else {
-		learn.HardTimeout = s.AffinitySeconds
-	}
+	// Only the first packet of a connection searches TableAffinity, so open connections leave the flow idle. The
+	// switch takes the time of use from the counters of its cached flows, without an upcall or a revalidation.
+	learn.IdleTimeout = s.AffinitySeconds
 	return learn
 }
 

@@ -13,13 +13,10 @@ import (
 )
 
 // Owners is the controller that frees the IPPool addresses that no agent can free: the addresses of Pods on deleted
-// Nodes, and the addresses reserved for deleted StatefulSets. The agents free all other addresses. Owners also
-// reports mistakes in the ranges of IPPools.
+// Nodes, those of deleted Pods whose Node has the taint out-of-service and is not Ready, and the addresses reserved for
+// deleted StatefulSets. The agents free all other addresses. Owners also reports mistakes in the ranges of IPPools.
 type Owners struct {
-	// ReleaseOutOfService also frees the addresses of deleted Pods whose Node has the taint out-of-service and is not
-	// Ready. Set it before the first call of Handle.
-	ReleaseOutOfService bool
-	outOfService        outOfService
+	outOfService outOfService
 
 	pools    map[string]*v1beta1.IPPool
 	existing map[string]map[string]bool // the keys of the Nodes and StatefulSets, by kind
@@ -65,7 +62,7 @@ func (c *Owners) Idle() bool { return c.Ready() && !c.turns.Due() && len(c.Writi
 func (c *Owners) Handle(ev any) {
 	switch e := ev.(type) {
 	case boundary.ObjectEvent:
-		if c.ReleaseOutOfService && e.Kind == boundary.KindNode {
+		if e.Kind == boundary.KindNode {
 			c.outOfService.nodeChanged(e)
 		}
 		owners := c.existing[e.Kind]

@@ -90,9 +90,6 @@ func samplePools(s *sample, loop *agent.Loop) {
 				max(usage.Total-usage.Used, 0), "pool", name)
 		}
 	}
-	if !env.Cfg.ReleaseUnhealthy {
-		return // the agent does not track its dependencies, so a zero would prove nothing
-	}
 	for dependency, n := range state.Of(env).LostDependencies() {
 		s.gauge("lost_dependencies", "Number of things that this node needs for pool addresses and has lost, by kind.",
 			n, "dependency", dependency)

@@ -33,9 +33,6 @@ type MembersConfig struct {
 	// Grace is how long a node keeps its addresses from pools while its agent is silent but its switch still
 	// forwards. It has no effect unless it is longer than Timeout.
 	Grace time.Duration
-	// ReleaseUnhealthy is the agent's setting. With it, a silent node whose switch has stopped loses its addresses
-	// before Timeout, and Grace ends in a cluster of two nodes too.
-	ReleaseUnhealthy bool
 	// Ping reports whether a node answers pings; the default is the function Ping. Transport carries the gossip; the
 	// default is TCP and UDP sockets at Bind.
 	Ping      func(netip.Addr) bool
@@ -120,13 +117,12 @@ func NewMembers(q *Queue, cfg MembersConfig, handle func(any), log klog.Logger) 
 		down:          make(chan struct{}),
 	}
 	m.gossip = membership.NewGossip(time.Now(), membership.Config{
-		Node:             cfg.Node,
-		Timeout:          cfg.timeout(),
-		Grace:            cfg.Grace,
-		Rejoin:           cfg.rejoin(),
-		Readiness:        cfg.Readiness,
-		Random:           rand.IntN,
-		ReleaseUnhealthy: cfg.ReleaseUnhealthy,
+		Node:      cfg.Node,
+		Timeout:   cfg.timeout(),
+		Grace:     cfg.Grace,
+		Rejoin:    cfg.rejoin(),
+		Readiness: cfg.Readiness,
+		Random:    rand.IntN,
 	})
 	m.broadcasts = &memberlist.TransmitLimitedQueue{RetransmitMult: claimRetransmits, NumNodes: m.numMembers}
 	if err := m.start(); err != nil {

@@ -86,12 +86,9 @@ type privateTables struct {
 
 // New returns empty tables.
 func New(cfg *config.Config) *Tables {
-	t := &Tables{Cfg: cfg, Groups: NewGroups(), Marks: NewMarks(config.MaxMarks)}
+	t := &Tables{Cfg: cfg, Groups: NewGroups(), Marks: NewMarks(config.MaxMarks - cards.Max)}
 	if cfg != nil {
 		t.Groups.unitBits = cfg.Thresholds.GroupIDBits
-	}
-	if cfg != nil && cfg.AssignBySubnet {
-		t.Marks = NewMarks(config.MaxMarks - cards.Max)
 	}
 	t.exposeState(state.New(cfg, &t.Features))
 	return t

@@ -88,8 +88,7 @@ func run(ctx context.Context, f flags) error {
 	if err != nil {
 		return err
 	}
-	klog.InfoS("Starting the controller", "version", version.Source(), "membership", f.membership,
-		"releaseOutOfService", s.ReleaseOutOfService)
+	klog.InfoS("Starting the controller", "version", version.Source(), "membership", f.membership)
 	host, err := os.Hostname()
 	if err != nil {
 		return fmt.Errorf("get hostname: %w", err)
@@ -103,6 +102,6 @@ func run(ctx context.Context, f flags) error {
 		Kube: api.Kube, CRD: api.CRD, Recorder: api.Recorder, Log: klog.Background(),
 		Groups: f.membership == config.MembershipGroups, Elect: f.elect, Identity: host + "_" + uuid.New().String(),
 		Namespace: f.namespace, StatusSocket: f.socket, MetricsAddress: f.metrics,
-		ReleaseOutOfService: s.ReleaseOutOfService, StrictEgress: s.StrictEgress == true,
+		StrictEgress: s.StrictEgress,
 	})
 }

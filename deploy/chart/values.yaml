@@ -17,7 +17,6 @@ settings:
   proxyAll: false
   membership: local
   networkPolicy: enforce
-  # Add defaults: "0.8" to select the recommended settings; see docs/reference/settings.md.
   # Add transportInterface: eth1 for a second NIC, or noSNAT: true for routable Pods; see docs/reference/nodes.md.
   # Add flowLog: dropped or flowLog: all to have the agents log connections as JSON lines.
   # Add resolvers or minDomainTTL to tune rules with domainNames; see docs/plugin/policies.md.
@@ -38,17 +37,17 @@ cni:
 logLevel: 0
 
 agent:
-  # How long an upgrade waits after a new agent is ready, before it replaces the next one. Set it if a load balancer
-  # checks the agents' health ports; see "Behind a load balancer" in docs/plugin/upgrade.md.
-  minReadySeconds: 0
+  # How long an upgrade waits after a new agent is ready, before it replaces the next one. The default is 30 with
+  # settings.proxyAll, because a load balancer may then check the agents' health ports, and otherwise 0. See "Behind a
+  # load balancer" in docs/plugin/upgrade.md.
+  minReadySeconds: null
   resources:
     requests: {cpu: 100m, memory: 128Mi}
   # Further labels that a node must have, besides kubernetes.io/os: linux. A node without an agent cannot run Pods.
   nodeSelector: {}
   affinity: {}
-  # By default, the agents tolerate every taint. With a list, they tolerate its taints, and those of a node that is not
-  # initialized or not ready yet. From settings.defaults "0.8" on, they also tolerate that of a control-plane node. To
-  # leave nodes out, use nodeSelector or affinity.
+  # By default, the agents tolerate every taint. With a list, they tolerate its taints, that of a control-plane node,
+  # and those of a node that is not initialized or not ready yet. To leave nodes out, use nodeSelector or affinity.
   tolerations: []
   podLabels: {}
   podAnnotations: {}
@@ -59,7 +58,7 @@ controller:
     requests: {cpu: 10m, memory: 32Mi}
   # These work as for the agent. By default, the controller tolerates the taint of control-plane nodes, and leaves a
   # node that is unreachable after 10 s, or not ready after 30 s. A list of your own replaces the last two tolerations,
-  # and Kubernetes then waits 300 s. Before settings.defaults "0.8", it replaces all three.
+  # and Kubernetes then waits 300 s.
   nodeSelector: {}
   affinity: {}
   tolerations: []

@@ -51,6 +51,22 @@ tests:
     - {labels: '{alertname="TowtankPoolExhausted"}', value: 1}
     - {labels: '{alertname="TowtankDependencyLost",node="node2"}', value: 1}
     - {labels: '{alertname="TowtankCNICallsFailing",node="node2"}', value: 1}
+# node1 cannot gossip with the other two. node4 has stopped, and its Pod is gone.
+- interval: 1m
+  input_series:
+  - {series: towtank_controller_leading, values: 1x30}
+  - {series: 'towtank_agent_ready{node="node1"}', values: 1x30}
+  - {series: 'towtank_agent_ready{node="node2"}', values: 1x30}
+  - {series: 'towtank_agent_ready{node="node3"}', values: 1x30}
+  - {series: 'towtank_agent_ready{node="node4"}', values: 1x4 stale}
+  - {series: 'towtank_agent_members{node="node1"}', values: 4x4 3x10 1x15}
+  - {series: 'towtank_agent_members{node="node2"}', values: 4x4 3x25}
+  promql_expr_test:
+  - {expr: 'ALERTS{alertstate="firing"}', eval_time: 15m}
+  - expr: count by (alertname, node) (ALERTS{alertstate="firing"})
+    eval_time: 25m
+    exp_samples:
+    - {labels: '{alertname="TowtankGossipIncomplete",node="node1"}', value: 1}
 # No agent is scraped.
 - interval: 1m
   input_series:

@@ -173,7 +173,7 @@ func (c *cluster) check(ctx context.Context, o Options) (*Report, error) {
 	record(started...)
 	apiCtx, cancelAPI := context.WithTimeout(ctx, limits.api)
 	record(c.encryptionChecks(apiCtx, state, nodes)...)
-	record(state.defaultsAdvice()...)
+	record(state.retiredAdvice()...)
 	record(state.proxyNameAdvice()...)
 	record(c.egressAdvice(apiCtx, state)...)
 	record(c.firewallAdvice(apiCtx, state, nodes)...)

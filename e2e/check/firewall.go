@@ -12,13 +12,9 @@ import (
 	"towtank/datapath/host"
 )
 
-// firewallAdvice returns a warning for each of the given nodes on which Pod traffic bypasses an iptables DROP or REJECT
-// rule, because Towtank's rules come first. It also warns about nodes whose rules could not be read. It returns nil if
-// the agent setting hostRulesFirst is true.
+// firewallAdvice returns a warning for each of the given nodes whose iptables rules probably do not treat Pod traffic as
+// its administrator expects. See forwardAdvice.
 func (c *cluster) firewallAdvice(ctx context.Context, f *clusterState, nodes []corev1.Node) (out []Check) {
-	if f.settings.HostRulesFirst {
-		return nil
-	}
 	answers := make([]chan string, len(nodes))
 	for i, n := range nodes {
 		answers[i] = make(chan string, 1)
@@ -26,11 +22,11 @@ func (c *cluster) firewallAdvice(ctx context.Context, f *clusterState, nodes []c
 			agent := f.agents[n.Name]
 			v4 := c.readFilterTable(agent, "iptables")
 			v6 := c.readFilterTable(agent, "ip6tables")
-			answers[i] <- bypassAdvice(n.Name, v4, v6)
+			answers[i] <- forwardAdvice(n.Name, v4, v6, f.settings.HostRulesFirst)
 		}()
 	}
 	for i, n := range nodes {
-		advice := bypassAdvice(n.Name, "", "")
+		advice := forwardAdvice(n.Name, "", "", f.settings.HostRulesFirst)
 		select {
 		case advice = <-answers[i]:
 		case <-ctx.Done():
@@ -42,19 +38,23 @@ func (c *cluster) firewallAdvice(ctx context.Context, f *clusterState, nodes []c
 	return out
 }
 
-// bypassAdvice returns a warning about the firewall of the named node. v4 and v6 are the node's IPv4 and IPv6 filter
-// tables, in iptables-save format. The first case that applies gives the result:
-//
-//   - If Pod traffic bypasses a DROP or REJECT rule, the warning quotes the first such rule.
-//   - If neither table has a Towtank chain, the warning says that the firewall could not be read. A running agent has a
-//     chain for each IP family in use.
-//   - In all other cases, the result is "".
-func bypassAdvice(node, v4, v6 string) string {
-	if rules := append(bypassedRules(v4), bypassedRules(v6)...); len(rules) > 0 {
+// forwardAdvice returns a warning about the chain FORWARD of the named node, or "". v4 and v6 are the node's IPv4 and
+// IPv6 filter tables, in iptables-save format. With hostRulesFirst, the warning quotes a rule that cuts Pods off.
+// Without it, the warning quotes a rule that Pod traffic bypasses.
+func forwardAdvice(node, v4, v6 string, hostRulesFirst bool) string {
+	rules := append(blockingRules(v4), blockingRules(v6)...)
+	catchAll := slices.IndexFunc(rules, func(r blockingRule) bool { return r.isCatchAll })
+	switch {
+	case hostRulesFirst && catchAll >= 0:
+		return fmt.Sprintf("on %s, the rule %q stops all forwarded packets that no earlier rule accepts, which cuts "+
+			"Pods off from the outside; accept Pod traffic before it, or set hostRulesFirst: false", node,
+			rules[catchAll].text)
+	case hostRulesFirst:
+		return ""
+	case len(rules) > 0:
 		return fmt.Sprintf("on %s, Pod traffic bypasses the rule %q (1 of %d); hostRulesFirst: true applies such "+
-			"rules, even if they then drop all of it", node, rules[0], len(rules))
-	}
-	if !strings.Contains(v4+v6, host.SetPrefix) {
+			"rules, even if they then drop all of it", node, rules[max(catchAll, 0)].text, len(rules))
+	case !strings.Contains(v4+v6, host.SetPrefix): // a running agent has a chain for each IP family in use
 		return fmt.Sprintf("the firewall of %s could not be read; Pod traffic bypasses its FORWARD rules", node)
 	}
 	return ""
@@ -75,40 +75,65 @@ func (c *cluster) readFilterTable(agent *corev1.Pod, program string) string {
 	return string(text)
 }
 
-// bypassedRules returns the node's firewall rules that Pod traffic bypasses. filterTable is the output of
-// iptables-save. The result has the DROP and REJECT rules of the FORWARD chain, and of the chains that can be reached
-// from FORWARD. The result leaves out unconditional rules in FORWARD itself, rules for invalid packets, and the chains
-// that Towtank, Kubernetes and Docker manage.
-func bypassedRules(filterTable string) (out []string) {
+// blockingRule is a DROP or REJECT rule of the node's administrator.
+type blockingRule struct {
+	text string
+	// isCatchAll is set if neither the rule nor a jump on the way to it selects packets by more than their interface.
+	isCatchAll bool
+}
+
+// blockingRules returns the DROP and REJECT rules of the FORWARD chain, and of the chains that can be reached from
+// FORWARD. filterTable is the output of iptables-save. The result leaves out unconditional rules in FORWARD itself,
+// which the agent's rules always precede. It also leaves out rules for invalid packets, and the chains that Towtank,
+// Kubernetes and Docker manage.
+func blockingRules(filterTable string) (out []blockingRule) {
 	chains := map[string][][]string{}
 	for line := range strings.Lines(filterTable) {
 		if words, err := host.SplitWords(strings.TrimSpace(line)); err == nil && len(words) > 3 && words[0] == "-A" {
 			chains[words[1]] = append(chains[words[1]], words)
 		}
 	}
-	var walk func(chain string)
-	walk = func(chain string) {
-		rules := chains[chain]
-		delete(chains, chain)
-		for _, words := range rules {
+	// A chain is walked again if a later jump leads all packets to it.
+	walkedByAll := map[string]bool{}
+	var walk func(chain string, isReachedByAll bool)
+	walk = func(chain string, isReachedByAll bool) {
+		if byAll, walked := walkedByAll[chain]; byAll || (walked && !isReachedByAll) {
+			return
+		}
+		walkedByAll[chain] = isReachedByAll
+		for _, words := range chains[chain] {
 			at := slices.IndexFunc(words[:len(words)-1], func(w string) bool { return w == "-j" || w == "-g" })
 			if at < 0 {
 				continue
 			}
-			unconditional := at == 2 || (at == 6 && words[3] == "comment")
-			final := chain == "FORWARD" && unconditional
+			matches := words[2:at]
+			isFinal := chain == "FORWARD" && hasOnlyOptions(matches)
+			isCatchAll := isReachedByAll && hasOnlyOptions(matches, "-i", "-o")
 			switch target := words[at+1]; {
 			case target == "DROP" || target == "REJECT":
-				if !final && !slices.Contains(words, "INVALID") {
-					out = append(out, strings.Join(words, " "))
+				if !isFinal && !slices.Contains(words, "INVALID") {
+					// A rule for one interface is meant for that interface.
+					out = append(out, blockingRule{strings.Join(words, " "), isCatchAll && hasOnlyOptions(matches)})
 				}
 			case !isManaged(target):
-				walk(target)
+				walk(target, isCatchAll)
 			}
 		}
 	}
-	walk("FORWARD")
+	walk("FORWARD", true)
 	return out
+}
+
+// hasOnlyOptions reports whether the matches of an iptables rule consist of a comment and the given options, each of
+// which takes one value.
+func hasOnlyOptions(matches []string, options ...string) bool {
+	for pair := range slices.Chunk(matches, 2) {
+		isComment := pair[0] == "--comment" || slices.Equal(pair, []string{"-m", "comment"})
+		if !isComment && !slices.Contains(options, pair[0]) {
+			return false
+		}
+	}
+	return true
 }
 
 func isManaged(chain string) bool {

@@ -7,7 +7,7 @@ import (
 )
 
 func TestOverriddenRules(t *testing.T) {
-	NewWithT(t).Expect(bypassedRules(`*filter
+	NewWithT(t).Expect(blockingRules(`*filter
 :FORWARD DROP [0:0]
 -A INPUT -s 192.0.2.9/32 -j DROP
 -A FORWARD -m comment --comment towtank-0 -j TOWTANK-FORWARD
@@ -24,11 +24,24 @@ func TestOverriddenRules(t *testing.T) {
 -A TOWTANK-FORWARD -i gw0 -m comment --comment towtank-50 -j DROP
 COMMIT
 `)).To(HaveExactElements(
-		"-A FORWARD -d 192.0.2.1/32 -j DROP", "-A DOCKER-USER -d 192.0.2.2/32 -j REJECT", "-A LOGDROP -j DROP"))
+		blockingRule{"-A FORWARD -d 192.0.2.1/32 -j DROP", false},
+		blockingRule{"-A DOCKER-USER -d 192.0.2.2/32 -j REJECT", false},
+		blockingRule{"-A LOGDROP -j DROP", true}))
 }
 
 func TestUnreadFirewallIsReported(t *testing.T) {
 	g := NewWithT(t)
-	g.Expect(bypassAdvice("n1", "# Table `filter' is incompatible", "")).To(ContainSubstring("not be read"))
-	g.Expect(bypassAdvice("n1", "-A FORWARD -j TOWTANK-FORWARD", "")).To(BeEmpty())
+	g.Expect(forwardAdvice("n1", "# Table `filter' is incompatible", "", false)).To(ContainSubstring("not be read"))
+	g.Expect(forwardAdvice("n1", "-A FORWARD -j TOWTANK-FORWARD", "", false)).To(BeEmpty())
+}
+
+func TestRejectingSubChainIsAlwaysNamed(t *testing.T) {
+	g := NewWithT(t)
+	const site = "-A FORWARD -j TOWTANK-FORWARD\n-A FORWARD -d 192.0.2.1/32 -j site\n-A site -j REJECT\n"
+	g.Expect(forwardAdvice("n1", site, "", true)).To(BeEmpty(), "the rule protects one machine")
+	for _, jump := range []string{"-A FORWARD -j site\n", "-A FORWARD -o eth0 -m comment --comment end -j site\n"} {
+		for _, hostRulesFirst := range []bool{true, false} {
+			g.Expect(forwardAdvice("n1", "", site+jump, hostRulesFirst)).To(ContainSubstring(`"-A site -j REJECT"`))
+		}
+	}
 }

@@ -19,7 +19,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/utils/ptr"
-	"sigs.k8s.io/yaml"
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/e2e/remote"
@@ -58,12 +57,13 @@ func (c *cluster) readState(ctx context.Context) (*clusterState, error) {
 		return nil, f.noAgent
 	}
 	// If the settings cannot be read, explanations assume the default settings.
+	f.settings = *settings.Defaults[settings.Mode]()
 	if f.noAgent == nil {
 		m, err := core.ConfigMaps(f.agentOrAny("").Namespace).Get(ctx, "towtank-agent", metav1.GetOptions{})
 		if err == nil {
-			file := []byte(m.Data["settings.yaml"])
-			settings.Preset(file, &f.settings)
-			f.hasSettings = yaml.Unmarshal(file, &f.settings) == nil
+			file, _ := settings.ParseLenient([]byte(m.Data["settings.yaml"]))
+			f.settings = *file
+			f.hasSettings = true
 		}
 	}
 	// Agents write Events about Nodes here. One in another namespace may be a tenant's.

@@ -252,7 +252,6 @@ install_network() {
   [ -z "${RELEASE:-}" ] || chart=("$cache/release/deploy/chart")
   local helm=(ip netns exec towtank-control helm "--kubeconfig=$state/admin.kubeconfig" install towtank
     "${chart[@]}" -n kube-system -f "$here/values.yaml")
-  [ -n "${RELEASE:-}" ] || helm+=(--set settings.defaults=0.8) # the upgrade test sets this value later
   case $NETWORK-$OVS in
   reference-*) ;;
   *-node) "${helm[@]}" ;;

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"towtank/e2e/remote"
-	"towtank/internal/agent/defaults"
 	"towtank/internal/agent/settings"
 	"towtank/scenarios"
 	"towtank/scenarios/check"
@@ -201,10 +200,7 @@ func (t *Site) settingsMismatch(f *lang.File, o lang.Option) string {
 	var keys []string
 	for _, option := range o.Settings {
 		switch {
-		case option.Key == "defaults":
-			for _, recommended := range defaults.Of(option.Value) {
-				keys = append(keys, recommended.Name)
-			}
+		case settings.IsRetired(option.Key):
 		case settings.Lookup(option.Key) != nil:
 			keys = append(keys, option.Key)
 		case option.Key == "ip":

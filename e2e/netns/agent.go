@@ -5,6 +5,7 @@ package netns
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net"
 	"os"
 	"path/filepath"
@@ -21,11 +22,16 @@ import (
 )
 
 // settings converts scenario options to the contents of the agent's settings file.
-func settings(o lang.Options) ([]byte, error) {
+func (c *cluster) settings(o lang.Options) ([]byte, error) {
 	file := agentsettings.Of(&o)
 	file.ClusterCIDRs = sim.ClusterCIDRsWith(o.Encryption, o.ClusterCIDRs)
-	return json.Marshal(agentsettings.WithoutDefaults(file)) // YAML reads JSON
+	values := agentsettings.Changes(file)
+	maps.Copy(values, c.programs.settings)
+	return json.Marshal(values) // YAML reads JSON
 }
+
+// gossipKeyFile returns the path of the key with which the agents gossip, unless a test gives them others.
+func (c *cluster) gossipKeyFile() string { return filepath.Join(c.dir, "gossip-key") }
 
 // startTimeout is how long to wait for a new agent to accept CNI calls.
 const startTimeout = time.Minute
@@ -75,7 +81,7 @@ func (m *machine) launchAgent() (*space.Process, error) {
 		}
 	}
 	opts := m.options()
-	text, err := settings(opts)
+	text, err := m.c.settings(opts)
 	if err == nil {
 		err = os.WriteFile(conf, text, 0o644)
 	}
@@ -95,6 +101,9 @@ func (m *machine) launchAgent() (*space.Process, error) {
 		"--settings", conf, "--kubeconfig", kubeconfig, "--ovs-run-dir", m.ovs.Dir(), "--bridge", bridge,
 		"--cni-socket", m.socket(), "--status-socket", m.statusSocket(), "--state-dir", m.stateDir(),
 		"--address-dir", m.addressDir()}
+	if !slices.Contains(m.c.programs.agentFlags, "--gossip-keys") {
+		args = append(args, "--gossip-key", m.c.gossipKeyFile())
+	}
 	p, err := m.space.Start(env, nil, &m.flowLog, slices.Concat(args, m.c.programs.agentFlags, m.c.logs.flags())...)
 	if err != nil {
 		return nil, err

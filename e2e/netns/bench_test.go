@@ -26,7 +26,7 @@ const podsAtOnce = 100
 // checks that each Pod reaches its neighbour. The baseline is a shell script that concurrently gives the same
 // namespaces a link, an address, a route and a port on an Open vSwitch without an agent.
 func BenchmarkPodsAtOnce(b *testing.B) {
-	c := nodesOf(b, withRecommended+
+	c := nodesOf(b,
 		fmt.Sprintf("nodes n1\nfor I in 1..%d {\n  pod default/p$I node=n1 add=no\n}\nsettle\n", podsAtOnce))
 	pods := make([]*sandbox, podsAtOnce)
 	for i := range pods {

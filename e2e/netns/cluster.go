@@ -19,6 +19,7 @@
 package netns
 
 import (
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"net"
@@ -133,6 +134,9 @@ func newCluster(o lang.Options, p *programs) (*cluster, error) {
 
 func (c *cluster) start() (err error) {
 	if c.dir, err = marker.MkdirTemp(cleanup.Prefix(os.Getpid())); err != nil {
+		return err
+	}
+	if err := os.WriteFile(c.gossipKeyFile(), []byte(rand.Text()[:16]), 0o600); err != nil {
 		return err
 	}
 	c.api, err = apiserver.New(apiserver.Config{

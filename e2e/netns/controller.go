@@ -73,17 +73,15 @@ func (o *controller) run() error {
 	o.kill() // waits for a process that a fault is killing
 	args := []string{o.c.programs.controller, "--kubeconfig", o.kubeconfig(), "--status-socket", o.statusSocket(),
 		"--leader-elect=false", "--membership", o.c.opts.Membership}
-	if o.c.opts.ReleaseOutOfService { // Older controllers do not know the flag.
-		file := filepath.Join(o.dir, "settings.yaml")
-		text, err := settings(o.c.opts)
-		if err != nil {
-			return err
-		}
-		if err := os.WriteFile(file, text, 0o644); err != nil {
-			return err
-		}
-		args = append(args, "--settings", file)
+	text, err := o.c.settings(o.c.opts)
+	if err != nil {
+		return err
 	}
+	file := filepath.Join(o.dir, "settings.yaml")
+	if err := os.WriteFile(file, text, 0o644); err != nil {
+		return err
+	}
+	args = append(args, "--settings", file)
 	o.mu.Lock() // a fault that kills the new process must find it
 	defer o.mu.Unlock()
 	p, err := o.space.Start(nil, nil, nil, append(args, o.c.logs.flags()...)...)

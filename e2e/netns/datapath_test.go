@@ -20,7 +20,7 @@ func BenchmarkDatapath(b *testing.B) {
 	if !onKernel() {
 		b.Skip("for the kernel's datapath: make bench-kernel")
 	}
-	c := nodesOf(b, withRecommended+
+	c := nodesOf(b,
 		"nodes n1\npod default/a node=n1\npod default/b node=n1 app=b\napply s.yaml\nsettle\n"+`-- s.yaml --
 apiVersion: v1
 kind: Service
@@ -62,7 +62,7 @@ func BenchmarkDatapathEgressRate(b *testing.B) {
 	if !onKernel() {
 		b.Skip("for the kernel's datapath: make bench-kernel")
 	}
-	c := nodesOf(b, withRecommended+
+	c := nodesOf(b,
 		"nodes n1\nexternal ext\npod default/a node=n1 app=a\napply e.yaml\nsettle\n"+`-- e.yaml --
 apiVersion: crd.antrea.io/v1beta1
 kind: ExternalIPPool
@@ -173,7 +173,7 @@ func BenchmarkDatapathFlowLog(b *testing.B) {
 	const service = "10.96.0.99:80"
 	var clusters [2]*cluster
 	for i, mode := range []string{"off", "all"} {
-		clusters[i] = nodesOf(b, withRecommended+"option flowLog="+mode+`
+		clusters[i] = nodesOf(b, "option flowLog="+mode+`
 nodes n1
 pod default/a node=n1
 pod default/b node=n1 app=b

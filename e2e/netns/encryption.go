@@ -36,7 +36,6 @@ func (c *cluster) setEncryption(t lang.Encryption) error {
 func (m *machine) options() lang.Options {
 	o := m.c.opts
 	o.Encryption = cmp.Or(m.encryption, o.Encryption)
-	o.AssignBySubnet = o.AssignBySubnet && !m.settingsOff[underlay.AssignBySubnet]
 	o.NoSNAT = o.NoSNAT && !m.settingsOff[underlay.NoSNAT]
 	if m.settingsOff[underlay.TransportInterface] {
 		o.TransportInterface = ""

@@ -128,7 +128,7 @@ func BenchmarkDatapathEncryption(b *testing.B) {
 	if !onKernel() {
 		b.Skip("for the kernel's datapath: make bench-kernel")
 	}
-	c := nodesOf(b, withRecommended+"option encryption=required\n"+twoPods)
+	c := nodesOf(b, "option encryption=required\n"+twoPods)
 	plainWireGuard(b, c)
 	server := podOf(b, c, "default/b")
 	serveRequests(b, server.space)

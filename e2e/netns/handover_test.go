@@ -40,7 +40,7 @@ func newHandoverCluster(t testing.TB, traffic string) *handoverCluster {
 		t.Skip("for the kernel's datapath: make test-handover")
 	}
 	m := &handoverCluster{WithT: NewWithT(t), accepted: make(chan net.Conn)}
-	m.c = nodesOf(t, withRecommended+`option memberRejoin=1s traffic=`+traffic+`
+	m.c = nodesOf(t, `option memberRejoin=1s traffic=`+traffic+`
 nodes n1 n2 n3
 for N in n2,n3 { label node/$N egress=yes }
 external ext

@@ -111,7 +111,7 @@ func TestHAProxyLosesOnlyWhatIsPredicted(t *testing.T) {
 	var live *scenarios.Live
 	var last scenarios.Step
 	opts := scenarios.Options{Live: func(l *scenarios.Live) { live = l }}
-	c := observedNodesWith(t, programs, opts, withRecommended+behindHAProxy, func(s scenarios.Step) { last = s })
+	c := observedNodesWith(t, programs, opts, behindHAProxy, func(s scenarios.Step) { last = s })
 	startHAProxy(t, c)
 	do := func(format string, args ...any) {
 		g.Expect(live.Do(lang.Line{Step: lang.MustStep(fmt.Sprintf(format, args...))})).To(Succeed())

@@ -71,7 +71,7 @@ func BenchmarkIdle(b *testing.B) {
 // idleCluster starts three nodes with the production agent, two Pods, a Service and an Egress. The pool selects every
 // node, so each agent probes its router.
 func idleCluster(b *testing.B) *cluster {
-	c := nodesOf(b, withRecommended+`nodes n1 n2 n3
+	c := nodesOf(b, `nodes n1 n2 n3
 external router next=none
 for N in n1,n2,n3 {
   host $N : ip route add default via 172.18.0.101

@@ -77,7 +77,7 @@ type joinCost struct {
 
 func newBusyNode(tb testing.TB) busyNode {
 	g := NewWithT(tb)
-	m := loadedNodes(tb, withRecommended+"option auditEvery=1h\nnodes n1\nsettle\n").machine("n1")
+	m := loadedNodes(tb, "option auditEvery=1h\nnodes n1\nsettle\n").machine("n1")
 	g.Expect(space.Sysctl("net/netfilter/nf_conntrack_max", "1000000")).To(Succeed())
 	g.Expect(space.Sysctl("net/netfilter/nf_conntrack_buckets", "262144")).To(Succeed())
 	g.Expect(m.ovs.Call("vlog/set", "unixctl:file:dbg")).Error().NotTo(HaveOccurred())

@@ -89,7 +89,7 @@ func (s *requestStream) stop(b *testing.B) (silence time.Duration) {
 // restores the flows, groups and meters. A partly restored switch must not forward wrongly: every reply must come from
 // the right backend, and the external host must see the Egress IP.
 func BenchmarkSwitchRestart(b *testing.B) {
-	c := nodesOf(b, withRecommended+`nodes n1 n2 n3
+	c := nodesOf(b, `nodes n1 n2 n3
 label node/n2 egress=yes
 external ext
 pod default/a node=n1 app=web
@@ -229,7 +229,7 @@ const failoverTimeout = 20 * time.Second
 // time that the next holder needs to detect the failure. It then repeats this while removing the pool's label from the
 // node, so that no failure detection is needed. Run it with -benchtime 30x.
 func BenchmarkEgressDeath(b *testing.B) {
-	c := nodesOf(b, withRecommended+`option memberRejoin=1s
+	c := nodesOf(b, `option memberRejoin=1s
 nodes n1 n2 n3
 label node/n2 egress=yes
 label node/n3 egress=yes

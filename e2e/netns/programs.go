@@ -17,6 +17,8 @@ import (
 type programs struct {
 	agent, controller, cni, peer string
 	agentFlags                   []string // in addition to the flags for the node name and paths
+	// settings are added to the settings file that the scenario's options give.
+	settings map[string]any
 }
 
 // ourPrograms finds Towtank's executables next to the running one, or builds them.
@@ -38,7 +40,13 @@ func Programs() error {
 
 func programsIn(dir string) *programs {
 	at := func(name string) string { return filepath.Join(dir, "towtank-"+name) }
-	return &programs{at("agent"), at("controller"), at("cni"), at("peer"), []string{"--faults"}}
+	return &programs{
+		agent:      at("agent"),
+		controller: at("controller"),
+		cni:        at("cni"),
+		peer:       at("peer"),
+		agentFlags: []string{"--faults"},
+	}
 }
 
 // Available returns an error if this machine cannot run real nodes, because the process is not root or a tool is

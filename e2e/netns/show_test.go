@@ -142,7 +142,7 @@ probe default/a -> svc/default/web:tcp expect ok
 const transferBytes = 100 << 20
 
 func TestShowTransfers(t *testing.T) {
-	c := e2eNodes(t, withRecommended+podsWithService)
+	c := e2eNodes(t, podsWithService)
 	a := podOf(t, c, "default/a")
 	b := podOf(t, c, "default/b")
 	for name, to := range map[string]netip.AddrPort{
@@ -291,7 +291,7 @@ const (
 
 func TestShowSpread(t *testing.T) {
 	withoutSelector := strings.Replace(service, "  selector: {app: b}\n", "", 1)
-	c := e2eNodes(t, withRecommended+"nodes n1 n2\npod default/a node=n1\napply s.yaml\nsettle\n"+withoutSelector)
+	c := e2eNodes(t, "nodes n1 n2\npod default/a node=n1\napply s.yaml\nsettle\n"+withoutSelector)
 	a := podOf(t, c, "default/a")
 	for _, count := range []int{257, 1000, 5000} {
 		if err := c.setEndpoints(lang.Endpoints{Namespace: "default", Service: "web", Count: count,

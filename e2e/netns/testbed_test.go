@@ -15,13 +15,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"towtank/e2e/space"
-	"towtank/internal/agent/defaults"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 )
-
-// withRecommended starts a scenario whose agents have the latest recommended settings. All benchmarks use it.
-var withRecommended = "option defaults=" + defaults.Latest + "\n"
 
 // testbed is a network under load: Towtank's cluster, or a baseline with the same names and addresses.
 //
@@ -148,7 +144,7 @@ spec:
 // newTestbed starts Towtank's cluster. Audits are off, because their work would count for whichever network is measured
 // at that moment.
 func newTestbed(tb testing.TB) *testbed {
-	text := withRecommended + "option auditEvery=1h\n" +
+	text := "option auditEvery=1h\n" +
 		"nodes n1 n2\nlabel node/n1 index=1\nlabel node/n2 index=2\nexternal ext\n"
 	for _, p := range testbedPods {
 		text += fmt.Sprintf("pod default/%s node=n%d ip=%s name=%[1]s app=%[4]s\n", p.name, p.node, p.address, p.app)

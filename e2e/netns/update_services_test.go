@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"os/exec"
 	"testing"
 )
 
@@ -101,9 +100,7 @@ func currentAndRelease(t *testing.T) (current, release programs) {
 		t.Skip("part of make compat, which builds the releases")
 	}
 	current, release = *currentPrograms(t), *programsIn(dir)
-	if err := exec.Command(release.agent, "--version").Run(); err != nil {
-		t.Skipf("version 0.1 has no --version, and does not report all that settle asks for: %v", err)
-	}
+	release.settings = storedSettings(t, recommendedValues)
 	current.agentFlags = nil
 	release.agentFlags = nil
 	release.peer = current.peer

@@ -9,13 +9,13 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"sigs.k8s.io/yaml"
 
 	"towtank/e2e/peer"
 	"towtank/internal/e2e/link"
@@ -64,11 +64,8 @@ spec: {appliedTo: {podSelector: {matchLabels: {egress: e%[1]d}}}, externalIPPool
 // shipped manifests, or with the same gossip key, no connection may be lost or reset, and no Egress IP may ever be on
 // two nodes. With another key the addresses have to move, and may be on two nodes for as long as a planned move takes.
 //
-// A release of format 1 cannot read the 13-bit marks of format 2. After a rollback to it, the agent renumbers the
-// Egress IPs of its node, and a connection that begins meanwhile may leave with another one of them.
-//
-// The userspace datapath may lose a packet whenever a route changes. Routes have to change with a release of format 1,
-// which has them in another table, and with another key, because each address that moves has a local route.
+// The userspace datapath may lose a packet whenever a route changes. Routes have to change with another key, because
+// each address that moves has a local route, and if the release's values lacked the settings that are now the default.
 func TestRollingUpdate(t *testing.T) {
 	dir := os.Getenv("TOWTANK_RELEASE")
 	if dir == "" {
@@ -78,9 +75,6 @@ func TestRollingUpdate(t *testing.T) {
 	if err := errors.Join(err, Available()); err != nil {
 		t.Fatal(err)
 	}
-	with := func(p *programs, flags ...string) *programs {
-		return &programs{p.agent, p.controller, p.cni, current.peer, flags}
-	}
 	keys := func(key byte) string {
 		dir := t.TempDir()
 		if err := os.WriteFile(filepath.Join(dir, "1"), bytes.Repeat([]byte{key}, 32), 0o600); err != nil {
@@ -89,39 +83,48 @@ func TestRollingUpdate(t *testing.T) {
 		return dir
 	}
 	release := programsIn(dir)
+	release.peer = current.peer
 	secret := keys(1)
-	help, err := exec.Command(release.agent, "--help").Output()
-	if err != nil {
-		t.Fatal(err)
+	with := func(p *programs, values, keys string) *programs {
+		changed := *p
+		changed.agentFlags = []string{"--gossip-keys", keys}
+		changed.settings = storedSettings(t, values)
+		return &changed
 	}
-	shipped := []string{"--gossip-keys", secret}
-	keyed := []string{"--gossip-keys", secret}
-	format1 := !bytes.Contains(help, []byte("--gossip-keys"))
-	if format1 {
-		shipped, keyed = nil, []string{"--gossip-key", filepath.Join(secret, "1")}
-		t.Run("with --gossip-key", func(t *testing.T) {
-			rollOutAndBack(t, with(release, keyed...), with(current, keyed...), true, format1)
+	for _, values := range []string{recommendedValues, plainValues} {
+		t.Run(filepath.Base(values), func(t *testing.T) {
+			rollOutAndBack(t, with(release, values, secret), with(current, values, secret), true, values == plainValues)
 		})
 	}
-	t.Run("as shipped", func(t *testing.T) {
-		rollOutAndBack(t, with(release, shipped...), with(current, "--gossip-keys", secret), true, format1)
-	})
 	t.Run("with another key", func(t *testing.T) {
-		rollOutAndBack(t, with(release, keyed...), with(current, "--gossip-keys", keys(2)), false, format1)
+		rollOutAndBack(t, with(release, recommendedValues, secret), with(current, recommendedValues, keys(2)), false, true)
 	})
 }
 
-func rollOutAndBack(t *testing.T, release, current *programs, sameKeys, format1 bool) {
-	text := updateScenario()
-	if exec.Command(release.agent, "--version").Run() != nil { // version 0.1, which has no policies either
-		text = "option networkPolicy=off\n" + text
+// These are the Helm values of the last release, with and without its recommended settings.
+const (
+	recommendedValues = "testdata/values-recommended.yaml"
+	plainValues       = "testdata/values-plain.yaml"
+)
+
+// storedSettings returns the agents' settings in a file of Helm values.
+func storedSettings(t *testing.T, path string) map[string]any {
+	var values struct{ Settings map[string]any }
+	data, err := os.ReadFile(path)
+	if err := errors.Join(err, yaml.Unmarshal(data, &values)); err != nil {
+		t.Fatal(err)
 	}
+	return values.Settings
+}
+
+func rollOutAndBack(t *testing.T, release, current *programs, sameKeys, changesRoutes bool) {
+	text := updateScenario()
 	c := nodesWith(t, release, scenarios.Options{NoInvariants: true}, text)
 	ctx, stop := context.WithCancel(t.Context())
 	w := &updateWatch{t: t, ctx: ctx}
 	defer w.all.Wait()
 	defer stop()
-	if format1 || !sameKeys {
+	if changesRoutes {
 		w.routes = &c.routes
 	}
 	for i := range updated {
@@ -148,15 +151,11 @@ func rollOutAndBack(t *testing.T, release, current *programs, sameKeys, format1 
 			w.setStep(fmt.Sprintf("%s of %s", []string{"the update", "the rollback"}[round], name))
 			c.machine(name).killAgent()
 			time.Sleep(2 * time.Second) // sleep for as long as a kubelet takes to start the next one
-			if format1 && to == release {
-				w.setRenumbered(egressIPsOn(c, name))
-			}
 			if err := c.machine(name).startAgent(); err != nil {
 				t.Fatal(err)
 			}
 			// Sleep while both versions run, because the failures to detect appear only after timeouts.
 			time.Sleep([]time.Duration{takeOverTime / 7, takeOverTime}[i%2])
-			w.setRenumbered(nil)
 		}
 		if to == current { // an earlier release may lack some of the watches that settle waits for
 			if err := c.settle(lang.DefaultSettle); err != nil {
@@ -170,15 +169,6 @@ func rollOutAndBack(t *testing.T, release, current *programs, sameKeys, format1 
 	time.Sleep(time.Second) // sleep while the watchers see the last node's sources, too
 }
 
-func egressIPsOn(c *cluster, node string) (ips []netip.Addr) {
-	for i := range updated {
-		if slices.Contains(c.Holders(egressIPOf(i)), node) {
-			ips = append(ips, egressIPOf(i))
-		}
-	}
-	return ips
-}
-
 // updateWatch runs background checks until its context ends. Each check fails the test and stops at its first error.
 type updateWatch struct {
 	t    *testing.T
@@ -186,8 +176,6 @@ type updateWatch struct {
 	all  sync.WaitGroup
 	mu   sync.Mutex
 	step string
-	// renumbered are the Egress IPs whose marks an agent of format 1 is reassigning.
-	renumbered []netip.Addr
 	// routes is set if changed routes may excuse a delayed connection. retries counts those connections.
 	routes  *link.Changes
 	retries int
@@ -206,20 +194,6 @@ func (w *updateWatch) mayRetry(began time.Time) bool {
 	}
 	w.retries++
 	return w.retries <= maxRetries
-}
-
-func (w *updateWatch) setRenumbered(ips []netip.Addr) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.renumbered = ips
-}
-
-// isRightSource reports whether got is an acceptable source address. Any address is acceptable if want is invalid.
-func (w *updateWatch) isRightSource(got, want netip.Addr) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	bothRenumbered := slices.Contains(w.renumbered, got) && slices.Contains(w.renumbered, want)
-	return !want.IsValid() || got == want || bothRenumbered
 }
 
 func (w *updateWatch) setStep(step string) {
@@ -261,7 +235,7 @@ func (w *updateWatch) watchSingleHolder(c *cluster, ip netip.Addr, overlap time.
 // the server must see it as the source address.
 func (w *updateWatch) watchTraffic(from *source, f peer.Flow, source netip.Addr) {
 	judge := func(what string, r peer.Result, err error) error {
-		if err != nil || r.Verdict != peer.OK || !w.isRightSource(r.Source, source) {
+		if err != nil || r.Verdict != peer.OK || r.Source != source {
 			return fmt.Errorf("%s from %s to %s: %+v, error %v", what, from.addr(false), f.To, r, err)
 		}
 		return nil

@@ -34,7 +34,7 @@ spec: {appliedTo: {podSelector: {matchLabels: {run: %s}}}, externalIPPool: %s}
 
 // Each mistake has an Egress and a Pod of its own. kubectl get names the mistake, and trace explains its effect.
 func TestEgressMistakes(t *testing.T) {
-	s := start(t, "--no-controller-manager", "--option", "defaults=0.6", "--option", "traffic=noEncap")
+	s := start(t, "--no-controller-manager", "--option", "traffic=noEncap")
 	s.run("kubectl apply --server-side --force-conflicts -f ../../deploy/chart/files/crds.yaml")
 	s.apply(t, poolManifest("near", "172.18.0.160/28", "n1")+poolManifest("remote", "172.18.0.176/28", "n2")+
 		poolManifest("far", "192.0.2.0/28", "n1")+poolManifest("empty", "172.18.0.192/28", "none")+

@@ -20,13 +20,8 @@ func TestControllersAreSpread(t *testing.T) {
 	s := startAPIServer(t)
 	startComponent(t, "kube-scheduler", s.kubeconfig)
 
-	// install applies the controller's manifest for the given defaults, and returns its Pod template.
-	install := func(defaults string) string {
-		s.apply(t, s.run("helm template towtank ../../deploy/chart -n kube-system -s templates/controller.yaml "+
-			"--set settings.defaults="+defaults))
-		return s.run("kubectl -n kube-system get deployment/towtank-controller -o jsonpath={.spec.template}")
-	}
-	template := install("0.6")
+	s.apply(t, s.run("helm template towtank ../../deploy/chart -n kube-system -s templates/controller.yaml"))
+	template := s.run("kubectl -n kube-system get deployment/towtank-controller -o jsonpath={.spec.template}")
 	// addPod returns an assertion about the new Pod's node, or about the reason why it has none.
 	addPod := func(name, revision string) AsyncAssertion {
 		pod := corev1.Pod{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Pod"}}
@@ -54,12 +49,6 @@ func TestControllersAreSpread(t *testing.T) {
 	second.Should(Equal("Unschedulable"))
 	s.run("kubectl taint node n2 node.kubernetes.io/not-ready-")
 	second.Should(Equal("n2"))
-
-	// With earlier defaults, no replica waits.
-	template = install("0.5")
-	s.run("kubectl cordon n2")
-	addPod("e", "earlier").Should(Equal("n1"))
-	addPod("f", "earlier").Should(Equal("n1"))
 }
 
 // The real DaemonSet controller and kube-scheduler place the agent and Open vSwitch on a control-plane node that has no
@@ -75,7 +64,7 @@ func TestOwnTolerationsOnAFreshNode(t *testing.T) {
   status: {capacity: {cpu: "2", memory: 2Gi, pods: "10"}}}`)
 	s.apply(t, s.run("helm template towtank ../../deploy/chart -n kube-system "+
 		"-s templates/agent.yaml -s templates/ovs.yaml "+
-		"--set settings.defaults=0.8,agent.tolerations[0].key=infra,ovs.tolerations[0].key=infra"))
+		"--set agent.tolerations[0].key=infra,ovs.tolerations[0].key=infra"))
 	s.eventually("kubectl -n kube-system get pods -o jsonpath={..spec.nodeName}").Should(Equal("n1 n1"))
 }
 

@@ -16,7 +16,7 @@ func install(t *testing.T, values ...string) *tank.Tank {
 	if err != nil {
 		t.Fatalf("helm template: %v", err)
 	}
-	k := tank.Start(t, tank.AutoSettle(), tank.With("defaults=0.8"))
+	k := tank.Start(t, tank.AutoSettle())
 	return k.Apply(manifests).CreatePod("default/stranger", "n1")
 }
 

@@ -29,7 +29,7 @@ func TestCache(t *testing.T) {
 	g.Expect(err).NotTo(HaveOccurred())
 	t.Cleanup(func() { g.Expect(env.Stop()).To(Succeed()) })
 
-	k := tank.Join(t, config, tank.AutoSettle(), tank.With("defaults=0.8"))
+	k := tank.Join(t, config, tank.AutoSettle())
 
 	m, err := manager.New(config, manager.Options{Metrics: server.Options{BindAddress: "0"}})
 	g.Expect(err).NotTo(HaveOccurred())

@@ -16,7 +16,7 @@ func restart(t *testing.T, chart string) tank.Stream {
 	if err != nil {
 		t.Fatalf("helm template: %v", err)
 	}
-	k := tank.Start(t, tank.AutoSettle(), tank.With("defaults=0.8"))
+	k := tank.Start(t, tank.AutoSettle())
 	k.Apply(manifests).CreatePod("default/client", "n1")
 	stream := k.Connection("default/client", "svc/default/web").Stream()
 	k.Restart("deployment", "default/web")

@@ -30,29 +30,24 @@ func plantFlow(t *testing.T, n *sim.Node, text string) {
 
 // A command excuses no loss in the switch, whether it was typed on the client's node or in the client.
 func TestHarmlessCommandExcusesNoLoss(t *testing.T) {
-	for _, isStrict := range []bool{true, false} {
-		for _, where := range []string{"n1", "default/x"} {
-			w, c := quietWorld(t)
-			c.rules.Connections.StrictCommands = isStrict
-			const harmless = "ip route add blackhole 203.0.113.0/24"
-			if where == "n1" {
-				exec(t, w, where, harmless)
-			} else if _, err := w.ExecPod(where, harmless); err != nil {
-				t.Fatal(err)
-			}
-			settle(t, w)
-			plantFlow(t, w.Node("n1"), "table=10,priority=999,ip,nw_dst=172.18.0.101 actions=drop")
-			w.Node("n1").ByHand()
-			got := c.AfterSettle()
-			isOfX := func(r Result) bool { return strings.Contains(r.Detail, "Pod default/x to ext does not arrive") }
-			if slices.ContainsFunc(got, isOfX) != isStrict {
-				t.Errorf("command in %s, strict: %t: got %v", where, isStrict, got)
-			}
-			losses := c.rules.TypedCommandLosses()
-			isNoted := len(losses) == 1 && losses[0].Node == "n1" && !losses[0].EndedByCommand
-			if (isStrict && len(losses) > 0) || (!isStrict && !isNoted) {
-				t.Errorf("command in %s, strict: %t: got the losses %+v", where, isStrict, losses)
-			}
+	for _, where := range []string{"n1", "default/x"} {
+		w, c := quietWorld(t)
+		const harmless = "ip route add blackhole 203.0.113.0/24"
+		if where == "n1" {
+			exec(t, w, where, harmless)
+		} else if _, err := w.ExecPod(where, harmless); err != nil {
+			t.Fatal(err)
+		}
+		settle(t, w)
+		plantFlow(t, w.Node("n1"), "table=10,priority=999,ip,nw_dst=172.18.0.101 actions=drop")
+		w.Node("n1").ByHand()
+		got := c.AfterSettle()
+		isOfX := func(r Result) bool { return strings.Contains(r.Detail, "Pod default/x to ext does not arrive") }
+		if !slices.ContainsFunc(got, isOfX) {
+			t.Errorf("command in %s: got %v", where, got)
+		}
+		if losses := c.rules.TypedCommandLosses(); len(losses) > 0 {
+			t.Errorf("command in %s: got the losses %+v", where, losses)
 		}
 	}
 }

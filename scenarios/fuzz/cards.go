@@ -69,7 +69,7 @@ func (g *generator) addSecondCards() {
 	c.gateways = slices.DeleteFunc(c.gateways, func(n string) bool { return !slices.Contains(g.nodes, n) })
 	isPossible := len(c.gateways) > 0 && g.brokenNode == "" && g.profileAllows(topicEgress, topicNetwork, topicPower)
 	g.cleanupSteps = nil // The lifecycle events leave their objects, some of them in a Namespace that is gone.
-	g.maybeEpisode(90, isPossible, func() { c.useCards(options.AssignBySubnet) })
+	g.maybeEpisode(90, isPossible, c.useCards)
 }
 
 // addNetworks adds the networks, a host in or behind each, and the rp_filter of the gateways.
@@ -82,9 +82,8 @@ func (c cardLayout) addNetworks(options lang.Options) {
 	if options.NoSNAT && options.TransportInterface != "" {
 		filter = 2 // see addUnderlayOptions
 	}
-	if filter == 1 && (!options.AssignBySubnet || options.NoSNAT) {
-		// If a request has left by eth1, the strict filter drops the replies on eth0: those to a Pod's own address, and
-		// without assignBySubnet those to an Egress IP.
+	if filter == 1 && options.NoSNAT {
+		// If a request has left by eth1, the strict filter drops the replies to a Pod's own address on eth0.
 		card, hostNetwork = "eth0", "internet"
 	}
 	if slices.ContainsFunc(c.lines, addsDefaultRoute) {
@@ -101,13 +100,13 @@ func (c cardLayout) addNetworks(options lang.Options) {
 	}
 }
 
-// useCards creates an Egress and a load balancer, and probes them around two incidents on the gateways. With the
-// setting assignBySubnet, their pool is mostly in the network of the second cards. It selects all nodes.
-func (c cardLayout) useCards(assignsBySubnet bool) {
+// useCards creates an Egress and a load balancer, and probes them around two incidents on the gateways. Their pool
+// is mostly in the network of the second cards. It selects all nodes.
+func (c cardLayout) useCards() {
 	n := pick(c.generator, c.networks...)
 	prefix, subnetInfo := n.prefix, ""
 	switch {
-	case !assignsBySubnet || c.chance(15):
+	case c.chance(15):
 		prefix = map[publicNetwork]string{publicV4: "172.18.0.", publicV6: "fd00:18::"}[n]
 	case c.chance(40):
 		subnetInfo = fmt.Sprintf(`, subnetInfo: {gateway: "%s1", prefixLength: %d}`, n.prefix, n.bits)

@@ -83,7 +83,7 @@ func (g *generator) addFormerHolder() {
 		former := g.nodes[last]
 		f.moveTo(former)
 		g.add("agent %s kill", former)
-		g.add("advance 320s") // longer than the recommended agentGrace
+		g.add("advance 320s") // longer than the default agentGrace
 		address, _ := g.poolAddresses()
 		for _, n := range g.nodes[:last] {
 			g.add("host %s : ip neigh flush dev eth0", n)

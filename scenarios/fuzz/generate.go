@@ -22,7 +22,7 @@
 //	lifecycle.go               nodes that join, leave and change, and a restore of the API server
 //	underlay.go                a separate interface for traffic between nodes, and routable Pods
 //	cards.go                   a second card on a second network
-//	recommended.go, tuning.go  the recommended settings, and other values for settings that no step depends on
+//	choices.go, tuning.go      other values for the settings
 //	thresholds.go, sweep.go    lowering the agent's thresholds, and killing the agent at each write
 //	run.go, finding.go         running a scenario, and the failures that a run finds
 //	shrink.go, simplify.go     finding the smallest scenario that fails in the same way
@@ -125,14 +125,16 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	g.addOptional(g.addDomainSteps)
 	g.addObservation()
 	g.addOptional(g.addEgressMoves)
-	g.addPlacementOptions()
+	g.addOtherChoices()
 	// The datapath option is inserted this late because reseed depends on the number of lines, and a seed must have the
 	// same steps on both datapaths.
+	datapath := lang.Userspace
 	if cfg.Datapath == lang.Kernel || (cfg.Datapath == "" && seed%2 == 0) {
-		option := lang.Option{Settings: []lang.Setting{{Key: "datapath", Value: lang.Kernel}}}
+		datapath = lang.Kernel
 		g.addEncryption()
-		g.lines = slices.Insert(g.lines, 0, lang.Line{Only: []string{"sim"}, Step: option})
 	}
+	option := lang.Option{Settings: []lang.Setting{{Key: "datapath", Value: datapath}}}
+	g.lines = slices.Insert(g.lines, 0, lang.Line{Only: []string{"sim"}, Step: option})
 	g.addOptional(g.addCommonHostSetups)
 	g.addResolverIncidents()
 	g.addServiceChains()
@@ -154,7 +156,6 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	g.addHangingWatch()
 	g.addStandingFlows()
 	g.addUnderlayOptions()
-	g.addRecommendedSettings()
 	g.addTuning()
 	g.addSecondCards()
 	g.addMovedRoute()

@@ -15,7 +15,7 @@ import (
 func (g *generator) addCommonHostSetups() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(hostSetupStream)<<32))
 	if g.chance(50) && g.hasDomains {
-		option := lang.Option{Settings: []lang.Setting{{Key: "resolveNames", Value: "true"}}}
+		option := lang.Option{Settings: []lang.Setting{{Key: "resolveNames", Value: "false"}}}
 		g.lines = slices.Insert(g.lines, 0, lang.Line{Step: option})
 	}
 	possible := g.cfg.Profile != realProfile && g.cfg.Profile != SweepProfile && g.opts.ProxyAll && g.brokenNode == ""

@@ -22,7 +22,7 @@ type lastingFault struct {
 	wait string
 }
 
-// These faults leave the gossip intact. With releaseUnhealthy, the node gives its addresses up by itself.
+// These faults leave the gossip intact. The node gives its addresses up by itself.
 var (
 	lostAPIServer = lastingFault{begin: "partition NODE | api", end: "heal", wait: "65s"}
 	lostRouter    = lastingFault{begin: "partition NODE | ext", end: "heal", needsRouter: true}

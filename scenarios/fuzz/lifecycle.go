@@ -6,8 +6,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
-
-	"towtank/scenarios/lang"
 )
 
 // lifecycleProfile names the fuzzing profile that stresses cluster lifecycle events, such as the replacement of a node.
@@ -25,11 +23,8 @@ func (g *generator) addLifecycleEvents() {
 	if !possible || (!always && g.chance(55)) {
 		return
 	}
-	for _, key := range []string{"leaveOnStop", "tuneConntrack"} {
-		if g.chance(50) {
-			option := lang.Option{Settings: []lang.Setting{{Key: key, Value: "false"}}}
-			g.lines = slices.Insert(g.lines, 0, lang.Line{Step: option})
-		}
+	if g.chance(50) {
+		g.prependOption("tuneConntrack", "false")
 	}
 	l := &lifecycleEpisode{
 		generator:    g,

@@ -18,12 +18,7 @@ func (g *generator) addMovedRoute() {
 	if isExcluded || g.brokenNode != "" || !g.profileAllows(topicAgents, topicNetwork) || !g.chance(20) {
 		return
 	}
-	file := lang.File{Lines: g.lines}
-	options := file.Options("sim")
-	if g.hasStrictReversePathFilter() && !options.AssignBySubnet {
-		// The filter would drop the replies to an Egress IP, which come by the uplink.
-		return
-	}
+	options := (&lang.File{Lines: g.lines}).Options("sim")
 	g.cleanupSteps = nil // They belong to the lifecycle events; see addSecondCards.
 	f := &flowIncidents{generator: g, node: g.anyNode()}
 	g.add("network vpn cidr=%s vlan=37", f.vpnNetwork())

@@ -3,9 +3,6 @@ package fuzz
 import (
 	"fmt"
 	"math/rand/v2"
-	"slices"
-
-	"towtank/scenarios/lang"
 )
 
 // withMoveStream calls fn with a separate random source in g.rng (moveStream), and then restores g.rng. The random
@@ -31,23 +28,6 @@ func (g *generator) destinations() (field string) {
 		}
 	})
 	return field
-}
-
-// addPlacementOptions may prepend four options to the scenario, each chosen independently: failback=false,
-// strictEgress=true, agentGrace=90s and the latest recommended settings. Some of the later episodes depend on them.
-func (g *generator) addPlacementOptions() {
-	g.reseed(moveStream)
-	for _, s := range []lang.Setting{
-		{Key: "failback", Value: "false"}, {Key: "strictEgress", Value: "true"}, {Key: "agentGrace", Value: "90s"},
-	} {
-		if g.chance(40) {
-			g.lines = slices.Insert(g.lines, 0, lang.Line{Step: lang.Option{Settings: []lang.Setting{s}}})
-		}
-	}
-	if g.chance(25) {
-		recommended := lang.Option{Settings: []lang.Setting{{Key: "defaults", Value: generatedDefaults}}}
-		g.lines = slices.Insert(g.lines, 0, lang.Line{Step: recommended})
-	}
 }
 
 // addEgressMoves appends to some scenarios a test that moves an Egress IP off each node in turn. Meanwhile two Pods

@@ -31,10 +31,8 @@ func (g *generator) tempNodePort(name string) string {
 // dropBogusSources makes a node drop forwarded packets from link-local and reserved addresses. Its node port must work,
 // and so must its own connection to the Service.
 func (g *generator) dropBogusSources() {
-	for _, setting := range []string{"hostRulesFirst", "acceptVirtualSources"} {
-		if file := (lang.File{Lines: g.lines}); !file.Sets(setting) {
-			g.prependOption(setting, "true")
-		}
+	if options := (&lang.File{Lines: g.lines}).Options("sim"); !options.AcceptVirtualSources {
+		return
 	}
 	node := g.anyNode()
 	service := g.tempNodePort("guarded")

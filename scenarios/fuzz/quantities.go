@@ -49,7 +49,7 @@ func (g *generator) affinityTimeout() {
 		g.add("%s as=learned", probe)
 		g.add("pod-ready backend/hashed true")
 	}
-	// Each probe needs a session of its own, because with extendAffinity it restarts the timeout.
+	// Each probe needs a session of its own, because it restarts the timeout.
 	bind()
 	g.add("advance %ds", seconds+marginSeconds)
 	g.add("%s expect ok same-as=hashed", probe)

@@ -2,15 +2,11 @@ package fuzz
 
 import (
 	"towtank/agent/config"
-	"towtank/scenarios/lang"
 )
 
 // addReboot stops the agent and the switch of an Egress IP's holder in a random order, as a reboot does without the
 // kubelet's graceful shutdown. The machine still answers pings. Another node must have the address five seconds later.
 func (g *generator) addReboot() {
-	if file := (lang.File{Lines: g.lines}); !file.Sets("releaseUnhealthy") {
-		g.prependOption("releaseUnhealthy", "true")
-	}
 	g.useNamespace(episodeNS)
 	f := g.newFailoverEpisode()
 	holder := f.order[0]

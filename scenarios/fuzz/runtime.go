@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
-
-	"towtank/scenarios/lang"
 )
 
 const runtimeStream randomStream = 133
@@ -177,8 +175,6 @@ func (g *generator) lostDEL() {
 // nodeOutOfService powers off the node of a Pod that has the only address of an IPPool, and taints the Node. After the
 // Pod's deletion, a Pod on another node must get the address.
 func (g *generator) nodeOutOfService() {
-	option := lang.Option{Settings: []lang.Setting{{Key: "releaseOutOfService", Value: "true"}}}
-	g.lines = slices.Insert(g.lines, 0, lang.Line{Step: option})
 	order := g.rng.Perm(len(g.nodes))
 	dead, alive := g.nodes[order[0]], g.nodes[order[1]]
 	address := g.inFamily("10.50.77.1", "fd00:50:77::1")

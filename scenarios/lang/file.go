@@ -12,7 +12,6 @@ import (
 
 	"golang.org/x/tools/txtar"
 
-	"towtank/internal/agent/defaults"
 	agentsettings "towtank/internal/agent/settings"
 )
 
@@ -95,12 +94,11 @@ func (f *File) RunsOn(backend string) bool {
 func (f *File) Options(backend string) Options {
 	o := DefaultOptions()
 	services := o.ServiceCIDRs
-	own := f.ownSettings(backend)
-	for _, setting := range append(presets(own), own...) {
+	for _, setting := range f.ownSettings(backend) {
 		// This cannot fail, because Parse and Check reject invalid settings.
 		_ = o.set(setting)
 	}
-	if o.Datapath == "" && o.IsInstalled() && (HasDatapath(backend, Kernel) || o.needsKernel(backend)) {
+	if o.Datapath == "" && (HasDatapath(backend, Kernel) || o.needsKernel(backend)) {
 		o.Datapath = Kernel
 	}
 	// If the file sets the Service CIDR of only one IP family, keep the default for the other.
@@ -124,7 +122,7 @@ func (f *File) ownSettings(backend string) (own []Setting) {
 }
 
 // OwnDatapath returns the value of the file's option datapath for backend, or "" if the file does not set it. Unlike
-// Options, it ignores the datapath that the option defaults implies.
+// Options, it ignores the default, which is the kernel datapath.
 func (f *File) OwnDatapath(backend string) string {
 	for _, s := range f.ownSettings(backend) {
 		if s.Key == "datapath" {
@@ -132,20 +130,6 @@ func (f *File) OwnDatapath(backend string) string {
 		}
 	}
 	return ""
-}
-
-// presets looks for the option defaults=VERSION in the list, and returns the recommended settings of that Towtank
-// version. It returns nil if the list has no such option.
-func presets(list []Setting) (out []Setting) {
-	if i := slices.IndexFunc(list, func(s Setting) bool { return s.Key == "defaults" }); i >= 0 {
-		for _, s := range defaults.Of(list[i].Value) {
-			out = append(out, Setting{Key: s.Name, Value: fmt.Sprint(s.Value)})
-		}
-		if (Options{Defaults: list[i].Value}).IsInstalled() {
-			out = append(out, Setting{Key: "leaveOnStop", Value: "false"}) // as the chart sets it
-		}
-	}
-	return out
 }
 
 // WithOption returns a copy of f that sets the option s, in place of any value that f gives it.
@@ -180,16 +164,15 @@ func (f *File) WithOption(s Setting) *File {
 	return &changed
 }
 
-// Sets reports whether the file sets the option with the given key, for any backend. Options that defaults=VERSION
-// implies count as set. An option with two names, such as traffic and trafficMode, is found under both.
+// Sets reports whether the file sets the option with the given key, for any backend. An option with two names, such
+// as traffic and trafficMode, is found under both.
 func (f *File) Sets(key string) bool {
 	hasKey := func(s Setting) bool {
 		return agentsettings.CanonicalOption(s.Key) == agentsettings.CanonicalOption(key)
 	}
 	for i := range f.Lines {
 		s, _ := f.Lines[i].Step.(Option)
-		all := append(presets(s.Settings), s.Settings...)
-		if slices.ContainsFunc(all, hasKey) {
+		if slices.ContainsFunc(s.Settings, hasKey) {
 			return true
 		}
 	}

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"towtank/agent/config"
-	"towtank/internal/agent/defaults"
 	agentsettings "towtank/internal/agent/settings"
 )
 
@@ -17,8 +16,6 @@ import (
 type Options struct {
 	config.SharedSettings
 
-	// Defaults is the version whose recommended settings apply unless the file sets them itself; empty stands for none.
-	Defaults string
 	// IP is v4, v6 or dual.
 	IP string
 	// Traffic is encap, noEncap or hybrid; Tunnel is geneve or vxlan.
@@ -89,14 +86,12 @@ type Options struct {
 	RecordsPerSecond, DomainRepliesPerSecond int
 	// WatchByNamespace makes agents watch Pods only in the Namespaces that their policies can select.
 	WatchByNamespace bool
-	// ReleaseOutOfService makes the controller free the IPPool addresses of deleted Pods whose node is out of service.
-	ReleaseOutOfService bool
 	// OpenVSwitch is the oldest OVS version that the file runs on, such as 3.3, or "" for any. The simulator has the
 	// features of the newest version.
 	OpenVSwitch string
 	// Dirty starts every node with routes, rules, devices and a firewall that other software has left.
 	Dirty bool
-	// Datapath is kernel or userspace, or "" for the backend's default. The simulator supports both.
+	// Datapath is kernel or userspace, or "" on a backend that has only the userspace datapath.
 	Datapath string
 	// Thresholds lowers the sizes at which agents switch to another strategy, so that small scenarios can reach them.
 	Thresholds config.Thresholds
@@ -115,13 +110,6 @@ func DefaultOptions() Options {
 	o.DomainRepliesPerSecond = 0
 	return o
 }
-
-// installedDefaults is the first value of the option defaults that selects the whole documented installation.
-const installedDefaults = "0.8"
-
-// IsInstalled reports whether the defaults also select what the chart adds to the recommended settings of the agent:
-// leaveOnStop=false, and the kernel datapath on the backends that have it.
-func (o Options) IsInstalled() bool { return defaults.AtLeast(o.Defaults, installedDefaults) }
 
 // needsKernel reports whether the userspace datapath of the backend cannot stand in for the kernel's.
 func (o Options) needsKernel(backend string) bool {

@@ -4,13 +4,15 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"strconv"
 	"strings"
 	"time"
 
 	agentsettings "towtank/internal/agent/settings"
 )
 
-// settingParts returns a part for each of the agents' settings, and one more for a setting's second name.
+// settingParts returns a part for each of the agents' settings, and one more for a setting's second name. The parts of
+// retired settings accept any value, and store nothing.
 func (o *Options) settingParts() []part {
 	fields := agentsettings.Fields(o)
 	var parts []part
@@ -26,6 +28,11 @@ func (o *Options) settingParts() []part {
 			p.name = s.Option
 			parts = append(parts, p)
 		}
+	}
+	for _, name := range agentsettings.RetiredNames() {
+		p := word(name, "VALUE", new(string), notEmpty)
+		p.unsupported = true // keeps the name out of usage texts
+		parts = append(parts, p)
 	}
 	return parts
 }
@@ -116,4 +123,35 @@ func servicesOrIPs(name, value string, v *[]string) part {
 		},
 		text: func() string { return strings.Join(*v, ",") },
 	}
+}
+
+// RetiredNotes returns a note for each retired setting in the step that asks for another behaviour than the present
+// one.
+func RetiredNotes(step Step) []string {
+	var list []Setting
+	switch s := step.(type) {
+	case Option:
+		list = s.Settings
+	case NodeSetting:
+		list = []Setting{{Key: s.Name, Value: strconv.FormatBool(s.State == "on")}}
+	}
+	var notes []string
+	for _, setting := range list {
+		if note := agentsettings.RetiredNote(setting.Key, setting.Value); note != "" {
+			notes = append(notes, note)
+		}
+	}
+	return notes
+}
+
+// IsDeclaration reports whether the step does nothing when it runs. Such a step configures the whole run, or switches a
+// retired setting.
+func IsDeclaration(step Step) bool {
+	switch s := step.(type) {
+	case BackendList, Option:
+		return true
+	case NodeSetting:
+		return agentsettings.IsRetired(s.Name)
+	}
+	return false
 }

@@ -128,11 +128,11 @@ func failedByAssertion(r types.SpecReport) bool {
 }
 
 // run runs the case's Ginkgo spec, and returns the spec's report. dir contains the compiled suites. bugNumber is the
-// planted bug to switch on, or 0 for none. The variant of the spec with the label released-defaults is skipped.
+// planted bug to switch on, or 0 for none. The variant of the spec with the label userspace is skipped.
 func (c suiteCase) run(ctx context.Context, dir string, bugNumber int) (types.SpecReport, error) {
 	file := filepath.Join(dir, fmt.Sprintf("%s-%d-%d.json", c.suite, c.bug, bugNumber))
 	test := exec.CommandContext(ctx, filepath.Join(dir, c.suite+".test"),
-		"-ginkgo.focus", regexp.QuoteMeta(c.spec), "-ginkgo.label-filter", "!released-defaults",
+		"-ginkgo.focus", regexp.QuoteMeta(c.spec), "-ginkgo.label-filter", "!userspace",
 		"-ginkgo.seed", "1", "-ginkgo.json-report", file)
 	if err := os.MkdirAll(c.tempDir(dir), 0o755); err != nil {
 		return types.SpecReport{}, err

@@ -8,7 +8,6 @@ import (
 
 	discoveryv1 "k8s.io/api/discovery/v1"
 
-	"towtank/internal/agent/defaults"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/sim"
@@ -124,7 +123,7 @@ func BenchmarkLargeCluster(b *testing.B) {
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(4500 << 20)) // garbage would double what the largest case keeps
 	for _, x := range []struct{ nodes, pods int }{{80, 1400}, {500, 5000}} {
 		b.Run(fmt.Sprintf("nodes=%d,pods=%d", x.nodes, x.pods), func(b *testing.B) {
-			text := "option defaults=" + defaults.Latest + "\n" + nodesLine(x.nodes) + fmt.Sprintf(`external ext
+			text := nodesLine(x.nodes) + fmt.Sprintf(`external ext
 apply web.yaml
 settle
 probe default/web-0 -> svc/default/web expect ok

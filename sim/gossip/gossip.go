@@ -31,9 +31,6 @@ type Config struct {
 	// Grace is how long a node keeps its addresses from pools while its agent is silent but its switch still
 	// forwards. It has no effect unless it is longer than Timeout.
 	Grace time.Duration
-	// ReleaseUnhealthy is the agents' setting. With it, a silent node whose switch has stopped is dropped before
-	// Timeout, and Grace ends in a cluster of two nodes too.
-	ReleaseUnhealthy bool
 	// After runs f when d has passed.
 	After func(d time.Duration, label string, f func()) boundary.Timer
 	// Runs reports whether the agent of a node runs.
@@ -115,13 +112,12 @@ func (m *Members) StartAs(node string, r boundary.Readiness) {
 	name := fnv.New64a()
 	_, _ = name.Write([]byte(node))
 	cfg := membership.Config{
-		Node:             node,
-		Timeout:          max(m.Timeout-memberlistTimeout, 0),
-		Grace:            m.Grace - memberlistTimeout,
-		Rejoin:           m.Rejoin,
-		Readiness:        r,
-		ReleaseUnhealthy: m.ReleaseUnhealthy,
-		Random:           rand.New(rand.NewPCG(name.Sum64(), uint64(m.time().UnixNano()))).IntN,
+		Node:      node,
+		Timeout:   max(m.Timeout-memberlistTimeout, 0),
+		Grace:     m.Grace - memberlistTimeout,
+		Rejoin:    m.Rejoin,
+		Readiness: r,
+		Random:    rand.New(rand.NewPCG(name.Sum64(), uint64(m.time().UnixNano()))).IntN,
 	}
 	if cfg.Rejoin <= 0 {
 		cfg.Rejoin = time.Minute

@@ -27,14 +27,31 @@ func NewLog(start time.Time, out io.Writer) *Log {
 // Add appends a line with the time, the kind of entry, its originator, and its text. The text is textParts,
 // concatenated without spaces.
 func (l *Log) Add(now time.Time, kind, originator string, textParts ...string) {
-	l.lines++
+	l.format(now, kind, originator, textParts...)
+	_, _ = l.h.Write(l.buf) // a hash does not fail
+	l.print()
+}
+
+// AddStep is like Add for a step of a scenario. The step's position, such as its line number, does not affect the hash,
+// because a comment or an option without an effect changes it too.
+func (l *Log) AddStep(now time.Time, position, text string) {
+	l.format(now, "step", "", text)
+	_, _ = l.h.Write(l.buf) // a hash does not fail
+	l.format(now, "step", position, text)
+	l.print()
+}
+
+func (l *Log) format(now time.Time, kind, originator string, textParts ...string) {
 	l.buf = append(strconv.AppendInt(l.buf[:0], now.Sub(l.start).Nanoseconds(), 10), ' ')
 	l.buf = append(append(append(append(l.buf, kind...), ' '), originator...), ' ')
 	for _, part := range textParts {
 		l.buf = append(l.buf, part...)
 	}
 	l.buf = append(l.buf, '\n')
-	_, _ = l.h.Write(l.buf) // a hash does not fail
+}
+
+func (l *Log) print() {
+	l.lines++
 	if l.out != nil {
 		_, _ = l.out.Write(l.buf) // a log that cannot be written must not stop the run
 	}

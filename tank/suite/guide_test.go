@@ -18,14 +18,12 @@ func TestGuideShowsTheRestOfThisFile(t *testing.T) {
 	source, err := os.ReadFile("guide_test.go")
 	g.Expect(err).NotTo(HaveOccurred())
 	_, example, _ := strings.Cut(string(source), "\n}\n\n")
-	g.Expect(example).To(HavePrefix("var recommended = "))
+	g.Expect(example).To(HavePrefix("var _ = It("))
 	g.Expect(os.ReadFile("../../docs/simulator/suites.md")).To(ContainSubstring(example))
 }
 
-var recommended = tank.With("defaults=0.8")
-
 var _ = It("reaches a Pod that is recreated on another node", func() {
-	k := suite.Start(recommended).CreatePod("default/client", "n1")
+	k := suite.Start().CreatePod("default/client", "n1")
 	for _, node := range []string{"n1", "n2", "n1"} {
 		k.CreatePod("default/job", node)
 		Expect(k.Connection("default/client", "default/job")).To(tank.BeAnswered())
@@ -41,7 +39,7 @@ spec: {selector: {version: blue}, ports: [{port: 80, targetPort: 8080}]}
 `
 
 var _ = It("switches a Service to other Pods without losing a connection", func() {
-	k := suite.Start(recommended).Apply(service).CreatePod("default/client", "n1")
+	k := suite.Start().Apply(service).CreatePod("default/client", "n1")
 	k.CreatePod("default/blue", "n1", tank.Labels{"version": "blue"})
 	k.CreatePod("default/green", "n2", tank.Labels{"version": "green"})
 	Expect(k.Connection("default/client", "default/green")).To(tank.BeAnswered())
@@ -68,7 +66,7 @@ spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}
 
 var _ = It("keeps a connection when the holder of its Egress IP dies", func() {
 	mayHold := tank.Labels{"egress": "yes"}
-	k := suite.Start(recommended, tank.Nodes("n1", "n2", "n3")).AddExternal("bank").CreatePod("default/shop", "n1")
+	k := suite.Start(tank.Nodes("n1", "n2", "n3")).AddExternal("bank").CreatePod("default/shop", "n1")
 	k.LabelNode("n2", mayHold).Apply(egress)
 	Expect(k.Address("egress/all")).To(tank.BeHeldBy("n2"))
 

@@ -65,8 +65,8 @@ func runFile(t fileT, name string, seed uint64) {
 	}
 	var log agentlog.Log
 	var text strings.Builder
-	options := scenarios.Options{Seed: seed, Defaults: backend.Defaults, CheckProbes: generated, AgentLog: log.Add}
-	end, err := run(options.WithDefaults(f), options, &report.Text{W: &text, Max: maxFailures})
+	options := scenarios.Options{Seed: seed, CheckProbes: generated, AgentLog: log.Add}
+	end, err := run(f, options, &report.Text{W: &text, Max: maxFailures})
 	switch {
 	case err != nil:
 		t.Fatalf("%s%v", &text, err)

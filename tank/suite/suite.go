@@ -28,15 +28,6 @@ import (
 	"towtank/tank"
 )
 
-// ReleasedDefaults is a Ginkgo label. For specs with this label, [Start] omits [tank.Installed], so their clusters use
-// the default options of the scenario language.
-const ReleasedDefaults = "released-defaults"
-
-// HasReleasedDefaults reports whether the current spec has the label [ReleasedDefaults].
-func HasReleasedDefaults() bool {
-	return slices.Contains(ginkgo.CurrentSpecReport().Labels(), ReleasedDefaults)
-}
-
 // Run runs the specs of a package, with [Fail] as Gomega's fail handler. Ginkgo's seed is 1 unless a flag sets it.
 func Run(t *testing.T, name string) {
 	gomega.RegisterFailHandler(Fail)
@@ -89,14 +80,12 @@ func skipToSpec() (skip int) {
 	}
 }
 
-// Start starts a cluster for the current spec, with [tank.AutoSettle], [tank.StrictPolling], Ginkgo's seed, and the
-// given options. It also uses [tank.Installed], unless the spec has the label [ReleasedDefaults].
+// Start starts a cluster for the current spec, with [tank.AutoSettle], [tank.StrictPolling], [tank.Installed], Ginkgo's
+// seed, and the given options.
 func Start(options ...tank.Option) *tank.Tank {
 	ginkgo.GinkgoHelper()
-	defaults := []tank.Option{tank.AutoSettle(), tank.StrictPolling(), tank.Seed(uint64(ginkgo.GinkgoRandomSeed()))}
-	if !HasReleasedDefaults() {
-		defaults = append(defaults, tank.Installed())
-	}
+	seed := tank.Seed(uint64(ginkgo.GinkgoRandomSeed()))
+	defaults := []tank.Option{tank.AutoSettle(), tank.StrictPolling(), tank.Installed(), seed}
 	var k *tank.Tank
 	ginkgo.DeferCleanup(func() { // runs after the cluster's own cleanup
 		runningTanks = slices.DeleteFunc(runningTanks, func(other *tank.Tank) bool { return other == k })
@@ -106,16 +95,9 @@ func Start(options ...tank.Option) *tank.Tank {
 	return k
 }
 
-// Describe is like Ginkgo's Describe. In the simulator, it adds the specs a second time with the label
-// [ReleasedDefaults].
+// Describe is Ginkgo's Describe.
 func Describe(text string, args ...any) bool {
-	ginkgo.Describe(text, append([]any{ginkgo.Offset(1)}, args...)...)
-	if Simulated() {
-		ginkgo.Describe("With the released defaults:", ginkgo.Offset(1), ginkgo.Label(ReleasedDefaults), func() {
-			ginkgo.Describe(text, args...)
-		})
-	}
-	return true
+	return ginkgo.Describe(text, append([]any{ginkgo.Offset(1)}, args...)...)
 }
 
 // ExpectEach asserts that the slice values is not empty, and that every element satisfies matcher m. Unlike Gomega's

@@ -25,15 +25,11 @@ func TestSuite(t *testing.T) { suite.Run(t, "Package suite") }
 var _ = suite.Scenarios("testdata/*.scenario")
 
 var _ = suite.Describe("Start", func() {
-	It("uses the installation, unless the spec has the released defaults", func() {
+	It("leaves node ports to kube-proxy, as the chart does", func() {
 		k := suite.Start().AddExternal("ext").CreatePod("default/web", "n1", tank.Labels{"app": "web"})
 		k.Apply("{apiVersion: v1, kind: Service, metadata: {name: web}, " +
 			"spec: {type: NodePort, selector: {app: web}, ports: [{port: 8080}]}}")
-		want := tank.BeRejected()
-		if suite.HasReleasedDefaults() {
-			want = tank.BeAnswered()
-		}
-		Expect(k.Connection("ext", "nodeport/n1/default/web")).To(want)
+		Expect(k.Connection("ext", "nodeport/n1/default/web")).To(tank.BeRejected())
 	})
 })
 

@@ -1,9 +1,9 @@
-// Command compat checks the working tree against the released commits, for the two compatibility promises in
-// docs/compatibility.md. Run it in the root of a clone that contains those commits. The subcommands, fastest first:
+// Command compat checks the working tree against the last release, for the two compatibility promises in
+// docs/compatibility.md. Run it in the root of a clone that contains that commit. The subcommands, fastest first:
 //
 //	compat source     reads the sources: Go API, JSON keys and settings, routes, metrics
-//	compat programs   runs the programs: commands and flags; the releases' scenario files, records and page links
-//	compat try        runs the tests of towtank try, and compares each exit status with that of the releases
+//	compat programs   runs the programs: commands and flags; the release's scenario files, records and page links
+//	compat try        runs the tests of towtank try, and compares each exit status with that of the release
 //	compat nodes      updates real nodes one by one and rolls them back, under traffic; as root
 package main
 
@@ -15,17 +15,8 @@ import (
 	"strings"
 )
 
-// releases are the released commits, the oldest first.
-var releases = []release{
-	{commit: "4fbce76", skipGoAPI: true},
-	{commit: "3c1e34c"},
-	{commit: "72f57327"},
-	{commit: "efb23363"},
-	{commit: "f31c1351"},
-	{commit: "013b43f8"},
-	{commit: "f793afca"},
-	{commit: "d45b3646"},
-}
+// last is the last release.
+var last = release{commit: "ce98227a"}
 
 // accepted lists the reported differences that do not break compatibility, each below a comment with the reason.
 //
@@ -46,21 +37,19 @@ func main() {
 	}
 	status := 0
 	for _, name := range os.Args[1:] {
-		for _, r := range releases {
-			breaks, err := parts[name](r)
-			if err != nil {
-				fmt.Fprintf(os.Stderr, "compat %s, release %s: %v\n", name, r.commit, err)
-				os.Exit(2)
-			}
-			breaks = subtract(breaks, strings.Split(accepted, "\n"))
-			if len(breaks) == 0 {
-				fmt.Printf("ok    %s of %s\n", name, r.commit)
-				continue
-			}
-			status = 1
-			fmt.Printf("FAIL  %s of %s: see docs/compatibility.md\n      %s\n", name, r.commit,
-				strings.Join(breaks, "\n      "))
+		breaks, err := parts[name](last)
+		if err != nil {
+			fmt.Fprintf(os.Stderr, "compat %s, release %s: %v\n", name, last.commit, err)
+			os.Exit(2)
 		}
+		breaks = subtract(breaks, strings.Split(accepted, "\n"))
+		if len(breaks) == 0 {
+			fmt.Printf("ok    %s of %s\n", name, last.commit)
+			continue
+		}
+		status = 1
+		fmt.Printf("FAIL  %s of %s: see docs/compatibility.md\n      %s\n", name, last.commit,
+			strings.Join(breaks, "\n      "))
 	}
 	os.Exit(status)
 }

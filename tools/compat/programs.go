@@ -41,9 +41,6 @@ func comparePrograms(r release) (breaks []string, err error) {
 	comparisons := []func() ([]string, error){
 		p.compareCommandLines, p.runReleasedScenarios, p.compareRecords, p.comparePageLinks,
 	}
-	if r == releases[len(releases)-1] {
-		comparisons = append(comparisons, p.compareVariants)
-	}
 	for _, compare := range comparisons {
 		more, err := compare()
 		if err != nil {
@@ -128,18 +125,15 @@ func parseHelp(command, help string) (lines, subcommands []string) {
 }
 
 // runReleasedScenarios runs the release's scenario files with the current binary, and returns a message for each file
-// that does not pass. It skips testdata directories. For all releases but the last, it also skips the files that are
-// unchanged in the working tree, because the last release has them too.
+// that does not pass. It skips testdata directories.
 func (p builtTrees) runReleasedScenarios() (breaks []string, err error) {
 	args := []string{"run", "--json"}
-	isLast := p.commit == releases[len(releases)-1].commit
 	err = fs.WalkDir(os.DirFS(p.releasedTree), "scenarios", func(name string, _ fs.DirEntry, err error) error {
 		if err != nil || filepath.Ext(name) != ".scenario" || strings.Contains(name, "/testdata/") {
 			return err
 		}
 		released, err := os.ReadFile(filepath.Join(p.releasedTree, name))
-		current, _ := os.ReadFile(name)
-		if runsInSimulator(released) && (isLast || !bytes.Equal(released, current)) {
+		if runsInSimulator(released) {
 			args = append(args, name)
 		}
 		return err
@@ -174,20 +168,16 @@ func runsInSimulator(scenario []byte) bool {
 }
 
 // updateNodes runs the rolling update tests in e2e/netns between release r and the working tree. It returns the output
-// of a failed test run. For the latest release, the test of direct server return also runs in a virtual machine,
+// of a failed test run. The test of direct server return also runs in a virtual machine,
 // because the kernel datapath tracks those connections differently.
 func updateNodes(r release) ([]string, error) {
-	isLatest := r == releases[len(releases)-1]
 	r.keepsLibraries = true // A library's upgrade may change the messages between agents.
 	p, err := r.build()
 	if err != nil {
 		return nil, err
 	}
-	runs := [][]string{{"-run=RollingUpdate"}}
-	if isLatest {
-		inGuest := "-exec=go run towtank/internal/e2e/guest/exec -with " + p.releasedBin
-		runs = append(runs, []string{"-run=RollingUpdateKeepsDirectConnections", inGuest})
-	}
+	inGuest := "-exec=go run towtank/internal/e2e/guest/exec -with " + p.releasedBin
+	runs := [][]string{{"-run=RollingUpdate"}, {"-run=RollingUpdateKeepsDirectConnections", inGuest}}
 	for _, flags := range runs {
 		test := []string{"TOWTANK_RELEASE=" + p.releasedBin, "TOWTANK_PROGRAMS=" + p.currentBin,
 			"go", "test", "-count=1", "-timeout=1h"}

@@ -17,8 +17,6 @@ import (
 // release is a released commit with which the working tree must stay compatible.
 type release struct {
 	commit string
-	// skipGoAPI disables the Go API comparison. It is set if a later release has already removed exported names.
-	skipGoAPI bool
 	// keepsLibraries builds the release with its own versions of all libraries, instead of the working tree's.
 	keepsLibraries bool
 }

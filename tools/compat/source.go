@@ -26,11 +26,7 @@ func compareSource(r release) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	breaks := compareModules(released, current)
-	if !r.skipGoAPI {
-		breaks = append(breaks, compareGoAPI(released, current)...)
-	}
-	return breaks, nil
+	return append(compareModules(released, current), compareGoAPI(released, current)...), nil
 }
 
 func compareModules(released, current *module) []string {

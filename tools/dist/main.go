@@ -207,7 +207,7 @@ func (r *release) chart() error {
 		return err
 	}
 	for _, name := range []string{
-		"towtank.yaml", "uninstall.yaml", "recommended/towtank-recommended.yaml", "recommended/kustomization.yaml",
+		"towtank.yaml", "uninstall.yaml",
 	} {
 		data, err := os.ReadFile(filepath.Join(r.root, "deploy", name))
 		if err == nil {

@@ -147,7 +147,7 @@ func (f *finder) scenarioTest(path string) test {
 	run := func(ctx context.Context, d datapath) outcome {
 		report := f.nextReportPath()
 		e := executeShared(ctx, ".", d.env, filepath.Join(f.bin, "towtank"), "run", "--backend", "netns",
-			"--max-advance", maxAdvance.String(), "--junit", report, path, "--defaults", "latest")
+			"--max-advance", maxAdvance.String(), "--junit", report, path)
 		var suite reporters.JUnitTestSuite
 		if readReport(report, xml.Unmarshal, &suite) != nil || len(suite.TestCases) != 1 {
 			return e.failure()

@@ -62,7 +62,7 @@ func installChart(built images, wantedDatapath string) error {
 	}
 	log.Print("Using ", datapathValues)
 	upgrade := helm("upgrade", "--install", "towtank", "deploy/chart", "--values=-",
-		"--set=settings.defaults=0.8,"+datapathValues,
+		"--set="+datapathValues,
 		"--set=image.registry="+registry+",image.pullPolicy=Never,image.tag="+built.towtank.tag,
 		"--set=ovs.updateStrategy=RollingUpdate,ovs.tag="+built.ovs.tag)
 	upgrade.Stdin = strings.NewReader(values)

@@ -21,7 +21,7 @@ const (
 	apiLost     // the agent notices after a while
 	watchesHang // the agent never notices
 	noRoom      // the node cannot take the address, and no other node knows
-	routerLost  // or the link of the address's card; only with releaseUnhealthy
+	routerLost  // or the link of the address's card
 	numFaults
 )
 
@@ -69,7 +69,7 @@ func (m *model) addFaults(l *stepList) {
 	for id := range numNodes {
 		for f := poweredOff; f < numFaults; f++ {
 			isWanted := m.faultKinds == nil || slices.Contains(m.faultKinds, f)
-			if isWanted && l.from.nodes[id].fault == healthy && (f != routerLost || m.releaseUnhealthy) {
+			if isWanted && l.from.nodes[id].fault == healthy {
 				l.push(id, faultTexts[f]).inject(id, f)
 			}
 		}
@@ -109,7 +109,7 @@ func (m *model) addEvents(l *stepList) {
 		return next
 	}
 	for id := range numNodes {
-		if m.releaseUnhealthy && !w.api.shuttingDown.has(id) {
+		if !w.api.shuttingDown.has(id) {
 			add(id, "ANNOUNCES ITS SHUTDOWN", plannedChange).api.shuttingDown |= setOf(id)
 		}
 		if w.nodes[id].fault != healthy && !w.sharing.has(id) {

@@ -2,10 +2,10 @@ package ownership
 
 import "towtank/agent/boundary"
 
-// This file models the setting releaseUnhealthy. It follows the type health of package egress.
+// This file models the loss of a dependency. It follows the type health of package egress.
 
-// health has an agent's opinion of its router, its switch and its connection to the API server. It is zero without
-// releaseUnhealthy. isSwitchOverdue is set once the switch has been down for so long that the node is unable.
+// health has an agent's opinion of its router, its switch and its connection to the API server. isSwitchOverdue
+// is set once the switch has been down for so long that the node is unable.
 type health struct {
 	api, router, ovs Stage
 	isSwitchOverdue  bool

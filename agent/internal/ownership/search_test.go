@@ -19,42 +19,6 @@ var deep = flag.Bool("deep", false, "also search all runs with three faults and 
 //
 //	go test ./agent/internal/ownership -run TestSearch -deep -timeout 0 -v
 func TestSearch(t *testing.T) {
-	bounds := []struct {
-		faults, events uint8
-		fastStatus     bool
-		minStates      int
-		maybeSkip      func(testing.TB)
-	}{
-		{faults: 1, events: 0, fastStatus: true, minStates: 2_000},
-		{faults: 0, events: 1, fastStatus: true, minStates: 10_000},
-		{faults: 2, events: 0, minStates: 35_000},
-		{faults: 0, events: 2, minStates: 50_000},
-		{faults: 1, events: 1, minStates: 150_000},
-		{faults: 2, events: 0, fastStatus: true, minStates: 50_000, maybeSkip: slow.Test},
-		{faults: 2, events: 1, minStates: 1_000_000, maybeSkip: needsDeep},
-		{faults: 1, events: 2, minStates: 1_000_000, maybeSkip: needsDeep},
-	}
-	for _, b := range bounds {
-		for _, failback := range []bool{false, true} {
-			name := fmt.Sprintf("%d+%d,failback=%t,fastStatus=%t", b.faults, b.events, failback, b.fastStatus)
-			t.Run(name, func(t *testing.T) {
-				if b.maybeSkip != nil {
-					b.maybeSkip(t)
-				}
-				expectNoViolation(t, b.minStates, model{
-					decide:     Decide,
-					failback:   failback,
-					fastStatus: b.fastStatus,
-					maxFaults:  b.faults,
-					maxEvents:  b.events,
-				})
-			})
-		}
-	}
-}
-
-// TestSearchWithReleaseUnhealthy is TestSearch with that setting, which adds lost routers and shutdowns.
-func TestSearchWithReleaseUnhealthy(t *testing.T) {
 	lostKinds := []fault{routerLost, apiLost}
 	bounds := []struct {
 		name      string
@@ -63,12 +27,16 @@ func TestSearchWithReleaseUnhealthy(t *testing.T) {
 		maybeSkip func(testing.TB)
 	}{
 		{"any fault", model{maxFaults: 1, sharedFaults: true}, 4_000, nil},
+		{"any fault, with fast statuses", model{maxFaults: 1, fastStatus: true}, 2_000, nil},
+		{"an event, with fast statuses", model{maxEvents: 1, fastStatus: true}, 10_000, nil},
+		{"two faults, with fast statuses", model{maxFaults: 2, fastStatus: true}, 50_000, slow.Test},
 		{"two events", model{maxEvents: 2}, 100_000, nil},
 		{"a loss and an event", model{maxFaults: 1, maxEvents: 1, faultKinds: lostKinds}, 50_000, nil},
 		{"any two faults", model{maxFaults: 2}, 50_000, nil},
 		{"any fault and an event", model{maxFaults: 1, maxEvents: 1, sharedFaults: true}, 1_000_000, slow.Test},
 		{"two losses and an event", model{maxFaults: 2, maxEvents: 1, faultKinds: lostKinds}, 1_000_000, slow.Test},
 		{"a loss and two events", model{maxFaults: 1, maxEvents: 2, faultKinds: lostKinds}, 1_000_000, needsDeep},
+		{"any fault and two events", model{maxFaults: 1, maxEvents: 2}, 1_000_000, needsDeep},
 		{"any two faults and an event", model{maxFaults: 2, maxEvents: 1}, 1_000_000, needsDeep},
 	}
 	for _, b := range bounds {
@@ -79,7 +47,6 @@ func TestSearchWithReleaseUnhealthy(t *testing.T) {
 				}
 				m := b.model
 				m.decide = Decide
-				m.releaseUnhealthy = true
 				m.failback = failback
 				expectNoViolation(t, b.minStates, m)
 			})

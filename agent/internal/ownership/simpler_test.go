@@ -148,36 +148,32 @@ func TestSimplerRulesFail(t *testing.T) {
 	}, {
 		name: "a holder without its router keeps its grade",
 		model: model{
-			decide:           assuming(func(s *Situation) { s.Path = min(s.Path, Failing) }),
-			releaseUnhealthy: true,
-			maxFaults:        1, faultKinds: []fault{routerLost},
+			decide:    assuming(func(s *Situation) { s.Path = min(s.Path, Failing) }),
+			maxFaults: 1, faultKinds: []fault{routerLost},
 		},
 		violates: bestGradeHolds,
 	}, {
 		name: "a candidate without its router keeps its grade as long as a holder does",
 		model: model{
-			decide:           assuming(func(s *Situation) { ignore(&s.Path, Failing) }),
-			releaseUnhealthy: true,
-			sharedFaults:     true,
-			maxFaults:        1, faultKinds: []fault{routerLost},
+			decide:       assuming(func(s *Situation) { ignore(&s.Path, Failing) }),
+			sharedFaults: true,
+			maxFaults:    1, faultKinds: []fault{routerLost},
 		},
 		violates: sharedMovesNone,
 	}, {
 		name: "a candidate regains its grade together with the API server",
 		model: model{
-			decide:           assuming(func(s *Situation) { ignore(&s.API, OnProbation) }),
-			releaseUnhealthy: true,
-			sharedFaults:     true,
-			maxFaults:        1, faultKinds: []fault{apiLost},
+			decide:       assuming(func(s *Situation) { ignore(&s.API, OnProbation) }),
+			sharedFaults: true,
+			maxFaults:    1, faultKinds: []fault{apiLost},
 		},
 		violates: sharedMovesNone,
 	}, {
 		name: "a candidate regains its grade together with its router",
 		model: model{
-			decide:           assuming(func(s *Situation) { ignore(&s.Path, OnProbation) }),
-			releaseUnhealthy: true,
-			failback:         true,
-			maxFaults:        1, maxEvents: 1, faultKinds: []fault{routerLost},
+			decide:    assuming(func(s *Situation) { ignore(&s.Path, OnProbation) }),
+			failback:  true,
+			maxFaults: 1, maxEvents: 1, faultKinds: []fault{routerLost},
 		},
 		violates: flapMovesOnce,
 	}}

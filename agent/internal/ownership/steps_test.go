@@ -9,8 +9,8 @@ import "towtank/agent/boundary"
 type model struct {
 	decide   func(Situation) Decision
 	failback bool
-	// sharedFaults adds faults that all nodes have together, and requires releaseUnhealthy.
-	releaseUnhealthy, sharedFaults bool
+	// sharedFaults adds faults that all nodes have together.
+	sharedFaults bool
 	// fastStatus lets a write of the status overtake the gossip, which multiplies the number of states.
 	fastStatus bool
 	// maxFaults and maxEvents limit each run. faultKinds lists the faults to inject, or is nil for all of them.
@@ -115,9 +115,7 @@ func (m *model) addObservations(l *stepList, me nodeID) {
 		}
 	}
 	aware := *n
-	if m.releaseUnhealthy {
-		aware.noticeHealth()
-	}
+	aware.noticeHealth()
 	aware.readiness = aware.trueReadiness()
 	if aware != *n {
 		*observe("updates its readiness") = aware

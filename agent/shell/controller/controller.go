@@ -39,8 +39,6 @@ type Options struct {
 	Groups bool
 	// StrictEgress is the agents' setting, which decides whether an Egress without a holder overrides others.
 	StrictEgress bool
-	// ReleaseOutOfService makes the controller free the IPPool addresses of deleted Pods whose node is out of service.
-	ReleaseOutOfService bool
 
 	// Elect enables leader election: the controller starts its watches only once it holds the Lease. Identity is the
 	// unique name of this replica. Namespace contains the Lease and the gossip Secret.
@@ -104,7 +102,6 @@ func Run(ctx context.Context, o Options) error {
 	journal := shell.NewJournal(func(string) []string { return nil })
 	seams := pools.Seams{Cluster: journal.Cluster(c.cluster), Clock: clock, Post: c.q.Post, Log: o.Log}
 	c.pools, c.owners = pools.New(seams), pools.NewOwners(seams)
-	c.owners.ReleaseOutOfService = o.ReleaseOutOfService
 	if o.Groups {
 		c.groups = groups.New(groups.Seams{Cluster: journal.Cluster(c.cluster), Clock: clock, Post: c.q.Post,
 			Log: o.Log})

@@ -30,22 +30,15 @@ import (
 	"towtank/agent/shell/daemon"
 	"towtank/datapath"
 	"towtank/datapath/ovs"
-	"towtank/internal/agent/defaults"
 	"towtank/sim/kube"
 )
 
 const benchServiceCIDRs = "serviceCIDRs: [10.96.0.0/16]"
 
-// recommendedFile writes a settings file with the latest recommended settings and the given lines, and returns its
-// path.
-func (node *realNode) recommendedFile(b *testing.B, lines string) string {
-	return node.file(b, "settings.yaml", fmt.Sprintf("defaults: %q\n%s", defaults.Latest, lines))
-}
-
-// newBenchNode is like newNode, but the agent has the latest recommended settings.
+// newBenchNode is like newNode, but the agent has the default settings.
 func newBenchNode(b *testing.B, name string) *realNode {
 	node := newNode(b, name)
-	settings, err := daemon.ReadSettings(node.recommendedFile(b, benchServiceCIDRs))
+	settings, err := daemon.ReadSettings(node.file(b, "settings.yaml", benchServiceCIDRs))
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -16,7 +16,7 @@ import (
 // not disabled. A failure is only logged: in a container, as with kind, the size of the table belongs to the machine
 // and is read-only.
 func tuneConntrack(o Options) {
-	if !o.Settings.ProxyAll || (o.Settings.TuneConntrack != nil && !*o.Settings.TuneConntrack) {
+	if !o.Settings.ProxyAll || !o.Settings.TuneConntrack {
 		return
 	}
 	const files = sysctlFiles("/proc/sys/net/netfilter")

@@ -87,7 +87,7 @@ const retryInterval = time.Second
 
 // Run runs the agent until ctx ends, and then returns. The node's network configuration stays in place. With
 // Settings.LeaveOnStop, however, the agent first releases the addresses that other nodes can take over, such as Egress
-// IPs. With the setting releaseUnhealthy, it does so if Open vSwitch is down.
+// IPs. It also does so if Open vSwitch is down.
 //
 // Run returns early with an error if the agent cannot start or must restart, for example because the node's address has
 // changed. The caller should then start the agent again.
@@ -258,9 +258,12 @@ func (n *node) assemble(ctx context.Context, cfg *config.Config) (err error) {
 	if n.o.CNIConfDir != "" {
 		go calls.report(ctx, n.lacks)
 	}
+	gossip := newGossipWatchdog(cfg)
+	go gossip.report(ctx, n.lacks)
 	loop := n.restartOnChange(cfg, n.dispatch)
 	n.dispatch = func(ev any) {
 		calls.observe(ev)
+		gossip.observe(ev)
 		n.witnesses.observe(ev)
 		n.gateways.observe(ev)
 		loop(ev)

@@ -572,7 +572,7 @@ func TestProxyAllTunesConntrack(t *testing.T) {
 		want     string
 	}{{false, nil, "432000 60"}, {true, new(false), "432000 60"}, {true, nil, "86400 3600"}} {
 		node.options.Settings.ProxyAll = c.proxyAll
-		node.options.Settings.TuneConntrack = c.tune
+		node.options.Settings.TuneConntrack = c.tune == nil || *c.tune
 		start(t, node.options)()
 		got := strings.Fields(node.run(t, "cat", prefix+"established", prefix+"close_wait"))
 		if strings.Join(got, " ") != c.want {

@@ -78,9 +78,9 @@ func (g *gateways) observe(ev any) {
 	}
 }
 
-// ping implements shell.MembersConfig.PingThroughSwitch. With the setting releaseUnhealthy, it sends the requests as
-// packet-outs. A host firewall may drop their replies, because the host has seen no request. An ordinary ping therefore
-// decides until a gateway has replied once.
+// ping implements shell.MembersConfig.PingThroughSwitch. It sends the requests as packet-outs. A host firewall may drop
+// their replies, because the host has seen no request. An ordinary ping therefore decides until a gateway has replied
+// once.
 func (g *gateways) ping(node string) (replied, isSent bool) {
 	g.mu.Lock()
 	to, found := g.byNode[node]
@@ -89,9 +89,7 @@ func (g *gateways) ping(node string) (replied, isSent bool) {
 	if !found {
 		return false, false
 	}
-	if g.cfg.ReleaseUnhealthy {
-		replied, isSent = g.pingByPacketOut(to)
-	}
+	replied, isSent = g.pingByPacketOut(to)
 	switch {
 	case replied:
 		g.mu.Lock()

@@ -62,7 +62,7 @@ func BenchmarkNamespaceChurn(b *testing.B) {
 	node := newBenchNode(b, "churn")
 	o := node.options
 	c := exec.Command(program, "--node", "n1", "--kubeconfig", node.serveAPI(b),
-		"--settings", node.recommendedFile(b, "networkPolicy: enforce"),
+		"--settings", node.file(b, "settings.yaml", "networkPolicy: enforce"),
 		"--ovs-run-dir", filepath.Dir(o.Database), "--cni-socket", o.Socket, "--status-socket", o.StatusSocket,
 		"--state-dir", o.StateDir, "--address-dir", o.AddressDir)
 	var err error

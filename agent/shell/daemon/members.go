@@ -59,7 +59,7 @@ func (n *node) newMembers(cfg *config.Config) (m boundary.Members, end func(), e
 	list, err := shell.NewMembers(q, shell.MembersConfig{
 		Node: o.Node, Bind: netip.AddrPortFrom(addr, o.GossipPort), Key: o.GossipKey, Keys: o.GossipKeys,
 		Timeout: timeout, Grace: grace, Rejoin: rejoin, Readiness: boundary.Recovering, Witness: n.witnesses.probe,
-		PingThroughSwitch: n.gateways.ping, ReleaseUnhealthy: o.Settings.ReleaseUnhealthy,
+		PingThroughSwitch: n.gateways.ping,
 	}, handle, o.Log)
 	if err != nil {
 		return nil, nil, err

@@ -240,7 +240,7 @@ func BenchmarkPolicyColdStart(b *testing.B) {
 				node.run(b, "ovs-ofctl", "-O", "OpenFlow15", "del-flows", node.options.OpenFlow)
 				o := node.options
 				c := exec.Command(program, "--node", "n1", "--kubeconfig", kubeconfig, "--settings",
-					node.recommendedFile(b, "networkPolicy: enforce"), "--ovs-run-dir", filepath.Dir(o.Database),
+					node.file(b, "settings.yaml", "networkPolicy: enforce"), "--ovs-run-dir", filepath.Dir(o.Database),
 					"--cni-socket", o.Socket, "--status-socket", o.StatusSocket, "--state-dir", o.StateDir,
 					"--address-dir", o.AddressDir)
 				began := time.Now()

@@ -111,7 +111,7 @@ func agentProgram(b *testing.B) proxyProgram {
 		args: func(node *realNode, kubeconfig string) []string {
 			return []string{
 				"--node", "n1",
-				"--settings", node.recommendedFile(b, benchServiceCIDRs),
+				"--settings", node.file(b, "settings.yaml", benchServiceCIDRs),
 				"--kubeconfig", kubeconfig,
 				"--ovs-run-dir", filepath.Dir(node.options.Database),
 				"--cni-socket", node.options.Socket,

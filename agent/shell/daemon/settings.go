@@ -7,8 +7,8 @@ import (
 	"towtank/internal/agent/settings"
 )
 
-// Settings is the content of the agent's configuration file, which is the same on all nodes. Omitted fields get the
-// defaults of config.Config.
+// Settings is the content of the agent's configuration file, which is the same on all nodes. Create it with
+// ReadSettings.
 type Settings settings.File[Mode]
 
 // Mode is a string setting that can have the value "off".
@@ -19,10 +19,10 @@ func (m *Mode) UnmarshalJSON(data []byte) error { return (*settings.Mode)(m).Unm
 
 func (s *Settings) file() *settings.File[Mode] { return (*settings.File[Mode])(s) }
 
-// ReadSettings parses the settings file at path. Unknown fields are an error. An empty path gives empty settings.
+// ReadSettings parses the settings file at path. Unknown fields are an error. An empty path gives the defaults.
 func ReadSettings(path string) (*Settings, error) {
 	if path == "" {
-		return &Settings{}, nil
+		return (*Settings)(settings.Defaults[Mode]()), nil
 	}
 	data, err := os.ReadFile(path)
 	if err != nil {

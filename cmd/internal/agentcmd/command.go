@@ -84,7 +84,7 @@ func command(inject Injector) *cobra.Command {
 		"socket for towtank-agent status and similar commands; empty disables it")
 	p.StringVar(&f.keys, "gossip-keys", "",
 		"directory of gossip keys, such as a mounted Secret: files of 16, 24 or 32 bytes. The first file\n"+
-			"by name encrypts (default: gossip is not encrypted)")
+			"by name encrypts. Either this flag or --gossip-key is required")
 	p.StringVar(&f.keyFile, "gossip-key", "",
 		"file with one gossip key of 16, 24 or 32 bytes; it encrypts, and --gossip-keys still decrypt")
 	p.Uint16Var(&f.gossipPort, "gossip-port", 10351, "TCP and UDP port of the gossip, on the node's uplink")
@@ -208,6 +208,13 @@ func run(ctx context.Context, f flags, inject Injector) error {
 	}
 	log := klog.Background()
 	log.Info("Starting the agent", "version", version.Source(), "node", f.node, "settings", klog.Format(settings))
+	for _, note := range settings.RetiredNotes {
+		log.Info("Warning: the setting " + note)
+	}
+	if f.keys == "" && f.keyFile == "" {
+		return errors.New("--gossip-keys or --gossip-key is required, because anyone could read and forge gossip " +
+			"without a key; to create one: head -c 32 /dev/urandom >FILE")
+	}
 	key, err := readGossipKey(f.keyFile)
 	if err != nil {
 		return err

@@ -39,9 +39,10 @@ func TestManifestFlags(t *testing.T) {
 func TestBadFlags(t *testing.T) {
 	t.Setenv("NODE_NAME", "")
 	for want, args := range map[string][]string{
-		"--node":          {"--node", ""},
-		"1 to 65535":      {"--node", "n1", "--gossip-port", "0"},
-		"settings":        {"--node", "n1", "--settings", "/nowhere"},
+		"--node":     {"--node", ""},
+		"1 to 65535": {"--node", "n1", "--gossip-port", "0"},
+		"settings":   {"--node", "n1", "--settings", "/nowhere"},
+		"--gossip-keys or --gossip-key is required": {"--node", "n1"},
 		"16, 24 or 32":    {"--node", "n1", "--gossip-key", "command.go"},
 		"unknown command": {"now"},
 		"nobody.sock":     {"status", "--status-socket", t.TempDir() + "/nobody.sock"},

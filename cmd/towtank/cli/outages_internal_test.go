@@ -38,7 +38,7 @@ import (
 //	client on n1 ──▶ Egress out ──┐
 //	                              ├── n2 or n4 ── eth1 ── router "public" ── far
 //	client on n1 ◀── lb front ────┘
-const outageCluster = `option defaults=0.8 nics=2 tunnel=vxlan
+const outageCluster = `option nics=2 tunnel=vxlan
 nodes n1 n2 n4
 network public cidr=172.20.0.0/24 nodes=n2,n4
 network internet cidr=198.51.100.0/24

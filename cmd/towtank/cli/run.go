@@ -13,13 +13,11 @@ import (
 	"runtime"
 	"runtime/debug"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"towtank/internal/agent/defaults"
 	"towtank/internal/app/try/inputs"
 	"towtank/scenarios"
 	"towtank/scenarios/record"
@@ -39,7 +37,6 @@ type runOptions struct {
 	junit          string
 	dirty          bool
 	datapath       string
-	defaults       string
 	report         string
 	pcap           string
 	backendOptions backendOptions
@@ -69,7 +66,6 @@ the backend cannot run here, or every file was skipped.`,
 		Example: `  towtank run -v --seed 7 first.scenario         one file (towtank init writes it), with every step
   towtank run .                                  all scenarios below the current directory
   towtank run builtin:                           all built-in scenarios
-  towtank run --defaults latest builtin:         all of them, as on a new installation
   towtank run --json builtin:tour | grep '"kind":"end"'
   towtank run --junit results.xml builtin:tour   write results for a CI server
   towtank run --report run.html builtin:tour     write a report to open in a browser
@@ -109,10 +105,7 @@ the backend cannot run here, or every file was skipped.`,
 		cobra.ShellCompDirectiveNoFileComp))
 	f.BoolVar(&o.dirty, "dirty", false, "start nodes with other software's routes, rules, devices and firewall")
 	f.StringVar(&o.datapath, "datapath", "",
-		"datapath to simulate if the file has no \"option datapath\": kernel, or userspace (the default before "+
-			"defaults=0.8)")
-	f.StringVar(&o.defaults, "defaults", "",
-		"run the files as if they had \"option defaults=VERSION\" with this `version`, or with latest")
+		"datapath to simulate if the file has no \"option datapath\": kernel (the default) or userspace")
 	return c
 }
 
@@ -154,12 +147,6 @@ func (t *terminal) run(o *runOptions, args []string) error {
 	defer closeBackend()
 	if err := checkDatapath(o.backend, o.datapath); err != nil {
 		return err
-	}
-	if o.defaults == "latest" {
-		o.defaults = defaults.Latest
-	}
-	if o.defaults != "" && defaults.Of(o.defaults) == nil {
-		return invalidf("--defaults: found %q, allowed: %s, latest", o.defaults, strings.Join(defaults.Versions(), ", "))
 	}
 	if o.jobs < 1 {
 		return invalidf("--jobs: found %d, allowed: 1 and more", o.jobs)
@@ -318,9 +305,8 @@ func (t *terminal) runFile(b backend, o *runOptions, path string, x *fileResult,
 	if o.junit != "" {
 		obs.Observer = teeObserver{obs.Observer, &report.Text{W: &x.junitText, Max: maxFailures}}
 	}
-	opts := scenarios.Options{Seed: o.seed, Dirty: o.dirty, Datapath: o.datapath, Defaults: o.defaults,
+	opts := scenarios.Options{Seed: o.seed, Dirty: o.dirty, Datapath: o.datapath,
 		AgentLog: agentLog(o.agentLog, p.clearBefore(t.err))}
-	f = opts.WithDefaults(f)
 	if o.report != "" {
 		r := record.New(f, sourceOf(path))
 		x.run, opts = r.Run, r.Watch(opts)

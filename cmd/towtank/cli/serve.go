@@ -53,7 +53,7 @@ kube-controller-manager if it finds one, and otherwise uses built-in controllers
 press Ctrl-C or COMMAND exits. COMMAND gets the variables KUBECONFIG and TOWTANK_URL.
 
 Exit status: the status of COMMAND, or 0 without one; 2 invalid arguments; 3 serve cannot run here.`,
-		Example: `  towtank serve --option defaults=0.8
+		Example: `  towtank serve
   towtank serve --nodes 5 --option ip=dual -- go test ./e2e
   towtank serve --kubeconfig envtest.kubeconfig`,
 		RunE: func(cmd *cobra.Command, args []string) error {

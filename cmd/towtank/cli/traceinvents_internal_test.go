@@ -118,30 +118,9 @@ func TestAPodDeletedDuringTheCollectionIsNotReported(t *testing.T) {
 		To(And(ContainSubstring("the cluster was changing"), Not(ContainSubstring("has no interface"))))
 }
 
-// Without releaseUnhealthy, neither the metrics nor trace may claim that a router works.
-func TestToolsSayThatRoutersAreNotProbed(t *testing.T) {
-	for _, isProbed := range []bool{false, true} {
-		g := NewWithT(t)
-		scenario := fmt.Sprintf(shopScenario, "apply gateway.yaml\nsettle\nadvance 20s") + gatewayManifests
-		if isProbed {
-			scenario = strings.Replace(scenario, "=vxlan", "=vxlan releaseUnhealthy=true", 1)
-		}
-		w := liveCluster(t, scenario).World()
-		metrics := strings.Join(scrape(t, w), "\n")
-		g.Expect(strings.Contains(metrics, "lost_dependencies")).To(Equal(isProbed))
-		s, _ := serveCluster(t, w)
-		for _, ends := range [][2]string{{"default/client", "ext"}, {"ext", "lb/default/front"}} {
-			out := traceCluster(t, s, ends[0], ends[1])
-			g.Expect(out).To(ContainSubstring("verdict: ok"))
-			g.Expect(strings.Contains(out, "Routers are not probed")).To(Equal(!isProbed), out)
-		}
-	}
-}
-
 func TestPoolAddressesOfAnIdleServiceAndOfAStaleAgent(t *testing.T) {
 	g := NewWithT(t)
-	live := liveCluster(t, `option defaults=0.8
-nodes n1 n2
+	live := liveCluster(t, `nodes n1 n2
 apply idle.yaml
 settle
 advance 90s

@@ -49,6 +49,13 @@ groups:
     annotations:
       summary: The agent on {{ $labels.node }} has lost other nodes and its router, so it takes over no addresses.
       description: Check that node's uplink, and whether its default router replies to ARP or neighbour discovery.
+  - alert: TowtankGossipIncomplete
+    expr: (towtank_agent_members < scalar(sum(towtank_agent_ready))) and (towtank_agent_ready == 1)
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: The agent on {{ $labels.node }} cannot gossip with all ready agents, so addresses may not fail over.
+      description: Run towtank check. Firewalls must accept port 10351 by its number, and not by connection state.
   - alert: TowtankNoLeader
     expr: absent(towtank_controller_leading == 1)
     for: 5m

@@ -96,16 +96,6 @@ look at, as in Argo CD, only ovs.tag shows that an earlier image is kept.
 {{- end -}}
 
 {{- /*
-The toleration of control-plane nodes, as an addition to a user's list. With older defaults, such a list can keep a
-workload off those nodes.
-*/ -}}
-{{- define "towtank.addedControlPlaneToleration" }}
-      {{- if not (has (toString (.Values.settings.defaults | default "")) (list "" "0.5" "0.6" "0.7")) }}
-      - {key: node-role.kubernetes.io/control-plane, operator: Exists, effect: NoSchedule}
-      {{- end }}
-{{- end -}}
-
-{{- /*
 The tolerations of a DaemonSet, from the root context and the user's list. A new node keeps some taints until it has a
 network plugin, and the DaemonSet controller adds no tolerations for them, so they are added to a user's list.
 */ -}}
@@ -115,7 +105,7 @@ network plugin, and the DaemonSet controller adds no tolerations for them, so th
       {{- toYaml . | nindent 6 }}
       - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoSchedule}
       - {key: node.cloudprovider.kubernetes.io/uninitialized, operator: Exists, effect: NoSchedule}
-      {{- include "towtank.addedControlPlaneToleration" $.root }}
+      - {key: node-role.kubernetes.io/control-plane, operator: Exists, effect: NoSchedule}
       {{- else }}
       - {operator: Exists}
       {{- end }}

@@ -87,7 +87,9 @@ metadata:
 spec:
   selector:
     matchLabels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}
-  {{- with .Values.agent.minReadySeconds }}
+  {{- $pause := .Values.agent.minReadySeconds }}
+  {{- if and (kindIs "invalid" $pause) .Values.settings.proxyAll }}{{ $pause = 30 }}{{ end }}
+  {{- with $pause }}
   minReadySeconds: {{ . }}
   {{- end }}
   updateStrategy:

@@ -20,7 +20,7 @@ rules:
 - {apiGroups: [crd.antrea.io], resources: [ippools/status], verbs: [update]}
 - {apiGroups: [""], resources: [nodes], verbs: [get, list, watch]}
 - {apiGroups: [apps], resources: [statefulsets], verbs: [get, list, watch]}
-# With the setting releaseOutOfService only.
+# To release the addresses of deleted Pods on a Node that is out of service.
 - {apiGroups: [""], resources: [pods], verbs: [get]}
 # With --membership=egressgroup only.
 - {apiGroups: [crd.antrea.io], resources: [egressgroups], verbs: [create, list, watch, update]}
@@ -85,9 +85,9 @@ spec:
       tolerations:
       {{- with .Values.controller.tolerations }}
       {{- toYaml . | nindent 6 }}
-      {{- include "towtank.addedControlPlaneToleration" $ }}
-      {{- else }}
+      {{- end }}
       - {key: node-role.kubernetes.io/control-plane, operator: Exists, effect: NoSchedule}
+      {{- if not .Values.controller.tolerations }}
       # Replicas that were placed before other nodes joined share a node. Replace them soon if that node fails.
       - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 10}
       - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
@@ -96,11 +96,7 @@ spec:
       topologySpreadConstraints:
       - topologyKey: kubernetes.io/hostname
         maxSkew: 1
-        {{- if has (toString (.Values.settings.defaults | default "")) (list "" "0.5") }}
-        whenUnsatisfiable: ScheduleAnyway
-        {{- else }}
         whenUnsatisfiable: DoNotSchedule
-        {{- end }}
         matchLabelKeys: [pod-template-hash]
         labelSelector:
           matchLabels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}

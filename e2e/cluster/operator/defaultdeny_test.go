@@ -16,7 +16,6 @@ import (
 
 	"towtank/e2e/peer"
 	"towtank/e2e/remote"
-	"towtank/internal/agent/defaults"
 	"towtank/internal/lib/version"
 )
 
@@ -73,7 +72,6 @@ func TestDefaultDeny(t *testing.T) {
 func (c *cluster) applySettings(changed ...string) {
 	chart := cache + "/dist/towtank-" + version.Release + ".tgz"
 	line := "helm upgrade towtank " + chart + " -n kube-system -f ../values.yaml"
-	line += " --set settings.defaults=" + defaults.Latest
 	for _, setting := range changed {
 		line += " --set settings." + setting
 	}

@@ -15,12 +15,11 @@ import (
 
 	"towtank/e2e/peer"
 	"towtank/e2e/remote"
-	"towtank/internal/agent/defaults"
 	"towtank/internal/e2e/link"
 	"towtank/internal/lib/version"
 )
 
-// Helm upgrades the last release, turns on the recommended defaults, rolls back and upgrades again. Meanwhile a Pod
+// Helm upgrades the last release, rolls back and upgrades again. Meanwhile a Pod
 // dials a Pod, a Service and, through an Egress, the outside host, which dials a node port. No new or open connection
 // may be lost. Up to two may need a second SYN, but only while a node's links change.
 func TestUpgrade(t *testing.T) {
@@ -72,12 +71,10 @@ func TestUpgrade(t *testing.T) {
 	defer end()
 
 	upgrade := "helm upgrade towtank " + cache + "/dist/towtank-" + version.Release + ".tgz -f ../values.yaml"
-	recommended := upgrade + " --set settings.defaults=" + defaults.Latest
 	for _, step := range []struct{ command, image string }{
 		{upgrade, version.Image},
-		{recommended, version.Image},
 		{"helm rollback towtank 1", released},
-		{recommended, version.Image},
+		{upgrade, version.Image},
 	} {
 		t.Log(time.Now().Format(time.TimeOnly), step.command)
 		c.run(step.command + " -n kube-system")

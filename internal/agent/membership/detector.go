@@ -84,7 +84,7 @@ type member struct {
 	// stops keeping its addresses; see Detector.SetGrace.
 	switchResult SwitchResult
 	graceEnd     time.Time
-	// switchCheck tracks whether the node's Open vSwitch forwards. It is used only after Detector.WatchSwitches.
+	// switchCheck tracks whether the node's Open vSwitch forwards.
 	switchCheck switchCheck
 	// isHearsay is set while this agent relies on other agents to tell whether the member's switch forwards.
 	isHearsay bool
@@ -127,8 +127,6 @@ type Detector struct {
 	// isOwnSwitchDown and ownSwitchTrustedAt are set by SetOwnReadiness.
 	isOwnSwitchDown    bool
 	ownSwitchTrustedAt time.Time
-	// watchesSwitches is set by WatchSwitches.
-	watchesSwitches bool
 }
 
 // NewDetector returns a Detector for the agent on localNode. The Detector knows no other nodes yet. The timeout is how

@@ -16,8 +16,6 @@ type Config struct {
 	Timeout time.Duration
 	// Grace is how long such a node keeps its addresses; see Detector.SetGrace.
 	Grace time.Duration
-	// ReleaseUnhealthy is the agent's setting; see Detector.WatchSwitches.
-	ReleaseUnhealthy bool
 	// Rejoin is the interval between attempts to join the Nodes that are not members. It must be positive.
 	Rejoin time.Duration
 	// Readiness is this node's readiness until SetReadiness is called.
@@ -85,9 +83,6 @@ func NewGossip(now time.Time, cfg Config) *Gossip {
 	}
 	g.detector = NewDetector(cfg.Node, cfg.Timeout, g.detectorSeams())
 	g.detector.SetGrace(cfg.Grace)
-	if cfg.ReleaseUnhealthy {
-		g.detector.WatchSwitches()
-	}
 	g.detector.SetOwnReadiness(cfg.Readiness)
 	g.scheduleRejoin()
 	return g

@@ -101,19 +101,18 @@ func (d *Detector) keepsAddresses(m *member) bool {
 	case d.isRejoining():
 		return m.reportedDoubt
 	}
-	return d.mayBeCutOff(m.switchResult)
+	return d.mayBeCutOff()
 }
 
 // mayBeCutOff reports whether it is more likely that this agent's gossip is blocked than that the other agents are
 // down. That is so if it hears no agent, although several other nodes have not been declared dead. With only one such
-// node, both causes are equally likely. The answer is then true only if a grace period is set, the argument result
-// shows that the node's switch forwards, and WatchSwitches was not called.
-func (d *Detector) mayBeCutOff(result SwitchResult) bool {
+// node, both causes are equally likely.
+func (d *Detector) mayBeCutOff() bool {
 	if d.hearsAnyAgent() {
 		return false
 	}
 	answering := d.watchedWhere(func(m *member) bool { return m.state != dead })
-	return len(answering) > 1 || (d.hasGrace() && result == SwitchForwards && !d.watchesSwitches)
+	return len(answering) > 1
 }
 
 func (d *Detector) hearsAnyAgent() bool { return len(d.members) > len(d.watched) }
@@ -145,12 +144,10 @@ func (d *Detector) reportDoubt(m *member) {
 }
 
 // probeSwitch pings through the Open vSwitch of the member m, records the result, and then calls done. It does neither
-// of the last two if the member's record was replaced or removed meanwhile, or this node has lost its network. It sends
-// no ping if the result could not matter. A ping without a reply is repeated once, because that result makes the
-// member's addresses move.
+// of the last two if the member's record was replaced or removed meanwhile, or this node has lost its network. A ping
+// without a reply is repeated once, because that result makes the member's addresses move.
 func (d *Detector) probeSwitch(m *member, done func()) {
-	matters := d.hasGrace() || d.watchesSwitches || !d.hearsAnyAgent()
-	if d.seams.PingThroughSwitch == nil || !matters {
+	if d.seams.PingThroughSwitch == nil {
 		m.switchResult = SwitchUnknown
 		done()
 		return
@@ -179,7 +176,7 @@ func (d *Detector) probeSwitch(m *member, done func()) {
 //     after the member's agent stopped, and the member then has no route to this node. See also EndHearsay.
 func (d *Detector) recordSwitchResult(m *member, result SwitchResult) {
 	isOwnFault := d.isOwnSwitchDown || d.seams.Now().Before(d.ownSwitchTrustedAt)
-	if result == SwitchUnknown && m.isHearsay && d.watchesSwitches {
+	if result == SwitchUnknown && m.isHearsay {
 		// If no route uses the tunnel, lost pings have this result until the first reply.
 		result = SwitchStopped
 	}

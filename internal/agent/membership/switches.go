@@ -20,15 +20,12 @@ type switchCheck struct {
 	silentSince time.Time
 }
 
-// WatchSwitches makes the Detector ping through the switch of a node from the moment that the node is suspected,
-// provided that CheckSwitch has had a reply. It also makes the grace period end in a cluster of two nodes.
-func (d *Detector) WatchSwitches() { d.watchesSwitches = true }
-
 // CheckSwitch finds out whether the named member replies to pings through its switch. Call it for the nodes that hold
-// addresses. It does nothing without WatchSwitches, or if the answer is known or awaited.
+// addresses. It does nothing if the answer is known or awaited. After a reply, the Detector pings through the switch
+// from the moment that the node is suspected.
 func (d *Detector) CheckSwitch(name string) {
 	m := d.members[name]
-	if !d.watchesSwitches || d.seams.PingThroughSwitch == nil || m == nil {
+	if d.seams.PingThroughSwitch == nil || m == nil {
 		return
 	}
 	if !m.switchCheck.hasReplied && !m.switchCheck.isRunning {

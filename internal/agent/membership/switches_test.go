@@ -12,21 +12,16 @@ import (
 func TestSilentHolderWithoutSwitch(t *testing.T) {
 	for _, c := range []struct {
 		name          string
-		isWatched     bool
 		before, after SwitchResult
 		wantAlive     bool
 	}{
-		{"its switch stops", true, SwitchForwards, SwitchStopped, false},
-		{"its switch forwards", true, SwitchForwards, SwitchForwards, true},
-		{"its switch has never replied", true, SwitchStopped, SwitchStopped, true},
-		{"no ping can be sent any more", true, SwitchForwards, SwitchUnknown, true},
-		{"releaseUnhealthy is off", false, SwitchForwards, SwitchStopped, true},
+		{"its switch stops", SwitchForwards, SwitchStopped, false},
+		{"its switch forwards", SwitchForwards, SwitchForwards, true},
+		{"its switch has never replied", SwitchStopped, SwitchStopped, true},
+		{"no ping can be sent any more", SwitchForwards, SwitchUnknown, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			a := joinedAgent(t, 3)
-			if c.isWatched {
-				a.detector.WatchSwitches()
-			}
 			a.switchResult = c.before
 			a.receive(boundary.Claim{IP: addressOf("n50"), Holder: "n2", Term: 1})
 			a.switchResult = c.after

@@ -65,6 +65,8 @@ func (f Field) get() any {
 		return !v.Bool()
 	case v.Kind() != reflect.String:
 		return v.Interface()
+	case f.setting.Type.CanBeOff && v.String() == "":
+		return f.setting.AgentDefault()
 	case f.setting.Type.Kind == Duration:
 		duration, _ := time.ParseDuration(v.String()) // File.Validate reports the error
 		return duration
@@ -85,7 +87,7 @@ func (f Field) set(value any) {
 		v.SetBool(value == false)
 	case !isDuration || v.Kind() != reflect.String:
 		v.Set(reflect.ValueOf(value).Convert(v.Type()))
-	case duration == 0:
+	case duration == 0 && !f.setting.Type.CanBeOff:
 		v.SetZero()
 	default:
 		v.SetString(duration.String())
@@ -105,9 +107,9 @@ func Copy(to, from any) {
 	}
 }
 
-// Of returns the settings of a carrier. Those for which it has no field are omitted.
+// Of returns the settings of a carrier. Those for which it has no field keep their defaults.
 func Of(carrier any) *Settings {
-	s := &Settings{}
+	s := Defaults[Mode]()
 	Copy(s, carrier)
 	return s
 }
@@ -121,19 +123,17 @@ func (s *Setting) Value(file *Settings) any {
 	return value
 }
 
-// WithoutDefaults returns a copy of the settings that omits each setting which has the agent's default. An agent of an
-// earlier release can read the result, unless it uses a later feature. The key "defaults" is omitted too, because the
-// recommended settings have been filled in.
-func WithoutDefaults(file *Settings) *Settings {
-	short := *file
-	short.Defaults = ""
-	fields := Fields(&short)
+// Changes returns the settings that differ from the agent's defaults, by name. In JSON, the result is a settings file.
+// The JSON of a File is not, because it omits a bool that is off.
+func Changes(file *Settings) map[string]any {
+	changes := map[string]any{}
+	fields := Fields(file)
 	for _, s := range Table {
-		if SameValue(s.Value(file), s.AgentDefault()) {
-			fields[s.Name].value.SetZero()
+		if !SameValue(s.Value(file), s.AgentDefault()) {
+			changes[s.Name] = fields[s.Name].value.Interface()
 		}
 	}
-	return &short
+	return changes
 }
 
 // TankDefaults returns the settings of the agents in a scenario without options.

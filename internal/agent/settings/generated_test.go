@@ -14,8 +14,6 @@ import (
 	"time"
 
 	gocmp "github.com/google/go-cmp/cmp"
-
-	"towtank/internal/agent/defaults"
 )
 
 var update = flag.Bool("update", false, "rewrite the chart's schema and the manual's tables from Table")
@@ -52,6 +50,9 @@ func TestChartSchema(t *testing.T) {
 	for _, s := range Table {
 		lines = append(lines, fmt.Sprintf("        %q: %s", s.Name, schemaOf(&s.Type)))
 	}
+	for _, name := range RetiredNames() {
+		lines = append(lines, fmt.Sprintf(`        %q: {"description": "This setting is retired, and has no effect."}`, name))
+	}
 	const properties = `(?s)\n    "settings": \{.*?"properties": \{\n(.*?)\n      \}`
 	checkBlocks(t, "../../../deploy/chart/values.schema.json", block{properties, strings.Join(lines, ",\n")})
 }
@@ -73,21 +74,12 @@ func schemaOf(t *Type) string {
 		pattern, _ := json.Marshal(t.Pattern.String())
 		return fmt.Sprintf(`{"type": "string", "pattern": %s}`, pattern)
 	}
-	// Without quotes, YAML reads off as false, and a version as a number.
 	var values []string
-	hasNumbers := false
 	for _, word := range t.Choices {
 		values = append(values, strconv.Quote(word))
-		if _, err := strconv.ParseFloat(word, 64); err == nil {
-			values = append(values, word)
-			hasNumbers = true
-		}
 	}
-	if slices.Contains(t.Choices, "off") {
+	if slices.Contains(t.Choices, "off") { // without quotes, YAML reads off as false
 		values = append(values, "false")
-	}
-	if hasNumbers {
-		return `{"anyOf": [{"const": ` + strings.Join(values, `}, {"const": `) + `}]}`
 	}
 	return `{"enum": [` + strings.Join(values, ", ") + `]}`
 }
@@ -102,10 +94,7 @@ func TestManual(t *testing.T) {
 			unsimulated += fmt.Sprintf("| `%s` | %s | %s |\n", s.Name, option, s.Assumption)
 		}
 	}
-	blocks := []block{
-		tableIn("In the simulator", "Setting", unsimulated),
-		tableIn("Older defaults", "Setting", olderRows()),
-	}
+	blocks := []block{tableIn("In the simulator", "Setting", unsimulated)}
 	for topic, rows := range rowsByTopic {
 		blocks = append(blocks, tableIn(topic, "Setting", rows))
 	}
@@ -118,18 +107,8 @@ func tableIn(section, firstColumn, rows string) block {
 	return block{fmt.Sprintf(format, regexp.QuoteMeta(section), firstColumn), rows}
 }
 
-// defaultText returns the value that a setting has in the recommended installation, in Markdown.
+// defaultText returns the value that a setting has if the settings file is empty, in Markdown.
 func defaultText(s *Setting) string {
-	for _, recommended := range defaults.Of(defaults.Latest) {
-		if recommended.Name == s.Name {
-			return fmt.Sprintf("`%v`, [by `defaults`](#older-defaults)", recommended.Value)
-		}
-	}
-	return agentDefaultText(s)
-}
-
-// agentDefaultText returns the value that a setting has if the settings file is empty, in Markdown.
-func agentDefaultText(s *Setting) string {
 	text := Format(s.AgentDefault())
 	if duration, isDuration := s.AgentDefault().(time.Duration); isDuration {
 		text = fmt.Sprintf("%.0fs", duration.Seconds())
@@ -138,31 +117,4 @@ func agentDefaultText(s *Setting) string {
 		return cmp.Or(s.DefaultText, "none")
 	}
 	return cmp.Or(s.DefaultText, "`"+text+"`")
-}
-
-// olderRows returns a table row for each recommended setting, with the version that added it, and with its value and
-// its effect before that version.
-func olderRows() string {
-	var rows string
-	inherited := 0
-	for _, version := range defaults.Versions() {
-		for _, added := range defaults.Of(version)[inherited:] {
-			s := Lookup(added.Name)
-			rows += fmt.Sprintf("| `%s` | `%q` | %s | %s |\n", s.Name, version, agentDefaultText(s), s.Older)
-			inherited++
-		}
-	}
-	return rows
-}
-
-func TestRecommendedSettingsSayWhatDiffersWithoutThem(t *testing.T) {
-	isRecommended := map[string]bool{}
-	for _, s := range defaults.Of(defaults.Latest) {
-		isRecommended[s.Name] = true
-	}
-	for _, s := range Table {
-		if isRecommended[s.Name] != (s.Older != "") {
-			t.Errorf("%s: its row in Table must have the field Older if and only if defaults include it", s.Name)
-		}
-	}
 }

@@ -14,7 +14,7 @@ func ParseLenient(data []byte) (file *Settings, ignored []string) {
 	var pending map[string]json.RawMessage
 	_ = yaml.Unmarshal(data, &pending) // a file that is no YAML has no settings
 	accepted := map[string]json.RawMessage{}
-	file = &Settings{}
+	file = Defaults[Mode]()
 	// A setting may be valid only together with another one, so repeat until no more are accepted.
 	for progress := true; progress; {
 		progress = false

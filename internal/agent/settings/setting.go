@@ -23,10 +23,6 @@ type Setting struct {
 	Topic, Description string
 	// DefaultText replaces Default in the manual, if the default needs words.
 	DefaultText string
-	// Older is Markdown text for the manual. It describes how a cluster behaves if its "defaults" version does not
-	// include this setting. It is set only for the settings that package defaults recommends, because the rest of the
-	// manual assumes their recommended values.
-	Older string
 
 	// Option is a second name of the setting in scenarios. Only settings whose option was released under another name
 	// have one.

@@ -5,6 +5,7 @@
 package settings
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"regexp"
@@ -14,7 +15,6 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"towtank/agent/config"
-	"towtank/internal/agent/defaults"
 	"towtank/internal/lib/spelling"
 )
 
@@ -22,18 +22,17 @@ import (
 // "off" have the type Mode.
 type Settings = File[Mode]
 
-// File is the agents' configuration file, which is the same for all nodes. Table describes its fields. M is the string
-// type of the settings that can be "off". It is a type parameter because the daemon's public API has its own type for
-// them.
+// File is the agents' configuration file, which is the same for all nodes. Table describes its fields. Create one with
+// Defaults or Parse. M is the string type of the settings that can be "off". It is a type parameter because the daemon's
+// public API has its own type for them.
 type File[M ~string] struct {
 	config.SharedSettings
 
-	Defaults               string         `json:"defaults,omitempty"`
 	ServiceCIDRs           []netip.Prefix `json:"serviceCIDRs,omitempty"`
 	TrafficMode            string         `json:"trafficMode,omitempty"`
 	TunnelType             string         `json:"tunnelType,omitempty"` // geneve or vxlan
 	ProxyAll               bool           `json:"proxyAll,omitempty"`
-	ProxyLoadBalancerIPs   *bool          `json:"proxyLoadBalancerIPs,omitempty"`
+	ProxyLoadBalancerIPs   bool           `json:"proxyLoadBalancerIPs,omitempty"`
 	SkipServices           []string       `json:"skipServices,omitempty"` // namespace/name or ClusterIP
 	NodePortAddresses      []netip.Prefix `json:"nodePortAddresses,omitempty"`
 	LoadBalancerMode       string         `json:"loadBalancerMode,omitempty"`
@@ -55,18 +54,20 @@ type File[M ~string] struct {
 	MemberRejoin           string         `json:"memberRejoin,omitempty"`
 	AgentGrace             string         `json:"agentGrace,omitempty"`
 	WatchByNamespace       bool           `json:"watchByNamespace,omitempty"`
-	ReleaseOutOfService    bool           `json:"releaseOutOfService,omitempty"`
 	HardwareOffload        bool           `json:"hardwareOffload,omitempty"`
 	LeaveOnStop            bool           `json:"leaveOnStop,omitempty"`
-	Failback               *bool          `json:"failback,omitempty"`
+	Failback               bool           `json:"failback,omitempty"`
 	StrictEgress           bool           `json:"strictEgress,omitempty"`
 	HostRulesFirst         bool           `json:"hostRulesFirst,omitempty"`
 	FastPath               bool           `json:"fastPath,omitempty"`
 	UntrackedGossip        bool           `json:"untrackedGossip,omitempty"`
 	TransportInterface     string         `json:"transportInterface,omitempty"`
 	NoSNAT                 bool           `json:"noSNAT,omitempty"`
-	TuneConntrack          *bool          `json:"tuneConntrack,omitempty"`
+	TuneConntrack          bool           `json:"tuneConntrack,omitempty"`
 	DropAntreaProtection   bool           `json:"dropAntreaProtection,omitempty"`
+
+	// RetiredNotes has the RetiredNote of each retired setting in the file that asks for another behaviour.
+	RetiredNotes []string `json:"-"`
 }
 
 // Mode is the type of string settings that can be "off". It needs its own decoder, because YAML reads an unquoted off
@@ -84,23 +85,30 @@ func (m *Mode) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
-// Parse decodes the YAML of an agent configuration file. If the file has the key "defaults", the recommended settings
-// of that version are applied first, and explicit settings override them. An unknown key is an error.
+// Defaults returns the settings of an empty file. It differs from the zero value in the bools that are on by default.
+func Defaults[M ~string]() *File[M] {
+	s := &File[M]{}
+	fields := Fields(s)
+	for _, setting := range Table {
+		if setting.Default == true {
+			fields[setting.Name].set(true)
+		}
+	}
+	return s
+}
+
+// Parse decodes the YAML of an agent configuration file. An unknown key is an error, unless it is retired.
 func Parse[M ~string](data []byte) (*File[M], error) {
+	s := Defaults[M]()
+	data, s.RetiredNotes = withoutRetired(data)
 	if err := findWrongType(data); err != nil {
 		return nil, err
 	}
-	s := &File[M]{}
-	Preset(data, s)
 	if err := yaml.UnmarshalStrict(data, s); err != nil {
 		if m := unknownField.FindStringSubmatch(err.Error()); m != nil {
 			err = fmt.Errorf("unknown setting %q%s", m[1], spelling.Hint(m[1], names()))
 		}
 		return nil, err
-	}
-	if s.Defaults != "" && defaults.Of(s.Defaults) == nil {
-		allowed := strings.Join(defaults.Versions(), ", ")
-		return nil, fmt.Errorf("setting defaults: found %q, allowed are %s", s.Defaults, allowed)
 	}
 	return s, nil
 }
@@ -182,7 +190,8 @@ func (s *File[M]) Members() (timeout, rejoin time.Duration, err error) {
 	return timeout, rejoin, err
 }
 
-// Grace parses and returns the setting agentGrace. It returns 0 if the setting is omitted or turned off.
+// Grace parses and returns the setting agentGrace. It returns 0 if the setting is turned off.
 func (s *File[M]) Grace() (time.Duration, error) {
-	return Lookup("agentGrace").parseDuration(s.AgentGrace)
+	setting := Lookup("agentGrace")
+	return setting.parseDuration(cmp.Or(s.AgentGrace, Format(setting.Default)))
 }

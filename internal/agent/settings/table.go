@@ -1,23 +1,19 @@
 package settings
 
 import (
-	"strconv"
 	"time"
 
 	"towtank/agent/config"
-	"towtank/internal/agent/defaults"
 	"towtank/internal/lib/modes"
 )
 
 // The sections of docs/reference/settings.md that list settings.
 const (
-	topicDefaults   = "Recommended defaults"
-	topicPods       = "Pod traffic"
-	topicPolicies   = "Policies and connection records"
-	topicServices   = "Services"
-	topicEgress     = "Egress"
-	topicNode       = "The node"
-	topicController = "The controller"
+	topicPods     = "Pod traffic"
+	topicPolicies = "Policies and connection records"
+	topicServices = "Services"
+	topicEgress   = "Egress"
+	topicNode     = "The node"
 )
 
 // Table describes every setting. The scenario options, the tools' reports, the chart's schema and the tables in the
@@ -25,15 +21,6 @@ const (
 //
 //	go test ./internal/agent/settings -update
 var Table = []Setting{
-	{
-		Name:       "defaults",
-		Type:       choice(defaults.Versions()...),
-		Example:    strconv.Quote(defaults.Latest),
-		Simulation: Simulated,
-		Topic:      topicDefaults,
-		Description: "The version whose recommended settings apply. The latest is `" +
-			strconv.Quote(defaults.Latest) + "`.",
-	},
 	{
 		Name:       "trafficMode",
 		Type:       choice(string(config.Encap), string(config.NoEncap), string(config.Hybrid)),
@@ -107,14 +94,12 @@ var Table = []Setting{
 			"Pods](../plugin/encryption.md#the-networks-of-the-pods). `encryption: required` needs it.",
 	},
 	{
-		Name:            "networkPolicy",
-		Type:            choice(config.PolicyEnforce, config.PolicyAudit, config.PolicyOff),
-		Default:         config.PolicyOff,
-		Example:         "audit",
-		ScenarioDefault: config.PolicyEnforce,
-		Simulation:      Simulated,
-		Topic:           topicPolicies,
-		DefaultText:     "`enforce` in the chart and manifests, otherwise `off`",
+		Name:       "networkPolicy",
+		Type:       choice(config.PolicyEnforce, config.PolicyAudit, config.PolicyOff),
+		Default:    config.PolicyEnforce,
+		Example:    "audit",
+		Simulation: Simulated,
+		Topic:      topicPolicies,
 		Description: "The [enforcement mode](../plugin/policies.md#enforcement-modes): `enforce`, `audit` or " +
 			"`off`.",
 	},
@@ -123,10 +108,9 @@ var Table = []Setting{
 		Type:       Type{Kind: Bool},
 		Simulation: Simulated,
 		Topic:      topicPolicies,
-		Description: "The agent watches Pods [only in the Namespaces](policies.md#which-pods-an-agent-watches) " +
-			"that its policies can select. The price is that a Pod of another Namespace gets a peer's rights while " +
-			"it has [that peer's stale address](policies.md#unusual-objects), so `defaults` does not include this " +
-			"setting.",
+		Description: "The agent watches Pods [only in the Namespaces](policies.md#which-pods-an-agent-watches) that " +
+			"its policies can select. The price is that a Pod of another Namespace gets a peer's rights " +
+			"while it has [that peer's stale address](policies.md#unusual-objects).",
 	},
 	{
 		Name:        "resolvers",
@@ -151,6 +135,7 @@ var Table = []Setting{
 	{
 		Name:       "resolveNames",
 		Type:       Type{Kind: Bool},
+		Default:    true,
 		Simulation: Simulated,
 		Topic:      topicPolicies,
 		Description: "The agent [looks up the exact names](policies.md#domain-names) of such rules itself if it " +
@@ -248,24 +233,16 @@ var Table = []Setting{
 			"Without the setting, the agent serves only the Services that lack the label.",
 	},
 	{
-		Name:       "extendAffinity",
-		Type:       Type{Kind: Bool},
-		Simulation: Simulated,
-		Topic:      topicServices,
-		Description: "Count the timeout of [session affinity](services.md#session-affinity) from a client's last " +
-			"connection, as kube-proxy does.",
-		Older: "The timeout of session affinity counts from a client's first connection. A change of the setting " +
-			"ends all sessions.",
-	},
-	{
 		Name:       "removeKubeProxyRules",
 		Type:       Type{Kind: Bool},
+		Default:    true,
 		Simulation: Simulated,
 		Topic:      topicServices,
-		Description: "With `proxyAll` and without `serviceProxyName`, remove [what kube-proxy has left]" +
-			"(../plugin/services.md#removing-kube-proxys-rules) once it has stopped.",
-		Older: "kube-proxy's rules stay, and `towtank check` warns about them. [Remove them " +
-			"yourself](../../internal/datapath/kubeproxy/README.md#removing-the-rules-by-hand).",
+		Description: "With `proxyAll` and without `serviceProxyName`, remove [what kube-proxy has " +
+			"left](../plugin/services.md#removing-kube-proxys-rules) once it has stopped. Choose `false` to " +
+			"[remove the rules " +
+			"yourself](../../internal/datapath/kubeproxy/README.md#removing-the-rules-by-hand); `towtank " +
+			"check` warns about them until then.",
 	},
 	{
 		Name:        "nodePortAddresses",
@@ -294,23 +271,24 @@ var Table = []Setting{
 		Description: "Destinations to which Egress does not apply.",
 	},
 	{
-		Name:        "failback",
-		Type:        Type{Kind: Bool},
-		Default:     true,
-		Simulation:  Simulated,
-		Topic:       topicEgress,
-		Description: "Move a pool address back to its preferred node when that node returns.",
-		Older:       "A pool address leaves a healthy holder whenever the node that a hash prefers returns.",
+		Name:       "failback",
+		Type:       Type{Kind: Bool},
+		Simulation: Simulated,
+		Topic:      topicEgress,
+		Description: "Move a pool address back to the node that a hash prefers, whenever that node returns. Choose " +
+			"`true` if an even spread matters more than the connections that each move can break.",
 	},
 	{
-		Name:        "strictEgress",
-		Type:        Type{Kind: Bool},
-		Simulation:  Simulated,
-		Topic:       topicEgress,
-		Description: "Never let a selected Pod [leave with another address](../plugin/egress.md#failover).",
-		Older: "If no node can take an Egress IP, a Pod uses its next Egress, or its node's address. Pods do not " +
-			"stay with a zone's only gateway while its agent is down. A Pod may also reach an external endpoint " +
-			"with a node's address, through another node's NodePort, kube-proxy or a Service that [hides " +
+		Name:       "strictEgress",
+		Type:       Type{Kind: Bool},
+		Default:    true,
+		Simulation: Simulated,
+		Topic:      topicEgress,
+		Description: "Never let a selected Pod [leave with another address](../plugin/egress.md#failover). Choose " +
+			"`false` if reaching the outside matters more than the source address. If no node can take an " +
+			"Egress IP, a Pod then uses its next Egress, or its node's address, and does not stay with a " +
+			"zone's only gateway while that agent is down. It may also reach an external endpoint with a " +
+			"node's address, through another node's NodePort, kube-proxy or a Service that [hides " +
 			"it](services.md#chains-of-services).",
 	},
 	{
@@ -336,39 +314,14 @@ var Table = []Setting{
 	{
 		Name:       "agentGrace",
 		Type:       Type{Kind: Duration, CanBeOff: true},
+		Default:    5 * time.Minute,
 		Example:    "5m",
 		Simulation: Simulated,
 		Topic:      topicEgress,
-		Description: "How long a node [keeps its pool addresses](egress.md#how-the-holder-is-chosen) while its " +
-			"agent is silent but its switch still forwards. If the value is `0s`, or not longer than " +
-			"`memberTimeout`, addresses move after `memberTimeout`.",
-		Older: "A slow update of an agent moves its addresses after `memberTimeout`, and two nodes answer for them " +
-			"until the agent is back.",
-	},
-	{
-		Name:       "releaseUnhealthy",
-		Type:       Type{Kind: Bool},
-		Simulation: Simulated,
-		Topic:      topicEgress,
-		Description: "A node that cannot serve a pool address [gives it up](egress.md#unhealthy-nodes) to a node " +
-			"that can.",
-		Older: "A node that has lost its link, its router or the API server keeps its addresses for as long as it " +
-			"gossips. If its Open vSwitch stops, as in a reboot, the failover takes 15 s. The taint " +
-			"`node.kubernetes.io/out-of-service` does not end `agentGrace`, and the grace has [further " +
-			"limits](../../agent/egress/README.md#older-settings).",
-	},
-	{
-		Name:       "assignBySubnet",
-		Type:       Type{Kind: Bool},
-		Simulation: Simulated,
-		Topic:      topicEgress,
-		Description: "A pool address lives on the [network card of its subnet](egress.md#the-card-of-an-address). " +
-			"You can change the setting node by node: an address changes its card, but keeps its node and its " +
-			"connections.",
-		Older: "Every pool address is on the uplink or on Towtank's VLAN device. Do not put a pool into the subnet " +
-			"of another card: its neighbours miss a failover, and a strict `rp_filter` needs the default route on " +
-			"the uplink. `rp_filter` may also [drop replies](../../agent/egress/README.md#older-settings) on " +
-			"your own VLAN device, or with `subnetInfo`.",
+		Description: "How long a node [keeps its pool addresses](egress.md#how-the-holder-is-chosen) while its agent " +
+			"is silent but its switch still forwards. Choose `0s`, or a value not above `memberTimeout`, if " +
+			"an address must always be on a node with a running agent. A slow update of an agent then moves " +
+			"its addresses, and two nodes answer for them until the agent is back.",
 	},
 	{
 		Name:        "memberRejoin",
@@ -380,11 +333,10 @@ var Table = []Setting{
 		Description: "How often an agent tries to contact nodes that have been missing for long.",
 	},
 	{
-		Name:            "leaveOnStop",
-		Type:            Type{Kind: Bool},
-		ScenarioDefault: true,
-		Simulation:      Simulated,
-		Topic:           topicEgress,
+		Name:       "leaveOnStop",
+		Type:       Type{Kind: Bool},
+		Simulation: Simulated,
+		Topic:      topicEgress,
 		Description: "Release Egress IPs on SIGTERM, so that they move immediately. The addresses then also " +
 			"move whenever you update the agents, so set this only if you shut down nodes more often than that.",
 	},
@@ -410,45 +362,45 @@ var Table = []Setting{
 			"repairs it.",
 	},
 	{
-		Name:        "hostRulesFirst",
-		Type:        Type{Kind: Bool},
-		Simulation:  Simulated,
-		Topic:       topicNode,
-		Description: "Apply the node's [own `FORWARD` rules](nodes.md#firewalls) to Pod traffic.",
-		Older: "Pod traffic bypasses your rules in `FORWARD`. The virtual IPv4 destinations of Services are " +
-			"link-local, so do not block 169.254.0.0/16. Turning the setting off breaks open IPv4 connections to " +
-			"virtual addresses.",
+		Name:       "hostRulesFirst",
+		Type:       Type{Kind: Bool},
+		Default:    true,
+		Simulation: Simulated,
+		Topic:      topicNode,
+		Description: "Apply the node's [own `FORWARD` rules](nodes.md#firewalls) to Pod traffic. Choose `false` if " +
+			"those rules are not meant for Pods, and you cannot change them. The virtual IPv4 destinations " +
+			"of Services are then link-local, so do not block 169.254.0.0/16. Turning the setting off " +
+			"breaks open IPv4 connections to virtual addresses.",
 	},
 	{
 		Name:       "acceptVirtualSources",
 		Type:       Type{Kind: Bool},
+		Default:    true,
 		Simulation: Simulated,
 		Topic:      topicNode,
 		Description: "The node's rules against bogus sources do not stop packets from Towtank's [virtual " +
-			"addresses](nodes.md#firewalls).",
-		Older: "Packets from virtual addresses pass through your firewall rules. Add `! -i gw0` to all rules " +
-			"against bogus sources.",
+			"addresses](nodes.md#firewalls). With `false`, add `! -i gw0` to all such rules.",
 	},
 	{
 		Name:       "fastPath",
 		Type:       Type{Kind: Bool},
+		Default:    true,
 		Simulation: Simulated,
 		Topic:      topicNode,
 		Description: "Forward faster on the kernel datapath. In return, a server may [see the gateway " +
-			"address](nodes.md#host-ports-and-other-translation) in place of a client Pod's.",
-		Older: "The kernel datapath is slower, but Pods keep their addresses on their way through the host. Turning " +
-			"the setting on breaks the open connections of clients behind a tunnel that then [appear as the " +
-			"gateway](nodes.md#host-ports-and-other-translation).",
+			"address](nodes.md#host-ports-and-other-translation) in place of a client Pod's. Turning the " +
+			"setting on breaks the open connections of such clients.",
 	},
 	{
 		Name:       "untrackedGossip",
 		Type:       Type{Kind: Bool},
+		Default:    true,
 		Simulation: Simulated,
 		Topic:      topicNode,
 		Description: "Gossip bypasses conntrack, so [no proxy can redirect it](security.md). Your own nftables " +
-			"tables must [accept it by port](nodes.md#firewalls).",
-		Older: "Your nftables tables can accept gossip by its state. kube-proxy in nftables mode can redirect the " +
-			"gossip port to a tenant's Service, and the node then misses its gossip.",
+			"tables must [accept it by port](nodes.md#firewalls). Choose `false` if they can accept it only " +
+			"by connection state. kube-proxy in nftables mode can then redirect the gossip port to a " +
+			"tenant's Service.",
 	},
 	{
 		Name:       "dropAntreaProtection",
@@ -467,15 +419,5 @@ var Table = []Setting{
 		Topic:      topicNode,
 		Description: "Sets `other_config:hw-offload` in Open vSwitch (OVS). `towtank-agent status` then shows the " +
 			"offloaded flows.",
-	},
-	{
-		Name:       "releaseOutOfService",
-		Type:       Type{Kind: Bool},
-		Simulation: Simulated,
-		Topic:      topicController,
-		Description: "Release the [IPPool addresses](pods.md#pod-addresses-from-an-ippool) of deleted Pods whose " +
-			"Node is not Ready and has the taint `node.kubernetes.io/out-of-service`.",
-		Older: "The IPPool addresses on a node that is down stay allocated in spite of the taint " +
-			"`node.kubernetes.io/out-of-service`.",
 	},
 }

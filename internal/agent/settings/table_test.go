@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	. "github.com/onsi/gomega"
 
@@ -23,7 +24,9 @@ func TestTableHasEachKeyOfTheFile(t *testing.T) {
 	for _, field := range reflect.VisibleFields(reflect.TypeFor[settings.Settings]()) {
 		if !field.Anonymous {
 			key, _, _ := strings.Cut(field.Tag.Get("json"), ",")
-			keys = append(keys, key)
+			if key != "-" {
+				keys = append(keys, key)
+			}
 		}
 	}
 	for _, s := range settings.Table {
@@ -50,22 +53,18 @@ func TestEachSettingIsDescribed(t *testing.T) {
 	}
 }
 
-// The table's defaults must be those that the agent and the simulator fill in.
+// The table's defaults must be those that the agent and scenarios fill in.
 func TestDefaultsAreInEffect(t *testing.T) {
 	g := NewWithT(t)
-	agent := new(settings.Settings).Config()
+	agent := settings.Defaults[settings.Mode]().Config()
 	agent.Defaults()
 	agent.MTU = 0 // it is computed
 	agent.MinDomainTTL = agent.ShortestDomainTTL()
 	agent.DomainRepliesPerSecond = agent.DomainReplies()
-	world, err := sim.New(sim.Options{})
-	g.Expect(err).NotTo(HaveOccurred())
-	simulated := world.Options()
 	scenario := lang.DefaultOptions()
 	for _, s := range settings.Table {
 		g.Expect(s.Value(settings.Of(agent))).To(Equal(s.AgentDefault()), s.Name)
 		if s.Name != "serviceCIDRs" { // the tank has networks of its own
-			g.Expect(s.Value(settings.Of(&simulated))).To(Equal(s.TankDefault()), s.Name)
 			g.Expect(s.Value(settings.Of(&scenario))).To(Equal(s.TankDefault()), s.Name)
 		}
 	}
@@ -100,8 +99,7 @@ func TestAgentEnforcesTheLimits(t *testing.T) {
 func TestCarriersKeepTheirSettings(t *testing.T) {
 	// The daemon and the controller read these from the file.
 	notInConfig := []string{
-		"defaults", "memberTimeout", "memberRejoin", "agentGrace", "hardwareOffload", "tuneConntrack",
-		"watchByNamespace", "releaseOutOfService",
+		"memberTimeout", "memberRejoin", "agentGrace", "hardwareOffload", "tuneConntrack", "watchByNamespace",
 	}
 	for _, s := range settings.Table {
 		t.Run(s.Name, func(t *testing.T) {
@@ -109,7 +107,7 @@ func TestCarriersKeepTheirSettings(t *testing.T) {
 			if !slices.Contains(notInConfig, s.Name) {
 				carriers = append(carriers, &config.Config{})
 			}
-			if s.Simulation != settings.NotSimulated && s.Name != "defaults" {
+			if s.Simulation != settings.NotSimulated {
 				carriers = append(carriers, &lang.Options{}, &sim.Options{})
 			}
 			if _, isShared := settings.Fields(&config.SharedSettings{})[s.Name]; isShared {
@@ -132,14 +130,16 @@ func TestCopyFindsFieldsUnderTheirReleasedNames(t *testing.T) {
 	g.Expect(err).NotTo(HaveOccurred())
 	var got sim.Options
 	settings.Copy(&got, file)
-	g.Expect(got).To(Equal(sim.Options{
-		Traffic:              "noEncap",
-		NoSNAT:               true,
-		NoFailback:           true,
-		NoProxyLoadBalancers: true,
-		NoProxyAll:           true,
-		MaxEgressIPsPerNode:  255,
-	}))
+	g.Expect(got).To(And(
+		HaveField("Traffic", "noEncap"),
+		HaveField("NoSNAT", true),
+		HaveField("NoFailback", true),
+		HaveField("NoProxyLoadBalancers", true),
+		HaveField("NoProxyAll", true),
+		HaveField("NoLeaveOnStop", false),
+		HaveField("StrictEgress", true),
+		HaveField("MaxEgressIPsPerNode", 255),
+	))
 }
 
 func TestScenariosAcceptTheAgentsNames(t *testing.T) {
@@ -169,23 +169,38 @@ func TestScenariosAcceptTheAgentsNames(t *testing.T) {
 	NewWithT(t).Expect(err).To(MatchError(ContainSubstring("trafficMode is set twice")))
 }
 
-// Real nodes of an earlier release must not get keys that they do not know.
-func TestWithoutDefaultsKeepsOnlyDifferences(t *testing.T) {
+func TestChangesKeepWhatIsTurnedOff(t *testing.T) {
 	options := lang.DefaultOptions()
-	options.Defaults = "0.6"
-	options.NoFailback = true
-	NewWithT(t).Expect(settings.WithoutDefaults(settings.Of(&options))).To(Equal(&settings.Settings{
-		ServiceCIDRs:  options.ServiceCIDRs,
-		ProxyAll:      true,
-		LeaveOnStop:   true,
-		NetworkPolicy: config.PolicyEnforce,
-		Failback:      new(false),
+	options.StrictEgress = false
+	options.AgentGrace = 0
+	NewWithT(t).Expect(settings.Changes(settings.Of(&options))).To(Equal(map[string]any{
+		"serviceCIDRs": options.ServiceCIDRs,
+		"proxyAll":     true,
+		"strictEgress": false,
+		"agentGrace":   "0s",
 	}))
+}
+
+// These values decide whether packets leak or pass, so they are spelled out here and not read from the table.
+func TestEmptyFileIsSafe(t *testing.T) {
+	for _, text := range []string{"", "# nothing\n", "networkPolicy:\nstrictEgress:\nagentGrace:\n"} {
+		g := NewWithT(t)
+		file, err := settings.Parse[settings.Mode]([]byte(text))
+		g.Expect(err).NotTo(HaveOccurred())
+		g.Expect(file.Grace()).To(Equal(5 * time.Minute))
+		agent := file.Config()
+		agent.Defaults()
+		g.Expect(agent.NetworkPolicy).To(Equal("enforce"))
+		g.Expect([]bool{
+			agent.StrictEgress, agent.NoFailback, agent.HostRulesFirst, agent.UntrackedGossip, agent.ResolveNames,
+			agent.RemoveKubeProxyRules, !agent.LeaveOnStop,
+		}).To(HaveEach(true))
+	}
 }
 
 func TestParseLenient(t *testing.T) {
 	g := NewWithT(t)
-	file, ignored := settings.ParseLenient([]byte(`{defaults: "0.5", strictEgress: false, mtu: 7, later: 1, ` +
+	file, ignored := settings.ParseLenient([]byte(`{strictEgress: false, mtu: 7, later: 1, ` +
 		"exceptCIDRs: 3, noSNAT: true, trafficMode: noEncap, networkPolicy: off}"))
 	g.Expect(ignored).To(Equal([]string{"exceptCIDRs", "later", "mtu"}))
 	g.Expect(file.Validate()).To(Succeed())

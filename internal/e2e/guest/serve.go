@@ -21,13 +21,12 @@ type request struct {
 
 	Seed                                    uint64
 	StopAfter                               int
-	Defaults                                string
 	Dirty, NoEnd, NoInvariants, CheckProbes bool
 }
 
 func newRequest(f *lang.File, o scenarios.Options) request {
 	r := request{Name: f.Name, Text: f.Format(), Seed: o.Seed, StopAfter: o.StopAfter, Dirty: o.Dirty, NoEnd: o.NoEnd,
-		NoInvariants: o.NoInvariants, CheckProbes: o.CheckProbes, Defaults: o.Defaults}
+		NoInvariants: o.NoInvariants, CheckProbes: o.CheckProbes}
 	eachLine(f.Lines, func(l *lang.Line) { r.Numbers = append(r.Numbers, l.Number) })
 	return r
 }
@@ -60,7 +59,7 @@ func (r request) run(run RunFunc, obs scenarios.Observer) (scenarios.End, error)
 		r.Numbers = r.Numbers[1:]
 	})
 	return run(f, scenarios.Options{Seed: r.Seed, StopAfter: r.StopAfter, Dirty: r.Dirty, NoEnd: r.NoEnd,
-		NoInvariants: r.NoInvariants, CheckProbes: r.CheckProbes, Defaults: r.Defaults}, obs)
+		NoInvariants: r.NoInvariants, CheckProbes: r.CheckProbes}, obs)
 }
 
 // message is sent from the guest to the host. It carries one call of a scenarios.Observer method or, as the last

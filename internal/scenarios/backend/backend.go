@@ -36,7 +36,3 @@ func Check() error {
 
 // LacksKernelDatapath reports whether the requested backend has only the userspace datapath of Open vSwitch.
 func LacksKernelDatapath() bool { return Requested() == "netns" || Requested() == "ovsdummy" }
-
-// Defaults, if set, is the version of the defaults with which suite.Scenarios runs its files. Towtank's own suites set
-// it.
-var Defaults string

@@ -38,7 +38,7 @@ var indirect = slices.Concat(
 		"metadata.annotations[towtank.io/wireguard-public-key]"),
 	each(Field{Kind: "Node", ChangedBy: "the agent, with the setting transportInterface"},
 		"metadata.annotations[towtank.io/transport-addresses]"),
-	each(Field{Kind: "Node", ChangedBy: "the agent, with the setting assignBySubnet"},
+	each(Field{Kind: "Node", ChangedBy: "the agent"},
 		"metadata.annotations[towtank.io/subnets]"),
 	each(Field{Kind: "Node", ChangedBy: "the agent, when the kubelet reports a pool address"},
 		"metadata.annotations[towtank.io/corrected-addresses]"),

@@ -11,9 +11,6 @@ import (
 //
 // A step reports with Lacks, Later and Acts, and the runner then calls EndRound.
 type Ledger struct {
-	// Strict is set if the run's option defaults is StrictDefaults or later. Findings of the severity failsIfStrict
-	// then fail the run.
-	Strict bool
 	// Caller is set in Go tests. It identifies the call that runs the current step, which takes the place of the line.
 	Caller func() Caller
 
@@ -171,7 +168,7 @@ func (l *Ledger) JudgeMatcher(accepted ...Reason) error {
 		return slices.Contains(accepted, c().Reason)
 	})
 	for _, f := range l.last.findings() {
-		if rules[f.Reason].failsMatcher || l.fails(f) {
+		if rules[f.Reason].failsMatcher || f.severity() >= fails {
 			l.last.isJudged = true
 			return errors.New(l.message(f))
 		}
@@ -194,15 +191,7 @@ func (l *Ledger) Judge() (verdicts []Verdict) {
 
 // VerdictOf judges one finding about the step s.
 func (l *Ledger) VerdictOf(s Step, position string, f Finding) Verdict {
-	v := Verdict{Step: s, Position: position, Reason: f.Reason, Message: l.message(f), Fails: l.fails(f)}
-	if f.severity() == failsIfStrict && !v.Fails {
-		v.Message += ". With defaults=" + StrictDefaults + ", this fails the run"
-	}
-	return v
-}
-
-func (l *Ledger) fails(f Finding) bool {
-	return f.severity() >= failsAlways || (f.severity() == failsIfStrict && l.Strict)
+	return Verdict{Step: s, Position: position, Reason: f.Reason, Message: l.message(f), Fails: f.severity() >= fails}
 }
 
 func (l *Ledger) message(f Finding) string {

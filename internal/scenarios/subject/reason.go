@@ -10,10 +10,6 @@ package subject
 
 import "fmt"
 
-// StrictDefaults is the lowest version in the scenario option defaults with which a step without a subject fails the
-// run.
-const StrictDefaults = "0.8"
-
 // Reason says why a step had no subject. Its values appear in JSON results.
 type Reason string
 
@@ -47,19 +43,18 @@ const (
 
 // The reasons why an action or a fault has no subject.
 const (
-	WrongState      Reason = "wrong-state"
-	NeverRead       Reason = "never-read"
-	NeverApplied    Reason = "never-applied"
-	FilesSkipped    Reason = "files-skipped"
-	Unchanged       Reason = "unchanged"
-	SelectsNoPod    Reason = "selects-no-pod"
-	FaultNotMet     Reason = "fault-not-met"
-	FaultPartlyMet  Reason = "fault-partly-met"
-	CutsNoLink      Reason = "cuts-no-link"
-	TableNotUsed    Reason = "table-not-used"
-	StandbyDown     Reason = "standby-down"
-	LossExcused     Reason = "loss-excused"
-	LossUnexplained Reason = "loss-unexplained"
+	WrongState     Reason = "wrong-state"
+	NeverRead      Reason = "never-read"
+	NeverApplied   Reason = "never-applied"
+	FilesSkipped   Reason = "files-skipped"
+	Unchanged      Reason = "unchanged"
+	SelectsNoPod   Reason = "selects-no-pod"
+	FaultNotMet    Reason = "fault-not-met"
+	FaultPartlyMet Reason = "fault-partly-met"
+	CutsNoLink     Reason = "cuts-no-link"
+	TableNotUsed   Reason = "table-not-used"
+	StandbyDown    Reason = "standby-down"
+	LossExcused    Reason = "loss-excused"
 )
 
 // severity says what a Reason does to a run. The values are ordered from mild to severe.
@@ -68,11 +63,9 @@ type severity int
 const (
 	// notes only prints a note.
 	notes severity = iota
-	// failsIfStrict fails the run from StrictDefaults on, and prints a note before.
-	failsIfStrict
-	// failsAlways fails the run with any defaults. It is for options that no file of an earlier release can have.
-	failsAlways
-	// failsAtOnce fails the step itself in every file, because its pass would contradict the manual.
+	// fails fails the run at its end.
+	fails
+	// failsAtOnce fails the step itself, because its pass would contradict the manual.
 	failsAtOnce
 )
 
@@ -103,15 +96,15 @@ var rules = map[Reason]rule{
 		remedy:   "Only session affinity, or a single endpoint, keeps new connections at one endpoint",
 	},
 	EndpointByLuck: {
-		severity: failsIfStrict,
+		severity: fails,
 		remedy:   "Expect what is true of every endpoint, or give the Service session affinity",
 	},
 	OneConnection: {
-		severity: failsIfStrict,
+		severity: fails,
 		remedy:   "Add an option such as count=10",
 	},
 	NotSent: {
-		severity:     failsIfStrict,
+		severity:     fails,
 		mayBeMeant:   true,
 		failsMatcher: true,
 		remedy:       "If a Pod is still starting, add settle before this line",
@@ -124,35 +117,35 @@ var rules = map[Reason]rule{
 		goRemedy:     "Call Settle or Advance first",
 	},
 	NotSentSinceChange: {
-		severity: failsIfStrict,
+		severity: fails,
 		remedy:   "Add settle and then advance before this line, because many changes settle in no time",
 		goRemedy: "Call Advance first",
 	},
 	NoArrivalSinceChange: {
-		severity: failsIfStrict,
+		severity: fails,
 		remedy:   "Let it run until it has recovered. If the outage is meant to last, also expect arrived<=N",
 		goRemedy: "Let it run until it has recovered. If the outage is meant to last, use Tank.NoOp",
 	},
 	BalancerUndecided: {
-		severity:     failsAlways,
+		severity:     fails,
 		mayBeMeant:   true,
 		failsMatcher: true,
 		remedy:       "Add advance before this line, so that the stream sees what the removal causes",
 		goRemedy:     "Call Advance first, so that the stream sees what the removal causes",
 	},
 	IntervalTooLong: {
-		severity:     failsAlways,
+		severity:     fails,
 		failsMatcher: true,
 		remedy:       "Give the stream a shorter interval with every=D",
 	},
 	NeverExisted: {
-		severity:     failsIfStrict,
+		severity:     fails,
 		mayBeMeant:   true,
 		failsMatcher: true,
 		remedy:       "Check the spelling and the namespace",
 	},
 	ImpossibleValue: {
-		severity: failsIfStrict,
+		severity: fails,
 		remedy:   "Correct the value",
 	},
 	NotComparable: {
@@ -204,25 +197,25 @@ var rules = map[Reason]rule{
 		goRemedy:   "Check the stream with a matcher, such as LoseNothing",
 	},
 	NegatedInVain: {
-		severity: failsIfStrict,
+		severity: fails,
 		remedy:   "Assert what should happen instead",
 	},
 	TinyDuration: {
-		severity: failsIfStrict,
+		severity: fails,
 		remedy:   "Use a longer duration",
 		goRemedy: "A time.Duration counts nanoseconds, so write 30*time.Second, and not 30",
 	},
 	WrongState: {
-		severity:   failsIfStrict,
+		severity:   fails,
 		mayBeMeant: true,
 		remedy:     "Correct the line, or remove it",
 	},
 	NeverRead: {
-		severity: failsIfStrict,
+		severity: fails,
 		remedy:   "An agent reads its settings when it starts, so add agent N restart",
 	},
 	NeverApplied: {
-		severity: failsIfStrict,
+		severity: fails,
 		remedy:   "Apply the file, or remove it",
 	},
 	FilesSkipped: {
@@ -262,23 +255,18 @@ var rules = map[Reason]rule{
 		remedy:   "Write owner/IP for the holder, or state the holder first with expect-owner",
 		goRemedy: "Use Tank.Holder to find the holder",
 	},
-	LossUnexplained: {
-		severity: notes,
-		remedy:   "With defaults=" + StrictDefaults + ", this violates an invariant, and the report shows the path",
-	},
 	LossExcused: {
 		severity: notes,
 		remedy:   "Add a probe that states what should happen to this connection",
 	},
 }
 
-// Reasons returns what each reason does to a run: "fails", "fails from 0.8" or "note".
+// Reasons returns what each reason does to a run: "fails" or "note".
 func Reasons() map[Reason]string {
 	effects := map[severity]string{
-		failsAtOnce:   "fails",
-		failsAlways:   "fails",
-		failsIfStrict: "fails from " + StrictDefaults,
-		notes:         "note",
+		failsAtOnce: "fails",
+		fails:       "fails",
+		notes:       "note",
 	}
 	all := map[Reason]string{}
 	//determinism:ignore it fills a map

@@ -19,7 +19,6 @@ import (
 
 // The names of the settings that a scenario can turn off for single nodes.
 const (
-	AssignBySubnet     = "assignBySubnet"
 	NoSNAT             = "noSNAT"
 	TransportInterface = "transportInterface"
 )

@@ -27,7 +27,7 @@ const publicPool = `
 // Their default route uses the named card, and leads to the host far.
 func twoCards(defaultRoute string) *tank.Tank {
 	gateways := nodes[1:]
-	k := harness.Start(tank.Nodes(nodes...), tank.With("nics=2", "assignBySubnet=true"), tank.With(quickTimers...))
+	k := harness.Start(tank.Nodes(nodes...), tank.With("nics=2"), tank.With(quickTimers...))
 	k.AddNetwork(tank.Network{
 		Name: "public", CIDR: "172.20.0.0/24", Nodes: gateways, DefaultRoute: defaultRoute,
 		Hosts: []string{"neighbour"},
@@ -39,7 +39,7 @@ func twoCards(defaultRoute string) *tank.Tank {
 	return k.CreatePod("default/web-n1", "n1", selected).Settle()
 }
 
-var _ = suite.Describe("An Egress on gateways with two cards", func() {
+var _ = harness.Describe("An Egress on gateways with two cards", func() {
 	for _, card := range []string{"eth0", "eth1"} {
 		It("moves between the public cards with its connections, with the default route on "+card, func() {
 			k := twoCards(card).Apply(publicPool, web)

@@ -7,6 +7,7 @@ import (
 	. "github.com/onsi/ginkgo/v2"
 	. "github.com/onsi/gomega"
 
+	"towtank/scenarios/suites/internal/harness"
 	"towtank/tank"
 	"towtank/tank/suite"
 )
@@ -18,7 +19,7 @@ func openBoth(k *tank.Tank, pod string, sourcePort int) []tank.Socket {
 	return []tank.Socket{k.Connection(pod, "ext:8080/tcp", from).Open(), k.Connection(pod, "ext:8080/udp", from).Open()}
 }
 
-var _ = suite.Describe("Open connections of an Egress", func() {
+var _ = harness.Describe("Open connections of an Egress", func() {
 	DescribeTable("continue through the other node when their holder",
 		func(cause func(k *tank.Tank, holder string) *tank.Tank) {
 			k := cluster(quickTimers...).Apply(pool, web)

@@ -6,11 +6,11 @@ import (
 	. "github.com/onsi/ginkgo/v2"
 	. "github.com/onsi/gomega"
 
+	"towtank/scenarios/suites/internal/harness"
 	"towtank/tank"
-	"towtank/tank/suite"
 )
 
-var _ = suite.Describe("A UDP flow that keeps sending", func() {
+var _ = harness.Describe("A UDP flow that keeps sending", func() {
 	It("follows its node to another address", func() {
 		k := cluster()
 		flow := k.Connection("default/other", "ext:8080/udp", "sport=3000")

@@ -9,7 +9,6 @@ import (
 	. "github.com/onsi/ginkgo/v2"
 	. "github.com/onsi/gomega"
 
-	"towtank/internal/agent/defaults"
 	"towtank/tank"
 	"towtank/tank/suite"
 )
@@ -18,9 +17,6 @@ import (
 // remains, so every address must work a minute later.
 //
 //	n1 (clients)   n2 (holder)   n3, n4 (standbys)   n5 (worker, not in the pool)
-
-// faultDefaults selects the recommended settings with which the table runs.
-var faultDefaults = "defaults=" + defaults.Latest
 
 // everyFault is the label that selects the whole table. Without it, only faultSample runs.
 const everyFault = "every-fault"
@@ -167,7 +163,7 @@ func (c faultCase) apply(k *tank.Tank, hosts []int) {
 // does not use suite.Start, whose matchers wait for the cluster to settle.
 func (c faultCase) start(hosts []int) *tank.Tank {
 	k := tank.Start(GinkgoT(), tank.Nodes(faultNodes...), tank.Seed(uint64(GinkgoRandomSeed())),
-		tank.With(faultDefaults, "leaveOnStop=false", "datapath=kernel")).Do(external)
+		tank.With("leaveOnStop=false", "datapath=kernel")).Do(external)
 	for _, host := range hosts {
 		name := fmt.Sprint("a", host)
 		k.CreatePod("default/"+name, "n1", tank.Labels{"app": name})

@@ -143,7 +143,7 @@ func expectLeaving(k *tank.Tank, address, holder string, down ...string) {
 	Expect(statusNode(k)).To(Equal(holder))
 }
 
-var _ = suite.Describe("An Egress IP from a pool", func() {
+var _ = harness.Describe("An Egress IP from a pool", func() {
 	DescribeTable("moves to the other node",
 		func(cause func(k *tank.Tank, holder string) *tank.Tank) {
 			k := cluster().Apply(pool, web)
@@ -276,7 +276,7 @@ var _ = suite.Describe("An Egress IP from a pool", func() {
 	})
 })
 
-var _ = suite.Describe("A static Egress IP", func() {
+var _ = harness.Describe("A static Egress IP", func() {
 	It("follows the administrator from node to node, and Pods' traffic is dropped in between", func() {
 		k := cluster().Apply(static)
 		for _, node := range []string{"n1", "n3", "n1"} {

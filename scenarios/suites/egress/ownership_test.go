@@ -6,6 +6,7 @@ import (
 	. "github.com/onsi/ginkgo/v2"
 	. "github.com/onsi/gomega"
 
+	"towtank/scenarios/suites/internal/harness"
 	"towtank/tank"
 	"towtank/tank/suite"
 )
@@ -24,7 +25,7 @@ func addDefaultRoutes(k *tank.Tank, nodes ...string) {
 	}
 }
 
-var _ = suite.Describe("The owner of an Egress IP", func() {
+var _ = harness.Describe("The owner of an Egress IP", func() {
 	It("keeps it and its connections while the other node loses its network and returns", func() {
 		k := cluster(append([]string{"failback=false"}, quickTimers...)...).Apply(pool, web)
 		holder := k.Holder(ip)
@@ -48,7 +49,7 @@ var _ = suite.Describe("The owner of an Egress IP", func() {
 	})
 
 	It("hands it over with its connections when it loses its router, but not when all nodes do", func() {
-		k := cluster("releaseUnhealthy=true", "failback=false")
+		k := cluster("failback=false")
 		addDefaultRoutes(k, "n1", "n2", "n3")
 		k.Apply(pool, web)
 		holder := k.Holder(ip)
@@ -77,7 +78,7 @@ var _ = suite.Describe("The owner of an Egress IP", func() {
 	})
 
 	It("keeps it while its Open vSwitch restarts slowly, if no other node can take it", func() {
-		k := cluster("releaseUnhealthy=true", "leaveOnStop=false").Apply(pool, web)
+		k := cluster("leaveOnStop=false").Apply(pool, web)
 		holder := k.Holder(ip)
 		unlabel(k, standby(holder)).Settle()
 

@@ -7,15 +7,15 @@ import (
 	. "github.com/onsi/ginkgo/v2"
 	. "github.com/onsi/gomega"
 
+	"towtank/scenarios/suites/internal/harness"
 	"towtank/tank"
-	"towtank/tank/suite"
 )
 
 // A plain reboot stops the agent and Open vSwitch in any order, while the machine still answers pings.
-var _ = suite.Describe("A holder that reboots without a graceful shutdown", func() {
+var _ = harness.Describe("A holder that reboots without a graceful shutdown", func() {
 	start := func(traffic string) (k *tank.Tank, holder string) {
 		GinkgoHelper()
-		k = cluster("releaseUnhealthy=true", "agentGrace=5m", "leaveOnStop=false", "failback=false", "traffic="+traffic)
+		k = cluster("agentGrace=5m", "leaveOnStop=false", "failback=false", "traffic="+traffic)
 		holder = k.Apply(pool, web).Holder(ip)
 		expectLeaving(k, ip, holder)
 		return k, holder

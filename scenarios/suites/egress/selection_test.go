@@ -6,8 +6,8 @@ import (
 	. "github.com/onsi/ginkgo/v2"
 	. "github.com/onsi/gomega"
 
+	"towtank/scenarios/suites/internal/harness"
 	"towtank/tank"
-	"towtank/tank/suite"
 )
 
 const partner = `
@@ -27,7 +27,7 @@ metadata: {name: web}
 spec: {appliedTo: {namespaceSelector: {matchLabels: {plan: paid}}}, externalIPPool: pool}
 `
 
-var _ = suite.Describe("An Egress", func() {
+var _ = harness.Describe("An Egress", func() {
 	DescribeTable("follows the labels of a Namespace",
 		func(membership string) {
 			k := cluster(membership).Apply(pool, paying).Do("namespace shop").CreatePod("shop/a", "n1")

@@ -9,7 +9,6 @@ import (
 
 	"towtank/scenarios/suites/internal/harness"
 	"towtank/tank"
-	"towtank/tank/suite"
 )
 
 const redIP, blueIP = "172.18.0.51", "172.18.0.52"
@@ -49,7 +48,7 @@ func expectTeam(k *tank.Tank, name, address string) {
 	}
 }
 
-var _ = suite.Describe("Two Egresses", func() {
+var _ = harness.Describe("Two Egresses", func() {
 	It("trade their Pods, which never leave with a third address", func() {
 		k := teams().Apply(team("red", redIP), team("blue", blueIP))
 		stream := k.Connection("default/red-n1", "ext").Stream("every=100ms")

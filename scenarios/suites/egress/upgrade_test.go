@@ -6,12 +6,13 @@ import (
 	. "github.com/onsi/ginkgo/v2"
 	. "github.com/onsi/gomega"
 
+	"towtank/scenarios/suites/internal/harness"
 	"towtank/tank"
 	"towtank/tank/suite"
 )
 
 // In these specs, some agents speak the protocol level of an earlier release, as they do during each upgrade.
-var _ = suite.Describe("An Egress in a cluster with mixed protocol levels", func() {
+var _ = harness.Describe("An Egress in a cluster with mixed protocol levels", func() {
 	BeforeEach(func() {
 		if !suite.Simulated() {
 			Skip("only the simulator has the step protocol")

@@ -11,7 +11,6 @@ import (
 
 	"towtank/scenarios/suites/internal/harness"
 	"towtank/tank"
-	"towtank/tank/suite"
 )
 
 // cluster starts two nodes, an external host, and one permanent Pod on each node: s1 and s2.
@@ -34,7 +33,7 @@ func expectConnected(k *tank.Tank, pod string, options ...string) {
 	Expect(k.Connection(pod, "ext", options...)).To(tank.BeAnswered())
 }
 
-var _ = suite.Describe("A new Pod", func() {
+var _ = harness.Describe("A new Pod", func() {
 	DescribeTable("reaches all others, and is reached",
 		func(setting string, families ...string) {
 			k := cluster(setting).CreatePod("default/a", "n1").CreatePod("default/b", "n2")
@@ -122,7 +121,7 @@ var _ = suite.Describe("A new Pod", func() {
 	})
 })
 
-var _ = suite.Describe("A deleted Pod", func() {
+var _ = harness.Describe("A deleted Pod", func() {
 	It("leaves no flow behind, even if the agent was down", func() {
 		k := cluster().CreatePod("default/a", "n1", tank.PodIP("10.10.1.200")).CreatePod("default/b", "n1")
 		Expect(k.Read("dump n1 switch")).To(ContainSubstring("10.10.1.200"))
@@ -133,7 +132,7 @@ var _ = suite.Describe("A deleted Pod", func() {
 	})
 })
 
-var _ = suite.Describe("A running Pod", func() {
+var _ = harness.Describe("A running Pod", func() {
 	DescribeTable("has its network again",
 		func(fault func(*tank.Tank)) {
 			k := cluster().CreatePod("default/a", "n1")

@@ -6,6 +6,7 @@ import (
 	. "github.com/onsi/ginkgo/v2"
 	. "github.com/onsi/gomega"
 
+	"towtank/scenarios/suites/internal/harness"
 	"towtank/tank"
 	"towtank/tank/suite"
 )
@@ -16,7 +17,7 @@ const (
 	thirdPodCIDR = tank.PodCIDR("10.10.3.0/24")
 )
 
-var _ = suite.Describe("An autoscaler", func() {
+var _ = harness.Describe("An autoscaler", func() {
 	// withThirdNode adds node n3 with a Pod, and lets the other nodes exchange traffic with that Pod.
 	withThirdNode := func(settings ...string) *tank.Tank {
 		GinkgoHelper()
@@ -59,7 +60,7 @@ var _ = suite.Describe("An autoscaler", func() {
 	)
 })
 
-var _ = suite.Describe("The Pods of a running node", func() {
+var _ = harness.Describe("The Pods of a running node", func() {
 	DescribeTable("follow its new address",
 		func(traffic string) {
 			k := cluster(traffic)

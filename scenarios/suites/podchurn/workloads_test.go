@@ -7,6 +7,7 @@ import (
 	. "github.com/onsi/ginkgo/v2"
 	. "github.com/onsi/gomega"
 
+	"towtank/scenarios/suites/internal/harness"
 	"towtank/tank"
 	"towtank/tank/suite"
 )
@@ -57,7 +58,7 @@ var (
 	ssd        = tank.Labels{"disk": "ssd"}
 )
 
-var _ = suite.Describe("The Pod of a StatefulSet", func() {
+var _ = harness.Describe("The Pod of a StatefulSet", func() {
 	It("moves to another node and back, and its Service and policy follow", func() {
 		k := cluster().LabelNode("n1", ssd).Apply(statefulSet, dbService, onlyClients).LabelPod("default/s1",
 			clientRole)
@@ -87,7 +88,7 @@ var _ = suite.Describe("The Pod of a StatefulSet", func() {
 	})
 })
 
-var _ = suite.Describe("The Pod of a Job", func() {
+var _ = harness.Describe("The Pod of a Job", func() {
 	// Node n1 has five Pod addresses. A finished Pod keeps its address in its status, even after another Pod gets it.
 	It("gets the address of a finished one, and not its permissions", SpecPriority(1), func() {
 		k := cluster("podCIDRSize=29").Apply(onlyClients).CreatePod("default/db", "n2", dbRole)
@@ -111,7 +112,7 @@ var _ = suite.Describe("The Pod of a Job", func() {
 	})
 })
 
-var _ = suite.Describe("A UDP flow of a deleted Pod", func() {
+var _ = harness.Describe("A UDP flow of a deleted Pod", func() {
 	const address = tank.PodIP("10.10.1.200")
 
 	DescribeTable("does not let the next Pod with that address",
@@ -149,7 +150,7 @@ var _ = suite.Describe("A UDP flow of a deleted Pod", func() {
 	})
 })
 
-var _ = suite.Describe("When the container runtime restarts,", func() {
+var _ = harness.Describe("When the container runtime restarts,", func() {
 	It("its checks and its garbage collection spare the running Pods", func() {
 		k := cluster().Do("cni add lost default/lost node=n1 expect ok")
 		lost := k.Connection("default/s2", k.Connection("default/lost", "default/s2").Try().Source)
@@ -173,7 +174,7 @@ var _ = suite.Describe("When the container runtime restarts,", func() {
 	})
 })
 
-var _ = suite.Describe("A Namespace that is deleted", func() {
+var _ = harness.Describe("A Namespace that is deleted", func() {
 	It("takes its Pods along, and a new one of that name does not inherit its policy", func() {
 		const closed = "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, " +
 			"metadata: {name: closed, namespace: shop}, spec: {podSelector: {}}}"

@@ -7,8 +7,8 @@ import (
 	. "github.com/onsi/ginkgo/v2"
 	. "github.com/onsi/gomega"
 
+	"towtank/scenarios/suites/internal/harness"
 	"towtank/tank"
-	"towtank/tank/suite"
 )
 
 // endpointOf opens the connection, and returns the NAMESPACE/NAME of the Pod that answers.
@@ -20,12 +20,12 @@ func endpointOf(c tank.Connection) string {
 	return pod
 }
 
-var _ = suite.Describe("A Service with session affinity", func() {
+var _ = harness.Describe("A Service with session affinity", func() {
 	const affinity = "sessionAffinity: ClientIP, "
 
 	It("keeps a busy client on its endpoint for longer than the timeout", func() {
 		const timeout = "sessionAffinityConfig: {clientIP: {timeoutSeconds: 8}}, "
-		k := cluster("extendAffinity=true").Apply(service(affinity + timeout + selector + ", " + port80)).Settle()
+		k := cluster().Apply(service(affinity + timeout + selector + ", " + port80)).Settle()
 		connection := k.Connection("default/c3", vip+":80")
 		// The client is bound to the endpoint that the hash of its address does not choose.
 		hashed := endpointOf(connection)

@@ -9,7 +9,6 @@ import (
 
 	"towtank/scenarios/suites/internal/harness"
 	"towtank/tank"
-	"towtank/tank/suite"
 )
 
 // ingress describes a workload behind a LoadBalancer Service, both called ingress.
@@ -66,7 +65,7 @@ func expectLoss(stream tank.Stream, texts ...string) {
 }
 
 // These specs also run on real nodes, so their balancers react within seconds.
-var _ = suite.Describe("Behind a load balancer, a Service", func() {
+var _ = harness.Describe("Behind a load balancer, a Service", func() {
 	// quick removes a node after 2 to 2.5 s, and accepts one within 0.5 s.
 	const quick = "custom,interval=500ms,unhealthy=5,healthy=1"
 	// hasty removes a node at the first failure, and accepts one after 1.5 to 2 s.

@@ -7,11 +7,12 @@ import (
 	. "github.com/onsi/ginkgo/v2"
 	. "github.com/onsi/gomega"
 
+	"towtank/scenarios/suites/internal/harness"
 	"towtank/tank"
 	"towtank/tank/suite"
 )
 
-var _ = suite.Describe("A UDP flow whose first datagram went astray", func() {
+var _ = harness.Describe("A UDP flow whose first datagram went astray", func() {
 	It("is served once its node knows the Node of the endpoint", func() {
 		k := cluster(proxyAll).Apply(fmt.Sprintf(dns, "Cluster"))
 		k.SetPodReady("default/a", false).SetPodReady("default/b", false).Settle()

@@ -8,6 +8,7 @@ import (
 	. "github.com/onsi/gomega"
 	"github.com/onsi/gomega/types"
 
+	"towtank/scenarios/suites/internal/harness"
 	"towtank/tank"
 	"towtank/tank/suite"
 )
@@ -44,7 +45,7 @@ endpoints: [%s]
 func healthy() types.GomegaMatcher   { return tank.Experience("http=200") }
 func unhealthy() types.GomegaMatcher { return tank.Experience("http=503") }
 
-var _ = suite.Describe("In a rolling update, a Service", func() {
+var _ = harness.Describe("In a rolling update, a Service", func() {
 	It("loses no new connection, and its UDP flows move to the new Pods", SpecPriority(1), func() {
 		k := cluster().Apply(deployment, service("selector: {app: shop}, ports: "+tcpAndUDP))
 		tcp := k.Connection("default/c3", vip+":80").Stream("every=100ms")
@@ -104,7 +105,7 @@ var _ = suite.Describe("In a rolling update, a Service", func() {
 	})
 })
 
-var _ = suite.Describe("A health check port", func() {
+var _ = harness.Describe("A health check port", func() {
 	It("says which nodes have an endpoint, moves with the Service, and closes with the policy", func() {
 		k := cluster(proxyAll).Apply(service(fmt.Sprintf(localBalancer, 32000)))
 		at := func(node string, port int) tank.Connection {
@@ -127,7 +128,7 @@ var _ = suite.Describe("A health check port", func() {
 	})
 })
 
-var _ = suite.Describe("The endpoints of a Service", func() {
+var _ = harness.Describe("The endpoints of a Service", func() {
 	const x, y = "{addresses: [10.10.1.200], nodeName: n1%s}", "{addresses: [10.10.2.200], nodeName: n2%s}"
 	withoutSelector := func() *tank.Tank {
 		GinkgoHelper()

@@ -7,6 +7,7 @@ import (
 	. "github.com/onsi/ginkgo/v2"
 	. "github.com/onsi/gomega"
 
+	"towtank/scenarios/suites/internal/harness"
 	"towtank/tank"
 	"towtank/tank/suite"
 )
@@ -29,7 +30,7 @@ func senders(k *tank.Tank) []tank.Connection {
 	}
 }
 
-var _ = suite.Describe("A UDP flow to any address of a Service", func() {
+var _ = harness.Describe("A UDP flow to any address of a Service", func() {
 	DescribeTable("moves off a removed endpoint",
 		func(before, after []string) {
 			k := cluster(proxyAll).Apply(fmt.Sprintf(dns, "Cluster")).UnlabelPod("default/b", "app")

@@ -11,7 +11,6 @@ import (
 
 	"towtank/scenarios/suites/internal/harness"
 	"towtank/tank"
-	"towtank/tank/suite"
 )
 
 const (
@@ -67,7 +66,7 @@ func reachBoth() types.GomegaMatcher { return tank.BeSpreadOver("default/a", "de
 func expectInside(k *tank.Tank, to string, matcher types.GomegaMatcher, options ...string) {
 	GinkgoHelper()
 	clients := []string{"default/b", "default/c1", "default/c2", "default/c3"}
-	if suite.HasReleasedDefaults() {
+	if harness.OnUserspace() {
 		clients = append(clients, "node/n1", "node/n3")
 	}
 	for _, from := range clients {
@@ -75,7 +74,7 @@ func expectInside(k *tank.Tank, to string, matcher types.GomegaMatcher, options 
 	}
 }
 
-var _ = suite.Describe("A Service", func() {
+var _ = harness.Describe("A Service", func() {
 	It("serves a changed port or protocol, and rejects the old one", harness.Core, func() {
 		k := cluster().Apply(service(selector + ", " + port80))
 		expectInside(k, vip+":80", reachBoth(), many)

@@ -3,10 +3,8 @@ package settingstest
 
 import (
 	"fmt"
-	"strconv"
 	"testing"
 
-	"towtank/internal/agent/defaults"
 	"towtank/internal/agent/settings"
 )
 
@@ -32,9 +30,14 @@ func Changed(t *testing.T, s *settings.Setting, usual any) (*settings.Settings, 
 	return file, text
 }
 
-// Recommend turns on the latest recommended settings in a struct that carries settings, such as a *sim.Options.
-func Recommend(carrier any) {
+// TurnOnDefaults turns on the bools that are on by default, in a struct that carries settings, such as a *sim.Options.
+func TurnOnDefaults(carrier any) {
 	file := settings.Of(carrier)
-	settings.Preset([]byte("defaults: "+strconv.Quote(defaults.Latest)), file)
+	fields := settings.Fields(file)
+	for _, s := range settings.Table {
+		if s.Type.Kind == settings.Bool {
+			*fields[s.Name].Pointer().(*bool) = s.Value(file) == true || s.Default == true
+		}
+	}
 	settings.Copy(carrier, file)
 }

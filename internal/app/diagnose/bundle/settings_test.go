@@ -8,7 +8,6 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/internal/agent/defaults"
 	"towtank/internal/agent/settings"
 	"towtank/internal/agent/settings/settingstest"
 	"towtank/internal/agent/snapshot"
@@ -106,11 +105,6 @@ func TestEachSettingIsHonouredOrReported(t *testing.T) {
 				g.Expect(err).NotTo(HaveOccurred())
 				simulated := simulatedSettings(p)
 				switch {
-				case s.Name == "defaults":
-					for _, recommended := range defaults.Of(file.Defaults) {
-						part := settings.Lookup(recommended.Name)
-						g.Expect(part.Value(simulated)).To(Equal(part.Value(file)), part.Name)
-					}
 				case s.Simulation == settings.Simulated:
 					g.Expect(s.Value(simulated)).To(Equal(s.Value(file)))
 				default:

@@ -151,7 +151,6 @@ func (x *preparation) checkEgress(e *v1beta1.Egress, pod *corev1.Pod, works bool
 		x.compareHolders(id, &e.Status, &real.Status, works)
 	}
 	if real != nil && works {
-		x.noteUnprobedRouter(id, real)
 	}
 	simulated := healthFor(e, pod.Spec.NodeName)
 	health := healthFor(cmp.Or(real, e), pod.Spec.NodeName)

@@ -77,20 +77,6 @@ func (x *preparation) checkLoadBalancer(f sim.Flow) {
 		x.Unknown = escape.Line(fmt.Sprintf("no running node holds the address of %s", id))
 	default:
 		x.compareHolders(id, &simulated.Status, &real.Status, true)
-		x.noteUnprobedRouter(id, real)
-	}
-}
-
-// noteUnprobedRouter adds a note if the real Egress or Service has a pool address, and its status cannot show a lost
-// router. The argument id names the object.
-func (x *preparation) noteUnprobedRouter(id string, real *v1beta1.Egress) {
-	settings := x.plan.Real.Settings
-	if !x.plan.Real.IsSet() || settings == nil || settings.ReleaseUnhealthy {
-		return
-	}
-	if slices.ContainsFunc(real.Spec.Addresses(), func(a v1beta1.EgressAddress) bool { return a.Pool != "" }) {
-		x.note("Routers are not probed without the setting releaseUnhealthy. "+
-			"This trace assumes that the holder of %s reaches its router.", id)
 	}
 }
 

@@ -59,7 +59,7 @@ func (p *Plan) preferIPv6() {
 func parseSettings(o *object) (*settings.Settings, error) {
 	text, found := o.Map("data")[settingsFile].(string)
 	if !found {
-		return &settings.Settings{}, errors.New("is required")
+		return settings.Defaults[settings.Mode](), errors.New("is required")
 	}
 	s, err := settings.Parse[settings.Mode]([]byte(text))
 	if err == nil {

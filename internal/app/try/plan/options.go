@@ -20,11 +20,13 @@ type UnsimulatedSetting struct {
 // useSettings gives the simulated agents the settings in file, and reports each one that they cannot have. It leaves
 // out networkPolicy, for which readSettings combines all sources.
 func (p *Plan) useSettings(file *settings.Settings) {
+	for _, note := range file.RetiredNotes {
+		p.assume("%s", note)
+	}
 	for i := range settings.Table {
 		s := &settings.Table[i]
 		value := s.Value(file)
 		switch {
-		case s.Name == "defaults": // the recommended settings have been filled in
 		case s.Name == policyOption:
 		case s.Name == "proxyAll" && file.ServiceProxyName != "":
 			p.setOption(s, value) // kube-proxy serves no part of the agents' Services

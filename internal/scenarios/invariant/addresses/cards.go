@@ -17,9 +17,9 @@ import (
 
 var (
 	cardRule = invariant.NewRule(3, "card",
-		"With `assignBySubnet`, an address from a pool is on the network card of its subnet.")
+		"An address from a pool is on the network card of its subnet.")
 	cardNodeRule = invariant.NewRule(3, "card-placement",
-		"With `assignBySubnet`, an address is on a node without its card only if no healthy node with the card has "+
+		"An address is on a node without its card only if no healthy node with the card has "+
 			"room.")
 )
 
@@ -43,7 +43,7 @@ func CheckCards(c *history.Cluster, j *invariant.Judge, lag Lag) {
 // it belongs on a second card of at least one node.
 func newCardCheck(c *history.Cluster, lag Lag) (cardCheck, []netip.Addr) {
 	nodes := c.World.Nodes()
-	if !c.Options.AssignBySubnet || len(nodes) == 0 {
+	if len(nodes) == 0 {
 		return cardCheck{}, nil
 	}
 	check := cardCheck{cluster: c, lag: lag, view: c.View(nodes[0]), reliable: reliableNodes(c, lag)}
@@ -106,7 +106,7 @@ func (c cardCheck) judgeNode(holder *sim.Node, ip netip.Addr) invariant.Verdict 
 		return invariant.Decide(nil)
 	case !slices.Contains(c.reliable, holder):
 		return invariant.NotJudged(invariant.Unsettled)
-	case !history.AssignsBySubnet(holder), isInVLANPool(c.view, ip):
+	case isInVLANPool(c.view, ip):
 		return invariant.PassBecause("needs-no-card")
 	case !history.AgentConfigured(holder, ip) && holder.Netns().HasAddress(ip):
 		return invariant.PassBecause("added-by-hand")
@@ -149,7 +149,7 @@ func lacksCard(view *reference.View, node string, ip netip.Addr) bool {
 		return netip.Prefix{}
 	}
 	own := view.Nodes[node]
-	if !view.Options.AssignBySubnet || own == nil || subnetOf(own).IsValid() || isInVLANPool(view, ip) {
+	if own == nil || subnetOf(own).IsValid() || isInVLANPool(view, ip) {
 		return false
 	}
 	transport := underlay.FirstInternalIP(underlay.Addresses(own), ip.Is6())

@@ -182,9 +182,8 @@ func (c *Owners) ownerOf(
 		return nil
 	}
 	timeout := c.world.Options().MemberTimeout
-	// With releaseUnhealthy, the other agents test a node's switch in hybrid mode too.
-	isTestedInHybrid := c.world.Options().ReleaseUnhealthy && c.world.Options().Traffic == "hybrid" &&
-		!c.world.Options().PlainUplinks
+	// The other agents test a node's switch in hybrid mode too.
+	isTestedInHybrid := c.world.Options().Traffic == "hybrid" && !c.world.Options().PlainUplinks
 	if c.cluster.Options.Tunnelled || isTestedInHybrid {
 		timeout = max(timeout, c.cluster.AgentGrace())
 	}

@@ -258,7 +258,7 @@ func (s *snapshot) judgeCordon(ips []netip.Addr, hasNodeCondition bool, held map
 	if hasNodeCondition {
 		return invariant.NotJudged(invariant.NoExpectation)
 	}
-	isLeaving := s.view.Options.ReleaseUnhealthy && isShuttingDown(s.view.Nodes[holder])
+	isLeaving := isShuttingDown(s.view.Nodes[holder])
 	var failure *invariant.Failure
 	for _, n := range s.places[ips[0]].Nodes {
 		hasRoom := held[n]+len(ips) <= s.view.Capacity(n) && !lacksCard(s.view, n, ips[0])

@@ -263,7 +263,7 @@ func (l *Liveness) cannotForward(n *sim.Node) bool { return !n.SwitchUp() || l.c
 // A node with a fault must forward too, as long as its flows need no update: nothing relevant has changed since the
 // node was last up to date, or since it took ip.
 //
-// With releaseUnhealthy, judgeRelease limits how long a holder without the API server may be out of date.
+// judgeRelease limits how long a holder without the API server may be out of date.
 func (l *Liveness) mustForward(n *sim.Node, ip netip.Addr) bool {
 	c := l.cluster
 	if c.Healthy(n) {

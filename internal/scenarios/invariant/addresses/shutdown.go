@@ -30,7 +30,7 @@ func (l *Liveness) CheckShutdowns() {
 // isShutdownOverdue reports whether a Node is shutting down, and nothing else has happened that could delay a move.
 func (l *Liveness) isShutdownOverdue() bool {
 	c := l.cluster
-	if !c.Options.ReleaseUnhealthy || l.placementUnchangedFor() < shutdownDeadline {
+	if l.placementUnchangedFor() < shutdownDeadline {
 		return false
 	}
 	isLeaving := func(o runtime.Object) bool { return isShuttingDown(o.(*corev1.Node)) }

@@ -15,7 +15,7 @@ import (
 )
 
 var releaseRule = invariant.NewRule(19, "unhealthy-holder",
-	"With `releaseUnhealthy`, a holder without the API server, its link or its router leaves the address to a "+
+	"A holder without the API server, its link or its router leaves the address to a "+
 		"healthy node.")
 
 // offlineDeadline is how long a holder that has lost only the API server may keep an address.
@@ -31,7 +31,7 @@ func (l *Liveness) judgeRelease(
 		return invariant.Decide(nil)
 	}
 	pool := poolOf(view, ip)
-	if !c.Options.ReleaseUnhealthy || len(holders) != 1 || pool == nil {
+	if len(holders) != 1 || pool == nil {
 		return invariant.NotJudged(invariant.NoExpectation)
 	}
 	holder := holders[0]

@@ -17,6 +17,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"time"
 
 	"towtank/internal/scenarios/invariant"
 	"towtank/internal/scenarios/invariant/history"
@@ -69,10 +70,6 @@ type Checker struct {
 	// Thorough enables stricter checks for generated scenarios. The source address of every connection is checked, and
 	// replies from external hosts must arrive. A handwritten scenario may have removed the routes for these replies.
 	Thorough bool
-	// StrictCommands narrows the exemption for commands that a scenario runs on a node or in a Pod. If it is set, a
-	// command excuses only the lost packets that it has stopped. Otherwise the command excuses every loss on its node
-	// or of its Pod. Thorough implies StrictCommands.
-	StrictCommands bool
 
 	world    *sim.World
 	cluster  *history.Cluster
@@ -88,8 +85,8 @@ type Checker struct {
 	skippedCount        int                 // varies the connections to skipped Services
 	guaranteed          map[netip.Addr]bool // see Guarantee
 	exchanges           map[exchangeKey]exchange
-	// affinities describes each Service, by namespace/name, that has ever had session affinity.
-	affinities map[string]affinityHistory
+	// affinityTimeouts describes each Service, by namespace/name, that has ever had session affinity.
+	affinityTimeouts map[string]time.Duration
 	// lastReplies holds the endpoint that last replied to each UDP or SCTP flow with a fixed source port.
 	lastReplies map[exchangeKey]lastReply
 	// workingConnections holds the standing TCP connections that worked at the last check.
@@ -107,7 +104,7 @@ type Checker struct {
 func New(c *history.Cluster, s *trials.Sender, j *invariant.Judge, p *policy.Checker) *Checker {
 	return &Checker{world: c.World, cluster: c, trials: s, judge: j, policies: p,
 		exchanges: map[exchangeKey]exchange{}, lastReplies: map[exchangeKey]lastReply{},
-		affinities: map[string]affinityHistory{}, typedLosses: typedCommandLosses{},
+		affinityTimeouts: map[string]time.Duration{}, typedLosses: typedCommandLosses{},
 		comparedSets: map[frontendKey]string{}, podVersions: map[string]podVersion{}}
 }
 
@@ -129,9 +126,9 @@ type Attempt struct {
 	// retried marks an Attempt that stands for a lost first packet whose retransmission has passed. All other fields
 	// are empty then.
 	retried bool
-	// thorough, strictCommands and typedLosses are from the Checker.
-	thorough, strictCommands bool
-	typedLosses              typedCommandLosses
+	// thorough and typedLosses are from the Checker.
+	thorough    bool
+	typedLosses typedCommandLosses
 	// guaranteed holds the addresses from pools that must work although a fault lasts.
 	guaranteed map[netip.Addr]bool
 	// dial is nil unless the connection is to a Service.
@@ -143,7 +140,7 @@ type Attempt struct {
 
 func (c *Checker) attempt(o trials.Observation) *Attempt {
 	return &Attempt{Observation: o, way: policy.PathOf(o.Flow), cluster: c.cluster, policies: c.policies,
-		thorough: c.Thorough, strictCommands: c.StrictCommands || c.Thorough, typedLosses: c.typedLosses,
+		thorough: c.Thorough, typedLosses: c.typedLosses,
 		guaranteed: c.guaranteed}
 }
 

@@ -48,10 +48,6 @@ const maxExchangeIdle = 25 * time.Second
 // maxAffinity is the longest time for which a switch remembers a client's endpoint (docs/reference/services.md).
 const maxAffinity = 65535 * time.Second
 
-// affinityHistory has the timeout of a Service's session affinity, and the time at which it got that timeout. A new
-// timeout ends all sessions.
-type affinityHistory struct{ since, timeout time.Duration }
-
 // podVersion holds the latest state of a Pod, and its resourceVersion at the last change that may end its flows.
 type podVersion struct {
 	pod     *corev1.Pod
@@ -62,9 +58,8 @@ type podVersion struct {
 func (c *Checker) ObjectChanged(e kube.Event) {
 	switch o := e.Object.(type) {
 	case *corev1.Service:
-		isSticky := o.Spec.SessionAffinity == corev1.ServiceAffinityClientIP
-		if timeout := affinityTimeout(o); isSticky && c.affinities[e.Key].timeout != timeout {
-			c.affinities[e.Key] = affinityHistory{since: c.world.Now(), timeout: timeout}
+		if o.Spec.SessionAffinity == corev1.ServiceAffinityClientIP {
+			c.affinityTimeouts[e.Key] = affinityTimeout(o)
 		}
 	case *corev1.Pod:
 		switch last := c.podVersions[e.Key]; {
@@ -93,27 +88,17 @@ func affinityTimeout(svc *corev1.Service) time.Duration {
 	return min(time.Duration(seconds)*time.Second, maxAffinity)
 }
 
-// affinityAt returns the history of session affinity at the address and port that p dials. If several Services compete
-// for the port, it returns the shortest and earliest times.
-func (c *Checker) affinityAt(p *plan) affinityHistory {
-	all := affinityHistory{since: c.world.Now(), timeout: maxAffinity}
+// sessionMayHaveEnded reports whether the session of a client at the address and port that p dials may be over. idle is
+// the time since the client's previous connection. If several Services compete for the port, the shortest timeout
+// counts.
+func (c *Checker) sessionMayHaveEnded(p *plan, idle time.Duration) bool {
+	shortest := maxAffinity
 	for _, svc := range c.servicesAt(p) {
-		if h, known := c.affinities[svc.Namespace+"/"+svc.Name]; known {
-			all = affinityHistory{min(all.since, h.since), min(all.timeout, h.timeout)}
+		if timeout, known := c.affinityTimeouts[svc.Namespace+"/"+svc.Name]; known {
+			shortest = min(shortest, timeout)
 		}
 	}
-	return all
-}
-
-// sessionMayHaveEnded reports whether the session of a client at the address and port that p dials may be over. idle is
-// the time since the client's previous connection. Without extendAffinity, the timeout counts from the client's first
-// connection, which may be as old as the timeout's last change.
-func (c *Checker) sessionMayHaveEnded(p *plan, idle time.Duration) bool {
-	affinity := c.affinityAt(p)
-	if c.world.Options().ExtendAffinity {
-		return idle >= affinity.timeout
-	}
-	return c.world.Now()-affinity.since >= affinity.timeout
+	return idle >= shortest
 }
 
 // servicesAt returns the Services in the API server that have the address that p dials, or its port as a node port.

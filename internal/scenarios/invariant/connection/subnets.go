@@ -158,8 +158,8 @@ func poolOf(v *reference.View, a netip.Addr) *v1beta1.ExternalIPPool {
 	return nil
 }
 
-// endedOnCard reports whether the server's reply to a pool address was lost in the host of its holder, which has the
-// setting assignBySubnet. Such a holder must accept the reply whatever its routes and its rp_filter are.
+// endedOnCard reports whether the server's reply to a pool address was lost in the host of its holder. A holder
+// must accept the reply whatever its routes and its rp_filter are.
 func (a *Attempt) endedOnCard() bool {
 	hops := a.Journey.Hops
 	if len(hops) == 0 || a.Journey.EndedInSwitch() {
@@ -167,11 +167,11 @@ func (a *Attempt) endedOnCard() bool {
 	}
 	last := hops[len(hops)-1]
 	n := a.cluster.World.Node(last.To)
-	return last.Reply && !last.Tunnel && n != nil && history.AssignsBySubnet(n) && history.AgentConfigured(n, last.Dst)
+	return last.Reply && !last.Tunnel && n != nil && history.AgentConfigured(n, last.Dst)
 }
 
 // endedAtReversePathFilter reports whether the holder's strict rp_filter has dropped the server's reply to a pool
-// address. With assignBySubnet, that is a failure even though a command of the scenario has turned the filter on.
+// address. That is a failure even though a command of the scenario has turned the filter on.
 func (a *Attempt) endedAtReversePathFilter() bool {
 	if !a.endedOnCard() {
 		return false

@@ -21,31 +21,15 @@ type TypedCommandLoss struct {
 	Node string
 	// Connection names the client and the dialled address, as in "default/a -> 172.18.0.101:8080".
 	Connection string
-	// EndedByCommand is set if the connection was ended by an object, such as a rule or a route, that a command of the
-	// scenario has changed. Otherwise the loss was excused only because Checker.StrictCommands is not set.
-	EndedByCommand bool
 }
 
-// lossKind is the part of a TypedCommandLoss of which a Checker keeps only one example.
-type lossKind struct {
-	node           string
-	endedByCommand bool
-}
+// typedCommandLosses holds the first excused loss on each node, by the node's name.
+type typedCommandLosses map[string]TypedCommandLoss
 
-// typedCommandLosses holds the first excused loss of each kind.
-type typedCommandLosses map[lossKind]TypedCommandLoss
-
-// TypedCommandLosses returns the losses that the exemption typed-command has excused so far, sorted by node. For each
-// node, it has at most the first loss that a typed object has ended, and then the first other loss.
+// TypedCommandLosses returns the first loss on each node that the exemption typed-command has excused, sorted by node.
 func (c *Checker) TypedCommandLosses() []TypedCommandLoss {
 	return slices.SortedFunc(maps.Values(c.typedLosses), func(a, b TypedCommandLoss) int {
-		switch {
-		case a.Node != b.Node || a.EndedByCommand == b.EndedByCommand:
-			return cmp.Compare(a.Node, b.Node)
-		case a.EndedByCommand:
-			return -1
-		}
-		return 1
+		return cmp.Compare(a.Node, b.Node)
 	})
 }
 
@@ -61,16 +45,11 @@ func (a *Attempt) excuseAsTyped() bool {
 		return false
 	}
 	node := a.endedAtTypedCommand()
-	kind := lossKind{node: cmp.Or(node, a.Journey.At()), endedByCommand: node != ""}
-	if !kind.endedByCommand && (a.strictCommands || !a.followsTypedCommand()) {
+	if node == "" {
 		return false
 	}
-	if _, known := a.typedLosses[kind]; !known {
-		a.typedLosses[kind] = TypedCommandLoss{
-			Node:           kind.node,
-			Connection:     a.Flow.From.Name + " -> " + a.way.Dialled.String(),
-			EndedByCommand: kind.endedByCommand,
-		}
+	if _, known := a.typedLosses[node]; !known {
+		a.typedLosses[node] = TypedCommandLoss{Node: node, Connection: a.Flow.From.Name + " -> " + a.way.Dialled.String()}
 	}
 	return true
 }
@@ -116,13 +95,4 @@ func (a *Attempt) endedAtTypedPod(pod *sim.Source) bool {
 	}
 	awaited := a.Journey.AwaitedNeighbour()
 	return awaited.IsValid() && a.Journey.At() == pod.Node.Name() && host.HasTypedNextHop(awaited)
-}
-
-// followsTypedCommand reports whether the scenario has run any command in the client Pod, in the server Pod, or on the
-// node where the last packet ended.
-func (a *Attempt) followsTypedCommand() bool {
-	w := a.cluster.World
-	last := w.Node(a.Journey.At())
-	return w.Tampered(a.Flow.From.Pod) || w.Tampered(a.cluster.PodAt(a.destination().Addr())) ||
-		(last != nil && last.Commands() > 0 && !a.endedAtReversePathFilter())
 }

@@ -6,15 +6,8 @@ import (
 
 	"towtank/datapath/host"
 	"towtank/internal/lib/private"
-	"towtank/internal/sim/underlay"
 	"towtank/sim"
 )
-
-// AssignsBySubnet reports whether the latest agent of node n has started with the setting assignBySubnet.
-func AssignsBySubnet(n *sim.Node) bool {
-	on, _ := private.Of(n).HasSetting(underlay.AssignBySubnet)
-	return on
-}
 
 // CardsFor returns the devices of node n whose subnet contains the address ip. If several subnets do, the longest
 // prefix wins. Addresses that the agent has added do not count. If the address's pool has subnetInfo, a device other
@@ -43,9 +36,6 @@ func CardsFor(n *sim.Node, ip netip.Addr) (links []string) {
 
 // BelongsOnSecondCard reports whether the agent of node n must put the pool address ip on another card than the uplink.
 func BelongsOnSecondCard(n *sim.Node, ip netip.Addr) bool {
-	if !AssignsBySubnet(n) {
-		return false
-	}
 	cards := CardsFor(n, ip)
 	return len(cards) > 0 && !slices.Contains(cards, sim.Uplink)
 }

@@ -18,7 +18,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// This file tracks which nodes have lost the API server, a link or a router. With the setting releaseUnhealthy, such a
+// This file tracks which nodes have lost the API server, a link or a router. Such a
 // node gives up its pool addresses. Without the setting, nothing is tracked.
 
 const (
@@ -87,9 +87,6 @@ func (c *Cluster) noticeTime() time.Duration {
 // recordLacks records, for each node, whether it has lost or regained the API server, a link or a router since the last
 // call.
 func (c *Cluster) recordLacks() {
-	if !c.Options.ReleaseUnhealthy {
-		return
-	}
 	now := c.World.Now()
 	pools := invariant.List(c, kube.KindExternalIPPool)
 	for _, n := range c.World.Nodes() {

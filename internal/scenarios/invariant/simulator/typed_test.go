@@ -10,7 +10,7 @@ import (
 )
 
 // typedScenario has a place for commands that end the connections of default/a to ext, or to the Pod default/b.
-const typedScenario = `option defaults=0.8 datapath=%s
+const typedScenario = `option datapath=%s
 nodes n1 n2
 external ext
 pod default/a node=n1

@@ -1,5 +1,5 @@
-// Package harness adds to package [towtank/tank/suite] what Towtank's own Ginkgo suites need: the real backends, the
-// latest recommended settings, and a mode for runs with planted bugs. Each suite's test function calls [Run], and each
+// Package harness adds to package [towtank/tank/suite] what Towtank's own Ginkgo suites need: the real backends, a
+// second run on the userspace datapath, and a mode for runs with planted bugs. Each suite's test function calls [Run], and each
 // spec calls [Start].
 package harness
 
@@ -12,9 +12,7 @@ import (
 	"github.com/onsi/ginkgo/v2"
 	"github.com/onsi/gomega"
 
-	"towtank/internal/agent/defaults"
 	"towtank/internal/lib/mutant"
-	"towtank/internal/scenarios/backend"
 	"towtank/internal/scenarios/slowmachine"
 	"towtank/scenarios"
 	"towtank/scenarios/lang"
@@ -37,17 +35,32 @@ func Run(t *testing.T, name string) {
 	if os.Getenv("GOGC") == "" { // less garbage collection saves a third of the run time
 		defer debug.SetGCPercent(debug.SetGCPercent(400))
 	}
-	backend.Defaults = defaults.Latest
 	ginkgo.BeforeEach(skipVariants)
 	suite.Run(t, name)
 }
 
-// Start is like [suite.Start], but selects the latest recommended settings, unless the spec has the label
-// [suite.ReleasedDefaults].
+// userspace labels the specs that run on the simulated userspace datapath.
+const userspace = "userspace"
+
+// OnUserspace reports whether the current spec runs on the simulated userspace datapath.
+func OnUserspace() bool { return slices.Contains(ginkgo.CurrentSpecReport().Labels(), userspace) }
+
+// Describe is like Ginkgo's Describe. In the simulator, it adds the specs a second time, on the userspace datapath.
+func Describe(text string, args ...any) bool {
+	ginkgo.Describe(text, append([]any{ginkgo.Offset(1)}, args...)...)
+	if suite.Simulated() {
+		ginkgo.Describe("On the userspace datapath:", ginkgo.Offset(1), ginkgo.Label(userspace), func() {
+			ginkgo.Describe(text, args...)
+		})
+	}
+	return true
+}
+
+// Start is like [suite.Start], but selects the datapath of the current spec.
 func Start(options ...tank.Option) *tank.Tank {
 	ginkgo.GinkgoHelper()
-	if !suite.HasReleasedDefaults() {
-		options = append([]tank.Option{tank.With("defaults=" + defaults.Latest)}, options...)
+	if OnUserspace() {
+		options = append(options, tank.With("datapath=userspace"))
 	}
 	return suite.Start(options...)
 }
@@ -58,10 +71,10 @@ const variantsVariable = "TOWTANK_VARIANTS"
 // otherCluster labels the replays on all kinds of clusters but the first.
 const otherCluster = "other-cluster"
 
-// skipVariants skips the current spec if it repeats another spec with the default settings of the first releases, or on
-// another kind of cluster. A run that selects specs by their labels, or that has a planted bug, skips none.
+// skipVariants skips the current spec if it repeats another spec on the userspace datapath, or on another kind of
+// cluster. A run that selects specs by their labels, or that has a planted bug, skips none.
 func skipVariants() {
-	isVariant := suite.HasReleasedDefaults() || slices.Contains(ginkgo.CurrentSpecReport().Labels(), otherCluster)
+	isVariant := OnUserspace() || slices.Contains(ginkgo.CurrentSpecReport().Labels(), otherCluster)
 	wantsAll := os.Getenv(variantsVariable) != "" || os.Getenv(mutant.Variable) != "" || ginkgo.GinkgoLabelFilter() != ""
 	if isVariant && !wantsAll {
 		ginkgo.Skip("this variant runs with make test-variants, or with " + variantsVariable + "=1")

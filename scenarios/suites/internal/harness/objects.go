@@ -35,7 +35,7 @@ func (v Variant) AddExternalIPPools(k *tank.Tank, key string) (names, addresses 
 	names = v.Each("pool-v4", "pool-v6")
 	addresses = v.Each("172.18.0.50", "fd00:18::50")
 	subnets := v.Each("", "")
-	if v.Has(secondCard) && !v.Has(released) {
+	if v.Has(secondCard) {
 		addresses = v.Each("100.64.1.50", "fd00:64::50")
 	}
 	if v.Has(VLANs) {

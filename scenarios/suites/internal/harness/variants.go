@@ -26,11 +26,11 @@ const (
 	NamedPorts
 	// secondCard gives all nodes but n1 a second card on a network of its own; see Variant.addSecondCards.
 	secondCard
-	// released selects the defaults of scenarios, which include the userspace datapath.
-	released
+	// userspaceDatapath replaces the kernel datapath.
+	userspaceDatapath
 )
 
-var featureNames = []string{"IPPools", "VLANs", "bandwidth", "named ports", "a second card", "the released defaults"}
+var featureNames = []string{"IPPools", "VLANs", "bandwidth", "named ports", "a second card", "the userspace datapath"}
 
 // A Variant is a kind of cluster on which the replays run. IP and Traffic are values of the cluster options ip and
 // traffic.
@@ -43,14 +43,14 @@ type Variant struct {
 // row, the ExternalIPPools are in the network of the second card.
 var variants = []Variant{
 	{"v4", "encap", 0},
-	{"v4", "noEncap", IPPools | Bandwidth | secondCard | released},
+	{"v4", "noEncap", IPPools | Bandwidth | secondCard | userspaceDatapath},
 	{"v4", "hybrid", VLANs | NamedPorts | secondCard},
-	{"v6", "encap", VLANs | Bandwidth | secondCard | released},
+	{"v6", "encap", VLANs | Bandwidth | secondCard | userspaceDatapath},
 	{"v6", "noEncap", IPPools | NamedPorts},
 	{"v6", "hybrid", IPPools | Bandwidth},
 	{"dual", "encap", IPPools | VLANs | Bandwidth | NamedPorts},
 	{"dual", "noEncap", VLANs | secondCard},
-	{"dual", "hybrid", NamedPorts | released},
+	{"dual", "hybrid", NamedPorts | userspaceDatapath},
 	{"dual", "encap", secondCard},
 }
 
@@ -76,8 +76,8 @@ func Replays(title string, body func(Variant)) bool {
 	}
 	for _, v := range variants[1:] {
 		labels := ginkgo.Label("replay", otherCluster)
-		if v.Has(released) {
-			labels = append(labels, suite.ReleasedDefaults)
+		if v.Has(userspaceDatapath) {
+			labels = append(labels, userspace)
 		}
 		ginkgo.It(fmt.Sprintf("Replay with %s: %s", v, title), ginkgo.Offset(1), labels, func() { body(v) })
 	}
@@ -119,16 +119,11 @@ func (v Variant) Start(settings ...string) (*tank.Tank, *suite.Replay) {
 }
 
 // addSecondCards connects all nodes but n1 to a second network. Their default route uses the second card, and rp_filter
-// is 1. The released defaults do not support both at once: there an IPv4 cluster routes by the first card, and an IPv6
-// cluster has no rp_filter.
+// is 1.
 func (v Variant) addSecondCards(k *tank.Tank) {
-	card := "eth1"
-	if v.Has(released) && v.IP != "v6" {
-		card = "eth0"
-	}
 	nodes := v.Nodes()[1:]
 	for i, cidr := range v.Each("100.64.1.0/24", "fd00:64::/64") {
-		k.AddNetwork(tank.Network{Name: fmt.Sprint("public", i), CIDR: cidr, Nodes: nodes, DefaultRoute: card})
+		k.AddNetwork(tank.Network{Name: fmt.Sprint("public", i), CIDR: cidr, Nodes: nodes, DefaultRoute: "eth1"})
 	}
 	for _, node := range nodes {
 		k.Do("host " + node + " : sysctl -w net.ipv4.conf.all.rp_filter=1")
@@ -136,9 +131,9 @@ func (v Variant) addSecondCards(k *tank.Tank) {
 }
 
 // AddPublicHosts adds a host behind the second card for each IP family, and returns their names. It adds none if the
-// nodes have one card, or if the released defaults would drop the replies of such a host to an Egress IP.
+// nodes have one card.
 func (v Variant) AddPublicHosts(k *tank.Tank) (hosts []string) {
-	if !v.Has(secondCard) || (v.Has(released) && v.IP != "v6") {
+	if !v.Has(secondCard) {
 		return nil
 	}
 	for i := range v.Families() {
