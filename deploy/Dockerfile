@@ -1,7 +1,7 @@
 # The images of the manifests here, from the root of the source:
 #
-#   docker buildx build -f deploy/Dockerfile --target towtank     -t towtank:0.8.0 .
-#   docker buildx build -f deploy/Dockerfile --target towtank-ovs -t towtank-ovs:0.8.0 .
+#   docker buildx build -f deploy/Dockerfile --target towtank     -t towtank:0.9.0 .
+#   docker buildx build -f deploy/Dockerfile --target towtank-ovs -t towtank-ovs:0.9.0 .
 #
 # With --platform, Go cross-compiles, and only apt-get needs emulation.
 FROM --platform=$BUILDPLATFORM golang:1.27 AS build

@@ -107,7 +107,7 @@ spec:
       - {operator: Exists}
       initContainers:
       - name: install-cni
-        image: towtank:0.8.0
+        image: towtank:0.9.0
         imagePullPolicy: IfNotPresent
         terminationMessagePolicy: FallbackToLogsOnError # towtank check reports the message
         command: [/bin/sh, -ec]
@@ -150,7 +150,7 @@ spec:
         - {name: ovs-run, mountPath: /run/openvswitch}
       containers:
       - name: agent
-        image: towtank:0.8.0
+        image: towtank:0.9.0
         imagePullPolicy: IfNotPresent
         terminationMessagePolicy: FallbackToLogsOnError # towtank check reports the message
         command: [towtank-agent]

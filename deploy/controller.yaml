@@ -108,7 +108,7 @@ spec:
           matchLabels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}
       containers:
       - name: controller
-        image: towtank:0.8.0
+        image: towtank:0.9.0
         imagePullPolicy: IfNotPresent
         terminationMessagePolicy: FallbackToLogsOnError
         command: [towtank-controller]

@@ -28,7 +28,7 @@ spec:
       - {operator: Exists}
       containers:
       - name: ovsdb
-        image: towtank-ovs:0.8.0
+        image: towtank-ovs:0.9.0
         imagePullPolicy: IfNotPresent
         args: [db]
         livenessProbe:
@@ -44,7 +44,7 @@ spec:
         - {name: run, mountPath: /run/openvswitch}
         - {name: db, mountPath: /var/lib/openvswitch}
       - name: ovs-vswitchd
-        image: towtank-ovs:0.8.0
+        image: towtank-ovs:0.9.0
         imagePullPolicy: IfNotPresent
         args: [switch]
         env:

@@ -544,7 +544,7 @@ spec:
       - {operator: Exists}
       containers:
       - name: ovsdb
-        image: towtank-ovs:0.8.0
+        image: towtank-ovs:0.9.0
         imagePullPolicy: IfNotPresent
         args: [db]
         livenessProbe:
@@ -560,7 +560,7 @@ spec:
         - {name: run, mountPath: /run/openvswitch}
         - {name: db, mountPath: /var/lib/openvswitch}
       - name: ovs-vswitchd
-        image: towtank-ovs:0.8.0
+        image: towtank-ovs:0.9.0
         imagePullPolicy: IfNotPresent
         args: [switch]
         env:
@@ -703,7 +703,7 @@ spec:
       - {operator: Exists}
       initContainers:
       - name: install-cni
-        image: towtank:0.8.0
+        image: towtank:0.9.0
         imagePullPolicy: IfNotPresent
         terminationMessagePolicy: FallbackToLogsOnError # towtank check reports the message
         command: [/bin/sh, -ec]
@@ -746,7 +746,7 @@ spec:
         - {name: ovs-run, mountPath: /run/openvswitch}
       containers:
       - name: agent
-        image: towtank:0.8.0
+        image: towtank:0.9.0
         imagePullPolicy: IfNotPresent
         terminationMessagePolicy: FallbackToLogsOnError # towtank check reports the message
         command: [towtank-agent]
@@ -1096,7 +1096,7 @@ spec:
           matchLabels: {app.kubernetes.io/name: towtank, app.kubernetes.io/component: controller}
       containers:
       - name: controller
-        image: towtank:0.8.0
+        image: towtank:0.9.0
         imagePullPolicy: IfNotPresent
         terminationMessagePolicy: FallbackToLogsOnError
         command: [towtank-controller]

@@ -21,7 +21,7 @@ spec:
       - {operator: Exists}
       initContainers:
       - name: uninstall
-        image: towtank:0.8.0
+        image: towtank:0.9.0
         imagePullPolicy: IfNotPresent
         command: [/bin/sh, -ec]
         args:
@@ -44,7 +44,7 @@ spec:
       # It is ready when the node is clean.
       containers:
       - name: done
-        image: towtank:0.8.0
+        image: towtank:0.9.0
         imagePullPolicy: IfNotPresent
         command: [sleep, infinity]
       terminationGracePeriodSeconds: 0

@@ -3,6 +3,7 @@ package scenarios
 import (
 	"net/netip"
 	"slices"
+	"time"
 
 	"towtank/scenarios/lang"
 	"towtank/scenarios/reason"
@@ -26,6 +27,9 @@ func (l *Live) API(f func(*kube.Cluster)) { l.r.tank.API(f) }
 // Services, and checks that nothing is left on the nodes. It reports violated invariants to the Observer. An earlier
 // keep step disables the cleanup.
 func (l *Live) End() error { return l.r.end() }
+
+// Now returns the time since the backend started.
+func (l *Live) Now() time.Duration { return l.r.tank.Now() }
 
 // Machines returns the nodes and the external hosts.
 func (l *Live) Machines() []Machine { return slices.Concat(l.r.tank.Nodes(), l.r.tank.Externals()) }

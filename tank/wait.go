@@ -59,6 +59,7 @@ func (m *timedMatcher) Match(actual any) (met bool, err error) {
 		k.settleIfAuto()
 	}
 	attempts := 0
+	began := k.now()
 	k.AdvanceUntil(m.span, func() bool {
 		k.t.Helper()
 		m.elapsed = min(time.Duration(attempts)*pollInterval, m.span)
@@ -74,7 +75,9 @@ func (m *timedMatcher) Match(actual any) (met bool, err error) {
 		if err != nil && m.stopAt && m.elapsed < m.span { // for example, only some endpoints reply so far
 			k.dropExpectations(first)
 		}
-		return met == m.stopAt
+		// On real nodes, attempts take time too. Throughout must not demand more than its duration because of that.
+		isOver := !m.stopAt && k.now()-began >= m.span
+		return met == m.stopAt || isOver
 	})
 	if err != nil {
 		err = fmt.Errorf("after %s: %w", m.elapsed, err)
@@ -117,6 +120,13 @@ func (m *timedMatcher) FailureMessage(any) string {
 
 func (m *timedMatcher) NegatedFailureMessage(any) string {
 	return fmt.Sprintf("After %s: %s", m.elapsed, m.inner.NegatedFailureMessage(m.last))
+}
+
+// now returns the time since the cluster started.
+func (k *Tank) now() time.Duration {
+	k.lock.Lock()
+	defer k.lock.Unlock()
+	return k.live.Now()
 }
 
 // progress returns the number of recorded steps, and the number of steps that have violated an invariant.

@@ -75,6 +75,8 @@ type cluster struct {
 	// nextTimer is when the first timer of an agent or the controller is due that the last settle did not wait for. It
 	// is nil if there was none.
 	nextTimer atomic.Pointer[time.Time]
+	// idleAt is the progress at the last check of AwaitWork, or nil if that check has found work.
+	idleAt *progress
 	// flowsChanged is the time of the last call of noteFlowChange, or nil if the switches have revalidated since.
 	flowsChanged    atomic.Pointer[time.Time]
 	machinesCreated int      // includes the machines that were removed

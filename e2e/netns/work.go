@@ -19,21 +19,21 @@ import (
 // maxWorkWait limits AwaitWork.
 const maxWorkWait = time.Minute
 
-// AwaitWork implements scenarios.Tank. It returns when two consecutive checks find no work and the same progress.
+// AwaitWork implements scenarios.Tank. It returns when two consecutive checks find no work and the same progress. The
+// first of them may be that of an earlier call, so an idle cluster loses almost no time.
 func (c *cluster) AwaitWork() error {
 	deadline := time.Now().Add(maxWorkWait)
-	var last *progress
-	for {
+	for checks := 1; ; checks++ {
 		now, why := c.workInProgress()
-		if why == nil && last != nil && *last == now {
+		if why == nil && c.idleAt != nil && *c.idleAt == now {
 			return nil
 		}
-		if why != nil || last != nil {
+		if why != nil || checks > 1 {
 			c.noteFlowChange() // the next packet must not meet the flows that were cached before this work
 		}
-		last = nil
+		c.idleAt = nil
 		if why == nil {
-			last = &now
+			c.idleAt = &now
 			why = errChanging
 		}
 		if time.Now().After(deadline) {

@@ -38,19 +38,6 @@ func (g *generator) addMovedRoute() {
 	g.endEpisode()
 }
 
-// hasStrictReversePathFilter reports whether the steps so far leave nodes with rp_filter=1, which dirty nodes have too.
-func (g *generator) hasStrictReversePathFilter() bool {
-	if g.dirty {
-		return true
-	}
-	for _, line := range slices.Backward(g.lines) {
-		if setsReversePathFilter(line) {
-			return strings.HasSuffix(line.Step.(lang.Host).Text, "=1")
-		}
-	}
-	return false
-}
-
 func (f *flowIncidents) vpnNetwork() string { return f.inFamily("100.64.7.0/24", "fd00:64:7::/64") }
 
 // translateByHostRule makes the host masquerade what it sends to the VPN's network.

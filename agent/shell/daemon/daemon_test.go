@@ -568,11 +568,11 @@ func TestProxyAllTunesConntrack(t *testing.T) {
 	const prefix = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_"
 	for _, c := range []struct {
 		proxyAll bool
-		tune     *bool
+		tune     bool
 		want     string
-	}{{false, nil, "432000 60"}, {true, new(false), "432000 60"}, {true, nil, "86400 3600"}} {
+	}{{false, true, "432000 60"}, {true, false, "432000 60"}, {true, true, "86400 3600"}} {
 		node.options.Settings.ProxyAll = c.proxyAll
-		node.options.Settings.TuneConntrack = c.tune == nil || *c.tune
+		node.options.Settings.TuneConntrack = c.tune
 		start(t, node.options)()
 		got := strings.Fields(node.run(t, "cat", prefix+"established", prefix+"close_wait"))
 		if strings.Join(got, " ") != c.want {

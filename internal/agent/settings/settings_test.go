@@ -17,7 +17,7 @@ func parseAndValidate(file string) error {
 
 func TestWrongTypes(t *testing.T) {
 	for file, want := range map[string]string{
-		"failback: ture":          `setting failback: found "ture", want true or false, for example failback: true`,
+		"failback: ture":          `setting failback: found "ture", want true or false, for example failback: false`,
 		"strictEgress: ture":      `setting strictEgress: found "ture", want true or false`,
 		`mtu: "1450"`:             `setting mtu: found "1450", want a whole number, for example mtu: 1400`,
 		"exceptCIDRs: 10.0.0.0/8": `setting exceptCIDRs: found "10.0.0.0/8", want a list of CIDRs`,

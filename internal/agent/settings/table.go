@@ -315,7 +315,7 @@ var Table = []Setting{
 		Name:       "agentGrace",
 		Type:       Type{Kind: Duration, CanBeOff: true},
 		Default:    5 * time.Minute,
-		Example:    "5m",
+		Example:    "90s",
 		Simulation: Simulated,
 		Topic:      topicEgress,
 		Description: "How long a node [keeps its pool addresses](egress.md#how-the-holder-is-chosen) while its agent " +

@@ -8,13 +8,13 @@ import (
 
 // Release is the version of the programs, the tag of the images and the version of the chart. A test checks that the
 // files in deploy/ match it.
-const Release = "0.8.0"
+const Release = "0.9.0"
 
 // Image is the agent's image in the manifests.
 const Image = "towtank:" + Release
 
 // Source returns Release followed by the Git commit that the program was built from, and ".dirty" if there were
-// uncommitted changes, such as 0.8.0+3c1e34c01234.dirty. If the build has no VCS information, it returns only Release.
+// uncommitted changes, such as 0.9.0+3c1e34c01234.dirty. If the build has no VCS information, it returns only Release.
 func Source() string {
 	commit := ""
 	dirty := ""

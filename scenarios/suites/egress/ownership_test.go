@@ -83,8 +83,8 @@ var _ = harness.Describe("The owner of an Egress IP", func() {
 		unlabel(k, standby(holder)).Settle()
 
 		k.Do("ovs " + holder + " kill")
-		isDropped := func() bool { return len(k.Holders(ip)) == 0 }
-		Expect(k.AdvanceUntil(6*time.Second, isDropped)).To(BeFalse(), "%s has dropped the address", holder)
+		holders := func() []string { return k.Holders(ip) }
+		Expect(holders).To(k.Throughout(6*time.Second, ConsistOf(holder)))
 		k.Do("ovs " + holder + " start")
 		expectLeaving(k, ip, holder)
 	})
