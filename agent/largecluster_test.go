@@ -38,6 +38,7 @@ func newLargeCluster(tb testing.TB, nodes, egresses int) *largeCluster {
 		TransportV4:         netip.MustParsePrefix("172.18.0.1/16"),
 		PodCIDRs:            []netip.Prefix{netip.MustParsePrefix("10.0.0.0/24")},
 		MaxEgressIPsPerNode: 255,
+		NetworkPolicy:       config.PolicyOff,
 	}
 	settingstest.TurnOnDefaults(cfg)
 	fake := fakeNode{cluster: c}

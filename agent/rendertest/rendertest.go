@@ -57,8 +57,9 @@ func New(tb testing.TB, newConcerns func(*tables.Env) []tables.Concern) *Node {
 	tb.Helper()
 	cfg := &config.Config{
 		NodeName: "n1", ProxyAll: true, TransportV4: netip.MustParsePrefix("172.18.0.11/16"),
-		PodCIDRs:     []netip.Prefix{netip.MustParsePrefix("10.10.1.0/24")},
-		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")},
+		PodCIDRs:      []netip.Prefix{netip.MustParsePrefix("10.10.1.0/24")},
+		ServiceCIDRs:  []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")},
+		NetworkPolicy: config.PolicyOff,
 	}
 	cfg.Defaults()
 	n := &Node{dirty: map[string]bool{}}
