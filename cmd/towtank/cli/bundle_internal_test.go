@@ -30,6 +30,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/config"
 	"towtank/datapath"
+	"towtank/internal/agent/settings"
 	"towtank/internal/agent/snapshot"
 	"towtank/internal/app/diagnose/bundle"
 	"towtank/internal/lib/slow"
@@ -173,17 +174,13 @@ func snapshotOf(w *sim.World, node string) *snapshot.Node {
 		Version: version.Source(), Features: datapath.Features{Datapath: "system"},
 		Members: boundary.MembersEvent{Joined: true},
 		Config: config.Config{
-			SharedSettings: w.Options().SharedSettings,
-			NodeName:       n.Name(), TransportV4: netip.PrefixFrom(n.Transport(false), 16), PodCIDRs: n.PodCIDRs(),
-			ServiceCIDRs: lang.DefaultOptions().ServiceCIDRs[:1], Tunnel: "vxlan", GossipPort: 10351,
-			ProxyAll: !w.Options().NoProxyAll, SkipServices: w.Options().SkipServices,
-			ProxyLoadBalancerIPs: true, MaxEgressIPsPerNode: 255, NetworkPolicy: config.PolicyEnforce,
-			FlowLog: w.Options().FlowLog, Resolvers: w.Options().Resolvers, MinDomainTTL: w.Options().MinDomainTTL,
+			NodeName: n.Name(), TransportV4: netip.PrefixFrom(n.Transport(false), 16), PodCIDRs: n.PodCIDRs(),
+			GossipPort: 10351,
 		},
 	}
+	settings.Copy(&s.Config, new(w.Options()))
+	s.Config.ServiceCIDRs = lang.DefaultOptions().ServiceCIDRs[:1]
 	s.Config.Defaults()
-	s.Config.NoFailback = w.Options().NoFailback
-	s.Config.StrictEgress = w.Options().StrictEgress
 	for _, other := range w.Nodes() {
 		if other.Up() {
 			s.Members.Alive = append(s.Members.Alive, other.Name())
@@ -438,7 +435,7 @@ func TestBundleOfAnEarlierReleaseWithEgressSettings(t *testing.T) {
 	const excuse = "(this may be normal for its release, 0.3.0)"
 	g.Expect(outputOf(t, exitFailed, "try", file)).NotTo(ContainSubstring("may be normal"))
 	file = editedBundle(t, file, map[string][2]string{"nodes/n2/node.json": {version.Source(), "0.3.0"},
-		"nodes/n1/node.json": {`"NodeName"`, `"StrictEgress":true,"NoFailback":true,"NodeName"`}})
+		"nodes/n1/node.json": {`"NoFailback":true,`, ""}})
 	g.Expect(outputOf(t, exitFailed, "try", file)).To(ContainSubstring(excuse))
-	g.Expect(outputOf(t, exitOK, "try", "--scenario", file)).To(ContainSubstring("failback=false strictEgress=true"))
+	g.Expect(outputOf(t, exitOK, "try", "--scenario", file)).To(ContainSubstring("failback=true"))
 }

@@ -112,7 +112,7 @@ func TestUnmetExpectationShowsWhatWasSeenAndTheWay(t *testing.T) {
 		t.Errorf("steps that held are shown without -v:\n%s", out)
 	}
 	_, out, _ = call(t, "", "run", "--seed", "3", "-v", path)
-	contains(t, "stdout with -v", out, "table 22 State", "  reply\n", "    n2\n", "default via 10.10.2.1")
+	contains(t, "stdout with -v", out, "table 43 DecTTL", "  reply\n", "    n2\n", "default via 10.10.2.1")
 }
 
 func TestBrokenFileNamesEveryLine(t *testing.T) {
@@ -301,7 +301,7 @@ stream-stop s expect lost<=0 source=ext
 expect-status pod default/a status.phase=Running
 expect-event pod default/a reason=Nothing count=0
 expect-writes n1 switch<=9 host=0
-expect-objects n1 unit=service/default/b count=0
+expect-objects n1 unit=pod/default/a count>=1
 expect-dump n1 host lacks "99.0.0.0/8"
 expect-clean n1
 probe ext -> node/n1 expect ok source=ext
@@ -310,7 +310,7 @@ keep
 	want := map[string]string{
 		"stream-stop": "lost<=0 source=ext", "expect-status": "status.phase=Running",
 		"expect-event":  "reason=Nothing count=0",
-		"expect-writes": "switch<=9 host=0", "expect-objects": "unit=service/default/b count=0",
+		"expect-writes": "switch<=9 host=0", "expect-objects": "unit=pod/default/a count>=1",
 		"expect-dump":  "host lacks 99.0.0.0/8",
 		"expect-clean": "clean", "probe": "ok source=ext",
 	}

@@ -262,11 +262,10 @@ spec: {type: LoadBalancer, loadBalancerIP: 172.18.0.200, selector: {app: a}, por
 			"status: {loadBalancer: {ingress: [{ip: 172.18.0.150, hostname: n1}]}}\n---\n", 1), 0,
 			"Service default/a:80/tcp   ✓                  ✓\n"},
 		{"an Egress without a node", worker + pool + pod + egress("podSelector: {matchLabels: {app: a}}"), 1,
-			"(1) default/a leaves the cluster with the address of its node, not by Egress out: no node has its " +
+			"(1) default/a leaves the cluster by Egress out, and no node has its " +
 				"address 172.18.0.150: no Node available: the nodeSelector of pool pool, role=edge, selects none.\n"},
 		{"an Egress without a pool", pod + egress("podSelector: {matchLabels: {app: a}}"), 1,
-			"(1) default/a leaves the cluster with the address of its node, not by Egress out: that has no address: " +
-				"pool pool does not exist.\n"},
+			"(1) default/a leaves the cluster by Egress out, which has no address: pool pool does not exist.\n"},
 		{"an Egress with an address of no node", worker + pod +
 			strings.Replace(egress("podSelector: {matchLabels: {app: a}}"), "externalIPPool: pool",
 				"egressIP: 172.18.0.77", 1), 1,

@@ -28,7 +28,7 @@ func TestTryAssumesNodesForPools(t *testing.T) {
 	} {
 		expectOf(t, selecting(expressions), "--strict", 0, "as 198.51.100.9", "is assumed to match")
 	}
-	expectOf(t, selecting("{key: a, operator: Exists}, {key: a, operator: DoesNotExist}"), "", 1, "not by Egress e")
+	expectOf(t, selecting("{key: a, operator: Exists}, {key: a, operator: DoesNotExist}"), "", 1, "no node has its")
 }
 
 func TestTryTakesStaticAddressesFromTheStatus(t *testing.T) {

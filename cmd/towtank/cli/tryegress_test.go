@@ -45,9 +45,9 @@ func TestTryFollowsStrictEgress(t *testing.T) {
 	input := api + strings.Replace(egressOf("podSelector: {}", "172.18.0.60"), "nodeSelector: {}",
 		"nodeSelector: {matchLabels: {role: none}}", 1)
 	input += object("Node", "n1", "")
-	expectOf(t, input, "", 1, "with the address of its node, not by Egress out", "✓ as")
-	input += object("ConfigMap", "towtank-agent", `data: {settings.yaml: "strictEgress: true"}`)
 	expectOf(t, input, "", 1, "leaves the cluster by Egress out, and no node has", "✗ (1)")
+	input += object("ConfigMap", "towtank-agent", `data: {settings.yaml: "strictEgress: false"}`)
+	expectOf(t, input, "", 1, "with the address of its node, not by Egress out", "✓ as")
 }
 
 func TestTryFollowsExceptCIDRs(t *testing.T) {

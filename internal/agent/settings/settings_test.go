@@ -24,7 +24,7 @@ func TestWrongTypes(t *testing.T) {
 		"exceptCIDRs: [10.0.0.1]": `setting exceptCIDRs: found ["10.0.0.1"], want a list of CIDRs`,
 		"flowLog: off\nmtu: 1.5":  "setting mtu: found 1.5",
 		"auditEvery: 60":          `auditEvery "60": want a duration of 1s or more, for example auditEvery: 5m`,
-		"agentGrace: 60":          "for example agentGrace: 5m",
+		"agentGrace: 60":          "for example agentGrace: 90s",
 		"mtu=1400":                `found "mtu=1400", want one setting on each line`,
 	} {
 		NewWithT(t).Expect(parseAndValidate(file)).To(MatchError(ContainSubstring(want)))

@@ -75,7 +75,7 @@ func (c *Cluster) explainUnassignedEgress(eg *v1beta1.Egress, pod *corev1.Pod) f
 	why := c.AddressProblems(eg)
 	missing := "no node has its address " + strings.Join(ips, " and ")
 	if len(ips) == 0 {
-		missing = "that has no address"
+		missing = "it has no address"
 	}
 	if !c.StrictEgress && (len(ips) == 0 || eg.Spec.FromPool(ips[0])) {
 		source := "the address of its node"
@@ -84,6 +84,10 @@ func (c *Cluster) explainUnassignedEgress(eg *v1beta1.Egress, pod *corev1.Pod) f
 		}
 		return why.Cause.Textf("%s leaves the cluster with %s, not by Egress %s: %s%s", objectKey(pod), source,
 			eg.Name, missing, why.Text)
+	}
+	if len(ips) == 0 {
+		return why.Cause.Textf("%s leaves the cluster by Egress %s, which has no address%s", objectKey(pod), eg.Name,
+			why.Text)
 	}
 	return why.Cause.Textf("%s leaves the cluster by Egress %s, and %s%s", objectKey(pod), eg.Name, missing, why.Text)
 }

@@ -118,7 +118,9 @@ func TestEachSettingIsHonouredOrReported(t *testing.T) {
 // What an agent computes for itself, such as the MTU, is no setting of the user.
 func TestBundleReportsOnlyWhatWasSet(t *testing.T) {
 	g := NewWithT(t)
-	p, err := bundleWithNode(g, &settings.Settings{ProxyAll: true}).Plan("")
+	s := settings.Defaults[settings.Mode]()
+	s.ProxyAll = true
+	p, err := bundleWithNode(g, s).Plan("")
 	g.Expect(err).NotTo(HaveOccurred())
 	g.Expect(p.Unsimulated).To(BeEmpty())
 }
