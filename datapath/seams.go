@@ -9,16 +9,16 @@ import (
 type Features struct {
 	// Datapath is "netdev" (userspace; pkt_mark does not survive the gateway tap, so the source MAC
 	// carries it) or "system" (kernel; pkt_mark is the skb mark).
-	Datapath string
+	Datapath string `json:"Datapath"`
 	// NoTunnels is the reason why the switch cannot send tunnel traffic, or "" if it can.
-	NoTunnels string
+	NoTunnels string `json:"NoTunnels"`
 	// KeepsPorts is set if a connection must not be committed with a NAT action that may change nothing, such as
 	// nat(src), which changes the source port only on a collision. Before 3.3, the userspace datapath of Open vSwitch
 	// crashes with a failed assertion if such a connection ends and its ports are reused before conntrack is swept.
-	KeepsPorts bool
+	KeepsPorts bool `json:"KeepsPorts"`
 	// Recirculates is set if the kernel's flows must match the result of conntrack for every packet. Linux before 5.11
 	// does not translate a TCP packet outside the window, and network cards offload only such flows.
-	Recirculates bool
+	Recirculates bool `json:"Recirculates"`
 }
 
 // Tuple selects entries in one conntrack zone. An entry is selected if its original destination is Frontend and its
@@ -92,16 +92,16 @@ type Host interface {
 
 // PortEvent reports that a port of the bridge was added, changed or removed.
 type PortEvent struct {
-	Name   string
-	OFPort uint32 // 0 if the port is gone or has no number yet
-	Up     bool
+	Name   string `json:"Name"`
+	OFPort uint32 `json:"OFPort"` // 0 if the port is gone or has no number yet
+	Up     bool   `json:"Up"`
 }
 
 // AddressEvent reports that an IP address was added to or removed from the node.
 type AddressEvent struct {
-	Addr    netip.Addr
-	Link    string
-	Present bool
+	Addr    netip.Addr `json:"Addr"`
+	Link    string     `json:"Link"`
+	Present bool       `json:"Present"`
 }
 
 // LocalRoutesEvent lists the destinations that the node treats as local although no link has such an address. These
@@ -148,9 +148,9 @@ func (e NetworksEvent) Equal(other NetworksEvent) bool {
 
 // LinkEvent reports that a link was added, changed its state or was removed.
 type LinkEvent struct {
-	Name    string
-	Up      bool
-	Present bool
+	Name    string `json:"Name"`
+	Up      bool   `json:"Up"`
+	Present bool   `json:"Present"`
 }
 
 // GoneEvent reports that a host object was deleted or replaced: a route, a policy rule, a neighbour, a netfilter rule,

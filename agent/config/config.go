@@ -28,71 +28,73 @@ const (
 type Config struct {
 	SharedSettings
 
-	NodeName string
+	NodeName string `json:"NodeName"`
 	// TransportV4 and TransportV6 are the node's own addresses with their subnet; invalid if the node
 	// has none of the family.
-	TransportV4, TransportV6 netip.Prefix
+	TransportV4 netip.Prefix `json:"TransportV4"`
+	TransportV6 netip.Prefix `json:"TransportV6"`
 	// PodCIDRs are the node's Pod networks, at most one per family.
-	PodCIDRs     []netip.Prefix
-	ServiceCIDRs []netip.Prefix
-	Uplink       string // the device that has the transport addresses
-	UplinkMTU    int    // in bytes; the default is 1500
-	Traffic      Traffic
-	Tunnel       string // geneve or vxlan
+	PodCIDRs     []netip.Prefix `json:"PodCIDRs"`
+	ServiceCIDRs []netip.Prefix `json:"ServiceCIDRs"`
+	Uplink       string         `json:"Uplink"`    // the device that has the transport addresses
+	UplinkMTU    int            `json:"UplinkMTU"` // in bytes; the default is 1500
+	Traffic      Traffic        `json:"Traffic"`
+	Tunnel       string         `json:"Tunnel"` // geneve or vxlan
 	// ProxyAll serves NodePorts, external and load-balancer addresses for clients outside the cluster.
-	ProxyAll             bool
-	ProxyLoadBalancerIPs bool
-	SkipServices         []string       // namespace/name or ClusterIP
-	NodePortAddresses    []netip.Prefix // if empty, the addresses of the Node object are used
-	LoadBalancerMode     string         // nat or dsr
-	MaxEgressIPsPerNode  int            // 0..MaxMarks
-	ExceptCIDRs          []netip.Prefix // destinations that Egress never applies to
-	Membership           string         // local or egressgroup
-	NetworkPolicy        string         // enforce, audit or off
-	MTU                  int            // the MTU of Pods, in bytes
-	AuditEvery           time.Duration
-	GossipPort           uint16 // the TCP and UDP port of the membership, or 0 for none
+	ProxyAll             bool           `json:"ProxyAll"`
+	ProxyLoadBalancerIPs bool           `json:"ProxyLoadBalancerIPs"`
+	SkipServices         []string       `json:"SkipServices"`        // namespace/name or ClusterIP
+	NodePortAddresses    []netip.Prefix `json:"NodePortAddresses"`   // if empty, the Node's addresses are used
+	LoadBalancerMode     string         `json:"LoadBalancerMode"`    // nat or dsr
+	MaxEgressIPsPerNode  int            `json:"MaxEgressIPsPerNode"` // 0..MaxMarks
+	ExceptCIDRs          []netip.Prefix `json:"ExceptCIDRs"`         // destinations that Egress never applies to
+	Membership           string         `json:"Membership"`          // local or egressgroup
+	NetworkPolicy        string         `json:"NetworkPolicy"`       // enforce, audit or off
+	MTU                  int            `json:"MTU"`                 // the MTU of Pods, in bytes
+	AuditEvery           time.Duration  `json:"AuditEvery"`
+	GossipPort           uint16         `json:"GossipPort"` // the TCP and UDP port of the membership, or 0 for none
 	// LeaveOnStop is set if agents leave the gossip when they stop, even if their nodes keep forwarding.
-	LeaveOnStop bool `json:",omitempty"`
+	LeaveOnStop bool `json:"LeaveOnStop,omitempty"`
 	// NoFailback keeps an address from a pool on its current, healthy holder, even if another node would be preferred.
-	NoFailback bool `json:",omitempty"`
+	NoFailback bool `json:"NoFailback,omitempty"`
 	// StrictEgress prevents the Pods of an Egress from using another source address while no node holds the Egress IP.
-	StrictEgress bool `json:",omitempty"`
+	StrictEgress bool `json:"StrictEgress,omitempty"`
 	// HostRulesFirst applies the host's own rules in the iptables chain FORWARD to Pod traffic.
-	HostRulesFirst bool `json:",omitempty"`
+	HostRulesFirst bool `json:"HostRulesFirst,omitempty"`
 	// FastPath speeds up the kernel datapath. A Pod that reaches another through the host may then lose its address.
-	FastPath bool `json:",omitempty"`
+	FastPath bool `json:"FastPath,omitempty"`
 	// UntrackedGossip exempts the gossip port from conntrack, so that no proxy can translate it.
-	UntrackedGossip bool `json:",omitempty"`
+	UntrackedGossip bool `json:"UntrackedGossip,omitempty"`
 	// NoSNAT lets Pods without an Egress leave the cluster with their own address. It needs NoEncap or Hybrid.
-	NoSNAT bool `json:",omitempty"`
+	NoSNAT bool `json:"NoSNAT,omitempty"`
 	// TransportInterface names the uplink. If it is empty, the uplink is the device with the Node's InternalIP.
-	TransportInterface string `json:",omitempty"`
+	TransportInterface string `json:"TransportInterface,omitempty"`
 	// Internal is the device with the Node's InternalIPs, if that device is not the uplink.
-	Internal Interface `json:",omitzero"`
+	Internal Interface `json:"Internal,omitzero"`
 	// DropAntreaProtection lets the agent replace Antrea's flows even if that turns off policies or encryption.
-	DropAntreaProtection bool `json:",omitempty"`
+	DropAntreaProtection bool `json:"DropAntreaProtection,omitempty"`
 	// FlowLog selects the connections to log: off, dropped or all. The empty value means off.
-	FlowLog string `json:",omitempty"`
+	FlowLog string `json:"FlowLog,omitempty"`
 	// RecordsPerSecond limits the rate at which allowed connections are recorded. 0 means the default.
-	RecordsPerSecond int `json:",omitempty"`
+	RecordsPerSecond int `json:"RecordsPerSecond,omitempty"`
 	// Encryption is off, preferred or required. The empty value means off.
-	Encryption string `json:",omitempty"`
+	Encryption string `json:"Encryption,omitempty"`
 	// ClusterCIDRs contain the addresses of all Pods. If encryption is required, no packet to these networks leaves the
 	// node unencrypted.
-	ClusterCIDRs []netip.Prefix `json:",omitempty"`
+	ClusterCIDRs []netip.Prefix `json:"ClusterCIDRs,omitempty"`
 	// Resolvers are the DNS servers whose replies are trusted for domain name rules: IP addresses, or Services as
 	// namespace/name. MinDomainTTL is the minimum time for which an address from a reply stays allowed. Both have
 	// defaults; see DefaultResolver.
-	Resolvers    []string      `json:",omitempty"`
-	MinDomainTTL time.Duration `json:",omitempty"`
+	Resolvers    []string      `json:"Resolvers,omitempty"`
+	MinDomainTTL time.Duration `json:"MinDomainTTL,omitempty"`
 	// DomainRepliesPerSecond limits the rate of DNS replies that the agent processes for one Pod. 0 means the default.
-	DomainRepliesPerSecond int `json:",omitempty"`
+	DomainRepliesPerSecond int `json:"DomainRepliesPerSecond,omitempty"`
 	// ResolveNames makes the agent resolve the non-wildcard names in rules itself, if it may have missed a DNS reply to
 	// a Pod.
-	ResolveNames bool `json:",omitempty"`
+	ResolveNames bool `json:"ResolveNames,omitempty"`
 	// ToHost is the gateway port, and ToNodes the tunnel port; see UsePorts.
-	ToHost, ToNodes BridgePort
+	ToHost  BridgePort `json:"ToHost"`
+	ToNodes BridgePort `json:"ToNodes"`
 	// Thresholds is for tests only. It cannot be set in the settings file.
 	Thresholds Thresholds `json:"thresholds,omitzero"`
 }

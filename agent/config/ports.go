@@ -6,9 +6,9 @@ import (
 
 // BridgePort describes the gateway port or the tunnel port of the node's bridge.
 type BridgePort struct {
-	Name   string
-	OFPort uint16 // the requested OpenFlow port number, or 0 for any
-	MAC    string // if empty, the address is derived from the node's name
+	Name   string `json:"Name"`
+	OFPort uint16 `json:"OFPort"` // the requested OpenFlow port number, or 0 for any
+	MAC    string `json:"MAC"`    // if empty, the address is derived from the node's name
 }
 
 // The ports that the agent creates if the bridge has none yet. Open vSwitch never assigns port numbers from 32768 up

@@ -4,16 +4,18 @@ package config
 // tests set these limits. A zero field selects the production value, which is a constant next to the code that uses the
 // limit.
 type Thresholds struct {
-	GroupBits    int // bits of dp_hash that one group uses; at least 4, Open vSwitch's minimum
-	Buckets      int // buckets in a group that hashes header fields
-	GroupIDBits  int // bits of the hash of a unit's name that determine its group IDs
-	FirstPortion int // units of one kind that a cold start renders per turn; also scales the batches of an audit
-	Wirings      int // links that are created or deleted at once
-	Conjunctions int // conjunction actions in one policy flow
-	RuleHashBits int // bits of the hash in a policy rule's ID
-	RulesPerHash int // policy rules whose IDs share a hash
-	RelayPeers   int // nodes to which one flow copies an ICMP error
-	StandIns     int // external IPv4 addresses that the agent serves
+	GroupBits   int `json:"GroupBits"`   // bits of dp_hash that one group uses; at least 4, Open vSwitch's minimum
+	Buckets     int `json:"Buckets"`     // buckets in a group that hashes header fields
+	GroupIDBits int `json:"GroupIDBits"` // bits of the hash of a unit's name that determine its group IDs
+	// FirstPortion is the number of units of one kind that a cold start renders per turn. It also scales the batches of
+	// an audit.
+	FirstPortion int `json:"FirstPortion"`
+	Wirings      int `json:"Wirings"`      // links that are created or deleted at once
+	Conjunctions int `json:"Conjunctions"` // conjunction actions in one policy flow
+	RuleHashBits int `json:"RuleHashBits"` // bits of the hash in a policy rule's ID
+	RulesPerHash int `json:"RulesPerHash"` // policy rules whose IDs share a hash
+	RelayPeers   int `json:"RelayPeers"`   // nodes to which one flow copies an ICMP error
+	StandIns     int `json:"StandIns"`     // external IPv4 addresses that the agent serves
 
-	DomainAddresses int // allowed addresses from DNS replies, per Pod; at least 4
+	DomainAddresses int `json:"DomainAddresses"` // allowed addresses from DNS replies, per Pod; at least 4
 }

@@ -8,8 +8,9 @@ import (
 
 // Interface is a network device of the node, with the node's own address of each IP family on that device.
 type Interface struct {
-	Name   string
-	V4, V6 netip.Prefix // the address with its prefix length; invalid if there is none
+	Name string       `json:"Name"`
+	V4   netip.Prefix `json:"V4"` // the address with its prefix length; invalid if there is none
+	V6   netip.Prefix `json:"V6"` // the address with its prefix length; invalid if there is none
 }
 
 // Address returns the IPv6 address if v6 is true, or else the IPv4 address.
