@@ -2,8 +2,6 @@ package fuzz
 
 import (
 	"math/rand/v2"
-	"slices"
-	"strings"
 
 	"towtank/scenarios/lang"
 )
