@@ -9,6 +9,7 @@ metadata:
 data:
   settings.yaml: |
     defaults: "0.6"
+    failback: true
     flowLog: all
     membership: local
     networkPolicy: enforce

@@ -43,6 +43,7 @@ ovs:
   updateStrategy: OnDelete
 settings:
   defaults: "0.6"
+  failback: true
   flowLog: all
   membership: local
   networkPolicy: enforce
