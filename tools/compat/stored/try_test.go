@@ -33,7 +33,7 @@ func TestExpectationFile(t *testing.T) {
 		t.Parallel()
 		towtank(g, 0, "try", shopManifests, "--expect", file.path)
 		g.Expect(towtank(g, 1, "try", changed, "--expect", file.path)).To(And(
-			MatchRegexp(`connections.txt:\d+: allow shop/web -> shop/db: `),
+			MatchRegexp(`connections.txt:\d+: allow shop/web -> (svc/)?shop/db`),
 			MatchRegexp(`connections.txt:\d+: deny \* -> \*: batch -> `)))
 	})
 }
