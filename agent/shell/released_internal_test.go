@@ -56,7 +56,7 @@ func TestReleasedMetadataAndClaims(t *testing.T) {
 	event, _ := m.gossip.TakeEvent()
 	m.mu.Unlock()
 	g.Expect(event.Readiness).To(HaveKeyWithValue("n1", boundary.NoRouter))
-	g.Expect(event.Claims).To(Equal(releasedClaims))
+	g.Expect(event.Claims).To(Equal(releasedClaims[:1])) // The second entry withdraws a claim.
 	g.Expect(event).To(And(
 		HaveField("HashOnly", false), HaveField("WithoutClaims", false), HaveField("WithoutGrades", false)))
 	g.Expect(encodeClaims(releasedClaims)).To(BeEquivalentTo(releasedMessage(g, "claims")))
