@@ -31,7 +31,9 @@ var chosenSettings = map[string]types.GomegaMatcher{
 
 func haveSettings(networkPolicy settings.Mode, strictEgress, failback bool) types.GomegaMatcher {
 	return And(
-		HaveField("NetworkPolicy", networkPolicy), HaveField("StrictEgress", strictEgress), HaveField("Failback", failback))
+		HaveField("NetworkPolicy", networkPolicy),
+		HaveField("StrictEgress", strictEgress),
+		HaveField("Failback", failback))
 }
 
 // expectSettings reads a settings file as an agent does, and checks its values.

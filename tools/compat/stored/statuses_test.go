@@ -31,7 +31,8 @@ func TestStatuses(t *testing.T) {
 
 		g.Expect(externalPool.Status.Usage).To(Equal(v1beta1.ExternalIPPoolUsage{Total: 10, Used: 1}))
 		if file.version >= "0.5.0" {
-			g.Expect(externalPool.Status.Addresses.Allocated).To(ConsistOf(v1beta1.IPRange{Start: egressIP, End: egressIP}))
+			allocated := v1beta1.IPRange{Start: egressIP, End: egressIP}
+			g.Expect(externalPool.Status.Addresses.Allocated).To(ConsistOf(allocated))
 		}
 		if file.version >= "0.1.1" {
 			owner := And(HaveField("Namespace", "legacy"), HaveField("Name", "vm"), HaveField("Node", "n2"),

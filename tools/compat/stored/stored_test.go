@@ -60,7 +60,7 @@ func towtank(g Gomega, wantStatus int, args ...string) string {
 	return strings.Join(strings.Fields(out.String()), " ")
 }
 
-// lostKeys encodes decoded, and returns the paths of the values in the stored JSON that the result lacks or has changed.
+// lostKeys encodes decoded, and returns the paths of the values in the stored JSON that differ in the result.
 func lostKeys(g Gomega, stored []byte, decoded any) []string {
 	encoded, err := json.Marshal(decoded)
 	g.Expect(err).NotTo(HaveOccurred())
