@@ -26,7 +26,7 @@ func mustParse(t *testing.T, text string) *lang.File {
 func TestDatapathOfARun(t *testing.T) {
 	const steps = "nodes n1\n[kernel] mark\n[!kernel] mark\n[sim] mark\n[netns] mark\n"
 	for _, c := range []struct{ file, run, want string }{
-		{"ip=v4", "", "netdev"}, {"ip=v4", "kernel", "system"},
+		{"ip=v4", "", "system"}, {"ip=v4", "userspace", "netdev"},
 		{"datapath=kernel", "", "system"}, {"datapath=userspace", "kernel", "netdev"},
 	} {
 		var o outcomeRecorder

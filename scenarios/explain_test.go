@@ -185,7 +185,8 @@ trace default/a -> 198.51.100.9:81 # far was reached, and no process listens on 
 func TestWhyASendFailed(t *testing.T) {
 	const reset = "ext reset the connection, because it has no socket for the packet. Either the source address or " +
 		"port has changed (the connection came from 172.18.0.60), or the server has stopped or restarted"
-	expectReasons(t, `nodes n1 n2
+	expectReasons(t, `option datapath=userspace
+nodes n1 n2
 external ext
 pod default/a node=n1
 pod default/b node=n2

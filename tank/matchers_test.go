@@ -156,7 +156,7 @@ func TestAutoSettle(t *testing.T) {
 	log := &loggingT{T: t}
 	g.Expect(restart(log, tank.AutoSettle())).NotTo(tank.LoseNothing())
 	g.Expect(log.lines).To(BeEmpty())
-	g.Expect(restart(log)).To(tank.LoseNothing())
+	g.Expect(failureOf(restart(log), tank.LoseNothing())).To(ContainSubstring("sent no packet after"))
 	g.Expect(log.lines).To(ConsistOf(And(ContainSubstring("patch deployment"), ContainSubstring("AutoSettle"))))
 }
 

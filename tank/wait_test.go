@@ -48,9 +48,9 @@ func TestWithinAndThroughout(t *testing.T) {
 	g.Expect(outside).To(k.Within(30*time.Second, tank.Experience("via=n3")))
 	g.Expect(replay(t, k.Scenario())).To(BeEmpty())
 
-	k.KillAgent("n3").PowerOn("n2")
+	k.KillAgent("n3").PowerOn("n2") // n3 keeps the address for agentGrace
 	holders := func() []string { return k.Holders(egressIP) }
-	g.Expect(failureOf(holders, k.Throughout(time.Minute, ConsistOf("n3")))).To(MatchRegexp(`^After [\d.]+s: `))
+	g.Expect(failureOf(holders, k.Throughout(6*time.Minute, ConsistOf("n3")))).To(MatchRegexp(`^After [\d.]+s: `))
 	g.Expect(failureOf(outside.Stream(), k.Within(time.Second, tank.LoseNothing()))).To(ContainSubstring("Advance"))
 }
 

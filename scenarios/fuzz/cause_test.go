@@ -132,7 +132,8 @@ func TestShrinkKeepsHowThePacketEnds(t *testing.T) {
 	const route = "host n1 : ip route add blackhole 172.18.0.101/32\n"
 	for _, faults := range []string{rule + route, route + rule} {
 		g := gomega.NewWithT(t)
-		text := "nodes n1\nexternal ext\npod default/a node=n1\nsettle\n" + faults + "settle\n"
+		text := "option hostRulesFirst=false\nnodes n1\nexternal ext\npod default/a node=n1\nsettle\n" +
+			faults + "settle\n"
 		f, err := lang.Parse("lost.scenario", []byte(text))
 		g.Expect(err).NotTo(gomega.HaveOccurred())
 		small, err := fuzz.Shrink(f, fuzz.ShrinkOptions{Seed: 1, Within: 10 * fuzz.DefaultShrink})

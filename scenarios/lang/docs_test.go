@@ -60,7 +60,7 @@ func TestDocsHaveEveryCommand(t *testing.T) {
 		if s := agentsettings.Lookup(o.name); s != nil && s.Name == o.name && s.ScenarioDefault == nil {
 			continue // settings.md describes it
 		}
-		if !strings.Contains(docs, "`"+o.name+"`") {
+		if !strings.Contains(docs, "`"+o.name+"`") && !agentsettings.IsRetired(o.name) {
 			t.Errorf("%s does not say what option %s does", name, o.usage())
 		}
 	}

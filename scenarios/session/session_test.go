@@ -69,7 +69,7 @@ func TestSession(t *testing.T) {
 		return r
 	}
 	run := request(session.Request{Do: "run"}).Run
-	if run.Result != scenarios.Pass || len(run.Steps) != 23 || len(run.Packets) != 8 {
+	if run.Result != scenarios.Pass || len(run.Steps) != 22 || len(run.Packets) != 8 {
 		t.Errorf("found %s, %d steps, %d packets", run.Result, len(run.Steps), len(run.Packets))
 	}
 	things := map[string]record.Thing{}
@@ -88,14 +88,14 @@ func TestSession(t *testing.T) {
 		To: "svc/default/web"}).Packet; p.Backend != "default/web-1" || p.Verdict != "ok" || len(p.Way) == 0 {
 		t.Errorf("found %+v", p)
 	}
-	// After the first four steps there is no Pod yet. After the first settle, both Pods answer.
+	// After the first three steps there is no Pod yet. After the first settle, both Pods answer.
 	q := session.Request{Do: "try", File: "f", Source: read(t, first), Seed: 1, From: "default/client", To: "ext",
-		Step: 4}
+		Step: 3}
 	if r := s.Do(q); len(r.Errors) == 0 {
 		t.Errorf("a Pod that is not there sent a packet: %+v", r.Packet)
 	}
 	if p := request(session.Request{Do: "try", From: "default/web-2", To: "svc/default/web",
-		Step: 10}).Packet; p.Verdict != "ok" {
+		Step: 9}).Packet; p.Verdict != "ok" {
 		t.Errorf("found %+v", p)
 	}
 	if text := request(session.Request{Do: "dump", Node: "n1"}).Text; !strings.Contains(text, "table=33") {

@@ -305,7 +305,7 @@ func TestBundleWithWhatIsStaleOrUnreadable(t *testing.T) {
 		"nodes/n2/node.json": {"vxlan", "later"}, "settings.yaml": {"", "{tunnelType: vxlan, auditEvery: 9s}"}})
 	g.Expect(outputOf(t, exitOK, "try", broken)).To(ContainSubstring("Node n2 was not compared"))
 	g.Expect(outputOf(t, exitOK, "try", "--scenario", broken)).
-		To(ContainSubstring("option tunnel=vxlan leaveOnStop=false auditEvery=9s networkPolicy=off"))
+		To(ContainSubstring("option tunnel=vxlan auditEvery=9s"))
 }
 
 // A trace reports the information that the bundle lacks.

@@ -86,8 +86,6 @@ func TestTraceFollowsTheModeOfABundle(t *testing.T) {
 
 	s, _ = realCluster(t, strings.Replace(readableShop(""), "option ", "option networkPolicy=audit ", 1)+closed)
 	b = unpackBundle(t, s)
-	setMode(t, b, "n1", "enforce", "audit")
-	setMode(t, b, "n2", "enforce", "audit")
 	g.Expect(outputOf(t, exitOK, trace...)).To(ContainSubstring("verdict: ok"))
 	g.Expect(outputOf(t, exitOK, append(trace, "--enforce")...)).To(ContainSubstring("verdict: drop"))
 }

@@ -174,9 +174,15 @@ func (c *Checker) checkRestart(n *sim.Node) bool {
 	case now == s.dryRestartedAt:
 		c.judge.Record(restartRule, invariant.PassBecause(unchanged))
 	default:
-		s.dryRestartedAt = now
-		c.judge.Record(restartRule, invariant.Decide(c.restartFailure(n)))
 		ran = true
+		failure, takesAddress := c.restartFailure(n)
+		if takesAddress && c.cluster.MayBeOnProbation(n) {
+			// A new agent does not know of the probation, so it may take an address for which the running one waits.
+			c.judge.Record(restartRule, invariant.NotJudged(invariant.Unsettled))
+			break
+		}
+		s.dryRestartedAt = now
+		c.judge.Record(restartRule, invariant.Decide(failure))
 	}
 	return ran
 }
@@ -189,21 +195,24 @@ var lateKinds = []string{
 	boundary.KindClusterNetworkPolicy,
 }
 
-func (c *Checker) restartFailure(n *sim.Node) *invariant.Failure {
+// restartFailure returns what is wrong with a dry run of a restart on node n, and whether the new agent would add an
+// address to the node.
+func (c *Checker) restartFailure(n *sim.Node) (failure *invariant.Failure, takesAddress bool) {
 	if wrong := c.diffReceivedAgainstAPI(n); len(wrong) > 0 {
-		return invariant.ListFailure(n.Name(), "what the node has received is not what the API server has", wrong)
+		return invariant.ListFailure(n.Name(), "what the node has received is not what the API server has", wrong), false
 	}
 	c.dryRestarts++
 	late := lateKinds[c.dryRestarts%len(lateKinds)]
 	ops, err := private.Of(n).DryRestartWithLateWatch(late)
 	if err != nil {
-		return invariant.Failf(n.Name(), "a restart would fail: %v", err)
+		return invariant.Failf(n.Name(), "a restart would fail: %v", err), false
 	}
 	var lines []string
 	for _, op := range ops {
 		lines = append(lines, op.String()+" (last watch: "+late+")")
+		takesAddress = takesAddress || (op.Old == nil && op.New.Kind() == datapath.KindAddress)
 	}
-	return invariant.ListFailure(n.Name(), "a restart would write", lines)
+	return invariant.ListFailure(n.Name(), "a restart would write", lines), takesAddress
 }
 
 // diffReceivedAgainstAPI checks the simulator's record of the Pods and Namespaces that node n has received. It returns
