@@ -33,6 +33,9 @@ func TestLinks(t *testing.T) {
 		if d.IsDir() && (slices.Contains([]string{".git", "bin", "site", "soak"}, name) || d.Name() == "node_modules") {
 			return fs.SkipDir
 		}
+		if name == "tools/compat/stored/testdata" { // these files name the pages of their own releases
+			return fs.SkipDir
+		}
 		if !d.Type().IsRegular() || !slices.Contains(linkingExtensions, path.Ext(name)) {
 			return nil
 		}

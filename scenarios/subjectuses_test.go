@@ -120,7 +120,7 @@ var uses = []use{
 	{line: "inject default/client nw_dst=10.10.2.2 expect ok",
 		accepted: reasons{n2Off: onlyLeaves, "misspell 10.10.2.2": anyName}},
 	{line: "forge ext -> default/web expect ok"},
-	{options: "noSNAT=true", line: "setting n2 noSNAT off", after: "agent n2 restart"},
+	{options: "traffic=noEncap noSNAT=true", line: "setting n2 noSNAT off", after: "agent n2 restart"},
 	{options: "encryption=required", line: "forge ext -> default/web expect drop"},
 	{line: "dns api.example.com ext"},
 	{before: kubeDNS, line: "lookup default/client api.example.com server=kube-system/dns expect ok"},

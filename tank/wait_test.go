@@ -50,7 +50,8 @@ func TestWithinAndThroughout(t *testing.T) {
 
 	k.KillAgent("n3").PowerOn("n2") // n3 keeps the address for agentGrace
 	holders := func() []string { return k.Holders(egressIP) }
-	g.Expect(failureOf(holders, k.Throughout(6*time.Minute, ConsistOf("n3")))).To(MatchRegexp(`^After [\d.]+s: `))
+	g.Expect(failureOf(holders, k.Throughout(6*time.Minute, ConsistOf("n3")))).
+		To(MatchRegexp(`^After 4m[\d.]+s: `))
 	g.Expect(failureOf(outside.Stream(), k.Within(time.Second, tank.LoseNothing()))).To(ContainSubstring("Advance"))
 }
 

@@ -31,7 +31,7 @@ func freezeStatus(t *testing.T, s statusAPI, r *shell.Report) {
 
 func TestSettleWaitsForTheNewsThatAnAgentHasLeft(t *testing.T) {
 	g := NewWithT(t)
-	c := nodesOf(t, "nodes n1 n2\nsettle\n")
+	c := nodesOf(t, "option leaveOnStop=true\nnodes n1 n2\nsettle\n")
 	c.machine("n2").stopAgent()
 	g.Expect(c.machine("n1").unknownMembers([]string{"n1", "n2"})).To(MatchError(ContainSubstring("n2 has left")))
 	g.Expect(c.machine("n1").unknownMembers([]string{"n1"})).To(Succeed())
