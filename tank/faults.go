@@ -11,8 +11,8 @@ func (k *Tank) KillAgent(node string) *Tank {
 	return k.Do("agent " + node + " kill")
 }
 
-// StopAgent stops a node's agent gracefully. The agent first gives up its Egress IPs, unless the cluster has the option
-// leaveOnStop=false.
+// StopAgent stops a node's agent gracefully. The node keeps its Egress IPs, unless the cluster has the option
+// leaveOnStop=true.
 func (k *Tank) StopAgent(node string) *Tank {
 	k.t.Helper()
 	return k.Do("agent " + node + " stop")

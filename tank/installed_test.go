@@ -21,7 +21,8 @@ func optionsOf(g Gomega, scenario string) lang.Options {
 	return f.Options("sim")
 }
 
-// differencesFromChart has each setting in which a simulated cluster differs from a plain helm install, with the reason.
+// differencesFromChart has each setting in which a simulated cluster differs from a plain helm install, with the
+// reason.
 var differencesFromChart = map[string]string{
 	"proxyAll":     "no kube-proxy runs in the simulator; Installed turns the setting off",
 	"serviceCIDRs": "the simulated API server has no ServiceCIDR objects from which the agents could read them",

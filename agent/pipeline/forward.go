@@ -26,8 +26,8 @@ const (
 // chain. Towtank's DROP rules always come first, because a rule of the host might accept the packets that they drop.
 // The position of the ACCEPT rules depends on the setting hostRulesFirst:
 //
-//	default           TOWTANK-FORWARD (drop, accept) ──▶ the host's rules ──▶ its final REJECT or policy
-//	hostRulesFirst    TOWTANK-FORWARD (drop) ──▶ the host's rules ──▶ TOWTANK-ACCEPT ──▶ its final REJECT or policy
+//	true     TOWTANK-FORWARD (drop) ──▶ the host's rules ──▶ TOWTANK-ACCEPT ──▶ its final REJECT or policy
+//	false    TOWTANK-FORWARD (drop, accept) ──▶ the host's rules ──▶ its final REJECT or policy
 func (n *Node) addForwardRules(l *List, podCIDR netip.Prefix) {
 	v6 := podCIDR.Addr().Is6()
 	gateway, pods := n.Cfg.ToHost.Name, setName(setPods, v6)

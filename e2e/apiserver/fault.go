@@ -181,6 +181,13 @@ func (s *Server) Hanging(client string) int {
 	return c.hungRequests + len(c.droppedEffects)
 }
 
+// ForgetDroppedEffects tells the server that the named client's process has ended, and so waits for no reply.
+func (s *Server) ForgetDroppedEffects(client string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.client(client).droppedEffects = nil
+}
+
 // FaultHits returns how often each fault of the named client has triggered, in the order of AddFault.
 func (s *Server) FaultHits(client string) []int {
 	s.mu.Lock()

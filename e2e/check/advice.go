@@ -13,7 +13,8 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 )
 
-// retiredAdvice lists the retired settings in the agents' ConfigMap that ask for another behaviour than the present one.
+// retiredAdvice lists the retired settings in the agents' ConfigMap that ask for another behaviour than the present
+// one.
 func (f *clusterState) retiredAdvice() (out []Check) {
 	for _, note := range f.settings.RetiredNotes {
 		out = append(out, Check{What: "Advice", To: "the setting " + note, OK: true, Advice: true})

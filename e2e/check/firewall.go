@@ -12,8 +12,8 @@ import (
 	"towtank/datapath/host"
 )
 
-// firewallAdvice returns a warning for each of the given nodes whose iptables rules probably do not treat Pod traffic as
-// its administrator expects. See forwardAdvice.
+// firewallAdvice returns a warning for each of the given nodes whose iptables rules probably do not treat Pod traffic
+// as its administrator expects. See forwardAdvice.
 func (c *cluster) firewallAdvice(ctx context.Context, f *clusterState, nodes []corev1.Node) (out []Check) {
 	answers := make([]chan string, len(nodes))
 	for i, n := range nodes {
@@ -45,17 +45,17 @@ func forwardAdvice(node, v4, v6 string, hostRulesFirst bool) string {
 	rules := append(blockingRules(v4), blockingRules(v6)...)
 	catchAll := slices.IndexFunc(rules, func(r blockingRule) bool { return r.isCatchAll })
 	switch {
+	case len(rules) == 0 && !strings.Contains(v4+v6, host.SetPrefix): // a running agent has chains of its own
+		return fmt.Sprintf("the firewall of %s could not be read, so its FORWARD rules were not checked", node)
 	case hostRulesFirst && catchAll >= 0:
-		return fmt.Sprintf("on %s, the rule %q stops all forwarded packets that no earlier rule accepts, which cuts "+
-			"Pods off from the outside; accept Pod traffic before it, or set hostRulesFirst: false", node,
+		return fmt.Sprintf("on %s, the rule %q stops all forwarded packets that no earlier rule accepts, and so may "+
+			"cut Pods off from the outside; accept Pod traffic before it, or set hostRulesFirst: false", node,
 			rules[catchAll].text)
 	case hostRulesFirst:
 		return ""
 	case len(rules) > 0:
 		return fmt.Sprintf("on %s, Pod traffic bypasses the rule %q (1 of %d); hostRulesFirst: true applies such "+
 			"rules, even if they then drop all of it", node, rules[max(catchAll, 0)].text, len(rules))
-	case !strings.Contains(v4+v6, host.SetPrefix): // a running agent has a chain for each IP family in use
-		return fmt.Sprintf("the firewall of %s could not be read; Pod traffic bypasses its FORWARD rules", node)
 	}
 	return ""
 }
@@ -78,7 +78,7 @@ func (c *cluster) readFilterTable(agent *corev1.Pod, program string) string {
 // blockingRule is a DROP or REJECT rule of the node's administrator.
 type blockingRule struct {
 	text string
-	// isCatchAll is set if neither the rule nor a jump on the way to it selects packets by more than their interface.
+	// isCatchAll is set if the rule, and each jump on the way to it, may match every new connection of a Pod.
 	isCatchAll bool
 }
 
@@ -107,13 +107,15 @@ func blockingRules(filterTable string) (out []blockingRule) {
 				continue
 			}
 			matches := words[2:at]
-			isFinal := chain == "FORWARD" && hasOnlyOptions(matches)
-			isCatchAll := isReachedByAll && hasOnlyOptions(matches, "-i", "-o")
+			isFinal := chain == "FORWARD" && len(conditionsOf(matches)) == 0
+			isCatchAll := isReachedByAll && !slices.ContainsFunc(conditionsOf(matches), selectsSomePodTraffic)
 			switch target := words[at+1]; {
 			case target == "DROP" || target == "REJECT":
 				if !isFinal && !slices.Contains(words, "INVALID") {
-					// A rule for one interface is meant for that interface.
-					out = append(out, blockingRule{strings.Join(words, " "), isCatchAll && hasOnlyOptions(matches)})
+					isForOneInterface := slices.ContainsFunc(conditionsOf(matches), func(c condition) bool {
+						return c.option == "-o" && !c.isNegated
+					})
+					out = append(out, blockingRule{strings.Join(words, " "), isCatchAll && !isForOneInterface})
 				}
 			case !isManaged(target):
 				walk(target, isCatchAll)
@@ -124,14 +126,38 @@ func blockingRules(filterTable string) (out []blockingRule) {
 	return out
 }
 
-// hasOnlyOptions reports whether the matches of an iptables rule consist of a comment and the given options, each of
-// which takes one value.
-func hasOnlyOptions(matches []string, options ...string) bool {
-	for pair := range slices.Chunk(matches, 2) {
-		isComment := pair[0] == "--comment" || slices.Equal(pair, []string{"-m", "comment"})
-		if !isComment && !slices.Contains(options, pair[0]) {
-			return false
+// condition is one match of an iptables rule, such as "! -i lo".
+type condition struct {
+	isNegated     bool
+	option, value string
+}
+
+// conditionsOf returns the conditions in the given words of an iptables rule. Comments and the names of modules are no
+// conditions.
+func conditionsOf(words []string) (list []condition) {
+	for i, word := range words {
+		if !strings.HasPrefix(word, "-") || word == "-m" || word == "--comment" {
+			continue
 		}
+		c := condition{isNegated: i > 0 && words[i-1] == "!", option: word}
+		if i+1 < len(words) {
+			c.value = words[i+1]
+		}
+		list = append(list, c)
+	}
+	return list
+}
+
+// selectsSomePodTraffic reports whether c lets a rule match only a part of the Pods' new connections to the outside, or
+// none of them.
+func selectsSomePodTraffic(c condition) bool {
+	switch c.option {
+	case "-i":
+		return (c.value == "gw0") == c.isNegated
+	case "-o":
+		return false // the uplink has any name
+	case "--ctstate", "--state":
+		return slices.Contains(strings.Split(c.value, ","), "NEW") == c.isNegated
 	}
 	return true
 }

@@ -32,6 +32,7 @@ COMMIT
 func TestUnreadFirewallIsReported(t *testing.T) {
 	g := NewWithT(t)
 	g.Expect(forwardAdvice("n1", "# Table `filter' is incompatible", "", false)).To(ContainSubstring("not be read"))
+	g.Expect(forwardAdvice("n1", "", "", true)).To(ContainSubstring("not be read"))
 	g.Expect(forwardAdvice("n1", "-A FORWARD -j TOWTANK-FORWARD", "", false)).To(BeEmpty())
 }
 
@@ -39,7 +40,11 @@ func TestRejectingSubChainIsAlwaysNamed(t *testing.T) {
 	g := NewWithT(t)
 	const site = "-A FORWARD -j TOWTANK-FORWARD\n-A FORWARD -d 192.0.2.1/32 -j site\n-A site -j REJECT\n"
 	g.Expect(forwardAdvice("n1", site, "", true)).To(BeEmpty(), "the rule protects one machine")
-	for _, jump := range []string{"-A FORWARD -j site\n", "-A FORWARD -o eth0 -m comment --comment end -j site\n"} {
+	g.Expect(forwardAdvice("n1", site+"-A FORWARD -i docker0 -j site\n", "", true)).To(BeEmpty(), "Docker's traffic")
+	for _, matches := range []string{
+		"", "-o eth0 -m comment --comment end", "! -i lo", "-i gw0", "-m conntrack --ctstate NEW",
+	} {
+		jump := "-A FORWARD " + matches + " -j site\n"
 		for _, hostRulesFirst := range []bool{true, false} {
 			g.Expect(forwardAdvice("n1", "", site+jump, hostRulesFirst)).To(ContainSubstring(`"-A site -j REJECT"`))
 		}

@@ -8,7 +8,7 @@ import (
 
 func TestCheckTestsTheAgentsOrSaysSo(t *testing.T) {
 	g := NewWithT(t)
-	f := &clusterState{hasSettings: true}
+	f := &clusterState{}
 	g.Expect(f.testServiceLabels()).To(BeEmpty())
 	g.Expect(f.proxyNameAdvice()).To(BeEmpty())
 

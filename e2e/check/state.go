@@ -34,7 +34,6 @@ type clusterState struct {
 	noAgent           error                  // set if the cluster has no agent at all
 	events            []corev1.Event         // recent Events about Nodes
 	settings          settings.Settings
-	hasSettings       bool // false if the agents' ConfigMap could not be read
 	egress            []v1beta1.Egress
 	apiAddrs          []netip.AddrPort            // addresses of the Service default/kubernetes
 	balancers         []corev1.Service            // the Services of type LoadBalancer
@@ -63,7 +62,6 @@ func (c *cluster) readState(ctx context.Context) (*clusterState, error) {
 		if err == nil {
 			file, _ := settings.ParseLenient([]byte(m.Data["settings.yaml"]))
 			f.settings = *file
-			f.hasSettings = true
 		}
 	}
 	// Agents write Events about Nodes here. One in another namespace may be a tenant's.

@@ -44,6 +44,7 @@ func (m *machine) startAgent() error {
 		return nil
 	}
 	m.killAgent() // waits for a process that a fault is killing
+	m.c.api.ForgetDroppedEffects(m.name)
 	p, err := m.launchAgent()
 	if err != nil {
 		return err

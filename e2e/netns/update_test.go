@@ -97,7 +97,8 @@ func TestRollingUpdate(t *testing.T) {
 		})
 	}
 	t.Run("with another key", func(t *testing.T) {
-		rollOutAndBack(t, with(release, recommendedValues, secret), with(current, recommendedValues, keys(2)), false, true)
+		rollOutAndBack(t, with(release, recommendedValues, secret), with(current, recommendedValues, keys(2)),
+			false, true)
 	})
 }
 

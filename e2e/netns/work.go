@@ -28,7 +28,7 @@ func (c *cluster) AwaitWork() error {
 		if why == nil && c.idleAt != nil && *c.idleAt == now {
 			return nil
 		}
-		if why != nil || checks > 1 {
+		if why != nil || checks > 1 || (c.idleAt != nil && c.idleAt.writes != now.writes) {
 			c.noteFlowChange() // the next packet must not meet the flows that were cached before this work
 		}
 		c.idleAt = nil

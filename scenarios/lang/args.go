@@ -186,7 +186,9 @@ func (a *args) options(parts []part) {
 func unknownOption(word, key string, parts []part) error {
 	var names []string
 	for i := range parts {
-		names = append(names, parts[i].name)
+		if !parts[i].unsupported {
+			names = append(names, parts[i].name)
+		}
 		if limit, isLess := strings.CutPrefix(word, parts[i].name+"<"); isLess && parts[i].acceptsOp("<=") {
 			return fmt.Errorf("found %q, but a limit is written with <=; did you mean %q?", word, parts[i].name+"<="+limit)
 		}

@@ -95,7 +95,7 @@ func Start(options ...tank.Option) *tank.Tank {
 	return k
 }
 
-// Describe is Ginkgo's Describe.
+// Describe declares a container of specs, as Ginkgo's Describe does.
 func Describe(text string, args ...any) bool {
 	return ginkgo.Describe(text, append([]any{ginkgo.Offset(1)}, args...)...)
 }

@@ -119,7 +119,7 @@ func kernelChecksTCPWindows() bool {
 
 // checkDatapath returns an error if the node cannot provide the encryption that the settings request. If the settings
 // use tunnels and Open vSwitch has the kernel datapath, it also returns an error if a kernel module for the tunnels is
-// missing. Nil settings mean the defaults.
+// missing. s may be nil.
 func checkDatapath(s *Settings, f datapath.Features) error {
 	c := cmp.Or(s, &Settings{}).file().Config()
 	if c.Encrypts() {

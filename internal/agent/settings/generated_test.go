@@ -51,7 +51,8 @@ func TestChartSchema(t *testing.T) {
 		lines = append(lines, fmt.Sprintf("        %q: %s", s.Name, schemaOf(&s.Type)))
 	}
 	for _, name := range RetiredNames() {
-		lines = append(lines, fmt.Sprintf(`        %q: {"description": "This setting is retired, and has no effect."}`, name))
+		const schema = `{"description": "This setting is retired, and has no effect."}`
+		lines = append(lines, fmt.Sprintf("        %q: %s", name, schema))
 	}
 	const properties = `(?s)\n    "settings": \{.*?"properties": \{\n(.*?)\n      \}`
 	checkBlocks(t, "../../../deploy/chart/values.schema.json", block{properties, strings.Join(lines, ",\n")})

@@ -22,7 +22,7 @@ var retired = []retiredSetting{
 	{
 		name:      "defaults",
 		current:   "0.8",
-		behaviour: "each omitted setting has the default that docs/reference/settings.md lists",
+		behaviour: "each omitted setting has its present default, and CHANGELOG.md says what differs",
 	},
 	{
 		name:      "releaseUnhealthy",
@@ -73,15 +73,23 @@ func RetiredNote(name, value string) string {
 // that has one. It returns invalid YAML unchanged, so that the decoder reports the error.
 func withoutRetired(data []byte) (rest []byte, notes []string) {
 	var values map[string]json.RawMessage
-	if yaml.UnmarshalStrict(data, &values) != nil || !slices.ContainsFunc(slices.Collect(maps.Keys(values)), IsRetired) {
+	if yaml.UnmarshalStrict(data, &values) != nil {
 		return data, nil
 	}
+	keys := slices.Sorted(maps.Keys(values))
 	for _, r := range retired {
-		value, isSet := values[r.name]
-		if note := RetiredNote(r.name, strings.Trim(string(value), `"`)); isSet && note != "" {
-			notes = append(notes, note)
+		for _, key := range keys {
+			if !strings.EqualFold(key, r.name) { // the decoder of the other settings ignores case too
+				continue
+			}
+			if note := RetiredNote(r.name, strings.Trim(string(values[key]), `"`)); note != "" {
+				notes = append(notes, note)
+			}
+			delete(values, key)
 		}
-		delete(values, r.name)
+	}
+	if len(values) == len(keys) {
+		return data, nil
 	}
 	rest, _ = json.Marshal(values) // the values came from JSON
 	return rest, notes

@@ -14,12 +14,13 @@ import (
 
 func TestRetiredSettingsHaveNoEffect(t *testing.T) {
 	for text, wantNotes := range map[string]int{
-		`defaults: "0.8"`:        0,
-		"defaults: 0.8":          0,
-		"releaseUnhealthy: true": 0,
-		"defaults: 0.5":          1,
-		"defaults: [latest]":     1,
-		"defaults:":              1,
+		`defaults: "0.8"`:         0,
+		"defaults: 0.8":           0,
+		"releaseUnhealthy: true":  0,
+		"ReleaseUnhealthy: false": 1,
+		"defaults: 0.5":           1,
+		"defaults: [latest]":      1,
+		"defaults:":               1,
 		"{releaseUnhealthy: false, assignBySubnet: no, extendAffinity: false, releaseOutOfService: 0}": 4,
 	} {
 		g := NewWithT(t)
@@ -35,7 +36,8 @@ func TestRetiredSettingLeavesTheOthersAlone(t *testing.T) {
 	g := NewWithT(t)
 	file, err := settings.Parse[settings.Mode]([]byte("defaults: 0.7\nnetworkPolicy: off\nstrictEgress: false\n"))
 	g.Expect(err).NotTo(HaveOccurred())
-	g.Expect(settings.Changes(file)).To(Equal(map[string]any{"networkPolicy": settings.Mode("off"), "strictEgress": false}))
+	g.Expect(settings.Changes(file)).To(
+		Equal(map[string]any{"networkPolicy": settings.Mode("off"), "strictEgress": false}))
 	g.Expect(settings.Parse[settings.Mode]([]byte("defaults: 0.7\nstrictEgres: false\n"))).Error().To(
 		MatchError(ContainSubstring(`did you mean "strictEgress"`)))
 }

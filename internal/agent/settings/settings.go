@@ -23,8 +23,8 @@ import (
 type Settings = File[Mode]
 
 // File is the agents' configuration file, which is the same for all nodes. Table describes its fields. Create one with
-// Defaults or Parse. M is the string type of the settings that can be "off". It is a type parameter because the daemon's
-// public API has its own type for them.
+// Defaults or Parse. M is the string type of the settings that can be "off". It is a type parameter because the
+// daemon's public API has its own type for them.
 type File[M ~string] struct {
 	config.SharedSettings
 
@@ -85,9 +85,10 @@ func (m *Mode) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
-// Defaults returns the settings of an empty file. It differs from the zero value in the bools that are on by default.
+// Defaults returns the settings of an empty file. It differs from the zero value in NetworkPolicy, and in the bools
+// that are on by default.
 func Defaults[M ~string]() *File[M] {
-	s := &File[M]{}
+	s := &File[M]{NetworkPolicy: config.PolicyEnforce}
 	fields := Fields(s)
 	for _, setting := range Table {
 		if setting.Default == true {
@@ -110,6 +111,7 @@ func Parse[M ~string](data []byte) (*File[M], error) {
 		}
 		return nil, err
 	}
+	s.NetworkPolicy = cmp.Or(s.NetworkPolicy, config.PolicyEnforce) // the key can be present without a value
 	return s, nil
 }
 

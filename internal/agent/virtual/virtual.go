@@ -1,9 +1,10 @@
 // Package virtual chooses the network of the virtual addresses to which the host DNATs node ports and external
 // addresses, in order to route them to the bridge.
 //
-// The IPv4 addresses are link-local by default. With the setting hostRulesFirst, the host's own FORWARD rules see them,
-// and many hosts drop 169.254.0.0/16 to protect a metadata server. Accepting the packets early would also skip the
-// host's rules against certain clients. So with that setting, the addresses have the same last two bytes in Reserved.
+// The IPv4 addresses are link-local if the setting hostRulesFirst is off. With that setting, the host's own FORWARD
+// rules see them, and many hosts drop 169.254.0.0/16 to protect a metadata server. Accepting the packets early would
+// also skip the host's rules against certain clients. So with that setting, the addresses have the same last two bytes
+// in Reserved.
 package virtual
 
 import "net/netip"

@@ -61,8 +61,8 @@ func patch(k *tank.Tank, json string) {
 
 func reachBoth() types.GomegaMatcher { return tank.BeSpreadOver("default/a", "default/b") }
 
-// expectInside asserts that matcher matches the connections to the target to, from Pods on every node. With the
-// released defaults, it also checks connections from nodes.
+// expectInside asserts that matcher matches the connections to the target to, from Pods on every node. On the
+// userspace datapath, it also checks connections from nodes.
 func expectInside(k *tank.Tank, to string, matcher types.GomegaMatcher, options ...string) {
 	GinkgoHelper()
 	clients := []string{"default/b", "default/c1", "default/c2", "default/c3"}

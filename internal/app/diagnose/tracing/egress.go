@@ -150,8 +150,6 @@ func (x *preparation) checkEgress(e *v1beta1.Egress, pod *corev1.Pod, works bool
 	if real != nil {
 		x.compareHolders(id, &e.Status, &real.Status, works)
 	}
-	if real != nil && works {
-	}
 	simulated := healthFor(e, pod.Spec.NodeName)
 	health := healthFor(cmp.Or(real, e), pod.Spec.NodeName)
 	text := escape.Line(fmt.Sprintf("%s reports %s", id, health))

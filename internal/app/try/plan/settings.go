@@ -249,5 +249,5 @@ func mountedSettings(o *object) (names []string) {
 // policyMode returns the networkPolicy setting in the agents' ConfigMap o: enforce, audit or off.
 func policyMode(o *object) string {
 	s, _ := parseSettings(o) // checkSettings has reported the error
-	return cmp.Or(string(s.NetworkPolicy), config.PolicyOff)
+	return string(s.NetworkPolicy)
 }

@@ -49,7 +49,8 @@ func (a *Attempt) excuseAsTyped() bool {
 		return false
 	}
 	if _, known := a.typedLosses[node]; !known {
-		a.typedLosses[node] = TypedCommandLoss{Node: node, Connection: a.Flow.From.Name + " -> " + a.way.Dialled.String()}
+		connection := a.Flow.From.Name + " -> " + a.way.Dialled.String()
+		a.typedLosses[node] = TypedCommandLoss{Node: node, Connection: connection}
 	}
 	return true
 }

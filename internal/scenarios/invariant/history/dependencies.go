@@ -18,8 +18,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// This file tracks which nodes have lost the API server, a link or a router. Such a
-// node gives up its pool addresses. Without the setting, nothing is tracked.
+// This file tracks which nodes have lost the API server, a link or a router. Such a node gives up its pool addresses.
 
 const (
 	// MaxProbation is the longest time for which an agent may wait before it takes an address from an unhealthy holder,

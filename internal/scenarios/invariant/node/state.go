@@ -199,7 +199,8 @@ var lateKinds = []string{
 // address to the node.
 func (c *Checker) restartFailure(n *sim.Node) (failure *invariant.Failure, takesAddress bool) {
 	if wrong := c.diffReceivedAgainstAPI(n); len(wrong) > 0 {
-		return invariant.ListFailure(n.Name(), "what the node has received is not what the API server has", wrong), false
+		const problem = "what the node has received is not what the API server has"
+		return invariant.ListFailure(n.Name(), problem, wrong), false
 	}
 	c.dryRestarts++
 	late := lateKinds[c.dryRestarts%len(lateKinds)]

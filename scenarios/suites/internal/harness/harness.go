@@ -1,6 +1,6 @@
 // Package harness adds to package [towtank/tank/suite] what Towtank's own Ginkgo suites need: the real backends, a
-// second run on the userspace datapath, and a mode for runs with planted bugs. Each suite's test function calls [Run], and each
-// spec calls [Start].
+// second run on the userspace datapath, and a mode for runs with planted bugs. Each suite's test function calls [Run],
+// and each spec calls [Start].
 package harness
 
 import (
