@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"towtank/agent/config"
 	"towtank/internal/agent/settings"
 	"towtank/internal/app/try/finding"
 	"towtank/internal/app/try/policy"
@@ -66,7 +67,10 @@ func parseSettings(o *object) (*settings.Settings, error) {
 		err = s.Validate()
 	}
 	if err != nil {
-		s, _ = settings.ParseLenient([]byte(text))
+		var ignored []string
+		if s, ignored = settings.ParseLenient([]byte(text)); slices.Contains(ignored, policyOption) {
+			s.NetworkPolicy = config.PolicyOff // the mode is unknown, so nothing may count on it
+		}
 	}
 	return s, err
 }
