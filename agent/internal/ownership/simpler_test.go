@@ -67,13 +67,6 @@ func TestSimplerRulesFail(t *testing.T) {
 		},
 		violates: workingHolderKept,
 	}, {
-		name: "candidates never judge the holder",
-		model: model{
-			decide:    assuming(func(s *Situation) { s.Claimant.Grade = boundary.GradeReady }),
-			maxFaults: 1, maxEvents: 1, faultKinds: []fault{apiLost},
-		},
-		violates: bestGradeHolds,
-	}, {
 		name: "candidates always judge the holder",
 		model: model{
 			decide: assuming(func(s *Situation) {

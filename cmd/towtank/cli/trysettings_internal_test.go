@@ -85,7 +85,7 @@ func TestTraceFollowsTheModeOfABundle(t *testing.T) {
 	g.Expect(outputOf(t, exitOK, trace...)).To(ContainSubstring("verdict: drop"))
 
 	s, _ = realCluster(t, strings.Replace(readableShop(""), "option ", "option networkPolicy=audit ", 1)+closed)
-	b = unpackBundle(t, s)
+	unpackBundle(t, s) // under the same name, in a new current directory
 	g.Expect(outputOf(t, exitOK, trace...)).To(ContainSubstring("verdict: ok"))
 	g.Expect(outputOf(t, exitOK, append(trace, "--enforce")...)).To(ContainSubstring("verdict: drop"))
 }
