@@ -62,11 +62,11 @@ func TestShrinkKeepsTheCause(t *testing.T) {
 	}{
 		"early probe": {
 			powerOff + "probe default/billing -> firewall expect ok source=172.18.0.50",
-			"n3 is off", []string{powerOff, "kind: Egress", "nodes n1 n2 n3"},
+			"n2 is off", []string{powerOff, "kind: Egress", "nodes n1 n2 n3"},
 		},
 		"stream": {
 			"stream s default/billing -> firewall every=500ms\n" + powerOff + "advance 3s\nstream-stop s expect lost=0",
-			"n3 is off", []string{powerOff, "kind: Egress"},
+			"n2 is off", []string{powerOff, "kind: Egress"},
 		},
 		"targetPort": {
 			toWeb, "no process listens on port 9090 there. Service default/web has targetPort 9090",

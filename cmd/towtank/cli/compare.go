@@ -88,11 +88,8 @@ func (t *terminal) compare(path, name string, seed uint64) error {
 	if simulated {
 		withDumps.Lines = (&dumpInserter{}).insert(f.Lines)
 	}
-	model := &backendRun{name: "sim"}
+	model := &backendRun{name: "sim", datapath: cmp.Or(f.Options(name).Datapath, lang.Userspace)}
 	real := &backendRun{name: name}
-	if name == "kernel" {
-		model.datapath = lang.Kernel
-	}
 	// If a run stops early, still compare the steps that it completed: a difference may explain why it stopped.
 	stopped := cmp.Or(model.run(backends["sim"], &withDumps, seed, false), real.run(other, &withDumps, seed, false))
 	for i := range min(len(model.steps), len(real.steps)) {

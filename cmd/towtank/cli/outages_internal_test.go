@@ -95,7 +95,11 @@ var outages = []outage{
 		unseenByStatus: "the agent leaves the flows of other programs alone",
 		unseenByAlerts: "the agent leaves the flows of other programs alone",
 	},
-	unseen(outage{name: "partial partition", partition: "n1"}, "gossip passes through the other nodes"),
+	{
+		name: "partial partition", partition: "n1",
+		unseenByTrace:  "gossip passes through the other nodes",
+		unseenByStatus: "gossip passes through the other nodes",
+	},
 	unseen(outage{name: "firewall", commands: "host NODE : iptables -t raw -I PREROUTING -i eth1 -j DROP"},
 		"the rules of other programs are not read, and the router still answers ARP"),
 	unseen(outage{name: "fault beyond the router", commands: "partition internet | far"},

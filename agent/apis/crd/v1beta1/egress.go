@@ -248,8 +248,8 @@ func (s *EgressStatus) Assigned() bool {
 	return len(s.Holders()) > 0 && !slices.ContainsFunc(s.Conditions, failed)
 }
 
-// Holders returns the names of the nodes that hold the Egress IPs. There are several only if no single node belongs to
-// all ExternalIPPools of the Egress.
+// Holders returns the sorted names of the nodes that hold the Egress IPs. There are several only if no single node
+// belongs to all ExternalIPPools of the Egress.
 func (s *EgressStatus) Holders() (nodes []string) {
 	if s.EgressNode != "" {
 		return []string{s.EgressNode}
@@ -260,5 +260,6 @@ func (s *EgressStatus) Holders() (nodes []string) {
 			nodes = append(nodes, c.Node)
 		}
 	}
+	slices.Sort(nodes)
 	return nodes
 }

@@ -68,7 +68,8 @@ func parseSettings(o *object) (*settings.Settings, error) {
 	}
 	if err != nil {
 		var ignored []string
-		if s, ignored = settings.ParseLenient([]byte(text)); slices.Contains(ignored, policyOption) {
+		s, ignored = settings.ParseLenient([]byte(text))
+		if slices.Contains(ignored, policyOption) {
 			s.NetworkPolicy = config.PolicyOff // the mode is unknown, so nothing may count on it
 		}
 	}

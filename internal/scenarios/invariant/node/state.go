@@ -174,17 +174,21 @@ func (c *Checker) checkRestart(n *sim.Node) bool {
 	case now == s.dryRestartedAt:
 		c.judge.Record(restartRule, invariant.PassBecause(unchanged))
 	default:
+		c.judge.Record(restartRule, c.judgeRestart(n, now))
 		ran = true
-		failure, takesAddress := c.restartFailure(n)
-		if takesAddress && c.cluster.MayBeOnProbation(n) {
-			// A new agent does not know of the probation, so it may take an address for which the running one waits.
-			c.judge.Record(restartRule, invariant.NotJudged(invariant.Unsettled))
-			break
-		}
-		s.dryRestartedAt = now
-		c.judge.Record(restartRule, invariant.Decide(failure))
 	}
 	return ran
+}
+
+// judgeRestart does the dry run of a restart on node n, whose state has the given version.
+func (c *Checker) judgeRestart(n *sim.Node, version restartVersion) invariant.Verdict {
+	failure, takesAddress := c.restartFailure(n)
+	if takesAddress && c.cluster.MayBeOnProbation(n) {
+		// A new agent does not know of the probation, so it may take an address for which the running one waits.
+		return invariant.NotJudged(invariant.Unsettled)
+	}
+	c.recordOf(n).dryRestartedAt = version
+	return invariant.Decide(failure)
 }
 
 // lateKinds are the kinds of the watches that take turns to sync last in the dry run of a restart. The new agent must
