@@ -236,7 +236,7 @@ func (w *updateWatch) watchSingleHolder(c *cluster, ip netip.Addr, overlap time.
 // the server must see it as the source address.
 func (w *updateWatch) watchTraffic(from *source, f peer.Flow, source netip.Addr) {
 	judge := func(what string, r peer.Result, err error) error {
-		if err != nil || r.Verdict != peer.OK || r.Source != source {
+		if err != nil || r.Verdict != peer.OK || (source.IsValid() && r.Source != source) {
 			return fmt.Errorf("%s from %s to %s: %+v, error %v", what, from.addr(false), f.To, r, err)
 		}
 		return nil
