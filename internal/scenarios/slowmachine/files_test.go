@@ -1,8 +1,11 @@
 //go:build linux
 
-package scenarios_test
+package slowmachine_test
 
 import (
+	"io/fs"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -17,15 +20,30 @@ import (
 	"towtank/scenarios/spec"
 )
 
+const scenarioDir = "../../../scenarios"
+
+// scenarioFiles returns the paths of all scenario files, relative to scenarioDir.
+func scenarioFiles(t *testing.T) (names []string) {
+	err := fs.WalkDir(os.DirFS(scenarioDir), ".", func(name string, _ fs.DirEntry, err error) error {
+		if strings.HasSuffix(name, ".scenario") {
+			names = append(names, name)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return names
+}
+
 // TestFilesOnSlowMachine finds the files that depend on the speed of real nodes. docs/development/testing.md says what
 // to do about a failure.
 func TestFilesOnSlowMachine(t *testing.T) {
 	for _, name := range scenarioFiles(t) {
 		t.Run(strings.TrimSuffix(name, ".scenario"), func(t *testing.T) {
 			t.Parallel()
-			opts := firstSeed
-			f := spec.File(t, name)
-			opts.Backend = realBackendOf(t, f)
+			f := spec.File(t, filepath.Join(scenarioDir, name))
+			opts := scenarios.Options{Seed: 1, Backend: realBackendOf(t, f)}
 			for _, s := range failuresOfSpeed(f, opts) {
 				var text strings.Builder
 				(&report.Text{W: &text}).Step(s)
