@@ -20,7 +20,7 @@ import (
 const maxWorkWait = time.Minute
 
 // AwaitWork implements scenarios.Tank. It returns when two consecutive checks find no work and the same progress. The
-// first of them may be that of an earlier call, so an idle cluster loses almost no time.
+// first check may come from an earlier call, so an idle cluster loses almost no time.
 func (c *cluster) AwaitWork() error {
 	deadline := time.Now().Add(maxWorkWait)
 	for checks := 1; ; checks++ {

@@ -13,7 +13,7 @@ import (
 const Slowdown = 50
 
 // Run is like scenarios.Run. It runs the lines that are meant for opts.Backend, by default netns. It checks no
-// invariants, because the simulator's invariants limit times which those of real nodes do not.
+// invariants, because the simulator's invariants have time limits that do not apply on real nodes.
 func Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
 	opts.Backend = cmp.Or(opts.Backend, "netns")
 	opts.Slowdown = Slowdown
