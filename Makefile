@@ -54,7 +54,7 @@ install: ## Install towtank and kubectl-towtank into BINDIR
 	@case ":$$PATH:" in *":$(abspath $(BINDIR)):"*) ;; *) echo "Add $(abspath $(BINDIR)) to your PATH.";; esac
 
 site: ## Write the web page and the simulator to site/, for any file server
-	$(GO) run ./web/site -o site -bugs
+	$(GO) run ./internal/view/site -o site -bugs
 
 # docs/plugin/kind.md describes KIND_IMAGE and KIND_DATAPATH. The first step fails at once if Docker is missing.
 KIND = $(GO) run -C tools/kind . -root "$(CURDIR)" -node-image "$(KIND_IMAGE)" -datapath "$(KIND_DATAPATH)"
@@ -92,7 +92,7 @@ test-all: ## Run them with the slow ones
 
 .PHONY: test-setting
 test-setting: ## Check the table of settings, regenerate the manual and the schema from it, and run SCENARIOS
-	$(QUICK_GO) test $(TAGS) -vet=off ./internal/agent/settings -update
+	$(QUICK_GO) test $(TAGS) -vet=off ./agent/config/settings -update
 	@$(MAKE) --no-print-directory run
 
 test-fresh: ## Run make run, make test and go test ./... as a new user does: without root or settings (Debian)
@@ -110,7 +110,7 @@ lint: ## Run gofmt, the style rules, vet, staticcheck and the determinism analyz
 	@out=$$(gofmt -l $$(git ls-files '*.go')); test -z "$$out" || { echo "gofmt would change:"; echo "$$out"; exit 1; }
 	@$(GO) run ./tools/style -- $$(git ls-files '*.go' ':!*/testdata/*')
 	$(GO) vet ./...
-	$(GO) vet -tags towtank_real,towtank_no_kustomize ./scenarios/suites/internal/harness ./tank ./deploy
+	$(GO) vet -tags towtank_real,towtank_no_kustomize ./e2e/suites/harness ./tank ./deploy
 	$(RUN_STATICCHECK)
 	for m in $(SUITES); do (cd $$m && $(GO) vet ./... && $(RUN_STATICCHECK)) || exit; done
 	$(GO) run ./tools/determinism/cmd/determinism ./...
@@ -123,7 +123,7 @@ lint-scripts: ## Run shellcheck and eslint on scripts newer than LINT_BASELINE (
 	shellcheck .ci/run $(call new,'*.sh')
 	cd .ci/eslint && npm ci --no-audit --no-fund --silent
 	.ci/eslint/node_modules/.bin/eslint --max-warnings 0 -c .ci/eslint/eslint.config.mjs \
-		$(call new,'*.js' '*.mjs' ':!web/page/third_party')
+		$(call new,'*.js' '*.mjs' ':!internal/view/page/third_party')
 
 tidy: ## Check that the go.mod files are tidy
 	$(GO) mod tidy -diff
@@ -142,7 +142,7 @@ test-variants: ## Run the specs of the suites on the userspace datapath, and the
 SEEDS ?= 2
 test-long: ## Run scenarios under all their options, kill agents at every write, try every fault, and search deeply
 	$(QUICK_GO) test -timeout 2h ./scenarios/fuzz -long
-	$(GO) test -timeout 2h ./agent/internal/ownership -run TestSearch -deep
+	$(GO) test -timeout 2h ./agent/addresses/ownership -run TestSearch -deep
 	$(MAKE) suites LABELS=every-fault
 	$(QUICK_GO) test -count=1 -timeout 6h ./scenarios -run 'TestFiles|TestKillSweep' -all-options -seeds $(SEEDS)
 
@@ -162,7 +162,7 @@ exemptions: ## Record how often generated scenarios need each exemption of the i
 SOAK ?= $(FRESH)0000..$(FRESH)2999
 SOAK_FLAGS = --steps 300 --nodes 3 --out soak/ --shrink
 soak: ## Run 3,000 fresh seeds, save shrunk failures in soak/, and list what they did not test
-	$(GO) run ./scenarios/soak -- --seeds $(SOAK) $(SOAK_FLAGS) --tally --json soak.jsonl
+	$(GO) run ./scenarios/fuzz/soak -- --seeds $(SOAK) $(SOAK_FLAGS) --tally --json soak.jsonl
 
 # These seeds are too few to reach all code and all exemptions, so only their failures count.
 .PHONY: soak-again
@@ -175,7 +175,7 @@ museum: ## Plant known bugs one at a time, and check that tests catch them
 	$(GO) run ./scenarios/museum $(MUSEUM)
 
 try-museum: ## Plant known bugs in towtank try, and check that its laws catch them
-	$(GO) test -count=1 -timeout 1h ./internal/app/try/reach -run TestPlantedBugs -mutants
+	$(GO) test -count=1 -timeout 1h ./internal/try/reach -run TestPlantedBugs -mutants
 
 kube-proxy: ## Run scenarios and fixed seeds with Kubernetes' own kube-proxy code
 	$(GO) test -C e2e/kubeproxy -count=1 -timeout 1h .
@@ -201,7 +201,7 @@ cyclonus-core: ## Run the 112 default cases of Cyclonus
 race: ## Run the race detector on packages that use goroutines
 	CGO_ENABLED=1 $(GO) test -race -timeout 1h ./scenarios/fuzz -run SameHash -long
 	CGO_ENABLED=1 $(GO) test -race -timeout 1h -tags towtank_real ./cmd/... ./agent/shell/... ./deploy \
-		./e2e/apiserver ./e2e/faults ./internal/app/serve/join ./sim/kube/clients ./sim/fabric ./scenarios/spec ./datapath/...
+		./e2e/apiserver ./e2e/faults ./internal/serve/join ./sim/kube/clients ./sim/fabric ./scenarios/spec ./datapath/...
 
 race-core: ## Run it only on the agent's shell and the drivers, which have the most goroutines
 	CGO_ENABLED=1 $(GO) test -race -short ./agent/shell ./datapath/jsonrpc ./datapath/linux \
@@ -213,7 +213,7 @@ readme: ## Run the commands of the README and the tutorial
 	TOWTANK_README=1 $(GO) test -count=1 -timeout 1h -v -run Readme ./docs
 
 test-page: ## Test the web page (needs Chromium)
-	TOWTANK_CHROMIUM=1 $(GO) test -timeout 1h ./web/...
+	TOWTANK_CHROMIUM=1 $(GO) test -timeout 1h ./internal/view/...
 
 # The PATH must have etcd, kube-apiserver, kube-controller-manager, kubectl and helm.
 test-serve: ## Test towtank serve and examples/ (needs etcd, Kubernetes programs and Helm)
@@ -268,7 +268,7 @@ ON_NODES = ./datapath/linux ./datapath/ovs ./agent/shell/daemon ./cmd/towtank-ag
 	./cmd/towtank-controller ./cmd/internal/agentcmd ./agent/shell/controller
 test-nodes: build ## Test the drivers and node programs
 	TOWTANK_PROGRAMS="$(CURDIR)/bin" $(GO) test -timeout 1h -skip 'OpenVSwitch|Linux' ./e2e/...
-	$(GO) test -timeout 1h $(ON_NODES) ./scenarios/capture
+	$(GO) test -timeout 1h $(ON_NODES) ./scenarios/report/capture
 	$(GO) test $(TAGS) -timeout 1h -run 'TestDiff|TestPingsHaveOneID' ./cmd/towtank/cli ./agent/shell
 	$(GO) test -tags towtank_real -timeout 1h -run 'TestOVSScript|Rights' ./deploy
 
@@ -324,24 +324,24 @@ test-kernel: ## Run five scenarios that way: switch restarts, direct server retu
 # ENCRYPTED= leaves out the scenarios, which make e2e-kernel LIST=e2e/kernel.txt also runs.
 ENCRYPTED ?= $(shell grep ^scenarios/encryption e2e/kernel.txt)
 test-encryption: build kernel-tools ## Test WireGuard that way: the driver, a capture of the wire, and the rollout
-	$(GO) build -o bin/ ./internal/e2e/guest/exec
+	$(GO) build -o bin/ ./e2e/guest/exec
 	TOWTANK_PROGRAMS="$(CURDIR)/bin" $(GO) test -count=1 -p 1 -timeout 1h \
 		-run 'AllowedIPs|EncryptionOnTheWire|LongestDenied' $(GUEST) ./datapath/linux ./e2e/netns
 	$(if $(ENCRYPTED),$(MAKE) e2e-kernel KERNEL="--jobs 1" SCENARIOS="$(ENCRYPTED)")
 
 test-handover: build kernel-tools ## Move an Egress IP with 1,000 connections that way: ten drains and five deaths
-	$(GO) build -o bin/ ./internal/e2e/guest/exec
+	$(GO) build -o bin/ ./e2e/guest/exec
 	TOWTANK_PROGRAMS="$(CURDIR)/bin" $(GO) test -count=1 -v -timeout 2h -run TestHandover $(GUEST) ./e2e/netns
 
 test-ipvs: build kernel-tools ## Remove what the real kube-proxy leaves in IPVS mode that way
 	$(if $(filter file,$(origin KUBE_PROXY)),$(BUILD_KUBE_PROXY))
-	$(GO) build -o bin/ ./internal/e2e/guest/exec
+	$(GO) build -o bin/ ./e2e/guest/exec
 	TOWTANK_E2E=1 TOWTANK_PROGRAMS="$(CURDIR)/bin" TOWTANK_KUBE_PROXY="$(KUBE_PROXY)" \
 		$(GO) test -count=1 -v -timeout 1h -run TestRealKubeProxyIsRemoved/ipvs \
 		-exec "'$(CURDIR)/bin/exec' -openvswitch $(OPENVSWITCH) -with '$(KUBE_PROXY)'" ./e2e/netns
 
 test-load: build kernel-tools ## Put nodes under load that way: count upcalls, and change the cluster beside traffic
-	$(GO) build -o bin/ ./internal/e2e/guest/exec
+	$(GO) build -o bin/ ./e2e/guest/exec
 	TOWTANK_PROGRAMS="$(CURDIR)/bin" $(GO) test -count=1 -v -timeout 1h -run TestLoad $(GUEST) ./e2e/netns
 
 # It tests PIPELINES random pipelines with 100 packets each, and HOSTS random hosts with 60 packets and 10 connections
@@ -393,7 +393,7 @@ PATHS ?= .
 KUBE_PROXY ?= $(CURDIR)/bin/kube-proxy
 bench-paths: build kernel-tools ## Compare each path on the kernel datapath with a floor and with kube-proxy (root)
 	$(if $(filter file,$(origin KUBE_PROXY)),$(BUILD_KUBE_PROXY))
-	$(GO) build -o bin/ ./internal/e2e/guest/exec
+	$(GO) build -o bin/ ./e2e/guest/exec
 	TOWTANK_PROGRAMS="$(CURDIR)/bin" TOWTANK_KUBE_PROXY="$(KUBE_PROXY)" TOWTANK_PROFILE=$(PROFILE) \
 		$(BENCH) 'Paths/$(PATHS)' -benchtime 3x \
 		-exec "'$(CURDIR)/bin/exec' -openvswitch $(OPENVSWITCH) $(if $(KUBE_PROXY),-with '$(KUBE_PROXY)')" ./e2e/netns

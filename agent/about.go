@@ -1,6 +1,6 @@
 package agent
 
-import "towtank/agent/internal/concern"
+import "towtank/agent/concern"
 
 // About returns the Kubernetes objects for which the agent currently configures the named unit. A unit is a piece of
 // the agent's work, such as one Pod sandbox. About covers only units whose names do not identify their objects. The

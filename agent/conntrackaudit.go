@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/state"
+	"towtank/agent/state"
+	"towtank/agent/unit"
 	"towtank/datapath"
+	"towtank/datapath/ctscan"
 	"towtank/datapath/host"
 	of "towtank/datapath/openflow"
-	"towtank/internal/agent/unit"
-	"towtank/internal/datapath/ctscan"
 )
 
 // conntrackAudit is the state of the check that flushes the conntrack entries which the node's current flows and rules

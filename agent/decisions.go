@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/boundary"
-	"towtank/internal/agent/unit"
+	"towtank/agent/unit"
 )
 
 // traceEvent reports the event ev to the coverage hook Seams.Decision, if that is set. The report includes the loop's

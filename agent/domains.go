@@ -1,8 +1,8 @@
 package agent
 
 import (
-	"towtank/agent/internal/domains"
-	"towtank/agent/internal/rule"
+	"towtank/agent/policies/domains"
+	"towtank/agent/policies/rule"
 )
 
 // DeniedEarly reports whether the denied packet d is a false alarm in the policies' audit mode. That is so if a domain

@@ -5,11 +5,11 @@ import (
 	"slices"
 	"time"
 
-	"towtank/agent/internal/state"
+	"towtank/agent/state"
 	"towtank/datapath"
 	"towtank/datapath/conntrack"
-	"towtank/internal/datapath/ctscan"
-	"towtank/internal/lib/private"
+	"towtank/datapath/ctscan"
+	"towtank/lib/private"
 )
 
 // runEffects starts the one-time actions (effects) in ops. An effect is a conntrack flush on the switch or the host, or

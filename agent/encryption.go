@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"towtank/agent/config"
-	"towtank/agent/internal/reads"
+	"towtank/agent/reads"
 	"towtank/datapath"
 )
 

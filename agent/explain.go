@@ -1,7 +1,7 @@
 package agent
 
 import (
-	"towtank/agent/internal/rule"
+	"towtank/agent/policies/rule"
 )
 
 // ExplainDrop returns the reason why network policies denied a packet. The parameter d is the switch's report of that

@@ -4,9 +4,9 @@ import (
 	"maps"
 	"slices"
 
-	"towtank/agent/internal/concern"
+	"towtank/agent/concern"
+	"towtank/agent/unit"
 	"towtank/datapath"
-	"towtank/internal/agent/unit"
 )
 
 // guards tracks the units that render network policies, called guards. Their flows must be written together: with only

@@ -4,11 +4,11 @@ import (
 	"testing"
 
 	"towtank/agent/config"
-	"towtank/agent/internal/state"
+	"towtank/agent/state"
 	"towtank/agent/tables"
+	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
-	"towtank/internal/agent/unit"
 )
 
 // When Open vSwitch rejects one flow of a bundle, the agent resends the rest. The resent bundle must contain no policy

@@ -14,12 +14,12 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/pipeline"
+	"towtank/agent/services/serviceproxy"
 	"towtank/datapath"
+	"towtank/datapath/ctscan"
+	"towtank/datapath/kubeproxy"
 	"towtank/datapath/openflow"
-	"towtank/internal/agent/serviceproxy"
-	"towtank/internal/datapath/ctscan"
-	"towtank/internal/datapath/kubeproxy"
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 )
 
 // With the setting removeKubeProxyRules, the agent removes what a stopped kube-proxy has left on the node. These

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"towtank/agent/pipeline"
+	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/host"
-	"towtank/internal/agent/unit"
 )
 
 // change is a batch of operations in flight (a Change) that brings the switch and the host to the desired state. The

@@ -15,11 +15,11 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/agent/internal/state"
+	"towtank/agent/config/settings/settingstest"
+	"towtank/agent/state"
 	"towtank/agent/tables"
 	"towtank/datapath"
 	"towtank/datapath/host"
-	"towtank/internal/agent/settings/settingstest"
 )
 
 // largeCluster runs the agent of the first of many nodes. All nodes but the last are in one pool, and each address is

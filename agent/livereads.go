@@ -4,7 +4,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/state"
+	"towtank/agent/state"
 )
 
 // liveReadCluster wraps a boundary.Cluster. When Get succeeds, the wrapper passes the object to the loop as a

@@ -1,6 +1,6 @@
 package agent
 
-import "towtank/internal/agent/flowrecord"
+import "towtank/agent/observe/flowrecord"
 
 // Connections returns the records of network connections that match the query q. If q.Watch is set, the switch also
 // starts or continues to report allowed connections to the agent.

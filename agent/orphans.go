@@ -3,12 +3,12 @@ package agent
 import (
 	"slices"
 
-	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
+	"towtank/agent/state"
+	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
-	"towtank/internal/agent/unit"
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 )
 
 // releaseOrphans allows the Store to delete orphans: the flows, routes and other objects on the node that the agent

@@ -1,7 +1,7 @@
 package agent
 
 import (
-	"towtank/agent/internal/packetin"
+	"towtank/agent/packetin"
 	"towtank/agent/pipeline"
 	"towtank/datapath/openflow"
 )

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
+	"towtank/agent/unit"
 	"towtank/datapath"
-	"towtank/internal/agent/unit"
 )
 
 // quarantine is the retry backoff of a unit after the node has rejected one of the unit's objects. It lasts until all

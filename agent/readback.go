@@ -12,7 +12,7 @@ import (
 	"towtank/agent/tables"
 	"towtank/datapath"
 	"towtank/datapath/host"
-	"towtank/internal/datapath/kubechains"
+	"towtank/datapath/kubechains"
 )
 
 // errNotRead marks an error as a failure to dump the switch or the host.

@@ -4,10 +4,10 @@ import (
 	"maps"
 	"slices"
 
-	"towtank/agent/internal/concern"
-	"towtank/agent/internal/state"
+	"towtank/agent/concern"
+	"towtank/agent/state"
+	"towtank/agent/unit"
 	"towtank/datapath"
-	"towtank/internal/agent/unit"
 )
 
 // Ready reports whether Pods can start, the agent's inputs have synced, and its reads and writes of Open vSwitch and of

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/concern"
-	"towtank/internal/agent/unit"
+	"towtank/agent/concern"
+	"towtank/agent/unit"
 )
 
 // queue holds the units of one kind, such as Service ports, that are dirty and so wait to be rendered.

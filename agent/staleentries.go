@@ -8,8 +8,8 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/datapath/conntrack"
-	"towtank/internal/datapath/ctscan"
-	"towtank/internal/lib/private"
+	"towtank/datapath/ctscan"
+	"towtank/lib/private"
 )
 
 // staleEntries is the result of one scan of the conntrack audit.

@@ -6,7 +6,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/boundary"
-	"towtank/internal/agent/unit"
+	"towtank/agent/unit"
 )
 
 // Stats has the loop's counters, for metrics and benchmarks. The maps belong to the loop, so callers must not modify

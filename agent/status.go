@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/concern"
+	"towtank/agent/concern"
 )
 
 // Status is a snapshot of the loop's progress, for probes, for operators, and for tests that wait until the agent is

@@ -12,7 +12,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/agent/internal/state"
+	"towtank/agent/state"
 	"towtank/agent/tables"
 	"towtank/datapath"
 	"towtank/datapath/ovsdb"

@@ -13,9 +13,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/yaml"
 
+	"towtank/agent/config/settings"
 	"towtank/agent/shell/daemon"
-	"towtank/internal/agent/settings"
-	"towtank/internal/lib/version"
+	"towtank/lib/version"
 )
 
 // program runs helm or promtool, and returns all that it prints.

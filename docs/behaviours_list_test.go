@@ -201,7 +201,7 @@ var behaviours = []behaviour{
 		id:        "SV-03",
 		what:      "A Service without endpoints rejects connections with a TCP reset or an ICMP error",
 		scenarios: []string{"services/S-004-nobody-serves"},
-		tests:     []string{"agent/internal/packetin.TestRefuse"},
+		tests:     []string{"agent/packetin.TestRefuse"},
 	},
 	{
 		id:   "SV-04",

@@ -12,20 +12,9 @@ import (
 	"testing"
 )
 
-// layers is the order of the section Packages in architecture.md, from the bottom. An entry stands for a package and
-// all packages below its directory, unless a longer entry matches them.
-var layers = [][]string{
-	{"internal/lib"},
-	{".", "deploy"},
-	{"datapath", "internal/datapath"},
-	{"agent", "internal/agent"},
-	{"cmd/internal", "cmd/towtank-agent", "cmd/towtank-cni", "cmd/towtank-controller"},
-	{"sim/kube", "sim/packet", "internal/sim/reactors"},
-	{"internal/sim"},
-	{"sim"},
-	{"scenarios", "internal/scenarios"},
-	{"internal/app", "internal/e2e", "e2e", "scenarios/session", "scenarios/suites", "tank", "web"},
-	{"cmd", "tools", "examples"},
+// layers lists the top-level folders in the order of the section Packages in architecture.md, from the bottom.
+var layers = []string{
+	"lib", "deploy", "datapath", "agent", "sim", "scenarios", "internal", "tank", "e2e", "cmd", "tools", "examples",
 }
 
 // concerns share state only through the tables and the Store.
@@ -33,13 +22,8 @@ var concerns = []string{"agent/egress", "agent/nodes", "agent/pods", "agent/poli
 
 // layerOf returns the index of a package's layer, or -1 if it has none.
 func layerOf(pkg string) int {
-	for {
-		i := slices.IndexFunc(layers, func(l []string) bool { return slices.Contains(l, pkg) })
-		if i >= 0 || !strings.Contains(pkg, "/") {
-			return i
-		}
-		pkg = path.Dir(pkg)
-	}
+	folder, _, _ := strings.Cut(pkg, "/")
+	return slices.Index(layers, folder)
 }
 
 // wrongImport returns the reason why the package from must not import the package to, or "" if the import is allowed.
@@ -93,13 +77,12 @@ func TestImportsPointDownwards(t *testing.T) {
 
 func TestWrongImportsAreFound(t *testing.T) {
 	for _, c := range [][2]string{
-		{"internal/lib/escape", "datapath"},
-		{"internal/agent/unit", "sim/kube"},
-		{"cmd/towtank-agent", "e2e/faults"},
-		{"internal/sim/netpol", "sim"},
-		{"scenarios/check", "internal/app/try/plan"},
+		{"lib/escape", "datapath"},
+		{"agent/unit", "sim/kube"},
+		{"scenarios/judge", "internal/try/plan"},
+		{"internal/diagnose/bundle", "e2e/netns"},
 		{"agent/pods", "agent/egress"},
-		{"internal/unsorted", "datapath"},
+		{"unsorted", "datapath"},
 	} {
 		if wrongImport(c[0], c[1]) == "" {
 			t.Errorf("%s may import %s", c[0], c[1])

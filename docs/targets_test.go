@@ -73,13 +73,13 @@ func TestEveryGatingLabelHasATarget(t *testing.T) {
 
 func TestSelects(t *testing.T) {
 	for command, want := range map[string]bool{
-		"go test ./agent/internal/ownership -deep ":                     true,
-		"go test ./agent/... -run TestSearch -deep ":                    true,
-		"go test ./agent/internal/ownership -run 'TestSearch$$' -deep ": false,
-		"go test ./agent/internal/ownership -skip Faults -deep ":        false,
-		"go test ./scenarios -deep ":                                    false,
+		"go test ./agent/addresses/ownership -deep ":                     true,
+		"go test ./agent/... -run TestSearch -deep ":                     true,
+		"go test ./agent/addresses/ownership -run 'TestSearch$$' -deep ": false,
+		"go test ./agent/addresses/ownership -skip Faults -deep ":        false,
+		"go test ./scenarios -deep ":                                     false,
 	} {
-		if got := selects(command, "agent/internal/ownership", "TestSearchWithFaults"); got != want {
+		if got := selects(command, "agent/addresses/ownership", "TestSearchWithFaults"); got != want {
 			t.Errorf("%s: got %t, want %t", command, got, want)
 		}
 	}

@@ -15,7 +15,7 @@ import (
 	"towtank/datapath/host"
 	"towtank/datapath/openflow"
 	"towtank/datapath/ovsdb"
-	"towtank/scenarios"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 )
 
@@ -33,7 +33,7 @@ type corpus struct {
 
 // collector is an Observer that adds the nodes' desired objects to a corpus after each settle.
 type collector struct {
-	scenarios.Observer
+	runner.Observer
 	corpus *corpus
 	world  *sim.World
 }
@@ -58,7 +58,7 @@ func shapeOf(o datapath.Object) string {
 	return string(o.Kind()) + " " + varying.ReplaceAllString(text, "N")
 }
 
-func (c *collector) Step(s scenarios.Step) {
+func (c *collector) Step(s runner.Step) {
 	c.Observer.Step(s)
 	if !strings.HasPrefix(s.Text, "settle") {
 		return

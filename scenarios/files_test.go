@@ -10,10 +10,10 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"towtank/internal/lib/slow"
-	"towtank/scenarios"
+	"towtank/lib/slow"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
+	"towtank/scenarios/runner"
 	"towtank/scenarios/spec"
 	"towtank/sim"
 )
@@ -30,7 +30,7 @@ var slowFiles = []string{
 	"services/S-091-thousand-endpoints.scenario",
 }
 
-var firstSeed = scenarios.Options{Seed: 1}
+var firstSeed = runner.Options{Seed: 1}
 
 // TestFiles runs every scenario file below this directory. No file may get a note. Two flags add runs for make
 // test-long and make seeds. -all-options runs each variant of a file on dirty nodes, with both datapaths. -seeds runs
@@ -57,7 +57,7 @@ func TestFiles(t *testing.T) {
 					}
 				}
 				for seed := uint64(1); seed <= *seeds && *seeds > 1; seed++ {
-					if report := spec.Check(f, scenarios.Options{Seed: seed}, 2); report != "" {
+					if report := spec.Check(f, runner.Options{Seed: seed}, 2); report != "" {
 						t.Fatal(report)
 					}
 				}
@@ -89,7 +89,7 @@ func scenarioFiles(t *testing.T) []string {
 func runVariant(t *testing.T, f *lang.File) {
 	t.Helper()
 	for _, datapath := range []string{lang.Userspace, lang.Kernel} {
-		run(t, f, scenarios.Options{Seed: 1, Dirty: true, Datapath: datapath}, nil)
+		run(t, f, runner.Options{Seed: 1, Dirty: true, Datapath: datapath}, nil)
 	}
 }
 
@@ -104,17 +104,17 @@ func variants(f *lang.File) []*lang.File {
 }
 
 // run runs f, and fails the test if f fails. If into is not nil, it collects the nodes' desired objects there.
-func run(t *testing.T, f *lang.File, opts scenarios.Options, into *corpus) scenarios.End {
+func run(t *testing.T, f *lang.File, opts runner.Options, into *corpus) runner.End {
 	t.Helper()
 	var b bytes.Buffer
-	var obs scenarios.Observer = &report.Text{W: &b, Max: 5}
+	var obs runner.Observer = &report.Text{W: &b, Max: 5}
 	if into != nil {
 		c := &collector{Observer: obs, corpus: into}
 		opts.Hook = func(w *sim.World) { c.world = w }
 		obs = c
 	}
-	end, err := scenarios.Run(f, opts, obs)
-	if err != nil || end.Outcome == scenarios.Fail {
+	end, err := runner.Run(f, opts, obs)
+	if err != nil || end.Outcome == runner.Fail {
 		t.Errorf("%s%v", b.String(), err)
 	}
 	return end

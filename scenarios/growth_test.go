@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"towtank/scenarios"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/scenarios/spec"
 	"towtank/sim"
 )
@@ -55,7 +55,7 @@ func sizesAfterRounds(t *testing.T, variant, rounds string) map[string]int {
 		t.Fatal(err)
 	}
 	var world *sim.World
-	options := scenarios.Options{Seed: 1, NoEnd: true, NoInvariants: true, Hook: func(w *sim.World) { world = w }}
+	options := runner.Options{Seed: 1, NoEnd: true, NoInvariants: true, Hook: func(w *sim.World) { world = w }}
 	if report := spec.Check(f, options, 1); report != "" {
 		t.Fatal(report)
 	}

@@ -5,9 +5,9 @@ import (
 	"path/filepath"
 	"testing"
 
-	"towtank/internal/lib/slow"
-	"towtank/scenarios"
+	"towtank/lib/slow"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 )
 
 // An agent that is killed before or after a write, and restarted, must reach the same state. With -seeds the test tries
@@ -37,7 +37,7 @@ func sweepAll(t *testing.T, f *lang.File, seed uint64) {
 		every = 1
 		minRuns = 100
 	}
-	runs, err := scenarios.KillSweep(f, seed, every, func(s scenarios.Sweep) {
+	runs, err := runner.KillSweep(f, seed, every, func(s runner.Sweep) {
 		if len(s.Problems) == 0 {
 			return
 		}

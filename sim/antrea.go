@@ -8,10 +8,10 @@ import (
 	"strconv"
 	"strings"
 
+	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
 	"towtank/datapath/ovsdb"
-	"towtank/internal/agent/unit"
 	"towtank/sim/hostlocal"
 )
 

@@ -4,7 +4,7 @@ import (
 	"net/netip"
 
 	"towtank/datapath/openflow"
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 	"towtank/sim/host"
 	"towtank/sim/ovs"
 )

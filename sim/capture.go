@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"towtank/internal/sim/underlay"
 	"towtank/sim/packet"
+	"towtank/sim/underlay"
 )
 
 // Frame is one entry of a packet capture, see World.Capture.

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/sim/underlay"
 	"towtank/sim/fabric"
 	"towtank/sim/host"
+	"towtank/sim/underlay"
 )
 
 // This file builds the networks that are not VLANs, and connects the nodes' second cards to them. See underlay.Network.

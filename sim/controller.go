@@ -4,7 +4,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/groups"
 	"towtank/agent/pools"
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 	"towtank/sim/kube"
 )
 

@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"towtank/datapath"
-	"towtank/internal/datapath/ctscan"
-	"towtank/internal/lib/private"
+	"towtank/datapath/ctscan"
+	"towtank/lib/private"
 )
 
 // scanBatchSize is small, so that scenarios have scans with several batches.

@@ -6,7 +6,7 @@ import (
 	"towtank/agent/config"
 	"towtank/agent/pipeline"
 	"towtank/datapath/openflow"
-	"towtank/internal/sim/netpol"
+	"towtank/sim/netpol"
 	"towtank/sim/packet"
 )
 

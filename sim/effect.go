@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
+	"towtank/agent/unit"
 	"towtank/datapath"
-	"towtank/internal/agent/unit"
 	"towtank/sim/effects"
 )
 

@@ -10,7 +10,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/config"
 	"towtank/agent/pipeline"
-	"towtank/internal/lib/modes"
+	"towtank/datapath/modes"
 	"towtank/sim/host"
 	"towtank/sim/packet"
 )

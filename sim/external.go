@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	datahost "towtank/datapath/host"
-	"towtank/internal/sim/underlay"
 	"towtank/sim/host"
 	"towtank/sim/packet"
+	"towtank/sim/underlay"
 )
 
 // External is a host outside the cluster, on the nodes' subnet or on a network of its own.

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"net/netip"
 
+	"towtank/agent/observe/flowrecord"
 	"towtank/datapath/openflow"
-	"towtank/internal/agent/flowrecord"
 	"towtank/sim/ovs"
 	"towtank/sim/packet"
 )

@@ -4,7 +4,7 @@ import (
 	"net/netip"
 
 	"towtank/agent/boundary"
-	"towtank/internal/agent/unit"
+	"towtank/agent/unit"
 	"towtank/sim/effects"
 )
 

@@ -4,9 +4,9 @@ import (
 	"net/netip"
 
 	"towtank/datapath/openflow"
-	"towtank/internal/lib/private"
-	"towtank/internal/sim/journey"
+	"towtank/lib/private"
 	"towtank/sim/host"
+	"towtank/sim/journey"
 	"towtank/sim/packet"
 )
 

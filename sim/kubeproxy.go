@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/datapath/kubeproxy"
-	"towtank/internal/lib/private"
+	"towtank/datapath/kubeproxy"
+	"towtank/lib/private"
 	"towtank/sim/effects"
 )
 

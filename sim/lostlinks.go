@@ -4,8 +4,8 @@ import (
 	"errors"
 	"net/netip"
 
-	"towtank/internal/lib/private"
-	"towtank/internal/sim/underlay"
+	"towtank/lib/private"
+	"towtank/sim/underlay"
 )
 
 // This file cuts a node off when a command takes down the link by which it reaches the other nodes or the API server.

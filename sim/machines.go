@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 	"towtank/sim/kube"
 )
 

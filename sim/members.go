@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/internal/agent/membership"
-	"towtank/internal/lib/private"
+	"towtank/agent/membership"
+	"towtank/lib/private"
 	"towtank/sim/gossip"
 	"towtank/sim/ovs"
 )

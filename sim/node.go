@@ -15,13 +15,13 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/datapath/ovsdb"
-	"towtank/internal/sim/underlay"
 	"towtank/sim/effects"
 	"towtank/sim/host"
 	"towtank/sim/hostlocal"
 	"towtank/sim/kube"
 	"towtank/sim/ovs"
 	"towtank/sim/packet"
+	"towtank/sim/underlay"
 )
 
 // Names of the bridge and the network cards of a simulated node.

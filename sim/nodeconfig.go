@@ -5,12 +5,12 @@ import (
 	"net/netip"
 
 	"towtank/agent/boundary"
+	"towtank/agent/boundary/restart"
 	"towtank/agent/config"
-	"towtank/internal/agent/conntrack"
-	"towtank/internal/agent/nodeconfig"
-	"towtank/internal/agent/restart"
-	"towtank/internal/agent/settings"
-	"towtank/internal/sim/underlay"
+	"towtank/agent/config/nodeconfig"
+	"towtank/agent/config/settings"
+	"towtank/agent/services/conntrack"
+	"towtank/sim/underlay"
 )
 
 // gossipPort is the default gossip port of real agents. The simulated membership does not listen on it.

@@ -6,8 +6,8 @@ import (
 	"net/netip"
 	"slices"
 
-	"towtank/internal/sim/journey"
 	"towtank/sim/host"
+	"towtank/sim/journey"
 	"towtank/sim/schedule"
 )
 

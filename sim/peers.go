@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/boundary"
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 	"towtank/sim/kube"
 )
 

@@ -8,7 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/boundary"
-	"towtank/internal/agent/settings/settingstest"
+	"towtank/agent/config/settings/settingstest"
 )
 
 func applyYAML(tb testing.TB, w *World, format string, args ...any) {

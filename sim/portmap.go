@@ -8,7 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/boundary"
-	"towtank/internal/agent/portmap"
+	"towtank/agent/pods/portmap"
 )
 
 // portMapping holds the host ports and iptables rules that the CNI plugin portmap has installed for one sandbox.

@@ -1,8 +1,8 @@
 package sim
 
 import (
-	"towtank/internal/lib/private"
-	"towtank/internal/sim/belief"
+	"towtank/lib/private"
+	"towtank/sim/belief"
 	"towtank/sim/packet"
 )
 

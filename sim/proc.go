@@ -14,7 +14,7 @@ import (
 	"towtank/agent/config"
 	"towtank/agent/tables"
 	"towtank/datapath"
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 	"towtank/sim/effects"
 	"towtank/sim/kube"
 )

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/internal/agent/proxyhealth"
-	"towtank/internal/datapath/kubeproxy"
+	"towtank/agent/services/proxyhealth"
+	"towtank/datapath/kubeproxy"
 	"towtank/sim/host"
 	"towtank/sim/packet"
 )

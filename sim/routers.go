@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/internal/agent/routerprobe"
-	"towtank/internal/lib/private"
-	"towtank/internal/sim/underlay"
+	"towtank/agent/boundary/routerprobe"
+	"towtank/lib/private"
+	"towtank/sim/underlay"
 )
 
 // This file models an agent's probes of its routers. It sends no frames and runs no periodic timer. Instead, it reports

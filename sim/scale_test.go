@@ -16,8 +16,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
 
-	"towtank/internal/agent/flowcache"
-	"towtank/internal/agent/settings/settingstest"
+	"towtank/agent/config/settings/settingstest"
+	"towtank/agent/pipeline/flowcache"
 )
 
 const endpointsPerService = 10

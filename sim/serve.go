@@ -4,7 +4,7 @@ import (
 	"maps"
 	"strings"
 
-	"towtank/internal/agent/flowcache"
+	"towtank/agent/pipeline/flowcache"
 	"towtank/sim/packet"
 )
 

@@ -3,7 +3,7 @@ package sim
 import (
 	"towtank/datapath"
 	"towtank/datapath/host"
-	"towtank/sim/internal/netfilter"
+	"towtank/sim/netfilter"
 )
 
 // checkSilentChange is called after a manual command on the node. oldObjects are Towtank's objects from before the

@@ -3,7 +3,7 @@ package sim
 import (
 	"slices"
 
-	"towtank/internal/sim/cached"
+	"towtank/sim/cached"
 	"towtank/sim/host"
 	"towtank/sim/packet"
 )

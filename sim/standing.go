@@ -3,7 +3,7 @@ package sim
 import (
 	"errors"
 
-	"towtank/internal/sim/journey"
+	"towtank/sim/journey"
 )
 
 // PeekStreams sends one more packet on the connection of each stream that keeps a single connection, for the invariant

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 )
 
 // Stream sends traffic at a fixed interval: either a new connection each time, or one more packet of a single

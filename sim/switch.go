@@ -5,7 +5,7 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/openflow"
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 	"towtank/sim/ovs"
 	"towtank/sim/packet"
 )

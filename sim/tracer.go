@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"towtank/agent/pipeline"
-	"towtank/internal/agent/unit"
+	"towtank/agent/unit"
 	"towtank/sim/packet"
 )
 

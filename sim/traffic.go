@@ -9,13 +9,13 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/datapath/openflow"
-	"towtank/internal/sim/journey"
-	"towtank/internal/sim/netpol"
 	"towtank/sim/dns"
 	"towtank/sim/fabric"
 	"towtank/sim/host"
+	"towtank/sim/journey"
 	"towtank/sim/kube"
 	"towtank/sim/kubelet"
+	"towtank/sim/netpol"
 	"towtank/sim/packet"
 )
 

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"net/netip"
 
-	"towtank/internal/lib/modes"
-	"towtank/internal/lib/private"
-	"towtank/internal/sim/cached"
-	"towtank/internal/sim/underlay"
+	"towtank/datapath/modes"
+	"towtank/lib/private"
+	"towtank/sim/cached"
 	"towtank/sim/ovs"
 	"towtank/sim/packet"
+	"towtank/sim/underlay"
 )
 
 // UDP ports of tunnels.

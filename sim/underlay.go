@@ -8,12 +8,12 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"towtank/agent/config/nodeconfig"
 	hostobjects "towtank/datapath/host"
-	"towtank/internal/agent/nodeconfig"
-	"towtank/internal/lib/private"
-	"towtank/internal/sim/underlay"
+	"towtank/lib/private"
 	"towtank/sim/fabric"
 	"towtank/sim/host"
+	"towtank/sim/underlay"
 )
 
 // This file builds the networks for Options.TransportInterface and Options.NoSNAT; see the package underlay.

@@ -5,7 +5,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/boundary"
-	"towtank/internal/sim/belief"
+	"towtank/sim/belief"
 	"towtank/sim/kube"
 )
 

@@ -13,10 +13,9 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"towtank/agent/config"
-	"towtank/internal/agent/flowcache"
-	"towtank/internal/lib/modes"
-	"towtank/internal/lib/private"
-	"towtank/internal/sim/underlay"
+	"towtank/agent/pipeline/flowcache"
+	"towtank/datapath/modes"
+	"towtank/lib/private"
 	"towtank/sim/dns"
 	"towtank/sim/fabric"
 	"towtank/sim/gossip"
@@ -26,6 +25,7 @@ import (
 	"towtank/sim/ovs"
 	"towtank/sim/packet"
 	"towtank/sim/schedule"
+	"towtank/sim/underlay"
 )
 
 // Options configures a World. A zero field gets its default.

@@ -7,7 +7,7 @@ import (
 
 	"k8s.io/client-go/rest"
 
-	"towtank/internal/lib/resources"
+	"towtank/sim/kube/resources"
 )
 
 // Requests for a simulated kind must not fall through to the client that returns NotFound.

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/scenarios"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 )
 
 // A Connection describes a client and a target. Each matcher, and each call of [Connection.Try], opens a new connection
@@ -103,10 +103,10 @@ func (d resolvedProbe) args() string { return strings.TrimPrefix(d.String(), "pr
 
 // mustSend runs a scenario command that sends packets, and fails the test if the command fails. It skips the test if
 // the backend cannot send those packets.
-func (k *Tank) mustSend(line string) scenarios.Step {
+func (k *Tank) mustSend(line string) runner.Step {
 	k.t.Helper()
 	s := k.mustRunStep(line)
-	if s.Outcome == scenarios.Skip {
+	if s.Outcome == runner.Skip {
 		k.t.Skipf("%s: %s", line, s.Detail)
 	}
 	return s

@@ -13,7 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"sigs.k8s.io/yaml"
 
-	"towtank/internal/app/try/plan"
+	"towtank/internal/try/plan"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 )

@@ -10,10 +10,10 @@ import (
 	"github.com/onsi/gomega/types"
 
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/internal/scenarios/subject"
-	"towtank/scenarios"
+	"towtank/scenarios/judge/subject"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
+	"towtank/scenarios/runner"
 	"towtank/sim/kube"
 )
 
@@ -160,7 +160,7 @@ func (m *holderMatcher) checkSubject(a Address, met bool) subject.Check {
 func (k *Tank) nodeEverExisted(name string) bool {
 	k.lock.Lock()
 	defer k.lock.Unlock()
-	isMachine := slices.ContainsFunc(k.live.Machines(), func(m scenarios.Machine) bool { return m.Name == name })
+	isMachine := slices.ContainsFunc(k.live.Machines(), func(m runner.Machine) bool { return m.Name == name })
 	return isMachine || k.live.History().Had(kube.KindNode, name)
 }
 

@@ -10,7 +10,7 @@ import (
 	. "github.com/onsi/gomega"
 	"sigs.k8s.io/yaml"
 
-	"towtank/internal/agent/settings"
+	"towtank/agent/config/settings"
 	"towtank/scenarios/lang"
 	"towtank/tank"
 )

@@ -11,9 +11,9 @@ import (
 	"k8s.io/client-go/restmapper"
 
 	"towtank/agent/apis/crd/v1beta1/clientset"
-	"towtank/internal/app/serve/join"
-	"towtank/internal/scenarios/backend"
+	"towtank/internal/serve/join"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/spec/backend"
 )
 
 // BesideRealNodes allows [Join] to join a cluster that already has real nodes. Real and simulated Pods cannot reach

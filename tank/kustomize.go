@@ -3,4 +3,4 @@
 package tank
 
 // Link kustomize into the test binary, so that it can render kustomizations on a machine without Go.
-import _ "towtank/internal/app/try/kustomize"
+import _ "towtank/internal/try/kustomize"

@@ -8,11 +8,11 @@ import (
 
 	"github.com/onsi/gomega/types"
 
-	"towtank/internal/lib/private"
-	"towtank/internal/scenarios/subject"
-	"towtank/scenarios"
+	"towtank/lib/private"
+	"towtank/scenarios/judge/subject"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
+	"towtank/scenarios/runner"
 )
 
 // BeAnswered succeeds if a [Connection] or [Socket] gets a reply.
@@ -114,12 +114,12 @@ func (m *matcher) send(line string) (bool, error) {
 	if m.last, err = m.k.runStep(line + " expect " + m.expect); err != nil {
 		return false, err
 	}
-	if m.last.Outcome == scenarios.Skip {
+	if m.last.Outcome == runner.Skip {
 		m.k.t.Skipf("%s: %s", m.probe.args(), m.last.Detail) // the backend cannot make this connection
 	}
 	m.step = m.k.stepAt(m.last.index)
 	bare, expect := splitExpectation(m.step)
-	met := m.last.Outcome != scenarios.Fail
+	met := m.last.Outcome != runner.Fail
 	var accepted []subject.Reason
 	if m.anyAddress {
 		accepted = append(accepted, subject.UnknownAddress)
@@ -170,7 +170,7 @@ func (m *matcher) checkConclusive() error {
 		return m.probe.ambiguousPort
 	}
 	if err := m.k.checkServed(&m.last); err != nil {
-		if m.expect != "reject" || m.last.Outcome == scenarios.Fail {
+		if m.expect != "reject" || m.last.Outcome == runner.Fail {
 			return err
 		}
 		m.k.t.Logf("tank: %s: %v", m.probe.args(), err) // the test may be about exactly this refusal

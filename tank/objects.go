@@ -18,10 +18,10 @@ import (
 
 	crd "towtank/agent/apis/crd/v1beta1"
 	crdfake "towtank/agent/apis/crd/v1beta1/clientset/fake"
-	"towtank/internal/lib/dedent"
-	"towtank/internal/sim/reactors"
+	"towtank/lib/dedent"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
+	"towtank/sim/kube/reactors"
 )
 
 // Apply creates or updates objects, as kubectl apply does. It fails the test if the API server rejects one. Each

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/app/try/inputs"
+	"towtank/internal/try/inputs"
 )
 
 // isPath reports whether s is a file path rather than an inline manifest. s counts as a manifest if it is empty, has

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"towtank/internal/scenarios/subject"
+	"towtank/scenarios/judge/subject"
 	"towtank/scenarios/lang"
 )
 

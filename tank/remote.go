@@ -16,7 +16,7 @@ import (
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/restmapper"
 
-	"towtank/internal/app/serve/join"
+	"towtank/internal/serve/join"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 )

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/lib/escape"
+	"towtank/lib/escape"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
 )

@@ -10,9 +10,9 @@ import (
 
 	"github.com/onsi/gomega/types"
 
-	"towtank/internal/scenarios/subject"
-	"towtank/scenarios"
+	"towtank/scenarios/judge/subject"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 )
 
 // A Stream opens connections in the background while the test changes the cluster. Check it with [LoseNothing],
@@ -119,7 +119,7 @@ func (m *streamMatcher) Match(actual any) (bool, error) {
 		return false, err
 	}
 	got := m.last.Got
-	met := m.last.Outcome != scenarios.Fail
+	met := m.last.Outcome != runner.Fail
 	var accepted []subject.Reason
 	if s.k.remote != nil { // its Pods start in real time, so a Pending Pod need not be stuck
 		accepted = append(accepted, subject.RestartStuck, subject.RolloutUnfinished)
@@ -158,7 +158,7 @@ func (s Stream) probeAfterLastChange() {
 // checkConclusive returns an error if the stream's totals prove nothing. That is so in these cases:
 //   - A policy of another network plugin may apply.
 //   - All connections were lost, and the test did not say which of the target's several ports to use.
-func (s Stream) checkConclusive(totals scenarios.Got) error {
+func (s Stream) checkConclusive(totals runner.Got) error {
 	if err := s.k.checkForeignPolicies(s.probe.Probe); err != nil || totals.Lost < totals.Sent {
 		return err
 	}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/scenarios/subject"
+	"towtank/scenarios/judge/subject"
 	"towtank/scenarios/report"
 )
 

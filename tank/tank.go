@@ -13,11 +13,11 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"towtank/agent/apis/crd/v1beta1/clientset"
-	"towtank/internal/scenarios/backend"
-	"towtank/internal/scenarios/subject"
-	"towtank/scenarios"
+	"towtank/scenarios/judge/subject"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
+	"towtank/scenarios/runner"
+	"towtank/scenarios/spec/backend"
 	"towtank/tank/internal/agentlog"
 )
 
@@ -78,7 +78,7 @@ func applyOptions(t T, options []Option) startConfig {
 type Tank struct {
 	t       T
 	lock    sync.Locker
-	live    *scenarios.Live
+	live    *runner.Live
 	results *resultCollector
 	file    lang.File // the scenario recorded so far
 	loops   []loop    // the repeated parts of file, in order
@@ -141,19 +141,19 @@ func Start(t T, options ...Option) *Tank {
 	k.polling = pollTracker{strict: s.strictPolling, byStack: map[string]*poll{}}
 	run := backend.Run
 	if run == nil {
-		run = scenarios.Run
+		run = runner.Run
 	}
 	// A backend tears down its nodes when run returns, so the Live callback blocks until the test ends.
-	started := make(chan *scenarios.Live)
+	started := make(chan *runner.Live)
 	testDone := make(chan struct{})
 	ended := make(chan error, 1)
 	go func() {
 		defer close(started)
-		live := func(l *scenarios.Live) {
+		live := func(l *runner.Live) {
 			started <- l
 			<-testDone
 		}
-		_, err := run(f, scenarios.Options{Seed: s.seed, NoEnd: true, Live: live, AgentLog: k.log.Add}, k.results)
+		_, err := run(f, runner.Options{Seed: s.seed, NoEnd: true, Live: live, AgentLog: k.log.Add}, k.results)
 		ended <- err
 	}()
 	k.live = <-started
@@ -255,7 +255,7 @@ func (k *Tank) runCommand(line string) {
 	if isReadOnly(step) {
 		k.settleOrWarn()
 	}
-	if done := k.mustRunStep(line); done.Outcome == scenarios.Skip {
+	if done := k.mustRunStep(line); done.Outcome == runner.Skip {
 		k.t.Logf("tank: skipped %s: %s", line, done.Detail)
 	}
 	if k.remote != nil {
@@ -290,10 +290,10 @@ func (k *Tank) Scenario() string {
 
 // mustRunStep runs one scenario command. It fails the test if the step fails, and skips the test if the backend does
 // not support the step.
-func (k *Tank) mustRunStep(line string) scenarios.Step {
+func (k *Tank) mustRunStep(line string) runner.Step {
 	k.t.Helper()
 	done, err := k.runStep(line)
-	if unable := new(scenarios.UnableError); errors.As(err, &unable) {
+	if unable := new(runner.UnableError); errors.As(err, &unable) {
 		k.t.Skipf("%v", unable)
 	} else if err != nil {
 		k.t.Fatalf("%v", err)
@@ -305,7 +305,7 @@ func (k *Tank) mustRunStep(line string) scenarios.Step {
 
 // stepResult is the outcome of one scenario command that has run.
 type stepResult struct {
-	scenarios.Step
+	runner.Step
 	report   string // describes the failures; empty if there are none
 	violated bool   // an invariant or a model failed, regardless of the step's expectation
 	index    int    // the step's index in Tank.file.Lines
@@ -348,7 +348,7 @@ func (k *Tank) runStep(text string) (stepResult, error) {
 	if broken {
 		k.violations++
 	}
-	if k.results.last.Outcome == scenarios.Fail {
+	if k.results.last.Outcome == runner.Fail {
 		k.noteFailedStep()
 	}
 	return stepResult{k.results.last, k.results.takeFailures(), broken, len(k.file.Lines) - 1}, nil
@@ -368,20 +368,20 @@ func (k *Tank) recordLine(line lang.Line) lang.Line {
 // resultCollector receives the results of steps and invariant checks from the scenario runner, and formats the failures
 // as text.
 type resultCollector struct {
-	last     scenarios.Step
-	end      scenarios.End
+	last     runner.Step
+	end      runner.End
 	failures bytes.Buffer
 	violated bool // failures includes a violated invariant
 }
 
-func (r *resultCollector) Step(s scenarios.Step) {
+func (r *resultCollector) Step(s runner.Step) {
 	r.last = s
-	if s.Outcome == scenarios.Fail {
+	if s.Outcome == runner.Fail {
 		(&report.Text{W: &r.failures}).Step(s)
 	}
 }
 
-func (r *resultCollector) Invariant(i scenarios.Invariant) {
+func (r *resultCollector) Invariant(i runner.Invariant) {
 	if !i.OK {
 		r.violated = true
 		fmt.Fprint(&r.failures, fileName)
@@ -389,7 +389,7 @@ func (r *resultCollector) Invariant(i scenarios.Invariant) {
 	}
 }
 
-func (r *resultCollector) End(e scenarios.End) { r.end = e }
+func (r *resultCollector) End(e runner.End) { r.end = e }
 
 // takeFailures returns the text of the failures since the previous call, and clears it.
 func (r *resultCollector) takeFailures() string {

@@ -14,8 +14,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
 
-	"towtank/scenarios"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/scenarios/spec"
 	"towtank/tank"
 )
@@ -48,7 +48,7 @@ func replay(t *testing.T, text string) string {
 	if err != nil {
 		t.Fatalf("%v\n%s", err, text)
 	}
-	return spec.Check(f, scenarios.Options{Seed: 1}, 1)
+	return spec.Check(f, runner.Options{Seed: 1}, 1)
 }
 
 // A client's writes reach the nodes and the watches, and are recorded in the scenario.

@@ -9,7 +9,7 @@ import (
 	"github.com/onsi/gomega/format"
 	"github.com/onsi/gomega/types"
 
-	"towtank/internal/scenarios/subject"
+	"towtank/scenarios/judge/subject"
 	"towtank/scenarios/lang"
 )
 

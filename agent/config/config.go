@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/internal/lib/modes"
+	"towtank/datapath/modes"
 )
 
 // Traffic is the traffic mode, which determines whether Pod traffic between nodes is tunnelled.

@@ -6,10 +6,10 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"towtank/agent/addresses/handover"
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/agent/internal/concern"
-	"towtank/agent/internal/handover"
-	"towtank/internal/agent/unit"
+	"towtank/agent/concern"
+	"towtank/agent/unit"
 )
 
 // assignmentState is one node's view of where the address of an Egress is. The state decides what that node writes to

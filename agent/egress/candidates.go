@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
+	"towtank/agent/addresses/ownership"
 	"towtank/agent/boundary"
-	"towtank/agent/internal/ownership"
-	"towtank/agent/internal/state"
+	"towtank/agent/state"
 )
 
 // ranking orders the nodes that could hold one group of addresses, by how suitable they are. It reads the state of a

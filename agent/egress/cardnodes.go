@@ -11,9 +11,9 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
-	"towtank/agent/internal/status"
+	"towtank/agent/reads"
+	"towtank/agent/state"
+	"towtank/agent/status"
 	"towtank/agent/tables"
 	"towtank/datapath"
 )

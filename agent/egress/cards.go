@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/reads"
+	"towtank/agent/reads"
 	"towtank/datapath"
+	"towtank/datapath/cards"
 	"towtank/datapath/host"
-	"towtank/internal/datapath/cards"
 )
 
 // A pool address lives on its card: the network device whose subnet contains the address.

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
+	"towtank/agent/addresses/ownership"
 	"towtank/agent/boundary"
-	"towtank/agent/internal/ownership"
-	"towtank/agent/internal/reads"
-	"towtank/internal/agent/membership"
+	"towtank/agent/membership"
+	"towtank/agent/reads"
 )
 
 // A node claims a pool address once it forwards traffic for it. Claims reach all agents by gossip, and the one with the

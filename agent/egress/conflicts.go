@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
+	"towtank/agent/reads"
+	"towtank/agent/state"
 	"towtank/agent/tables"
 )
 

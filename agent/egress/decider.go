@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"towtank/agent/addresses/ownership"
 	"towtank/agent/boundary"
-	"towtank/agent/internal/ownership"
 )
 
 // decider makes and carries out a single decision on whether this node takes, keeps or drops one group of addresses. A

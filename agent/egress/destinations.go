@@ -7,10 +7,10 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
-	"towtank/agent/internal/reads"
 	"towtank/agent/pipeline"
+	"towtank/agent/reads"
+	"towtank/agent/unit"
 	"towtank/datapath"
-	"towtank/internal/agent/unit"
 )
 
 // selection says whether an Egress applies to a Pod: not at all, now, or only after a wait.

@@ -11,17 +11,17 @@ import (
 
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"towtank/agent/addresses/handover"
 	"towtank/agent/boundary"
-	"towtank/agent/internal/concern"
-	"towtank/agent/internal/handover"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
+	"towtank/agent/concern"
 	"towtank/agent/pipeline"
+	"towtank/agent/reads"
+	"towtank/agent/state"
 	"towtank/agent/tables"
+	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/host"
 	"towtank/datapath/openflow"
-	"towtank/internal/agent/unit"
 )
 
 // Egress is the part of the agent that implements Egress objects. It decides which Egress IPs this node holds,

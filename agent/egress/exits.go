@@ -5,9 +5,9 @@ import (
 	"net/netip"
 	"slices"
 
-	"towtank/agent/internal/handover"
-	"towtank/agent/internal/reads"
+	"towtank/agent/addresses/handover"
 	"towtank/agent/pipeline"
+	"towtank/agent/reads"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
 )

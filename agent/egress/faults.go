@@ -4,10 +4,10 @@ import (
 	"net/netip"
 	"slices"
 
+	"towtank/agent/addresses/ownership"
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
-	"towtank/agent/internal/ownership"
-	"towtank/agent/internal/state"
+	"towtank/agent/state"
 )
 
 // This file tells a decision which dependencies this node lacks, and which the other nodes announce that they lack.

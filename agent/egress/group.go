@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
+	"towtank/agent/reads"
 	"towtank/agent/serviceip"
+	"towtank/agent/state"
 )
 
 // age is the key for sorting Egresses, the oldest first: the creation time, and then the name.

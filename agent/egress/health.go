@@ -3,10 +3,10 @@ package egress
 import (
 	"time"
 
+	"towtank/agent/addresses/ownership"
 	"towtank/agent/boundary"
-	"towtank/agent/internal/ownership"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
+	"towtank/agent/reads"
+	"towtank/agent/state"
 	"towtank/agent/tables"
 )
 

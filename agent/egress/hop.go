@@ -8,7 +8,7 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/datapath"
 	"towtank/datapath/host"
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 )
 
 // renderHop routes the tunnel traffic for an Egress IP to the node that holds the address. Normally ARP finds that

@@ -5,12 +5,12 @@ import (
 	"net/netip"
 	"slices"
 
-	"towtank/agent/internal/announce"
+	"towtank/agent/announce"
 	"towtank/agent/pipeline"
+	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/conntrack"
-	"towtank/internal/agent/unit"
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 )
 
 // allocateIP allocates the resources for an Egress IP that this node is responsible for. The address gets a route table

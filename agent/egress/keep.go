@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"towtank/agent/addresses/ownership"
 	"towtank/agent/boundary"
-	"towtank/agent/internal/ownership"
 )
 
 // maxRetention is how long a node that must give up an address keeps it, while waiting for another node to take over.

@@ -9,9 +9,9 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
+	"towtank/agent/reads"
 	"towtank/agent/serviceip"
+	"towtank/agent/state"
 )
 
 // Agents before version 0.6 compute the place of every address from the same input, and expect all other agents to do

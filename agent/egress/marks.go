@@ -4,13 +4,13 @@ import (
 	"net/netip"
 	"slices"
 
-	"towtank/agent/internal/reads"
 	"towtank/agent/pipeline"
+	"towtank/agent/reads"
 	"towtank/agent/tables"
+	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/host"
 	"towtank/datapath/openflow"
-	"towtank/internal/agent/unit"
 )
 
 // marks wraps the allocator of the packet marks of Egress IPs. It records who reads an address's mark, so that the

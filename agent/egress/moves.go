@@ -5,11 +5,11 @@ import (
 	"net/netip"
 	"slices"
 
+	"towtank/agent/addresses/handover"
+	"towtank/agent/addresses/ownership"
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
-	"towtank/agent/internal/handover"
-	"towtank/agent/internal/ownership"
-	"towtank/agent/internal/state"
+	"towtank/agent/state"
 )
 
 // handoverAdapter implements handover.Addresses.

@@ -4,8 +4,8 @@ import (
 	"net/netip"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
+	"towtank/agent/reads"
+	"towtank/agent/state"
 	"towtank/agent/tables"
 )
 

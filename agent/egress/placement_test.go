@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/state"
 	"towtank/agent/rendertest"
+	"towtank/agent/state"
 )
 
 // placement is the node n1 in a cluster with n2. Both are in a pool, from which one Egress has the address ip.

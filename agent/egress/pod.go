@@ -8,15 +8,15 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
+	"towtank/agent/announce"
 	"towtank/agent/config"
-	"towtank/agent/internal/announce"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
+	"towtank/agent/reads"
+	"towtank/agent/state"
+	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/conntrack"
 	"towtank/datapath/openflow"
-	"towtank/internal/agent/unit"
 )
 
 // allocatePod records that a Pod may have Egress flows on this node. After a restart of the agent, a Pod at first keeps

@@ -11,8 +11,8 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
+	"towtank/agent/reads"
+	"towtank/agent/state"
 )
 
 // derivePools maintains the tables poolSelectors and poolNodes. A change to a Node costs one comparison for each pool,

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
+	"towtank/agent/reads"
+	"towtank/agent/state"
 	"towtank/datapath"
 	"towtank/datapath/host"
 )

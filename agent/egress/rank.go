@@ -11,7 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/agent/internal/state"
+	"towtank/agent/state"
 )
 
 // nodeCondition is the prefix of the Egress condition type Node/NAME. With that condition, the named node reports that

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/reads"
+	"towtank/agent/reads"
 )
 
 const (

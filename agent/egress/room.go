@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/reads"
+	"towtank/agent/reads"
 )
 
 // A node holds a limited number of pool addresses. It alone decides which groups get this capacity, or room, and

@@ -6,12 +6,12 @@ import (
 	"slices"
 	"time"
 
+	"towtank/agent/addresses/ownership"
 	"towtank/agent/boundary"
-	"towtank/agent/internal/ownership"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
+	"towtank/agent/boundary/routerprobe"
+	"towtank/agent/reads"
+	"towtank/agent/state"
 	"towtank/agent/tables"
-	"towtank/internal/agent/routerprobe"
 )
 
 const (

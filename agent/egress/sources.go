@@ -7,7 +7,7 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
-	"towtank/agent/internal/state"
+	"towtank/agent/state"
 )
 
 // source is one address of an Egress, with the pool that it comes from.

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"net/netip"
 
-	"towtank/agent/internal/reads"
 	"towtank/agent/pipeline"
+	"towtank/agent/reads"
 )
 
 // subnets allocates a route table for each subnet of Egress IPs on this node, normally the lowest free one.

@@ -5,10 +5,10 @@ import (
 	"slices"
 	"time"
 
+	"towtank/agent/addresses/ownership"
 	"towtank/agent/boundary"
-	"towtank/agent/internal/concern"
-	"towtank/agent/internal/ownership"
-	"towtank/internal/agent/unit"
+	"towtank/agent/concern"
+	"towtank/agent/unit"
 )
 
 const (

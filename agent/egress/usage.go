@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
+	"towtank/agent/addresses/ownership"
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/agent/internal/ownership"
-	"towtank/agent/internal/reads"
+	"towtank/agent/reads"
 	"towtank/agent/serviceip"
 )
 

@@ -7,12 +7,12 @@ import (
 
 	"k8s.io/apimachinery/pkg/labels"
 
+	"towtank/agent/addresses/handover"
 	"towtank/agent/boundary"
-	"towtank/agent/internal/concern"
-	"towtank/agent/internal/handover"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
+	"towtank/agent/concern"
 	"towtank/agent/pipeline"
+	"towtank/agent/reads"
+	"towtank/agent/state"
 	"towtank/agent/tables"
 	"towtank/datapath"
 )

@@ -3,11 +3,11 @@ package egress
 import (
 	"net/netip"
 
-	"towtank/agent/internal/concern"
-	"towtank/agent/internal/reads"
+	"towtank/agent/concern"
 	"towtank/agent/pipeline"
+	"towtank/agent/reads"
+	"towtank/agent/unit"
 	"towtank/datapath"
-	"towtank/internal/agent/unit"
 )
 
 // bindVLANs makes this node keep the VLAN device of each address that it could take. A standby needs the device to

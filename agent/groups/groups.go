@@ -18,7 +18,7 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
-	"towtank/agent/internal/selection"
+	"towtank/agent/selection"
 )
 
 // Kinds lists the kinds of objects whose events the Controller needs.

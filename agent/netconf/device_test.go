@@ -6,7 +6,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/netconf"
-	"towtank/internal/e2e/sysfs"
+	"towtank/e2e/machine/sysfs"
 )
 
 // Two cards have virtual functions with the same numbers, and a third card has no switch. Each function must be found

@@ -7,10 +7,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/concern"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
-	"towtank/agent/internal/status"
+	"towtank/agent/concern"
+	"towtank/agent/reads"
+	"towtank/agent/state"
+	"towtank/agent/status"
 	"towtank/agent/tables"
 )
 

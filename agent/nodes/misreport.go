@@ -6,11 +6,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
-	"towtank/agent/internal/status"
+	"towtank/agent/nodes/misreport"
+	"towtank/agent/reads"
+	"towtank/agent/state"
+	"towtank/agent/status"
 	"towtank/agent/tables"
-	"towtank/internal/agent/misreport"
 )
 
 // publishCorrections registers a writer that keeps the corrections of this node's InternalIPs in an annotation of its

@@ -10,14 +10,14 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/concern"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
+	"towtank/agent/concern"
 	"towtank/agent/pipeline"
+	"towtank/agent/reads"
+	"towtank/agent/state"
 	"towtank/agent/tables"
+	"towtank/agent/unit"
 	"towtank/datapath"
-	"towtank/internal/agent/unit"
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 )
 
 // Nodes is the part of the agent that sets up this node and its connectivity to other nodes.

@@ -3,15 +3,15 @@ package nodes
 import (
 	"net/netip"
 
+	"towtank/agent/announce"
 	"towtank/agent/boundary"
-	"towtank/agent/internal/announce"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
+	"towtank/agent/reads"
+	"towtank/agent/state"
+	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/ovsdb"
-	"towtank/internal/agent/unit"
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 )
 
 type renderer struct {

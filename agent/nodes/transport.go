@@ -7,8 +7,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/status"
+	"towtank/agent/reads"
+	"towtank/agent/status"
 	"towtank/agent/tables"
 )
 

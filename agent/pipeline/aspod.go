@@ -5,9 +5,9 @@ import (
 	"net/netip"
 	"slices"
 
-	"towtank/agent/internal/dns"
+	"towtank/agent/policies/dns"
 	of "towtank/datapath/openflow"
-	"towtank/internal/lib/checksum"
+	"towtank/lib/checksum"
 )
 
 // To confirm a DNS answer that came over TCP, the agent connects to the resolver from the Pod's address, so that

@@ -5,8 +5,8 @@ import (
 	"net/netip"
 
 	"towtank/datapath"
+	"towtank/datapath/cards"
 	"towtank/datapath/host"
-	"towtank/internal/datapath/cards"
 )
 
 // A strict rp_filter drops a packet unless the route back to its source uses the device on which the packet arrived.

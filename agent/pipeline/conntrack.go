@@ -5,11 +5,11 @@ import (
 	"slices"
 
 	"towtank/agent/config"
+	"towtank/agent/pipeline/virtual"
 	"towtank/datapath"
 	"towtank/datapath/conntrack"
 	"towtank/datapath/host"
 	of "towtank/datapath/openflow"
-	"towtank/internal/agent/virtual"
 )
 
 // The first packet of a connection decides whether its source is translated, and conntrack repeats that decision for

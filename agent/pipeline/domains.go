@@ -7,11 +7,11 @@ import (
 	"slices"
 
 	"towtank/agent/config"
-	"towtank/agent/internal/dns"
-	policy "towtank/agent/internal/rule"
+	"towtank/agent/policies/dns"
+	policy "towtank/agent/policies/rule"
+	"towtank/agent/unit"
 	"towtank/datapath"
 	of "towtank/datapath/openflow"
-	"towtank/internal/agent/unit"
 )
 
 // Policy rules with domain names allow the addresses that a Pod has received from a trusted resolver. The DNS answer

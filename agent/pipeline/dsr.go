@@ -4,8 +4,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"towtank/datapath/modes"
 	of "towtank/datapath/openflow"
-	"towtank/internal/lib/modes"
 )
 
 // In direct server return (DSR), a client outside the cluster connects to a load-balancer or external address at one

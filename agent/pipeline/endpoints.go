@@ -5,8 +5,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"towtank/agent/pipeline/flowcache"
 	of "towtank/datapath/openflow"
-	"towtank/internal/agent/flowcache"
 )
 
 // Endpoints caches the DNAT flows and bucket actions of a Service port's endpoints between calls of Node.ServiceFlows.

@@ -4,9 +4,9 @@ import (
 	"net/netip"
 
 	"towtank/agent/config"
+	"towtank/agent/pipeline/virtual"
 	"towtank/datapath/host"
-	"towtank/internal/agent/virtual"
-	"towtank/internal/datapath/kubechains"
+	"towtank/datapath/kubechains"
 )
 
 // chainAccept is the iptables chain that accepts forwarded Pod traffic after the host's own rules have run. It is used

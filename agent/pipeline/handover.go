@@ -5,7 +5,7 @@ import (
 	"net/netip"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/dns"
+	"towtank/agent/policies/dns"
 	"towtank/datapath"
 	"towtank/datapath/host"
 	of "towtank/datapath/openflow"

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"net/netip"
 
-	"towtank/agent/internal/dns"
+	"towtank/agent/policies/dns"
 	of "towtank/datapath/openflow"
 )
 

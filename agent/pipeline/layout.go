@@ -1,8 +1,8 @@
 package pipeline
 
 import (
+	"towtank/agent/unit"
 	"towtank/datapath/openflow"
-	"towtank/internal/agent/unit"
 )
 
 // The OpenFlow tables. The diagram shows the main paths of a packet through them.

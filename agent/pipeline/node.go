@@ -10,13 +10,13 @@ import (
 	"net/netip"
 
 	"towtank/agent/config"
-	"towtank/agent/internal/state"
+	"towtank/agent/pipeline/virtual"
+	"towtank/agent/state"
 	"towtank/agent/tables"
 	"towtank/datapath/host"
+	"towtank/datapath/modes"
 	"towtank/datapath/openflow"
-	"towtank/internal/agent/virtual"
-	"towtank/internal/lib/modes"
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 )
 
 // VirtualMAC is the MAC address of every next hop that is reached through the gateway port or the tunnel. It is also

@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"net/netip"
 
-	policy "towtank/agent/internal/rule"
+	"towtank/agent/pipeline/virtual"
+	policy "towtank/agent/policies/rule"
 	of "towtank/datapath/openflow"
-	"towtank/internal/agent/virtual"
 )
 
 // While a node is observed, the first packet of each connection is copied to the agent. A meter limits the copies, and

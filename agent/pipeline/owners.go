@@ -4,11 +4,11 @@ import (
 	"net/netip"
 	"strings"
 
+	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/host"
 	of "towtank/datapath/openflow"
 	"towtank/datapath/ovsdb"
-	"towtank/internal/agent/unit"
 )
 
 // A restarted agent deletes an object that it finds on the node once every kind of unit that could want the object has

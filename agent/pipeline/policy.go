@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
-	policy "towtank/agent/internal/rule"
+	policy "towtank/agent/policies/rule"
 	"towtank/datapath"
 	of "towtank/datapath/openflow"
 )

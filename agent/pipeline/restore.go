@@ -4,11 +4,11 @@ import (
 	"net/netip"
 	"strings"
 
-	policy "towtank/agent/internal/rule"
+	policy "towtank/agent/policies/rule"
+	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/host"
 	of "towtank/datapath/openflow"
-	"towtank/internal/agent/unit"
 )
 
 // The functions in this file read from a node's objects what the previous agent knew. A restarted agent uses these

@@ -4,8 +4,8 @@ import (
 	"net/netip"
 
 	"towtank/agent/config"
+	"towtank/agent/pipeline/virtual"
 	of "towtank/datapath/openflow"
-	"towtank/internal/agent/virtual"
 )
 
 // flow builds one flow and adds it to the list.

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"net/netip"
 
+	"towtank/datapath/cards"
 	"towtank/datapath/host"
-	"towtank/internal/datapath/cards"
 )
 
 // Subnet is a network of Egress IPs that is separate from the nodes' own network.

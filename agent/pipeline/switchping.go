@@ -3,10 +3,10 @@ package pipeline
 import (
 	"encoding/binary"
 
-	"towtank/agent/internal/dns"
+	"towtank/agent/membership"
+	"towtank/agent/policies/dns"
 	of "towtank/datapath/openflow"
-	"towtank/internal/agent/membership"
-	"towtank/internal/lib/checksum"
+	"towtank/lib/checksum"
 )
 
 // PingThroughTunnel returns the actions and the frame of a packet-out that sends p through the tunnel, also if the

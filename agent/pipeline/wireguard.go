@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"towtank/agent/config"
-	"towtank/agent/internal/state"
+	"towtank/agent/state"
 	"towtank/datapath/host"
 	of "towtank/datapath/openflow"
 )

@@ -4,10 +4,10 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/state"
+	"towtank/agent/state"
+	"towtank/datapath/advertise"
 	"towtank/datapath/openflow"
-	"towtank/internal/datapath/advertise"
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 )
 
 // announceAgain is the time after which an announcement is repeated, in case the physical network has lost it.

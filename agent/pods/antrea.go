@@ -4,7 +4,7 @@ import (
 	"net/netip"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/state"
+	"towtank/agent/state"
 	"towtank/datapath/ovsdb"
 )
 

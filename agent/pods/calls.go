@@ -11,12 +11,12 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/concern"
-	"towtank/agent/internal/state"
+	"towtank/agent/concern"
 	"towtank/agent/pipeline"
+	"towtank/agent/state"
 	"towtank/agent/tables"
+	"towtank/agent/unit"
 	"towtank/datapath"
-	"towtank/internal/agent/unit"
 )
 
 // The timeouts of CNI calls. addTimeout limits an ADD, a CHECK, and the time that a GC waits for the agent to start.

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/state"
+	"towtank/agent/state"
 	"towtank/datapath/openflow"
 )
 

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
+	"towtank/agent/reads"
+	"towtank/agent/state"
 	"towtank/datapath"
 	"towtank/datapath/host"
 	"towtank/datapath/openflow"

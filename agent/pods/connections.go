@@ -5,8 +5,8 @@ import (
 	"net/netip"
 	"slices"
 
-	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
+	"towtank/agent/state"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
 )

@@ -3,8 +3,8 @@ package pods
 import (
 	"slices"
 
-	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
+	"towtank/agent/state"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
 )

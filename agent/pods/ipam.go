@@ -8,7 +8,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/agent/internal/state"
+	"towtank/agent/state"
 )
 
 // checkPrimaryIPAM validates g, the result of an IPAM plugin for a Pod's primary interface, and returns the addresses

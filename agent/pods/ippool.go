@@ -16,9 +16,9 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
 	"towtank/agent/pools"
+	"towtank/agent/reads"
+	"towtank/agent/state"
 	"towtank/agent/tables"
 )
 

@@ -10,7 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/reads"
+	"towtank/agent/reads"
 )
 
 // leaks is the state of the garbage collection in the node's IPAM. The collection frees the addresses that no sandbox

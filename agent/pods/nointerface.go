@@ -8,10 +8,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
+	"towtank/agent/pods/podinterface"
+	"towtank/agent/reads"
+	"towtank/agent/state"
 	"towtank/agent/tables"
-	"towtank/internal/agent/podinterface"
 )
 
 // interfaceReminder is the interval at which the Event is repeated, because towtank check ignores old Events.

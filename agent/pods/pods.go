@@ -13,13 +13,13 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/concern"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
+	"towtank/agent/concern"
 	"towtank/agent/pools"
+	"towtank/agent/reads"
+	"towtank/agent/state"
 	"towtank/agent/tables"
+	"towtank/agent/unit"
 	"towtank/datapath"
-	"towtank/internal/agent/unit"
 )
 
 // Pods is the part of the agent that answers CNI requests and sets up the network interfaces of this node's Pods.

@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
+	"towtank/agent/state"
 	"towtank/datapath/openflow"
 	"towtank/datapath/ovsdb"
 )

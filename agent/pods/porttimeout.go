@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/state"
+	"towtank/agent/state"
 )
 
 // portTimeout is how long a port may lack an OpenFlow port number before its Pod gets a NetworkNotReady Event.

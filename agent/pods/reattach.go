@@ -1,8 +1,8 @@
 package pods
 
 import (
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
+	"towtank/agent/reads"
+	"towtank/agent/state"
 )
 
 // The userspace datapath binds a port to a link when the port is added. If the link is deleted and the agent creates it

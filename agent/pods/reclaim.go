@@ -9,10 +9,10 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
-	"towtank/agent/internal/status"
 	"towtank/agent/pools"
+	"towtank/agent/reads"
+	"towtank/agent/state"
+	"towtank/agent/status"
 )
 
 // linkHistory is what has happened to the link of a sandbox since its ADD, or since the agent started.

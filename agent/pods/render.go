@@ -6,15 +6,15 @@ import (
 	"strings"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/concern"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
+	"towtank/agent/concern"
 	"towtank/agent/pipeline"
+	"towtank/agent/reads"
+	"towtank/agent/state"
 	"towtank/agent/tables"
+	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/host"
 	"towtank/datapath/openflow"
-	"towtank/internal/agent/unit"
 )
 
 type renderer struct {

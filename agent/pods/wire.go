@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
+	"towtank/agent/state"
 	"towtank/datapath/host"
 	"towtank/datapath/ovsdb"
 )

@@ -1,6 +1,6 @@
 // Package policies is the part of the agent that handles NetworkPolicies and ClusterNetworkPolicies. It records warning
 // Events for policies that are not enforced or that use unsupported features. The enforcement itself is in
-// agent/internal/policy, which [New] starts.
+// agent/policies/policy, which [New] starts.
 package policies
 
 import (
@@ -13,9 +13,9 @@ import (
 	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/concern"
-	"towtank/agent/internal/policy"
-	"towtank/agent/internal/rule"
+	"towtank/agent/concern"
+	"towtank/agent/policies/policy"
+	"towtank/agent/policies/rule"
 	"towtank/agent/tables"
 	"towtank/datapath"
 )

@@ -3,9 +3,9 @@ package pools
 import (
 	corev1 "k8s.io/api/core/v1"
 
+	"towtank/agent/addresses/allocation"
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
-	"towtank/agent/internal/allocation"
 	"towtank/agent/serviceip"
 )
 

@@ -7,12 +7,12 @@ import (
 	"testing"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/state"
+	"towtank/agent/membership"
+	"towtank/agent/state"
 	"towtank/agent/tables"
+	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/host"
-	"towtank/internal/agent/membership"
-	"towtank/internal/agent/unit"
 )
 
 // NewWithClaims is like New, but the node can publish claims, and so places addresses from pools as a real agent does.

@@ -26,11 +26,11 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
+	"towtank/agent/state"
 	"towtank/agent/tables"
 	"towtank/datapath"
-	"towtank/internal/lib/modes"
+	"towtank/datapath/modes"
 )
 
 var update = flag.Bool("update", false, "write the files that texts are compared with")

@@ -9,10 +9,10 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/agent/internal/rule"
-	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
+	"towtank/agent/policies/rule"
 	"towtank/agent/serviceip"
+	"towtank/agent/state"
 	"towtank/datapath/openflow"
 )
 

@@ -10,12 +10,12 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/rule"
-	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
+	"towtank/agent/policies/rule"
+	"towtank/agent/reads"
+	"towtank/agent/state"
+	"towtank/agent/unit"
 	"towtank/datapath/openflow"
-	"towtank/internal/agent/unit"
 )
 
 // A manually written endpoint can be an address of another Service, or be outside the cluster. This file follows such

@@ -5,12 +5,12 @@ import (
 	"net/netip"
 	"slices"
 
-	"towtank/agent/internal/reads"
 	"towtank/agent/pipeline"
+	"towtank/agent/pipeline/virtual"
+	"towtank/agent/reads"
 	"towtank/datapath"
 	"towtank/datapath/conntrack"
 	"towtank/datapath/openflow"
-	"towtank/internal/agent/virtual"
 )
 
 // renderConntrack adds objects that list the valid backends of a UDP or SCTP Service port, for the switch's conntrack

@@ -6,10 +6,10 @@ import (
 	"slices"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
+	"towtank/agent/state"
+	"towtank/agent/unit"
 	"towtank/datapath"
-	"towtank/internal/agent/unit"
 )
 
 // nodeOf returns the Pod CIDR and the transport address of the remote node that runs the endpoint. Both are invalid if

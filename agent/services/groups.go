@@ -5,13 +5,13 @@ import (
 	"net/netip"
 	"slices"
 
-	"towtank/agent/internal/rule"
-	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
+	"towtank/agent/policies/rule"
+	"towtank/agent/state"
 	"towtank/agent/tables"
+	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
-	"towtank/internal/agent/unit"
 )
 
 // These roles distinguish the OpenFlow groups of one Service port.

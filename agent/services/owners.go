@@ -10,12 +10,12 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/rule"
-	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
+	"towtank/agent/pipeline/virtual"
+	"towtank/agent/policies/rule"
+	"towtank/agent/state"
+	"towtank/agent/unit"
 	"towtank/datapath/openflow"
-	"towtank/internal/agent/unit"
-	"towtank/internal/agent/virtual"
 )
 
 // Any user who may create a Service can write any address into externalIPs. So an external IP is served only if the

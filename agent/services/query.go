@@ -8,11 +8,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/reads"
 	"towtank/agent/pipeline"
+	"towtank/agent/reads"
 	"towtank/agent/tables"
+	"towtank/agent/unit"
 	"towtank/datapath"
-	"towtank/internal/agent/unit"
 )
 
 // Port names a Service port.

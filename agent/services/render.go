@@ -6,13 +6,13 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/rule"
-	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
+	"towtank/agent/policies/rule"
+	"towtank/agent/reads"
+	"towtank/agent/state"
+	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/datapath/openflow"
-	"towtank/internal/agent/unit"
 )
 
 // renderer turns Services into datapath objects.

@@ -7,9 +7,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/config"
-	"towtank/agent/internal/rule"
-	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
+	"towtank/agent/policies/rule"
+	"towtank/agent/state"
 	"towtank/datapath/openflow"
 )
 

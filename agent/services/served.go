@@ -4,10 +4,10 @@ import (
 	"net/netip"
 	"slices"
 
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
+	"towtank/agent/reads"
+	"towtank/agent/state"
+	"towtank/agent/unit"
 	"towtank/datapath"
-	"towtank/internal/agent/unit"
 )
 
 // markServed signals that this node may now assign a Service's address from an ExternalIPPool to a network device. It

@@ -8,9 +8,9 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/agent/internal/state"
 	"towtank/agent/serviceip"
-	"towtank/internal/agent/unit"
+	"towtank/agent/state"
+	"towtank/agent/unit"
 )
 
 // portsOf returns a key for each port and IP family of a Service that this agent serves. The argument key is the

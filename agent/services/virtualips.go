@@ -10,11 +10,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/config"
-	"towtank/agent/internal/reads"
 	"towtank/agent/pipeline"
+	"towtank/agent/pipeline/virtual"
+	"towtank/agent/reads"
 	"towtank/datapath"
 	"towtank/datapath/host"
-	"towtank/internal/agent/virtual"
 )
 
 // virtualIPs allocates a virtual address, called a stand-in, for each external address of a Service. If the external

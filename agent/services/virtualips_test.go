@@ -8,7 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"towtank/agent/internal/reads"
+	"towtank/agent/reads"
 )
 
 // A Service may have more external addresses than there are stand-ins. The stand-ins of unused addresses are reclaimed.

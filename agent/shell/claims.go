@@ -8,7 +8,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"towtank/agent/boundary"
-	"towtank/internal/agent/membership"
+	"towtank/agent/membership"
 )
 
 // claimsPrefix marks a JSON list of boundary.Claim values that is sent to other agents. The list is either a UDP or TCP

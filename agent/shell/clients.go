@@ -21,7 +21,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/apis/crd/v1beta1/clientset"
 	"towtank/agent/apis/kubernetes"
-	"towtank/internal/agent/eventqueue"
+	"towtank/agent/shell/eventqueue"
 )
 
 // The client-side rate limit for API requests, which is the same as a kubelet's. With client-go's defaults (5 and 10),

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"towtank/agent"
-	"towtank/agent/internal/packetin"
+	"towtank/agent/observe/flowrecord"
+	"towtank/agent/packetin"
 	"towtank/datapath/openflow"
-	"towtank/internal/agent/flowrecord"
 )
 
 // flowLogInterval is how often new connection records are written to the flow log. meterReadInterval is how often the

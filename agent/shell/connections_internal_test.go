@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"towtank/internal/agent/flowrecord"
+	"towtank/agent/observe/flowrecord"
 )
 
 // failingWriter is a writer whose second write fails.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"towtank/internal/agent/membership"
+	"towtank/agent/membership"
 )
 
 // eventDelegate is the memberlist.EventDelegate of Members. It passes on joins, leaves and metadata updates.

@@ -4,9 +4,9 @@ import (
 	"strings"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/rule"
-	"towtank/agent/internal/state"
+	"towtank/agent/policies/rule"
+	"towtank/agent/reads"
+	"towtank/agent/state"
 )
 
 // dropCounts has the series of the metric policy_denied_packets_total. A series ends when its policy is deleted.

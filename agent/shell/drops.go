@@ -12,9 +12,9 @@ import (
 
 	"towtank/agent"
 	"towtank/agent/config"
-	"towtank/agent/internal/rule"
-	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
+	"towtank/agent/policies/rule"
+	"towtank/agent/state"
 	"towtank/datapath/openflow"
 )
 

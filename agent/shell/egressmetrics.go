@@ -9,12 +9,12 @@ import (
 	"k8s.io/utils/ptr"
 
 	"towtank/agent"
+	"towtank/agent/addresses/addresshealth"
 	"towtank/agent/boundary"
-	"towtank/agent/internal/state"
 	"towtank/agent/serviceip"
+	"towtank/agent/state"
 	"towtank/agent/tables"
 	"towtank/datapath"
-	"towtank/internal/agent/addresshealth"
 )
 
 // natUsageMaxAge is how long a reading of conntrack is cached between scrapes. The table can have a million entries.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"towtank/internal/lib/udp"
+	"towtank/agent/shell/udp"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 
 	"k8s.io/klog/v2"
 
-	"towtank/internal/agent/membership"
+	"towtank/agent/membership"
 )
 
 // The prefixes of words in the result of encodeState.

@@ -9,7 +9,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"towtank/agent/boundary"
-	"towtank/internal/agent/membership"
+	"towtank/agent/membership"
 )
 
 // Released agents write and read this text, so it must not change.

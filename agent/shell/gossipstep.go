@@ -6,7 +6,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"towtank/internal/agent/membership"
+	"towtank/agent/membership"
 )
 
 // step passes one input to m.gossip, by calling the function input under mu. It then carries out the output.

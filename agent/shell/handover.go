@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"towtank/agent/boundary"
-	"towtank/internal/agent/membership"
+	"towtank/agent/membership"
 )
 
 // handoverPrefix starts a memberlist message that carries a gob-encoded boundary.Handover. memberlist encrypts the

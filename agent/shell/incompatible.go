@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"towtank/internal/agent/membership"
+	"towtank/agent/membership"
 )
 
 var peerKindMessages = map[membership.PeerKind]string{

@@ -12,8 +12,8 @@ import (
 
 	"towtank/agent"
 	"towtank/agent/boundary"
+	"towtank/agent/unit"
 	"towtank/datapath"
-	"towtank/internal/agent/unit"
 )
 
 // The values of Write.Seam, which names the destination of a write: the switch, the host or the API server.

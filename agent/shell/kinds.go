@@ -22,7 +22,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/apis/crd/v1beta1/clientset"
 	"towtank/agent/boundary"
-	"towtank/internal/agent/misreport"
+	"towtank/agent/nodes/misreport"
 )
 
 // apiKinds has the client functions for each kind that the agent or the controller reads or writes, except for

@@ -14,7 +14,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"towtank/agent/boundary"
-	"towtank/internal/agent/membership"
+	"towtank/agent/membership"
 )
 
 // MembersConfig configures how a node gossips with the other agents and detects their failures.

@@ -18,10 +18,10 @@ import (
 	"towtank/agent"
 	"towtank/agent/config"
 	"towtank/agent/serviceip"
-	"towtank/internal/agent/unit"
-	"towtank/internal/lib/httplimit"
-	"towtank/internal/lib/listen"
-	"towtank/internal/lib/version"
+	"towtank/agent/shell/listen"
+	"towtank/agent/unit"
+	"towtank/lib/httplimit"
+	"towtank/lib/version"
 )
 
 // The prefixes of the metric names of the agent and of the controller.

@@ -3,7 +3,7 @@ package shell
 import (
 	"net/netip"
 
-	"towtank/internal/agent/ping"
+	"towtank/agent/shell/ping"
 )
 
 // Ping reports whether the given address answers an ICMP echo request within about 200 ms. Without the right to open

@@ -3,7 +3,7 @@ package shell
 import (
 	"net/netip"
 
-	"towtank/internal/agent/membership"
+	"towtank/agent/membership"
 )
 
 // maxConcurrentPings limits the pings in flight, because each needs its own socket.

@@ -10,8 +10,8 @@ import (
 	"k8s.io/klog/v2"
 
 	"towtank/agent"
-	"towtank/internal/agent/proxyhealth"
-	"towtank/internal/lib/httplimit"
+	"towtank/agent/services/proxyhealth"
+	"towtank/lib/httplimit"
 )
 
 // ProxyHealthAddress is the address of kube-proxy's health endpoint (--healthz-bind-address). Cloud load balancers

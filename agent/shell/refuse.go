@@ -1,6 +1,6 @@
 package shell
 
-import "towtank/agent/internal/packetin"
+import "towtank/agent/packetin"
 
 // Refuse builds the reply that rejects the given Ethernet frame on behalf of the frame's destination IP. The reply is a
 // TCP RST, or ICMP port unreachable for other protocols, and has the source MAC address mac. Refuse returns nil if the

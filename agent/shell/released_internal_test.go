@@ -14,7 +14,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"towtank/agent/boundary"
-	"towtank/internal/agent/membership"
+	"towtank/agent/membership"
 )
 
 // releasedMessage returns a gossip message that release 0.8.0 has encoded, without memberlist's framing.

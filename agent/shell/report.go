@@ -22,7 +22,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/cnicall"
 	"towtank/agent/inspect"
-	"towtank/internal/agent/eventqueue"
+	"towtank/agent/shell/eventqueue"
 )
 
 // DefaultStatusSocket is the default path of the unix socket on which the agent serves Inspector.Handler.

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
+	"towtank/agent/reads"
+	"towtank/agent/state"
 )
 
 // NodePortsChanged reports whether the last event passed to Apply changed the result of NodePortAddresses.

@@ -5,7 +5,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"towtank/agent/boundary"
-	"towtank/agent/internal/state"
+	"towtank/agent/state"
 	"towtank/datapath"
 )
 

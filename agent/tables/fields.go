@@ -8,8 +8,8 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"towtank/agent/config"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
+	"towtank/agent/reads"
+	"towtank/agent/state"
 )
 
 // A program may write the exported fields of Tables directly, whether or not New created them. The internal indexes do

@@ -8,7 +8,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/agent/internal/state"
+	"towtank/agent/state"
 )
 
 // AllSynced reports whether the agent has received the initial list of objects for each of the given kinds.

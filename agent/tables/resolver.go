@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/internal/lib/modes"
+	"towtank/datapath/modes"
 )
 
 // Resolver makes Open vSwitch resolve the MAC addresses of tunnel neighbours before the first packet needs them. An

@@ -18,12 +18,12 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/agent/internal/reads"
-	"towtank/agent/internal/state"
+	"towtank/agent/reads"
+	"towtank/agent/state"
+	"towtank/agent/unit"
 	"towtank/datapath"
-	"towtank/internal/agent/unit"
-	"towtank/internal/datapath/cards"
-	"towtank/internal/lib/private"
+	"towtank/datapath/cards"
+	"towtank/lib/private"
 )
 
 // Tables holds the agent's state: cached API objects, the node's observed ports, links and addresses, and the allocated

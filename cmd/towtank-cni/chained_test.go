@@ -18,7 +18,7 @@ import (
 
 	"towtank/agent/cnicall"
 	"towtank/agent/shell"
-	"towtank/internal/e2e/namespace"
+	"towtank/e2e/machine/namespace"
 )
 
 // Some plugins omit the MAC address, the host's end of the interface and the next hops from their result. towtank-cni

@@ -25,7 +25,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/cnicall"
 	"towtank/agent/netconf"
-	ours "towtank/internal/lib/version"
+	ours "towtank/lib/version"
 )
 
 // podArgs holds the Pod's identity, which the kubelet passes in CNI_ARGS.

@@ -19,7 +19,7 @@ import (
 	"towtank/agent/shell/controller"
 	"towtank/cmd/internal/logflag"
 	"towtank/cmd/internal/reexec"
-	"towtank/internal/lib/version"
+	"towtank/lib/version"
 )
 
 // flags holds the values of the command-line flags.

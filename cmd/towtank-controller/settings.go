@@ -7,7 +7,7 @@ import (
 	"io/fs"
 	"os"
 
-	"towtank/internal/agent/settings"
+	"towtank/agent/config/settings"
 )
 
 // defaultSettings is the path at which the manifests mount the agents' settings.

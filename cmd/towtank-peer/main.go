@@ -2,15 +2,15 @@
 
 // Command towtank-peer is a test client and server. The netns test backend runs it inside a network namespace to listen
 // on ports and to open connections. It reads one request per line from standard input, and exits at the end of the
-// input. The logic is in e2e/peer.
+// input. The logic is in internal/peer.
 package main
 
 import (
 	"fmt"
 	"os"
 
-	"towtank/e2e/peer"
-	"towtank/internal/lib/version"
+	"towtank/internal/peer"
+	"towtank/lib/version"
 )
 
 func main() {

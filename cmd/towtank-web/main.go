@@ -8,7 +8,7 @@ import (
 	"runtime/debug"
 	"syscall/js"
 
-	"towtank/scenarios/session"
+	"towtank/internal/view/session"
 )
 
 func main() {

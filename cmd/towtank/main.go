@@ -9,7 +9,7 @@ import (
 	"os"
 
 	"towtank/cmd/towtank/cli"
-	"towtank/e2e/cleanup"
+	"towtank/lib/cleanup"
 )
 
 func main() {

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"towtank/datapath"
-	"towtank/internal/datapath/advertise"
+	"towtank/datapath/advertise"
 )
 
 // Announce implements datapath.Host. For each announcement, it sends a gratuitous ARP request or an unsolicited

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"towtank/datapath"
-	"towtank/internal/datapath/ctscan"
+	"towtank/datapath/ctscan"
 )
 
 // ScanConntrack is a ctscan.Scanner for the kernel's conntrack table. It reads all zones and IP families in one pass,

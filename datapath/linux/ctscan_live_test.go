@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"towtank/internal/datapath/ctscan"
-	"towtank/internal/lib/private"
+	"towtank/datapath/ctscan"
+	"towtank/lib/private"
 )
 
 // scan returns the zone, the server and the exits of each entry that the request selects, sorted.

@@ -217,7 +217,7 @@ func TestReadWhileAddressesComeAndGo(t *testing.T) {
 }
 
 // The gateway address already exists when Towtank takes over a node. Linux 6.1 stores the protocol of addresses, but
-// does not set it on an existing IPv4 address. internal/e2e/guest/exec runs this test on that kernel.
+// does not set it on an existing IPv4 address. e2e/guest/exec runs this test on that kernel.
 func TestAddressThatIsTakenOver(t *testing.T) {
 	n := start(t)
 	n.mustApply(put(host.Address{Prefix: netip.MustParsePrefix("172.18.0.50/32"), Link: "eth0", Proto: 116}))

@@ -18,9 +18,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"towtank/datapath"
+	"towtank/datapath/ctscan"
 	"towtank/datapath/host"
-	"towtank/internal/datapath/ctscan"
-	"towtank/internal/datapath/kubechains"
+	"towtank/datapath/kubechains"
 )
 
 // watchGone subscribes to kernel notifications, to detect when Towtank's configuration is undone. Until Close, it

@@ -18,7 +18,7 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/host"
-	"towtank/internal/lib/httplimit"
+	"towtank/lib/httplimit"
 )
 
 // healthServer serves the health check node port of one Service, as a host.Health object describes it. It has one HTTP

@@ -11,7 +11,7 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/host"
-	"towtank/internal/datapath/kubechains"
+	"towtank/datapath/kubechains"
 )
 
 // iptablesProgram returns "iptables" or "ip6tables" for the family f. Callers may append "-save" or "-restore".

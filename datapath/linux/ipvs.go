@@ -13,7 +13,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"towtank/internal/datapath/kubeproxy"
+	"towtank/datapath/kubeproxy"
 )
 
 // The generic netlink interface of IPVS, from linux/ip_vs.h. The kernel calls a virtual server a service.

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"towtank/datapath/host"
-	"towtank/internal/datapath/kubeproxy"
+	"towtank/datapath/kubeproxy"
 )
 
 // KubeProxy returns the agent's access to what kube-proxy has left on the node. It works on separate threads, because

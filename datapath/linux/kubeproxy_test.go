@@ -13,7 +13,7 @@ import (
 	. "github.com/onsi/gomega"
 	"golang.org/x/sys/unix"
 
-	"towtank/internal/datapath/kubeproxy"
+	"towtank/datapath/kubeproxy"
 )
 
 func TestListenersOn(t *testing.T) {

@@ -31,9 +31,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"towtank/datapath"
+	"towtank/datapath/ctscan"
 	"towtank/datapath/host"
-	"towtank/internal/datapath/ctscan"
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 )
 
 // Config selects the network namespace that a Host manages, and the callbacks that receive its events.

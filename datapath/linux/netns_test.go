@@ -10,7 +10,7 @@ import (
 
 	"github.com/vishvananda/netns"
 
-	"towtank/internal/e2e/namespace"
+	"towtank/e2e/machine/namespace"
 )
 
 // A worker that cannot return from a Pod's namespace would apply the node's changes to the Pod, so the process must

@@ -12,7 +12,7 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/host"
-	"towtank/internal/datapath/networks"
+	"towtank/datapath/networks"
 )
 
 // changesNetworks reports whether the netlink message m adds or deletes a route that a datapath.NetworksEvent may have.

@@ -18,10 +18,10 @@ import (
 	"github.com/vishvananda/netns"
 
 	"towtank/datapath"
+	"towtank/datapath/ctscan"
 	"towtank/datapath/host"
 	"towtank/datapath/linux"
-	"towtank/internal/datapath/ctscan"
-	testns "towtank/internal/e2e/namespace"
+	testns "towtank/e2e/machine/namespace"
 )
 
 // node is a Host in a network namespace of the test's own, with an uplink eth0 and a gateway gw0.

@@ -9,8 +9,8 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"towtank/datapath/ctscan"
 	"towtank/datapath/host"
-	"towtank/internal/datapath/ctscan"
 )
 
 // noteRouteChange calls routesChanged if the netlink message m adds or deletes a route or a policy rule of other

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"towtank/datapath"
-	"towtank/internal/datapath/ctscan"
+	"towtank/datapath/ctscan"
 )
 
 // resubscribeDelay is how long to wait before retrying after a netlink subscription has failed, for example because its

@@ -10,8 +10,8 @@ import (
 	"net"
 	"time"
 
+	"towtank/datapath/ctscan"
 	"towtank/datapath/unixctl"
-	"towtank/internal/datapath/ctscan"
 )
 
 // zoneTimeout limits the time to read one conntrack zone.

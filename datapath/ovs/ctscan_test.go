@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"towtank/internal/datapath/ctscan"
+	"towtank/datapath/ctscan"
 )
 
 const (

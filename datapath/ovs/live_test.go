@@ -17,7 +17,7 @@ import (
 	"towtank/datapath/openflow"
 	"towtank/datapath/ovs"
 	"towtank/datapath/ovsdb"
-	"towtank/e2e/vswitchd"
+	"towtank/e2e/machine/vswitchd"
 )
 
 // liveSwitch is a Switch connected to an ovs-vswitchd that the test started, with an event loop.

@@ -23,12 +23,12 @@ import (
 	"time"
 
 	"towtank/datapath"
+	"towtank/datapath/modes"
 	"towtank/datapath/openflow"
 	"towtank/datapath/ovsdb"
 	"towtank/datapath/ovsdb/database"
 	"towtank/datapath/unixctl"
-	"towtank/internal/lib/modes"
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 )
 
 // Config configures a Switch: the sockets of the bridge, and the callbacks for its events.

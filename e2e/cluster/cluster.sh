@@ -90,7 +90,7 @@ install_packages() (
 # add_namespace NAME creates a network namespace whose sysctls do not depend on those of the host.
 add_namespace() {
   ip netns add "$1"
-  ip netns exec "$1" sysctl --quiet --ignore --load="$here/../../internal/e2e/namespace/sysctl.conf"
+  ip netns exec "$1" sysctl --quiet --ignore --load="$here/../../e2e/machine/namespace/sysctl.conf"
 }
 
 fabric() {

@@ -27,9 +27,9 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/shell"
 	"towtank/datapath"
-	"towtank/internal/datapath/ctscan"
-	"towtank/internal/datapath/kubeproxy"
-	"towtank/internal/lib/private"
+	"towtank/datapath/ctscan"
+	"towtank/datapath/kubeproxy"
+	"towtank/lib/private"
 )
 
 var (

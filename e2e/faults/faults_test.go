@@ -16,14 +16,14 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/shell"
 	"towtank/datapath"
+	"towtank/datapath/ctscan"
 	"towtank/datapath/host"
+	"towtank/datapath/kubeproxy"
 	"towtank/datapath/ovsdb"
 	"towtank/e2e/apiserver"
 	"towtank/e2e/apiserver/apitest"
 	"towtank/e2e/faults"
-	"towtank/internal/datapath/ctscan"
-	"towtank/internal/datapath/kubeproxy"
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 	"towtank/sim/effects"
 )
 

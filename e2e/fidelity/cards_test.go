@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 	"towtank/sim/packet"
 )
 

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"towtank/internal/e2e/namespace"
+	"towtank/e2e/machine/namespace"
 	"towtank/sim/packet"
 )
 

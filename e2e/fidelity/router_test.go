@@ -18,7 +18,7 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
-	"towtank/internal/e2e/namespace"
+	"towtank/e2e/machine/namespace"
 	"towtank/sim/host"
 	"towtank/sim/packet"
 )

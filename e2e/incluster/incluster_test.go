@@ -13,7 +13,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"towtank/internal/agent/settings"
+	"towtank/agent/config/settings"
 	"towtank/scenarios/lang"
 )
 

@@ -9,22 +9,22 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/e2e/units"
-	"towtank/scenarios"
-	"towtank/scenarios/check"
+	"towtank/scenarios/judge"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/kube"
 )
 
-// invariants implements scenarios.Invariants for a real cluster. Only two of the simulator's numbered invariants can be
+// invariants implements runner.Invariants for a real cluster. Only two of the simulator's numbered invariants can be
 // observed there:
 //
 //	3  an Egress IP is on the node that the Egress's status names, and on no other
 //	6  after the scenario's API objects are deleted, no agent wants any datapath object for them
 type invariants struct{ t *tank }
 
-func (t *tank) Invariants() scenarios.Invariants { return invariants{t} }
+func (t *tank) Invariants() runner.Invariants { return invariants{t} }
 
-func (i invariants) AfterSettle() (out []check.Result) {
+func (i invariants) AfterSettle() (out []judge.Result) {
 	var list []*v1beta1.Egress
 	i.t.API(func(k *kube.Cluster) {
 		for _, x := range k.List(kube.KindEgress) {
@@ -40,7 +40,7 @@ func (i invariants) AfterSettle() (out []check.Result) {
 			if holders := i.t.Holders(ip); len(holders) != 1 || holders[0] != e.Status.EgressNode {
 				const format = "Egress %s: the status says that %s has %s, and %v have it"
 				detail := fmt.Sprintf(format, e.Name, e.Status.EgressNode, ip, holders)
-				out = append(out, check.Result{ID: 3, Node: e.Status.EgressNode, Detail: detail})
+				out = append(out, judge.Result{ID: 3, Node: e.Status.EgressNode, Detail: detail})
 			}
 		}
 	}
@@ -55,15 +55,15 @@ func (i invariants) Clean(node string) []string {
 	if err != nil {
 		return []string{err.Error()}
 	}
-	of := check.Common{Cluster: apiOnly{Tank: i.t}}
+	of := judge.Common{Cluster: apiOnly{Tank: i.t}}
 	return units.Unclean(list, of.Orphaned)
 }
 
-// apiOnly adapts a scenarios.Tank to the interface check.Cluster, for checks that only need the API objects. Only API
-// and Holders are forwarded to the Tank. The embedded check.Cluster is nil, so its other methods must not be called.
+// apiOnly adapts a runner.Tank to the interface judge.Cluster, for checks that only need the API objects. Only API
+// and Holders are forwarded to the Tank. The embedded judge.Cluster is nil, so its other methods must not be called.
 type apiOnly struct {
-	check.Cluster
-	scenarios.Tank
+	judge.Cluster
+	runner.Tank
 }
 
 func (a apiOnly) API(f func(k *kube.Cluster)) { a.Tank.API(f) }
@@ -72,10 +72,10 @@ func (a apiOnly) Holders(ip netip.Addr) []string { return a.Tank.Holders(ip) }
 
 // Probed would check a probe's result against the invariants, but always returns nil here. In a real cluster, it is not
 // known which API state each agent had received when the probe ran.
-func (i invariants) Probed(scenarios.Flow, sim.Result) []check.Result { return nil }
+func (i invariants) Probed(runner.Flow, sim.Result) []judge.Result { return nil }
 
-func (i invariants) End(keep bool) []check.Result {
-	of := check.Common{Cluster: apiOnly{Tank: i.t}}
+func (i invariants) End(keep bool) []judge.Result {
+	of := judge.Common{Cluster: apiOnly{Tank: i.t}}
 	return of.End(i, keep)
 }
 
@@ -83,11 +83,11 @@ func (i invariants) EndFaults() error { return nil }
 
 func (i invariants) Settle() error { return i.t.settle(0) }
 
-func (i invariants) Last() []check.Result { return i.AfterSettle() }
+func (i invariants) Last() []judge.Result { return i.AfterSettle() }
 
 func (i invariants) RemoveContainers() {}
 
-func (i invariants) Empty() (out []check.Result) {
+func (i invariants) Empty() (out []judge.Result) {
 	for _, name := range i.t.names {
 		units, err := i.t.store(name)
 		var wrong []string
@@ -100,7 +100,7 @@ func (i invariants) Empty() (out []check.Result) {
 			}
 		}
 		if len(wrong) > 0 {
-			out = append(out, check.Result{ID: 6, Node: name,
+			out = append(out, judge.Result{ID: 6, Node: name,
 				Detail: "after everything was deleted:\n  " + strings.Join(wrong, "\n  ")})
 		}
 	}

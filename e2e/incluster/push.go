@@ -29,7 +29,7 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/serviceip"
-	"towtank/e2e/remote"
+	"towtank/internal/remote"
 	"towtank/sim/kube"
 )
 

@@ -13,11 +13,11 @@ import (
 	"sync"
 	"time"
 
-	"towtank/e2e/remote"
-	"towtank/internal/agent/settings"
-	"towtank/scenarios"
-	"towtank/scenarios/check"
+	"towtank/agent/config/settings"
+	"towtank/internal/remote"
+	"towtank/scenarios/judge"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim/kube"
 	"towtank/sim/packet"
 )
@@ -47,52 +47,52 @@ func (s Settings) Available() error {
 	return sharedSite.err
 }
 
-// Run runs a scenario file in the real cluster, like scenarios.Run.
-func (s Settings) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
+// Run runs a scenario file in the real cluster, like runner.Run.
+func (s Settings) Run(f *lang.File, opts runner.Options, obs runner.Observer) (runner.End, error) {
 	if err := s.Available(); err != nil {
-		return scenarios.End{File: f.Name, Backend: backend, Outcome: scenarios.Fail},
-			fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+		return runner.End{File: f.Name, Backend: backend, Outcome: runner.Fail},
+			fmt.Errorf("%w: %w", runner.ErrTank, err)
 	}
 	return sharedSite.site.Run(f, opts, obs)
 }
 
 // Run runs a scenario file in the cluster, or skips it if the cluster cannot support it. Concurrent calls run one after
 // the other, because they share the cluster's node ports and addresses.
-func (t *Site) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
+func (t *Site) Run(f *lang.File, opts runner.Options, obs runner.Observer) (runner.End, error) {
 	t.runMu.Lock()
 	defer t.runMu.Unlock()
 	opts.Backend = backend
-	failed := scenarios.End{File: f.Name, Backend: backend, Outcome: scenarios.Fail}
+	failed := runner.End{File: f.Name, Backend: backend, Outcome: runner.Fail}
 	var why string
 	if len(f.Backends()) == 0 {
 		var err error
 		if why, err = t.whySkipFile(f); err != nil {
-			return failed, fmt.Errorf("%w: %w", scenarios.ErrCall, err)
+			return failed, fmt.Errorf("%w: %w", runner.ErrCall, err)
 		}
 		if why == "" {
 			if f, why, err = t.translate(f); err != nil {
-				return failed, fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+				return failed, fmt.Errorf("%w: %w", runner.ErrTank, err)
 			}
 		}
 	}
 	if why != "" {
-		end := scenarios.End{File: f.Name, Backend: backend, Seed: opts.Seed, Outcome: scenarios.Skip, Why: why}
+		end := runner.End{File: f.Name, Backend: backend, Seed: opts.Seed, Outcome: runner.Skip, Why: why}
 		obs.End(end)
 		return end, nil
 	}
 	var in *tank
-	opts.NewTank = func(lang.Options, func([]check.Result)) (_ scenarios.Tank, err error) {
+	opts.NewTank = func(lang.Options, func([]judge.Result)) (_ runner.Tank, err error) {
 		in, err = newTank(t)
 		return in, err
 	}
-	opts.Cannot = func(to lang.Address, f scenarios.Flow) string { return in.whySkipFlow(to, f) }
+	opts.Cannot = func(to lang.Address, f runner.Flow) string { return in.whySkipFlow(to, f) }
 	opts.Unseen = whySkipStep
 	defer func() {
 		if in != nil {
 			in.close()
 		}
 	}()
-	return scenarios.Run(f, opts, obs)
+	return runner.Run(f, opts, obs)
 }
 
 // whySkipFile finds the first step that prevents the scenario file f from running in a real cluster. It returns that
@@ -278,7 +278,7 @@ func whySkipStep(st lang.Step) string {
 
 // whySkipFlow returns the reason why the test traffic f cannot be sent in a real cluster, or "" if it can be sent. The
 // parameter destination is the traffic's target as the scenario file wrote it.
-func (t *tank) whySkipFlow(destination lang.Address, f scenarios.Flow) string {
+func (t *tank) whySkipFlow(destination lang.Address, f runner.Flow) string {
 	if f.Proto == packet.ProtoSCTP {
 		return "the peers have no SCTP"
 	}

@@ -18,7 +18,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/shell"
-	"towtank/scenarios"
+	"towtank/scenarios/runner"
 	"towtank/sim/kube"
 )
 
@@ -69,7 +69,7 @@ func (t *tank) settle(within time.Duration) error {
 	}
 }
 
-// AwaitWork implements scenarios.Tank. A scenario cannot inject faults here, so only timers are left out.
+// AwaitWork implements runner.Tank. A scenario cannot inject faults here, so only timers are left out.
 func (t *tank) AwaitWork() error {
 	ctx, cancel := context.WithTimeout(context.Background(), minSettleTimeout)
 	defer cancel()
@@ -77,7 +77,7 @@ func (t *tank) AwaitWork() error {
 		work, _, err := t.pollOnce(ctx, time.Time{})
 		switch {
 		case ctx.Err() != nil:
-			return fmt.Errorf("%w after %s: %s", scenarios.ErrBusy, minSettleTimeout, work)
+			return fmt.Errorf("%w after %s: %s", runner.ErrBusy, minSettleTimeout, work)
 		case err != nil || work == "":
 			return err
 		}

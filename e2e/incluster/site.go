@@ -1,7 +1,7 @@
 //go:build linux
 
 // Package incluster is the backend "cluster", which runs scenarios in a real cluster that has Towtank installed. The
-// Pods are real, in Namespaces that are deleted after the run, and peers in them (e2e/peer) send the probes. The
+// Pods are real, in Namespaces that are deleted after the run, and peers in them (internal/peer) send the probes. The
 // machine that runs the scenario acts as the external host. Start reading at Site.Run.
 //
 //	scenario ──▶ simulated Kubernetes ──push──▶ API server ──▶ kubelets, controllers, agents
@@ -32,11 +32,11 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
+	"towtank/agent/config/settings"
 	"towtank/agent/shell"
-	"towtank/e2e/cleanup"
-	"towtank/e2e/peer"
-	"towtank/e2e/remote"
-	"towtank/internal/agent/settings"
+	"towtank/internal/peer"
+	"towtank/internal/remote"
+	"towtank/lib/cleanup"
 	"towtank/sim/kube"
 )
 

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"towtank/scenarios"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 )
 
 // These are messages that explain why a scenario step cannot run in a real cluster. Several steps share each message.
@@ -19,59 +19,59 @@ const (
 
 // steps maps each scenario step to its implementation in a real cluster, or to the reason why it is unsupported.
 // Site.whySkipFile skips files that have an unsupported step.
-var steps = scenarios.NewSteps(
-	scenarios.Does(func(t *tank, s lang.Nodes) error { return t.addNodes(s.Names) }),
-	scenarios.Does((*tank).addHost),
-	scenarios.Cannot[*tank, lang.Network]("the networks of a real cluster are as they are"),
-	scenarios.Cannot[*tank, lang.Endpoints]("no machines answer for endpoints that are none of Pods"),
+var steps = runner.NewSteps(
+	runner.Does(func(t *tank, s lang.Nodes) error { return t.addNodes(s.Names) }),
+	runner.Does((*tank).addHost),
+	runner.Cannot[*tank, lang.Network]("the networks of a real cluster are as they are"),
+	runner.Cannot[*tank, lang.Endpoints]("no machines answer for endpoints that are none of Pods"),
 
-	scenarios.Does(func(t *tank, s lang.Pod) error {
+	runner.Does(func(t *tank, s lang.Pod) error {
 		t.lockedPodOf(s.Namespace + "/" + s.Name).notReady = s.NotReady
 		return nil
 	}),
-	scenarios.Cannot[*tank, lang.PodStart]("a kubelet starts every Pod of its node"),
-	scenarios.Cannot[*tank, lang.PodStop]("a kubelet stops a Pod when it is deleted"),
-	scenarios.Does(func(t *tank, s lang.PodReady) error {
+	runner.Cannot[*tank, lang.PodStart]("a kubelet starts every Pod of its node"),
+	runner.Cannot[*tank, lang.PodStop]("a kubelet stops a Pod when it is deleted"),
+	runner.Does(func(t *tank, s lang.PodReady) error {
 		t.lockedPodOf(s.Pod.String()).notReady = !s.Ready
 		return nil
 	}),
-	scenarios.Does(func(t *tank, s lang.PodTerminate) error {
+	runner.Does(func(t *tank, s lang.PodTerminate) error {
 		if s.NotServing {
 			return t.stopServers(s.Pod.String())
 		}
 		return nil
 	}),
-	scenarios.Cannot[*tank, lang.CNI]("the kubelets of a real cluster call CNI themselves"),
+	runner.Cannot[*tank, lang.CNI]("the kubelets of a real cluster call CNI themselves"),
 
-	scenarios.Does(func(t *tank, s lang.Settle) error { return t.settle(s.Within) }),
-	scenarios.Does(func(t *tank, s lang.Advance) error { return t.advance(s.Duration) }),
-	scenarios.Cannot[*tank, lang.StepEvents]("only the simulator has single events"),
-	scenarios.Does(func(*tank, lang.Mark) error { return nil }), // only matters for expect-writes, which is skipped
+	runner.Does(func(t *tank, s lang.Settle) error { return t.settle(s.Within) }),
+	runner.Does(func(t *tank, s lang.Advance) error { return t.advance(s.Duration) }),
+	runner.Cannot[*tank, lang.StepEvents]("only the simulator has single events"),
+	runner.Does(func(*tank, lang.Mark) error { return nil }), // only matters for expect-writes, which is skipped
 
-	scenarios.Cannot[*tank, lang.Agent](reasonNoDisruption),
-	scenarios.Cannot[*tank, lang.OVS](reasonNoDisruption),
-	scenarios.Cannot[*tank, lang.Encryption](reasonNoDisruption),
-	scenarios.Cannot[*tank, lang.NodeSetting](reasonNoDisruption),
-	scenarios.Cannot[*tank, lang.NodeDown](reasonNoDisruption),
-	scenarios.Cannot[*tank, lang.NodeUp](reasonNoDisruption),
-	scenarios.Cannot[*tank, lang.NodeJoin](reasonNoDisruption),
-	scenarios.Cannot[*tank, lang.NodeDrain](reasonNoDisruption),
-	scenarios.Cannot[*tank, lang.NodeShutdown](reasonNoDisruption),
-	scenarios.Cannot[*tank, lang.NodeRemove](reasonNoDisruption),
-	scenarios.Cannot[*tank, lang.NodeChange](reasonNoDisruption),
-	scenarios.Cannot[*tank, lang.APIBackup](reasonNoFaults),
-	scenarios.Cannot[*tank, lang.APIRestore](reasonNoFaults),
-	scenarios.Cannot[*tank, lang.ConntrackFill](reasonNoFaults),
-	scenarios.Cannot[*tank, lang.NamespaceTerminate]("the objects of a real cluster are deleted one by one"),
-	scenarios.Cannot[*tank, lang.Partition](reasonNoFaults),
-	scenarios.Cannot[*tank, lang.Heal](reasonNoFaults),
-	scenarios.Cannot[*tank, lang.Loss](reasonNoFaults),
-	scenarios.Cannot[*tank, lang.Clock]("a real cluster has its own clocks"),
-	scenarios.Cannot[*tank, lang.Watch](reasonNoFaults),
-	scenarios.Cannot[*tank, lang.Fail](reasonNoFaults),
+	runner.Cannot[*tank, lang.Agent](reasonNoDisruption),
+	runner.Cannot[*tank, lang.OVS](reasonNoDisruption),
+	runner.Cannot[*tank, lang.Encryption](reasonNoDisruption),
+	runner.Cannot[*tank, lang.NodeSetting](reasonNoDisruption),
+	runner.Cannot[*tank, lang.NodeDown](reasonNoDisruption),
+	runner.Cannot[*tank, lang.NodeUp](reasonNoDisruption),
+	runner.Cannot[*tank, lang.NodeJoin](reasonNoDisruption),
+	runner.Cannot[*tank, lang.NodeDrain](reasonNoDisruption),
+	runner.Cannot[*tank, lang.NodeShutdown](reasonNoDisruption),
+	runner.Cannot[*tank, lang.NodeRemove](reasonNoDisruption),
+	runner.Cannot[*tank, lang.NodeChange](reasonNoDisruption),
+	runner.Cannot[*tank, lang.APIBackup](reasonNoFaults),
+	runner.Cannot[*tank, lang.APIRestore](reasonNoFaults),
+	runner.Cannot[*tank, lang.ConntrackFill](reasonNoFaults),
+	runner.Cannot[*tank, lang.NamespaceTerminate]("the objects of a real cluster are deleted one by one"),
+	runner.Cannot[*tank, lang.Partition](reasonNoFaults),
+	runner.Cannot[*tank, lang.Heal](reasonNoFaults),
+	runner.Cannot[*tank, lang.Loss](reasonNoFaults),
+	runner.Cannot[*tank, lang.Clock]("a real cluster has its own clocks"),
+	runner.Cannot[*tank, lang.Watch](reasonNoFaults),
+	runner.Cannot[*tank, lang.Fail](reasonNoFaults),
 	// The runner turns the command "address" into a Host step with "ip addr". Site.whySkipFile has already rejected all
 	// other host commands.
-	scenarios.Does(func(t *tank, s lang.Host) error {
+	runner.Does(func(t *tank, s lang.Host) error {
 		f := strings.Fields(s.Text)
 		n := t.node(s.Node.Name)
 		if n == nil || len(f) < 4 || f[0] != "ip" || f[1] != "addr" {

@@ -15,16 +15,16 @@ import (
 	"time"
 
 	"towtank/agent/inspect"
-	"towtank/e2e/cleanup"
-	"towtank/e2e/peer"
 	"towtank/e2e/units"
-	"towtank/scenarios"
+	"towtank/internal/peer"
+	"towtank/lib/cleanup"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/kube"
 )
 
-// tank implements scenarios.Tank for one scenario run in a real cluster.
+// tank implements runner.Tank for one scenario run in a real cluster.
 type tank struct {
 	*Site
 	run    string // with a "-", the prefix of this run's Namespaces and cluster-scoped objects
@@ -67,13 +67,13 @@ func newTank(s *Site) (*tank, error) {
 	}
 	var err error
 	if t.unregisterCleanup, err = cleanup.OnSignal(t.takeDown); err != nil {
-		return nil, fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+		return nil, fmt.Errorf("%w: %w", runner.ErrTank, err)
 	}
 	mine := netip.PrefixFrom(addToIPv4(s.serviceCIDR.Addr(), serviceIPOffset), 25)
 	t.model, err = kube.New(kube.Config{Now: time.Now, IPv4: true, ServiceCIDRs: []netip.Prefix{mine}})
 	if err != nil {
 		t.close()
-		return nil, fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+		return nil, fmt.Errorf("%w: %w", runner.ErrTank, err)
 	}
 	return t, nil
 }
@@ -181,32 +181,32 @@ func (t *tank) onLink(a netip.Addr) bool {
 	return t.numFreeIPs > 0 && !a.Less(t.firstFreeIP) && a.Less(addToIPv4(t.firstFreeIP, t.numFreeIPs))
 }
 
-func (t *tank) Nodes() []scenarios.Machine {
-	var out []scenarios.Machine
+func (t *tank) Nodes() []runner.Machine {
+	var out []runner.Machine
 	for i, name := range t.names {
 		n := t.Site.nodes[i]
-		out = append(out, scenarios.Machine{Name: name, Addrs: []netip.Addr{n.ip},
+		out = append(out, runner.Machine{Name: name, Addrs: []netip.Addr{n.ip},
 			Gateways: []netip.Addr{n.podCIDR.Addr().Next()}})
 	}
 	return out
 }
 
-func (t *tank) Externals() []scenarios.Machine {
+func (t *tank) Externals() []runner.Machine {
 	if t.host == "" {
 		return nil
 	}
-	return []scenarios.Machine{{Name: t.host, Addrs: []netip.Addr{t.outsideIP}}}
+	return []runner.Machine{{Name: t.host, Addrs: []netip.Addr{t.outsideIP}}}
 }
 
-func (t *tank) Pod(key string) (scenarios.Machine, error) {
+func (t *tank) Pod(key string) (runner.Machine, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p := t.pods[key]
 	ns, name, _ := strings.Cut(key, "/")
 	if _, err := t.model.Get(kube.KindPod, ns, name); p == nil && err != nil {
-		return scenarios.Machine{}, fmt.Errorf("pod %s is not known", key)
+		return runner.Machine{}, fmt.Errorf("pod %s is not known", key)
 	}
-	m := scenarios.Machine{Name: key}
+	m := runner.Machine{Name: key}
 	if p != nil {
 		m.Addrs = p.ips
 	}
@@ -247,7 +247,7 @@ func (t *tank) BeginStep(_, text string) {
 func (t *tank) Note(string, string) {}
 
 // Report returns an empty report. It has no log hash, because runs in a real cluster are not deterministic.
-func (t *tank) Report() scenarios.Report { return scenarios.Report{} }
+func (t *tank) Report() runner.Report { return runner.Report{} }
 
 // recordProblem saves an error so that the next call of Problems reports it. A nil error is ignored. The caller must
 // not hold t.mu.
@@ -338,17 +338,17 @@ func (t *tank) Service(node, of string, client netip.Addr) (s inspect.Service, e
 	return s, err
 }
 
-func (t *tank) Writes(string, func([]string) bool) (scenarios.Writes, error) {
-	return scenarios.Writes{}, errors.New(whySkipStep(lang.ExpectWrites{}))
+func (t *tank) Writes(string, func([]string) bool) (runner.Writes, error) {
+	return runner.Writes{}, errors.New(whySkipStep(lang.ExpectWrites{}))
 }
 
-func (t *tank) Inject(scenarios.Machine, []sim.Field) (sim.Injected, error) {
+func (t *tank) Inject(runner.Machine, []sim.Field) (sim.Injected, error) {
 	return sim.Injected{}, errors.New(whySkipStep(lang.Inject{}))
 }
 
 // Traced calls the given function, and always returns a nil packet trace. In a real cluster, packets are observed only
 // at their source and destination.
-func (t *tank) Traced(do func()) []scenarios.TraceLine {
+func (t *tank) Traced(do func()) []runner.TraceLine {
 	do()
 	return nil
 }

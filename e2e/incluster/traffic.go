@@ -15,10 +15,10 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"towtank/e2e/peer"
 	"towtank/e2e/traffic"
-	"towtank/scenarios"
+	"towtank/internal/peer"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/kube"
 	"towtank/sim/packet"
@@ -57,7 +57,7 @@ func stopServing(p *peer.Client, ports []kube.PodPort) error {
 
 // peerOf returns the client of the test traffic program on machine m, which is a node, the external host or a Pod. It
 // returns nil if no such program has been started. Callers should not cache the result, because a Pod can be recreated.
-func (t *tank) peerOf(m scenarios.Machine) *peer.Client {
+func (t *tank) peerOf(m runner.Machine) *peer.Client {
 	if n := t.node(m.Name); n != nil {
 		return n.peer
 	}
@@ -72,11 +72,11 @@ func (t *tank) peerOf(m scenarios.Machine) *peer.Client {
 	return nil
 }
 
-// conn implements scenarios.Conn. It is a connection that the test traffic program (package peer) opens from a Pod, a
+// conn implements runner.Conn. It is a connection that the test traffic program (package peer) opens from a Pod, a
 // node or the external host. A probe also uses a conn, for a single request and reply.
 type conn struct {
 	t    *tank
-	flow scenarios.Flow
+	flow runner.Flow
 	to   peer.Flow
 	peer *peer.Client
 
@@ -88,7 +88,7 @@ type conn struct {
 
 // dial opens a connection from the source of flow f to its destination, and exchanges one message. The returned conn
 // holds the outcome. If keepOpen is true, a TCP or UDP connection stays open afterwards.
-func (t *tank) dial(f scenarios.Flow, keepOpen bool) (*conn, error) {
+func (t *tank) dial(f runner.Flow, keepOpen bool) (*conn, error) {
 	k := &conn{t: t, flow: f, peer: t.peerOf(f.From)}
 	switch {
 	case !f.To.IsValid():
@@ -126,7 +126,7 @@ func (k *conn) exchange(send func() (peer.Result, error)) error {
 		r = peer.Result{Verdict: peer.Drop, Note: k.flow.From.Name + " has ended"}
 		err = nil
 	case err != nil:
-		return fmt.Errorf("%w: %s to %s: %w", scenarios.ErrTank, k.flow.From.Name, k.to.To, err)
+		return fmt.Errorf("%w: %s to %s: %w", runner.ErrTank, k.flow.From.Name, k.to.To, err)
 	}
 	out := sim.Result{Verdict: sim.Verdict(r.Verdict), Note: r.Note, HTTP: r.HTTP}
 	if r.Verdict == peer.OK {
@@ -169,7 +169,7 @@ func (t *tank) owner(a netip.Addr) string {
 	return ""
 }
 
-func (t *tank) Probe(f scenarios.Flow) (sim.Result, error) {
+func (t *tank) Probe(f runner.Flow) (sim.Result, error) {
 	k, err := t.dial(f, false)
 	if err != nil {
 		return sim.Result{}, err
@@ -177,7 +177,7 @@ func (t *tank) Probe(f scenarios.Flow) (sim.Result, error) {
 	return k.last, nil
 }
 
-func (t *tank) Open(f scenarios.Flow) (scenarios.Conn, error) {
+func (t *tank) Open(f runner.Flow) (runner.Conn, error) {
 	k, err := t.dial(f, true)
 	if err != nil {
 		return nil, err
@@ -220,7 +220,7 @@ func (k *conn) Close() {
 	}
 }
 
-func (t *tank) Stream(_ string, f scenarios.Flow, every time.Duration, one bool) scenarios.Stream {
+func (t *tank) Stream(_ string, f runner.Flow, every time.Duration, one bool) runner.Stream {
 	var kept *conn
 	return traffic.NewStream(every, one, func() sim.Result {
 		if kept != nil {

@@ -12,7 +12,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"towtank/internal/e2e/guest"
+	"towtank/e2e/guest"
 )
 
 // nodeFiles holds the systemd units and configuration files that are copied into each node's file system.

@@ -5,8 +5,8 @@ package main
 import (
 	. "github.com/onsi/gomega"
 
-	"towtank/e2e/peer"
-	"towtank/internal/lib/version"
+	"towtank/internal/peer"
+	"towtank/lib/version"
 )
 
 // domains checks a rule with domainNames against the cluster's CoreDNS, from the Pods of both nodes.

@@ -21,8 +21,8 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/e2e/peer"
-	"towtank/internal/lib/version"
+	"towtank/internal/peer"
+	"towtank/lib/version"
 )
 
 // betweenPods are paths whose packets cross between the nodes only in the tunnel.

@@ -11,7 +11,7 @@ import (
 	"regexp"
 	"strings"
 
-	"towtank/internal/e2e/guest"
+	"towtank/e2e/guest"
 )
 
 // buildRelease builds Towtank's container images and Helm chart as of the given Git commit, and returns the directory

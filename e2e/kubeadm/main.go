@@ -35,11 +35,11 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/wait"
 
-	"towtank/e2e/cleanup"
-	"towtank/e2e/space"
-	"towtank/internal/e2e/guest"
-	"towtank/internal/e2e/marker"
-	"towtank/internal/lib/version"
+	"towtank/e2e/guest"
+	"towtank/e2e/machine/space"
+	"towtank/lib/cleanup"
+	"towtank/lib/cleanup/marker"
+	"towtank/lib/version"
 )
 
 // outsideIP is the address of the network namespace that connects the virtual machines and runs the control plane. It

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"towtank/internal/e2e/guest"
+	"towtank/e2e/guest"
 )
 
 type node struct {

@@ -16,7 +16,7 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/internal/lib/version"
+	"towtank/lib/version"
 )
 
 const (

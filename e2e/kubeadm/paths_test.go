@@ -11,8 +11,8 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/e2e/peer"
-	"towtank/internal/lib/version"
+	"towtank/internal/peer"
+	"towtank/lib/version"
 )
 
 // The outcomes of a path, other than the name of the server that replies.

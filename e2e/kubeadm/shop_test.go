@@ -14,8 +14,8 @@ import (
 	. "github.com/onsi/gomega"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"towtank/e2e/peer"
-	"towtank/e2e/remote"
+	"towtank/internal/peer"
+	"towtank/internal/remote"
 )
 
 // egressIP is the only address of the pool in testdata/egress.yaml.

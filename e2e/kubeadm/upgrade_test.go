@@ -12,8 +12,8 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/e2e/peer"
-	"towtank/internal/lib/version"
+	"towtank/internal/peer"
+	"towtank/lib/version"
 )
 
 // maxSilence is the longest that an open connection may go without a reply. Emulated nodes stall for seconds, but an

@@ -9,9 +9,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
-	"towtank/internal/scenarios/invariant/connection"
-	"towtank/internal/scenarios/invariant/trials"
-	"towtank/scenarios/reference"
+	"towtank/scenarios/judge/invariant/connection"
+	"towtank/scenarios/judge/invariant/trials"
+	"towtank/scenarios/judge/reference"
 	"towtank/sim"
 	"towtank/sim/kube"
 	"towtank/sim/packet"

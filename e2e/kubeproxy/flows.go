@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"towtank/datapath"
-	"towtank/scenarios/reference"
+	"towtank/scenarios/judge/reference"
 	"towtank/sim"
 	"towtank/sim/packet"
 )

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"testing"
 
-	"towtank/scenarios"
 	"towtank/scenarios/fuzz"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/kube"
 )
@@ -122,7 +122,7 @@ func TestJudgeNoticesADrop(t *testing.T) {
 		return probe
 	})
 	run := fuzz.Do(f, fuzz.RunOptions{On: k.run,
-		With: func(o scenarios.Options) scenarios.Options {
+		With: func(o runner.Options) runner.Options {
 			o.NoInvariants, o.NoEnd = true, true
 			return o
 		},
@@ -200,7 +200,7 @@ func TestEndpointIsAnExternalIP(t *testing.T) {
 func TestExternalIPsGetNoPacketsBetweenNodes(t *testing.T) {
 	for _, datapath := range []string{lang.Userspace, lang.Kernel} {
 		run := fuzz.Do(loadScenario(t, "ports-between-nodes"), fuzz.RunOptions{On: (&tank{}).run,
-			With: func(o scenarios.Options) scenarios.Options {
+			With: func(o runner.Options) runner.Options {
 				o.Datapath = datapath
 				return o
 			}})

@@ -17,9 +17,9 @@ import (
 	"github.com/go-logr/logr"
 	"k8s.io/klog/v2"
 
-	"towtank/scenarios"
 	"towtank/scenarios/fuzz"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 )
 
 func init() {
@@ -126,9 +126,9 @@ func (t *tank) print(name string, run *fuzz.Run) bool {
 // save shrinks the failing scenario f, and writes the result to dir.
 func (t *tank) save(f *lang.File, seed uint64, dir string) error {
 	proxyAll := f.Options("sim").ProxyAll
-	on := func(smaller *lang.File, o scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
+	on := func(smaller *lang.File, o runner.Options, obs runner.Observer) (runner.End, error) {
 		if smaller.Options("sim").ProxyAll != proxyAll {
-			return scenarios.End{}, fmt.Errorf("%w: the option proxyAll has to stay", scenarios.ErrCall)
+			return runner.End{}, fmt.Errorf("%w: the option proxyAll has to stay", runner.ErrCall)
 		}
 		return t.run(smaller, o, obs)
 	}

@@ -1,12 +1,12 @@
 package main
 
 import (
-	"towtank/internal/scenarios/invariant"
-	"towtank/internal/scenarios/invariant/connection"
-	"towtank/internal/scenarios/invariant/dns"
-	received "towtank/internal/scenarios/invariant/history"
-	"towtank/internal/scenarios/invariant/policy"
-	"towtank/internal/scenarios/invariant/trials"
+	"towtank/scenarios/judge/invariant"
+	"towtank/scenarios/judge/invariant/connection"
+	"towtank/scenarios/judge/invariant/dns"
+	received "towtank/scenarios/judge/invariant/history"
+	"towtank/scenarios/judge/invariant/policy"
+	"towtank/scenarios/judge/invariant/trials"
 	"towtank/sim"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	"github.com/vishvananda/netns"
 
-	"towtank/internal/e2e/namespace"
+	"towtank/e2e/machine/namespace"
 )
 
 // The real kube-proxy, in network namespaces with a real API server, has the bugs that the simulator finds.

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/scenarios"
 	"towtank/scenarios/fuzz"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/kube"
 )
@@ -23,7 +23,7 @@ func TestAgentRemovesTheRules(t *testing.T) {
 		},
 	}
 	run := fuzz.Do(loadScenario(t, "replaced"), fuzz.RunOptions{
-		On:   scenarios.Run,
+		On:   runner.Run,
 		Hook: func(w *sim.World) { w.SetProgram(program) },
 	})
 	if run.Wrong != nil || len(run.Findings) > 0 {

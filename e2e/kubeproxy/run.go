@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	received "towtank/internal/scenarios/invariant/history"
-	"towtank/scenarios"
+	received "towtank/scenarios/judge/invariant/history"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/kube"
 )
@@ -25,7 +25,7 @@ type tank struct {
 }
 
 // run runs the scenario f with kube-proxy on every node. It has the signature of a fuzz.Backend.
-func (t *tank) run(f *lang.File, o scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
+func (t *tank) run(f *lang.File, o runner.Options, obs runner.Observer) (runner.End, error) {
 	t.seen, t.checks = map[bug]bool{}, 0
 	j := &judge{Observer: obs, tank: t, proxies: map[*sim.Node]*kubeProxy{}, flows: map[*sim.Stream]*flowHistory{},
 		owners: map[socket]*owners{}, failuresAtSettle: map[*kubeProxy]int{}, filterFlushed: map[string]bool{}}
@@ -48,13 +48,13 @@ func (t *tank) run(f *lang.File, o scenarios.Options, obs scenarios.Observer) (s
 		o.NoEnd = true
 		o.CheckProbes = false
 	}
-	return scenarios.Run(f, o, j)
+	return runner.Run(f, o, j)
 }
 
-// judge is a scenarios.Observer that checks connections and UDP flows through kube-proxy after each "settle" step, in
+// judge is a runner.Observer that checks connections and UDP flows through kube-proxy after each "settle" step, in
 // which a scenario waits for pending work to finish.
 type judge struct {
-	scenarios.Observer
+	runner.Observer
 	*tank
 	world     *sim.World
 	received  *received.Cluster
@@ -111,9 +111,9 @@ func (j *judge) start(p *sim.Process) (func(kube.Event), error) {
 	return k.handle, nil
 }
 
-func (j *judge) Step(s scenarios.Step) {
+func (j *judge) Step(s runner.Step) {
 	j.Observer.Step(s)
-	if j.world == nil || s.Outcome != scenarios.Pass {
+	if j.world == nil || s.Outcome != runner.Pass {
 		return
 	}
 	j.line = s.Line
@@ -179,7 +179,7 @@ func (j *judge) report(b bug, n *sim.Node, detail string) {
 		}
 		detail = string(b) + "\n" + detail
 	}
-	j.Observer.Invariant(scenarios.Invariant{ID: 5, Node: n.Name(), After: j.line, Detail: detail})
+	j.Observer.Invariant(runner.Invariant{ID: 5, Node: n.Name(), After: j.line, Detail: detail})
 }
 
 func (t *tank) bugs() []bug { return slices.Sorted(maps.Keys(t.seen)) }

@@ -14,10 +14,10 @@ import (
 	"time"
 
 	"towtank/agent/config"
-	"towtank/e2e/space"
-	agentsettings "towtank/internal/agent/settings"
-	"towtank/scenarios"
+	agentsettings "towtank/agent/config/settings"
+	"towtank/e2e/machine/space"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 )
 
@@ -62,7 +62,7 @@ func (m *machine) startAgent() error {
 	if p.Terminated() {
 		return nil
 	}
-	return fmt.Errorf("%w: the agent of %s takes no calls after %s:\n%s", scenarios.ErrTank, m.name, startTimeout, p.Log)
+	return fmt.Errorf("%w: the agent of %s takes no calls after %s:\n%s", runner.ErrTank, m.name, startTimeout, p.Log)
 }
 
 func (m *machine) launchAgent() (*space.Process, error) {

@@ -9,9 +9,9 @@ import (
 	"path/filepath"
 	"strings"
 
+	"towtank/agent/inspect/snapshot"
 	"towtank/datapath"
 	"towtank/datapath/host"
-	"towtank/internal/agent/snapshot"
 	"towtank/sim"
 	"towtank/sim/kubelet"
 )

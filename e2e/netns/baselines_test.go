@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"towtank/e2e/fabric"
-	"towtank/e2e/space"
+	"towtank/e2e/machine/fabric"
+	"towtank/e2e/machine/space"
 	"towtank/sim/kube"
 )
 

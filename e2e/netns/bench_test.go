@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/e2e/peer"
-	"towtank/e2e/space"
-	"towtank/e2e/vswitchd"
+	"towtank/e2e/machine/space"
+	"towtank/e2e/machine/vswitchd"
+	"towtank/internal/peer"
 	"towtank/sim/kubelet"
 )
 

@@ -9,11 +9,11 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/e2e/fabric"
-	"towtank/e2e/space"
-	"towtank/internal/e2e/link"
-	"towtank/internal/sim/underlay"
+	"towtank/e2e/machine/fabric"
+	"towtank/e2e/machine/link"
+	"towtank/e2e/machine/space"
 	"towtank/sim"
+	"towtank/sim/underlay"
 )
 
 // This file builds the networks that are not VLANs, and connects the nodes' second cards to them. See underlay.Network.

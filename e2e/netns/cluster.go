@@ -35,23 +35,23 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/e2e/apiserver"
-	"towtank/e2e/cleanup"
-	"towtank/e2e/fabric"
-	"towtank/e2e/space"
+	"towtank/e2e/machine/fabric"
+	"towtank/e2e/machine/link"
+	"towtank/e2e/machine/space"
 	"towtank/e2e/traffic"
-	"towtank/internal/e2e/link"
-	"towtank/internal/e2e/marker"
-	"towtank/internal/scenarios/invariant"
-	"towtank/internal/sim/netpol"
-	"towtank/scenarios"
-	"towtank/scenarios/check"
+	"towtank/lib/cleanup"
+	"towtank/lib/cleanup/marker"
+	"towtank/scenarios/judge"
+	"towtank/scenarios/judge/invariant"
+	"towtank/scenarios/judge/reference"
 	"towtank/scenarios/lang"
-	"towtank/scenarios/reference"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/kube"
+	"towtank/sim/netpol"
 )
 
-// cluster is the set of real nodes on which one scenario runs. It implements scenarios.Tank. It owns the API server,
+// cluster is the set of real nodes on which one scenario runs. It implements runner.Tank. It owns the API server,
 // all nodes and external hosts, and the Ethernet segment (the fabric) that connects them.
 type cluster struct {
 	opts          lang.Options
@@ -96,7 +96,7 @@ type cluster struct {
 	groups         [][]string // the groups of the current partition
 	problems       []string
 	supervised     []namedProcess    // the processes whose unexpected exit is reported as a crash
-	violations     []check.Result    // invariant violations since the last check
+	violations     []judge.Result    // invariant violations since the last check
 	settledVersion uint64            // API version at the last settle, or 0 if a node was not quiet then
 	networkFaulted bool              // set by a partition or loss step
 	lastSourcePort map[string]uint16 // by client name
@@ -125,11 +125,11 @@ func newCluster(o lang.Options, p *programs) (*cluster, error) {
 	}
 	var err error
 	if c.cancelCleanup, err = cleanup.OnSignal(c.tearDown); err != nil {
-		return nil, fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+		return nil, fmt.Errorf("%w: %w", runner.ErrTank, err)
 	}
 	if err := c.start(); err != nil {
 		c.close()
-		return nil, fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+		return nil, fmt.Errorf("%w: %w", runner.ErrTank, err)
 	}
 	return c, nil
 }
@@ -256,14 +256,14 @@ func (c *cluster) recordProblem(err error) {
 }
 
 // recordViolations stores invariant violations, which the next invariant check reports.
-func (c *cluster) recordViolations(list []check.Result) {
+func (c *cluster) recordViolations(list []judge.Result) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.violations = append(c.violations, list...)
 }
 
 // takeViolations returns the recorded invariant violations and clears them.
-func (c *cluster) takeViolations() []check.Result {
+func (c *cluster) takeViolations() []judge.Result {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	list := c.violations
@@ -343,7 +343,7 @@ func (c *cluster) addNode(n kube.NodeConfig) error {
 		err = m.boot()
 	}
 	if err != nil {
-		return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+		return fmt.Errorf("%w: %w", runner.ErrTank, err)
 	}
 	n.IPs = m.internalIPs()
 	n.PodCIDRs = m.podCIDRs
@@ -386,7 +386,7 @@ func (c *cluster) addExternal(e sim.ExternalConfig) error {
 	}
 	x, err := c.newExternal(e.Name, addrs, network, serve)
 	if err != nil {
-		return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+		return fmt.Errorf("%w: %w", runner.ErrTank, err)
 	}
 	x.next = next
 	x.noNextHop = e.Next == sim.NoNext
@@ -394,18 +394,18 @@ func (c *cluster) addExternal(e sim.ExternalConfig) error {
 	return nil
 }
 
-func (c *cluster) Nodes() []scenarios.Machine {
-	var out []scenarios.Machine
+func (c *cluster) Nodes() []runner.Machine {
+	var out []runner.Machine
 	for _, m := range c.nodes() {
 		out = append(out, m.describe())
 	}
 	return out
 }
 
-func (c *cluster) Externals() []scenarios.Machine {
-	var out []scenarios.Machine
+func (c *cluster) Externals() []runner.Machine {
+	var out []runner.Machine
 	for _, x := range c.externals {
-		out = append(out, scenarios.Machine{Name: x.name, Addrs: x.addrs})
+		out = append(out, runner.Machine{Name: x.name, Addrs: x.addrs})
 	}
 	return out
 }
@@ -478,8 +478,8 @@ func (c *cluster) get(kind kube.Kind, namespace, name string) (o runtime.Object)
 
 // Report returns a report that lists the injected faults that triggered fewer times than configured. The report has no
 // hash of the event log, because runs on real nodes are not deterministic.
-func (c *cluster) Report() scenarios.Report {
-	return scenarios.Report{FaultsUnused: c.api.UnusedFaults()}
+func (c *cluster) Report() runner.Report {
+	return runner.Report{FaultsUnused: c.api.UnusedFaults()}
 }
 
 // FaultHits returns how often each injected fault of a node has triggered.

@@ -22,10 +22,10 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/netconf"
-	"towtank/internal/e2e/prereq"
-	"towtank/internal/e2e/sysfs"
-	"towtank/scenarios"
+	"towtank/e2e/machine/prereq"
+	"towtank/e2e/machine/sysfs"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/kubelet"
 )
@@ -323,7 +323,7 @@ func (c *cluster) cni(t lang.CNI) error {
 		case "status":
 			c.containers.callWithoutContainer(m, map[string]any{}, boundary.CNIStatus, done)
 		default:
-			err = k.Call(m.name, scenarios.BareOf(t), done)
+			err = k.Call(m.name, runner.BareOf(t), done)
 		}
 	})
 	if err != nil || t.Expect == nil {

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"syscall"
 
-	"towtank/e2e/space"
+	"towtank/e2e/machine/space"
 	"towtank/sim"
 )
 

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"towtank/e2e/space"
-	"towtank/internal/agent/flowrecord"
+	"towtank/agent/observe/flowrecord"
+	"towtank/e2e/machine/space"
 )
 
 // BenchmarkDatapath compares a Service between two Pods on one node with a minimal baseline: veth pairs to a router

@@ -7,16 +7,16 @@ import (
 	"path/filepath"
 	"slices"
 
-	"towtank/e2e/peer"
-	"towtank/internal/sim/netpol"
-	"towtank/scenarios"
+	"towtank/internal/peer"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/dns"
+	"towtank/sim/netpol"
 )
 
 // Ask simulates a DNS lookup. It sends the request that f describes, and makes the server respond with the DNS reply in
 // x. It also records the addresses in that reply, for the checks of network policies with domain names.
-func (c *cluster) Ask(f scenarios.Flow, x dns.Exchange) (sim.Result, error) {
+func (c *cluster) Ask(f runner.Flow, x dns.Exchange) (sim.Result, error) {
 	c.awaitNotedChanges()
 	k, err := c.dialFor(f, aborted, &peer.Reply{Pieces: x.Reply, Cached: x.Cached})
 	if err != nil {

@@ -11,21 +11,21 @@ import (
 
 	"towtank/agent/inspect"
 	"towtank/agent/shell"
-	"towtank/scenarios"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 )
 
 // writes counts the controller's API writes since the scenario's last "mark" step. If the function match is not nil, it
 // filters the writes: it receives the names of the units of work that caused a write, and returns true to count that
 // write. The result's counts of switch writes, host writes and packet-ins are always 0.
-func (o *controller) writes(match func([]string) bool) scenarios.Writes {
+func (o *controller) writes(match func([]string) bool) runner.Writes {
 	n := 0
 	for _, e := range o.c.api.MarkedJournal(sim.ControllerName) {
 		if match == nil || match(e.Units) {
 			n++
 		}
 	}
-	return scenarios.Writes{Count: map[string]int{shell.SeamSwitch: 0, shell.SeamHost: 0, shell.SeamAPI: n,
+	return runner.Writes{Count: map[string]int{shell.SeamSwitch: 0, shell.SeamHost: 0, shell.SeamAPI: n,
 		"packet-in": 0}}
 }
 

@@ -14,12 +14,12 @@ import (
 
 	"towtank/agent"
 	"towtank/agent/config"
-	"towtank/internal/lib/modes"
-	"towtank/internal/sim/underlay"
-	"towtank/scenarios"
+	"towtank/datapath/modes"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/packet"
+	"towtank/sim/underlay"
 )
 
 func (c *cluster) setEncryption(t lang.Encryption) error {
@@ -105,7 +105,7 @@ const forgedWait = time.Second
 // Forge tests whether an external host, the origin, can inject traffic into the tunnel. The host sends a hand-built
 // Geneve or VXLAN packet to the given Pod's node, through an ordinary UDP socket. Forge reports whether the inner
 // datagram reached the Pod.
-func (c *cluster) Forge(origin, pod scenarios.Machine, v6 bool) (bool, error) {
+func (c *cluster) Forge(origin, pod runner.Machine, v6 bool) (bool, error) {
 	sender, err := c.source(origin)
 	if err != nil {
 		return false, err
@@ -132,7 +132,7 @@ func (c *cluster) Forge(origin, pod scenarios.Machine, v6 bool) (bool, error) {
 		return err
 	})
 	if err != nil {
-		return false, fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+		return false, fmt.Errorf("%w: %w", runner.ErrTank, err)
 	}
 	defer func() { _ = listener.Close() }()
 	err = sender.space.Do(func() (err error) {
@@ -147,7 +147,7 @@ func (c *cluster) Forge(origin, pod scenarios.Machine, v6 bool) (bool, error) {
 		_, err = listener.Read(make([]byte, 1))
 	}
 	if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
-		return false, fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+		return false, fmt.Errorf("%w: %w", runner.ErrTank, err)
 	}
 	return err == nil, nil
 }

@@ -17,10 +17,10 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
 	"towtank/agent/pipeline"
-	"towtank/e2e/peer"
-	"towtank/e2e/space"
-	"towtank/scenarios"
+	"towtank/e2e/machine/space"
+	"towtank/internal/peer"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/packet"
 )
@@ -40,9 +40,9 @@ func TestEncryptionOnTheWire(t *testing.T) {
 			readable.Add(1)
 		}
 	})
-	flow := func(from, to string) scenarios.Flow {
+	flow := func(from, to string) runner.Flow {
 		target := podOf(t, c, to).addr(false)
-		return scenarios.Flow{From: scenarios.Machine{Name: from}, To: target, Port: 8080, Proto: packet.ProtoUDP}
+		return runner.Flow{From: runner.Machine{Name: from}, To: target, Port: 8080, Proto: packet.ProtoUDP}
 	}
 	// after runs steps, settles and probes. It returns how many frames had a readable payload since the last call.
 	after := func(steps ...string) int64 {

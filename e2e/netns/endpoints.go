@@ -9,9 +9,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"towtank/e2e/peer"
-	"towtank/scenarios"
+	"towtank/internal/peer"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim/kube"
 	"towtank/sim/packet"
 )
@@ -97,7 +97,7 @@ func (c *cluster) setEndpoints(t lang.Endpoints) error {
 	}
 	if c.endpoints == nil {
 		if err := c.startEndpoints(); err != nil {
-			return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+			return fmt.Errorf("%w: %w", runner.ErrTank, err)
 		}
 	}
 	var list []kube.SliceEndpoint
@@ -110,7 +110,7 @@ func (c *cluster) setEndpoints(t lang.Endpoints) error {
 		}
 	}
 	if err := c.endpoints.space.Feed(batch.String(), "ip", "-batch", "-"); err != nil {
-		return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+		return fmt.Errorf("%w: %w", runner.ErrTank, err)
 	}
 	c.endpointsUsed += count
 	for _, p := range svc.Spec.Ports {
@@ -123,7 +123,7 @@ func (c *cluster) setEndpoints(t lang.Endpoints) error {
 			continue
 		}
 		if err := c.endpoints.space.Peer.Serve(peer.Port{Proto: proto, Port: port, Name: endpointHost}); err != nil {
-			return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+			return fmt.Errorf("%w: %w", runner.ErrTank, err)
 		}
 	}
 	return c.do(func(k *kube.Cluster) error { return k.SetEndpoints(namespace, service, list) })

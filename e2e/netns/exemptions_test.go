@@ -6,13 +6,13 @@ import (
 	"os"
 	"testing"
 
-	"towtank/internal/scenarios/invariant"
-	"towtank/scenarios"
 	"towtank/scenarios/fuzz"
+	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 )
 
-// Each exemption for netns must be necessary: its scenario fails without it. internal/scenarios/invariant/simulator has
+// Each exemption for netns must be necessary: its scenario fails without it. scenarios/judge/invariant/simulator has
 // the same test for the simulator's exemptions.
 func TestEachExemptionIsNeeded(t *testing.T) {
 	requireNodes(t)
@@ -30,7 +30,7 @@ func TestEachExemptionIsNeeded(t *testing.T) {
 			t.Fatal(err)
 		}
 		run := fuzz.Do(f, fuzz.RunOptions{Seed: 1, Without: e.Name, On: Run,
-			With: func(o scenarios.Options) scenarios.Options {
+			With: func(o runner.Options) runner.Options {
 				o.Backend = "netns"
 				return o
 			}})

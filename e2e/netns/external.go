@@ -9,9 +9,9 @@ import (
 	"slices"
 	"sync"
 
-	"towtank/e2e/peer"
-	"towtank/e2e/space"
-	"towtank/internal/e2e/link"
+	"towtank/e2e/machine/link"
+	"towtank/e2e/machine/space"
+	"towtank/internal/peer"
 	"towtank/sim"
 	"towtank/sim/packet"
 )

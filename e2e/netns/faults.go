@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"towtank/agent/shell"
-	"towtank/scenarios"
-	"towtank/scenarios/check"
+	"towtank/scenarios/judge"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim/kube"
 	"towtank/sim/kubelet"
 )
@@ -74,12 +74,12 @@ func (c *cluster) switchOp(t lang.OVS) error {
 		if onKernel() && m.agentRuns() { // as deploy/towtank-ovs does
 			const wait = "ovs-vsctl --no-wait set open_vswitch . other_config:flow-restore-wait=true"
 			if _, err := m.exec(wait); err != nil {
-				return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+				return fmt.Errorf("%w: %w", runner.ErrTank, err)
 			}
 			m.restoring.Store(true)
 		}
 		if err := m.space.Do(m.ovs.StartAgain); err != nil {
-			return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+			return fmt.Errorf("%w: %w", runner.ErrTank, err)
 		}
 		m.addSwitchToJitter()
 		return nil
@@ -129,7 +129,7 @@ func (c *cluster) nodeDown(t lang.NodeDown) error {
 			c.recordProblem(c.do(func(k *kube.Cluster) error { return k.SetNodeReady(m.name, false) }))
 		})
 		if err != nil {
-			return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+			return fmt.Errorf("%w: %w", runner.ErrTank, err)
 		}
 		return nil
 	})
@@ -146,7 +146,7 @@ func (c *cluster) nodeUp(t lang.NodeUp) error {
 		}
 		m.setTransport(t.IPs...)
 		if err := m.boot(); err != nil {
-			return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+			return fmt.Errorf("%w: %w", runner.ErrTank, err)
 		}
 		if err := c.do(func(k *kube.Cluster) error { return k.RegisterNode(m.registration()) }); err != nil {
 			return err
@@ -198,7 +198,7 @@ func (c *cluster) partition(groups [][]string) error {
 		c.api.SetReachable(m.name, c.reachable(m.name, apiServer))
 	}
 	if err := c.fabric.Partition(machines); err != nil {
-		return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+		return fmt.Errorf("%w: %w", runner.ErrTank, err)
 	}
 	return nil
 }
@@ -238,7 +238,7 @@ func (c *cluster) exec(name, command string) (string, error) {
 	err := c.onMachine(name, "host", func(m *machine) (err error) {
 		if m.isQuiet() && !m.hasManualChange() {
 			// Check now, because later changes may be the command's.
-			c.recordViolations(m.unlessKilled(func() []check.Result { return m.checkOwnership(true) }))
+			c.recordViolations(m.unlessKilled(func() []judge.Result { return m.checkOwnership(true) }))
 		}
 		m.swapManualChange(true)
 		c.egressSources.addHostNAT(name, command)

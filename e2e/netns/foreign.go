@@ -10,8 +10,8 @@ import (
 
 	"towtank/agent/inspect"
 	"towtank/datapath"
+	"towtank/datapath/kubechains"
 	"towtank/datapath/ovsdb"
-	"towtank/internal/datapath/kubechains"
 	"towtank/sim"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/internal/e2e/prereq"
+	"towtank/e2e/machine/prereq"
 	"towtank/scenarios/lang"
 )
 

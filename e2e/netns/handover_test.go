@@ -19,7 +19,7 @@ import (
 	. "github.com/onsi/gomega"
 
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/e2e/space"
+	"towtank/e2e/machine/space"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 )

@@ -14,10 +14,10 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/internal/lib/private"
-	"towtank/internal/scenarios/outage"
-	"towtank/scenarios"
+	"towtank/lib/private"
+	"towtank/scenarios/judge/outage"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/packet"
 )
@@ -108,14 +108,14 @@ func TestHAProxyLosesOnlyWhatIsPredicted(t *testing.T) {
 	}
 	programs, err := ourPrograms()
 	g.Expect(err).NotTo(HaveOccurred())
-	var live *scenarios.Live
-	var last scenarios.Step
-	opts := scenarios.Options{Live: func(l *scenarios.Live) { live = l }}
-	c := observedNodesWith(t, programs, opts, behindHAProxy, func(s scenarios.Step) { last = s })
+	var live *runner.Live
+	var last runner.Step
+	opts := runner.Options{Live: func(l *runner.Live) { live = l }}
+	c := observedNodesWith(t, programs, opts, behindHAProxy, func(s runner.Step) { last = s })
 	startHAProxy(t, c)
 	do := func(format string, args ...any) {
 		g.Expect(live.Do(lang.Line{Step: lang.MustStep(fmt.Sprintf(format, args...))})).To(Succeed())
-		g.Expect(last.Outcome).NotTo(Equal(scenarios.Fail), last.Detail)
+		g.Expect(last.Outcome).NotTo(Equal(runner.Fail), last.Detail)
 	}
 
 	const every = 50 * time.Millisecond
@@ -123,13 +123,13 @@ func TestHAProxyLosesOnlyWhatIsPredicted(t *testing.T) {
 	const tolerance = 300 * time.Millisecond
 	// Each rollout stops the Pod that the rollout before it has configured.
 	for _, rollout := range []struct{ preStop, nextPreStop int }{{1, 6}, {6, 1}} {
-		var streams []scenarios.Stream
+		var streams []runner.Stream
 		var starts []time.Duration
 		for _, timing := range haproxyTimings {
 			do("stream s%d proxy -> lb/default/web every=%s balancer=custom,interval=%s,unhealthy=%d,healthy=%d",
 				timing.port, every, timing.interval, timing.fall, timing.rise)
-			flow := scenarios.Flow{
-				From: scenarios.Machine{Name: "client"}, To: c.external("proxy").addr(false), Port: timing.port,
+			flow := runner.Flow{
+				From: runner.Machine{Name: "client"}, To: c.external("proxy").addr(false), Port: timing.port,
 				Proto: packet.ProtoTCP,
 			}
 			starts = append(starts, c.Now())

@@ -21,8 +21,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"towtank/agent/pipeline"
-	"towtank/e2e/peer"
-	"towtank/internal/lib/httplimit"
+	"towtank/internal/peer"
+	"towtank/lib/httplimit"
 	"towtank/sim/packet"
 )
 

@@ -11,8 +11,8 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"towtank/datapath/host"
-	"towtank/internal/sim/underlay"
 	"towtank/sim/packet"
+	"towtank/sim/underlay"
 )
 
 // hostSources has the source addresses that a node's own configuration gives to the packets of Pods without an Egress.

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"towtank/agent/shell"
-	"towtank/e2e/space"
+	"towtank/e2e/machine/space"
 )
 
 const (

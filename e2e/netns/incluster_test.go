@@ -18,12 +18,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"towtank/e2e/incluster"
-	"towtank/e2e/peer"
-	"towtank/e2e/remote"
-	"towtank/e2e/space"
-	"towtank/scenarios"
+	"towtank/e2e/machine/space"
+	"towtank/internal/peer"
+	"towtank/internal/remote"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/kube"
 )
@@ -230,8 +230,8 @@ func TestInACluster(t *testing.T) {
 				t.Fatal(err)
 			}
 			var b bytes.Buffer
-			end, err := site.Run(f, scenarios.Options{}, &report.Text{W: &b, Verbose: true})
-			if err != nil || end.Outcome != scenarios.Pass {
+			end, err := site.Run(f, runner.Options{}, &report.Text{W: &b, Verbose: true})
+			if err != nil || end.Outcome != runner.Pass {
 				t.Errorf("%s %v\n%s", end.Outcome, err, b.String())
 			} else if testing.Verbose() {
 				t.Log("\n" + b.String())

@@ -13,8 +13,8 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/ovsdb"
-	"towtank/e2e/space"
-	"towtank/scenarios"
+	"towtank/e2e/machine/space"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/packet"
 )
@@ -22,7 +22,7 @@ import (
 // Inject builds one raw packet from the given fields, and sends it from a Pod. The result tells whether the packet left
 // the switch, and which existing neighbour entries changed on any node, external host or Pod. Inject asks ofproto/trace
 // whether the packet leaves, because a capture on the output port could not tell it from other packets.
-func (c *cluster) Inject(from scenarios.Machine, fields []sim.Field) (sim.Injected, error) {
+func (c *cluster) Inject(from runner.Machine, fields []sim.Field) (sim.Injected, error) {
 	var out sim.Injected
 	src, err := c.source(from)
 	if err != nil {
@@ -48,11 +48,11 @@ func (c *cluster) Inject(from scenarios.Machine, fields []sim.Field) (sim.Inject
 	}
 	in, err := src.m.portOf(src)
 	if err != nil {
-		return out, fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+		return out, fmt.Errorf("%w: %w", runner.ErrTank, err)
 	}
 	text, err := src.m.ovs.Call("ofproto/trace", bridge, "in_port="+in, hex.EncodeToString(frame))
 	if err != nil {
-		return out, fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+		return out, fmt.Errorf("%w: %w", runner.ErrTank, err)
 	}
 	// The trace has one section for each pass through conntrack, and the last section decides where the packet goes.
 	// Its datapath actions are also "drop" when the packet goes into a tunnel.
@@ -62,10 +62,10 @@ func (c *cluster) Inject(from scenarios.Machine, fields []sim.Field) (sim.Inject
 	out.Left = (!strings.HasPrefix(actions, "drop") && !toAgent) || strings.Contains(last, "output port is ")
 	before := c.neighbours()
 	if err := src.space.Peer.Transmit(uplink, frame); err != nil {
-		return out, fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+		return out, fmt.Errorf("%w: %w", runner.ErrTank, err)
 	}
 	if err := c.fabric.Sync(); err != nil {
-		return out, fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+		return out, fmt.Errorf("%w: %w", runner.ErrTank, err)
 	}
 	after := c.neighbours()
 	for _, k := range slices.Sorted(maps.Keys(after)) {
@@ -99,7 +99,7 @@ func (s *source) rawSender() (sim.RawSender, error) {
 func (s *source) mac() (packet.MAC, error) {
 	text, err := s.space.Run("ip", "-o", "link", "show", uplink)
 	if err != nil {
-		return packet.MAC{}, fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+		return packet.MAC{}, fmt.Errorf("%w: %w", runner.ErrTank, err)
 	}
 	_, after, _ := strings.Cut(text, "link/ether ")
 	mac, _, _ := strings.Cut(after, " ")

@@ -13,19 +13,19 @@ import (
 	"time"
 
 	"towtank/agent/shell"
+	"towtank/agent/unit"
 	"towtank/datapath"
 	"towtank/e2e/units"
-	"towtank/internal/agent/unit"
-	"towtank/internal/scenarios/invariant/addresses"
-	"towtank/scenarios"
-	"towtank/scenarios/check"
+	"towtank/scenarios/judge"
+	"towtank/scenarios/judge/invariant/addresses"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/effects"
 	"towtank/sim/kubelet"
 )
 
-// invariants implements scenarios.Invariants for real nodes. It checks these invariants, by number:
+// invariants implements runner.Invariants for real nodes. It checks these invariants, by number:
 //
 //	1  neither an audit nor a restarted agent writes anything, and a bundle shows no differences
 //	2  no Towtank object is dangling or unwanted, and foreign objects are unchanged (snapshot.go)
@@ -36,17 +36,17 @@ import (
 //	8  no probe that policies forbid arrives (policies.go)
 //	14 if encryption is required, no tunnel packet is sent unencrypted (encryption.go)
 type invariants struct {
-	check.Common
+	judge.Common
 	c *cluster
 }
 
-func (c *cluster) Invariants() scenarios.Invariants { return newInvariants(c) }
+func (c *cluster) Invariants() runner.Invariants { return newInvariants(c) }
 
 func newInvariants(c *cluster) invariants {
-	return invariants{check.Common{Cluster: clusterView{c}}, c}
+	return invariants{judge.Common{Cluster: clusterView{c}}, c}
 }
 
-func (i invariants) AfterSettle() []check.Result {
+func (i invariants) AfterSettle() []judge.Result {
 	defer i.c.holdSettled()()
 	out := i.c.takeViolations()
 	var settled []*machine
@@ -66,12 +66,12 @@ func (i invariants) AfterSettle() []check.Result {
 }
 
 // checkSettled checks invariants 1 and 2 on a quiet node of a settled cluster.
-func (m *machine) checkSettled() (out []check.Result) {
+func (m *machine) checkSettled() (out []judge.Result) {
 	// The fault that kept the agent from settling is now spent. Let the agent finish its retry first, so that the
 	// retry does not count as a write of the audit.
 	if m.unsettledByFault.Swap(false) {
 		if err := m.awaitSettled("the work that a fault has delayed"); err != nil {
-			out = append(out, check.Result{ID: 1, Node: m.name, Detail: err.Error()})
+			out = append(out, judge.Result{ID: 1, Node: m.name, Detail: err.Error()})
 		}
 	}
 	if m.swapManualChange(false) {
@@ -80,7 +80,7 @@ func (m *machine) checkSettled() (out []check.Result) {
 	// Check ownership before the next audit, which would remove unwanted objects.
 	out = append(out, m.checkOwnership(false)...)
 	if why := m.auditSettled(); why != "" {
-		out = append(out, check.Result{ID: 1, Node: m.name, Detail: why})
+		out = append(out, judge.Result{ID: 1, Node: m.name, Detail: why})
 	}
 	m.c.recordProblem(m.recordForeign())
 	return out
@@ -92,12 +92,12 @@ func (m *machine) checkSettled() (out []check.Result) {
 // It checks nothing if the cluster is not stable (see isStable), or if an "observe" step is watching the node's
 // connections. It also checks nothing while the kubelet is retrying a Pod, because that Pod's CNI call would cause
 // writes.
-func (i invariants) checkRestart() []check.Result {
+func (i invariants) checkRestart() []judge.Result {
 	if _, retries := i.c.containers.idle(); retries || !i.c.isStable() || len(i.c.nodes()) == 0 {
 		return nil
 	}
 	m := i.c.nodes()[i.c.restartSeed%len(i.c.nodes())]
-	fail := func(why string) []check.Result { return []check.Result{{ID: 1, Node: m.name, Detail: why}} }
+	fail := func(why string) []judge.Result { return []judge.Result{{ID: 1, Node: m.name, Detail: why}} }
 	if m.isWatched() { // the new agent would have no observer, and would remove the flows that copy connections
 		return nil
 	}
@@ -223,7 +223,7 @@ func (m *machine) lastWrite() (uint64, error) {
 
 // Probed returns no violations. On real nodes, the method Probe already compares each test connection with the
 // reference model (see judgeProbe).
-func (i invariants) Probed(scenarios.Flow, sim.Result) []check.Result { return nil }
+func (i invariants) Probed(runner.Flow, sim.Result) []judge.Result { return nil }
 
 func (i invariants) Clean(node string) []string {
 	m := i.c.machine(node)
@@ -248,11 +248,11 @@ const finalSettleTimeout = 2 * time.Minute
 // End runs the invariant checks at the end of a scenario, and returns the violations. These checks delete the
 // scenario's Kubernetes objects, so they are skipped if the flag keep is true. In either case, the result includes the
 // violations in captured frames that have not been reported yet.
-func (i invariants) End(keep bool) []check.Result {
+func (i invariants) End(keep bool) []judge.Result {
 	i.c.logs.printf("the steps have ended; the last checks restart an agent, and delete all objects")
 	out := append(i.Common.End(i, keep), i.c.wire.takeViolations()...)
 	for _, problem := range i.c.Problems() { // no step follows that could report them
-		out = append(out, check.Result{ID: 6, Detail: "during the last checks: " + problem})
+		out = append(out, judge.Result{ID: 6, Detail: "during the last checks: " + problem})
 	}
 	return out
 }
@@ -260,7 +260,7 @@ func (i invariants) End(keep bool) []check.Result {
 func (i invariants) Settle() error { return i.c.settle(finalSettleTimeout) }
 
 // Last runs the checks of AfterSettle, and then the checks that would disturb a running scenario.
-func (i invariants) Last() []check.Result {
+func (i invariants) Last() []judge.Result {
 	return slices.Concat(i.AfterSettle(), i.c.tryServices(), i.checkBundles(), i.checkRestart())
 }
 
@@ -293,8 +293,8 @@ func (i invariants) RemoveContainers() {
 // Empty checks that the nodes are clean after the scenario's Kubernetes objects are deleted (invariant 6). Each node
 // must have only its permanent datapath objects and the objects for reaching other nodes. No Pod address may remain
 // allocated. Empty returns the violations, together with any of other invariants that have not been reported yet.
-func (i invariants) Empty() []check.Result {
-	var out []check.Result
+func (i invariants) Empty() []judge.Result {
+	var out []judge.Result
 	for _, m := range i.c.nodes() {
 		out = append(out, m.checkOwnership(true)...)
 		var wrong []string
@@ -312,7 +312,7 @@ func (i invariants) Empty() []check.Result {
 		}
 		wrong = append(wrong, m.allocatedAddresses()...)
 		if len(wrong) > 0 {
-			out = append(out, check.Result{ID: 6, Node: m.name,
+			out = append(out, judge.Result{ID: 6, Node: m.name,
 				Detail: "after everything was deleted:\n  " + strings.Join(wrong, "\n  ")})
 		}
 	}

@@ -16,10 +16,10 @@ import (
 
 	"towtank/agent/pipeline"
 	"towtank/datapath"
+	"towtank/datapath/ctscan"
 	"towtank/datapath/linux"
-	"towtank/e2e/space"
-	"towtank/internal/datapath/ctscan"
-	"towtank/internal/lib/private"
+	"towtank/e2e/machine/space"
+	"towtank/lib/private"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/e2e/space"
+	"towtank/e2e/machine/space"
 	"towtank/sim/kube"
 	"towtank/sim/kubelet"
 )

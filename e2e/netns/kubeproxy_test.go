@@ -14,9 +14,9 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/e2e/peer"
-	"towtank/e2e/space"
-	"towtank/scenarios"
+	"towtank/e2e/machine/space"
+	"towtank/internal/peer"
+	"towtank/scenarios/runner"
 )
 
 // besideKubeProxy has a Service that the agent skips, so that kube-proxy translates its connections.
@@ -67,9 +67,9 @@ func removeRealKubeProxy(t *testing.T, program, variant string) {
 	g.SetDefaultEventuallyTimeout(5 * time.Minute)
 	g.SetDefaultEventuallyPollingInterval(2 * time.Second)
 	c := e2eNodes(t, besideKubeProxy)
-	n1, err := c.source(scenarios.Machine{Name: "n1"})
+	n1, err := c.source(runner.Machine{Name: "n1"})
 	g.Expect(err).NotTo(HaveOccurred())
-	ext, err := c.source(scenarios.Machine{Name: "ext"})
+	ext, err := c.source(runner.Machine{Name: "ext"})
 	g.Expect(err).NotTo(HaveOccurred())
 	proxy := startKubeProxy(t, c, n1.space, program, variant)
 

@@ -12,8 +12,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"towtank/scenarios"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim/host"
 	"towtank/sim/kube"
 	"towtank/sim/kubelet"
@@ -32,7 +32,7 @@ func (c *cluster) setNodes(list []*machine) { c.machines.Store(&list) }
 
 // joinNode boots a new machine in a running cluster, as sim.World.JoinNode does.
 func (c *cluster) joinNode(t lang.NodeJoin) error {
-	n := scenarios.NodeOf(t)
+	n := runner.NodeOf(t)
 	if node, exists := c.get(kube.KindNode, "", t.Name).(*corev1.Node); exists {
 		for _, text := range node.Spec.PodCIDRs {
 			if cidr, err := netip.ParsePrefix(text); err == nil {
@@ -107,7 +107,7 @@ func (c *cluster) changeNode(t lang.NodeChange) error {
 			errs = append(errs, m.replaceAddress(ip))
 		}
 		if err := errors.Join(errs...); err != nil {
-			return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+			return fmt.Errorf("%w: %w", runner.ErrTank, err)
 		}
 		if len(t.IPs) == 0 {
 			return nil
@@ -168,7 +168,7 @@ func (m *machine) announce() error {
 		err = errors.Join(err, failed, m.netns().Peer.Transmit(uplink, frame))
 	}
 	if err != nil {
-		return fmt.Errorf("%w: announcing node %s: %w", scenarios.ErrTank, m.name, err)
+		return fmt.Errorf("%w: announcing node %s: %w", runner.ErrTank, m.name, err)
 	}
 	return nil
 }

@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"towtank/e2e/space"
+	"towtank/e2e/machine/space"
 )
 
 // The protocol of a load: a request is any number of zeros and then a byte 1. Its reply is the client's IPv4 address,

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"towtank/e2e/space"
+	"towtank/e2e/machine/space"
 )
 
 // logsVariable names the environment variable with the directory in which each cluster saves its logs when it is torn

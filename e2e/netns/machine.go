@@ -18,12 +18,12 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"towtank/agent/config"
-	"towtank/e2e/peer"
-	"towtank/e2e/space"
-	"towtank/e2e/vswitchd"
-	"towtank/internal/e2e/link"
-	"towtank/internal/lib/modes"
-	"towtank/scenarios"
+	"towtank/datapath/modes"
+	"towtank/e2e/machine/link"
+	"towtank/e2e/machine/space"
+	"towtank/e2e/machine/vswitchd"
+	"towtank/internal/peer"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/kube"
 )
@@ -41,7 +41,7 @@ const (
 
 // datapathType returns the OVS datapath type of all nodes, from the environment variable TOWTANK_DATAPATH. The default
 // is "netdev", the userspace datapath. The other type is "system", the kernel datapath that most clusters use. It needs
-// a kernel module that few test machines have; the virtual machines of internal/e2e/guest have it.
+// a kernel module that few test machines have; the virtual machines of e2e/guest have it.
 var datapathType = sync.OnceValues(func() (string, error) {
 	switch d := os.Getenv("TOWTANK_DATAPATH"); d {
 	case "", modes.UserspaceDatapath:
@@ -142,8 +142,8 @@ func (m *machine) addresses() []netip.Addr {
 }
 
 // describe returns the node's name, addresses and gateway addresses for the scenario runner.
-func (m *machine) describe() scenarios.Machine {
-	x := scenarios.Machine{Name: m.name, Addrs: m.addresses()}
+func (m *machine) describe() runner.Machine {
+	x := runner.Machine{Name: m.name, Addrs: m.addresses()}
 	for _, cidr := range m.podCIDRs {
 		x.Gateways = append(x.Gateways, config.GatewayOf(cidr))
 	}

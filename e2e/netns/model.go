@@ -14,13 +14,13 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/config"
-	agentsettings "towtank/internal/agent/settings"
-	"towtank/internal/scenarios/invariant/history"
-	"towtank/internal/sim/underlay"
+	agentsettings "towtank/agent/config/settings"
+	"towtank/scenarios/judge/invariant/history"
+	"towtank/scenarios/judge/reference"
 	"towtank/scenarios/lang"
-	"towtank/scenarios/reference"
 	"towtank/sim/kube"
 	"towtank/sim/packet"
+	"towtank/sim/underlay"
 )
 
 // referenceOptions converts scenario options to the options of the reference model.

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"towtank/datapath/host"
-	"towtank/internal/scenarios/invariant"
-	"towtank/internal/scenarios/invariant/frames"
+	"towtank/scenarios/judge/invariant"
+	"towtank/scenarios/judge/invariant/frames"
 	"towtank/sim/packet"
 )
 

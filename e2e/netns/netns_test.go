@@ -15,11 +15,11 @@ import (
 
 	"github.com/onsi/gomega"
 
-	"towtank/e2e/cleanup"
-	"towtank/internal/e2e/prereq"
-	"towtank/scenarios"
+	"towtank/e2e/machine/prereq"
+	"towtank/lib/cleanup"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
+	"towtank/scenarios/runner"
 )
 
 // twoNodes has a packet of each kind between two nodes and to the outside, and an agent that is killed.
@@ -57,8 +57,8 @@ func TestTwoNodes(t *testing.T) {
 		t.Fatal(err)
 	}
 	var b bytes.Buffer
-	end, err := Run(f, scenarios.Options{}, &report.Text{W: &b})
-	if err != nil || end.Outcome != scenarios.Pass {
+	end, err := Run(f, runner.Options{}, &report.Text{W: &b})
+	if err != nil || end.Outcome != runner.Pass {
 		t.Fatalf("%v\n%s", err, b.String())
 	}
 	left, err := filepath.Glob("/run/netns/" + cleanup.Prefix(os.Getpid()) + "*")

@@ -8,10 +8,10 @@ import (
 	"net/netip"
 	"slices"
 
-	"towtank/e2e/space"
-	"towtank/internal/sim/underlay"
-	"towtank/scenarios"
+	"towtank/e2e/machine/space"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
+	"towtank/sim/underlay"
 )
 
 // network is a VLAN on the nodes' Ethernet segment, or a link of its own (see cards.go). Its router has a network
@@ -55,7 +55,7 @@ func (c *cluster) addNetwork(t lang.Network) error {
 		err = c.startRouter(n)
 	}
 	if err != nil {
-		return fmt.Errorf("%w: network %s: %w", scenarios.ErrTank, t.Name, err)
+		return fmt.Errorf("%w: network %s: %w", runner.ErrTank, t.Name, err)
 	}
 	return nil
 }

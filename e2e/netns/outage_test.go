@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"towtank/agent/shell"
-	"towtank/e2e/peer"
+	"towtank/internal/peer"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 )

@@ -5,7 +5,7 @@ package netns
 import (
 	"testing"
 
-	"towtank/scenarios"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/packet"
 )
@@ -31,8 +31,8 @@ spec: {podSelector: {}, policyTypes: [Egress]}
 		t.Fatal(err)
 	}
 	for _, size := range []int{65300, 65450, 65535} {
-		r, err := c.Probe(scenarios.Flow{
-			From: scenarios.Machine{Name: "default/a"}, To: podOf(t, c, "default/b").addr(false), Port: 8080,
+		r, err := c.Probe(runner.Flow{
+			From: runner.Machine{Name: "default/a"}, To: podOf(t, c, "default/b").addr(false), Port: 8080,
 			Proto: packet.ProtoUDP, Size: size,
 		})
 		if err != nil || r.Verdict != sim.Drop || r.Note != "" {

@@ -13,7 +13,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"towtank/e2e/space"
+	"towtank/e2e/machine/space"
 	"towtank/sim/kube"
 )
 

@@ -4,7 +4,7 @@ package netns
 
 import (
 	"towtank/agent/config"
-	"towtank/internal/e2e/prereq"
+	"towtank/e2e/machine/prereq"
 )
 
 // platform describes the datapath and the kernel features that are available to real nodes.

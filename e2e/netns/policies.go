@@ -6,9 +6,9 @@ import (
 	"net/netip"
 
 	"towtank/agent/config"
-	"towtank/internal/sim/netpol"
-	"towtank/scenarios"
+	"towtank/scenarios/runner"
 	"towtank/sim/kube"
+	"towtank/sim/netpol"
 )
 
 // policies returns the network policies in the API server, or nil if the scenario does not enforce policies. The nodes
@@ -23,7 +23,7 @@ func (c *cluster) policies() (s *netpol.State) {
 // wayOf describes the connection f from the given client in the form that network policy evaluation needs. The result
 // does not include the backend that the connection reaches. entryNode is the node that load-balances the connection, or
 // nil if there is none.
-func (c *cluster) wayOf(f scenarios.Flow, from *source, entryNode *machine) netpol.Path {
+func (c *cluster) wayOf(f runner.Flow, from *source, entryNode *machine) netpol.Path {
 	w := netpol.Path{Client: netpol.End{Addr: from.addr(f.To.Is6()), Pod: from.pod},
 		Dialled: netip.AddrPortFrom(f.To, f.Port), Proto: netpol.Protocol(f.Proto), KeepsClientIP: true}
 	if from.m != nil {

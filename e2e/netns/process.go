@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"syscall"
 
-	"towtank/e2e/space"
+	"towtank/e2e/machine/space"
 )
 
 // This file has what the processes of the agents and of the controller have in common.

@@ -7,10 +7,10 @@ import (
 	"os/exec"
 	"path/filepath"
 
-	"towtank/e2e/vswitchd"
-	"towtank/internal/e2e/namespace"
-	"towtank/internal/e2e/prereq"
-	ours "towtank/internal/e2e/programs"
+	"towtank/e2e/machine/namespace"
+	"towtank/e2e/machine/prereq"
+	ours "towtank/e2e/machine/programs"
+	"towtank/e2e/machine/vswitchd"
 )
 
 // programs holds the paths of the Towtank executables that a cluster runs.

@@ -16,9 +16,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"towtank/e2e/space"
-	"towtank/scenarios"
+	"towtank/e2e/machine/space"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim/kube"
 )
 
@@ -36,7 +36,7 @@ var balancers = []netip.Addr{netip.MustParseAddr("192.0.2.10"), netip.MustParseA
 // raceNodes runs a scenario with the external host ext, routes the balancers by n1, and has Pods serve namePort.
 func raceNodes(t *testing.T, p *programs, text string, pods ...string) *cluster {
 	t.Helper()
-	c := nodesWith(t, p, scenarios.Options{NoInvariants: true}, text)
+	c := nodesWith(t, p, runner.Options{NoInvariants: true}, text)
 	for _, to := range balancers {
 		route := ipCommand(to, "route", "add", to.String(), "via", c.machine("n1").transport(to.Is6()).String())
 		if _, err := c.external("ext").space.Run(route...); err != nil {

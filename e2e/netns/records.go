@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"towtank/agent/config"
+	"towtank/agent/observe/flowrecord"
 	"towtank/datapath"
 	"towtank/datapath/unixctl"
-	"towtank/internal/agent/flowrecord"
 )
 
 // reportQuietPeriod is how long an agent's log of connections must stay unchanged before Connections treats the log as

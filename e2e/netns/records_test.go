@@ -10,7 +10,7 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/internal/agent/flowrecord"
+	"towtank/agent/observe/flowrecord"
 )
 
 // A real agent writes its records to its standard output, and its command gives them to towtank observe.

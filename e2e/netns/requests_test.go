@@ -11,8 +11,8 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/scenarios"
-	"towtank/scenarios/check"
+	"towtank/scenarios/judge"
+	"towtank/scenarios/runner"
 	"towtank/sim/kube"
 	"towtank/sim/packet"
 )
@@ -79,7 +79,7 @@ func TestAnAgentThatDoesNotAnswerProvesNoAbsenceOfWrites(t *testing.T) {
 	_, err := c.Writes("n1", nil)
 	g.Expect(err).To(MatchError(errNotListening))
 	g.Expect(m.unlessKilled(m.checkSettled)).NotTo(BeEmpty())
-	g.Expect(m.unlessKilled(func() []check.Result {
+	g.Expect(m.unlessKilled(func() []judge.Result {
 		c.killClient("n1")
 		return m.checkSettled()
 	})).To(BeEmpty())
@@ -112,6 +112,6 @@ func TestACrashIsNeverExcused(t *testing.T) {
 	client := m.netns().Proc
 	g.Expect(syscall.Kill(client.PID(), syscall.SIGKILL)).To(Succeed())
 	<-client.Ended
-	_, err := c.Probe(scenarios.Flow{From: m.describe(), To: m.transport(false), Proto: packet.ProtoTCP, Port: 80})
-	g.Expect(err).To(MatchError(scenarios.ErrTank), "a dead client must not count as a drop")
+	_, err := c.Probe(runner.Flow{From: m.describe(), To: m.transport(false), Proto: packet.ProtoTCP, Port: 80})
+	g.Expect(err).To(MatchError(runner.ErrTank), "a dead client must not count as a drop")
 }

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"towtank/e2e/vswitchd"
-	"towtank/internal/e2e/pressure"
+	"towtank/e2e/machine/pressure"
+	"towtank/e2e/machine/vswitchd"
 )
 
 // noteFlowChange records that a step has waited for a change of flows, which the switch has acknowledged. The switch

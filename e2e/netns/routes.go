@@ -9,7 +9,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"towtank/datapath/host"
-	"towtank/internal/scenarios/invariant/connection"
+	"towtank/scenarios/judge/invariant/connection"
 )
 
 // bypassesAgentRoutes reports whether the node routes its own packets for ip by a table of other software, whose policy

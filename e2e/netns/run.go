@@ -11,13 +11,13 @@ import (
 	"sync"
 	"time"
 
-	"towtank/e2e/vswitchd"
-	agentsettings "towtank/internal/agent/settings"
-	"towtank/internal/e2e/prereq"
-	"towtank/internal/e2e/pressure"
-	"towtank/scenarios"
-	"towtank/scenarios/check"
+	agentsettings "towtank/agent/config/settings"
+	"towtank/e2e/machine/prereq"
+	"towtank/e2e/machine/pressure"
+	"towtank/e2e/machine/vswitchd"
+	"towtank/scenarios/judge"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/packet"
 )
@@ -48,13 +48,13 @@ var (
 	gate      pressure.Gate // limits how many files this process runs at once
 )
 
-// Run runs a scenario file on real nodes with the default Settings, as scenarios.Run does in the simulator.
-func Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
+// Run runs a scenario file on real nodes with the default Settings, as runner.Run does in the simulator.
+func Run(f *lang.File, opts runner.Options, obs runner.Observer) (runner.End, error) {
 	return Settings{}.Run(f, opts, obs)
 }
 
 // Run runs a scenario file on real nodes. It skips a file that needs something which real nodes lack.
-func (s Settings) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
+func (s Settings) Run(f *lang.File, opts runner.Options, obs runner.Observer) (runner.End, error) {
 	sweepOnce.Do(sweep)
 	opts.Backend = backend()
 	opts.Cannot = unsupportedFlow
@@ -63,24 +63,24 @@ func (s Settings) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observ
 		why, err = vswitchd.TooOld(f.Options(opts.Backend))
 	}
 	if err != nil {
-		return scenarios.End{File: f.Name, Backend: opts.Backend, Outcome: scenarios.Fail},
-			fmt.Errorf("%w: %w", scenarios.ErrCall, err)
+		return runner.End{File: f.Name, Backend: opts.Backend, Outcome: runner.Fail},
+			fmt.Errorf("%w: %w", runner.ErrCall, err)
 	}
 	if why != "" {
-		end := scenarios.End{File: f.Name, Backend: opts.Backend, Seed: opts.Seed, Outcome: scenarios.Skip, Why: why}
+		end := runner.End{File: f.Name, Backend: opts.Backend, Seed: opts.Seed, Outcome: runner.Skip, Why: why}
 		obs.End(end)
 		return end, nil
 	}
 	p, err := ourPrograms()
 	if err != nil {
-		return scenarios.End{File: f.Name, Backend: opts.Backend, Outcome: scenarios.Fail},
-			fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+		return runner.End{File: f.Name, Backend: opts.Backend, Outcome: runner.Fail},
+			fmt.Errorf("%w: %w", runner.ErrTank, err)
 	}
 	if opts.Live == nil { // a Go test may hold several clusters open, and would wait for itself
 		defer gate.Admit()()
 	}
 	var c *cluster
-	opts.NewTank = func(o lang.Options, _ func([]check.Result)) (t scenarios.Tank, err error) {
+	opts.NewTank = func(o lang.Options, _ func([]judge.Result)) (t runner.Tank, err error) {
 		if c, err = newCluster(o, p); err == nil {
 			c.restartSeed = int(crc32.ChecksumIEEE([]byte(f.Name))>>1) + int(opts.Seed%64)
 			c.invariants = cmp.Or(opts.Judge, c.invariants)
@@ -92,7 +92,7 @@ func (s Settings) Run(f *lang.File, opts scenarios.Options, obs scenarios.Observ
 			c.close()
 		}
 	}()
-	return scenarios.Run(f, opts, obs)
+	return runner.Run(f, opts, obs)
 }
 
 // backend returns the name by which scenarios and results refer to this backend: "kernel" with the kernel datapath, and
@@ -105,7 +105,7 @@ func backend() string {
 }
 
 // unsupportedFlow returns the reason why real nodes cannot send the traffic that f describes, or "" if they can.
-func unsupportedFlow(_ lang.Address, f scenarios.Flow) string {
+func unsupportedFlow(_ lang.Address, f runner.Flow) string {
 	switch {
 	case f.Proto == packet.ProtoSCTP && !onKernel():
 		return "the kernel has no SCTP, and Open vSwitch's userspace datapath does not translate its ports"

@@ -9,9 +9,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"towtank/e2e/peer"
-	"towtank/e2e/space"
-	"towtank/scenarios"
+	"towtank/e2e/machine/space"
+	"towtank/internal/peer"
+	"towtank/scenarios/runner"
 	"towtank/sim/kube"
 	"towtank/sim/kubelet"
 	"towtank/sim/packet"
@@ -101,7 +101,7 @@ func (k *containers) endServers(key string) error {
 		}
 	})
 	if err := errors.Join(errs...); err != nil {
-		return fmt.Errorf("%w: %w", scenarios.ErrTank, err)
+		return fmt.Errorf("%w: %w", runner.ErrTank, err)
 	}
 	return nil
 }

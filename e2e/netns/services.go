@@ -7,15 +7,15 @@ import (
 	"slices"
 	"sync"
 
-	"towtank/internal/scenarios/invariant/connection"
-	"towtank/internal/sim/underlay"
-	"towtank/scenarios"
-	"towtank/scenarios/check"
-	"towtank/scenarios/reference"
+	"towtank/scenarios/judge"
+	"towtank/scenarios/judge/invariant/connection"
+	"towtank/scenarios/judge/reference"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/kube"
 	"towtank/sim/kubelet"
 	"towtank/sim/packet"
+	"towtank/sim/underlay"
 )
 
 // This file checks invariant 5 on real nodes: the outcome of a new connection to a Service must match the reference
@@ -49,9 +49,9 @@ func (m *machine) hasManualChange() bool {
 // decidingNode returns the node that chooses the Service endpoint for connection f from the given source. It also
 // returns the reference model's description of the client, from that node's point of view. The returned node is nil if
 // the reference model cannot predict the connection.
-func (c *cluster) decidingNode(f scenarios.Flow, from *source) (*machine, reference.Client) {
+func (c *cluster) decidingNode(f runner.Flow, from *source) (*machine, reference.Client) {
 	v6 := f.To.Is6()
-	caller := check.Caller{Addr: from.addr(v6), Pod: from.pod != ""}
+	caller := judge.Caller{Addr: from.addr(v6), Pod: from.pod != ""}
 	at := ""
 	next := f.Next
 	for _, m := range c.nodes() {
@@ -87,7 +87,7 @@ func (c *cluster) decidingNode(f scenarios.Flow, from *source) (*machine, refere
 // observe pairs the result r of test connection f with the outcome that the reference model predicts from Services and
 // network policies. The caller can then check that the two agree. observe returns nil if the outcome cannot be
 // predicted.
-func (c *cluster) observe(f scenarios.Flow, r sim.Result) *connection.Remote {
+func (c *cluster) observe(f runner.Flow, r sim.Result) *connection.Remote {
 	from, err := c.source(f.From)
 	tcpOrUDP := f.Proto == packet.ProtoTCP || f.Proto == packet.ProtoUDP
 	plain := tcpOrUDP && !f.HTTP && f.Size == 0 && f.SPort == 0
@@ -139,13 +139,13 @@ func (c *cluster) serves(at netip.AddrPort, proto uint8) bool {
 // invariant violations. It does nothing if the model cannot predict the result. If the connection was dropped for no
 // known reason, judgeProbe tries it again, because the first packets on a path may be lost. It makes at most
 // maxProbeAttempts attempts in all.
-func (c *cluster) judgeProbe(f scenarios.Flow, r sim.Result) {
+func (c *cluster) judgeProbe(f runner.Flow, r sim.Result) {
 	probe := c.observe(f, r)
 	unexplainedDrop := func() bool { return probe != nil && probe.Result.Verdict == sim.Drop && probe.Unexplained() }
 	for try := 1; try < maxProbeAttempts && unexplainedDrop(); try++ {
 		k, err := c.dial(f, finished)
 		if err != nil {
-			c.recordViolations([]check.Result{{ID: 5, Detail: err.Error()}})
+			c.recordViolations([]judge.Result{{ID: 5, Detail: err.Error()}})
 			return
 		}
 		probe = c.observe(f, k.last)
@@ -161,21 +161,21 @@ func (c *cluster) judgeProbe(f scenarios.Flow, r sim.Result) {
 
 // tryServices opens an evenly spaced sample of all possible TCP and UDP connections from Pods and nodes to Services. It
 // returns the invariant violations. It does nothing unless the cluster is stable (see isStable).
-func (c *cluster) tryServices() []check.Result {
+func (c *cluster) tryServices() []judge.Result {
 	if !c.isStable() {
 		return nil
 	}
-	var nodes []check.Host
+	var nodes []judge.Host
 	for _, m := range c.nodes() {
-		nodes = append(nodes, check.Host{Name: m.name, Addrs: m.addresses()})
+		nodes = append(nodes, judge.Host{Name: m.name, Addrs: m.addresses()})
 	}
-	common := check.Common{Cluster: clusterView{c}}
+	common := judge.Common{Cluster: clusterView{c}}
 	targets := common.Targets(nodes, c.reference.ServiceCIDRs)
-	var flows []scenarios.Flow
+	var flows []runner.Flow
 	for _, from := range c.clients() {
 		for _, t := range targets {
 			if t.Proto != packet.ProtoSCTP && from.Addr(t.At.Addr().Is6()).IsValid() {
-				flows = append(flows, scenarios.Flow{From: from, To: t.At.Addr(), Port: t.At.Port(), Proto: t.Proto})
+				flows = append(flows, runner.Flow{From: from, To: t.At.Addr(), Port: t.At.Port(), Proto: t.Proto})
 			}
 		}
 	}
@@ -185,7 +185,7 @@ func (c *cluster) tryServices() []check.Result {
 		f := flows[i*len(flows)/count]
 		all.Go(func() {
 			if k, err := c.dial(f, finished); err != nil {
-				c.recordViolations([]check.Result{{ID: 5, Detail: err.Error()}})
+				c.recordViolations([]judge.Result{{ID: 5, Detail: err.Error()}})
 			} else {
 				c.judgeProbe(f, k.last)
 			}
@@ -199,10 +199,10 @@ func (c *cluster) tryServices() []check.Result {
 const maxProbeAttempts = 3
 
 // clients returns all running Pods that have an address, followed by all nodes.
-func (c *cluster) clients() []scenarios.Machine {
+func (c *cluster) clients() []runner.Machine {
 	var pods []string
 	c.containers.do(func(k *kubelet.Kubelet[*podNetns]) { pods = k.Running() })
-	var out []scenarios.Machine
+	var out []runner.Machine
 	for _, key := range pods {
 		if m, err := c.Pod(key); err == nil && len(m.Addrs) > 0 {
 			out = append(out, m)

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"towtank/internal/e2e/pressure"
-	"towtank/scenarios"
+	"towtank/e2e/machine/pressure"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim/kube"
 )
 
@@ -68,7 +68,7 @@ func (c *cluster) settle(timeout time.Duration) error {
 		// Real nodes need time for work that is instant in the simulator, so the timeout is at least the default.
 		late := time.Since(from) - max(timeout, lang.DefaultSettle)
 		if late > settleGrace && (late > contendedGrace || !pressure.Contended()) {
-			return fmt.Errorf("%w: %w", scenarios.ErrBusy, why)
+			return fmt.Errorf("%w: %w", runner.ErrBusy, why)
 		}
 		time.Sleep(pause) // nothing signals the end of work, so poll
 	}

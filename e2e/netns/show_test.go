@@ -14,11 +14,11 @@ import (
 	"testing"
 	"time"
 
-	"towtank/e2e/peer"
-	"towtank/scenarios"
-	"towtank/scenarios/check"
+	"towtank/internal/peer"
+	"towtank/scenarios/judge"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
+	"towtank/scenarios/runner"
 	"towtank/sim/packet"
 )
 
@@ -59,29 +59,29 @@ func nodesOf(t testing.TB, text string) *cluster {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return nodesWith(t, p, scenarios.Options{}, text)
+	return nodesWith(t, p, runner.Options{}, text)
 }
 
 // nodesWith is like nodesOf, but uses the given executables and options.
-func nodesWith(t testing.TB, p *programs, opts scenarios.Options, text string) *cluster {
+func nodesWith(t testing.TB, p *programs, opts runner.Options, text string) *cluster {
 	t.Helper()
-	return observedNodesWith(t, p, opts, text, func(scenarios.Step) {})
+	return observedNodesWith(t, p, opts, text, func(runner.Step) {})
 }
 
 // stepObserver also passes each step of a report to a function.
 type stepObserver struct {
 	*report.Text
-	onStep func(scenarios.Step)
+	onStep func(runner.Step)
 }
 
-func (o stepObserver) Step(s scenarios.Step) {
+func (o stepObserver) Step(s runner.Step) {
 	o.Text.Step(s)
 	o.onStep(s)
 }
 
 // observedNodesWith is like nodesWith, but calls onStep with the result of each step, also of later steps of opts.Live.
-func observedNodesWith(t testing.TB, p *programs, opts scenarios.Options, text string,
-	onStep func(scenarios.Step)) *cluster {
+func observedNodesWith(t testing.TB, p *programs, opts runner.Options, text string,
+	onStep func(runner.Step)) *cluster {
 	t.Helper()
 	f, err := lang.Parse("show.scenario", []byte(text))
 	if err != nil {
@@ -97,13 +97,13 @@ func observedNodesWith(t testing.TB, p *programs, opts scenarios.Options, text s
 	opts.NoEnd = true
 	opts.Backend = backend()
 	opts.Cannot = unsupportedFlow
-	opts.NewTank = func(o lang.Options, _ func([]check.Result)) (scenarios.Tank, error) {
+	opts.NewTank = func(o lang.Options, _ func([]judge.Result)) (runner.Tank, error) {
 		var err error
 		c, err = newCluster(o, p)
 		return c, err
 	}
-	end, err := scenarios.Run(f, opts, stepObserver{&report.Text{W: &b}, onStep})
-	if err != nil || end.Outcome != scenarios.Pass {
+	end, err := runner.Run(f, opts, stepObserver{&report.Text{W: &b}, onStep})
+	if err != nil || end.Outcome != runner.Pass {
 		t.Fatalf("%v\n%s", err, b.String())
 	}
 	return c
@@ -369,7 +369,7 @@ probe default/a -> svc/default/web:tcp expect ok
 	}
 	probe := func(from string, to netip.Addr, port uint16) {
 		t.Helper()
-		if _, err := c.Probe(scenarios.Flow{From: scenarios.Machine{Name: from}, To: to, Port: port,
+		if _, err := c.Probe(runner.Flow{From: runner.Machine{Name: from}, To: to, Port: port,
 			Proto: packet.ProtoTCP}); err != nil {
 			t.Fatal(err)
 		}
@@ -386,7 +386,7 @@ probe default/a -> svc/default/web:tcp expect ok
 		id               int
 		what, node, with string
 		do               func()
-		check            func() []check.Result
+		check            func() []judge.Result
 		undo             string
 	}{
 		{
@@ -424,19 +424,19 @@ probe default/a -> svc/default/web:tcp expect ok
 		{
 			id: 2, what: "nobody wants an ipset of ours", node: "n1", with: "ipset create TOWTANK-LOST",
 			do:    func() { run("n1", "ipset create TOWTANK-LOST hash:ip") },
-			check: func() []check.Result { return c.machine("n1").checkOwnership(true) },
+			check: func() []judge.Result { return c.machine("n1").checkOwnership(true) },
 			undo:  "ipset destroy TOWTANK-LOST",
 		},
 		{
 			id: 2, what: "a route of others is new", node: "n1", with: "new:  route 203.0.113.0/24 dev lo",
 			do:    func() { run("n1", "ip route add 203.0.113.0/24 dev lo") },
-			check: func() []check.Result { return c.machine("n1").checkOwnership(true) },
+			check: func() []judge.Result { return c.machine("n1").checkOwnership(true) },
 			undo:  "ip route del 203.0.113.0/24",
 		},
 		{
 			id: 2, what: "a flow of others is new", node: "n1", with: "new:  flow cookie=0x5",
 			do:    func() { run("n1", "ovs-ofctl add-flow "+bridge+" cookie=5,table=200,priority=9,actions=drop") },
-			check: func() []check.Result { return c.machine("n1").checkOwnership(true) },
+			check: func() []judge.Result { return c.machine("n1").checkOwnership(true) },
 			undo:  "ovs-ofctl del-flows " + bridge + " cookie=5/-1",
 		},
 		{
@@ -521,7 +521,7 @@ probe default/a -> svc/default/web:tcp expect ok
 			tc.check = i.AfterSettle
 		}
 		got := tc.check()
-		if !slices.ContainsFunc(got, func(r check.Result) bool {
+		if !slices.ContainsFunc(got, func(r judge.Result) bool {
 			nodeMatches := tc.node == "" || r.Node == tc.node
 			return r.ID == tc.id && nodeMatches && strings.Contains(r.Detail, tc.with)
 		}) {

@@ -11,10 +11,10 @@ import (
 
 	"towtank/agent/inspect"
 	"towtank/agent/shell"
-	"towtank/e2e/space"
+	"towtank/e2e/machine/space"
 	"towtank/e2e/units"
-	"towtank/scenarios"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim/effects"
 )
 
@@ -131,13 +131,13 @@ func (m *machine) writesSinceMark(match func(units []string) bool) ([]shell.Writ
 // API server. Further writes are only counted.
 const maxFirstWrites = 5
 
-func (c *cluster) Writes(node string, match func(units []string) bool) (scenarios.Writes, error) {
+func (c *cluster) Writes(node string, match func(units []string) bool) (runner.Writes, error) {
 	m := c.machine(node)
 	if m == nil {
 		return c.controller.writes(match), nil
 	}
 	list, packets, err := m.writesSinceMark(match)
-	out := scenarios.Writes{
+	out := runner.Writes{
 		Count: map[string]int{shell.SeamSwitch: 0, shell.SeamHost: 0, shell.SeamAPI: 0, "packet-in": int(packets)},
 		First: map[string][]string{},
 	}

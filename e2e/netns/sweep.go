@@ -8,15 +8,15 @@ import (
 	"regexp"
 	"strings"
 
-	"towtank/internal/e2e/marker"
-	"towtank/internal/e2e/namespace"
+	"towtank/e2e/machine/namespace"
+	"towtank/lib/cleanup/marker"
 )
 
 // ownName matches the names that begin with cleanup.Prefix, and captures the process ID.
 var ownName = regexp.MustCompile(`^tt([0-9]+)-`)
 
 // sweep deletes the network namespaces and temporary directories of earlier runs that were killed before they could
-// clean up. It deletes only those that are marked as Towtank's (see internal/e2e/marker). It kills no processes,
+// clean up. It deletes only those that are marked as Towtank's (see lib/cleanup/marker). It kills no processes,
 // because the child processes of a run die with the run.
 func sweep() {
 	for _, name := range marker.Namespaces() {

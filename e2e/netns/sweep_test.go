@@ -11,9 +11,9 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/e2e/cleanup"
-	"towtank/internal/e2e/marker"
-	"towtank/internal/e2e/namespace"
+	"towtank/e2e/machine/namespace"
+	"towtank/lib/cleanup"
+	"towtank/lib/cleanup/marker"
 )
 
 // endedPID is above the kernel's limit for process IDs, so no process has it.

@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	"towtank/agent/pipeline"
-	"towtank/internal/agent/unit"
-	"towtank/scenarios"
+	"towtank/agent/unit"
+	"towtank/scenarios/runner"
 	"towtank/sim/packet"
 )
 
@@ -26,7 +26,7 @@ const maxHash = 256
 // bridge and was not captured again.
 func (m *machine) traceTables(
 	s capturedFrame, nextFrames []capturedFrame,
-) (lines []scenarios.TraceLine, consumed bool) {
+) (lines []runner.TraceLine, consumed bool) {
 	port := m.entryFields(s)
 	if port == "" {
 		return nil, false
@@ -38,7 +38,7 @@ func (m *machine) traceTables(
 		flow := fmt.Sprintf("%s,dp_hash=%d,%s", port, hash, flowFields(s.inner))
 		text, err := m.ovs.Call("ofproto/trace", bridge, flow)
 		if err != nil {
-			return []scenarios.TraceLine{observedLine(m.name, "ofproto/trace", err.Error())}, consumed
+			return []runner.TraceLine{observedLine(m.name, "ofproto/trace", err.Error())}, consumed
 		}
 		p := parseTrace(text)
 		if hash == 1 {
@@ -168,7 +168,7 @@ func parseTrace(text string) (p bridgeTrace) {
 
 // traceLines returns one trace line for each OpenFlow flow that the packet of trace p matched. A line names the
 // Kubernetes object that owns the flow, if known. Table-miss flows that only go to another table are omitted.
-func (m *machine) traceLines(p bridgeTrace) (lines []scenarios.TraceLine) {
+func (m *machine) traceLines(p bridgeTrace) (lines []runner.TraceLine) {
 	owners := map[uint64]string{}
 	units, _ := m.store() // without the agent, the flows have no owners
 	for _, u := range units {

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"towtank/e2e/space"
+	"towtank/e2e/machine/space"
 	"towtank/sim/packet"
 )
 

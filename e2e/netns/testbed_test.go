@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"towtank/e2e/space"
+	"towtank/e2e/machine/space"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 )

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
-	"towtank/e2e/peer"
-	"towtank/scenarios"
+	"towtank/internal/peer"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/packet"
 )
@@ -30,7 +30,7 @@ func (c *cluster) recordForTrace(k *conn) {
 // Traced calls action, and returns the path of each test request that action sends, and of each reply. The path lists
 // each device on which a packet was captured. For the first packet of a connection, it also lists the matching OpenFlow
 // flows in each switch.
-func (c *cluster) Traced(action func()) (lines []scenarios.TraceLine) {
+func (c *cluster) Traced(action func()) (lines []runner.TraceLine) {
 	var list []tracedRequest
 	record := func(to *[]tracedRequest) {
 		c.mu.Lock()
@@ -102,7 +102,7 @@ func (l *packetPath) add(s capturedFrame) {
 // traceLines returns the printable trace of test request d. The argument paths tells where each packet of the request
 // and its reply was captured. These captures alone decide where a packet ended. The trace also has lines from
 // ofproto/trace, which show the OpenFlow flows that the connection's first packet matched.
-func (c *cluster) traceLines(d tracedRequest, paths []packetPath) (lines []scenarios.TraceLine) {
+func (c *cluster) traceLines(d tracedRequest, paths []packetPath) (lines []runner.TraceLine) {
 	lost := d.result.Verdict == sim.Drop
 	for i, l := range paths {
 		endsInSwitch := false
@@ -114,7 +114,7 @@ func (c *cluster) traceLines(d tracedRequest, paths []packetPath) (lines []scena
 			lines = append(lines, observedLine(s.machine, "link "+s.device, fmt.Sprintf("%s %s", verb, s.outer)))
 			endsInSwitch = false
 			if m := c.machine(s.machine); m != nil && l.opens {
-				var tables []scenarios.TraceLine
+				var tables []runner.TraceLine
 				tables, endsInSwitch = m.traceTables(s, l.seen[j+1:])
 				lines = append(lines, tables...)
 			}
@@ -138,6 +138,6 @@ func (c *cluster) traceLines(d tracedRequest, paths []packetPath) (lines []scena
 	return lines
 }
 
-func observedLine(machine, where, text string) scenarios.TraceLine {
-	return scenarios.TraceLine{Node: machine, Where: where, Text: text, Event: packet.Observed(text)}
+func observedLine(machine, where, text string) runner.TraceLine {
+	return runner.TraceLine{Node: machine, Where: where, Text: text, Event: packet.Observed(text)}
 }

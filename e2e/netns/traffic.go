@@ -11,11 +11,11 @@ import (
 	"sync"
 	"time"
 
-	"towtank/e2e/fabric"
-	"towtank/e2e/peer"
-	"towtank/e2e/space"
+	"towtank/e2e/machine/fabric"
+	"towtank/e2e/machine/space"
 	"towtank/e2e/traffic"
-	"towtank/scenarios"
+	"towtank/internal/peer"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/kubelet"
 	"towtank/sim/packet"
@@ -47,7 +47,7 @@ func (c *cluster) nodeSource(m *machine) *source {
 }
 
 // source looks up the current namespace and addresses of a client. They change when a Pod is restarted.
-func (c *cluster) source(who scenarios.Machine) (*source, error) {
+func (c *cluster) source(who runner.Machine) (*source, error) {
 	if m := c.machine(who.Name); m != nil {
 		return c.nodeSource(m), nil
 	}
@@ -57,12 +57,12 @@ func (c *cluster) source(who scenarios.Machine) (*source, error) {
 	return c.podSource(who.Name)
 }
 
-func (c *cluster) Pod(key string) (scenarios.Machine, error) {
+func (c *cluster) Pod(key string) (runner.Machine, error) {
 	s, err := c.podSource(key)
 	if err != nil {
-		return scenarios.Machine{}, err
+		return runner.Machine{}, err
 	}
-	return scenarios.Machine{Name: key, Addrs: s.addrs}, nil
+	return runner.Machine{Name: key, Addrs: s.addrs}, nil
 }
 
 // podSource returns the traffic source for the Pod with the given key (namespace/name). The source is the Pod's
@@ -95,11 +95,11 @@ func (c *cluster) podSource(key string) (src *source, err error) {
 var protocols = map[uint8]string{packet.ProtoTCP: "tcp", packet.ProtoUDP: "udp", packet.ProtoICMP: "icmp",
 	packet.ProtoICMPv6: "icmp", packet.ProtoSCTP: "sctp"}
 
-// conn is a test connection from a Pod, a node or an external host. It implements scenarios.Conn. A probe, which sends
+// conn is a test connection from a Pod, a node or an external host. It implements runner.Conn. A probe, which sends
 // only one request, uses a conn too.
 type conn struct {
 	c    *cluster
-	flow scenarios.Flow
+	flow runner.Flow
 	from *source
 	to   peer.Flow
 
@@ -144,12 +144,12 @@ const (
 
 // dial opens the connection that f describes, and sends one request. The mode selects whether and how the connection is
 // then closed. The method Last of the returned conn gives the result of the request.
-func (c *cluster) dial(f scenarios.Flow, mode closeMode) (*conn, error) {
+func (c *cluster) dial(f runner.Flow, mode closeMode) (*conn, error) {
 	return c.dialFor(f, mode, nil)
 }
 
 // dialFor is like dial. If reply is not nil, the server responds with that reply instead of its usual one.
-func (c *cluster) dialFor(f scenarios.Flow, mode closeMode, reply *peer.Reply) (*conn, error) {
+func (c *cluster) dialFor(f runner.Flow, mode closeMode, reply *peer.Reply) (*conn, error) {
 	keep := mode == keptOpen
 	from, err := c.source(f.From)
 	if err != nil {
@@ -172,7 +172,7 @@ func (c *cluster) dialFor(f scenarios.Flow, mode closeMode, reply *peer.Reply) (
 	mark := 0
 	if from.x != nil {
 		if mark, err = from.x.prepareRoute(f.To, c.machine(f.Next)); err != nil {
-			return nil, fmt.Errorf("%w: %s: next hop for %s: %w", scenarios.ErrTank, from.name, f.To, err)
+			return nil, fmt.Errorf("%w: %s: next hop for %s: %w", runner.ErrTank, from.name, f.To, err)
 		}
 	}
 	sport := f.SPort
@@ -213,7 +213,7 @@ func (k *conn) exchange(send func() (peer.Result, error), keepOpen bool) error {
 		r = peer.Result{Verdict: peer.Drop, Note: k.from.name + " has ended"}
 		err = nil
 	case err != nil:
-		return fmt.Errorf("%w: %s to %s: %w", scenarios.ErrTank, k.from.name, k.to.To, err)
+		return fmt.Errorf("%w: %s to %s: %w", runner.ErrTank, k.from.name, k.to.To, err)
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -234,7 +234,7 @@ func (k *conn) exchange(send func() (peer.Result, error), keepOpen bool) error {
 // facts that the client cannot know:
 //   - the machines that forwarded the request and the reply, taken from the capture w
 //   - the backend, if the reply does not name one: this is the machine or Pod that has the destination address
-func (c *cluster) completeResult(f scenarios.Flow, from *source, r peer.Result, w fabric.Way) sim.Result {
+func (c *cluster) completeResult(f runner.Flow, from *source, r peer.Result, w fabric.Way) sim.Result {
 	out := sim.Result{Verdict: sim.Verdict(r.Verdict), Note: r.Note, HTTP: r.HTTP, Via: w.Question, ReplyVia: w.Answer}
 	if out.Via == "" && from.m != nil {
 		out.Via = from.m.name
@@ -296,7 +296,7 @@ func (c *cluster) machineOf(backend string) string {
 	return node
 }
 
-func (c *cluster) Probe(f scenarios.Flow) (sim.Result, error) {
+func (c *cluster) Probe(f runner.Flow) (sim.Result, error) {
 	c.awaitNotedChanges()
 	end := finished
 	if c.fabric.Lossy() {
@@ -311,7 +311,7 @@ func (c *cluster) Probe(f scenarios.Flow) (sim.Result, error) {
 	return k.last, nil
 }
 
-func (c *cluster) Open(f scenarios.Flow) (scenarios.Conn, error) {
+func (c *cluster) Open(f runner.Flow) (runner.Conn, error) {
 	c.awaitNotedChanges()
 	k, err := c.dial(f, keptOpen)
 	if err != nil {
@@ -373,7 +373,7 @@ func (k *conn) Close() {
 //
 // Open vSwitch may lose packets while ports or routes change (see README.md). A request that is dropped at such a time
 // is therefore sent once more. A lasting outage is still detected, because it also drops the second request.
-func (c *cluster) Stream(_ string, f scenarios.Flow, every time.Duration, sameConn bool) scenarios.Stream {
+func (c *cluster) Stream(_ string, f runner.Flow, every time.Duration, sameConn bool) runner.Stream {
 	c.awaitNotedChanges()
 	var kept *conn
 	end := aborted

@@ -7,10 +7,10 @@ import (
 	"net/netip"
 	"strings"
 
-	"towtank/e2e/space"
-	"towtank/internal/e2e/link"
-	"towtank/internal/sim/underlay"
+	"towtank/e2e/machine/link"
+	"towtank/e2e/machine/space"
 	"towtank/scenarios/lang"
+	"towtank/sim/underlay"
 )
 
 // This file builds the networks for the options transportInterface and noSNAT; see the package underlay.

@@ -17,10 +17,10 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"towtank/e2e/peer"
-	"towtank/internal/e2e/link"
-	"towtank/scenarios"
+	"towtank/e2e/machine/link"
+	"towtank/internal/peer"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 )
 
 // updated are the nodes of a rolling update. Each has a Pod with an Egress of its own.
@@ -120,7 +120,7 @@ func storedSettings(t *testing.T, path string) map[string]any {
 
 func rollOutAndBack(t *testing.T, release, current *programs, sameKeys, changesRoutes bool) {
 	text := updateScenario()
-	c := nodesWith(t, release, scenarios.Options{NoInvariants: true}, text)
+	c := nodesWith(t, release, runner.Options{NoInvariants: true}, text)
 	ctx, stop := context.WithCancel(t.Context())
 	w := &updateWatch{t: t, ctx: ctx}
 	defer w.all.Wait()

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"towtank/e2e/space"
-	"towtank/internal/lib/checksum"
+	"towtank/e2e/machine/space"
+	"towtank/lib/checksum"
 )
 
 // TestLoadReplyOutsideTheWindow has the endpoint of a Service send segments that are far outside the window of an open

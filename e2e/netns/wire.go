@@ -13,10 +13,10 @@ import (
 	vnetns "github.com/vishvananda/netns"
 
 	"towtank/agent/config"
-	"towtank/e2e/peer"
-	"towtank/e2e/space"
-	"towtank/scenarios"
-	"towtank/scenarios/check"
+	"towtank/e2e/machine/space"
+	"towtank/internal/peer"
+	"towtank/scenarios/judge"
+	"towtank/scenarios/runner"
 	"towtank/sim/packet"
 )
 
@@ -45,8 +45,8 @@ type wireChecker struct {
 	// released the destination address, may forward that SYN.
 	openerBySYN map[synTuple]string
 	suspects    []suspectSYN
-	reported    check.BadFrames
-	violations  []check.Result
+	reported    judge.BadFrames
+	violations  []judge.Result
 
 	requirements map[string]encryptionRequirement // by node name; see setRequirement
 	natByNode    map[string]natRules
@@ -106,7 +106,7 @@ func newWireChecker(c *cluster) *wireChecker {
 		dialled:      map[netip.Addr]bool{},
 		clients:      map[netip.Addr]bool{},
 		egressProbes: map[string]egressProbe{},
-		reported:     check.BadFrames{},
+		reported:     judge.BadFrames{},
 		requirements: map[string]encryptionRequirement{},
 		natByNode:    map[string]natRules{},
 		openerBySYN:  map[synTuple]string{},
@@ -205,7 +205,7 @@ func (w *wireChecker) hasAddress(node string, a netip.Addr) bool {
 // If the connection goes from a Pod to an external host, recordDial also records the token, the unique string in the
 // request's payload. checkFrame uses the token to recognise the request and check its egress source address. The token
 // is not recorded if keepOpen is true, or if the connection has a fixed source port.
-func (w *wireChecker) recordDial(from *source, f scenarios.Flow, token string, keepOpen bool) {
+func (w *wireChecker) recordDial(from *source, f runner.Flow, token string, keepOpen bool) {
 	var exit exitDevice
 	if from.pod != "" && from.m != nil {
 		exit = w.c.egressSources.findExit(from.m, podFamily{from.pod, f.To.Is6()}, f.To)
@@ -252,7 +252,7 @@ func (w *wireChecker) checkFrame(sender string, frame []byte) {
 	w.checkEncrypted(sender, p)
 	p.Inner = decapsulate(p, frame)
 	has := func(a netip.Addr) bool { return w.hadAddress(sender, a, time.Now()) }
-	why := check.BadSource(p, has, w.isTransport)
+	why := judge.BadSource(p, has, w.isTransport)
 	w.recordViolation(sender, why, p)
 	if why == "" && p.IsIP() && p.Inner == nil {
 		w.checkUntunnelled(sender, p, frame)
@@ -347,13 +347,13 @@ func (w *wireChecker) recordViolation(node, reason string, p *packet.Packet) {
 
 // takeViolations waits until all frames sent so far are checked, and then returns and clears the violations. A frame
 // that the packet capture has lost also counts as a violation.
-func (w *wireChecker) takeViolations() []check.Result {
+func (w *wireChecker) takeViolations() []judge.Result {
 	err := w.c.fabric.Sync()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err != nil {
 		detail := "not all frames could be checked: " + err.Error()
-		w.violations = append(w.violations, check.Result{ID: 4, Detail: detail})
+		w.violations = append(w.violations, judge.Result{ID: 4, Detail: detail})
 	}
 	for len(w.suspects) > 0 {
 		s := w.suspects[0]

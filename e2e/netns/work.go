@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"towtank/agent/shell"
-	"towtank/scenarios"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 )
 
@@ -19,7 +19,7 @@ import (
 // maxWorkWait limits AwaitWork.
 const maxWorkWait = time.Minute
 
-// AwaitWork implements scenarios.Tank. It returns when two consecutive checks find no work and the same progress. The
+// AwaitWork implements runner.Tank. It returns when two consecutive checks find no work and the same progress. The
 // first check may come from an earlier call, so an idle cluster loses almost no time.
 func (c *cluster) AwaitWork() error {
 	deadline := time.Now().Add(maxWorkWait)
@@ -37,7 +37,7 @@ func (c *cluster) AwaitWork() error {
 			why = errChanging
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("%w after %s: %w", scenarios.ErrBusy, maxWorkWait, why)
+			return fmt.Errorf("%w after %s: %w", runner.ErrBusy, maxWorkWait, why)
 		}
 		time.Sleep(settleEvery)
 	}

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"towtank/datapath/modes"
 	"towtank/datapath/openflow"
-	"towtank/internal/lib/modes"
 	simovs "towtank/sim/ovs"
 	"towtank/sim/packet"
 )

@@ -4,23 +4,23 @@ import (
 	"fmt"
 	"net/netip"
 
-	"towtank/e2e/vswitchd"
-	"towtank/scenarios"
+	"towtank/e2e/machine/vswitchd"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	simovs "towtank/sim/ovs"
 )
 
-// Run runs a scenario file like scenarios.Run, but with a real Open vSwitch as the switch of each node. It skips the
+// Run runs a scenario file like runner.Run, but with a real Open vSwitch as the switch of each node. It skips the
 // file if the file requires a newer Open vSwitch than the installed one.
-func Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
+func Run(f *lang.File, opts runner.Options, obs runner.Observer) (runner.End, error) {
 	why, err := vswitchd.TooOld(f.Options("ovsdummy"))
 	if err != nil {
-		return scenarios.End{File: f.Name, Backend: "ovsdummy", Outcome: scenarios.Fail}, fmt.Errorf("%w: %w",
-			scenarios.ErrTank, err)
+		return runner.End{File: f.Name, Backend: "ovsdummy", Outcome: runner.Fail}, fmt.Errorf("%w: %w",
+			runner.ErrTank, err)
 	}
 	if why != "" {
-		end := scenarios.End{File: f.Name, Backend: "ovsdummy", Seed: opts.Seed, Outcome: scenarios.Skip, Why: why}
+		end := runner.End{File: f.Name, Backend: "ovsdummy", Seed: opts.Seed, Outcome: runner.Skip, Why: why}
 		obs.End(end)
 		return end, nil
 	}
@@ -41,8 +41,8 @@ func Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenario
 	}
 	version, err := vswitchd.Version()
 	if err != nil {
-		return scenarios.End{File: f.Name, Backend: "ovsdummy", Outcome: scenarios.Fail}, fmt.Errorf("%w: %w",
-			scenarios.ErrTank, err)
+		return runner.End{File: f.Name, Backend: "ovsdummy", Outcome: runner.Fail}, fmt.Errorf("%w: %w",
+			runner.ErrTank, err)
 	}
 	limits := &sctpLimits{byAddresses: version.Before(3, 2), last: map[[2]netip.Addr]association{}}
 	hook := opts.Hook
@@ -53,5 +53,5 @@ func Run(f *lang.File, opts scenarios.Options, obs scenarios.Observer) (scenario
 		}
 	}
 	opts.Cannot = limits.whySkipFlow
-	return scenarios.Run(f, opts, obs)
+	return runner.Run(f, opts, obs)
 }

@@ -3,8 +3,8 @@ package ovsdummy
 import (
 	"net/netip"
 
-	"towtank/scenarios"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim/kube"
 	"towtank/sim/packet"
 )
@@ -27,7 +27,7 @@ type association struct {
 // whySkipFlow returns the reason for skipping a scenario step that sends the traffic f, or "" if the step can run. Only
 // SCTP steps are skipped. whySkipFlow remembers each SCTP association that it allows. OVS before version 3.2 would
 // mistake a later association between the same two addresses for the remembered one.
-func (l *sctpLimits) whySkipFlow(to lang.Address, f scenarios.Flow) string {
+func (l *sctpLimits) whySkipFlow(to lang.Address, f runner.Flow) string {
 	if f.Proto != packet.ProtoSCTP {
 		return ""
 	}

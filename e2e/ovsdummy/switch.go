@@ -24,7 +24,7 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/openflow"
 	"towtank/datapath/ovs"
-	"towtank/e2e/vswitchd"
+	"towtank/e2e/machine/vswitchd"
 	"towtank/sim"
 	simovs "towtank/sim/ovs"
 	"towtank/sim/packet"

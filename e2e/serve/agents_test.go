@@ -13,7 +13,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
-	"towtank/e2e/remote"
+	"towtank/internal/remote"
 )
 
 const agentLabels = "{app.kubernetes.io/name: towtank, app.kubernetes.io/component: agent}"

@@ -8,8 +8,8 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/e2e/remote"
-	"towtank/internal/agent/antrea"
+	"towtank/agent/shell/antrea"
+	"towtank/internal/remote"
 )
 
 // crdTemplate is a format string for a CRD without a schema. Its arguments are the group, plural, kind, scope and

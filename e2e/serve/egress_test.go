@@ -10,7 +10,7 @@ import (
 	"k8s.io/client-go/tools/record"
 
 	"towtank/agent/shell/controller"
-	"towtank/e2e/remote"
+	"towtank/internal/remote"
 )
 
 func poolManifest(name, cidr, node string) string {

@@ -9,7 +9,7 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/web/chromium"
+	"towtank/internal/view/chromium"
 )
 
 func TestPageActsOnTheCluster(t *testing.T) {

@@ -21,8 +21,8 @@ import (
 	"k8s.io/klog/v2"
 
 	"towtank/agent/boundary"
+	"towtank/agent/boundary/restart"
 	"towtank/agent/shell"
-	"towtank/internal/agent/restart"
 )
 
 // etcd is restored without a revision bump, while the production shell watches on four paths. On each path, the shell

@@ -17,7 +17,7 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/internal/app/serve/controlplane"
+	"towtank/internal/serve/controlplane"
 )
 
 // server is a running towtank serve, or a plain API server if process is nil. Its methods run commands with its

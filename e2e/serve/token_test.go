@@ -23,8 +23,8 @@ import (
 	"towtank/agent/pools"
 	"towtank/agent/serviceip"
 	"towtank/agent/shell"
-	"towtank/e2e/remote"
-	"towtank/internal/app/serve/controlplane"
+	"towtank/internal/remote"
+	"towtank/internal/serve/controlplane"
 )
 
 // startWithAgentManifests starts an API server with deploy/agent.yaml, two Nodes and an agent Pod on n1. No controller

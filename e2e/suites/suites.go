@@ -7,11 +7,11 @@ import (
 	"fmt"
 	"os"
 
+	"towtank/datapath/modes"
 	"towtank/e2e/netns"
 	"towtank/e2e/ovsdummy"
-	"towtank/internal/lib/modes"
-	"towtank/internal/scenarios/backend"
 	"towtank/scenarios/spec"
+	"towtank/scenarios/spec/backend"
 )
 
 // Use selects the backend for the tests of this process from the environment variable TOWTANK_BACKEND: sim (the
@@ -28,7 +28,7 @@ func Use() {
 	case "kernel":
 		if os.Getenv("TOWTANK_DATAPATH") != modes.KernelDatapath { // a guest sets it
 			fmt.Fprintln(os.Stderr, "TOWTANK_BACKEND: kernel needs a guest: run make suites BACKEND=kernel, "+
-				"or go test -exec with the program internal/e2e/guest/exec")
+				"or go test -exec with the program e2e/guest/exec")
 			os.Exit(2)
 		}
 		spec.On(netns.Run, false)

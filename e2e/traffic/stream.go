@@ -9,7 +9,7 @@ import (
 	"towtank/sim"
 )
 
-// Stream sends a request at a fixed interval of real time, and collects the results. It implements scenarios.Stream.
+// Stream sends a request at a fixed interval of real time, and collects the results. It implements runner.Stream.
 type Stream struct {
 	end   func()
 	quit  chan struct{}

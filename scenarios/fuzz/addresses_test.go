@@ -4,7 +4,7 @@ import (
 	"regexp"
 	"testing"
 
-	"towtank/internal/lib/slow"
+	"towtank/lib/slow"
 	"towtank/scenarios/fuzz"
 )
 

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"towtank/internal/scenarios/invariant"
+	"towtank/scenarios/judge/invariant"
 	"towtank/sim"
 )
 

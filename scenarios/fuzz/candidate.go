@@ -7,12 +7,12 @@ import (
 	"maps"
 	"slices"
 
-	"towtank/internal/lib/private"
-	"towtank/internal/scenarios/invariant/addresses"
-	"towtank/internal/scenarios/invariant/history"
-	"towtank/internal/scenarios/stepdeps"
-	"towtank/scenarios"
+	"towtank/lib/private"
+	"towtank/scenarios/fuzz/stepdeps"
+	"towtank/scenarios/judge/invariant/addresses"
+	"towtank/scenarios/judge/invariant/history"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 )
 
@@ -87,7 +87,7 @@ func (s *shrinker) accept(f *lang.File, t *trial) bool {
 	return true
 }
 
-// trial is one run of a candidate. It is the scenarios.Observer of that run.
+// trial is one run of a candidate. It is the runner.Observer of that run.
 type trial struct {
 	shrinker *shrinker
 	world    *sim.World
@@ -107,7 +107,7 @@ func (s *shrinker) run(f *lang.File, seed uint64) *trial {
 	o := s.runOptions(seed, t.isOver)
 	o.Observer = t
 	o.Hook = func(w *sim.World) { t.world = w }
-	o.With = func(opts scenarios.Options) scenarios.Options {
+	o.With = func(opts runner.Options) runner.Options {
 		private.Of(&opts).AskModel = true
 		private.Of(&opts).SurviveInvalidSteps = true
 		return opts
@@ -136,7 +136,7 @@ func (t *trial) isOver(x *Finding) bool {
 
 // Step ends the run once a step has violated only other invariants than the original one. Such a scenario may show
 // another bug, and go on failing when the original one is fixed.
-func (t *trial) Step(s scenarios.Step) {
+func (t *trial) Step(s runner.Step) {
 	if t.otherViolationAt != 0 && s.Line > t.otherViolationAt {
 		panic(errStopRun)
 	}
@@ -150,9 +150,9 @@ func (t *trial) Step(s scenarios.Step) {
 	t.resultByLine[s.Line] = result
 }
 
-func (t *trial) Invariant(scenarios.Invariant) {}
+func (t *trial) Invariant(runner.Invariant) {}
 
-func (t *trial) End(scenarios.End) {}
+func (t *trial) End(runner.End) {}
 
 // witnessed returns the results of the steps of f that a smaller scenario must repeat; see stepdeps.Dependencies.
 func (t *trial) witnessed(f *lang.File) (results []string) {

@@ -7,11 +7,11 @@ import (
 	"strings"
 	"time"
 
-	"towtank/internal/lib/private"
-	"towtank/internal/scenarios/failure"
-	"towtank/internal/scenarios/invariant"
-	"towtank/scenarios"
+	"towtank/lib/private"
+	"towtank/scenarios/judge/failure"
+	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/packet"
 )
@@ -40,13 +40,13 @@ type cause struct {
 }
 
 // causeOf returns the cause of a step's failed expectation.
-func causeOf(s scenarios.Step) cause {
+func causeOf(s runner.Step) cause {
 	c := cause{want: s.Want["expect"], verdict: s.Got.Verdict, senderCause: s.Got.Cause}
 	c.reason = private.Of(&s).Reason.Cause
 	c.opinion = private.Of(&s).Reason.Opinion
 	c.reason.Values = maskAllocations(c.reason.Values) // a field of a status may be an allocated address
 	if sim.Verdict(s.Got.Verdict) != sim.OK {
-		drop := scenarios.LastDrop(s.Trace)
+		drop := runner.LastDrop(s.Trace)
 		c.dropEvent = reflect.TypeOf(drop.Event)
 		c.dropAt = drop.Where
 	}

@@ -6,8 +6,8 @@ import (
 
 	"github.com/onsi/gomega"
 
-	"towtank/internal/lib/private"
-	"towtank/internal/lib/slow"
+	"towtank/lib/private"
+	"towtank/lib/slow"
 	"towtank/scenarios/fuzz"
 	"towtank/scenarios/lang"
 )

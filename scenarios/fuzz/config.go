@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"strings"
 
-	"towtank/internal/lib/spelling"
-	"towtank/internal/scenarios/invariant"
+	"towtank/lib/spelling"
+	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/lang"
 )
 

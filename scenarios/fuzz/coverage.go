@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"towtank/datapath"
-	"towtank/scenarios"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 )
 
@@ -37,7 +37,7 @@ func (c *coverage) hook(w *sim.World) {
 
 // step updates the coverage after a scenario step. It records the writes that faults have hit since the last step.
 // After a settle step, it also records each node's desired datapath objects, without names and numbers (see shape).
-func (c *coverage) step(w *sim.World, s scenarios.Step) {
+func (c *coverage) step(w *sim.World, s runner.Step) {
 	if w == nil {
 		return
 	}

@@ -3,7 +3,7 @@ package fuzz
 import (
 	"slices"
 
-	"towtank/internal/scenarios/stepdeps"
+	"towtank/scenarios/fuzz/stepdeps"
 	"towtank/scenarios/lang"
 	"towtank/sim/kube"
 )

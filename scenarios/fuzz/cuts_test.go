@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"towtank/internal/scenarios/stepdeps"
+	"towtank/scenarios/fuzz/stepdeps"
 	"towtank/scenarios/lang"
 )
 

@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 
 	"towtank/agent/config"
-	"towtank/internal/lib/modes"
+	"towtank/datapath/modes"
 )
 
 // addDSRConnections appends to some scenarios a test of TCP connections that use direct server return (DSR). While the

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/scenarios/fields"
+	"towtank/scenarios/fuzz/fields"
 )
 
 // This file has the traffic of addFieldChanges. The probes state no expectation, so the reference model judges them.

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/scenarios/fields"
+	"towtank/scenarios/fuzz/fields"
 	"towtank/sim"
 )
 

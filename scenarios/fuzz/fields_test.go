@@ -11,12 +11,12 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"towtank/internal/lib/slow"
-	"towtank/internal/scenarios/fields"
-	"towtank/internal/scenarios/invariant"
-	"towtank/scenarios"
+	"towtank/lib/slow"
 	"towtank/scenarios/fuzz"
+	"towtank/scenarios/fuzz/fields"
+	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/kube"
 )
@@ -42,7 +42,7 @@ func TestSeedsJudgeAfterEachField(t *testing.T) {
 		tracker := &fieldTracker{unjudged: unjudged, objects: map[string]fields.Object{}, changes: map[string]change{}}
 		options := fuzz.RunOptions{Seed: seed, Observer: tracker}
 		options.Hook = func(w *sim.World) { w.Kube.AddObserver(tracker.objectChanged) }
-		options.With = func(o scenarios.Options) scenarios.Options {
+		options.With = func(o runner.Options) runner.Options {
 			tracker.judge = o.Judge
 			return o
 		}
@@ -111,7 +111,7 @@ func (t *fieldTracker) objectChanged(e kube.Event) {
 	}
 }
 
-func (t *fieldTracker) Step(s scenarios.Step) {
+func (t *fieldTracker) Step(s runner.Step) {
 	passed := 0
 	for rule, count := range t.judge.Tally() {
 		if rule == "service" || rule == "egress-delivery" || rule == "pod-delivery" {
@@ -133,8 +133,8 @@ func (t *fieldTracker) Step(s scenarios.Step) {
 	t.probing = isProbe
 }
 
-func (*fieldTracker) Invariant(scenarios.Invariant) {}
-func (*fieldTracker) End(scenarios.End)             {}
+func (*fieldTracker) Invariant(runner.Invariant) {}
+func (*fieldTracker) End(runner.End)             {}
 
 // connection has the objects at the ends of a probe.
 type connection struct {
@@ -143,7 +143,7 @@ type connection struct {
 	leaver   fields.Object   // the client, if it is a Pod and the target is an external host
 }
 
-func (t *fieldTracker) connectionOf(p lang.Probe, got scenarios.Got) (c connection) {
+func (t *fieldTracker) connectionOf(p lang.Probe, got runner.Got) (c connection) {
 	keyOf := func(a lang.Address) string { return a.Namespace + "/" + a.Name }
 	for _, key := range append(slices.Collect(maps.Keys(got.Backends)), keyOf(p.From), keyOf(p.To.Address)) {
 		if pod := t.objects["Pod "+key]; pod != nil {

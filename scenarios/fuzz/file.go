@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 	"towtank/scenarios/lang"
 )
 

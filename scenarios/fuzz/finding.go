@@ -5,10 +5,10 @@ import (
 	"regexp"
 	"strings"
 
-	"towtank/internal/lib/private"
-	"towtank/internal/scenarios/failure"
-	"towtank/scenarios"
+	"towtank/lib/private"
+	"towtank/scenarios/judge/failure"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 )
 
 // Finding is a failure that a run has found.
@@ -56,7 +56,7 @@ func (f *Finding) String() string {
 }
 
 // stepFinding converts a failed step to a Finding.
-func stepFinding(s scenarios.Step) Finding {
+func stepFinding(s runner.Step) Finding {
 	word, _, _ := strings.Cut(s.Text, " ")
 	f := Finding{What: "expectation of " + word, About: normalizeDetail(s.Detail), Line: s.Line,
 		Detail: strings.TrimSpace(s.Detail)}

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"towtank/internal/lib/slow"
+	"towtank/lib/slow"
 	"towtank/scenarios/fuzz"
 	"towtank/scenarios/lang"
 	"towtank/sim"

@@ -5,7 +5,7 @@
 //	generate.go                from a seed to a scenario: setup and rounds
 //	objects.go, pods.go, policies.go, networks.go, faults.go, traffic.go
 //	                           the steps of one topic each
-//	fields.go, fieldprobes.go  changes of each field that the agent reads, from the table in internal/scenarios/fields
+//	fields.go, fieldprobes.go  changes of each field that the agent reads, from the table in scenarios/fuzz/fields
 //	episodes.go, races.go, hostile.go, contention.go, deployment.go, permanentfault.go
 //	                           sequences of steps that target one kind of bug
 //	encryption.go, rollout.go  WireGuard between the nodes, and its rollout
@@ -38,7 +38,7 @@ import (
 	"time"
 
 	"towtank/agent/config"
-	"towtank/internal/lib/modes"
+	"towtank/datapath/modes"
 	"towtank/scenarios/lang"
 )
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"towtank/internal/lib/modes"
+	"towtank/datapath/modes"
 )
 
 // intruderNamespace is the namespace of a malicious tenant, who can create objects only there.

@@ -7,12 +7,12 @@ import (
 	"github.com/onsi/gomega"
 
 	"towtank/datapath"
-	"towtank/internal/lib/private"
-	"towtank/internal/lib/slow"
-	"towtank/internal/scenarios/failure"
-	"towtank/scenarios"
+	"towtank/lib/private"
+	"towtank/lib/slow"
 	"towtank/scenarios/fuzz"
+	"towtank/scenarios/judge/failure"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/ovs"
 )
@@ -38,20 +38,20 @@ type unflushedSwitch struct{ *ovs.Switch }
 
 func (unflushedSwitch) FlushConntrack([]datapath.Tuple) int { return 0 }
 
-func withoutFlushes(f *lang.File, o scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
+func withoutFlushes(f *lang.File, o runner.Options, obs runner.Observer) (runner.End, error) {
 	o.NewSwitch = func(_ string, c ovs.Config) (sim.Switch, error) { return unflushedSwitch{ovs.New(c)}, nil }
-	return scenarios.Run(f, o, obs)
+	return runner.Run(f, o, obs)
 }
 
 // withLostDatagrams makes the Pod default/a drop all datagrams after the step mark, unknown to the invariants.
-func withLostDatagrams(f *lang.File, o scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
+func withLostDatagrams(f *lang.File, o runner.Options, obs runner.Observer) (runner.End, error) {
 	hook := o.Hook
 	var world *sim.World
 	o.Hook = func(w *sim.World) {
 		world = w
 		hook(w)
 	}
-	return scenarios.Run(f, o, afterStep{obs, func(s scenarios.Step) {
+	return runner.Run(f, o, afterStep{obs, func(s runner.Step) {
 		if pod, err := world.PodSource("default/a"); err == nil && s.Text == "mark" {
 			_, _ = pod.NS.Exec("iptables -A INPUT -p udp -j DROP") // the test fails if nothing is dropped
 		}
@@ -60,11 +60,11 @@ func withLostDatagrams(f *lang.File, o scenarios.Options, obs scenarios.Observer
 
 // afterStep is an Observer that also calls a function after each step.
 type afterStep struct {
-	scenarios.Observer
-	call func(scenarios.Step)
+	runner.Observer
+	call func(runner.Step)
 }
 
-func (a afterStep) Step(s scenarios.Step) {
+func (a afterStep) Step(s runner.Step) {
 	a.Observer.Step(s)
 	a.call(s)
 }
@@ -110,7 +110,7 @@ func TestShrinkKeepsTheExpectationRight(t *testing.T) {
 // The agent is correct here, so the model must never agree with a failed expectation.
 func TestOpinionsOfTheModel(t *testing.T) {
 	const probe = "probe default/client -> svc/default/dns "
-	askModel := func(o scenarios.Options) scenarios.Options {
+	askModel := func(o runner.Options) runner.Options {
 		private.Of(&o).AskModel = true
 		return o
 	}

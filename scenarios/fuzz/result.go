@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"towtank/internal/scenarios/invariant"
+	"towtank/scenarios/judge/invariant"
 )
 
 // Summary aggregates the results of many seeds.

@@ -7,10 +7,10 @@ import (
 	"strings"
 	"time"
 
-	"towtank/internal/lib/private"
-	"towtank/internal/scenarios/invariant"
-	"towtank/scenarios"
+	"towtank/lib/private"
+	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 )
 
@@ -39,18 +39,18 @@ type RunOptions struct {
 	// Coverage enables recording the run's coverage in Run.Reached.
 	Coverage bool
 	// Observer, if set, also receives all results. Hook, if set, is called with the simulated world when it is created.
-	Observer scenarios.Observer
+	Observer runner.Observer
 	Hook     func(*sim.World)
 	// With, if set, can modify the runner's options, for example to attach a recorder.
-	With func(scenarios.Options) scenarios.Options
+	With func(runner.Options) runner.Options
 	// On is the backend that runs the scenario; nil means the simulator.
 	On Backend
 	// Without lists the invariant exemptions to turn off; see Config.Without.
 	Without string
 }
 
-// Backend is a function that runs a scenario, with the signature of scenarios.Run.
-type Backend func(*lang.File, scenarios.Options, scenarios.Observer) (scenarios.End, error)
+// Backend is a function that runs a scenario, with the signature of runner.Run.
+type Backend func(*lang.File, runner.Options, runner.Observer) (runner.End, error)
 
 // Do runs the scenario f and returns the result, which lists the failures that were found. It recovers from a panic,
 // and reports the panic as such a failure.
@@ -72,7 +72,7 @@ func Do(f *lang.File, o RunOptions) (run *Run) {
 			run.Reached = w.cover.list()
 		}
 	}()
-	opts := scenarios.Options{
+	opts := runner.Options{
 		Seed: o.Seed, CheckProbes: true, StopAfter: o.Stop, NoEnd: o.Stop > 0, Judge: judge,
 		Hook: func(world *sim.World) {
 			w.world = world
@@ -92,16 +92,16 @@ func Do(f *lang.File, o RunOptions) (run *Run) {
 	}
 	on := o.On
 	if on == nil {
-		on = scenarios.Run
+		on = runner.Run
 	}
 	end, err := on(f, opts, w)
 	run.Hash = end.LogHash
 	run.Steps = end.Steps
 	run.Virtual = end.Time
 	switch {
-	case end.Outcome == scenarios.Skip:
+	case end.Outcome == runner.Skip:
 		run.Wrong = fmt.Errorf("it cannot run there: %s", end.Why)
-	case errors.Is(err, scenarios.ErrCall):
+	case errors.Is(err, runner.ErrCall):
 		run.Wrong, run.WrongLines = err, errorLines(err)
 	case err != nil:
 		run.Findings = append(run.Findings, Finding{What: "tank", About: normalizeDetail(err.Error()), Line: w.line,
@@ -110,10 +110,10 @@ func Do(f *lang.File, o RunOptions) (run *Run) {
 	return run
 }
 
-// errorLines returns the line numbers of the scenarios.LineError values that err wraps.
+// errorLines returns the line numbers of the runner.LineError values that err wraps.
 func errorLines(err error) []int {
 	var out []int
-	if at, ok := err.(*scenarios.LineError); ok {
+	if at, ok := err.(*runner.LineError); ok {
 		return append(out, at.Line)
 	}
 	switch e := err.(type) {
@@ -132,11 +132,11 @@ func errorLines(err error) []int {
 // errStopRun is the panic value that ends a run early, when RunOptions.Until returns true.
 var errStopRun = errors.New("enough")
 
-// findingCollector is a scenarios.Observer that records each failed step and each violated invariant as a Finding. It
+// findingCollector is a runner.Observer that records each failed step and each violated invariant as a Finding. It
 // also forwards all results to the observer in its field next, if that is set.
 type findingCollector struct {
 	run   *Run
-	next  scenarios.Observer
+	next  runner.Observer
 	world *sim.World
 	cover *coverage
 	until func(*Finding) bool
@@ -146,7 +146,7 @@ type findingCollector struct {
 	connection *lang.Probe
 }
 
-func (w *findingCollector) Step(s scenarios.Step) {
+func (w *findingCollector) Step(s runner.Step) {
 	w.line = s.Line
 	w.step = s.Text
 	w.run.Steps++
@@ -156,12 +156,12 @@ func (w *findingCollector) Step(s scenarios.Step) {
 	if w.cover != nil {
 		w.cover.step(w.world, s)
 	}
-	if s.Outcome == scenarios.Fail {
+	if s.Outcome == runner.Fail {
 		w.record(stepFinding(s))
 	}
 }
 
-func (w *findingCollector) Invariant(i scenarios.Invariant) {
+func (w *findingCollector) Invariant(i runner.Invariant) {
 	if w.next != nil {
 		w.next.Invariant(i)
 	}
@@ -176,7 +176,7 @@ func (w *findingCollector) Invariant(i scenarios.Invariant) {
 	}
 }
 
-func (w *findingCollector) End(e scenarios.End) {
+func (w *findingCollector) End(e runner.End) {
 	if w.next != nil {
 		w.next.End(e)
 	}

@@ -3,8 +3,8 @@ package fuzz_test
 import (
 	"testing"
 
-	"towtank/internal/agent/settings"
-	"towtank/internal/lib/slow"
+	"towtank/agent/config/settings"
+	"towtank/lib/slow"
 	"towtank/scenarios/fuzz"
 )
 

@@ -6,11 +6,11 @@ import (
 	"slices"
 	"time"
 
-	"towtank/internal/lib/private"
-	"towtank/internal/scenarios/failure"
-	"towtank/internal/scenarios/stepdeps"
-	"towtank/scenarios"
+	"towtank/lib/private"
+	"towtank/scenarios/fuzz/stepdeps"
+	"towtank/scenarios/judge/failure"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 )
 
 // ShrinkOptions configures which failure Shrink preserves, and how long it may take.
@@ -254,7 +254,7 @@ func (s *shrinker) tryLowSeeds() {
 
 // runOptions returns the options of a run that asks the reference model about each failed expectation.
 func (s *shrinker) runOptions(seed uint64, until func(*Finding) bool) RunOptions {
-	askModel := func(opts scenarios.Options) scenarios.Options {
+	askModel := func(opts runner.Options) runner.Options {
 		private.Of(&opts).AskModel = true
 		return opts
 	}

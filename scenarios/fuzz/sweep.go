@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"strings"
 
-	"towtank/scenarios"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/effects"
 )
@@ -97,12 +97,12 @@ func Sweep(seed uint64, cfg Config, n int) (result *Seed, runs int) {
 	return result, runs
 }
 
-// stepFunc is a scenarios.Observer that calls the function after each step of a scenario, and ignores all other
+// stepFunc is a runner.Observer that calls the function after each step of a scenario, and ignores all other
 // results.
 type stepFunc func()
 
-func (f stepFunc) Step(scenarios.Step) { f() }
+func (f stepFunc) Step(runner.Step) { f() }
 
-func (stepFunc) Invariant(scenarios.Invariant) {}
+func (stepFunc) Invariant(runner.Invariant) {}
 
-func (stepFunc) End(scenarios.End) {}
+func (stepFunc) End(runner.End) {}

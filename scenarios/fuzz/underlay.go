@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"towtank/agent/config"
-	"towtank/internal/sim/underlay"
 	"towtank/scenarios/lang"
+	"towtank/sim/underlay"
 )
 
 const underlayStream randomStream = 160

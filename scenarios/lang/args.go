@@ -8,7 +8,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"towtank/internal/lib/spelling"
+	"towtank/lib/spelling"
 )
 
 // args parses the words of one command. It collects errors, so that all errors of a line are reported together.

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	agentsettings "towtank/internal/agent/settings"
-	"towtank/internal/lib/spelling"
+	agentsettings "towtank/agent/config/settings"
+	"towtank/lib/spelling"
 )
 
 // checker validates a file before it runs. It visits the steps in order, and tracks which nodes, external hosts,

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	agentsettings "towtank/internal/agent/settings"
+	agentsettings "towtank/agent/config/settings"
 )
 
 var updateDocs = goflag.Bool("update-docs", false, "write the usage of the commands into docs/reference/scenarios.md")

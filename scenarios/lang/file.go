@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/tools/txtar"
 
-	agentsettings "towtank/internal/agent/settings"
+	agentsettings "towtank/agent/config/settings"
 )
 
 // File is a parsed scenario.

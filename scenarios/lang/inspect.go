@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/lib/resources"
+	"towtank/sim/kube/resources"
 )
 
 // ExpectOwner is the step that checks which node currently has an IP address, such as an Egress IP.

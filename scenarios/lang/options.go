@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"towtank/agent/config"
-	agentsettings "towtank/internal/agent/settings"
+	agentsettings "towtank/agent/config/settings"
 )
 
 // Options are the settings of the cluster and its agents.

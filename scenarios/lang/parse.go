@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/tools/txtar"
 
-	"towtank/internal/lib/manifest"
+	"towtank/lib/manifest"
 )
 
 // Parse parses a scenario file, and reports all mistakes that can be found without running it. The file's name appears

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"towtank/internal/lib/spelling"
+	"towtank/lib/spelling"
 )
 
 // part describes one argument or option of a command: how the corresponding field of the step is parsed, printed and

@@ -1,6 +1,6 @@
 package lang
 
-import agentsettings "towtank/internal/agent/settings"
+import agentsettings "towtank/agent/config/settings"
 
 // NodeSetting is the step that turns one of the file's options off, or on again, for the agent of one node. The change
 // takes effect when that agent next starts. The network stays as the option has built it.

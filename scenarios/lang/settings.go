@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	agentsettings "towtank/internal/agent/settings"
+	agentsettings "towtank/agent/config/settings"
 )
 
 // settingParts returns a part for each of the agents' settings, and one more for a setting's second name. The parts of

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"strings"
 
-	"towtank/internal/lib/manifest"
+	"towtank/lib/manifest"
 )
 
 // maxBytes limits the size of a scenario after its loops are unrolled. It applies separately to the text of the

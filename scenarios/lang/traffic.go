@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"towtank/internal/scenarios/balancer"
+	"towtank/scenarios/runner/balancer"
 )
 
 // FlowOptions are the properties of the packets of a connection.

@@ -10,8 +10,8 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"towtank/internal/lib/resources"
-	"towtank/internal/lib/spelling"
+	"towtank/lib/spelling"
+	"towtank/sim/kube/resources"
 )
 
 // NodeRef refers to a node in one of two ways. Either Name is the node's name, or Owner is an IP address that the node

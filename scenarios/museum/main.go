@@ -24,7 +24,7 @@ import (
 	"syscall"
 	"time"
 
-	"towtank/internal/lib/mutant"
+	"towtank/scenarios/museum/mutant"
 )
 
 // options holds the command-line flags.

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"testing"
 
-	"towtank/internal/lib/mutant"
 	"towtank/scenarios/fuzz"
+	"towtank/scenarios/museum/mutant"
 )
 
 // Every mutant applies to the current code, and there are enough mutants to cover all areas.

@@ -16,7 +16,7 @@ import (
 	"sync"
 	"time"
 
-	"towtank/internal/lib/mutant"
+	"towtank/scenarios/museum/mutant"
 )
 
 // scenarioDirByArea maps the feature area of a planted bug to the directory of the scenarios that are most likely to

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"towtank/internal/lib/mutant"
-	"towtank/internal/lib/slow"
+	"towtank/lib/slow"
+	"towtank/scenarios/museum/mutant"
 )
 
 // A shrunk scenario fails with its bug, and passes without it. The bugs are in one package, so that little is compiled.

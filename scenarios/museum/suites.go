@@ -13,7 +13,7 @@ import (
 
 	"github.com/onsi/ginkgo/v2/types"
 
-	"towtank/internal/lib/mutant"
+	"towtank/scenarios/museum/mutant"
 )
 
 // suiteCase pairs a planted bug with the spec of a Ginkgo suite whose own assertions must catch it.

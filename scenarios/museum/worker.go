@@ -9,9 +9,9 @@ import (
 	"path/filepath"
 	"time"
 
-	"towtank/scenarios"
 	"towtank/scenarios/fuzz"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 )
 
 // trial is one test to run against a planted bug: either a scenario file, or a fuzzing seed with the name of its
@@ -62,7 +62,7 @@ func (t trial) run() (found string, err error) {
 	} else {
 		f, err = readScenario(t.Scenario)
 		o.Seed = 1
-		o.With = func(o scenarios.Options) scenarios.Options {
+		o.With = func(o runner.Options) runner.Options {
 			o.CheckProbes = t.Replay
 			return o
 		}

@@ -6,8 +6,8 @@ import (
 	"io"
 	"strings"
 
-	"towtank/internal/scenarios/failure"
-	"towtank/scenarios"
+	"towtank/scenarios/judge/failure"
+	"towtank/scenarios/runner"
 )
 
 // JUnit collects results as a JUnit XML test suite for CI servers, with one test case for each scenario file.
@@ -52,7 +52,7 @@ type junitText struct {
 // Add adds a test case for a scenario file whose final result is e. The caller passes a non-nil err if the scenario
 // could not be run as it is written; the test case then counts as an error. output is the human-readable report of the
 // scenario's failures.
-func (j *JUnit) Add(file string, e scenarios.End, err error, output string) {
+func (j *JUnit) Add(file string, e runner.End, err error, output string) {
 	c := junitCase{Name: file, Class: e.Backend, Seconds: e.Wall.Seconds()}
 	first, _, _ := strings.Cut(output, "\n")
 	switch {
@@ -60,13 +60,13 @@ func (j *JUnit) Add(file string, e scenarios.End, err error, output string) {
 		first, _, _ = strings.Cut(err.Error(), "\n")
 		c.Error = &junitText{Message: first, Text: output + err.Error()}
 		j.Errors++
-	case e.Outcome == scenarios.Fail:
+	case e.Outcome == runner.Fail:
 		c.Failure = &junitText{Message: first, Text: output}
 		if e.TimedOut {
 			c.Failure.Type = failure.Timeout
 		}
 		j.Failures++
-	case e.Outcome == scenarios.Skip:
+	case e.Outcome == runner.Skip:
 		c.Skipped = &junitText{Message: e.Why}
 		j.Skipped++
 	}

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"towtank/internal/sim/cached"
-	"towtank/scenarios"
+	"towtank/scenarios/runner"
+	"towtank/sim/cached"
 	"towtank/sim/packet"
 )
 
@@ -40,7 +40,7 @@ type Path struct {
 }
 
 // Write prints a packet's trace to w, using the options in p.
-func (p Path) Write(w io.Writer, lines []scenarios.TraceLine) {
+func (p Path) Write(w io.Writer, lines []runner.TraceLine) {
 	mark := p.Mark
 	if mark == nil {
 		mark = func(s string) string { return s }
@@ -88,8 +88,8 @@ func (p Path) Write(w io.Writer, lines []scenarios.TraceLine) {
 // unmarkBystanders clears the Drop flag, in a copy of the trace, wherever a machine merely ignored a flooded frame for
 // another MAC address. There is one exception: if the packet was lost and the trace shows no other drop, the trace is
 // returned unchanged. The cause of the loss is then that no machine has the frame's MAC address.
-func (p Path) unmarkBystanders(lines []scenarios.TraceLine) []scenarios.TraceLine {
-	if p.Drop && scenarios.LastDrop(lines).Text == "" {
+func (p Path) unmarkBystanders(lines []runner.TraceLine) []runner.TraceLine {
+	if p.Drop && runner.LastDrop(lines).Text == "" {
 		return lines
 	}
 	lines = slices.Clone(lines)
@@ -105,16 +105,16 @@ var legNames = []string{"request", "reply", "the rest of the exchange"}
 
 // isDelivery reports whether a trace line shows the packet reaching its final receiver. The delivery of a tunnel's
 // outer packet does not count, because the inner packet continues.
-func isDelivery(l scenarios.TraceLine) bool {
+func isDelivery(l runner.TraceLine) bool {
 	e, ok := l.Event.(packet.Delivered)
 	return ok && !e.Outer
 }
 
 // Legs splits a packet trace into at most three parts: the request, the reply and the rest of the exchange. The request
 // and the reply each end where the packet reaches its final receiver.
-func Legs(lines []scenarios.TraceLine) [][]scenarios.TraceLine {
-	var out [][]scenarios.TraceLine
-	var leg []scenarios.TraceLine
+func Legs(lines []runner.TraceLine) [][]runner.TraceLine {
+	var out [][]runner.TraceLine
+	var leg []runner.TraceLine
 	for _, l := range lines {
 		leg = append(leg, l)
 		if isDelivery(l) && len(out) < len(legNames)-1 {
@@ -131,7 +131,7 @@ func Legs(lines []scenarios.TraceLine) [][]scenarios.TraceLine {
 // continuesAfterFlow reports whether the trace line l shows a flow without actions, and nextLine shows another table
 // lookup on the same node. Open vSwitch prints such a flow with "actions=drop". The packet is not dropped, however,
 // because the flow's table was only consulted by a resubmit.
-func continuesAfterFlow(l, nextLine scenarios.TraceLine) bool {
+func continuesAfterFlow(l, nextLine runner.TraceLine) bool {
 	m, ok := l.Event.(packet.Matched)
 	if !ok || len(m.Flow.Actions()) > 0 || nextLine.Node != l.Node {
 		return false
@@ -143,7 +143,7 @@ func continuesAfterFlow(l, nextLine scenarios.TraceLine) bool {
 	return false
 }
 
-func hasDrop(lines []scenarios.TraceLine) bool {
+func hasDrop(lines []runner.TraceLine) bool {
 	for _, l := range lines {
 		if l.Drop {
 			return true
@@ -159,13 +159,13 @@ var defaultGotoFlow = regexp.MustCompile(`^priority=0 actions=goto_table:\d+$`)
 
 // onlyPassesThrough reports whether a trace line shows a table miss, or a default flow that passes the packet on to
 // another table.
-func onlyPassesThrough(l scenarios.TraceLine) bool {
+func onlyPassesThrough(l runner.TraceLine) bool {
 	return l.Event == packet.Missed{} || defaultGotoFlow.MatchString(lineText(l))
 }
 
 // decisiveLines reduces a trace to the lines that decide where the packet goes, or that rewrite it (see isDecision). It
 // stops at the last drop or, if nothing was dropped, at the end of the request.
-func decisiveLines(lines []scenarios.TraceLine) []scenarios.TraceLine {
+func decisiveLines(lines []runner.TraceLine) []runner.TraceLine {
 	end := 0
 	if legs := Legs(lines); len(legs) > 0 {
 		end = len(legs[0])
@@ -176,7 +176,7 @@ func decisiveLines(lines []scenarios.TraceLine) []scenarios.TraceLine {
 			break
 		}
 	}
-	var out []scenarios.TraceLine
+	var out []runner.TraceLine
 	for i, l := range lines[:end] {
 		// Of consecutive decisions in one table, keep the last, which shows the outcome. Also keep the flow that caused
 		// a drop.
@@ -194,7 +194,7 @@ func decisiveLines(lines []scenarios.TraceLine) []scenarios.TraceLine {
 // isDecision reports whether a trace line decides where the packet goes, or rewrites the packet. Such a line shows a
 // tunnel, NAT, a drop, a delivery, state from earlier packets, an action of the agent, or a flow or rule that belongs
 // to a Kubernetes object.
-func isDecision(l scenarios.TraceLine) bool {
+func isDecision(l runner.TraceLine) bool {
 	switch l.Event.(type) {
 	case packet.Tunnelled, packet.Translated, cached.Connection, cached.Flow, cached.Neighbour:
 		return true
@@ -207,7 +207,7 @@ var actionsPattern = regexp.MustCompile(` actions=\S+`)
 
 // lineText returns the text of a trace line without the OpenFlow cookie and table number. If the line's flow or rule
 // belongs to a Kubernetes object, the object's name is appended.
-func lineText(l scenarios.TraceLine) string {
+func lineText(l runner.TraceLine) string {
 	text := cookieAndTable.ReplaceAllString(l.Text, "")
 	if l.Owner != "" && l.Owner != "host" {
 		text += "  ← " + l.Owner
@@ -217,12 +217,12 @@ func lineText(l scenarios.TraceLine) string {
 
 // Verdict returns a one-line summary of what happened to the packet that a scenario step traced. For a lost packet, the
 // summary includes where the packet was dropped.
-func Verdict(s scenarios.Step) string {
+func Verdict(s runner.Step) string {
 	if s.Got.Verdict == "" {
 		return "verdict: unknown"
 	}
 	text := "verdict: " + s.Got.String()
-	if l := scenarios.LastDrop(s.Trace); isLost(s.Got.Verdict) && l.Text != "" && l.Text != s.Got.Note &&
+	if l := runner.LastDrop(s.Trace); isLost(s.Got.Verdict) && l.Text != "" && l.Text != s.Got.Note &&
 		lineText(l) != s.Got.Note {
 		return fmt.Sprintf("%s, on %s, %s: %s", text, l.Node, l.Where, lineText(l))
 	}

@@ -5,19 +5,19 @@ import (
 	"testing"
 	"time"
 
-	"towtank/scenarios"
 	"towtank/scenarios/report"
+	"towtank/scenarios/runner"
 	"towtank/sim/packet"
 )
 
 var (
-	failed = scenarios.Step{
+	failed = runner.Step{
 		File: "x.scenario", Line: 4, Index: 3, Iter: map[string]string{"N": "n1", "A": "x"}, Text: "probe a -> b",
 		Time:    time.Second,
-		Outcome: scenarios.Fail, Want: map[string]string{"expect": "ok source=10.0.0.1"},
-		Got: scenarios.Got{Verdict: "drop", Backends: map[string]int{"default/a:80": 2}}, Detail: "want ok, got drop",
+		Outcome: runner.Fail, Want: map[string]string{"expect": "ok source=10.0.0.1"},
+		Got: runner.Got{Verdict: "drop", Backends: map[string]int{"default/a:80": 2}}, Detail: "want ok, got drop",
 		Why: "no Pod has the address 1.2.3.4",
-		Trace: []scenarios.TraceLine{
+		Trace: []runner.TraceLine{
 			{Node: "n1", Where: "table 0 Root", Text: "cookie=0x1f, table=0, priority=200,ip actions=goto_table:10",
 				Owner: "host"},
 			{Node: "n1", Where: "table 20 UnSNAT", Text: "cookie=0x1f, table=20, priority=0 actions=goto_table:21",
@@ -30,21 +30,21 @@ var (
 			{Node: "b", Where: "route", Text: "no route", Drop: true},
 		},
 	}
-	broken = scenarios.Invariant{ID: 3, Node: "n1", After: 4, Detail: "172.18.0.50 is on n1 and n2",
+	broken = runner.Invariant{ID: 3, Node: "n1", After: 4, Detail: "172.18.0.50 is on n1 and n2",
 		Trace: failed.Trace[5:]}
-	end = scenarios.End{
-		File: "x.scenario", Backend: "sim", Seed: 9, Outcome: scenarios.Fail, Steps: 4, Failed: 2,
+	end = runner.End{
+		File: "x.scenario", Backend: "sim", Seed: 9, Outcome: runner.Fail, Steps: 4, Failed: 2,
 		Time: 61*time.Second + 123*time.Millisecond,
 		Wall: 4567 * time.Microsecond, LogHash: "0123456789abcdef", FaultsUnused: []string{"n1 switch"},
 		Replay: "towtank run --seed 9 x.scenario",
 	}
 )
 
-func feedResults(o scenarios.Observer) {
-	o.Step(scenarios.Step{File: "x.scenario", Line: 1, Text: "nodes n1", Outcome: scenarios.Pass})
+func feedResults(o runner.Observer) {
+	o.Step(runner.Step{File: "x.scenario", Line: 1, Text: "nodes n1", Outcome: runner.Pass})
 	o.Step(failed)
 	o.Invariant(broken)
-	o.Invariant(scenarios.Invariant{ID: 1, Node: "n1", After: 4, OK: true})
+	o.Invariant(runner.Invariant{ID: 1, Node: "n1", After: 4, OK: true})
 	o.End(end)
 }
 
@@ -104,10 +104,10 @@ func TestTextLimitsFailures(t *testing.T) {
 }
 
 func TestOnlyTheRealDropIsMarked(t *testing.T) {
-	bystander := scenarios.TraceLine{Node: "n3", Where: "link eth0", Text: "other MAC", Event: packet.OtherMAC{},
+	bystander := runner.TraceLine{Node: "n3", Where: "link eth0", Text: "other MAC", Event: packet.OtherMAC{},
 		Drop: true}
-	dropped := scenarios.TraceLine{Node: "n2", Where: "route", Text: "no route", Drop: true}
-	for want, trace := range map[string][]scenarios.TraceLine{
+	dropped := runner.TraceLine{Node: "n2", Where: "route", Text: "no route", Drop: true}
+	for want, trace := range map[string][]runner.TraceLine{
 		"✗ route":     {bystander, dropped, bystander},
 		"✗ link eth0": {bystander},
 	} {

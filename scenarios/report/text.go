@@ -10,10 +10,10 @@ import (
 	"strings"
 	"time"
 
-	"towtank/scenarios"
+	"towtank/scenarios/runner"
 )
 
-// Text is a scenarios.Observer that writes human-readable results to W. A step's line has FILE:LINE, the outcome (ok,
+// Text is a runner.Observer that writes human-readable results to W. A step's line has FILE:LINE, the outcome (ok,
 // FAIL, info or skip) and the step. A failure is followed by the expected result, the actual result and the packet's
 // trace.
 type Text struct {
@@ -48,26 +48,26 @@ func (t *Text) paint(code, s string) string {
 }
 
 // outcomeStyles holds the label and the colour of each outcome.
-var outcomeStyles = map[scenarios.Outcome]struct{ text, color string }{
-	scenarios.Pass: {"ok", green}, scenarios.Fail: {"FAIL", red}, scenarios.Info: {"info", cyan},
-	scenarios.Skip: {"skip", yellow},
+var outcomeStyles = map[runner.Outcome]struct{ text, color string }{
+	runner.Pass: {"ok", green}, runner.Fail: {"FAIL", red}, runner.Info: {"info", cyan},
+	runner.Skip: {"skip", yellow},
 }
 
-// Step implements scenarios.Observer. It prints a failed step, up to the limit Max. Unless OneOfMany is set, it also
+// Step implements runner.Observer. It prints a failed step, up to the limit Max. Unless OneOfMany is set, it also
 // prints informational steps, such as traces. If Verbose is set, it prints all other steps too.
-func (t *Text) Step(s scenarios.Step) {
+func (t *Text) Step(s runner.Step) {
 	t.file = s.File
 	hasExpectation := !lacksExpectation(s)
 	if !hasExpectation {
 		// A probe without an expectation is there to show its outcome, so print it as information.
-		s.Outcome = scenarios.Info
+		s.Outcome = runner.Info
 	}
-	informative := s.Outcome == scenarios.Info || s.Why != ""
-	show := s.Outcome == scenarios.Fail || t.Verbose || (informative && !t.OneOfMany)
+	informative := s.Outcome == runner.Info || s.Why != ""
+	show := s.Outcome == runner.Fail || t.Verbose || (informative && !t.OneOfMany)
 	if !show {
 		return
 	}
-	if s.Outcome == scenarios.Fail && t.countFailure() {
+	if s.Outcome == runner.Fail && t.countFailure() {
 		return
 	}
 	word := outcomeStyles[s.Outcome]
@@ -76,7 +76,7 @@ func (t *Text) Step(s scenarios.Step) {
 	if s.Why != "" {
 		fmt.Fprintf(t.W, "  %s\n", Sentence(s.Why))
 	}
-	if s.Outcome == scenarios.Fail || !hasExpectation {
+	if s.Outcome == runner.Fail || !hasExpectation {
 		t.printWantAndGot(s)
 	}
 	if detail := remainingDetail(s); detail != "" {
@@ -87,10 +87,10 @@ func (t *Text) Step(s scenarios.Step) {
 
 // remainingDetail returns the step's Detail text for printing. For a failed step, it omits a first line of the form
 // "want X, got Y", because the report prints both values separately.
-func remainingDetail(s scenarios.Step) string {
+func remainingDetail(s runner.Step) string {
 	first, rest, _ := strings.Cut(s.Detail, "\n")
 	want, _, _ := strings.Cut(s.Want["expect"], " ")
-	if s.Outcome == scenarios.Fail && first == fmt.Sprintf("want %s, got %s", want, s.Got.Verdict) {
+	if s.Outcome == runner.Fail && first == fmt.Sprintf("want %s, got %s", want, s.Got.Verdict) {
 		return rest
 	}
 	return s.Detail
@@ -98,7 +98,7 @@ func remainingDetail(s scenarios.Step) string {
 
 // comment returns the comment to print after a step. It has the values of the loop variables and, if Verbose is set,
 // what the step's references stood for.
-func (t *Text) comment(s scenarios.Step) string {
+func (t *Text) comment(s runner.Step) string {
 	var p []string
 	for _, k := range slices.Sorted(maps.Keys(s.Iter)) {
 		p = append(p, k+"="+s.Iter[k])
@@ -114,7 +114,7 @@ func (t *Text) comment(s scenarios.Step) string {
 	return "  # " + strings.Join(p, " ")
 }
 
-func (t *Text) printWantAndGot(s scenarios.Step) {
+func (t *Text) printWantAndGot(s runner.Step) {
 	for _, k := range slices.Sorted(maps.Keys(s.Want)) {
 		fmt.Fprintf(t.W, "  want  %s\n", s.Want[k])
 	}
@@ -145,14 +145,14 @@ func Sentence(why string) string {
 
 // lacksExpectation reports whether a scenario step sent packets without stating an expected result. It is false for
 // trace steps, and for failed or skipped steps.
-func lacksExpectation(s scenarios.Step) bool {
+func lacksExpectation(s runner.Step) bool {
 	hasResult := s.Got.Verdict != "" || s.Got.Lost > 0 // a stream has no verdict
-	return s.Outcome != scenarios.Fail && s.Outcome != scenarios.Skip && len(s.Want) == 0 && hasResult && !isTrace(s)
+	return s.Outcome != runner.Fail && s.Outcome != runner.Skip && len(s.Want) == 0 && hasResult && !isTrace(s)
 }
 
-func isTrace(s scenarios.Step) bool { return strings.HasPrefix(s.Text, "trace ") }
+func isTrace(s runner.Step) bool { return strings.HasPrefix(s.Text, "trace ") }
 
-func (t *Text) printTrace(s scenarios.Step) {
+func (t *Text) printTrace(s runner.Step) {
 	Path{Brief: true, Stages: !t.Verbose && !isTrace(s), Drop: isLost(s.Got.Verdict), Mark: t.mark}.Write(t.W,
 		s.Trace)
 	if isTrace(s) && len(s.Trace) > 0 {
@@ -170,8 +170,8 @@ func (t *Text) countFailure() bool {
 	return t.Max > 0 && t.failed > t.Max
 }
 
-// Invariant implements scenarios.Observer. It prints only violations.
-func (t *Text) Invariant(i scenarios.Invariant) {
+// Invariant implements runner.Observer. It prints only violations.
+func (t *Text) Invariant(i runner.Invariant) {
 	if i.OK || t.countFailure() {
 		return
 	}
@@ -204,10 +204,10 @@ var InvariantTitles = map[int]string{
 	13: "the records of a connection say what it experienced",
 }
 
-// End implements scenarios.Observer. It prints the notes, a summary line and, after a failure, the command that
+// End implements runner.Observer. It prints the notes, a summary line and, after a failure, the command that
 // replays the run. If OneOfMany is set and Verbose is not, it prints nothing for a run without failures or notes.
-func (t *Text) End(e scenarios.End) {
-	if t.OneOfMany && !t.Verbose && e.Outcome != scenarios.Fail && len(e.Notes) == 0 {
+func (t *Text) End(e runner.End) {
+	if t.OneOfMany && !t.Verbose && e.Outcome != runner.Fail && len(e.Notes) == 0 {
 		return
 	}
 	for _, n := range e.Notes {
@@ -234,7 +234,7 @@ func (t *Text) End(e scenarios.End) {
 	if e.Why != "" {
 		fmt.Fprintf(t.W, "  %s\n", e.Why)
 	}
-	if e.Outcome == scenarios.Fail {
+	if e.Outcome == runner.Fail {
 		fmt.Fprintf(t.W, "replay: %s\n", e.Replay)
 	}
 }
@@ -242,7 +242,7 @@ func (t *Text) End(e scenarios.End) {
 // hashPrefixLen is how many characters of the event log's hash are printed.
 const hashPrefixLen = 12
 
-func (t *Text) result(o scenarios.Outcome) string {
+func (t *Text) result(o runner.Outcome) string {
 	s := strings.ToUpper(string(o))
 	return t.paint(outcomeStyles[o].color, s)
 }

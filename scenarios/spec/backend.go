@@ -3,14 +3,14 @@ package spec
 import (
 	"bytes"
 
-	"towtank/internal/scenarios/backend"
-	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
+	"towtank/scenarios/runner"
+	"towtank/scenarios/spec/backend"
 )
 
-// Runner runs a scenario file on a backend. It has the signature of scenarios.Run.
-type Runner func(*lang.File, scenarios.Options, scenarios.Observer) (scenarios.End, error)
+// Runner runs a scenario file on a backend. It has the signature of runner.Run.
+type Runner func(*lang.File, runner.Options, runner.Observer) (runner.End, error)
 
 var backendIsSimulated bool
 
@@ -42,13 +42,13 @@ func (s *Scenario) skip(why string) {
 func (s *Scenario) runElsewhere(f *lang.File, text []byte) {
 	s.t.Helper()
 	var b bytes.Buffer
-	end, err := backend.Run(f, scenarios.Options{Seed: s.seeds[0]}, &report.Text{W: &b, Max: maxReported})
+	end, err := backend.Run(f, runner.Options{Seed: s.seeds[0]}, &report.Text{W: &b, Max: maxReported})
 	switch {
 	case err != nil:
 		s.t.Fatalf("%s%v\n%s", b.String(), err, withLineNumbers(text))
-	case end.Outcome == scenarios.Skip:
+	case end.Outcome == runner.Skip:
 		s.skip(end.Why)
-	case end.Outcome == scenarios.Fail:
+	case end.Outcome == runner.Fail:
 		s.t.Fatalf("%s\nThe scenario, to keep as %s:\n\n%s", b.String(), f.Name, text)
 	}
 }

@@ -7,10 +7,10 @@ import (
 	"path/filepath"
 	"strings"
 
-	"towtank/internal/scenarios/backend"
-	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
+	"towtank/scenarios/runner"
+	"towtank/scenarios/spec/backend"
 	"towtank/sim"
 )
 
@@ -49,7 +49,7 @@ func (s *Scenario) run(f *lang.File, text []byte) {
 		return
 	}
 	for _, seed := range s.seeds {
-		if failed := Check(f, scenarios.Options{Seed: seed}, 2); failed != "" {
+		if failed := Check(f, runner.Options{Seed: seed}, 2); failed != "" {
 			s.t.Fatalf("%s\nThe scenario, to keep as %s:\n\n%s", failed, f.Name, text)
 			return
 		}
@@ -76,11 +76,11 @@ func File(t T, name string) *lang.File {
 // Check runs f the given number of times with the same options. It returns "" if all runs pass and log the same events,
 // and otherwise a report of the failure. It always uses the simulator, and prints a note on standard error if
 // TOWTANK_BACKEND names another backend.
-func Check(f *lang.File, opts scenarios.Options, times int) string {
+func Check(f *lang.File, opts runner.Options, times int) string {
 	if name := backend.Requested(); name != "" {
 		fmt.Fprintf(os.Stderr, "%s is %q, but spec.Check runs %s in the simulator\n", backend.Variable, name, f.Name)
 	}
-	var first scenarios.End
+	var first runner.End
 	for i := range times {
 		end, failed := runOnce(f, opts)
 		switch {
@@ -98,13 +98,13 @@ func Check(f *lang.File, opts scenarios.Options, times int) string {
 	return ""
 }
 
-func runOnce(f *lang.File, opts scenarios.Options) (scenarios.End, string) {
+func runOnce(f *lang.File, opts runner.Options) (runner.End, string) {
 	var b bytes.Buffer
-	end, err := scenarios.Run(f, opts, &report.Text{W: &b, Max: maxReported})
+	end, err := runner.Run(f, opts, &report.Text{W: &b, Max: maxReported})
 	switch {
 	case err != nil:
 		return end, fmt.Sprintf("%s%v", b.String(), err)
-	case end.Outcome == scenarios.Fail:
+	case end.Outcome == runner.Fail:
 		return end, b.String()
 	}
 	return end, ""
@@ -130,7 +130,7 @@ func (s *Scenario) Inspect(seed uint64, inspect func(w *sim.World)) {
 		s.t.Fatalf("%v", err)
 		return
 	}
-	var run Runner = scenarios.Run
+	var run Runner = runner.Run
 	if Elsewhere() {
 		run = backend.Run
 		if !backendIsSimulated {
@@ -148,9 +148,9 @@ func (s *Scenario) Inspect(seed uint64, inspect func(w *sim.World)) {
 		return
 	}
 	var b bytes.Buffer
-	opts := scenarios.Options{Seed: seed, NoEnd: true, Live: func(l *scenarios.Live) { inspect(l.World()) }}
+	opts := runner.Options{Seed: seed, NoEnd: true, Live: func(l *runner.Live) { inspect(l.World()) }}
 	end, err := run(f, opts, &report.Text{W: &b, Max: maxReported})
-	if err != nil || end.Outcome == scenarios.Fail {
+	if err != nil || end.Outcome == runner.Fail {
 		s.t.Fatalf("%s%v\nThe scenario:\n\n%s", b.String(), err, s.Text())
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"towtank/internal/lib/dedent"
+	"towtank/lib/dedent"
 	"towtank/scenarios/lang"
 )
 

@@ -24,7 +24,7 @@ ifneq ($(FOCUS)$(LABELS),)
 endif
 ifeq ($(BACKEND),kernel)
 	$(if $(JUNIT),$(error JUNIT does not work with BACKEND=kernel, because a guest cannot write files here))
-	$(GO) build -o bin/ ./internal/e2e/guest/exec
+	$(GO) build -o bin/ ./e2e/guest/exec
 	$(SUITES_ENV) $(GO) test -tags towtank_real -count=1 -v -p $(or $(JOBS),1) -timeout 6h \
 		-exec "'$(CURDIR)/bin/exec' -openvswitch $(OPENVSWITCH) $(KERNEL)" $(SUITE_PACKAGES) -ginkgo.v -ginkgo.no-color \
 		-ginkgo.timeout 6h -ginkgo.seed $(SUITES_SEED) -ginkgo.label-filter '$(LABELS)' -ginkgo.focus '$(FOCUS)'

@@ -16,11 +16,11 @@ import (
 
 	"towtank/agent"
 	"towtank/agent/boundary"
+	"towtank/agent/boundary/routerprobe"
 	"towtank/agent/config"
 	"towtank/agent/tables"
 	"towtank/datapath"
-	"towtank/internal/agent/routerprobe"
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 	"towtank/sim/schedule"
 )
 

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 	"towtank/sim/host"
 	"towtank/sim/packet"
 )

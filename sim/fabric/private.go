@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 )
 
 // The simulator reaches this part with private.Of.

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/internal/agent/membership"
+	"towtank/agent/membership"
 )
 
 // agent drives the membership.Gossip of one agent process, as agent/shell does on a real node.

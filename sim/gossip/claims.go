@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"towtank/agent/boundary"
-	"towtank/internal/agent/membership"
+	"towtank/agent/membership"
 )
 
 // rumour is a list of claims that is spreading. Each agent passes on the claims that are new to it, so without a record

@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/internal/agent/membership"
+	"towtank/agent/membership"
 )
 
 // Config connects Members to the clock, the network and the agents.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"towtank/agent/boundary"
-	"towtank/internal/agent/membership"
+	"towtank/agent/membership"
 )
 
 // This file is the model of hashicorp/memberlist. A change enters the lists of all connected agents at once, so the

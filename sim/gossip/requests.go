@@ -1,7 +1,7 @@
 package gossip
 
 import (
-	"towtank/internal/agent/membership"
+	"towtank/agent/membership"
 )
 
 // perform carries out a request of the agent's Gossip, and arranges for the result to arrive.

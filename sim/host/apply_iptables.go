@@ -9,7 +9,7 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/host"
-	"towtank/internal/datapath/kubechains"
+	"towtank/datapath/kubechains"
 )
 
 var (

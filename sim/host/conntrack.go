@@ -11,7 +11,7 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/host"
 	"towtank/datapath/openflow"
-	"towtank/sim/internal/netfilter"
+	"towtank/sim/netfilter"
 	"towtank/sim/packet"
 )
 

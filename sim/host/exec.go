@@ -7,7 +7,7 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/host"
-	"towtank/sim/internal/netfilter"
+	"towtank/sim/netfilter"
 )
 
 // Exec runs a command line as if a user had typed it on the node, and returns its output. It supports ip, iptables,

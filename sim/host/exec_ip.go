@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"towtank/datapath"
+	"towtank/datapath/ctscan"
 	"towtank/datapath/host"
-	"towtank/internal/datapath/ctscan"
 	"towtank/sim/packet"
 )
 

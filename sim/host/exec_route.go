@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"towtank/datapath/ctscan"
 	"towtank/datapath/host"
-	"towtank/internal/datapath/ctscan"
 	"towtank/sim/packet"
 )
 

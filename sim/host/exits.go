@@ -2,8 +2,8 @@ package host
 
 import (
 	"towtank/datapath"
+	"towtank/datapath/ctscan"
 	"towtank/datapath/host"
-	"towtank/internal/datapath/ctscan"
 )
 
 // Exits returns the device by which the namespace forwards the requests of the conntrack entry e, if they arrive on the

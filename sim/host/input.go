@@ -6,7 +6,7 @@ import (
 	"net/netip"
 
 	"towtank/datapath/host"
-	"towtank/internal/sim/journey"
+	"towtank/sim/journey"
 	"towtank/sim/packet"
 )
 

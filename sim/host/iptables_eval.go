@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"towtank/datapath/host"
-	"towtank/internal/sim/journey"
+	"towtank/sim/journey"
 	"towtank/sim/packet"
 )
 

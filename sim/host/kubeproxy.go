@@ -4,7 +4,7 @@ import (
 	"strings"
 
 	"towtank/datapath/host"
-	"towtank/internal/datapath/kubeproxy"
+	"towtank/datapath/kubeproxy"
 )
 
 // KubeProxyState returns the state in which an agent searches for the leftovers of kube-proxy. To save time, it prints

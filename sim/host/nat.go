@@ -5,7 +5,7 @@ import (
 	"net/netip"
 
 	"towtank/datapath/host"
-	"towtank/internal/sim/cached"
+	"towtank/sim/cached"
 	"towtank/sim/packet"
 )
 

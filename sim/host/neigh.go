@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"towtank/datapath/host"
-	"towtank/internal/sim/cached"
-	"towtank/internal/sim/journey"
+	"towtank/sim/cached"
+	"towtank/sim/journey"
 	"towtank/sim/packet"
 )
 

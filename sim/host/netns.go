@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"towtank/datapath"
+	"towtank/datapath/ctscan"
 	"towtank/datapath/host"
-	"towtank/internal/datapath/ctscan"
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 	"towtank/sim/packet"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/host"
-	"towtank/internal/datapath/networks"
+	"towtank/datapath/networks"
 )
 
 // Networks returns the subnets and routes that other software has configured in the namespace.

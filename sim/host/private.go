@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"towtank/datapath/host"
-	"towtank/internal/lib/private"
-	"towtank/internal/sim/journey"
+	"towtank/lib/private"
+	"towtank/sim/journey"
 	"towtank/sim/packet"
 )
 

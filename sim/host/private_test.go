@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 )
 
 // The invariants follow only these routes, so a route behind a later rule must not be among them.

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"towtank/sim/internal/netfilter"
+	"towtank/sim/netfilter"
 )
 
 // The modelled sysctls, with their defaults. Some have no effect in the model, and exist only because agents and users

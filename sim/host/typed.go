@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"towtank/datapath/host"
-	"towtank/internal/lib/private"
-	"towtank/internal/sim/journey"
+	"towtank/lib/private"
+	"towtank/sim/journey"
 	"towtank/sim/packet"
 )
 

@@ -17,8 +17,8 @@ import (
 	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/internal/lib/escape"
-	"towtank/internal/lib/manifest"
+	"towtank/lib/escape"
+	"towtank/lib/manifest"
 )
 
 // Result describes the outcome of Apply or DeleteFile for one object.

@@ -15,8 +15,8 @@ import (
 	kjson "sigs.k8s.io/json"
 
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/internal/lib/manifest"
-	"towtank/internal/lib/spelling"
+	"towtank/lib/manifest"
+	"towtank/lib/spelling"
 )
 
 // decodedObject is one decoded object of a file, with its position in the file.

@@ -11,8 +11,8 @@ import (
 
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"towtank/internal/lib/manifest"
-	"towtank/internal/lib/spelling"
+	"towtank/lib/manifest"
+	"towtank/lib/spelling"
 )
 
 // Field returns the value of the field at path as text, or "" if the field is empty or absent. Lists and objects are

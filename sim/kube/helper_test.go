@@ -11,7 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 )
 
 // world is a test cluster with three nodes and a manual clock.

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/lib/spelling"
+	"towtank/lib/spelling"
 )
 
 // fieldHint returns a suggestion such as `; did you mean "x"?` for the unknown field at the given path. It returns ""

@@ -11,8 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
-	"towtank/internal/lib/resources"
-	"towtank/internal/lib/spelling"
+	"towtank/lib/spelling"
+	"towtank/sim/kube/resources"
 )
 
 // Kind is the kind of a Kubernetes object as written in manifests, such as Service, Pod or Egress.
@@ -82,7 +82,7 @@ func init() {
 	}
 	for k := range goTypes {
 		if kindByName[k] == nil {
-			panic(fmt.Sprintf("sim/kube: kind %s has a type, but is not in internal/lib/resources", k))
+			panic(fmt.Sprintf("sim/kube: kind %s has a type, but is not in sim/kube/resources", k))
 		}
 	}
 }

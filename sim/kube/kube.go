@@ -24,7 +24,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 )
 
 // Config configures a Cluster.

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"towtank/internal/lib/manifest"
+	"towtank/lib/manifest"
 )
 
 // Manifest is an object as written in a file, without defaults. It has not been validated as the API server would do.

@@ -17,7 +17,7 @@ import (
 	"k8s.io/utils/ptr"
 	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
-	"towtank/internal/lib/manifest"
+	"towtank/lib/manifest"
 )
 
 // admitPolicy fills in the defaults of a NetworkPolicy and validates it.

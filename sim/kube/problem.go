@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
-	"towtank/internal/lib/escape"
+	"towtank/lib/escape"
 )
 
 // Problem is a validation error in one field of an object.

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"towtank/agent/apis/crd/v1beta1"
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 )
 
 type clusterPart = private.Part[privateCluster]

@@ -9,7 +9,7 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/openflow"
-	"towtank/sim/internal/netfilter"
+	"towtank/sim/netfilter"
 	"towtank/sim/packet"
 )
 

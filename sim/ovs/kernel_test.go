@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"towtank/internal/lib/modes"
+	"towtank/datapath/modes"
 	"towtank/sim/packet"
 )
 

@@ -4,9 +4,9 @@ import (
 	"time"
 
 	"towtank/datapath"
+	"towtank/datapath/modes"
 	"towtank/datapath/openflow"
-	"towtank/internal/lib/modes"
-	"towtank/sim/internal/netfilter"
+	"towtank/sim/netfilter"
 )
 
 // The kernel datapath uses Linux conntrack (net/openvswitch/conntrack.c), which differs from conntrack.go as follows:

@@ -5,7 +5,7 @@ import (
 	"net/netip"
 
 	"towtank/datapath/openflow"
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 	"towtank/sim/packet"
 )
 

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"towtank/datapath"
+	"towtank/datapath/modes"
 	"towtank/datapath/openflow"
-	"towtank/internal/lib/modes"
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 	"towtank/sim/packet"
 )
 

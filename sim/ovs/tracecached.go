@@ -3,7 +3,7 @@ package ovs
 import (
 	"fmt"
 
-	"towtank/internal/sim/cached"
+	"towtank/sim/cached"
 )
 
 // traceStart separates the conntrack entries and learned flows that existed when SetTracer was last called from those

@@ -1,6 +1,6 @@
 package packet
 
-import "towtank/internal/lib/checksum"
+import "towtank/lib/checksum"
 
 // firstFragmentSize is the number of data bytes in the first fragment that Fragments returns. Open vSwitch treats a
 // first fragment as an attack if it is shorter than 1,200 bytes, or 1,280 bytes in IPv6 (ipf.c).

@@ -6,7 +6,7 @@ import (
 	"hash/crc32"
 	"net/netip"
 
-	"towtank/internal/lib/checksum"
+	"towtank/lib/checksum"
 )
 
 var be = binary.BigEndian

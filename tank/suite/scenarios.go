@@ -7,11 +7,11 @@ import (
 
 	"github.com/onsi/ginkgo/v2"
 
-	"towtank/internal/lib/escape"
-	"towtank/internal/scenarios/backend"
-	"towtank/scenarios"
+	"towtank/lib/escape"
 	"towtank/scenarios/report"
+	"towtank/scenarios/runner"
 	"towtank/scenarios/spec"
+	"towtank/scenarios/spec/backend"
 	"towtank/tank/internal/agentlog"
 )
 
@@ -61,18 +61,18 @@ func runFile(t fileT, name string, seed uint64) {
 	}
 	run := backend.Run
 	if run == nil {
-		run = scenarios.Run
+		run = runner.Run
 	}
 	var log agentlog.Log
 	var text strings.Builder
-	options := scenarios.Options{Seed: seed, CheckProbes: generated, AgentLog: log.Add}
+	options := runner.Options{Seed: seed, CheckProbes: generated, AgentLog: log.Add}
 	end, err := run(f, options, &report.Text{W: &text, Max: maxFailures})
 	switch {
 	case err != nil:
 		t.Fatalf("%s%v", &text, err)
-	case end.Outcome == scenarios.Skip:
+	case end.Outcome == runner.Skip:
 		t.Skipf("%s", end.Why)
-	case end.Outcome == scenarios.Fail:
+	case end.Outcome == runner.Fail:
 		t.Fatalf("%sin a browser: towtank view --seed %d %s\n\n%s", &text, seed, escape.Word(name), log.Errors())
 	case len(end.Notes) > 0:
 		ginkgo.GinkgoWriter.Print(&text)

@@ -23,8 +23,8 @@ import (
 	"github.com/onsi/ginkgo/v2"
 	"github.com/onsi/gomega"
 
-	"towtank/internal/scenarios/backend"
-	"towtank/internal/scenarios/failure"
+	"towtank/scenarios/judge/failure"
+	"towtank/scenarios/spec/backend"
 	"towtank/tank"
 )
 

@@ -10,7 +10,7 @@ import (
 	"reflect"
 	"regexp"
 
-	"towtank/scenarios/record"
+	"towtank/scenarios/report/record"
 )
 
 var reportRuns = regexp.MustCompile(`(?s)<script type="application/json" id="runs">(.*?)</script>`)
@@ -25,7 +25,7 @@ func (p builtTrees) releaseLacks(name string) bool {
 // runs two example scenarios with the released binary, and decodes and re-encodes each report's JSON with the current
 // types. It returns a message for each report that loses data.
 func (p builtTrees) compareRecords() ([]string, error) {
-	if p.releaseLacks("scenarios/record") {
+	if p.releaseLacks("scenarios/report/record") {
 		return nil, nil
 	}
 	dir, err := os.MkdirTemp("", "towtank-compat-")
@@ -82,7 +82,7 @@ func includes(whole, part any) bool {
 }
 
 // linkModule is the JavaScript module that encodes and decodes the web page's shareable links.
-const linkModule = "web/page/js/link.js"
+const linkModule = "internal/view/page/js/link.js"
 
 // openLink is a Node.js script that tests the web page's shareable links. Its two arguments are JavaScript modules. The
 // script encodes a sample scenario as a link with the first module, and decodes the link with the second. It prints

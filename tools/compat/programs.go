@@ -176,7 +176,7 @@ func updateNodes(r release) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	inGuest := "-exec=go run towtank/internal/e2e/guest/exec -with " + p.releasedBin
+	inGuest := "-exec=go run towtank/e2e/guest/exec -with " + p.releasedBin
 	runs := [][]string{{"-run=RollingUpdate"}, {"-run=RollingUpdateKeepsDirectConnections", inGuest}}
 	for _, flags := range runs {
 		test := []string{"TOWTANK_RELEASE=" + p.releasedBin, "TOWTANK_PROGRAMS=" + p.currentBin,

@@ -26,17 +26,12 @@ import (
 )
 
 // DefaultScope is a comma-separated list of packages that must be deterministic. A "/..." suffix includes subpackages,
-// and a "-" prefix excludes packages again. The package agent/shell is excluded, because it connects the agent to a
-// real node and turns the results of goroutines into events.
-const DefaultScope = "towtank/agent/...,-towtank/agent/shell/...,towtank/sim/...," +
-	"towtank/scenarios/reference/...,towtank/scenarios/check/...," +
-	"towtank/datapath,towtank/datapath/openflow,towtank/datapath/ovsdb,towtank/datapath/host"
-
-// internalScope lists the packages under internal/ that must be deterministic too. It is appended to DefaultScope, so
-// it starts with a comma.
-const internalScope = ",towtank/internal/sim/reactors,towtank/internal/agent/flowcache,towtank/internal/sim/journey," +
-	"towtank/internal/scenarios/egressips,towtank/internal/scenarios/invariant/...,towtank/internal/agent/membership," +
-	"towtank/internal/scenarios/balancer,towtank/internal/scenarios/lbstream,towtank/internal/scenarios/outage"
+// and a "-" prefix excludes packages again. The excluded packages connect the agent to a real node, and turn the
+// results of goroutines into events.
+const DefaultScope = "towtank/agent/...,-towtank/agent/shell/...," +
+	"towtank/datapath/...,-towtank/datapath/linux,-towtank/datapath/ovs,-towtank/datapath/ovsdb/database," +
+	"-towtank/datapath/jsonrpc,-towtank/datapath/stream,-towtank/datapath/unixctl," +
+	"towtank/sim/...,towtank/scenarios/judge/...,towtank/scenarios/runner/balancer,towtank/scenarios/runner/lbstream"
 
 // Analyzer reports code that can make two runs with the same seed differ.
 var Analyzer = &analysis.Analyzer{
@@ -48,7 +43,7 @@ var Analyzer = &analysis.Analyzer{
 var scope string
 
 func init() {
-	Analyzer.Flags.StringVar(&scope, "scope", DefaultScope+internalScope,
+	Analyzer.Flags.StringVar(&scope, "scope", DefaultScope,
 		"comma list of packages to check; PATH/... means PATH and all below, -PATH not PATH")
 }
 

@@ -15,9 +15,9 @@ import (
 	"github.com/onsi/ginkgo/v2/reporters"
 	. "github.com/onsi/gomega"
 
-	"towtank/internal/e2e/pressure"
-	"towtank/scenarios"
+	"towtank/e2e/machine/pressure"
 	"towtank/scenarios/report"
+	"towtank/scenarios/runner"
 )
 
 // scripted returns a fake test whose successive runs have the given verdicts. Its failures are time-outs.
@@ -94,8 +94,8 @@ func TestProgramWithoutAReportFails(t *testing.T) {
 func TestNotesOfAPassedFileAreReported(t *testing.T) {
 	g := NewWithT(t)
 	var suite report.JUnit
-	note := scenarios.Note{Line: 7, Step: "fail n1 flush", Text: "the fault never occurred"}
-	suite.Add("a.scenario", scenarios.End{Outcome: scenarios.Pass, Notes: []scenarios.Note{note}}, nil, "")
+	note := runner.Note{Line: 7, Step: "fail n1 flush", Text: "the fault never occurred"}
+	suite.Add("a.scenario", runner.End{Outcome: runner.Pass, Notes: []runner.Note{note}}, nil, "")
 	var written strings.Builder
 	g.Expect(suite.Write(&written)).To(Succeed())
 	bin := t.TempDir()

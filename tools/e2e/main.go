@@ -29,7 +29,7 @@ import (
 	"syscall"
 	"time"
 
-	"towtank/internal/e2e/pressure"
+	"towtank/e2e/machine/pressure"
 )
 
 // jobsPerProcessor is the default limit on concurrent tests per CPU. It is high because a test spends 90% of its time

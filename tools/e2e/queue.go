@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"towtank/internal/e2e/pressure"
+	"towtank/e2e/machine/pressure"
 )
 
 // test is one Ginkgo spec, scenario file or Go test.

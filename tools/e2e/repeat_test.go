@@ -13,7 +13,7 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/internal/e2e/pressure"
+	"towtank/e2e/machine/pressure"
 )
 
 var oneStall = []pressure.Stall{{From: time.Unix(0, 0), To: time.Unix(2, 0)}}

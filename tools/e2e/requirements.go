@@ -12,7 +12,7 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/e2e/prereq"
+	"towtank/e2e/machine/prereq"
 )
 
 // checkRequirements returns an error if this machine lacks something that the tests need. It first installs missing

@@ -11,7 +11,7 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/internal/e2e/prereq"
+	"towtank/e2e/machine/prereq"
 )
 
 // fakeMachine is a PATH and a CNI path with scripts in place of all the software that make e2e needs, and without

@@ -17,7 +17,7 @@ import (
 
 	"github.com/onsi/ginkgo/v2/reporters"
 
-	"towtank/internal/e2e/pressure"
+	"towtank/e2e/machine/pressure"
 )
 
 // tally has the number of results for each verdict, and their total CPU time.

@@ -21,9 +21,9 @@ import (
 	"github.com/onsi/ginkgo/v2/reporters"
 	"github.com/onsi/ginkgo/v2/types"
 
-	"towtank/internal/e2e/prereq"
-	"towtank/internal/lib/manifest"
-	"towtank/internal/scenarios/failure"
+	"towtank/e2e/machine/prereq"
+	"towtank/lib/manifest"
+	"towtank/scenarios/judge/failure"
 	"towtank/scenarios/lang"
 )
 

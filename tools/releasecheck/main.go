@@ -21,7 +21,7 @@ import (
 	"strings"
 	"syscall"
 
-	"towtank/internal/lib/version"
+	"towtank/lib/version"
 )
 
 func main() {

@@ -19,10 +19,10 @@ import (
 	"towtank/agent"
 	"towtank/agent/apis/crd/v1beta1/clientset"
 	"towtank/agent/apis/kubernetes"
+	"towtank/agent/boundary/restart"
 	"towtank/agent/groups"
 	"towtank/agent/pools"
 	"towtank/agent/shell"
-	"towtank/internal/agent/restart"
 )
 
 // LeaseName is the name of the Lease that the leader holds.

@@ -17,7 +17,7 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
-	"towtank/internal/agent/egressuse"
+	"towtank/agent/egress/egressuse"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"towtank/agent/config"
-	"towtank/internal/agent/antrea"
+	"towtank/agent/shell/antrea"
 )
 
 // antreaProtections returns the implementation of agent.Seams.AntreaProtections. The returned function looks, in the

@@ -19,8 +19,8 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/agent/internal/state"
 	"towtank/agent/shell"
+	"towtank/agent/state"
 )
 
 // A node whose agent is down looks like a node whose gossip a firewall drops: it is up, and its agent is silent. This

@@ -16,9 +16,9 @@ import (
 	"towtank/agent/pipeline"
 	"towtank/agent/tables"
 	"towtank/datapath"
+	"towtank/datapath/ctscan"
 	"towtank/datapath/linux"
 	"towtank/datapath/ovs"
-	"towtank/internal/datapath/ctscan"
 )
 
 // open connects to Open vSwitch and the kernel.

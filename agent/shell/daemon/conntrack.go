@@ -9,7 +9,7 @@ import (
 
 	"github.com/vishvananda/netns"
 
-	"towtank/internal/agent/conntrack"
+	"towtank/agent/services/conntrack"
 )
 
 // tuneConntrack sets the conntrack sysctls that kube-proxy would set, if the agent replaces kube-proxy and tuning is

@@ -10,7 +10,7 @@ import (
 
 	"github.com/onsi/gomega"
 
-	"towtank/internal/agent/conntrack"
+	"towtank/agent/services/conntrack"
 )
 
 func TestSetConntrack(t *testing.T) {

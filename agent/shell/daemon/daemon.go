@@ -33,7 +33,7 @@ import (
 	"towtank/datapath"
 	"towtank/datapath/linux"
 	"towtank/datapath/ovs"
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 )
 
 // Options configures Run, Preflight and Uninstall.

@@ -39,8 +39,8 @@ import (
 	"towtank/e2e/apiserver"
 	"towtank/e2e/apiserver/apitest"
 	"towtank/e2e/faults"
-	"towtank/e2e/vswitchd"
-	testns "towtank/internal/e2e/namespace"
+	testns "towtank/e2e/machine/namespace"
+	"towtank/e2e/machine/vswitchd"
 	"towtank/sim/effects"
 	"towtank/sim/kube"
 )

@@ -4,9 +4,9 @@ package daemon
 
 import (
 	"towtank/datapath"
-	"towtank/internal/datapath/ctscan"
-	"towtank/internal/lib/modes"
-	"towtank/internal/lib/private"
+	"towtank/datapath/ctscan"
+	"towtank/datapath/modes"
+	"towtank/lib/private"
 )
 
 // hostFlushSwitch wraps a datapath.Switch so that, with the kernel datapath, the host driver flushes conntrack instead

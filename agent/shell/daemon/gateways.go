@@ -13,13 +13,13 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/agent/internal/state"
+	"towtank/agent/membership"
 	"towtank/agent/pipeline"
 	"towtank/agent/shell"
+	"towtank/agent/shell/ping"
+	"towtank/agent/state"
 	"towtank/datapath/openflow"
-	"towtank/internal/agent/membership"
-	"towtank/internal/agent/ping"
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 )
 
 // gateways pings the gateway addresses of other nodes through the tunnel. Such a ping passes the other node's switch,

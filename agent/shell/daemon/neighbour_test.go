@@ -12,8 +12,8 @@ import (
 
 	"github.com/onsi/gomega"
 
-	"towtank/e2e/space"
-	"towtank/internal/e2e/namespace"
+	"towtank/e2e/machine/namespace"
+	"towtank/e2e/machine/space"
 )
 
 // A node in another subnet is reached through a router, so find resolves the router's MAC address.

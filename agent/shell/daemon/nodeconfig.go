@@ -18,11 +18,11 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"towtank/agent/boundary"
+	"towtank/agent/boundary/restart"
 	"towtank/agent/config"
+	"towtank/agent/config/nodeconfig"
 	"towtank/agent/shell"
 	"towtank/datapath/linux"
-	"towtank/internal/agent/nodeconfig"
-	"towtank/internal/agent/restart"
 )
 
 // nodeConfig derives the agent's configuration from the settings and the Node object. It also returns the resource

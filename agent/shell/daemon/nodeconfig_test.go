@@ -12,7 +12,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
-	"towtank/internal/agent/nodeconfig"
+	"towtank/agent/config/nodeconfig"
 )
 
 // machine has an IPv4 and an IPv6 address on eth0, and one of each on eth1.

@@ -10,11 +10,11 @@ import (
 
 	"towtank/agent"
 	"towtank/agent/boundary"
+	"towtank/agent/boundary/routerprobe"
 	"towtank/datapath"
-	"towtank/internal/agent/routerprobe"
-	"towtank/internal/datapath/ctscan"
-	"towtank/internal/datapath/kubeproxy"
-	"towtank/internal/lib/private"
+	"towtank/datapath/ctscan"
+	"towtank/datapath/kubeproxy"
+	"towtank/lib/private"
 )
 
 // operations counts the loop's calls to the node that have no result yet, for shell.Report.Operations. It leaves out

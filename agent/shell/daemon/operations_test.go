@@ -10,11 +10,11 @@ import (
 	. "github.com/onsi/gomega"
 
 	"towtank/agent"
+	"towtank/agent/boundary/routerprobe"
 	"towtank/datapath"
+	"towtank/datapath/ctscan"
 	"towtank/datapath/linux"
-	"towtank/internal/agent/routerprobe"
-	"towtank/internal/datapath/ctscan"
-	"towtank/internal/lib/private"
+	"towtank/lib/private"
 )
 
 // slowHost leaves the result of an announcement to the test.

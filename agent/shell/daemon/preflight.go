@@ -11,9 +11,9 @@ import (
 
 	"towtank/agent/shell"
 	"towtank/datapath"
+	"towtank/datapath/modes"
 	"towtank/datapath/ovs"
 	"towtank/datapath/ovsdb/database"
-	"towtank/internal/lib/modes"
 )
 
 // Preflight returns an error if the node lacks a prerequisite of the agent, such as a kernel module. It does not change

@@ -12,8 +12,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"towtank/agent/boundary/routerprobe"
 	"towtank/agent/shell"
-	"towtank/internal/agent/routerprobe"
 )
 
 // rereadFactor is how long the default routes are cached, as a multiple of the time that it took to read them. That

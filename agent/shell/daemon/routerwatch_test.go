@@ -15,8 +15,8 @@ import (
 	. "github.com/onsi/gomega"
 	"golang.org/x/sys/unix"
 
-	"towtank/internal/agent/routerprobe"
-	"towtank/internal/datapath/advertise"
+	"towtank/agent/boundary/routerprobe"
+	"towtank/datapath/advertise"
 )
 
 // proberOf returns a prober for the given router on the node's link eth0. The source may be "".

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"os"
 
-	"towtank/internal/agent/settings"
+	"towtank/agent/config/settings"
 )
 
 // Settings is the content of the agent's configuration file, which is the same on all nodes. Create it with

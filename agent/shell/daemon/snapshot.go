@@ -8,10 +8,10 @@ import (
 	"net/http"
 
 	"towtank/agent/config"
+	"towtank/agent/inspect/snapshot"
 	"towtank/datapath"
 	"towtank/datapath/ovs"
 	"towtank/datapath/ovsdb"
-	"towtank/internal/agent/snapshot"
 )
 
 // serveSnapshot handles GET /node. It dumps the bridge and the host, and returns them with the loop's tables as a

@@ -7,8 +7,8 @@ import (
 	"io"
 	"net/http"
 
-	"towtank/internal/lib/httplimit"
-	"towtank/internal/lib/listen"
+	"towtank/agent/shell/listen"
+	"towtank/lib/httplimit"
 )
 
 // serveStartupProbes answers kubelet's probes on a TCP address while the agent waits for its prerequisites: /healthz

@@ -15,8 +15,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"towtank/e2e/space"
-	"towtank/internal/e2e/namespace"
+	"towtank/e2e/machine/namespace"
+	"towtank/e2e/machine/space"
 )
 
 // routedNode is a node and its router, in two network namespaces that a veth pair named eth0 connects.

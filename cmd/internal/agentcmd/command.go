@@ -26,7 +26,7 @@ import (
 	"towtank/agent/shell/daemon"
 	"towtank/cmd/internal/logflag"
 	"towtank/cmd/internal/reexec"
-	"towtank/internal/lib/version"
+	"towtank/lib/version"
 )
 
 // flags holds the values of the command-line flags.

@@ -16,8 +16,8 @@ import (
 
 	"towtank/agent"
 	"towtank/agent/config"
+	"towtank/agent/config/settings"
 	"towtank/agent/shell"
-	"towtank/internal/agent/settings"
 )
 
 // Wrap is a function that intercepts the agent's calls to its node, and the events that the agent receives. Tests use

@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"towtank/agent/inspect"
+	"towtank/agent/inspect/snapshot"
 	"towtank/agent/shell"
-	"towtank/internal/agent/snapshot"
 )
 
 // inspectCommands returns the subcommands that query the running agent of this node over its status socket.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"towtank/internal/agent/flowrecord"
+	"towtank/agent/observe/flowrecord"
 )
 
 // pollInterval is how often towtank-agent observe polls the agent for new connection records.

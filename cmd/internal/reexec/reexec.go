@@ -12,7 +12,7 @@ import (
 
 	"k8s.io/klog/v2"
 
-	"towtank/internal/agent/restart"
+	"towtank/agent/boundary/restart"
 )
 
 // IfNeeded restarts the program if the given error wraps restart.ErrNeeded. Any other error is returned unchanged.

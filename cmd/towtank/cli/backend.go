@@ -4,14 +4,14 @@ import (
 	"fmt"
 	"strings"
 
-	"towtank/e2e/cleanup"
-	"towtank/internal/lib/spelling"
-	"towtank/scenarios"
+	"towtank/lib/cleanup"
+	"towtank/lib/spelling"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 )
 
 // runFunc runs one scenario file, and reports the result of each step to the given Observer.
-type runFunc = func(*lang.File, scenarios.Options, scenarios.Observer) (scenarios.End, error)
+type runFunc = func(*lang.File, runner.Options, runner.Observer) (runner.End, error)
 
 // backend is an environment in which scenarios run, such as the simulator or network namespaces.
 type backend struct {
@@ -24,7 +24,7 @@ type backend struct {
 
 // backends maps each value of the flag --backend to its implementation. backend_linux.go adds the backends that need
 // Linux.
-var backends = map[string]backend{"sim": {run: scenarios.Run}}
+var backends = map[string]backend{"sim": {run: runner.Run}}
 
 // inRealTime reports whether the named backend runs real nodes on the wall clock, instead of using the simulator's
 // virtual clock.
@@ -33,14 +33,14 @@ func inRealTime(backend string) bool { return backend != "sim" && backend != "ov
 // muteOnSignal wraps a backend's run function so that no more results are reported once a signal is terminating the
 // process. Steps that fail at that point fail only because the backend is being torn down.
 func muteOnSignal(run runFunc) runFunc {
-	return func(f *lang.File, o scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
+	return func(f *lang.File, o runner.Options, obs runner.Observer) (runner.End, error) {
 		defer signalAwareObserver{}.exitIfSignalled()
 		return run(f, o, signalAwareObserver{obs})
 	}
 }
 
 // signalAwareObserver forwards results to another observer until a signal starts to terminate the process.
-type signalAwareObserver struct{ scenarios.Observer }
+type signalAwareObserver struct{ runner.Observer }
 
 // exitIfSignalled does nothing unless a signal is terminating the process. In that case it runs the registered cleanup
 // functions, and never returns.
@@ -50,24 +50,24 @@ func (signalAwareObserver) exitIfSignalled() {
 	}
 }
 
-func (u signalAwareObserver) Step(s scenarios.Step) {
+func (u signalAwareObserver) Step(s runner.Step) {
 	u.exitIfSignalled()
 	u.Observer.Step(s)
 }
 
-func (u signalAwareObserver) Stopped(s scenarios.Step) {
+func (u signalAwareObserver) Stopped(s runner.Step) {
 	u.exitIfSignalled()
-	if o, ok := u.Observer.(scenarios.Stopped); ok {
+	if o, ok := u.Observer.(runner.Stopped); ok {
 		o.Stopped(s)
 	}
 }
 
-func (u signalAwareObserver) Invariant(i scenarios.Invariant) {
+func (u signalAwareObserver) Invariant(i runner.Invariant) {
 	u.exitIfSignalled()
 	u.Observer.Invariant(i)
 }
 
-func (u signalAwareObserver) End(e scenarios.End) {
+func (u signalAwareObserver) End(e runner.End) {
 	u.exitIfSignalled()
 	u.Observer.End(e)
 }

@@ -9,12 +9,12 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"towtank/datapath/modes"
+	"towtank/e2e/guest"
 	"towtank/e2e/incluster"
+	"towtank/e2e/machine/vswitchd"
 	"towtank/e2e/netns"
 	"towtank/e2e/ovsdummy"
-	"towtank/e2e/vswitchd"
-	"towtank/internal/e2e/guest"
-	"towtank/internal/lib/modes"
 	"towtank/sim"
 )
 

@@ -14,10 +14,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"towtank/e2e/remote"
-	"towtank/internal/app/diagnose/bundle"
-	"towtank/internal/lib/escape"
-	"towtank/internal/lib/spelling"
+	"towtank/internal/diagnose/bundle"
+	"towtank/internal/remote"
+	"towtank/lib/escape"
+	"towtank/lib/spelling"
 )
 
 // clusterOptions holds the flags that select a real cluster.

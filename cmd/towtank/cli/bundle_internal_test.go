@@ -29,14 +29,14 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
+	"towtank/agent/config/settings"
+	"towtank/agent/inspect/snapshot"
 	"towtank/datapath"
-	"towtank/internal/agent/settings"
-	"towtank/internal/agent/snapshot"
-	"towtank/internal/app/diagnose/bundle"
-	"towtank/internal/lib/slow"
-	"towtank/internal/lib/version"
-	"towtank/scenarios"
+	"towtank/internal/diagnose/bundle"
+	"towtank/lib/slow"
+	"towtank/lib/version"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/kube"
 )
@@ -115,11 +115,11 @@ func realCluster(t *testing.T, scenario string) (*bundle.Source, *[]string) {
 }
 
 // liveCluster runs the scenario, and leaves it open for further steps.
-func liveCluster(t *testing.T, scenario string) (live *scenarios.Live) {
+func liveCluster(t *testing.T, scenario string) (live *runner.Live) {
 	g := NewWithT(t)
 	f, err := lang.Parse("shop", []byte(scenario))
 	g.Expect(err).NotTo(HaveOccurred())
-	_, err = scenarios.Run(f, scenarios.Options{NoEnd: true, Live: func(l *scenarios.Live) { live = l }},
+	_, err = runner.Run(f, runner.Options{NoEnd: true, Live: func(l *runner.Live) { live = l }},
 		&lastStepObserver{})
 	g.Expect(err).NotTo(HaveOccurred())
 	return live

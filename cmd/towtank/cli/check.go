@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/klog/v2"
 
-	"towtank/e2e/check"
-	"towtank/e2e/cleanup"
+	"towtank/internal/diagnose/check"
+	"towtank/lib/cleanup"
 )
 
 // newCheck returns the command towtank check, which tests the network of a real cluster.

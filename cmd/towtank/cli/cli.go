@@ -17,10 +17,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"towtank/internal/lib/escape"
-	"towtank/internal/lib/spelling"
-	"towtank/internal/lib/version"
-	"towtank/scenarios"
+	"towtank/lib/escape"
+	"towtank/lib/spelling"
+	"towtank/lib/version"
+	"towtank/scenarios/runner"
 )
 
 // These are the exit statuses of towtank.
@@ -53,9 +53,9 @@ func invalidf(format string, args ...any) error {
 }
 
 // invalidScenario gives the exit status exitInvalid to an error about a mistake in a scenario file. Such an error wraps
-// scenarios.ErrCall. The function removes ErrCall's text, so that the message starts with the file and line.
+// runner.ErrCall. The function removes ErrCall's text, so that the message starts with the file and line.
 func invalidScenario(err error) error {
-	return invalidf("%s", strings.TrimPrefix(err.Error(), scenarios.ErrCall.Error()+": "))
+	return invalidf("%s", strings.TrimPrefix(err.Error(), runner.ErrCall.Error()+": "))
 }
 
 // terminal holds the standard streams of one invocation, and the input that the command has read so far.

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"towtank/cmd/towtank/cli"
-	"towtank/e2e/vswitchd"
+	"towtank/e2e/machine/vswitchd"
 	"towtank/scenarios/report"
 )
 

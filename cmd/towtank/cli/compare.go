@@ -12,9 +12,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"towtank/agent/pipeline"
-	"towtank/scenarios"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
+	"towtank/scenarios/runner"
 )
 
 // newCompare returns the command towtank diff, which compares a scenario's run in the simulator with its run on another
@@ -58,15 +58,15 @@ run here, or the file does not run on both backends.`,
 type backendRun struct {
 	datapath string // the datapath that the simulator models; empty for the default
 	name     string
-	steps    []scenarios.Step
-	end      scenarios.End
+	steps    []runner.Step
+	end      runner.End
 }
 
-func (s *backendRun) Step(x scenarios.Step) { s.steps = append(s.steps, x) }
+func (s *backendRun) Step(x runner.Step) { s.steps = append(s.steps, x) }
 
-func (s *backendRun) Invariant(scenarios.Invariant) {}
+func (s *backendRun) Invariant(runner.Invariant) {}
 
-func (s *backendRun) End(e scenarios.End) { s.end = e }
+func (s *backendRun) End(e runner.End) { s.end = e }
 
 // compare runs the scenario file at path twice: in the simulator, and on the named backend. It prints the first step
 // whose results differ.
@@ -95,7 +95,7 @@ func (t *terminal) compare(path, name string, seed uint64) error {
 	for i := range min(len(model.steps), len(real.steps)) {
 		a := &model.steps[i]
 		b := &real.steps[i]
-		if a.Outcome == scenarios.Skip || b.Outcome == scenarios.Skip {
+		if a.Outcome == runner.Skip || b.Outcome == runner.Skip {
 			continue
 		}
 		if d := compareSteps(a, b, simulated); len(d) > 0 {
@@ -128,13 +128,13 @@ func comparableBackends() []string {
 // run runs scenario f on backend b, and records the results in the receiver. A failed step is not an error, because the
 // caller only compares whether two backends give the same results.
 func (s *backendRun) run(b backend, f *lang.File, seed uint64, noEnd bool) error {
-	_, err := b.run(f, scenarios.Options{Seed: seed, NoEnd: noEnd, Hook: matchInstalledOVS, Datapath: s.datapath}, s)
+	_, err := b.run(f, runner.Options{Seed: seed, NoEnd: noEnd, Hook: matchInstalledOVS, Datapath: s.datapath}, s)
 	switch {
-	case errors.Is(err, scenarios.ErrCall):
+	case errors.Is(err, runner.ErrCall):
 		return invalidScenario(err)
 	case err != nil:
 		return &exitError{exitFailed, fmt.Errorf("%s: %w", s.name, err)}
-	case s.end.Outcome == scenarios.Skip:
+	case s.end.Outcome == runner.Skip:
 		return &exitError{exitUnavailable, fmt.Errorf("%s is not for the backend %s", f.Name, s.name)}
 	}
 	return nil
@@ -188,7 +188,7 @@ type fieldDifference struct{ what, model, real string }
 // compareSteps returns the differences between two results of the same scenario step: simStep from the simulator, and
 // otherStep from another backend. The caller should set compareAddresses only if both backends allocate IP addresses in
 // the same order.
-func compareSteps(simStep, otherStep *scenarios.Step, compareAddresses bool) (out []fieldDifference) {
+func compareSteps(simStep, otherStep *runner.Step, compareAddresses bool) (out []fieldDifference) {
 	add := func(what, x, y string) {
 		if x != y {
 			out = append(out, fieldDifference{what, x, y})
@@ -244,7 +244,7 @@ func onlyIn(dump, otherDump string) (out []string) {
 // result b is from the other backend, and the list d has their differences. If the step is a probe (a test connection),
 // it also prints the packet's path on both backends.
 func (t *terminal) printDifference(
-	f *lang.File, seed uint64, other backend, a, b *scenarios.Step, model, real *backendRun, d []fieldDifference,
+	f *lang.File, seed uint64, other backend, a, b *runner.Step, model, real *backendRun, d []fieldDifference,
 ) {
 	fmt.Fprintf(t.out, "%s:%d differs: %s\n", a.File, a.Line, a.Text)
 	if strings.HasPrefix(a.Text, "dump ") {
@@ -260,7 +260,7 @@ func (t *terminal) printDifference(
 	for _, x := range d {
 		fmt.Fprintf(t.out, "  %-10s %-30s %s\n", x.what, orNone(x.model), orNone(x.real))
 	}
-	for _, s := range []*scenarios.Step{a, b} {
+	for _, s := range []*runner.Step{a, b} {
 		if s.Detail != "" {
 			fmt.Fprintf(t.out, "  %s: %s\n", map[bool]string{true: model.name, false: real.name}[s == a],
 				strings.ReplaceAll(s.Detail, "\n", "\n    "))
@@ -284,7 +284,7 @@ var probeOnlyOptions = regexp.MustCompile(` (count|as)=\S+| expect .*`)
 // printProbePath prints the path that the test packet of probe step s takes on backend b. To get the path, it reruns
 // scenario f up to that step's line, and appends a trace command. It prints nothing if the step is not a probe or
 // cannot be traced.
-func (t *terminal) printProbePath(f *lang.File, seed uint64, b backend, on *backendRun, s *scenarios.Step) {
+func (t *terminal) printProbePath(f *lang.File, seed uint64, b backend, on *backendRun, s *runner.Step) {
 	rest, ok := strings.CutPrefix(s.Text, "probe ")
 	if !ok {
 		return

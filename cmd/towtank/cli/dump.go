@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"towtank/scenarios"
+	"towtank/scenarios/runner"
 )
 
 // newDump returns the command towtank dump, which prints the flows, routes and rules of a simulated node.
@@ -40,8 +40,8 @@ API rejected one of the file's changes.`,
 			if err := o.checkLine(cmd); err != nil {
 				return err
 			}
-			return t.inspect(&o, args[0], "dump "+strings.Join(args[1:], " "), func(s scenarios.Step) error {
-				if s.Outcome == scenarios.Fail {
+			return t.inspect(&o, args[0], "dump "+strings.Join(args[1:], " "), func(s runner.Step) error {
+				if s.Outcome == runner.Fail {
 					return invalidf("%s: %s", s.Text, s.Detail)
 				}
 				_, err := fmt.Fprint(t.out, s.Detail)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"towtank/internal/lib/slow"
+	"towtank/lib/slow"
 )
 
 // TestExamplesWork runs the examples of --help as an installed user would: without a checkout, after towtank init.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"towtank/internal/lib/escape"
+	"towtank/lib/escape"
 )
 
 // faultPath is the URL path at which towtank serve accepts scenario steps, such as "node-down n1". Each line of the

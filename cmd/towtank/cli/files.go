@@ -9,12 +9,12 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/app/diagnose/bundle"
-	"towtank/internal/app/try/inputs"
-	"towtank/internal/app/try/plan"
-	"towtank/internal/lib/dedent"
-	"towtank/internal/lib/escape"
-	"towtank/internal/lib/manifest"
+	"towtank/internal/diagnose/bundle"
+	"towtank/internal/try/inputs"
+	"towtank/internal/try/plan"
+	"towtank/lib/dedent"
+	"towtank/lib/escape"
+	"towtank/lib/manifest"
 	"towtank/scenarios/lang"
 )
 

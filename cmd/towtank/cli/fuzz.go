@@ -17,7 +17,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"towtank/internal/lib/escape"
+	"towtank/lib/escape"
 	"towtank/scenarios/fuzz"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"

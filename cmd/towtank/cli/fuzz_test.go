@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"towtank/internal/lib/slow"
+	"towtank/lib/slow"
 )
 
 var hashText = regexp.MustCompile(`hash=[0-9a-f]{16}`)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"towtank/scenarios"
+	"towtank/scenarios/runner"
 )
 
 // newGet returns the command towtank get, which prints the Kubernetes objects of a simulated cluster.
@@ -60,7 +60,7 @@ API rejected one of the file's changes.`,
 			if from != "" {
 				command += " from=" + from
 			}
-			return t.inspect(&o, args[0], command, func(s scenarios.Step) error {
+			return t.inspect(&o, args[0], command, func(s runner.Step) error {
 				_, err := fmt.Fprint(t.out, s.Detail)
 				return err
 			})

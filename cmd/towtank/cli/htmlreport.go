@@ -7,17 +7,17 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/app/try/inputs"
-	"towtank/scenarios"
+	"towtank/internal/try/inputs"
+	"towtank/internal/view"
 	"towtank/scenarios/fuzz"
 	"towtank/scenarios/lang"
-	"towtank/scenarios/record"
-	"towtank/web"
+	"towtank/scenarios/report/record"
+	"towtank/scenarios/runner"
 )
 
 // writePage writes recorded runs to file as a self-contained HTML report.
 func writePage(file, title string, runs ...*record.Run) error {
-	data, err := web.Report(title, runs)
+	data, err := view.Report(title, runs)
 	if err == nil {
 		err = os.WriteFile(file, data, 0o644)
 	}
@@ -38,7 +38,7 @@ func sourceOf(path string) string {
 }
 
 // outcomeOrder sorts the runs in a report: failed first, then passed, then skipped.
-var outcomeOrder = map[scenarios.Outcome]int{scenarios.Fail: 0, scenarios.Pass: 1, scenarios.Skip: 2}
+var outcomeOrder = map[runner.Outcome]int{runner.Fail: 0, runner.Pass: 1, runner.Skip: 2}
 
 // writeReport writes the HTML report of towtank run --report, with failed runs first. If the report covers several
 // scenario files, a passed or skipped run appears with only its results, and not with its full recording.
@@ -51,12 +51,12 @@ func (o *runOptions) writeReport(paths []string, outcomes []*fileResult) error {
 				Seed: o.seed}
 		}
 		if err := cmp.Or(x.invalidErr, x.runErr); err != nil {
-			runs[i].Result = scenarios.Fail
+			runs[i].Result = runner.Fail
 			if len(runs[i].Errors) == 0 {
 				runs[i].Errors = record.Errors(nameOf(paths[i]), err)
 			}
 		}
-		if len(runs) > 1 && runs[i].Result != scenarios.Fail {
+		if len(runs) > 1 && runs[i].Result != runner.Fail {
 			runs[i].Brief()
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"towtank/scenarios"
-	"towtank/scenarios/record"
+	"towtank/scenarios/report/record"
+	"towtank/scenarios/runner"
 )
 
 const unanswered = "nodes n1\npod default/a node=n1\nsettle\nprobe default/a -> 10.96.0.99:80 expect ok\n"
@@ -48,7 +48,7 @@ func TestReport(t *testing.T) {
 	}
 	runs := runsOf(t, page)
 	if len(runs) != 3 || filepath.Base(runs[0].File) != "b.scenario" || filepath.Base(runs[1].File) != "c.scenario" ||
-		runs[2].Result != scenarios.Pass {
+		runs[2].Result != runner.Pass {
 		t.Fatalf("found %d runs: %.300v", len(runs), runs)
 	}
 	if b := runs[0]; len(b.Packets) == 0 || !strings.Contains(b.Packets[0].Reason, "10.96.0.99") ||
@@ -79,7 +79,7 @@ func TestPageOfAFinding(t *testing.T) {
 	}
 	a := runsOf(t, strings.TrimSuffix(file, ".scenario")+".html")
 	b := runsOf(t, other)
-	if len(a) != 1 || a[0].Result != scenarios.Fail || a[0].LogHash != b[0].LogHash || a[0].Seed != 7 {
+	if len(a) != 1 || a[0].Result != runner.Fail || a[0].LogHash != b[0].LogHash || a[0].Seed != 7 {
 		t.Errorf("found %s with hash %s, replay has %s", a[0].Result, a[0].LogHash, b[0].LogHash)
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"towtank"
+	"towtank/scenarios"
 )
 
 // newInit returns the command towtank init, which writes an example scenario.
@@ -36,8 +36,8 @@ func newInit(t *terminal) *cobra.Command {
 // writeExample copies the built-in example scenarios/tour/first.scenario to the given file. It fails if the file
 // exists.
 func writeExample(file string) error {
-	const first = "scenarios/tour/first.scenario"
-	text, err := towtank.Scenarios.ReadFile(first)
+	const first = "tour/first.scenario"
+	text, err := scenarios.Files.ReadFile(first)
 	if err != nil {
 		return err
 	}

@@ -9,12 +9,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"towtank/internal/app/try/plan"
-	"towtank/internal/lib/escape"
-	"towtank/scenarios"
+	"towtank/internal/try/plan"
+	"towtank/lib/escape"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
-	"towtank/scenarios/table"
+	"towtank/scenarios/runner"
+	"towtank/scenarios/runner/table"
 	"towtank/sim/kube"
 )
 
@@ -48,7 +48,7 @@ func (o *inspectOptions) checkLine(c *cobra.Command) error {
 //
 // Failed steps of the scenario are listed on standard error, and do not prevent the inspection. If the API rejected one
 // of the scenario's changes, the command still runs, but the exit status is exitInvalid.
-func (t *terminal) inspect(o *inspectOptions, path, command string, show func(scenarios.Step) error) error {
+func (t *terminal) inspect(o *inspectOptions, path, command string, show func(runner.Step) error) error {
 	p, err := t.planIfManifests(path)
 	if err != nil {
 		return err
@@ -57,7 +57,7 @@ func (t *terminal) inspect(o *inspectOptions, path, command string, show func(sc
 	if err != nil {
 		return err
 	}
-	return t.inspectFile(o, path, p, f, command, func(s scenarios.Step, _ *scenarios.Live) error {
+	return t.inspectFile(o, path, p, f, command, func(s runner.Step, _ *runner.Live) error {
 		if o.json {
 			(&report.JSON{W: t.out}).Step(s)
 		} else if err := show(s); err != nil {
@@ -89,7 +89,7 @@ func (t *terminal) scenarioFor(o *inspectOptions, path string, p *plan.Plan) (*l
 //
 // If the scenario was generated from manifests, p is their cluster plan. Otherwise p is nil.
 func (t *terminal) inspectFile(o *inspectOptions, path string, p *plan.Plan, f *lang.File, command string,
-	show func(scenarios.Step, *scenarios.Live) error) error {
+	show func(runner.Step, *runner.Live) error) error {
 	f, err := withFinalCommand(f, o.line, command)
 	if err != nil {
 		return err
@@ -102,9 +102,9 @@ func (t *terminal) inspectFile(o *inspectOptions, path string, p *plan.Plan, f *
 		return &exitError{exitInvalid, err}
 	}
 	last := &lastStepObserver{index: -1}
-	var live *scenarios.Live
-	_, err = scenarios.Run(f, scenarios.Options{Seed: o.seed, NoEnd: true, NoInvariants: p != nil,
-		Live: func(l *scenarios.Live) { live = l }}, last)
+	var live *runner.Live
+	_, err = runner.Run(f, runner.Options{Seed: o.seed, NoEnd: true, NoInvariants: p != nil,
+		Live: func(l *runner.Live) { live = l }}, last)
 	var invalid *kube.InvalidError
 	if p != nil && errors.As(err, &invalid) {
 		return &exitError{exitInvalid, p.Locate(err)}
@@ -113,11 +113,11 @@ func (t *terminal) inspectFile(o *inspectOptions, path string, p *plan.Plan, f *
 	last.printFailures(t.err, path, o.seed)
 	answered := last.index == len(list)-1
 	switch {
-	case errors.Is(err, scenarios.ErrCall) && !answered && p != nil:
+	case errors.Is(err, runner.ErrCall) && !answered && p != nil:
 		return stripFinalPosition(err, f)
-	case errors.Is(err, scenarios.ErrCall) && !answered:
+	case errors.Is(err, runner.ErrCall) && !answered:
 		return addLineHint(stripFinalPosition(err, f), err, f)
-	case err != nil && !errors.Is(err, scenarios.ErrCall):
+	case err != nil && !errors.Is(err, runner.ErrCall):
 		return &exitError{exitFailed, err}
 	case last.index < 0:
 		return &exitError{exitUnavailable, fmt.Errorf("%s is not for the backend sim: nothing ran", f.Name)}
@@ -137,7 +137,7 @@ func (t *terminal) inspectFile(o *inspectOptions, path string, p *plan.Plan, f *
 // There is no hint for the first line of f. There is also none for the last line, which is the command that towtank
 // appended to the user's scenario.
 func addLineHint(displayErr, runErr error, f *lang.File) error {
-	var lineErr *scenarios.LineError
+	var lineErr *runner.LineError
 	if !errors.As(runErr, &lineErr) {
 		return displayErr
 	}
@@ -169,19 +169,19 @@ func stripFinalPosition(err error, f *lang.File) error {
 // that failed, and of each violated invariant.
 type lastStepObserver struct {
 	index  int
-	step   scenarios.Step
+	step   runner.Step
 	failed []string
 }
 
-func (l *lastStepObserver) Step(s scenarios.Step) {
-	if l.index >= 0 && l.step.Outcome == scenarios.Fail {
+func (l *lastStepObserver) Step(s runner.Step) {
+	if l.index >= 0 && l.step.Outcome == runner.Fail {
 		l.addFailure(fmt.Sprintf("%s:%d FAIL %s", l.step.File, l.step.Line, l.step.Text))
 	}
 	l.index = s.Index
 	l.step = s
 }
 
-func (l *lastStepObserver) Invariant(i scenarios.Invariant) {
+func (l *lastStepObserver) Invariant(i runner.Invariant) {
 	if i.OK {
 		return
 	}
@@ -200,7 +200,7 @@ func (l *lastStepObserver) addFailure(line string) {
 	}
 }
 
-func (l *lastStepObserver) End(scenarios.End) {}
+func (l *lastStepObserver) End(runner.End) {}
 
 // printFailures prints up to maxFailures recorded failures, followed by the towtank run command that explains them.
 func (l *lastStepObserver) printFailures(w io.Writer, path string, seed uint64) {

@@ -5,32 +5,32 @@ import (
 	"fmt"
 	"os"
 
-	"towtank/scenarios"
 	"towtank/scenarios/report"
+	"towtank/scenarios/runner"
 )
 
 // teeObserver forwards every result to two observers.
-type teeObserver struct{ first, second scenarios.Observer }
+type teeObserver struct{ first, second runner.Observer }
 
-func (b teeObserver) Step(s scenarios.Step) {
+func (b teeObserver) Step(s runner.Step) {
 	b.first.Step(s)
 	b.second.Step(s)
 }
 
-func (b teeObserver) Stopped(s scenarios.Step) {
-	for _, o := range []scenarios.Observer{b.first, b.second} {
-		if o, ok := o.(scenarios.Stopped); ok {
+func (b teeObserver) Stopped(s runner.Step) {
+	for _, o := range []runner.Observer{b.first, b.second} {
+		if o, ok := o.(runner.Stopped); ok {
 			o.Stopped(s)
 		}
 	}
 }
 
-func (b teeObserver) Invariant(i scenarios.Invariant) {
+func (b teeObserver) Invariant(i runner.Invariant) {
 	b.first.Invariant(i)
 	b.second.Invariant(i)
 }
 
-func (b teeObserver) End(e scenarios.End) {
+func (b teeObserver) End(e runner.End) {
 	b.first.End(e)
 	b.second.End(e)
 }

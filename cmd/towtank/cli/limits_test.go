@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"towtank/internal/lib/slow"
+	"towtank/lib/slow"
 )
 
 // aliases returns YAML map fields whose aliases expand to a kilobyte, doubled the given number of times.

@@ -12,10 +12,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"towtank/e2e/remote"
-	"towtank/internal/agent/flowrecord"
-	"towtank/internal/app/diagnose/observe"
-	"towtank/internal/lib/escape"
+	"towtank/agent/observe/flowrecord"
+	"towtank/internal/diagnose/observe"
+	"towtank/internal/remote"
+	"towtank/lib/escape"
 )
 
 // observeOptions holds the flags of towtank observe.

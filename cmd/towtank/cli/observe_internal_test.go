@@ -18,10 +18,10 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
-	"towtank/internal/agent/flowrecord"
-	"towtank/internal/app/try/recording"
-	"towtank/scenarios"
+	"towtank/agent/observe/flowrecord"
+	"towtank/internal/try/recording"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/kube"
 )
@@ -107,9 +107,9 @@ spec: {appliedTo: {podSelector: {matchLabels: {app: web}}}, egressIP: 172.18.0.6
 
 type silentObserver struct{}
 
-func (silentObserver) Step(scenarios.Step)           {}
-func (silentObserver) Invariant(scenarios.Invariant) {}
-func (silentObserver) End(scenarios.End)             {}
+func (silentObserver) Step(runner.Step)           {}
+func (silentObserver) Invariant(runner.Invariant) {}
+func (silentObserver) End(runner.End)             {}
 
 // runObservedShop runs the scenario observedShop, and returns its cluster.
 func runObservedShop(t *testing.T) *observedWorld {
@@ -119,8 +119,8 @@ func runObservedShop(t *testing.T) *observedWorld {
 		t.Fatal(err)
 	}
 	w := &observedWorld{}
-	options := scenarios.Options{Seed: 1, NoEnd: true, Hook: func(world *sim.World) { w.World = world }}
-	if end, err := scenarios.Run(f, options, silentObserver{}); err != nil || end.Outcome != scenarios.Pass {
+	options := runner.Options{Seed: 1, NoEnd: true, Hook: func(world *sim.World) { w.World = world }}
+	if end, err := runner.Run(f, options, silentObserver{}); err != nil || end.Outcome != runner.Pass {
 		t.Fatal(end.Outcome, err)
 	}
 	return w

@@ -18,9 +18,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"towtank/e2e/remote"
-	"towtank/internal/agent/flowrecord"
-	"towtank/internal/app/diagnose/bundle"
+	"towtank/agent/observe/flowrecord"
+	"towtank/internal/diagnose/bundle"
+	"towtank/internal/remote"
 )
 
 // stalledWorld is a cluster whose node n2 does not answer until the given time.

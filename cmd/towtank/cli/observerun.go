@@ -10,10 +10,10 @@ import (
 	"slices"
 	"time"
 
-	"towtank/internal/agent/flowrecord"
-	"towtank/internal/app/diagnose/observe"
-	"towtank/internal/lib/escape"
-	"towtank/web"
+	"towtank/agent/observe/flowrecord"
+	"towtank/internal/diagnose/observe"
+	"towtank/internal/view"
+	"towtank/lib/escape"
 )
 
 const (
@@ -273,7 +273,7 @@ func (x *observation) watch(ctx context.Context) (err error) {
 		defer time.AfterFunc(x.o.duration, cancel).Stop()
 	}
 	if x.o.view {
-		address, closePage, err := listenLocally(web.Seen(x.graph.JSON), x.o.port, !x.o.noBrowser)
+		address, closePage, err := listenLocally(view.Seen(x.graph.JSON), x.o.port, !x.o.noBrowser)
 		if err != nil {
 			return err
 		}

@@ -12,9 +12,9 @@ import (
 	"strings"
 	"time"
 
-	"towtank/internal/agent/flowrecord"
-	"towtank/internal/app/serve/join"
-	"towtank/internal/app/try/inputs"
+	"towtank/agent/observe/flowrecord"
+	"towtank/internal/serve/join"
+	"towtank/internal/try/inputs"
 )
 
 // connectionsPath is the URL path at which towtank serve lists its nodes. Below it, the path /connections/NODE returns

@@ -21,14 +21,14 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent"
+	"towtank/agent/addresses/addresshealth"
 	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/inspect/snapshot"
 	"towtank/agent/shell"
-	"towtank/internal/agent/addresshealth"
-	"towtank/internal/agent/snapshot"
-	"towtank/internal/lib/private"
-	"towtank/internal/lib/slow"
-	"towtank/scenarios"
+	"towtank/lib/private"
+	"towtank/lib/slow"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 	"towtank/sim/kube"
 )
@@ -156,7 +156,7 @@ func (o outage) steps(nodes []string) (steps []string) {
 
 func egressOf(w *sim.World) *v1beta1.Egress { return w.Kube.List(kube.KindEgress)[0].(*v1beta1.Egress) }
 
-func judgeTools(t *testing.T, live *scenarios.Live, o outage) {
+func judgeTools(t *testing.T, live *runner.Live, o outage) {
 	g := NewWithT(t)
 	w := live.World()
 	source, _ := serveCluster(t, w)

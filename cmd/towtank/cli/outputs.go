@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/lib/manifest"
+	"towtank/lib/manifest"
 )
 
 // checkOutput returns an error if the output file of a flag is one of the command's inputs, or is "-".

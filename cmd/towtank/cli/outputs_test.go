@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"towtank/cmd/towtank/cli"
-	"towtank/internal/lib/slow"
+	"towtank/lib/slow"
 )
 
 func TestOutputsDoNotOverwriteInputs(t *testing.T) {

@@ -5,14 +5,14 @@ import (
 	"fmt"
 	"os"
 
-	"towtank/scenarios"
-	"towtank/scenarios/capture"
+	"towtank/scenarios/report/capture"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 )
 
 // startCapture creates the given packet capture file. It adds a hook to the run options o, which writes every simulated
 // frame to that file. The caller must call closeFile after the run.
-func startCapture(file string, o *scenarios.Options) (closeFile func() error, err error) {
+func startCapture(file string, o *runner.Options) (closeFile func() error, err error) {
 	f, err := os.Create(file)
 	if err != nil {
 		return nil, invalidf("--pcap: %w", err)

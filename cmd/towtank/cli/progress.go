@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"towtank/scenarios"
 	"towtank/scenarios/report"
+	"towtank/scenarios/runner"
 )
 
 // progress shows how far a long towtank run has got, in one line on a terminal. The line is overwritten in place, and
@@ -40,7 +40,7 @@ func newProgress(t *terminal, files int) *progress {
 }
 
 // step updates the progress line after scenario step s, if enough time has passed since the last update.
-func (p *progress) step(s scenarios.Step) {
+func (p *progress) step(s runner.Step) {
 	if p.w == nil {
 		return
 	}
@@ -61,7 +61,7 @@ func (p *progress) step(s scenarios.Step) {
 }
 
 // finished counts a finished file, and prints its result if fileResults is set.
-func (p *progress) finished(e scenarios.End) {
+func (p *progress) finished(e runner.End) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.done++
@@ -106,24 +106,24 @@ func (c *clearingWriter) Write(b []byte) (int, error) {
 
 // progressObserver forwards results to another observer, and updates the progress line.
 type progressObserver struct {
-	scenarios.Observer
+	runner.Observer
 	p      *progress
 	replay string // if set, replaces the replay command in the result
 	ended  bool   // End has been called
 }
 
-func (w *progressObserver) Step(s scenarios.Step) {
+func (w *progressObserver) Step(s runner.Step) {
 	w.Observer.Step(s)
 	w.p.step(s)
 }
 
-func (w *progressObserver) Stopped(s scenarios.Step) {
-	if o, ok := w.Observer.(scenarios.Stopped); ok {
+func (w *progressObserver) Stopped(s runner.Step) {
+	if o, ok := w.Observer.(runner.Stopped); ok {
 		o.Stopped(s)
 	}
 }
 
-func (w *progressObserver) End(e scenarios.End) {
+func (w *progressObserver) End(e runner.End) {
 	if w.replay != "" {
 		e.Replay = w.replay
 	}

@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"towtank/internal/lib/slow"
+	"towtank/lib/slow"
 )
 
 // Invalid arguments are rejected before anything runs, with an error that quotes them.

@@ -8,15 +8,15 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"towtank/internal/lib/escape"
-	"towtank/internal/lib/private"
-	"towtank/internal/scenarios/failure"
-	"towtank/internal/scenarios/invariant"
-	"towtank/scenarios"
+	"towtank/lib/escape"
+	"towtank/lib/private"
 	"towtank/scenarios/fuzz"
+	"towtank/scenarios/judge/failure"
+	"towtank/scenarios/judge/invariant"
 	"towtank/scenarios/lang"
-	"towtank/scenarios/record"
 	"towtank/scenarios/report"
+	"towtank/scenarios/report/record"
+	"towtank/scenarios/runner"
 )
 
 // replayOptions holds the flags of towtank replay. The command towtank shrink also uses the fields cfg, seed and
@@ -153,7 +153,7 @@ func (t *terminal) replay(o *replayOptions, args []string) error {
 	if !o.verbose {
 		text.Max = maxFailures
 	}
-	var obs scenarios.Observer = &noEndObserver{text}
+	var obs runner.Observer = &noEndObserver{text}
 	with := fuzz.RunOptions{Seed: seed, Stop: o.step, Without: o.cfg.Without}
 	var rec *record.Recorder
 	if o.report != "" {
@@ -164,7 +164,7 @@ func (t *terminal) replay(o *replayOptions, args []string) error {
 		rec = record.New(f, source)
 		obs = teeObserver{obs, rec}
 	}
-	with.With = func(opts scenarios.Options) scenarios.Options {
+	with.With = func(opts runner.Options) runner.Options {
 		opts.AgentLog = agentLog(o.agentLog, t.err)
 		if rec != nil {
 			return rec.Watch(opts)
@@ -225,9 +225,9 @@ func (t *terminal) replayAndInspect(o *replayOptions, f *lang.File, seed uint64)
 	list, _ = f.Expand()
 	obs := &tailObserver{text: &report.Text{W: t.out, Verbose: true, Color: t.color}, from: len(list) - added}
 	// CheckProbes affects which packets are sent, so it must be set as in fuzz.Do.
-	opts := scenarios.Options{Seed: seed, NoEnd: true, CheckProbes: true, AgentLog: agentLog(o.agentLog, t.err)}
-	_, err = scenarios.Run(f, opts, obs)
-	if errors.Is(err, scenarios.ErrCall) {
+	opts := runner.Options{Seed: seed, NoEnd: true, CheckProbes: true, AgentLog: agentLog(o.agentLog, t.err)}
+	_, err = runner.Run(f, opts, obs)
+	if errors.Is(err, runner.ErrCall) {
 		return invalidScenario(err)
 	}
 	return err
@@ -264,20 +264,20 @@ type tailObserver struct {
 	from int
 }
 
-func (l *tailObserver) Step(s scenarios.Step) {
+func (l *tailObserver) Step(s runner.Step) {
 	if s.Index >= l.from {
 		l.text.Step(s)
 	}
 }
 
-func (l *tailObserver) Invariant(scenarios.Invariant) {}
+func (l *tailObserver) Invariant(runner.Invariant) {}
 
-func (l *tailObserver) End(scenarios.End) {}
+func (l *tailObserver) End(runner.End) {}
 
 // noEndObserver prints a run as text but omits the final result line, which the caller prints itself.
 type noEndObserver struct{ *report.Text }
 
-func (noEndObserver) End(scenarios.End) {}
+func (noEndObserver) End(runner.End) {}
 
 // newShrink returns the command towtank shrink, which reduces a failing scenario to a minimal one.
 func newShrink(t *terminal) *cobra.Command {
@@ -316,7 +316,7 @@ Exit status: 0 the scenario was shrunk; 1 it does not fail; 2 invalid file or ar
 			if t.interactive {
 				fmt.Fprint(t.err, "\r\x1b[K")
 			}
-			if errors.Is(err, scenarios.ErrCall) {
+			if errors.Is(err, runner.ErrCall) {
 				return invalidScenario(err)
 			} else if err != nil {
 				return &exitError{exitFailed, err}

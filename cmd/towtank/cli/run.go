@@ -18,10 +18,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"towtank/internal/app/try/inputs"
-	"towtank/scenarios"
-	"towtank/scenarios/record"
+	"towtank/internal/try/inputs"
 	"towtank/scenarios/report"
+	"towtank/scenarios/report/record"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 )
 
@@ -128,7 +128,7 @@ var skipReasonPrefix = regexp.MustCompile(`^line \d+: `)
 
 // fileResult is the result of running one scenario file. The channel done is closed when the other fields are final.
 type fileResult struct {
-	end        scenarios.End
+	end        runner.End
 	invalidErr error        // the scenario is unreadable or invalid, or an output file failed
 	runErr     error        // the backend failed or panicked
 	text       bytes.Buffer // buffered output, if several files run
@@ -256,7 +256,7 @@ func (t *terminal) checkSingleFileFlags(o *runOptions, paths []string) error {
 
 const agentLogUsage = "print the agents' log to standard error, with node and virtual time"
 
-// agentLog returns a callback for scenarios.Options.AgentLog that prints each log entry to w. It returns nil if enabled
+// agentLog returns a callback for runner.Options.AgentLog that prints each log entry to w. It returns nil if enabled
 // is false.
 func agentLog(enabled bool, w io.Writer) func(sim.LogEntry) {
 	if !enabled {
@@ -305,7 +305,7 @@ func (t *terminal) runFile(b backend, o *runOptions, path string, x *fileResult,
 	if o.junit != "" {
 		obs.Observer = teeObserver{obs.Observer, &report.Text{W: &x.junitText, Max: maxFailures}}
 	}
-	opts := scenarios.Options{Seed: o.seed, Dirty: o.dirty, Datapath: o.datapath,
+	opts := runner.Options{Seed: o.seed, Dirty: o.dirty, Datapath: o.datapath,
 		AgentLog: agentLog(o.agentLog, p.clearBefore(t.err))}
 	if o.report != "" {
 		r := record.New(f, sourceOf(path))
@@ -343,7 +343,7 @@ func (t *terminal) runFile(b backend, o *runOptions, path string, x *fileResult,
 	}
 	x.end, err = b.run(f, opts, obs)
 	switch {
-	case errors.Is(err, scenarios.ErrCall):
+	case errors.Is(err, runner.ErrCall):
 		x.invalidErr = invalidScenario(err)
 	case err != nil:
 		x.runErr = err
@@ -361,9 +361,9 @@ func (t *terminal) summary(o *runOptions, outcomes []*fileResult, wall time.Dura
 		switch {
 		case x.invalidErr != nil:
 			invalid++
-		case x.runErr != nil || x.end.Outcome == scenarios.Fail:
+		case x.runErr != nil || x.end.Outcome == runner.Fail:
 			failed++
-		case x.end.Outcome == scenarios.Skip:
+		case x.end.Outcome == runner.Skip:
 			skipped++
 			reasons[skipReasonPrefix.ReplaceAllString(x.end.Why, "")]++
 		default:

@@ -21,10 +21,10 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
-	"towtank/e2e/remote"
-	"towtank/internal/app/serve/controlplane"
-	"towtank/internal/app/serve/join"
-	"towtank/internal/lib/escape"
+	"towtank/internal/remote"
+	"towtank/internal/serve/controlplane"
+	"towtank/internal/serve/join"
+	"towtank/lib/escape"
 	"towtank/scenarios/lang"
 )
 

@@ -9,14 +9,14 @@ import (
 	"strings"
 	"time"
 
-	"towtank/e2e/remote"
-	"towtank/internal/app/serve/addons"
-	"towtank/internal/app/serve/join"
-	"towtank/internal/app/try/inputs"
-	"towtank/internal/app/try/plan"
+	"towtank/internal/remote"
+	"towtank/internal/serve/addons"
+	"towtank/internal/serve/join"
+	"towtank/internal/try/inputs"
+	"towtank/internal/try/plan"
+	"towtank/internal/view"
 	"towtank/scenarios/gallery"
 	"towtank/scenarios/lang"
-	"towtank/web"
 )
 
 const (
@@ -123,9 +123,9 @@ func servedPage(nodes *join.Nodes, cluster *remote.Cluster, options []string, ke
 			return
 		}
 	})
-	page, err := web.Following(mux)
+	page, err := view.Following(mux)
 	if err != nil {
 		return nil, err
 	}
-	return web.RequireKey(key, page), nil
+	return view.RequireKey(key, page), nil
 }

@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"towtank/internal/app/try/plan"
-	"towtank/internal/app/try/replay"
-	"towtank/internal/app/try/suggest"
+	"towtank/internal/try/plan"
+	"towtank/internal/try/replay"
+	"towtank/internal/try/suggest"
 )
 
 // newSuggest returns the command towtank suggest, which writes NetworkPolicies that allow only the needed connections.

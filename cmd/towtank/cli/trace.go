@@ -10,12 +10,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"towtank/internal/app/diagnose/bundle"
-	"towtank/internal/app/diagnose/tracing"
-	"towtank/internal/app/try/plan"
-	"towtank/scenarios"
+	"towtank/internal/diagnose/bundle"
+	"towtank/internal/diagnose/tracing"
+	"towtank/internal/try/plan"
 	"towtank/scenarios/lang"
 	"towtank/scenarios/report"
+	"towtank/scenarios/runner"
 )
 
 // newTrace returns the command towtank trace, which shows the path of one packet.
@@ -174,10 +174,10 @@ func (t *terminal) trace(ctx context.Context, o *inspectOptions, realCluster *bu
 		return invalidf("--enforce: found a scenario or a real cluster, allowed: manifests or a bundle")
 	}
 	if x.HasNoPath {
-		return t.showTrace(o, x, scenarios.Step{Text: x.Command(), Outcome: scenarios.Info}, detail)
+		return t.showTrace(o, x, runner.Step{Text: x.Command(), Outcome: runner.Info}, detail)
 	}
-	return t.inspectFile(o, words[0], x.plan, x.file, x.Command(), func(s scenarios.Step, live *scenarios.Live) error {
-		if s.Outcome == scenarios.Fail && !o.json { // an address does not exist
+	return t.inspectFile(o, words[0], x.plan, x.file, x.Command(), func(s runner.Step, live *runner.Live) error {
+		if s.Outcome == runner.Fail && !o.json { // an address does not exist
 			return invalidf("%s: %s", x.Command(), s.Detail)
 		}
 		if x.plan != nil {
@@ -188,11 +188,11 @@ func (t *terminal) trace(ctx context.Context, o *inspectOptions, realCluster *bu
 }
 
 // showTrace prints the result s of the trace x. It returns an error if the verdict is unknown.
-func (t *terminal) showTrace(o *inspectOptions, x *preparedTrace, s scenarios.Step, detail traceDetail) error {
+func (t *terminal) showTrace(o *inspectOptions, x *preparedTrace, s runner.Step, detail traceDetail) error {
 	s.Detail = strings.TrimSpace(strings.Join(x.Notes, "\n") + "\n" + s.Detail)
 	path := report.Path{All: detail.all, Drop: s.Got.Verdict == "drop", Mark: report.Mark(t.color)}
 	if x.Unknown != "" {
-		s.Got = scenarios.Got{Verdict: verdictUnknown}
+		s.Got = runner.Got{Verdict: verdictUnknown}
 		s.Why = x.Unknown
 	}
 	if x.Unknown != "" && len(s.Trace) > 0 {
@@ -209,7 +209,7 @@ func (t *terminal) showTrace(o *inspectOptions, x *preparedTrace, s scenarios.St
 	return nil
 }
 
-func (t *terminal) printTrace(s scenarios.Step, path report.Path, brief bool) {
+func (t *terminal) printTrace(s runner.Step, path report.Path, brief bool) {
 	fmt.Fprintln(t.out, s.Text)
 	if s.Why != "" {
 		fmt.Fprintf(t.out, "  %s\n", report.Sentence(s.Why))
@@ -267,9 +267,9 @@ func prepareTrace(o *inspectOptions, clusterPlan *plan.Plan, f *lang.File, r tra
 	if err != nil {
 		return x, nil
 	}
-	var live *scenarios.Live
-	_, err = scenarios.Run(before, scenarios.Options{Seed: o.seed, NoEnd: true, NoInvariants: true,
-		Live: func(l *scenarios.Live) { live = l }}, &lastStepObserver{})
+	var live *runner.Live
+	_, err = runner.Run(before, runner.Options{Seed: o.seed, NoEnd: true, NoInvariants: true,
+		Live: func(l *runner.Live) { live = l }}, &lastStepObserver{})
 	if live == nil || (err != nil && clusterPlan != nil) {
 		return x, nil
 	}

@@ -10,7 +10,7 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/internal/lib/slow"
+	"towtank/lib/slow"
 )
 
 // web runs on n2, and only client and 203.0.113.0/24 may connect to it. Service both also leads to db, which anyone may

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"towtank/internal/app/try/lists"
-	"towtank/scenarios"
+	"towtank/lib/lists"
 	"towtank/scenarios/report"
+	"towtank/scenarios/runner"
 	"towtank/sim/packet"
 )
 
@@ -20,22 +20,22 @@ var steeringOwner = regexp.MustCompile(`^(Service|Egress|\w*NetworkPolicy) `)
 
 // writeBriefPath prints one line for each machine on a packet's path, for trace --brief. The path ends where the packet
 // arrives or, if the connection is dropped, at the last drop.
-func writeBriefPath(w io.Writer, lines []scenarios.TraceLine, path report.Path) {
+func writeBriefPath(w io.Writer, lines []runner.TraceLine, path report.Path) {
 	if len(lines) == 0 {
 		return
 	}
 	end := len(report.Legs(lines)[0])
-	isBystander := func(l scenarios.TraceLine) bool {
+	isBystander := func(l runner.TraceLine) bool {
 		_, isForAnother := l.Event.(packet.OtherMAC)
 		return isForAnother
 	}
-	hasCause := scenarios.LastDrop(lines).Text != ""
+	hasCause := runner.LastDrop(lines).Text != ""
 	for i, l := range lines {
 		if l.Drop && path.Drop && !(hasCause && isBystander(l)) {
 			end = i + 1
 		}
 	}
-	hops := slices.DeleteFunc(slices.Clone(lines[:end]), func(l scenarios.TraceLine) bool {
+	hops := slices.DeleteFunc(slices.Clone(lines[:end]), func(l runner.TraceLine) bool {
 		return (isBystander(l) || l.Node == "fabric") && l != lines[end-1]
 	})
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)

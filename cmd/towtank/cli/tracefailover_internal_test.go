@@ -11,7 +11,7 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/internal/app/diagnose/bundle"
+	"towtank/internal/diagnose/bundle"
 )
 
 // gatewayManifests give the client an Egress IP, and the Service front a load-balancer IP, on n2 or n4.

@@ -10,13 +10,13 @@ import (
 	. "github.com/onsi/gomega"
 	corev1 "k8s.io/api/core/v1"
 
-	"towtank/internal/app/diagnose/bundle"
-	"towtank/scenarios"
+	"towtank/internal/diagnose/bundle"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 )
 
 // do runs the commands in the open scenario.
-func do(t *testing.T, live *scenarios.Live, commands ...string) {
+func do(t *testing.T, live *runner.Live, commands ...string) {
 	t.Helper()
 	for _, command := range commands {
 		step, err := lang.ParseStep(command)

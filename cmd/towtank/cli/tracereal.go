@@ -8,14 +8,14 @@ import (
 	"strings"
 	"time"
 
-	"towtank/internal/app/diagnose/bundle"
-	"towtank/internal/app/diagnose/tracing"
-	"towtank/internal/app/try/format"
-	"towtank/internal/app/try/paths"
-	"towtank/internal/app/try/plan"
-	"towtank/internal/app/try/reach"
-	"towtank/scenarios"
+	"towtank/internal/diagnose/bundle"
+	"towtank/internal/diagnose/tracing"
+	"towtank/internal/try/format"
+	"towtank/internal/try/paths"
+	"towtank/internal/try/plan"
+	"towtank/internal/try/reach"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
 	"towtank/sim"
 )
 
@@ -106,7 +106,7 @@ func (t *terminal) readNodes(ctx context.Context, s *bundle.Source, b *bundle.Bu
 // assumedPortsNote returns a note if a traced packet reaches a Pod that declares no ports. The simulation has to guess
 // the ports on which such a Pod listens. Only the first such Pod is named, and the sender is ignored. The result is nil
 // if there is no such Pod.
-func assumedPortsNote(p *plan.Plan, s *scenarios.Step, from lang.Address) []string {
+func assumedPortsNote(p *plan.Plan, s *runner.Step, from lang.Address) []string {
 	for _, l := range s.Trace {
 		if l.Node != from.String() && p.Workload("Pod "+l.Node).HasAssumedPorts {
 			return []string{l.Node + " declares no ports: it is assumed to listen only on its Services' target ports"}
@@ -118,10 +118,10 @@ func assumedPortsNote(p *plan.Plan, s *scenarios.Step, from lang.Address) []stri
 // addRealNodeNotes adds notes about the real nodes on a packet's path to the trace result s. The notes list where a
 // node's actual state differs from the state that its agent should have written, and which nodes were not read. If a
 // difference changes the packet's verdict, s.Why names that difference.
-func addRealNodeNotes(p *plan.Plan, seed uint64, s *scenarios.Step, live *scenarios.Live) {
+func addRealNodeNotes(p *plan.Plan, seed uint64, s *runner.Step, live *runner.Live) {
 	step, _ := lang.ParseStep(s.Text) // the step has run, so it parses
 	traced, ok := step.(lang.Trace)
-	if !ok || s.Outcome == scenarios.Fail {
+	if !ok || s.Outcome == runner.Fail {
 		return
 	}
 	probe := lang.Probe{From: traced.From, To: traced.To, Flow: traced.Flow}

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"towtank/internal/lib/slow"
+	"towtank/lib/slow"
 )
 
 // object returns one YAML document. rest holds the fields other than kind and metadata.

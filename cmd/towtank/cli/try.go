@@ -13,13 +13,13 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"towtank/internal/app/try/checks"
-	"towtank/internal/app/try/expect"
-	"towtank/internal/app/try/plan"
-	"towtank/internal/app/try/reach"
-	"towtank/internal/scenarios/balancer"
-	"towtank/scenarios"
+	"towtank/internal/try/checks"
+	"towtank/internal/try/expect"
+	"towtank/internal/try/plan"
+	"towtank/internal/try/reach"
 	"towtank/scenarios/lang"
+	"towtank/scenarios/runner"
+	"towtank/scenarios/runner/balancer"
 )
 
 // tryOptions holds the flags of towtank try. towtank suggest uses some of them too.
@@ -307,7 +307,7 @@ const maxExpectBytes = 4 << 20
 type builtCluster struct {
 	file *lang.File
 	plan *plan.Plan
-	live *scenarios.Live
+	live *runner.Live
 	// planner plans the input again without reading it, because standard input can be read only once.
 	planner plan.Planner
 }
@@ -332,8 +332,8 @@ func (t *terminal) build(args []string, o *tryOptions) (builtCluster, error) {
 	}
 	b := builtCluster{file: f}
 	last := &lastStepObserver{}
-	run := scenarios.Options{Seed: o.seed, NoEnd: true, Live: func(l *scenarios.Live) { b.live = l }}
-	_, err = scenarios.Run(f, run, last)
+	run := runner.Options{Seed: o.seed, NoEnd: true, Live: func(l *runner.Live) { b.live = l }}
+	_, err = runner.Run(f, run, last)
 	last.printFailures(t.err, f.Name, o.seed)
 	if b.live == nil {
 		err = cmp.Or(err, fmt.Errorf("%s: there is no cluster: nodes NAME… is missing", f.Name))
@@ -351,7 +351,7 @@ func (o *tryOptions) buildPlan(planner plan.Planner) (builtCluster, error) {
 	}
 	o.limitMemory(p)
 	live, err := reach.Build(p, o.seed)
-	if errors.Is(err, scenarios.ErrCall) && plan.InvalidObjects(err) != nil {
+	if errors.Is(err, runner.ErrCall) && plan.InvalidObjects(err) != nil {
 		return builtCluster{}, &exitError{exitInvalid, err} // dropInvalid needs the objects
 	}
 	return builtCluster{file: p.File, plan: p, live: live, planner: planner}, buildFailure(err)
@@ -361,7 +361,7 @@ func (o *tryOptions) buildPlan(planner plan.Planner) (builtCluster, error) {
 // exitFailed. It returns nil if err is nil.
 func buildFailure(err error) error {
 	switch {
-	case errors.Is(err, scenarios.ErrCall):
+	case errors.Is(err, runner.ErrCall):
 		return invalidScenario(err)
 	case err != nil:
 		return &exitError{exitFailed, err}

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"towtank/internal/lib/slow"
+	"towtank/lib/slow"
 )
 
 func resource(version, kind, name, spec string) string {

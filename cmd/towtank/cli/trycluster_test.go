@@ -19,8 +19,8 @@ import (
 	. "github.com/onsi/gomega"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"towtank/internal/app/try/plan"
-	"towtank/internal/lib/manifest"
+	"towtank/internal/try/plan"
+	"towtank/lib/manifest"
 )
 
 // denyAPI blocks all connections to the Pods of the Service api.
@@ -206,7 +206,7 @@ func TestEveryDumpCommandIsComplete(t *testing.T) {
 	dump := regexp.MustCompile(`kubectl get [a-z][\w,.]*( +(-A|--all-namespaces|-n \S+))? +-o ?(yaml|json)\b`)
 	root := os.DirFS("../../..")
 	found := 0
-	for _, top := range []string{"README.md", "docs", "cmd", "internal", "scenarios", "web/page"} {
+	for _, top := range []string{"README.md", "docs", "cmd", "internal", "scenarios", "internal/view/page"} {
 		g.Expect(fs.WalkDir(root, top, func(name string, e fs.DirEntry, err error) error {
 			if err != nil || e.IsDir() || strings.HasSuffix(name, "_test.go") || strings.Contains(name, "testdata") {
 				return err

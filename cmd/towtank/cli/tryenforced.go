@@ -3,9 +3,9 @@ package cli
 import (
 	"fmt"
 
-	"towtank/internal/app/try/finding"
-	"towtank/internal/app/try/plan"
-	"towtank/internal/app/try/reach"
+	"towtank/internal/try/finding"
+	"towtank/internal/try/plan"
+	"towtank/internal/try/reach"
 )
 
 // noteMode adds a note to the findings of plan p if network policies are not enforced in the plan's cluster. Plan p

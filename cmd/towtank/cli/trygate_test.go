@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"towtank/internal/lib/slow"
+	"towtank/lib/slow"
 )
 
 // edit is an input with a placeholder, and the placeholder's text before and after a change.

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"towtank/internal/lib/slow"
+	"towtank/lib/slow"
 )
 
 func TestTryGoesOnAfterAPartThatFails(t *testing.T) {

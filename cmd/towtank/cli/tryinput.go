@@ -11,13 +11,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"towtank/e2e/remote"
-	"towtank/internal/app/diagnose/bundle"
-	"towtank/internal/app/try/finding"
-	"towtank/internal/app/try/inputs"
-	_ "towtank/internal/app/try/kustomize" // the command must render without Go
-	"towtank/internal/app/try/plan"
-	"towtank/internal/lib/escape"
+	"towtank/internal/diagnose/bundle"
+	"towtank/internal/remote"
+	"towtank/internal/try/finding"
+	"towtank/internal/try/inputs"
+	_ "towtank/internal/try/kustomize" // the command must render without Go
+	"towtank/internal/try/plan"
+	"towtank/lib/escape"
 	"towtank/scenarios/lang"
 )
 

@@ -8,12 +8,12 @@ import (
 	"path/filepath"
 	"slices"
 
-	"towtank/internal/app/try/finding"
-	"towtank/internal/app/try/format"
-	"towtank/internal/app/try/inputs"
-	"towtank/scenarios"
+	"towtank/internal/try/finding"
+	"towtank/internal/try/format"
+	"towtank/internal/try/inputs"
 	"towtank/scenarios/lang"
-	"towtank/scenarios/record"
+	"towtank/scenarios/report/record"
+	"towtank/scenarios/runner"
 )
 
 var tryFormats = []string{"text", "json", "markdown", "sarif", "mermaid", "dot", "expect"}
@@ -152,11 +152,11 @@ func writeTryReport(o *tryOptions, found tryResult) error {
 		return invalidf("--report: %w", err)
 	}
 	r := record.New(written, string(text))
-	run := r.Watch(scenarios.Options{Seed: o.seed, NoEnd: true, NoInvariants: true})
-	_, _ = scenarios.Run(written, run, r) // the recording includes any error
+	run := r.Watch(runner.Options{Seed: o.seed, NoEnd: true, NoInvariants: true})
+	_, _ = runner.Run(written, run, r) // the recording includes any error
 	r.Run.Replay = ""
 	if !found.ok() {
-		r.Run.Result = scenarios.Fail
+		r.Run.Result = runner.Fail
 	}
 	r.Run.Table, _ = json.Marshal(found.table) // plain data always marshals
 	return writePage(o.report, "Towtank: "+found.file.Name, r.Run)

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/app/try/finding"
-	"towtank/internal/app/try/inputs"
-	"towtank/internal/app/try/plan"
-	"towtank/internal/lib/escape"
+	"towtank/internal/try/finding"
+	"towtank/internal/try/inputs"
+	"towtank/internal/try/plan"
+	"towtank/lib/escape"
 	"towtank/scenarios/lang"
 )
 

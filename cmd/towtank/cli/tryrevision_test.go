@@ -12,7 +12,7 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/internal/lib/slow"
+	"towtank/lib/slow"
 )
 
 // repository commits files to the branch main of a new repository, and makes it the working directory.

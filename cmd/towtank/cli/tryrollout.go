@@ -4,11 +4,11 @@ import (
 	"errors"
 	"slices"
 
-	"towtank/internal/app/diagnose/bundle"
-	"towtank/internal/app/try/plan"
-	"towtank/internal/app/try/reach"
-	"towtank/internal/app/try/rollout"
-	"towtank/internal/scenarios/balancer"
+	"towtank/internal/diagnose/bundle"
+	"towtank/internal/try/plan"
+	"towtank/internal/try/reach"
+	"towtank/internal/try/rollout"
+	"towtank/scenarios/runner/balancer"
 )
 
 // tryRollout implements try --rollout, which reports the Services that lose connections when workloads restart or nodes

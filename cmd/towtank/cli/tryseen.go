@@ -5,12 +5,12 @@ import (
 	"slices"
 	"strings"
 
-	"towtank/internal/app/diagnose/bundle"
-	"towtank/internal/app/try/inputs"
-	"towtank/internal/app/try/paths"
-	"towtank/internal/app/try/plan"
-	"towtank/internal/app/try/recording"
-	"towtank/internal/app/try/replay"
+	"towtank/internal/diagnose/bundle"
+	"towtank/internal/try/inputs"
+	"towtank/internal/try/paths"
+	"towtank/internal/try/plan"
+	"towtank/internal/try/recording"
+	"towtank/internal/try/replay"
 )
 
 // trySeen implements try --seen, which tests whether the recorded connections still work in the cluster that args

@@ -10,7 +10,7 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/internal/agent/flowrecord"
+	"towtank/agent/observe/flowrecord"
 )
 
 // The bundle comes from a cluster that only audits policies. They must still be tested, or every change would pass.

@@ -11,7 +11,7 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/internal/app/diagnose/bundle"
+	"towtank/internal/diagnose/bundle"
 )
 
 // readableShop is the scenario of realShop without the node that cannot be read.

@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"towtank/internal/lib/version"
+	"towtank/lib/version"
 )
 
 // newVersion returns the command towtank version.

@@ -19,12 +19,12 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/tools/txtar"
 
-	"towtank/internal/app/try/plan"
-	"towtank/internal/app/try/reach"
-	"towtank/internal/lib/dedent"
+	"towtank/internal/try/plan"
+	"towtank/internal/try/reach"
+	"towtank/internal/view"
+	"towtank/lib/dedent"
 	"towtank/scenarios/gallery"
 	"towtank/scenarios/lang"
-	"towtank/web"
 )
 
 // newView returns the command towtank view, which shows a simulated cluster in a browser.
@@ -182,7 +182,7 @@ func scenarioAndTable(p *plan.Plan) (scenario, table string, err error) {
 // view serves the web page until the process gets SIGINT or SIGTERM. The page opens with the given example, or with the
 // first built-in example if that argument is nil.
 func (t *terminal) view(start *gallery.Example, port int, browser bool) error {
-	handler, err := web.Handler(start)
+	handler, err := view.Handler(start)
 	if err != nil {
 		return err
 	}
@@ -215,7 +215,7 @@ func listenLocally(page http.Handler, port int, openBrowser bool) (address strin
 		}
 		_ = exec.Command(open, address).Start() // if no browser starts, the user can open the printed address
 	}
-	server := &http.Server{Handler: web.RequireKey(key, page), ReadHeaderTimeout: 10 * time.Second}
+	server := &http.Server{Handler: view.RequireKey(key, page), ReadHeaderTimeout: 10 * time.Second}
 	go func() { _ = server.Serve(l) }() // returns when the server is closed
 	return address, func() { _ = server.Close() }, nil
 }

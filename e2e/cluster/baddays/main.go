@@ -20,7 +20,7 @@ import (
 	"strings"
 	"time"
 
-	"towtank/e2e/peer"
+	"towtank/internal/peer"
 )
 
 // port is the TCP and UDP port on which "baddays serve" listens.

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"towtank/e2e/peer"
+	"towtank/internal/peer"
 )
 
 // These constants set the rate of the test traffic to each destination. packetInterval is the time between UDP packets,

@@ -14,7 +14,7 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/internal/lib/version"
+	"towtank/lib/version"
 )
 
 const kubeconfig = "/var/lib/towtank-cluster/admin.kubeconfig"

@@ -14,9 +14,9 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/e2e/peer"
-	"towtank/e2e/remote"
-	"towtank/internal/lib/version"
+	"towtank/internal/peer"
+	"towtank/internal/remote"
+	"towtank/lib/version"
 )
 
 // An application runs without policies, and the commands of docs/plugin/default-deny.md make its namespace

@@ -14,8 +14,8 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/e2e/peer"
-	"towtank/e2e/remote"
+	"towtank/internal/peer"
+	"towtank/internal/remote"
 )
 
 // Three of four Services are broken: by a wrong selector, by a manually added flow, and by a policy. Real packets

@@ -8,8 +8,8 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/e2e/peer"
-	"towtank/e2e/remote"
+	"towtank/internal/peer"
+	"towtank/internal/remote"
 )
 
 // poolRouter is the gateway of the test's pool. The namespace of the test answers for it.

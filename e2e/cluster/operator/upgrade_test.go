@@ -13,10 +13,10 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/e2e/peer"
-	"towtank/e2e/remote"
-	"towtank/internal/e2e/link"
-	"towtank/internal/lib/version"
+	"towtank/e2e/machine/link"
+	"towtank/internal/peer"
+	"towtank/internal/remote"
+	"towtank/lib/version"
 )
 
 // Helm upgrades the last release, rolls back and upgrades again. Meanwhile a Pod

@@ -6,7 +6,7 @@ package egress
 import (
 	"testing"
 
-	"towtank/scenarios/suites/internal/harness"
+	"towtank/e2e/suites/harness"
 )
 
 func TestEgressMigration(t *testing.T) { harness.Run(t, "Egress migration") }

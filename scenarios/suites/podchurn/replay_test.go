@@ -10,7 +10,7 @@ import (
 	. "github.com/onsi/gomega"
 	corev1 "k8s.io/api/core/v1"
 
-	"towtank/scenarios/suites/internal/harness"
+	"towtank/e2e/suites/harness"
 	"towtank/tank"
 	"towtank/tank/suite"
 )

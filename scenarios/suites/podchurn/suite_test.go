@@ -5,7 +5,7 @@ package podchurn
 import (
 	"testing"
 
-	"towtank/scenarios/suites/internal/harness"
+	"towtank/e2e/suites/harness"
 )
 
 func TestPodChurn(t *testing.T) { harness.Run(t, "Pod churn") }

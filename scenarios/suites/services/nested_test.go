@@ -7,7 +7,7 @@ import (
 	. "github.com/onsi/gomega"
 	"github.com/onsi/gomega/types"
 
-	"towtank/scenarios/suites/internal/harness"
+	"towtank/e2e/suites/harness"
 	"towtank/tank"
 )
 

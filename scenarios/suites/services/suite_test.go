@@ -5,7 +5,7 @@ package services
 import (
 	"testing"
 
-	"towtank/scenarios/suites/internal/harness"
+	"towtank/e2e/suites/harness"
 )
 
 func TestServiceUpdates(t *testing.T) { harness.Run(t, "Service updates") }

@@ -9,7 +9,7 @@ import (
 	"github.com/onsi/gomega/types"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"towtank/scenarios/suites/internal/harness"
+	"towtank/e2e/suites/harness"
 	"towtank/tank"
 )
 

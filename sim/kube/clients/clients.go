@@ -9,8 +9,8 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1/clientset"
 	crdfake "towtank/agent/apis/crd/v1beta1/clientset/fake"
-	"towtank/internal/sim/reactors"
 	"towtank/sim/kube"
+	"towtank/sim/kube/reactors"
 )
 
 // Clients holds the clientsets of one simulated cluster. They are safe for concurrent use, because every call takes a

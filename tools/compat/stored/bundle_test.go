@@ -12,9 +12,9 @@ import (
 	. "github.com/onsi/gomega"
 	"github.com/onsi/gomega/types"
 
-	"towtank/internal/agent/settings"
-	"towtank/internal/agent/snapshot"
-	"towtank/internal/app/diagnose/bundle"
+	"towtank/agent/config/settings"
+	"towtank/agent/inspect/snapshot"
+	"towtank/internal/diagnose/bundle"
 )
 
 // runningSettings has, by release, some settings of the agents in the bundle. They differ from chosenSettings where a

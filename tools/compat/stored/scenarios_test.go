@@ -13,14 +13,14 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/scenarios"
 	"towtank/scenarios/lang"
-	"towtank/scenarios/record"
+	"towtank/scenarios/report/record"
+	"towtank/scenarios/runner"
 )
 
 // expectShopPackets checks the outcome of the probes in a run of shop.scenario.
 func expectShopPackets(g Gomega, version string, run *record.Run) {
-	g.Expect(run.Result).To(Equal(scenarios.Pass))
+	g.Expect(run.Result).To(Equal(runner.Pass))
 	want := []any{
 		And(HaveField("From", "shop/web"), HaveField("Verdict", "ok"), HaveField("Backend", "shop/db")),
 		And(HaveField("From", "shop/web"), HaveField("Source", egressIP), HaveField("Via", egressHolder)),
@@ -44,7 +44,7 @@ func runShop(g Gomega, version, name, source string, seed uint64) {
 	f, err := lang.Parse(name, []byte(source))
 	g.Expect(err).NotTo(HaveOccurred())
 	recorder := record.New(f, source)
-	end, err := scenarios.Run(f, recorder.Watch(scenarios.Options{Seed: seed}), recorder)
+	end, err := runner.Run(f, recorder.Watch(runner.Options{Seed: seed}), recorder)
 	g.Expect(err).NotTo(HaveOccurred())
 	expectShopPackets(g, version, recorder.Run)
 	var notes []string
@@ -62,7 +62,7 @@ func TestScenarioFile(t *testing.T) {
 	})
 }
 
-// The test decodes a link as fromLink in web/page/js/link.js does. make compat checks that function itself.
+// The test decodes a link as fromLink in internal/view/page/js/link.js does. make compat checks that function itself.
 func TestPageLink(t *testing.T) {
 	forEachRelease(t, "link.txt", func(t *testing.T, g Gomega, file storedFile) {
 		t.Parallel()
@@ -93,7 +93,7 @@ func TestRunRecord(t *testing.T) {
 		g.Expect(runs).To(HaveLen(1))
 		run := &runs[0]
 		g.Expect(run.Version).To(Equal(record.Version))
-		g.Expect(run.Result).To(Equal(scenarios.Pass))
+		g.Expect(run.Result).To(Equal(runner.Pass))
 		g.Expect(lang.Parse(run.File, []byte(run.Source))).Error().NotTo(HaveOccurred())
 		g.Expect(run.Packets).To(ContainElement(And(HaveField("From", "default/web"), HaveField("Verdict", "ok"),
 			HaveField("Source", "172.18.0.11"), HaveField("Way", Not(BeEmpty())))))

@@ -13,7 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/yaml"
 
-	"towtank/internal/agent/settings"
+	"towtank/agent/config/settings"
 )
 
 // chosenSettings has, by release, the values that the stored Helm values and ConfigMap give to some settings. A setting

@@ -18,8 +18,8 @@ import (
 
 	. "github.com/onsi/gomega"
 
+	"towtank/agent/config/settings"
 	"towtank/cmd/towtank/cli"
-	"towtank/internal/agent/settings"
 )
 
 const (

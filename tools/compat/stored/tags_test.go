@@ -9,10 +9,10 @@ import (
 
 	"towtank/agent/apis/crd/v1beta1"
 	"towtank/agent/boundary"
-	"towtank/internal/agent/flowrecord"
-	"towtank/internal/agent/settings"
-	"towtank/internal/agent/snapshot"
-	"towtank/scenarios/record"
+	"towtank/agent/config/settings"
+	"towtank/agent/inspect/snapshot"
+	"towtank/agent/observe/flowrecord"
+	"towtank/scenarios/report/record"
 )
 
 // Without a name in its tag, a field is stored under its Go name, and renaming the field loses the stored values.

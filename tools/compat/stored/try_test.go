@@ -9,7 +9,7 @@ import (
 
 	. "github.com/onsi/gomega"
 
-	"towtank/internal/app/try/recording"
+	"towtank/internal/try/recording"
 )
 
 // shopManifests is the input from which the releases wrote their expectation files.

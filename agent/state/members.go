@@ -1,0 +1,161 @@
+package state
+
+import (
+	"slices"
+
+	"towtank/agent/boundary"
+	"towtank/agent/reads"
+)
+
+// Members lists the live nodes and their readiness, as this agent has learned them by gossip with the other agents.
+// boundary.MembersEvent documents most of the fields.
+type Members struct {
+	Alive                        []string // sorted
+	Keyless                      bool     // this node is not a member, because the others have a different gossip key
+	EarlierRelease, FirstRelease bool
+	HashOnly                     bool
+	Readiness                    map[string]boundary.Readiness
+	WithoutClaims, Isolated      bool
+	Unattended                   []string // sorted
+}
+
+// Member is what the gossip says about one node. Each flag is set if the list of the same name in boundary.MembersEvent
+// has the node.
+type Member struct {
+	Alive, Silent, Unattended, Forwarding, Unreachable, Switchless, Left bool
+
+	Readiness boundary.Readiness
+}
+
+// GossipState has the results of the gossip between agents that apply to the whole cluster or to this agent, such as
+// whether an older release is running. They change rarely. Members and boundary.MembersEvent document most of the
+// fields.
+type GossipState struct {
+	HashOnly, WithoutClaims, WithoutGrades bool
+	Keyless, Isolated                      bool
+	// Alone is set if this agent hears no other agent, although at least two other nodes may be up.
+	Alone bool
+}
+
+// Members returns the whole gossip membership. A reads.Reader that calls Members runs again after a change to any
+// member, so prefer MemberOf, IsAlive and GossipOf.
+func (v *View) Members() Members { return v.members.Get() }
+
+// IsAlive reports whether node is a live gossip member.
+func (v *View) IsAlive(node string) bool { return v.alive.Get(node) }
+
+// MemberOf returns the state of the named node according to the gossip between agents, such as whether it is alive and
+// ready.
+func MemberOf(v *View, node string) Member {
+	m := v.unusualMembers.Get(node)
+	m.Alive = v.IsAlive(node)
+	return m
+}
+
+// GossipOf returns the results of the gossip between agents that apply to the whole cluster or to this agent, such as
+// whether an older release is running.
+func GossipOf(v *View) GossipState { return v.gossip.Get() }
+
+func (s *State) applyMembers(e boundary.MembersEvent) {
+	s.applyAlive(e.Alive)
+	reads.Replace(s.unusualMembers, unusualMembers(e))
+
+	isMember := s.alive.Peek(s.View.Cfg.NodeName)
+	withoutClaims := e.WithoutClaims || e.HashOnly || e.EarlierRelease || e.FirstRelease
+	hearsOthers := len(e.Alive)-len(e.Silent) > 1
+	unheard := len(e.Silent) + len(e.Unattended) + len(e.Unreachable)
+	gossip := GossipState{
+		HashOnly:      e.HashOnly,
+		WithoutClaims: withoutClaims,
+		WithoutGrades: e.WithoutGrades || withoutClaims,
+		Keyless:       e.Joined && !isMember,
+		Isolated:      e.Isolated,
+		Alone:         !hearsOthers && unheard > 1,
+	}
+	s.View.gossip.Set(gossip)
+	s.View.members.Set(Members{
+		Alive:          e.Alive,
+		Keyless:        gossip.Keyless,
+		EarlierRelease: e.EarlierRelease,
+		FirstRelease:   e.FirstRelease,
+		HashOnly:       e.HashOnly,
+		Readiness:      e.Readiness,
+		WithoutClaims:  withoutClaims,
+		Isolated:       e.Isolated,
+		Unattended:     e.Unattended,
+	})
+	s.applyClaims(e.Claims)
+	if e.Joined {
+		s.reached.Set(Gossip, true)
+	}
+}
+
+// applyAlive makes the table of live nodes equal to the given list of node names, which must be sorted.
+func (s *State) applyAlive(is []string) {
+	was := s.View.Members().Alive
+	for len(was) > 0 || len(is) > 0 {
+		switch {
+		case len(is) == 0 || (len(was) > 0 && was[0] < is[0]):
+			s.alive.Delete(was[0])
+			was = was[1:]
+		case len(was) == 0 || was[0] > is[0]:
+			s.alive.Set(is[0], true)
+			is = is[1:]
+		default:
+			was = was[1:]
+			is = is[1:]
+		}
+	}
+}
+
+// unusualMembers returns, by node name, a Member for each node that the event e lists in Readiness, Silent, Unattended,
+// Forwarding, Unreachable, Switchless or Left. It does not set Member.Alive.
+func unusualMembers(e boundary.MembersEvent) map[string]Member {
+	members := map[string]Member{}
+	for node, readiness := range e.Readiness {
+		members[node] = Member{Readiness: readiness}
+	}
+	mark := func(nodes []string, set func(*Member)) {
+		for _, node := range nodes {
+			m := members[node]
+			set(&m)
+			members[node] = m
+		}
+	}
+	mark(e.Silent, func(m *Member) { m.Silent = true })
+	mark(e.Unattended, func(m *Member) { m.Unattended = true })
+	mark(e.Forwarding, func(m *Member) { m.Forwarding = true })
+	mark(e.Unreachable, func(m *Member) { m.Unreachable = true })
+	mark(e.Switchless, func(m *Member) { m.Switchless = true })
+	mark(e.Left, func(m *Member) { m.Left = true })
+	return members
+}
+
+// SameClaims reports whether two lists of address claims are equal. Successive MembersEvents share one slice for as
+// long as no claim changes, so the usual case needs no comparison of the elements.
+func SameClaims(a, b []boundary.Claim) bool {
+	isShared := len(a) == len(b) && len(a) > 0 && &a[0] == &b[0]
+	return isShared || slices.Equal(a, b)
+}
+
+// applyClaims replaces the contents of View.Claims, the nodes' claims on addresses from pools. The given claims must be
+// sorted by address.
+func (s *State) applyClaims(claims []boundary.Claim) {
+	was := s.lastClaims
+	s.lastClaims = claims
+	if SameClaims(was, claims) {
+		return
+	}
+	for _, c := range claims {
+		for ; len(was) > 0 && was[0].IP.Less(c.IP); was = was[1:] {
+			s.claims.Delete(was[0].IP)
+		}
+		if len(was) > 0 && was[0].IP == c.IP {
+			was = was[1:]
+		}
+		s.claims.Set(c.IP, c)
+	}
+	for _, c := range was {
+		s.claims.Delete(c.IP)
+	}
+}

@@ -1,0 +1,41 @@
+package runner
+
+import (
+	"slices"
+
+	"towtank/scenarios/judge/explain"
+	"towtank/scenarios/judge/reason"
+	"towtank/scenarios/lang"
+	"towtank/sim"
+	"towtank/sim/kube"
+)
+
+// denial evaluates the network policies in the Kubernetes API for the connection f. It sends no packets.
+func (r *Runner) denial(from lang.Address, to lang.Target, f Flow) (d reason.Denial) {
+	x := r.connectionOf(from, to, f, nil)
+	r.tank.API(func(k *kube.Cluster) {
+		c := explain.Cluster{Objects: k, NetworkPolicy: r.fileOpts.NetworkPolicy}
+		d = reason.Denial(c.Denial(x, r.domains.received.Maybe))
+	})
+	return d
+}
+
+// checkDenied fails the step s unless network policies deny the connections d, which got no reply, at every endpoint.
+// It consults the reference model of policies, because real nodes do not report why they drop a packet.
+func (r *Runner) checkDenied(s *Step, d dialled) {
+	denial := r.denial(d.from, d.to, d.flow)
+	denied := denial.Sure
+	if s.Got.Cause == sim.CauseDenied {
+		denied = denial.Maybe
+	}
+	switch {
+	case denial.Maybe == 0:
+		s.fail("there was no reply, but no policy denies it")
+	case denied < denial.Endpoints:
+		s.fail("there was no reply, but policies certainly deny only %d of %d endpoints", denied, denial.Endpoints)
+		s.Partly = true
+	case slices.ContainsFunc(d.results, hasArrived):
+		s.fail("there was no reply, but the request arrived")
+		s.Partly = true
+	}
+}

@@ -1,0 +1,97 @@
+package runner
+
+import (
+	"cmp"
+	"net/netip"
+
+	"towtank/scenarios/judge/subject"
+	"towtank/scenarios/lang"
+	"towtank/sim/kube"
+)
+
+// checkStandby reports a step that names a standby of a pool, and powers it off.
+func (r *Runner) checkStandby(ref lang.NodeRef) {
+	x := r.subjects
+	if ref.Owner.IsValid() || r.keptNodes[ref.Name] != "" {
+		x.standbys.KnowsHolder = true
+	}
+	var candidacies []netip.Addr
+	r.tank.API(func(k *kube.Cluster) { candidacies = subject.Candidacies(k, ref.Name) })
+	x.Lacks(x.standbys.PowerOff(ref.Name, candidacies, r.tank.Holders))
+}
+
+// checkReadiness reports a pod-ready step for a running Pod that already has that readiness.
+func (r *Runner) checkReadiness(st lang.PodReady) {
+	pod := r.pod(st.Pod.String())
+	if pod == nil || pod.Status.PodIP == "" {
+		return
+	}
+	if subject.IsReady(pod) == st.Ready {
+		r.subjects.Lacks(subject.Unchanged.Textf("the Pod %s already had this readiness", st.Pod))
+	}
+}
+
+// checkAction reports what the backend's conditions cannot tell about an action.
+func (r *Runner) checkAction(step lang.Step, id subject.Step) {
+	x := r.subjects
+	if id.Text == x.lastText && setsValue(step) {
+		x.Lacks(subject.Unchanged.Textf("the step before has already done the same"))
+	}
+	x.lastText = id.Text
+	switch st := step.(type) {
+	case lang.Label:
+		x.standbys.Labelled(st.Node.Name)
+	case lang.Host:
+		x.firstHostCommand = cmp.Or(x.firstHostCommand, id)
+	case lang.HostAddress:
+		x.firstHostCommand = cmp.Or(x.firstHostCommand, id)
+		x.history.AddAddresses(st.IP)
+	case lang.ConntrackFill:
+		if r.fileOpts.Datapath != lang.Kernel {
+			before := x.losses
+			f := subject.TableNotUsed.Textf("no connection was lost, and the userspace datapath has a table of its own")
+			x.Later(f.Unless(func() bool { return x.losses > before }))
+		}
+	case lang.PodReady:
+		return // the backend writes the status itself; see checkReadiness
+	case lang.Apply:
+		if st.Expect != nil {
+			return // the step checks the API server's answer
+		}
+	}
+	if x.writesAPI && !x.changedAPI {
+		x.Lacks(subject.Unchanged.Textf("no object changed"))
+	}
+}
+
+// faultCounter is implemented by backends that count how often injected faults occur.
+type faultCounter interface {
+	// FaultHits returns how often each of the node's faults has occurred, in the order in which they were injected.
+	FaultHits(node string) []int
+}
+
+func (s simulator) FaultHits(name string) []int {
+	if n := s.node(name); n != nil {
+		return n.FaultHits()
+	}
+	return nil
+}
+
+func (r *Runner) countFaults() {
+	if counter, can := r.tank.(faultCounter); can {
+		r.subjects.conditions.CountFaults(counter.FaultHits)
+	}
+}
+
+// excusedLoss reports a lost connection that the invariants have accepted only because of a host command.
+func (r *Runner) excusedLoss() (f subject.Finding) {
+	tank, isSimulated := r.tank.(simulator)
+	if !isSimulated || tank.checker == nil {
+		return subject.Finding{}
+	}
+	if losses := tank.checker.TypedCommandLosses(); len(losses) > 0 && r.checks == 0 {
+		f = subject.LossExcused.Textf("a host command ends the connection %s, and the file has no expectation",
+			losses[0].Connection)
+	}
+	return f
+}
